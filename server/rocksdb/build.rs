@@ -122,9 +122,10 @@ fn compiler(sources: &Path) -> Result<cc::Build> {
             .define("ROCKSDB_FALLOCATE_PRESENT", None)
             .define("ROCKSDB_RANGESYNC_PRESENT", None);
     }
-    // Checksums in hardware. Every x86-64 processor since 2011 has both instruction sets.
+    // Checksums in hardware. RocksDB does not detect instruction sets at run time, so it may use
+    // only those of x86-64-v2. PCLMUL is not among them, and common virtual processors lack it.
     if env::var("CARGO_CFG_TARGET_ARCH")? == "x86_64" {
-        build.flag("-msse4.2").flag("-mpclmul");
+        build.flag("-msse4.2");
     }
     Ok(build)
 }
