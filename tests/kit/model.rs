@@ -364,9 +364,13 @@ impl KeyState {
         let expiry = match request.lifetime {
             Lifetime::Ttl(ttl) => Some(ClusterTime(now.0 + ttl.ms())),
             Lifetime::Usual if exists && !matches!(request.write, Write::Put { .. }) => before,
+            Lifetime::Keep(_) if exists => before,
+            Lifetime::Keep(ttl) => ttl.map(|ttl| ClusterTime(now.0 + ttl.ms())),
             Lifetime::Usual | Lifetime::Unlimited => None,
         };
-        if event.changes_nothing() && (request.lifetime == Lifetime::Usual || !exists) {
+        if event.changes_nothing()
+            && (matches!(request.lifetime, Lifetime::Usual | Lifetime::Keep(_)) || !exists)
+        {
             return Ok(());
         }
         let puts_head = event.changes.get(&ROOT).is_some_and(|own| own.head_put.is_some());

@@ -27,6 +27,9 @@ pub enum Lifetime {
     Ttl(Ttl),
     /// The key does not expire.
     Unlimited,
+    /// A key that exists keeps its expiry time, also after a PUT. A key that the write creates gets
+    /// this time to live, or else the default of the bucket.
+    Keep(Option<Ttl>),
 }
 
 impl Ttl {

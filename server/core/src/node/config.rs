@@ -71,6 +71,9 @@ pub struct Config {
     /// Time for which a holder of a shard leaves expired keys to the holder before it, in
     /// milliseconds.
     pub expire_wait_ms: u64,
+    /// Time after its expiry from which a majority of the holders is enough to delete a key, in
+    /// milliseconds. Until then all holders must answer.
+    pub expiry_grace_ms: u64,
     /// Age up to which idempotency keys are accepted, in milliseconds. Requests can be repeated for
     /// as long.
     pub key_window_ms: u64,
@@ -123,6 +126,7 @@ impl Default for Config {
             origins_listed: 64,
             anchor_age_ms: 600_000,
             expire_wait_ms: 30_000,
+            expiry_grace_ms: 24 * 60 * 60 * 1_000,
             key_window_ms: 24 * 60 * 60 * 1_000,
             portion_rows: 512,
             scrub_interval_ms: 24 * 60 * 60 * 1_000,

@@ -283,7 +283,8 @@ impl Node {
         request: &WriteRequest,
     ) -> Result<DefaultTtl, Failure> {
         let needs_none = matches!(request.write, Write::Delete | Write::Touch);
-        if request.lifetime != Lifetime::Usual || needs_none || *bucket == Bucket::policies() {
+        let is_named = !matches!(request.lifetime, Lifetime::Usual | Lifetime::Keep(None));
+        if is_named || needs_none || *bucket == Bucket::policies() {
             return Ok(Ok(None));
         }
         let replica = &self.shards[self.config.shards.system()].replica;

@@ -209,7 +209,9 @@ impl<'a> Existing<'a> {
     fn sets_expiry(&self, request: &WriteRequest, effects: &[(Path, Effect)], planted: Planted) -> bool {
         let is_new = self.types.is_empty();
         match request.lifetime {
-            Lifetime::Usual => !effects.is_empty() && (is_new || !planted.has(Bug::ExpiryNotRenewed)),
+            Lifetime::Usual | Lifetime::Keep(_) => {
+                !effects.is_empty() && (is_new || !planted.has(Bug::ExpiryNotRenewed))
+            }
             Lifetime::Ttl(_) | Lifetime::Unlimited => !effects.is_empty() || !is_new,
         }
     }
@@ -226,7 +228,9 @@ impl<'a> Existing<'a> {
             Lifetime::Ttl(ttl) => Some(now.after(ttl)),
             Lifetime::Unlimited => None,
             Lifetime::Usual if begins_anew => default_ttl?.map(|ttl| now.after(ttl)),
-            Lifetime::Usual => self.target.head.expiry(),
+            Lifetime::Keep(Some(ttl)) if self.types.is_empty() => Some(now.after(ttl)),
+            Lifetime::Keep(None) if self.types.is_empty() => default_ttl?.map(|ttl| now.after(ttl)),
+            Lifetime::Usual | Lifetime::Keep(_) => self.target.head.expiry(),
         })
     }
 
