@@ -91,6 +91,11 @@ fn a_key_can_expire() {
     assert!(expires(&["get", "sessions/7", "--json"]));
     assert!(!expires(&["persist", "sessions/7"]) && !expires(&["get", "sessions/7", "--json"]));
     assert!(expires(&["expire", "sessions/7", "1h"]));
+    assert!(expires(&["put", "sessions/9", "ada", "--initial-ttl", "30m"]));
+    assert!(!expires(&["persist", "sessions/9"]));
+    assert!(!expires(&["put", "sessions/9", "eve", "--initial-ttl", "30m"]), "the key exists");
+    let both = meridian(Some(&node), &["inc", "limits/ada", "--ttl", "1m", "--initial-ttl", "1m"]);
+    assert!(text(&both.stderr).contains("cannot be used with") && both.status.code() == Some(2));
     let missing = meridian(Some(&node), &["expire", "sessions/8", "1h"]);
     assert!(text(&missing.stderr).contains("key_not_found") && missing.status.code() == Some(1));
     let wrong = meridian(Some(&node), &["expire", "sessions/7", "soon"]);

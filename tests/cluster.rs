@@ -57,6 +57,7 @@ fn a_request_that_is_sent_to_disconnected_nodes_counts_once() {
         assert_eq!(send(index, "/v1/batch", batch).0, 200);
     }
     assert_eq!(send(0, "/v1/kv/t/visits", r#"{"op":"increment"}"#).0, 422, "the key names another request");
+    assert_eq!(send(0, "/v1/kv/t/visits?initial_ttl=1m", increment).0, 422);
     cluster.heal(0).unwrap();
     cluster.wait_converged(PATIENCE).unwrap();
     for (path, value) in [("/v1/kv/t/visits", "5"), ("/v1/kv/t/a", "1"), ("/v1/kv/t/b", "1")] {

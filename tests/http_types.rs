@@ -555,6 +555,44 @@ fn a_key_expires() {
 }
 
 #[test]
+fn an_initial_ttl_applies_only_to_the_write_that_creates_a_key() {
+    let bench = Bench::new("initial-ttl");
+    let hours_left = |method: &str, target: &str, body: &str| {
+        let answer = bench.done(method, target, body);
+        let left = answer.header("meridian-expires-in");
+        left.map(|ms| ms.parse::<u64>().expect("a number").div_ceil(3_600_000))
+    };
+    let increment = r#"{"op":"increment"}"#;
+    bench.done("PUT", "/v1/buckets/b", r#"{"ttl":"9h"}"#);
+    for (method, name, body) in [
+        ("PUT", "register", "ada"),
+        ("POST", "counter", increment),
+        ("POST", "set", r#"{"op":"add","members":["a"]}"#),
+        ("POST", "map", r#"{"path":["a"],"op":"set","value":1}"#),
+    ] {
+        let key = format!("/v1/kv/b/{name}");
+        let write = |ttl: &str| hours_left(method, &format!("{key}?initial_ttl={ttl}"), body);
+        assert_eq!([write("2h"), write("3h"), write("1h")], [Some(2); 3], "{name}");
+        bench.done("POST", &key, r#"{"op":"persist"}"#);
+        assert_eq!(write("2h"), None, "{name}");
+        bench.done("DELETE", &key, "");
+        assert_eq!(write("3h"), Some(3), "{name}");
+    }
+
+    let key = "/v1/kv/b/counter?initial_ttl=1m";
+    for (target, body) in [
+        ("/v1/kv/b/counter?initial_ttl=0s", increment),
+        ("/v1/kv/b/counter?initial_ttl=1m&ttl=1m", increment),
+        (key, r#"{"op":"persist"}"#),
+        (key, r#"{"ops":[{"op":"increment"},{"op":"expire","ttl":"1m"}]}"#),
+    ] {
+        bench.refused("POST", target, body, (400, "invalid_parameter"));
+        assert!(bench.with("POST", target, &[], body).text().contains("`initial_ttl`"), "{target}");
+    }
+    bench.refused("DELETE", key, "", (400, "unknown_parameter"));
+}
+
+#[test]
 fn the_examples_in_the_documentation_work() {
     let bench = Bench::new("examples");
     bench.post("/v1/kv/users/42/on", r#"{"op":"enable"}"#, "true");

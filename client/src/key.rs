@@ -18,8 +18,8 @@ pub(crate) struct KeyRef {
     pub(crate) key: Vec<u8>,
     /// The type that each request names. Without one the node uses the type that the key has.
     pub(crate) kind: Option<&'static str>,
-    /// The time to live that each write gives to the key.
-    pub(crate) ttl: Option<Duration>,
+    /// The time to live that each write names, with its parameter: `ttl` or `initial_ttl`.
+    pub(crate) ttl: Option<(&'static str, Duration)>,
 }
 
 impl KeyRef {
@@ -38,7 +38,7 @@ impl KeyRef {
     /// Returns the path for a write, with the time to live.
     fn write_path(&self, parameters: &[(&str, &str)]) -> String {
         let path = self.path(parameters);
-        self.ttl.iter().fold(path, |path, ttl| kv::with_parameter(&path, "ttl", &ttl::format(*ttl)))
+        self.ttl.iter().fold(path, |path, (name, ttl)| kv::with_parameter(&path, name, &ttl::format(*ttl)))
     }
 
     /// Reads the key; `None` if it does not exist.

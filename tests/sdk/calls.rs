@@ -263,6 +263,14 @@ async fn keys_expire() {
         assert!(began.elapsed() < minute, "the key does not expire");
     }
     assert_eq!(visits.increment(2).await.expect("a write"), 2, "the key begins anew");
+
+    let limit = client.bucket("limits").counter("ada");
+    let mut batch = client.batch();
+    let first = batch.add(limit.initial_ttl(minute).increment(1));
+    assert_eq!(batch.await.expect("a batch").get(&first).expect("a write"), 1);
+    assert_eq!(limit.initial_ttl(60 * minute).increment(1).await.expect("a write"), 2);
+    let seen = limit.read().await.expect("a read").expect("the key exists");
+    assert!(seen.expires_in.is_some_and(|left| left <= minute), "{seen:?}");
 }
 
 #[tokio::test]

@@ -30,7 +30,14 @@ macro_rules! handle {
             /// Returns a handle whose writes make the key expire after `ttl`, which is rounded up
             /// to milliseconds.
             pub fn ttl(&self, ttl: std::time::Duration) -> $name {
-                $name(crate::key::KeyRef { ttl: Some(ttl), ..self.0.clone() })
+                $name(crate::key::KeyRef { ttl: Some(("ttl", ttl)), ..self.0.clone() })
+            }
+
+            /// Returns a handle whose writes make the key expire after `ttl` only if they create
+            /// it. Other writes keep the key's time. Of this and [`ttl`](Self::ttl), the last call
+            /// counts.
+            pub fn initial_ttl(&self, ttl: std::time::Duration) -> $name {
+                $name(crate::key::KeyRef { ttl: Some(("initial_ttl", ttl)), ..self.0.clone() })
             }
 
             /// Makes the key expire after `ttl`. Returns false if the key does not exist, for

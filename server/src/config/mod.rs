@@ -88,6 +88,8 @@ pub struct Config {
     pub move_bytes_per_second: u64,
     /// Time in which all data is read and checked once.
     pub scrub_interval: Duration,
+    /// Time for which the deletion of an expired key waits for a holder that is away.
+    pub expiry_grace: Duration,
     /// Time for which a node without data looks for one that has the data.
     pub bootstrap_timeout: Duration,
     /// Number of shards, fixed when the cluster is created.
@@ -361,6 +363,7 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         repair_bytes_per_second: one(given, "repair-bytes-per-second", parse::bytes_min_1)?,
         move_bytes_per_second: one(given, "move-bytes-per-second", parse::bytes_min_1)?,
         scrub_interval: one(given, "scrub-interval-hours", parse::hours)?,
+        expiry_grace: one(given, "expiry-grace", parse::duration)?,
         bootstrap_timeout: one(given, "bootstrap-timeout-ms", parse::milliseconds)?,
         shards: one(given, "shards", parse::shards)?,
         log: one(given, "log", parse::filter)?,

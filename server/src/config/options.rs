@@ -70,7 +70,7 @@ pub const LABEL: &str = "1 to 63 characters of a-z 0-9 -, not starting with -";
 const MILLISECONDS: &str = "milliseconds from 1 to 3600000";
 
 /// All options of a node, in the order of the help.
-pub(super) const OPTIONS: [OptionSpec; 29] = [
+pub(super) const OPTIONS: [OptionSpec; 30] = [
     OptionSpec::new("data-dir", "DIR", Kind::Text, None)
         .describe("Directory for the node's data; created if it does not exist", "a directory"),
     OptionSpec::new("name", "NAME", Kind::Text, Some("n1"))
@@ -142,6 +142,10 @@ pub(super) const OPTIONS: [OptionSpec; 29] = [
     OptionSpec::new("scrub-interval-hours", "HOURS", Kind::Number, Some("24")).describe(
         "Time in which all data on the disk is read and checked once",
         "a number of hours from 1 to 8760",
+    ),
+    OptionSpec::new("expiry-grace", "TIME", Kind::Text, Some("24h")).describe(
+        "Time for which the deletion of an expired key waits for a node that is away",
+        "a time from 1ms to 36500d with one of the units ms, s, m, h and d, like 24h",
     ),
     OptionSpec::new("bootstrap-timeout-ms", "MS", Kind::Number, Some("30000"))
         .describe("Time for which a node without data looks for one that has the data", MILLISECONDS),

@@ -1,6 +1,8 @@
 //! Parsers for the texts of options. They return `None` if the option does not accept the text.
 
 use hyper::http::uri::Authority;
+use meridian_api::ttl;
+use meridian_core::expiry::TTL_MS_MAX;
 use meridian_core::name::ShardCount;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -60,6 +62,11 @@ pub(super) fn bytes_min_1(text: &str) -> Option<u64> {
 pub(super) fn hours(text: &str) -> Option<Duration> {
     let hours = text.parse().ok().filter(|hours| (1..=HOURS_LIMIT).contains(hours));
     hours.map(|hours: u64| Duration::from_secs(hours * 60 * 60))
+}
+
+/// Parses a number with a unit, in the range of a time to live.
+pub(super) fn duration(text: &str) -> Option<Duration> {
+    ttl::parse(text).filter(|time| (1..=u128::from(TTL_MS_MAX)).contains(&time.as_millis()))
 }
 
 pub(super) fn memory_min_1(text: &str) -> Option<usize> {

@@ -72,6 +72,16 @@ fn the_command_line_overrides_variables_and_variables_override_the_file() {
 }
 
 #[test]
+fn the_expiry_grace_is_a_time_with_a_unit() {
+    assert_eq!(config(&[], &[]).expiry_grace, Duration::from_secs(24 * 60 * 60));
+    assert_eq!(config(&["--expiry-grace", "90s"], &[]).expiry_grace, Duration::from_secs(90));
+    for wrong in ["24", "0s", "1.5h", "36501d", ""] {
+        let words = error(&["--expiry-grace", wrong], &[]);
+        assert!(words.contains("--expiry-grace") && words.contains("like 24h"), "{words}");
+    }
+}
+
+#[test]
 fn a_variable_can_name_the_config_file() {
     let (_dir, path) = file("name = \"one\"\n");
     let (_other_dir, other) = file("name = \"two\"\n");

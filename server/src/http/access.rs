@@ -49,10 +49,15 @@ impl KvRequest {
     /// Takes the expiry time that the operations in a body name.
     ///
     /// # Errors
-    /// 400 if the parameter `ttl` names one too.
+    /// 400 if the parameter `ttl` or `initial_ttl` names one too.
     pub(super) fn set_lifetime(&mut self, named: Lifetime) -> Result<(), ApiError> {
         self.lifetime = match (self.lifetime, named) {
             (lifetime, Lifetime::Usual) | (Lifetime::Usual, lifetime) => lifetime,
+            (Lifetime::Keep(_), _) => {
+                return Err(invalid(
+                    "use the parameter `initial_ttl`, or the operation `expire` or `persist`",
+                ));
+            }
             _ => return Err(invalid("use the parameter `ttl`, or the operation `expire` or `persist`")),
         };
         Ok(())

@@ -167,7 +167,7 @@ pub(super) fn parse(body: &[u8]) -> Result<Policy, ApiError> {
 fn default_ttl(text: &str) -> Result<Ttl, ApiError> {
     let text: String =
         serde_json::from_str(text).map_err(|_| invalid("`ttl` must be a string, like \"30m\""))?;
-    time_to_live(&text).map_err(invalid)
+    time_to_live("ttl", &text).map_err(invalid)
 }
 
 fn defaults(text: &str) -> Result<Vec<(&'static str, Type)>, ApiError> {

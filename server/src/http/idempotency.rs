@@ -67,6 +67,10 @@ fn hash(parts: &Parts, body: &[u8]) -> u32 {
     }
     add(parts.headers.get(CONTENT_TYPE).map(|value| value.as_bytes()).unwrap_or_default());
     add(body);
+    // Receipts store the hash, so it must stay the same for requests without this parameter.
+    if let Some(initial_ttl) = parameters::get(parts.uri.query(), "initial_ttl") {
+        add(&initial_ttl);
+    }
     hasher.digest() as u32
 }
 

@@ -101,7 +101,7 @@ fn new_lifetime(op: &JsonOperation<'_>) -> Result<Option<Lifetime>, ApiError> {
     }
     check_fields(op, if op.op == "expire" { &["ttl"] } else { &[] })?;
     match &op.ttl {
-        Some(ttl) => Ok(Some(Lifetime::Ttl(time_to_live(ttl).map_err(|error| invalid(&error))?))),
+        Some(ttl) => Ok(Some(Lifetime::Ttl(time_to_live("ttl", ttl).map_err(|error| invalid(&error))?))),
         None if op.op == "expire" => Err(invalid("`expire` requires `ttl`, for example \"30m\"")),
         None => Ok(Some(Lifetime::Unlimited)),
     }

@@ -5,7 +5,7 @@ use super::answer::ApiError;
 use meridian_api::error::Code;
 use meridian_api::kv::from_key64;
 use meridian_api::ttl;
-use meridian_core::expiry::Ttl;
+use meridian_core::expiry::{Lifetime, Ttl};
 use percent_encoding::percent_decode;
 use std::time::Duration;
 
@@ -121,12 +121,21 @@ impl Parameters {
         limit.map(Some).ok_or_else(|| invalid(format!("`limit` must be a number from 1 to {LIMIT_MAX}")))
     }
 
-    /// Returns the parameter `ttl`: the time to live of a key.
+    /// Returns the lifetime that the parameter `ttl` or `initial_ttl` gives to a key.
     ///
     /// # Errors
-    /// 400 if it is not valid.
-    pub(super) fn ttl(&mut self) -> Result<Option<Ttl>, ApiError> {
-        self.text("ttl")?.map(|text| time_to_live(&text).map_err(invalid)).transpose()
+    /// 400 if both are given, or one is not valid.
+    pub(super) fn lifetime(&mut self) -> Result<Lifetime, ApiError> {
+        match (self.ttl("ttl")?, self.ttl("initial_ttl")?) {
+            (None, None) => Ok(Lifetime::Usual),
+            (Some(ttl), None) => Ok(Lifetime::Ttl(ttl)),
+            (None, Some(initial)) => Ok(Lifetime::Keep(Some(initial))),
+            (Some(_), Some(_)) => Err(invalid("use `ttl` or `initial_ttl`, not both".to_owned())),
+        }
+    }
+
+    fn ttl(&mut self, name: &str) -> Result<Option<Ttl>, ApiError> {
+        self.text(name)?.map(|text| time_to_live(name, &text).map_err(invalid)).transpose()
     }
 
     /// Returns a duration, like `500ms`.
@@ -147,14 +156,14 @@ pub(super) fn get(query: Option<&str>, name: &str) -> Option<Vec<u8>> {
     pairs(query).find(|(found, _)| found == name.as_bytes()).map(|(_, value)| value)
 }
 
-/// Parses a time to live.
+/// Parses the time to live in the parameter or field `name`.
 ///
 /// # Errors
 /// A description of what is allowed.
-pub(super) fn time_to_live(text: &str) -> Result<Ttl, String> {
+pub(super) fn time_to_live(name: &str, text: &str) -> Result<Ttl, String> {
     let ms = ttl::parse(text).and_then(|ttl| u64::try_from(ttl.as_millis()).ok());
     ms.and_then(Ttl::from_ms).ok_or_else(|| {
-        format!("invalid `ttl`: use 1ms to 36500d, like 30m, with one of the units ms, s, m, h and d; got {text:?}")
+        format!("invalid `{name}`: use 1ms to 36500d, like 30m, with one of the units ms, s, m, h and d; got {text:?}")
     })
 }
 

@@ -32,6 +32,7 @@ pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: u64) -> node::
         repair_bytes_per_s: config.repair_bytes_per_second,
         move_bytes_per_s: config.move_bytes_per_second,
         scrub_interval_ms: config.scrub_interval.as_millis() as u64,
+        expiry_grace_ms: config.expiry_grace.as_millis() as u64,
         ..node::Config::default()
     }
 }

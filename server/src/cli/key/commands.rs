@@ -48,6 +48,7 @@ fn put() -> Command {
             overwrite.help("Replace all values of a `multi`, also those that no --context covers").conflicts_with("path"),
             context(),
             ttl(),
+            initial_ttl(),
         ])
         .after_help(
             "With --path the value is stored as a string. Use --content-type application/json to store JSON.\n\n\
@@ -92,12 +93,13 @@ fn inc() -> Command {
     let by =
         Arg::new("BY").help("Number to add; may be negative [default: 1]").value_parser(value_parser!(i64));
     verb("inc", "Adds to a counter and prints its new value")
-        .args([by.allow_negative_numbers(true), ttl()])
+        .args([by.allow_negative_numbers(true), ttl(), initial_ttl()])
         .after_help(
             "Examples:\n  \
          meridian inc stats/home\n  \
          meridian inc stats/home 5\n  \
          meridian inc stats/home -5\n  \
+         meridian inc limits/ada --initial-ttl 1m\n  \
          meridian inc users/43 --path /visits",
         )
 }
@@ -113,7 +115,7 @@ fn reset() -> Command {
 fn observe() -> Command {
     let number = Arg::new("NUMBER").required(true).help("An integer").value_parser(value_parser!(i64));
     verb("observe", "Records a number; the key keeps the highest one, or the lowest with --type min")
-        .args([number.allow_negative_numbers(true), ttl()])
+        .args([number.allow_negative_numbers(true), ttl(), initial_ttl()])
         .after_help(
             "A new key becomes a `max`, unless --type or the policy of the bucket says `min`.\n\n\
              Examples:\n  \
@@ -126,7 +128,7 @@ fn observe() -> Command {
 // -- sets and flags -------------------------------------------------------------------------------
 
 fn add() -> Command {
-    verb("add", "Adds members to a set").args([some_members(), ttl()]).after_help(
+    verb("add", "Adds members to a set").args([some_members(), ttl(), initial_ttl()]).after_help(
         "Examples:\n  \
          meridian add users/42/tags opera jazz\n  \
          meridian add users/43 opera --path /tags\n  \
@@ -152,7 +154,7 @@ fn clear() -> Command {
 }
 
 fn enable() -> Command {
-    verb("enable", "Sets a flag to true").arg(ttl()).after_help(
+    verb("enable", "Sets a flag to true").args([ttl(), initial_ttl()]).after_help(
         "Examples:\n  \
          meridian enable users/42/newsletter\n  \
          meridian enable users/43 --path /newsletter",
@@ -223,6 +225,12 @@ fn consistency() -> Arg {
 fn ttl() -> Arg {
     let help = "Time after which the key expires, like 500ms, 30s, 30m, 12h or 7d";
     Arg::new("ttl").long("ttl").value_name("TTL").help(help).value_parser(time_to_live)
+}
+
+fn initial_ttl() -> Arg {
+    let help = "Like --ttl if this write creates the key; otherwise the key keeps its time";
+    let initial = Arg::new("initial_ttl").long("initial-ttl").value_name("TTL").help(help);
+    initial.value_parser(time_to_live).conflicts_with("ttl")
 }
 
 fn key() -> Arg {

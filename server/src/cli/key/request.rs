@@ -57,7 +57,8 @@ struct KeyOptions {
     kind: Option<String>,
     field: Option<FieldArg>,
     context: Option<String>,
-    ttl: Option<Duration>,
+    /// The time to live, with its parameter.
+    ttl: Option<(&'static str, Duration)>,
     /// Parameters that set the consistency level.
     level: Vec<(&'static str, String)>,
 }
@@ -77,7 +78,7 @@ pub(super) fn call(name: &str, matches: &ArgMatches, input: &mut dyn Read) -> Re
         kind: one(matches, "type"),
         field: one(matches, "path"),
         context: one(matches, "context"),
-        ttl: one(matches, "ttl"),
+        ttl: ["ttl", "initial_ttl"].into_iter().find_map(|name| Some((name, one(matches, name)?))),
         level,
     };
     let has_field = options.field.is_some();
@@ -122,7 +123,7 @@ impl KeyOptions {
 
     /// Adds the time to live to the path of a write.
     fn with_ttl(&self, path: String) -> String {
-        self.ttl.iter().fold(path, |path, ttl| kv::with_parameter(&path, "ttl", &ttl::format(*ttl)))
+        self.ttl.iter().fold(path, |path, (name, ttl)| kv::with_parameter(&path, name, &ttl::format(*ttl)))
     }
 
     fn get(&self, matches: &ArgMatches) -> Request {

@@ -23,7 +23,6 @@ use hyper::http::request::Parts;
 use meridian_api::error::Code;
 use meridian_api::kv::KEY64;
 use meridian_core::context::Context;
-use meridian_core::expiry::Lifetime;
 use meridian_core::name::{Bucket, Key};
 use meridian_core::replica::write::Write;
 use std::time::Instant;
@@ -99,7 +98,7 @@ pub(super) fn kv_request(
         named: parameters.text("type")?.map(|name| names::key_type(&name)).transpose()?,
         context: None,
         overwrites: parameters.flag("overwrite")?,
-        lifetime: parameters.ttl()?.map_or(Lifetime::Usual, Lifetime::Ttl),
+        lifetime: parameters.lifetime()?,
         keyed: None,
     })
 }
@@ -133,8 +132,8 @@ pub(super) fn parameters_of(method: &Method) -> Result<&'static [&'static str], 
             "limit",
             "cursor",
         ]),
-        Method::PUT => Ok(&["type", KEY64, "consistency", "timeout", "overwrite", "ttl"]),
-        Method::POST => Ok(&["type", KEY64, "consistency", "timeout", "overwrite", "ttl"]),
+        Method::PUT => Ok(&["type", KEY64, "consistency", "timeout", "overwrite", "ttl", "initial_ttl"]),
+        Method::POST => Ok(&["type", KEY64, "consistency", "timeout", "overwrite", "ttl", "initial_ttl"]),
         Method::DELETE => Ok(&["type", KEY64, "consistency", "timeout"]),
         Method::PATCH => Err(ApiError::new(Code::NotAvailable, "PATCH is not supported in this version")),
         _ => Err(ApiError::method("GET, HEAD, PUT, POST, DELETE")),
