@@ -22,7 +22,7 @@ const MUTATIONS: u64 = 50_000;
 
 /// For each encoded type, a target that decodes it. A type that is only a part of others has the
 /// target of one of these.
-const TYPES: [(&str, &str); 48] = [
+const TYPES: [(&str, &str); 50] = [
     ("()", "small-values"),
     ("RepairResponse", "answer"),
     ("RepairRequest", "ask"),
@@ -70,11 +70,13 @@ const TYPES: [(&str, &str); 48] = [
     ("SlotSeen", "slot-seen"),
     ("SlotEntry", "inspection"),
     ("Type", "small-values"),
+    ("Version", "row-version"),
+    ("VersionNotice", "message-version"),
     ("VersionVector", "version-vector"),
 ];
 
 /// For each kind of row, the constant in the row's key and the target.
-const KINDS_OF_ROWS: [(&str, &str); 21] = [
+const KINDS_OF_ROWS: [(&str, &str); 22] = [
     ("DOUBLE_KIND", "row-double"),
     ("FIELD_DOUBLE_KIND", "row-field-double"),
     ("FIELD_HEAD_KIND", "row-field-head"),
@@ -94,6 +96,7 @@ const KINDS_OF_ROWS: [(&str, &str); 21] = [
     ("META_STATUS", "row-status"),
     ("META_LOG_RANGE", "row-log-range"),
     ("META_TREE", "row-tree"),
+    ("META_VERSION", "row-version"),
     ("SLOT_KIND", "row-slot"),
     ("STAGED", "row-staged"),
 ];
@@ -168,8 +171,9 @@ fn the_samples_have_every_variant() {
         Message::Ask { .. } => 7,
         Message::Answer { .. } => 8,
         Message::Coordinator(_) => 9,
+        Message::Version(_) => 10,
     };
-    check_all(&samples::messages(), message, 10);
+    check_all(&samples::messages(), message, 11);
     let ask = |ask: &RepairRequest| match ask {
         RepairRequest::Open { .. } => 0,
         RepairRequest::Walk { .. } => 1,

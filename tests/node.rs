@@ -13,7 +13,7 @@ use meridian_core::path::Path;
 use meridian_core::range_tombstones::RANGE_TOMBSTONES_MAX;
 use meridian_core::replica::read::{Part, ReadRequest};
 use meridian_core::replica::write::Write;
-use meridian_core::rows::FORMAT;
+use meridian_core::rows::{FORMAT, FORMAT_PREVIOUS};
 use meridian_core::storage::{Batch, Disk, DiskSnapshot, Read, Space, Storage, StorageError, Visit};
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::register::SIBLINGS_MAX;
@@ -39,13 +39,13 @@ type IsExpected = fn(&OpenError) -> bool;
 fn a_disk_that_lacks_a_part_of_the_data_is_refused() {
     let cases: [(&str, Damage, IsExpected); 7] = [
         (
-            "a newer format",
-            |lab| put_meta(lab, 1, &[FORMAT as u8 + 1, 1]),
+            "a newer format, with a longer row",
+            |lab| put_meta(lab, 1, &[FORMAT as u8 + 1, 1, 7]),
             |error| matches!(error, OpenError::FormatUnknown { .. }),
         ),
         (
             "an older format",
-            |lab| put_meta(lab, 1, &[FORMAT as u8 - 1, 1]),
+            |lab| put_meta(lab, 1, &[FORMAT_PREVIOUS as u8 - 1, 1]),
             |error| matches!(error, OpenError::FormatUnknown { .. }),
         ),
         (

@@ -143,7 +143,7 @@ impl Bootstrap {
                 tracing::error!("cannot recover deltas from {path}: {error:#}. The next start tries again");
             }
         }
-        self.app.peers.end_bootstrap();
+        self.app.peers.end_bootstrap().await;
         tracing::info!("the node has all data of its peers, and now answers requests");
         Ok(())
     }

@@ -77,7 +77,7 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     let mut data_dir = DataDir::open(&config.data_dir, &config.name)?;
     check_role(config, &data_dir)?;
     data_dir.enter(bundle.cluster.id)?;
-    let core = core_config(config, &bundle, data_dir.disk_number()?);
+    let core = core_config(config, &bundle, data_dir.disk_number()?, knows_peers(config, &data_dir)?);
     let run = driver::draw_origin(bundle.node())?;
     let (rocks, node) = open(config, &mut data_dir, &core, run)?;
     let damaged_dbs = match config.role {
@@ -359,7 +359,10 @@ impl Supervisor {
     ) -> anyhow::Result<StopReason> {
         let App { state, peers, .. } = &*self.app;
         if !joins && damaged_dbs.is_empty() {
-            peers.end_bootstrap();
+            tokio::select! {
+                () = peers.end_bootstrap() => {}
+                () = ended.notified() => return Ok(StopReason::Failure),
+            }
         }
         let http = start_http(&self.app)?;
         let bootstrap = Bootstrap {

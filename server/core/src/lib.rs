@@ -18,6 +18,7 @@ pub mod hlc;
 pub mod expiry;
 pub mod codec;
 pub mod idempotency;
+pub mod version;
 pub mod path;
 pub mod version_vector;
 pub mod cell;

@@ -11,6 +11,7 @@
 //! | 6 | `Ask` | a receiver's request in a repair | `Answer`; none to `Close` |
 //! | 7 | `Answer` | a source's answer in a repair | the next `Ask` |
 //! | 8 | `Coordinator` | the cluster map, a proposal to change it, or a message between voters | see the module `coordinator` |
+//! | 9 | `Version` | the version of the sender's data, and whether it agrees to the switch | none |
 
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::coordinator::CoordinatorMessage;
@@ -19,6 +20,7 @@ use crate::delta_log::Rest;
 use crate::id::{OriginId, ShardId};
 use crate::idempotency::KeyTimes;
 use crate::repair::{RepairRequest, RepairResponse};
+use crate::version::VersionNotice;
 use crate::version_vector::VersionVector;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -85,6 +87,8 @@ pub enum Message {
     },
     /// A message of the coordinator. It belongs to no shard.
     Coordinator(Box<CoordinatorMessage>),
+    /// The version of the sender. A peer of the previous release must not get it.
+    Version(VersionNotice),
 }
 
 /// The id of a poll.
@@ -168,7 +172,7 @@ impl Message {
             | Message::Missing { shard, .. }
             | Message::Ask { shard, .. }
             | Message::Answer { shard, .. } => Some(*shard),
-            Message::Poll { .. } | Message::Report(_) | Message::Coordinator(_) => None,
+            Message::Poll { .. } | Message::Report(_) | Message::Coordinator(_) | Message::Version(_) => None,
         }
     }
 
@@ -186,6 +190,7 @@ const REPORT: u8 = 5;
 const ASK: u8 = 6;
 const ANSWER: u8 = 7;
 const COORDINATOR: u8 = 8;
+const VERSION: u8 = 9;
 /// Minimum number of bytes of an encoded [`ReplicaReport`].
 const REPLICA_REPORT_BYTES_MIN: usize = 4;
 
@@ -242,6 +247,10 @@ impl Encode for Message {
                 id.encode(out);
                 answer.encode(out);
             }
+            Message::Version(notice) => {
+                out.push(VERSION);
+                notice.encode(out);
+            }
             Message::Coordinator(message) => {
                 out.push(COORDINATOR);
                 message.encode(out);
@@ -256,6 +265,7 @@ impl Encode for Message {
                 return Ok(Message::Poll { id: PollId::decode(input)?, scope: PollScope::decode(input)? });
             }
             REPORT => return Report::decode(input).map(Message::Report),
+            VERSION => return VersionNotice::decode(input).map(Message::Version),
             COORDINATOR => {
                 let message = CoordinatorMessage::decode(input)?;
                 return Ok(Message::Coordinator(Box::new(message)));

@@ -56,6 +56,8 @@ pub struct Config {
     pub role: Role,
     /// Directory with the node's certificate. Without it, one of the development authority is used.
     pub tls_dir: Option<PathBuf>,
+    /// Keeps the cluster at the version of the previous release.
+    pub holds_version: bool,
     /// Allows clients to cut links between nodes.
     pub faults: bool,
     /// Allows an HTTP address that other machines can reach.
@@ -347,6 +349,7 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         join: option(given, "join").parse(parse::host_and_port)?,
         role: if one(given, "gateway", parse::parsed)? { Role::Gateway } else { Role::Data },
         tls_dir: maybe(given, "tls-dir", parse::directory)?,
+        holds_version: one(given, "hold-version", parse::parsed)?,
         faults: one(given, "faults", parse::parsed)?,
         allow_unauthenticated_http: one(given, "allow-unauthenticated-http", parse::parsed)?,
         http_cors_origins: option(given, "http-cors-origins").parse(parse::origin)?,

@@ -70,7 +70,7 @@ pub const LABEL: &str = "1 to 63 characters of a-z 0-9 -, not starting with -";
 const MILLISECONDS: &str = "milliseconds from 1 to 3600000";
 
 /// All options of a node, in the order of the help.
-pub(super) const OPTIONS: [OptionSpec; 30] = [
+pub(super) const OPTIONS: [OptionSpec; 31] = [
     OptionSpec::new("data-dir", "DIR", Kind::Text, None)
         .describe("Directory for the node's data; created if it does not exist", "a directory"),
     OptionSpec::new("name", "NAME", Kind::Text, Some("n1"))
@@ -96,6 +96,10 @@ pub(super) const OPTIONS: [OptionSpec; 30] = [
     OptionSpec::new("tls-dir", "DIR", Kind::Text, None).describe(
         "Directory made by `meridian tls issue` for this node; required beyond one machine",
         "a directory",
+    ),
+    OptionSpec::new("hold-version", "BOOL", Kind::Switch, Some("false")).describe(
+        "Keep the cluster from switching to the new data format, so that the previous release can be put back",
+        "true or false",
     ),
     OptionSpec::new("faults", "BOOL", Kind::Switch, Some("false")).describe(
         "Allow PUT /v1/dev/links to cut links between nodes, for tests; loopback only",

@@ -46,8 +46,10 @@ use uuid::Uuid;
 
 /// File with the administration token.
 pub const ADMIN_TOKEN: &str = "admin.token";
-/// Number of the directory layout that this version reads and writes.
-const FORMAT: u32 = 1;
+/// Number of the directory layout after the version switch. The previous release refuses it.
+const FORMAT: u32 = 2;
+/// Number of the directory layout until the version switch.
+const FORMAT_PREVIOUS: u32 = 1;
 const JOINING: &str = "JOINING";
 /// Names that may exist in a directory without a `FORMAT`: files of another or an interrupted first
 /// start, and a directory that some file systems create.
@@ -81,7 +83,7 @@ impl DataDir {
         let lock = lock(path)?;
         if new && !exists(&path.join("FORMAT"))? {
             write_new(path, "NODE", name.as_bytes(), 0o644)?;
-            write_new(path, "FORMAT", FORMAT.to_string().as_bytes(), 0o644)?;
+            write_new(path, "FORMAT", FORMAT_PREVIOUS.to_string().as_bytes(), 0o644)?;
         }
         check_format(path)?;
         check_name(path, name)?;
@@ -153,6 +155,18 @@ impl DataDir {
     /// The disk failed.
     pub fn damaged_dbs(&self) -> Result<Vec<DamagedDb>, DataDirError> {
         damaged_db::list(&self.path)
+    }
+
+    /// Makes earlier releases refuse the directory. Must be called before the first write that they
+    /// cannot read. A second call changes nothing.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn raise_format(&self) -> Result<(), DataDirError> {
+        if check_format(&self.path)? == FORMAT {
+            return Ok(());
+        }
+        write_new(&self.path, "FORMAT", FORMAT.to_string().as_bytes(), 0o644)
     }
 
     /// Binds the directory to a cluster, unless it belongs to one already.
@@ -350,11 +364,11 @@ fn lock(path: &Path) -> Result<File, DataDirError> {
     }
 }
 
-fn check_format(path: &Path) -> Result<(), DataDirError> {
+fn check_format(path: &Path) -> Result<u32, DataDirError> {
     let text = read_text(path, "FORMAT")?;
     let found: u32 = text.parse().map_err(|_| unreadable(path, "FORMAT", "not a number"))?;
     match found {
-        FORMAT => Ok(()),
+        FORMAT_PREVIOUS | FORMAT => Ok(found),
         _ if found > FORMAT => Err(DataDirError::TooNew { path: path.to_owned(), found, known: FORMAT }),
         _ => Err(unreadable(path, "FORMAT", "no version has used this number")),
     }

@@ -31,6 +31,7 @@ use meridian_core::message::Message;
 use meridian_core::node::{Config, Input, Node, Now, Operation, Output, Request};
 use meridian_core::path::Path;
 use meridian_core::replica::write::Write;
+use meridian_core::rows::FORMAT;
 use meridian_core::storage::StorageError;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::sync::Arc;
@@ -63,7 +64,7 @@ const POLL_INTERVAL: Duration = Duration::from_micros(100);
 
 /// The driver's and the committer's threads.
 pub struct Threads {
-    driver: JoinHandle<Result<(), StorageError>>,
+    driver: JoinHandle<anyhow::Result<()>>,
     committer: JoinHandle<anyhow::Result<()>>,
 }
 
@@ -94,6 +95,9 @@ pub fn start(
     on_end: impl Fn() + Clone + Send + 'static,
 ) -> anyhow::Result<(NodeHandle, Threads)> {
     let first = node.end_turn();
+    if node.is_switched() {
+        data_dir.raise_format()?;
+    }
     rocks.write_batch(&first.batch)?;
     rocks.sync_wal()?;
     data_dir.record_synced(rocks.version()).context("cannot write the file SYNCED")?;
@@ -110,7 +114,7 @@ pub fn start(
     let (written, turns) = sync_channel(committer::TURNS_MAX);
     let committer = Committer {
         rocks: rocks.clone(),
-        data_dir,
+        data_dir: data_dir.clone(),
         published: published.clone(),
         news: handle.news.clone(),
         syncs_since_ms: handle.syncs_since_ms.clone(),
@@ -122,6 +126,7 @@ pub fn start(
         node,
         has_room: handle.has_room.clone(),
         had_room: true,
+        data_dir,
         rocks: rocks.clone(),
         replicas,
         membership,
@@ -190,6 +195,7 @@ struct Driver {
     has_room: Arc<AtomicBool>,
     /// The value of `has_room` that the node knows.
     had_room: bool,
+    data_dir: Arc<DataDir>,
     rocks: Rocks,
     replicas: ReplicaTable,
     membership: Arc<Membership>,
@@ -209,7 +215,7 @@ struct Driver {
 }
 
 impl Driver {
-    fn run(mut self, mut queue: mpsc::Receiver<QueueItem>) -> Result<(), StorageError> {
+    fn run(mut self, mut queue: mpsc::Receiver<QueueItem>) -> anyhow::Result<()> {
         let mut waiting = Vec::new();
         while let Some(first) = self.next(&mut queue) {
             let began = Instant::now();
@@ -316,8 +322,14 @@ impl Driver {
     }
 
     /// Ends the turn, writes its batch without a sync, and matches its replies with their requests.
-    fn write(&mut self, waiting: &mut Vec<PendingReply>) -> Result<WrittenTurn, StorageError> {
+    fn write(&mut self, waiting: &mut Vec<PendingReply>) -> anyhow::Result<WrittenTurn> {
         let turn = self.node.end_turn();
+        if self.node.is_switched() && !self.membership.version().is_switched() {
+            self.data_dir.raise_format()?;
+            tracing::info!(
+                "switched to data format {FORMAT}: earlier releases refuse this directory from now on"
+            );
+        }
         self.membership.update(&self.node);
         if !waiting.is_empty() {
             self.metrics.turns.increment(1);

@@ -5,11 +5,12 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use meridian_core::coordinator::{ClusterError, ClusterMap};
 use meridian_core::id::{NodeId, RequestId, ShardId};
 use meridian_core::node::{Freshness, Level, Node, Waited};
+use meridian_core::version::{Version, VersionNotice};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 /// The answer to a command: the epoch of a map that shows its effect.
 pub type CommandAnswer = Result<u64, ClusterError>;
@@ -27,6 +28,12 @@ pub struct Membership {
     new_copies: ArcSwap<BTreeSet<ShardId>>,
     /// True while nobody has logged the newest rivals.
     has_new_rivals: AtomicBool,
+    /// The version of this node; `None` before the node has started.
+    notice: ArcSwapOption<VersionNotice>,
+    /// The nodes for which the version switch waits.
+    switch_waits_for: ArcSwap<BTreeSet<NodeId>>,
+    /// True until the core knows that it has met its cluster.
+    is_joining: watch::Sender<bool>,
     freshness: ArcSwap<Freshness>,
     catch_up: Mutex<Option<CatchUp>>,
     commands: Answers<CommandAnswer>,
@@ -86,6 +93,26 @@ impl Membership {
     /// Returns the connected peers in other clusters that do not become one with this cluster.
     pub fn rivals(&self) -> Arc<Vec<NodeId>> {
         self.rivals.load_full()
+    }
+
+    /// Returns what this node tells its peers about its version.
+    pub fn version_notice(&self) -> VersionNotice {
+        *self.notice.load().as_deref().expect("the driver sets the version before it returns a handle")
+    }
+
+    /// Returns the version of this node's data.
+    pub fn version(&self) -> Version {
+        self.version_notice().version
+    }
+
+    /// Returns the nodes for which the version switch waits; none after the switch.
+    pub fn switch_waits_for(&self) -> Arc<BTreeSet<NodeId>> {
+        self.switch_waits_for.load_full()
+    }
+
+    /// Waits until the core knows that it has met its cluster.
+    pub(crate) async fn joined(&self) {
+        self.is_joining.subscribe().wait_for(|is_joining| !is_joining).await.expect("`self` has the sender");
     }
 
     /// Returns true once after each change of the rivals.
@@ -185,8 +212,18 @@ impl Membership {
         self.map.store(Some(Arc::new(map)));
     }
 
-    /// Takes what the node knows about the coordinator and about other clusters.
+    /// Takes what the node knows about the coordinator, other clusters and versions.
     pub(crate) fn update(&self, node: &Node) {
+        if self.notice.load().as_deref() != Some(&node.version_notice()) {
+            self.notice.store(Some(Arc::new(node.version_notice())));
+        }
+        let waits_for = if node.is_switched() { BTreeSet::new() } else { node.switch_waits_for() };
+        if **self.switch_waits_for.load() != waits_for {
+            self.switch_waits_for.store(Arc::new(waits_for));
+        }
+        if *self.is_joining.borrow() != node.is_joining() {
+            self.is_joining.send_replace(node.is_joining());
+        }
         if self.coordinator() != node.leader() {
             self.coordinator.store(node.leader().map(Arc::new));
         }

@@ -74,7 +74,7 @@ impl Outbox {
     pub fn send(&self, messages: impl IntoIterator<Item = (NodeId, Message)>) {
         let queues = lock(&self.queues);
         for (to, message) in messages {
-            let is_data = !matches!(message, Message::Coordinator(_));
+            let is_data = !matches!(message, Message::Coordinator(_) | Message::Version(_));
             let queue =
                 queues.get(&to).map(|queues| if is_data { &queues.data } else { &queues.coordinator });
             match queue.map(|queue| queue.push(message)) {
@@ -127,7 +127,7 @@ fn footprint(message: &Message) -> usize {
     let deltas = match message {
         Message::Fresh { deltas, .. } | Message::Missing { deltas, .. } => deltas.as_slice(),
         Message::Pull { have, .. } => return size_of::<Message>() + vector_bytes(have),
-        Message::Poll { .. } => return size_of::<Message>(),
+        Message::Poll { .. } | Message::Version(_) => return size_of::<Message>(),
         Message::Report(report) => {
             let replicas = report.replicas.iter();
             let bytes = replicas.map(|replica| size_of::<ReplicaReport>() + vector_bytes(&replica.vector));

@@ -1,7 +1,7 @@
 //! Decoders of peers' data, for tests and fuzzers.
 
 use super::frame::{self, FRAME_BYTES_MAX};
-use super::hello::Handshake;
+use super::hello::{Greeting, Handshake};
 use super::members::{MEMBERS_MAX, Member, Members};
 use super::{inspect, link};
 use crate::decoder::Decoder;
@@ -10,6 +10,7 @@ use crate::node::published::ReplicaSummary;
 use meridian_api::cluster::Role;
 use meridian_core::id::{Dot, OriginId};
 use meridian_core::name::{Bucket, Key};
+use meridian_core::version::{Version, VersionNotice};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use uuid::Uuid;
@@ -77,13 +78,15 @@ fn some_frames() -> Vec<Vec<u8>> {
 /// A hello is accepted only from its sender, and in the same cluster.
 fn hello(bytes: &[u8]) -> bool {
     let peer = member("n2", 1).node();
-    let Ok((member, _run)) = handshake().check(peer, bytes) else { return false };
+    let Ok(Greeting { member, .. }) = handshake().check(peer, bytes, Version::Previous) else { return false };
     assert!(member.node() == peer && member.name == "n2" && member.is_valid(&cluster()));
     true
 }
 
 fn some_hellos() -> Vec<Vec<u8>> {
-    [1, u64::MAX].map(|version| handshake().hello(&member("n2", version))).into()
+    [1, u64::MAX]
+        .map(|version| handshake().hello(&member("n2", version), VersionNotice::PREVIOUS_RELEASE))
+        .into()
 }
 
 /// A member list stays within its limit and has only valid members. A node's own entry always wins.

@@ -1,10 +1,11 @@
 //! Connecting to peers: dialling, accepting, and the handshake.
 
-use super::hello::{CloseReason, HELLO_BYTES_MAX};
+use super::hello::{CloseReason, Greeting, HELLO_BYTES_MAX};
 use super::table::Link;
 use super::{Member, PeersState, frame, link};
 use crate::node::clock;
-use meridian_core::id::{NodeId, OriginId};
+use meridian_core::id::NodeId;
+use meridian_core::message::Message;
 use meridian_core::node::Input;
 use quinn::{Connection, ConnectionError, Incoming};
 use rustls::pki_types::CertificateDer;
@@ -133,20 +134,34 @@ impl PeersState {
             return Err(HandshakeError::Refused(reason));
         }
         let closed = |error| connection.close_reason().map_or(error, HandshakeError::Connection);
-        let (member, run) = answer.map_err(closed)?;
-        self.use_connection(connection, member, run, self.own)
+        let greeting = answer.map_err(closed)?;
+        self.use_connection(connection, greeting, self.own)
     }
 
     async fn exchange_hellos(
         &self,
         connection: &Connection,
         peer: NodeId,
-    ) -> Result<(Member, OriginId), HandshakeError> {
-        let own = self.table().members.own().clone();
+    ) -> Result<Greeting, HandshakeError> {
         let (mut send, mut receive) = connection.open_bi().await?;
-        frame::write(&mut send, &self.handshake.hello(&own)).await?;
+        frame::write(&mut send, &self.hello()).await?;
         let answer = frame::read(&mut receive, HELLO_BYTES_MAX).await?;
-        self.handshake.check(peer, &answer).map_err(|reason| refuse(connection, reason))
+        self.check_hello(peer, &answer).map_err(|reason| self.refuse_and_log(connection, reason))
+    }
+
+    fn hello(&self) -> Vec<u8> {
+        self.handshake.hello(self.table().members.own(), self.node.membership().version_notice())
+    }
+
+    fn check_hello(&self, peer: NodeId, hello: &[u8]) -> Result<Greeting, CloseReason> {
+        let own = self.node.membership().version_notice();
+        let greeting = self.handshake.check(peer, hello, own.version)?;
+        if own.refuses(greeting.notice) {
+            // The peer may be a member that has lost its disk. The switch must not wait for it.
+            self.node.try_send(Input::Message { from: peer, message: Message::Version(greeting.notice) });
+            return Err(CloseReason::OtherVersion);
+        }
+        Ok(greeting)
     }
 
     /// Accepts the connection of a peer that has dialled, or refuses it.
@@ -169,17 +184,16 @@ impl PeersState {
         let peer = self.peer_of(&connection)?;
         let (mut send, mut receive) = connection.accept_bi().await?;
         let hello = frame::read(&mut receive, HELLO_BYTES_MAX).await?;
-        let (member, run) =
-            self.handshake.check(peer, &hello).map_err(|reason| self.refuse_and_log(&connection, reason))?;
+        let greeting =
+            self.check_hello(peer, &hello).map_err(|reason| self.refuse_and_log(&connection, reason))?;
         let admitted = if peer == self.own {
             Err(CloseReason::NameInUse)
         } else {
-            self.table().admits(peer, run, peer, &connection)
+            self.table().admits(peer, greeting.run, peer, &connection)
         };
         admitted.map_err(|reason| self.refuse_and_log(&connection, reason))?;
-        let own = self.table().members.own().clone();
-        frame::write(&mut send, &self.handshake.hello(&own)).await?;
-        self.use_connection(connection, member, run, peer)
+        frame::write(&mut send, &self.hello()).await?;
+        self.use_connection(connection, greeting, peer)
     }
 
     /// Refuses a peer, and logs a warning unless that is normal.
@@ -207,10 +221,11 @@ impl PeersState {
     fn use_connection(
         self: &Arc<Self>,
         connection: Connection,
-        member: Member,
-        run: OriginId,
+        greeting: Greeting,
         dialled_by: NodeId,
     ) -> Result<(), HandshakeError> {
+        let Greeting { member, run, build, notice } = greeting;
+        let protocol = build.protocol;
         let peer = member.node();
         let name = member.name.clone();
         let (guard, peer_is_up) = oneshot::channel();
@@ -219,19 +234,21 @@ impl PeersState {
             table.admits(peer, run, dialled_by, &connection).map_err(|reason| refuse(&connection, reason))?;
             // Requests are forwarded only to members whose role is known.
             self.merge_members(&mut table, std::slice::from_ref(&member));
-            let link = Link::new(connection.clone(), run, dialled_by);
+            let link = Link::new(connection.clone(), build, run, dialled_by);
             if let Some(old) = table.put(peer, link) {
                 old.close(CloseReason::Replaced.code(), CloseReason::Replaced.text().as_bytes());
             }
             let queues = self.outbox.open(peer);
             // The receiver lives as long as this runtime.
-            let _stopping = self.inputs.send((Input::PeerUp(peer), Some(guard)));
+            let _stopping = self.inputs.send((Input::PeerUp(peer), None));
+            let version = Input::Message { from: peer, message: Message::Version(notice) };
+            let _stopping = self.inputs.send((version, Some(guard)));
             queues
         };
         tracing::info!(peer = name, at = %connection.remote_address(), "connected");
         let members = self.table().members.all().to_vec();
         tokio::spawn(link::send_members(connection.clone(), members));
-        tokio::spawn(link::serve(self.clone(), peer, name, connection, queues, peer_is_up));
+        tokio::spawn(link::serve(self.clone(), peer, name, protocol, connection, queues, peer_is_up));
         Ok(())
     }
 

@@ -4,14 +4,18 @@
 
 use super::members::Member;
 use crate::identity::Cluster;
+use meridian_core::codec::Encode as _;
 use meridian_core::id::{NodeId, OriginId};
+use meridian_core::rows::FORMAT;
+use meridian_core::version::{Version, VersionNotice};
 use quinn::VarInt;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
-use std::ops::RangeInclusive;
 
-/// Versions of the protocol that this build supports.
-const VERSIONS: RangeInclusive<u16> = 2..=2;
+/// The newest version of the protocol.
+const PROTOCOL: u16 = 3;
+/// The protocol of the previous release. A node supports it until the version switch.
+pub(super) const PROTOCOL_PREVIOUS: u16 = 2;
 /// Maximum bytes of a hello. A longer one ends the connection.
 pub(super) const HELLO_BYTES_MAX: usize = 16 << 10;
 
@@ -28,6 +32,39 @@ pub(super) struct Hello {
     run: String,
     /// Entry of the sender in the member list.
     pub(super) member: Member,
+    /// Name of the sender's build. Protocol 2 has none.
+    build: Option<String>,
+    /// The sender's encoded [`VersionNotice`]. Protocol 2 has none.
+    notice: Option<Vec<u8>>,
+}
+
+/// The content of a valid hello.
+#[derive(Debug, PartialEq)]
+pub(super) struct Greeting {
+    pub(super) member: Member,
+    pub(super) run: OriginId,
+    pub(super) build: Build,
+    pub(super) notice: VersionNotice,
+}
+
+/// The program that a node runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Build {
+    /// Its version, with the newest data format that it reads. The previous release tells none.
+    pub name: Option<String>,
+    /// The newest version of the protocol that it has in common with this node.
+    pub protocol: u16,
+}
+
+impl Build {
+    pub(super) fn own() -> Build {
+        Build { name: Some(format!("{}+format.{FORMAT}", env!("CARGO_PKG_VERSION"))), protocol: PROTOCOL }
+    }
+}
+
+/// Returns the oldest version of the protocol that a node supports.
+pub(super) fn protocol_min(version: Version) -> u16 {
+    if version.is_switched() { PROTOCOL } else { PROTOCOL_PREVIOUS }
 }
 
 /// The reason why a connection is closed, which is sent to the other side. The numbers are part of
@@ -52,10 +89,12 @@ pub(super) enum CloseReason {
     Invalid = 8,
     /// The peer was silent for too long.
     Silent = 9,
+    /// The nodes belong to two clusters, of which only one has made the version switch.
+    OtherVersion = 11,
 }
 
 impl CloseReason {
-    pub(super) const ALL: [CloseReason; 9] = [
+    pub(super) const ALL: [CloseReason; 10] = [
         CloseReason::Stopping,
         CloseReason::Replaced,
         CloseReason::NameInUse,
@@ -65,6 +104,7 @@ impl CloseReason {
         CloseReason::OtherShards,
         CloseReason::Invalid,
         CloseReason::Silent,
+        CloseReason::OtherVersion,
     ];
 
     pub(super) fn code(self) -> VarInt {
@@ -78,11 +118,15 @@ impl CloseReason {
             CloseReason::Replaced => "replaced by another connection",
             CloseReason::NameInUse => "another process with this node's name is connected",
             CloseReason::OtherSecret => "different cluster secrets",
-            CloseReason::NoCommonVersion => "no common version of the protocol",
+            CloseReason::NoCommonVersion => "no common version of the protocol: upgrade the older node",
             CloseReason::OtherIdentity => "the certificate belongs to another node",
             CloseReason::OtherShards => "different numbers of shards",
             CloseReason::Invalid => "invalid data",
             CloseReason::Silent => "no packets for too long",
+            CloseReason::OtherVersion => {
+                "two clusters with different data formats: finish the upgrade of the older one, or start the new \
+                 node on an empty directory with --join"
+            }
         }
     }
 }
@@ -96,25 +140,28 @@ pub(super) struct Handshake {
 
 impl Handshake {
     /// Returns this node's hello.
-    pub(super) fn hello(&self, own: &Member) -> Vec<u8> {
+    pub(super) fn hello(&self, own: &Member, notice: VersionNotice) -> Vec<u8> {
         let hello = Hello {
-            versions: (*VERSIONS.start(), *VERSIONS.end()),
+            versions: (protocol_min(notice.version), PROTOCOL),
             proof: self.proof(own.node()).iter().map(|byte| format!("{byte:02x}")).collect(),
             shards: self.shards,
             run: format!("{:x}", self.run.0),
             member: own.clone(),
+            build: Build::own().name,
+            notice: Some(notice.to_bytes()),
         };
         serde_json::to_vec(&hello).expect("strings and numbers are serializable")
     }
 
-    /// Checks the hello of a peer, whose id is known from its certificate. Returns its member entry
-    /// and its run.
+    /// Checks the hello of a peer, whose id is known from its certificate. `own` is the version of
+    /// this node's data.
     ///
     /// # Errors
     /// The reason to close the connection.
-    pub(super) fn check(&self, peer: NodeId, bytes: &[u8]) -> Result<(Member, OriginId), CloseReason> {
+    pub(super) fn check(&self, peer: NodeId, bytes: &[u8], own: Version) -> Result<Greeting, CloseReason> {
         let hello: Hello = serde_json::from_slice(bytes).map_err(|_| CloseReason::Invalid)?;
-        if hello.versions.0 > *VERSIONS.end() || hello.versions.1 < *VERSIONS.start() {
+        let protocol = hello.versions.1.min(PROTOCOL);
+        if protocol < hello.versions.0.max(protocol_min(own)) {
             return Err(CloseReason::NoCommonVersion);
         }
         if hello.member.node() != peer || !hello.member.is_valid(&self.cluster) {
@@ -128,7 +175,13 @@ impl Handshake {
             return Err(CloseReason::OtherShards);
         }
         let run = u64::from_str_radix(&hello.run, 16).map_err(|_| CloseReason::Invalid)?;
-        Ok((hello.member, OriginId(run)))
+        let notice = if protocol == PROTOCOL_PREVIOUS {
+            VersionNotice::PREVIOUS_RELEASE
+        } else {
+            VersionNotice::from_bytes(&hello.notice.unwrap_or_default()).map_err(|_| CloseReason::Invalid)?
+        };
+        let build = Build { name: hello.build, protocol };
+        Ok(Greeting { member: hello.member, run: OriginId(run), build, notice })
     }
 
     fn proof(&self, node: NodeId) -> Vec<u8> {
@@ -143,7 +196,15 @@ impl Handshake {
 mod tests {
     use super::*;
     use meridian_api::cluster::Role;
+    use meridian_core::version::Switch;
     use uuid::Uuid;
+
+    const BEFORE: Version = Version::Previous;
+    const AFTER: Version = Version::Switched(Switch::FROM_START);
+
+    fn notice(version: Version) -> VersionNotice {
+        VersionNotice { version, holds: false, founder: OriginId(3) }
+    }
 
     fn handshake(secret: u8) -> Handshake {
         let cluster = Cluster { id: Uuid::from_u128(5), secret: [secret; 32] };
@@ -160,18 +221,38 @@ mod tests {
     fn a_hello_is_accepted_only_from_its_sender_and_in_the_same_cluster() {
         let ours = handshake(1);
         let n1 = member(&ours, "n1");
-        let hello = ours.hello(&n1);
-        assert_eq!(ours.check(n1.node(), &hello), Ok((n1.clone(), OriginId(77))));
-        assert_eq!(ours.check(NodeId(1), &hello), Err(CloseReason::OtherIdentity));
-        assert_eq!(handshake(2).check(n1.node(), &hello), Err(CloseReason::OtherSecret));
+        let hello = ours.hello(&n1, notice(BEFORE));
+        let greeting =
+            Greeting { member: n1.clone(), run: OriginId(77), build: Build::own(), notice: notice(BEFORE) };
+        assert_eq!(ours.check(n1.node(), &hello, BEFORE), Ok(greeting));
+        assert_eq!(ours.check(NodeId(1), &hello, BEFORE), Err(CloseReason::OtherIdentity));
+        assert_eq!(handshake(2).check(n1.node(), &hello, BEFORE), Err(CloseReason::OtherSecret));
         let other_shards = Handshake { shards: 16, ..handshake(1) };
-        assert_eq!(other_shards.check(n1.node(), &hello), Err(CloseReason::OtherShards));
-        assert_eq!(ours.check(n1.node(), b"{}"), Err(CloseReason::Invalid));
-        let later = String::from_utf8(hello).unwrap().replace("[2,2]", "[3,4]");
-        assert_eq!(ours.check(n1.node(), later.as_bytes()), Err(CloseReason::NoCommonVersion));
-        let earlier = later.replace("[3,4]", "[1,1]");
-        assert_eq!(ours.check(n1.node(), earlier.as_bytes()), Err(CloseReason::NoCommonVersion));
-        let both = later.replace("[3,4]", "[2,4]").replacen('{', "{\"more\":1,", 1);
-        assert!(ours.check(n1.node(), both.as_bytes()).is_ok(), "fields of a later version are ignored");
+        assert_eq!(other_shards.check(n1.node(), &hello, BEFORE), Err(CloseReason::OtherShards));
+        assert_eq!(ours.check(n1.node(), b"{}", BEFORE), Err(CloseReason::Invalid));
+    }
+
+    #[test]
+    fn protocol_2_is_supported_until_the_switch() {
+        let ours = handshake(1);
+        let n1 = member(&ours, "n1");
+        let hello = |version| String::from_utf8(ours.hello(&n1, notice(version))).unwrap();
+        assert!(hello(BEFORE).contains("[2,3]") && hello(AFTER).contains("[3,3]"));
+        let agreed = |hello: &str, own| {
+            let greeting = ours.check(n1.node(), hello.as_bytes(), own)?;
+            Ok((greeting.build.protocol, greeting.notice))
+        };
+        let with = |versions| hello(BEFORE).replace("[2,3]", versions);
+        let previous = with("[2,2]").split_once(",\"build\"").unwrap().0.to_owned() + "}";
+        assert_eq!(agreed(&previous, BEFORE), Ok((2, VersionNotice::PREVIOUS_RELEASE)));
+        assert_eq!(agreed(&previous, AFTER), Err(CloseReason::NoCommonVersion));
+        assert_eq!(agreed(&previous.replace("[2,2]", "[2,3]"), BEFORE), Err(CloseReason::Invalid));
+        assert_eq!(agreed(&hello(BEFORE), AFTER), Ok((3, notice(BEFORE))));
+        assert_eq!(agreed(&hello(AFTER), BEFORE), Ok((3, notice(AFTER))));
+        for versions in ["[1,1]", "[4,5]", "[3,2]"] {
+            assert_eq!(agreed(&with(versions), BEFORE), Err(CloseReason::NoCommonVersion));
+        }
+        let later = with("[3,4]").replacen('{', "{\"more\":1,", 1);
+        assert_eq!(agreed(&later, AFTER), Ok((3, notice(BEFORE))), "fields of a later version are ignored");
     }
 }

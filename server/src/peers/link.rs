@@ -10,9 +10,11 @@
 //! | bidirectional | 4 | a request for the state of the node (`status`); the answer is one frame |
 //!
 //! The coordinator's messages have a stream of their own, which goes before the others.
+//!
+//! A stream of an unknown kind is refused, and the connection goes on.
 
 use super::frame::{self, FRAME_BYTES_MAX};
-use super::hello::CloseReason;
+use super::hello::{CloseReason, PROTOCOL_PREVIOUS, protocol_min};
 use super::{Member, PeersState, inspect, status};
 use crate::node::outbox::Queues;
 use crate::node::published::{ReplicaSummary, ReplicaTable};
@@ -53,13 +55,14 @@ pub(super) async fn serve(
     shared: Arc<PeersState>,
     peer: NodeId,
     name: String,
+    protocol: u16,
     connection: Connection,
     queues: Arc<Queues>,
     peer_is_up: oneshot::Receiver<()>,
 ) {
     let mut tasks = JoinSet::new();
-    tasks.spawn(write_messages(shared.clone(), connection.clone(), queues.clone(), false));
-    tasks.spawn(write_messages(shared.clone(), connection.clone(), queues.clone(), true));
+    tasks.spawn(write_messages(shared.clone(), connection.clone(), protocol, queues.clone(), false));
+    tasks.spawn(write_messages(shared.clone(), connection.clone(), protocol, queues.clone(), true));
     let reader = read_streams(shared.clone(), peer, connection.clone());
     tasks.spawn(async move {
         let _dropped = peer_is_up.await;
@@ -75,8 +78,10 @@ pub(super) async fn serve(
         },
     };
     tasks.shutdown().await;
-    // This does nothing if the connection is closed already.
-    connection.close(CloseReason::Invalid.code(), reason.as_bytes());
+    if connection.close_reason().is_none() {
+        tracing::warn!(peer = name, "closing the connection: {reason}");
+        connection.close(CloseReason::Invalid.code(), reason.as_bytes());
+    }
     let mut table = shared.table();
     if table.remove(peer, &connection) {
         shared.outbox.close(peer, &queues);
@@ -92,6 +97,7 @@ pub(super) async fn serve(
 async fn write_messages(
     shared: Arc<PeersState>,
     connection: Connection,
+    protocol: u16,
     queues: Arc<Queues>,
     of_coordinator: bool,
 ) -> anyhow::Result<()> {
@@ -100,7 +106,17 @@ async fn write_messages(
     stream.set_priority(i32::from(of_coordinator))?;
     let mut out = vec![MESSAGES];
     loop {
-        for message in queue.take().await {
+        let mut messages = queue.take().await;
+        // The version changes before a message with new encodings is queued.
+        if protocol < protocol_min(shared.node.membership().version()) {
+            let reason = CloseReason::NoCommonVersion;
+            connection.close(reason.code(), reason.text().as_bytes());
+            bail!(reason.text());
+        }
+        if protocol == PROTOCOL_PREVIOUS {
+            messages.retain(|message| !matches!(message, Message::Version(_)));
+        }
+        for message in messages {
             let bytes = message.to_bytes();
             if message.is_repair() {
                 shared.metrics.repair_bytes_sent.increment(bytes.len() as u64);
@@ -148,8 +164,16 @@ async fn read_stream(shared: Arc<PeersState>, peer: NodeId, mut stream: RecvStre
             shared.merge_members(&mut shared.table(), &members);
             Ok(())
         }
-        kind => bail!("unknown kind of stream: {kind}"),
+        kind => {
+            refuse_stream(kind, &mut stream);
+            Ok(())
+        }
     }
+}
+
+fn refuse_stream(kind: u8, stream: &mut RecvStream) {
+    tracing::warn!(kind, "refused a stream of an unknown kind: the peer may run a later release");
+    let _ended = stream.stop(CloseReason::Invalid.code());
 }
 
 /// Reads messages, and passes them to the driver. Waits while the messages of all peers take too
@@ -242,7 +266,11 @@ async fn answer_request(
             let _ended = shared.http_streams.send(tokio::io::join(receive, send));
             Ok(())
         }
-        kind => bail!("unknown kind of request: {kind}"),
+        kind => {
+            refuse_stream(kind, &mut receive);
+            let _cancelled = send.reset(CloseReason::Invalid.code());
+            Ok(())
+        }
     }
 }
 

@@ -30,6 +30,7 @@ mod table;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use decoders::DECODERS;
+pub use hello::Build;
 pub use link::{HttpStream, Vectors};
 pub use members::{Member, core_role};
 pub use status::milliseconds;
@@ -299,6 +300,11 @@ impl Peers {
         authors.next().filter(|_| authors.next().is_none()).map(|member| member.name.clone())
     }
 
+    /// Returns the build of this node or of a connected peer.
+    pub fn build(&self, node: NodeId) -> Option<Build> {
+        if node == self.0.own { Some(Build::own()) } else { self.0.table().build(node) }
+    }
+
     /// Returns this node's id.
     pub fn own(&self) -> NodeId {
         self.0.own
@@ -318,7 +324,11 @@ impl Peers {
     }
 
     /// Records that the node has all its data. Peers may then copy from it.
-    pub fn end_bootstrap(&self) {
+    pub async fn end_bootstrap(&self) {
+        // This input follows the versions of the connected peers. So the node knows the version of
+        // its cluster before it answers a client. The receiver lives until the node stops.
+        let _stopping = self.0.inputs.send((Input::Joined, None));
+        self.0.node.membership().joined().await;
         self.0.is_incomplete.store(false, Ordering::Relaxed);
         self.0.is_filling.store(false, Ordering::Relaxed);
     }

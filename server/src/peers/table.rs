@@ -2,7 +2,7 @@
 //! replaced or refused.
 
 use super::PEER_SILENCE_MAX;
-use super::hello::CloseReason;
+use super::hello::{Build, CloseReason};
 use super::members::{Member, Members};
 use meridian_api::cluster::Role;
 use meridian_core::id::{NodeId, OriginId};
@@ -69,6 +69,7 @@ pub struct DataNode {
 /// The connection to a peer.
 pub(super) struct Link {
     pub(super) connection: Connection,
+    build: Build,
     run: OriginId,
     dialled_by: NodeId,
     last_packet: Instant,
@@ -78,8 +79,8 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(connection: Connection, run: OriginId, dialled_by: NodeId) -> Self {
-        Link { connection, run, dialled_by, last_packet: Instant::now(), datagrams: 0, failed: None }
+    pub(super) fn new(connection: Connection, build: Build, run: OriginId, dialled_by: NodeId) -> Self {
+        Link { connection, build, run, dialled_by, last_packet: Instant::now(), datagrams: 0, failed: None }
     }
 
     /// Updates the time of the last packet.
@@ -135,6 +136,10 @@ impl PeerTable {
 
     pub(super) fn connection(&self, peer: NodeId) -> Option<Connection> {
         self.links.get(&peer).map(|link| link.connection.clone())
+    }
+
+    pub(super) fn build(&self, peer: NodeId) -> Option<Build> {
+        self.links.get(&peer).map(|link| link.build.clone())
     }
 
     pub(super) fn connections(&self) -> impl Iterator<Item = Connection> {

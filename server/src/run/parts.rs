@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use tokio::sync::mpsc;
 
 /// Returns the configuration of the core.
-pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: u64) -> node::Config {
+pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: u64, joins: bool) -> node::Config {
     let coordinator = CoordinatorConfig {
         node: bundle.node(),
         disk,
@@ -24,6 +24,8 @@ pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: u64) -> node::
     };
     node::Config {
         coordinator: Some(coordinator),
+        holds_version: config.holds_version,
+        joins,
         shards: config.shards,
         role: peers::core_role(config.role),
         seed: bundle.cluster.digest_seed(),

@@ -14,12 +14,13 @@ const REPORT: u8 = 5;
 const ASK: u8 = 6;
 const ANSWER: u8 = 7;
 const COORDINATOR: u8 = 8;
+const VERSION: u8 = 9;
 
 /// Memory for deltas, which are read, written and read again.
 const DELTAS: u64 = 3 * FOOTPRINT_PER_BYTE_MAX as u64;
 const LISTS: u64 = 64;
 
-pub(super) const TARGETS: [Target; 8] = [
+pub(super) const TARGETS: [Target; 9] = [
     Target { name: "message-fresh", check: check::<FRESH>, seeds: seeds::<FRESH>, memory_per_byte: DELTAS },
     Target { name: "message-pull", check: check::<PULL>, seeds: seeds::<PULL>, memory_per_byte: LISTS },
     Target {
@@ -38,6 +39,12 @@ pub(super) const TARGETS: [Target; 8] = [
         seeds: seeds::<COORDINATOR>,
         memory_per_byte: LISTS,
     },
+    Target {
+        name: "message-version",
+        check: check::<VERSION>,
+        seeds: seeds::<VERSION>,
+        memory_per_byte: LISTS,
+    },
 ];
 
 /// Returns the target for a kind of message.
@@ -51,6 +58,7 @@ pub fn target_of(message: &Message) -> &'static str {
         Message::Ask { .. } => "message-ask",
         Message::Answer { .. } => "message-answer",
         Message::Coordinator(_) => "message-coordinator",
+        Message::Version(_) => "message-version",
     }
 }
 

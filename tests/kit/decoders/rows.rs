@@ -31,7 +31,7 @@ struct RowKind {
     seeds: fn() -> Vec<Vec<u8>>,
 }
 
-const KINDS: [RowKind; 24] = [
+const KINDS: [RowKind; 25] = [
     RowKind { space: Space::Head, begins: b"", seeds: heads },
     RowKind { space: Space::Cell, begins: PART[0], seeds: || with_names(&[&slot_name()], slot_bodies()) },
     RowKind { space: Space::Cell, begins: PART[1], seeds: || with_names(&[b"m"], member_bodies()) },
@@ -72,12 +72,17 @@ const KINDS: [RowKind; 24] = [
         seeds: || with_names(&[&[0, 1, 0, 0, 0, 0, 0, 0, 0, 9]], bytes_of(samples::anchors())),
     },
     RowKind { space: Space::Meta, begins: b"\x0c", seeds: || with_names(&[b"\0\x01"], vec![vec![7; 8]]) },
+    RowKind {
+        space: Space::Meta,
+        begins: b"\x10",
+        seeds: || with_names(&[b""], bytes_of(samples::versions())),
+    },
 ];
 
 /// Memory for a row, which is written to a disk, read and written again.
 const MEMORY: u64 = 4 * FOOTPRINT_PER_BYTE_MAX as u64;
 
-pub(super) const TARGETS: [Target; 27] = [
+pub(super) const TARGETS: [Target; 28] = [
     target("row-head", check::<0>, seeds::<0>),
     target("row-slot", check::<1>, seeds::<1>),
     target("row-member", check::<2>, seeds::<2>),
@@ -102,6 +107,7 @@ pub(super) const TARGETS: [Target; 27] = [
     target("row-key-floor", check::<21>, seeds::<21>),
     target("row-anchor", check::<22>, seeds::<22>),
     target("row-anchored", check::<23>, seeds::<23>),
+    target("row-version", check::<24>, seeds::<24>),
     target("row-any", any, any_seeds),
     target("row-raw", raw, raw_seeds),
     target("row-canonical", canonical, canonical_seeds),
@@ -139,6 +145,7 @@ pub fn targets_of(space: Space) -> &'static [&'static str] {
             "row-key-floor",
             "row-anchor",
             "row-anchored",
+            "row-version",
         ],
         Space::Stage => &["row-staged", "row-retained"],
     }

@@ -22,6 +22,7 @@ use meridian_core::path::{Field, Path};
 use meridian_core::receipt::{Double, Receipt};
 use meridian_core::repair::{CanonicalRow, Leaves, RepairRefusal, RepairRequest, RepairResponse, RowKey};
 use meridian_core::storage::Space;
+use meridian_core::version::{Switch, Version, VersionNotice};
 use meridian_core::version_vector::{AnchorRecord, VersionVector};
 use std::sync::Arc;
 
@@ -349,7 +350,15 @@ pub fn messages() -> Vec<Message> {
     messages.extend(answers().into_iter().map(|answer| Message::Answer { shard, id: request_id(), answer }));
     messages
         .extend(coordinator_messages().into_iter().map(|message| Message::Coordinator(Box::new(message))));
+    let notice =
+        |version| VersionNotice { version, holds: version == Version::Previous, founder: ORIGINS[0] };
+    messages.extend(versions().map(notice).map(Message::Version));
     messages
+}
+
+/// Returns every version of a node.
+pub fn versions() -> [Version; 3] {
+    [Version::Open, Version::Previous, Version::Switched(Switch { founded_ms: 7, hashed_from_ms: 1 << 41 })]
 }
 
 fn voter_id() -> VoterId {

@@ -16,6 +16,12 @@ pub struct Config {
     pub role: Role,
     /// The configuration of the coordinator; `None` if the shell names the members.
     pub coordinator: Option<CoordinatorConfig>,
+    /// True if this node does not agree to the version switch. It still follows a cluster that has
+    /// switched.
+    pub holds_version: bool,
+    /// True if the node may belong to a cluster that its disk does not know. It then decides
+    /// nothing about the version until [`super::Input::Joined`].
+    pub joins: bool,
     /// Maximum time by which a remote stamp may raise the clock above the own wall time, in
     /// milliseconds.
     pub clock_skew_ms_max: u64,
@@ -105,6 +111,8 @@ impl Default for Config {
             shards: ShardCount::DEFAULT,
             role: Role::default(),
             coordinator: None,
+            holds_version: false,
+            joins: false,
             clock_skew_ms_max: 2_000,
             parked_bytes_max: PARKED_BYTES_MAX,
             pull_bytes_max: 256 << 10,

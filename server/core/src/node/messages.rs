@@ -73,7 +73,7 @@ impl Node {
                 Ok(())
             }
             Message::Answer { id, answer, .. } => node.repair_answered(step, from, shard, id, answer),
-            Message::Poll { .. } | Message::Report(_) | Message::Coordinator(_) => {
+            Message::Poll { .. } | Message::Report(_) | Message::Coordinator(_) | Message::Version(_) => {
                 unreachable!("the message has a shard")
             }
         })?;

@@ -32,6 +32,7 @@ mod repairs;
 mod sources;
 mod messages;
 mod receipts;
+mod version;
 mod requests;
 mod batch;
 
@@ -44,7 +45,7 @@ use crate::message::Message;
 use crate::name::ShardCount;
 use crate::planted::PLANTED_BUGS;
 use crate::replica::{Draft, Replica, ReplicaConfig, ReplicaStatus, StoredReplica};
-use crate::rows::{self, FORMAT, KeyRef, LogRange, Origins, StoredStatus};
+use crate::rows::{self, KeyRef, LogRange, Origins, StoredStatus};
 use crate::storage::{Batch, Disk, Overlay, Read, StorageError};
 use crate::types::View;
 use alloc::collections::BTreeMap;
@@ -66,6 +67,7 @@ use requests::DefaultTtls;
 pub use requests::{Operation, Reply, Request};
 pub use seam::{Input, Now, OpenError, Output, Turn};
 use shard::{JobQueue, Shard, Shards};
+use version::Versions;
 use waits::Waits;
 pub use waits::{Condition, Level, Wait, Waited};
 
@@ -90,6 +92,7 @@ pub struct Node {
     /// The defaults of buckets that were read last.
     default_ttls: DefaultTtls,
     key_window: KeyWindow,
+    versions: Versions,
     /// The members of the cluster; `None` until they are known.
     members: Option<Members>,
     pulls: Pulls,
@@ -126,7 +129,7 @@ impl Node {
     /// [`OpenError`]; the message says what to do.
     pub fn open(config: Config, disk: &dyn Read, origin: OriginId) -> Result<Node, OpenError> {
         let mut batch = Batch::default();
-        check_format(disk, config.shards, &mut batch)?;
+        let versions = Versions::open(disk, &config, &mut batch)?;
         let origins = Origins::load(disk)?;
         if origins.contains(origin) {
             return Err(OpenError::OriginUsed(origin));
@@ -158,6 +161,7 @@ impl Node {
             cluster_clock: ClusterClock::default(),
             default_ttls: DefaultTtls::default(),
             key_window: KeyWindow::new(rows::get_floor(disk)?),
+            versions,
             members: None,
             pulls: Pulls::default(),
             polls: Polls::default(),
@@ -177,6 +181,7 @@ impl Node {
             node.update_jobs(shard);
         }
         node.use_map();
+        node.begin_version();
         Ok(node)
     }
 
@@ -206,6 +211,7 @@ impl Node {
                 self.polled(now, from, id, scope);
             }
             Input::Message { from, message: Message::Report(report) } => self.reported(step, from, report)?,
+            Input::Message { from, message: Message::Version(notice) } => self.hear_version(from, notice),
             Input::Message { from, message } => self.message(step, from, message)?,
             Input::Wait { id, wait } => self.wait(now, id, wait),
             Input::Command { id, command } => {
@@ -215,15 +221,19 @@ impl Node {
             Input::PeerUp(peer) => {
                 self.end_repairs_with(step, peer)?;
                 self.coordinate(|coordinator| coordinator.peer_up(peer));
+                self.greet(peer);
                 self.peer_up(now, peer);
             }
             Input::PeerDown(peer) => {
                 self.coordinate(|coordinator| coordinator.peer_down(peer));
                 self.pulls.down(peer);
+                self.versions.peer_down(peer);
                 self.end_repairs_with(step, peer)?;
             }
+            Input::Joined => self.joined(),
             Input::Tick => {
                 self.coordinate(|coordinator| coordinator.tick(now.mono_ms));
+                self.switch_due(now);
                 self.poll_due(now)?;
                 self.waits_due(now);
                 self.pull_due(now);
@@ -367,22 +377,6 @@ impl Node {
         self.shards[shard].replica.apply(&mut draft, delta)?;
         self.applied = self.applied.wrapping_add(1);
         Ok(())
-    }
-}
-
-/// Checks that this version can read the disk, and writes the format of an empty one.
-fn check_format(disk: &dyn Read, shards: ShardCount, batch: &mut Batch) -> Result<(), OpenError> {
-    match rows::get_format(disk)? {
-        None if !rows::is_empty(disk)? => Err(OpenError::FormatMissing),
-        None => {
-            rows::put_format(batch, FORMAT, shards);
-            Ok(())
-        }
-        Some((found, _)) if found != FORMAT => Err(OpenError::FormatUnknown { found, known: FORMAT }),
-        Some((_, found)) if found != u64::from(shards.get()) => {
-            Err(OpenError::ShardCount { found, told: shards.get() })
-        }
-        Some(_) => Ok(()),
     }
 }
 

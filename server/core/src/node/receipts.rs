@@ -69,11 +69,16 @@ impl Node {
     pub(super) fn check_key(&self, now: Now, key: IdempotencyKey) -> Result<(), Refusal> {
         let window_ms = self.config.key_window_ms;
         let time_ms = self.cluster_time(now).map_or(now.wall_ms, |time| time.0);
-        if key.time_ms > time_ms + window_ms / 24 {
+        if key.time_ms > self.latest_key_ms(now) {
             return Err(Refusal::KeyAhead);
         }
         let floor_ms = self.key_window.floor_ms.max(time_ms.saturating_sub(window_ms));
         if key.time_ms > floor_ms { Ok(()) } else { Err(Refusal::KeyExpired) }
+    }
+
+    /// Returns the time of the latest key that this node accepts, in milliseconds since 1970.
+    pub(super) fn latest_key_ms(&self, now: Now) -> u64 {
+        self.cluster_time(now).map_or(now.wall_ms, |time| time.0) + self.config.key_window_ms / 24
     }
 
     /// Returns what this node says about the age of keys.

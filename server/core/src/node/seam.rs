@@ -47,6 +47,8 @@ pub enum Input {
     PeerUp(NodeId),
     /// A peer has disconnected.
     PeerDown(NodeId),
+    /// The node has met the cluster that it joins, or has found that there is none yet.
+    Joined,
     /// Time has passed.
     Tick,
     /// The members of the cluster. Deltas that all holders of a shard have may be cut off its log.

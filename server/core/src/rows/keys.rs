@@ -36,6 +36,7 @@ pub(super) const META_EXPIRY: u8 = 9;
 pub(super) const META_FLOOR: u8 = 10;
 pub(super) const META_ANCHOR: u8 = 11;
 pub(super) const META_ANCHORED: u8 = 12;
+pub(super) const META_VERSION: u8 = 16;
 
 /// The byte after the shard in the rows of [`Space::Stage`](crate::storage::Space::Stage): their
 /// kind.

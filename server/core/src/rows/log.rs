@@ -171,13 +171,16 @@ pub(crate) fn put_applied(batch: &mut Batch, applied: u64) {
     put_row(batch, Space::Meta, alloc::vec![keys::META_APPLIED], body);
 }
 
-/// Reads the format version and the number of shards.
+/// Reads the format version and the number of shards. After a newer format, the rest of the row is
+/// not read, and the number is 0.
 pub(crate) fn get_format(disk: &dyn Read) -> Result<Option<(u64, u64)>, StorageError> {
     let row = [keys::META_FORMAT];
     let value = disk.get(Space::Meta, &row)?;
-    value
-        .map(|value| open_row(Space::Meta, &row, &value, |input| Ok((input.varint()?, input.varint()?))))
-        .transpose()
+    let decode = |input: &mut Reader<'_>| match input.varint()? {
+        format if format > super::FORMAT => input.take(input.left()).map(|_| (format, 0)),
+        format => Ok((format, input.varint()?)),
+    };
+    value.map(|value| open_row(Space::Meta, &row, &value, decode)).transpose()
 }
 
 pub(crate) fn put_format(batch: &mut Batch, format: u64, shards: ShardCount) {

@@ -24,6 +24,7 @@
 //! Meta   0A                                                 age from which idempotency keys are refused
 //! Meta   0B shard(2) origin(8)                              anchor, with the version vector of its author
 //! Meta   0C shard(2)                                        origin(8) of the anchor in use
+//! Meta   10                                                 version of the node, with the switch
 //! Stage  shard(2) 01 space(1) row                           fetched row, in canonical form
 //! Stage  shard(2) 02 origin(8) seq(8)                       delta retained during a rebuild
 //! ```
@@ -63,6 +64,7 @@ mod receipts;
 mod repair;
 mod sealed;
 mod tally;
+mod version;
 
 pub(crate) use anchors::{delete_anchored, get_anchors, put_anchor, put_anchored};
 pub use cells::VisitContent;
@@ -79,6 +81,7 @@ pub(crate) use range_tombstones::{
 pub(crate) use receipts::{doubles, first_receipts, get_double, get_floor, get_receipts, put_floor};
 pub(crate) use sealed::is_whole;
 pub(crate) use tally::Tally;
+pub(crate) use version::{get_version, put_version};
 
 pub(crate) use cells::{
     CellWriter, HeadRow, Parts, RowContent, any_beside, canonical, canonical_form, get_content, get_head,
@@ -97,5 +100,8 @@ pub(crate) use repair::{
     put_staged, put_status, put_tree, rows_first, rows_of_shard, scan_retained, staged_shards,
 };
 
-/// The version of this layout. A node refuses data of any other format.
-pub const FORMAT: u64 = 8;
+/// The version of this layout.
+pub const FORMAT: u64 = 9;
+/// The format until the version switch. Its rows are valid in [`FORMAT`] too. A node refuses data
+/// of any other format.
+pub const FORMAT_PREVIOUS: u64 = 8;

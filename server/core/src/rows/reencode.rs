@@ -137,6 +137,7 @@ fn meta(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageE
             let shards = u16::try_from(shards).ok().and_then(ShardCount::new).ok_or_else(bad)?;
             put_format(batch, format, shards);
         }
+        keys::META_VERSION => put_version(batch, get_version(disk)?.ok_or_else(bad)?),
         keys::META_ORIGIN => {
             let mut seen = Vec::new();
             scan_origins_unchecked(disk, &mut |origin| seen.push(origin))?;
