@@ -1,4 +1,8 @@
 //! The header `Idempotency-Key`: a client may send a write with a key several times, to any nodes.
+//!
+//! A key's *name* is a hash of the whole key, and of the position in a batch. The previous release
+//! took the low half of a UUID and added the position. Receipts store the names, and all nodes must
+//! name a request alike. So the time in the key selects the rule, as the version switch has decided.
 
 use super::answer::ApiError;
 use super::parameters;
@@ -7,6 +11,7 @@ use hyper::http::request::Parts;
 use meridian_api::error::Code;
 use meridian_api::header;
 use meridian_core::idempotency::{IdempotencyKey, KeyedRequest};
+use meridian_core::version::Version;
 use uuid::Uuid;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
@@ -20,10 +25,11 @@ const NAME_LEN_MAX: usize = 200;
 ///
 /// # Errors
 /// 400 if the key does not contain the time at which it was made.
-pub(super) fn keyed(parts: &Parts, body: &[u8]) -> Result<Option<KeyedRequest>, ApiError> {
+pub(super) fn keyed(version: Version, parts: &Parts, body: &[u8]) -> Result<Option<KeyedRequest>, ApiError> {
     let mut keys = parts.headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(key) = keys.next() else { return Ok(None) };
-    let key = key.to_str().ok().filter(|_| keys.next().is_none()).and_then(parse).ok_or_else(|| {
+    let text = key.to_str().ok().filter(|_| keys.next().is_none());
+    let key = text.and_then(|text| parse(version, text)).ok_or_else(|| {
         let detail = "the header Idempotency-Key must be given once, as a UUIDv7 or as SECONDS:NAME, with the \
                       seconds from 1970 to the first attempt and 1 to 200 printable characters";
         ApiError::new(Code::IdempotencyKeyInvalid, detail)
@@ -32,18 +38,23 @@ pub(super) fn keyed(parts: &Parts, body: &[u8]) -> Result<Option<KeyedRequest>, 
 }
 
 /// Returns the name of an operation in a batch with a key.
-pub(super) fn at_operation(batch: KeyedRequest, position: usize) -> KeyedRequest {
+pub(super) fn at_operation(version: Version, batch: KeyedRequest, position: usize) -> KeyedRequest {
     let IdempotencyKey { time_ms, name } = batch.key;
-    KeyedRequest { key: IdempotencyKey { time_ms, name: name.wrapping_add(position as u64) }, ..batch }
+    let name = if version.hashes_key(time_ms) && position > 0 {
+        xxh3_64(&(u128::from(name) << 64 | position as u128).to_be_bytes())
+    } else {
+        name.wrapping_add(position as u64)
+    };
+    KeyedRequest { key: IdempotencyKey { time_ms, name }, ..batch }
 }
 
-fn parse(text: &str) -> Option<IdempotencyKey> {
+fn parse(version: Version, text: &str) -> Option<IdempotencyKey> {
     let bare = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
     if let Ok(uuid) = Uuid::try_parse(bare) {
-        // The first 48 bits are the time in milliseconds, and the last 62 are random.
-        let is_v7 = uuid.get_version_num() == 7;
-        let key = IdempotencyKey { time_ms: (uuid.as_u128() >> 80) as u64, name: uuid.as_u128() as u64 };
-        return is_v7.then_some(key);
+        // The first 48 bits are the time in milliseconds.
+        let time_ms = (uuid.as_u128() >> 80) as u64;
+        let name = if version.hashes_key(time_ms) { xxh3_64(uuid.as_bytes()) } else { uuid.as_u128() as u64 };
+        return (uuid.get_version_num() == 7).then_some(IdempotencyKey { time_ms, name });
     }
     let (seconds, name) = bare.split_once(':')?;
     let is_valid = seconds.bytes().all(|byte| byte.is_ascii_digit())
@@ -77,9 +88,40 @@ fn hash(parts: &Parts, body: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use meridian_core::version::Switch;
+    use std::collections::BTreeSet;
+
+    const NEW: Version = Version::Switched(Switch::FROM_START);
+
+    /// Returns the name of a key, and those of the first two operations of a batch with it.
+    fn names(version: Version, text: &str) -> [u64; 3] {
+        let keyed = KeyedRequest { key: parse(version, text).unwrap(), body: 0 };
+        [keyed, at_operation(version, keyed, 0), at_operation(version, keyed, 1)].map(|keyed| keyed.key.name)
+    }
+
+    #[test]
+    fn keys_that_count_upwards_have_different_names_at_all_positions() {
+        let keys = (0..64 * 64).map(|n| format!("0198c7f2-9c00-7{:03x}-8000-{:012x}", n / 64, n % 64));
+        let names: BTreeSet<u64> = keys.flat_map(|key| names(NEW, &key).into_iter().skip(1)).collect();
+        assert_eq!(names.len(), 64 * 64 * 2);
+    }
+
+    #[test]
+    fn keys_from_before_the_switch_keep_their_names() {
+        let key = "0198c7f2-9c00-7000-8000-0123456789ab";
+        let from = |hashed_from_ms| Version::Switched(Switch { founded_ms: 0, hashed_from_ms });
+        let low = 0x8000_0123_4567_89ab;
+        for version in [Version::Previous, Version::Switched(Switch::UNHEARD), from(0x0198_c7f2_9c01)] {
+            assert_eq!(names(version, key), [low, low, low + 1]);
+        }
+        let hashed = names(from(0x0198_c7f2_9c00), key);
+        assert_eq!(hashed, names(NEW, key));
+        assert_eq!(hashed[0], hashed[1], "a key that is used for a write and for a batch is noticed");
+    }
 
     #[test]
     fn a_key_says_when_it_was_made() {
+        let parse = |text: &str| parse(NEW, text);
         let time_ms = |text| parse(text).map(|key| key.time_ms);
         let uuid = "0198c7f2-9c00-7000-8000-0123456789ab";
         assert_eq!(time_ms(uuid), Some(0x0198_c7f2_9c00));

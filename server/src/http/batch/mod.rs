@@ -66,7 +66,7 @@ async fn respond_to(
     body: &Bytes,
     consistency: &Consistency,
 ) -> Result<Answer, ApiError> {
-    let Batch { operations, is_atomic } = operations_of(parts, body)?;
+    let Batch { operations, is_atomic } = operations_of(app, parts, body)?;
     let asked = shards::asked(app, parts)?;
     let mut shards =
         ShardSet(operations.iter().flatten().map(|operation| shard_of(app, operation)).collect());
@@ -164,11 +164,13 @@ async fn divided(
 }
 
 /// Parses a batch, and gives each write its name if the client may send the batch several times.
-fn operations_of(parts: &Parts, body: &Bytes) -> Result<Batch, ApiError> {
+fn operations_of(app: &App, parts: &Parts, body: &Bytes) -> Result<Batch, ApiError> {
     let mut batch = parse(body)?;
-    if let Some(keyed) = idempotency::keyed(parts, body)? {
+    let version = app.node.membership().version();
+    if let Some(keyed) = idempotency::keyed(version, parts, body)? {
         for (position, operation) in batch.operations.iter_mut().enumerate() {
-            let keyed = if batch.is_atomic { keyed } else { idempotency::at_operation(keyed, position) };
+            let keyed =
+                if batch.is_atomic { keyed } else { idempotency::at_operation(version, keyed, position) };
             operation.iter_mut().for_each(|operation| operation.kv.keyed = Some(keyed));
         }
     }

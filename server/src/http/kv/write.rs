@@ -33,7 +33,7 @@ pub(super) async fn put(
     let declared = declared_type(&parts.headers)?;
     let (value, _budget_share) =
         body::read(app, body, app.limits.value_bytes_max, Code::ValueTooLarge).await?;
-    request.keyed = idempotency::keyed(parts, &value)?;
+    request.keyed = idempotency::keyed(app.node.membership().version(), parts, &value)?;
     let content_type = declared.unwrap_or_else(|| {
         let guess = if str::from_utf8(&value).is_ok() {
             "text/plain; charset=utf-8"
@@ -68,7 +68,7 @@ fn declared_type(headers: &HeaderMap) -> Result<Option<ContentType>, ApiError> {
 
 /// Answers a DELETE.
 pub(super) async fn delete(app: &App, parts: &Parts, mut request: KvRequest) -> Result<Answer, ApiError> {
-    request.keyed = idempotency::keyed(parts, &[])?;
+    request.keyed = idempotency::keyed(app.node.membership().version(), parts, &[])?;
     let result = write(app, &request, Write::Delete).await?;
     Ok(with_result(app, &request, &result, no_content()))
 }
@@ -88,7 +88,7 @@ pub(super) async fn post(
     check_values(app, &operation)?;
     check_overwrite(&request, &operation)?;
     request.set_lifetime(lifetime)?;
-    request.keyed = idempotency::keyed(parts, &body)?;
+    request.keyed = idempotency::keyed(app.node.membership().version(), parts, &body)?;
     let request = &request;
     let mut result = write(app, request, operation).await?;
     let wants_value = match preference {
