@@ -37,6 +37,30 @@ pub struct Cluster {
     pub members: Vec<Member>,
 }
 
+/// The field `version` of `/v1/cluster`, beside those of [`Cluster`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClusterVersion {
+    /// The data format that the answering node writes.
+    pub format: u64,
+    /// True if that is the newest format of its build. Earlier releases cannot be put back then.
+    pub switched: bool,
+    /// The names of the members for which the switch waits.
+    pub waits_for: Vec<String>,
+    /// The builds of the answering node and of the members connected to it, by name.
+    pub nodes: BTreeMap<String, NodeBuild>,
+}
+
+/// The program that a node runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodeBuild {
+    /// Its version, with the newest data format that it reads. Nodes of protocol 2 tell none.
+    pub build: Option<String>,
+    /// The newest version of the protocol that it has in common with the answering node.
+    pub protocol: u16,
+}
+
 /// The nodes that hold a shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardHolders {

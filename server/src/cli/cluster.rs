@@ -4,6 +4,7 @@
 use super::args::{flag, one, word};
 use super::table::{Cell, Column, TextTable};
 use super::terminal::{Format, Terminal, escape, on_one_line};
+use super::version::{self, VersionField};
 use super::{CliError, Environment, connect, plan};
 use crate::config::label;
 use crate::disk::data_dir::ADMIN_TOKEN;
@@ -155,10 +156,11 @@ async fn show_status(
             (Err(error), Format::Text(_)) if watches => escape(&error.to_string()) + "\n",
             (answer, format) => {
                 let body = answer?.body;
+                let version = view(&body)?;
                 let view: Cluster = view(&body)?;
                 match format {
                     Format::Json => as_given(&body),
-                    Format::Text(terminal) => status(&view, terminal),
+                    Format::Text(terminal) => status(&view, &version, terminal),
                 }
             }
         };
@@ -355,13 +357,14 @@ fn view<T: DeserializeOwned>(body: &[u8]) -> Result<T, CliError> {
     serde_json::from_slice(body).map_err(|_| CliError::unexpected_response())
 }
 
-fn status(view: &Cluster, terminal: Terminal) -> String {
+fn status(view: &Cluster, version: &VersionField, terminal: Terminal) -> String {
     let coordinator = view.coordinator.as_deref().unwrap_or("unknown to this node");
     let mut head = format!("cluster {}, seen from {}\n", view.cluster, view.node);
     let voters = view.members.iter().filter(|member| member.voter).map(|member| member.name.as_str());
     let voters = voters.collect::<Vec<_>>().join(", ");
     head += &format!("coordinator: {coordinator}; voters: {voters}; epoch {}\n", view.epoch);
     head += &format!("data: {}\n", view.placement);
+    head += &version::describe(version);
     head += if view.healthy { "healthy\n" } else { "not healthy:\n" };
     view.problems.iter().for_each(|problem| head += &format!("- {problem}\n"));
     let columns = ["NAME", "REGION", "ROLE", "ADDRESS", "STATE", "SHARDS", "DATA", "WRITES ONLY HERE"]
@@ -440,7 +443,8 @@ mod tests {
                 {"name":"n2","id":"i","region":"\u001b[2J","role":"data","address":"b:1","state":"connected","voter":false,"shards":256,"round_trip_ms":0.5},
                 {"name":"n3","id":"i","region":"ap","role":"gateway","address":"c:1","state":"unreachable","voter":false,"shards":0,"unreachable_ms":5210}]}"#,
         );
-        let text = status(&view.unwrap(), Terminal { columns: 80, has_colours: false });
+        let text =
+            status(&view.unwrap(), &VersionField::default(), Terminal { columns: 80, has_colours: false });
         assert_eq!(
             text.lines().count(),
             12,

@@ -19,6 +19,7 @@ mod plan;
 mod table;
 mod terminal;
 mod tls;
+mod version;
 mod watch;
 
 pub use terminal::Terminal;

@@ -12,12 +12,15 @@ use crate::peers::{Member as PeerMember, PeerStatus, PeerView, Peers, Vectors, m
 use hyper::Method;
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
-use meridian_api::cluster::{Cluster, Convergence, Member, NodeStatus, Replica, Role, Shard, ShardHolders};
+use meridian_api::cluster::{
+    Cluster, ClusterVersion, Convergence, Member, NodeStatus, Replica, Role, Shard, ShardHolders,
+};
 use meridian_api::error::Code;
 use meridian_core::coordinator::ClusterMap;
 use meridian_core::id::{NodeId, ShardId};
 use meridian_core::name::ShardCount;
-use serde::Deserialize;
+use meridian_core::rows::{FORMAT, FORMAT_PREVIOUS};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -29,6 +32,14 @@ pub(super) const MEMBER_TIME_MAX: Duration = Duration::from_secs(1);
 const STATUS_TIME_MAX: Duration = Duration::from_millis(500);
 /// Maximum bytes of the body of a PUT to `/v1/dev/links`. A longer one is refused.
 const LINKS_BYTES_MAX: usize = 64 << 10;
+
+/// The answer to `/v1/cluster`.
+#[derive(Serialize)]
+struct VersionedCluster {
+    #[serde(flatten)]
+    cluster: Cluster,
+    version: ClusterVersion,
+}
 
 /// Returns the members and their states. Asks each connected member how it sees itself.
 pub(super) async fn members(app: &App) -> Vec<Member> {
@@ -71,7 +82,8 @@ pub(super) async fn status(app: &App) -> Answer {
         problems.extend(health::missing_copies(&members, &holders, placement.copies.count.into()));
     }
     let data_dir = app.limits.loopback.then(|| app.state.data_dir.display().to_string());
-    json(&Cluster {
+    let version = version(app, &members);
+    let cluster = Cluster {
         cluster: app.peers.cluster().to_string(),
         node: own.map(|member| member.name.clone()).unwrap_or_default(),
         data_dir,
@@ -84,7 +96,27 @@ pub(super) async fn status(app: &App) -> Answer {
         healthy: problems.is_empty(),
         problems,
         members,
-    })
+    };
+    json(&VersionedCluster { cluster, version })
+}
+
+/// Returns the state of the version switch, and the builds of the members.
+fn version(app: &App, members: &[Member]) -> ClusterVersion {
+    let mut version = ClusterVersion::default();
+    let waits_for = app.node.membership().switch_waits_for();
+    version.switched = app.node.membership().version().is_switched();
+    version.format = if version.switched { FORMAT } else { FORMAT_PREVIOUS };
+    for member in members {
+        if !version.switched && waits_for.contains(&node(member)) {
+            version.waits_for.push(member.name.clone());
+        }
+        if let Some(build) = app.peers.build(node(member)) {
+            let shown = version.nodes.entry(member.name.clone()).or_default();
+            (shown.build, shown.protocol) = (build.name, build.protocol);
+        }
+    }
+    version.waits_for.sort();
+    version
 }
 
 /// Returns the names of the nodes that hold each shard; nothing until an operator has placed the
