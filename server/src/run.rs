@@ -23,8 +23,7 @@ use meridian_api::cluster::Role;
 use meridian_core::id::{NodeId, OriginId};
 use meridian_core::node::{self, Input, Node};
 use meridian_core::storage::StorageError;
-use meridian_core::version_vector::ORIGINS_MAX;
-use parts::{core_config, decide_to_join, peer_config, warn_of_expiry};
+use parts::{core_config, decide_to_join, peer_config, warn_of_expiry, warn_of_origins};
 use std::env;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
@@ -39,8 +38,6 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 /// Maximum time for open requests when the node stops. Then their connections are closed.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(7);
-/// Number of origins in a version vector from which the node logs a warning.
-const ORIGINS_WARNED: usize = ORIGINS_MAX / 5 * 4;
 /// Time to wait for a signal that has been sent already.
 const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(1);
 /// Time between the supervisor's ticks.
@@ -228,19 +225,6 @@ fn log_addresses(config: &Config, address: SocketAddr, peer: SocketAddr) {
     let name = &config.name;
     let dir = config.data_dir.display();
     tracing::info!("{name} serves http://{address} and peers at {peer}/udp, with its data in {dir}");
-}
-
-/// Logs a warning if a version vector is nearly full. A start is the time to check, because each
-/// start adds an origin.
-fn warn_of_origins(node: &NodeHandle) {
-    let origins = node.published().replicas.origins_max();
-    if origins >= ORIGINS_WARNED {
-        tracing::warn!(
-            origins,
-            limit = ORIGINS_MAX,
-            "a version vector is nearly full: start the nodes that are away, or remove them from the cluster"
-        );
-    }
 }
 
 /// Closes everything. Returns true if the node must restart without its damaged database.

@@ -2,7 +2,7 @@
 //!
 //! A key's *name* is a hash of the whole key, and of the position in a batch. The previous release
 //! took the low half of a UUID and added the position. Receipts store the names, and all nodes must
-//! name a request alike. So the time in the key selects the rule, as the version switch has decided.
+//! name a request alike. So the time in the key selects the rule, as decided at the version switch.
 
 use super::answer::ApiError;
 use super::parameters;

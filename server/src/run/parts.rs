@@ -10,8 +10,12 @@ use meridian_api::cluster::Role;
 use meridian_core::coordinator::{CoordinatorConfig, Site};
 use meridian_core::id::OriginId;
 use meridian_core::node;
+use meridian_core::version_vector::ORIGINS_MAX;
 use std::net::SocketAddr;
 use tokio::sync::mpsc;
+
+/// Number of origins in a version vector from which the node logs a warning.
+const ORIGINS_WARNED: usize = ORIGINS_MAX / 5 * 4;
 
 /// Returns the configuration of the core.
 pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: u64, joins: bool) -> node::Config {
@@ -76,6 +80,19 @@ pub(super) fn decide_to_join(
     let has_damaged = !damaged_dbs.is_empty();
     Ok(config.role == Role::Data
         && data_dir.decide_to_join(is_empty, !config.join.is_empty(), has_damaged)?)
+}
+
+/// Logs a warning if a version vector is nearly full. A start is the time to check, because each
+/// start adds an origin.
+pub(super) fn warn_of_origins(node: &NodeHandle) {
+    let origins = node.published().replicas.origins_max();
+    if origins >= ORIGINS_WARNED {
+        tracing::warn!(
+            origins,
+            limit = ORIGINS_MAX,
+            "a version vector is nearly full: start the nodes that are away, or remove them from the cluster"
+        );
+    }
 }
 
 /// Warns of a certificate that has expired, or does so within 30 days. `expires` is in seconds
