@@ -87,6 +87,24 @@ impl Cluster {
         Ok(began.elapsed())
     }
 
+    /// Waits until the first node has a map of this epoch or a later one, with this number of
+    /// voters. Returns its epoch.
+    ///
+    /// # Errors
+    /// After `time_max`.
+    pub fn wait_voters(&self, count: usize, epoch_min: u64, time_max: Duration) -> Result<u64> {
+        let began = Instant::now();
+        loop {
+            let seen = self.nodes[0].get("/v1/cluster")?;
+            let epoch = seen.field("epoch").parse()?;
+            if epoch >= epoch_min && seen.text().matches("\"voter\":true").count() == count {
+                return Ok(epoch);
+            }
+            ensure!(began.elapsed() < time_max, "not {count} voters after {time_max:?}: {}", seen.text());
+            thread::park_timeout(PAUSE);
+        }
+    }
+
     /// Waits until a node is connected to no other node. Returns the time it took.
     ///
     /// # Errors

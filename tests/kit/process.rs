@@ -126,6 +126,8 @@ pub struct NodeProcess {
     /// The home directory of the user. Nodes with the same home directory can form a cluster.
     home: PathBuf,
     options: Vec<String>,
+    /// The program, if it is not [`binary`].
+    binary: Option<PathBuf>,
 }
 
 impl NodeProcess {
@@ -152,12 +154,22 @@ impl NodeProcess {
         let name = name.into();
         let directory = directory.into();
         let home = home.into();
-        Ok(NodeProcess { name, child: None, address, peer, directory, home, options })
+        Ok(NodeProcess { name, child: None, address, peer, directory, home, options, binary: None })
     }
 
     /// Adds an option for the next start.
     pub fn add_option(&mut self, name: &str, value: &str) {
         self.options.push(format!("{name}={value}"));
+    }
+
+    /// Removes an option for the next start.
+    pub fn remove_option(&mut self, name: &str) {
+        self.options.retain(|option| option.split('=').next() != Some(name));
+    }
+
+    /// Sets the program for the next start.
+    pub fn use_binary(&mut self, binary: &Path) {
+        self.binary = Some(binary.into());
     }
 
     /// Starts the stopped node again with the same command, and waits until it is ready.
@@ -196,7 +208,7 @@ impl NodeProcess {
     pub fn spawn(&mut self) -> Result<()> {
         ensure!(self.child.is_none(), "the node is running");
         let log = File::create(self.directory.join("log"))?;
-        let child = Command::new(binary())
+        let child = Command::new(self.binary.as_deref().unwrap_or_else(|| binary()))
             .env("XDG_DATA_HOME", &self.home)
             .args(["start", "--name", &self.name])
             .args(["--http", &self.address.to_string(), "--peer", &self.peer.to_string()])

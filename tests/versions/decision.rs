@@ -1,0 +1,150 @@
+//! The decision about the switch, with nodes in memory.
+
+use meridian_core::coordinator::CoordinatorConfig;
+use meridian_core::id::{OriginId, RequestId};
+use meridian_core::name::{Bucket, Key};
+use meridian_core::node::{Config, Input, Node, Now, Output, Request, Role};
+use meridian_core::storage::{MemStorage, Storage as _};
+use meridian_core::version::Version;
+use meridian_tests::lab::{config, node_id, put};
+use meridian_tests::writes::write_of;
+use std::collections::{BTreeMap, VecDeque};
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// Nodes with a coordinator. All that run are connected.
+#[derive(Default)]
+struct Nodes {
+    running: BTreeMap<usize, Node>,
+    disks: [MemStorage; 4],
+    now_ms: u64,
+    loses_messages: bool,
+}
+
+fn joining() -> Config {
+    Config { joins: true, ..config() }
+}
+
+fn holding() -> Config {
+    Config { holds_version: true, ..config() }
+}
+
+impl Nodes {
+    /// Returns three nodes with data that hold the version.
+    fn held() -> Nodes {
+        let mut nodes = Nodes::default();
+        (0..3).for_each(|at| nodes.start(at, holding()));
+        let (bucket, key) = (Bucket::new("b").expect("a bucket"), Key::new(b"k").expect("a key"));
+        let request = Request { bucket, key, operation: write_of(put("v"), None, None) };
+        nodes.give([(0, Input::Request { id: RequestId(1), request })]);
+        assert_eq!(nodes.settle(), Version::Previous);
+        nodes
+    }
+
+    fn start(&mut self, at: usize, config: Config) {
+        self.stop(at);
+        self.now_ms += 1;
+        let own =
+            CoordinatorConfig { node: node_id(at), started_ms: self.now_ms, ..CoordinatorConfig::default() };
+        let config = Config { coordinator: Some(own), ..config };
+        let node = Node::open(config, &self.disks[at], OriginId(self.now_ms)).expect("the disk opens");
+        let up = |peer: &usize| [(at, Input::PeerUp(node_id(*peer))), (*peer, Input::PeerUp(node_id(at)))];
+        let inputs: Vec<_> = self.running.keys().flat_map(up).collect();
+        self.running.insert(at, node);
+        self.give(inputs);
+    }
+
+    fn stop(&mut self, at: usize) {
+        self.running.remove(&at);
+        self.give_all(&Input::PeerDown(node_id(at)));
+    }
+
+    fn give_all(&mut self, input: &Input) {
+        self.give((0..self.disks.len()).map(|at| (at, input.clone())));
+    }
+
+    /// Gives inputs to nodes, and delivers all messages that follow.
+    fn give(&mut self, inputs: impl IntoIterator<Item = (usize, Input)>) {
+        let mut queue = VecDeque::from_iter(inputs);
+        let now = Now { mono_ms: self.now_ms, wall_ms: self.now_ms };
+        while let Some((at, input)) = queue.pop_front() {
+            let Some(node) = self.running.get_mut(&at) else { continue };
+            node.step(now, &self.disks[at], input).expect("the disk works");
+            let turn = node.end_turn();
+            self.disks[at].write(&turn.batch).expect("the disk works");
+            for output in turn.outputs.into_iter().filter(|_| !self.loses_messages) {
+                let Output::Send { to, message } = output else { continue };
+                let to = (0..self.disks.len()).find(|at| node_id(*at) == to).expect("a node");
+                queue.push_back((to, Input::Message { from: node_id(at), message }));
+            }
+        }
+    }
+
+    /// Lets ten seconds pass, and returns the version that all running nodes have then.
+    fn settle(&mut self) -> Version {
+        for _ in 0..100 {
+            self.now_ms += 100;
+            self.give_all(&Input::Tick);
+        }
+        let versions: Vec<_> = self.running.values().map(|node| node.version_notice().version).collect();
+        assert!(versions.iter().all(|version| *version == versions[0]), "{versions:?}");
+        versions[0]
+    }
+}
+
+#[test]
+fn the_switch_waits_for_absent_members_and_for_gateways() {
+    let mut nodes = Nodes::held();
+    nodes.start(3, Config { role: Role::Gateway, ..holding() });
+    (0..3).for_each(|at| nodes.start(at, config()));
+    assert_eq!(nodes.settle(), Version::Previous);
+    assert_eq!(nodes.running[&0].switch_waits_for(), [node_id(3)].into());
+    nodes.stop(2);
+    nodes.start(3, Config { role: Role::Gateway, ..config() });
+    assert_eq!(nodes.settle(), Version::Previous, "a node that agreed may return with the old binary");
+    assert_eq!(nodes.running[&0].switch_waits_for(), [node_id(2)].into());
+    nodes.loses_messages = true;
+    nodes.start(2, config());
+    nodes.loses_messages = false;
+    let version = nodes.settle();
+    assert!(nodes.running.values().all(Node::is_switched_everywhere));
+    assert!(!version.hashes_key(nodes.now_ms + HOUR_MS), "such a key may have been used already");
+    assert!(version.hashes_key(nodes.now_ms + HOUR_MS + 60_000));
+}
+
+#[test]
+fn a_backup_and_an_empty_disk_get_the_decision_of_their_cluster() {
+    let mut nodes = Nodes::held();
+    let backup = nodes.disks[0].clone();
+    (0..3).for_each(|at| nodes.start(at, config()));
+    let version = nodes.settle();
+    assert!(version.is_switched());
+    let empty = MemStorage::default;
+    for (disk, config) in [(backup.clone(), config()), (empty(), joining()), (empty(), config())] {
+        nodes.disks[0] = disk;
+        nodes.start(0, config);
+        assert_eq!(nodes.settle(), version);
+    }
+    nodes.disks[0] = backup;
+    nodes.loses_messages = true;
+    nodes.start(0, holding());
+    assert!(!nodes.running[&1].is_switched_everywhere());
+    nodes.loses_messages = false;
+    assert_eq!(nodes.settle(), version);
+    (0..3).for_each(|at| nodes.stop(at));
+    nodes.start(0, holding());
+    assert_eq!(nodes.settle(), version, "each node keeps the decision");
+}
+
+#[test]
+fn empty_nodes_that_meet_each_other_first_wait_for_their_cluster() {
+    let mut nodes = Nodes::held();
+    (0..3).for_each(|at| nodes.stop(at));
+    nodes.disks[1..].fill(MemStorage::default());
+    nodes.start(3, Config { role: Role::Gateway, ..config() });
+    (1..3).for_each(|at| nodes.start(at, joining()));
+    assert_eq!(nodes.settle(), Version::Open);
+    nodes.start(0, holding());
+    nodes.give_all(&Input::Joined);
+    assert_eq!(nodes.settle(), Version::Previous);
+}

@@ -1,0 +1,132 @@
+//! The switch with real nodes, and the names of idempotency keys before and after it.
+
+use meridian_tests::cluster::Cluster;
+use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
+use serde_json::{Value as Json, json};
+use std::fs;
+use std::process::Command;
+use std::time::{Duration, SystemTime};
+
+/// Maximum time for a condition.
+const PATIENCE: Duration = Duration::from_secs(20);
+const HOLD: &str = "--hold-version";
+
+fn version(node: &NodeProcess) -> Json {
+    node.get("/v1/cluster").expect("the node answers").json()["version"].clone()
+}
+
+fn wait_for(node: &NodeProcess, field: &str, expected: &Json) {
+    wait_until(
+        PATIENCE,
+        || version(node)[field] == *expected,
+        || format!("{} {}", version(node), node.log()),
+    );
+}
+
+fn format_file(node: &NodeProcess) -> String {
+    fs::read_to_string(node.data().join("FORMAT")).expect("the file exists")
+}
+
+/// Returns the beginning of a UUIDv7 of this millisecond.
+fn key_time() -> String {
+    let ms = SystemTime::UNIX_EPOCH.elapsed().expect("a time after 1970").as_millis();
+    format!("{:08x}-{:04x}", ms >> 16, ms & 0xffff)
+}
+
+/// Increments two counters of one shard in a batch, and returns their values.
+fn count(node: &NodeProcess, key: &str) -> [Json; 2] {
+    let ops = ["{u}/views", "{u}/clicks"].map(|key| json!({"bucket": "t", "key": key, "op": "increment"}));
+    let body = json!({ "ops": ops }).to_string();
+    let answer = node.request("POST", "/v1/batch", &[("idempotency-key", key)], body.as_bytes());
+    let answer = answer.expect("the node answers").json();
+    [0, 1].map(|at| answer["results"][at]["value"].clone())
+}
+
+#[test]
+fn a_new_cluster_is_switched_and_tells_similar_keys_apart() {
+    let scratch = Scratch::new("versions-new");
+    let cluster = Cluster::start(scratch.path(), 2).unwrap();
+    let time = key_time();
+    let ends = [
+        "7000-8000-000000005000",
+        "7000-8000-000000005001",
+        "7000-8000-000000005002",
+        "7001-8000-000000005000",
+    ];
+    let keys = ends.map(|end| format!("{time}-{end}"));
+    for (key, expected) in keys.iter().zip(1..) {
+        assert_eq!(count(&cluster.nodes[0], key), [expected; 2], "{key}");
+    }
+    cluster.wait_converged(PATIENCE).unwrap();
+    for node in &cluster.nodes {
+        assert_eq!(format_file(node), "2");
+        keys.iter().for_each(|key| assert_eq!(count(node, key), [4; 2], "{key} again"));
+    }
+}
+
+#[test]
+fn a_cluster_switches_when_no_node_holds_the_version() {
+    let scratch = Scratch::new("versions-held");
+    let mut cluster = Cluster::start_with(scratch.path(), 3, &[HOLD]).unwrap();
+    let key = format!("{}-7000-8000-000000005000", key_time());
+    assert_eq!(count(&cluster.nodes[0], &key), [1; 2]);
+    cluster.wait_converged(PATIENCE).unwrap();
+    let mut epoch = cluster.wait_voters(3, 0, PATIENCE).unwrap();
+    for at in [1, 2] {
+        let node = &mut cluster.nodes[at];
+        node.kill().unwrap();
+        if at == 1 {
+            fs::remove_dir_all(node.data()).unwrap();
+        } else {
+            fs::write(node.data().join("DAMAGED"), "a test").unwrap();
+        }
+        node.remove_option(HOLD);
+        node.restart().unwrap();
+        // The coordinator survives the loss of one voter's disk at a time.
+        epoch = cluster.wait_voters(3, epoch + 1, PATIENCE).unwrap();
+    }
+    let endpoint = format!("--endpoint=http://{}", cluster.nodes[0].address());
+    for node in &cluster.nodes {
+        wait_for(node, "waits_for", &json!(["n1"]));
+        assert_eq!(format_file(node), "1", "an empty database takes the version of its cluster");
+    }
+    let status = Command::new(binary()).args(["cluster", "status", "--json", &endpoint]).output().unwrap();
+    let status: Json = serde_json::from_slice(&status.stdout).unwrap();
+    let build = concat!(env!("CARGO_PKG_VERSION"), "+format.9");
+    assert_eq!(status["version"]["nodes"]["n2"], json!({"build": build, "protocol": 3}));
+
+    cluster.nodes[0].kill().unwrap();
+    cluster.nodes[0].remove_option(HOLD);
+    cluster.nodes[0].restart().unwrap();
+    for node in &cluster.nodes {
+        wait_for(node, "format", &json!(9));
+        assert_eq!(format_file(node), "2");
+        assert_eq!(count(node, &key), [1; 2], "a retry across the switch counts once");
+    }
+}
+
+#[test]
+fn two_clusters_of_different_versions_stay_apart_until_both_have_switched() {
+    let scratch = Scratch::new("versions-two");
+    let start = |name: &str, options: &[&str]| {
+        let (directory, home) = (scratch.path().join(name), scratch.path().join("home"));
+        let mut node = NodeProcess::prepare(name, &directory, &home, options).unwrap();
+        node.restart().unwrap();
+        assert_eq!(node.request("PUT", &format!("/v1/kv/t/{name}"), &[], b"v").unwrap().status, 204);
+        node
+    };
+    let (mut old, new) = (start("old", &[HOLD]), start("new", &[]));
+    old.kill().unwrap();
+    old.add_option("--join", &new.peer().to_string());
+    old.restart().unwrap();
+    wait_until(PATIENCE, || old.log().contains("different data formats"), || old.log());
+    assert_eq!(old.get("/v1/kv/t/new").unwrap().status, 404);
+    assert_eq!([&old, &new].map(format_file), ["1", "2"]);
+    old.kill().unwrap();
+    old.remove_option(HOLD);
+    old.restart().unwrap();
+    let cluster = Cluster { nodes: vec![old, new] };
+    cluster.wait_converged(PATIENCE).unwrap();
+    assert_eq!(cluster.request(0, "GET", "/v1/kv/t/new", "").unwrap().text(), "v");
+    assert_eq!(cluster.request(1, "GET", "/v1/kv/t/old", "").unwrap().text(), "v");
+}
