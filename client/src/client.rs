@@ -100,6 +100,13 @@ impl Builder {
         self
     }
 
+    /// Sets whether a write that may have been applied is sent again, where that is safe. The
+    /// default is true.
+    pub fn repeat_writes(mut self, repeats_writes: bool) -> Builder {
+        self.0.repeats_writes = repeats_writes;
+        self
+    }
+
     /// Sets whether the calls of this client form a session. The default is true.
     ///
     /// In a session, a read at any node includes everything that this client has read and written

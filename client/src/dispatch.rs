@@ -45,6 +45,7 @@ pub(crate) struct Settings {
     pub(crate) calls_max: usize,
     pub(crate) answer_bytes_max: usize,
     pub(crate) sends_keys: bool,
+    pub(crate) repeats_writes: bool,
     pub(crate) has_session: bool,
     pub(crate) user_agent: String,
 }
@@ -71,6 +72,7 @@ impl Default for Settings {
             calls_max: 64,
             answer_bytes_max: 64 << 20,
             sends_keys: true,
+            repeats_writes: true,
             has_session: true,
             user_agent: concat!("meridian-client/", env!("CARGO_PKG_VERSION")).into(),
         }
@@ -218,7 +220,8 @@ impl Dispatcher {
         let Ok(Ok(_permit)) = timeout_at(deadline, self.0.permits.acquire()).await else {
             return ControlFlow::Break(None);
         };
-        let is_repeatable = request.can_be_sent_again();
+        let is_repeatable =
+            request.can_be_sent_again() && (request.is_read() || self.0.settings.repeats_writes);
         let attempt_timeout = self.0.settings.attempt_timeout.saturating_mul(2_u32.saturating_pow(round - 1));
         let order = self.health().order();
         for index in &order {
@@ -277,9 +280,8 @@ impl Dispatcher {
         let decisive = refusal.or_else(|| last(&|kind| *kind != Kind::Unreachable)).or(failures.last());
         // Without an attempt there was never a permit.
         let kind = decisive.map_or(Kind::Busy, |(_, failure)| failure.kind.clone());
-        let attempt = |(index, failure): (usize, Failure)| Attempt {
-            endpoint: self.0.endpoints[index].clone(),
-            reason: failure.reason,
+        let attempt = |(index, failure): (usize, Failure)| {
+            Attempt::new(self.0.endpoints[index].clone(), failure.reason)
         };
         Error::new(request.name(), kind, outcome, failures.into_iter().map(attempt).collect())
     }

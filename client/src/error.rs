@@ -55,6 +55,12 @@ pub enum Kind {
     Kept,
     /// The value cannot be decoded into the requested type.
     Decode(String),
+    /// The earlier name of [`Kind::InvalidAnswer`].
+    #[deprecated = "no error has this kind any more: match `Kind::InvalidAnswer`"]
+    Strange(String),
+    /// The earlier name of [`Kind::Decode`].
+    #[deprecated = "no error has this kind any more: match `Kind::Decode`"]
+    Misfit(String),
 }
 
 /// One failed attempt to send a request.
@@ -65,6 +71,16 @@ pub struct Attempt {
     pub endpoint: Endpoint,
     /// The reason of the failure.
     pub reason: String,
+    /// The earlier name of `reason`.
+    #[deprecated = "use `reason`"]
+    pub what: String,
+}
+
+impl Attempt {
+    #[expect(deprecated, reason = "the field was released")]
+    pub(crate) fn new(endpoint: Endpoint, reason: String) -> Attempt {
+        Attempt { endpoint, what: reason.clone(), reason }
+    }
 }
 
 impl Error {
@@ -161,6 +177,8 @@ impl fmt::Display for Error {
                 "it was applied, and its result is not known yet: the nodes that hold the key cannot be \
                  reached, and get the write later"
             )?,
+            #[expect(deprecated, reason = "the kinds were released")]
+            Kind::Strange(reason) | Kind::Misfit(reason) => f.write_str(reason)?,
             Kind::Decode(reason) => write!(f, "cannot decode the value into the requested type: {reason}")?,
         }
         // If the first attempt was refused, the text above already says everything.
@@ -211,7 +229,7 @@ mod tests {
         reasons
             .iter()
             .enumerate()
-            .map(|(index, reason)| Attempt { endpoint: endpoint(index), reason: (*reason).into() })
+            .map(|(index, reason)| Attempt::new(endpoint(index), (*reason).into()))
             .collect()
     }
 

@@ -49,11 +49,14 @@ mod types;
 mod bucket;
 mod batch;
 mod client;
+mod deprecated;
 
 pub use batch::{Batch, BatchCall, BatchResults};
 pub use bucket::{Bucket, Key};
 pub use call::{Call, Change, Changed, Context, Level, LevelCall, Replicated, Seen};
 pub use client::{Builder, Client};
+#[expect(deprecated, reason = "the name was released")]
+pub use deprecated::Standing;
 pub use dispatch::EndpointStatus;
 pub use endpoint::Endpoint;
 pub use error::{Attempt, Error, Kind};
@@ -64,6 +67,6 @@ pub use meridian_api::level::Unconfirmed;
 pub use path::Path;
 pub use policy::{Policies, Policy};
 pub use request::{Answer, Method, Request};
-pub use types::{Changes, Counter, Flag, Map, Max, Min, Multi, Register, Set, Sibling};
+pub use types::{Changes, Counter, Flag, Handle, Map, Max, Min, Multi, Register, Set, Sibling, Type};
 pub use value::Value;
 pub use watch::{KeyChange, Watch, WatchEvent};

@@ -15,6 +15,15 @@ const SECONDS: [f64; 14] =
 const METHODS: [&str; 6] = ["GET", "HEAD", "PUT", "POST", "DELETE", "other"];
 const CLASSES: [&str; 4] = ["2xx", "3xx", "4xx", "5xx"];
 
+/// Names that metrics had in an earlier release, each with the present one. Both are exported.
+const FORMER_NAMES: [(&str, &str); 5] = [
+    ("meridian_handed_over_deltas_total", "meridian_recovered_deltas_total"),
+    ("meridian_masks", "meridian_range_tombstones"),
+    ("meridian_refilled_replicas_total", "meridian_rebuilt_replicas_total"),
+    ("meridian_repairs_given_up_total", "meridian_repairs_aborted_total"),
+    ("meridian_unread_deltas_total", "meridian_unreadable_deltas_total"),
+];
+
 /// Declares the metrics: for each the field, its kind, and the name and the description in the
 /// export.
 macro_rules! metrics {
@@ -179,7 +188,13 @@ impl Metrics {
 
     /// Returns all metrics as text.
     pub fn render(&self) -> String {
-        self.handle.render()
+        let mut text = self.handle.render();
+        for (former, name) in FORMER_NAMES {
+            let lines = text.lines().filter(|line| line.split(' ').take(3).any(|word| word == name));
+            let copy: String = lines.map(|line| line.replacen(name, former, 1) + "\n").collect();
+            text += &copy;
+        }
+        text
     }
 
     /// Aggregates recent values, which limits their memory. Must be called about once a second.

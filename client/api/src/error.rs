@@ -111,6 +111,8 @@ codes! {
     TooManyOperations = "too_many_operations", 413, "Too many operations";
     /// The key is longer than a key may be.
     KeyTooLong = "key_too_long", 414, "Key too long";
+    /// The target of the request is too long. Only nodes of an earlier release send this code.
+    UriTooLong = "uri_too_long", 414, "Address too long";
     /// The body is compressed, and only plain bytes are taken.
     EncodingUnsupported = "encoding_unsupported", 415, "Unsupported content encoding";
     /// The `Host` header names another host.

@@ -12,6 +12,7 @@ mod map;
 pub use counter::Counter;
 pub use extremum::{Max, Min};
 pub use flag::Flag;
+pub use handle::{Handle, Type};
 pub use map::{Changes, Map};
 pub use multi::{Multi, Sibling};
 pub use register::Register;

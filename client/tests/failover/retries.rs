@@ -23,6 +23,8 @@ async fn requests_that_may_have_been_applied_are_retried() {
     let requests = second.requests().len();
     let error = increment(&keyless()).await.expect_err("the outcome is unknown");
     assert_failed(&error, Outcome::Unknown, 1);
+    let once = put(&client(impatient().repeat_writes(false))).await.expect_err("the outcome is unknown");
+    assert_failed(&once, Outcome::Unknown, 1);
     assert_eq!((error.kind(), second.requests().len()), (&Kind::Unanswered, requests));
     assert!(error.to_string().contains("read the key before you try again"), "{error}");
     let seen = Context::from("c".to_owned());

@@ -6,6 +6,14 @@ use clap::{Arg, ArgAction};
 /// Prefix of an option's variable: `http` is `MERIDIAN_HTTP`.
 pub(super) const VARIABLE_PREFIX: &str = "MERIDIAN_";
 
+/// Names that options had in an earlier release, each with the present one. They work wherever
+/// that does, and the help does not show them.
+const FORMER_NAMES: [(&str, &str); 3] = [
+    ("deep-check-hours", "scrub-interval-hours"),
+    ("refill-timeout-ms", "bootstrap-timeout-ms"),
+    ("http-cors-origin", "http-cors-origins"),
+];
+
 /// Type of an option's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -49,20 +57,35 @@ impl OptionSpec {
 
     /// Returns the name of the option's variable.
     pub(super) fn variable(&self) -> String {
-        format!("{VARIABLE_PREFIX}{}", self.name.to_ascii_uppercase().replace('-', "_"))
+        variable(self.name)
+    }
+
+    /// True if a variable sets this option.
+    pub(super) fn has_variable(&self, wanted: &str) -> bool {
+        self.variable() == wanted || self.former_name().is_some_and(|name| variable(name) == wanted)
+    }
+
+    /// Returns the name that the option had in an earlier release.
+    pub(super) fn former_name(&self) -> Option<&'static str> {
+        FORMER_NAMES.into_iter().find(|(_, name)| *name == self.name).map(|(former, _)| former)
     }
 
     /// Returns the option's definition for the command line.
     pub(super) fn argument(&self) -> Arg {
         let default = self.default.map(|default| format!(" [default: {default}]")).unwrap_or_default();
         let help = format!("{}{default}", self.help);
-        let arg = Arg::new(self.name).long(self.name).value_name(self.value).help(help);
+        let arg =
+            Arg::new(self.name).long(self.name).aliases(self.former_name()).value_name(self.value).help(help);
         match self.kind {
             Kind::Text | Kind::Number => arg.action(ArgAction::Set),
             Kind::List => arg.action(ArgAction::Append),
             Kind::Switch => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
         }
     }
+}
+
+fn variable(name: &str) -> String {
+    format!("{VARIABLE_PREFIX}{}", name.to_ascii_uppercase().replace('-', "_"))
 }
 
 /// Syntax of the name of a node, a region or a zone.

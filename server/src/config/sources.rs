@@ -34,14 +34,14 @@ pub(super) fn variables(
 /// Returns a warning for each variable that is not an option. It is not an error, because
 /// orchestrators set variables like `MERIDIAN_SERVICE_HOST`.
 pub(super) fn unknown(variables: &[(String, String)]) -> Vec<String> {
-    let is_option = |name: &str| OPTIONS.iter().any(|spec| spec.variable() == name);
+    let is_option = |name: &str| OPTIONS.iter().any(|spec| spec.has_variable(name));
     let names = variables.iter().map(|(name, _)| name.as_str());
     let unknown = names.filter(|name| !is_option(name) && !OTHER_VARIABLES.contains(name));
     unknown.map(|name| format!("unknown variable {name} is ignored")).collect()
 }
 
 fn utf8_variable(name: String, value: OsString) -> Result<(String, String), ConfigError> {
-    let spec = OPTIONS.iter().find(|spec| spec.variable() == name);
+    let spec = OPTIONS.iter().find(|spec| spec.has_variable(&name));
     match value.into_string() {
         Ok(value) => Ok((name, value)),
         Err(value) => Err(ConfigError::InvalidValue {
@@ -56,7 +56,11 @@ fn utf8_variable(name: String, value: OsString) -> Result<(String, String), Conf
 /// Returns the options that variables set.
 pub(super) fn from_variables(variables: &[(String, String)]) -> impl Iterator<Item = Given> {
     variables.iter().filter_map(|(name, value)| {
-        let spec = OPTIONS.iter().find(|spec| spec.variable() == *name)?;
+        let spec = OPTIONS.iter().find(|spec| spec.has_variable(name))?;
+        // The present name of an option overrides its former one.
+        if *name != spec.variable() && variables.iter().any(|(other, _)| *other == spec.variable()) {
+            return None;
+        }
         let texts = match spec.kind {
             Kind::List if value.is_empty() => Vec::new(),
             Kind::List => value.split(',').map(|text| text.trim().to_owned()).collect(),
@@ -103,7 +107,8 @@ fn read_text(path: &Path) -> io::Result<String> {
 /// Converts a field of the file. Its name may have underscores in place of hyphens.
 fn from_field(path: &Path, field: &str, value: toml::Value) -> Result<Given, ConfigError> {
     let name = field.replace('_', "-");
-    let Some(spec) = OPTIONS.iter().find(|spec| spec.name == name) else {
+    let Some(spec) = OPTIONS.iter().find(|spec| spec.name == name || spec.former_name() == Some(&name))
+    else {
         return Err(ConfigError::UnknownField { path: path.into(), field: field.into() });
     };
     let from = Source::File(path.into());

@@ -38,6 +38,22 @@ fn file_error(text: &str) -> String {
 }
 
 #[test]
+fn former_names_work_in_every_source() {
+    let (_dir, path) = file("deep_check_hours = 2\nrefill-timeout-ms = 5");
+    let variables = [("MERIDIAN_DEEP_CHECK_HOURS", "2"), ("MERIDIAN_REFILL_TIMEOUT_MS", "5")];
+    let both = [("MERIDIAN_SCRUB_INTERVAL_HOURS", "2"), ("MERIDIAN_DEEP_CHECK_HOURS", "9"), variables[1]];
+    for config in [
+        config(&["--deep-check-hours=2", "--refill-timeout-ms=5"], &[]),
+        config(&["--config", &path], &[]),
+        config(&[], &variables),
+        config(&[], &both),
+    ] {
+        assert_eq!((config.scrub_interval.as_secs(), config.bootstrap_timeout.as_millis()), (7_200, 5));
+    }
+    assert!(file_error("deep-check-hours = 2\nscrub-interval-hours = 3").contains("scrub-interval-hours"));
+}
+
+#[test]
 fn the_defaults_are_as_documented() {
     let config = config(&[], &[]);
     assert_eq!(config.data_dir, PathBuf::from("/data"));

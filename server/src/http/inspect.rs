@@ -55,6 +55,9 @@ struct InspectReplica<'a> {
     /// Too many deleted rows have not been purged yet to read the key.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     purging: bool,
+    /// The name of `purging` in an earlier release.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    sweeping: bool,
     /// The key has expired, and is not deleted yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     expired: bool,
@@ -256,6 +259,7 @@ fn replica_view<'a>(node: &'a str, found: &'a Inspection, all: &[&Inspection]) -
         vv: found.vector.iter().map(|dot| (dot.origin.to_string(), dot.seq)).collect(),
         quarantined: found.finding == Finding::Quarantined,
         damaged,
+        sweeping: found.finding == Finding::Purging,
         purging: found.finding == Finding::Purging,
         expired: found.finding == Finding::Expired,
         content,

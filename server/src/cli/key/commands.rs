@@ -64,7 +64,10 @@ fn put() -> Command {
 fn get() -> Command {
     let contains = Arg::new("contains").long("contains").value_name("MEMBER").value_parser(member);
     let staleness = Arg::new("max_staleness").long("max-staleness").value_name("TIME").value_parser(word);
+    // An earlier release needed this to print the bytes of a value.
+    let raw = Arg::new("raw").long("raw").action(ArgAction::SetTrue).conflicts_with("json").hide(true);
     verb("get", "Prints the value of a key")
+        .arg(raw)
         .arg(contains.help("Print true if a set has MEMBER, and false otherwise"))
         .arg(staleness.help("Maximum age of what is printed, like 500ms; newer data is fetched if needed"))
         .after_help(

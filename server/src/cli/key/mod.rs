@@ -33,7 +33,8 @@ pub(super) async fn run(
         }
     }
     // In a pipe `get` writes the value byte for byte, and nothing else.
-    let output = if name == "get" && environment.terminal.is_none() && !flag(matches, "json") {
+    let is_piped = environment.terminal.is_none() && !flag(matches, "json");
+    let output = if name == "get" && (is_piped || flag(matches, "raw")) {
         answer.body.to_vec()
     } else {
         answer::format(call.result, &call.key, &answer, environment.format(matches))?

@@ -39,6 +39,12 @@ fn put_reads_a_value_from_standard_input_or_a_file() {
 }
 
 #[test]
+fn get_accepts_the_former_option_raw() {
+    let (_, ended) = exchange(read("a\tb", "text/plain", "register"), &["get", "b/k", "--raw"]);
+    assert_eq!(ended.unwrap(), "a\tb");
+}
+
+#[test]
 fn get_prints_the_value_with_its_metadata_as_json() {
     let (request, ended) =
         exchange(read("{\"n\":1.00}", "application/json", "register"), &["get", "users/42", "--json"]);
