@@ -26,6 +26,7 @@ use crate::peers::{DataNode, Vectors};
 use anyhow::Context as _;
 use meridian_core::delta::Delta;
 use meridian_core::id::{NodeId, ShardId};
+use meridian_core::migration::AnyFormat;
 use meridian_core::node::{Input, Role};
 use meridian_core::salvage::{Salvaged, Survey};
 use meridian_core::version_vector::VersionVector;
@@ -314,6 +315,7 @@ fn recover_deltas(app: &App, damaged: &DamagedDb) -> anyhow::Result<()> {
     let began = Instant::now();
     wait_for_room(app)?;
     let disk = SalvageDb::open(&damaged.path).context("cannot open the database, even for salvage")?;
+    let disk = AnyFormat(disk);
     let shards = app.node.published().replicas.summaries().count();
     let shards = (0..shards).map(|shard| ShardId(shard as u16));
     let mut survey = Survey::begin(&disk);
@@ -371,7 +373,7 @@ fn wait_for_room(app: &App) -> anyhow::Result<()> {
 /// Passes the deltas of a shard that this node lacks to `give`. Returns `None` if `give` stops it.
 fn give_shard(
     app: &App,
-    disk: &SalvageDb,
+    disk: &AnyFormat<SalvageDb>,
     survey: &Survey,
     shard: ShardId,
     mut give: impl FnMut(Delta) -> ControlFlow<()>,

@@ -1,6 +1,7 @@
 //! The life of a node: open, serve, supervise, drain, close.
 
 mod parts;
+mod migration;
 
 use crate::bootstrap::{self, Bootstrap, NoPeer};
 use crate::config::Config;
@@ -22,10 +23,10 @@ use hyper::header::HeaderValue;
 use meridian_api::cluster::Role;
 use meridian_core::id::{NodeId, OriginId};
 use meridian_core::node::{self, Input, Node};
+use meridian_core::rows::Origins;
 use meridian_core::storage::StorageError;
-use parts::{core_config, decide_to_join, peer_config, warn_of_expiry, warn_of_origins};
+use parts::{core_config, decide_to_join, log_addresses, peer_config, warn_of_expiry, warn_of_origins};
 use std::env;
-use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -55,28 +56,28 @@ pub fn run(config: Config) -> anyhow::Result<()> {
 
 /// Replaces this process with a new one that has the same command line. Returns only if that fails.
 fn restart() -> anyhow::Error {
-    tracing::warn!("restarting without the damaged database");
     let mut arguments = env::args_os();
     let name = arguments.next().unwrap_or_else(|| "meridian".into());
     let failed = match env::current_exe() {
         Ok(program) => std::process::Command::new(program).arg0(name).args(arguments).exec(),
         Err(error) => error,
     };
-    anyhow::Error::from(failed).context("cannot restart after the database was damaged: start the node again")
+    anyhow::Error::from(failed).context("cannot restart: start the node again")
 }
 
-/// Runs a node until it stops. Returns true if it must restart without its damaged database.
+/// Runs a node until it stops. Returns true if it must restart.
 fn run_once(config: &Config) -> anyhow::Result<bool> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (listener, address) = Listener::bind(config.http)?;
     let (socket, peer_address) = peers::bind(config.peer)?;
     let bundle = bundle(config)?;
     let mut data_dir = DataDir::open(&config.data_dir, &config.name)?;
+    migration::migrate_files(&data_dir)?;
     check_role(config, &data_dir)?;
     data_dir.enter(bundle.cluster.id)?;
-    let core = core_config(config, &bundle, data_dir.disk_number()?, knows_peers(config, &data_dir)?);
+    let mut core = core_config(config, &bundle, data_dir.disk_number()?, knows_peers(config, &data_dir)?);
     let run = driver::draw_origin(bundle.node())?;
-    let (rocks, node) = open(config, &mut data_dir, &core, run)?;
+    let (rocks, node) = open(config, &mut data_dir, &mut core, run)?;
     let damaged_dbs = match config.role {
         Role::Data => bootstrap::unrecovered(data_dir.damaged_dbs()?)?,
         // All that a gateway had is at the data nodes too.
@@ -102,8 +103,10 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     // Peers may send data as soon as they are connected.
     let joins = decide_to_join(config, &node, &data_dir, &damaged_dbs)?;
     let tokens = Tokens::new(&bundle.cluster.secret);
+    let tokens = if core.shards.hashes_tags() { tokens } else { tokens.with_old_contexts() };
     let (http_streams, forwarded) = mpsc::unbounded_channel();
-    let peer_config = peer_config(config, bundle, run, peer_address, is_incomplete, http_streams);
+    let peer_config =
+        peer_config(config, core.shards, bundle, run, peer_address, is_incomplete, http_streams);
     let (peers, peers_thread) =
         peers::start(peer_config, socket, node.clone(), outbox, data_dir.clone(), metrics.clone(), on_end)?;
     let supervisor = Supervisor::new(config, data_dir, rocks.clone(), metrics, node, peers, tokens)?;
@@ -140,12 +143,18 @@ async fn has_signal([terminate, interrupt]: &mut [Signal; 2]) -> bool {
 fn open(
     config: &Config,
     data_dir: &mut DataDir,
-    core: &node::Config,
+    core: &mut node::Config,
     run: OriginId,
 ) -> anyhow::Result<(Rocks, Node)> {
     loop {
         let opened = data_dir.open_database(config.cache_bytes).map_err(anyhow::Error::from);
-        let opened = opened.and_then(|rocks| Ok((Node::open(core.clone(), &rocks, run)?, rocks)));
+        let opened = opened.and_then(|rocks| {
+            migration::migrate_rows(data_dir, &rocks, core, run)?;
+            if data_dir.is_untagged()? {
+                core.shards = core.shards.untagged();
+            }
+            Ok((Node::open(core.clone(), &rocks, run)?, rocks))
+        });
         let error = match opened {
             Ok((node, rocks)) => return Ok((rocks, node)),
             Err(error) => error,
@@ -216,18 +225,7 @@ fn init_log(levels: Targets) -> anyhow::Result<()> {
         .map_err(|error| anyhow::anyhow!("cannot set up the log: {error}"))
 }
 
-fn log_addresses(config: &Config, address: SocketAddr, peer: SocketAddr) {
-    if !address.ip().is_loopback() {
-        tracing::warn!(
-            "HTTP at {address} has no access control: everyone who can reach it can read and write"
-        );
-    }
-    let name = &config.name;
-    let dir = config.data_dir.display();
-    tracing::info!("{name} serves http://{address} and peers at {peer}/udp, with its data in {dir}");
-}
-
-/// Closes everything. Returns true if the node must restart without its damaged database.
+/// Closes everything. Returns true if the node must restart.
 fn finish(
     config: &Config,
     supervisor: Supervisor,
@@ -241,6 +239,10 @@ fn finish(
     let database = rocks.clone();
     let closed = close(supervisor, threads, peers, rocks);
     let corruptions = database.corruptions();
+    // A client may have written since the reason was found.
+    if matches!(outcome, Ok(StopReason::Untagged)) && Origins::load(&database)?.is_empty() {
+        data_dir.mark_untagged()?;
+    }
     drop(database);
     if let Some(conflict) = conflict {
         anyhow::bail!(conflict);
@@ -258,10 +260,11 @@ fn finish(
             data_dir.mark_damaged(&found).context("cannot write the file DAMAGED")?;
         }
         if reason != StopReason::Signal {
+            tracing::warn!("restarting without the damaged database");
             return Ok(true);
         }
     }
-    closed.map(|()| false)
+    closed.map(|()| reason == StopReason::Untagged)
 }
 
 fn close(supervisor: Supervisor, threads: Threads, peers: PeersThread, rocks: Rocks) -> anyhow::Result<()> {
@@ -289,6 +292,8 @@ enum StopReason {
     Failure,
     /// The database is damaged, and peers may have its data.
     Damage,
+    /// The node is empty, and has met a cluster that is older than hash tags.
+    Untagged,
 }
 
 /// Supervises a running node: updates metrics, and watches the disk, the threads and damaged data.
@@ -379,6 +384,10 @@ impl Supervisor {
                 () = ended.notified() => (StopReason::Failure, "a part of the node has failed"),
                 _ = ticks.tick() => {
                     self.tick();
+                    if self.app.peers.has_met_untagged() && self.app.node.published().replicas.origins_max() == 0 {
+                        tracing::info!("the cluster hashes no tags: restarting to join it");
+                        return StopReason::Untagged;
+                    }
                     if !self.must_restart().await { continue }
                     (StopReason::Damage, "the database is damaged")
                 }

@@ -47,7 +47,10 @@ pub struct FeedCursor {
 
 /// The key that signs the cluster's tokens.
 #[derive(Clone)]
-pub struct Tokens(hmac::Key);
+pub struct Tokens {
+    key: hmac::Key,
+    decode_context: fn(&[u8]) -> Result<Context, codec::DecodeError>,
+}
 
 /// The token is damaged or forged, or belongs to another cluster, key or listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -68,7 +71,12 @@ pub enum BadToken {
 impl Tokens {
     /// Creates the signing key from the cluster's secret.
     pub fn new(secret: &[u8; 32]) -> Self {
-        Tokens(hmac::Key::new(hmac::HMAC_SHA256, secret))
+        Tokens { key: hmac::Key::new(hmac::HMAC_SHA256, secret), decode_context: Context::from_bytes }
+    }
+
+    /// Accepts the contexts of the release 87152d8 as well.
+    pub fn with_old_contexts(self) -> Self {
+        Tokens { decode_context: meridian_core::migration::decode_context, ..self }
     }
 
     /// Encodes the context of a key.
@@ -82,7 +90,7 @@ impl Tokens {
     /// [`BadToken::Context`].
     pub fn open_context(&self, bucket: &Bucket, key: &Key, token: &[u8]) -> Result<Context, BadToken> {
         let payload = self.open(CONTEXT, token, bucket, key.as_bytes()).ok_or(BadToken::Context)?;
-        Context::from_bytes(&payload).map_err(|_| BadToken::Context)
+        (self.decode_context)(&payload).map_err(|_| BadToken::Context)
     }
 
     /// Encodes a cursor after `last`, the last member or field of a page of a collection.
@@ -159,7 +167,7 @@ impl Tokens {
     }
 
     fn mac(&self, signed: &[u8], bucket: &Bucket, bound: &[u8]) -> hmac::Tag {
-        let mut mac = hmac::Context::with_key(&self.0);
+        let mut mac = hmac::Context::with_key(&self.key);
         // A bucket's name has no zero byte, and `bound` comes last. So different inputs never have
         // equal bytes.
         mac.update(&(signed.len() as u64).to_be_bytes());

@@ -34,6 +34,11 @@ pub enum ReceiptChange {
     Forget(IdempotencyKey),
 }
 
+impl ReceiptChange {
+    /// A change that deletes nothing. It marks a delta that is older than receipts and anchors.
+    pub(crate) const MIGRATED: ReceiptChange = ReceiptChange::Forget(IdempotencyKey { time_ms: 0, name: 0 });
+}
+
 /// The times of idempotency keys that a node has closed and settled, in milliseconds since 1970.
 /// Both are 0 while a replica of the node is out of service or is being repaired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -49,3 +49,6 @@ pub mod coordinator;
 // -- the node -------------------------------------------------------------------------------------
 pub mod message;
 pub mod node;
+
+// -- data of an earlier release -------------------------------------------------------------------
+pub mod migration;

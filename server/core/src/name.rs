@@ -169,30 +169,43 @@ impl ContentType {
 /// One more shard, the *system shard*, holds the system's own data, like the policies of buckets.
 /// Every member of the cluster has a replica of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ShardCount(u16);
+pub struct ShardCount {
+    count: u16,
+    hashes_tags: bool,
+}
 
 impl ShardCount {
     /// The default for a new cluster.
-    pub const DEFAULT: ShardCount = ShardCount(256);
+    pub const DEFAULT: ShardCount = ShardCount { count: 256, hashes_tags: true };
 
     /// Accepts a power of two from 1 to 32,768, and returns `None` for other numbers.
     pub fn new(count: u16) -> Option<Self> {
-        count.is_power_of_two().then_some(ShardCount(count))
+        count.is_power_of_two().then_some(ShardCount { count, hashes_tags: true })
+    }
+
+    /// Returns the shards of a cluster that is older than hash tags. It hashes whole keys.
+    pub fn untagged(self) -> Self {
+        ShardCount { hashes_tags: false, ..self }
+    }
+
+    /// False if the cluster is older than hash tags.
+    pub fn hashes_tags(self) -> bool {
+        self.hashes_tags
     }
 
     /// Returns the number, without the system shard.
     pub fn get(self) -> u16 {
-        self.0
+        self.count
     }
 
     /// Returns the system shard.
     pub fn system(self) -> ShardId {
-        ShardId(self.0)
+        ShardId(self.count)
     }
 
     /// Iterates over all shards in order. The system shard is the last one.
     pub fn shards(self) -> impl Iterator<Item = ShardId> {
-        (0..=self.0).map(ShardId)
+        (0..=self.count).map(ShardId)
     }
 
     /// True if the cluster has this shard.
@@ -208,14 +221,14 @@ impl ShardCount {
             return self.system();
         }
         let mut hasher = xxh3::Xxh3::new();
-        if let Some(tag) = key.hash_tag() {
+        if let Some(tag) = key.hash_tag().filter(|_| self.hashes_tags) {
             hasher.update(tag);
         } else {
             hasher.update(bucket.0.as_bytes());
             hasher.update(&[0]);
             hasher.update(&key.0);
         }
-        ShardId((hasher.digest() % u64::from(self.0)) as u16)
+        ShardId((hasher.digest() % u64::from(self.count)) as u16)
     }
 }
 

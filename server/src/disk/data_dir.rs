@@ -10,6 +10,7 @@
 //! | `admin.sock` | the socket for administration (`http/admin.rs`); removed when the node stops |
 //! | `MEMBERS` | the member list, as JSON |
 //! | `JOINING` | an empty file, while the node copies the data of the cluster that it joins |
+//! | `UNTAGGED` | an empty file, if the cluster is older than hash tags |
 //! | `SYNCED` | how far the database was made durable (`data_dir/synced.rs`) |
 //! | `DAMAGED` | what was found to be damaged, if anything was |
 //! | `db/` | RocksDB |
@@ -51,6 +52,7 @@ const FORMAT: u32 = 2;
 /// Number of the directory layout until the version switch.
 const FORMAT_PREVIOUS: u32 = 1;
 const JOINING: &str = "JOINING";
+const UNTAGGED: &str = "UNTAGGED";
 /// Names that may exist in a directory without a `FORMAT`: files of another or an interrupted first
 /// start, and a directory that some file systems create.
 const NAMES_BEFORE_FORMAT: [&str; 6] = ["LOCK", "NODE", "NODE.new", "FORMAT", "FORMAT.new", "lost+found"];
@@ -220,6 +222,22 @@ impl DataDir {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             removed => removed.map_err(at(&path)).and_then(|()| sync_directory(&self.path)),
         }
+    }
+
+    /// Records that the cluster is older than hash tags.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn mark_untagged(&self) -> Result<(), DataDirError> {
+        write_new(&self.path, UNTAGGED, b"", 0o644)
+    }
+
+    /// True after [`DataDir::mark_untagged`].
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn is_untagged(&self) -> Result<bool, DataDirError> {
+        exists(&self.path.join(UNTAGGED))
     }
 
     /// Returns the administration token. Draws it at the first start.

@@ -2,7 +2,6 @@
 //! headers.
 
 use super::answer::ApiError;
-use super::names;
 use super::route::Resource;
 use hyper::header::{HOST, HeaderMap, ORIGIN};
 use hyper::http::request::Parts;
@@ -81,11 +80,6 @@ pub(super) fn check_headers(
     headers: &HeaderMap,
 ) -> Result<(), ApiError> {
     let is_key = matches!(resource, Resource::Kv(..));
-    if let Resource::Kv(bucket, _) = resource
-        && names::is_reserved(bucket)
-    {
-        names::bucket(bucket)?;
-    }
     let is_read = matches!(*method, Method::GET | Method::HEAD);
     // Probes and proxies may send any header to these.
     let is_lenient =

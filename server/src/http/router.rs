@@ -92,6 +92,13 @@ async fn respond(
         return Ok(no_content());
     }
     let resource = route::resource(parts.uri.path());
+    if let Resource::Kv(bucket, _)
+    | Resource::Inspect(bucket, _)
+    | Resource::Watch(bucket)
+    | Resource::Bucket(bucket) = resource
+    {
+        super::names::check_reserved(app, bucket)?;
+    }
     guard::check_headers(&resource, &parts.method, &parts.headers)?;
     if let Some(nodes) = shards::destination(app, parts, &resource).await {
         if is_forwarded {

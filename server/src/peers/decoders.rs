@@ -32,7 +32,7 @@ fn cluster() -> Cluster {
 }
 
 fn handshake() -> Handshake {
-    Handshake { cluster: cluster(), shards: 256, run: OriginId(77) }
+    Handshake { cluster: cluster(), shards: meridian_core::name::ShardCount::DEFAULT, run: OriginId(77) }
 }
 
 fn member(name: &str, version: u64) -> Member {

@@ -11,6 +11,7 @@ use quinn::{Connection, ConnectionError, Incoming};
 use rustls::pki_types::CertificateDer;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -198,6 +199,7 @@ impl PeersState {
 
     /// Refuses a peer, and logs a warning unless that is normal.
     fn refuse_and_log(&self, connection: &Connection, reason: CloseReason) -> HandshakeError {
+        self.note_untagged(reason);
         if reason != CloseReason::Replaced {
             tracing::warn!(from = %connection.remote_address(), "peer refused: {}", reason.text());
         }
@@ -206,6 +208,7 @@ impl PeersState {
 
     /// Handles the refusal of this node by a peer.
     fn handle_refusal(&self, peer: NodeId, reason: CloseReason) {
+        self.note_untagged(reason);
         match reason {
             CloseReason::NameInUse => {
                 if self.table().record_refusal(peer) {
@@ -214,6 +217,13 @@ impl PeersState {
             }
             CloseReason::Replaced | CloseReason::Stopping | CloseReason::Silent => {}
             _ => tracing::warn!("a peer has refused this node: {}", reason.text()),
+        }
+    }
+
+    /// Takes note if a refusal, by either side, shows that the peer hashes no tags.
+    fn note_untagged(&self, reason: CloseReason) {
+        if reason == CloseReason::OtherHash && self.handshake.shards.hashes_tags() {
+            self.has_met_untagged.store(true, Ordering::Relaxed);
         }
     }
 

@@ -6,6 +6,7 @@ use super::members::Member;
 use crate::identity::Cluster;
 use meridian_core::codec::Encode as _;
 use meridian_core::id::{NodeId, OriginId};
+use meridian_core::name::ShardCount;
 use meridian_core::rows::FORMAT;
 use meridian_core::version::{Version, VersionNotice};
 use quinn::VarInt;
@@ -28,6 +29,9 @@ pub(super) struct Hello {
     proof: String,
     /// Number of shards.
     shards: u16,
+    /// True if the cluster is older than hash tags.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    untagged: bool,
     /// Origin of the sender's current run, in hexadecimal digits.
     run: String,
     /// Entry of the sender in the member list.
@@ -89,12 +93,14 @@ pub(super) enum CloseReason {
     Invalid = 8,
     /// The peer was silent for too long.
     Silent = 9,
+    /// Only one of the nodes hashes tags. It takes the hash of the other one if it is empty.
+    OtherHash = 10,
     /// The nodes belong to two clusters, of which only one has made the version switch.
     OtherVersion = 11,
 }
 
 impl CloseReason {
-    pub(super) const ALL: [CloseReason; 10] = [
+    pub(super) const ALL: [CloseReason; 11] = [
         CloseReason::Stopping,
         CloseReason::Replaced,
         CloseReason::NameInUse,
@@ -104,6 +110,7 @@ impl CloseReason {
         CloseReason::OtherShards,
         CloseReason::Invalid,
         CloseReason::Silent,
+        CloseReason::OtherHash,
         CloseReason::OtherVersion,
     ];
 
@@ -123,6 +130,7 @@ impl CloseReason {
             CloseReason::OtherShards => "different numbers of shards",
             CloseReason::Invalid => "invalid data",
             CloseReason::Silent => "no packets for too long",
+            CloseReason::OtherHash => "one cluster is older than hash tags: only an empty node can join it",
             CloseReason::OtherVersion => {
                 "two clusters with different data formats: finish the upgrade of the older one, or start the new \
                  node on an empty directory with --join"
@@ -134,7 +142,7 @@ impl CloseReason {
 /// The node's values that both sides compare in the handshake.
 pub(super) struct Handshake {
     pub(super) cluster: Cluster,
-    pub(super) shards: u16,
+    pub(super) shards: ShardCount,
     pub(super) run: OriginId,
 }
 
@@ -144,7 +152,8 @@ impl Handshake {
         let hello = Hello {
             versions: (protocol_min(notice.version), PROTOCOL),
             proof: self.proof(own.node()).iter().map(|byte| format!("{byte:02x}")).collect(),
-            shards: self.shards,
+            shards: self.shards.get(),
+            untagged: !self.shards.hashes_tags(),
             run: format!("{:x}", self.run.0),
             member: own.clone(),
             build: Build::own().name,
@@ -171,8 +180,11 @@ impl Handshake {
         if proof != hello.proof {
             return Err(CloseReason::OtherSecret);
         }
-        if hello.shards != self.shards {
+        if hello.shards != self.shards.get() {
             return Err(CloseReason::OtherShards);
+        }
+        if hello.untagged == self.shards.hashes_tags() {
+            return Err(CloseReason::OtherHash);
         }
         let run = u64::from_str_radix(&hello.run, 16).map_err(|_| CloseReason::Invalid)?;
         let notice = if protocol == PROTOCOL_PREVIOUS {
@@ -208,7 +220,7 @@ mod tests {
 
     fn handshake(secret: u8) -> Handshake {
         let cluster = Cluster { id: Uuid::from_u128(5), secret: [secret; 32] };
-        Handshake { cluster, shards: 256, run: OriginId(77) }
+        Handshake { cluster, shards: ShardCount::DEFAULT, run: OriginId(77) }
     }
 
     fn member(handshake: &Handshake, name: &str) -> Member {
@@ -227,7 +239,7 @@ mod tests {
         assert_eq!(ours.check(n1.node(), &hello, BEFORE), Ok(greeting));
         assert_eq!(ours.check(NodeId(1), &hello, BEFORE), Err(CloseReason::OtherIdentity));
         assert_eq!(handshake(2).check(n1.node(), &hello, BEFORE), Err(CloseReason::OtherSecret));
-        let other_shards = Handshake { shards: 16, ..handshake(1) };
+        let other_shards = Handshake { shards: ShardCount::new(16).unwrap(), ..handshake(1) };
         assert_eq!(other_shards.check(n1.node(), &hello, BEFORE), Err(CloseReason::OtherShards));
         assert_eq!(ours.check(n1.node(), b"{}", BEFORE), Err(CloseReason::Invalid));
     }

@@ -51,7 +51,7 @@ use members::Members;
 use meridian_api::cluster::{NodeStatus, Role};
 use meridian_core::id::{Dot, NodeId, OriginId};
 use meridian_core::inspect::Inspection;
-use meridian_core::name::{Bucket, Key};
+use meridian_core::name::{Bucket, Key, ShardCount};
 use meridian_core::node::Input;
 use quinn::Connection;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -91,7 +91,7 @@ pub struct PeerConfig {
     /// Addresses of nodes to join: host and port.
     pub join: Vec<String>,
     /// Number of shards.
-    pub shards: u16,
+    pub shards: ShardCount,
     /// Origin of this run.
     pub run: OriginId,
     /// True if links can be cut.
@@ -125,6 +125,7 @@ struct PeersState {
     memory: Arc<Semaphore>,
     is_incomplete: AtomicBool,
     is_filling: AtomicBool,
+    has_met_untagged: AtomicBool,
     http_streams: mpsc::UnboundedSender<HttpStream>,
     on_conflict: Box<dyn Fn() + Send + Sync>,
 }
@@ -199,6 +200,7 @@ pub fn start(
         memory: Arc::new(Semaphore::new(RECEIVED_BYTES_MAX)),
         is_incomplete: AtomicBool::new(config.is_incomplete),
         is_filling: AtomicBool::new(true),
+        has_met_untagged: AtomicBool::new(false),
         http_streams: config.http_streams,
         on_conflict: Box::new(on_conflict),
     });
@@ -303,6 +305,11 @@ impl Peers {
     /// Returns the build of this node or of a connected peer.
     pub fn build(&self, node: NodeId) -> Option<Build> {
         if node == self.0.own { Some(Build::own()) } else { self.0.table().build(node) }
+    }
+
+    /// True if this node hashes tags, and has met a peer that does not.
+    pub fn has_met_untagged(&self) -> bool {
+        self.0.has_met_untagged.load(Ordering::Relaxed)
     }
 
     /// Returns this node's id.

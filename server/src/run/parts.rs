@@ -9,6 +9,7 @@ use crate::peers::{self, HttpStream};
 use meridian_api::cluster::Role;
 use meridian_core::coordinator::{CoordinatorConfig, Site};
 use meridian_core::id::OriginId;
+use meridian_core::name::ShardCount;
 use meridian_core::node;
 use meridian_core::version_vector::ORIGINS_MAX;
 use std::net::SocketAddr;
@@ -46,6 +47,7 @@ pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: u64, joins: bo
 /// Returns the configuration of the peers.
 pub(super) fn peer_config(
     config: &Config,
+    shards: ShardCount,
     bundle: Bundle,
     run: OriginId,
     peer: SocketAddr,
@@ -58,7 +60,7 @@ pub(super) fn peer_config(
         role: config.role,
         advertise: config.advertise.clone().unwrap_or_else(|| peer.to_string()),
         join: config.join.clone(),
-        shards: config.shards.get(),
+        shards,
         run,
         faults: config.faults,
         is_incomplete,
@@ -106,4 +108,15 @@ pub(super) fn warn_of_expiry(expires: i64) {
              one with `meridian tls issue`, and restart the node with it"
         );
     }
+}
+
+pub(super) fn log_addresses(config: &Config, address: SocketAddr, peer: SocketAddr) {
+    if !address.ip().is_loopback() {
+        tracing::warn!(
+            "HTTP at {address} has no access control: everyone who can reach it can read and write"
+        );
+    }
+    let name = &config.name;
+    let dir = config.data_dir.display();
+    tracing::info!("{name} serves http://{address} and peers at {peer}/udp, with its data in {dir}");
 }

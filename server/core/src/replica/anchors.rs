@@ -4,6 +4,7 @@ use super::Replica;
 use crate::context::Context;
 use crate::delta::Delta;
 use crate::id::Dot;
+use crate::idempotency::ReceiptChange;
 use crate::rows;
 use crate::storage::Batch;
 use crate::version_vector::{Anchor, AnchorRecord, Anchors, VersionVector};
@@ -21,6 +22,8 @@ impl Replica {
     pub(super) fn anchor_of(&self, delta: &Delta) -> Option<AnchorRecord> {
         let Delta { dot: Dot { origin, seq }, ref deps, hlc: made, .. } = *delta;
         let is_anchor = seq == 1 && !deps.is_empty() && deps.len().is_multiple_of(self.config.origins_listed);
+        // Other replicas have applied a migrated delta before there were anchors.
+        let is_anchor = is_anchor && delta.receipts != Some(ReceiptChange::MIGRATED);
         is_anchor.then(|| AnchorRecord { origin, made, past: deps.clone() })
     }
 

@@ -401,7 +401,7 @@ pub(crate) fn counter_of(row: &[u8]) -> Option<(Bucket, Key, Path)> {
 }
 
 /// Returns the shard, bucket, key and path that a row belongs to. `None` if the row is not valid.
-fn location(space: Space, row: &[u8]) -> Option<(ShardId, Bucket, Key, Path)> {
+pub(crate) fn location(space: Space, row: &[u8]) -> Option<(ShardId, Bucket, Key, Path)> {
     let (shard, rest) = row.split_first_chunk()?;
     let end = rest.iter().position(|byte| *byte == 0)?;
     let bucket = Bucket::stored(core::str::from_utf8(&rest[..end]).ok()?).ok()?;

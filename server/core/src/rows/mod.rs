@@ -12,6 +12,7 @@
 //! Cell   shard(2) bucket 00 key* 00 07 path request(20)     the same, of a field
 //! Cell   shard(2) 00 time(8) name(8)                        receipts of a request
 //! Log    shard(2) origin(8) seq(8)                          delta
+//! Meta   00                                                 position of a migration under way
 //! Meta   01                                                 format, number of shards
 //! Meta   02 number(4)                                       origin(8)
 //! Meta   03 shard(2) origin(8)                              range of the origin's log
@@ -74,12 +75,12 @@ pub(crate) use origins::scan_origins_unchecked;
 
 pub(crate) use coordinator::{get_coordinator, put_coordinator};
 pub(crate) use expiries::{first_expiry, replace_expiry, scan_expiries};
-pub(crate) use keys::{counter_of, double_of, heads, owner, receipt_key, shard_of};
+pub(crate) use keys::{counter_of, double_of, heads, location, owner, receipt_key, shard_of};
 pub(crate) use range_tombstones::{
     RangeTombstoneRow, delete_range_tombstone, put_range_tombstone, range_tombstones,
 };
 pub(crate) use receipts::{doubles, first_receipts, get_double, get_floor, get_receipts, put_floor};
-pub(crate) use sealed::is_whole;
+pub(crate) use sealed::{is_whole, open_row, seal};
 pub(crate) use tally::Tally;
 pub(crate) use version::{get_version, put_version};
 

@@ -14,7 +14,7 @@ fn checksum(space: Space, key: &[u8], body: &[u8]) -> [u8; CHECKSUM_BYTES] {
 }
 
 /// Appends the checksum to a value.
-pub(super) fn seal(space: Space, key: &[u8], mut body: Vec<u8>) -> Vec<u8> {
+pub(crate) fn seal(space: Space, key: &[u8], mut body: Vec<u8>) -> Vec<u8> {
     let sum = checksum(space, key, &body);
     body.extend_from_slice(&sum);
     body
@@ -45,7 +45,7 @@ pub(crate) fn is_whole(space: Space, key: &[u8], value: &[u8]) -> bool {
 }
 
 /// Verifies the checksum and decodes the value with `decode`, which must use all of it.
-pub(super) fn open_row<T>(
+pub(crate) fn open_row<T>(
     space: Space,
     key: &[u8],
     value: &[u8],

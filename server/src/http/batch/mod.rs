@@ -252,9 +252,15 @@ async fn answer_together(
         });
         requests.push(request);
     }
-    let batch = AtomicBatch::new(app.node.published().replicas.count(), requests);
+    let shards = app.node.published().replicas.count();
+    let batch = AtomicBatch::new(shards, requests);
     let batch = batch.map_err(|(position, error)| {
         let code = match error {
+            BatchError::SpansShards if !shards.hashes_tags() => {
+                let detail = "the keys lie in different shards, and this cluster is older than {tags}: to use \
+                              them, copy the data into a new cluster";
+                return ApiError::new(Code::SpansShards, detail).at_operation(position);
+            }
             BatchError::SpansShards => Code::SpansShards,
             BatchError::KeyTwice => Code::BodyInvalid,
         };
@@ -282,6 +288,7 @@ async fn answer_together(
 /// Checks what the node relies on, and returns its request.
 fn check(app: &App, operation: BatchOperation) -> Result<(KvRequest, Request), ApiError> {
     let BatchOperation { mut kv, token, write, parameters, .. } = operation;
+    super::names::check_reserved(app, kv.bucket.as_str())?;
     kv.context = token.map(|token| kv::open_context(app, &kv, token.as_bytes())).transpose()?;
     let request = if let Some(write) = write {
         kv::check_values(app, &write)?;

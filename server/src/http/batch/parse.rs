@@ -7,16 +7,16 @@ use crate::http::access::KvRequest;
 use crate::http::answer::ApiError;
 use crate::http::json_fields::JsonFields;
 use crate::http::kv::{check_overwrite, kv_request, parameters_of};
+use crate::http::levels;
 use crate::http::operations;
 use crate::http::parameters::Parameters;
-use crate::http::{levels, names};
 use hyper::Method;
 use meridian_api::error::Code;
 use meridian_api::kv::{KEY64, from_key64};
 use meridian_api::value::bytes_of;
 use meridian_core::cell::Type;
 use meridian_core::expiry::Lifetime;
-use meridian_core::name::{ContentType, Key};
+use meridian_core::name::{Bucket, ContentType, Key};
 use meridian_core::replica::write::Write;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -88,7 +88,7 @@ fn parse_one(text: &str) -> Result<BatchOperation, ApiError> {
         Some(fields.remove(place).1)
     };
     let bucket: String = json("bucket", take("bucket").ok_or_else(|| invalid("`bucket` is missing"))?)?;
-    let bucket = names::checked(&bucket)?;
+    let bucket = Bucket::new(&bucket)?;
     let key = key(take("key"), take(KEY64))?;
     let token: Option<String> = take("context").map(|token| json("context", token)).transpose()?;
     if take("if_match").or_else(|| take("if_none_match")).is_some() {

@@ -1,0 +1,75 @@
+//! The start on a data directory of the release 87152d8. Core decides how its rows are migrated.
+
+use crate::disk::data_dir::{DataDir, DataDirError};
+use crate::disk::rocks::Rocks;
+use crate::peers::Member;
+use meridian_core::coordinator::Site;
+use meridian_core::id::OriginId;
+use meridian_core::migration::Migration;
+use meridian_core::node::Config;
+use std::time::{Duration, Instant};
+
+/// Time between two lines in the log while a migration runs.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Recognises such a directory by its member list, because its database may be unreadable. Records
+/// that the cluster hashes no tags, and gives the members their role. The old binary ignores both.
+///
+/// # Errors
+/// The member list is invalid, or the disk failed.
+pub(super) fn migrate_files(data_dir: &DataDir) -> Result<(), DataDirError> {
+    let mut members: Vec<serde_json::Map<String, serde_json::Value>> = data_dir.members()?;
+    if members.is_empty() || members.iter().any(|member| member.contains_key("role")) {
+        return Ok(());
+    }
+    for member in &mut members {
+        member.insert("role".into(), "data".into());
+    }
+    // The caller refuses what is no member list of that release either.
+    if serde_json::from_value::<Vec<Member>>(members.clone().into()).is_ok() {
+        data_dir.mark_untagged()?;
+        data_dir.keep_members(&members)?;
+    }
+    Ok(())
+}
+
+/// Migrates the rows if they are of format 4, or goes on with that.
+///
+/// # Errors
+/// The database has another number of shards or is damaged, or the disk failed.
+pub(super) fn migrate_rows(
+    data_dir: &DataDir,
+    rocks: &Rocks,
+    config: &Config,
+    origin: OriginId,
+) -> anyhow::Result<()> {
+    let site = |member: Member| (member.node(), Site { region: member.region, zone: String::new() });
+    let migration =
+        Migration { config, origin, members: data_dir.members()?.into_iter().map(site).collect() };
+    if migration.next_batch(rocks)?.is_none() {
+        return Ok(());
+    }
+    anyhow::ensure!(
+        !config.holds_version,
+        "cannot hold the version: data of format 4 is migrated to the new format at once. Back up the \
+         directory, and start without --hold-version"
+    );
+    tracing::warn!("migrating the data from format 4: the old binary cannot open it afterwards");
+    data_dir.mark_untagged()?;
+    data_dir.raise_format()?;
+    let began = Instant::now();
+    let mut logged = began;
+    let mut rows = 0;
+    while let Some(batch) = migration.next_batch(rocks)? {
+        rocks.write_batch(&batch)?;
+        rocks.flush_wal()?;
+        rows += batch.len();
+        if logged.elapsed() >= LOG_INTERVAL {
+            tracing::info!(rows, "still migrating");
+            logged = Instant::now();
+        }
+    }
+    rocks.sync_wal()?;
+    tracing::info!(rows, "the data is migrated, after {:?}", began.elapsed());
+    Ok(())
+}
