@@ -37,6 +37,7 @@ pub mod sim;
 pub mod decoders;
 pub mod http;
 pub mod process;
+pub mod released;
 pub mod bench;
 pub mod links;
 pub mod cluster;
