@@ -1291,6 +1291,7 @@ fn a_type_that_the_key_does_not_have_is_refused() {
 /// Returns two nodes that hold a key which expires after a second.
 fn nodes_with_expiring(write: Write) -> Lab {
     let mut nodes = Lab::new(2);
+    nodes.name_members();
     nodes.written(N1, "k", write_for(write, 1_000));
     nodes.exchange();
     nodes
@@ -1303,9 +1304,8 @@ fn a_key_expires_on_all_nodes_at_the_same_time() {
     nodes.now_ms += 1_000;
     nodes.reads("k", ["none", "none"]);
     assert_eq!([N1, N2].map(|at| heads(&nodes, at)), [1, 1]);
-    nodes.tick_all(100);
-    nodes.exchange();
-    assert_eq!([N1, N2].map(|at| heads(&nodes, at)), [0, 0]);
+    nodes.purge();
+    assert_eq!([N1, N2].map(|at| nodes.content(at).len()), [0, 0]);
     nodes.reads("k", ["none", "none"]);
 }
 
@@ -1321,26 +1321,29 @@ fn a_put_outlives_a_concurrent_expiry() {
 
 #[test]
 fn a_new_expiry_time_outlives_a_concurrent_expiry() {
-    let mut nodes = nodes_with_expiring(put("ada"));
+    let mut nodes = nodes_with_expiring(add(&["jazz"]));
     nodes.written(N2, "k", write_for(Write::Touch, 60_000));
-    nodes.tick_all(1_000);
-    nodes.reads("k", ["none", "ada"]);
-    nodes.exchange();
-    nodes.reads("k", ["ada", "ada"]);
+    nodes.tick_all(10_000);
+    nodes.reads("k", ["none", "{jazz}"]);
+    nodes.write(N1, "k", add(&["opera"]));
+    nodes.reads("k", ["{opera}", "{jazz}"]);
+    nodes.purge();
+    nodes.reads("k", ["{jazz, opera}", "{jazz, opera}"]);
 }
 
 #[test]
 fn an_increment_does_not_outlive_a_concurrent_expiry() {
     let mut nodes = nodes_with_expiring(increment(5));
-    nodes.write(N2, "k", increment(1));
-    nodes.reads("k", ["5", "6"]);
+    nodes.write(N2, "k", increment(100));
+    nodes.reads("k", ["5", "105"]);
     nodes.tick_all(1_000);
     nodes.reads("k", ["none", "none"]);
+    nodes.write(N1, "k", increment(1));
     nodes.exchange();
-    nodes.reads("k", ["none", "none"]);
-    nodes.tick_all(100);
-    nodes.exchange();
-    assert_eq!([N1, N2].map(|at| heads(&nodes, at)), [0, 0]);
+    nodes.reads("k", ["1", "1"]);
+    nodes.purge();
+    nodes.reads("k", ["1", "1"]);
+    assert_eq!([N1, N2].map(|at| nodes.content(at).len()), [2, 2], "a head and a slot");
 }
 
 #[test]
@@ -1365,13 +1368,15 @@ fn a_new_expiry_time_does_not_bring_back_an_old_value() {
 }
 
 #[test]
-fn a_new_expiry_time_outlives_a_concurrent_delete() {
+fn a_delete_wins_over_a_concurrent_expiry_time() {
     let mut nodes = nodes_with_expiring(put("ada"));
     nodes.write(N1, "k", Write::Delete);
     nodes.written(N2, "k", write_for(Write::Touch, 60_000));
     nodes.reads("k", ["none", "ada"]);
     nodes.exchange();
-    nodes.reads("k", ["ada", "ada"]);
+    nodes.reads("k", ["none", "none"]);
+    nodes.purge();
+    assert_eq!([N1, N2].map(|at| heads(&nodes, at)), [0, 0]);
 }
 
 // -- the page -------------------------------------------------------------------------------------

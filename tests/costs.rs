@@ -8,6 +8,7 @@ use meridian_core::cell::{Head, Sibling, Slot, Type};
 use meridian_core::codec::Encode;
 use meridian_core::delta::{Delta, Effect};
 use meridian_core::delta_log::Rest;
+use meridian_core::expiry::ClusterTime;
 use meridian_core::id::{Dot, NodeId, RequestId};
 use meridian_core::listing::{self, Position, Query, Replicas};
 use meridian_core::message::Message;
@@ -113,7 +114,7 @@ fn a_page_of_a_listing_costs_the_same_wherever_it_begins() {
                     origins: lab.members[N1].node.origins(),
                     vectors: &[lab.replica(N1).vector()],
                     range_tombstones: &[lab.replica(N1).range_tombstones()],
-                    now: None,
+                    now: ClusterTime(0),
                     shards: None,
                 };
                 let after = Some(Position(nth("key", first).into_bytes()));
@@ -309,7 +310,7 @@ fn payload_bytes(delta: &Delta) -> usize {
     let of_effect = |(path, effect): &(Path, Effect)| {
         let content = match effect {
             Effect::Member { member, .. } => member.as_str().len(),
-            Effect::Head { put: Some(Sibling { head: Head::Register(register), .. }), .. } => {
+            Effect::Head { put: Some(Sibling { head: Some(Head::Register(register)), .. }), .. } => {
                 register.value.len()
             }
             _ => 0,

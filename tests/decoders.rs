@@ -204,9 +204,12 @@ fn the_samples_have_every_variant() {
         Effect::Reset { .. } => 7,
         Effect::Increment { .. } => 8,
         Effect::Head { put: None, .. } => 9,
-        Effect::Head { put: Some(sibling), .. } => 9 + sibling.head.key_type() as usize,
+        Effect::Purge { .. } => 10,
+        Effect::TakeTime { .. } => 11,
+        Effect::Drop { .. } => 12,
+        Effect::Head { put: Some(sibling), .. } => 13 + sibling.key_type().map_or(0, |is| is as usize),
     };
-    check_all(&samples::effects(), effect, 10 + Type::ALL.len());
+    check_all(&[samples::effects(), samples::effects_of_lives()].concat(), effect, 14 + Type::ALL.len());
     let finding = |inspection: &Inspection| match inspection.finding {
         Finding::Content(_) => 0,
         Finding::Quarantined => 1,

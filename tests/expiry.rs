@@ -1,21 +1,23 @@
 //! A key that has expired behaves like a deleted one, for every operation on every type: one reader
 //! or writer that forgets the clock would show expired keys, or change live ones.
 //!
-//! The nodes here delete no expired key by themselves, because no tick reaches them.
+//! The later tests take purges to their limits, which random runs do not reach.
 
 use meridian_core::cell::Type;
 use meridian_core::expiry::{Lifetime, Ttl};
 use meridian_core::inspect::{Finding, inspect};
 use meridian_core::listing::{self, Query, Replicas};
-use meridian_core::node::{Now, Operation, Reply};
+use meridian_core::node::{Config, Input, Now, Operation, Reply};
 use meridian_core::range_tombstones::LiveRows;
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::rows::KeyRef;
-use meridian_core::types::View;
+use meridian_core::storage::{Batch, Space, Storage};
+use meridian_core::types::hidden::GENERATIONS_KEPT;
+use meridian_core::types::{Refusal, View};
 use meridian_tests::lab::{
-    Lab, SHARD, add, bucket, clear, disable, enable, field, increment, key, named, observe, path, persist,
-    put, remove, reset, write_for, write_of,
+    Lab, SHARD, add, bucket, clear, config, disable, enable, field, fields, increment, key, named, node_id,
+    observe, path, persist, put, remove, reset, write_for, write_of,
 };
 use std::ops::ControlFlow;
 
@@ -150,4 +152,90 @@ fn an_expired_key_is_neither_listed_nor_inspected() {
             assert_eq!(finding == Finding::Expired, expected == "o", "{key_type:?} at {now_ms}: {finding:?}");
         }
     }
+}
+
+/// Returns nodes that know their members, and so purge.
+fn members(count: usize, config: Config) -> Lab {
+    let mut nodes = Lab::with(count, config);
+    nodes.name_members();
+    nodes.purge();
+    nodes
+}
+
+/// Cuts the last node off from the others.
+fn cut_off_last(nodes: &mut Lab) {
+    let last = nodes.members.len() - 1;
+    for at in 0..last {
+        nodes.step(at, Input::PeerDown(node_id(last)));
+        nodes.step(last, Input::PeerDown(node_id(at)));
+    }
+}
+
+#[test]
+fn a_majority_purges_only_after_the_grace_and_a_minority_never() {
+    let mut nodes = members(3, Config { expiry_grace_ms: 60_000, ..config() });
+    nodes.written(0, "k", write_for(increment(5), TTL_MS));
+    nodes.exchange();
+    cut_off_last(&mut nodes);
+    nodes.purge();
+    assert_eq!([0, 1, 2].map(|at| nodes.content(at).len()), [2, 2, 2]);
+    nodes.now_ms += 60_000;
+    nodes.purge();
+    assert_eq!([0, 1, 2].map(|at| nodes.content(at).len()), [0, 0, 2]);
+}
+
+#[test]
+fn a_busy_limiter_stays_small_while_a_holder_is_away() {
+    let mut nodes = members(2, config());
+    nodes.written(0, "k", write_for(increment(100), TTL_MS));
+    nodes.exchange();
+    cut_off_last(&mut nodes);
+    nodes.written(1, "k", persist());
+    for _ in 0..50 {
+        nodes.tick_all(TTL_MS);
+        nodes.written(0, "k", write_for(increment(1), TTL_MS));
+        assert_eq!(nodes.read(0, "k", None), "1");
+    }
+    assert_eq!(nodes.content(0).len(), GENERATIONS_KEPT + 2, "the head, and a slot for each window");
+    nodes.reconnect(0, 1);
+    nodes.purge();
+    nodes.reads("k", ["108", "108"]);
+}
+
+#[test]
+fn a_large_map_is_purged_in_parts_beside_its_next_life() {
+    let mut nodes = members(2, config());
+    for part in 0..21 {
+        let names: Vec<String> = (0..1_000).map(|number| format!("f{part}-{number}")).collect();
+        let ops: Vec<_> = names.iter().map(|name| (name.as_str(), increment(1))).collect();
+        nodes.written(0, "k", write_for(fields(ops), TTL_MS));
+    }
+    nodes.now_ms += TTL_MS;
+    assert_eq!(nodes.read(0, "k", None), "none");
+    nodes.write(0, "k", field("f0-0", increment(7)));
+    assert_eq!(nodes.refused(0, "k", Operation::Read(ReadRequest::default())), Refusal::Purging);
+    nodes.purge();
+    nodes.reads("k", ["{f0-0: 7}", "{f0-0: 7}"]);
+    assert_eq!([0, 1].map(|at| nodes.rows(at, Space::Cell).len()), [2, 2]);
+}
+
+#[test]
+fn spent_slots_of_the_previous_format_go_after_the_switch() {
+    let mut nodes = members(1, Config { holds_version: true, portion_rows: 2, ..config() });
+    for name in ["a", "b", "c", "d", "e"] {
+        nodes.write(0, name, increment(1));
+        nodes.write(0, name, Write::Delete);
+    }
+    nodes.purge();
+    assert_eq!(nodes.content(0).len(), 5);
+    // The previous release keeps no index of them.
+    let index = |nodes: &Lab| nodes.rows(0, Space::Meta).into_iter().filter(|(row, _)| row[0] == 0x0d);
+    let mut batch = Batch::default();
+    index(&nodes).for_each(|(row, _)| batch.delete(Space::Meta, row));
+    nodes.members[0].disk.write(&batch).expect("the disk works");
+    nodes.config.holds_version = false;
+    nodes.stop_and_start(0);
+    nodes.name_members();
+    nodes.purge();
+    assert_eq!((nodes.content(0).len(), index(&nodes).count()), (0, 0));
 }

@@ -208,7 +208,8 @@ fn the_other_shards_of_a_node_with_a_damaged_row_stay_in_service() {
 fn forged(shard: ShardId, name: &str, effects: impl Iterator<Item = Effect>) -> Message {
     let deltas = effects.zip(1..).map(|(effect, seq)| {
         let effects = vec![(Path::default(), effect)];
-        let changes = vec![Change { bucket: bucket(), key: key(name), effects }];
+        let changes =
+            vec![Change { bucket: bucket(), key: key(name), effects, generation: Default::default() }];
         let (dot, deps) = (Dot::new(OriginId(9), seq), VersionVector::default());
         Arc::new(Delta { dot, deps, hlc: Hlc(1), receipts: None, changes })
     });

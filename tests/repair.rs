@@ -187,7 +187,7 @@ fn make_slot(sent: &mut CanonicalRow, base: u64, last: u64) {
     sent.at.row.extend(0x101_u64.to_be_bytes());
     sent.at.row.extend(1_u64.to_be_bytes());
     let mark = |seq| RunningTotal { seq, total: 7 };
-    sent.canonical = Slot { base: mark(base), last: mark(last) }.to_bytes();
+    sent.canonical = Slot { base: mark(base), last: mark(last), ..Slot::default() }.to_bytes();
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The cost of a listing's page among a million keys in RocksDB. The test counts reads and
 //! RocksDB's own operations, and never depends on time. With `--nocapture` it also prints the time.
 
+use meridian_core::expiry::ClusterTime;
 use meridian_core::id::{OriginId, RequestId};
 use meridian_core::listing::{self, Position, Query, Replicas};
 use meridian_core::name::{Key, ShardCount};
@@ -132,7 +133,7 @@ fn page(snapshot: &Snapshot, node: &Node, query: &Query) -> (Cost, Operations, f
         origins: node.origins(),
         vectors: &vectors,
         range_tombstones: &range_tombstones,
-        now: None,
+        now: ClusterTime(0),
         shards: None,
     };
     let mut perf = PerfContext::default();

@@ -6,14 +6,15 @@
 
 use crate::model::Model;
 use anyhow::{Context as _, Result, bail, ensure};
-use meridian_core::cell::{Cell, Head, Sibling, Slot};
+use meridian_core::cell::{Cell, Sibling, Slot};
 use meridian_core::codec::Encode;
+use meridian_core::expiry::Generation;
 use meridian_core::id::{Dot, OriginId, Seq, ShardId};
 use meridian_core::name::{Key, Member};
 use meridian_core::node::Node;
 use meridian_core::path::{Field, Path};
 use meridian_core::storage::{Read, Space, StorageError};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The visible content of a replica, by key and path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,10 +22,13 @@ pub struct Content {
     /// The heads' siblings.
     pub heads: BTreeMap<(Key, Path), BTreeMap<Dot, Sibling>>,
     /// The members' dots.
-    pub members: BTreeMap<(Key, Path, Member), BTreeSet<Dot>>,
-    /// The counters' slots that are not spent, by origin and birth: last increment and value.
-    pub slots: BTreeMap<(Key, Path, OriginId, Seq), (Seq, i128)>,
+    pub members: BTreeMap<(Key, Path, Member), BTreeMap<Dot, Generation>>,
+    /// The counters' slots.
+    pub slots: BTreeMap<(Key, Path, Dot), SlotContent>,
 }
+
+/// The generation of a slot, its last increment unless it is spent, and its value.
+pub type SlotContent = (Generation, Option<Seq>, i128);
 
 impl Content {
     /// Returns the visible content of a model.
@@ -32,23 +36,25 @@ impl Content {
         let mut content = Content::default();
         for (key, entry) in &model.keys {
             for (path, state) in &entry.paths {
-                if !state.head.is_empty() {
-                    let sibling = |(dot, head): (&Dot, &Head)| {
-                        let expiry = state.expiries.get(dot).copied();
-                        (*dot, Sibling { head: head.clone(), expiry })
+                for (dot, expiry) in &state.times {
+                    let sibling = Sibling {
+                        head: state.head.get(dot).cloned(),
+                        expiry: *expiry,
+                        generation: entry.generations[dot],
                     };
-                    let siblings = state.head.iter().map(sibling).collect();
-                    content.heads.insert((key.clone(), path.clone()), siblings);
+                    content.heads.entry((key.clone(), path.clone())).or_default().insert(*dot, sibling);
                 }
                 for (member, dots) in &state.members {
-                    content.members.insert((key.clone(), path.clone(), member.clone()), dots.clone());
+                    let dots = dots.iter().map(|dot| (*dot, entry.generations[dot])).collect();
+                    content.members.insert((key.clone(), path.clone(), member.clone()), dots);
                 }
-                for (origin, (birth, last)) in &state.reach {
-                    let alive = state.increments.range(Dot::new(*origin, 0)..=Dot::new(*origin, Seq::MAX));
-                    if state.increments.contains_key(&Dot::new(*origin, *last)) {
-                        let value = alive.map(|(_, amount)| amount).sum();
-                        content.slots.insert((key.clone(), path.clone(), *origin, *birth), (*last, value));
-                    }
+                for slot in &state.slots {
+                    let alive = || state.increments.iter().filter(|(_, (of, _))| of == slot);
+                    let last = alive().next_back().map(|(dot, _)| dot.seq);
+                    let value = alive().map(|(_, (_, amount))| amount).sum();
+                    content
+                        .slots
+                        .insert((key.clone(), path.clone(), *slot), (entry.generations[slot], last, value));
                 }
             }
         }
@@ -99,15 +105,14 @@ impl Content {
                 let (origin, birth) = rest.split_first_chunk::<8>().context("an origin")?;
                 let birth = Seq::from_be_bytes(birth.try_into()?);
                 let slot = Slot::from_bytes(value)?;
-                let id = (key, path, OriginId(u64::from_be_bytes(*origin)), birth);
-                if !slot.is_spent() {
-                    self.slots.insert(id, (slot.last.seq, slot.value()));
-                }
+                let id = (key, path, Dot::new(OriginId(u64::from_be_bytes(*origin)), birth));
+                self.slots
+                    .insert(id, (slot.generation, (!slot.is_spent()).then_some(slot.last.seq), slot.value()));
             }
             2 | 5 => {
-                let cell = Cell::<()>::from_bytes(value)?;
+                let cell = Cell::<Generation>::from_bytes(value)?;
                 let member = Member::new(std::str::from_utf8(rest)?)?;
-                self.members.insert((key, path, member), cell.dots().collect());
+                self.members.insert((key, path, member), cell.siblings().iter().copied().collect());
             }
             kind => bail!("unknown kind of row {kind}"),
         }

@@ -20,7 +20,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 39] = [
+pub const FAULTS: [(&str, Fault); 44] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -47,6 +47,11 @@ pub const FAULTS: [(&str, Fault); 39] = [
     ("own-clock", Fault::Engine(Bug::OwnClock)),
     ("expiry-not-renewed", Fault::Engine(Bug::ExpiryNotRenewed)),
     ("touch-with-new-stamp", Fault::Engine(Bug::TouchWithNewStamp)),
+    ("purge-without-asking", Fault::Engine(Bug::PurgeWithoutAsking)),
+    ("write-deletes-expired", Fault::Engine(Bug::WriteDeletesExpired)),
+    ("generation-reused", Fault::Engine(Bug::GenerationReused)),
+    ("expire-keeps-value", Fault::Engine(Bug::ExpireKeepsValue)),
+    ("slot-not-dropped", Fault::Engine(Bug::SlotNotDropped)),
     ("second-vote", Fault::Engine(Bug::SecondVote)),
     ("minority-commits", Fault::Engine(Bug::MinorityCommits)),
     ("votes-copied", Fault::Engine(Bug::VotesCopied)),
@@ -81,6 +86,7 @@ impl Fault {
     /// Returns true if the schedules can notice the bug. Their disks are never full, and never fail
     /// to sync, their shell names the members, their nodes follow their own clocks, and their
     /// clients send no batches and no idempotency keys, and do not ask for consistency levels.
+    /// Their model leaves the moment of a purge to the engine.
     pub fn is_for_schedules(self) -> bool {
         let is_other = matches!(
             self,
@@ -96,6 +102,8 @@ impl Fault {
                         | Bug::EmptyReplicaCounts
                         | Bug::RoomIgnored
                         | Bug::OwnClock
+                        | Bug::PurgeWithoutAsking
+                        | Bug::SlotNotDropped
                         | Bug::BatchSplit
                         | Bug::RetryApplied
                         | Bug::DoublesNotSettled

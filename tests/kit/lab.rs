@@ -14,7 +14,7 @@ use meridian_core::merkle::Tree;
 use meridian_core::message::Message;
 use meridian_core::name::{Bucket, Key, Member, ShardCount};
 use meridian_core::node::{
-    AtomicBatch, Config, Input, Node, Now, OpenError, Operation, Output, Reply, Request,
+    AtomicBatch, Config, Input, Members, Node, Now, OpenError, Operation, Output, Reply, Request,
 };
 use meridian_core::replica::Replica;
 use meridian_core::replica::read::ReadRequest;
@@ -46,7 +46,8 @@ pub struct Lab {
     pub unsynced: Option<usize>,
     /// Outputs of nodes other than replies, messages and the freshness.
     pub news: Vec<(usize, Output)>,
-    config: Config,
+    /// The configuration with which nodes start.
+    pub config: Config,
     /// The last origin that [`Lab::fresh_origin`] has returned.
     origins: u64,
 }
@@ -99,6 +100,22 @@ impl Lab {
     pub fn meet(&mut self, at: usize) {
         for peer in (0..self.members.len()).filter(|peer| *peer != at) {
             self.step(at, Input::PeerUp(node_id(peer)));
+        }
+    }
+
+    /// Tells all nodes who the members are. They purge only then.
+    pub fn name_members(&mut self) {
+        for at in 0..self.members.len() {
+            let others = (0..self.members.len()).filter(|peer| *peer != at).map(node_id);
+            self.step(at, Input::Members(Members::everywhere(node_id(at), others)));
+        }
+    }
+
+    /// Lets enough time pass for the connected nodes to purge what has expired or was deleted.
+    pub fn purge(&mut self) {
+        for _ in 0..6 {
+            self.tick_all(1_000);
+            self.exchange();
         }
     }
 

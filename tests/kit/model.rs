@@ -1,7 +1,7 @@
 //! The reference model of a replica, written as simply as possible.
 //!
 //! The state of a replica is a function of the events that it has applied. The model computes this
-//! function with maps and sets, without rows, bytes or slots. Each key, and each field of a map,
+//! function with maps and sets, without rows or bytes. Each key, and each field of a map,
 //! has a [`PathState`]: the dots and values of the head, the dots of each member, and the
 //! increments that no reset has seen. The engine must reach the same state.
 //!
@@ -9,11 +9,12 @@
 //! logic. [`path_state`] computes the effect of a write on one path. This is one file because reads
 //! and writes of a map share the walk over its paths.
 
+mod lives;
 pub mod path_state;
 
 use meridian_core::cell::{Head, Type};
 use meridian_core::context::Context;
-use meridian_core::expiry::{ClusterTime, Lifetime};
+use meridian_core::expiry::{ClusterTime, Generation, Lifetime};
 use meridian_core::id::{Dot, OriginId, Seq};
 use meridian_core::name::{Key, Member};
 use meridian_core::path::{Path, ROOT};
@@ -26,6 +27,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The highest contiguous sequence number of each origin.
 pub type Vector = BTreeMap<OriginId, Seq>;
+
+/// The last seen increment of each slot of a counter.
+pub type SeenSlots = BTreeMap<Dot, Seq>;
+
+/// Returns the increments that a context has seen.
+pub fn seen_slots(context: &Context) -> SeenSlots {
+    context.slots.iter().map(|slot| (slot.id.first_dot(), slot.last.seq)).collect()
+}
 
 /// Returns the number of events of `origin` that a vector covers.
 pub fn at(vector: &Vector, origin: OriginId) -> Seq {
@@ -95,6 +104,10 @@ pub struct PathChange {
     pub head_put: Option<Head>,
     /// The expiry time of the new sibling.
     pub expiry: Option<ClusterTime>,
+    /// True if there is a new sibling even without `head_put`.
+    pub puts_time: bool,
+    /// The siblings that lose their time.
+    pub taken: BTreeSet<Dot>,
     /// A clear: removes every dot of every member that this covers.
     pub cleared: Option<SeenEvents>,
     /// For each member the removed dots, and true if the write adds its own.
@@ -103,6 +116,10 @@ pub struct PathChange {
     pub reset: BTreeSet<Dot>,
     /// The new increment.
     pub amount: Option<i128>,
+    /// The slot of the increment, unless it begins one.
+    pub continued: Option<Dot>,
+    /// The slots that are deleted.
+    pub dropped: BTreeSet<Dot>,
 }
 
 impl PathChange {
@@ -121,6 +138,8 @@ pub struct WriteEvent {
     pub past: Vector,
     /// The key.
     pub key: Key,
+    /// The generation of what it adds.
+    pub generation: Generation,
     /// The changes of the key and of its fields.
     pub changes: BTreeMap<Path, PathChange>,
     /// Removed subtrees: at each path and below it, heads and members that the events cover are
@@ -133,7 +152,15 @@ pub struct WriteEvent {
 impl WriteEvent {
     fn new(dot: Dot, past: &Vector, key: &Key) -> WriteEvent {
         let (changes, removed) = (BTreeMap::new(), BTreeMap::new());
-        WriteEvent { dot, past: past.clone(), key: key.clone(), changes, removed, others: Vec::new() }
+        WriteEvent {
+            dot,
+            past: past.clone(),
+            key: key.clone(),
+            generation: Generation::FIRST,
+            changes,
+            removed,
+            others: Vec::new(),
+        }
     }
 
     /// Iterates over the events for all keys.
@@ -157,6 +184,8 @@ impl WriteEvent {
 pub struct KeyState {
     /// The states of the key (at the root) and of its fields. Some may be empty.
     pub paths: BTreeMap<Path, PathState>,
+    /// The generation of each event.
+    pub generations: BTreeMap<Dot, Generation>,
 }
 
 /// The state of one replica.
@@ -204,29 +233,22 @@ impl Model {
     }
 
     /// Returns true if a key has expired.
-    pub fn is_expired(&self, key: &Key, now: Option<ClusterTime>) -> bool {
-        self.entry(key).own().expiry().zip(now).is_some_and(|(expiry, now)| expiry <= now)
+    pub fn is_expired(&self, key: &Key, now: ClusterTime) -> bool {
+        self.entry(key).own().expiry().is_some_and(|expiry| expiry <= now)
     }
 
-    /// Returns this state without the keys that have expired. Every read must answer from it.
+    /// Returns this state without what has expired. Every read must answer from it.
     #[must_use]
-    pub fn at(mut self, now: Option<ClusterTime>) -> Model {
-        let expired: Vec<Key> = self.keys.keys().filter(|key| self.is_expired(key, now)).cloned().collect();
-        expired.iter().for_each(|key| _ = self.keys.remove(key));
-        self
+    pub fn at(&self, now: ClusterTime) -> Model {
+        let keys = self.keys.iter().map(|(key, entry)| (key.clone(), entry.shown(now)));
+        Model { vector: self.vector.clone(), keys: keys.collect() }
     }
 
-    /// Returns the event by which `origin` deletes expired keys.
-    pub fn deletion(&self, origin: OriginId, keys: &[Key]) -> WriteEvent {
-        let dot = Dot::new(origin, at(&self.vector, origin) + 1);
-        let author = Author::of(None, &self.vector, false);
-        let mut parts = keys.iter().map(|key| {
-            let mut event = WriteEvent::new(dot, &self.vector, key);
-            self.entry(key).delete(&mut event, &author, None).expect("no type is named");
-            event
-        });
-        let first = parts.next().expect("a deletion has a key");
-        WriteEvent { others: parts.collect(), ..first }
+    /// Returns the event by which `origin` deletes an expired key before the version switch.
+    pub fn deletion(&self, origin: OriginId, key: &Key) -> WriteEvent {
+        let mut event = WriteEvent::new(Dot::new(origin, at(&self.vector, origin) + 1), &self.vector, key);
+        self.entry(key).delete_all(&mut event);
+        event
     }
 
     /// Returns true if a key exists.
@@ -235,9 +257,9 @@ impl Model {
     }
 
     /// Returns the context of a client that is shown this key: all applied events, and for a
-    /// counter the last increment of each origin that is not reset.
-    pub fn seen(&self, key: &Key, counts: bool) -> (SeenEvents, Vector) {
-        let slots = if counts { self.entry(key).own().last_alive() } else { Vector::new() };
+    /// counter the last increment of each slot that is not spent.
+    pub fn seen(&self, key: &Key, counts: bool) -> (SeenEvents, SeenSlots) {
+        let slots = if counts { self.entry(key).own().last_alive() } else { SeenSlots::new() };
         (SeenEvents::all_of(&self.vector), slots)
     }
 
@@ -269,17 +291,19 @@ impl Model {
         Ok((Some(entry.part(&request.path, chosen, &request.part)?), hidden))
     }
 
-    /// Returns the event that a write by `origin` makes, and the answer. An expired key must have
-    /// been deleted before.
+    /// Returns the event that a write by `origin` makes, and the answer. Before the version
+    /// switch, an expired key must have been deleted.
     pub fn mint(
         &self,
         origin: OriginId,
         key: &Key,
         request: &WriteRequest,
         now: ClusterTime,
+        is_switched: bool,
     ) -> Result<(Option<WriteEvent>, Written), Refusal> {
         let WriteRequest { write, named, context, overwrites, .. } = request;
-        let entry = self.entry(key);
+        let stored = self.entry(key);
+        let entry = stored.shown(now);
         let dot = Dot::new(origin, at(&self.vector, origin) + 1);
         let mut event = WriteEvent::new(dot, &self.vector, key);
         let author = Author::of(context.as_ref(), &self.vector, *overwrites);
@@ -296,7 +320,7 @@ impl Model {
                 let changes_nothing =
                     request.lifetime == Lifetime::Unlimited && entry.own().expiry().is_none();
                 match entry.own().present(key_type) {
-                    Err(Refusal::SeveralValues) if changes_nothing => Written::Put(key_type),
+                    Err(Refusal::SeveralValues) if changes_nothing || is_switched => Written::Put(key_type),
                     present => present?.1,
                 }
             }
@@ -312,9 +336,12 @@ impl Model {
             }
         };
         event.changes.retain(|_, change| !change.is_empty());
-        if *write != Write::Delete {
+        if is_switched {
+            stored.add_life(&mut event, request, &author, now);
+        } else if *write != Write::Delete {
             entry.set_expiry(&mut event, request, now)?;
         }
+        entry.choose_slots(&mut event, is_switched);
         Ok(((!event.changes_nothing()).then_some(event), written))
     }
 }
@@ -323,8 +350,8 @@ impl Model {
 pub struct Author {
     /// The seen events.
     pub seen: SeenEvents,
-    /// The last seen increment of each origin; `None` without a context, when all were seen.
-    pub increments: Option<Vector>,
+    /// The last seen increment of each slot; `None` without a context, when all were seen.
+    pub increments: Option<SeenSlots>,
     /// True if the client sent a context.
     pub has_context: bool,
     /// True if the client asked to overwrite values that it has not seen.
@@ -341,10 +368,9 @@ impl Author {
                 overwrites,
             };
         };
-        let increments = context.slots.iter().map(|slot| (slot.id.origin, slot.last.seq)).collect();
         Author {
             seen: SeenEvents::of(context, past),
-            increments: Some(increments),
+            increments: Some(seen_slots(context)),
             has_context: true,
             overwrites,
         }
@@ -352,7 +378,8 @@ impl Author {
 }
 
 impl KeyState {
-    /// Adds the new expiry time to a write. Every write to a key that expires puts its head again.
+    /// Adds the new expiry time to a write before the version switch. Every write to a key that
+    /// expires puts its head again.
     fn set_expiry(
         &self,
         event: &mut WriteEvent,
@@ -361,13 +388,7 @@ impl KeyState {
     ) -> Result<(), Refusal> {
         let exists = !self.types().is_empty();
         let before = self.own().expiry();
-        let expiry = match request.lifetime {
-            Lifetime::Ttl(ttl) => Some(ClusterTime(now.0 + ttl.ms())),
-            Lifetime::Usual if exists && !matches!(request.write, Write::Put { .. }) => before,
-            Lifetime::Keep(_) if exists => before,
-            Lifetime::Keep(ttl) => ttl.map(|ttl| ClusterTime(now.0 + ttl.ms())),
-            Lifetime::Usual | Lifetime::Unlimited => None,
-        };
+        let expiry = self.expiry_after(request, exists, now);
         if event.changes_nothing()
             && (matches!(request.lifetime, Lifetime::Usual | Lifetime::Keep(_)) || !exists)
         {
@@ -393,6 +414,7 @@ impl KeyState {
     }
 
     fn put(&mut self, event: &WriteEvent) {
+        self.generations.insert(event.dot, event.generation);
         for (path, change) in &event.changes {
             self.paths.entry(path.clone()).or_default().put(event.dot, change);
         }
@@ -404,7 +426,7 @@ impl KeyState {
                 state.take(change);
             }
             state.head.retain(|dot, _| !event.removes(path, *dot));
-            state.expiries.retain(|dot, _| state.head.contains_key(dot));
+            state.times.retain(|dot, _| !event.removes(path, *dot));
             state.members.values_mut().for_each(|dots| dots.retain(|dot| !event.removes(path, *dot)));
             state.members.retain(|_, dots| !dots.is_empty());
         }

@@ -8,18 +8,19 @@
 //! A key, and each field of a map, has three kinds of rows:
 //! - its **head**, [`Cell<Sibling>`]: the type, the value of a register, `multi`, flag, maximum or
 //!   minimum, and the expiry time;
-//! - a set's **members**, [`Cell<()>`]: only dots;
+//! - a set's **members**, [`Cell<Generation>`]: dots, each with its generation;
 //! - a counter's **slots**, [`Slot`]: the increments of one origin, and how much of them was reset.
 //!
 //! This is one file because all three share the cell and its encoding.
 
 use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::expiry::ClusterTime;
+use crate::expiry::{ClusterTime, Generation};
 use crate::hlc::Hlc;
 use crate::id::{Dot, OriginId, Seq};
 use crate::name::ContentType;
 use alloc::vec::Vec;
 use core::fmt;
+use core::ops::Range;
 
 /// Maximum number of bytes of a register's value.
 pub const VALUE_BYTES_MAX: usize = 8 << 20;
@@ -78,10 +79,13 @@ impl Type {
 /// One sibling of a head.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sibling {
-    /// The type, and the value if the head holds it.
-    pub head: Head,
-    /// The time at which the key expires. The heads of fields have none.
+    /// The type, and the value if the head holds it. `None` if the sibling is only an expiry time,
+    /// which does not make the key exist.
+    pub head: Option<Head>,
+    /// The time until which the sibling is live. The heads of fields have none.
     pub expiry: Option<ClusterTime>,
+    /// The generation of the write.
+    pub generation: Generation,
 }
 
 /// The type that a sibling gives to a key or field, and its value.
@@ -172,32 +176,81 @@ impl Head {
 
 impl From<Head> for Sibling {
     fn from(head: Head) -> Sibling {
-        Sibling { head, expiry: None }
+        Sibling { head: Some(head), expiry: None, generation: Generation::FIRST }
     }
 }
 
-/// Added to the type of an encoded sibling if its expiry time follows.
+/// Added to the type of an encoded sibling if its expiry time follows, and if its generation does.
 const EXPIRES: u8 = 0x80;
+const HAS_GENERATION: u8 = 0x40;
 
 impl Sibling {
-    /// Encodes the type and the expiry time.
-    pub(crate) fn encode_type(&self, out: &mut Vec<u8>) {
-        let tag = self.head.key_type() as u8;
-        match self.expiry {
-            None => out.push(tag),
-            Some(ClusterTime(ms)) => {
-                out.push(tag | EXPIRES);
-                codec::put_varint(out, ms);
-            }
+    /// Returns the type that this sibling gives to the key, if any.
+    pub fn key_type(&self) -> Option<Type> {
+        self.head.as_ref().map(Head::key_type)
+    }
+
+    /// Returns the content type and the bytes of a register or multi-value register.
+    pub(crate) fn bytes(&self) -> Option<(&ContentType, &[u8])> {
+        self.head.as_ref()?.bytes()
+    }
+
+    /// True if nodes write such a sibling only after the version switch.
+    pub(crate) fn needs_switch(&self) -> bool {
+        self.head.is_none() || self.generation != Generation::FIRST || self.expiry == Some(ClusterTime::TAKEN)
+    }
+
+    /// Encodes the type, the expiry time, and `generation` unless it is the first one.
+    pub(crate) fn encode_type(&self, generation: Generation, out: &mut Vec<u8>) {
+        let expires = if self.expiry.is_some() { EXPIRES } else { 0 };
+        let has_generation = if generation == Generation::FIRST { 0 } else { HAS_GENERATION };
+        out.push(self.key_type().map_or(0, |key_type| key_type as u8) | expires | has_generation);
+        if let Some(ClusterTime(ms)) = self.expiry {
+            codec::put_varint(out, ms);
+        }
+        generation.encode_unless_first(out);
+    }
+
+    /// Decodes what [`Sibling::encode_type`] wrote. The sibling has no head yet.
+    pub(crate) fn decode_type(input: &mut Reader<'_>) -> Result<(Option<Type>, Sibling), DecodeError> {
+        let tag = input.u8()?;
+        let key_type = Some(tag & !(EXPIRES | HAS_GENERATION)).filter(|tag| *tag != 0);
+        let key_type = key_type.map(Type::tagged).transpose()?;
+        let expiry = if tag & EXPIRES == 0 { None } else { Some(ClusterTime(input.varint()?)) };
+        let generation = Generation::decode_if(tag & HAS_GENERATION != 0, input)?;
+        Ok((key_type, Sibling { head: None, expiry, generation }))
+    }
+}
+
+/// The first generation is never written, so that rows and deltas of format 8 stay as they are.
+impl Generation {
+    /// Encodes a generation other than the first one.
+    pub(crate) fn encode_unless_first(self, out: &mut Vec<u8>) {
+        if self != Generation::FIRST {
+            codec::put_varint(out, self.0);
         }
     }
 
-    /// Decodes what [`Sibling::encode_type`] wrote.
-    pub(crate) fn decode_type(input: &mut Reader<'_>) -> Result<(Type, Option<ClusterTime>), DecodeError> {
-        let tag = input.u8()?;
-        let key_type = Type::tagged(tag & !EXPIRES)?;
-        let expiry = if tag & EXPIRES == 0 { None } else { Some(ClusterTime(input.varint()?)) };
-        Ok((key_type, expiry))
+    /// Decodes a generation if one was written, and returns the first one otherwise.
+    pub(crate) fn decode_if(is_written: bool, input: &mut Reader<'_>) -> Result<Generation, DecodeError> {
+        if !is_written {
+            return Ok(Generation::FIRST);
+        }
+        let number = input.varint()?;
+        (1..Generation::END.0).contains(&number).then_some(Generation(number)).ok_or(DecodeError::Number)
+    }
+
+    /// Encodes a range of generations that has some, but not all.
+    pub(crate) fn encode_range(range: &Range<Generation>, out: &mut Vec<u8>) {
+        codec::put_varint(out, range.start.0);
+        codec::put_varint(out, range.end.0);
+    }
+
+    /// Decodes what [`Generation::encode_range`] wrote.
+    pub(crate) fn decode_range(input: &mut Reader<'_>) -> Result<Range<Generation>, DecodeError> {
+        let range = Generation(input.varint()?)..Generation(input.varint()?);
+        let is_part = !range.is_empty() && range.end <= Generation::END && range != Generation::ALL;
+        is_part.then_some(range).ok_or(DecodeError::Invalid("range of generations"))
     }
 }
 
@@ -251,6 +304,11 @@ impl<P> Cell<P> {
         self.siblings.iter().map(|(dot, _)| *dot)
     }
 
+    /// Returns the payloads, ascending by dot.
+    pub fn payloads(&self) -> impl Iterator<Item = &P> {
+        self.siblings.iter().map(|(_, payload)| payload)
+    }
+
     /// True if nothing is alive in this cell.
     pub fn is_empty(&self) -> bool {
         self.siblings.is_empty()
@@ -267,24 +325,29 @@ impl<P> Cell<P> {
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(Dot) -> bool) {
         self.siblings.retain(|(dot, _)| keep(*dot));
     }
+
+    /// Removes the siblings that `takes` selects, and returns them.
+    pub(crate) fn take(&mut self, takes: impl Fn(Dot, &P) -> bool) -> Cell<P> {
+        Cell { siblings: self.siblings.extract_if(.., |(dot, payload)| takes(*dot, payload)).collect() }
+    }
 }
 
 impl Cell<Sibling> {
     /// Iterates over the heads with their dots, ascending by dot.
     pub fn heads(&self) -> impl Iterator<Item = (Dot, &Head)> {
-        self.siblings.iter().map(|(dot, sibling)| (*dot, &sibling.head))
+        self.siblings.iter().filter_map(|(dot, sibling)| Some((*dot, sibling.head.as_ref()?)))
     }
 
-    /// Returns the time at which the key expires: the latest one of all siblings. `None` if one of
-    /// them does not expire, or if there is none.
-    pub fn expiry(&self) -> Option<ClusterTime> {
-        let expiries = self.siblings.iter().map(|(_, sibling)| sibling.expiry);
-        expiries.reduce(|one, other| Some(one?.max(other?)))?
+    /// True if a sibling has a type.
+    pub(crate) fn has_type(&self) -> bool {
+        self.heads().next().is_some()
     }
 
-    /// True if the key has expired. While the cluster time is unknown, nothing expires.
-    pub(crate) fn is_expired(&self, now: Option<ClusterTime>) -> bool {
-        self.expiry().zip(now).is_some_and(|(expiry, now)| expiry <= now)
+    /// Takes the time from a sibling, if it exists. It keeps its value, and is not live any more.
+    pub(crate) fn take_time(&mut self, dot: Dot) {
+        if let Ok(index) = self.siblings.binary_search_by_key(&dot, |(dot, _)| *dot) {
+            self.siblings[index].1.expiry = Some(ClusterTime::TAKEN);
+        }
     }
 }
 
@@ -327,6 +390,11 @@ impl SlotId {
     /// The slot with the amount by which all other slots count too much, as a negative total. No
     /// run has this origin. See [`crate::receipt`].
     pub const EXCESS: SlotId = SlotId { origin: OriginId(0), birth: 0 };
+
+    /// Returns the delta of the slot's first increment.
+    pub fn first_dot(self) -> Dot {
+        Dot::new(self.origin, self.birth)
+    }
 }
 
 /// The increments that one origin made to a counter. The slot's value is `last − base`.
@@ -336,12 +404,14 @@ pub struct Slot {
     pub base: RunningTotal,
     /// The total of all increments.
     pub last: RunningTotal,
+    /// The generation of the increments.
+    pub generation: Generation,
 }
 
 impl Slot {
     /// Returns the content of [`SlotId::EXCESS`].
     pub(crate) fn excess(excess: i128) -> Slot {
-        Slot { base: RunningTotal::default(), last: RunningTotal { seq: 1, total: -excess } }
+        Slot { last: RunningTotal { seq: 1, total: -excess }, ..Slot::default() }
     }
 
     /// Returns the amount that the slot adds to the counter.
@@ -352,11 +422,11 @@ impl Slot {
     /// Merges the states of two replicas. Totals are absolute, so the later one of each wins.
     pub(crate) fn join(self, other: Slot) -> Slot {
         let later = |a: RunningTotal, b: RunningTotal| if a.seq < b.seq { b } else { a };
-        Slot { base: later(self.base, other.base), last: later(self.last, other.last) }
+        Slot { base: later(self.base, other.base), last: later(self.last, other.last), ..self }
     }
 
     /// True if everything in the slot was reset. Such a slot is not shown to clients. It stays on
-    /// disk as a marker.
+    /// disk until no node can continue it.
     pub fn is_spent(self) -> bool {
         self.base.seq >= self.last.seq
     }
@@ -397,14 +467,18 @@ pub(crate) fn total(input: &mut Reader<'_>) -> Result<i128, DecodeError> {
     }
 }
 
+/// Nothing may follow an encoded slot, because its generation is optional.
 impl Encode for Slot {
     fn encode(&self, out: &mut Vec<u8>) {
         self.base.encode(out);
         self.last.encode(out);
+        self.generation.encode_unless_first(out);
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Slot { base: RunningTotal::decode(input)?, last: RunningTotal::decode(input)? })
+        let base = RunningTotal::decode(input)?;
+        let last = RunningTotal::decode(input)?;
+        Ok(Slot { base, last, generation: Generation::decode_if(input.left() > 0, input)? })
     }
 }
 
@@ -487,40 +561,106 @@ impl Encode for Type {
 
 impl Encode for Sibling {
     fn encode(&self, out: &mut Vec<u8>) {
-        self.encode_type(out);
-        if let Head::Register(register) = &self.head {
+        self.encode_type(self.generation, out);
+        let Some(head) = &self.head else { return };
+        if let Head::Register(register) = head {
             out.extend_from_slice(&register.hlc.0.to_be_bytes());
         }
-        self.head.encode_value(out);
+        head.encode_value(out);
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (key_type, expiry) = Sibling::decode_type(input)?;
-        let head = Head::decode_value(key_type, input, |input| Ok(Hlc(input.u64()?)))?;
-        Ok(Sibling { head, expiry })
+        let (key_type, sibling) = Sibling::decode_type(input)?;
+        let head =
+            key_type.map(|key_type| Head::decode_value(key_type, input, |input| Ok(Hlc(input.u64()?))));
+        Ok(Sibling { head: head.transpose()?, ..sibling })
     }
 }
 
-/// The canonical form of a cell, which is the input of hashes. Origins are written in full.
-impl<P: Encode> Encode for Cell<P> {
-    fn encode(&self, out: &mut Vec<u8>) {
-        codec::put_varint(out, self.siblings.len() as u64);
-        for (dot, payload) in &self.siblings {
-            dot.encode(out);
+/// The payload of a cell's dots. Rows and the canonical form differ only in the count and the dots.
+pub trait Payload: Sized {
+    /// Encodes the siblings of a cell.
+    fn encode_all(cell: &Cell<Self>, out: &mut Vec<u8>, put_dot: impl Fn(&mut Vec<u8>, Dot));
+
+    /// Decodes a cell with `count` siblings.
+    ///
+    /// # Errors
+    /// Returns [`DecodeError`].
+    fn decode_all(
+        count: usize,
+        input: &mut Reader<'_>,
+        dot: impl Fn(&mut Reader<'_>) -> Result<Dot, DecodeError>,
+    ) -> Result<Cell<Self>, DecodeError>;
+}
+
+/// Each payload follows its dot.
+impl<P: Encode> Payload for P {
+    fn encode_all(cell: &Cell<P>, out: &mut Vec<u8>, put_dot: impl Fn(&mut Vec<u8>, Dot)) {
+        for (dot, payload) in &cell.siblings {
+            put_dot(out, *dot);
             payload.encode(out);
         }
     }
 
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    fn decode_all(
+        count: usize,
+        input: &mut Reader<'_>,
+        dot: impl Fn(&mut Reader<'_>) -> Result<Dot, DecodeError>,
+    ) -> Result<Cell<P>, DecodeError> {
         let mut siblings = Vec::new();
-        for _ in 0..input.count(codec::DOT_BYTES_MIN)? {
-            siblings.push((Dot::decode(input)?, P::decode(input)?));
+        for _ in 0..count {
+            siblings.push((dot(input)?, P::decode(input)?));
         }
         Cell::decoded(siblings)
     }
 }
 
-/// The payload of a member, which has only dots.
+/// The generations of a member follow all its dots, unless each is the first generation. So nothing
+/// may follow such a cell.
+impl Payload for Generation {
+    fn encode_all(cell: &Cell<Self>, out: &mut Vec<u8>, put_dot: impl Fn(&mut Vec<u8>, Dot)) {
+        cell.dots().for_each(|dot| put_dot(out, dot));
+        if cell.payloads().any(|generation| *generation != Generation::FIRST) {
+            cell.payloads().for_each(|generation| codec::put_varint(out, generation.0));
+        }
+    }
+
+    fn decode_all(
+        count: usize,
+        input: &mut Reader<'_>,
+        dot: impl Fn(&mut Reader<'_>) -> Result<Dot, DecodeError>,
+    ) -> Result<Cell<Self>, DecodeError> {
+        let mut siblings = Vec::new();
+        for _ in 0..count {
+            siblings.push((dot(input)?, Generation::FIRST));
+        }
+        if input.left() > 0 {
+            let mut highest = 0;
+            for (_, generation) in &mut siblings {
+                *generation = Generation(input.varint()?);
+                highest = highest.max(generation.0);
+            }
+            if !(1..Generation::END.0).contains(&highest) {
+                return Err(DecodeError::Number);
+            }
+        }
+        Cell::decoded(siblings)
+    }
+}
+
+/// The canonical form of a cell, which is the input of hashes. Origins are written in full.
+impl<P: Payload> Encode for Cell<P> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        codec::put_varint(out, self.siblings.len() as u64);
+        P::encode_all(self, out, |out, dot| dot.encode(out));
+    }
+
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        P::decode_all(input.count(codec::DOT_BYTES_MIN)?, input, Dot::decode)
+    }
+}
+
+/// The payload of a cell that has only dots.
 impl Encode for () {
     fn encode(&self, _out: &mut Vec<u8>) {}
 
@@ -588,7 +728,7 @@ mod tests {
             let numbers = [Head::Max(number), Head::Min(number), Head::Flag(number > 0)];
             for head in [register, multi, Head::Counter, Head::Set, Head::Map].into_iter().chain(numbers) {
                 for expiry in [None, Some(ClusterTime(hlc))] {
-                    let sibling = Sibling { head: head.clone(), expiry };
+                    let sibling = Sibling { head: Some(head.clone()), expiry, generation: Generation(hlc >> 16) };
                     prop_assert_eq!(Sibling::from_bytes(&sibling.to_bytes()), Ok(sibling));
                 }
             }
@@ -598,7 +738,7 @@ mod tests {
         fn slots_are_decoded_as_they_were_encoded(base: u32, more: u32, total in any::<i64>(), taken in any::<i64>()) {
             let base_mark = RunningTotal { seq: base.into(), total: taken.into() };
             let last = RunningTotal { seq: u64::from(base) + u64::from(more), total: total.into() };
-            let slot = Slot { base: base_mark, last };
+            let slot = Slot { base: base_mark, last, generation: Generation(more.into()) };
             prop_assert_eq!(Slot::from_bytes(&slot.to_bytes()), Ok(slot));
         }
     }

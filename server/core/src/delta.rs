@@ -9,6 +9,7 @@
 //! - everything that it kills or resets lies in its *past*: its deps, and the earlier deltas of its
 //!   own origin;
 //! - only the head of a key, and not that of a field, has an expiry time;
+//! - all that it puts into a key has one generation;
 //! - it changes each cell at most once, in canonical order. [`Effect::Remove`] and
 //!   [`Effect::Clear`] come before the effects that put something back.
 //!
@@ -19,6 +20,7 @@
 use crate::cell::{self, Head, SLOT_SEEN_BYTES_MIN, Sibling, SlotSeen};
 use crate::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
 use crate::context::Seen;
+use crate::expiry::Generation;
 use crate::hlc::Hlc;
 use crate::id::{Dot, OriginId, SEQ_MAX, Seq};
 use crate::idempotency::{IdempotencyKey, KeyedRequest, ReceiptChange};
@@ -27,6 +29,7 @@ use crate::path::{Path, ROOT};
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
 use core::mem::{size_of, size_of_val};
+use core::ops::Range;
 
 /// The atomic change that one client request made to one shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +54,8 @@ pub struct Change {
     pub bucket: Bucket,
     /// The key.
     pub key: Key,
+    /// The generation of the siblings, members and slots that the effects create.
+    pub generation: Generation,
     /// The effects and their paths within the key, in canonical order. Each cell occurs once.
     pub effects: Vec<(Path, Effect)>,
 }
@@ -58,6 +63,12 @@ pub struct Change {
 /// The change of one cell, or of a range of cells, of a key or of a field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
+    /// Kills the members and fields of the key that lie in the delta's past and have one of these
+    /// generations. For all generations, [`Effect::Remove`] and [`Effect::Clear`] do that.
+    Purge {
+        /// The generations.
+        generations: Range<Generation>,
+    },
     /// Kills all heads and members of a field and of the fields below it that `seen` covers.
     /// Without `seen`, the delta's past is used. At the path of the key itself it kills all fields,
     /// but not the key's own head and members. Counters are reset by separate effects, because a
@@ -72,6 +83,11 @@ pub enum Effect {
         kills: Vec<Dot>,
         /// The new sibling, stored under the delta's dot.
         put: Option<Sibling>,
+    },
+    /// Takes the time from siblings of the key's head. They keep their values, and are not live.
+    TakeTime {
+        /// The dots of the siblings, ascending.
+        dots: Vec<Dot>,
     },
     /// Kills all members of the set that `seen` covers. Without `seen`, the delta's past is used.
     Clear {
@@ -92,6 +108,11 @@ pub enum Effect {
         /// The totals that the author had seen, ascending by slot.
         seen: Vec<SlotSeen>,
     },
+    /// Deletes slots of a counter for good. Later increments of them are ignored.
+    Drop {
+        /// The first increment of each slot, ascending.
+        births: Vec<Dot>,
+    },
     /// Adds to the author's own slot.
     Increment {
         /// The sequence of the slot's first increment. It is the delta's own sequence if this is
@@ -107,6 +128,40 @@ pub enum Effect {
 }
 
 impl Change {
+    /// Creates a change of the first generation, or one that creates nothing.
+    pub fn new(bucket: Bucket, key: Key, effects: Vec<(Path, Effect)>) -> Change {
+        Change { bucket, key, generation: Generation::FIRST, effects }
+    }
+
+    /// Gives a generation to everything that the change creates.
+    pub fn in_generation(mut self, generation: Generation) -> Change {
+        for (_, effect) in &mut self.effects {
+            match effect {
+                Effect::Head { put: Some(sibling), .. } => sibling.generation = generation,
+                Effect::Member { put: true, .. } | Effect::Increment { previous: 0, .. } => {}
+                _ => continue,
+            }
+            self.generation = generation;
+        }
+        self
+    }
+
+    /// True if the change puts a sibling into the head of the key.
+    pub(crate) fn puts_head(&self) -> bool {
+        let mut own = self.effects.iter().take_while(|(path, _)| path.is_root());
+        own.any(|(_, effect)| matches!(effect, Effect::Head { put: Some(_), .. }))
+    }
+
+    /// True if nodes make such a change only after the version switch.
+    pub(crate) fn needs_switch(&self) -> bool {
+        let is_new = |(_, effect): &(Path, Effect)| match effect {
+            Effect::Purge { .. } | Effect::TakeTime { .. } | Effect::Drop { .. } => true,
+            Effect::Head { put: Some(sibling), .. } => sibling.needs_switch(),
+            _ => false,
+        };
+        self.generation != Generation::FIRST || self.effects.iter().any(is_new)
+    }
+
     /// Returns the sort key of a change.
     fn name(&self) -> (&Bucket, &Key) {
         (&self.bucket, &self.key)
@@ -117,14 +172,63 @@ impl Effect {
     /// Returns the sort key of an effect. Two effects on the same cell have the same key.
     fn order(&self) -> (u8, Option<&Member>) {
         match self {
-            Effect::Remove { .. } => (0, None),
-            Effect::Head { .. } => (1, None),
-            Effect::Clear { .. } => (2, None),
-            Effect::Member { member, .. } => (3, Some(member)),
-            Effect::Reset { .. } => (4, None),
-            Effect::Increment { .. } => (5, None),
+            Effect::Purge { .. } => (0, None),
+            Effect::Remove { .. } => (1, None),
+            Effect::Head { .. } => (2, None),
+            Effect::TakeTime { .. } => (3, None),
+            Effect::Clear { .. } => (4, None),
+            Effect::Member { member, .. } => (5, Some(member)),
+            Effect::Reset { .. } => (6, None),
+            Effect::Drop { .. } => (7, None),
+            Effect::Increment { .. } => (8, None),
         }
     }
+
+    /// True if the effect puts a sibling, a member or an increment.
+    pub(crate) fn adds(&self) -> bool {
+        matches!(
+            self,
+            Effect::Head { put: Some(_), .. } | Effect::Member { put: true, .. } | Effect::Increment { .. }
+        )
+    }
+
+    /// True if the effect may delete an unlimited number of rows.
+    pub(crate) fn removes_range(&self) -> bool {
+        matches!(self, Effect::Purge { .. } | Effect::Remove { .. } | Effect::Clear { .. })
+    }
+
+    /// Adds what another effect removes from the same cell.
+    fn absorb(&mut self, removal: &Effect) {
+        match (self, removal) {
+            (Effect::Head { kills: dots, .. }, Effect::Head { kills: more, put: None })
+            | (Effect::Member { kills: dots, .. }, Effect::Member { kills: more, put: false, .. })
+            | (Effect::Drop { births: dots }, Effect::Drop { births: more }) => {
+                dots.extend(more);
+                dots.sort_unstable();
+                dots.dedup();
+            }
+            (Effect::Reset { seen }, Effect::Reset { seen: more }) => {
+                seen.extend(more);
+                seen.sort_by_key(|slot| (slot.id, core::cmp::Reverse(slot.last.seq)));
+                seen.dedup_by_key(|slot| slot.id);
+            }
+            (effect, removal) => assert_eq!(effect, removal, "two effects on one cell"),
+        }
+    }
+}
+
+/// Adds effects to a list in canonical order. An effect on a cell that the list changes already may
+/// only remove.
+pub(crate) fn merge(effects: &mut Vec<(Path, Effect)>, more: impl IntoIterator<Item = (Path, Effect)>) {
+    effects.extend(more);
+    sort(effects);
+    effects.dedup_by(|later, first| {
+        let is_same_cell = order_of(later) == order_of(first);
+        if is_same_cell {
+            first.1.absorb(&later.1);
+        }
+        is_same_cell
+    });
 }
 
 /// Sorts effects into canonical order.
@@ -142,7 +246,7 @@ impl Effect {
         size_of::<(Path, Effect)>()
             + match self {
                 Effect::Head { kills, put } => {
-                    let bytes = put.as_ref().and_then(|sibling| sibling.head.bytes());
+                    let bytes = put.as_ref().and_then(Sibling::bytes);
                     let value =
                         bytes.map_or(0, |(content_type, value)| content_type.as_str().len() + value.len());
                     size_of_val(kills.as_slice()) + value
@@ -152,7 +256,8 @@ impl Effect {
                 }
                 Effect::Member { member, kills, .. } => size_of_val(kills.as_slice()) + member.as_str().len(),
                 Effect::Reset { seen } => size_of_val(seen.as_slice()),
-                Effect::Increment { .. } => 0,
+                Effect::TakeTime { dots } | Effect::Drop { births: dots } => size_of_val(dots.as_slice()),
+                Effect::Purge { .. } | Effect::Increment { .. } => 0,
             }
     }
 }
@@ -235,20 +340,30 @@ impl Delta {
         if changes_nothing || self.changes.iter().any(|change| change.effects.is_empty()) {
             return Err(DecodeError::Invalid("delta: no changes"));
         }
-        let mut effects = self.changes.iter().flat_map(|change| &change.effects);
-        effects.try_for_each(|(path, effect)| self.check_effect(path, effect))
+        self.changes.iter().try_for_each(|Change { generation, effects, .. }| {
+            effects.iter().try_for_each(|(path, effect)| self.check_effect(*generation, path, effect))
+        })
     }
 
-    fn check_effect(&self, path: &Path, effect: &Effect) -> Result<(), DecodeError> {
-        if let Effect::Head { put: Some(Sibling { expiry: Some(_), .. }), .. } = effect
-            && !path.is_root()
-        {
+    fn check_effect(&self, generation: Generation, path: &Path, effect: &Effect) -> Result<(), DecodeError> {
+        let is_about_expiry = match effect {
+            Effect::Head { put: Some(sibling), .. } if sibling.generation != generation => {
+                return Err(DecodeError::Invalid("delta: two generations"));
+            }
+            Effect::Head { put: Some(sibling), .. } => sibling.expiry.is_some() || sibling.head.is_none(),
+            effect => matches!(effect, Effect::Purge { .. } | Effect::TakeTime { .. }),
+        };
+        if is_about_expiry && !path.is_root() {
             return Err(DecodeError::Invalid("delta: a field expires"));
         }
         // A decoded delta does not tell what its anchor covers.
         let may_have_seen = |dot| self.has_seen(dot) || self.deps.is_partly_unknown();
         let sound = match effect {
-            Effect::Head { kills, .. } | Effect::Member { kills, .. } => {
+            Effect::Purge { generations } => !generations.is_empty() && *generations != Generation::ALL,
+            Effect::Head { kills, .. }
+            | Effect::Member { kills, .. }
+            | Effect::TakeTime { dots: kills }
+            | Effect::Drop { births: kills } => {
                 codec::ascending(kills, |dot| *dot, "delta: kills ascend")?;
                 kills.iter().all(|dot| may_have_seen(*dot))
             }
@@ -289,6 +404,8 @@ const FOLLOWS: u8 = 1;
 /// Added to the first byte if the delta adds a receipt, or deletes some.
 const ADDS_RECEIPT: u8 = 2;
 const FORGETS: u8 = 4;
+/// The byte before the generation of a change. It cannot be the number of effects, which follows.
+const HAS_GENERATION: u8 = 0;
 
 impl Delta {
     /// Appends this delta. `previous` is the delta before it in the same message. The result is
@@ -364,6 +481,10 @@ pub(crate) fn encode_changes(changes: &[Change], hlc: Hlc, out: &mut Vec<u8>) {
     for change in changes {
         codec::put_bytes(out, change.bucket.as_str().as_bytes());
         codec::put_bytes(out, change.key.as_bytes());
+        if change.generation != Generation::FIRST {
+            out.push(HAS_GENERATION);
+        }
+        change.generation.encode_unless_first(out);
         codec::put_varint(out, change.effects.len() as u64);
         let mut at = &ROOT;
         for (path, effect) in &change.effects {
@@ -449,7 +570,11 @@ fn decode_deps_after(earlier: &VersionVector, input: &mut Reader<'_>) -> Result<
 fn decode_change(hlc: Hlc, input: &mut Reader<'_>) -> Result<Change, DecodeError> {
     let bucket = Bucket::stored(input.text()?).map_err(|_| DecodeError::Invalid("bucket"))?;
     let key = Key::new(input.bytes()?).map_err(|_| DecodeError::Invalid("key"))?;
-    let count = input.count(EFFECT_BYTES_MIN)?;
+    let mut count = input.count(EFFECT_BYTES_MIN)?;
+    let generation = Generation::decode_if(count == usize::from(HAS_GENERATION), input)?;
+    if generation != Generation::FIRST {
+        count = input.count(EFFECT_BYTES_MIN)?;
+    }
     let mut effects: Vec<(Path, Effect)> = codec::list_for(count);
     for _ in 0..count {
         let at = effects.last().map_or(&ROOT, |(path, _)| path);
@@ -459,7 +584,7 @@ fn decode_change(hlc: Hlc, input: &mut Reader<'_>) -> Result<Change, DecodeError
         }
         effects.push(effect);
     }
-    Ok(Change { bucket, key, effects })
+    Ok(Change { bucket, key, generation, effects }.in_generation(generation))
 }
 
 /// Tags of effects. The numbers are used on disk and on the wire.
@@ -475,6 +600,9 @@ mod tag {
     pub(super) const CLEAR_SINGLES: u8 = 9;
     pub(super) const REMOVE: u8 = 10;
     pub(super) const REMOVE_SEEN: u8 = 11;
+    pub(super) const PURGE: u8 = 12;
+    pub(super) const TAKE_TIME: u8 = 13;
+    pub(super) const DROP: u8 = 14;
     /// Added to the tag if a path follows, which is the case if the path differs from the previous
     /// effect's.
     pub(super) const ELSEWHERE: u8 = 0x80;
@@ -495,6 +623,18 @@ fn encode_effect(effect: &Effect, elsewhere: Option<&Path>, hlc: Hlc, out: &mut 
             if let Some(sibling) = put {
                 encode_sibling(sibling, hlc, out);
             }
+        }
+        Effect::Purge { generations } => {
+            tag(tag::PURGE);
+            Generation::encode_range(generations, out);
+        }
+        Effect::TakeTime { dots } => {
+            tag(tag::TAKE_TIME);
+            codec::put_list(out, dots);
+        }
+        Effect::Drop { births } => {
+            tag(tag::DROP);
+            codec::put_list(out, births);
         }
         Effect::Clear { seen: None } => {
             tag(tag::CLEAR);
@@ -565,6 +705,9 @@ fn decode_effect(at: &Path, hlc: Hlc, input: &mut Reader<'_>) -> Result<(Path, E
             let member = Member::new(input.text()?).map_err(|_| DecodeError::Invalid("member"))?;
             Effect::Member { member, kills: input.list(DOT_BYTES_MIN)?, put: kind == tag::MEMBER_PUT }
         }
+        tag::PURGE => Effect::Purge { generations: Generation::decode_range(input)? },
+        tag::TAKE_TIME => Effect::TakeTime { dots: input.list(DOT_BYTES_MIN)? },
+        tag::DROP => Effect::Drop { births: input.list(DOT_BYTES_MIN)? },
         tag::RESET => Effect::Reset { seen: input.list(SLOT_SEEN_BYTES_MIN)? },
         tag::INCREMENT => Effect::Increment {
             birth: input.varint()?,
@@ -578,20 +721,25 @@ fn decode_effect(at: &Path, hlc: Hlc, input: &mut Reader<'_>) -> Result<(Path, E
 }
 
 /// Encodes like [`Sibling::encode`], but writes a register's timestamp as the difference to the
-/// delta's. This is nearly always 0.
+/// delta's. This is nearly always 0. The generation is that of the change.
 fn encode_sibling(sibling: &Sibling, hlc: Hlc, out: &mut Vec<u8>) {
-    sibling.encode_type(out);
-    if let Head::Register(register) = &sibling.head {
+    sibling.encode_type(Generation::FIRST, out);
+    let Some(head) = &sibling.head else { return };
+    if let Head::Register(register) = head {
         codec::put_signed(out, i128::from(register.hlc.0) - i128::from(hlc.0));
     }
-    sibling.head.encode_value(out);
+    head.encode_value(out);
 }
 
 fn decode_sibling(hlc: Hlc, input: &mut Reader<'_>) -> Result<Sibling, DecodeError> {
-    let (key_type, expiry) = Sibling::decode_type(input)?;
+    let (key_type, sibling) = Sibling::decode_type(input)?;
+    if sibling.generation != Generation::FIRST {
+        return Err(DecodeError::Invalid("delta: two generations"));
+    }
+    let Some(key_type) = key_type else { return Ok(sibling) };
     let head = Head::decode_value(key_type, input, |input| {
         let stamp = i128::from(hlc.0).checked_add(input.signed()?).ok_or(DecodeError::Number)?;
         Ok(Hlc(u64::try_from(stamp).map_err(|_| DecodeError::Number)?))
     })?;
-    Ok(Sibling { head, expiry })
+    Ok(Sibling { head: Some(head), ..sibling })
 }

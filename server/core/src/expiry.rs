@@ -1,13 +1,25 @@
-//! Expiry times of keys, in cluster time.
-//!
-//! Each sibling of a key's head may have an expiry time. The key expires at the latest of them, and
-//! never if one sibling has none. An expired key is read like a deleted one. Later a delta deletes
-//! it.
+//! Expiry times of keys, in cluster time, and the generations that tell the lives of a key apart.
+//! [`crate::lives`] has the rules.
 
-/// Cluster time in milliseconds since 1970: the time on which a majority of the members' clocks
+use core::ops::Range;
+
+/// Cluster time in milliseconds since 1970: the time on which a majority of the data nodes' clocks
 /// agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClusterTime(pub u64);
+
+/// One life of a key. Its number is about the cluster time at which the life began.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Generation(pub u64);
+
+impl Generation {
+    /// The generation of everything that was written before the version switch.
+    pub const FIRST: Generation = Generation(0);
+    /// The bound above all generations.
+    pub const END: Generation = Generation(1 << 48);
+    /// All generations.
+    pub const ALL: Range<Generation> = Generation::FIRST..Generation::END;
+}
 
 /// Maximum time to live of a key, in milliseconds: 100 years of 365 days. A longer one is refused.
 pub const TTL_MS_MAX: u64 = 100 * 365 * 24 * 60 * 60 * 1_000;
@@ -46,6 +58,14 @@ impl Ttl {
 }
 
 impl ClusterTime {
+    /// The expiry time of a sibling whose time a later write has taken. It has always passed.
+    pub const TAKEN: ClusterTime = ClusterTime(0);
+
+    /// Returns an earlier time.
+    pub(crate) fn before(self, ms: u64) -> ClusterTime {
+        ClusterTime(self.0.saturating_sub(ms))
+    }
+
     /// Returns the time at which a key expires that was written now.
     pub(crate) fn after(self, ttl: Ttl) -> ClusterTime {
         ClusterTime(self.0.saturating_add(ttl.0))

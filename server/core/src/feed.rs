@@ -10,7 +10,7 @@
 //!   earlier one did.
 //! - The log lacks what a repair has brought. A position before that is lost on this node.
 
-use crate::delta::{Change, Delta};
+use crate::delta::{Change, Delta, Effect};
 use crate::delta_log::{self, Missing, Reach, Rest};
 use crate::expiry::ClusterTime;
 use crate::frontier::Frontier;
@@ -41,8 +41,8 @@ pub struct FeedSource<'a> {
     pub reach: Reach<'a>,
     /// The frontier.
     pub frontier: &'a Frontier,
-    /// The cluster time, if it is known. Expired keys are reported as deleted.
-    pub now: Option<ClusterTime>,
+    /// The cluster time. Expired keys are reported as deleted.
+    pub now: ClusterTime,
 }
 
 /// The keys that a feed reports.
@@ -203,6 +203,10 @@ impl Selection {
         let is_selected = |change: &&Change| {
             change.bucket == self.bucket && change.key.as_bytes().starts_with(&self.prefix)
         };
-        delta.changes.iter().filter(is_selected)
+        // A purge of spent slots changes nothing that a client sees.
+        let is_shown = |change: &&Change| {
+            change.effects.iter().any(|(_, effect)| !matches!(effect, Effect::Drop { .. }))
+        };
+        delta.changes.iter().filter(is_selected).filter(is_shown)
     }
 }

@@ -22,6 +22,7 @@ pub mod version;
 pub mod path;
 pub mod version_vector;
 pub mod cell;
+pub mod lives;
 pub mod context;
 pub mod delta;
 pub mod frontier;

@@ -26,6 +26,7 @@ use crate::range_tombstones::{LiveRows, RangeTombstones};
 use crate::replica::read::{self, ReadRequest, ReadResult};
 use crate::rows::{self, KeyRef, Origins};
 use crate::storage::{Read, Space, StorageError, prefix_end};
+use crate::types::shown::ShownKey;
 use crate::types::{Failure, Refusal, Value, View, multi, register};
 use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -55,8 +56,8 @@ pub struct Replicas<'a> {
     pub vectors: &'a [&'a VersionVector],
     /// The range tombstones of the replicas, in the same order.
     pub range_tombstones: &'a [&'a RangeTombstones],
-    /// The cluster time, if it is known. Expired keys are not listed.
-    pub now: Option<ClusterTime>,
+    /// The cluster time. Expired keys are not listed.
+    pub now: ClusterTime,
     /// The shards whose keys are listed; `None` for all.
     pub shards: Option<&'a BTreeSet<ShardId>>,
 }
@@ -154,8 +155,8 @@ pub fn page(
         let key_ref = KeyRef::key(shard, bucket, &key);
         let rows = replicas.live_rows(shard);
         let view = View::new(&rows, vector, replicas.now, key_ref);
-        let head = view.head()?;
-        let types = match view.types(&head) {
+        let (shown, head) = ShownKey::open(view)?;
+        let types = match shown.view().types(&head) {
             // Too many rows are hidden to tell whether the key exists. It was removed completely or
             // nearly so.
             Err(StorageError::NotPurged) => Vec::new(),
@@ -198,8 +199,8 @@ pub fn page(
 /// # Errors
 /// Returns [`Refusal::Purging`], and errors of the storage.
 pub fn entry(view: View<'_>, values: bool) -> Result<ListedKey, Failure> {
-    let head = view.head()?;
-    let types = view.types(&head)?;
+    let (shown, head) = ShownKey::open(view)?;
+    let types = shown.view().types(&head)?;
     show(view, types, &head, values)
 }
 
@@ -234,7 +235,7 @@ fn show(view: View<'_>, types: Vec<Type>, head: &Cell<Sibling>, values: bool) ->
         _ => ListedValue::Nothing,
     };
     let register = register.map(|(content_type, bytes)| (content_type.clone(), bytes.len() as u64));
-    let expires_in_ms = view.expires_in_ms(head);
+    let expires_in_ms = view.expires_in_ms(head, &types);
     Ok(ListedKey { key: view.key_ref.key.clone(), types, register, expires_in_ms, value })
 }
 
@@ -414,6 +415,7 @@ fn key_behind(mut key: Vec<u8>) -> Vec<u8> {
 mod tests {
     use super::*;
     use crate::cell::{Cell, Head, Register};
+    use crate::expiry::Generation;
     use crate::hlc::Hlc;
     use crate::id::{Dot, OriginId};
     use crate::merkle::{CountProgress, Seed};
@@ -505,8 +507,14 @@ mod tests {
             let disk = &self.disk;
             let origins = &self.origins;
             let range_tombstones = &range_tombstones[..];
-            let replicas =
-                Replicas { disk, origins, vectors: &vectors, range_tombstones, now: None, shards: None };
+            let replicas = Replicas {
+                disk,
+                origins,
+                vectors: &vectors,
+                range_tombstones,
+                now: ClusterTime(0),
+                shards: None,
+            };
             let mut entries = Vec::new();
             let next = page(replicas, &self.bucket, query, &mut |entry| {
                 if entries.len() == most {
@@ -661,7 +669,7 @@ mod tests {
         bench.put_head(b"set", [Head::Set]);
         let add = |name: &str| {
             let member = Member::new(name).unwrap();
-            let cell: Cell<()> = [(DOT, ())].into_iter().collect();
+            let cell: Cell<Generation> = [(DOT, Generation::FIRST)].into_iter().collect();
             (member, cell)
         };
         let (member, cell) = add("m");
@@ -691,7 +699,7 @@ mod tests {
             bench.put_empty_head(key.as_bytes());
         }
         let member = Member::new("m").unwrap();
-        let cell: Cell<()> = [(DOT, ())].into_iter().collect();
+        let cell: Cell<Generation> = [(DOT, Generation::FIRST)].into_iter().collect();
         bench.write(b"b/2", |writer, key_ref| writer.member(key_ref, &member, None, &cell));
         let query = Query { limit: 1, ..Query::default() };
         let (entries, next) = bench.page(&query, 9);
@@ -751,7 +759,7 @@ mod tests {
             origins,
             vectors: &[&bench.vector],
             range_tombstones: &[&none],
-            now: None,
+            now: ClusterTime(0),
             shards: None,
         };
         let failed = page(replicas, &bench.bucket, &query, &mut |_| ControlFlow::Continue(()));

@@ -543,7 +543,12 @@ mod tests {
                 effects(past, dot.seq).prop_map(move |effects| {
                     let bucket = Bucket::new("b").unwrap();
                     let key = Key::new(b"k\0").unwrap();
-                    let changes = alloc::vec![Change { bucket, key, effects: of_the_key(effects) }];
+                    let changes = alloc::vec![Change {
+                        bucket,
+                        key,
+                        effects: of_the_key(effects),
+                        generation: Default::default()
+                    }];
                     let hlc = Hlc(hlc.wrapping_add(index as u64));
                     Arc::new(Delta { dot, deps: deps.clone(), hlc, receipts: None, changes })
                 })
@@ -693,6 +698,7 @@ mod tests {
                 bucket: Bucket::new("b").unwrap(),
                 key: Key::new(b"k").unwrap(),
                 effects: alloc::vec![(Path::default(), Effect::Clear { seen: None })],
+                generation: Default::default(),
             };
             let dot = Dot::new(AUTHOR, seq);
             let changes = alloc::vec![change];
@@ -713,7 +719,12 @@ mod tests {
                 deps: [Dot::new(OriginId(1), 3)].into_iter().collect(),
                 hlc: Hlc(1),
                 receipts: None,
-                changes: alloc::vec![Change { bucket, key, effects: of_the_key(effects) }],
+                changes: alloc::vec![Change {
+                    bucket,
+                    key,
+                    effects: of_the_key(effects),
+                    generation: Default::default()
+                }],
             }
         };
         let kill = |dot| Effect::Head { kills: alloc::vec![dot], put: None };

@@ -66,6 +66,7 @@ mod tests {
             bucket: Bucket::new("b").unwrap(),
             key: Key::new(b"k").unwrap(),
             effects: alloc::vec![(Path::default(), Effect::Clear { seen: None })],
+            generation: Default::default(),
         };
         Arc::new(Delta {
             dot: Dot::new(OriginId(origin), seq),

@@ -63,6 +63,16 @@ pub enum Bug {
     ExpiryNotRenewed,
     /// Expiry: a new expiry time gives a register a new timestamp.
     TouchWithNewStamp,
+    /// Expiry: a node deletes expired keys without asking the other holders.
+    PurgeWithoutAsking,
+    /// Expiry: a write deletes a key that has expired at its node.
+    WriteDeletesExpired,
+    /// Expiry: a write to an expired key continues its last generation.
+    GenerationReused,
+    /// Expiry: `expire` writes the value of the key again.
+    ExpireKeepsValue,
+    /// Expiry: the slots of expired and deleted counters stay.
+    SlotNotDropped,
     /// Coordinator: a voter votes for several candidates of one term.
     SecondVote,
     /// Coordinator: a voter votes for a candidate whose map is older than its own.

@@ -16,6 +16,7 @@
 //!   repeatedly filled and cleared has only one.
 
 use crate::context::Seen;
+use crate::expiry::Generation;
 use crate::id::Dot;
 use crate::name::{Bucket, Key};
 use crate::path::Path;
@@ -24,7 +25,7 @@ use crate::storage::{Read, Space, StorageError, Visit, prefix_end};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::ops::{Bound, ControlFlow};
+use core::ops::{Bound, ControlFlow, Range};
 
 /// Maximum number of range tombstones of a replica. Beyond it, local writes that may need another
 /// one are refused until some are purged. Deltas from peers are still applied.
@@ -33,7 +34,7 @@ pub const RANGE_TOMBSTONES_MAX: usize = 64;
 /// readers walk over the hidden rows.
 const LIVE_ROWS_MAX: usize = 1_000;
 /// Maximum number of hidden rows that a read walks over.
-const HIDDEN_ROWS_MAX: usize = 20_000;
+pub(crate) const HIDDEN_ROWS_MAX: usize = 20_000;
 
 /// The rows that a range tombstone applies to, relative to a key or field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +57,8 @@ pub struct RangeTombstone {
     pub(crate) scope: TombstoneScope,
     /// The deltas that were removed.
     pub(crate) seen: Seen,
+    /// The generations that were removed.
+    generations: Range<Generation>,
     /// The prefixes of the rows in the range.
     prefixes: Vec<Vec<u8>>,
     /// The rows that may be live. All other rows are hidden. `None` if they are unknown or too
@@ -70,6 +73,7 @@ impl RangeTombstone {
         key_ref: KeyRef<'_>,
         scope: TombstoneScope,
         seen: Seen,
+        generations: Range<Generation>,
         live_rows: Option<BTreeSet<Vec<u8>>>,
     ) -> RangeTombstone {
         RangeTombstone {
@@ -79,15 +83,19 @@ impl RangeTombstone {
             path: key_ref.path.clone(),
             scope,
             seen,
+            generations,
             prefixes: prefixes(key_ref, scope),
             live_rows: live_rows.filter(|rows| rows.len() <= LIVE_ROWS_MAX),
         }
     }
 
-    /// True if a range tombstone with these prefixes that hides `seen` makes this one unnecessary.
-    pub(crate) fn is_replaced_by(&self, prefixes: &[Vec<u8>], seen: &Seen) -> bool {
+    /// True if another range tombstone makes this one unnecessary.
+    pub(crate) fn is_replaced_by(&self, other: &RangeTombstone) -> bool {
+        let RangeTombstone { prefixes, seen, generations, .. } = other;
         let singles = self.seen.dots().iter().all(|dot| seen.covers(*dot));
-        self.prefixes == prefixes && singles && seen.includes(self.seen.vector())
+        let is_within =
+            generations.start <= self.generations.start && self.generations.end <= generations.end;
+        self.prefixes == *prefixes && is_within && singles && seen.includes(self.seen.vector())
     }
 
     /// Returns the prefixes of the rows in the range.
@@ -194,7 +202,7 @@ impl RangeTombstones {
     /// Removes the hidden dots from the content of a row.
     pub(crate) fn hide(&self, row: &[u8], content: &mut RowContent) {
         for tombstone in self.list.iter().filter(|tombstone| tombstone.prefix_of(row).is_some()) {
-            content.remove_seen(&tombstone.seen);
+            content.remove_seen(&tombstone.seen, &tombstone.generations);
         }
     }
 }

@@ -6,10 +6,12 @@
 //!
 //! - While no copy is reset, the increment counts once.
 //! - A reset that has seen one copy was meant for the increment, so that it counts no more.
+//! - A copy in a slot that is dropped or hidden counts as reset.
 
 use crate::cell::{Slot, SlotId, total};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::delta::{self, Change, Delta, Effect};
+use crate::expiry::Generation;
 use crate::id::{Dot, OriginId, Seq};
 use crate::path::Path;
 use alloc::vec::Vec;
@@ -28,6 +30,7 @@ impl Receipt {
     pub(crate) fn of(delta: &Delta, body: u32) -> Receipt {
         let mut increments = delta.changes.clone();
         for change in &mut increments {
+            change.generation = Generation::FIRST;
             change.effects.retain(|(_, effect)| is_increment(effect));
         }
         increments.retain(|change| !change.effects.is_empty());
@@ -80,11 +83,11 @@ pub struct Double {
 
 impl Double {
     /// Returns the amount by which the slots count the increment too much; `None` if all copies are
-    /// reset. `slots` are sorted, and include those of the copies.
+    /// reset. `slots` are sorted. A copy whose slot is not among them counts as reset.
     pub(crate) fn excess(&self, slots: &[(SlotId, Slot)]) -> Option<i128> {
         let is_reset = |(id, seq): &&(SlotId, Seq)| {
             let slot = slots.binary_search_by_key(id, |(id, _)| *id);
-            slot.is_ok_and(|index| slots[index].1.base.seq >= *seq)
+            slot.ok().is_none_or(|index| slots[index].1.base.seq >= *seq)
         };
         let reset = self.copies.iter().filter(is_reset).count();
         let counted = self.copies.len() - reset;
@@ -142,7 +145,11 @@ mod tests {
         let id = |origin| SlotId { origin: OriginId(origin), birth: 1 };
         let double = Double { amount: 5, copies: alloc::vec![(id(1), 3), (id(2), 4)] };
         let excess = |resets: [Seq; 2]| {
-            let slot = |seq| Slot { base: RunningTotal { seq, total: 0 }, last: RunningTotal::default() };
+            let slot = |seq| Slot {
+                base: RunningTotal { seq, total: 0 },
+                last: RunningTotal::default(),
+                generation: Default::default(),
+            };
             double.excess(&[(id(1), slot(resets[0])), (id(2), slot(resets[1]))])
         };
         assert_eq!(excess([0, 0]), Some(5), "two copies count, one is wanted");

@@ -311,6 +311,7 @@ mod tests {
             bucket: Bucket::new("b").unwrap(),
             key: Key::new(b"k").unwrap(),
             effects: vec![(Path::default(), Effect::Clear { seen: None })],
+            generation: Default::default(),
         };
         Delta {
             dot: Dot::new(OriginId(origin), seq),

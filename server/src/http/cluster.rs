@@ -78,6 +78,11 @@ pub(super) async fn status(app: &App) -> Answer {
     let coordinator = members.iter().find(coordinates).map(|member| member.name.clone());
     let holders = map.as_deref().map(|map| holders(map, &members)).unwrap_or_default();
     let mut problems = health::problems(&members, coordinator.is_some());
+    let freshness = app.node.membership().freshness();
+    problems.extend(members.iter().filter(|member| member.status.is_some()).filter_map(|member| {
+        let ahead_ms = freshness.peers.get(&node(member))?.clock_ahead_ms?;
+        Some(health::wrong_clock(&member.name, &own?.name, ahead_ms))
+    }));
     if let Some(placement) = map.as_ref().and_then(|map| map.placement.as_ref()) {
         problems.extend(health::missing_copies(&members, &holders, placement.copies.count.into()));
     }

@@ -87,6 +87,16 @@ pub(super) fn missing_copies(members: &[Member], shards: &[ShardHolders], wanted
     problems
 }
 
+/// Returns the problem of a node whose clock is `ahead_ms` ahead of that of the node `own`.
+pub(super) fn wrong_clock(name: &str, own: &str, ahead_ms: i64) -> String {
+    let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
+    let seconds = ahead_ms.unsigned_abs() as f64 / 1_000.0;
+    format!(
+        "the clock of {name} is {seconds:.1} s {side} that of {own}, so keys may expire at the wrong time: \
+         synchronize the clocks with NTP"
+    )
+}
+
 fn unreachable(member: &Member) -> String {
     let name = &member.name;
     let since = member.unreachable_ms.map(|ms| format!(" for {} s", ms / 1_000)).unwrap_or_default();

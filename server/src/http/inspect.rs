@@ -285,14 +285,19 @@ fn content_view(content: &KeyContent) -> ContentView<'_> {
 fn sibling_view(shown: &SiblingEntry) -> SiblingView<'_> {
     let mut view = SiblingView {
         dot: dot_text(shown.dot),
-        key_type: shown.sibling.head.key_type().as_str(),
+        key_type: shown.sibling.key_type().map_or("expiry", Type::as_str),
         stamp: None,
         bytes: None,
         value: None,
         wins: None,
-        expires: shown.sibling.expiry.map(|ClusterTime(ms)| stamp(Hlc::from_ms(ms)).0),
+        expires: shown
+            .sibling
+            .expiry
+            .filter(|time| *time != ClusterTime::TAKEN)
+            .map(|ClusterTime(ms)| stamp(Hlc::from_ms(ms)).0),
     };
-    match &shown.sibling.head {
+    let Some(head) = &shown.sibling.head else { return view };
+    match head {
         Head::Register(Register { hlc, content_type, value }) => {
             let (hlc, hlc_counter) = stamp(*hlc);
             view.stamp = Some(StampView { hlc, hlc_counter });

@@ -157,7 +157,8 @@ fn find(
 ) -> Result<Option<Positions>, Failure> {
     let mut positions = Vec::new();
     for shard in shards.0.iter().copied() {
-        let resumed = published.with_feed(None, shard, |source| {
+        // A position does not depend on the time.
+        let resumed = published.with_feed(ClusterTime(0), shard, |source| {
             let Some(cursor) = cursor else { return Ok(Resumed::At(FeedPosition::end(source))) };
             let Some(seen) = cursor.seen(shard.0) else { return Ok(Resumed::Lost) };
             let dots: Vec<Dot> =
@@ -330,7 +331,7 @@ enum LogRead {
 /// or the time is over.
 fn read_log(
     published: &Published,
-    now: Option<ClusterTime>,
+    now: ClusterTime,
     peers: &Peers,
     selection: &Selection,
     first: usize,

@@ -11,8 +11,6 @@ use std::time::SystemTime;
 const CLOCK: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]
 const CLOCK: ClockId = ClockId::Monotonic;
-/// Lead while the cluster time is unknown.
-const UNKNOWN: i64 = i64::MIN;
 
 /// Returns the time of a clock that never goes back, in milliseconds.
 pub fn mono_ms() -> u64 {
@@ -27,23 +25,17 @@ pub fn wall_ms() -> u64 {
 
 /// The lead of the cluster time over the monotonic clock. The driver publishes it, so that reads do
 /// not have to ask the driver.
+#[derive(Default)]
 pub struct ClusterLead(AtomicI64);
 
-impl Default for ClusterLead {
-    fn default() -> Self {
-        ClusterLead(AtomicI64::new(UNKNOWN))
-    }
-}
-
 impl ClusterLead {
-    /// Returns the cluster time, if it is known.
-    pub fn cluster_time(&self) -> Option<ClusterTime> {
-        let lead_ms = self.0.load(Ordering::Relaxed);
-        (lead_ms != UNKNOWN).then(|| ClusterTime(mono_ms().saturating_add_signed(lead_ms)))
+    /// Returns the cluster time.
+    pub fn cluster_time(&self) -> ClusterTime {
+        ClusterTime(mono_ms().saturating_add_signed(self.0.load(Ordering::Relaxed)))
     }
 
     /// Publishes the lead of the cluster time, in milliseconds.
-    pub fn set(&self, lead_ms: Option<i64>) {
-        self.0.store(lead_ms.unwrap_or(UNKNOWN), Ordering::Relaxed);
+    pub fn set(&self, lead_ms: i64) {
+        self.0.store(lead_ms, Ordering::Relaxed);
     }
 }

@@ -139,8 +139,8 @@ impl NodeHandle {
         }
     }
 
-    /// Returns the cluster time, if it is known.
-    pub fn cluster_time(&self) -> Option<ClusterTime> {
+    /// Returns the cluster time.
+    pub fn cluster_time(&self) -> ClusterTime {
         self.cluster_lead.cluster_time()
     }
 

@@ -165,13 +165,13 @@ pub struct Published {
 }
 
 impl Published {
-    /// Reads a key, or a part of one. `now` is the cluster time, if it is known.
+    /// Reads a key, or a part of one. `now` is the cluster time.
     ///
     /// # Errors
     /// As [`read::read`], and [`Refusal::Quarantined`].
     pub fn read(
         &self,
-        now: Option<ClusterTime>,
+        now: ClusterTime,
         bucket: &Bucket,
         key: &Key,
         request: &ReadRequest,
@@ -192,7 +192,7 @@ impl Published {
     /// service, because its keys would be missing.
     pub fn list(
         &self,
-        now: Option<ClusterTime>,
+        now: ClusterTime,
         bucket: &Bucket,
         query: &Query,
         shards: Option<&BTreeSet<ShardId>>,
@@ -228,7 +228,7 @@ impl Published {
     /// [`Refusal::Quarantined`] if the replica is out of service.
     pub fn with_feed<T>(
         &self,
-        now: Option<ClusterTime>,
+        now: ClusterTime,
         shard: ShardId,
         read: impl FnOnce(FeedSource<'_>) -> T,
     ) -> Result<T, Failure> {
@@ -248,19 +248,14 @@ impl Published {
 
     /// Returns what this node's replica stores for a key. `now` is the cluster time, if it is
     /// known.
-    pub fn inspect(&self, now: Option<ClusterTime>, bucket: &Bucket, key: &Key) -> Inspection {
+    pub fn inspect(&self, now: ClusterTime, bucket: &Bucket, key: &Key) -> Inspection {
         let shard = self.shard_of(bucket, key);
         let in_service = self.replicas.at(shard).summary.in_service;
         self.with_view(now, KeyRef::key(shard, bucket, key), |view| inspect(view, in_service))
     }
 
     /// Calls `read` with a view of a key's rows, without the rows that range tombstones hide.
-    fn with_view<T>(
-        &self,
-        now: Option<ClusterTime>,
-        key_ref: KeyRef<'_>,
-        read: impl FnOnce(View<'_>) -> T,
-    ) -> T {
+    fn with_view<T>(&self, now: ClusterTime, key_ref: KeyRef<'_>, read: impl FnOnce(View<'_>) -> T) -> T {
         let ReplicaView { summary, range_tombstones, .. } = self.replicas.at(key_ref.shard);
         let rows = LiveRows { disk: &self.snapshot, origins: &self.replicas.origins, range_tombstones };
         read(View::new(&rows, &summary.vector, now, key_ref))

@@ -4,7 +4,7 @@
 
 use super::Target;
 use super::samples::{self, ORIGINS};
-use meridian_core::cell::Cell;
+use meridian_core::cell::{Cell, Payload};
 use meridian_core::codec::{Encode, put_bytes, put_varint};
 use meridian_core::delta::{Delta, FOOTPRINT_PER_BYTE_MAX};
 use meridian_core::rows::Origins;
@@ -31,7 +31,7 @@ struct RowKind {
     seeds: fn() -> Vec<Vec<u8>>,
 }
 
-const KINDS: [RowKind; 25] = [
+const KINDS: [RowKind; 26] = [
     RowKind { space: Space::Head, begins: b"", seeds: heads },
     RowKind { space: Space::Cell, begins: PART[0], seeds: || with_names(&[&slot_name()], slot_bodies()) },
     RowKind { space: Space::Cell, begins: PART[1], seeds: || with_names(&[b"m"], member_bodies()) },
@@ -77,12 +77,13 @@ const KINDS: [RowKind; 25] = [
         begins: b"\x10",
         seeds: || with_names(&[b""], bytes_of(samples::versions())),
     },
+    RowKind { space: Space::Meta, begins: b"\x0d", seeds: leftovers },
 ];
 
 /// Memory for a row, which is written to a disk, read and written again.
 const MEMORY: u64 = 4 * FOOTPRINT_PER_BYTE_MAX as u64;
 
-pub(super) const TARGETS: [Target; 28] = [
+pub(super) const TARGETS: [Target; 29] = [
     target("row-head", check::<0>, seeds::<0>),
     target("row-slot", check::<1>, seeds::<1>),
     target("row-member", check::<2>, seeds::<2>),
@@ -108,6 +109,7 @@ pub(super) const TARGETS: [Target; 28] = [
     target("row-anchor", check::<22>, seeds::<22>),
     target("row-anchored", check::<23>, seeds::<23>),
     target("row-version", check::<24>, seeds::<24>),
+    target("row-leftover", check::<25>, seeds::<25>),
     target("row-any", any, any_seeds),
     target("row-raw", raw, raw_seeds),
     target("row-canonical", canonical, canonical_seeds),
@@ -146,6 +148,7 @@ pub fn targets_of(space: Space) -> &'static [&'static str] {
             "row-anchor",
             "row-anchored",
             "row-version",
+            "row-leftover",
         ],
         Space::Stage => &["row-staged", "row-retained"],
     }
@@ -289,18 +292,17 @@ fn numbers(numbers: &[u64]) -> Vec<u8> {
 }
 
 /// Encodes a cell as in a row, with numbers for origins.
-fn cell_body<P: Encode>(cell: &Cell<P>) -> Vec<u8> {
+fn cell_body<P: Payload>(cell: &Cell<P>) -> Vec<u8> {
     let count = cell.siblings().len();
     let mut body = vec![1 << 4 | count.min(15) as u8];
     if count >= 15 {
         put_varint(&mut body, count as u64);
     }
-    for (dot, payload) in cell.siblings() {
+    P::encode_all(cell, &mut body, |body, dot| {
         let number =
             ORIGINS.iter().position(|origin| *origin == dot.origin).expect("every origin has a number");
         body.extend(numbers(&[number as u64, dot.seq]));
-        payload.encode(&mut body);
-    }
+    });
     body
 }
 
@@ -381,6 +383,12 @@ fn expiries() -> Vec<Vec<u8>> {
     )
 }
 
+fn leftovers() -> Vec<Vec<u8>> {
+    let head = [&[0, 1, Space::Head as u8], &b"b\0k"[..]].concat();
+    let slot = [&[0, 1, Space::Cell as u8], &PART[0][2..], &[7; 16]].concat();
+    with_names(&[&head, &slot], vec![Vec::new()])
+}
+
 fn range_tombstones() -> Vec<Vec<u8>> {
     let name = [&[0, 1], &dot_name(&samples::deltas()[0])[..], &[0, 0, 0, 2]].concat();
     let mut bodies = Vec::new();
@@ -414,6 +422,8 @@ mod tests {
 
     #[test]
     fn canonical_bytes_of_values_are_those_of_rows() {
-        assert!(super::super::values::canonical::<Cell<()>>(&samples::member_cells()[1].to_bytes()));
+        assert!(super::super::values::canonical::<Cell<meridian_core::expiry::Generation>>(
+            &samples::member_cells()[1].to_bytes()
+        ));
     }
 }

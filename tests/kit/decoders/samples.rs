@@ -9,7 +9,7 @@ use meridian_core::coordinator::{
 };
 use meridian_core::delta::{Change, Delta, Effect};
 use meridian_core::delta_log::Rest;
-use meridian_core::expiry::ClusterTime;
+use meridian_core::expiry::{ClusterTime, Generation};
 use meridian_core::frontier::Frontier;
 use meridian_core::hlc::Hlc;
 use meridian_core::id::{Dot, NodeId, OriginId, SEQ_MAX, ShardId};
@@ -77,14 +77,16 @@ pub fn seen() -> Vec<Seen> {
     all
 }
 
+const GENERATION: Generation = Generation(1_795_342_500_000);
+
 /// Returns slots of counters: new, incremented, reset, and with the greatest totals.
 pub fn slots() -> Vec<Slot> {
     let mark = |seq, total| RunningTotal { seq, total };
     vec![
         Slot::default(),
-        Slot { base: RunningTotal::default(), last: mark(1, 5) },
-        Slot { base: mark(3, -9), last: mark(300, 1 << 40) },
-        Slot { base: mark(7, 1 << 120), last: mark(u64::MAX, -(1 << 120)) },
+        Slot { last: mark(1, 5), ..Slot::default() },
+        Slot { base: mark(3, -9), last: mark(300, 1 << 40), generation: GENERATION },
+        Slot { base: mark(7, 1 << 120), last: mark(u64::MAX, -(1 << 120)), ..Slot::default() },
     ]
 }
 
@@ -127,10 +129,11 @@ fn heads() -> Vec<Head> {
     heads
 }
 
-/// Returns a sibling of each type, and one that expires.
+/// Returns a sibling of each type, one without a type, and one that expires.
 pub fn siblings() -> Vec<Sibling> {
-    let expiring = Sibling { head: Head::Set, expiry: Some(ClusterTime(1_795_342_502_117)) };
-    heads().into_iter().map(Sibling::from).chain([expiring]).collect()
+    let expiring = Sibling { expiry: Some(ClusterTime(1_795_342_502_117)), ..Head::Set.into() };
+    let time = Sibling { head: None, generation: GENERATION, ..expiring.clone() };
+    heads().into_iter().map(Sibling::from).chain([time, expiring]).collect()
 }
 
 /// Returns cells of heads: an empty one, one with many siblings, and one for each type. The number
@@ -144,8 +147,10 @@ pub fn head_cells() -> Vec<Cell<Sibling>> {
 }
 
 /// Returns the cells of members.
-pub fn member_cells() -> Vec<Cell<()>> {
-    let of = |count: u64| (0..count).map(|place| (dot(place as usize % 3, place + 1), ())).collect();
+pub fn member_cells() -> Vec<Cell<Generation>> {
+    let of = |count: u64| {
+        (0..count).map(|place| (dot(place as usize % 3, place + 1), Generation(place << 30))).collect()
+    };
     vec![of(0), of(1), of(3), of(20)]
 }
 
@@ -177,6 +182,16 @@ pub fn effects() -> Vec<Effect> {
     effects
 }
 
+/// Returns the effects that came with generations, in their order.
+pub fn effects_of_lives() -> Vec<Effect> {
+    vec![
+        Effect::Purge { generations: Generation::FIRST..GENERATION },
+        Effect::Head { kills: Vec::new(), put: siblings().into_iter().find(|time| time.head.is_none()) },
+        Effect::TakeTime { dots: vec![dot(0, 5)] },
+        Effect::Drop { births: vec![dot(1, 3)] },
+    ]
+}
+
 /// Returns deltas: one for each effect at the key and at fields, and one with several changes.
 pub fn deltas() -> Vec<Delta> {
     let delta = |changes| Delta {
@@ -186,7 +201,7 @@ pub fn deltas() -> Vec<Delta> {
         receipts: None,
         changes,
     };
-    let change = |key_name: &[u8], effects| Change { bucket: bucket("b"), key: key(key_name), effects };
+    let change = |key_name: &[u8], effects| Change::new(bucket("b"), key(key_name), effects);
     let mut deltas = Vec::new();
     for path in &paths()[..3] {
         let alone =
@@ -204,6 +219,8 @@ pub fn deltas() -> Vec<Delta> {
     }
     let expires = vec![(Path::default(), Effect::Head { kills: Vec::new(), put: siblings().pop() })];
     deltas.push(delta(vec![change(b"k", expires)]));
+    let lives = effects_of_lives().into_iter().map(|effect| (Path::default(), effect));
+    deltas.push(delta(vec![change(b"k", lives.collect()).in_generation(GENERATION)]));
     deltas
 }
 
@@ -216,7 +233,7 @@ pub fn receipt_cells() -> Vec<Cell<Receipt>> {
     let increment = |seq: u64| Effect::Increment { birth: 2, previous: seq - 1, total: 4, amount: 3 };
     let receipt = |seq| {
         let effects = vec![(Path::default(), increment(seq)), (paths().swap_remove(1), increment(seq))];
-        Receipt { body: 7, increments: vec![Change { bucket: bucket("b"), key: key(b"k"), effects }] }
+        Receipt { body: 7, increments: vec![Change::new(bucket("b"), key(b"k"), effects)] }
     };
     let copies = [(dot(0, 6), receipt(6)), (dot(1, 300), Receipt { body: 8, increments: Vec::new() })];
     vec![Cell::default(), copies.into_iter().collect()]
@@ -451,14 +468,14 @@ pub fn coordinator_messages() -> Vec<CoordinatorMessage> {
 pub fn inspections() -> Vec<inspect::Inspection> {
     use inspect::{FieldEntry, Finding, Inspection, KeyContent, MemberEntry, Piece, SiblingEntry, SlotEntry};
     let sibling = |(place, sibling): (usize, Sibling)| {
-        let is_register = matches!(sibling.head, Head::Register(_));
-        let bytes = if is_register || matches!(sibling.head, Head::Multi(_)) { 300 } else { 0 };
+        let is_register = matches!(sibling.head, Some(Head::Register(_)));
+        let bytes = if is_register || matches!(sibling.head, Some(Head::Multi(_))) { 300 } else { 0 };
         SiblingEntry { dot: dot(0, place as u64 + 1), sibling, bytes, wins: is_register && place == 0 }
     };
     let head: Vec<_> = siblings().into_iter().enumerate().map(sibling).collect();
     let slot = SlotEntry { id: SlotId { origin: ORIGINS[1], birth: 3 }, slot: slots()[2] };
     let member = Member::new("m").expect("a member");
-    let members = vec![MemberEntry { member, cell: member_cells().swap_remove(2) }];
+    let members = vec![MemberEntry { member, cell: member_cells()[2].dots().map(|dot| (dot, ())).collect() }];
     let field = |path: usize, piece| FieldEntry { path: paths().swap_remove(path), piece };
     let fields = vec![
         field(1, Piece::Sibling(head[0].clone())),

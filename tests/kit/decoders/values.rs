@@ -7,6 +7,7 @@ use meridian_core::context::{Context, Seen};
 use meridian_core::coordinator::VoterState;
 use meridian_core::delta::{Delta, FOOTPRINT_PER_BYTE_MAX};
 use meridian_core::delta_log::Rest;
+use meridian_core::expiry::Generation;
 use meridian_core::id::{Dot, ShardId};
 use meridian_core::idempotency::{IdempotencyKey, KeyTimes, KeyedRequest};
 use meridian_core::inspect::Inspection;
@@ -36,7 +37,7 @@ pub(super) const TARGETS: [Target; 22] = [
     target("content-type", canonical::<ContentType>, || bytes_of(samples::content_types()), LISTS),
     target("head", canonical::<Sibling>, || bytes_of(samples::siblings()), LISTS),
     target("head-cell", canonical::<Cell<Sibling>>, || bytes_of(samples::head_cells()), LISTS),
-    target("member-cell", canonical::<Cell<()>>, || bytes_of(samples::member_cells()), LISTS),
+    target("member-cell", canonical::<Cell<Generation>>, || bytes_of(samples::member_cells()), LISTS),
     target("receipt-cell", canonical::<Cell<Receipt>>, || bytes_of(samples::receipt_cells()), DELTAS),
     target("double", canonical::<Double>, || bytes_of(samples::doubles()), LISTS),
     target("slot", canonical::<Slot>, || bytes_of(samples::slots()), LISTS),

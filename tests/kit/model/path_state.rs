@@ -1,10 +1,10 @@
 //! The state of a key or of a field, and the effect of each type's writes on it.
 
-use super::{Author, PathChange, SeenEvents, Vector};
+use super::{Author, PathChange, SeenEvents, SeenSlots, Vector};
 use meridian_core::cell::{Blob, Head, Register, Type};
 use meridian_core::expiry::ClusterTime;
 use meridian_core::hlc::Hlc;
-use meridian_core::id::{Dot, OriginId, Seq};
+use meridian_core::id::Dot;
 use meridian_core::name::Member;
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::types::counter::CounterOp;
@@ -17,16 +17,16 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The values of a key itself, or of one field.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PathState {
-    /// The head's siblings.
+    /// The head's siblings that have a type.
     pub head: BTreeMap<Dot, Head>,
-    /// The expiry times of siblings that have one.
-    pub expiries: BTreeMap<Dot, ClusterTime>,
+    /// All siblings of the head, with their expiry times.
+    pub times: BTreeMap<Dot, Option<ClusterTime>>,
     /// The dots of each member. A member without dots does not exist.
     pub members: BTreeMap<Member, BTreeSet<Dot>>,
-    /// The increments that no applied reset has seen.
-    pub increments: BTreeMap<Dot, i128>,
-    /// The first and the last increment of each origin, reset or not.
-    pub reach: BTreeMap<OriginId, (Seq, Seq)>,
+    /// The increments that no applied reset has seen: their slots and amounts.
+    pub increments: BTreeMap<Dot, (Dot, i128)>,
+    /// The slots that are not dropped. The first increment names a slot.
+    pub slots: BTreeSet<Dot>,
 }
 
 /// Sorts types by precedence: a read without a type returns the first one.
@@ -56,22 +56,29 @@ impl PathState {
     pub fn put(&mut self, dot: Dot, change: &PathChange) {
         if let Some(head) = &change.head_put {
             self.head.insert(dot, head.clone());
-            self.expiries.extend(change.expiry.map(|expiry| (dot, expiry)));
+        }
+        if change.head_put.is_some() || change.puts_time {
+            self.times.insert(dot, change.expiry);
         }
         for (member, _) in change.members.iter().filter(|(_, (_, put))| *put) {
             self.members.entry(member.clone()).or_default().insert(dot);
         }
         if let Some(amount) = change.amount {
-            self.increments.insert(dot, amount);
-            let reach = self.reach.entry(dot.origin).or_insert((dot.seq, dot.seq));
-            *reach = (reach.0.min(dot.seq), reach.1.max(dot.seq));
+            let slot = change.continued.unwrap_or(dot);
+            if slot == dot || self.slots.contains(&slot) {
+                self.slots.insert(slot);
+                self.increments.insert(dot, (slot, amount));
+            }
         }
     }
 
     /// Removes the values that an event removes.
     pub fn take(&mut self, change: &PathChange) {
         self.head.retain(|dot, _| !change.head_kills.contains(dot));
-        self.expiries.retain(|dot, _| !change.head_kills.contains(dot));
+        self.times.retain(|dot, _| !change.head_kills.contains(dot));
+        for dot in &change.taken {
+            self.times.entry(*dot).and_modify(|time| *time = Some(ClusterTime::TAKEN));
+        }
         for (member, dots) in &mut self.members {
             if let Some((kills, _)) = change.members.get(member) {
                 dots.retain(|dot| !kills.contains(dot));
@@ -81,13 +88,21 @@ impl PathState {
             }
         }
         self.members.retain(|_, dots| !dots.is_empty());
-        self.increments.retain(|dot, _| !change.reset.contains(dot));
+        self.increments
+            .retain(|dot, (slot, _)| !change.reset.contains(dot) && !change.dropped.contains(slot));
+        self.slots.retain(|slot| !change.dropped.contains(slot));
     }
 
     /// Returns the time at which the key expires: when all siblings have expired.
     pub fn expiry(&self) -> Option<ClusterTime> {
-        let last = self.expiries.values().max().copied();
-        last.filter(|_| self.expiries.len() == self.head.len())
+        self.latest(|_| true)
+    }
+
+    /// Returns the time at which all selected siblings have expired.
+    pub fn latest(&self, selects: impl Fn(&Dot) -> bool) -> Option<ClusterTime> {
+        let times: Option<Vec<_>> =
+            self.times.iter().filter(|(dot, _)| selects(dot)).map(|(_, time)| *time).collect();
+        times?.into_iter().max()
     }
 
     /// Returns true if there is any value.
@@ -111,12 +126,9 @@ impl PathState {
         found.into_iter().filter(|(there, _)| *there).map(|(_, key_type)| key_type)
     }
 
-    /// Returns the last increment of each origin that is not reset.
-    pub fn last_alive(&self) -> Vector {
-        let alive = |(origin, (_, last)): (&OriginId, &(Seq, Seq))| {
-            self.increments.contains_key(&Dot::new(*origin, *last)).then_some((*origin, *last))
-        };
-        self.reach.iter().filter_map(alive).collect()
+    /// Returns the last increment of each slot that is not spent.
+    pub fn last_alive(&self) -> SeenSlots {
+        self.increments.iter().map(|(dot, (slot, _))| (*slot, dot.seq)).collect()
     }
 
     /// Returns the value of one type.
@@ -167,7 +179,7 @@ impl PathState {
     }
 
     fn sum(&self) -> i128 {
-        self.increments.values().sum()
+        self.increments.values().map(|(_, by)| by).sum()
     }
 
     /// Returns the head that a change of the expiry time puts again, and the answer to it.
@@ -200,17 +212,17 @@ impl PathState {
         wanted.map(|(dot, _)| *dot).collect()
     }
 
-    /// Returns the seen increments. A context has only the last increment of each origin of a
+    /// Returns the seen increments. A context has only the last increment of each slot of a
     /// field, which stands for all of them.
     pub fn seen_increments(&self, author: &Author, of_field: bool) -> BTreeSet<Dot> {
         let last = self.last_alive();
         let seen = |dot: &&Dot| match &author.increments {
             None => true,
             Some(_) if of_field => {
-                let last = last.get(&dot.origin).expect("its last one is alive, where any is");
+                let last = last.get(&self.increments[dot].0).expect("its last one is alive, where any is");
                 super::covers(&author.seen.vector, Dot::new(dot.origin, *last))
             }
-            Some(seen) => super::covers(seen, **dot),
+            Some(seen) => seen.get(&self.increments[dot].0) >= Some(&dot.seq),
         };
         self.increments.keys().filter(seen).copied().collect()
     }
@@ -307,8 +319,12 @@ impl PathState {
                 }
             }
         }
-        let kept: i128 =
-            self.increments.iter().filter(|(dot, _)| !change.reset.contains(dot)).map(|(_, by)| by).sum();
+        let kept: i128 = self
+            .increments
+            .iter()
+            .filter(|(dot, _)| !change.reset.contains(dot))
+            .map(|(_, (_, by))| by)
+            .sum();
         let (before, after) = (self.sum(), kept + amount);
         if i64::try_from(after).is_err() && after.abs() > before.abs() {
             return Err(Refusal::CounterOverflow);

@@ -174,8 +174,7 @@ impl<D: Disk> Schedule<D> {
         replica.vector().iter().map(|dot| (dot.origin, dot.seq)).collect()
     }
 
-    /// Creates the events of a node that deletes expired keys by itself. All of them must have
-    /// expired.
+    /// Creates the events of a node that purges by itself.
     pub(super) fn learn_deletions(&mut self, machine: usize, turn: &Turn) -> Result<(), String> {
         let now = self.cluster_time(machine);
         for mut delta in logged(turn)? {
@@ -186,12 +185,8 @@ impl<D: Disk> Schedule<D> {
             self.machines[machine].node.replica(ShardId(0)).expect("the only shard").look_up(&mut delta);
             let past = delta.past().iter().map(|dot| (dot.origin, dot.seq)).collect();
             catch_up(&mut model, &past, &self.events)?;
-            let keys: Vec<Key> = delta.changes.iter().map(|change| change.key.clone()).collect();
-            if let Some(key) = keys.iter().find(|key| !model.is_expired(key, now)) {
-                return Err(format!("{:?} deletes {key:?}, which has not expired", delta.dot));
-            }
-            self.figures.expired += keys.len() as u64;
-            self.events.insert(delta.dot, model.deletion(delta.dot.origin, &keys));
+            self.figures.expired += delta.changes.len() as u64;
+            self.events.insert(delta.dot, model.purge(&delta, now)?);
         }
         Ok(())
     }
@@ -202,7 +197,7 @@ impl<D: Disk> Schedule<D> {
         for delta in logged(turn)? {
             let effects = delta.changes.iter().flat_map(|change| &change.effects);
             let stamps = effects.filter_map(|(path, effect)| match effect {
-                Effect::Head { put: Some(Sibling { head: Head::Register(register), .. }), .. } => {
+                Effect::Head { put: Some(Sibling { head: Some(Head::Register(register)), .. }), .. } => {
                     Some((path, register.hlc))
                 }
                 _ => None,

@@ -320,6 +320,8 @@ impl<D: Disk> Schedule<D> {
             log_bytes_max: *[0, 500, 2_000, 4 << 30].choose(&mut rng).expect("not empty"),
             origins_listed: *[1, 3, 64].choose(&mut rng).expect("not empty"),
             anchor_age_ms: 0,
+            expiry_grace_ms: *[0, 86_400_000].choose(&mut rng).expect("not empty"),
+            holds_version: rng.random_ratio(1, 4),
             seed: Seed(0x5eed),
             planted: fault.map(Fault::planted).unwrap_or_default(),
             ..Config::default()

@@ -23,8 +23,8 @@ impl<D: Disk> Schedule<D> {
         Now { mono_ms: self.now_ms, wall_ms }
     }
 
-    /// Returns the cluster time of a node, if it is known.
-    pub(super) fn cluster_time(&mut self, machine: usize) -> Option<ClusterTime> {
+    /// Returns the cluster time of a node.
+    pub(super) fn cluster_time(&mut self, machine: usize) -> ClusterTime {
         let now = self.now(machine);
         let node = &mut self.machines[machine].node;
         node.agree_on_time(now);
@@ -198,6 +198,7 @@ impl<D: Disk> Schedule<D> {
 
     /// Starts a node on its disk.
     fn restart(&mut self, machine: usize) -> Result<(), String> {
+        self.config.holds_version &= !self.one_in(3);
         let fresh = self.draw_origin();
         let TestMachine { node, disk, unsynced, .. } = &mut self.machines[machine];
         unsynced.clear();

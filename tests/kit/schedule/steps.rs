@@ -1,12 +1,12 @@
 //! The random steps of a schedule.
 
 use super::{Disk, Schedule};
-use crate::model::{self, Model, SeenEvents, Vector};
+use crate::model::{self, Model, SeenEvents, SeenSlots};
 use meridian_core::cell::Head;
 use meridian_core::codec::Encode;
 use meridian_core::context::Context;
 use meridian_core::coordinator::{Holders, NextHolders};
-use meridian_core::expiry::{ClusterTime, Lifetime};
+use meridian_core::expiry::Lifetime;
 use meridian_core::hlc::Hlc;
 use meridian_core::id::{Dot, NodeId, RequestId, ShardId};
 use meridian_core::message::Message;
@@ -31,14 +31,14 @@ struct Wanted {
     /// The head's siblings before the write.
     siblings: Vec<Dot>,
     /// The expected context of the answer.
-    seen: (SeenEvents, Vector),
+    seen: (SeenEvents, SeenSlots),
 }
 
 /// Checks that a context has exactly the expected events and slots.
-fn check_context(context: &Context, expected: &(SeenEvents, Vector)) -> Result<(), String> {
+fn check_context(context: &Context, expected: &(SeenEvents, SeenSlots)) -> Result<(), String> {
     let vector = context.seen.vector().iter().map(|dot| (dot.origin, dot.seq)).collect();
     let singles = context.seen.dots().iter().copied().collect();
-    let slots = context.slots.iter().map(|slot| (slot.id.origin, slot.last.seq)).collect();
+    let slots = model::seen_slots(context);
     if (SeenEvents { vector, singles }, slots) == *expected {
         Ok(())
     } else {
@@ -205,20 +205,24 @@ impl<D: Disk> Schedule<D> {
         let now = self.cluster_time(machine);
         // A write that does not fit its own type is refused before the key is read.
         let is_read = !quarantined && request.named.is_none_or(|named| request.write.fits(named));
-        let deletion = (is_read && scratch.is_expired(&key, now)).then(|| {
-            let deletion = scratch.deletion(origin, std::slice::from_ref(&key));
+        let is_switched = self.machines[machine].node.is_switched();
+        let deletes = is_read && !is_switched && request.write != Write::Touch;
+        let deletion = (deletes && scratch.is_expired(&key, now)).then(|| {
+            let deletion = scratch.deletion(origin, &key);
             scratch.apply(&deletion);
             self.events.insert(deletion.dot, deletion.clone());
             deletion.dot
         });
-        let counts = scratch.counts(&key) || matches!(request.write, Write::Counter(_));
+        let before = scratch.at(now);
+        let counts = before.counts(&key) || matches!(request.write, Write::Counter(_));
         // A new expiry time keeps the timestamp.
         let puts = request.write != Write::Touch;
-        let siblings = scratch.entry(&key).own().head.into_keys().filter(|_| puts).collect();
-        // While the cluster time is unknown, new expiry times follow the node's own clock.
-        let now = now.unwrap_or(ClusterTime(self.now(machine).wall_ms));
-        let expected =
-            if quarantined { Err(Refusal::Quarantined) } else { scratch.mint(origin, &key, &request, now) };
+        let siblings = before.entry(&key).own().head.into_keys().filter(|_| puts).collect();
+        let expected = if quarantined {
+            Err(Refusal::Quarantined)
+        } else {
+            scratch.mint(origin, &key, &request, now, is_switched)
+        };
         let past = scratch.vector.clone();
         let event = expected.as_ref().ok().and_then(|(event, _)| event.clone());
         self.trace(|| format!("n{}: {key:?} {request:?} -> {event:?}", machine + 1));
@@ -239,10 +243,10 @@ impl<D: Disk> Schedule<D> {
             Some(context) if !shown => {
                 let seen = SeenEvents::of(context, &past);
                 let seen = event.iter().fold(seen, |seen, event| seen.and(event.dot));
-                let slots = context.slots.iter().map(|slot| (slot.id.origin, slot.last.seq)).collect();
+                let slots = model::seen_slots(context);
                 (seen, slots)
             }
-            _ => scratch.seen(&key, counts),
+            _ => scratch.at(now).seen(&key, counts),
         };
         let wanted = Wanted {
             seen,
@@ -262,7 +266,7 @@ impl<D: Disk> Schedule<D> {
         let (key, _) = self.keys.choose(&mut self.rng).expect("some").clone();
         let asked = self.random_read();
         let now = self.cluster_time(machine);
-        let model = &self.machines[machine].model.clone().at(now);
+        let model = &self.machines[machine].model.at(now);
         let (expected, seen) = (model.read(&key, &asked), model.seen(&key, model.counts(&key)));
         let quarantined = self.is_out_of_service(machine);
         let operation = Operation::Read(asked.clone());

@@ -95,7 +95,7 @@ impl Simulation {
             && !machine.is_nearly_full()
             && machine.map().members.len() == self.machines.len()
             && machine.map().placement.is_none()
-            && machine.node.cluster_lead_ms().is_some()
+            && machine.node.agreed_time(machine.clock.now(self.now_us)).is_some()
             && machine.node.replica(system).is_some_and(|replica| !replica.vector().is_empty())
     }
 

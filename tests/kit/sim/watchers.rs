@@ -5,6 +5,7 @@ use super::Simulation;
 use super::machine::Machine;
 use crate::faults::Fault;
 use crate::lab::bucket;
+use meridian_core::expiry::ClusterTime;
 use meridian_core::feed::{FeedPosition, FeedSource, Progress, Resumed, Selection};
 use meridian_core::id::{Dot, ShardId};
 use meridian_core::listing::{self, Entry, ListedKey, Query, Replicas};
@@ -151,7 +152,7 @@ fn follow(machine: &Machine, cursor: &[Vec<Dot>], skips_repair: bool) -> Result<
             shard: replica.shard(),
             reach: replica.reach(),
             frontier: replica.frontier(),
-            now: None,
+            now: ClusterTime(0),
         };
         let mut position = match FeedPosition::resume(source, frontier)? {
             Resumed::At(position) => position,
@@ -199,7 +200,7 @@ fn list(machine: &Machine) -> Result<BTreeMap<Key, ListedKey>, Failure> {
         origins: machine.node.origins(),
         vectors: &vectors,
         range_tombstones: &range_tombstones,
-        now: None,
+        now: ClusterTime(0),
         shards: None,
     };
     let mut keys = BTreeMap::new();

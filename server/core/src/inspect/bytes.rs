@@ -125,10 +125,10 @@ impl Encode for SiblingEntry {
     fn encode(&self, out: &mut Vec<u8>) {
         self.dot.encode(out);
         self.sibling.encode(out);
-        if self.sibling.head.bytes().is_some() {
+        if self.sibling.bytes().is_some() {
             codec::put_varint(out, self.bytes);
         }
-        if let Head::Register(_) = self.sibling.head {
+        if let Some(Head::Register(_)) = self.sibling.head {
             out.push(u8::from(self.wins));
         }
     }
@@ -136,7 +136,7 @@ impl Encode for SiblingEntry {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let dot = Dot::decode(input)?;
         let sibling = Sibling::decode(input)?;
-        let bytes = match sibling.head.bytes() {
+        let bytes = match sibling.bytes() {
             None => 0,
             Some((_, value)) => match input.varint()? {
                 bytes if bytes >= value.len() as u64 => bytes,
@@ -144,7 +144,7 @@ impl Encode for SiblingEntry {
             },
         };
         let wins = match &sibling.head {
-            Head::Register(_) => match input.u8()? {
+            Some(Head::Register(_)) => match input.u8()? {
                 flag @ 0..=1 => flag == 1,
                 _ => return Err(DecodeError::Invalid("inspection: invalid sibling")),
             },
@@ -158,12 +158,16 @@ impl Encode for SlotEntry {
     fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.id.origin.0.to_be_bytes());
         codec::put_varint(out, self.id.birth);
-        self.slot.encode(out);
+        self.slot.base.encode(out);
+        self.slot.last.encode(out);
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let id = SlotId { origin: OriginId(input.u64()?), birth: input.varint()? };
-        Ok(SlotEntry { id, slot: Slot::decode(input)? })
+        Ok(SlotEntry {
+            id,
+            slot: Slot { base: Encode::decode(input)?, last: Encode::decode(input)?, ..Slot::default() },
+        })
     }
 }
 
@@ -246,7 +250,7 @@ mod tests {
                 Type::Map => Head::Map,
             };
             let expiry = (ms > 4).then_some(ClusterTime(ms));
-            (dot(OriginId(origin), seq), Sibling { head, expiry })
+            (dot(OriginId(origin), seq), Sibling { expiry, ..head.into() })
         })
     }
 
@@ -262,11 +266,12 @@ mod tests {
                     slot: Slot {
                         base: RunningTotal::default(),
                         last: RunningTotal { seq, total: total.into() },
+                        generation: Default::default(),
                     },
                 };
                 let slots: Vec<SlotEntry> = slots.into_iter().map(slot).collect();
                 let members = members.into_iter().map(|(text, dots)| member(&text, &dots));
-                let members: Vec<_> = members.map(|(member, cell)| MemberEntry { member, cell }).collect();
+                let members: Vec<_> = members.map(|(member, cell)| MemberEntry::new(member, &cell)).collect();
                 let mut pieces = Vec::new();
                 for (name, sibling) in fields {
                     pieces.push((path(&[&name]), Piece::Sibling(siblings_of(vec![sibling]).remove(0))));

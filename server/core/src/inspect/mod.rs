@@ -14,12 +14,15 @@ mod bytes;
 
 use crate::cell::{Blob, Cell, Head, Register, Sibling, Slot, SlotId};
 use crate::codec::Encode;
+use crate::expiry::Generation;
 use crate::id::Dot;
 use crate::name::Member;
 use crate::path::{Path, ROOT};
 use crate::replica::read::MEMBERS_READ_MAX;
 use crate::rows::{self, FieldRow};
 use crate::storage::StorageError;
+use crate::types::counter::Slots;
+use crate::types::shown::ShownKey;
 use crate::types::{View, map, register};
 use crate::version_vector::VersionVector;
 use alloc::boxed::Box;
@@ -116,7 +119,7 @@ pub struct SiblingEntry {
 pub struct SlotEntry {
     /// The name of the slot.
     pub id: SlotId,
-    /// The slot.
+    /// The slot, without its generation.
     pub slot: Slot,
 }
 
@@ -169,11 +172,12 @@ fn words(error: &StorageError) -> String {
 
 /// Returns the content of a key; `None` if it has expired.
 fn content(view: View<'_>) -> Result<Option<KeyContent>, StorageError> {
-    let head = view.stored_head()?;
-    if head.is_expired(view.now) {
+    let (key, head) = ShownKey::open(view)?;
+    if key.is_expired() {
         return Ok(None);
     }
-    let slots = rows::slots(view.disk, view.key_ref)?;
+    let view = key.view();
+    let slots = Slots::read(view)?.into_vec();
     let mut digest = Digest::default();
     digest.add(&head.to_bytes());
     for (id, slot) in &slots {
@@ -184,7 +188,7 @@ fn content(view: View<'_>) -> Result<Option<KeyContent>, StorageError> {
         head: siblings(&head, &mut values),
         sum: slots.iter().fold(0, |sum, (_, slot)| sum.saturating_add(slot.value())),
         more: head.siblings().len() > SHOWN_MAX || slots.len() > SHOWN_MAX,
-        slots: slots.into_iter().take(SHOWN_MAX).map(|(id, slot)| SlotEntry { id, slot }).collect(),
+        slots: slots.into_iter().take(SHOWN_MAX).map(|(id, slot)| SlotEntry::new(id, slot)).collect(),
         members: Vec::new(),
         member_count: 0,
         fields: Vec::new(),
@@ -206,7 +210,7 @@ fn siblings(head: &Cell<Sibling>, room: &mut usize) -> Vec<SiblingEntry> {
         let sibling = sibling.clone();
         let mut shown = SiblingEntry { dot: *dot, sibling, bytes: 0, wins: winner == Some(*dot) };
         let head = &mut shown.sibling.head;
-        if let Head::Register(Register { value, .. }) | Head::Multi(Blob { value, .. }) = head {
+        if let Some(Head::Register(Register { value, .. }) | Head::Multi(Blob { value, .. })) = head {
             shown.bytes = value.len() as u64;
             value.truncate(bytes_max);
             *room -= value.len();
@@ -231,7 +235,7 @@ fn add_members(view: View<'_>, shown: &mut KeyContent, digest: &mut Digest) -> R
         full |= shown.members.len() == SHOWN_MAX || bytes > room;
         if !full {
             room -= bytes;
-            shown.members.push(MemberEntry { member, cell });
+            shown.members.push(MemberEntry::new(member, &cell));
         }
         ControlFlow::Continue(())
     })?;
@@ -284,8 +288,20 @@ fn add_fields(
 fn pieces(row: FieldRow, values: &mut usize) -> Vec<Piece> {
     match row {
         FieldRow::Head(cell) => siblings(&cell, values).into_iter().map(Piece::Sibling).collect(),
-        FieldRow::Slot(id, slot) => alloc::vec![Piece::Slot(SlotEntry { id, slot })],
-        FieldRow::Member(member, cell) => alloc::vec![Piece::Member(MemberEntry { member, cell })],
+        FieldRow::Slot(id, slot) => alloc::vec![Piece::Slot(SlotEntry::new(id, slot))],
+        FieldRow::Member(member, cell) => alloc::vec![Piece::Member(MemberEntry::new(member, &cell))],
+    }
+}
+
+impl SlotEntry {
+    fn new(id: SlotId, slot: Slot) -> SlotEntry {
+        SlotEntry { id, slot: Slot { generation: Generation::FIRST, ..slot } }
+    }
+}
+
+impl MemberEntry {
+    fn new(member: Member, cell: &Cell<Generation>) -> MemberEntry {
+        MemberEntry { member, cell: cell.dots().map(|dot| (dot, ())).collect() }
     }
 }
 
@@ -314,7 +330,7 @@ impl Piece {
     fn bytes(&self) -> usize {
         match self {
             Piece::Sibling(sibling) => {
-                let value = sibling.sibling.head.bytes();
+                let value = sibling.sibling.bytes();
                 PIECE_BYTES_USUAL + value.map_or(0, |(content_type, _)| content_type.as_str().len())
             }
             Piece::Slot(_) => PIECE_BYTES_USUAL,
@@ -446,6 +462,7 @@ fn member_dots<'a>(
 mod tests {
     use super::*;
     use crate::cell::{Register, RunningTotal};
+    use crate::expiry::ClusterTime;
     use crate::hlc::Hlc;
     use crate::id::{OriginId, ShardId};
     use crate::merkle::{CountProgress, Seed};
@@ -470,7 +487,7 @@ mod tests {
         fn with(
             head: impl IntoIterator<Item = (Dot, Head)>,
             slots: &[(SlotId, Slot)],
-            members: &[(Member, Cell<()>)],
+            members: &[(Member, Cell<Generation>)],
         ) -> KeyRows {
             let mut disk = KeyRows::default();
             let mut batch = Batch::default();
@@ -484,7 +501,7 @@ mod tests {
             let mut writer = CellWriter { batch: &mut batch, origins: &disk.origins, tally: &mut tally };
             writer.head(key_ref, None, None, &cell(head));
             for (id, slot) in slots {
-                writer.slot(key_ref, *id, None, *slot);
+                writer.slot(key_ref, *id, None, Some(*slot));
             }
             for (member, cell) in members {
                 writer.member(key_ref, member, None, cell);
@@ -504,7 +521,7 @@ mod tests {
                 let key_ref = KeyRef::key(ShardId(0), &bucket, &key).at(path);
                 match row {
                     FieldRow::Head(cell) => writer.head(key_ref, None, None, cell),
-                    FieldRow::Slot(id, slot) => writer.slot(key_ref, *id, None, *slot),
+                    FieldRow::Slot(id, slot) => writer.slot(key_ref, *id, None, Some(*slot)),
                     FieldRow::Member(member, cell) => writer.member(key_ref, member, None, cell),
                 }
             }
@@ -522,7 +539,7 @@ mod tests {
             let key = Key::new(b"k").unwrap();
             let key_ref = KeyRef::key(ShardId(0), &bucket, &key);
             let KeyRows { rows, origins, vector } = self;
-            let view = View { disk: rows, origins, vector, now: None, key_ref };
+            let view = View { disk: rows, origins, vector, now: ClusterTime(0), key_ref, hides: false };
             inspect(view, true)
         }
     }
@@ -536,11 +553,11 @@ mod tests {
         Head::Register(Register { hlc: Hlc::from_ms(ms), content_type, value: value.to_vec() })
     }
 
-    pub(super) fn member(text: &str, dots: &[Dot]) -> (Member, Cell<()>) {
-        (Member::new(text).unwrap(), dots.iter().map(|dot| (*dot, ())).collect())
+    pub(super) fn member(text: &str, dots: &[Dot]) -> (Member, Cell<Generation>) {
+        (Member::new(text).unwrap(), dots.iter().map(|dot| (*dot, Generation::FIRST)).collect())
     }
 
-    fn set(members: &[(Member, Cell<()>)]) -> KeyRows {
+    fn set(members: &[(Member, Cell<Generation>)]) -> KeyRows {
         KeyRows::with([(dot(A, 1), Head::Set)], &[], members)
     }
 
@@ -576,8 +593,12 @@ mod tests {
             [(dot(A, 1), true, 5), (dot(B, 1), false, 6)]
         );
         assert!(shown.is_whole && !shown.more && shown.member_count == 0);
-        let slot = Slot { base: RunningTotal { seq: 2, total: 3 }, last: RunningTotal { seq: 9, total: 10 } };
-        let spent = Slot { base: slot.last, last: slot.last };
+        let slot = Slot {
+            base: RunningTotal { seq: 2, total: 3 },
+            last: RunningTotal { seq: 9, total: 10 },
+            generation: Default::default(),
+        };
+        let spent = Slot { base: slot.last, last: slot.last, generation: Default::default() };
         let slots = [(SlotId { origin: A, birth: 1 }, slot), (SlotId { origin: B, birth: 1 }, spent)];
         let counted = KeyRows::with([(dot(A, 1), Head::Counter)], &slots, &[]).inspect();
         assert_eq!(
@@ -594,7 +615,11 @@ mod tests {
 
     #[test]
     fn the_fields_of_a_map_are_sorted_by_path() {
-        let slot = Slot { base: RunningTotal::default(), last: RunningTotal { seq: 9, total: 10 } };
+        let slot = Slot {
+            base: RunningTotal::default(),
+            last: RunningTotal { seq: 9, total: 10 },
+            generation: Default::default(),
+        };
         let id = SlotId { origin: B, birth: 9 };
         let jazz = member("jazz", &[dot(A, 3)]);
         let city = path(&["address", "city"]);
@@ -663,7 +688,7 @@ mod tests {
         assert_eq!(Inspection::from_bytes(&shown.to_bytes()).as_ref(), Ok(&shown));
         let bytes = |shown: &FieldEntry| match &shown.piece {
             Piece::Sibling(SiblingEntry { sibling, bytes, .. }) => {
-                (sibling.head.bytes().map(|(_, value)| value.len()), *bytes)
+                (sibling.bytes().map(|(_, value)| value.len()), *bytes)
             }
             other => panic!("{other:?}"),
         };
@@ -688,7 +713,7 @@ mod tests {
 
     #[test]
     fn the_size_is_limited_and_the_comparison_is_complete() {
-        let many: Vec<(Member, Cell<()>)> =
+        let many: Vec<(Member, Cell<Generation>)> =
             (0..200).map(|n| member(&format!("{n:04096}"), &[dot(A, n + 1)])).collect();
         let heads = |last: u8| {
             let values =
@@ -724,7 +749,11 @@ mod tests {
 
     #[test]
     fn replicas_are_compared_by_content() {
-        let spent = Slot { base: RunningTotal { seq: 1, total: 5 }, last: RunningTotal { seq: 1, total: 5 } };
+        let spent = Slot {
+            base: RunningTotal { seq: 1, total: 5 },
+            last: RunningTotal { seq: 1, total: 5 },
+            generation: Default::default(),
+        };
         let counter = |slots: &[(SlotId, Slot)]| KeyRows::with([(dot(A, 1), Head::Counter)], slots, &[]);
         let plain = counter(&[]).applied(&[dot(A, 1)]).inspect();
         let with_spent = counter(&[(SlotId { origin: B, birth: 1 }, spent)]).applied(&[dot(B, 3)]).inspect();
@@ -753,11 +782,15 @@ mod tests {
         );
         assert_eq!(dots(at_one.killed(&[&at_two])), []);
         assert_eq!(dots(at_one.lacking(&[&at_two])), []);
-        let slot = Slot { base: RunningTotal::default(), last: RunningTotal { seq: 7, total: 1 } };
+        let slot = Slot {
+            base: RunningTotal::default(),
+            last: RunningTotal { seq: 7, total: 1 },
+            generation: Default::default(),
+        };
         let counted = KeyRows::with([], &[(SlotId { origin: B, birth: 1 }, slot)], &[]).applied(&[dot(B, 7)]);
         assert_eq!(dots(at_two.lacking(&[&counted.inspect()])), [dot(B, 7)], "an increment");
         // The same dots in fields.
-        let tags = |member: &(Member, Cell<()>)| {
+        let tags = |member: &(Member, Cell<Generation>)| {
             (path(&["tags"]), FieldRow::Member(member.0.clone(), member.1.clone()))
         };
         let head = (path(&["tags"]), head_row(dot(A, 1), Head::Set));
@@ -796,7 +829,8 @@ mod tests {
         let key_ref = KeyRef::key(ShardId(0), &bucket, &key);
         let rows = NotPurged(&disk.rows);
         let KeyRows { origins, vector, .. } = &disk;
-        let found = inspect(View { disk: &rows, origins, vector, now: None, key_ref }, true);
+        let found =
+            inspect(View { disk: &rows, origins, vector, now: ClusterTime(0), key_ref, hides: false }, true);
         assert_eq!(found, Inspection { vector: disk.vector.clone(), finding: Finding::Purging });
     }
 

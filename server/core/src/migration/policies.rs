@@ -76,8 +76,5 @@ fn take(
         }
     }
     policies.values_mut().for_each(|effects| delta::sort(effects));
-    Ok(policies
-        .into_iter()
-        .map(|(key, effects)| Change { bucket: Bucket::policies(), key, effects })
-        .collect())
+    Ok(policies.into_iter().map(|(key, effects)| Change::new(Bucket::policies(), key, effects)).collect())
 }

@@ -6,16 +6,18 @@
 use super::requests::{Operation, Reply, Request};
 use super::{Node, Step};
 use crate::delta::Delta;
+use crate::expiry::Generation;
 use crate::id::{Dot, ShardId};
 use crate::idempotency::KeyedRequest;
 use crate::name::ShardCount;
 use crate::planted::{Bug, Planted};
-use crate::replica::expire::Keys;
+use crate::replica::expire::PurgeList;
 use crate::replica::read::{self, ReadResult};
-use crate::replica::write::{PreparedWrite, WriteRequest};
+use crate::replica::write::{PreparedWrite, Write, WriteRequest};
 use crate::rows::KeyRef;
 use crate::storage::StorageError;
-use crate::types::{Failure, Refusal, View};
+use crate::types::hidden::SlotEnd;
+use crate::types::{Failure, Refusal};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -130,17 +132,20 @@ impl Node {
         replies.map(|(at, request)| reply(request).map_err(|failure| (at, failure))).collect()
     }
 
-    /// Deletes the keys of a batch that have expired, so that the writes begin anew.
+    /// Deletes the keys of a batch that have expired, so that the writes begin anew. After the
+    /// version switch they begin generations instead.
     fn delete_expired_of(&mut self, step: Step<'_>, batch: &AtomicBatch) -> Result<(), Failure> {
-        let mut expired = Keys::new();
-        for Request { bucket, key, operation } in &batch.requests {
-            let key_ref = KeyRef::key(batch.shard, bucket, key);
-            let is_expired = |view: View<'_>| Ok::<_, StorageError>(view.stored_head()?.is_expired(view.now));
-            if matches!(operation, Operation::Write(_)) && self.with_view(step, key_ref, is_expired)? {
-                expired.insert((bucket.clone(), key.clone()));
+        let mut written = PurgeList::default();
+        for Request { bucket, key, operation } in batch.requests.iter().filter(|_| !self.is_switched()) {
+            if matches!(operation, Operation::Write(request) if request.write != Write::Touch) {
+                written.add(KeyRef::key(batch.shard, bucket, key), Generation::END);
             }
         }
-        if expired.is_empty() { Ok(()) } else { self.delete_keys(step, batch.shard, &expired) }
+        if written.is_empty() {
+            Ok(())
+        } else {
+            self.delete_listed(step, batch.shard, SlotEnd::Reset, &mut written)
+        }
     }
 
     /// Prepares all requests, and then applies their changes. Returns the position of the request
@@ -168,7 +173,7 @@ impl Node {
                 Operation::Write(write) => {
                     // With the same clock, all writes get the same timestamp.
                     self.clock = clock;
-                    // `delete_expired_of` has deleted the key, unless it is a large map.
+                    // Only a large map that has expired still needs deltas of its own.
                     let made = self.prepare(step, key, write).map_err(failed)?;
                     let mut made = made.ok_or((position, Refusal::Purging.into()))?;
                     let delta = made.delta.take();

@@ -1,13 +1,13 @@
-//! Cluster time: the time on which a majority of the members' clocks agree. It decides when keys
+//! Cluster time: the time on which a majority of the data nodes' clocks agree. It decides when keys
 //! expire.
 //!
 //! - Each reported clock is remembered as its lead over this node's monotonic clock, which carries
 //!   the time on between reports, and while no majority agrees.
 //! - The cluster time does not go back by less than [`AGREEMENT_MS`], so that an expired key does
 //!   not appear again.
-//! - A node that knows no other members follows its own clock.
+//! - Until a majority has agreed, a node follows its own clock.
 
-use super::{Node, Now};
+use super::{Node, Now, Role};
 use crate::expiry::ClusterTime;
 use crate::id::NodeId;
 use crate::planted::Bug;
@@ -15,25 +15,36 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// Maximum difference between clocks that agree, in milliseconds.
-const AGREEMENT_MS: i64 = 2_000;
+pub(super) const AGREEMENT_MS: i64 = 2_000;
 
 /// The clocks of the members, and the time on which they agree.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ClusterClock {
     /// Lead of each peer's wall clock over this node's monotonic clock, in milliseconds.
     leads: BTreeMap<NodeId, i64>,
-    /// Lead of the cluster time over this node's monotonic clock; `None` until a majority agreed.
-    lead_ms: Option<i64>,
-    /// True if the cluster time is that of the node's own clock.
-    is_own: bool,
+    /// Lead of the cluster time over this node's monotonic clock, in milliseconds.
+    lead_ms: i64,
+    /// The source of the time; `None` before the first step.
+    source: Option<TimeSource>,
+}
+
+/// The clocks that a node follows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TimeSource {
+    /// Its own, because it knows no other node.
+    Alone,
+    /// Its own, because no majority has agreed yet.
+    Own,
+    /// Those of a majority.
+    Majority,
 }
 
 impl ClusterClock {
-    /// Takes over a time that was agreed on.
-    fn follow(&mut self, lead_ms: i64) {
-        let is_new = |now: i64| lead_ms > now || now - lead_ms > AGREEMENT_MS;
-        if self.lead_ms.is_none_or(is_new) {
-            self.lead_ms = Some(lead_ms);
+    /// Takes over the time of a source.
+    fn follow(&mut self, source: TimeSource, lead_ms: i64) {
+        let is_new = lead_ms > self.lead_ms || self.lead_ms.saturating_sub(lead_ms) > AGREEMENT_MS;
+        if self.source.replace(source) != Some(source) || is_new {
+            self.lead_ms = lead_ms;
         }
     }
 }
@@ -47,17 +58,37 @@ fn agreed(mut leads: Vec<i64>, members: usize) -> Option<i64> {
 }
 
 impl Node {
-    /// Returns the cluster time; `None` after a start until a majority of the members has reported.
-    pub fn cluster_time(&self, now: Now) -> Option<ClusterTime> {
-        if self.config.planted.has(Bug::OwnClock) {
-            return Some(ClusterTime(now.wall_ms));
+    /// Returns the time by which this node reads and writes.
+    pub fn cluster_time(&self, now: Now) -> ClusterTime {
+        if self.cluster_clock.source.is_none() || self.config.planted.has(Bug::OwnClock) {
+            return ClusterTime(now.wall_ms);
         }
-        self.cluster_lead_ms().map(|lead_ms| ClusterTime(now.mono_ms.saturating_add_signed(lead_ms)))
+        ClusterTime(now.mono_ms.saturating_add_signed(self.cluster_clock.lead_ms))
     }
 
-    /// Returns the lead of the cluster time over this node's monotonic clock, in milliseconds.
-    pub fn cluster_lead_ms(&self) -> Option<i64> {
+    /// Returns the cluster time; `None` until a majority of the data nodes has agreed on it.
+    pub fn agreed_time(&self, now: Now) -> Option<ClusterTime> {
+        let is_agreed = matches!(self.cluster_clock.source, Some(TimeSource::Alone | TimeSource::Majority));
+        is_agreed.then(|| self.cluster_time(now))
+    }
+
+    /// Returns the lead of the cluster time over this node's monotonic clock, in milliseconds. It
+    /// is valid after a step, or after [`Node::agree_on_time`].
+    pub fn cluster_lead_ms(&self) -> i64 {
         self.cluster_clock.lead_ms
+    }
+
+    /// Returns the time of a peer's clock; `None` until it has reported.
+    pub(super) fn clock_of(&self, now: Now, peer: NodeId) -> Option<ClusterTime> {
+        Some(ClusterTime(now.mono_ms.saturating_add_signed(*self.cluster_clock.leads.get(&peer)?)))
+    }
+
+    /// Returns the least lead of a peer's clock over the own one, in milliseconds; `None` if the
+    /// two may agree. The peer has read its clock at some time during the round trip.
+    pub(super) fn disagreement_ms(now: Now, wall_ms: u64, round_trip_ms: u64) -> Option<i64> {
+        let least_ms = lead(now, wall_ms).saturating_sub(lead(now, now.wall_ms));
+        let ahead_ms = 0.clamp(least_ms, least_ms.saturating_add_unsigned(round_trip_ms));
+        (ahead_ms.saturating_abs() > AGREEMENT_MS).then_some(ahead_ms)
     }
 
     /// Takes note of a peer's wall clock.
@@ -73,18 +104,20 @@ impl Node {
         let is_alone = self.members.as_ref().is_none_or(|members| members.others.is_empty() && !has_peers);
         let clock = &mut self.cluster_clock;
         if is_alone {
-            clock.is_own = true;
-            return clock.follow(own);
-        }
-        if core::mem::take(&mut clock.is_own) {
-            clock.lead_ms = None;
+            return clock.follow(TimeSource::Alone, own);
         }
         // A new node does not know the members yet.
-        let others = self.members.as_ref().map(|members| &members.others);
-        let Some(others) = others.filter(|others| !others.is_empty()) else { return };
-        let known = others.keys().filter_map(|peer| clock.leads.get(peer).copied());
-        if let Some(lead_ms) = agreed(known.chain([own]).collect(), others.len() + 1) {
-            clock.follow(lead_ms);
+        let members = self.members.as_ref().filter(|members| !members.others.is_empty());
+        let majority = members.and_then(|members| {
+            let voters = members.others.iter().filter(|(_, role)| **role == Role::Data);
+            let votes = voters.map(|(peer, _)| clock.leads.get(peer).copied());
+            let votes = votes.chain((self.config.role == Role::Data).then_some(Some(own)));
+            agreed(votes.clone().flatten().collect(), votes.count())
+        });
+        match majority {
+            Some(lead_ms) => clock.follow(TimeSource::Majority, lead_ms),
+            None if clock.source == Some(TimeSource::Majority) => {}
+            None => clock.follow(TimeSource::Own, own),
         }
     }
 }
@@ -110,11 +143,20 @@ mod tests {
     }
 
     #[test]
+    fn a_slow_answer_is_not_taken_for_a_wrong_clock() {
+        let now = Now { mono_ms: 7, wall_ms: 100_000 };
+        assert_eq!(Node::disagreement_ms(now, 105_000, 100), Some(5_000));
+        assert_eq!(Node::disagreement_ms(now, 95_000, 100), Some(-4_900));
+        assert_eq!(Node::disagreement_ms(now, 95_000, 6_000), None);
+        assert_eq!(Node::disagreement_ms(now, 101_500, 0), None);
+    }
+
+    #[test]
     fn the_time_does_not_go_back_a_little() {
         let mut clock = ClusterClock::default();
         for (lead_ms, expected) in [(10, 10), (1_500, 1_500), (0, 1_500), (-1_000, -1_000)] {
-            clock.follow(lead_ms);
-            assert_eq!(clock.lead_ms, Some(expected));
+            clock.follow(TimeSource::Majority, lead_ms);
+            assert_eq!(clock.lead_ms, expected);
         }
     }
 }

@@ -1,39 +1,86 @@
-//! Deleting expired keys in the background.
+//! Purges: a clock only hides data, and a node deletes it after asking the other holders.
 //!
-//! Every node hides an expired key at once. One holder deletes it: the connected one with the
-//! lowest id. Each next one waits for `expire_wait_ms` longer, and finds nothing to do if the first
-//! one works.
+//! ```text
+//! Listing ------> Listed ---------> Copying ----------> Fetching ---------> Deleting
+//! a portion of    other data nodes  the holders get     this node gets      deltas delete what
+//! the garbage     have no copy      all that this has   all that they have  is still listed
+//! ```
+//!
+//! After `Copying`, a holder shows a listed generation only if it has an extension that this node
+//! lacked. `Fetching` brings that extension, which strikes the key from the list. A repair brings
+//! rows without their deltas, so it ends the round.
+//!
+//! All holders must answer. A majority is enough for keys that expired `expiry_grace_ms` ago, but
+//! never for leftovers. The connected holder with the lowest id purges. Each next one waits for
+//! `expire_wait_ms` longer, and finds nothing to do if the first one works.
 
-use super::{Node, Now, Step};
+use super::cluster_time::AGREEMENT_MS;
+use super::purge_round::{PurgePhase, PurgeRound};
+use super::waits::{Condition, Level};
+use super::{Node, Now, Role, Step};
 use crate::expiry::ClusterTime;
-use crate::id::ShardId;
+use crate::id::{NodeId, ShardId};
+use crate::planted::Bug;
 use crate::replica::Draft;
-use crate::replica::expire::{self, Keys};
+use crate::replica::expire::{self, PurgeList};
 use crate::replica::write::Author;
 use crate::storage::{Overlay, StorageError};
 use crate::types::Failure;
-use alloc::sync::Arc;
+use crate::types::hidden::SlotEnd;
+
+/// Time for which leftovers are collected before a purge, in milliseconds.
+const COLLECT_MS: u64 = 1_000;
+/// Maximum time for the answers of one round, in milliseconds. Then another round begins.
+const ROUND_MS_MAX: u64 = 10_000;
 
 impl Node {
-    /// Begins to delete the keys that have expired, where it is this node's turn.
+    /// Begins the purges that are due, and ends those that cannot succeed.
     pub(super) fn expire_due(&mut self, now: Now) {
-        let Some(time) = self.cluster_time(now) else { return };
+        let time = self.cluster_time(now);
         for shard in self.config.shards.shards() {
-            let is_due = |time| self.shards[shard].replica.first_expiry().is_some_and(|first| first <= time);
-            if !is_due(time) || !self.holds(shard) {
+            let state = &self.shards[shard];
+            if state.purges.round.is_some() {
+                self.continue_round(now, shard);
+            } else if state.replica.has_expired(time) || state.replica.has_leftovers() {
+                self.shards[shard].purges.round = self.next_round(now, shard);
+            } else {
                 continue;
             }
-            let time = ClusterTime(time.0.saturating_sub(self.expire_wait_ms(shard)));
-            if is_due(time) {
-                self.shards[shard].expired_at = Some(time);
-                self.update_jobs(shard);
-            }
+            self.update_jobs(shard);
         }
     }
 
-    /// Returns the time for which this node leaves expired keys to other holders.
-    fn expire_wait_ms(&self, shard: ShardId) -> u64 {
-        self.config.expire_wait_ms.saturating_mul(self.holders_before(shard) as u64)
+    /// Returns the round that is due, if it is this node's turn and enough holders can answer.
+    fn next_round(&mut self, now: Now, shard: ShardId) -> Option<PurgeRound> {
+        let wait_ms = self.config.expire_wait_ms.saturating_mul(self.holders_before(shard) as u64);
+        let time = self.purge_time(now, shard)?.before(AGREEMENT_MS.unsigned_abs()).before(wait_ms);
+        let overdue = time.before(self.config.expiry_grace_ms);
+        let state = &mut self.shards[shard];
+        let has_failed = core::mem::take(&mut state.purges.has_failed);
+        let since_ms =
+            state.replica.has_leftovers().then(|| *state.purges.leftovers_ms.get_or_insert(now.mono_ms));
+        let is_overdue = state.replica.has_expired(overdue);
+        let has_expired = state.replica.has_expired(time);
+        if is_overdue && (has_failed || !self.can_ask(shard, Level::All)) {
+            return self
+                .can_ask(shard, Level::Quorum)
+                .then(|| PurgeRound::new(Level::Quorum, overdue, false));
+        }
+        let takes_leftovers = since_ms.is_some_and(|since_ms| {
+            now.mono_ms.saturating_sub(since_ms) >= COLLECT_MS.saturating_add(wait_ms)
+        }) && self.is_switched_everywhere()
+            && self.other_data_nodes(shard).all(|node| self.pulls.is_up(node));
+        let is_due = (has_expired || takes_leftovers) && self.can_ask(shard, Level::All);
+        is_due.then(|| PurgeRound::new(Level::All, time, takes_leftovers))
+    }
+
+    /// Returns the time by which this node purges: the agreed time, or else the earliest clock of
+    /// the connected holders. `None` if one of these is unknown.
+    fn purge_time(&self, now: Now, shard: ShardId) -> Option<ClusterTime> {
+        self.agreed_time(now).or_else(|| {
+            let clocks = self.connected_holders(shard).into_iter().map(|peer| self.clock_of(now, peer));
+            clocks.chain([Some(self.cluster_time(now))]).min()?
+        })
     }
 
     /// Returns the number of connected holders with a lower id than this node.
@@ -42,32 +89,170 @@ impl Node {
         self.connected_holders(shard).into_iter().filter(|peer| *peer < own).count()
     }
 
-    /// Deletes a portion of the expired keys.
+    /// True if this node holds a shard, and enough holders are connected for a round.
+    fn can_ask(&self, shard: ShardId, level: Level) -> bool {
+        let Some(holders) = self.holders(shard) else { return false };
+        if !self.holds(shard) || !self.is_member() || self.shards[shard].replica.is_out_of_service() {
+            return false;
+        }
+        let connected = self.connected_holders(shard);
+        // A peer that is no member may belong to the cluster that this node has yet to learn of.
+        let knows_holders = connected.iter().all(|peer| holders.contains(peer));
+        // A former holder may have an extension that it has not handed over.
+        let is_handed_over = self.other_data_nodes(shard).all(|node| self.has_no_copy(node, shard));
+        let are_enough = self.are_enough(shard, &connected.into_iter().collect(), level);
+        are_enough && knows_holders && (is_handed_over || level == Level::Quorum)
+            || self.config.planted.has(Bug::PurgeWithoutAsking)
+    }
+
+    /// Iterates over the data nodes that do not hold a shard.
+    fn other_data_nodes(&self, shard: ShardId) -> impl Iterator<Item = NodeId> {
+        let others = self.members.iter().flat_map(|members| &members.others);
+        others
+            .filter(move |(node, role)| **role == Role::Data && !self.peer_holds(**node, shard))
+            .map(|(node, _)| *node)
+    }
+
+    /// True if a node had nothing of a shard when it reported last.
+    fn has_no_copy(&self, node: NodeId, shard: ShardId) -> bool {
+        let reported = self.shards[shard].peers.get(&node);
+        reported.is_some_and(|state| state.vector.is_empty() && !state.is_out_of_service())
+    }
+
+    /// Asks the holders when the list is ready, and again while their answers are missing. Ends a
+    /// round that waits in vain.
+    fn continue_round(&mut self, now: Now, shard: ShardId) {
+        let Some(round) = self.shards[shard].purges.round.as_ref().filter(|round| !round.has_work()) else {
+            return;
+        };
+        let PurgeRound { level, phase, listed_ms, .. } = *round;
+        // A node that keeps writes for absent holders owns slots too.
+        let has_reported = |node| {
+            self.polls.peers.get(&node).is_some_and(|peer| peer.freshness.covered_ms > Some(listed_ms))
+        };
+        if now.mono_ms >= listed_ms + ROUND_MS_MAX || !self.can_ask(shard, level) {
+            self.shards[shard].purges.has_failed = level == Level::All;
+            self.end_purge(shard);
+        } else if phase != PurgePhase::Listed {
+            self.poll_shard(now.mono_ms, shard);
+        } else if !round.list.has_slots() || self.other_data_nodes(shard).all(has_reported) {
+            self.advance_purge(shard);
+        }
+    }
+
+    /// Begins the next phase of a round, after the wait of the present one has ended.
+    pub(super) fn advance_purge(&mut self, shard: ShardId) {
+        let state = &mut self.shards[shard];
+        let Some(round) = &mut state.purges.round else { return };
+        let (phase, until) = match round.phase {
+            _ if self.config.planted.has(Bug::PurgeWithoutAsking) => (PurgePhase::Deleting, None),
+            PurgePhase::Listed => {
+                (PurgePhase::Copying, Some(Condition::Copied(state.replica.vector().clone(), round.level)))
+            }
+            PurgePhase::Copying => (PurgePhase::Fetching, Some(Condition::Newest(round.level))),
+            PurgePhase::Fetching => (PurgePhase::Deleting, None),
+            phase => unreachable!("the purge of {shard:?} waits while it is {phase:?}"),
+        };
+        round.phase = phase;
+        if let Some(until) = until {
+            self.begin_purge_wait(shard, until);
+        }
+        self.update_jobs(shard);
+    }
+
+    /// Gives up the round that is under way, if there is one.
+    pub(super) fn end_purge(&mut self, shard: ShardId) {
+        self.shards[shard].purges.round = None;
+        self.forget_purge_wait(shard);
+        self.update_jobs(shard);
+    }
+
+    /// Lists a portion of the garbage, or deletes a portion of the list.
     pub(super) fn delete_expired(&mut self, step: Step<'_>, shard: ShardId) -> Result<(), StorageError> {
-        // The cluster time may have gone back since then.
-        let due = self.shards[shard].expired_at.take().zip(self.cluster_time(step.now));
-        let Some(time) = due.map(|(due, now)| due.min(now)) else { return Ok(()) };
-        let mut draft = Draft { disk: step.disk, batch: &mut self.turn.batch, origins: &mut self.origins };
-        let rows_max = self.config.portion_rows;
-        let (keys, more) = self.shards[shard].replica.expired_keys(&mut draft, time, rows_max)?;
-        match self.delete_keys(step, shard, &keys) {
-            Ok(()) => self.shards[shard].expired_at = Some(time).filter(|_| more),
-            // The next tick tries again.
-            Err(Failure::Refused(_)) => {}
+        let Some(mut round) = self.shards[shard].purges.round.take() else { return Ok(()) };
+        let goes_on = match round.phase {
+            PurgePhase::Listing => self.list_garbage(step, shard, &mut round),
+            PurgePhase::Deleting => self.delete_garbage(step, shard, &mut round).map(|()| true),
+            phase => unreachable!("the purge of {shard:?} works while it is {phase:?}"),
+        };
+        match goes_on {
+            Ok(true) => {
+                self.shards[shard].purges.round = Some(round);
+                self.continue_round(step.now, shard);
+            }
+            // After a refusal, the next round tries again.
+            Ok(false) | Err(Failure::Refused(_)) => {}
             Err(Failure::Storage(error)) => return Err(error),
         }
         Ok(())
     }
 
-    /// Deletes expired keys, or as many as fit into one delta.
-    pub(super) fn delete_keys(&mut self, step: Step<'_>, shard: ShardId, keys: &Keys) -> Result<(), Failure> {
+    /// Fills the list of a round from the indexes. Returns false if nothing is left to do.
+    fn list_garbage(
+        &mut self,
+        step: Step<'_>,
+        shard: ShardId,
+        round: &mut PurgeRound,
+    ) -> Result<bool, Failure> {
+        // The time may have gone back since the round began.
+        let Some(time) = self.purge_time(step.now, shard) else { return Ok(false) };
+        round.expired_at = round.expired_at.min(time.before(AGREEMENT_MS.unsigned_abs()));
+        let state = &mut self.shards[shard];
+        let mut draft = Draft { disk: step.disk, batch: &mut self.turn.batch, origins: &mut self.origins };
+        let rows_max = self.config.portion_rows;
+        state.replica.list_expired(&mut draft, &mut round.list, round.expired_at, rows_max)?;
+        if round.takes_leftovers {
+            state.purges.leftovers_ms = None;
+            round.takes_leftovers = state.replica.list_leftovers(&mut draft, &mut round.list, rows_max)?;
+            // Leftovers may never run out, and keys that expire meanwhile must not wait for them.
+            if round.list.has_slots() {
+                round.expired_at = time.before(AGREEMENT_MS.unsigned_abs());
+            }
+        }
+        if round.list.is_empty() {
+            return Ok(round.takes_leftovers || state.replica.has_expired(round.expired_at));
+        }
+        round.phase = PurgePhase::Listed;
+        round.listed_ms = step.now.mono_ms;
+        Ok(true)
+    }
+
+    /// Deletes a portion of the list. After the last one, the round lists again.
+    fn delete_garbage(
+        &mut self,
+        step: Step<'_>,
+        shard: ShardId,
+        round: &mut PurgeRound,
+    ) -> Result<(), Failure> {
+        let drops = self.is_switched() && !self.config.planted.has(Bug::SlotNotDropped);
+        self.delete_listed(step, shard, if drops { SlotEnd::Drop } else { SlotEnd::Reset }, &mut round.list)?;
+        if round.list.is_empty() {
+            round.phase = PurgePhase::Listing;
+        }
+        Ok(())
+    }
+
+    /// Deletes as much of a list as fits into one delta.
+    pub(super) fn delete_listed(
+        &mut self,
+        step: Step<'_>,
+        shard: ShardId,
+        end: SlotEnd,
+        list: &mut PurgeList,
+    ) -> Result<(), Failure> {
+        let now = self.cluster_time(step.now);
+        let is_switched = self.is_switched();
         let replica = &self.shards[shard].replica;
         let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
         let rows = replica.live_rows(&rows, &self.origins);
-        let author = Author { origin: replica.author(), clock: &mut self.clock, wall_ms: step.now.wall_ms };
-        if let Some(delta) = expire::deletion(replica, &rows, author, keys)? {
-            self.apply(step, &delta, shard)?;
-            self.fresh.entry(shard).or_default().push(Arc::new(delta));
+        let author = Author {
+            origin: replica.author(),
+            clock: &mut self.clock,
+            wall_ms: step.now.wall_ms,
+            is_switched,
+        };
+        if let Some(delta) = expire::deletion(replica, &rows, author, now, end, list)? {
+            self.apply_new(step, shard, delta)?;
         }
         self.update_jobs(shard);
         Ok(())

@@ -17,6 +17,7 @@
 mod config;
 mod seam;
 mod open_repairs;
+mod purge_round;
 mod shard;
 mod pulls;
 mod polls;
@@ -37,7 +38,7 @@ mod requests;
 mod batch;
 
 use crate::coordinator::Coordinator;
-use crate::delta::Delta;
+use crate::delta::{Change, Delta};
 use crate::delta_log::{self, LogRanges};
 use crate::hlc::Clock;
 use crate::id::{OriginId, ShardId};
@@ -239,7 +240,6 @@ impl Node {
                 self.pull_due(now);
                 self.repairs_due(step)?;
                 self.scrub_due(now);
-                self.expire_due(now);
             }
             Input::Members(members) if self.coordinator.is_none() => self.set_members(members),
             Input::Members(_) => {}
@@ -365,6 +365,7 @@ impl Node {
             }
             self.turn.changed.insert(shard);
             self.turn.outputs.push(Output::Quarantined { shard, error });
+            self.end_purge(shard);
         }
         self.update_jobs(shard);
         Ok(())
@@ -372,6 +373,14 @@ impl Node {
 
     /// Applies a delta that the gate let through.
     fn apply(&mut self, step: Step<'_>, delta: &Delta, shard: ShardId) -> Result<(), StorageError> {
+        if !self.is_switched() && delta.changes.iter().any(Change::needs_switch) {
+            let is_own = delta.dot.origin == self.shards[shard].replica.author();
+            assert!(!is_own, "this node has made {delta:?} before the version switch");
+            self.switch();
+        }
+        if let Some(round) = &mut self.shards[shard].purges.round {
+            round.list.strike(delta);
+        }
         self.turn.changed.insert(shard);
         let mut draft = Draft { disk: step.disk, batch: &mut self.turn.batch, origins: &mut self.origins };
         self.shards[shard].replica.apply(&mut draft, delta)?;

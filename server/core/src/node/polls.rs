@@ -103,6 +103,9 @@ pub struct PeerFreshness {
     pub lacking: u64,
     /// Time from the last answered poll to its report, in milliseconds.
     pub round_trip_ms: u64,
+    /// Time by which the peer's clock is at least ahead of this node's, in milliseconds, or behind
+    /// if it is negative. `None` if the clocks agree.
+    pub clock_ahead_ms: Option<i64>,
 }
 
 impl PeerFreshness {
@@ -194,6 +197,7 @@ impl Node {
         self.poll_changes(now, &peers);
         self.forget_due(now);
         self.move_due(now);
+        self.expire_due(now);
         Ok(())
     }
 
@@ -203,7 +207,7 @@ impl Node {
         if !self.is_member() {
             return;
         }
-        let id = self.next_poll(now);
+        let id = self.next_poll(now.mono_ms);
         for to in peers {
             let scope = PollScope::ChangedSince(self.polls.peers.get(to).map_or(0, |peer| peer.changes));
             self.turn.outputs.push(Output::Send { to: *to, message: Message::Poll { id, scope } });
@@ -211,9 +215,9 @@ impl Node {
     }
 
     /// Returns the id of a new poll.
-    pub(super) fn next_poll(&mut self, now: Now) -> PollId {
+    pub(super) fn next_poll(&mut self, sent_ms: u64) -> PollId {
         self.polls.number += 1;
-        PollId { run: self.origin, number: self.polls.number, sent_ms: now.mono_ms }
+        PollId { run: self.origin, number: self.polls.number, sent_ms }
     }
 
     /// Takes a poll. It is answered at the end of the turn.
@@ -247,7 +251,9 @@ impl Node {
                     Some(_) => self.role_of(to).holds(*shard, self.config.shards),
                     None => self.is_complete(*shard),
                 };
-                self.has_copy(*shard) && is_wanted()
+                // Purges wait for the news that a former holder has deleted its copy.
+                let is_gone = || since.is_some() && !self.shards[*shard].replica.is_leaving();
+                (self.has_copy(*shard) || is_gone()) && is_wanted()
             };
             let replicas =
                 shards.into_iter().filter(is_reported).map(|shard| self.report(shard, to)).collect();
@@ -339,6 +345,7 @@ impl Node {
         (polled.changes, polled.epoch) = (report.changes, report.epoch);
         let round_trip_ms = now.mono_ms.saturating_sub(report.id.sent_ms);
         polled.freshness.round_trip_ms = round_trip_ms;
+        polled.freshness.clock_ahead_ms = Node::disagreement_ms(now, report.wall_ms, round_trip_ms);
         let has_bug = self.config.planted.has(Bug::AgeFromArrival);
         let asked_ms = if has_bug { now.mono_ms } else { report.id.sent_ms };
         let covered_ms = polled.freshness.covered_ms.replace(asked_ms);

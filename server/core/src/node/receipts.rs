@@ -68,7 +68,7 @@ impl Node {
     /// Refuses a key that is too old, or that was made in the future.
     pub(super) fn check_key(&self, now: Now, key: IdempotencyKey) -> Result<(), Refusal> {
         let window_ms = self.config.key_window_ms;
-        let time_ms = self.cluster_time(now).map_or(now.wall_ms, |time| time.0);
+        let time_ms = self.cluster_time(now).0;
         if key.time_ms > self.latest_key_ms(now) {
             return Err(Refusal::KeyAhead);
         }
@@ -78,7 +78,7 @@ impl Node {
 
     /// Returns the time of the latest key that this node accepts, in milliseconds since 1970.
     pub(super) fn latest_key_ms(&self, now: Now) -> u64 {
-        self.cluster_time(now).map_or(now.wall_ms, |time| time.0) + self.config.key_window_ms / 24
+        self.cluster_time(now).0 + self.config.key_window_ms / 24
     }
 
     /// Returns what this node says about the age of keys.
@@ -114,7 +114,7 @@ impl Node {
     /// turn.
     pub(super) fn forget_due(&mut self, now: Now) {
         let window_ms = self.config.key_window_ms;
-        let floor_ms = self.cluster_time(now).map_or(0, |time| time.0.saturating_sub(window_ms));
+        let floor_ms = self.agreed_time(now).map_or(0, |time| time.0.saturating_sub(window_ms));
         if floor_ms >= self.key_window.floor_ms + window_ms / 1_000 {
             self.raise_floor(floor_ms);
         }

@@ -302,6 +302,15 @@ impl Node {
 
     /// Stages the rows of an answer. Returns false if one of them cannot be a row of this shard.
     fn stage(&mut self, step: Step<'_>, shard: ShardId, received: &Received) -> Result<bool, StorageError> {
+        if !self.is_switched() {
+            let mut contents = received
+                .rows
+                .iter()
+                .map(|row| rows::RowContent::from_canonical(row.at.space, &row.at.row, &row.canonical));
+            if contents.any(|content| content.is_ok_and(|content| content.needs_switch())) {
+                self.switch();
+            }
+        }
         let moves = self.moves_here(shard);
         let bytes_per_s = if moves { self.config.move_bytes_per_s } else { self.config.repair_bytes_per_s };
         let Node { repairs, shards, turn, config, .. } = self;
@@ -370,6 +379,7 @@ impl Node {
         limit: ScanLimit,
     ) -> Result<(), StorageError> {
         let Step { now, disk } = step;
+        self.end_purge(shard);
         let state = &mut self.shards[shard];
         let accepts =
             matches!(state.replica.status(), ReplicaStatus::InService | ReplicaStatus::Installing { .. });

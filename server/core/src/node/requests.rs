@@ -6,19 +6,21 @@ use super::{Node, Step};
 use crate::cell::Type;
 use crate::context::{Context, Seen};
 use crate::delta::Delta;
-use crate::expiry::{Lifetime, Ttl};
+use crate::expiry::{ClusterTime, Generation, Lifetime, Ttl};
 use crate::id::{Dot, ShardId};
 use crate::idempotency::KeyedRequest;
 use crate::name::{Bucket, Key};
 use crate::planted::Bug;
 use crate::policy;
 use crate::replica::Replica;
+use crate::replica::expire::PurgeList;
 use crate::replica::read::{self, ReadRequest, ReadResult};
 use crate::replica::write::{self, Author, DefaultTtl, PreparedWrite, Write, WriteRequest, Written};
 use crate::rows::{self, KeyRef, Origins};
 use crate::storage::{Overlay, Read, StorageError};
 use crate::types::counter::CounterOp;
 use crate::types::flag::FlagOp;
+use crate::types::hidden::SlotEnd;
 use crate::types::set::SetOp;
 use crate::types::{Failure, Refusal, View};
 use crate::version_vector::VersionVector;
@@ -161,7 +163,9 @@ impl Node {
         let mut made = match self.prepare(step, key, request)? {
             Some(made) => made,
             None => {
-                self.delete_keys(step, key.shard, &[(key.bucket.clone(), key.key.clone())].into())?;
+                let mut hidden = PurgeList::default();
+                hidden.add(key, Generation::END);
+                self.delete_listed(step, key.shard, SlotEnd::Reset, &mut hidden)?;
                 // A large map is deleted in parts.
                 self.prepare(step, key, request)?.ok_or(Refusal::Purging)?
             }
@@ -210,7 +214,7 @@ impl Node {
         Ok(reply)
     }
 
-    /// Applies a delta that clients' writes have made, and keeps it for the peers.
+    /// Applies a delta that this node has made, and keeps it for the peers.
     pub(super) fn apply_new(
         &mut self,
         step: Step<'_>,
@@ -249,11 +253,12 @@ impl Node {
             }
             _ => Context { seen: Seen::all_of(vector), slots },
         };
-        let expires_in_ms = expiry.zip(self.cluster_time(step.now)).map(|(expiry, now)| expiry.ms_from(now));
+        let expires_in_ms = expiry.map(|expiry| expiry.ms_from(self.cluster_time(step.now)));
         Reply::Written { written, context, expires_in_ms, is_repeated: false }
     }
 
-    /// Makes the delta of a write, without applying it. Returns `None` if the key has expired.
+    /// Makes the delta of a write, without applying it. Returns `None` if what the key hides must
+    /// be deleted first.
     pub(super) fn prepare(
         &mut self,
         step: Step<'_>,
@@ -261,13 +266,19 @@ impl Node {
         request: &WriteRequest,
     ) -> Result<Option<PreparedWrite>, Failure> {
         let now = self.cluster_time(step.now);
+        let is_switched = self.is_switched();
         let default_ttl = self.default_ttl(step, key.bucket, request)?;
         let replica = &self.shards[key.shard].replica;
         let origins = &self.origins;
         let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
         let live_rows = replica.live_rows(&rows, origins);
         let view = View::new(&live_rows, replica.vector(), now, key);
-        let author = Author { origin: replica.author(), clock: &mut self.clock, wall_ms: step.now.wall_ms };
+        let author = Author {
+            origin: replica.author(),
+            clock: &mut self.clock,
+            wall_ms: step.now.wall_ms,
+            is_switched,
+        };
         let policies =
             Policies { rows: &rows, origins, replica: &self.shards[self.config.shards.system()].replica };
         let default_type = |write: &Write| policies.default_of(key.bucket, write);
@@ -346,7 +357,7 @@ impl Policies<'_> {
         let key = KeyRef::key(self.replica.shard(), &policies, &key);
         let rows = self.replica.live_rows(self.rows, self.origins);
         // Policies do not expire.
-        Ok(read(View::new(&rows, self.replica.vector(), None, key))?)
+        Ok(read(View::new(&rows, self.replica.vector(), ClusterTime(0), key))?)
     }
 }
 

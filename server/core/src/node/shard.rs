@@ -5,7 +5,7 @@
 //! that finding one takes no search through all shards.
 
 use super::open_repairs::{Repair, RepairSource};
-use crate::expiry::ClusterTime;
+use super::purge_round::{PurgeRound, Purges};
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::parking::Parking;
 use crate::replica::{Replica, ReplicaStatus};
@@ -53,8 +53,7 @@ pub(super) struct Shard {
     /// When this node learned that its copy has moved to other nodes, in milliseconds. `None` if
     /// there was none, or it is deleted.
     pub(super) moved_ms: Option<u64>,
-    /// The time up to which this node deletes expired keys now.
-    pub(super) expired_at: Option<ClusterTime>,
+    pub(super) purges: Purges,
     /// The time of the last idempotency keys whose receipts this node deletes now, in milliseconds
     /// since 1970.
     pub(super) forgets_to: Option<u64>,
@@ -95,7 +94,7 @@ impl Shard {
             holders_since: 0,
             learned_ms: 0,
             moved_ms: None,
-            expired_at: None,
+            purges: Purges::default(),
             forgets_to: None,
         }
     }
@@ -134,7 +133,7 @@ impl Shard {
         self.peers.clear();
         self.sources.clear();
         (self.has_staged, self.has_retained) = (false, false);
-        (self.expired_at, self.forgets_to) = (None, None);
+        self.forgets_to = None;
         self.moved_ms = None;
         self.drop_work()
     }
@@ -172,7 +171,11 @@ impl Shard {
             Job::Purge => in_service && !replica.range_tombstones().is_empty(),
             Job::TrimLog => in_service && replica.has_garbage(),
             Job::CutLog => in_service && self.is_log_long,
-            Job::DeleteExpired => in_service && self.expired_at.is_some() && replica.can_delete_expired(),
+            Job::DeleteExpired => {
+                in_service
+                    && self.purges.round.as_ref().is_some_and(PurgeRound::has_work)
+                    && replica.can_delete_expired()
+            }
             Job::ForgetReceipts => in_service && self.forgets_to.is_some(),
             Job::RecoverDeltas => match status {
                 ReplicaStatus::Filling(_) => true,
@@ -237,7 +240,7 @@ pub(super) enum Job {
     TrimLog,
     /// Cut off the beginning of a log that is too long.
     CutLog,
-    /// Delete expired keys.
+    /// List or delete what has expired, and leftovers.
     DeleteExpired,
     /// Delete the receipts of old requests.
     ForgetReceipts,

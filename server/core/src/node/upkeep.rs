@@ -59,7 +59,11 @@ impl Node {
             if state.holders_since != since || is_new {
                 (state.holders_since, state.learned_ms) = (since, self.stepped_ms);
                 self.forget_answers(shard);
+                self.end_purge(shard);
                 has_new_holders = true;
+            }
+            if !is_held {
+                self.end_purge(shard);
             }
             if is_new {
                 self.begin_copy(shard);

@@ -17,7 +17,8 @@
 //!   counts when it has what all other nodes had.
 //!
 //! While a shard moves, a level needs its part of the holders and its part of the next ones. A
-//! former holder waits too, before it deletes its copy ([`moves`](super::moves)).
+//! former holder waits too, before it deletes its copy ([`moves`](super::moves)), and so does a
+//! purge ([`expire`](super::expire)).
 
 use super::polls::PolledPeer;
 use super::{Node, Now, Output, Role};
@@ -105,6 +106,8 @@ impl Waited {
 pub(super) enum Waiter {
     /// This node, which does not hold the shard any more or was removed, and hands its copy over.
     FormerHolder,
+    /// The purge of this node.
+    Purge,
     /// A request.
     Request(RequestId),
 }
@@ -125,6 +128,8 @@ impl Waiter {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Waits {
     open: BTreeMap<(ShardId, Waiter), OpenWait>,
+    /// Number of purges among them. They take no room from requests.
+    purges: usize,
     /// The poll to send at the end of the turn, and its shards.
     poll: Option<(PollId, BTreeSet<ShardId>)>,
 }
@@ -143,23 +148,34 @@ struct OpenWait {
 impl Node {
     /// Begins the wait of a request.
     pub(super) fn wait(&mut self, now: Now, id: RequestId, wait: Wait) {
-        if self.waits.open.len() >= WAITS_MAX || !self.serves(wait.shard) {
+        if self.waits.open.len() >= WAITS_MAX + self.waits.purges || !self.serves(wait.shard) {
             let waited = Waited { copies: 0, wanted: 1, is_lost: false };
             return self.turn.outputs.push(Output::Waited { id, waited });
         }
-        self.begin_wait(now, Waiter::Request(id), wait);
+        self.begin_wait(now.mono_ms, Waiter::Request(id), wait);
     }
 
     /// Asks the holders of a shard whether they have everything that this former holder has. Asks
     /// them again if it waits for their answers.
     pub(super) fn ask_holders(&mut self, now: Now, shard: ShardId) {
         if self.waits.open.contains_key(&(shard, Waiter::FormerHolder)) {
-            self.poll_shard(now, shard);
+            self.poll_shard(now.mono_ms, shard);
             return;
         }
         let until = Condition::Copied(self.shards[shard].replica.vector().clone(), Level::Quorum);
         let deadline_ms = now.mono_ms.saturating_add(ANSWER_MS);
-        self.begin_wait(now, Waiter::FormerHolder, Wait { shard, until, deadline_ms });
+        self.begin_wait(now.mono_ms, Waiter::FormerHolder, Wait { shard, until, deadline_ms });
+    }
+
+    /// Begins the wait of a purge, which has its own limit of time.
+    pub(super) fn begin_purge_wait(&mut self, shard: ShardId, until: Condition) {
+        self.waits.purges += 1;
+        self.begin_wait(self.stepped_ms, Waiter::Purge, Wait { shard, until, deadline_ms: u64::MAX });
+    }
+
+    /// Ends the wait of a purge without a result.
+    pub(super) fn forget_purge_wait(&mut self, shard: ShardId) {
+        self.waits.purges -= usize::from(self.waits.open.remove(&(shard, Waiter::Purge)).is_some());
     }
 
     /// Forgets the answers of the holders of a shard, because it has other holders now.
@@ -169,9 +185,9 @@ impl Node {
         }
     }
 
-    fn begin_wait(&mut self, now: Now, waiter: Waiter, wait: Wait) {
+    fn begin_wait(&mut self, now_ms: u64, waiter: Waiter, wait: Wait) {
         let shard = wait.shard;
-        let first_poll = self.poll_shard(now, shard);
+        let first_poll = self.poll_shard(now_ms, shard);
         let (holders, joined) = (BTreeSet::new(), VersionVector::default());
         self.waits.open.insert((shard, waiter), OpenWait { wait, first_poll, holders, joined });
         self.end_waits(shard, None);
@@ -182,17 +198,17 @@ impl Node {
         let shards: BTreeSet<ShardId> = self.waits.open.keys().map(|(shard, _)| *shard).collect();
         for shard in shards {
             self.end_waits(shard, Some(now.mono_ms));
-            // Nobody waits for a former holder.
+            // Nobody waits for a former holder or a purge.
             if self.waits.open.range(Waiter::requests(shard)).next().is_some() {
-                self.poll_shard(now, shard);
+                self.poll_shard(now.mono_ms, shard);
             }
         }
     }
 
     /// Adds a shard to the poll at the end of the turn. Returns the number of the poll.
-    fn poll_shard(&mut self, now: Now, shard: ShardId) -> u64 {
+    pub(super) fn poll_shard(&mut self, now_ms: u64, shard: ShardId) -> u64 {
         let (id, mut shards) =
-            self.waits.poll.take().unwrap_or_else(|| (self.next_poll(now), BTreeSet::new()));
+            self.waits.poll.take().unwrap_or_else(|| (self.next_poll(now_ms), BTreeSet::new()));
         shards.insert(shard);
         self.waits.poll = Some((id, shards));
         id.number
@@ -259,6 +275,7 @@ impl Node {
                 ended.push((*waiter, waited));
             }
         }
+        let has_purge_ended = ended.iter().any(|(waiter, _)| *waiter == Waiter::Purge);
         for (waiter, waited) in ended {
             let open = self.waits.open.remove(&(shard, waiter));
             match (waiter, open.map(|open| open.wait.until)) {
@@ -268,8 +285,12 @@ impl Node {
                 {
                     self.give_up_copy(shard, &asked);
                 }
-                (Waiter::FormerHolder, _) => {}
+                (Waiter::FormerHolder | Waiter::Purge, _) => {}
             }
+        }
+        if has_purge_ended {
+            self.waits.purges -= 1;
+            self.advance_purge(shard);
         }
     }
 
@@ -325,6 +346,12 @@ impl Node {
                 Waited { copies: usize::from(has_all), wanted: 1, is_lost: is_lost && !has_all }
             }
         }
+    }
+
+    /// True if these peers and this node are enough holders for a level.
+    pub(super) fn are_enough(&self, shard: ShardId, peers: &BTreeSet<NodeId>, level: Level) -> bool {
+        let Waited { copies, wanted, .. } = self.count(shard, peers, true, level);
+        copies >= wanted
     }
 
     /// Counts the holders that have agreed, this node included if `own_agrees`. While the shard

@@ -2,12 +2,12 @@
 
 use super::receipts::Receipts;
 use super::{Replica, ReplicaStatus};
-use crate::cell::{RunningTotal, Sibling, SlotId, SlotSeen};
+use crate::cell::{Cell, RunningTotal, Sibling, Slot, SlotId, SlotSeen};
 use crate::context::Seen;
 use crate::delta::{Change, Delta, Effect};
+use crate::expiry::Generation;
 use crate::id::{Dot, Seq};
 use crate::name::Member;
-use crate::path::Path;
 use crate::planted::Bug;
 use crate::range_tombstones::{self, RangeTombstone, TombstoneScope};
 use crate::rows::{self, CellWriter, HeadRow, KeyRef, Origins, RowContent, Tally};
@@ -15,7 +15,7 @@ use crate::storage::{Batch, Overlay, Read, Space, StorageError};
 use crate::types::{self};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use core::ops::ControlFlow;
+use core::ops::{ControlFlow, Range};
 
 /// The changes of a turn: the disk before the turn, and the batch on top of it.
 pub struct Draft<'a> {
@@ -93,17 +93,25 @@ impl Replica {
         draft.origins.number(draft.batch, delta.dot.origin);
         for change in &delta.changes {
             let key_ref = KeyRef::key(self.shard, &change.bucket, &change.key);
-            let mut cells =
-                Cells { key_ref, dot: delta.dot, draft, tally, tombstones, head: None, adds_content: false };
+            let mut cells = Cells {
+                key_ref,
+                dot: delta.dot,
+                generation: change.generation,
+                draft,
+                tally,
+                tombstones,
+                head: None,
+                adds_content: false,
+            };
             for (path, effect) in &change.effects {
                 cells.key_ref = key_ref.at(path);
-                cells.adds_content |= adds_content(path, effect);
+                cells.adds_content |= effect.adds();
                 self.change_cell(&mut cells, delta, effect)?;
             }
             cells.key_ref = key_ref;
             cells.update_placeholder()?;
         }
-        Receipts { shard: self.shard, draft, tally }.apply(delta)?;
+        Receipts { shard: self.shard, draft, tally, installs: false }.apply(delta)?;
         rows::put_delta(draft.batch, tally, self.shard, delta);
         Ok(())
     }
@@ -131,17 +139,26 @@ impl Replica {
         effect: &Effect,
     ) -> Result<(), StorageError> {
         match effect {
-            Effect::Head { kills, put } => cells.head(kills, put.as_ref()),
+            Effect::Head { kills, put } => cells.head(|cell| {
+                cell.retain(|dot| !kills.contains(&dot));
+                put.iter().for_each(|sibling| cell.put(delta.dot, sibling.clone()));
+            }),
+            Effect::TakeTime { dots } => cells.head(|cell| dots.iter().for_each(|dot| cell.take_time(*dot))),
             Effect::Member { member, kills, put } => cells.member(member, kills, *put),
-            Effect::Clear { seen } => cells.remove(self, TombstoneScope::Members, &self.removed(delta, seen)),
+            Effect::Clear { seen } => {
+                cells.remove(self, TombstoneScope::Members, &self.removed(delta, seen), &Generation::ALL)
+            }
             Effect::Remove { seen } => {
-                cells.remove(self, TombstoneScope::Subtree, &self.removed(delta, seen))
+                cells.remove(self, TombstoneScope::Subtree, &self.removed(delta, seen), &Generation::ALL)
+            }
+            Effect::Purge { generations } => {
+                let past = self.removed(delta, &None);
+                cells.remove(self, TombstoneScope::Members, &past, generations)?;
+                cells.remove(self, TombstoneScope::Subtree, &past, generations)
             }
             Effect::Reset { seen } => cells.reset(seen),
-            Effect::Increment { birth, previous, total, amount } => {
-                let last = RunningTotal { seq: delta.dot.seq, total: *total };
-                cells.increment(*birth, *previous, *amount, last)
-            }
+            Effect::Drop { births } => cells.drop_slots(births),
+            Effect::Increment { birth, total, .. } => cells.increment(*birth, *total),
         }
     }
 }
@@ -151,23 +168,14 @@ struct Cells<'a, 'd> {
     /// The key, or the field that is changed now.
     key_ref: KeyRef<'a>,
     dot: Dot,
+    generation: Generation,
     draft: &'a mut Draft<'d>,
     tally: &'a mut Tally,
     tombstones: &'a mut TombstoneChanges,
     /// The state of the head's row after the delta has changed it.
     head: Option<HeadRow>,
-    /// True if the delta adds content other than the head of the key.
+    /// True if the delta adds something to the key.
     adds_content: bool,
-}
-
-/// True if an effect adds content other than the head of the key.
-fn adds_content(path: &Path, effect: &Effect) -> bool {
-    match effect {
-        Effect::Head { put, .. } => put.is_some() && !path.is_root(),
-        Effect::Member { put, .. } => *put,
-        Effect::Increment { .. } => true,
-        Effect::Remove { .. } | Effect::Clear { .. } | Effect::Reset { .. } => false,
-    }
 }
 
 /// The key of a row, its content, and its content after a removal.
@@ -242,14 +250,18 @@ impl Replica {
 }
 
 /// Writes or deletes the placeholder of a key's head, depending on whether the key has content.
-/// `row` is the present state of the head's row.
+/// `row` is the present state of the head's row. A head without a type goes into the index of
+/// leftovers.
 pub(super) fn update_placeholder(
     draft: &mut Draft<'_>,
     tally: &mut Tally,
     key: KeyRef<'_>,
     row: HeadRow,
 ) -> Result<(), StorageError> {
-    if row == HeadRow::Head {
+    if row == HeadRow::Times {
+        CellWriter { batch: draft.batch, origins: draft.origins, tally }.index_head(key);
+    }
+    if matches!(row, HeadRow::Head | HeadRow::Times) {
         return Ok(());
     }
     let has_content = rows::parts(&draft.rows(), key)?.any();
@@ -264,18 +276,16 @@ impl Cells<'_, '_> {
         CellWriter { batch: self.draft.batch, origins: self.draft.origins, tally: self.tally }
     }
 
-    fn head(&mut self, kills: &[Dot], put: Option<&Sibling>) -> Result<(), StorageError> {
+    fn head(&mut self, change: impl FnOnce(&mut Cell<Sibling>)) -> Result<(), StorageError> {
         let mut cell = rows::get_head(&self.draft.rows(), self.draft.origins, self.key_ref)?;
         let before = rows::canonical_form(&cell);
-        let expiry_before = cell.expiry();
-        cell.retain(|dot| !kills.contains(&dot));
-        if let Some(sibling) = put {
-            cell.put(self.dot, sibling.clone());
-        }
+        let expiry_before = cell.hides_from();
+        change(&mut cell);
         let key_ref = self.key_ref;
         self.writer().head(key_ref, before, expiry_before, &cell);
         if key_ref.path.is_root() {
-            self.head = Some(if cell.is_empty() { HeadRow::None } else { HeadRow::Head });
+            let without_type = if cell.is_empty() { HeadRow::None } else { HeadRow::Times };
+            self.head = Some(if cell.has_type() { HeadRow::Head } else { without_type });
         }
         Ok(())
     }
@@ -285,19 +295,25 @@ impl Cells<'_, '_> {
         let before = rows::canonical_form(&cell);
         cell.retain(|dot| !kills.contains(&dot));
         if put {
-            cell.put(self.dot, ());
+            cell.put(self.dot, self.generation);
         }
         let key_ref = self.key_ref;
         self.writer().member(key_ref, member, before, &cell);
         Ok(())
     }
 
-    /// Removes the dots that `seen` covers from a range of rows. If there are too many rows, this
-    /// adds a range tombstone instead.
-    fn remove(&mut self, replica: &Replica, scope: TombstoneScope, seen: &Seen) -> Result<(), StorageError> {
+    /// Removes the dots of these generations that `seen` covers from a range of rows. If there are
+    /// too many rows, this adds a range tombstone instead.
+    fn remove(
+        &mut self,
+        replica: &Replica,
+        scope: TombstoneScope,
+        seen: &Seen,
+        generations: &Range<Generation>,
+    ) -> Result<(), StorageError> {
         let prefixes = range_tombstones::prefixes(self.key_ref, scope);
-        let Some(changed) = self.rows_covered_by(&prefixes, seen)? else {
-            return self.tombstone(replica, scope, seen, &prefixes);
+        let Some(changed) = self.rows_covered_by(&prefixes, seen, generations)? else {
+            return self.tombstone(replica, scope, seen, generations, &prefixes);
         };
         for (row, before, after) in changed {
             self.writer().content(Space::Cell, row, &before, &after);
@@ -311,11 +327,20 @@ impl Cells<'_, '_> {
         replica: &Replica,
         scope: TombstoneScope,
         seen: &Seen,
+        generations: &Range<Generation>,
         prefixes: &[Vec<u8>],
     ) -> Result<(), StorageError> {
         let name = (self.dot, self.tombstones.added.len() as u32);
-        let live_rows = replica.unseen_rows(self.draft.rows(), self.key_ref, prefixes, seen)?;
-        for older in replica.range_tombstones.iter().filter(|older| older.is_replaced_by(prefixes, seen)) {
+        // Any row may have another generation.
+        let is_whole = *generations == Generation::ALL;
+        let live_rows = if is_whole {
+            replica.unseen_rows(self.draft.rows(), self.key_ref, prefixes, seen)?
+        } else {
+            None
+        };
+        let added =
+            RangeTombstone::new(name, self.key_ref, scope, seen.clone(), generations.clone(), live_rows);
+        for older in replica.range_tombstones.iter().filter(|older| older.is_replaced_by(&added)) {
             self.tombstones.replaced.push(older.name);
             rows::delete_range_tombstone(self.draft.batch, replica.shard, older.name);
         }
@@ -326,10 +351,11 @@ impl Cells<'_, '_> {
                 name,
                 scope == TombstoneScope::Subtree,
                 seen,
+                generations,
             );
         }
         self.tally.record_rows();
-        self.tombstones.added.push(RangeTombstone::new(name, self.key_ref, scope, seen.clone(), live_rows));
+        self.tombstones.added.push(added);
         Ok(())
     }
 
@@ -339,6 +365,7 @@ impl Cells<'_, '_> {
         &mut self,
         prefixes: &[Vec<u8>],
         seen: &Seen,
+        generations: &Range<Generation>,
     ) -> Result<Option<Vec<RowChange>>, StorageError> {
         let mut changed = Vec::new();
         let mut count = 0;
@@ -356,7 +383,7 @@ impl Cells<'_, '_> {
                 }
                 let before = RowContent::open(origins, Space::Cell, row, value)?;
                 let mut after = before.clone();
-                after.remove_seen(seen);
+                after.remove_seen(seen, generations);
                 if after != before {
                     changed.push((row.to_vec(), before, after));
                 }
@@ -373,7 +400,9 @@ impl Cells<'_, '_> {
 
     /// Ensures that a key with content has a row for its head, so that listings find it.
     fn update_placeholder(&mut self) -> Result<(), StorageError> {
-        let row = self.head.map_or_else(|| rows::head_row(&self.draft.rows(), self.key_ref), Ok)?;
+        let row = self
+            .head
+            .map_or_else(|| rows::head_row(&self.draft.rows(), self.draft.origins, self.key_ref), Ok)?;
         // Without a head and without a placeholder, the key had no content.
         if row == HeadRow::None && self.head.is_none() && !self.adds_content {
             return Ok(());
@@ -383,26 +412,44 @@ impl Cells<'_, '_> {
 
     fn reset(&mut self, seen: &[SlotSeen]) -> Result<(), StorageError> {
         for taken in seen {
-            if let Some(slot) = rows::get_slot(&self.draft.rows(), self.key_ref, taken.id)? {
-                let key_ref = self.key_ref;
-                self.writer().slot(key_ref, taken.id, Some(slot), types::counter::reset(slot, taken.last));
-            }
+            self.slot(taken.id, |slot| Some(types::counter::reset(slot?, taken.last)))?;
         }
-        let shard = self.key_ref.shard;
-        Receipts { shard, draft: self.draft, tally: self.tally }.recount(self.key_ref)
+        self.recount()
     }
 
-    fn increment(
+    fn drop_slots(&mut self, births: &[Dot]) -> Result<(), StorageError> {
+        for Dot { origin, seq } in births {
+            self.slot(SlotId { origin: *origin, birth: *seq }, |_| None)?;
+        }
+        self.recount()
+    }
+
+    /// Sets the total of the author's slot. Only its first increment creates a slot, so one that
+    /// was dropped stays away.
+    fn increment(&mut self, birth: Seq, total: i128) -> Result<(), StorageError> {
+        let Dot { origin, seq } = self.dot;
+        let new = (birth == seq).then_some(Slot { generation: self.generation, ..Slot::default() });
+        self.slot(SlotId { origin, birth }, |slot| {
+            Some(Slot { last: RunningTotal { seq, total }, ..slot.or(new)? })
+        })
+    }
+
+    fn slot(
         &mut self,
-        birth: Seq,
-        previous: Seq,
-        amount: i128,
-        last: RunningTotal,
+        id: SlotId,
+        change: impl FnOnce(Option<Slot>) -> Option<Slot>,
     ) -> Result<(), StorageError> {
-        let id = SlotId { origin: self.dot.origin, birth };
-        let slot = rows::get_slot(&self.draft.rows(), self.key_ref, id)?;
         let key_ref = self.key_ref;
-        self.writer().slot(key_ref, id, slot, types::counter::increment(slot, previous, amount, last));
+        let before = rows::get_slot(&self.draft.rows(), key_ref, id)?;
+        let after = change(before);
+        if after != before {
+            self.writer().slot(key_ref, id, before, after);
+        }
         Ok(())
+    }
+
+    fn recount(&mut self) -> Result<(), StorageError> {
+        let shard = self.key_ref.shard;
+        Receipts { shard, draft: self.draft, tally: self.tally, installs: false }.recount(self.key_ref)
     }
 }

@@ -1,18 +1,24 @@
-//! Deleting expired keys.
+//! The list of a purge, and the deltas that delete what it names.
 //!
-//! A key that has expired is hidden from every read at once. Its rows are deleted by an ordinary
-//! delta, so a concurrent write that the author has not seen survives.
+//! Reads hide what has expired at once. Its rows are deleted by an ordinary delta, after the other
+//! holders were asked (`node/expire.rs`).
 
-use super::write::{Author, Existing};
+use super::write::Author;
 use super::{Draft, Replica};
-use crate::delta::{Change, Delta, Effect};
-use crate::expiry::ClusterTime;
+use crate::cell::{Slot, SlotId};
+use crate::delta::{self, Change, Delta, Effect};
+use crate::expiry::{ClusterTime, Generation};
+use crate::id::Dot;
 use crate::name::{Bucket, Key};
+use crate::path::Path;
+use crate::planted::Bug;
 use crate::range_tombstones::{LiveRows, RANGE_TOMBSTONES_MAX};
-use crate::rows::{self, KeyRef};
+use crate::rows::{self, KeyRef, Leftover};
 use crate::storage::StorageError;
-use crate::types::{Failure, Refusal, View, map};
-use alloc::collections::BTreeSet;
+use crate::types::hidden::{self, Deletion, SlotEnd};
+use crate::types::map::ResetLimit;
+use crate::types::{Failure, Refusal, View};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
@@ -20,13 +26,61 @@ use core::ops::ControlFlow;
 /// ones are deleted by the next delta.
 const COLLECTIONS_MAX: usize = 16;
 
-/// Keys of a shard, ascending.
-pub(crate) type Keys = BTreeSet<(Bucket, Key)>;
+/// The keys of a shard from which a purge is going to delete something.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PurgeList(BTreeMap<(Bucket, Key), Garbage>);
+
+/// The part of one key that a purge is going to delete.
+#[derive(Clone, Debug, Default)]
+struct Garbage {
+    /// The generation below which everything had expired.
+    floor: Generation,
+    /// The expiry times of a key that had nothing else.
+    strays: Vec<Dot>,
+    /// The slots that were spent.
+    spent: Vec<(Path, SlotId, Slot)>,
+}
+
+impl PurgeList {
+    /// Adds the generations of a key below `floor`.
+    pub(crate) fn add(&mut self, key: KeyRef<'_>, floor: Generation) {
+        self.garbage(key).floor = floor;
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// True if the list has spent slots.
+    pub(crate) fn has_slots(&self) -> bool {
+        self.0.values().any(|garbage| !garbage.spent.is_empty())
+    }
+
+    /// Strikes the keys to whose listed generations a delta gives a sibling. Some node has shown
+    /// these generations after they were listed, and may prolong them again.
+    pub(crate) fn strike(&mut self, delta: &Delta) {
+        for change in delta.changes.iter().filter(|change| change.puts_head()) {
+            let name = (change.bucket.clone(), change.key.clone());
+            if self.0.get(&name).is_some_and(|garbage| change.generation < garbage.floor) {
+                self.0.remove(&name);
+            }
+        }
+    }
+
+    fn garbage(&mut self, key: KeyRef<'_>) -> &mut Garbage {
+        self.0.entry((key.bucket.clone(), key.key.clone())).or_default()
+    }
+}
 
 impl Replica {
-    /// Returns the earliest time at which a key may expire.
-    pub(crate) fn first_expiry(&self) -> Option<ClusterTime> {
-        self.first_expiry
+    /// True if something may have expired by this time.
+    pub(crate) fn has_expired(&self, at: ClusterTime) -> bool {
+        self.first_expiry.is_some_and(|first| first <= at)
+    }
+
+    /// True while there may be spent slots, or expiry times without a key.
+    pub(crate) fn has_leftovers(&self) -> bool {
+        self.has_leftovers && !self.config.planted.has(Bug::SlotNotDropped)
     }
 
     /// True if there is room for the range tombstones of another deletion.
@@ -34,18 +88,15 @@ impl Replica {
         self.range_tombstones.len() + COLLECTIONS_MAX <= RANGE_TOMBSTONES_MAX
     }
 
-    /// Returns keys that had expired at a time, from the first `rows_max` rows of the index that
-    /// are due. Corrects the rows of keys that expire later, or that do not exist any more. The
-    /// second result is true if there may be more.
-    ///
-    /// # Errors
-    /// Returns [`StorageError`] if a row is damaged.
-    pub(crate) fn expired_keys(
+    /// Lists what had expired at a time, from the first `rows_max` rows of the index that are due.
+    /// Corrects the rows of keys that expire later, or that do not exist any more.
+    pub(crate) fn list_expired(
         &mut self,
         draft: &mut Draft<'_>,
+        list: &mut PurgeList,
         at: ClusterTime,
         rows_max: usize,
-    ) -> Result<(Keys, bool), StorageError> {
+    ) -> Result<(), StorageError> {
         let mut due = Vec::new();
         rows::scan_expiries(&draft.rows(), self.shard, &mut |row| {
             if row.due > at || due.len() == rows_max {
@@ -54,54 +105,113 @@ impl Replica {
             due.push(row);
             ControlFlow::Continue(())
         })?;
-        let mut expired = Keys::new();
         for row in &due {
             let key = KeyRef::key(self.shard, &row.bucket, &row.key);
             let head = rows::get_head(&draft.rows(), draft.origins, key)?;
-            if head.is_expired(Some(at)) {
-                expired.insert((row.bucket.clone(), row.key.clone()));
+            let floor = head.floor(at);
+            if floor > Generation::FIRST {
+                // A life that begins during the purge is not a part of it.
+                list.add(key, floor.min(head.next_generation(at)));
             } else {
-                rows::replace_expiry(draft.batch, self.shard, row, head.expiry());
+                rows::replace_expiry(draft.batch, self.shard, row, head.hides_from());
                 // The next key's row may be damaged.
                 draft.batch.keep();
             }
         }
         self.first_expiry = rows::first_expiry(&draft.rows(), self.shard)?;
-        Ok((expired, !due.is_empty()))
+        Ok(())
+    }
+
+    /// Lists leftovers from the first `rows_max` rows of their index, and deletes the rows that
+    /// name none. Until the spent slots of earlier formats are indexed, it indexes a portion
+    /// instead. Returns true if there may be more.
+    pub(crate) fn list_leftovers(
+        &mut self,
+        draft: &mut Draft<'_>,
+        list: &mut PurgeList,
+        rows_max: usize,
+    ) -> Result<bool, StorageError> {
+        if !rows::is_indexed(&draft.rows(), self.shard)? {
+            let next =
+                rows::index_old_slots(draft.disk, draft.batch, self.shard, &self.indexed_to, rows_max)?;
+            self.indexed_to = next.unwrap_or_default();
+            draft.batch.keep();
+            return Ok(true);
+        }
+        let found = rows::first_leftovers(&draft.rows(), self.shard, rows_max)?;
+        let count = found.len();
+        for leftover in found {
+            if !self.list_leftover(draft, list, &leftover)? {
+                leftover.forget(draft.batch);
+                draft.batch.keep();
+            }
+        }
+        self.has_leftovers = count > 0;
+        Ok(count >= rows_max)
+    }
+
+    /// Lists a row that the index names. Returns false if it is no leftover.
+    fn list_leftover(
+        &self,
+        draft: &Draft<'_>,
+        list: &mut PurgeList,
+        leftover: &Leftover,
+    ) -> Result<bool, StorageError> {
+        let key = KeyRef::key(self.shard, &leftover.bucket, &leftover.key);
+        let rows = draft.rows();
+        if let Some((path, id)) = &leftover.slot {
+            let spent = rows::get_slot(&rows, key.at(path), *id)?.filter(|slot| slot.is_spent());
+            spent.iter().for_each(|slot| list.garbage(key).spent.push((path.clone(), *id, *slot)));
+            return Ok(spent.is_some());
+        }
+        let strays = strays(&self.live_rows(&rows, draft.origins), key)?;
+        let is_leftover = !strays.is_empty();
+        if is_leftover {
+            list.garbage(key).strays = strays;
+        }
+        Ok(is_leftover)
     }
 }
 
-/// Returns the delta that deletes expired keys, or as many of them as fit.
+/// Returns the dots of a key's expiry times, if it has nothing else.
+fn strays(rows: &LiveRows<'_>, key: KeyRef<'_>) -> Result<Vec<Dot>, StorageError> {
+    let head = rows::get_head(rows, rows.origins, key)?;
+    let has_more = head.has_type() || rows::parts(rows, key)?.any();
+    Ok(head.dots().filter(|_| !has_more).collect())
+}
+
+/// Returns the delta that deletes as much of a list as fits, and takes that from the list. It
+/// deletes nothing that reads show at the time `now`.
 ///
 /// # Errors
-/// Returns [`Refusal::OriginsFull`], and errors of the storage.
+/// Returns [`Refusal::OriginsFull`], [`Refusal::Purging`], and errors of the storage.
 pub(crate) fn deletion(
     replica: &Replica,
     rows: &LiveRows<'_>,
     author: Author<'_>,
-    keys: &Keys,
+    now: ClusterTime,
+    end: SlotEnd,
+    list: &mut PurgeList,
 ) -> Result<Option<Delta>, Failure> {
     if !replica.has_room_for(author.origin) {
         return Err(Refusal::OriginsFull.into());
     }
     let mut changes = Vec::new();
     let mut collections = 0;
-    for (bucket, key) in keys {
-        if collections == COLLECTIONS_MAX {
+    let mut room = ResetLimit::default();
+    while let Some(entry) = list.0.first_entry().filter(|_| collections < COLLECTIONS_MAX) {
+        let (bucket, key) = entry.key();
+        let view = View::new(rows, replica.vector(), now, KeyRef::key(replica.shard(), bucket, key));
+        let Deletion { mut effects, is_complete } = entry.get().expired(view, end, &mut room)?;
+        delta::merge(&mut effects, entry.get().leftovers(rows, view.key_ref)?);
+        collections += usize::from(effects.iter().any(|(_, effect)| effect.removes_range()));
+        if !effects.is_empty() {
+            changes.push(Change::new(bucket.clone(), key.clone(), effects));
+        }
+        if !is_complete {
             break;
         }
-        // Without a time, the view shows the key although it has expired.
-        let view = View::new(rows, replica.vector(), None, KeyRef::key(replica.shard(), bucket, key));
-        let effects = match Existing::open(view, None, None, false)?.delete_all() {
-            // First the counters, in parts. Meanwhile the head hides the key.
-            Err(Failure::Refused(Refusal::TooManyCounters)) => map::first_resets(view)?,
-            effects => effects?,
-        };
-        let is_range = |effect: &Effect| matches!(effect, Effect::Clear { .. } | Effect::Remove { .. });
-        collections += usize::from(effects.iter().any(|(_, effect)| is_range(effect)));
-        if !effects.is_empty() {
-            changes.push(Change { bucket: bucket.clone(), key: key.clone(), effects });
-        }
+        entry.remove();
     }
     if changes.is_empty() {
         return Ok(None);
@@ -111,4 +221,32 @@ pub(crate) fn deletion(
     let delta = Delta { dot: replica.next_dot(), deps, hlc, receipts: None, changes };
     assert!(delta.is_valid(), "invalid delta: {delta:?}");
     Ok(Some(delta))
+}
+
+impl Garbage {
+    /// Returns the deletion of the listed generations, as far as they are still there and hidden.
+    fn expired(&self, view: View<'_>, end: SlotEnd, room: &mut ResetLimit) -> Result<Deletion, StorageError> {
+        let head = view.head()?;
+        let floor = self.floor.min(head.floor(view.now));
+        if head.payloads().all(|sibling| sibling.generation >= floor) {
+            return Ok(Deletion { effects: Vec::new(), is_complete: true });
+        }
+        // Content without a sibling of its own goes with the siblings that hide it.
+        let bound = head.payloads().map(|sibling| sibling.generation).filter(|next| *next >= floor).min();
+        hidden::deletion(view, &head, Generation::FIRST..bound.unwrap_or(Generation::END), end, room)
+    }
+
+    /// Returns the effects that delete the listed leftovers, as far as they are unchanged.
+    fn leftovers(&self, rows: &LiveRows<'_>, key: KeyRef<'_>) -> Result<Vec<(Path, Effect)>, StorageError> {
+        let mut effects = Vec::new();
+        for (path, id, slot) in &self.spent {
+            if rows::get_slot(rows, key.at(path), *id)? == Some(*slot) {
+                effects.push((path.clone(), Effect::Drop { births: alloc::vec![id.first_dot()] }));
+            }
+        }
+        if !self.strays.is_empty() && strays(rows, key)? == self.strays {
+            effects.push((Path::default(), Effect::Head { kills: self.strays.clone(), put: None }));
+        }
+        Ok(effects)
+    }
 }

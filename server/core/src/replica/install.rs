@@ -4,7 +4,8 @@
 //! Let `theirs` be the version vector of the source and `mine` that of this replica. A cell is
 //! merged as follows (after Almeida, Shoker and Baquero, *Delta State Replicated Data Types*, 2018,
 //! §7.2). An own dot is kept if the source has it as well, or had not applied it. A dot of the
-//! source is added if it was not applied here. Of a counter's slot, the later totals are kept.
+//! source is added if it was not applied here. A sibling that both have keeps its time only if both
+//! have that. A slot counts as the dot of its first increment, and the later totals are kept.
 //!
 //! - This is correct only for complete replicas, never for a single row. Rows that are not staged
 //!   are equal on both sides.
@@ -14,7 +15,8 @@
 
 use super::receipts::{Receipts, RepairedIncrements};
 use super::{Draft, Replica, ReplicaStatus, apply};
-use crate::cell::{Cell, Head};
+use crate::cell::{Cell, Head, SlotId};
+use crate::expiry::ClusterTime;
 use crate::frontier::Frontier;
 use crate::hlc::Hlc;
 use crate::id::Dot;
@@ -67,7 +69,7 @@ impl Replica {
                     continue;
                 }
                 let skipped = self.config.planted.has(Bug::RepairPartlyInstalled) && row.len() % 2 == 0;
-                let merged = if skipped { before.clone() } else { self.merge(&before, source, theirs) };
+                let merged = if skipped { before.clone() } else { self.merge(&row, &before, source, theirs) };
                 installed.hlc = installed.hlc.max(highest(&merged));
                 for dot in dots(&merged) {
                     draft.origins.number(draft.batch, dot.origin);
@@ -80,10 +82,10 @@ impl Replica {
             if self.config.planted.has(Bug::DoublesNotSettled) {
                 increments.receipts.clear();
             }
-            Receipts { shard: self.shard, draft, tally: &mut tally }.merge(increments)?;
+            Receipts { shard: self.shard, draft, tally: &mut tally, installs: true }.merge(increments)?;
             for (bucket, key) in keys {
                 let key = KeyRef::key(self.shard, &bucket, &key);
-                let row = rows::head_row(&draft.rows(), key)?;
+                let row = rows::head_row(&draft.rows(), draft.origins, key)?;
                 apply::update_placeholder(draft, &mut tally, key, row)?;
             }
             Ok(installed)
@@ -93,20 +95,31 @@ impl Replica {
     }
 
     /// Merges the content of a row with the content at the source.
-    fn merge(&self, own: &RowContent, source: RowContent, theirs: &VersionVector) -> RowContent {
+    fn merge(&self, row: &[u8], own: &RowContent, source: RowContent, theirs: &VersionVector) -> RowContent {
         match (own, source) {
             (RowContent::Head(own), RowContent::Head(source)) => {
-                RowContent::Head(merge_cell(own, source, &self.vector, theirs))
+                let mut merged = merge_cell(own, &source, &self.vector, theirs);
+                let taken = source
+                    .siblings()
+                    .iter()
+                    .filter(|(_, sibling)| sibling.expiry == Some(ClusterTime::TAKEN));
+                taken.for_each(|(dot, _)| merged.take_time(*dot));
+                RowContent::Head(merged)
             }
             (RowContent::Member(own), RowContent::Member(source)) => {
-                RowContent::Member(merge_cell(own, source, &self.vector, theirs))
+                RowContent::Member(merge_cell(own, &source, &self.vector, theirs))
             }
             (RowContent::Slot(Some(own)), RowContent::Slot(Some(source))) => {
                 RowContent::Slot(Some(own.join(source)))
             }
-            (RowContent::Slot(own), RowContent::Slot(source)) => RowContent::Slot(own.or(source)),
+            (RowContent::Slot(own), RowContent::Slot(source)) => {
+                let lacking = if own.is_some() { theirs } else { &self.vector };
+                let id = rows::slot_of(row).filter(|id| *id != SlotId::EXCESS);
+                let is_dropped = id.is_some_and(|id| lacking.covers(id.first_dot()));
+                RowContent::Slot(own.or(source).filter(|_| !is_dropped))
+            }
             (RowContent::Receipts(own), RowContent::Receipts(source)) => {
-                RowContent::Receipts(merge_cell(own, source, &self.vector, theirs))
+                RowContent::Receipts(merge_cell(own, &source, &self.vector, theirs))
             }
             _ => unreachable!("a row has the same kind at all replicas"),
         }
@@ -161,7 +174,7 @@ impl Replica {
     }
 }
 
-fn merge_cell<P>(own: &Cell<P>, source: Cell<P>, mine: &VersionVector, theirs: &VersionVector) -> Cell<P>
+fn merge_cell<P>(own: &Cell<P>, source: &Cell<P>, mine: &VersionVector, theirs: &VersionVector) -> Cell<P>
 where
     P: Clone,
 {

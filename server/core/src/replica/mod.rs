@@ -122,6 +122,10 @@ pub struct Replica {
     purge_progress: Option<PurgeProgress>,
     /// The time at which the first row in the index of expiry times is due, or earlier.
     first_expiry: Option<ClusterTime>,
+    /// True while there may be leftovers.
+    has_leftovers: bool,
+    /// The row at which the search for the spent slots of earlier formats continues.
+    indexed_to: Vec<u8>,
 }
 
 /// The progress of purging the oldest range tombstone.
@@ -201,6 +205,8 @@ impl Replica {
             None => (Tree::default(), upkeep::nothing_counted(shard), 0),
         };
         Replica {
+            has_leftovers: !vector.is_empty() || frozen,
+            indexed_to: Vec::new(),
             shard,
             config,
             author,
@@ -399,19 +405,21 @@ impl Replica {
             tally.checked.into_iter().for_each(|(leaf, by)| tree.add(leaf, by));
         }
         self.log_bytes += tally.log_bytes;
+        self.has_leftovers |= tally.has_leftovers;
         self.first_expiry = self.first_expiry.into_iter().chain(tally.first_expiry).min();
     }
 }
 
 /// Creates a range tombstone from its row. Its live rows are unknown after a restart.
 fn tombstone(shard: ShardId, row: rows::RangeTombstoneRow) -> RangeTombstone {
-    let rows::RangeTombstoneRow { name, bucket, key, path, below, seen } = row;
+    let rows::RangeTombstoneRow { name, bucket, key, path, below, seen, generations } = row;
     let key_ref = rows::KeyRef { shard, bucket: &bucket, key: &key, path: &path };
     RangeTombstone::new(
         name,
         key_ref,
         if below { TombstoneScope::Subtree } else { TombstoneScope::Members },
         seen,
+        generations,
         None,
     )
 }

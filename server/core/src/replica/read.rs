@@ -8,6 +8,7 @@ use crate::name::Member;
 use crate::path::{Field, Path};
 use crate::rows;
 use crate::types::counter::Slots;
+use crate::types::shown::ShownKey;
 use crate::types::{Failure, Refusal, Value, View, choose, map, multi, register, set};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -69,8 +70,7 @@ pub struct ReadResult {
     /// The dots of the writes that a register or multi-value register shows. They identify the
     /// value.
     pub shown: Vec<Dot>,
-    /// Number of milliseconds until the key expires; `None` if it does not expire, or while the
-    /// cluster time is unknown.
+    /// Number of milliseconds until the key expires; `None` if it does not expire.
     pub expires_in_ms: Option<u64>,
     /// The context: the state of the key that the client has now seen.
     pub context: Context,
@@ -82,7 +82,8 @@ pub struct ReadResult {
 /// Returns [`Refusal::TypeConflict`], [`Refusal::WrongType`], [`Refusal::PageRequired`], and errors
 /// of the storage.
 pub fn read(view: View<'_>, request: &ReadRequest) -> Result<ReadResult, Failure> {
-    let head = view.head()?;
+    let (key, head) = ShownKey::open(view)?;
+    let view = key.view();
     let types = view.types(&head)?;
     let slots = if types.contains(&Type::Counter) { Slots::read(view)? } else { Slots::default() };
     let context = Context { seen: Seen::all_of(view.vector), slots: slots.seen() };
@@ -91,7 +92,7 @@ pub fn read(view: View<'_>, request: &ReadRequest) -> Result<ReadResult, Failure
         next: None,
         hidden: Vec::new(),
         shown: Vec::new(),
-        expires_in_ms: view.expires_in_ms(&head),
+        expires_in_ms: view.expires_in_ms(&head, &types),
         context,
     };
     if !request.path.is_root() {

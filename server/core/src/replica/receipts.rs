@@ -10,7 +10,7 @@ use crate::name::{Bucket, Key};
 use crate::path::Path;
 use crate::receipt::{Double, Receipt};
 use crate::rows::{self, CellWriter, KeyRef, RowContent, Tally};
-use crate::storage::StorageError;
+use crate::storage::{Space, StorageError};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
@@ -19,6 +19,8 @@ pub(super) struct Receipts<'a, 'd> {
     pub(super) shard: ShardId,
     pub(super) draft: &'a mut Draft<'d>,
     pub(super) tally: &'a mut Tally,
+    /// True while a repair is installed.
+    pub(super) installs: bool,
 }
 
 impl Receipts<'_, '_> {
@@ -112,10 +114,7 @@ impl Receipts<'_, '_> {
         let rows = self.draft.rows();
         let before = rows::get_double(&rows, key_ref, request)?;
         let double = before.iter().cloned().fold(double, Double::join);
-        let mut slots: Vec<(SlotId, Slot)> = Vec::new();
-        for (id, _) in &double.copies {
-            slots.extend(rows::get_slot(&rows, key_ref, *id)?.map(|slot| (*id, slot)));
-        }
+        let slots = self.slots_of(key_ref, &double)?;
         let excess = excess(&rows::get_slot(&rows, key_ref, SlotId::EXCESS)?);
         let own = double.excess(&slots);
         let own_before = before.as_ref().and_then(|before| before.excess(&slots));
@@ -125,16 +124,30 @@ impl Receipts<'_, '_> {
         Ok(())
     }
 
-    /// Updates the excess of a counter after a reset or a repair. Deletes the increments of which
-    /// all copies are reset.
+    /// Reads the slots of an increment's copies, except for dropped ones. A slot that a repair has
+    /// yet to install counts as one without a reset until then.
+    fn slots_of(&self, key_ref: KeyRef<'_>, double: &Double) -> Result<Vec<(SlotId, Slot)>, StorageError> {
+        let rows = self.draft.rows();
+        let mut slots = Vec::new();
+        for (id, _) in &double.copies {
+            if let Some(slot) = rows::get_slot(&rows, key_ref, *id)? {
+                slots.push((*id, slot));
+            } else if self.installs && rows::is_staged(&rows, self.shard, Space::Cell, &key_ref.slot(*id))? {
+                slots.push((*id, Slot::default()));
+            }
+        }
+        Ok(slots)
+    }
+
+    /// Updates the excess of a counter after a reset, a drop or a repair. Deletes the increments of
+    /// which all copies are reset.
     pub(super) fn recount(&mut self, key_ref: KeyRef<'_>) -> Result<(), StorageError> {
         let rows = self.draft.rows();
         let doubles = rows::doubles(&rows, key_ref)?;
         let before = excess(&rows::get_slot(&rows, key_ref, SlotId::EXCESS)?);
-        let slots = if doubles.is_empty() { Vec::new() } else { rows::slots(&rows, key_ref)? };
         let mut after: i128 = 0;
         for (request, double) in doubles {
-            match double.excess(&slots) {
+            match double.excess(&self.slots_of(key_ref, &double)?) {
                 Some(excess) => after = after.saturating_add(excess),
                 None => self.writer().double(key_ref, request, Some(double), None),
             }

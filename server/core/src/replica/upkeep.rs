@@ -272,7 +272,7 @@ impl Replica {
         draft.atomically(|draft| {
             let rows = draft.rows();
             if !kept
-                && rows::head_row(&rows, key)? == HeadRow::Placeholder
+                && rows::head_row(&rows, draft.origins, key)? == HeadRow::Placeholder
                 && !has_content_left(rows, key, tombstone)?
             {
                 CellWriter { batch: draft.batch, origins: draft.origins, tally: &mut tally }

@@ -2,22 +2,26 @@
 //! delta. Nothing is changed here.
 
 use super::Replica;
-use crate::cell::{SlotSeen, Type};
+use crate::cell::{Sibling, SlotSeen, Type};
 use crate::context::Context;
 use crate::delta::{self, Change, Delta, Effect};
-use crate::expiry::{ClusterTime, Lifetime, Ttl};
+use crate::expiry::{ClusterTime, Generation, Lifetime, Ttl};
 use crate::hlc::Clock;
 use crate::id::OriginId;
 use crate::idempotency::{KeyedRequest, ReceiptChange};
-use crate::path::Path;
+use crate::path::{Path, ROOT};
 use crate::planted::{Bug, Planted};
 use crate::range_tombstones::RANGE_TOMBSTONES_MAX;
 use crate::rows::{self, Parts};
 use crate::storage::StorageError;
 use crate::types::counter::{CounterOp, Slots};
+use crate::types::expiry::Life;
+use crate::types::hidden::SlotEnd;
 use crate::types::map::ResetLimit;
+use crate::types::shown::ShownKey;
 use crate::types::{
-    Failure, Refusal, Stamp, Target, View, choose, expiry, extremum, map, present, removed_heads, set, update,
+    Failure, Refusal, Stamp, Target, View, choose, expiry, extremum, map, present, removed_heads,
+    removes_dot, set, update,
 };
 use alloc::vec::Vec;
 
@@ -67,6 +71,8 @@ pub struct Author<'a> {
     pub clock: &'a mut Clock,
     /// The wall time in milliseconds since 1970.
     pub wall_ms: u64,
+    /// True after the version switch.
+    pub is_switched: bool,
 }
 
 /// The result of preparing a write.
@@ -92,7 +98,8 @@ pub type DefaultTtl = Result<Option<Ttl>, Refusal>;
 
 /// Turns a write into a delta. `policy` is called if the write creates a key and names no type.
 ///
-/// Returns `None` if the key has expired. It must be deleted first.
+/// Returns `None` if deltas of their own must first delete what the key hides: before the version
+/// switch, and for a PUT or DELETE of a map with very many counters.
 ///
 /// # Errors
 /// Returns a [`Refusal`], and errors of the storage.
@@ -115,25 +122,37 @@ pub fn prepare(
     if let Some(named) = named.filter(|named| !write.fits(*named)) {
         return Err(Refusal::TypeMisfit { named }.into());
     }
-    if replica.range_tombstones().len() >= RANGE_TOMBSTONES_MAX && write.removes_ranges() {
+    let is_purging = replica.range_tombstones().len() >= RANGE_TOMBSTONES_MAX;
+    if is_purging && write.removes_ranges() {
         return Err(Refusal::Purging.into());
     }
-    let key = Existing::open(view, *named, context.as_ref(), *overwrites)?;
-    if key.target.head.is_expired(view.now) {
+    let Author { is_switched, .. } = author;
+    let planted = replica.config.planted;
+    let (shown, head) = ShownKey::open(view)?;
+    let deletes_first = !is_switched || planted.has(Bug::WriteDeletesExpired);
+    if shown.is_expired() && deletes_first && *write != Write::Touch {
         return Ok(None);
     }
+    let target = Target { view: shown.view(), head, context: context.as_ref(), overwrites: *overwrites };
+    let types = target.view.types(&target.head)?;
+    let key = Existing { shown: &shown, target, types, named: *named, is_switched, planted };
     let key_type = key.type_for(write, policy)?;
-    let stamp = Stamp { dot: replica.next_dot(), hlc: author.clock.stamp(author.wall_ms) };
+    let life = key.life(request, default_ttl)?;
+    let generation = is_switched.then_some(life.generation);
+    let stamp = Stamp { dot: replica.next_dot(), hlc: author.clock.stamp(author.wall_ms), generation };
     let mut slots = key.slots(key_type, write)?;
     let (mut effects, written) = key.effects(write, key_type, &mut slots, stamp)?;
     let slots = slots.seen();
-    let now = view.now.unwrap_or(ClusterTime(author.wall_ms));
-    let expiry = key_type.map_or(Ok(None), |_| key.expiry_after(request, now, default_ttl))?;
-    if let Some(key_type) = key_type.filter(|_| key.sets_expiry(request, &effects, replica.config.planted)) {
-        expiry::set(&mut effects, &key.target.head, key_type, expiry)?;
-        if *write == Write::Touch && replica.config.planted.has(Bug::TouchWithNewStamp) {
-            expiry::restamp(&mut effects, stamp.hlc);
+    let expiry = key_type.and(life.expiry);
+    if let Some(key_type) = key_type.filter(|_| key.sets_expiry(request, &effects)) {
+        key.put_expiry(&mut effects, write, key_type, life, stamp)?;
+    }
+    if !shown.hidden.is_empty() {
+        let Some(removals) = key.hidden_removals(write, !effects.is_empty())? else { return Ok(None) };
+        if is_purging && removals.iter().any(|(_, effect)| effect.removes_range()) {
+            return Err(Refusal::Purging.into());
         }
+        delta::merge(&mut effects, removals);
     }
     // A request with a key leaves a receipt also if it changes nothing. Otherwise it could change
     // something when it comes again.
@@ -146,7 +165,8 @@ pub fn prepare(
     let changes = if effects.is_empty() {
         Vec::new()
     } else {
-        alloc::vec![Change { bucket: view.key_ref.bucket.clone(), key: view.key_ref.key.clone(), effects }]
+        let change = Change::new(view.key_ref.bucket.clone(), view.key_ref.key.clone(), effects);
+        alloc::vec![change.in_generation(life.generation)]
     };
     let deps = replica.vector().without(author.origin);
     let receipts = request.keyed.map(ReceiptChange::Add);
@@ -161,7 +181,8 @@ pub fn prepare(
 /// # Errors
 /// Returns errors of the storage.
 pub fn repeated(view: View<'_>, request: &WriteRequest) -> Result<PreparedWrite, Failure> {
-    let head = view.head()?;
+    let (key, head) = ShownKey::open(view)?;
+    let view = key.view();
     let found = head.heads().map(|(_, head)| head.key_type()).find(|is| request.write.fits(*is));
     let key_type = found.or(request.write.default_type());
     let slots = if key_type == Some(Type::Counter) { Slots::read(view)? } else { Slots::default() };
@@ -172,28 +193,21 @@ pub fn repeated(view: View<'_>, request: &WriteRequest) -> Result<PreparedWrite,
         (Write::Delete, _) | (_, None) => Written::Done,
         (_, Some(key_type)) => present(&head, key_type, &slots),
     };
-    Ok(PreparedWrite { delta: None, written, slots: slots.seen(), expiry: head.expiry() })
+    Ok(PreparedWrite { delta: None, written, slots: slots.seen(), expiry: found.and(head.expiry()) })
 }
 
 /// The present state of the key that is written.
-pub(super) struct Existing<'a> {
+struct Existing<'a> {
+    shown: &'a ShownKey<'a>,
+    /// The part of the key that is not hidden.
     target: Target<'a>,
     types: Vec<Type>,
     named: Option<Type>,
+    is_switched: bool,
+    planted: Planted,
 }
 
-impl<'a> Existing<'a> {
-    /// Reads the state of a key, also of an expired one.
-    pub(super) fn open(
-        view: View<'a>,
-        named: Option<Type>,
-        context: Option<&'a Context>,
-        overwrites: bool,
-    ) -> Result<Self, Failure> {
-        let target = Target { view, head: view.stored_head()?, context, overwrites };
-        Ok(Existing { types: view.types(&target.head)?, target, named })
-    }
-
+impl Existing<'_> {
     /// Reads the slots of a counter, also of one that a write creates.
     fn slots(&self, key_type: Option<Type>, write: &Write) -> Result<Slots, StorageError> {
         let counts = key_type == Some(Type::Counter) || self.types.contains(&Type::Counter);
@@ -206,32 +220,84 @@ impl<'a> Existing<'a> {
 
     /// True if a write with these effects sets the expiry time: if it changes something, or names a
     /// time for a key that exists.
-    fn sets_expiry(&self, request: &WriteRequest, effects: &[(Path, Effect)], planted: Planted) -> bool {
+    fn sets_expiry(&self, request: &WriteRequest, effects: &[(Path, Effect)]) -> bool {
         let is_new = self.types.is_empty();
         match request.lifetime {
             Lifetime::Usual | Lifetime::Keep(_) => {
-                !effects.is_empty() && (is_new || !planted.has(Bug::ExpiryNotRenewed))
+                !effects.is_empty() && (is_new || !self.planted.has(Bug::ExpiryNotRenewed))
             }
             Lifetime::Ttl(_) | Lifetime::Unlimited => !effects.is_empty() || !is_new,
         }
     }
 
-    /// Returns the time at which the key expires after a write.
-    fn expiry_after(
-        &self,
-        request: &WriteRequest,
-        now: ClusterTime,
-        default_ttl: DefaultTtl,
-    ) -> Result<Option<ClusterTime>, Refusal> {
-        let begins_anew = self.types.is_empty() || matches!(request.write, Write::Put { .. });
-        Ok(match request.lifetime {
+    /// Returns the life in which a write takes part.
+    fn life(&self, request: &WriteRequest, default_ttl: DefaultTtl) -> Result<Life, Refusal> {
+        let Target { head, view: View { now, .. }, .. } = &self.target;
+        // Content that has outlived its head has no time that a write could keep.
+        let begins = self.types.is_empty() || self.is_switched && head.is_empty();
+        let replaces = matches!(request.write, Write::Put { .. } | Write::Delete);
+        let expiry = match request.lifetime {
             Lifetime::Ttl(ttl) => Some(now.after(ttl)),
             Lifetime::Unlimited => None,
-            Lifetime::Usual if begins_anew => default_ttl?.map(|ttl| now.after(ttl)),
-            Lifetime::Keep(Some(ttl)) if self.types.is_empty() => Some(now.after(ttl)),
-            Lifetime::Keep(None) if self.types.is_empty() => default_ttl?.map(|ttl| now.after(ttl)),
-            Lifetime::Usual | Lifetime::Keep(_) => self.target.head.expiry(),
-        })
+            Lifetime::Keep(Some(ttl)) if begins => Some(now.after(ttl)),
+            Lifetime::Keep(None) if begins => default_ttl?.map(|ttl| now.after(ttl)),
+            Lifetime::Usual if begins || replaces => default_ttl?.map(|ttl| now.after(ttl)),
+            Lifetime::Usual | Lifetime::Keep(_) => head.expiry(),
+        };
+        let sets_time =
+            begins || replaces || matches!(request.lifetime, Lifetime::Ttl(_) | Lifetime::Unlimited);
+        let live = head.live_generations(*now).filter(|_| !begins);
+        let present = if sets_time { live.min() } else { live.max() };
+        Ok(Life { generation: present.unwrap_or_else(|| self.next_generation()), sets_time, expiry })
+    }
+
+    /// Returns the generation that a write begins.
+    fn next_generation(&self) -> Generation {
+        let Target { head, view, .. } = &self.target;
+        let hidden = &self.shown.hidden;
+        match hidden.payloads().last() {
+            _ if !self.is_switched => Generation::FIRST,
+            Some(expired) if self.planted.has(Bug::GenerationReused) => expired.generation,
+            _ => head.next_generation(view.now).max(hidden.next_generation(view.now)),
+        }
+    }
+
+    /// Adds the expiry time to the effects of a write.
+    fn put_expiry(
+        &self,
+        effects: &mut Vec<(Path, Effect)>,
+        write: &Write,
+        key_type: Type,
+        life: Life,
+        stamp: Stamp,
+    ) -> Result<(), Refusal> {
+        let has_bug = |bug| *write == Write::Touch && self.planted.has(bug);
+        if self.is_switched && !has_bug(Bug::ExpireKeepsValue) && !has_bug(Bug::TouchWithNewStamp) {
+            life.put(effects, &self.target.head, key_type);
+            return Ok(());
+        }
+        expiry::put_with_value(effects, &self.target.head, key_type, life.expiry)?;
+        if has_bug(Bug::TouchWithNewStamp) {
+            expiry::restamp(effects, stamp.hlc);
+        }
+        Ok(())
+    }
+
+    /// Returns what a write removes from the hidden rows; `None` if that does not fit into its
+    /// delta. `changes` is true if the write changes what the key shows.
+    fn hidden_removals(&self, write: &Write, changes: bool) -> Result<Option<Vec<(Path, Effect)>>, Failure> {
+        if matches!(write, Write::Put { .. } | Write::Delete) {
+            let deletion = self.shown.delete_from(Generation::FIRST, SlotEnd::Reset)?;
+            return Ok(deletion.is_complete.then_some(deletion.effects));
+        }
+        let mut effects = self.shown.reach(&ROOT, write, self.target.context, &mut ResetLimit::default())?;
+        if changes
+            && self.types.is_empty()
+            && let Some(first) = self.shown.first_surplus()
+        {
+            effects.append(&mut self.shown.delete_from(first, SlotEnd::Drop)?.effects);
+        }
+        Ok(Some(effects))
     }
 
     /// Returns the type of the key that is written or created, or `None` for a DELETE. Refuses a
@@ -271,9 +337,20 @@ impl<'a> Existing<'a> {
         }
     }
 
-    /// Returns the effects that delete everything that the replica has of the key.
-    pub(super) fn delete_all(&self) -> Result<Vec<(Path, Effect)>, Failure> {
-        self.delete(&mut self.slots(None, &Write::Delete)?)
+    /// Returns the effect of a DELETE on the head. `takes` selects the types.
+    fn delete_head(&self, takes: impl Fn(Type) -> bool) -> Option<Effect> {
+        let Target { view, head, context, .. } = &self.target;
+        let mut kills = removed_heads(head, *context, takes);
+        let left =
+            || head.siblings().iter().filter(|(dot, sibling)| sibling.head.is_some() && !kills.contains(dot));
+        // A value that is left may have lived on the time of one that goes.
+        let needs_time = self.is_switched && left().any(|(_, sibling)| !sibling.is_live(view.now));
+        let put =
+            needs_time.then(|| Sibling { head: None, expiry: head.expiry(), generation: Generation::FIRST });
+        if left().next().is_none() {
+            kills = head.dots().filter(|dot| removes_dot(*context, *dot)).collect();
+        }
+        (!kills.is_empty()).then_some(Effect::Head { kills, put })
     }
 
     /// Returns the effects that delete the key, or the part of it that the context has seen. If a
@@ -282,13 +359,12 @@ impl<'a> Existing<'a> {
         if self.named.is_some() {
             choose(&self.types, self.named)?;
         }
-        let Target { view, head, context, .. } = &self.target;
+        let Target { head, context, .. } = &self.target;
+        // The hidden rows go too, so no scan has to skip them.
+        let view = &self.shown.stored;
         let takes = |key_type: Type| self.named.is_none_or(|named| named == key_type);
         let mut effects = Vec::new();
-        let kills = removed_heads(head, *context, takes);
-        if !kills.is_empty() {
-            effects.push((Path::default(), Effect::Head { kills, put: None }));
-        }
+        effects.extend(self.delete_head(takes).map(|effect| (Path::default(), effect)));
         // Without a head and without a placeholder, the key has no content.
         let parts = if head.is_empty() && self.types.is_empty() {
             Parts::default()

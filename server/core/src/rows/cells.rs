@@ -7,24 +7,24 @@ use super::keys::{self, KeyRef};
 use super::origins::Origins;
 use super::sealed::{corrupt, open_row, put_row, seal};
 use super::tally::Tally;
-use crate::cell::{Cell, Sibling, Slot, SlotId};
+use crate::cell::{Cell, Payload, Sibling, Slot, SlotId};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::context::Seen;
 use crate::delta::Effect;
-use crate::expiry::ClusterTime;
+use crate::expiry::{ClusterTime, Generation};
 use crate::id::{Dot, OriginId, ShardId};
 use crate::name::Member;
 use crate::receipt::{Double, Receipt};
 use crate::storage::{Batch, Read, Space, StorageError, Visit};
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
-use core::ops::ControlFlow;
+use core::ops::{ControlFlow, Range};
 
 /// The version of the cell encoding. It is in the high bits of the first byte, so that rows can be
 /// migrated one by one.
 const CELL_VERSION: u8 = 1;
 
-impl<P: Encode> Cell<P> {
+impl<P: Payload> Cell<P> {
     fn encode_row(&self, origins: &Origins) -> Vec<u8> {
         let mut out = Vec::new();
         let count = self.siblings().len();
@@ -32,35 +32,32 @@ impl<P: Encode> Cell<P> {
         if count >= 15 {
             codec::put_varint(&mut out, count as u64);
         }
-        for (dot, payload) in self.siblings() {
-            origins.put_dot(&mut out, *dot);
-            payload.encode(&mut out);
-        }
+        P::encode_all(self, &mut out, |out, dot| origins.put_dot(out, dot));
         out
     }
 
     fn decode_row(origins: &Origins, input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let first = input.u8()?;
-        if first >> 4 != CELL_VERSION {
-            return Err(DecodeError::Tag { what: "cell version", tag: first >> 4 });
-        }
-        let count = match first & 15 {
-            15 => match input.count(2)? {
-                0..15 => return Err(DecodeError::Number),
-                count => count,
-            },
-            count => usize::from(count),
-        };
-        let mut siblings = Vec::new();
-        for _ in 0..count {
-            siblings.push((origins.dot(input)?, P::decode(input)?));
-        }
-        Cell::decoded(siblings)
+        P::decode_all(decode_count(input)?, input, |input| origins.dot(input))
+    }
+}
+
+/// Decodes the version of a cell in a row, and returns the number of its siblings.
+fn decode_count(input: &mut Reader<'_>) -> Result<usize, DecodeError> {
+    let first = input.u8()?;
+    if first >> 4 != CELL_VERSION {
+        return Err(DecodeError::Tag { what: "cell version", tag: first >> 4 });
+    }
+    match first & 15 {
+        15 => match input.count(2)? {
+            0..15 => Err(DecodeError::Number),
+            count => Ok(count),
+        },
+        count => Ok(usize::from(count)),
     }
 }
 
 /// Decodes the cell in a row.
-pub(super) fn open_cell<P: Encode>(
+pub(super) fn open_cell<P: Payload>(
     origins: &Origins,
     space: Space,
     row: &[u8],
@@ -69,7 +66,7 @@ pub(super) fn open_cell<P: Encode>(
     open_row(space, row, value, |input| Cell::decode_row(origins, input))
 }
 
-pub(super) fn get_cell<P: Encode>(
+pub(super) fn get_cell<P: Payload>(
     disk: &dyn Read,
     origins: &Origins,
     space: Space,
@@ -81,7 +78,7 @@ pub(super) fn get_cell<P: Encode>(
     }
 }
 
-fn put_cell<P: Encode>(batch: &mut Batch, origins: &Origins, space: Space, row: Vec<u8>, cell: &Cell<P>) {
+fn put_cell<P: Payload>(batch: &mut Batch, origins: &Origins, space: Space, row: Vec<u8>, cell: &Cell<P>) {
     if cell.is_empty() {
         batch.delete(space, row);
     } else {
@@ -98,13 +95,13 @@ pub(crate) struct CellWriter<'a> {
 
 impl CellWriter<'_> {
     /// Writes a cell. `before` is the canonical form of the old cell, or `None` if that was empty.
-    fn cell<P: Encode>(&mut self, space: Space, row: Vec<u8>, before: Option<Vec<u8>>, cell: &Cell<P>) {
+    fn cell<P: Payload>(&mut self, space: Space, row: Vec<u8>, before: Option<Vec<u8>>, cell: &Cell<P>) {
         self.tally.row(space, &row, before, canonical_form(cell));
         put_cell(self.batch, self.origins, space, row, cell);
     }
 
     /// Writes a head. `before` is the canonical form of the old one, and `expiry_before`
-    /// its expiry time.
+    /// the time from which it hid something.
     pub(crate) fn head(
         &mut self,
         key_ref: KeyRef<'_>,
@@ -119,7 +116,7 @@ impl CellWriter<'_> {
 
     /// Adds a key to the index of expiry times, unless the index has a row that is due as early.
     fn index_expiry(&mut self, row: &[u8], before: Option<ClusterTime>, cell: &Cell<Sibling>) {
-        if let Some(expiry) = cell.expiry()
+        if let Some(expiry) = cell.hides_from()
             && before.is_none_or(|before| before > expiry)
         {
             put_expiry(self.batch, row, expiry);
@@ -143,15 +140,13 @@ impl CellWriter<'_> {
         key_ref: KeyRef<'_>,
         member: &Member,
         before: Option<Vec<u8>>,
-        cell: &Cell<()>,
+        cell: &Cell<Generation>,
     ) {
         self.cell(Space::Cell, key_ref.member(member), before, cell);
     }
 
-    pub(crate) fn slot(&mut self, key_ref: KeyRef<'_>, id: SlotId, before: Option<Slot>, slot: Slot) {
-        let row = key_ref.slot(id);
-        self.tally.row(Space::Cell, &row, before.map(|slot| slot.to_bytes()), Some(slot.to_bytes()));
-        put_row(self.batch, Space::Cell, row, slot.to_bytes());
+    pub(crate) fn slot(&mut self, key_ref: KeyRef<'_>, id: SlotId, before: Option<Slot>, slot: Option<Slot>) {
+        self.content(Space::Cell, key_ref.slot(id), &RowContent::Slot(before), &RowContent::Slot(slot));
     }
 
     /// Replaces the content of a row.
@@ -159,13 +154,16 @@ impl CellWriter<'_> {
         match content {
             RowContent::Head(cell) => {
                 let expiry_before =
-                    if let RowContent::Head(before) = before { before.expiry() } else { None };
+                    if let RowContent::Head(before) = before { before.hides_from() } else { None };
                 self.index_expiry(&row, expiry_before, cell);
                 self.cell(space, row, before.canonical(), cell);
             }
             RowContent::Member(cell) => self.cell(space, row, before.canonical(), cell),
             RowContent::Receipts(cell) => self.cell(space, row, before.canonical(), cell),
             RowContent::Slot(_) | RowContent::Double(_) => {
+                if let (RowContent::Slot(before), RowContent::Slot(slot)) = (before, content) {
+                    self.index_slot(&row, *before, *slot);
+                }
                 let canonical = content.canonical();
                 self.tally.row(space, &row, before.canonical(), canonical.clone());
                 match canonical {
@@ -178,7 +176,7 @@ impl CellWriter<'_> {
 }
 
 /// Returns the canonical form of a cell, or `None` if the cell is empty.
-pub(crate) fn canonical_form<P: Encode>(cell: &Cell<P>) -> Option<Vec<u8>> {
+pub(crate) fn canonical_form<P: Payload>(cell: &Cell<P>) -> Option<Vec<u8>> {
     (!cell.is_empty()).then(|| {
         let mut out = Vec::with_capacity(CANONICAL_BYTES_USUAL);
         cell.encode(&mut out);
@@ -194,7 +192,7 @@ const CANONICAL_BYTES_USUAL: usize = 256;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RowContent {
     Head(Cell<Sibling>),
-    Member(Cell<()>),
+    Member(Cell<Generation>),
     Slot(Option<Slot>),
     Receipts(Cell<Receipt>),
     Double(Option<Double>),
@@ -250,7 +248,7 @@ impl RowContent {
             RowContent::Receipts(cell) => cell.dots().all(|dot| vector.covers(dot)),
             RowContent::Slot(None) | RowContent::Double(None) => true,
             RowContent::Double(Some(double)) => double.dots().all(|dot| vector.covers(dot)),
-            RowContent::Slot(Some(Slot { base, last })) => keys::slot_of(row).is_some_and(|id| {
+            RowContent::Slot(Some(Slot { base, last, .. })) => keys::slot_of(row).is_some_and(|id| {
                 if id == SlotId::EXCESS {
                     return true;
                 }
@@ -260,12 +258,34 @@ impl RowContent {
         }
     }
 
-    /// Removes the dots that `seen` covers. Slots are kept, because a version vector cannot tell
-    /// what is left of them.
-    pub(crate) fn remove_seen(&mut self, seen: &Seen) {
+    /// True if nodes write such content only after the version switch.
+    pub(crate) fn needs_switch(&self) -> bool {
         match self {
-            RowContent::Head(cell) => cell.retain(|dot| !seen.covers(dot)),
-            RowContent::Member(cell) => cell.retain(|dot| !seen.covers(dot)),
+            RowContent::Head(cell) => cell.payloads().any(Sibling::needs_switch),
+            RowContent::Member(cell) => cell.payloads().any(|generation| *generation != Generation::FIRST),
+            RowContent::Slot(slot) => slot.is_some_and(|slot| slot.generation != Generation::FIRST),
+            RowContent::Receipts(_) | RowContent::Double(_) => false,
+        }
+    }
+
+    /// Removes the dots of these generations that `seen` covers. Slots are kept, because a version
+    /// vector cannot tell what is left of them.
+    pub(crate) fn remove_seen(&mut self, seen: &Seen, generations: &Range<Generation>) {
+        self.remove_dots(|dot, generation| generations.contains(&generation) && seen.covers(dot));
+    }
+
+    /// Removes everything below a generation.
+    pub(crate) fn hide_below(&mut self, floor: Generation) {
+        match self {
+            RowContent::Slot(slot) => *slot = slot.filter(|slot| slot.generation >= floor),
+            content => content.remove_dots(|_, generation| generation < floor),
+        }
+    }
+
+    fn remove_dots(&mut self, takes: impl Fn(Dot, Generation) -> bool) {
+        match self {
+            RowContent::Head(cell) => _ = cell.take(|dot, sibling| takes(dot, sibling.generation)),
+            RowContent::Member(cell) => _ = cell.take(|dot, generation| takes(dot, *generation)),
             RowContent::Slot(_) | RowContent::Receipts(_) | RowContent::Double(_) => {}
         }
     }
@@ -326,16 +346,25 @@ pub(crate) fn get_head(
     get_cell(disk, origins, space, &row)
 }
 
-/// Checks whether the row of a key's head exists and holds a head. The head is not decoded.
-pub(crate) fn head_row(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<HeadRow, StorageError> {
+/// Checks whether the row of a key's head exists and holds a head. No value is decoded.
+pub(crate) fn head_row(
+    disk: &dyn Read,
+    origins: &Origins,
+    key_ref: KeyRef<'_>,
+) -> Result<HeadRow, StorageError> {
     let (space, row) = key_ref.head();
     let Some(value) = disk.get(space, &row)? else { return Ok(HeadRow::None) };
-    let is_placeholder = open_row(space, &row, &value, |input| {
-        let count = input.u8()? & 15;
-        input.take(input.left())?;
-        Ok(count == 0)
-    });
-    Ok(if is_placeholder? { HeadRow::Placeholder } else { HeadRow::Head })
+    open_row(space, &row, &value, |input| {
+        let count = decode_count(input)?;
+        for _ in 0..count {
+            origins.dot(input)?;
+            if let (Some(_), _) = Sibling::decode_type(input)? {
+                input.take(input.left())?;
+                return Ok(HeadRow::Head);
+            }
+        }
+        Ok(if count == 0 { HeadRow::Placeholder } else { HeadRow::Times })
+    })
 }
 
 /// The state of the row of a key's head.
@@ -345,6 +374,8 @@ pub(crate) enum HeadRow {
     None,
     /// The row is the placeholder of a key that has content but no head.
     Placeholder,
+    /// The row has expiry times, and no type.
+    Times,
     /// The row has a head.
     Head,
 }
@@ -355,7 +386,7 @@ pub(crate) fn get_member(
     origins: &Origins,
     key_ref: KeyRef<'_>,
     member: &Member,
-) -> Result<Cell<()>, StorageError> {
+) -> Result<Cell<Generation>, StorageError> {
     get_cell(disk, origins, Space::Cell, &key_ref.member(member))
 }
 
@@ -431,7 +462,7 @@ pub(crate) fn scan_members(
     disk: &dyn Read,
     origins: &Origins,
     key_ref: KeyRef<'_>,
-    visit: &mut dyn FnMut(Member, Cell<()>) -> ControlFlow<()>,
+    visit: &mut dyn FnMut(Member, Cell<Generation>) -> ControlFlow<()>,
 ) -> Result<(), StorageError> {
     scan_members_from(disk, origins, key_ref, "", "", visit)
 }
@@ -443,7 +474,7 @@ pub(crate) fn scan_members_from(
     key_ref: KeyRef<'_>,
     start: &str,
     from: &str,
-    visit: &mut dyn FnMut(Member, Cell<()>) -> ControlFlow<()>,
+    visit: &mut dyn FnMut(Member, Cell<Generation>) -> ControlFlow<()>,
 ) -> Result<(), StorageError> {
     let members = key_ref.members();
     let prefix = [&members[..], start.as_bytes()].concat();

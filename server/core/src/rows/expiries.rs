@@ -1,7 +1,8 @@
 //! The index of expiry times: a row for each key that expires, ascending by time.
 //!
-//! The row is due when the key expires, or earlier. Then the head tells the present expiry time, so
-//! prolonging it writes no row. The key of the row says everything, so its value is not read.
+//! The row is due when the key begins to hide something, or earlier. Then the head tells the
+//! present time, so prolonging a key writes no row. The key of the row says everything, so its
+//! value is not read.
 
 use super::keys::{self, META_EXPIRY};
 use super::sealed::{corrupt, put_row};

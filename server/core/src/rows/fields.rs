@@ -6,6 +6,7 @@ use super::origins::Origins;
 use super::sealed::{corrupt, open_row};
 use crate::cell::{Cell, Sibling, Slot, SlotId};
 use crate::codec::Encode;
+use crate::expiry::Generation;
 use crate::name::Member;
 use crate::path::{Field, Path};
 use crate::storage::{Read, Space, StorageError};
@@ -19,7 +20,7 @@ pub(crate) enum FieldRow {
     /// A slot, spent or not.
     Slot(SlotId, Slot),
     /// A member.
-    Member(Member, Cell<()>),
+    Member(Member, Cell<Generation>),
 }
 
 /// Callback that gets the path of a field and one of its rows.

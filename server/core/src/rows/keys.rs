@@ -36,6 +36,8 @@ pub(super) const META_EXPIRY: u8 = 9;
 pub(super) const META_FLOOR: u8 = 10;
 pub(super) const META_ANCHOR: u8 = 11;
 pub(super) const META_ANCHORED: u8 = 12;
+pub(super) const META_LEFTOVER: u8 = 13;
+pub(super) const META_INDEXED: u8 = 14;
 pub(super) const META_VERSION: u8 = 16;
 
 /// The byte after the shard in the rows of [`Space::Stage`](crate::storage::Space::Stage): their
@@ -134,7 +136,7 @@ impl<'a> KeyRef<'a> {
     }
 
     /// Returns the row of a slot.
-    pub(super) fn slot(self, id: SlotId) -> Vec<u8> {
+    pub(crate) fn slot(self, id: SlotId) -> Vec<u8> {
         let mut row = self.slots();
         row.extend_from_slice(&id.origin.0.to_be_bytes());
         row.extend_from_slice(&id.birth.to_be_bytes());
@@ -381,7 +383,7 @@ pub(super) fn is_slot(row: &[u8]) -> bool {
 }
 
 /// Returns the slot that a slot's row belongs to. It is at the end of the key.
-pub(super) fn slot_of(row: &[u8]) -> Option<SlotId> {
+pub(crate) fn slot_of(row: &[u8]) -> Option<SlotId> {
     let (_, id) = row.split_last_chunk::<16>()?;
     let (origin, birth) = id.split_first_chunk()?;
     let birth = u64::from_be_bytes(birth.try_into().ok()?);

@@ -25,6 +25,8 @@
 //! Meta   0A                                                 age from which idempotency keys are refused
 //! Meta   0B shard(2) origin(8)                              anchor, with the version vector of its author
 //! Meta   0C shard(2)                                        origin(8) of the anchor in use
+//! Meta   0D shard(2) space(1) row                           nothing: the row may be a leftover
+//! Meta   0E shard(2)                                        nothing: old spent slots are indexed
 //! Meta   10                                                 version of the node, with the switch
 //! Stage  shard(2) 01 space(1) row                           fetched row, in canonical form
 //! Stage  shard(2) 02 origin(8) seq(8)                       delta retained during a rebuild
@@ -58,6 +60,7 @@ mod coordinator;
 mod expiries;
 mod fields;
 mod keys;
+mod leftovers;
 mod log;
 mod range_tombstones;
 mod origins;
@@ -75,7 +78,8 @@ pub(crate) use origins::scan_origins_unchecked;
 
 pub(crate) use coordinator::{get_coordinator, put_coordinator};
 pub(crate) use expiries::{first_expiry, replace_expiry, scan_expiries};
-pub(crate) use keys::{counter_of, double_of, heads, location, owner, receipt_key, shard_of};
+pub(crate) use keys::{counter_of, double_of, heads, location, owner, receipt_key, shard_of, slot_of};
+pub(crate) use leftovers::{Leftover, first_leftovers, index_old_slots, is_indexed};
 pub(crate) use range_tombstones::{
     RangeTombstoneRow, delete_range_tombstone, put_range_tombstone, range_tombstones,
 };

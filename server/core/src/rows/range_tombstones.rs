@@ -4,12 +4,13 @@ use super::keys::{self, KeyRef};
 use super::sealed::{corrupt, open_row, put_row};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::context::Seen;
+use crate::expiry::Generation;
 use crate::id::{Dot, ShardId};
 use crate::name::{Bucket, Key};
 use crate::path::Path;
 use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::vec::Vec;
-use core::ops::ControlFlow;
+use core::ops::{ControlFlow, Range};
 
 /// A range tombstone as it is stored.
 #[derive(Clone, Debug)]
@@ -21,6 +22,7 @@ pub(crate) struct RangeTombstoneRow {
     /// True if it hides the field and everything below, false if it hides the members of a set.
     pub(crate) below: bool,
     pub(crate) seen: Seen,
+    pub(crate) generations: Range<Generation>,
 }
 
 pub(crate) fn put_range_tombstone(
@@ -29,6 +31,7 @@ pub(crate) fn put_range_tombstone(
     name: (Dot, u32),
     below: bool,
     seen: &Seen,
+    generations: &Range<Generation>,
 ) {
     let mut body = Vec::new();
     codec::put_bytes(&mut body, key_ref.bucket.as_str().as_bytes());
@@ -36,6 +39,9 @@ pub(crate) fn put_range_tombstone(
     key_ref.path.encode(&mut body);
     body.push(u8::from(below));
     seen.encode(&mut body);
+    if *generations != Generation::ALL {
+        Generation::encode_range(generations, &mut body);
+    }
     put_row(batch, Space::Meta, keys::tombstone_row(key_ref.shard, name.0, name.1), body);
 }
 
@@ -72,5 +78,7 @@ fn decode(name: (Dot, u32), input: &mut Reader<'_>) -> Result<RangeTombstoneRow,
         1 => true,
         tag => return Err(DecodeError::Tag { what: "tombstone", tag }),
     };
-    Ok(RangeTombstoneRow { name, bucket, key, path, below, seen: Seen::decode(input)? })
+    let seen = Seen::decode(input)?;
+    let generations = if input.left() == 0 { Generation::ALL } else { Generation::decode_range(input)? };
+    Ok(RangeTombstoneRow { name, bucket, key, path, below, seen, generations })
 }

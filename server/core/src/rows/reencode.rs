@@ -102,7 +102,7 @@ fn part(key_ref: KeyRef<'_>, row: &[u8]) -> Result<Vec<u8>, StorageError> {
     match *kind {
         keys::SLOT_KIND | keys::FIELD_SLOT_KIND => {
             let id = slot_id(rest).map_err(|_| bad())?;
-            assert_eq!(keys::slot_of(row), Some(id), "both decoders of a slot's key agree");
+            assert_eq!(slot_of(row), Some(id), "both decoders of a slot's key agree");
             Ok(key_ref.slot(id))
         }
         keys::DOUBLE_KIND | keys::FIELD_DOUBLE_KIND => Ok(key_ref.double(double_of(row).ok_or_else(bad)?)),
@@ -170,7 +170,14 @@ fn meta(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageE
             let shard = shard_at(Space::Meta, row, 1)?;
             for tombstone in range_tombstones(disk, shard)? {
                 let key_ref = KeyRef::key(shard, &tombstone.bucket, &tombstone.key).at(&tombstone.path);
-                put_range_tombstone(batch, key_ref, tombstone.name, tombstone.below, &tombstone.seen);
+                put_range_tombstone(
+                    batch,
+                    key_ref,
+                    tombstone.name,
+                    tombstone.below,
+                    &tombstone.seen,
+                    &tombstone.generations,
+                );
             }
         }
         keys::META_ANCHOR | keys::META_ANCHORED => {
@@ -187,18 +194,25 @@ fn meta(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageE
             disk.get(Space::Meta, &[keys::META_FLOOR])?.ok_or_else(bad)?;
             put_floor(batch, floor_ms);
         }
-        keys::META_EXPIRY => {
-            let shard = shard_at(Space::Meta, row, 1)?;
-            let value = disk.get(Space::Meta, row)?.ok_or_else(bad)?;
-            open_row(Space::Meta, row, &value, |_| Ok(()))?;
-            scan_expiries(disk, shard, &mut |found| {
-                put_expiry(batch, &[&heads(shard, &found.bucket), found.key.as_bytes()].concat(), found.due);
-                ControlFlow::Continue(())
-            })?;
-        }
+        keys::META_EXPIRY | keys::META_LEFTOVER => index(batch, disk, row)?,
         _ => return Err(bad()),
     }
     Ok(())
+}
+
+fn index(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageError> {
+    let shard = shard_at(Space::Meta, row, 1)?;
+    let value = disk.get(Space::Meta, row)?.unwrap_or_default();
+    open_row(Space::Meta, row, &value, |_| Ok(()))?;
+    for Leftover { bucket, key, slot, .. } in first_leftovers(disk, shard, 1)? {
+        let key = KeyRef::key(shard, &bucket, &key);
+        let (space, row) = slot.map_or(key.head(), |(path, id)| (Space::Cell, key.at(&path).slot(id)));
+        leftovers::put_leftover(batch, space, &row);
+    }
+    scan_expiries(disk, shard, &mut |found| {
+        put_expiry(batch, &[&heads(shard, &found.bucket), found.key.as_bytes()].concat(), found.due);
+        ControlFlow::Continue(())
+    })
 }
 
 fn stage(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageError> {

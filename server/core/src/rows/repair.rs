@@ -232,6 +232,8 @@ pub(crate) fn rows_of_shard(
         keys::META_TREE,
         keys::META_RANGE_TOMBSTONE,
         keys::META_EXPIRY,
+        keys::META_LEFTOVER,
+        keys::META_INDEXED,
         keys::META_ANCHORED,
         keys::META_ANCHOR,
     ];

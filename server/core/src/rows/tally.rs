@@ -25,6 +25,8 @@ pub(crate) struct Tally {
     pub(crate) written: Vec<Vec<u8>>,
     /// The earliest time in new rows of the index of expiry times.
     pub(crate) first_expiry: Option<ClusterTime>,
+    /// True if the index of leftovers has got a row.
+    pub(crate) has_leftovers: bool,
 }
 
 impl Tally {
@@ -40,6 +42,7 @@ impl Tally {
             log_bytes: 0,
             written: Vec::new(),
             first_expiry: None,
+            has_leftovers: false,
         }
     }
 

@@ -5,12 +5,15 @@
 //! removes only the increments up to there. A slot stores the total of all increments and the total
 //! at the last reset. Both only grow in sequence, so merging two replicas takes the later one of
 //! each and never adds.
+//!
+//! After the version switch, an origin never continues a spent slot. So a purge can drop the slot
+//! once every holder knows that it is spent.
 
-use super::{Refusal, View, head_if_missing};
+use super::{Refusal, Stamp, View, head_if_missing};
 use crate::cell::{Cell, Head, RunningTotal, Sibling, Slot, SlotId, SlotSeen, TOTAL_MAX};
 use crate::context::Context;
 use crate::delta::Effect;
-use crate::id::{Dot, Seq};
+use crate::id::Dot;
 use crate::receipt::Double;
 use crate::rows;
 use crate::storage::StorageError;
@@ -38,6 +41,10 @@ pub(crate) struct Slots {
 impl Slots {
     /// Reads the slots of a counter.
     pub(crate) fn read(view: View<'_>) -> Result<Slots, StorageError> {
+        if view.hides {
+            // The stored excess includes that of hidden slots.
+            return Slots::read_for_reset(view);
+        }
         Ok(Slots::of_field(rows::slots(view.disk, view.key_ref)?, !view.key_ref.path.is_root()))
     }
 
@@ -49,7 +56,15 @@ impl Slots {
     /// Reads a counter that will be reset, to know its value afterwards.
     pub(crate) fn read_for_reset(view: View<'_>) -> Result<Slots, StorageError> {
         let doubles = rows::doubles(view.disk, view.key_ref)?.into_iter().map(|(_, double)| double);
-        Ok(Slots { doubles: doubles.collect(), ..Slots::read(view)? })
+        let slots = rows::slots(view.disk, view.key_ref)?;
+        let mut slots = Slots { slots, doubles: doubles.collect(), of_field: !view.key_ref.path.is_root() };
+        slots.count_excess();
+        Ok(slots)
+    }
+
+    /// Returns the slots, ascending.
+    pub(crate) fn into_vec(self) -> Vec<(SlotId, Slot)> {
+        self.slots
     }
 
     /// Returns the value of the counter.
@@ -94,43 +109,48 @@ impl Slots {
                 self.slots.binary_search_by_key(&taken.id, |(id, _)| *id).expect("a seen slot exists");
             self.slots[index].1 = reset(self.slots[index].1, taken.last);
         }
+        self.count_excess();
+        (!seen.is_empty()).then_some(Effect::Reset { seen })
+    }
+
+    /// Computes the excess from the doubles, if there are any.
+    fn count_excess(&mut self) {
         if !self.doubles.is_empty() {
             let excess: i128 = self.doubles.iter().filter_map(|double| double.excess(&self.slots)).sum();
             self.slots.retain(|(id, _)| *id != SlotId::EXCESS);
             self.slots.insert(0, (SlotId::EXCESS, Slot::excess(excess)));
         }
-        (!seen.is_empty()).then_some(Effect::Reset { seen })
     }
 
-    /// Adds an increment under `dot`, to the latest slot of its origin.
-    fn increment(&mut self, dot: Dot, amount: i128) -> Result<Effect, Refusal> {
-        let own = self.slots.iter().rposition(|(id, _)| id.origin == dot.origin);
-        let (id, slot) = own.map_or((SlotId { origin: dot.origin, birth: dot.seq }, None), |index| {
-            let (id, slot) = self.slots[index];
-            (id, Some(slot))
+    /// Drops the spent slots of a write's origin. Returns `None` if there are none, and before the
+    /// version switch.
+    fn drop_spent(&mut self, stamp: Stamp) -> Option<Effect> {
+        stamp.generation?;
+        let spent = self.slots.extract_if(.., |(id, slot)| id.origin == stamp.dot.origin && slot.is_spent());
+        let births: Vec<Dot> = spent.map(|(id, _)| id.first_dot()).collect();
+        (!births.is_empty()).then_some(Effect::Drop { births })
+    }
+
+    /// Adds an increment to the latest slot that its origin has in its generation, or to a new one.
+    fn increment(&mut self, stamp: Stamp, amount: i128) -> Result<Effect, Refusal> {
+        let Dot { origin, seq } = stamp.dot;
+        let generation = stamp.generation.unwrap_or_default();
+        let own =
+            self.slots.iter().rposition(|(id, slot)| id.origin == origin && slot.generation == generation);
+        let index = own.unwrap_or_else(|| {
+            let id = SlotId { origin, birth: seq };
+            let index = self.slots.partition_point(|(other, _)| *other < id);
+            self.slots.insert(index, (id, Slot { generation, ..Slot::default() }));
+            index
         });
-        let before = slot.map_or(RunningTotal::default(), |slot| slot.last);
-        let total = before.total.saturating_add(amount);
+        let (id, slot) = &mut self.slots[index];
+        let total = slot.last.total.saturating_add(amount);
         if total.abs() > TOTAL_MAX {
             return Err(Refusal::CounterOverflow);
         }
-        let after = increment(slot, before.seq, amount, RunningTotal { seq: dot.seq, total });
-        match own {
-            Some(index) => self.slots[index].1 = after,
-            None => {
-                let index = self.slots.partition_point(|(other, _)| *other < id);
-                self.slots.insert(index, (id, after));
-            }
-        }
+        let before = core::mem::replace(&mut slot.last, RunningTotal { seq, total });
         Ok(Effect::Increment { birth: id.birth, previous: before.seq, total, amount })
     }
-}
-
-/// Returns a slot after an increment. A new slot starts with the total before the increment.
-pub(crate) fn increment(slot: Option<Slot>, previous: Seq, amount: i128, last: RunningTotal) -> Slot {
-    let before = RunningTotal { seq: previous, total: last.total - amount };
-    let base = slot.map_or(before, |slot| slot.base);
-    Slot { base, last }
 }
 
 /// Returns a slot after a reset up to `seen`.
@@ -145,7 +165,7 @@ pub(crate) fn update(
     slots: &mut Slots,
     context: Option<&Context>,
     ops: &[CounterOp],
-    dot: Dot,
+    stamp: Stamp,
 ) -> Result<(Vec<Effect>, i128), Refusal> {
     let is_reset = |op: &CounterOp| *op == CounterOp::Reset;
     let since_reset = ops.iter().rposition(is_reset).map_or(0, |index| index + 1);
@@ -161,8 +181,9 @@ pub(crate) fn update(
         return Err(Refusal::CounterOverflow);
     }
     let only_removes = ops.iter().all(is_reset);
-    if !only_removes && (amount != 0 || head.is_empty()) {
-        effects.push(slots.increment(dot, amount)?);
+    if !only_removes && (amount != 0 || !head.has_type()) {
+        effects.extend(slots.drop_spent(stamp));
+        effects.push(slots.increment(stamp, amount)?);
     }
     if !effects.is_empty() {
         effects.splice(0..0, head_if_missing(head, Head::Counter));

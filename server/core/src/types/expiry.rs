@@ -1,24 +1,96 @@
 //! The expiry time of a key, as a write leaves it.
 //!
-//! The time is a part of the head's siblings, so a write that changes only the time puts the head
-//! again. A write to a counter, set or map that expires does so too. Otherwise only its content
-//! would survive a concurrent deletion of the expired key, and stay for ever.
+//! - A write that sets a time uses the oldest live generation, so it prolongs all that its node
+//!   shows. It takes the time from the other siblings.
+//! - If it adds nothing, it puts a sibling that is only a time. So a concurrent DELETE wins.
+//! - Any other write uses the newest live generation. If it adds something, it puts the sibling of
+//!   that generation again. Otherwise only its content would survive a concurrent deletion, and
+//!   stay for ever.
+//!
+//! Before the version switch there is one generation, and a new time puts the value again.
 
 use super::{Refusal, extremum, flag, multi, register, removed_heads};
 use crate::cell::{Cell, Head, Register, Sibling, Type};
 use crate::delta::{self, Effect};
-use crate::expiry::ClusterTime;
+use crate::expiry::{ClusterTime, Generation};
 use crate::hlc::Hlc;
+use crate::id::Dot;
+use crate::lives;
 use crate::path::Path;
 use alloc::vec::Vec;
 
-/// Adds an expiry time to the effects of a write to a key of this type. `head` is the key's head
-/// before the write.
+/// The life of a key in which a write takes part.
+#[derive(Clone, Copy)]
+pub(crate) struct Life {
+    pub(crate) generation: Generation,
+    /// True if the write sets the time of the key, as it does when it creates it.
+    pub(crate) sets_time: bool,
+    /// The time at which the key expires after the write.
+    pub(crate) expiry: Option<ClusterTime>,
+}
+
+impl Life {
+    /// Adds the sibling of this life to the effects of a write, if it needs one. `head` has the
+    /// siblings that the key showed before.
+    pub(crate) fn put(self, effects: &mut Vec<(Path, Effect)>, head: &Cell<Sibling>, key_type: Type) {
+        let Life { generation, sets_time, .. } = self;
+        let adds = effects.iter().any(|(_, effect)| effect.adds());
+        let is_own_type =
+            |sibling: &Sibling| sibling.generation == generation && sibling.key_type() == Some(key_type);
+        let (mut kills, mut value) = take_own(effects);
+        // A value that replaces those of other generations lives as long as they would have.
+        let is_renewed =
+            |(dot, sibling): &&(Dot, Sibling)| sibling.generation == generation || kills.contains(dot);
+        let before = lives::latest(head.siblings().iter().filter(is_renewed).map(|(_, sibling)| sibling));
+        let expiry = if sets_time { self.expiry } else { before };
+        if value.is_none() {
+            let has_time = (adds || sets_time) && expiry.or(before).is_some();
+            let lacks_type = adds && !head.payloads().any(is_own_type);
+            if !has_time && !lacks_type {
+                return;
+            }
+            if adds {
+                value = Some(present(head, key_type).expect("only collections add without a head"));
+                kills.extend(head.siblings().iter().filter(|(_, old)| is_own_type(old)).map(|(dot, _)| *dot));
+            }
+        }
+        let mut taken = Vec::new();
+        for (dot, old) in head.siblings().iter().filter(|(_, old)| sets_time || old.generation == generation)
+        {
+            let has_other_time = old.expiry.or(expiry).is_some() && old.expiry != Some(ClusterTime::TAKEN);
+            if old.head.is_none() {
+                kills.push(*dot);
+            } else if has_other_time && !kills.contains(dot) {
+                taken.push(*dot);
+            }
+        }
+        kills.sort_unstable();
+        effects.push((
+            Path::default(),
+            Effect::Head { kills, put: Some(Sibling { head: value, expiry, generation }) },
+        ));
+        effects.extend((!taken.is_empty()).then(|| (Path::default(), Effect::TakeTime { dots: taken })));
+        delta::sort(effects);
+    }
+}
+
+/// Removes the effect on the key's own head from a list. Returns what it kills, and what it puts.
+fn take_own(effects: &mut Vec<(Path, Effect)>) -> (Vec<Dot>, Option<Head>) {
+    let own =
+        effects.iter().position(|(path, effect)| path.is_root() && matches!(effect, Effect::Head { .. }));
+    match own.map(|index| effects.remove(index)) {
+        Some((_, Effect::Head { kills, put })) => (kills, put.and_then(|sibling| sibling.head)),
+        _ => (Vec::new(), None),
+    }
+}
+
+/// Adds an expiry time to the effects of a write before the version switch. `head` is the key's
+/// head before the write.
 ///
 /// # Errors
 /// Returns [`Refusal::SeveralValues`] if only the time changes, and the key is a multi-value
 /// register with several values.
-pub(crate) fn set(
+pub(crate) fn put_with_value(
     effects: &mut Vec<(Path, Effect)>,
     head: &Cell<Sibling>,
     key_type: Type,
@@ -32,7 +104,7 @@ pub(crate) fn set(
         sibling.expiry = expiry;
     } else if expiry.is_some() || head.expiry().is_some() {
         let kills = removed_heads(head, None, |other| other == key_type);
-        let put = Some(Sibling { head: present(head, key_type)?, expiry });
+        let put = Some(Sibling { expiry, ..present(head, key_type)?.into() });
         effects.push((Path::default(), Effect::Head { kills, put }));
         delta::sort(effects);
     }
@@ -66,7 +138,7 @@ fn present(head: &Cell<Sibling>, key_type: Type) -> Result<Head, Refusal> {
 pub(crate) fn restamp(effects: &mut [(Path, Effect)], stamp: Hlc) {
     for (_, effect) in effects {
         if let Effect::Head { put: Some(sibling), .. } = effect
-            && let Head::Register(Register { hlc, .. }) = &mut sibling.head
+            && let Some(Head::Register(Register { hlc, .. })) = &mut sibling.head
         {
             *hlc = stamp;
         }

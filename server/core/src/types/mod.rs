@@ -8,15 +8,17 @@ pub mod counter;
 pub(crate) mod expiry;
 pub mod extremum;
 pub mod flag;
+pub mod hidden;
 pub mod map;
 pub mod multi;
 pub mod register;
 pub mod set;
+pub(crate) mod shown;
 
 use crate::cell::{Blob, Cell, Head, Sibling, Type, VALUE_BYTES_MAX};
 use crate::context::{Context, Seen};
 use crate::delta::Effect;
-use crate::expiry::ClusterTime;
+use crate::expiry::{ClusterTime, Generation};
 use crate::hlc::Hlc;
 use crate::id::Dot;
 use crate::name::{ContentType, Member};
@@ -214,6 +216,8 @@ pub(crate) struct Target<'a> {
 pub(crate) struct Stamp {
     pub(crate) dot: Dot,
     pub(crate) hlc: Hlc,
+    /// The generation of the write; `None` before the version switch.
+    pub(crate) generation: Option<Generation>,
 }
 
 /// Turns a write to a key or field of a type that supports it into effects. Writes to the fields of
@@ -239,7 +243,7 @@ pub(crate) fn update(
             (alloc::vec![put], Written::Put(key_type))
         }
         Write::Counter(ops) => {
-            let (effects, value) = counter::update(head, slots, *context, ops, stamp.dot)?;
+            let (effects, value) = counter::update(head, slots, *context, ops, stamp)?;
             (effects, Written::Counter(value))
         }
         Write::Set(ops) => {
@@ -391,10 +395,12 @@ pub struct View<'a> {
     pub origins: &'a Origins,
     /// The version vector. It must be from the same moment as the rows.
     pub vector: &'a VersionVector,
-    /// The cluster time, if it is known. A key that has expired by then does not exist.
-    pub now: Option<ClusterTime>,
+    /// The cluster time. A key that has expired by then does not exist.
+    pub now: ClusterTime,
     /// The key, or a field of it.
     pub key_ref: KeyRef<'a>,
+    /// True if `disk` leaves out generations that have expired.
+    pub(crate) hides: bool,
 }
 
 impl<'a> View<'a> {
@@ -402,10 +408,10 @@ impl<'a> View<'a> {
     pub fn new(
         rows: &'a LiveRows<'a>,
         vector: &'a VersionVector,
-        now: Option<ClusterTime>,
+        now: ClusterTime,
         key_ref: KeyRef<'a>,
     ) -> Self {
-        View { disk: rows, origins: rows.origins, vector, now, key_ref }
+        View { disk: rows, origins: rows.origins, vector, now, key_ref, hides: false }
     }
 
     /// Returns a view of a field of the same key, or of the key itself.
@@ -416,31 +422,28 @@ impl<'a> View<'a> {
         View { key_ref: self.key_ref.at(path), ..self }
     }
 
-    /// Reads the head. It is empty if there is none, or if the key has expired.
+    /// Returns the number of milliseconds until a key with this head and these types expires;
+    /// `None` if it does not expire, or does not exist.
+    pub(crate) fn expires_in_ms(self, head: &Cell<Sibling>, types: &[Type]) -> Option<u64> {
+        head.expiry().filter(|_| !types.is_empty()).map(|expiry| expiry.ms_from(self.now))
+    }
+
+    /// Reads the head. That of a key includes the hidden siblings: see [`shown::ShownKey::open`].
     pub(crate) fn head(self) -> Result<Cell<Sibling>, StorageError> {
-        let head = self.stored_head()?;
-        Ok(if head.is_expired(self.now) { Cell::default() } else { head })
-    }
-
-    /// Returns the number of milliseconds until a key with this head expires; `None` if it does not
-    /// expire, or while the cluster time is unknown.
-    pub(crate) fn expires_in_ms(self, head: &Cell<Sibling>) -> Option<u64> {
-        head.expiry().zip(self.now).map(|(expiry, now)| expiry.ms_from(now))
-    }
-
-    /// Reads the head, also that of an expired key.
-    pub(crate) fn stored_head(self) -> Result<Cell<Sibling>, StorageError> {
         rows::get_head(self.disk, self.origins, self.key_ref)
     }
 
     /// Returns the types of the key, ascending. The list is empty if the key does not exist.
     ///
     /// The types are those of the head. A key may have content but no head: after a DELETE with a
-    /// concurrent add or increment. Such a key has a placeholder in place of its head, so the
-    /// content is only searched if there is one.
+    /// concurrent add or increment. Such a key has a placeholder in place of its head, or only
+    /// expiry times, so the content is searched only then.
     pub(crate) fn types(self, head: &Cell<Sibling>) -> Result<Vec<Type>, StorageError> {
         let mut types: Vec<Type> = head.heads().map(|(_, head)| head.key_type()).collect();
-        if types.is_empty() && rows::head_row(self.disk, self.key_ref)? == HeadRow::Placeholder {
+        if types.is_empty()
+            && (!head.is_empty()
+                || rows::head_row(self.disk, self.origins, self.key_ref)? == HeadRow::Placeholder)
+        {
             types.extend(content_types(rows::parts(self.disk, self.key_ref)?));
         }
         types.sort_unstable();

@@ -90,7 +90,7 @@ pub(crate) fn clear(view: View<'_>, context: Option<&Context>) -> Result<Option<
     };
     let mut any = false;
     let mut looked = 0;
-    rows::scan_members(view.disk, view.origins, view.key_ref, &mut |_, cell: Cell<()>| {
+    rows::scan_members(view.disk, view.origins, view.key_ref, &mut |_, cell| {
         looked += 1;
         any = cell.dots().any(|dot| context.covers(dot)) || looked > COUNTED_MAX;
         if any { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

@@ -358,7 +358,7 @@ fn resets(
     context: Option<&Context>,
     room: &mut ResetLimit,
 ) -> Result<Vec<(Path, Effect)>, Failure> {
-    let (counters, is_complete) = counters(view, room)?;
+    let (counters, is_complete) = counters(view, room, |_, slot| !slot.is_spent())?;
     if !is_complete {
         return Err(Refusal::TooManyCounters.into());
     }
@@ -366,24 +366,21 @@ fn resets(
     Ok(counters.into_iter().filter_map(reset).collect())
 }
 
-/// Returns the effects that reset as many counters as one write can, for a removal in parts.
-pub(crate) fn first_resets(view: View<'_>) -> Result<Vec<(Path, Effect)>, StorageError> {
-    let (counters, _) = counters(view, &mut ResetLimit::default())?;
-    let reset = |(path, slots)| Some((path, Slots::of_field(slots, true).reset(None)?));
-    Ok(counters.into_iter().filter_map(reset).collect())
-}
-
-/// The slots of counters that are not spent, by path.
+/// Slots of counters, by path.
 type Counters = BTreeMap<Path, Vec<(SlotId, Slot)>>;
 
-/// Reads the counters in the field and below it. The second result is false if there are more than
-/// one write can reset.
-fn counters(view: View<'_>, room: &mut ResetLimit) -> Result<(Counters, bool), StorageError> {
+/// Reads the slots that `takes` selects in the field and below it. The second result is false if
+/// there are more than one write can reset.
+pub(super) fn counters(
+    view: View<'_>,
+    room: &mut ResetLimit,
+    takes: impl Fn(SlotId, Slot) -> bool,
+) -> Result<(Counters, bool), StorageError> {
     let mut counters = Counters::new();
     let mut is_complete = true;
     rows::scan_field_slots(view.disk, view.origins, view.key_ref, &mut |path, row| {
         if let FieldRow::Slot(id, slot) = row
-            && !slot.is_spent()
+            && takes(id, slot)
         {
             let bytes = if counters.contains_key(&path) { 0 } else { path.footprint() };
             is_complete = room.slots > 0 && bytes <= room.bytes;

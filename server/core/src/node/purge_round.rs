@@ -1,0 +1,60 @@
+//! The state of a shard's purges. [`expire`](super::expire) explains the rounds.
+
+use super::waits::Level;
+use crate::expiry::ClusterTime;
+use crate::replica::expire::PurgeList;
+
+/// The purges of one shard.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Purges {
+    /// The round that is under way.
+    pub(super) round: Option<PurgeRound>,
+    /// True if the last round has waited in vain for all holders.
+    pub(super) has_failed: bool,
+    /// The time since which the replica has leftovers, in milliseconds.
+    pub(super) leftovers_ms: Option<u64>,
+}
+
+/// A purge that is under way.
+#[derive(Clone, Debug)]
+pub(super) struct PurgeRound {
+    /// The number of holders that must answer.
+    pub(super) level: Level,
+    /// The time by which the listed generations had expired.
+    pub(super) expired_at: ClusterTime,
+    /// True if the next list includes leftovers.
+    pub(super) takes_leftovers: bool,
+    pub(super) phase: PurgePhase,
+    pub(super) list: PurgeList,
+    /// The time at which the list was made, in milliseconds.
+    pub(super) listed_ms: u64,
+}
+
+/// The phases of a round, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PurgePhase {
+    Listing,
+    Listed,
+    Copying,
+    Fetching,
+    Deleting,
+}
+
+impl PurgeRound {
+    pub(super) fn new(level: Level, expired_at: ClusterTime, takes_leftovers: bool) -> PurgeRound {
+        assert!(level == Level::All || !takes_leftovers, "leftovers need all holders");
+        PurgeRound {
+            level,
+            expired_at,
+            takes_leftovers,
+            phase: PurgePhase::Listing,
+            list: PurgeList::default(),
+            listed_ms: 0,
+        }
+    }
+
+    /// True if the round waits for no other node.
+    pub(super) fn has_work(&self) -> bool {
+        matches!(self.phase, PurgePhase::Listing | PurgePhase::Deleting)
+    }
+}

@@ -1,0 +1,146 @@
+//! Deleting the rows that a key hides.
+//!
+//! An extension that is still under way can show hidden rows again. So a write leaves them alone,
+//! except for what it would have removed if they were shown.
+
+use super::counter::{CounterOp, Slots};
+use super::flag::FlagOp;
+use super::map::{self, ResetLimit};
+use super::set::{self, SetOp};
+use super::shown::ShownKey;
+use super::{Failure, View, Write, removes_dot};
+use crate::cell::{Cell, Head, Sibling, Slot, SlotId};
+use crate::context::Context;
+use crate::delta::{self, Effect};
+use crate::expiry::{ClusterTime, Generation};
+use crate::id::Dot;
+use crate::path::Path;
+use crate::rows;
+use crate::storage::StorageError;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+/// Number of expired generations that a key keeps until a purge. A write that begins a generation
+/// deletes the newer ones, so a busy key stays small while a holder is away.
+pub const GENERATIONS_KEPT: usize = 8;
+
+/// The way in which a deletion ends the slots of counters.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SlotEnd {
+    /// Concurrent increments survive.
+    Reset,
+    /// The rows go, and concurrent increments with them.
+    Drop,
+}
+
+/// The effects that delete generations of a key.
+pub(crate) struct Deletion {
+    pub(crate) effects: Vec<(Path, Effect)>,
+    /// False if the key has more counters than fit into the delta. The effects then end only some
+    /// slots, and the head goes on hiding the rest.
+    pub(crate) is_complete: bool,
+}
+
+/// Returns the deletion of generations. `stored` and `head` include what is hidden.
+pub(crate) fn deletion(
+    stored: View<'_>,
+    head: &Cell<Sibling>,
+    generations: Range<Generation>,
+    end: SlotEnd,
+    room: &mut ResetLimit,
+) -> Result<Deletion, StorageError> {
+    let takes = |id: SlotId, slot: Slot| {
+        let has_effect = end == SlotEnd::Drop || !slot.is_spent();
+        id != SlotId::EXCESS && generations.contains(&slot.generation) && has_effect
+    };
+    let (mut counters, is_complete) = map::counters(stored, room, takes)?;
+    let mut own = rows::slots(stored.disk, stored.key_ref)?;
+    own.retain(|(id, slot)| takes(*id, *slot));
+    counters.extend((!own.is_empty()).then_some((Path::default(), own)));
+    let ended = |(path, slots): (Path, Vec<(SlotId, Slot)>)| match end {
+        SlotEnd::Reset => Some((path, Slots::of_field(slots, true).reset(None)?)),
+        SlotEnd::Drop => {
+            Some((path, Effect::Drop { births: slots.iter().map(|(id, _)| id.first_dot()).collect() }))
+        }
+    };
+    let mut effects: Vec<_> = counters.into_iter().filter_map(ended).collect();
+    if is_complete {
+        let killed = head.siblings().iter().filter(|(_, sibling)| generations.contains(&sibling.generation));
+        let mut rest = alloc::vec![Effect::Head { kills: killed.map(|(dot, _)| *dot).collect(), put: None }];
+        let parts = rows::parts(stored.disk, stored.key_ref)?;
+        if generations == Generation::ALL {
+            rest.extend(parts.members.then_some(Effect::Clear { seen: None }));
+            rest.extend(parts.fields.then_some(Effect::Remove { seen: None }));
+        } else if parts.members || parts.fields {
+            rest.push(Effect::Purge { generations });
+        }
+        delta::merge(&mut effects, rest.into_iter().map(|effect| (Path::default(), effect)));
+    }
+    Ok(Deletion { effects, is_complete })
+}
+
+impl ShownKey<'_> {
+    /// Returns the deletion of the hidden generations from `first` on.
+    pub(crate) fn delete_from(&self, first: Generation, end: SlotEnd) -> Result<Deletion, StorageError> {
+        deletion(self.stored, &self.hidden, first..self.floor, end, &mut ResetLimit::default())
+    }
+
+    /// Returns the oldest hidden generation beyond [`GENERATIONS_KEPT`].
+    pub(crate) fn first_surplus(&self) -> Option<Generation> {
+        let expired = self.hidden.payloads().filter(|sibling| sibling.expiry != Some(ClusterTime::TAKEN));
+        let expired: BTreeSet<Generation> = expired.map(|sibling| sibling.generation).collect();
+        expired.into_iter().nth(GENERATIONS_KEPT)
+    }
+
+    /// Returns the effects by which the removals of a write at a path reach hidden rows.
+    pub(crate) fn reach(
+        &self,
+        path: &Path,
+        write: &Write,
+        context: Option<&Context>,
+        room: &mut ResetLimit,
+    ) -> Result<Vec<(Path, Effect)>, Failure> {
+        let view = self.stored.at(path);
+        let takes = |dot: Dot, generation: Generation| generation < self.floor && removes_dot(context, dot);
+        let mut effects = Vec::new();
+        match write {
+            Write::Map(ops) => {
+                let mut all = Vec::new();
+                for op in ops {
+                    all.append(&mut self.reach(&op.path, &op.write, context, room)?);
+                }
+                return Ok(all);
+            }
+            Write::Delete => return map::removal(view, context, room),
+            Write::Counter(ops) if ops.contains(&CounterOp::Reset) => {
+                let mut slots = rows::slots(view.disk, view.key_ref)?;
+                slots.retain(|(_, slot)| slot.generation < self.floor);
+                // A context has no totals of hidden slots, as it has none of fields.
+                effects.extend(Slots::of_field(slots, true).reset(context));
+            }
+            Write::Set(ops) if ops.contains(&SetOp::Clear) => effects.extend(set::clear(view, context)?),
+            Write::Set(ops) => {
+                let removed =
+                    ops.iter().filter_map(|op| if let SetOp::Remove(some) = op { Some(some) } else { None });
+                for member in removed.flatten() {
+                    let mut cell = rows::get_member(view.disk, view.origins, view.key_ref, member)?;
+                    let kills: Vec<Dot> =
+                        cell.take(|dot, generation| takes(dot, *generation)).dots().collect();
+                    if !kills.is_empty() {
+                        effects.push(Effect::Member { member: member.clone(), kills, put: false });
+                    }
+                }
+            }
+            Write::Flag(ops) if ops.contains(&FlagOp::Disable) => {
+                let is_enable = |dot, sibling: &Sibling| {
+                    sibling.head == Some(Head::Flag(true)) && takes(dot, sibling.generation)
+                };
+                let kills: Vec<Dot> = view.head()?.take(is_enable).dots().collect();
+                effects.extend((!kills.is_empty()).then_some(Effect::Head { kills, put: None }));
+            }
+            _ => {}
+        }
+        Ok(effects.into_iter().map(|effect| (path.clone(), effect)).collect())
+    }
+}
