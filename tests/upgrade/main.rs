@@ -131,17 +131,26 @@ fn command(node: &NodeProcess, path: &str) {
 
 /// Replaces the binary of a node as `docs/upgrading.md` says.
 fn replace(cluster: &mut Cluster, load: &Load, at: usize, with: &Path) -> Result<()> {
-    restart(&mut cluster.nodes[at], with)?;
+    let node = &mut cluster.nodes[at];
+    stop(node)?;
+    load.goes_on(&format!("{} is stopped", NAMES[at]));
+    node.use_binary(with);
+    node.restart()?;
     wait_for(cluster, at, "/healthy", &json!(true));
     load.goes_on(&format!("{} runs {}", NAMES[at], with.display()));
     Ok(())
 }
 
 fn restart(node: &mut NodeProcess, with: &Path) -> Result<()> {
-    check_sound(node)?;
-    ensure!(node.terminate()?.success(), "{}", node.log());
+    stop(node)?;
     node.use_binary(with);
     node.restart()
+}
+
+fn stop(node: &mut NodeProcess) -> Result<()> {
+    check_sound(node)?;
+    ensure!(node.terminate()?.success(), "{}", node.log());
+    Ok(())
 }
 
 /// Checks that a node has understood all rows and messages of this run.
@@ -159,7 +168,7 @@ fn check_sound(node: &NodeProcess) -> Result<()> {
 
 /// Checks that the previous release leaves a switched directory as it is.
 fn refuse_old_binary(node: &mut NodeProcess) -> Result<()> {
-    node.terminate()?;
+    stop(node)?;
     let before = files(&node.data())?;
     node.use_binary(&previous());
     let (status, log) = node.refuses_to_start()?;
