@@ -11,7 +11,7 @@ use rand_chacha::ChaCha8Rng;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -103,7 +103,7 @@ impl Links {
     pub fn start(nodes: Vec<SocketAddr>, seed: u64) -> Result<Links> {
         let mut sockets = Vec::new();
         for _ in &nodes {
-            let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
+            let socket = crate::process::bind_unused(UdpSocket::bind)?;
             socket.set_read_timeout(Some(PAUSE))?;
             sockets.push(socket);
         }

@@ -2,14 +2,14 @@
 
 use crate::http::{Answer, Client};
 use anyhow::{Context, Result, bail, ensure};
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -89,16 +89,25 @@ impl Drop for Scratch {
     }
 }
 
-/// Returns a free address with a port that this test program has not used yet. The port of a
-/// stopped node stays reserved for its restart.
-fn unused(free: impl Fn() -> io::Result<SocketAddr>) -> io::Result<SocketAddr> {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    loop {
-        let address = free()?;
-        if GIVEN.lock().unwrap_or_else(PoisonError::into_inner).insert(address.port()) {
-            return Ok(address);
+/// Binds a loopback port that this test program has not used yet. The port of a stopped node stays
+/// reserved for its restart: it lies below those that the kernel gives to outgoing connections.
+///
+/// # Errors
+/// If no port is free.
+pub fn bind_unused<T>(bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
+    const FIRST: u32 = 16_384;
+    const COUNT: u32 = 16_384;
+    static GIVEN: AtomicU32 = AtomicU32::new(0);
+    // Test programs that run at the same time begin far apart.
+    let start = std::process::id().wrapping_mul(10_007) % COUNT;
+    for _ in 0..COUNT {
+        let port = FIRST + (start + GIVEN.fetch_add(1, Ordering::Relaxed)) % COUNT;
+        match bind((Ipv4Addr::LOCALHOST, port as u16).into()) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+            bound => return bound,
         }
     }
+    Err(io::ErrorKind::AddrInUse.into())
 }
 
 /// Waits until a condition is true.
@@ -148,8 +157,8 @@ impl NodeProcess {
     /// If there is no free port, or the directory cannot be created.
     pub fn prepare(name: &str, directory: &Path, home: &Path, options: &[&str]) -> Result<NodeProcess> {
         fs::create_dir_all(directory)?;
-        let address = unused(|| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr())?;
-        let peer = unused(|| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr())?;
+        let address = bind_unused(TcpListener::bind)?.local_addr()?;
+        let peer = bind_unused(UdpSocket::bind)?.local_addr()?;
         let options = options.iter().map(ToString::to_string).collect();
         let name = name.into();
         let directory = directory.into();
