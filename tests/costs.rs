@@ -201,6 +201,8 @@ fn a_large_removal_is_one_small_delta_and_leaves_reads_and_writes_cheap() {
 #[test]
 fn metadata_of_a_value_on_the_disk_is_small() {
     const COUNT: usize = 1_000;
+    /// The generation comes on top of each maximum. It is a time, so the test runs in 2026.
+    const GENERATION_BYTES: f64 = 6.0;
     let value = "v".repeat(100);
     let at = |way: &str, n| (KEY.to_string(), field(&format!("{way}{}", nth("field", n)), put(&value)));
     // What is stored, the maximum of its metadata in bytes, and the write.
@@ -213,6 +215,7 @@ fn metadata_of_a_value_on_the_disk_is_small() {
     ];
     for (what, bytes_max, nth_write) in cases {
         let mut lab = used_until(THREE_BYTE_SEQ);
+        lab.now_ms = 1_795_000_000_000;
         let before = stored(&lab);
         // Each is written twice: metadata does not grow with overwrites.
         for n in (0..COUNT).chain(0..COUNT) {
@@ -225,7 +228,7 @@ fn metadata_of_a_value_on_the_disk_is_small() {
         let payload = payload_bytes(&missing(&mut lab, have).0[0]);
         let bytes = (stored(&lab) - before) as f64 / COUNT as f64 - payload as f64;
         println!("metadata of a {what}: {bytes:.2} bytes on the disk");
-        assert!(bytes <= bytes_max, "{what}: {bytes:.2} bytes");
+        assert!(bytes <= bytes_max + GENERATION_BYTES, "{what}: {bytes:.2} bytes");
     }
 }
 

@@ -22,8 +22,7 @@ const MUTATIONS: u64 = 50_000;
 
 /// For each encoded type, a target that decodes it. A type that is only a part of others has the
 /// target of one of these.
-const TYPES: [(&str, &str); 50] = [
-    ("()", "small-values"),
+const TYPES: [(&str, &str); 49] = [
     ("RepairResponse", "answer"),
     ("RepairRequest", "ask"),
     ("Cell<P>", "head-cell"),
@@ -76,7 +75,7 @@ const TYPES: [(&str, &str); 50] = [
 ];
 
 /// For each kind of row, the constant in the row's key and the target.
-const KINDS_OF_ROWS: [(&str, &str); 22] = [
+const KINDS_OF_ROWS: [(&str, &str); 24] = [
     ("DOUBLE_KIND", "row-double"),
     ("FIELD_DOUBLE_KIND", "row-field-double"),
     ("FIELD_HEAD_KIND", "row-field-head"),
@@ -91,6 +90,8 @@ const KINDS_OF_ROWS: [(&str, &str); 22] = [
     ("META_EXPIRY", "row-expiry"),
     ("META_FLOOR", "row-key-floor"),
     ("META_FORMAT", "row-format"),
+    ("META_INDEXED", "row-indexed"),
+    ("META_LEFTOVER", "row-leftover"),
     ("META_RANGE_TOMBSTONE", "row-tombstone"),
     ("META_ORIGIN", "row-origin"),
     ("META_STATUS", "row-status"),

@@ -11,12 +11,17 @@
 //! - a set's **members**, [`Cell<Generation>`]: dots, each with its generation;
 //! - a counter's **slots**, [`Slot`]: the increments of one origin, and how much of them was reset.
 //!
-//! This is one file because all three share the cell and its encoding.
+//! This is one file because heads and members share the cell and its encoding.
+
+mod slot;
+
+pub use slot::{RunningTotal, Slot, SlotId, SlotSeen};
+pub(crate) use slot::{SLOT_SEEN_BYTES_MIN, TOTAL_MAX, total};
 
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::expiry::{ClusterTime, Generation};
 use crate::hlc::Hlc;
-use crate::id::{Dot, OriginId, Seq};
+use crate::id::Dot;
 use crate::name::ContentType;
 use alloc::vec::Vec;
 use core::fmt;
@@ -285,15 +290,6 @@ pub struct Cell<P> {
 }
 
 impl<P> Cell<P> {
-    /// Creates a cell from decoded siblings.
-    ///
-    /// # Errors
-    /// Returns [`DecodeError`] if their dots do not ascend.
-    pub(crate) fn decoded(siblings: Vec<(Dot, P)>) -> Result<Self, DecodeError> {
-        codec::ascending(&siblings, |(dot, _)| *dot, "cell: dots ascend")?;
-        Ok(Cell { siblings })
-    }
-
     /// Returns the siblings, ascending by dot.
     pub fn siblings(&self) -> &[(Dot, P)] {
         &self.siblings
@@ -364,139 +360,6 @@ impl<P> FromIterator<(Dot, P)> for Cell<P> {
             cell.put(dot, payload);
         }
         cell
-    }
-}
-
-/// The running total of a slot after one of its increments.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct RunningTotal {
-    /// The sequence of the last increment in the total; 0 before the first one.
-    pub seq: Seq,
-    /// The sum of all increments so far, including those that were reset. No sum of i64 numbers
-    /// overflows it.
-    pub total: i128,
-}
-
-/// The name of a slot within its counter.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SlotId {
-    /// The only origin that increments this slot.
-    pub origin: OriginId,
-    /// The sequence of the slot's first increment.
-    pub birth: Seq,
-}
-
-impl SlotId {
-    /// The slot with the amount by which all other slots count too much, as a negative total. No
-    /// run has this origin. See [`crate::receipt`].
-    pub const EXCESS: SlotId = SlotId { origin: OriginId(0), birth: 0 };
-
-    /// Returns the delta of the slot's first increment.
-    pub fn first_dot(self) -> Dot {
-        Dot::new(self.origin, self.birth)
-    }
-}
-
-/// The increments that one origin made to a counter. The slot's value is `last − base`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct Slot {
-    /// The total up to the last reset.
-    pub base: RunningTotal,
-    /// The total of all increments.
-    pub last: RunningTotal,
-    /// The generation of the increments.
-    pub generation: Generation,
-}
-
-impl Slot {
-    /// Returns the content of [`SlotId::EXCESS`].
-    pub(crate) fn excess(excess: i128) -> Slot {
-        Slot { last: RunningTotal { seq: 1, total: -excess }, ..Slot::default() }
-    }
-
-    /// Returns the amount that the slot adds to the counter.
-    pub fn value(self) -> i128 {
-        self.last.total.saturating_sub(self.base.total)
-    }
-
-    /// Merges the states of two replicas. Totals are absolute, so the later one of each wins.
-    pub(crate) fn join(self, other: Slot) -> Slot {
-        let later = |a: RunningTotal, b: RunningTotal| if a.seq < b.seq { b } else { a };
-        Slot { base: later(self.base, other.base), last: later(self.last, other.last), ..self }
-    }
-
-    /// True if everything in the slot was reset. Such a slot is not shown to clients. It stays on
-    /// disk until no node can continue it.
-    pub fn is_spent(self) -> bool {
-        self.base.seq >= self.last.seq
-    }
-}
-
-/// The part of a slot that somebody has seen. A reset removes exactly this part.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SlotSeen {
-    /// The slot.
-    pub id: SlotId,
-    /// The running total that was seen.
-    pub last: RunningTotal,
-}
-
-/// Minimum number of bytes of an encoded [`SlotSeen`].
-pub(crate) const SLOT_SEEN_BYTES_MIN: usize = 11;
-
-impl Encode for RunningTotal {
-    fn encode(&self, out: &mut Vec<u8>) {
-        codec::put_varint(out, self.seq);
-        codec::put_signed(out, self.total);
-    }
-
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(RunningTotal { seq: input.varint()?, total: total(input)? })
-    }
-}
-
-/// Limit of a total: 2⁵⁷ increments of an i64 each. Sums and differences of such totals fit into
-/// i128.
-pub(crate) const TOTAL_MAX: i128 = 1 << 120;
-
-/// Decodes a total or an amount. Refuses one that no sequence of increments can produce.
-pub(crate) fn total(input: &mut Reader<'_>) -> Result<i128, DecodeError> {
-    match input.signed()? {
-        total if (-TOTAL_MAX..=TOTAL_MAX).contains(&total) => Ok(total),
-        _ => Err(DecodeError::Invalid("counter: total out of range")),
-    }
-}
-
-/// Nothing may follow an encoded slot, because its generation is optional.
-impl Encode for Slot {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.base.encode(out);
-        self.last.encode(out);
-        self.generation.encode_unless_first(out);
-    }
-
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let base = RunningTotal::decode(input)?;
-        let last = RunningTotal::decode(input)?;
-        Ok(Slot { base, last, generation: Generation::decode_if(input.left() > 0, input)? })
-    }
-}
-
-impl Encode for SlotSeen {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.id.origin.0.to_be_bytes());
-        codec::put_varint(out, self.id.birth);
-        self.last.encode(out);
-    }
-
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let id = SlotId { origin: OriginId(input.u64()?), birth: input.varint()? };
-        let last = RunningTotal::decode(input)?;
-        if (1..=last.seq).contains(&id.birth) {
-            Ok(SlotSeen { id, last })
-        } else {
-            Err(DecodeError::Invalid("slot: first increment after the last one"))
-        }
     }
 }
 
@@ -577,95 +440,97 @@ impl Encode for Sibling {
     }
 }
 
-/// The payload of a cell's dots. Rows and the canonical form differ only in the count and the dots.
+/// The payload of a cell's dots. Members have one only in a *marked* cell: one with a generation
+/// other than the first.
 pub trait Payload: Sized {
-    /// Encodes the siblings of a cell.
-    fn encode_all(cell: &Cell<Self>, out: &mut Vec<u8>, put_dot: impl Fn(&mut Vec<u8>, Dot));
+    /// True if a cell with this payload is marked.
+    fn marks(&self) -> bool;
 
-    /// Decodes a cell with `count` siblings.
+    /// Encodes the payload.
+    fn encode_payload(&self, is_marked: bool, out: &mut Vec<u8>);
+
+    /// Decodes the payload.
     ///
     /// # Errors
     /// Returns [`DecodeError`].
-    fn decode_all(
-        count: usize,
-        input: &mut Reader<'_>,
-        dot: impl Fn(&mut Reader<'_>) -> Result<Dot, DecodeError>,
-    ) -> Result<Cell<Self>, DecodeError>;
+    fn decode_payload(is_marked: bool, input: &mut Reader<'_>) -> Result<Self, DecodeError>;
 }
 
-/// Each payload follows its dot.
 impl<P: Encode> Payload for P {
-    fn encode_all(cell: &Cell<P>, out: &mut Vec<u8>, put_dot: impl Fn(&mut Vec<u8>, Dot)) {
-        for (dot, payload) in &cell.siblings {
-            put_dot(out, *dot);
-            payload.encode(out);
-        }
+    fn marks(&self) -> bool {
+        false
     }
 
-    fn decode_all(
-        count: usize,
-        input: &mut Reader<'_>,
-        dot: impl Fn(&mut Reader<'_>) -> Result<Dot, DecodeError>,
-    ) -> Result<Cell<P>, DecodeError> {
-        let mut siblings = Vec::new();
-        for _ in 0..count {
-            siblings.push((dot(input)?, P::decode(input)?));
-        }
-        Cell::decoded(siblings)
+    fn encode_payload(&self, _is_marked: bool, out: &mut Vec<u8>) {
+        self.encode(out);
+    }
+
+    fn decode_payload(_is_marked: bool, input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        P::decode(input)
     }
 }
 
-/// The generations of a member follow all its dots, unless each is the first generation. So nothing
-/// may follow such a cell.
 impl Payload for Generation {
-    fn encode_all(cell: &Cell<Self>, out: &mut Vec<u8>, put_dot: impl Fn(&mut Vec<u8>, Dot)) {
-        cell.dots().for_each(|dot| put_dot(out, dot));
-        if cell.payloads().any(|generation| *generation != Generation::FIRST) {
-            cell.payloads().for_each(|generation| codec::put_varint(out, generation.0));
+    fn marks(&self) -> bool {
+        *self != Generation::FIRST
+    }
+
+    fn encode_payload(&self, is_marked: bool, out: &mut Vec<u8>) {
+        if is_marked {
+            codec::put_varint(out, self.0);
         }
     }
 
-    fn decode_all(
+    fn decode_payload(is_marked: bool, input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let generation = if is_marked { Generation(input.varint()?) } else { Generation::FIRST };
+        (generation < Generation::END).then_some(generation).ok_or(DecodeError::Number)
+    }
+}
+
+impl<P: Payload> Cell<P> {
+    /// True if the payloads need the longer form.
+    pub fn is_marked(&self) -> bool {
+        self.payloads().any(P::marks)
+    }
+
+    /// Decodes `count` siblings. `dot` reads a dot.
+    pub(crate) fn decode_siblings(
         count: usize,
+        is_marked: bool,
         input: &mut Reader<'_>,
         dot: impl Fn(&mut Reader<'_>) -> Result<Dot, DecodeError>,
-    ) -> Result<Cell<Self>, DecodeError> {
+    ) -> Result<Self, DecodeError> {
         let mut siblings = Vec::new();
         for _ in 0..count {
-            siblings.push((dot(input)?, Generation::FIRST));
+            siblings.push((dot(input)?, P::decode_payload(is_marked, input)?));
         }
-        if input.left() > 0 {
-            let mut highest = 0;
-            for (_, generation) in &mut siblings {
-                *generation = Generation(input.varint()?);
-                highest = highest.max(generation.0);
-            }
-            if !(1..Generation::END.0).contains(&highest) {
-                return Err(DecodeError::Number);
-            }
+        codec::ascending(&siblings, |(dot, _)| *dot, "cell: dots ascend")?;
+        let cell = Cell { siblings };
+        if cell.is_marked() == is_marked {
+            Ok(cell)
+        } else {
+            Err(DecodeError::Invalid("cell: needless mark"))
         }
-        Cell::decoded(siblings)
     }
 }
 
 /// The canonical form of a cell, which is the input of hashes. Origins are written in full.
 impl<P: Payload> Encode for Cell<P> {
     fn encode(&self, out: &mut Vec<u8>) {
+        let is_marked = self.is_marked();
+        if is_marked {
+            out.extend_from_slice(&codec::MARK);
+        }
         codec::put_varint(out, self.siblings.len() as u64);
-        P::encode_all(self, out, |out, dot| dot.encode(out));
+        for (dot, payload) in &self.siblings {
+            dot.encode(out);
+            payload.encode_payload(is_marked, out);
+        }
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        P::decode_all(input.count(codec::DOT_BYTES_MIN)?, input, Dot::decode)
-    }
-}
-
-/// The payload of a cell that has only dots.
-impl Encode for () {
-    fn encode(&self, _out: &mut Vec<u8>) {}
-
-    fn decode(_input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(())
+        let is_marked = input.mark();
+        Cell::decode_siblings(input.count(codec::DOT_BYTES_MIN)?, is_marked, input, Dot::decode)
     }
 }
 
@@ -687,15 +552,10 @@ impl fmt::Debug for Head {
     }
 }
 
-impl fmt::Debug for SlotId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}/{}", self.origin, self.birth)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::id::OriginId;
     use proptest::prelude::*;
 
     #[test]

@@ -68,6 +68,10 @@ pub trait Encode: Sized {
     }
 }
 
+/// Bytes that begin no number. Before a value that begins with a number, they announce a longer
+/// form of it.
+pub(crate) const MARK: [u8; 2] = [0x80, 0];
+
 /// Appends a number in 1 to 10 bytes.
 pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
@@ -132,6 +136,11 @@ impl<'a> Reader<'a> {
         let (head, rest) = self.rest.split_at_checked(count).ok_or(DecodeError::Truncated)?;
         self.rest = rest;
         Ok(head)
+    }
+
+    /// Takes [`MARK`] if it comes next. Returns true if it does.
+    pub(crate) fn mark(&mut self) -> bool {
+        self.rest.strip_prefix(&MARK).map(|rest| self.rest = rest).is_some()
     }
 
     /// Takes the next `N` bytes.

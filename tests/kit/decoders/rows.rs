@@ -31,7 +31,7 @@ struct RowKind {
     seeds: fn() -> Vec<Vec<u8>>,
 }
 
-const KINDS: [RowKind; 26] = [
+const KINDS: [RowKind; 27] = [
     RowKind { space: Space::Head, begins: b"", seeds: heads },
     RowKind { space: Space::Cell, begins: PART[0], seeds: || with_names(&[&slot_name()], slot_bodies()) },
     RowKind { space: Space::Cell, begins: PART[1], seeds: || with_names(&[b"m"], member_bodies()) },
@@ -78,12 +78,13 @@ const KINDS: [RowKind; 26] = [
         seeds: || with_names(&[b""], bytes_of(samples::versions())),
     },
     RowKind { space: Space::Meta, begins: b"\x0d", seeds: leftovers },
+    RowKind { space: Space::Meta, begins: b"\x0e", seeds: || with_names(&[b"\0\x01"], vec![Vec::new()]) },
 ];
 
 /// Memory for a row, which is written to a disk, read and written again.
 const MEMORY: u64 = 4 * FOOTPRINT_PER_BYTE_MAX as u64;
 
-pub(super) const TARGETS: [Target; 29] = [
+pub(super) const TARGETS: [Target; 30] = [
     target("row-head", check::<0>, seeds::<0>),
     target("row-slot", check::<1>, seeds::<1>),
     target("row-member", check::<2>, seeds::<2>),
@@ -110,6 +111,7 @@ pub(super) const TARGETS: [Target; 29] = [
     target("row-anchored", check::<23>, seeds::<23>),
     target("row-version", check::<24>, seeds::<24>),
     target("row-leftover", check::<25>, seeds::<25>),
+    target("row-indexed", check::<26>, seeds::<26>),
     target("row-any", any, any_seeds),
     target("row-raw", raw, raw_seeds),
     target("row-canonical", canonical, canonical_seeds),
@@ -149,6 +151,7 @@ pub fn targets_of(space: Space) -> &'static [&'static str] {
             "row-anchored",
             "row-version",
             "row-leftover",
+            "row-indexed",
         ],
         Space::Stage => &["row-staged", "row-retained"],
     }
@@ -294,15 +297,16 @@ fn numbers(numbers: &[u64]) -> Vec<u8> {
 /// Encodes a cell as in a row, with numbers for origins.
 fn cell_body<P: Payload>(cell: &Cell<P>) -> Vec<u8> {
     let count = cell.siblings().len();
-    let mut body = vec![1 << 4 | count.min(15) as u8];
+    let mut body = vec![(1 + u8::from(cell.is_marked())) << 4 | count.min(15) as u8];
     if count >= 15 {
         put_varint(&mut body, count as u64);
     }
-    P::encode_all(cell, &mut body, |body, dot| {
+    for (dot, payload) in cell.siblings() {
         let number =
             ORIGINS.iter().position(|origin| *origin == dot.origin).expect("every origin has a number");
         body.extend(numbers(&[number as u64, dot.seq]));
-    });
+        payload.encode_payload(cell.is_marked(), &mut body);
+    }
     body
 }
 

@@ -1,4 +1,6 @@
 //! Sample values of every kind, from which the seeds are encoded.
+//!
+//! This is one file because the larger values are made of the smaller ones.
 
 use meridian_core::cell::{Blob, Cell, Head, Register, RunningTotal, Sibling, Slot, SlotId, SlotSeen};
 use meridian_core::codec::Encode as _;
@@ -475,7 +477,7 @@ pub fn inspections() -> Vec<inspect::Inspection> {
     let head: Vec<_> = siblings().into_iter().enumerate().map(sibling).collect();
     let slot = SlotEntry { id: SlotId { origin: ORIGINS[1], birth: 3 }, slot: slots()[2] };
     let member = Member::new("m").expect("a member");
-    let members = vec![MemberEntry { member, cell: member_cells()[2].dots().map(|dot| (dot, ())).collect() }];
+    let members = vec![MemberEntry { member, cell: member_cells().swap_remove(2) }];
     let field = |path: usize, piece| FieldEntry { path: paths().swap_remove(path), piece };
     let fields = vec![
         field(1, Piece::Sibling(head[0].clone())),

@@ -158,7 +158,6 @@ fn small_values(bytes: &[u8]) -> bool {
         canonical::<KeyedRequest>(bytes),
         canonical::<IdempotencyKey>(bytes),
         canonical::<KeyTimes>(bytes),
-        canonical::<()>(bytes),
     ];
     accepted.contains(&true)
 }
@@ -177,7 +176,6 @@ fn some_small_values() -> Vec<Vec<u8>> {
     seeds.extend(bytes_of(vec![KeyedRequest { key, body: 7 }]));
     seeds.extend(bytes_of(vec![key]));
     seeds.extend(bytes_of(vec![KeyTimes { closed_ms: 300, settled_ms: 0 }]));
-    seeds.push(().to_bytes());
     seeds
 }
 

@@ -158,16 +158,12 @@ impl Encode for SlotEntry {
     fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.id.origin.0.to_be_bytes());
         codec::put_varint(out, self.id.birth);
-        self.slot.base.encode(out);
-        self.slot.last.encode(out);
+        self.slot.encode(out);
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let id = SlotId { origin: OriginId(input.u64()?), birth: input.varint()? };
-        Ok(SlotEntry {
-            id,
-            slot: Slot { base: Encode::decode(input)?, last: Encode::decode(input)?, ..Slot::default() },
-        })
+        Ok(SlotEntry { id, slot: Slot::decode(input)? })
     }
 }
 
@@ -271,7 +267,7 @@ mod tests {
                 };
                 let slots: Vec<SlotEntry> = slots.into_iter().map(slot).collect();
                 let members = members.into_iter().map(|(text, dots)| member(&text, &dots));
-                let members: Vec<_> = members.map(|(member, cell)| MemberEntry::new(member, &cell)).collect();
+                let members: Vec<_> = members.map(|(member, cell)| MemberEntry { member, cell }).collect();
                 let mut pieces = Vec::new();
                 for (name, sibling) in fields {
                     pieces.push((path(&[&name]), Piece::Sibling(siblings_of(vec![sibling]).remove(0))));

@@ -48,8 +48,8 @@ pub const FIELDS_SHOWN_BYTES_MAX: usize = 256 << 10;
 pub const INSPECTION_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of bytes of the description of a damage. A longer one is truncated.
 const DAMAGE_BYTES_MAX: usize = 1 << 10;
-/// Maximum number of bytes of an encoded dot.
-const DOT_BYTES_MAX: usize = 18;
+/// Maximum number of bytes of an encoded dot with its generation.
+const DOT_BYTES_MAX: usize = 25;
 /// Estimate of the encoded bytes of a slot, and of a sibling without its value.
 const PIECE_BYTES_USUAL: usize = 64;
 
@@ -119,7 +119,7 @@ pub struct SiblingEntry {
 pub struct SlotEntry {
     /// The name of the slot.
     pub id: SlotId,
-    /// The slot, without its generation.
+    /// The slot.
     pub slot: Slot,
 }
 
@@ -129,7 +129,7 @@ pub struct MemberEntry {
     /// The member.
     pub member: Member,
     /// The dots of the member.
-    pub cell: Cell<()>,
+    pub cell: Cell<Generation>,
 }
 
 /// One row of a field at any depth, or one sibling of its head.
@@ -188,7 +188,7 @@ fn content(view: View<'_>) -> Result<Option<KeyContent>, StorageError> {
         head: siblings(&head, &mut values),
         sum: slots.iter().fold(0, |sum, (_, slot)| sum.saturating_add(slot.value())),
         more: head.siblings().len() > SHOWN_MAX || slots.len() > SHOWN_MAX,
-        slots: slots.into_iter().take(SHOWN_MAX).map(|(id, slot)| SlotEntry::new(id, slot)).collect(),
+        slots: slots.into_iter().take(SHOWN_MAX).map(|(id, slot)| SlotEntry { id, slot }).collect(),
         members: Vec::new(),
         member_count: 0,
         fields: Vec::new(),
@@ -235,7 +235,7 @@ fn add_members(view: View<'_>, shown: &mut KeyContent, digest: &mut Digest) -> R
         full |= shown.members.len() == SHOWN_MAX || bytes > room;
         if !full {
             room -= bytes;
-            shown.members.push(MemberEntry::new(member, &cell));
+            shown.members.push(MemberEntry { member, cell });
         }
         ControlFlow::Continue(())
     })?;
@@ -288,20 +288,8 @@ fn add_fields(
 fn pieces(row: FieldRow, values: &mut usize) -> Vec<Piece> {
     match row {
         FieldRow::Head(cell) => siblings(&cell, values).into_iter().map(Piece::Sibling).collect(),
-        FieldRow::Slot(id, slot) => alloc::vec![Piece::Slot(SlotEntry::new(id, slot))],
-        FieldRow::Member(member, cell) => alloc::vec![Piece::Member(MemberEntry::new(member, &cell))],
-    }
-}
-
-impl SlotEntry {
-    fn new(id: SlotId, slot: Slot) -> SlotEntry {
-        SlotEntry { id, slot: Slot { generation: Generation::FIRST, ..slot } }
-    }
-}
-
-impl MemberEntry {
-    fn new(member: Member, cell: &Cell<Generation>) -> MemberEntry {
-        MemberEntry { member, cell: cell.dots().map(|dot| (dot, ())).collect() }
+        FieldRow::Slot(id, slot) => alloc::vec![Piece::Slot(SlotEntry { id, slot })],
+        FieldRow::Member(member, cell) => alloc::vec![Piece::Member(MemberEntry { member, cell })],
     }
 }
 

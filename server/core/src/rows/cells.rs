@@ -23,36 +23,45 @@ use core::ops::{ControlFlow, Range};
 /// The version of the cell encoding. It is in the high bits of the first byte, so that rows can be
 /// migrated one by one.
 const CELL_VERSION: u8 = 1;
+/// The version of a marked cell: a member with generations.
+const CELL_VERSION_MARKED: u8 = 2;
 
 impl<P: Payload> Cell<P> {
     fn encode_row(&self, origins: &Origins) -> Vec<u8> {
         let mut out = Vec::new();
         let count = self.siblings().len();
-        out.push(CELL_VERSION << 4 | count.min(15) as u8);
+        let is_marked = self.is_marked();
+        let version = if is_marked { CELL_VERSION_MARKED } else { CELL_VERSION };
+        out.push(version << 4 | count.min(15) as u8);
         if count >= 15 {
             codec::put_varint(&mut out, count as u64);
         }
-        P::encode_all(self, &mut out, |out, dot| origins.put_dot(out, dot));
+        for (dot, payload) in self.siblings() {
+            origins.put_dot(&mut out, *dot);
+            payload.encode_payload(is_marked, &mut out);
+        }
         out
     }
 
     fn decode_row(origins: &Origins, input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        P::decode_all(decode_count(input)?, input, |input| origins.dot(input))
+        let (count, is_marked) = decode_count(input)?;
+        Cell::decode_siblings(count, is_marked, input, |input| origins.dot(input))
     }
 }
 
-/// Decodes the version of a cell in a row, and returns the number of its siblings.
-fn decode_count(input: &mut Reader<'_>) -> Result<usize, DecodeError> {
+/// Decodes the number of siblings of a cell in a row, and whether the cell is marked.
+fn decode_count(input: &mut Reader<'_>) -> Result<(usize, bool), DecodeError> {
     let first = input.u8()?;
-    if first >> 4 != CELL_VERSION {
+    let is_marked = first >> 4 == CELL_VERSION_MARKED;
+    if first >> 4 != CELL_VERSION && !is_marked {
         return Err(DecodeError::Tag { what: "cell version", tag: first >> 4 });
     }
     match first & 15 {
         15 => match input.count(2)? {
             0..15 => Err(DecodeError::Number),
-            count => Ok(count),
+            count => Ok((count, is_marked)),
         },
-        count => Ok(usize::from(count)),
+        count => Ok((usize::from(count), is_marked)),
     }
 }
 
@@ -262,7 +271,7 @@ impl RowContent {
     pub(crate) fn needs_switch(&self) -> bool {
         match self {
             RowContent::Head(cell) => cell.payloads().any(Sibling::needs_switch),
-            RowContent::Member(cell) => cell.payloads().any(|generation| *generation != Generation::FIRST),
+            RowContent::Member(cell) => cell.is_marked(),
             RowContent::Slot(slot) => slot.is_some_and(|slot| slot.generation != Generation::FIRST),
             RowContent::Receipts(_) | RowContent::Double(_) => false,
         }
@@ -355,7 +364,7 @@ pub(crate) fn head_row(
     let (space, row) = key_ref.head();
     let Some(value) = disk.get(space, &row)? else { return Ok(HeadRow::None) };
     open_row(space, &row, &value, |input| {
-        let count = decode_count(input)?;
+        let (count, _) = decode_count(input)?;
         for _ in 0..count {
             origins.dot(input)?;
             if let (Some(_), _) = Sibling::decode_type(input)? {

@@ -194,7 +194,7 @@ fn meta(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageE
             disk.get(Space::Meta, &[keys::META_FLOOR])?.ok_or_else(bad)?;
             put_floor(batch, floor_ms);
         }
-        keys::META_EXPIRY | keys::META_LEFTOVER => index(batch, disk, row)?,
+        keys::META_EXPIRY | keys::META_LEFTOVER | keys::META_INDEXED => index(batch, disk, row)?,
         _ => return Err(bad()),
     }
     Ok(())
@@ -204,6 +204,9 @@ fn index(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), Storage
     let shard = shard_at(Space::Meta, row, 1)?;
     let value = disk.get(Space::Meta, row)?.unwrap_or_default();
     open_row(Space::Meta, row, &value, |_| Ok(()))?;
+    if is_indexed(disk, shard)? {
+        index_old_slots(disk, batch, shard, &[], 1)?;
+    }
     for Leftover { bucket, key, slot, .. } in first_leftovers(disk, shard, 1)? {
         let key = KeyRef::key(shard, &bucket, &key);
         let (space, row) = slot.map_or(key.head(), |(path, id)| (Space::Cell, key.at(&path).slot(id)));

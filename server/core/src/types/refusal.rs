@@ -1,0 +1,113 @@
+//! The reasons why a request fails.
+
+use crate::cell::Type;
+use crate::storage::StorageError;
+use alloc::vec::Vec;
+
+/// The reason why a request was refused. Nothing was applied.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// The key was created under several types at once, and the request does not name one.
+    #[error("the key has several types after concurrent writes: select one with ?type=")]
+    TypeConflict {
+        /// The types, ascending.
+        types: Vec<Type>,
+    },
+    /// The type of the key does not support the operation.
+    #[error("a {} does not support this operation", is.as_str())]
+    WrongType {
+        /// The type of the key.
+        is: Type,
+    },
+    /// The type that the request names does not support the operation.
+    #[error("a {} does not support this operation", named.as_str())]
+    TypeMisfit {
+        /// The type that the request names.
+        named: Type,
+    },
+    /// The value is longer than [`crate::cell::VALUE_BYTES_MAX`].
+    #[error("value too large: the limit is 8388608 bytes")]
+    ValueTooLarge,
+    /// The write has too many operations or members.
+    #[error("too many operations: the limit is 1000 operations and members, split the write")]
+    TooManyOperations,
+    /// The context is so old that the write would leave too many siblings.
+    #[error("the context is too old: read the key again, or write without a context")]
+    TooManySiblings,
+    /// The key to which the write gives an expiry time does not exist.
+    #[error("the key does not exist: create it with PUT or POST")]
+    KeyMissing,
+    /// The write changes only the expiry time, and the key has several values. This is refused
+    /// only before the version switch.
+    #[error("the key has several values: replace them with a PUT that has a context and ?ttl=")]
+    SeveralValues,
+    /// The counter would overflow i64.
+    #[error("the counter would overflow a 64-bit integer")]
+    CounterOverflow,
+    /// The collection has more members or fields than one response may have.
+    #[error("the {} is too large for one response: read it in pages with ?limit=", of.as_str())]
+    PageRequired {
+        /// The type of the collection.
+        of: Type,
+    },
+    /// A multi-value register with values was written without a context.
+    #[error("the key has values: send the Meridian-Context of a read, or use ?overwrite=true")]
+    ContextRequired,
+    /// The requests of an atomic batch change or read too many bytes.
+    #[error("the batch is too large: it may change or read 16 MiB, split it")]
+    BatchTooLarge,
+    /// The removed field contains more counters than one write can reset.
+    #[error("the field contains more than 10000 counters: remove it in parts")]
+    TooManyCounters,
+    /// The response would have to skip too many rows of a large removal that is still being purged.
+    #[error("a large removal is still being purged: retry later")]
+    Purging,
+    /// The replica has a damaged row and is being rebuilt, or a large repair is being installed.
+    #[error("this replica is out of service: it has a damaged row or is being repaired")]
+    Quarantined,
+    /// Other nodes hold the shard of the key.
+    #[error("the key has just moved to other nodes: send the request again")]
+    Moved,
+    /// The write creates a key, and the replica that stores the bucket's policy is out of service.
+    #[error("cannot read the bucket's policy: name the type with ?type=, or use another node")]
+    PolicyUnread,
+    /// The context was read from a node that has received more than this one.
+    #[error("this node has not received yet what the context has seen: send the request again")]
+    ContextAhead,
+    /// The `Idempotency-Key` is later than the time of this node.
+    #[error("the time in the Idempotency-Key lies more than an hour ahead: check the client's clock")]
+    KeyAhead,
+    /// The `Idempotency-Key` is so old that receipts of it may be deleted.
+    #[error("the Idempotency-Key is too old: find out whether the write was done before")]
+    KeyExpired,
+    /// The `Idempotency-Key` was used for another request.
+    #[error("the Idempotency-Key was used for another request: send a new key")]
+    KeyReused,
+    /// The version vector has no room for the origin of this node.
+    #[error("too many nodes have started while one was away: start it, or remove it from the cluster")]
+    OriginsFull,
+}
+
+/// The reason why a request failed: a refusal, or an error of the storage.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// The request was refused. The client is told.
+    Refused(Refusal),
+    /// The storage failed. The node handles the error.
+    Storage(StorageError),
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Failure::Refused(refusal)
+    }
+}
+
+impl From<StorageError> for Failure {
+    fn from(error: StorageError) -> Self {
+        match error {
+            StorageError::NotPurged => Failure::Refused(Refusal::Purging),
+            error => Failure::Storage(error),
+        }
+    }
+}
