@@ -51,6 +51,7 @@ const TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// The error because of which the node could not start, or had to stop.
 pub fn run(config: Config) -> anyhow::Result<()> {
     init_log(config.log.clone())?;
+    clock::set_ahead(config.fault_clock_ahead.unwrap_or_default());
     if run_once(&config)? { Err(restart()) } else { Ok(()) }
 }
 

@@ -60,6 +60,8 @@ pub struct Config {
     pub holds_version: bool,
     /// Allows clients to cut links between nodes.
     pub faults: bool,
+    /// Time that the node adds to the wall clock, in tests.
+    pub fault_clock_ahead: Option<Duration>,
     /// Allows an HTTP address that other machines can reach.
     pub allow_unauthenticated_http: bool,
     /// Origins of web pages that may use this node, as browsers send them.
@@ -351,6 +353,7 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         tls_dir: maybe(given, "tls-dir", parse::directory)?,
         holds_version: one(given, "hold-version", parse::parsed)?,
         faults: one(given, "faults", parse::parsed)?,
+        fault_clock_ahead: maybe(given, "fault-clock-ahead", parse::duration)?,
         allow_unauthenticated_http: one(given, "allow-unauthenticated-http", parse::parsed)?,
         http_cors_origins: option(given, "http-cors-origins").parse(parse::origin)?,
         http_connections_max: one(given, "http-connections-max", parse::connections)?,
@@ -372,6 +375,9 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         log: one(given, "log", parse::filter)?,
     };
     check_addresses(&config, given)?;
+    if config.fault_clock_ahead.is_some() && !config.faults {
+        return Err(option(given, "faults").invalid(false, "true, because --fault-clock-ahead is set"));
+    }
     Ok(config)
 }
 

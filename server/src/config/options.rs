@@ -93,7 +93,7 @@ pub const LABEL: &str = "1 to 63 characters of a-z 0-9 -, not starting with -";
 const MILLISECONDS: &str = "milliseconds from 1 to 3600000";
 
 /// All options of a node, in the order of the help.
-pub(super) const OPTIONS: [OptionSpec; 31] = [
+pub(super) const OPTIONS: [OptionSpec; 32] = [
     OptionSpec::new("data-dir", "DIR", Kind::Text, None)
         .describe("Directory for the node's data; created if it does not exist", "a directory"),
     OptionSpec::new("name", "NAME", Kind::Text, Some("n1"))
@@ -127,6 +127,10 @@ pub(super) const OPTIONS: [OptionSpec; 31] = [
     OptionSpec::new("faults", "BOOL", Kind::Switch, Some("false")).describe(
         "Allow PUT /v1/dev/links to cut links between nodes, for tests; loopback only",
         "true or false",
+    ),
+    OptionSpec::new("fault-clock-ahead", "TIME", Kind::Text, None).describe(
+        "Time that the node adds to the clock of the machine, for tests; needs --faults",
+        "a time from 1ms to 36500d with one of the units ms, s, m, h and d, like 5s",
     ),
     OptionSpec::new("allow-unauthenticated-http", "BOOL", Kind::Switch, Some("false")).describe(
         "Allow an --http address that other machines can reach, without access control",

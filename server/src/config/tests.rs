@@ -328,6 +328,8 @@ fn a_peer_address_beyond_loopback_requires_a_certificate() {
     let faults = error(&["--peer", "10.0.0.1:7481", "--tls-dir", "tls", "--faults"], &[]);
     assert!(faults.contains("--faults"), "{faults}");
     assert!(config(&["--faults"], &[]).faults);
+    let ahead = error(&["--fault-clock-ahead", "5s"], &[]);
+    assert!(ahead.contains("because --fault-clock-ahead"), "{ahead}");
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use meridian_core::expiry::ClusterTime;
 use rustix::time::{ClockId, clock_gettime};
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::SystemTime;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
 
 /// A clock that never goes back, and goes on while the machine is suspended. (On Linux the ordinary
 /// monotonic clock stands still then, and old data would count as new.)
@@ -20,7 +20,15 @@ pub fn mono_ms() -> u64 {
 
 /// Returns the wall time, in milliseconds since 1970.
 pub fn wall_ms() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64 + AHEAD_MS.load(Ordering::Relaxed)
+}
+
+/// Time that `--fault-clock-ahead` adds to the wall time, in milliseconds.
+static AHEAD_MS: AtomicU64 = AtomicU64::new(0);
+
+/// Sets the wall clock of this process ahead of the machine's.
+pub fn set_ahead(time: Duration) {
+    AHEAD_MS.store(time.as_millis() as u64, Ordering::Relaxed);
 }
 
 /// The lead of the cluster time over the monotonic clock. The driver publishes it, so that reads do
