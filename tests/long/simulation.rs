@@ -1,6 +1,7 @@
 //! Simulated clusters: more than two cluster-hours without a violation, and planted bugs that must
 //! be noticed.
 
+use meridian_core::cell::Type;
 use meridian_core::planted::Bug;
 use meridian_tests::checker;
 use meridian_tests::faults::{FAULTS, Fault};
@@ -40,8 +41,15 @@ fn two_cluster_hours_have_no_violation() {
         figures.watched,
         figures.full,
         figures.refused,
+        figures.upgrades,
     ];
     assert!(happened.iter().all(|count| *count > 10), "too few events: {figures}");
+    for (key_type, judged) in Type::ALL.iter().zip(figures.judged) {
+        println!("{key_type:?}: {judged}");
+        let at_stake = [judged.kept, judged.gone, judged.deleted, judged.purged];
+        assert!(at_stake.iter().all(|count| *count > 10), "too few judgements of a {key_type:?}: {judged}");
+        assert!(judged.excused < judged.reads / 3, "too many exceptions for a {key_type:?}: {judged}");
+    }
     // Limit the share of writes that each cause excuses.
     for ((cause, _), (lost, one_in)) in Cause::ALL.iter().zip(figures.excused.iter().zip(EXCUSED_ONE_IN)) {
         assert!(lost * one_in < figures.requests, "{cause:?} excuses too many writes: {figures}");

@@ -43,6 +43,7 @@ impl Simulation {
     pub(super) fn finish(&mut self) -> Result<(), String> {
         self.figures.simulated_us = self.now_us;
         self.is_ending = true;
+        (0..self.machines.len()).try_for_each(|at| self.upgrade_if_due(at))?;
         // There are no more writes. A network that loses messages loses every other one, while
         // nodes send, pull and report the last changes.
         self.plan.loss = self.plan.loss.min(2);

@@ -1,7 +1,9 @@
 //! The statistics and the failures of runs.
 
 use super::damage::Cause;
+use super::expiring::Judged;
 use super::plan::{Options, SECOND};
+use meridian_core::cell::Type;
 use std::fmt;
 
 /// Statistics of one or more runs.
@@ -27,6 +29,10 @@ pub struct Figures {
     pub retries: u64,
     /// Changes that watchers were told.
     pub watched: u64,
+    /// Judgements of keys that expire, for each [`Type`] in order.
+    pub judged: [Judged; Type::ALL.len()],
+    /// Nodes that were restarted to allow the version switch.
+    pub upgrades: u64,
     /// Acknowledged writes that were lost without a violation, for each [`Cause`] in order.
     pub excused: [u64; Cause::ALL.len()],
     /// Disks that were replaced by an empty disk, an old image or a copy.
@@ -88,6 +94,8 @@ impl Figures {
         self.session_reads += other.session_reads;
         self.retries += other.retries;
         self.watched += other.watched;
+        self.judged.iter_mut().zip(other.judged).for_each(|(sum, more)| sum.add(more));
+        self.upgrades += other.upgrades;
         self.excused.iter_mut().zip(other.excused).for_each(|(sum, more)| *sum += more);
         self.replaced += other.replaced;
         self.full += other.full;
@@ -139,6 +147,9 @@ impl fmt::Display for Figures {
         write!(f, "{repeats} repeated, {pages} pages, {level_reads} reads with a level, ")?;
         write!(f, "{session_reads} in a session, {retries} retries, ")?;
         write!(f, "{watched} watched changes; ")?;
+        let mut judged = Judged::default();
+        self.judged.iter().for_each(|of_type| judged.add(*of_type));
+        write!(f, "{judged}; {} nodes upgraded; ", self.upgrades)?;
         write!(f, "{messages} messages, {dropped} lost; {faults} faults, {replaced} disks replaced; ")?;
         write!(f, "{full} crashes by full disks, {refused} writes refused by nearly full disks; ")?;
         write!(

@@ -134,6 +134,17 @@ impl Simulation {
         Ok(())
     }
 
+    /// Restarts a node that holds the version switch back, at its time or at the end of the run.
+    pub(super) fn upgrade_if_due(&mut self, at: usize) -> Result<(), String> {
+        if self.plan.upgrades_us.get(&at).is_none_or(|due_us| *due_us > self.now_us && !self.is_ending) {
+            return Ok(());
+        }
+        self.plan.upgrades_us.remove(&at);
+        self.figures.upgrades += 1;
+        self.trace(|_| format!("n{} is upgraded", at + 1));
+        self.crash(at)
+    }
+
     fn end_process(&mut self, at: usize, kept: usize) -> Result<(), String> {
         let origin = OriginId(self.rng.faults.random());
         // A restart does not read all rows, so it does not notice a flipped bit.

@@ -10,7 +10,7 @@
 //!   between them;
 //! - `requests`: the requests of the [workload](crate::workload) and their results; `pages`:
 //!   listings;
-//! - `expiring`: keys that expire, while clocks are wrong;
+//! - `expiring`: keys that expire, and the promises about them;
 //! - `members`: the cluster map, and an operator who changes it;
 //! - `promises`: the age of data, and reads and writes with the level `quorum`;
 //! - `retries`: increments that are sent to several nodes under one idempotency key;
@@ -45,6 +45,7 @@ mod turns;
 mod watchers;
 
 pub use damage::Cause;
+pub use expiring::Judged;
 pub use figures::{Failure, Figures};
 pub use plan::{FaultKind, Options};
 pub use shrink::shrink;
@@ -191,6 +192,7 @@ struct RngStreams {
     faults: ChaCha8Rng,
     watchers: ChaCha8Rng,
     retries: ChaCha8Rng,
+    expiring: ChaCha8Rng,
     rest: ChaCha8Rng,
 }
 
@@ -262,6 +264,7 @@ impl Simulation {
                 faults: rng(3),
                 watchers: rng(4),
                 retries: rng(5),
+                expiring: rng(6),
                 rest,
             },
             now_us: 0,
@@ -329,6 +332,7 @@ impl Simulation {
                 self.read_with_level(machine);
                 self.read_in_session(machine)?;
                 self.watch(machine)?;
+                self.upgrade_if_due(machine)?;
             }
             Event::Turn { machine, run } if self.machines[machine].run == run => return self.turn(machine),
             Event::Synced { machine, run, turns } if self.machines[machine].run == run => {
@@ -383,9 +387,6 @@ impl Simulation {
         self.schedule(next_us, Event::ClientRequest { client });
         if self.rng.clients.random_ratio(1, 50) {
             self.put_policy();
-        }
-        if self.rng.clients.random_ratio(1, 8) {
-            self.use_expiring_key();
         }
         if self.rng.retries.random_ratio(1, 4) {
             self.send_keyed_increment();

@@ -9,6 +9,7 @@ use meridian_core::node::{Config, Role};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -166,6 +167,8 @@ pub(super) struct Plan {
     pub(super) config: Config,
     /// True if limits are tiny, so that runs reach them.
     pub(super) is_tiny: bool,
+    /// The nodes that hold the version switch back, and the time at which each is upgraded.
+    pub(super) upgrades_us: BTreeMap<usize, u64>,
 }
 
 impl Plan {
@@ -202,7 +205,15 @@ impl Plan {
             keys: one_of(&[2, 3, 10], rng) as usize,
             config,
             is_tiny,
+            upgrades_us: BTreeMap::new(),
         };
+        if rng.random_ratio(1, 3) {
+            plan.config.expiry_grace_ms = one_of(&[3_000, 8_000], rng);
+        }
+        if rng.random_ratio(1, 4) {
+            let within_us = one_of(&[20, 120], rng) * SECOND;
+            plan.upgrades_us = (0..nodes).map(|at| (at, rng.random_range(0..within_us))).collect();
+        }
         if !plan.separates_clusters() {
             plan.config.key_window_ms = KEY_WINDOW_MS;
         }
@@ -231,7 +242,11 @@ impl Plan {
 
     /// Returns the configuration of a node.
     pub(super) fn config(&self, at: usize) -> Config {
-        Config { role: self.role(at), ..self.config.clone() }
+        Config {
+            role: self.role(at),
+            holds_version: self.upgrades_us.contains_key(&at),
+            ..self.config.clone()
+        }
     }
 
     pub(super) fn has(&self, kind: FaultKind) -> bool {

@@ -196,6 +196,7 @@ impl Simulation {
     /// Forgets what a node had acknowledged, because its disk has lost some of it.
     pub(super) fn forget_promises(&mut self, at: usize) {
         self.forget_keyed_increments(at);
+        self.forget_expiring_writes();
         self.sessions.clear();
         // If shards move, others may have handed over to it what they had acknowledged.
         let may_move = self.plan.has(FaultKind::Shards);

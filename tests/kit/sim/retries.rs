@@ -60,15 +60,18 @@ impl Simulation {
         let request = request(index, self.retries.increments[index].key);
         let to = self.server_of(to, self.plan.config.shards.shard_of(&request.bucket, &request.key));
         let machine = &self.machines[to];
-        // Clusters that meet late may have forgotten the requests of the other one.
-        let is_apart = machine.map().members.len() < self.machines.len() && !self.plan.separates_clusters();
-        if !machine.is_up || machine.is_nearly_full() || !machine.node.is_member() || is_apart {
+        if !machine.is_up || machine.is_nearly_full() || !machine.node.is_member() || self.is_apart(to) {
             return;
         }
         self.request_count += 1;
         let id = RequestId(self.request_count);
         self.retries.sent.insert(id, index);
         self.enqueue(to, Input::Request { id, request });
+    }
+
+    /// True if a node has not met all others, which may have forgotten its requests by then.
+    pub(super) fn is_apart(&self, at: usize) -> bool {
+        self.machines[at].map().members.len() < self.machines.len() && !self.plan.separates_clusters()
     }
 
     /// Checks the answer to an increment: a node does nothing when it gets a request again.

@@ -56,7 +56,9 @@ impl Simulation {
         }
         let now_us = self.now_us;
         let damaged_shards = self.machines[at].damaged_shards();
-        for input in self.machines[at].next_inputs() {
+        let inputs = self.machines[at].next_inputs();
+        let has_tick = inputs.iter().any(|input| matches!(input, Input::Tick));
+        for input in inputs {
             let asked = match &input {
                 Input::Request { id, request } => {
                     Some((*id, self.plan.config.shards.shard_of(&request.bucket, &request.key)))
@@ -73,11 +75,15 @@ impl Simulation {
             self.machines[at].step(now_us, input)?;
             self.note_dot(at, id, shard, author, before)?;
         }
+        let visit = self.visit(at, has_tick)?;
         let at_once = self.rng.rest.random();
         let Some(turn) = self.machines[at].end_turn(at_once) else { return self.disk_fails(at) };
         self.hash(at, &turn);
         self.check_outputs(at, &turn, &damaged_shards)?;
         self.check(at, &turn)?;
+        if let Some(visit) = visit {
+            self.judge_visit(visit, &turn.outputs)?;
+        }
         self.sync_if_idle(at);
         let machine = &self.machines[at];
         // Purging is short, and the other background work is long.
@@ -93,16 +99,16 @@ impl Simulation {
         Ok(())
     }
 
-    fn author(&self, at: usize, shard: ShardId) -> OriginId {
+    pub(super) fn author(&self, at: usize, shard: ShardId) -> OriginId {
         self.machines[at].node.replica(shard).expect("the shard exists").author()
     }
 
-    fn made(&self, at: usize, shard: ShardId, author: OriginId) -> u64 {
+    pub(super) fn made(&self, at: usize, shard: ShardId, author: OriginId) -> u64 {
         self.machines[at].node.replica(shard).expect("the shard exists").vector().at(author)
     }
 
     /// Records the delta that a request has made. Checks that it is a new one.
-    fn note_dot(
+    pub(super) fn note_dot(
         &mut self,
         at: usize,
         id: RequestId,
@@ -202,7 +208,6 @@ impl Simulation {
 
     fn answer(&mut self, at: usize, id: RequestId, reply: &Reply) -> Result<(), String> {
         let Some(pending) = self.requests.remove(&id) else {
-            self.answer_put(id, reply);
             return self.answer_keyed_increment(at, id, reply);
         };
         let Pending { client, op, drawn, made, depends_on: (shard, dots) } = pending;

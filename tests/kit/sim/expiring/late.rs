@@ -1,0 +1,95 @@
+//! Writes that come too late to be heard before a purge.
+//!
+//! A purge asks all holders, so a write on any of them is in time, however long a cut lasts. A write
+//! is late only if its key could be purged while
+//! - no holder had the write;
+//! - the grace was over, and no majority of the holders had the write;
+//! - a holder lacked the write, and nodes had lost their disks or were not members of one cluster.
+
+use super::ExpiringKey;
+use super::items::{Intent, numbers};
+use super::ledger::LedgerEntry;
+use crate::sim::Simulation;
+use crate::sim::machine::{Machine, node_id};
+use crate::sim::plan::FaultKind;
+
+/// Interval between searches for late writes, in milliseconds.
+const SEARCH_MS: u64 = 100;
+
+impl Simulation {
+    /// Takes note of a node's time, and now and then searches for late writes.
+    pub(super) fn follow_time(&mut self, at: usize) {
+        let time_ms = self.time_ms(at);
+        let before_ms = self.expiring.latest_ms;
+        if at >= self.plan.data_nodes() || time_ms <= before_ms || !self.is_about_right(time_ms) {
+            return;
+        }
+        self.expiring.latest_ms = time_ms;
+        if time_ms / SEARCH_MS > before_ms / SEARCH_MS {
+            if !self.is_one_cluster() {
+                self.expiring.keys.iter_mut().for_each(|key| key.has_lost_holder = true);
+            }
+            (0..self.expiring.keys.len()).for_each(|key| self.find_late_writes(key));
+        }
+    }
+
+    /// Takes note that a disk has lost writes, or has brought back an old state.
+    pub(in crate::sim) fn forget_expiring_writes(&mut self) {
+        for key in &mut self.expiring.keys {
+            key.has_lost_holder = true;
+            key.spreading = key.ledger.select(key.ledger.all(), |entry| !entry.is_late);
+        }
+    }
+
+    fn is_one_cluster(&self) -> bool {
+        let nodes = &self.machines[..self.plan.data_nodes()];
+        nodes.iter().map(Machine::map).all(|map| {
+            let has_all = (0..nodes.len()).all(|at| map.members.contains_key(&node_id(at)));
+            has_all && map.lineage == nodes[0].map().lineage
+        })
+    }
+
+    /// Marks the writes to a key that are late now.
+    pub(super) fn find_late_writes(&mut self, key: usize) {
+        let now_ms = self.expiring.latest_ms + 2 * SEARCH_MS;
+        let key = &mut self.expiring.keys[key];
+        for index in numbers(key.spreading) {
+            let dots = key.ledger.entries[index].write.dots;
+            let has = |machine: &&Machine| {
+                let replica = machine.node.replica(key.shard).expect("the shard exists");
+                dots.is_none_or(|(_, dot)| replica.vector().covers(dot) || machine.has(key.shard, dot))
+            };
+            let holders = self.machines.iter().filter(|machine| machine.node.serves(key.shard));
+            let copies = holders.clone().filter(has).count();
+            let is_everywhere = copies == holders.clone().count();
+            // While a shard moves, nodes count different majorities.
+            let has_majority = 2 * copies > holders.clone().count() && !self.plan.has(FaultKind::Shards);
+            let due_ms = key.due_ms(index);
+            let is_late = if key.has_lost_holder || copies == 0 {
+                due_ms <= now_ms
+            } else {
+                due_ms.saturating_add(self.plan.config.expiry_grace_ms) <= now_ms && !has_majority
+            };
+            let is_durable = |machine: &Machine| dots.is_none_or(|(_, dot)| machine.has(key.shard, dot));
+            if is_late && !is_everywhere {
+                key.ledger.entries[index].is_late = true;
+            }
+            if key.ledger.entries[index].is_late || copies > 0 && holders.clone().all(is_durable) {
+                key.spreading &= !(1 << index);
+            }
+        }
+    }
+}
+
+impl ExpiringKey {
+    /// Returns the time from which a node that lacks a write may want to purge rows that it needs.
+    fn due_ms(&self, index: usize) -> u64 {
+        let due_ms = |other: &LedgerEntry| match other.write.intent {
+            // The slots of a counter are dropped soon after a reset.
+            Intent::Delete | Intent::Clear(_) if self.has_lost_holder => Some(0),
+            _ => other.lives.iter().map(|life| life.end_ms).min(),
+        };
+        let others = self.ledger.each(self.ledger.concurrent(index));
+        others.filter_map(due_ms).fold(self.ledger.entries[index].due_ms, u64::min)
+    }
+}
