@@ -10,6 +10,9 @@ SEEDS ?= 0..200000
 # Seeds of the clusters that `make sim` runs: first..end. Each runs for three simulated minutes.
 SIM_SEEDS ?= 0..60
 
+# Number of counters of `make expiry-test`.
+COUNTERS ?= 1000000
+
 # Options of `make chaos`, like ARGS="--seed 42 --all".
 ARGS ?=
 
@@ -94,6 +97,10 @@ dev: build ## starts three nodes on this machine until Ctrl-C
 
 sim: .setup ## simulates clusters: the seeds of CI, or SIM_SEEDS=first..end
 	cargo run --release --quiet -p meridian-tests --bin meridian-sim -- run --seeds $(SIM_SEEDS)
+
+.PHONY: expiry-test
+expiry-test: build ## lets COUNTERS counters expire on three nodes, and counts the rows that are left
+	cargo run --release --quiet --package meridian-server --example expired_counters -- $(COUNTERS)
 
 chaos: .setup ## breaks a cluster in three regions for a minute, and checks that nothing is lost
 	@echo "Building Meridian and the benchmark. The first build takes about 9 minutes on two cores."

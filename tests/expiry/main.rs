@@ -3,6 +3,8 @@
 //!
 //! The later tests take purges to their limits, which random runs do not reach.
 
+mod processes;
+
 use meridian_core::cell::Type;
 use meridian_core::expiry::{Lifetime, Ttl};
 use meridian_core::inspect::{Finding, inspect};
