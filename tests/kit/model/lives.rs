@@ -152,6 +152,9 @@ impl KeyState {
         event.generation = present.copied().unwrap_or(Generation(now.0.max(highest.0 + 1)));
         if request.write == Write::Delete {
             shown.delete_times(event, author, now);
+            if request.named.is_none_or(|named| named == Type::Counter) {
+                shown.reset_unnamed_slots(event, author);
+            }
         } else if event.adds() || exists && names_time || sets_time && !event.changes_nothing() {
             let time = sets_time.then(|| shown.expiry_after(request, !live.is_empty(), now));
             shown.put_sibling(event, request.write.default_type(), time);
@@ -166,6 +169,17 @@ impl KeyState {
             surplus.paths.iter().for_each(|(path, state)| event.at(path).dropped.extend(&state.slots));
         }
         hidden.apply_removals(event, author, &ROOT, &request.write);
+    }
+
+    /// Resets the slots that a context covers without naming them, if the key has a time: they were
+    /// hidden from its read.
+    fn reset_unnamed_slots(&self, event: &mut WriteEvent, author: &Author) {
+        let own = self.own();
+        let Some(named) = &author.increments else { return };
+        if self.types().contains(&Type::Counter) && own.times.values().any(Option::is_some) {
+            let covered = own.seen_increments(author, true).into_iter();
+            event.at(&ROOT).reset.extend(covered.filter(|dot| !named.contains_key(&own.increments[dot].0)));
+        }
     }
 
     /// Deletes the expiry times with the last value. Values that are left stay alive.

@@ -375,6 +375,10 @@ impl Existing<'_> {
             effects.extend(set::clear(*view, *context)?.map(|clear| (Path::default(), clear)));
         }
         if takes(Type::Counter) && parts.slots {
+            // A slot that was hidden from the client's read goes with the sibling that hid it.
+            let expires = self.is_switched && head.payloads().any(|sibling| sibling.expiry.is_some());
+            let completed = context.filter(|_| expires).map(|context| slots.complete(context));
+            let context = &completed.as_ref().or(*context);
             let reset = if self.types.contains(&Type::Counter) {
                 slots.reset(*context)
             } else {

@@ -79,6 +79,18 @@ impl Slots {
         unspent.map(|(id, slot)| SlotSeen { id: *id, last: slot.last }).collect()
     }
 
+    /// Returns a context that also has the totals of the slots which it covers but does not name.
+    pub(crate) fn complete(&self, context: &Context) -> Context {
+        let mut slots = self.seen();
+        slots.retain(|slot| {
+            let is_named = context.slots.binary_search_by_key(&slot.id, |named| named.id).is_ok();
+            !is_named && context.seen.vector().covers(Dot::new(slot.id.origin, slot.last.seq))
+        });
+        slots.extend_from_slice(&context.slots);
+        slots.sort_unstable_by_key(|slot| slot.id);
+        Context { seen: context.seen.clone(), slots }
+    }
+
     /// Returns the totals that a reset removes: all of them, or those that the context has seen. A
     /// context has no totals for the counters in a map, only deltas. There, a slot is reset only if
     /// the context covers its last increment.
