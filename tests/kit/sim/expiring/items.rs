@@ -159,6 +159,10 @@ impl Items {
         is_put || intent == Intent::Delete
     }
 
+    pub(super) fn is_collection(&self) -> bool {
+        matches!(self.key_type, Type::Counter | Type::Set | Type::Map)
+    }
+
     /// Returns the items at a path and below it.
     pub(super) fn below(&self, path: &str) -> Bits {
         bits((0..self.all.len()).filter(|item| self.all[*item].path.starts_with(path)))

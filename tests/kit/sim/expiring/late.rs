@@ -8,10 +8,11 @@
 
 use super::ExpiringKey;
 use super::items::{Intent, numbers};
-use super::ledger::LedgerEntry;
+use super::ledger::{LedgerEntry, NEVER};
 use crate::sim::Simulation;
 use crate::sim::machine::{Machine, node_id};
 use crate::sim::plan::FaultKind;
+use meridian_core::cell::Type;
 
 /// Interval between searches for late writes, in milliseconds.
 const SEARCH_MS: u64 = 100;
@@ -73,6 +74,8 @@ impl Simulation {
             let is_durable = |machine: &Machine| dots.is_none_or(|(_, dot)| machine.has(key.shard, dot));
             if is_late && !is_everywhere {
                 key.ledger.entries[index].is_late = true;
+                // Clients soon turn to a key of which more is promised.
+                key.writes_left = key.writes_left.min(2);
             }
             if key.ledger.entries[index].is_late || copies > 0 && holders.clone().all(is_durable) {
                 key.spreading &= !(1 << index);
@@ -84,12 +87,19 @@ impl Simulation {
 impl ExpiringKey {
     /// Returns the time from which a node that lacks a write may want to purge rows that it needs.
     fn due_ms(&self, index: usize) -> u64 {
+        let entry = &self.ledger.entries[index];
+        if entry.lives.is_empty() && entry.promise.items == 0 {
+            return NEVER;
+        }
+        let has_slots = matches!(self.ledger.items.key_type, Type::Counter | Type::Map);
         let due_ms = |other: &LedgerEntry| match other.write.intent {
             // The slots of a counter are dropped soon after a reset.
-            Intent::Delete | Intent::Clear(_) if self.has_lost_holder => Some(0),
+            Intent::Delete | Intent::Clear(_) if self.has_lost_holder && has_slots => {
+                other.write.dots.map(|_| 0)
+            }
             _ => other.lives.iter().map(|life| life.end_ms).min(),
         };
         let others = self.ledger.each(self.ledger.concurrent(index));
-        others.filter_map(due_ms).fold(self.ledger.entries[index].due_ms, u64::min)
+        others.filter_map(due_ms).fold(entry.due_ms, u64::min)
     }
 }

@@ -161,7 +161,7 @@ impl Ledger {
             // Before the version switch, nodes do not tell the lives of a key apart.
             BTreeSet::from([Life { began_ms: if is_switched { began_ms } else { 0 }, end_ms }])
         } else {
-            running.into_iter().filter(|life| self.confirms(&write, past, life)).collect()
+            self.confirmed_by(&write, past, running)
         };
         let is_crowded = creates && self.select(past, |entry| entry.creates).count_ones() > LIVES_KEPT;
         let names_time = !matches!(write.lifetime, Lifetime::Usual | Lifetime::Keep(None));
@@ -174,11 +174,11 @@ impl Ledger {
             creates,
             sets_time: set_ms.is_some(),
             promise,
-            lives,
             due_ms,
             evicts: is_crowded || !is_switched && before.is_none() && past != 0,
-            is_late: due_ms <= purged_ms,
+            is_late: due_ms <= purged_ms && !lives.is_empty(),
             is_blind: write.reads.is_none() && (past != 0 || !names_time),
+            lives,
             write,
         });
     }
@@ -190,9 +190,11 @@ impl Ledger {
         // The node may not have heard of the bucket's policy.
         let stays = write.after().is_some_and(|after| after.end_ms == NEVER);
         let default_ms = if stays { NEVER } else { now_ms + SHORT_MS };
+        let stayed = write.before().is_some_and(|before| before.end_ms == NEVER);
         match write.lifetime {
             _ if write.is_refused => None,
             Lifetime::Ttl(ttl) => Some(now_ms + ttl.ms()),
+            Lifetime::Unlimited if stayed && write.item() != 0 && self.items.is_collection() => None,
             Lifetime::Unlimited => Some(NEVER),
             Lifetime::Keep(ttl) if creates => Some(ttl.map_or(default_ms, |ttl| now_ms + ttl.ms())),
             Lifetime::Keep(_) => write.before().filter(|_| is_put).map(|before| before.end_ms),
@@ -200,12 +202,22 @@ impl Ledger {
         }
     }
 
-    /// True if a write that sets no time may keep a life going against concurrent writes. A write
-    /// to a collection that has not heard of a time to live expires with the key.
-    fn confirms(&self, write: &TakenWrite, past: Bits, life: &Life) -> bool {
-        let is_collection = matches!(self.items.key_type, Type::Counter | Type::Set | Type::Map);
-        let changes = write.intent != Intent::Delete && write.dots.is_some() && !write.is_refused;
-        changes && (life.end_ms < NEVER || !is_collection || self.deletions(past) != 0)
+    /// Returns the lives that a write which sets no time may keep going against concurrent writes.
+    fn confirmed_by(&self, write: &TakenWrite, past: Bits, mut lives: BTreeSet<Life>) -> BTreeSet<Life> {
+        let is_delete = write.intent == Intent::Delete;
+        if write.dots.is_none() || write.is_refused || is_delete && write.after().is_none() {
+            return BTreeSet::new();
+        }
+        // The part of a key that a DELETE leaves keeps the time of the whole key.
+        if (is_delete || write.lifetime == Lifetime::Unlimited)
+            && let Some((oldest, before)) = lives.first().zip(write.before())
+        {
+            lives.insert(Life { end_ms: before.end_ms, ..*oldest });
+        } else if self.items.is_collection() && self.deletions(past) == 0 {
+            // A write that has not heard of a time to live expires with the key.
+            lives.retain(|life| life.end_ms < NEVER);
+        }
+        lives
     }
 
     /// Returns the writes that must not show after a write, and those that need not.
@@ -215,10 +227,6 @@ impl Ledger {
         let (surely, possibly) = match write.intent {
             intent if items.replaces_all(intent) => (Bits::MAX, Bits::MAX),
             Intent::Remove(item) => (1 << item, 1 << item),
-            // A disable does not reach an enable that has expired at its node.
-            Intent::Clear(path) if items.all.iter().any(|it| it.path == path && it.kind == Type::Flag) => {
-                (0, items.below(path))
-            }
             Intent::Clear(path) => (items.below(path), items.below(path)),
             Intent::Add(item) => match items.all[item].kind {
                 Type::Counter => (0, 0),

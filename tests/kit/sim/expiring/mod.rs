@@ -49,6 +49,8 @@ pub(super) struct ExpiringKeys {
     written: [Option<usize>; KEYS],
     /// The latest time that a data node has had, unless it was wrong by days.
     latest_ms: u64,
+    /// A node that writes a key in its next turn, because another node has just written it.
+    race: Option<(usize, usize)>,
 }
 
 struct ExpiringKey {
@@ -88,15 +90,18 @@ impl Simulation {
     pub(super) fn visit(&mut self, at: usize, has_tick: bool) -> Result<Option<KeyVisit>, String> {
         self.follow_time(at);
         let nodes = self.plan.data_nodes();
-        let is_open = has_tick && at < nodes && self.machines[at].node.is_member();
-        if !is_open || self.options.only_history || !self.rng.expiring.random_ratio(1, nodes as u32) {
+        let race = self.expiring.race.take_if(|(node, _)| *node == at).map(|(_, key)| key);
+        let race = race.filter(|key| self.expiring.keys[*key].takes_writes());
+        let is_due = race.is_some() || has_tick && self.rng.expiring.random_ratio(1, nodes as u32);
+        let is_open = is_due && at < nodes && self.machines[at].node.is_member();
+        if !is_open || self.options.only_history {
             return Ok(None);
         }
         let machine = &self.machines[at];
         let may_write = !self.is_ending && !machine.is_nearly_full() && !machine.node.is_returning();
-        let writes = may_write && self.rng.expiring.random_ratio(2, 3);
+        let writes = may_write && (race.is_some() || self.rng.expiring.random());
         let key = match self.expiring.keys.len() {
-            _ if writes => self.draw_written_key(),
+            _ if writes => race.unwrap_or_else(|| self.draw_written_key()),
             0 => return Ok(None),
             count => self.rng.expiring.random_range(count.saturating_sub(4 * KEYS)..count),
         };
@@ -106,6 +111,11 @@ impl Simulation {
         if writes {
             let write = self.write_expiring_key(key, visit.moment.clone())?;
             self.machines[at].step(self.now_us, read)?;
+            if write.intent == Intent::Delete || self.rng.expiring.random_ratio(1, 5) {
+                let other = self.rng.expiring.random_range(0..nodes);
+                self.expiring.race = Some((other, key));
+                self.enqueue(other, Input::Work);
+            }
             visit.write = Some((write, self.moment(at, key)));
         }
         Ok(Some(visit))
@@ -116,7 +126,7 @@ impl Simulation {
         let ExpiringKeys { keys, written, .. } = &mut self.expiring;
         let rng = &mut self.rng.expiring;
         let place = &mut written[(rng.random::<u32>().trailing_zeros() as usize).min(KEYS - 1)];
-        place.take_if(|key| keys[*key].writes_left == 0 || keys[*key].ledger.items.all.len() == ITEMS_MAX);
+        place.take_if(|key| !keys[*key].takes_writes());
         *place.get_or_insert_with(|| {
             let items = Items::draw(rng);
             let name = format!("{}/{}", items.key_type.as_str(), keys.len());
@@ -247,6 +257,10 @@ fn owner(row: &[u8]) -> Option<(Bucket, Key)> {
 }
 
 impl ExpiringKey {
+    fn takes_writes(&self) -> bool {
+        self.writes_left > 0 && self.ledger.items.all.len() < ITEMS_MAX
+    }
+
     /// Judges the reply to a read, and returns its meaning.
     fn judge(
         &self,
