@@ -1,7 +1,7 @@
 //! `make expiry-test`: shows that counters that expire leave no row behind.
 //!
-//! Each of three nodes increments every counter. After the purge the nodes are stopped, and the rows
-//! in their databases are counted. One counter does not expire, and its rows must be found.
+//! Each of three nodes increments every counter. After the purge the nodes are stopped, and the
+//! rows in their databases are counted. One counter does not expire, and its rows must be found.
 
 use anyhow::{Context, Result, ensure};
 use meridian_core::storage::{Read, Space};

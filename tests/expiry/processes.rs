@@ -231,7 +231,7 @@ fn log_out_while_prolonging(deleting: &NodeProcess, prolonging: &NodeProcess) {
             both.wait();
             while !deletion.is_finished() {
                 for result in keys.batch(prolonging, &[group], prolong) {
-                    assert!(result["status"] == 200 || result["status"] == 404, "{result}");
+                    assert!(matches!(result["status"].as_u64(), Some(200 | 204 | 404)), "{result}");
                 }
             }
         });

@@ -1,7 +1,7 @@
 //! Writes that come too late to be heard before a purge.
 //!
-//! A purge asks all holders, so a write on any of them is in time, however long a cut lasts. A write
-//! is late only if its key could be purged while
+//! A purge asks all holders, so a write on any of them is in time, however long a cut lasts. A
+//! write is late only if its key could be purged while
 //! - no holder had the write;
 //! - the grace was over, and no majority of the holders had the write;
 //! - a holder lacked the write, and nodes had lost their disks or were not members of one cluster.

@@ -25,7 +25,7 @@ pub(super) struct Showing {
 
 /// The time from the creation of a key until it expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Life {
+pub(super) struct KeyLife {
     pub(super) began_ms: u64,
     pub(super) end_ms: u64,
 }
@@ -71,7 +71,7 @@ pub(super) struct LedgerEntry {
     /// The items that the answer promises, and until when.
     pub(super) promise: Showing,
     /// The lives that the write grants or confirms.
-    pub(super) lives: BTreeSet<Life>,
+    pub(super) lives: BTreeSet<KeyLife>,
     /// The earliest end of the lives that were running at the node.
     pub(super) due_ms: u64,
     /// True if the write may delete expired content without asking: before the version switch, or
@@ -129,8 +129,8 @@ impl Ledger {
     }
 
     /// Returns the lives that are running after some writes: not over, and not replaced.
-    pub(super) fn running(&self, applied: Bits, now_ms: u64) -> BTreeSet<Life> {
-        let is_replaced = |index: usize, life: &Life| {
+    pub(super) fn running(&self, applied: Bits, now_ms: u64) -> BTreeSet<KeyLife> {
+        let is_replaced = |index: usize, life: &KeyLife| {
             self.each(applied).any(|LedgerEntry { write, seen, sets_time, .. }| {
                 let deletes = self.items.replaces_all(write.intent) && !write.is_refused;
                 seen >> index & 1 == 1 && (deletes || *sets_time && write.moment.time_ms < life.end_ms)
@@ -159,7 +159,7 @@ impl Ledger {
             promise = Showing { items: write.item() | prolonged.map_or(0, |before| before.items), end_ms };
             let began_ms = running.first().filter(|_| !creates).map_or(time_ms, |life| life.began_ms);
             // Before the version switch, nodes do not tell the lives of a key apart.
-            BTreeSet::from([Life { began_ms: if is_switched { began_ms } else { 0 }, end_ms }])
+            BTreeSet::from([KeyLife { began_ms: if is_switched { began_ms } else { 0 }, end_ms }])
         } else {
             self.confirmed_by(&write, past, running)
         };
@@ -203,7 +203,12 @@ impl Ledger {
     }
 
     /// Returns the lives that a write which sets no time may keep going against concurrent writes.
-    fn confirmed_by(&self, write: &TakenWrite, past: Bits, mut lives: BTreeSet<Life>) -> BTreeSet<Life> {
+    fn confirmed_by(
+        &self,
+        write: &TakenWrite,
+        past: Bits,
+        mut lives: BTreeSet<KeyLife>,
+    ) -> BTreeSet<KeyLife> {
         let is_delete = write.intent == Intent::Delete;
         if write.dots.is_none() || write.is_refused || is_delete && write.after().is_none() {
             return BTreeSet::new();
@@ -212,7 +217,7 @@ impl Ledger {
         if (is_delete || write.lifetime == Lifetime::Unlimited)
             && let Some((oldest, before)) = lives.first().zip(write.before())
         {
-            lives.insert(Life { end_ms: before.end_ms, ..*oldest });
+            lives.insert(KeyLife { end_ms: before.end_ms, ..*oldest });
         } else if self.items.is_collection() && self.deletions(past) == 0 {
             // A write that has not heard of a time to live expires with the key.
             lives.retain(|life| life.end_ms < NEVER);
