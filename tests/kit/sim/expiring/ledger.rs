@@ -84,12 +84,12 @@ pub(super) struct LedgerEntry {
 }
 
 /// The writes to a key, in the order in which they were taken.
-pub(super) struct Ledger {
+pub(super) struct KeyLedger {
     pub(super) items: Items,
     pub(super) entries: Vec<LedgerEntry>,
 }
 
-impl Ledger {
+impl KeyLedger {
     /// Returns those of some writes that meet a condition.
     pub(super) fn select(&self, among: Bits, is_so: impl Fn(&LedgerEntry) -> bool) -> Bits {
         bits(numbers(among).filter(|index| is_so(&self.entries[*index])))
@@ -278,7 +278,7 @@ impl fmt::Debug for Showing {
     }
 }
 
-impl fmt::Display for Ledger {
+impl fmt::Display for KeyLedger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, LedgerEntry { write, past, seen, .. }) in self.entries.iter().enumerate() {
             let TakenWrite { moment, intent, lifetime, .. } = write;

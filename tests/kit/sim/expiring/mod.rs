@@ -20,7 +20,7 @@ pub use oracles::Judged;
 
 use super::Simulation;
 use items::{Bits, ITEMS_MAX, Intent, Items};
-use ledger::{Ledger, Moment, NEVER, Showing, TakenWrite, listed, seconds};
+use ledger::{KeyLedger, Moment, NEVER, Showing, TakenWrite, listed, seconds};
 use meridian_core::cell::Type;
 use meridian_core::context::Context;
 use meridian_core::id::{Dot, RequestId, ShardId};
@@ -56,7 +56,7 @@ pub(super) struct ExpiringKeys {
 struct ExpiringKey {
     name: Key,
     shard: ShardId,
-    ledger: Ledger,
+    ledger: KeyLedger,
     /// Number of writes until clients turn to another key.
     writes_left: u32,
     /// The context of an earlier read, the writes that it covers, and the items that it showed.
@@ -134,7 +134,7 @@ impl Simulation {
             keys.push(ExpiringKey {
                 shard: self.plan.config.shards.shard_of(&bucket(), &name),
                 name,
-                ledger: Ledger { items, entries: Vec::new() },
+                ledger: KeyLedger { items, entries: Vec::new() },
                 writes_left: rng.random_range(4..40),
                 context: None,
                 spreading: 0,

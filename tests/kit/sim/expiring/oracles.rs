@@ -9,7 +9,7 @@
 //! The exceptions are those of `docs/consistency.md`.
 
 use super::items::{Bits, Intent, bits, numbers};
-use super::ledger::{Ledger, LedgerEntry, Moment, NEVER, Showing, listed};
+use super::ledger::{KeyLedger, LedgerEntry, Moment, NEVER, Showing, listed};
 use meridian_core::cell::Type;
 use std::fmt;
 
@@ -50,7 +50,7 @@ impl fmt::Display for Judged {
     }
 }
 
-impl Ledger {
+impl KeyLedger {
     /// Judges a read. `None` is the answer that the key does not exist.
     pub(super) fn judge_read(&self, moment: &Moment, read: Option<Showing>) -> Result<Judged, String> {
         let applied = self.applied(&moment.vector);
