@@ -141,6 +141,24 @@ fn a_stopped_node_exits_with_success_and_loses_nothing() {
 }
 
 #[test]
+fn a_node_starts_after_it_was_killed_during_its_first_start() {
+    for file in ["LOCK", "FORMAT", "db", "db/CURRENT", "SYNCED", "MEMBERS"] {
+        let scratch = Scratch::new("first-start");
+        let home = scratch.path().join("home");
+        let mut node = NodeProcess::prepare("n1", scratch.path(), &home, &[]).expect("free ports");
+        node.spawn().expect("the process starts");
+        let began = std::time::Instant::now();
+        // A pause would miss the moment.
+        while !node.data().join(file).exists() {
+            assert!(began.elapsed() < Duration::from_secs(30), "no {file}: {}", node.log());
+        }
+        node.kill().expect("the node runs");
+        node.restart().unwrap_or_else(|error| panic!("killed after {file}: {error:#}"));
+        assert_eq!(node.request("PUT", "/v1/kv/b/k", &[], b"v").expect("the node answers").status, 204);
+    }
+}
+
+#[test]
 fn a_context_is_valid_after_a_restart() {
     let scratch = Scratch::new("again");
     let mut node = NodeProcess::start(scratch.path(), &[]).expect("the node starts");

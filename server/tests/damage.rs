@@ -435,6 +435,62 @@ fn a_damaged_or_missing_manifest_is_damage_and_a_lock_is_not() {
     assert!(matches!(held, DataDirError::Database { .. }) && held.damage().is_none(), "{held}");
 }
 
+/// The column families, in the order of their creation.
+const FAMILIES: [&str; 5] = ["head", "cell", "log", "meta", "stage"];
+
+/// Creates a database with the first column families, as an interrupted start leaves it.
+fn create_unfinished(path: &Path, families: usize) {
+    let mut options = rocksdb::Options::default();
+    options.create_if_missing(true);
+    options.create_missing_column_families(true);
+    rocksdb::DB::open_cf(&options, path, &FAMILIES[..families]).expect("it is created");
+}
+
+#[test]
+fn an_unfinished_database_is_completed_also_after_another_was_set_aside() {
+    let node = start();
+    node.write_synced();
+    for families in 0..FAMILIES.len() {
+        let new = tempfile::tempdir().expect("a directory for a test");
+        DataDir::open(new.path(), "n1").expect("it is made");
+        let damaged = node.crash();
+        let mut data = DataDir::open(damaged.path(), "n1").expect("it is a data directory");
+        data.set_aside("a flipped bit").expect("it is set aside");
+        drop(data);
+        for dir in [new, damaged] {
+            create_unfinished(&dir.path().join("db"), families);
+            let (data, rocks) = open(&dir).expect("it opens");
+            let completed = Running { dir, data, rocks };
+            completed.write_synced();
+            let crashed = completed.crash();
+            assert_eq!(count(&open(&crashed).expect("it opens again").1), BATCHES as usize);
+        }
+    }
+}
+
+#[test]
+fn a_lost_column_family_is_damage_even_without_synced() {
+    let node = start();
+    node.write_synced();
+    let unfinished = tempfile::tempdir().expect("a directory for a test");
+    create_unfinished(unfinished.path(), 1);
+    for rows_are_in_tables in [false, true] {
+        let crashed = node.crash();
+        if rows_are_in_tables {
+            open(&crashed).expect("it opens");
+        }
+        assert_eq!(files(&crashed, "sst").is_empty(), !rows_are_in_tables);
+        // The manifest ends after the first family.
+        let manifest = fs::read_to_string(unfinished.path().join("CURRENT")).expect("it can be read");
+        for name in ["CURRENT", manifest.trim()] {
+            fs::copy(unfinished.path().join(name), crashed.path().join("db").join(name)).expect("a copy");
+        }
+        fs::remove_file(crashed.path().join("SYNCED")).expect("it was there");
+        let error = refused(&crashed).to_string();
+        assert!(error.contains("the column family `cell` is missing"), "{error}");
+    }
+}
+
 #[test]
 fn a_damaged_database_is_set_aside_and_can_be_put_back_unchanged() {
     let node = start();

@@ -145,14 +145,26 @@ impl Rocks {
     /// data: the write-ahead log is only read into memory.
     ///
     /// # Errors
-    /// As [`Rocks::open`], and if there is no database.
+    /// As [`Rocks::open`], if there is no database, and if one with rows lacks a column family.
     pub fn version_at(path: &Path) -> Result<u64, OpenError> {
         let sizes = Sizes { cache_bytes: 1 << 20, memtables_bytes: MEMTABLES_BYTES };
         let cache = Cache::new_hyper_clock_cache(sizes.cache_bytes, 0);
         let mut options = database_options(path, sizes)?;
         options.create_if_missing(false);
-        let db = Db::open_cf_descriptors_read_only(&options, path, families(sizes, &cache), false);
-        db.map(|db| db.latest_sequence_number()).map_err(open_error)
+        let names = Db::list_cf(&options, path).map_err(open_error)?;
+        let is_listed = |family: &ColumnFamilyDescriptor| names.iter().any(|name| name == family.name());
+        let (listed, missing): (Vec<_>, Vec<_>) = families(sizes, &cache).into_iter().partition(is_listed);
+        let db = Db::open_cf_descriptors_read_only(&options, path, listed, false).map_err(open_error)?;
+        let version = db.latest_sequence_number();
+        // RocksDB creates the families one by one, so an interrupted first start leaves only some.
+        // A shortened manifest looks the same, except for the rows in logs and tables.
+        if let Some(family) = missing.first()
+            && (version > 0 || has_file(path, "sst")?)
+        {
+            let message = format!("the column family `{}` is missing", family.name());
+            return Err(OpenError { message, is_damage: true });
+        }
+        Ok(version)
     }
 
     /// Writes a batch, which is visible to every later read, and durable after the next
@@ -551,16 +563,18 @@ fn database_options(path: &Path, sizes: Sizes) -> Result<Options, OpenError> {
 /// to open it. Without verification it opens, and the data directory reports which versions are
 /// missing.
 fn lacks_logs(path: &Path) -> Result<bool, OpenError> {
+    let exists = path.join("CURRENT").try_exists().map_err(|error| io_error(path, &error))?;
+    Ok(exists && !has_file(path, "log")?)
+}
+
+fn has_file(path: &Path, extension: &str) -> Result<bool, OpenError> {
     let unread = |error| io_error(path, &error);
-    if !path.join("CURRENT").try_exists().map_err(unread)? {
-        return Ok(false);
-    }
     for file in fs::read_dir(path).map_err(unread)? {
-        if Path::new(&file.map_err(unread)?.file_name()).extension().is_some_and(|end| end == "log") {
-            return Ok(false);
+        if file.map_err(unread)?.path().extension().is_some_and(|end| end == extension) {
+            return Ok(true);
         }
     }
-    Ok(true)
+    Ok(false)
 }
 
 fn io_error(path: &Path, error: &io::Error) -> OpenError {
