@@ -13,7 +13,7 @@ SIM_SEEDS ?= 0..60
 # Number of counters of `make expiry-test`.
 COUNTERS ?= 1000000
 
-# Options of `make chaos`, like ARGS="--seed 42 --all".
+# Options of `make chaos`, like ARGS="--seed 42 --all", and of `make lag`.
 ARGS ?=
 
 # Number of inputs for each decoder of `make fuzz`. TARGET=name runs one decoder only, and
@@ -122,6 +122,10 @@ bench: build ## measures one node in 3 minutes, and writes the figures to RESULT
 		--bin $(TARGET_DIRECTORY)/release/meridian \
 		--label "$$(git describe --always --dirty 2>/dev/null || echo unknown)" --json "$(RESULT)"
 	@echo "All figures: $(RESULT)"
+
+.PHONY: lag
+lag: build ## measures replication over lossy and narrow links in 5 minutes
+	cargo run --release --quiet --package meridian-tests --bin meridian-chaos -- lag $(ARGS)
 
 # Checks what a build needs, and installs what is missing where that is possible. RocksDB needs a C++
 # compiler, and its Rust bindings need libclang. The tests open a page in a browser.

@@ -212,6 +212,10 @@ fn disconnected_nodes_accept_writes_and_converge_after_the_heal() {
     assert_eq!(reads(&cluster, "/v1/kv/t/counter"), ["1111"; 3]);
     assert_eq!(reads(&cluster, "/v1/kv/t/set"), [r#"["at n1","at n2","at n3","before"]"#; 3], "an add wins");
     assert_eq!(reads(&cluster, "/v1/kv/t/register"), ["last"; 3], "the last write wins");
+    let to_n2 = |name| cluster.nodes[0].metric(&format!("meridian_peer_{name}{{peer=\"n2\"}}")).unwrap();
+    assert!(
+        to_n2("packets_lost_total") < to_n2("packets_sent_total") && to_n2("congestion_window_bytes") > 0
+    );
     expire_a_key(&cluster);
     for node in &cluster.nodes {
         let metrics = node.get("/metrics").unwrap().text();

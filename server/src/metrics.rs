@@ -8,6 +8,7 @@ use metrics::{
     histogram,
 };
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use quinn::PathStats;
 use std::fmt::Write as _;
 
 const SECONDS: [f64; 14] =
@@ -224,6 +225,23 @@ pub fn of_links(links: &[Link]) -> String {
         "Age of the oldest write of another data node that this one may lack",
         &|link| seconds(link.behind_ms.map(|ms| ms as f64)),
     );
+    text
+}
+
+/// Returns the metrics of the connections to peers, as text. Counters begin at 0 with each
+/// connection.
+pub fn of_paths(paths: &[(String, PathStats)]) -> String {
+    let mut text = String::new();
+    let mut add = |name: &str, kind: &str, help: &str, value: fn(&PathStats) -> u64| {
+        text += &format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
+        for (peer, path) in paths {
+            writeln!(text, "{name}{{peer=\"{peer}\"}} {}", value(path)).expect("a string takes all text");
+        }
+    };
+    add("meridian_peer_packets_sent_total", "counter", "Packets sent to a peer", |path| path.sent_packets);
+    add("meridian_peer_packets_lost_total", "counter", "Lost packets for a peer", |path| path.lost_packets);
+    let help = "Bytes that may be in flight to a peer";
+    add("meridian_peer_congestion_window_bytes", "gauge", help, |path| path.cwnd);
     text
 }
 

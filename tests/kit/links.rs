@@ -1,4 +1,4 @@
-//! Links between node processes, with delay, loss and cuts.
+//! Links between node processes, with delay, loss, limited bandwidth and cuts.
 //!
 //! Each node advertises the address of a proxy. The proxy of node `a` passes to `a` what the others
 //! send there, and what `a` sends leaves from the proxy of `a`. So each node has one stable
@@ -23,6 +23,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 const JITTER: f64 = 0.05;
 /// Size of the largest UDP packet.
 const PACKET_BYTES_MAX: usize = 65_536;
+/// Bytes of the IP and UDP headers of a packet.
+const HEADER_BYTES: usize = 28;
+/// Bytes of a proxy's receive buffer, if the system allows it. A full buffer loses packets.
+const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
 /// The links between all nodes. They end on drop.
 pub struct Links {
@@ -38,6 +42,8 @@ pub struct Link {
     pub delay: Duration,
     /// Share of the packets that are lost.
     pub loss: f64,
+    /// Limit of the bandwidth.
+    pub bottleneck: Option<Bottleneck>,
     /// True if all packets are lost.
     pub is_cut: bool,
     /// Number of packets that passed.
@@ -50,6 +56,17 @@ pub struct Link {
     pub travelled: Duration,
     /// The arrival of the last packet.
     last: Option<Instant>,
+    /// The time at which the queue of the bottleneck is empty.
+    busy_until: Option<Instant>,
+}
+
+/// A limit of the bandwidth, with a queue before it.
+#[derive(Clone, Copy, Debug)]
+pub struct Bottleneck {
+    /// Bits per second, including the headers of packets.
+    pub bits_per_s: u64,
+    /// Maximum time in the queue. A packet that would wait longer is lost.
+    pub queue: Duration,
 }
 
 struct ProxyNetwork {
@@ -85,13 +102,19 @@ struct Packet {
 impl Link {
     /// Sets all counts to zero.
     pub fn count_anew(&mut self) {
-        *self = Link {
-            delay: self.delay,
-            loss: self.loss,
-            is_cut: self.is_cut,
-            last: self.last,
-            ..Link::default()
-        };
+        *self = Link { passed: 0, dropped: 0, arrived: 0, travelled: Duration::ZERO, ..*self };
+    }
+
+    /// Queues a packet. Returns the time at which it leaves the bottleneck; `None` if it is lost.
+    fn enqueue(&mut self, now: Instant, bytes: usize) -> Option<Instant> {
+        let Some(Bottleneck { bits_per_s, queue }) = self.bottleneck else { return Some(now) };
+        let turn = self.busy_until.map_or(now, |until| until.max(now));
+        if turn - now > queue {
+            return None;
+        }
+        let bits = 8 * (bytes + HEADER_BYTES) as u64;
+        self.busy_until = Some(turn + Duration::from_nanos(bits * 1_000_000_000 / bits_per_s));
+        self.busy_until
     }
 }
 
@@ -105,6 +128,7 @@ impl Links {
         for _ in &nodes {
             let socket = crate::process::bind_unused(UdpSocket::bind)?;
             socket.set_read_timeout(Some(PAUSE))?;
+            rustix::net::sockopt::set_socket_recv_buffer_size(&socket, SOCKET_BUFFER_BYTES)?;
             sockets.push(socket);
         }
         let addresses = sockets.iter().map(UdpSocket::local_addr).collect::<Result<_, _>>()?;
@@ -207,14 +231,15 @@ impl Traffic {
     /// Drops a packet, or puts it on its way.
     fn accept(&mut self, from: usize, to: usize, bytes: &[u8]) {
         let link = &mut self.links[from][to];
-        if link.is_cut || self.rng.random_bool(link.loss) {
+        let sent = Instant::now();
+        let is_lost = link.is_cut || self.rng.random_bool(link.loss);
+        let Some(leaves) = link.enqueue(sent, bytes.len()).filter(|_| !is_lost) else {
             link.dropped += 1;
             return;
-        }
+        };
         link.passed += 1;
         let delay = link.delay.mul_f64(1.0 + JITTER * self.rng.random::<f64>());
-        let sent = Instant::now();
-        let due = link.last.map_or(sent + delay, |last| last.max(sent + delay));
+        let due = link.last.map_or(leaves + delay, |last| last.max(leaves + delay));
         link.last = Some(due);
         self.number += 1;
         self.packets.push(Reverse(Packet {
@@ -225,5 +250,22 @@ impl Traffic {
             to,
             bytes: bytes.to_vec(),
         }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bottleneck_spaces_packets_and_drops_those_beyond_its_queue() {
+        let bottleneck = Bottleneck { bits_per_s: 8_000_000, queue: Duration::from_millis(2) };
+        let mut link = Link { bottleneck: Some(bottleneck), ..Link::default() };
+        let start = Instant::now();
+        let leaves_ms = [0, 0, 0, 0, 1, 1, 50].map(|ms| {
+            let leaves = link.enqueue(start + Duration::from_millis(ms), 1_000 - HEADER_BYTES)?;
+            Some((leaves - start).as_millis())
+        });
+        assert_eq!(leaves_ms, [Some(1), Some(2), Some(3), None, Some(4), None, Some(51)]);
     }
 }

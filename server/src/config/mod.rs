@@ -17,6 +17,7 @@ pub use options::LABEL;
 pub use parse::{VALUE_BYTES_LIMIT, label};
 pub use sources::of_environment;
 
+use crate::peers::CongestionControl;
 use clap::{Arg, ArgMatches, Command};
 use meridian_api::cluster::Role;
 use meridian_core::name::ShardCount;
@@ -52,6 +53,8 @@ pub struct Config {
     pub advertise: Option<String>,
     /// Peer addresses of nodes to join: host and port.
     pub join: Vec<String>,
+    /// Congestion control for sending to peers.
+    pub congestion_control: CongestionControl,
     /// Role of this node: with `--gateway` it holds no data.
     pub role: Role,
     /// Directory with the node's certificate. Without it, one of the development authority is used.
@@ -349,6 +352,7 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         peer: one(given, "peer", parse::parsed)?,
         advertise: maybe(given, "advertise", parse::host_and_port)?,
         join: option(given, "join").parse(parse::host_and_port)?,
+        congestion_control: one(given, "congestion-control", CongestionControl::of_name)?,
         role: if one(given, "gateway", parse::parsed)? { Role::Gateway } else { Role::Data },
         tls_dir: maybe(given, "tls-dir", parse::directory)?,
         holds_version: one(given, "hold-version", parse::parsed)?,

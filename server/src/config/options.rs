@@ -93,7 +93,7 @@ pub const LABEL: &str = "1 to 63 characters of a-z 0-9 -, not starting with -";
 const MILLISECONDS: &str = "milliseconds from 1 to 3600000";
 
 /// All options of a node, in the order of the help.
-pub(super) const OPTIONS: [OptionSpec; 32] = [
+pub(super) const OPTIONS: [OptionSpec; 33] = [
     OptionSpec::new("data-dir", "DIR", Kind::Text, None)
         .describe("Directory for the node's data; created if it does not exist", "a directory"),
     OptionSpec::new("name", "NAME", Kind::Text, Some("n1"))
@@ -113,6 +113,10 @@ pub(super) const OPTIONS: [OptionSpec; 32] = [
     OptionSpec::new("join", "HOST:PORT", Kind::List, None).describe(
         "Peer address of a node of the cluster to join; repeat it for several nodes",
         "a host and a port, like 127.0.0.1:7481",
+    ),
+    OptionSpec::new("congestion-control", "NAME", Kind::Text, Some("bbr")).describe(
+        "Congestion control for sending to other nodes: bbr, or cubic, which slows down at each lost packet",
+        "bbr or cubic",
     ),
     OptionSpec::new("gateway", "BOOL", Kind::Switch, Some("false"))
         .describe("Hold no data, and forward requests to the nodes that do; needs --join", "true or false"),

@@ -98,6 +98,13 @@ fn the_expiry_grace_is_a_time_with_a_unit() {
 }
 
 #[test]
+fn the_congestion_control_is_bbr_or_cubic() {
+    assert_eq!(config(&[], &[]).congestion_control, CongestionControl::Bbr);
+    assert_eq!(config(&["--congestion-control", "cubic"], &[]).congestion_control, CongestionControl::Cubic);
+    assert!(error(&["--congestion-control", "reno"], &[]).contains("expected bbr or cubic"));
+}
+
+#[test]
 fn a_variable_can_name_the_config_file() {
     let (_dir, path) = file("name = \"one\"\n");
     let (_other_dir, other) = file("name = \"two\"\n");

@@ -162,7 +162,9 @@ fn metrics(app: &App) -> String {
     let published = app.node.published();
     app.metrics.quarantined.set(published.replicas.out_of_service().count() as f64);
     app.metrics.range_tombstones.set(published.replicas.range_tombstones() as f64);
-    app.metrics.render() + &metrics::of_links(&app.peers.own_status().links)
+    app.metrics.render()
+        + &metrics::of_links(&app.peers.own_status().links)
+        + &metrics::of_paths(&app.peers.paths())
 }
 
 /// Creates the error for a path that does not exist, or not yet.

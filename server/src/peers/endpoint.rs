@@ -2,12 +2,15 @@
 //! socket dials and accepts.
 
 use super::PEER_SILENCE_MAX;
+use super::congestion::CongestionControl;
 use super::faults::{CutSocket, Cuts};
 use crate::identity::Bundle;
 use anyhow::Context as _;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, Endpoint, EndpointConfig, Runtime, ServerConfig, TokioRuntime, TransportConfig};
 use ring::hmac;
+use rustix::io::Errno;
+use rustix::net::sockopt;
 use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::server::WebPkiClientVerifier;
@@ -24,7 +27,9 @@ const KEEP_ALIVE: Duration = Duration::from_secs(1);
 const STREAM_WINDOW: u32 = 8 << 20;
 /// Maximum bytes of all streams that were received but not read, or sent but not acknowledged. At
 /// the limit the sender waits.
-const CONNECTION_WINDOW: u32 = 32 << 20;
+pub(super) const CONNECTION_WINDOW: u32 = 32 << 20;
+/// Bytes of each buffer of the socket. When the receive buffer is full, the system drops packets.
+const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// Maximum number of requests of a peer that are processed at the same time. At the limit the peer
 /// waits.
 const REQUESTS_MAX: u32 = 1024;
@@ -42,13 +47,14 @@ pub(super) struct PeerEndpoint {
 pub(super) fn listen(
     bundle: &Bundle,
     socket: UdpSocket,
+    congestion_control: CongestionControl,
     cuts: Option<Arc<Cuts>>,
 ) -> anyhow::Result<PeerEndpoint> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = RootCertStore::empty();
     roots.add(bundle.authority.clone()).context("invalid certificate of the cluster's authority")?;
     let roots = Arc::new(roots);
-    let transport = Arc::new(transport());
+    let transport = Arc::new(transport(congestion_control));
     let mut server = ServerConfig::with_crypto(Arc::new(server_crypto(bundle, &roots, &provider)?));
     server.transport_config(transport.clone()).max_incoming(HANDSHAKES_MAX).migration(false);
     let mut client_config = ClientConfig::new(Arc::new(client_crypto(bundle, roots, provider)?));
@@ -73,12 +79,35 @@ pub(super) fn bind(address: SocketAddr) -> anyhow::Result<UdpSocket> {
     let socket =
         UdpSocket::bind(address).with_context(|| format!("cannot listen on {address}/udp (--peer)"))?;
     socket.set_nonblocking(true)?;
+    let granted = set_buffers(&socket, SOCKET_BUFFER_BYTES).context("cannot set the UDP buffers")?;
+    if granted < SOCKET_BUFFER_BYTES {
+        tracing::warn!(
+            "the system limits UDP buffers to {granted} bytes, so packets of other nodes may be lost under load. \
+             On Linux, run `sysctl -w net.core.rmem_max={SOCKET_BUFFER_BYTES} \
+             net.core.wmem_max={SOCKET_BUFFER_BYTES}` and restart the node"
+        );
+    }
     Ok(socket)
 }
 
-fn transport() -> TransportConfig {
+/// Asks for buffers of this size in both directions. Returns the size of the smaller one.
+fn set_buffers(socket: &UdpSocket, bytes: usize) -> Result<usize, Errno> {
+    for set in [sockopt::set_socket_recv_buffer_size, sockopt::set_socket_send_buffer_size] {
+        match set(socket, bytes) {
+            // Linux silently lowers a size beyond its limit. Other systems refuse it.
+            Ok(()) | Err(Errno::NOBUFS) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let size = sockopt::socket_recv_buffer_size(socket)?.min(sockopt::socket_send_buffer_size(socket)?);
+    // Linux reports twice the size, which includes its own bookkeeping.
+    Ok(if cfg!(target_os = "linux") { size / 2 } else { size })
+}
+
+fn transport(congestion_control: CongestionControl) -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport
+        .congestion_controller_factory(congestion_control.factory())
         .max_concurrent_bidi_streams(REQUESTS_MAX.into())
         .max_concurrent_uni_streams(16_u32.into())
         .stream_receive_window(STREAM_WINDOW.into())
@@ -139,7 +168,7 @@ mod tests {
     fn start(bundle: &Bundle) -> (PeerEndpoint, SocketAddr) {
         let socket = bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
         let address = socket.local_addr().unwrap();
-        (listen(bundle, socket, None).unwrap(), address)
+        (listen(bundle, socket, CongestionControl::Bbr, None).unwrap(), address)
     }
 
     /// Returns a configuration that trusts a cluster, and may have a certificate.
@@ -186,6 +215,13 @@ mod tests {
             ConnectionError::ConnectionClosed(close) => close.error_code.into(),
             other => panic!("unexpected end: {other}"),
         }
+    }
+
+    #[test]
+    fn buffers_that_the_system_limits_are_noticed() {
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        assert_eq!(set_buffers(&socket, 64 << 10), Ok(64 << 10));
+        assert!(set_buffers(&socket, 1 << 30).unwrap() < 1 << 30);
     }
 
     #[tokio::test]

@@ -15,6 +15,7 @@
 //! - Everything runs on one thread. It never reads the database. While the driver is busy, it only
 //!   stops reading from peers.
 
+mod congestion;
 #[cfg(any(test, fuzzing))]
 mod decoders;
 mod dial;
@@ -28,6 +29,7 @@ mod members;
 mod status;
 mod table;
 
+pub use congestion::CongestionControl;
 #[cfg(any(test, fuzzing))]
 pub(crate) use decoders::DECODERS;
 pub use hello::Build;
@@ -53,7 +55,7 @@ use meridian_core::id::{Dot, NodeId, OriginId};
 use meridian_core::inspect::Inspection;
 use meridian_core::name::{Bucket, Key, ShardCount};
 use meridian_core::node::Input;
-use quinn::Connection;
+use quinn::{Connection, PathStats};
 use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
@@ -96,6 +98,8 @@ pub struct PeerConfig {
     pub run: OriginId,
     /// True if links can be cut.
     pub faults: bool,
+    /// Congestion control for sending.
+    pub congestion_control: CongestionControl,
     /// True if the node lost data with a damaged database, and has not recovered it yet. Until then
     /// its peers must not copy from it.
     pub is_incomplete: bool,
@@ -177,7 +181,7 @@ pub fn start(
     let cuts = config.faults.then(Arc::<Cuts>::default);
     let endpoint = {
         let _guard = runtime.enter();
-        endpoint::listen(&config.bundle, socket, cuts.clone())?
+        endpoint::listen(&config.bundle, socket, config.congestion_control, cuts.clone())?
     };
     let stored = data_dir.members().context("cannot read the member list")?;
     let members = Members::new(stored, own_entry(&config));
@@ -236,6 +240,14 @@ impl Peers {
         let own = self.0.own;
         let outbox = &self.0.outbox;
         self.0.table().view(own, |peer| outbox.bytes(peer))
+    }
+
+    /// Returns the name of each connected peer, and the statistics of its connection.
+    pub fn paths(&self) -> Vec<(String, PathStats)> {
+        let table = self.0.table();
+        let path =
+            |member: &Member| Some((member.name.clone(), table.connection(member.node())?.stats().path));
+        table.members.others().filter_map(path).collect()
     }
 
     /// Returns the names of some members, with commas.

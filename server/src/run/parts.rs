@@ -63,6 +63,7 @@ pub(super) fn peer_config(
         shards,
         run,
         faults: config.faults,
+        congestion_control: config.congestion_control,
         is_incomplete,
         http_streams,
     }

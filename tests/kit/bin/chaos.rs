@@ -5,6 +5,7 @@ use anyhow::Result;
 use clap::{Args, Parser, Subcommand, ValueEnum as _};
 use meridian_tests::chaos::clients::RATE;
 use meridian_tests::chaos::faults::ChaosFault;
+use meridian_tests::chaos::lag::ROUTES;
 use meridian_tests::chaos::levels;
 use meridian_tests::chaos::report;
 use meridian_tests::chaos::results::{Phase, Results, Summary, Verdict, duration};
@@ -39,6 +40,24 @@ enum ChaosCommand {
     Run(ChaosArgs),
     /// Measure how long requests take at each consistency level.
     Levels,
+    /// Measure replication between two nodes over long, lossy and narrow links.
+    Lag(LagArgs),
+}
+
+#[derive(Args)]
+struct LagArgs {
+    /// Links to measure, separated by commas (default: all).
+    #[arg(long, value_delimiter = ',', value_parser = ROUTES.map(|route| route.name))]
+    links: Vec<String>,
+    /// Congestion controls to measure, separated by commas.
+    #[arg(long, value_delimiter = ',', value_parser = ["bbr", "cubic"], default_value = "bbr,cubic")]
+    controls: Vec<String>,
+    /// Measure how fast a new node fetches data, instead of the lag.
+    #[arg(long)]
+    join: bool,
+    /// Seed for the loss of packets.
+    #[arg(long, default_value_t = 0)]
+    seed: u64,
 }
 
 #[derive(Args)]
@@ -64,6 +83,7 @@ fn main() -> ExitCode {
     let verdict = match ChaosCli::parse().command {
         ChaosCommand::Run(args) => run_and_report(args),
         ChaosCommand::Levels => print_levels().map(|()| Verdict::Pass),
+        ChaosCommand::Lag(args) => print_lag(&args).map(|()| Verdict::Pass),
     };
     match verdict {
         Ok(Verdict::Pass) => ExitCode::SUCCESS,
@@ -163,4 +183,29 @@ fn print_verdict(results: &Results) {
     let verdict = format!("{:?}", results.verdict).to_uppercase();
     println!("\n{verdict}: {} ({} requests)", results.verdict.describe(), results.asked());
     results.reasons.iter().for_each(|reason| println!("  {reason}"));
+}
+
+fn print_lag(args: &LagArgs) -> Result<()> {
+    let columns = if args.join { "    MB/s" } else { "writes/s     lag p99  quorum in time" };
+    println!("link        control  {columns}  packets lost");
+    let is_chosen = |name| args.links.is_empty() || args.links.iter().any(|chosen| chosen == name);
+    for route in ROUTES.iter().filter(|route| is_chosen(route.name)) {
+        for control in &args.controls {
+            let (figures, lost) = if args.join {
+                let transfer = route.transfer(control, args.seed)?;
+                (format!("{:8.2}", transfer.bytes_per_s / 1e6), transfer.lost)
+            } else {
+                let lag = route.lag(control, args.seed)?;
+                let p99 =
+                    format!("{}{:.3} s", if lag.is_complete { "" } else { "> " }, lag.p99.as_secs_f64());
+                let in_time = lag.quorums.iter().filter(|in_time| **in_time).count();
+                (
+                    format!("{:8.0} {p99:>11} {in_time:9} of {:2}", lag.writes_per_s, lag.quorums.len()),
+                    lag.lost,
+                )
+            };
+            println!("{:11} {control:8} {figures} {:11.1} %", route.name, 100.0 * lost);
+        }
+    }
+    Ok(())
 }

@@ -8,12 +8,14 @@
 //! - [`results`]: all results, as `results.json` has them;
 //! - [`report`]: the results as a web page;
 //! - `timeline`: the part of the page with each second of the run;
-//! - [`levels`]: how long requests take at each consistency level.
+//! - [`levels`]: how long requests take at each consistency level;
+//! - [`lag`]: replication over long, lossy and narrow links.
 
 pub mod clients;
 pub mod faults;
 pub mod figures;
 mod judge;
+pub mod lag;
 pub mod levels;
 pub mod report;
 pub mod results;
