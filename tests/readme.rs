@@ -1,11 +1,12 @@
-//! Runs the curl commands of README against three nodes, and compares the output.
+//! Runs the curl commands of README and the recipes against three nodes, and compares the output.
 
 use meridian_tests::cluster::Cluster;
-use meridian_tests::process::Scratch;
+use meridian_tests::process::{Scratch, wait_until};
 use std::time::Duration;
 
 /// HTTP addresses of the nodes that `make dev` starts.
 const ENDPOINTS: [&str; 3] = ["http://127.0.0.1:7480", "http://127.0.0.1:7481", "http://127.0.0.1:7482"];
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Splits a command line into words. Supports single quotes without escapes.
 fn words(line: &str) -> Vec<String> {
@@ -20,16 +21,18 @@ fn words(line: &str) -> Vec<String> {
     words
 }
 
-/// Sends the request of a curl command and returns the body of the response. Supports `-X METHOD`,
+/// Sends the request of a curl command and returns what curl prints. Supports `-X METHOD`, `-f`,
 /// `--data BODY` and the address.
 fn curl(cluster: &Cluster, line: &str) -> String {
-    let mut method = "GET".to_string();
+    let mut method = None;
+    let mut fails = false;
     let mut body = String::new();
     let mut address = String::new();
     let mut words = words(line).into_iter().skip(1);
     while let Some(word) = words.next() {
         match word.as_str() {
-            "-X" => method = words.next().expect("a method"),
+            "-X" => method = words.next(),
+            "-f" => fails = true,
             "--data" => body = words.next().expect("a body"),
             _ => address = word,
         }
@@ -39,7 +42,12 @@ fn curl(cluster: &Cluster, line: &str) -> String {
     let target = &address[ENDPOINTS[index].len()..];
     let form = [("content-type", "application/x-www-form-urlencoded")];
     let headers = if body.is_empty() { &[][..] } else { &form[..] };
-    cluster.nodes[index].request(&method, target, headers, body.as_bytes()).expect("it answers").text()
+    let method = method.as_deref().unwrap_or(if body.is_empty() { "GET" } else { "POST" });
+    let answer = cluster.nodes[index].request(method, target, headers, body.as_bytes()).expect("it answers");
+    if fails && answer.status >= 400 {
+        return format!("curl: (22) The requested URL returned error: {}", answer.status);
+    }
+    answer.text()
 }
 
 #[test]
@@ -57,4 +65,54 @@ fn the_commands_in_the_readme_print_what_it_shows() {
         // A reader types more slowly than the nodes replicate.
         cluster.wait_converged(Duration::from_secs(10)).expect("they agree");
     }
+}
+
+/// Runs the commands in a section of the recipes, and does what their comments say.
+fn follow_recipe(title: &str) {
+    let mut sections = include_str!("../docs/recipes.md").split("\n## ");
+    let section = sections.find(|section| section.starts_with(title)).expect("the recipe is there");
+    assert!(section.contains("# Kill") && section.contains("/v1/dev/links"), "it has a restart and a cut");
+    let scratch = Scratch::new(&title.replace(' ', "-"));
+    let mut cluster = Cluster::start(scratch.path(), 3).expect("it starts");
+    let blocks = section.split("```\n").skip(1).step_by(2);
+    let mut lines = blocks.flat_map(str::lines).peekable();
+    let mut is_cut = false;
+    while let Some(line) = lines.next() {
+        if let Some(rest) = line.strip_prefix("# Kill ") {
+            let node = cluster.nodes.iter_mut().find(|node| rest.starts_with(node.name())).expect("a node");
+            node.kill().expect("it runs");
+            node.restart().expect("it starts again");
+        } else {
+            let repeats = line.starts_with("# Repeat until");
+            let line = if repeats { lines.next().expect("a command") } else { line };
+            let command = line.strip_prefix("$ ").expect("a command");
+            let printed = lines.next_if(|line| !line.starts_with(['$', '#'])).unwrap_or_default();
+            if repeats {
+                wait_until(PATIENCE, || curl(&cluster, command) == printed, || command.into());
+            } else {
+                assert_eq!(curl(&cluster, command), printed, "{command}");
+            }
+            if command.contains("/v1/dev/links") {
+                is_cut = !command.contains("[]");
+            }
+        }
+        if !is_cut {
+            cluster.wait_converged(PATIENCE).expect("they agree");
+        }
+    }
+}
+
+#[test]
+fn the_recipe_for_sessions_prints_what_it_shows() {
+    follow_recipe("A session store");
+}
+
+#[test]
+fn the_recipe_for_a_rate_limiter_prints_what_it_shows() {
+    follow_recipe("A rate limiter");
+}
+
+#[test]
+fn the_recipe_for_a_cart_prints_what_it_shows() {
+    follow_recipe("A cart");
 }
