@@ -31,7 +31,7 @@ pub fn bundle(directory: &Path, name: &str) -> Result<Bundle, IdentityError> {
     fs::create_dir_all(directory).map_err(at)?;
     let lock = OpenOptions::new().create(true).append(true).open(directory.join("LOCK")).map_err(at)?;
     lock.lock().map_err(at)?;
-    if !directory.join(CLUSTER_FILE).try_exists().map_err(at)? {
+    if !is_finished(directory).map_err(at)? {
         remove_unfinished(directory).map_err(at)?;
         Authority::init(directory)?;
     }
@@ -39,9 +39,15 @@ pub fn bundle(directory: &Path, name: &str) -> Result<Bundle, IdentityError> {
     Authority::read(directory)?.issue(name, NODE_DAYS)
 }
 
+/// Returns true if the last file of the authority was written. A killed process may leave it empty.
+fn is_finished(directory: &Path) -> io::Result<bool> {
+    let path = directory.join(CLUSTER_FILE);
+    Ok(path.try_exists()? && path.metadata()?.len() > 0)
+}
+
 /// Removes the files of a process that was killed while it created the authority.
 fn remove_unfinished(directory: &Path) -> io::Result<()> {
-    for file in [super::authority::KEY_FILE, super::AUTHORITY_FILE] {
+    for file in [super::authority::KEY_FILE, super::AUTHORITY_FILE, CLUSTER_FILE] {
         match fs::remove_file(directory.join(file)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}

@@ -59,6 +59,15 @@ fn processes_that_start_together_make_one_development_authority() {
 }
 
 #[test]
+fn an_unfinished_development_authority_is_created_again() {
+    let dir = tempfile::tempdir().unwrap();
+    Authority::init(dir.path()).unwrap();
+    fs::write(dir.path().join(CLUSTER_FILE), "").unwrap();
+    let cluster = || development::bundle(dir.path(), "n1").unwrap().cluster.id;
+    assert_eq!(cluster(), cluster());
+}
+
+#[test]
 fn the_development_authority_lies_where_xdg_says() {
     let find = |xdg: &str, home: &str| {
         let (xdg, home) = (xdg.to_owned(), home.to_owned());
