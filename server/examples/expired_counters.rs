@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The rows of a node, without its log of changes.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RowCounts {
     heads: usize,
     cells: usize,
@@ -52,15 +52,19 @@ fn main() -> Result<()> {
     println!("the checksums are as before {:.1?} after the last write, with ttl=10s", began.elapsed());
     // Each node cleans its own index, some later than others.
     let expected = RowCounts { heads: 1, cells: NODES, others: 0 };
-    let began = Instant::now();
     for node in &mut cluster.nodes {
+        let mut changed = Instant::now();
+        let mut last = None;
         loop {
             let rows = count_rows(node)?;
             println!("{}: {rows:?}", node.name());
             if rows == expected {
                 break;
             }
-            ensure!(began.elapsed() < PATIENCE, "rows are left: expected {expected:?}");
+            if last.replace(rows) != Some(rows) {
+                changed = Instant::now();
+            }
+            ensure!(changed.elapsed() < PATIENCE, "rows are left: expected {expected:?}");
             thread::park_timeout(15 * PAUSE);
         }
     }
