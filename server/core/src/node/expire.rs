@@ -75,10 +75,19 @@ impl Node {
     }
 
     /// Returns the time by which this node purges: the agreed time, or else the earliest clock of
-    /// the connected holders. `None` if one of these is unknown.
+    /// the connected data nodes. `None` if one of these is unknown, or if they are no majority.
     fn purge_time(&self, now: Now, shard: ShardId) -> Option<ClusterTime> {
         self.agreed_time(now).or_else(|| {
-            let clocks = self.connected_holders(shard).into_iter().map(|peer| self.clock_of(now, peer));
+            let mut peers = self.connected_holders(shard);
+            // A round needs a majority of the holders, but these may be few, and all be wrong.
+            if self.map().is_some_and(|map| map.placement.is_some()) {
+                peers.extend(self.other_data_nodes(shard).filter(|node| self.pulls.is_up(*node)));
+                let others = self.members.as_ref()?.others.values().filter(|role| **role == Role::Data);
+                if 2 * peers.len() < others.count() {
+                    return None;
+                }
+            }
+            let clocks = peers.into_iter().map(|peer| self.clock_of(now, peer));
             clocks.chain([Some(self.cluster_time(now))]).min()?
         })
     }
