@@ -40,7 +40,7 @@ fn a_request_that_is_sent_to_disconnected_nodes_counts_once() {
     let cluster = Cluster::start(scratch.path(), 3).unwrap();
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970").as_secs();
     let send = |index: usize, path: &str, body: &str| {
-        let key = format!("{seconds}:{path}");
+        let key = format!("{seconds}:{}", path.split_once('?').map_or(path, |(route, _)| route));
         let headers = [("idempotency-key", &key[..])];
         let answer = cluster.nodes[index].request("POST", path, &headers, body.as_bytes()).unwrap();
         let is_duplicate = answer.header("meridian-duplicate") == Some("true");
