@@ -4,13 +4,15 @@
 //! is full, and then loses half of its packets. So its window has a [`Ceiling`] here.
 //! `docs/decisions/congestion-control.md` gives the reasons.
 
-use super::endpoint::CONNECTION_WINDOW;
 use quinn::congestion::{BbrConfig, Controller, ControllerFactory, CubicConfig};
 use quinn_proto::RttEstimator;
 use std::any::Any;
 use std::sync::Arc;
 use std::time::Instant;
 
+/// Maximum bytes of all streams that were received but not read, or sent but not acknowledged. At
+/// the limit the sender waits.
+pub(super) const CONNECTION_WINDOW: u32 = 32 << 20;
 /// Percentage of a round trip's bytes that may be lost. Beyond it the link counts as full.
 const LOST_PERCENT_MAX: u64 = 5;
 /// Bytes that any round trip may lose: about eight packets. Fewer may be chance.

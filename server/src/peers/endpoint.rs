@@ -2,7 +2,7 @@
 //! socket dials and accepts.
 
 use super::PEER_SILENCE_MAX;
-use super::congestion::CongestionControl;
+use super::congestion::{CONNECTION_WINDOW, CongestionControl};
 use super::faults::{CutSocket, Cuts};
 use crate::identity::Bundle;
 use anyhow::Context as _;
@@ -25,9 +25,6 @@ const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// Maximum bytes of one stream that were received but not read. At the limit the peer stops
 /// sending.
 const STREAM_WINDOW: u32 = 8 << 20;
-/// Maximum bytes of all streams that were received but not read, or sent but not acknowledged. At
-/// the limit the sender waits.
-pub(super) const CONNECTION_WINDOW: u32 = 32 << 20;
 /// Bytes of each buffer of the socket. When the receive buffer is full, the system drops packets.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// Maximum number of requests of a peer that are processed at the same time. At the limit the peer

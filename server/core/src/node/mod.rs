@@ -17,6 +17,7 @@
 mod config;
 mod seam;
 mod open_repairs;
+mod level;
 mod purge_round;
 mod shard;
 mod pulls;
@@ -57,6 +58,7 @@ pub use crate::coordinator::Role;
 pub use batch::{AtomicBatch, BatchError};
 use cluster_time::ClusterClock;
 pub use config::Config;
+pub use level::Level;
 pub use members::Members;
 pub use open_repairs::Figures;
 use polls::Polls;
@@ -70,7 +72,7 @@ pub use seam::{Input, Now, OpenError, Output, Turn};
 use shard::{JobQueue, Shard, Shards};
 use version::Versions;
 use waits::Waits;
-pub use waits::{Condition, Level, Wait, Waited};
+pub use waits::{Condition, Wait, Waited};
 
 /// One running node.
 #[derive(Clone, Debug)]

@@ -1,6 +1,6 @@
 //! The state of a shard's purges. [`expire`](super::expire) explains the rounds.
 
-use super::waits::Level;
+use super::level::Level;
 use crate::expiry::ClusterTime;
 use crate::replica::expire::PurgeList;
 

@@ -20,6 +20,7 @@
 //! former holder waits too, before it deletes its copy ([`moves`](super::moves)), and so does a
 //! purge ([`expire`](super::expire)).
 
+use super::level::Level;
 use super::polls::PolledPeer;
 use super::{Node, Now, Output, Role};
 use crate::coordinator::Coordinator;
@@ -39,25 +40,6 @@ const HAND_OVER_MS: u64 = 10_000;
 const ANSWER_MS: u64 = 5_000;
 /// Maximum number of requests that wait. Further ones end at once, without success.
 const WAITS_MAX: usize = 4_096;
-
-/// The number of holders that a request needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Level {
-    /// More than half of the holders.
-    Quorum,
-    /// All holders.
-    All,
-}
-
-impl Level {
-    /// Returns how many of the holders are needed.
-    pub fn of(self, holders: usize) -> usize {
-        match self {
-            Level::Quorum => holders / 2 + 1,
-            Level::All => holders,
-        }
-    }
-}
 
 /// A request that waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
