@@ -6,10 +6,11 @@
 mod processes;
 
 use meridian_core::cell::Type;
+use meridian_core::coordinator::{Copies, Holders, Placement};
 use meridian_core::expiry::{Lifetime, Ttl};
 use meridian_core::inspect::{Finding, inspect};
 use meridian_core::listing::{self, Query, Replicas};
-use meridian_core::node::{Config, Input, Now, Operation, Reply};
+use meridian_core::node::{Config, Input, Members, Now, Operation, Reply};
 use meridian_core::range_tombstones::LiveRows;
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::replica::write::{Write, WriteRequest};
@@ -240,4 +241,40 @@ fn spent_slots_of_the_previous_format_go_after_the_switch() {
     nodes.name_members();
     nodes.purge();
     assert_eq!((nodes.content(0).len(), index(&nodes).count()), (0, 0));
+}
+
+#[test]
+fn a_delete_with_a_context_leaves_no_expired_increment_for_the_next_life() {
+    let mut nodes = members(2, config());
+    nodes.written(0, "k", write_for(increment(100), TTL_MS));
+    nodes.exchange();
+    nodes.written(1, "k", write_for(Write::Touch, 60_000));
+    nodes.now_ms += TTL_MS;
+    let seen = nodes.context(0, "k");
+    nodes.exchange();
+    nodes.write_seen(0, "k", Write::Delete, &seen);
+    nodes.write(0, "k", increment(1));
+    nodes.exchange();
+    nodes.reads("k", ["1", "1"]);
+}
+
+#[test]
+fn an_only_holder_does_not_purge_by_its_own_clock() {
+    let mut nodes = Lab::new(3);
+    nodes.written(2, "k", write_for(put("ada"), 3_600_000));
+    nodes.exchange();
+    nodes.set_ahead(2, 48 * 3_600_000);
+    nodes.stop_and_start(2);
+    cut_off_last(&mut nodes);
+    let holders = Holders { nodes: [node_id(2)].into(), half: 1, since: 1, next: None };
+    let placement =
+        Some(Placement { copies: Copies::anywhere(1), earlier: Copies::anywhere(1), shards: vec![holders] });
+    nodes.step(
+        2,
+        Input::Members(Members { placement, ..Members::everywhere(node_id(2), [0, 1].map(node_id)) }),
+    );
+    nodes.purge();
+    assert_eq!(nodes.read(2, "k", None), "none", "the wrong clock hides the key");
+    nodes.set_ahead(2, 0);
+    assert_eq!(nodes.read(2, "k", None), "ada");
 }

@@ -81,7 +81,7 @@ impl Node {
         self.agreed_time(now).or_else(|| {
             let mut peers = self.connected_holders(shard);
             // A round needs a majority of the holders, but these may be few, and all be wrong.
-            if self.map().is_some_and(|map| map.placement.is_some()) {
+            if self.placed(shard).is_some() {
                 peers.extend(self.other_data_nodes(shard).filter(|node| self.pulls.is_up(*node)));
                 let others = self.members.as_ref()?.others.values().filter(|role| **role == Role::Data);
                 if 2 * peers.len() < others.count() {
