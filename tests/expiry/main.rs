@@ -259,6 +259,20 @@ fn a_delete_with_a_context_leaves_no_expired_increment_for_the_next_life() {
 }
 
 #[test]
+fn a_reset_removes_what_its_context_has_seen_of_an_expired_counter() {
+    let mut nodes = members(2, config());
+    nodes.written(0, "k", write_for(increment(100), TTL_MS));
+    let seen = nodes.context(0, "k");
+    nodes.write(0, "k", increment(1));
+    nodes.exchange();
+    nodes.written(1, "k", persist());
+    nodes.now_ms += TTL_MS;
+    nodes.write_seen(0, "k", reset(), &seen);
+    nodes.exchange();
+    nodes.reads("k", ["1", "1"]);
+}
+
+#[test]
 fn an_only_holder_does_not_purge_by_its_own_clock() {
     let mut nodes = Lab::new(3);
     nodes.written(2, "k", write_for(put("ada"), 3_600_000));

@@ -240,6 +240,7 @@ impl KeyState {
             }
             Write::Delete => _ = self.remove(event, author, path),
             Write::Counter(ops) if ops.contains(&CounterOp::Reset) => {
+                event.at(path).reset.extend(state.seen_increments(author, !path.is_root()));
                 event.at(path).reset.extend(state.seen_increments(author, true));
             }
             Write::Flag(ops) if ops.contains(&FlagOp::Disable) => {

@@ -116,7 +116,9 @@ impl ShownKey<'_> {
             Write::Counter(ops) if ops.contains(&CounterOp::Reset) => {
                 let mut slots = rows::slots(view.disk, view.key_ref)?;
                 slots.retain(|(_, slot)| slot.generation < self.floor);
-                // A context has no totals of hidden slots, as it has none of fields.
+                effects.extend(Slots::of_field(slots.clone(), !path.is_root()).reset(context));
+                // A context has no totals of slots that were hidden from its read, as it has none
+                // of fields.
                 effects.extend(Slots::of_field(slots, true).reset(context));
             }
             Write::Set(ops) if ops.contains(&SetOp::Clear) => effects.extend(set::clear(view, context)?),
