@@ -188,6 +188,18 @@ fn a_majority_purges_only_after_the_grace_and_a_minority_never() {
 }
 
 #[test]
+fn a_purge_ends_although_answers_are_slow() {
+    let mut nodes = members(2, config());
+    nodes.written(0, "k", write_for(increment(5), TTL_MS));
+    for _ in 0..30 {
+        let on_the_way = [0, 1].map(|to| (to, nodes.take_messages(to)));
+        nodes.tick_all(8_000);
+        on_the_way.into_iter().for_each(|(to, messages)| nodes.deliver(to, messages));
+    }
+    assert_eq!([0, 1].map(|at| nodes.content(at).len()), [0, 0]);
+}
+
+#[test]
 fn a_busy_limiter_stays_small_while_a_holder_is_away() {
     let mut nodes = members(2, config());
     nodes.written(0, "k", write_for(increment(100), TTL_MS));

@@ -31,8 +31,6 @@ use crate::types::hidden::SlotEnd;
 
 /// Time for which leftovers are collected before a purge, in milliseconds.
 const COLLECT_MS: u64 = 1_000;
-/// Maximum time for the answers of one round, in milliseconds. Then another round begins.
-const ROUND_MS_MAX: u64 = 10_000;
 
 impl Node {
     /// Begins the purges that are due, and ends those that cannot succeed.
@@ -140,7 +138,9 @@ impl Node {
         let has_reported = |node| {
             self.polls.peers.get(&node).is_some_and(|peer| peer.freshness.covered_ms > Some(listed_ms))
         };
-        if now.mono_ms >= listed_ms + ROUND_MS_MAX || !self.can_ask(shard, level) {
+        let waited_ms = now.mono_ms.saturating_sub(listed_ms);
+        if waited_ms >= self.shards[shard].purges.patience_ms() || !self.can_ask(shard, level) {
+            self.shards[shard].purges.record_wait(waited_ms);
             self.shards[shard].purges.has_failed = level == Level::All;
             self.end_purge(shard);
         } else if phase != PurgePhase::Listed {
@@ -164,10 +164,22 @@ impl Node {
             phase => unreachable!("the purge of {shard:?} waits while it is {phase:?}"),
         };
         round.phase = phase;
-        if let Some(until) = until {
-            self.begin_purge_wait(shard, until);
+        let waited_ms = self.stepped_ms.saturating_sub(round.listed_ms);
+        match until {
+            Some(until) => self.begin_purge_wait(shard, until),
+            None => state.purges.record_wait(waited_ms),
         }
         self.update_jobs(shard);
+    }
+
+    /// Gives up the rounds that may have asked a peer which connects anew. It may have lost what it
+    /// has answered.
+    pub(super) fn end_purges_with(&mut self, peer: NodeId) {
+        for shard in self.config.shards.shards() {
+            if self.shards[shard].purges.round.is_some() && self.peer_holds(peer, shard) {
+                self.end_purge(shard);
+            }
+        }
     }
 
     /// Gives up the round that is under way, if there is one.

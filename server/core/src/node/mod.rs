@@ -225,6 +225,7 @@ impl Node {
                 self.end_repairs_with(step, peer)?;
                 self.coordinate(|coordinator| coordinator.peer_up(peer));
                 self.greet(peer);
+                self.end_purges_with(peer);
                 self.peer_up(now, peer);
             }
             Input::PeerDown(peer) => {

@@ -4,6 +4,12 @@ use super::level::Level;
 use crate::expiry::ClusterTime;
 use crate::replica::expire::PurgeList;
 
+/// Time for the answers of one round, in milliseconds. Then another round begins, with twice the
+/// time, so that purges go on while replication lags.
+const ROUND_MS: u64 = 10_000;
+/// Maximum number of times that this time doubles.
+const DOUBLINGS_MAX: u32 = 6;
+
 /// The purges of one shard.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Purges {
@@ -11,6 +17,8 @@ pub(super) struct Purges {
     pub(super) round: Option<PurgeRound>,
     /// True if the last round has waited in vain for all holders.
     pub(super) has_failed: bool,
+    /// Number of times that the time for a round has doubled.
+    doublings: u32,
     /// The time since which the replica has leftovers, in milliseconds.
     pub(super) leftovers_ms: Option<u64>,
 }
@@ -38,6 +46,18 @@ pub(super) enum PurgePhase {
     Copying,
     Fetching,
     Deleting,
+}
+
+impl Purges {
+    /// Returns the time for the answers of a round, in milliseconds.
+    pub(super) fn patience_ms(&self) -> u64 {
+        ROUND_MS << self.doublings
+    }
+
+    /// Takes note that a round has waited so long, with or without success.
+    pub(super) fn record_wait(&mut self, waited_ms: u64) {
+        self.doublings = (waited_ms / ROUND_MS).checked_ilog2().map_or(0, |log| (log + 1).min(DOUBLINGS_MAX));
+    }
 }
 
 impl PurgeRound {

@@ -228,9 +228,11 @@ impl Node {
             let open = self.waits.open.range_mut(Waiter::all(shard));
             let is_asked =
                 |open: &OpenWait| id.number >= open.first_poll || planted.has(Bug::OldAnswerCounts);
-            for (_, open) in open.filter(|(_, open)| is_asked(open)) {
+            for ((_, waiter), open) in open.filter(|(_, open)| is_asked(open)) {
                 let counts = match &open.wait.until {
                     Condition::Copied(wanted, _) => vector.includes(wanted),
+                    // A node that lags would never catch up with a holder's later answers.
+                    Condition::Newest(_) if *waiter == Waiter::Purge => !open.holders.contains(&from),
                     Condition::Newest(_) | Condition::Arrived(_) => true,
                 };
                 if counts {
