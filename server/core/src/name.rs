@@ -55,6 +55,8 @@ pub struct Bucket(String);
 /// The system bucket that stores each bucket's policy under the bucket's name. Users cannot name
 /// it.
 const POLICIES: &str = "_buckets";
+/// The system bucket of access tokens. It stays empty until the version switch.
+const TOKENS: &str = "_tokens";
 
 impl Bucket {
     /// Returns the system bucket of policies.
@@ -62,12 +64,22 @@ impl Bucket {
         Bucket(POLICIES.into())
     }
 
-    /// Validates a bucket name from a row or a delta: a user's bucket or the system bucket.
+    /// Returns the system bucket of access tokens.
+    pub fn tokens() -> Self {
+        Bucket(TOKENS.into())
+    }
+
+    /// True for the system's own buckets. They have no policies.
+    pub fn is_system(&self) -> bool {
+        self.0.starts_with('_')
+    }
+
+    /// Validates a bucket name from a row or a delta: a user's bucket or a system bucket.
     ///
     /// # Errors
     /// Returns [`NameError::Bucket`].
     pub fn stored(name: &str) -> Result<Self, NameError> {
-        if name == POLICIES { Ok(Bucket::policies()) } else { Bucket::new(name) }
+        if matches!(name, POLICIES | TOKENS) { Ok(Bucket(name.into())) } else { Bucket::new(name) }
     }
 
     /// Validates a user's bucket name.
@@ -217,7 +229,7 @@ impl ShardCount {
     /// hash tag, else of `xxh3_64(bucket ‖ 00 ‖ key)`. The system's own buckets lie
     /// in the system shard. The result is the same on every node and must never change.
     pub fn shard_of(self, bucket: &Bucket, key: &Key) -> ShardId {
-        if bucket.0.starts_with('_') {
+        if bucket.is_system() {
             return self.system();
         }
         let mut hasher = xxh3::Xxh3::new();

@@ -161,9 +161,10 @@ impl Machine {
         }
     }
 
-    /// Returns the number of applied deltas, and the bytes of parked ones.
+    /// Returns the number of applied deltas, and the bytes of parked ones. The system shard, which
+    /// is the last one, may use the disk's reserve and does not count.
     fn received_from_peers(&self) -> (u64, usize) {
-        let shards = (0..self.durable.len()).map(|shard| ShardId(shard as u16));
+        let shards = (0..self.durable.len() - 1).map(|shard| ShardId(shard as u16));
         let of = |shard| {
             let applied = self.node.replica(shard).map_or(0, |replica| replica.vector().deltas());
             (applied, self.node.parked_bytes(shard))

@@ -34,6 +34,12 @@ impl Node {
         self.repairs_due(step)
     }
 
+    /// True if there is room for peers' deltas of a shard. The small system shard may use the
+    /// disk's reserve, so that the revocation of an access token never waits.
+    fn takes_deltas(&self, shard: ShardId) -> bool {
+        self.has_room || shard == self.config.shards.system()
+    }
+
     /// Takes the deltas that an older database of this node still had.
     pub(super) fn recover(
         &mut self,
@@ -95,7 +101,7 @@ impl Node {
         }
         let mut has = last.past();
         has.raise(last.dot);
-        if self.has_room {
+        if self.takes_deltas(shard) {
             self.take_in(step, from, shard, deltas)?;
         }
         self.pull_gap(step.now, from, shard, has);
@@ -113,7 +119,7 @@ impl Node {
         rest: Rest,
     ) -> Result<(), StorageError> {
         let replica = &self.shards[shard].replica;
-        if !self.has_room || replica.is_out_of_service() {
+        if !self.takes_deltas(shard) || replica.is_out_of_service() {
             self.pull_answered(step.now, from, shard, number, None);
             return Ok(());
         }
@@ -209,7 +215,7 @@ impl Node {
 
     /// Applies parked deltas until none is ready, or there is no room.
     pub(super) fn apply_parked(&mut self, step: Step<'_>, shard: ShardId) -> Result<(), StorageError> {
-        while self.has_room {
+        while self.takes_deltas(shard) {
             let Shard { replica, parking, .. } = &mut self.shards[shard];
             let mut fronts = parking.fronts().map(|delta| (delta.dot, replica.gate(delta)));
             let Some((dot, gate)) = fronts.find(|(_, gate)| matches!(gate, Gate::Ready | Gate::Duplicate))

@@ -378,11 +378,9 @@ impl Node {
         }
     }
 
-    /// Asks a peer for what is due, if there is room on the disk.
+    /// Asks a peer for what is due. Without room on the disk it asks only for the system shard.
     fn pull_from(&mut self, now: Now, peer: NodeId) {
-        if !self.has_room {
-            return;
-        }
+        let has_room = self.has_room;
         let Node { pulls, repairs, shards, config, members, turn: node_turn, .. } = self;
         let lacks = |shard, vector: &VersionVector| shards[shard].replica.lacks(vector);
         let moves = |shard| members.as_ref().is_some_and(|members| members.moves_here(shard));
@@ -393,6 +391,7 @@ impl Node {
             let turn = |shard| {
                 let replica = &shards[shard].replica;
                 match moves(shard) {
+                    _ if !has_room && shard != config.shards.system() => PullPriority::Never,
                     // During a repair, pulled deltas would only wait.
                     _ if replica.is_frozen() || replica.is_out_of_service() => PullPriority::Never,
                     false => PullPriority::First,

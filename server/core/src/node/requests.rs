@@ -295,7 +295,7 @@ impl Node {
     ) -> Result<DefaultTtl, Failure> {
         let needs_none = matches!(request.write, Write::Delete | Write::Touch);
         let is_named = !matches!(request.lifetime, Lifetime::Usual | Lifetime::Keep(None));
-        if is_named || needs_none || *bucket == Bucket::policies() {
+        if is_named || needs_none || bucket.is_system() {
             return Ok(Ok(None));
         }
         let replica = &self.shards[self.config.shards.system()].replica;
@@ -338,8 +338,7 @@ impl Policies<'_> {
     /// the policy names none. A policy that cannot be read is an error, and does not count as an
     /// empty one.
     fn default_of(&self, bucket: &Bucket, write: &Write) -> Result<Option<Type>, Failure> {
-        let is_system = *bucket == Bucket::policies();
-        let Some(operation) = policy::choice(write).filter(|_| !is_system) else { return Ok(None) };
+        let Some(operation) = policy::choice(write).filter(|_| !bucket.is_system()) else { return Ok(None) };
         self.read(bucket, |policy| policy::default_of(policy, operation))
     }
 

@@ -67,7 +67,7 @@ pub enum Input {
     },
     /// True while the disk has room for what peers send, as it has at the start. Without room the
     /// node only remembers what peers have, and pulls it or repairs from it later. (The shell
-    /// refuses clients' writes itself.)
+    /// refuses clients' writes itself.) Deltas of the system shard are applied in any case.
     Room(bool),
     /// Deltas that an older database of this node still had. They are applied like a peer's, but
     /// with or without room, because no peer will send them again.
