@@ -77,8 +77,10 @@ codes! {
     ConditionNeedsStrong = "condition_needs_strong", 400, "Conditional writes are not supported";
     /// The `Idempotency-Key` does not say when the request was made, or names a later time.
     IdempotencyKeyInvalid = "idempotency_key_invalid", 400, "Invalid idempotency key";
-    /// The request needs the node's administration token.
-    Unauthorized = "unauthorized", 401, "Administration token required";
+    /// The request has no valid access token.
+    Unauthorized = "unauthorized", 401, "Valid token required";
+    /// The access token does not allow the request.
+    Forbidden = "forbidden", 403, "Not allowed for this token";
     /// The request comes from a web page of another origin.
     OriginNotAllowed = "origin_not_allowed", 403, "Web origin not allowed";
     /// The key does not exist.
@@ -89,6 +91,8 @@ codes! {
     PathNotFound = "path_not_found", 404, "Path not found";
     /// The cluster has no member with this name.
     MemberNotFound = "member_not_found", 404, "Member not found";
+    /// No access token has this name.
+    TokenNotFound = "token_not_found", 404, "Token not found";
     /// The path does not support the method.
     MethodNotAllowed = "method_not_allowed", 405, "Method not allowed";
     /// The request did not arrive in time.
@@ -99,6 +103,8 @@ codes! {
     SessionLost = "session_lost", 409, "Session lost";
     /// The members cannot be changed in this way now.
     MembersConflict = "members_conflict", 409, "Members cannot be changed like this";
+    /// An access token has this name already, or there are too many.
+    TokenConflict = "token_conflict", 409, "Token cannot be created";
     /// The `Idempotency-Key` is older than a day.
     IdempotencyExpired = "idempotency_expired", 409, "Idempotency key expired";
     /// The node cannot tell what has changed since the cursor.
@@ -129,6 +135,8 @@ codes! {
     IdempotencyMismatch = "idempotency_mismatch", 422, "Idempotency key used for another request";
     /// The put would overwrite values that the client has not seen.
     ContextRequired = "context_required", 428, "Context required";
+    /// The access token has used up its requests for this second.
+    RateLimited = "rate_limited", 429, "Too many requests for this token";
     /// The headers are longer than the server reads.
     HeadersTooLarge = "headers_too_large", 431, "Headers too large";
     /// The server failed. Its log has the reason.
@@ -176,6 +184,7 @@ impl Code {
         matches!(
             self,
             Code::RequestTimeout
+                | Code::RateLimited
                 | Code::Overloaded
                 | Code::NotReady
                 | Code::Quarantined

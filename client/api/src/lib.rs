@@ -7,5 +7,6 @@ pub mod header;
 pub mod kv;
 pub mod level;
 pub mod session;
+pub mod token;
 pub mod ttl;
 pub mod value;

@@ -45,7 +45,7 @@ pub struct Config {
     pub region: String,
     /// Zone within the region.
     pub zone: Option<String>,
-    /// Address for HTTP clients: loopback, unless `allow_unauthenticated_http` is set.
+    /// Address for HTTP clients: loopback, without `require_token` or `allow_unauthenticated_http`.
     pub http: SocketAddr,
     /// Address for peers: loopback, unless `tls_dir` is set.
     pub peer: SocketAddr,
@@ -65,6 +65,8 @@ pub struct Config {
     pub faults: bool,
     /// Time that the node adds to the wall clock, in tests.
     pub fault_clock_ahead: Option<Duration>,
+    /// Refuses clients without an access token.
+    pub require_token: bool,
     /// Allows an HTTP address that other machines can reach.
     pub allow_unauthenticated_http: bool,
     /// Origins of web pages that may use this node, as browsers send them.
@@ -244,7 +246,7 @@ pub fn resolve(
     given.extend(from_command_line(matches));
     // The last source that sets an option overrides the others.
     let mut effective = Vec::new();
-    for spec in &OPTIONS {
+    for spec in OPTIONS {
         let last = given.iter().rposition(|given| given.spec.name == spec.name);
         effective.push(last.map_or_else(|| Given::default_of(spec), |index| given.remove(index)));
     }
@@ -358,6 +360,7 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         holds_version: one(given, "hold-version", parse::parsed)?,
         faults: one(given, "faults", parse::parsed)?,
         fault_clock_ahead: maybe(given, "fault-clock-ahead", parse::duration)?,
+        require_token: one(given, "require-token", parse::parsed)?,
         allow_unauthenticated_http: one(given, "allow-unauthenticated-http", parse::parsed)?,
         http_cors_origins: option(given, "http-cors-origins").parse(parse::origin)?,
         http_connections_max: one(given, "http-connections-max", parse::connections)?,
@@ -390,10 +393,10 @@ fn check_addresses(config: &Config, given: &[Given]) -> Result<(), ConfigError> 
     let is_loopback = |address: SocketAddr| address.ip().to_canonical().is_loopback();
     let http = is_loopback(config.http);
     let peer = is_loopback(config.peer);
-    if !http && !config.allow_unauthenticated_http {
+    if !http && !config.require_token && !config.allow_unauthenticated_http {
         return Err(option(given, "http").invalid(
             config.http,
-            "a loopback address, like 127.0.0.1:7480. There is no access control yet: with \
+            "a loopback address, like 127.0.0.1:7480, unless --require-token is set. With \
              --allow-unauthenticated-http anyone who can reach the address can read and write all data",
         ));
     }

@@ -93,7 +93,7 @@ pub const LABEL: &str = "1 to 63 characters of a-z 0-9 -, not starting with -";
 const MILLISECONDS: &str = "milliseconds from 1 to 3600000";
 
 /// All options of a node, in the order of the help.
-pub(super) const OPTIONS: [OptionSpec; 33] = [
+pub(super) const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("data-dir", "DIR", Kind::Text, None)
         .describe("Directory for the node's data; created if it does not exist", "a directory"),
     OptionSpec::new("name", "NAME", Kind::Text, Some("n1"))
@@ -136,6 +136,8 @@ pub(super) const OPTIONS: [OptionSpec; 33] = [
         "Time that the node adds to the clock of the machine, for tests; needs --faults",
         "a time from 1ms to 36500d with one of the units ms, s, m, h and d, like 5s",
     ),
+    OptionSpec::new("require-token", "BOOL", Kind::Switch, Some("false"))
+        .describe("Refuse clients without an access token; see `meridian token`", "true or false"),
     OptionSpec::new("allow-unauthenticated-http", "BOOL", Kind::Switch, Some("false")).describe(
         "Allow an --http address that other machines can reach, without access control",
         "true or false",

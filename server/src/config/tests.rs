@@ -314,7 +314,7 @@ fn the_table_shows_each_value_and_its_source() {
 #[test]
 fn the_help_shows_every_option_with_its_default() {
     let help = start_command().render_long_help().to_string();
-    for spec in &OPTIONS {
+    for spec in OPTIONS {
         assert!(help.contains(&format!("--{}", spec.name)), "{}", spec.name);
         let default = spec.default.map(|default| format!("[default: {default}]"));
         assert!(help.contains(&default.unwrap_or_default()), "{}", spec.name);
