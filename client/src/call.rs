@@ -2,7 +2,7 @@
 
 use crate::dispatch::Dispatcher;
 use crate::error::{Error, Kind};
-use crate::request::{Answer, Request};
+use crate::request::{Answer, Request, acks, milliseconds};
 use meridian_api::error::Outcome;
 use meridian_api::header;
 use meridian_api::level::Unconfirmed;
@@ -345,16 +345,6 @@ fn copies(answer: &mut Answer) -> Result<(usize, usize), Kind> {
         return Ok((acks, 0));
     };
     Ok((acks, wanted.saturating_sub(acks)))
-}
-
-/// Returns the number of nodes in the header `Meridian-Consistency`; `None` if it is invalid.
-pub(crate) fn acks(level: &str) -> Option<usize> {
-    level.split_once("acks=").map_or(Some(1), |(_, acks)| acks.parse().ok())
-}
-
-/// Returns the duration in a header; `None` if it is unknown.
-pub(crate) fn milliseconds(text: &str) -> Option<Duration> {
-    text.parse().ok().map(Duration::from_millis)
 }
 
 /// Decodes JSON whose form the API defines.

@@ -8,7 +8,7 @@ use meridian_api::batch::BATCH;
 use meridian_api::error::Outcome;
 use meridian_api::header;
 use meridian_api::level::Unconfirmed;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A request to a node.
 ///
@@ -122,9 +122,9 @@ impl Request {
 /// Returns a new UUIDv7: the time in milliseconds, and random bits.
 fn idempotency_key() -> String {
     let ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
-    let random = fastrand::u128(..);
-    let (a, b, c) = (random as u16 & 0xfff, (random >> 16) as u16 & 0x3fff | 0x8000, random >> 80);
-    format!("{:08x}-{:04x}-7{a:03x}-{b:04x}-{c:012x}", ms >> 16, ms as u16)
+    let mut random = [0; 10];
+    fastrand::fill(&mut random);
+    uuid::Builder::from_unix_timestamp_millis(ms, &random).into_uuid().to_string()
 }
 
 /// A node's answer to a request that succeeded.
@@ -159,6 +159,16 @@ impl Answer {
         self.body = unconfirmed.value.take().map_or_else(Bytes::new, |value| value.get().to_owned().into());
         Some(unconfirmed)
     }
+}
+
+/// Returns the number of nodes in the header `Meridian-Consistency`; `None` if it is invalid.
+pub(crate) fn acks(level: &str) -> Option<usize> {
+    level.split_once("acks=").map_or(Some(1), |(_, acks)| acks.parse().ok())
+}
+
+/// Returns the duration in a header; `None` if it is unknown.
+pub(crate) fn milliseconds(text: &str) -> Option<Duration> {
+    text.parse().ok().map(Duration::from_millis)
 }
 
 #[cfg(test)]

@@ -6,10 +6,9 @@
 //! states the outcome. An answer of anything else, like a proxy, means "not applied" only if its
 //! status is 400 to 499.
 
-use crate::call::{acks, milliseconds};
 use crate::endpoint::Endpoint;
 use crate::error::Kind;
-use crate::request::{Answer, Method, Request};
+use crate::request::{Answer, Method, Request, acks, milliseconds};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;

@@ -96,9 +96,9 @@ pub(super) mod kinds {
 macro_rules! handle {
     ($(#[$doc:meta])+ $name:ident: $kind:literal, $value:ty, $decode:expr) => {
         $(#[$doc])+
-        pub type $name = super::Handle<super::handle::kinds::$name>;
+        pub type $name = super::handle::Handle<super::handle::kinds::$name>;
 
-        impl super::Type for super::handle::kinds::$name {
+        impl super::handle::Type for super::handle::kinds::$name {
             const NAME: &'static str = $kind;
             type Value = $value;
 
