@@ -4,7 +4,8 @@
 //! cargo run --release -p meridian-client --example quickstart
 //! ```
 //!
-//! Set `MERIDIAN_ENDPOINTS=http://host:port,http://host:port` to use other nodes.
+//! Set `MERIDIAN_ENDPOINTS=http://host:port,http://host:port` to use other nodes, and
+//! `MERIDIAN_TOKEN` and `MERIDIAN_CA_FILE` if they need a token or have their own authority.
 
 use meridian_client::{Client, Code, Error};
 
@@ -14,8 +15,12 @@ const DEVELOPMENT: &str = "http://127.0.0.1:7480,http://127.0.0.1:7481,http://12
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let endpoints = std::env::var("MERIDIAN_ENDPOINTS").unwrap_or(DEVELOPMENT.into());
+    let mut settings = Client::builder().token(std::env::var("MERIDIAN_TOKEN").unwrap_or_default());
+    if let Some(path) = std::env::var_os("MERIDIAN_CA_FILE").filter(|path| !path.is_empty()) {
+        settings = settings.ca_file(path);
+    }
     // The nearest node first. The client fails over to the others.
-    let client = Client::connect(endpoints.split(','))?;
+    let client = settings.connect(endpoints.split(','))?;
     let shop = client.bucket("quickstart");
     delete_all(&client).await?;
 

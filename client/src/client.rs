@@ -3,14 +3,17 @@
 use crate::batch::Batch;
 use crate::bucket::Bucket;
 use crate::call::Call;
-use crate::dispatch::{Dispatcher, EndpointStatus, Settings};
+use crate::dispatch::{Dispatcher, EndpointStatus};
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::policy::Policies;
 use crate::request::{Answer, Method, Request};
+use crate::settings::Settings;
+use crate::token::Token;
 use futures_util::{StreamExt, stream};
 use meridian_api::cluster::{Cluster, Convergence};
 use std::future::IntoFuture;
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -30,6 +33,9 @@ use tokio::sync::Semaphore;
 ///   (503, 507);
 /// - a request that may have been applied (the connection broke, or no answer came). An increment
 ///   counts once, because it has an `Idempotency-Key`: see [`Builder::idempotency_keys`].
+///
+/// A request beyond the rate limit of its token (429) is sent again after `Retry-After`, if the
+/// timeout allows that. This does not count as a round. A refused token (401, 403) is final.
 ///
 /// A repeated write of another type counts as a new write: if somebody else wrote the key in
 /// between, the repetition is the later of the two.
@@ -59,7 +65,8 @@ impl Builder {
         self
     }
 
-    /// Sets the maximum duration of connecting, including name resolution. The default is 1 s.
+    /// Sets the maximum duration of connecting, including name resolution and the TLS handshake.
+    /// The default is 1 s.
     pub fn connect_timeout(mut self, connect_timeout: Duration) -> Builder {
         self.0.connect_timeout = connect_timeout;
         self
@@ -123,11 +130,28 @@ impl Builder {
         self
     }
 
+    /// Sets the access token, which each request carries as `Authorization: Bearer` unless it has
+    /// that header itself. White space around it is ignored, and an empty token is none.
+    ///
+    /// Only `https://` endpoints hide the token from others on the network.
+    pub fn token(mut self, token: impl AsRef<str>) -> Builder {
+        self.0.token = Token::new(token.as_ref());
+        self
+    }
+
+    /// Sets a PEM file with the authorities that `https://` endpoints are checked against. They
+    /// replace the default, the system's roots. [`Builder::connect`] reads the file.
+    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Builder {
+        self.0.ca_file = Some(path.into());
+        self
+    }
+
     /// Creates a client for these endpoints, the preferred one first. Sends nothing yet.
     ///
     /// # Errors
     /// [`Kind::Invalid`](crate::Kind::Invalid) if there is no endpoint, or one does not have the
-    /// form `http://host:port`.
+    /// form `http://host:port` or `https://host:port`. Also if the token is not one word in ASCII,
+    /// or the roots for an `https://` endpoint cannot be read.
     pub fn connect<E: AsRef<str>>(self, endpoints: impl IntoIterator<Item = E>) -> Result<Client, Error> {
         let parsed = endpoints.into_iter().map(|endpoint| endpoint.as_ref().parse());
         let endpoints = parsed
@@ -139,7 +163,7 @@ impl Builder {
                 "no endpoint: name at least one, like http://127.0.0.1:7480",
             ));
         }
-        Ok(Client(Dispatcher::new(endpoints, self.0)))
+        Dispatcher::new(endpoints, self.0).map(Client).map_err(|reason| Error::invalid("connect", reason))
     }
 }
 

@@ -4,7 +4,8 @@ use crate::endpoint::Endpoint;
 use crate::error::{Attempt, Error, Kind, total};
 use crate::health::Table;
 use crate::request::{Answer, Method, Request};
-use crate::retry::{is_safe_again, pause};
+use crate::retry::{is_safe_again, pause, rate_limit_pause};
+use crate::settings::Settings;
 use crate::transport::{Failure, ReadBody, Transport, after};
 use bytes::Bytes;
 use meridian_api::error::Code;
@@ -35,21 +36,6 @@ struct State {
     settings: Settings,
 }
 
-/// Settings of a client. [`Builder`](crate::Builder) documents them.
-#[derive(Clone, Debug)]
-pub(crate) struct Settings {
-    pub(crate) timeout: Duration,
-    pub(crate) attempt_timeout: Duration,
-    pub(crate) connect_timeout: Duration,
-    pub(crate) rounds_max: u32,
-    pub(crate) calls_max: usize,
-    pub(crate) answer_bytes_max: usize,
-    pub(crate) sends_keys: bool,
-    pub(crate) repeats_writes: bool,
-    pub(crate) has_session: bool,
-    pub(crate) user_agent: String,
-}
-
 /// The health of an endpoint, as this client sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -62,40 +48,21 @@ pub struct EndpointStatus {
     pub failures: u32,
 }
 
-impl Default for Settings {
-    fn default() -> Settings {
-        Settings {
-            timeout: Duration::from_secs(10),
-            attempt_timeout: Duration::from_secs(3),
-            connect_timeout: Duration::from_secs(1),
-            rounds_max: u32::MAX,
-            calls_max: 64,
-            answer_bytes_max: 64 << 20,
-            sends_keys: true,
-            repeats_writes: true,
-            has_session: true,
-            user_agent: concat!("meridian-client/", env!("CARGO_PKG_VERSION")).into(),
-        }
-    }
-}
-
 impl Dispatcher {
     /// Creates a dispatcher for at least one endpoint, the preferred one first.
-    pub(crate) fn new(endpoints: Vec<Endpoint>, settings: Settings) -> Dispatcher {
+    ///
+    /// # Errors
+    /// The token is invalid, or the trusted roots cannot be read.
+    pub(crate) fn new(endpoints: Vec<Endpoint>, settings: Settings) -> Result<Dispatcher, String> {
         assert!(!endpoints.is_empty(), "a dispatcher needs an endpoint");
-        Dispatcher(Arc::new(State {
+        Ok(Dispatcher(Arc::new(State {
             health: Mutex::new(Table::new(endpoints.len())),
-            transport: Transport::new(
-                settings.connect_timeout,
-                settings.calls_max,
-                settings.answer_bytes_max,
-                settings.user_agent.clone(),
-            ),
+            transport: Transport::new(&endpoints, &settings)?,
             permits: Semaphore::new(settings.calls_max),
             session: Mutex::default(),
             endpoints,
             settings,
-        }))
+        })))
     }
 
     pub(crate) fn settings(&self) -> &Settings {
@@ -161,7 +128,8 @@ impl Dispatcher {
         let deadline = after(Instant::now(), time_max);
         let mut rounds_max = self.0.settings.rounds_max;
         let mut failures = Vec::new();
-        for round in 1_u32.. {
+        let mut round = 1;
+        loop {
             let before = failures.len();
             let sent = self.session().clone();
             let has_session = request.is_about_keys() && sent != Session::default();
@@ -177,10 +145,18 @@ impl Dispatcher {
                     let earlier = total(failures.iter().map(|(_, failure)| failure.outcome));
                     return Ok(Answer { earlier, ..answer });
                 }
-                ControlFlow::Break(None) => break,
+                ControlFlow::Break(None) => {
+                    let last = failures[before..].last();
+                    let pause = last.and_then(|(_, failure)| rate_limit_pause(failure, fastrand::f64()));
+                    let Some(pause) = pause.filter(|pause| Instant::now() + *pause < deadline) else { break };
+                    // No endpoint has failed, so this counts as neither an attempt nor a round.
+                    failures.pop();
+                    tokio::time::sleep(pause).await;
+                    continue;
+                }
                 ControlFlow::Continue(()) if round >= rounds_max => break,
                 // No later answer will be better.
-                ControlFlow::Continue(()) if failures[before..].iter().all(is_cursor_too_old) => break,
+                ControlFlow::Continue(()) if failures[before..].iter().all(is_lasting) => break,
                 ControlFlow::Continue(()) => {}
             }
             if request.is_about_keys() && failures[before..].iter().any(lacks_session) {
@@ -201,6 +177,7 @@ impl Dispatcher {
                 break;
             };
             tokio::time::sleep(pause).await;
+            round += 1;
         }
         Err(self.error(request, failures))
     }
@@ -208,7 +185,7 @@ impl Dispatcher {
     /// Tries each endpoint once, healthy ones first, as soon as there is a permit. Rounds count
     /// from 1.
     ///
-    /// Breaks with the answer, or with `None` if the request must not be sent again.
+    /// Breaks with the answer, or with `None` if the request must not go to the next endpoint.
     async fn try_each<B: ReadBody>(
         &self,
         request: &Request,
@@ -277,7 +254,8 @@ impl Dispatcher {
         let last =
             |is_meant: &dyn Fn(&Kind) -> bool| failures.iter().rfind(|(_, failure)| is_meant(&failure.kind));
         let refusal = last(&|kind| request.is_read() && matches!(kind, Kind::Refused { .. }));
-        let decisive = refusal.or_else(|| last(&|kind| *kind != Kind::Unreachable)).or(failures.last());
+        let sent = last(&|kind| !matches!(kind, Kind::Unreachable | Kind::Tls));
+        let decisive = refusal.or(sent).or(last(&|kind| *kind == Kind::Tls)).or(failures.last());
         // Without an attempt there was never a permit.
         let kind = decisive.map_or(Kind::Busy, |(_, failure)| failure.kind.clone());
         let attempt = |(index, failure): (usize, Failure)| {
@@ -297,8 +275,9 @@ fn lacks_session((_, failure): &(usize, Failure)) -> bool {
     matches!(failure.kind, Kind::Refused { code: Some(Code::SessionAhead | Code::SessionLost), .. })
 }
 
-fn is_cursor_too_old((_, failure): &(usize, Failure)) -> bool {
-    matches!(failure.kind, Kind::Refused { code: Some(Code::CursorTooOld), .. })
+/// True if another endpoint may help, but waiting for this one does not.
+fn is_lasting((_, failure): &(usize, Failure)) -> bool {
+    matches!(failure.kind, Kind::Tls | Kind::Refused { code: Some(Code::CursorTooOld), .. })
 }
 
 /// A request in flight. Its result counts for the endpoint's health, even if the caller drops it.

@@ -5,11 +5,23 @@ use hyper::http::uri::{Authority, Scheme};
 use std::fmt;
 use std::str::FromStr;
 
-/// The HTTP address of a node: `http://host:port`.
+/// The HTTP address of a node: `http://host:port` or `https://host:port`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint(Authority);
+pub struct Endpoint {
+    authority: Authority,
+    is_https: bool,
+}
 
 impl Endpoint {
+    /// True if connections to this endpoint use TLS.
+    pub fn is_https(&self) -> bool {
+        self.is_https
+    }
+
+    fn scheme(&self) -> Scheme {
+        if self.is_https { Scheme::HTTPS } else { Scheme::HTTP }
+    }
+
     /// Returns the URI of a path at this endpoint.
     ///
     /// # Errors
@@ -19,7 +31,7 @@ impl Endpoint {
         if path.contains('#') {
             return Err("a path cannot contain `#`: write %23".into());
         }
-        let uri = Uri::builder().scheme(Scheme::HTTP).authority(self.0.clone()).path_and_query(path);
+        let uri = Uri::builder().scheme(self.scheme()).authority(self.authority.clone()).path_and_query(path);
         uri.build().map_err(|error| error.to_string())
     }
 }
@@ -27,14 +39,18 @@ impl Endpoint {
 impl FromStr for Endpoint {
     type Err = String;
 
-    /// Parses `http://host:port`. The error text names this form.
+    /// Parses `http://host:port` or `https://host:port`. The error text names these forms.
     fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = || format!("invalid endpoint {text:?}: expected http://host:port without a path");
+        let invalid = || {
+            format!(
+                "invalid endpoint {text:?}: expected http://host:port or https://host:port without a path"
+            )
+        };
         let uri: Uri = text.parse().map_err(|_| invalid())?;
         let is_bare = matches!(uri.path(), "" | "/") && uri.query().is_none() && !text.contains('#');
         match (uri.scheme_str(), uri.authority()) {
-            (Some("http"), Some(host)) if is_bare && !host.as_str().contains('@') => {
-                Ok(Endpoint(host.clone()))
+            (Some(scheme @ ("http" | "https")), Some(host)) if is_bare && !host.as_str().contains('@') => {
+                Ok(Endpoint { authority: host.clone(), is_https: scheme == "https" })
             }
             _ => Err(invalid()),
         }
@@ -43,7 +59,7 @@ impl FromStr for Endpoint {
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "http://{}", self.0)
+        write!(f, "{}://{}", self.scheme(), self.authority)
     }
 }
 
@@ -56,6 +72,7 @@ mod tests {
         for (text, shown) in [
             ("http://127.0.0.1:7480", "http://127.0.0.1:7480"),
             ("http://node.example:80/", "http://node.example:80"),
+            ("HTTPS://node.example", "https://node.example"),
             ("http://[::1]:7480", "http://[::1]:7480"),
         ] {
             assert_eq!(text.parse::<Endpoint>().unwrap().to_string(), shown);
@@ -63,7 +80,7 @@ mod tests {
         for text in [
             "",
             "localhost:7480",
-            "https://a:1",
+            "ftp://a:1",
             "http://a:1/v1",
             "http://a:1?x",
             "http://u@a:1",

@@ -55,6 +55,9 @@ pub enum Kind {
     Kept,
     /// The value cannot be decoded into the requested type.
     Decode(String),
+    /// The TLS handshake failed, for example because the certificate is not trusted. The
+    /// [attempts](Error::attempts) say why, and what to do.
+    Tls,
     /// The earlier name of [`Kind::InvalidAnswer`].
     #[deprecated = "no error has this kind any more: match `Kind::InvalidAnswer`"]
     Strange(String),
@@ -148,6 +151,7 @@ impl Error {
         match (kind, outcome) {
             (Kind::Refused { .. } | Kind::Invalid(_), Outcome::NotApplied) => "",
             (Kind::InvalidAnswer(_) | Kind::Decode(_), Outcome::NotApplied) | (Kind::Kept, _) => "",
+            (Kind::Tls, Outcome::NotApplied) => "; nothing was sent",
             (Kind::Busy, _) => "; nothing was sent: make fewer calls at a time, or raise calls_max",
             (Kind::Unreachable, Outcome::NotApplied) => {
                 "; nothing was sent: check that a node listens there, or name more endpoints"
@@ -169,6 +173,7 @@ impl fmt::Display for Error {
             Kind::Invalid(reason) => write!(f, "{reason}")?,
             Kind::Busy => write!(f, "too many requests in flight in this client")?,
             Kind::Unreachable => write!(f, "no node could be reached")?,
+            Kind::Tls => write!(f, "the TLS handshake failed")?,
             Kind::Unanswered => write!(f, "no answer")?,
             Kind::Refused { word, detail, .. } => write!(f, "{word}: {detail}")?,
             Kind::InvalidAnswer(reason) => write!(f, "invalid answer: {reason}")?,

@@ -27,8 +27,8 @@
 //! - **A write can be limited to what you have read.** [`Multi::update`] does that by itself. For
 //!   other writes, pass the context of a read: `tags.clear().seen(&read.context)`.
 //!
-//! The client runs on tokio and speaks HTTP/1.1 without TLS. Connections belong to the runtime that
-//! opened them, so use a client in one runtime only.
+//! The client runs on tokio and speaks HTTP/1.1, with TLS to `https://` endpoints. Connections
+//! belong to the runtime that opened them, so use a client in one runtime only.
 
 // Each module uses only those above it.
 mod endpoint;
@@ -36,6 +36,9 @@ mod error;
 mod value;
 mod path;
 mod request;
+mod token;
+mod tls;
+mod settings;
 mod transport;
 mod retry;
 mod health;

@@ -8,6 +8,7 @@ use meridian_api::batch::BATCH;
 use meridian_api::error::Outcome;
 use meridian_api::header;
 use meridian_api::level::Unconfirmed;
+use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A request to a node.
@@ -20,7 +21,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Request {
     pub(crate) method: Method,
     pub(crate) path: String,
@@ -116,6 +117,20 @@ impl Request {
     /// Returns the method and path for error messages, like `PUT /v1/kv/users/42`.
     pub(crate) fn name(&self) -> String {
         format!("{} {}", self.method, self.path)
+    }
+}
+
+impl fmt::Debug for Request {
+    /// Leaves out the values of headers, which may be secret.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let headers: Vec<_> = self.headers.iter().map(|(name, _)| name).collect();
+        f.debug_struct("Request")
+            .field("method", &self.method)
+            .field("path", &self.path)
+            .field("headers", &headers)
+            .field("body", &self.body)
+            .field("is_repeatable", &self.is_repeatable)
+            .finish()
     }
 }
 

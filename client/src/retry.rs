@@ -3,7 +3,9 @@
 //! - A request that was not applied is sent again, if another node or a later time may help.
 //! - A request that may have been applied is sent again if a second time leaves the same result, or
 //!   if it has an idempotency key.
+//! - A request beyond the rate limit of its token waits. It does not go to the next node.
 
+use crate::error::Kind;
 use crate::transport::Failure;
 use meridian_api::error::Outcome;
 use std::time::Duration;
@@ -17,6 +19,14 @@ pub(crate) fn is_safe_again(is_repeatable: bool, failure: &Failure) -> bool {
     failure.is_transient && (failure.outcome == Outcome::NotApplied || is_repeatable)
 }
 
+/// Returns the pause before a request that exceeded its rate limit is sent again; `None` for other
+/// failures. `spread` is that of [`pause`].
+pub(crate) fn rate_limit_pause(failure: &Failure, spread: f64) -> Option<Duration> {
+    let is_limited = matches!(&failure.kind, Kind::Refused { word, .. } if word == "rate_limited");
+    (is_limited && failure.outcome == Outcome::NotApplied)
+        .then(|| failure.retry_after.unwrap_or(PAUSE_MAX) + pause(1, spread))
+}
+
 /// Returns the pause after a round. The first round is 1. `spread` from 0 to 1 shortens the pause
 /// by up to half, so that clients do not retry at the same moment.
 pub(crate) fn pause(round: u32, spread: f64) -> Duration {
@@ -27,7 +37,6 @@ pub(crate) fn pause(round: u32, spread: f64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::Kind;
 
     #[test]
     fn only_safe_requests_are_sent_again() {

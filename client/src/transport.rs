@@ -9,10 +9,14 @@
 use crate::endpoint::Endpoint;
 use crate::error::Kind;
 use crate::request::{Answer, Method, Request, acks, milliseconds};
+use crate::settings::Settings;
+use crate::tls;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
+use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::{HeaderMap, Response};
+use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::client::legacy::connect::{HttpConnector, capture_connection};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -36,10 +40,11 @@ const TEXT_CHARS_MAX: usize = 400;
 /// A pool of connections to all endpoints.
 #[derive(Clone, Debug)]
 pub(crate) struct Transport {
-    http: HttpClient<HttpConnector, Full<Bytes>>,
+    http: HttpClient<HttpsConnector<HttpConnector>, Full<Bytes>>,
     connect_time_max: Duration,
     answer_bytes_max: usize,
     user_agent: String,
+    authorization: Option<HeaderValue>,
 }
 
 /// Returns the end of a period. Limits it to 30 years, so that no duration overflows.
@@ -68,21 +73,24 @@ pub(crate) struct Failure {
 }
 
 impl Transport {
-    pub(crate) fn new(
-        connect_time_max: Duration,
-        connections_idle_max: usize,
-        answer_bytes_max: usize,
-        user_agent: String,
-    ) -> Transport {
+    pub(crate) fn new(endpoints: &[Endpoint], settings: &Settings) -> Result<Transport, String> {
+        let tls = tls::config(endpoints, settings.ca_file.as_deref())?;
         let mut connector = HttpConnector::new();
-        connector.set_connect_timeout(Some(connect_time_max));
+        connector.set_connect_timeout(Some(settings.connect_timeout));
+        connector.enforce_http(false);
         connector.set_nodelay(true);
         let http = HttpClient::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIME_MAX)
-            .pool_max_idle_per_host(connections_idle_max)
-            .build(connector);
-        Transport { http, connect_time_max, answer_bytes_max, user_agent }
+            .pool_max_idle_per_host(settings.calls_max)
+            .build(HttpsConnector::from((connector, tls)));
+        Ok(Transport {
+            http,
+            connect_time_max: settings.connect_timeout,
+            answer_bytes_max: settings.answer_bytes_max,
+            user_agent: settings.user_agent.clone(),
+            authorization: settings.token.header()?,
+        })
     }
 
     /// Sends a request and reads the answer, until the given time.
@@ -96,7 +104,7 @@ impl Transport {
         let connection = capture_connection(&mut http);
         let was_reached = || connection.connection_metadata().is_some();
         let mut sent = pin!(self.http.request(http));
-        // The connector's own timeout does not include name resolution.
+        // The connector's own timeout does not include name resolution and the TLS handshake.
         let connected_until = until.min(after(Instant::now(), self.connect_time_max));
         let mut answered = timeout_at(connected_until, &mut sent).await;
         if answered.is_err() && was_reached() {
@@ -105,7 +113,14 @@ impl Transport {
         let response = match answered {
             Ok(Ok(response)) => response,
             Ok(Err(error)) if error.is_connect() || !was_reached() => {
-                return Err(unreachable(&innermost_cause(&error)));
+                return Err(match tls::handshake_failure(&error) {
+                    Some(reason) => Failure { kind: Kind::Tls, ..unreachable(&reason) },
+                    None => unreachable(&innermost_cause(&error)),
+                });
+            }
+            Ok(Err(error)) if !endpoint.is_https() && is_not_http(&error) => {
+                let reason = format!("{}: if this port speaks TLS, use https://", innermost_cause(&error));
+                return Err(unanswered(request, &reason));
             }
             Ok(Err(error)) => return Err(unanswered(request, &innermost_cause(&error))),
             Err(_) if was_reached() => return Err(timed_out(unanswered(request, "does not answer in time"))),
@@ -122,6 +137,11 @@ impl Transport {
         let mut head =
             hyper::Request::builder().method(request.method.clone()).uri(endpoint.uri(&request.path)?);
         head = head.header("user-agent", &self.user_agent);
+        if let Some(token) = &self.authorization
+            && request.header_value(AUTHORIZATION.as_str()).is_none()
+        {
+            head = head.header(AUTHORIZATION, token);
+        }
         for (name, value) in &request.headers {
             head = head.header(*name, value);
         }
@@ -262,6 +282,12 @@ struct Problem {
     types: Vec<String>,
 }
 
+/// Returns the kind of the error that a node has sent as the last event of a stream.
+pub(crate) fn refusal(problem: &str) -> Option<Kind> {
+    let Problem { code: word, detail, types, .. } = serde_json::from_str(problem).ok()?;
+    Some(Kind::Refused { code: Code::of(&word), word, detail, types, copies: 1, staleness: None })
+}
+
 fn refused(request: &Request, status: u16, headers: &HeaderMap, body: &[u8]) -> Failure {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let retry_after = text("retry-after").and_then(|seconds| seconds.parse().ok());
@@ -279,8 +305,13 @@ fn refused(request: &Request, status: u16, headers: &HeaderMap, body: &[u8]) -> 
         session: text(header::SESSION).map(str::to_owned),
         reason: format!("{}: {}", problem.code, problem.detail),
         outcome,
-        // After a lost session the client begins a new one.
-        is_transient: problem.retryable || matches!(status, 500..600) || code == Some(Code::SessionLost),
+        is_transient: match status {
+            // The token is the cause, and the next node gets the same one.
+            401 | 403 | 429 => false,
+            500..600 => true,
+            // After a lost session the client begins a new one.
+            _ => problem.retryable || code == Some(Code::SessionLost),
+        },
         is_endpoint_down: matches!(
             code,
             Some(Code::NotReady | Code::Overloaded | Code::RequestTimeout | Code::Internal)
@@ -321,6 +352,10 @@ fn refused_by_proxy(request: &Request, status: u16, body: &[u8]) -> Failure {
     }
 }
 
+fn is_not_http(error: &hyper_util::client::legacy::Error) -> bool {
+    error.source().and_then(|cause| cause.downcast_ref()).is_some_and(hyper::Error::is_parse)
+}
+
 /// Returns the innermost cause of an error. The outer ones only repeat that the request failed.
 fn innermost_cause(error: &hyper_util::client::legacy::Error) -> String {
     let mut cause = error.source();
@@ -336,7 +371,6 @@ fn innermost_cause(error: &hyper_util::client::legacy::Error) -> String {
 mod tests {
     use super::*;
     use crate::request::Method;
-    use hyper::header::HeaderValue;
 
     fn after_a_post(status: u16, body: &str) -> Failure {
         refused(&Request::new(Method::POST, "/"), status, &HeaderMap::new(), body.as_bytes())

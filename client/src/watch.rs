@@ -9,6 +9,7 @@ use crate::error::{Error, Kind};
 use crate::list::{Entry, KeyEntry, decode_key};
 use crate::request::{Method, Request};
 use crate::retry::pause;
+use crate::transport::refusal;
 use bytes::BytesMut;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -104,7 +105,8 @@ impl Watch {
     ///
     /// # Errors
     /// No node could be reached for the client's [timeout](crate::Builder::timeout), or one has
-    /// refused the request. The next call continues where the last one has ended.
+    /// refused the request, or the token was revoked or has expired. The next call continues where
+    /// the last one has ended.
     pub async fn next(&mut self) -> Result<WatchEvent, Error> {
         let Some(json) = self.next_as_given().await? else { return Ok(WatchEvent::Restarted) };
         let change = decode(json.get()).map_err(|reason| self.error(Kind::InvalidAnswer(reason)))?;
@@ -131,6 +133,10 @@ impl Watch {
                 Ok(Some(ServerEvent { change: Some(change), .. })) => {
                     self.was_lost = false;
                     return Ok(Some(change));
+                }
+                Ok(Some(ServerEvent { denial: Some(kind), .. })) => {
+                    self.events = None;
+                    return Err(self.error(kind));
                 }
                 // Another node may know more. If the same happens again, none does.
                 Ok(Some(ServerEvent { is_lost: true, .. })) if self.was_lost => return Ok(self.restart()),
@@ -195,6 +201,8 @@ struct ServerEvent {
     change: Option<Box<RawValue>>,
     /// True if this is the last event, because the log lacks some changes.
     is_lost: bool,
+    /// The error, if this is the last event because the token no longer allows the watch.
+    denial: Option<Kind>,
 }
 
 /// The fields of a change that a key in a listing does not have.
@@ -236,8 +244,12 @@ impl ServerEvent {
         let data = |event: &str| field("data").filter(|_| field("event") == Some(event));
         let change = data("change").map(|data| RawValue::from_string(data.into())).transpose();
         let change = change.map_err(|error| error.to_string())?;
-        let is_lost = data("end").is_some_and(|problem| problem.contains(Code::CursorTooOld.as_str()));
-        Ok(ServerEvent { id: field("id").map(Into::into), change, is_lost })
+        let end = data("end").and_then(refusal);
+        let is_lost = matches!(end, Some(Kind::Refused { code: Some(Code::CursorTooOld), .. }));
+        let denial = end.filter(
+            |end| matches!(end, Kind::Refused { word, .. } if word == "unauthorized" || word == "forbidden"),
+        );
+        Ok(ServerEvent { id: field("id").map(Into::into), change, is_lost, denial })
     }
 }
 

@@ -59,6 +59,8 @@ fn run_client(name: &str, matches: &ArgMatches) -> ExitCode {
     let environment = Environment {
         endpoints: env::var_os(cli::ENDPOINTS_VARIABLE),
         data_dir: env::var_os(cli::DATA_DIR_VARIABLE),
+        token: env::var_os(cli::TOKEN_VARIABLE),
+        ca_file: env::var_os(cli::CA_FILE_VARIABLE),
         input: &mut io::stdin().lock(),
         output: &mut io::stdout().lock(),
         terminal: Terminal::of_standard_output(),

@@ -16,6 +16,8 @@ pub(crate) enum Reaction {
     AnswerAfterMs(u64, &'static str),
     /// Sends status 503 with `Retry-After` in seconds.
     RetryAfter(u64),
+    /// Sends status 429 with `Retry-After` in seconds.
+    RateLimited(u64),
     /// Sends an answer and closes the connection without `Connection: close`.
     AnswerAndClose(u16, &'static str),
     /// Sends half of an answer and closes the connection.
@@ -45,7 +47,7 @@ pub(crate) struct Node {
 struct State {
     reactions: VecDeque<Reaction>,
     requests: Vec<String>,
-    keys: Vec<String>,
+    headers: Vec<String>,
     connections: usize,
 }
 
@@ -66,7 +68,14 @@ impl Node {
 
     /// Returns the idempotency keys of all requests that have one.
     pub(crate) fn keys(&self) -> Vec<String> {
-        self.state.lock().expect("no thread panics").keys.clone()
+        self.headers("idempotency-key")
+    }
+
+    /// Returns the values of a header in all requests.
+    pub(crate) fn headers(&self, name: &str) -> Vec<String> {
+        let state = self.state.lock().expect("no thread panics");
+        let values = state.headers.iter().filter_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+        values.map(str::to_owned).collect()
     }
 
     /// Returns the number of probes.
@@ -82,11 +91,11 @@ impl Node {
 
 async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) {
     let mut unread = Vec::new();
-    while let Some((request, key)) = read_request(&mut stream, &mut unread).await {
+    while let Some((request, headers)) = read_request(&mut stream, &mut unread).await {
         let reaction = {
             let mut state = state.lock().expect("no thread panics");
             state.requests.push(request);
-            state.keys.extend(key);
+            state.headers.extend(headers);
             match state.reactions.len() {
                 1 => state.reactions[0],
                 _ => state.reactions.pop_front().expect("there is a reaction"),
@@ -107,6 +116,10 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) {
             Reaction::RetryAfter(seconds) => {
                 (with_header(&format!("retry-after: {seconds}\r\n"), 503, NOT_READY_BODY), false)
             }
+            Reaction::RateLimited(seconds) => {
+                let body = r#"{"code":"rate_limited","outcome":"not_applied","retryable":true}"#;
+                (with_header(&format!("retry-after: {seconds}\r\n"), 429, body), false)
+            }
             Reaction::AnswerAndClose(status, body) => (answer(status, body), true),
             Reaction::AnswerHalf => (answer(200, "1234567").replace("4567", ""), true),
             Reaction::Close => (String::new(), true),
@@ -118,9 +131,8 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) {
     }
 }
 
-/// Reads a request and returns its first line and its idempotency key; `None` if the connection is
-/// closed.
-async fn read_request(stream: &mut TcpStream, unread: &mut Vec<u8>) -> Option<(String, Option<String>)> {
+/// Reads a request and returns its first line and its headers; `None` if the connection is closed.
+async fn read_request(stream: &mut TcpStream, unread: &mut Vec<u8>) -> Option<(String, Vec<String>)> {
     loop {
         let text = String::from_utf8_lossy(unread).into_owned();
         if let Some((head, body)) = text.split_once("\r\n\r\n") {
@@ -128,9 +140,8 @@ async fn read_request(stream: &mut TcpStream, unread: &mut Vec<u8>) -> Option<(S
             let length: usize = length.unwrap_or(0);
             if body.len() >= length {
                 unread.drain(..head.len() + 4 + length);
-                let key = head.lines().find_map(|line| line.strip_prefix("idempotency-key: "));
                 let line = head.lines().next()?.trim_end_matches(" HTTP/1.1").to_owned();
-                return Some((line, key.map(str::to_owned)));
+                return Some((line, head.lines().skip(1).map(str::to_owned).collect()));
             }
         }
         let mut buffer = [0; 4096];

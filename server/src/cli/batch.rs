@@ -25,7 +25,7 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     let mut body = Vec::new();
     let read = environment.input.read_to_end(&mut body);
     read.map_err(|error| CliError::Failed(format!("cannot read standard input: {error}")))?;
-    let client = connect::client(matches, environment.endpoints.as_ref())?;
+    let client = connect::client(matches, &environment)?;
     let answer = client.send(Request::new(Method::POST, BATCH).body(body)).await?;
     let answer: BatchResults =
         serde_json::from_slice(&answer.body).map_err(|_| CliError::unexpected_response())?;

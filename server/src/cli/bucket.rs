@@ -53,7 +53,7 @@ pub(super) fn command() -> Command {
 /// Runs the command.
 pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
     let (verb, matches) = matches.subcommand().expect("clap requires one");
-    let client = connect::client(matches, environment.endpoints.as_ref())?;
+    let client = connect::client(matches, &environment)?;
     let format = environment.format(matches);
     if verb == "list" {
         return list(&client, format, &mut environment).await;

@@ -119,7 +119,7 @@ fn with_change_arguments(command: Command) -> Command {
 /// Runs the command. Replicas that differ are an error.
 pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
     let (verb, matches) = matches.subcommand().expect("clap requires one");
-    let client = connect::client(matches, environment.endpoints.as_ref())?;
+    let client = connect::client(matches, &environment)?;
     if !matches!(verb, "status" | "convergence") {
         return change(verb, matches, &client, environment).await;
     }

@@ -1,10 +1,15 @@
 //! The options that all client commands share, and the client that they configure.
 
 use super::args::one;
-use super::{CliError, ENDPOINTS_VARIABLE};
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use super::terminal::escape;
+use super::{CliError, ENDPOINTS_VARIABLE, Environment, TOKEN_VARIABLE};
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use meridian_client::{Client, Endpoint};
 use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Endpoint without `--endpoint` and without the variable.
@@ -14,6 +19,8 @@ const ENDPOINT_DEFAULT: &str = "http://127.0.0.1:7480";
 const ROUNDS_MAX: u32 = 3;
 /// Maximum of `--timeout`, in seconds: a day.
 const TIMEOUT_SECONDS_MAX: f64 = 86_400.0;
+/// Maximum size of a token file. A larger one is an error.
+const TOKEN_FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Adds the options that all client commands share.
 pub(super) fn with_arguments(command: Command) -> Command {
@@ -23,8 +30,13 @@ pub(super) fn with_arguments(command: Command) -> Command {
          [default: http://127.0.0.1:7480] [env: MERIDIAN_ENDPOINTS=URL,URL]";
     let timeout = Arg::new("timeout").long("timeout").value_name("SECONDS").value_parser(seconds);
     let json = Arg::new("json").long("json").action(ArgAction::SetTrue);
+    let file = |name| Arg::new(name).long(name).value_name("FILE").value_parser(value_parser!(PathBuf));
+    let ca_help = "PEM file with the authorities to trust for https:// \
+         [default: those of the system] [env: MERIDIAN_CA_FILE=FILE]";
     let arguments = [
         endpoint.action(ArgAction::Append).help(endpoint_help),
+        file("token-file").help("File with the access token [env: MERIDIAN_TOKEN=SECRET]"),
+        file("ca-file").help(ca_help),
         timeout.default_value("10").help("Maximum time for a request, including retries"),
         json.help("Print JSON, also on a terminal"),
     ];
@@ -35,24 +47,27 @@ pub(super) fn with_arguments(command: Command) -> Command {
 /// Returns a client of the nodes that `--endpoint` names, or the variable, or of the default one.
 ///
 /// # Errors
-/// The variable does not hold valid endpoints.
-pub(super) fn client(matches: &ArgMatches, variable: Option<&OsString>) -> Result<Client, CliError> {
-    client_with_rounds(matches, variable, ROUNDS_MAX)
+/// The variable does not hold valid endpoints, or the token or the CA file cannot be read.
+pub(super) fn client(matches: &ArgMatches, environment: &Environment<'_>) -> Result<Client, CliError> {
+    client_with_rounds(matches, environment, ROUNDS_MAX)
 }
 
 /// Like [`client`], but keeps trying until the timeout if no node answers.
-pub(super) fn patient_client(matches: &ArgMatches, variable: Option<&OsString>) -> Result<Client, CliError> {
-    client_with_rounds(matches, variable, u32::MAX)
+pub(super) fn patient_client(
+    matches: &ArgMatches,
+    environment: &Environment<'_>,
+) -> Result<Client, CliError> {
+    client_with_rounds(matches, environment, u32::MAX)
 }
 
 fn client_with_rounds(
     matches: &ArgMatches,
-    variable: Option<&OsString>,
+    environment: &Environment<'_>,
     rounds_max: u32,
 ) -> Result<Client, CliError> {
     let endpoints: Vec<String> = match matches.get_many::<Endpoint>("endpoint") {
         Some(given) => given.map(Endpoint::to_string).collect(),
-        None => endpoints(variable)?,
+        None => endpoints(environment.endpoints.as_ref())?,
     };
     let settings = Client::builder().rounds_max(rounds_max);
     let settings = settings.user_agent(concat!("meridian/", env!("CARGO_PKG_VERSION")));
@@ -60,7 +75,47 @@ fn client_with_rounds(
         Some(timeout) => settings.timeout(timeout),
         None => settings,
     };
+    let settings = settings.token(token(matches, environment)?.unwrap_or_default());
+    let ca_variable = environment.ca_file.as_ref().filter(|path| !path.is_empty()).map(PathBuf::from);
+    let settings = match one::<PathBuf>(matches, "ca-file").or(ca_variable) {
+        Some(path) => settings.ca_file(path),
+        None => settings,
+    };
     Ok(settings.connect(endpoints)?)
+}
+
+/// Returns the access token of `--token-file`, or else of the variable; `None` if that is empty.
+///
+/// # Errors
+/// The file cannot be read, or the text is not a token. The error does not show the text.
+pub(super) fn token(matches: &ArgMatches, environment: &Environment<'_>) -> Result<Option<String>, CliError> {
+    let (source, token) = match (one::<PathBuf>(matches, "token-file"), &environment.token) {
+        (Some(path), _) => (escape(&path.to_string_lossy()), read_token(&path)),
+        (None, Some(text)) => (TOKEN_VARIABLE.into(), parse_token(text.as_bytes())),
+        (None, None) => return Ok(None),
+    };
+    token.map_err(|error| CliError::Usage(format!("cannot read the token in {source}: {error}")))
+}
+
+fn read_token(path: &Path) -> io::Result<Option<String>> {
+    let mut bytes = Vec::new();
+    if File::open(path)?.take(TOKEN_FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > TOKEN_FILE_BYTES_MAX
+    {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    parse_token(&bytes)
+}
+
+/// Parses a secret, or the JSON that `meridian token create` prints in a pipe.
+fn parse_token(bytes: &[u8]) -> io::Result<Option<String>> {
+    let text = str::from_utf8(bytes).map_err(|_| io::Error::other("not UTF-8"))?;
+    let text = text.trim_start_matches('\u{feff}').trim();
+    let json: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
+    let secret = json["token"].as_str().or(json.as_str()).unwrap_or(text);
+    if secret.starts_with('{') || !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(io::Error::other("expected only the secret, or the JSON of `meridian token create`"));
+    }
+    Ok((!secret.is_empty()).then(|| secret.to_owned()))
 }
 
 fn endpoints(variable: Option<&OsString>) -> Result<Vec<String>, CliError> {

@@ -61,7 +61,7 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
                 .into(),
         )
     })?;
-    let client = connect::client(matches, environment.endpoints.as_ref())?;
+    let client = connect::client(matches, &environment)?;
     let mut left = one::<u64>(matches, "limit").unwrap_or(u64::MAX);
     let mut keys = keys(&client, &bucket, matches);
     let mut output = ListOutput::new(environment.format(matches), flag(matches, "values"));

@@ -36,6 +36,10 @@ use terminal::{Format, escape};
 pub const ENDPOINTS_VARIABLE: &str = "MERIDIAN_ENDPOINTS";
 /// Variable with the data directory of a node, for commands without `--data-dir`.
 pub const DATA_DIR_VARIABLE: &str = "MERIDIAN_DATA_DIR";
+/// Variable with the access token, for commands without `--token-file`.
+pub const TOKEN_VARIABLE: &str = "MERIDIAN_TOKEN";
+/// Variable with the file of trusted authorities, for commands without `--ca-file`.
+pub const CA_FILE_VARIABLE: &str = "MERIDIAN_CA_FILE";
 
 /// Input, output and environment of a client command.
 pub struct Environment<'a> {
@@ -43,6 +47,10 @@ pub struct Environment<'a> {
     pub endpoints: Option<OsString>,
     /// Value of [`DATA_DIR_VARIABLE`].
     pub data_dir: Option<OsString>,
+    /// Value of [`TOKEN_VARIABLE`].
+    pub token: Option<OsString>,
+    /// Value of [`CA_FILE_VARIABLE`].
+    pub ca_file: Option<OsString>,
     /// Standard input.
     pub input: &'a mut dyn Read,
     /// Standard output.

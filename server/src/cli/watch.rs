@@ -29,7 +29,7 @@ pub(super) fn command() -> Command {
 /// Prints the changes.
 pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
     // A node that restarts does not end the stream.
-    let client = connect::patient_client(matches, environment.endpoints.as_ref())?;
+    let client = connect::patient_client(matches, &environment)?;
     let bucket = one::<Bucket>(matches, "BUCKET").expect("clap requires the bucket");
     let mut watch = client.bucket(bucket.as_str()).watch();
     if let Some(prefix) = one::<OsString>(matches, "prefix") {

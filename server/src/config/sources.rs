@@ -9,7 +9,8 @@ use std::io::{self, Read};
 use std::path::Path;
 
 /// Variables with the same prefix that are not options of a node.
-const OTHER_VARIABLES: [&str; 3] = ["MERIDIAN_CONFIG", "MERIDIAN_ENDPOINTS", "MERIDIAN_BIN"];
+const OTHER_VARIABLES: [&str; 5] =
+    ["MERIDIAN_CONFIG", "MERIDIAN_ENDPOINTS", "MERIDIAN_TOKEN", "MERIDIAN_CA_FILE", "MERIDIAN_BIN"];
 /// Maximum size of the config file, in bytes. A larger one is an error.
 pub(super) const FILE_BYTES_MAX: u64 = 1 << 20;
 

@@ -144,7 +144,15 @@ fn an_unknown_variable_is_a_warning() {
         settings.warnings().join("\n")
     };
     assert!(warnings("MERIDIAN_SERVICE_HOST").contains("unknown variable MERIDIAN_SERVICE_HOST is ignored"));
-    for fine in ["MERIDIAN_ENDPOINTS", "MERIDIAN_BIN", "MERIDIANX", "NAME", "MERIDIAN_NAME"] {
+    for fine in [
+        "MERIDIAN_ENDPOINTS",
+        "MERIDIAN_TOKEN",
+        "MERIDIAN_CA_FILE",
+        "MERIDIAN_BIN",
+        "MERIDIANX",
+        "NAME",
+        "MERIDIAN_NAME",
+    ] {
         assert_eq!(warnings(fine), "", "{fine}");
     }
 }

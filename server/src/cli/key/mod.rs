@@ -18,7 +18,7 @@ pub(super) async fn run(
     matches: &ArgMatches,
     mut environment: Environment<'_>,
 ) -> Result<(), CliError> {
-    let client = connect::client(matches, environment.endpoints.as_ref())?;
+    let client = connect::client(matches, &environment)?;
     let mut call = request::call(name, matches, environment.input)?;
     let mut answer = client.send(call.request).await?;
     if let Some(Unconfirmed { acks, wanted, .. }) = answer.take_unconfirmed() {

@@ -144,6 +144,8 @@ fn a_closed_pipe_is_not_an_error_but_a_full_disk_is() {
         let environment = Environment {
             endpoints: Some(node.endpoint.clone().into()),
             data_dir: None,
+            token: None,
+            ca_file: None,
             input: &mut io::empty(),
             output: &mut Broken(broken),
             terminal: None,

@@ -104,6 +104,8 @@ fn run_words(words: &[&OsStr], endpoints: &str, input: &[u8], terminal: Option<T
     let environment = Environment {
         endpoints: Some(endpoints.into()),
         data_dir: None,
+        token: None,
+        ca_file: None,
         input: &mut input,
         output: &mut output,
         terminal,

@@ -18,7 +18,7 @@ fn invalid_arguments_are_wrong_usage() {
         &["get", "B/k"],
         &["get", &long],
         &["get", "b/k", "--context", "tok"],
-        &["get", "b/k", "--endpoint", "https://a"],
+        &["get", "b/k", "--endpoint", "ftp://a"],
         &["get", "b/k", "--endpoint", "http://a/v1"],
         &["inc", "b/k", "1.5"],
         &["inc", "b/k", "9223372036854775808"],

@@ -1,0 +1,41 @@
+//! The settings of a client, and their defaults.
+
+use crate::token::Token;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Settings of a client. [`Builder`](crate::Builder) documents them.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    pub(crate) timeout: Duration,
+    pub(crate) attempt_timeout: Duration,
+    pub(crate) connect_timeout: Duration,
+    pub(crate) rounds_max: u32,
+    pub(crate) calls_max: usize,
+    pub(crate) answer_bytes_max: usize,
+    pub(crate) sends_keys: bool,
+    pub(crate) repeats_writes: bool,
+    pub(crate) has_session: bool,
+    pub(crate) user_agent: String,
+    pub(crate) token: Token,
+    pub(crate) ca_file: Option<PathBuf>,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            timeout: Duration::from_secs(10),
+            attempt_timeout: Duration::from_secs(3),
+            connect_timeout: Duration::from_secs(1),
+            rounds_max: u32::MAX,
+            calls_max: 64,
+            answer_bytes_max: 64 << 20,
+            sends_keys: true,
+            repeats_writes: true,
+            has_session: true,
+            user_agent: concat!("meridian-client/", env!("CARGO_PKG_VERSION")).into(),
+            token: Token::default(),
+            ca_file: None,
+        }
+    }
+}
