@@ -8,9 +8,10 @@ use crate::call::{Call, json};
 use crate::dispatch::Dispatcher;
 use crate::error::Error;
 use crate::request::{Method, Request};
-use meridian_api::kv::{from_key64, key64, with_parameter};
+use meridian_api::kv::{key64, with_parameter};
+use meridian_api::listing::{KeyEntry, KeyPage};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use std::collections::VecDeque;
 
@@ -252,37 +253,11 @@ struct MemberPage {
 
 /// A page of keys that was decoded without an error.
 #[derive(Deserialize)]
-#[serde(try_from = "KeyPage")]
+#[serde(try_from = "KeyPage<RawEntry>")]
 struct DecodedPage(Page);
 
-#[derive(Deserialize)]
-struct KeyPage {
-    keys: Vec<KeyEntry>,
-    #[serde(default)]
-    prefixes: Vec<String>,
-    #[serde(default)]
-    prefixes64: Vec<String>,
-}
-
 /// A key as a node lists it.
-#[derive(Deserialize)]
-pub(crate) struct KeyEntry {
-    key: Option<String>,
-    key64: Option<String>,
-    #[serde(rename = "type")]
-    kind: String,
-    #[serde(default)]
-    types: Vec<String>,
-    content_type: Option<String>,
-    bytes: Option<u64>,
-    #[serde(default, deserialize_with = "some_or_null")]
-    value: Option<Box<RawValue>>,
-}
-
-/// Deserializes a field that is present as `Some`, even if it is `null`.
-fn some_or_null<'de, D: Deserializer<'de>>(json: D) -> Result<Option<Box<RawValue>>, D::Error> {
-    Box::<RawValue>::deserialize(json).map(Some)
-}
+pub(crate) type RawEntry = KeyEntry<'static, Box<RawValue>>;
 
 impl Pages {
     pub(crate) fn new(dispatcher: Dispatcher, path: String) -> Pages {
@@ -310,37 +285,24 @@ impl Pages {
     }
 }
 
-impl TryFrom<KeyPage> for DecodedPage {
+impl TryFrom<KeyPage<RawEntry>> for DecodedPage {
     type Error = String;
 
-    fn try_from(page: KeyPage) -> Result<DecodedPage, String> {
-        let keys = page.keys.into_iter().map(KeyEntry::decode).collect::<Result<_, _>>()?;
-        let mut prefixes: Vec<Vec<u8>> = page.prefixes.into_iter().map(String::into_bytes).collect();
-        for prefix in &page.prefixes64 {
-            prefixes.push(decode_key64(prefix)?);
-        }
+    fn try_from(page: KeyPage<RawEntry>) -> Result<DecodedPage, String> {
+        let prefixes = page.prefix_bytes().map_err(|error| error.to_string())?;
+        let keys = page.keys.into_iter().map(decode_entry).collect::<Result<_, _>>()?;
         Ok(DecodedPage(Page { keys, prefixes }))
     }
 }
 
-impl KeyEntry {
-    pub(crate) fn decode(self) -> Result<Entry, String> {
-        let key = decode_key(self.key, self.key64)?;
-        let KeyEntry { kind, types, content_type, bytes, value, .. } = self;
-        let value = value.and_then(|json| serde_json::from_str(json.get()).ok());
-        Ok(Entry { key, kind, types, content_type, bytes, value })
-    }
-}
-
-/// Returns a key that is given as text or in base64url.
-pub(crate) fn decode_key(key: Option<String>, key64: Option<String>) -> Result<Vec<u8>, String> {
-    match (key, key64) {
-        (Some(key), _) => Ok(key.into_bytes()),
-        (None, Some(key)) => decode_key64(&key),
-        (None, None) => Err("an entry without a key".into()),
-    }
-}
-
-fn decode_key64(key64: &str) -> Result<Vec<u8>, String> {
-    from_key64(key64).ok_or_else(|| format!("invalid base64url {key64:?}"))
+/// Decodes the entry of a key that exists.
+pub(crate) fn decode_entry(entry: RawEntry) -> Result<Entry, String> {
+    Ok(Entry {
+        key: entry.key_bytes().map_err(|error| error.to_string())?,
+        kind: entry.kind.ok_or("an entry without a type")?.into(),
+        types: entry.types.into_iter().map(String::from).collect(),
+        content_type: entry.content_type.map(String::from),
+        bytes: entry.bytes,
+        value: entry.value.and_then(|json| serde_json::from_str(json.get()).ok()),
+    })
 }

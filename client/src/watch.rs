@@ -6,7 +6,7 @@
 
 use crate::dispatch::Dispatcher;
 use crate::error::{Error, Kind};
-use crate::list::{Entry, KeyEntry, decode_key};
+use crate::list::{Entry, RawEntry, decode_entry};
 use crate::request::{Method, Request};
 use crate::retry::pause;
 use crate::transport::refusal;
@@ -15,7 +15,6 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use meridian_api::error::{Code, Outcome};
 use meridian_api::kv::{key64, with_parameter};
-use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -205,17 +204,6 @@ struct ServerEvent {
     denial: Option<Kind>,
 }
 
-/// The fields of a change that a key in a listing does not have.
-#[derive(Deserialize)]
-struct ChangeJson {
-    key: Option<String>,
-    key64: Option<String>,
-    #[serde(default)]
-    deleted: bool,
-    node: Option<String>,
-    hlc: Option<String>,
-}
-
 impl EventStream {
     /// Returns the next event; `None` if the connection has ended or is silent.
     async fn next(&mut self, bytes_max: usize) -> Result<Option<ServerEvent>, String> {
@@ -254,10 +242,10 @@ impl ServerEvent {
 }
 
 fn decode(json: &str) -> Result<KeyChange, String> {
-    let read = |error: serde_json::Error| error.to_string();
-    let ChangeJson { key, key64, deleted, node, hlc } = serde_json::from_str(json).map_err(read)?;
-    let key = decode_key(key, key64)?;
-    let entry =
-        if deleted { None } else { Some(serde_json::from_str::<KeyEntry>(json).map_err(read)?.decode()?) };
+    let mut change: RawEntry = serde_json::from_str(json).map_err(|error| error.to_string())?;
+    let key = change.key_bytes().map_err(|error| error.to_string())?;
+    let node = change.node.take();
+    let hlc = change.hlc.take();
+    let entry = if change.deleted { None } else { Some(decode_entry(change)?) };
     Ok(KeyChange { key, entry, node, hlc })
 }

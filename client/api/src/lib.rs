@@ -6,6 +6,7 @@ pub mod error;
 pub mod header;
 pub mod kv;
 pub mod level;
+pub mod listing;
 pub mod session;
 pub mod token;
 pub mod ttl;

@@ -7,10 +7,11 @@ use super::terminal::{Format, on_one_line};
 use super::{CliError, Environment, connect};
 use clap::builder::styling::AnsiColor;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use meridian_api::kv::from_key64;
+use meridian_api::kv::key64;
+use meridian_api::listing::{KeyEntry, KeyPage};
 use meridian_client::{Client, Keys};
 use meridian_core::name::Bucket;
-use serde::Deserialize;
+use serde_json::json;
 use serde_json::value::RawValue;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -115,34 +116,8 @@ fn delimiter(text: &str) -> Result<String, String> {
 
 // -- the response of a node -----------------------------------------------------------------------
 
-#[derive(Deserialize)]
-struct KeyPage<'a> {
-    #[serde(borrow)]
-    keys: Vec<&'a RawValue>,
-    #[serde(borrow, default)]
-    prefixes: Vec<&'a RawValue>,
-    #[serde(borrow, default)]
-    prefixes64: Vec<&'a RawValue>,
-}
-
 /// A key in the response.
-#[derive(Default, Deserialize)]
-struct ListedKey<'a> {
-    key: Option<String>,
-    key64: Option<String>,
-    #[serde(rename = "type", default)]
-    kind: String,
-    /// Only in changes: the key does not exist any more.
-    #[serde(default)]
-    deleted: bool,
-    #[serde(default)]
-    types: Vec<String>,
-    bytes: Option<u64>,
-    #[serde(borrow)]
-    value: Option<&'a RawValue>,
-    #[serde(default)]
-    page_required: bool,
-}
+type ListedKey<'a> = KeyEntry<'a, &'a RawValue>;
 
 /// A key, or a prefix that several keys share.
 pub(super) struct Entry<'a> {
@@ -155,20 +130,17 @@ pub(super) struct Entry<'a> {
 
 pub(super) type Parsed<T> = Result<T, Box<dyn std::error::Error>>;
 
-const NOT_BASE64: &str = "a name is not base64url";
-
 /// Returns the entries of a page in byte order. The response has separate lists of keys and
 /// prefixes.
 fn entries(page: &str, reverse: bool) -> Parsed<Vec<Entry<'_>>> {
-    let page: KeyPage<'_> = serde_json::from_str(page)?;
-    let mut entries = page.keys.into_iter().map(Entry::of_key).collect::<Parsed<Vec<_>>>()?;
-    for prefix in page.prefixes {
-        let name = serde_json::from_str::<String>(prefix.get())?.into_bytes();
-        entries.push(Entry { name, json: format!(r#"{{"prefix":{prefix}}}"#), key: None });
-    }
-    for prefix in page.prefixes64 {
-        let name = from_key64(&serde_json::from_str::<String>(prefix.get())?).ok_or(NOT_BASE64)?;
-        entries.push(Entry { name, json: format!(r#"{{"prefix64":{prefix}}}"#), key: None });
+    let page: KeyPage<&RawValue> = serde_json::from_str(page)?;
+    let mut entries = page.keys.iter().copied().map(Entry::of_key).collect::<Parsed<Vec<_>>>()?;
+    for name in page.prefix_bytes()? {
+        let json = match str::from_utf8(&name) {
+            Ok(text) => json!({"prefix": text}),
+            Err(_) => json!({"prefix64": key64(&name)}),
+        };
+        entries.push(Entry { name, json: json.to_string(), key: None });
     }
     entries.sort_by(|one, other| one.name.cmp(&other.name));
     if reverse {
@@ -181,11 +153,7 @@ impl<'a> Entry<'a> {
     /// Parses a key.
     pub(super) fn of_key(json: &'a RawValue) -> Parsed<Entry<'a>> {
         let key: ListedKey<'a> = serde_json::from_str(json.get())?;
-        let name = match (&key.key, &key.key64) {
-            (Some(name), _) => name.as_bytes().to_vec(),
-            (None, Some(name)) => from_key64(name).ok_or(NOT_BASE64)?,
-            (None, None) => return Err("an entry has no key".into()),
-        };
+        let name = key.key_bytes()?;
         Ok(Entry { name, json: on_one_line(json.get()), key: Some(key) })
     }
 }
@@ -229,12 +197,13 @@ fn row(entry: &Entry<'_>) -> Vec<Cell> {
     let Some(key) = &entry.key else {
         return vec![name.painted(AnsiColor::Blue).bold(), Cell::new(""), Cell::new(""), Cell::new("")];
     };
+    let kind = key.kind.as_deref().unwrap_or_default();
     let kind = if key.deleted {
         Cell::new("deleted").painted(AnsiColor::Red)
     } else if key.types.is_empty() {
-        Cell::new(&key.kind).painted(AnsiColor::Cyan)
+        Cell::new(kind).painted(AnsiColor::Cyan)
     } else {
-        Cell::new(&format!("{}: {}", key.kind, key.types.join(", "))).painted(AnsiColor::Red)
+        Cell::new(&format!("{kind}: {}", key.types.join(", "))).painted(AnsiColor::Red)
     };
     let bytes = key.bytes.map(|bytes| bytes.to_string()).unwrap_or_default();
     vec![name, kind, Cell::new(&bytes), Cell::new(&value(key))]
