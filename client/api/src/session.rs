@@ -15,6 +15,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use crdts::{CvRDT as _, Dot, VClock};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -121,15 +122,16 @@ impl Session {
         }
         for (shard, deltas) in &other.shards {
             let Some(seen) = self.seen(*shard) else { continue };
-            let mut last: BTreeMap<u64, u64> = seen.iter().map(|delta| (delta.origin, delta.seq)).collect();
-            for delta in deltas {
-                let seq = last.entry(delta.origin).or_default();
-                *seq = delta.seq.max(*seq);
-            }
-            self.set(*shard, last.into_iter().map(|(origin, seq)| DeltaName { origin, seq }));
+            let mut last = clock(seen);
+            last.merge(clock(deltas));
+            self.set(*shard, last.into_iter().map(|dot| DeltaName { origin: dot.actor, seq: dot.counter }));
         }
         self.is_partial |= other.is_partial;
     }
+}
+
+fn clock(deltas: &[DeltaName]) -> VClock<u64> {
+    deltas.iter().map(|delta| Dot::new(delta.origin, delta.seq)).collect()
 }
 
 // -- encoding -------------------------------------------------------------------------------------

@@ -7,6 +7,7 @@
 //! are members is decided by the coordinator.
 
 use crate::identity::Cluster;
+use crdts::{CvRDT as _, LWWReg};
 use meridian_api::cluster::Role;
 use meridian_core::id::NodeId;
 use meridian_core::node;
@@ -44,6 +45,28 @@ impl Member {
     /// Returns the role for core.
     pub fn core_role(&self) -> node::Role {
         core_role(self.role)
+    }
+
+    /// Merges another entry of the same member. `is_own` is true if that member is this node.
+    fn merge(&mut self, received: &Member, is_own: bool) {
+        let mut register = self.register();
+        let is_conflict = register.validate_merge(&received.register()).is_err();
+        if is_conflict {
+            tracing::warn!(known = ?self, ?received, "a member has two entries with one version: check that no two nodes have its name");
+        }
+        register.merge(received.register());
+        if !is_own {
+            *self = register.val.clone();
+        } else if is_conflict || register.marker > self.version {
+            // The peer has an entry from before this node's disk was wiped. The current one must
+            // win.
+            self.version = register.marker.saturating_add(1);
+        }
+    }
+
+    /// Returns the entry as a last-writer-wins register.
+    fn register(&self) -> LWWReg<&Member, u64> {
+        LWWReg { val: self, marker: self.version }
     }
 
     /// Returns true if the id matches the name, and the other fields are valid.
@@ -99,11 +122,7 @@ impl Members {
         for member in received.iter().filter(|member| member.is_valid(cluster)) {
             let has_room = self.all.len() < MEMBERS_MAX;
             match self.all.iter_mut().find(|known| known.id == member.id) {
-                Some(known) if known.version >= member.version => {}
-                // The peer has a newer entry of this node, from before its disk was wiped. The
-                // current entry must win.
-                Some(known) if member.node() == self.own => known.version = member.version.saturating_add(1),
-                Some(known) => *known = member.clone(),
+                Some(known) => known.merge(member, member.id == own),
                 None if has_room => self.all.push(member.clone()),
                 None if is_removed(member.node()) => {}
                 None => {
@@ -182,6 +201,17 @@ mod tests {
         members.merge(&[member("n1", "old:1", u64::MAX)], &cluster(), |_| false);
         let moved = Members::new(members.all().to_vec(), member("n1", "new:1", 2));
         assert_eq!((moved.own().address.as_str(), moved.own().version), ("new:1", u64::MAX));
+    }
+
+    #[test]
+    fn a_member_settles_two_entries_with_one_version() {
+        let mut wiped = Members::new(Vec::new(), member("n1", "new:1", 5));
+        let mut peer = Members::new(vec![member("n1", "old:1", 5)], member("n2", "x:1", 1));
+        assert!(!peer.merge(wiped.all(), &cluster(), |_| false));
+        assert!(wiped.merge(peer.all(), &cluster(), |_| false));
+        assert!(peer.merge(wiped.all(), &cluster(), |_| false));
+        assert_eq!(peer.all()[0], member("n1", "new:1", 6));
+        assert!(!wiped.merge(peer.all(), &cluster(), |_| false));
     }
 
     #[test]
