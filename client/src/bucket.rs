@@ -7,10 +7,12 @@ use crate::key::KeyRef;
 use crate::list::Keys;
 use crate::policy::{Policy, declared};
 use crate::request::{Answer, Method, Request};
-use crate::types::{Counter, Flag, Map, Max, Min, Multi, Register, Set, register_value};
+use crate::types::{Counter, Crdt, Flag, Map, Max, Min, Multi, Register, Set, register_value};
 use crate::value::Value;
 use crate::watch::Watch;
+use crdts::CvRDT;
 use meridian_api::{header, kv};
+use serde::de::DeserializeOwned;
 
 /// A named set of keys.
 #[derive(Clone, Debug)]
@@ -66,6 +68,11 @@ impl Bucket {
     /// Returns a map. Its fields can have any of these types.
     pub fn map(&self, key: impl Into<Vec<u8>>) -> Map {
         Map::new(self.key_ref(key))
+    }
+
+    /// Returns a key that holds a type of your own, or of [`crdts`]. The client merges its states.
+    pub fn crdt<T: CvRDT + DeserializeOwned + Send + 'static>(&self, key: impl Into<Vec<u8>>) -> Crdt<T> {
+        Crdt::new(self.key_ref(key))
     }
 
     /// Returns a key of any type, to read, delete or inspect it.

@@ -14,7 +14,7 @@
 //! - **A handle names a key and its type.** `client.bucket("stats").counter("home")` sends nothing.
 //!   Handles are cheap to clone and can be stored. There is one for each type: [`Register`],
 //!   [`Multi`], [`Counter`], [`Set`], [`Flag`], [`Max`], [`Min`], [`Map`]. If the key has another
-//!   type, a call fails with [`Code::WrongType`].
+//!   type, a call fails with [`Code::WrongType`]. A [`Crdt`] holds a type of your own.
 //! - **A call is sent when it is awaited.** [`Call`] and [`Change`] implement `IntoFuture`, and
 //!   each can have its own timeout. They borrow nothing, so you can spawn them or pass many of them
 //!   to [`Client::all`], or send them in one request with [`Client::batch`].
@@ -58,6 +58,7 @@ pub use batch::{Batch, BatchCall, BatchResults};
 pub use bucket::{Bucket, Key};
 pub use call::{Call, Change, Changed, Context, Level, LevelCall, Replicated, Seen};
 pub use client::{Builder, Client};
+pub use crdts;
 #[expect(deprecated, reason = "the name was released")]
 pub use deprecated::Standing;
 pub use dispatch::EndpointStatus;
@@ -70,6 +71,6 @@ pub use meridian_api::level::Unconfirmed;
 pub use path::Path;
 pub use policy::{Policies, Policy};
 pub use request::{Answer, Method, Request};
-pub use types::{Changes, Counter, Flag, Handle, Map, Max, Min, Multi, Register, Set, Sibling, Type};
+pub use types::{Changes, Counter, Crdt, Flag, Handle, Map, Max, Min, Multi, Register, Set, Sibling, Type};
 pub use value::Value;
 pub use watch::{KeyChange, Watch, WatchEvent};

@@ -90,6 +90,11 @@ pub(super) mod kinds {
     }
 
     kinds!(Register Multi Counter Set Flag Max Min Map);
+
+    #[derive(Debug)]
+    pub struct Custom<T>(std::marker::PhantomData<T>);
+
+    impl<T> Sealed for Custom<T> {}
 }
 
 /// Names the handle of a type, and says how the type is read.

@@ -7,9 +7,11 @@ mod extremum;
 mod set;
 mod register;
 mod multi;
+mod crdt;
 mod map;
 
 pub use counter::Counter;
+pub use crdt::Crdt;
 pub use extremum::{Max, Min};
 pub use flag::Flag;
 pub use handle::{Handle, Type};

@@ -1,6 +1,6 @@
 //! Multi-value registers.
 
-use super::handle::handle;
+use super::handle::{Handle, Type, handle};
 use crate::call::{Change, json};
 use crate::error::{Error, Kind};
 use crate::request::Answer;
@@ -82,20 +82,31 @@ impl Multi {
     /// # Errors
     /// The same as a read and a put.
     pub async fn update<V: Into<Value>>(&self, mut merge: impl FnMut(&[Sibling]) -> V) -> Result<(), Error> {
-        for _ in 1..UPDATES_MAX {
-            match self.try_update(&mut merge).await {
-                // Another client has created the key since the read.
-                Err(error) if error.code() == Some(Code::ContextRequired) => {}
-                result => return result,
-            }
-        }
-        self.try_update(&mut merge).await
+        update(self, |siblings| Ok((merge(&siblings.unwrap_or_default()).into(), ()))).await
     }
+}
 
-    async fn try_update<V: Into<Value>>(&self, merge: &mut impl FnMut(&[Sibling]) -> V) -> Result<(), Error> {
-        match self.read().await? {
-            Some(seen) => self.put(merge(&seen.value)).seen(&seen.context).await,
-            None => self.put(merge(&[])).await,
+/// Reads a key of the type `multi`, and replaces what it has read. `merge` returns the new value
+/// and the result. If it fails, nothing is written.
+pub(super) async fn update<K: Type, R>(
+    key: &Handle<K>,
+    mut merge: impl FnMut(Option<K::Value>) -> Result<(Value, R), Error>,
+) -> Result<R, Error> {
+    let mut attempts = 1;
+    loop {
+        let (stored, context) = key.read().await?.map(|seen| (seen.value, seen.context)).unzip();
+        let (value, result) = merge(stored)?;
+        let put = key.0.put(value, &[]);
+        let written = match context {
+            Some(context) => put.seen(&context).await,
+            None => put.await,
+        };
+        match written {
+            // Another client has created the key since the read.
+            Err(error) if error.code() == Some(Code::ContextRequired) && attempts < UPDATES_MAX => {
+                attempts += 1;
+            }
+            written => return written.map(|()| result),
         }
     }
 }
