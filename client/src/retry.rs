@@ -7,7 +7,7 @@
 
 use crate::error::Kind;
 use crate::transport::Failure;
-use meridian_api::error::Outcome;
+use meridian_api::error::{Code, Outcome};
 use std::time::Duration;
 
 /// The pause after all endpoints have been tried once.
@@ -22,7 +22,7 @@ pub(crate) fn is_safe_again(is_repeatable: bool, failure: &Failure) -> bool {
 /// Returns the pause before a request that exceeded its rate limit is sent again; `None` for other
 /// failures. `spread` is that of [`pause`].
 pub(crate) fn rate_limit_pause(failure: &Failure, spread: f64) -> Option<Duration> {
-    let is_limited = matches!(&failure.kind, Kind::Refused { word, .. } if word == "rate_limited");
+    let is_limited = matches!(failure.kind, Kind::Refused { code: Some(Code::RateLimited), .. });
     (is_limited && failure.outcome == Outcome::NotApplied)
         .then(|| failure.retry_after.unwrap_or(PAUSE_MAX) + pause(1, spread))
 }

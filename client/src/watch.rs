@@ -234,9 +234,9 @@ impl ServerEvent {
         let change = change.map_err(|error| error.to_string())?;
         let end = data("end").and_then(refusal);
         let is_lost = matches!(end, Some(Kind::Refused { code: Some(Code::CursorTooOld), .. }));
-        let denial = end.filter(
-            |end| matches!(end, Kind::Refused { word, .. } if word == "unauthorized" || word == "forbidden"),
-        );
+        let denial = end.filter(|end| {
+            matches!(end, Kind::Refused { code: Some(Code::Unauthorized | Code::Forbidden), .. })
+        });
         Ok(ServerEvent { id: field("id").map(Into::into), change, is_lost, denial })
     }
 }

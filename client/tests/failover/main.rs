@@ -5,6 +5,7 @@ mod health;
 mod node;
 mod retries;
 mod timeouts;
+mod tls;
 mod tokens;
 
 use meridian_client::{Builder, Client, Error, Outcome};
