@@ -105,7 +105,7 @@ expiry-test: build ## lets COUNTERS counters expire on three nodes, and counts t
 chaos: .setup ## breaks a cluster in three regions for a minute, and checks that nothing is lost
 	@echo "Building Meridian and the benchmark. The first build takes about 9 minutes on two cores."
 	cargo build --release --package meridian --bin meridian
-	cargo build --release --package meridian-tests --bin meridian-chaos
+	cargo build --release --package meridian-chaos
 	$(TARGET_DIRECTORY)/release/meridian-chaos run --out "$(TARGET_DIRECTORY)/chaos" $(ARGS)
 
 fuzz: .setup ## fuzzes all decoders with RUNS inputs each, or one with TARGET=name
@@ -125,7 +125,7 @@ bench: build ## measures one node in 3 minutes, and writes the figures to RESULT
 
 .PHONY: lag
 lag: build ## measures replication over lossy and narrow links in 5 minutes
-	cargo run --release --quiet --package meridian-tests --bin meridian-chaos -- lag $(ARGS)
+	cargo run --release --quiet --package meridian-chaos -- lag $(ARGS)
 
 # Checks what a build needs, and installs what is missing where that is possible. RocksDB needs a C++
 # compiler, and its Rust bindings need libclang. The tests open a page in a browser.

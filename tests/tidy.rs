@@ -45,8 +45,16 @@ const NOWHERE: [&str; 7] = [
 /// Words that say nothing at the beginning of a doc comment.
 const POOR_OPENINGS: [&str; 7] = ["What", "Whether", "Who", "How", "Of", "Where", "That"];
 /// Directories that hold one crate each.
-const CRATES: [&str; 7] =
-    ["server/core/src", "server/src", "client/src", "client/api/src", "bench/src", "tests/kit", "tests/fuzz"];
+const CRATES: [&str; 8] = [
+    "server/core/src",
+    "server/src",
+    "client/src",
+    "client/api/src",
+    "bench/src",
+    "bench/chaos/src",
+    "tests/kit",
+    "tests/fuzz",
+];
 
 // -- the rules, applied to the repository ------------------------------------------------
 

@@ -9,16 +9,13 @@
 //! - [`content`]: the content of an engine's replica, in the terms of the model;
 //! - [`schedule`]: random schedules that run real nodes and the model, and compare them after each
 //!   step;
-//! - [`history`]: the requests of clients and their results, also as JSON lines;
-//! - [`checker`]: the rules that every history must satisfy;
-//! - [`workload`]: random requests of clients, for simulated and for real nodes;
 //! - [`sim`]: a simulated cluster in one thread, from one seed;
 //! - [`storage_suite`]: the conformance tests for storages;
 //! - [`decoders`]: the decoders of core, as targets for fuzzing;
-//! - [`http`], [`process`] and [`cluster`]: the released binary, as one process or several;
-//! - [`mod@bench`]: one such process with a connection, for tests of single requests;
-//! - [`chaos`]: the results of real clusters under faults, and the report about them;
+//! - [`mod@bench`]: one node process with a connection, for tests of single requests;
 //! - [`faults`]: the planted bugs that the tests must notice.
+//!
+//! Node processes, histories and their checkers come from [`meridian_chaos`].
 
 pub mod storage_suite;
 pub mod writes;
@@ -30,15 +27,9 @@ pub mod model;
 pub mod content;
 pub mod faults;
 pub mod schedule;
-pub mod history;
-pub mod checker;
-pub mod workload;
 pub mod sim;
 pub mod decoders;
-pub mod http;
-pub mod process;
 pub mod released;
 pub mod bench;
-pub mod links;
-pub mod cluster;
-pub mod chaos;
+
+pub use meridian_chaos::{checker, cluster, history, http, links, process, workload};

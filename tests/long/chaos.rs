@@ -1,12 +1,12 @@
 //! Tests of the chaos benchmark.
 
 use clap::ValueEnum as _;
-use meridian_tests::chaos::faults::ChaosFault;
-use meridian_tests::chaos::report;
-use meridian_tests::chaos::results::{Results, Verdict};
-use meridian_tests::chaos::run::{self, ChaosOptions};
-use meridian_tests::checker;
-use meridian_tests::process::Scratch;
+use meridian_chaos::checker;
+use meridian_chaos::faults::ChaosFault;
+use meridian_chaos::process::Scratch;
+use meridian_chaos::report;
+use meridian_chaos::results::{Results, Verdict};
+use meridian_chaos::run::{self, ChaosOptions};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;

@@ -43,7 +43,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 #[test]
 fn large_sets_are_as_fast_as_small_ones_and_do_not_delay_other_clients() {
-    let scratch = Scratch::new("large-set");
+    let scratch = Scratch::alone("large-set");
     let node = NodeProcess::start(scratch.path(), &[]).expect("a node");
     let address = node.address();
     let filled = Instant::now();

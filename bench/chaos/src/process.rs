@@ -13,6 +13,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+pub use crate::scratch::Scratch;
+
 /// Maximum time for a start or a stop.
 const TIME_MAX: Duration = Duration::from_secs(30);
 /// Interval between checks.
@@ -38,7 +40,7 @@ fn sibling() -> Option<PathBuf> {
 
 fn build() -> Result<PathBuf> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the repository")?;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut build = Command::new(cargo);
     build.current_dir(root);
     build.args(["build", "--release", "--quiet", "--package", "meridian", "--bin", "meridian"]);
@@ -56,37 +58,6 @@ fn build() -> Result<PathBuf> {
     let own = std::env::current_exe()?;
     let release = own.parent().and_then(Path::parent).context("the target directory")?;
     Ok(release.join("meridian"))
-}
-
-/// A temporary directory. It is deleted on drop.
-pub struct Scratch(PathBuf);
-
-impl Scratch {
-    /// Creates an empty directory, named after the test.
-    ///
-    /// # Panics
-    /// If the directory cannot be created.
-    pub fn new(name: &str) -> Scratch {
-        let path = std::env::temp_dir().join(format!("meridian-{name}-{}", std::process::id()));
-        if path.exists() {
-            fs::remove_dir_all(&path).expect("the old directory can be deleted");
-        }
-        fs::create_dir_all(&path).expect("the directory can be created");
-        Scratch(path)
-    }
-
-    /// Returns the path.
-    pub fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir_all(&self.0) {
-            eprintln!("cannot delete {}: {error}", self.0.display());
-        }
-    }
 }
 
 /// Binds a loopback port that this test program has not used yet. The port of a stopped node stays

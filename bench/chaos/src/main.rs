@@ -3,14 +3,14 @@
 
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand, ValueEnum as _};
-use meridian_tests::chaos::clients::RATE;
-use meridian_tests::chaos::faults::ChaosFault;
-use meridian_tests::chaos::lag::ROUTES;
-use meridian_tests::chaos::levels;
-use meridian_tests::chaos::report;
-use meridian_tests::chaos::results::{Phase, Results, Summary, Verdict, duration};
-use meridian_tests::chaos::run::{self, ChaosOptions};
-use meridian_tests::process::Scratch;
+use meridian_chaos::clients::RATE;
+use meridian_chaos::faults::ChaosFault;
+use meridian_chaos::lag::ROUTES;
+use meridian_chaos::levels;
+use meridian_chaos::process::Scratch;
+use meridian_chaos::report;
+use meridian_chaos::results::{Phase, Results, Summary, Verdict, duration};
+use meridian_chaos::run::{self, ChaosOptions};
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
 use std::path::PathBuf;

@@ -52,7 +52,7 @@ fn curl(cluster: &Cluster, line: &str) -> String {
 
 #[test]
 fn the_commands_in_the_readme_print_what_it_shows() {
-    let readme = include_str!("../README.md");
+    let readme = include_str!("../../README.md");
     let session =
         readme.split("```").find(|block| block.contains("$ curl")).expect("README has curl commands");
     let scratch = Scratch::new("readme");
@@ -69,7 +69,7 @@ fn the_commands_in_the_readme_print_what_it_shows() {
 
 /// Runs the commands in a section of the recipes, and does what their comments say.
 fn follow_recipe(title: &str) {
-    let mut sections = include_str!("../docs/recipes.md").split("\n## ");
+    let mut sections = include_str!("../../docs/recipes.md").split("\n## ");
     let section = sections.find(|section| section.starts_with(title)).expect("the recipe is there");
     assert!(section.contains("# Kill") && section.contains("/v1/dev/links"), "it has a restart and a cut");
     let scratch = Scratch::new(&title.replace(' ', "-"));

@@ -48,7 +48,7 @@ fn wait_for(node: &NodeProcess, path: &str, expected: &str) {
 
 #[test]
 fn a_removed_node_hands_over_what_only_it_had() {
-    let scratch = Scratch::new("members-removed");
+    let scratch = Scratch::alone("members-removed");
     let mut cluster = Cluster::start_with(scratch.path(), 3, &["--log-keep-bytes=0"]).unwrap();
     wait_for_one_cluster(&cluster.nodes[0], 3);
     cluster.request(0, "PUT", "/v1/kv/t/deleted", "old").unwrap();
@@ -109,7 +109,7 @@ fn a_removed_node_hands_over_what_only_it_had() {
 
 #[test]
 fn either_of_two_sites_can_be_lost() {
-    let scratch = Scratch::new("members-sites");
+    let scratch = Scratch::alone("members-sites");
     let mut cluster = Cluster::start(scratch.path(), 2).unwrap();
     wait_for_one_cluster(&cluster.nodes[0], 2);
     let view = cluster.nodes[0].get("/v1/cluster").unwrap().json();
@@ -214,7 +214,7 @@ fn kill_leaders(cluster: &mut Cluster, load: &Load, kills: usize) -> Vec<Duratio
 
 #[test]
 fn no_request_fails_while_leaders_are_killed_and_voters_are_lost() {
-    let scratch = Scratch::new("members-leaders");
+    let scratch = Scratch::alone("members-leaders");
     let mut cluster = Cluster::start(scratch.path(), 5).unwrap();
     wait_for_one_cluster(&cluster.nodes[0], 5);
     let kills = env::var("MERIDIAN_LEADER_KILLS").map_or(LEADER_KILLS, |kills| kills.parse().unwrap());

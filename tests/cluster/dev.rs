@@ -11,7 +11,7 @@ use std::time::Duration;
 const TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Returns the first of the ports for three nodes, all of them free. Tests that run in parallel
-/// pass different values of `first`.
+/// pass different values of `first`, below the ports of `bind_unused`.
 fn free_base(first: u16) -> u16 {
     let is_free = |base: u16| {
         let tcp = (base..base + 3).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
@@ -50,7 +50,7 @@ fn start_in(scratch: &Path, directory: &str, base: u16) -> Child {
 
 /// Returns the output of the quickstart as the docs show it.
 fn printed() -> String {
-    let page = include_str!("../docs/rust-client.md");
+    let page = include_str!("../../docs/rust-client.md");
     let command = "$ cargo run --release -p meridian-client --example quickstart\n";
     let (_, printed) = page.split_once(command).expect("the page shows the quickstart");
     printed.split("```").next().expect("the block ends").to_owned()
@@ -59,7 +59,7 @@ fn printed() -> String {
 #[test]
 fn the_quickstart_prints_what_the_docs_say() {
     let scratch = Scratch::new("quickstart");
-    let base = free_base(24_000);
+    let base = free_base(11_000);
     let mut dev = start(scratch.path(), base);
     let mut lines = BufReader::new(dev.stdout.take().expect("the output is piped")).lines();
     let mut said = || lines.next().expect("there is another line").expect("the line is text");
@@ -82,7 +82,7 @@ fn the_quickstart_prints_what_the_docs_say() {
 #[test]
 fn a_cluster_lists_its_nodes_and_stops_all_of_them() {
     let scratch = Scratch::new("dev");
-    let base = free_base(20_000);
+    let base = free_base(10_000);
     let mut dev = start(scratch.path(), base);
     let mut lines = BufReader::new(dev.stdout.take().expect("the output is piped")).lines();
     let mut said = || lines.next().expect("there is another line").expect("the line is text");
@@ -199,7 +199,7 @@ fn the_packed_binary_runs_the_demo_and_leaves_nothing_behind() {
 #[test]
 fn a_cluster_stops_if_one_of_its_nodes_cannot_start() {
     let scratch = Scratch::new("dev-port");
-    let base = free_base(25_000);
+    let base = free_base(12_000);
     let taken = TcpListener::bind(("127.0.0.1", base + 1)).expect("the port is free");
     let dev = start(scratch.path(), base).wait_with_output().expect("the process exits");
     assert_eq!(dev.status.code(), Some(1));

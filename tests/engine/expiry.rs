@@ -3,8 +3,6 @@
 //!
 //! The later tests take purges to their limits, which random runs do not reach.
 
-mod processes;
-
 use meridian_core::cell::Type;
 use meridian_core::coordinator::{Copies, Holders, Placement};
 use meridian_core::expiry::{Lifetime, Ttl};

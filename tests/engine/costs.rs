@@ -1,6 +1,6 @@
 //! Cost limits: the reads, writes and bytes of single operations. They are counted, not timed, so
-//! they are the same on every machine. `cargo test --release --test costs -- --nocapture` prints
-//! them.
+//! they are the same on every machine. `cargo test --release --test engine costs -- --nocapture`
+//! prints them.
 //!
 //! This is one file because all limits are measured on the same counting disk.
 

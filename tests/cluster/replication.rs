@@ -1,6 +1,6 @@
 //! Clusters of processes: cut links, killed nodes, empty and full disks, and invalid peers.
 //!
-//! This is one file because the tests measure times, and must not run in parallel.
+//! This is one file because the tests share their clients and time limits.
 
 use meridian_api::session::{DeltaName, Session};
 use meridian_client::{Level, Replicated};
@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::net::{SocketAddr, UdpSocket};
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -21,13 +21,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(2);
 /// Maximum time for anything else.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// The tests measure times, so they do not run in parallel.
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-
-fn alone() -> MutexGuard<'static, ()> {
-    // A failed test does not fail the others.
-    ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn reads(cluster: &Cluster, path: &str) -> Vec<String> {
     cluster.nodes.iter().map(|node| node.get(path).expect("the node answers").text()).collect()
@@ -35,8 +28,7 @@ fn reads(cluster: &Cluster, path: &str) -> Vec<String> {
 
 #[test]
 fn a_request_that_is_sent_to_disconnected_nodes_counts_once() {
-    let _alone = alone();
-    let scratch = Scratch::new("cluster-retries");
+    let scratch = Scratch::alone("cluster-retries");
     let cluster = Cluster::start(scratch.path(), 3).unwrap();
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970").as_secs();
     let send = |index: usize, path: &str, body: &str| {
@@ -68,8 +60,7 @@ fn a_request_that_is_sent_to_disconnected_nodes_counts_once() {
 
 #[test]
 fn a_level_is_reached_on_the_side_of_the_majority() {
-    let _alone = alone();
-    let scratch = Scratch::new("cluster-levels");
+    let scratch = Scratch::alone("cluster-levels");
     let cluster = Cluster::start(scratch.path(), 3).unwrap();
     let send = |index: usize, method: &str, level: &str| {
         let path = format!("/v1/kv/t/name?consistency={level}");
@@ -136,8 +127,7 @@ fn a_level_is_reached_on_the_side_of_the_majority() {
 
 #[test]
 fn a_node_that_restarts_alone_does_not_know_the_age_of_its_data() {
-    let _alone = alone();
-    let scratch = Scratch::new("cluster-age");
+    let scratch = Scratch::alone("cluster-age");
     let mut cluster = Cluster::start(scratch.path(), 2).unwrap();
     let put = || cluster.nodes[0].request("PUT", "/v1/kv/t/k?consistency=all", &[], b"v").unwrap();
     // Each node begins with a cluster of its own.
@@ -157,8 +147,7 @@ fn a_node_that_restarts_alone_does_not_know_the_age_of_its_data() {
 
 #[test]
 fn disconnected_nodes_accept_writes_and_converge_after_the_heal() {
-    let _alone = alone();
-    let scratch = Scratch::new("cluster-cut");
+    let scratch = Scratch::alone("cluster-cut");
     let cluster = Cluster::start(scratch.path(), 3).unwrap();
     let increment = |index: usize, by: i64| {
         cluster
@@ -279,8 +268,7 @@ fn write(address: SocketAddr, writer: usize, stop: Arc<AtomicBool>) -> JoinHandl
 
 #[test]
 fn killing_each_node_in_turn_loses_no_acknowledged_write() {
-    let _alone = alone();
-    let scratch = Scratch::new("cluster-kill");
+    let scratch = Scratch::alone("cluster-kill");
     let mut cluster = Cluster::start(scratch.path(), 3).unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let addresses: Vec<SocketAddr> = cluster.nodes.iter().map(NodeProcess::address).collect();
@@ -327,8 +315,7 @@ fn killing_each_node_in_turn_loses_no_acknowledged_write() {
 
 #[test]
 fn a_node_with_an_empty_disk_is_ready_after_it_has_copied_all_data() {
-    let _alone = alone();
-    let scratch = Scratch::new("cluster-wipe");
+    let scratch = Scratch::alone("cluster-wipe");
     let mut cluster = Cluster::start(scratch.path(), 3).unwrap();
     for key in 0..300 {
         cluster.request(key % 3, "PUT", &format!("/v1/kv/wipe/{key}"), &format!("value {key}")).unwrap();
@@ -383,8 +370,7 @@ fn a_node_with_a_nearly_full_disk_accepts_no_deltas_from_peers() {
     /// Free bytes above the reserve. The test then uses twice as many. Other processes do not write
     /// that much meanwhile.
     const MARGIN: u64 = 256 << 20;
-    let _alone = alone();
-    let scratch = Scratch::new("cluster-full");
+    let scratch = Scratch::alone("cluster-full");
     let mut cluster = Cluster::start(scratch.path(), 3).unwrap();
     cluster.request(0, "PUT", "/v1/kv/full/before", "written").unwrap();
     cluster.wait_converged(PATIENCE).unwrap();
@@ -428,8 +414,7 @@ fn a_node_with_a_nearly_full_disk_accepts_no_deltas_from_peers() {
 
 #[test]
 fn an_empty_node_is_not_ready_before_it_reaches_a_peer() {
-    let _alone = alone();
-    let scratch = Scratch::new("cluster-wait");
+    let scratch = Scratch::alone("cluster-wait");
     let home = scratch.path().join("home");
     let mut first = NodeProcess::prepare("n1", &scratch.path().join("n1"), &home, &[]).unwrap();
     let mut second = NodeProcess::prepare("n2", &scratch.path().join("n2"), &home, &[]).unwrap();
@@ -457,8 +442,7 @@ fn an_empty_node_is_not_ready_before_it_reaches_a_peer() {
 
 #[test]
 fn a_second_process_with_the_same_name_exits_with_an_error() {
-    let _alone = alone();
-    let scratch = Scratch::new("cluster-twin");
+    let scratch = Scratch::alone("cluster-twin");
     let mut cluster = Cluster::start(scratch.path(), 2).unwrap();
     let home = scratch.path().join("home");
     let mut twin = NodeProcess::prepare("n2", &scratch.path().join("twin"), &home, &[]).unwrap();
@@ -472,8 +456,7 @@ fn a_second_process_with_the_same_name_exits_with_an_error() {
 
 #[test]
 fn foreign_nodes_and_invalid_packets_are_refused() {
-    let _alone = alone();
-    let scratch = Scratch::new("cluster-strangers");
+    let scratch = Scratch::alone("cluster-strangers");
     let cluster = Cluster::start(scratch.path(), 2).unwrap();
     // The node has a certificate of another cluster.
     let mut foreign =
@@ -505,8 +488,7 @@ fn foreign_nodes_and_invalid_packets_are_refused() {
 
 #[test]
 fn nodes_with_certificates_of_one_authority_form_a_cluster() {
-    let _alone = alone();
-    let scratch = Scratch::new("cluster-tls");
+    let scratch = Scratch::alone("cluster-tls");
     let authority = scratch.path().join("authority");
     let tls = |arguments: &[&str]| {
         let ran =

@@ -10,6 +10,23 @@
 //! - `timeline`: the part of the page with each second of the run;
 //! - [`levels`]: how long requests take at each consistency level;
 //! - [`lag`]: replication over long, lossy and narrow links.
+//!
+//! The tests use its lower half too. Nothing here depends on the engine.
+//!
+//! - [`history`]: the requests of clients and their results, also as JSON lines;
+//! - [`checker`]: the rules that every history must satisfy;
+//! - [`workload`]: random requests of clients, for simulated and for real nodes;
+//! - [`http`], [`process`] and [`cluster`]: the released binary, as one process or several;
+//! - [`links`]: delay, loss and cuts between such processes.
+
+mod scratch;
+pub mod history;
+pub mod checker;
+pub mod workload;
+pub mod http;
+pub mod process;
+pub mod links;
+pub mod cluster;
 
 pub mod clients;
 pub mod faults;

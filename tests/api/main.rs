@@ -1,0 +1,11 @@
+//! The HTTP API, the command line and the Rust client, against the binary that ships.
+
+mod cli;
+mod http_buckets;
+mod http_inspect;
+mod http_kv;
+mod http_limits;
+mod http_listing;
+mod http_types;
+mod readme;
+mod sdk;

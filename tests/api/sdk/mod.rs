@@ -1,0 +1,3 @@
+//! The Rust client against real nodes.
+
+mod calls;

@@ -1,0 +1,17 @@
+//! Processes of the binary that ships, while they are cut off, killed, damaged and replaced.
+
+mod crash;
+mod damage;
+mod dev;
+mod expiry;
+mod failover;
+mod gateway;
+mod histories;
+mod large_set;
+mod members;
+mod placement;
+#[path = "../released/main.rs"]
+mod released;
+mod repair;
+mod replication;
+mod versions;

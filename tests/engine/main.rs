@@ -1,0 +1,16 @@
+//! The engine, with nodes in memory.
+
+mod consistency;
+mod costs;
+mod expiry;
+mod holders;
+mod messages;
+mod node;
+mod policies;
+mod pulls;
+mod repair;
+mod retries;
+mod scripts;
+mod slow_links;
+mod storage;
+mod versions;
