@@ -18,7 +18,7 @@
 //!   those of a peer: it ignores known ones, and parks those that depend on missing ones.
 
 use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError};
-use crate::disk::rocks::SalvageDb;
+use crate::disk::rocks::damaged::SalvageDb;
 use crate::http::App;
 use crate::node::handle::NodeHandle;
 use crate::node::published::ReplicaSummary;

@@ -20,9 +20,13 @@ pub(super) fn command() -> Command {
 }
 
 /// Prints the script.
-pub(super) fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
+pub(super) fn run(
+    mut meridian: Command,
+    matches: &ArgMatches,
+    mut environment: Environment<'_>,
+) -> Result<(), CliError> {
     let shell = one::<Shell>(matches, "SHELL").expect("clap requires it");
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut super::command(), "meridian", &mut script);
+    clap_complete::generate(shell, &mut meridian, "meridian", &mut script);
     environment.write(script).map(|_| ())
 }

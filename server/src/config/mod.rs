@@ -9,30 +9,29 @@
 //!   accepted values. An unknown variable is only a warning.
 //! - A relative path is relative to the working directory, whatever its source.
 
+mod given;
 mod options;
 mod parse;
 mod sources;
 
+pub use given::{ConfigError, Source};
 pub use options::LABEL;
 pub use parse::{VALUE_BYTES_LIMIT, label};
 pub use sources::of_environment;
 
 use crate::peers::CongestionControl;
 use clap::{Arg, ArgMatches, Command};
+use given::Given;
 use meridian_api::cluster::Role;
 use meridian_core::name::ShardCount;
 use options::{OPTIONS, OptionSpec};
-use sources::{file_path, from_command_line, from_variables, read_file, unknown, variables};
+use sources::{CONFIG, file_path, from_command_line, from_variables, read_file, unknown, variables};
 use std::ffi::OsString;
 use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use tracing_subscriber::filter::Targets;
-
-/// Option with the path of the config file. It is not in the table.
-const CONFIG: &str = "config";
 
 /// Configuration of a node. Every value is valid.
 #[derive(Clone, Debug)]
@@ -107,81 +106,6 @@ pub struct Config {
     pub log: Targets,
 }
 
-/// Source of an option's value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Source {
-    /// The default of the table.
-    Default,
-    /// The command line.
-    CommandLine,
-    /// The variable of this name.
-    Variable(String),
-    /// The file at this path.
-    File(PathBuf),
-}
-
-/// Error in a configuration. The message says how to correct it.
-#[derive(Debug, thiserror::Error)]
-pub enum ConfigError {
-    /// The option does not accept the value.
-    #[error("invalid value {value} for {option} ({from}): expected {accepts}")]
-    InvalidValue {
-        /// Option, as on the command line.
-        option: String,
-        /// Value that was given.
-        value: String,
-        /// Source of the value.
-        from: Source,
-        /// Accepted values.
-        accepts: String,
-    },
-    /// The data directory is not set. It has no default.
-    #[error("no data directory: set --data-dir DIR, MERIDIAN_DATA_DIR, or data-dir in the config file")]
-    NoDataDir,
-    /// The memory for request bodies cannot hold a value of the maximum size.
-    #[error(
-        "http-bytes-in-flight-max ({in_flight}) is less than value-bytes-max ({value}): raise the first or lower the second"
-    )]
-    BodyMemoryTooSmall {
-        /// Bytes of memory for request bodies.
-        in_flight: usize,
-        /// Maximum size of a value, in bytes.
-        value: usize,
-    },
-    /// The file has a field twice, with hyphens and with underscores.
-    #[error("{}: duplicate field `{field}`: write it either with hyphens or with underscores", path.display())]
-    DuplicateField {
-        /// Path of the file.
-        path: PathBuf,
-        /// Name of the field.
-        field: String,
-    },
-    /// The file has a field that is not an option.
-    #[error("{}: unknown field `{field}`: see `meridian start --help`", path.display())]
-    UnknownField {
-        /// Path of the file.
-        path: PathBuf,
-        /// Name of the field.
-        field: String,
-    },
-    /// The file cannot be read.
-    #[error("cannot read {}: {error}", path.display())]
-    Unreadable {
-        /// Path of the file.
-        path: PathBuf,
-        /// Error of the system.
-        error: io::Error,
-    },
-    /// The file is not TOML.
-    #[error("cannot parse {}: {error}", path.display())]
-    NotToml {
-        /// Path of the file.
-        path: PathBuf,
-        /// Position and cause.
-        error: Box<toml::de::Error>,
-    },
-}
-
 /// Values of all options with their sources. Every value is valid, but the data directory may be
 /// missing.
 #[derive(Debug)]
@@ -189,14 +113,6 @@ pub struct Settings {
     given: Vec<Given>,
     config: Config,
     warnings: Vec<String>,
-}
-
-/// Value of an option and its source. Without a text the option is not set, or an empty list.
-#[derive(Debug)]
-struct Given {
-    spec: &'static OptionSpec,
-    texts: Vec<String>,
-    from: Source,
 }
 
 /// Returns the command-line definition of `meridian start`.
@@ -291,55 +207,10 @@ impl fmt::Display for Settings {
     }
 }
 
-impl fmt::Display for Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Source::Default => f.write_str("default"),
-            Source::CommandLine => f.write_str("command line"),
-            Source::Variable(name) => f.write_str(name),
-            Source::File(path) => write!(f, "{}", path.display()),
-        }
-    }
-}
-
-impl Given {
-    fn default_of(spec: &'static OptionSpec) -> Self {
-        let texts = spec.default.map(String::from);
-        Given { spec, texts: texts.into_iter().collect(), from: Source::Default }
-    }
-
-    fn display(&self) -> String {
-        if self.texts.is_empty() { "not set".into() } else { self.texts.join(",") }
-    }
-
-    fn invalid(&self, value: impl fmt::Display, accepts: impl Into<String>) -> ConfigError {
-        invalid(self.spec, value, &self.from, accepts)
-    }
-
-    fn parse<T>(&self, parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, ConfigError> {
-        let invalid = |text: &str| self.invalid(format_args!("{text:?}"), self.spec.accepts);
-        self.texts.iter().map(|text| parse(text).ok_or_else(|| invalid(text))).collect()
-    }
-}
-
 fn arguments() -> impl Iterator<Item = Arg> {
     let help = "TOML file with any of these options";
     let config = Arg::new(CONFIG).long(CONFIG).value_name("FILE").help(help);
     OPTIONS.iter().map(OptionSpec::argument).chain([config])
-}
-
-fn invalid(
-    spec: &OptionSpec,
-    value: impl fmt::Display,
-    from: &Source,
-    accepts: impl Into<String>,
-) -> ConfigError {
-    ConfigError::InvalidValue {
-        option: format!("--{}", spec.name),
-        value: value.to_string(),
-        from: from.clone(),
-        accepts: accepts.into(),
-    }
 }
 
 // -- from texts to a configuration ----------------------------------------------------------------

@@ -1,13 +1,15 @@
 //! Sources of options: the command line, variables and the config file. All values are texts here.
 
+use super::given::{ConfigError, Given, Source, invalid};
 use super::options::{Kind, OPTIONS, VARIABLE_PREFIX};
-use super::{CONFIG, ConfigError, Given, Source, invalid};
 use clap::ArgMatches;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+/// Option with the path of the config file. It is not in the table.
+pub(super) const CONFIG: &str = "config";
 /// Variables with the same prefix that are not options of a node.
 const OTHER_VARIABLES: [&str; 5] =
     ["MERIDIAN_CONFIG", "MERIDIAN_ENDPOINTS", "MERIDIAN_TOKEN", "MERIDIAN_CA_FILE", "MERIDIAN_BIN"];

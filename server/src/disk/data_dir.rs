@@ -23,22 +23,24 @@
 
 mod damaged_db;
 mod error;
+mod files;
 mod synced;
 
-pub use damaged_db::{DAMAGED_DBS_MAX, DamagedDb};
-pub use error::DataDirError;
+pub use damaged_db::DamagedDb;
+pub use error::{DAMAGED_DBS_MAX, DataDirError};
 #[cfg(any(test, fuzzing))]
 pub(crate) use synced::DECODERS;
 
 use crate::disk::rocks::Rocks;
 use error::{at, unreadable};
+use files::{exists, make_directory, read, read_text, sync_directory, write_new};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use rustix::process::{FlockType, Pid, fcntl_getlk};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt as _, OpenOptionsExt};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
@@ -349,17 +351,6 @@ pub fn holder(path: &Path) -> Option<Pid> {
 
 // -- checks at the start --------------------------------------------------------------------------
 
-fn make_directory(path: &Path) -> Result<(), DataDirError> {
-    if exists(path)? {
-        return Ok(());
-    }
-    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(at(path))?;
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => sync_directory(parent),
-        _ => sync_directory(Path::new(".")),
-    }
-}
-
 /// Refuses to create a data directory where other files are.
 fn check_new(path: &Path) -> Result<(), DataDirError> {
     for entry in fs::read_dir(path).map_err(at(path))? {
@@ -399,41 +390,4 @@ fn check_name(path: &Path, asked: &str) -> Result<(), DataDirError> {
     } else {
         Err(DataDirError::OtherName { path: path.to_owned(), found, asked: asked.to_owned() })
     }
-}
-
-// -- files ----------------------------------------------------------------------------------------
-
-fn exists(path: &Path) -> Result<bool, DataDirError> {
-    path.try_exists().map_err(at(path))
-}
-
-fn read(directory: &Path, name: &str) -> Result<Option<Vec<u8>>, DataDirError> {
-    let path = directory.join(name);
-    match fs::read(&path) {
-        Ok(bytes) => Ok(Some(bytes)),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(at(&path)(error)),
-    }
-}
-
-/// Reads a file that every data directory has, and trims white space.
-fn read_text(directory: &Path, name: &'static str) -> Result<String, DataDirError> {
-    let bytes = read(directory, name)?.ok_or_else(|| unreadable(directory, name, "the file is missing"))?;
-    let text = String::from_utf8(bytes).map_err(|_| unreadable(directory, name, "not UTF-8 text"))?;
-    Ok(text.trim().to_owned())
-}
-
-/// Writes a file atomically: after a power failure it is complete or unchanged.
-fn write_new(directory: &Path, name: &str, bytes: &[u8], mode: u32) -> Result<(), DataDirError> {
-    let path = directory.join(name);
-    let new = directory.join(format!("{name}.new"));
-    let mut options = OpenOptions::new();
-    let mut file = options.create(true).write(true).truncate(true).mode(mode).open(&new).map_err(at(&new))?;
-    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(at(&new))?;
-    fs::rename(&new, &path).map_err(at(&path))?;
-    sync_directory(directory)
-}
-
-fn sync_directory(path: &Path) -> Result<(), DataDirError> {
-    File::open(path).and_then(|directory| directory.sync_all()).map_err(at(path))
 }

@@ -11,9 +11,7 @@
 //! `docs/storage.md` gives the reasons for the options. This is one file because reading, writing
 //! and opening share the options and errors. `damaged` reads a damaged database.
 
-mod damaged;
-
-pub use damaged::SalvageDb;
+pub mod damaged;
 
 use meridian_core::storage::{
     Batch, Disk, DiskSnapshot, Read, Space, Storage, StorageError, Visit, prefix_end, scan_end,

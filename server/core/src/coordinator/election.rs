@@ -3,28 +3,12 @@
 //! A voter that hears no leader first asks whether it could win (a trial). Only then does it begin
 //! a new term. So a voter that was cut off, or was removed, does not disturb a working leader.
 
-use super::leader::Leadership;
 use super::map::ClusterMap;
+use super::office::Office;
 use super::{Ballot, BallotContent, Coordinator, CoordinatorMessage, MapStamp, VoterId, VoterState};
 use crate::id::NodeId;
 use crate::planted::Bug;
 use alloc::collections::BTreeSet;
-
-/// The part of a node in the current term.
-#[derive(Clone, Debug)]
-pub(super) enum Office {
-    /// Waits for a leader.
-    Follower,
-    /// Asks for votes.
-    Candidate {
-        /// True if it only asks whether it could win the next term.
-        is_trial: bool,
-        /// The voters that have agreed.
-        votes: BTreeSet<VoterId>,
-    },
-    /// Proposes maps.
-    Leader(Leadership),
-}
 
 impl Coordinator {
     /// True if this node may lead. A map that removes a voter may need that voter to be decided.

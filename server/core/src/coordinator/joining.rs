@@ -8,7 +8,8 @@
 //! Two clusters whose operators have both changed the members do not give way to each other. A
 //! recovery in one of them decides which members stay.
 
-use super::map::{ClusterCommand, ClusterError, ClusterMap, ClusterMember};
+use super::map::{ClusterCommand, ClusterError, ClusterMap};
+use super::member::ClusterMember;
 use super::{Coordinator, CoordinatorMessage, Role, VoterId, VoterState};
 use crate::id::{NodeId, RequestId};
 use crate::planted::Bug;

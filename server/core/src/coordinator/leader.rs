@@ -1,35 +1,13 @@
 //! The leader: proposes maps, one after the other, and commits them.
 
-use super::election::Office;
 use super::map::{ClusterCommand, ClusterError, ClusterMap};
+use super::office::{Leadership, Office, VoterAnswer};
 use super::{BallotContent, Coordinator, MapStamp, VoterId, voters};
 use crate::id::NodeId;
 use crate::planted::Bug;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-
-/// The state of a leader.
-#[derive(Clone, Debug)]
-pub(super) struct Leadership {
-    /// The last answer of each voter.
-    answers: BTreeMap<VoterId, VoterAnswer>,
-    /// True if the accepted map is committed in this term.
-    is_committed: bool,
-    /// Time of the last message to all voters, in milliseconds.
-    sent_ms: u64,
-    /// The last command of each proposer.
-    waiting: BTreeMap<NodeId, ClusterCommand>,
-}
-
-/// The last answer of a voter to the leader.
-#[derive(Clone, Copy, Debug)]
-struct VoterAnswer {
-    /// The epoch of the map that the voter has accepted in this term; 0 if there is none.
-    epoch: u64,
-    /// The time of the answer, in milliseconds. At first it is the time of the question.
-    at_ms: u64,
-}
 
 impl Coordinator {
     /// Begins the term as the leader. The accepted map is proposed again, because a map of an

@@ -2,63 +2,17 @@
 //!
 //! Maps with the same lineage and epoch have equal bytes. A map never has intermediate states.
 
-use super::VoterId;
-use super::placement::{self, Copies, Placement};
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::id::{NodeId, OriginId, SEQ_MAX, ShardId};
+use super::holders::{Copies, Placement};
+use super::member::{ClusterMember, MEMBERS_MAX, Role, VoterId};
+use crate::id::{NodeId, OriginId, ShardId};
 use crate::name::ShardCount;
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::String;
-use alloc::vec::Vec;
 
-/// Maximum number of members. Further nodes are refused.
-pub const MEMBERS_MAX: usize = 128;
 /// Maximum number of removed nodes in a map. Beyond it the node that was removed first is
 /// forgotten, and could join again by itself.
 pub(super) const REMOVED_MAX: usize = 1_024;
 /// Maximum length of the name of a region or zone, in bytes.
 pub(super) const SITE_BYTES_MAX: usize = 255;
-
-/// The role of a node in its cluster. It decides which shards the node holds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Role {
-    /// Holds a replica of every shard.
-    #[default]
-    Data,
-    /// Holds the system shard only. Its shell passes requests for other shards on to their holders.
-    Gateway,
-}
-
-impl Role {
-    /// True if a node with this role holds the shard.
-    pub fn holds(self, shard: ShardId, shards: ShardCount) -> bool {
-        self == Role::Data || shard == shards.system()
-    }
-}
-
-/// The location of a node.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Site {
-    /// The region: a place that fails as a whole.
-    pub region: String,
-    /// The zone within the region.
-    pub zone: String,
-}
-
-/// A member of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClusterMember {
-    /// The id under which the node votes, or would vote.
-    pub voter_id: VoterId,
-    /// True if the node is a voter.
-    pub is_voter: bool,
-    /// The epoch at which the node was added.
-    pub joined: u64,
-    /// The location of the node.
-    pub site: Site,
-    /// The role of the node.
-    pub role: Role,
-}
 
 /// The name of a sequence of maps. Each founding of a cluster begins one, and so does each recovery
 /// after the majority of the voters was lost.
@@ -370,126 +324,5 @@ impl ClusterMap {
             return (self.lineage, self.epoch) > (other.lineage, other.epoch);
         }
         self.rank > other.rank || (self.rank, other.rank) == (0, 0) && self.lineage < other.lineage
-    }
-}
-
-// -- encoding -------------------------------------------------------------------------------------
-
-/// Minimum number of bytes of an encoded member, and of a removed node.
-const MEMBER_BYTES_MIN: usize = 16 + 9 + 5;
-const REMOVED_BYTES_MIN: usize = 17;
-
-/// Reads a number that is increased by one at a time.
-pub(super) fn counted(input: &mut Reader<'_>) -> Result<u64, DecodeError> {
-    input.varint().and_then(|number| if number > SEQ_MAX { Err(DecodeError::Number) } else { Ok(number) })
-}
-
-/// Reads a truth value.
-pub(super) fn flag(input: &mut Reader<'_>, what: &'static str) -> Result<bool, DecodeError> {
-    match input.u8()? {
-        0 => Ok(false),
-        1 => Ok(true),
-        tag => Err(DecodeError::Tag { what, tag }),
-    }
-}
-
-pub(super) fn put_node(out: &mut Vec<u8>, node: NodeId) {
-    out.extend_from_slice(&node.0.to_be_bytes());
-}
-
-pub(super) fn node(input: &mut Reader<'_>) -> Result<NodeId, DecodeError> {
-    input.array().map(|bytes| NodeId(u128::from_be_bytes(bytes)))
-}
-
-pub(super) fn site_name(input: &mut Reader<'_>) -> Result<String, DecodeError> {
-    let name = input.text()?;
-    if name.len() > SITE_BYTES_MAX {
-        return Err(DecodeError::Invalid("site: name too long"));
-    }
-    Ok(name.into())
-}
-
-impl Encode for ClusterMember {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.voter_id.encode(out);
-        out.push(u8::from(self.is_voter));
-        codec::put_varint(out, self.joined);
-        codec::put_bytes(out, self.site.region.as_bytes());
-        codec::put_bytes(out, self.site.zone.as_bytes());
-        out.push(u8::from(self.role == Role::Gateway));
-    }
-
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(ClusterMember {
-            voter_id: VoterId::decode(input)?,
-            is_voter: flag(input, "voter")?,
-            joined: counted(input)?,
-            site: Site { region: site_name(input)?, zone: site_name(input)? },
-            role: if flag(input, "role")? { Role::Gateway } else { Role::Data },
-        })
-    }
-}
-
-impl Encode for Lineage {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.founded_ms.to_be_bytes());
-        out.extend_from_slice(&self.founder.0.to_be_bytes());
-        codec::put_varint(out, self.recoveries);
-        out.extend_from_slice(&self.recoverer.0.to_be_bytes());
-    }
-
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Lineage {
-            founded_ms: input.u64()?,
-            founder: OriginId(input.u64()?),
-            recoveries: counted(input)?,
-            recoverer: OriginId(input.u64()?),
-        })
-    }
-}
-
-impl Encode for ClusterMap {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.lineage.encode(out);
-        codec::put_varint(out, self.epoch);
-        codec::put_varint(out, self.rank);
-        codec::put_varint(out, self.members.len() as u64);
-        for (node, member) in &self.members {
-            put_node(out, *node);
-            member.encode(out);
-        }
-        codec::put_varint(out, self.removed.len() as u64);
-        for (node, epoch) in &self.removed {
-            put_node(out, *node);
-            codec::put_varint(out, *epoch);
-        }
-        codec::put_varint(out, self.members_since);
-        placement::put_placement(out, self);
-    }
-
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let lineage = Lineage::decode(input)?;
-        let epoch = counted(input)?;
-        let rank = counted(input)?;
-        let mut members = Vec::new();
-        for _ in 0..input.count(MEMBER_BYTES_MIN)? {
-            members.push((node(input)?, ClusterMember::decode(input)?));
-        }
-        codec::ascending(&members, |(node, _)| *node, "map: members ascend")?;
-        let mut removed = Vec::new();
-        for _ in 0..input.count(REMOVED_BYTES_MIN)? {
-            removed.push((node(input)?, counted(input)?));
-        }
-        codec::ascending(&removed, |(node, _)| *node, "map: removed nodes ascend")?;
-        let members = members.into_iter().collect();
-        let members_since = counted(input)?;
-        let placement = placement::placement(input, &members)?;
-        let removed = removed.into_iter().collect();
-        let map = ClusterMap { lineage, epoch, rank, members, removed, members_since, placement };
-        if map.voters().next().is_none() || map.members.len() > MEMBERS_MAX || map.removed.len() > REMOVED_MAX
-        {
-            return Err(DecodeError::Invalid("map: number of members"));
-        }
-        Ok(map)
     }
 }

@@ -1,25 +1,15 @@
 //! The messages of the coordinator.
 
-use super::map::{self, ClusterCommand, ClusterMap, ClusterMember, Lineage};
-use super::placement::Copies;
+use super::encoding;
+use super::holders::Copies;
+use super::map::{ClusterCommand, ClusterMap, Lineage};
+use super::member::{ClusterMember, VoterId};
 use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::id::{NodeId, OriginId, ShardId};
+use crate::id::{NodeId, ShardId};
 use crate::name::ShardCount;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-
-/// The id under which a disk takes part in elections: the run that drew it, and a number.
-///
-/// A vote is a promise that must not be forgotten. So a node that has lost its disk, or has another
-/// one, gets another id, and a voter id never has two memories.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct VoterId {
-    /// The run that drew the id.
-    pub run: OriginId,
-    /// The number of the id among those of the run.
-    pub number: u64,
-}
 
 /// A message of the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,17 +119,6 @@ const VOTE: u8 = 2;
 const LEAD: u8 = 3;
 const ACCEPTED: u8 = 4;
 
-impl Encode for VoterId {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.run.0.to_be_bytes());
-        codec::put_varint(out, self.number);
-    }
-
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(VoterId { run: OriginId(input.u64()?), number: map::counted(input)? })
-    }
-}
-
 impl Encode for MapStamp {
     fn encode(&self, out: &mut Vec<u8>) {
         codec::put_varint(out, self.term);
@@ -147,7 +126,7 @@ impl Encode for MapStamp {
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(MapStamp { term: map::counted(input)?, epoch: map::counted(input)? })
+        Ok(MapStamp { term: encoding::counted(input)?, epoch: encoding::counted(input)? })
     }
 }
 
@@ -191,7 +170,7 @@ impl Encode for ClusterCommand {
     fn encode(&self, out: &mut Vec<u8>) {
         let mut begin = |tag, node: &NodeId| {
             out.push(tag);
-            map::put_node(out, *node);
+            encoding::put_node(out, *node);
         };
         match self {
             ClusterCommand::Admit { node, member } => {
@@ -223,21 +202,28 @@ impl Encode for ClusterCommand {
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         match input.u8()? {
-            ADMIT => {
-                Ok(ClusterCommand::Admit { node: map::node(input)?, member: ClusterMember::decode(input)? })
-            }
-            REMOVE => Ok(ClusterCommand::Remove { node: map::node(input)?, if_epoch: map::counted(input)? }),
-            ALLOW => Ok(ClusterCommand::Allow { node: map::node(input)?, if_epoch: map::counted(input)? }),
+            ADMIT => Ok(ClusterCommand::Admit {
+                node: encoding::node(input)?,
+                member: ClusterMember::decode(input)?,
+            }),
+            REMOVE => Ok(ClusterCommand::Remove {
+                node: encoding::node(input)?,
+                if_epoch: encoding::counted(input)?,
+            }),
+            ALLOW => Ok(ClusterCommand::Allow {
+                node: encoding::node(input)?,
+                if_epoch: encoding::counted(input)?,
+            }),
             PLACE => {
                 let copies = Copies::decode(input)?;
                 let shards = u16::try_from(input.varint()?).ok().and_then(ShardCount::new);
                 let shards = shards.ok_or(DecodeError::Invalid("command: number of shards"))?;
-                Ok(ClusterCommand::Place { copies, shards, if_epoch: map::counted(input)? })
+                Ok(ClusterCommand::Place { copies, shards, if_epoch: encoding::counted(input)? })
             }
             CANCEL => Ok(ClusterCommand::Cancel),
             FILLED => {
-                let (node, shards) = (map::node(input)?, shards(input)?);
-                Ok(ClusterCommand::Filled { node, shards, epoch: map::counted(input)? })
+                let (node, shards) = (encoding::node(input)?, shards(input)?);
+                Ok(ClusterCommand::Filled { node, shards, epoch: encoding::counted(input)? })
             }
             tag => Err(DecodeError::Tag { what: "cluster command", tag }),
         }
@@ -289,17 +275,17 @@ impl Encode for Ballot {
         let lineage = Lineage::decode(input)?;
         let from = VoterId::decode(input)?;
         let to = VoterId::decode(input)?;
-        let term = map::counted(input)?;
+        let term = encoding::counted(input)?;
         let content = match input.u8()? {
             ASK_VOTE => BallotContent::AskVote {
-                is_trial: map::flag(input, "trial")?,
+                is_trial: encoding::flag(input, "trial")?,
                 stamp: MapStamp::decode(input)?,
             },
             VOTE => BallotContent::Vote {
-                is_trial: map::flag(input, "trial")?,
-                is_granted: map::flag(input, "vote")?,
+                is_trial: encoding::flag(input, "trial")?,
+                is_granted: encoding::flag(input, "vote")?,
             },
-            LEAD if map::flag(input, "map")? => {
+            LEAD if encoding::flag(input, "map")? => {
                 BallotContent::Lead { map: Some(Box::new(ClusterMap::decode(input)?)) }
             }
             LEAD => BallotContent::Lead { map: None },

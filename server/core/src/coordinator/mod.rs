@@ -14,10 +14,14 @@
 //! No read or write of data waits for any of this. All state is written in the turn's batch, so it
 //! is durable before a message leaves.
 
+mod member;
+mod holders;
 mod map;
 mod placement;
+mod encoding;
 mod message;
 mod voters;
+mod office;
 mod election;
 mod leader;
 mod joining;
@@ -32,11 +36,12 @@ use crate::storage::{Batch, Read, StorageError};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use election::Office;
+pub use holders::{Copies, Holders, NextHolders, Placement};
 use joining::PendingCommand;
-pub use map::{ClusterCommand, ClusterError, ClusterMap, ClusterMember, Lineage, MEMBERS_MAX, Role, Site};
-pub use message::{Ballot, BallotContent, CoordinatorMessage, MapStamp, VoterId};
-pub use placement::{Copies, Holders, NextHolders, Placement};
+pub use map::{ClusterCommand, ClusterError, ClusterMap, Lineage};
+pub use member::{ClusterMember, MEMBERS_MAX, Role, Site, VoterId};
+pub use message::{Ballot, BallotContent, CoordinatorMessage, MapStamp};
+use office::Office;
 
 /// The configuration of the coordinator.
 #[derive(Clone, Debug)]
@@ -375,13 +380,13 @@ impl Encode for VoterState {
         Ok(VoterState {
             disk: input.u64()?,
             voter_id: VoterId::decode(input)?,
-            term: map::counted(input)?,
-            vote: if map::flag(input, "vote")? { Some(VoterId::decode(input)?) } else { None },
-            accepted_term: map::counted(input)?,
+            term: encoding::counted(input)?,
+            vote: if encoding::flag(input, "vote")? { Some(VoterId::decode(input)?) } else { None },
+            accepted_term: encoding::counted(input)?,
             accepted: ClusterMap::decode(input)?,
             map: ClusterMap::decode(input)?,
-            complete_at: map::counted(input)?,
-            is_returning: map::flag(input, "returning")?,
+            complete_at: encoding::counted(input)?,
+            is_returning: encoding::flag(input, "returning")?,
             new_copies: message::shards(input)?,
         })
     }

@@ -1,7 +1,8 @@
 //! The choice of the voters: one for one or two members, three from three on, and five from five
 //! on. They are in distinct regions, and then in distinct zones, as far as possible.
 
-use super::map::{ClusterMap, ClusterMember, Role};
+use super::map::ClusterMap;
+use super::member::{ClusterMember, Role};
 use crate::id::NodeId;
 use alloc::vec::Vec;
 

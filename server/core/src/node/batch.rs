@@ -3,7 +3,7 @@
 //! The changes of all writes are one delta. So every replica applies them together, and a read of
 //! several keys in one batch never sees a part of them.
 
-use super::requests::{Operation, Reply, Request};
+use super::operation::{Operation, Reply, Request};
 use super::{Node, Step};
 use crate::delta::Delta;
 use crate::expiry::Generation;

@@ -15,9 +15,9 @@
 //! `expire_wait_ms` longer, and finds nothing to do if the first one works.
 
 use super::cluster_time::AGREEMENT_MS;
+use super::condition::Condition;
 use super::level::Level;
 use super::purge_round::{PurgePhase, PurgeRound};
-use super::waits::Condition;
 use super::{Node, Now, Role, Step};
 use crate::expiry::ClusterTime;
 use crate::id::{NodeId, ShardId};

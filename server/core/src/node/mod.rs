@@ -15,6 +15,9 @@
 //!   lists the jobs that follow.
 
 mod config;
+mod freshness;
+mod condition;
+mod operation;
 mod seam;
 mod open_repairs;
 mod level;
@@ -57,22 +60,21 @@ use alloc::vec::Vec;
 pub use crate::coordinator::Role;
 pub use batch::{AtomicBatch, BatchError};
 use cluster_time::ClusterClock;
+pub use condition::{Condition, Wait, Waited};
 pub use config::Config;
+pub use freshness::{Freshness, PeerFreshness};
 pub use level::Level;
 pub use members::Members;
-pub use open_repairs::Figures;
+pub use operation::{Operation, Reply, Request};
 use polls::Polls;
-pub use polls::{Freshness, PeerFreshness};
 use pulls::Pulls;
 use receipts::KeyWindow;
 use repairs::Repairs;
 use requests::DefaultTtls;
-pub use requests::{Operation, Reply, Request};
-pub use seam::{Input, Now, OpenError, Output, Turn};
+pub use seam::{Figures, Input, Now, OpenError, Output, Turn};
 use shard::{JobQueue, Shard, Shards};
 use version::Versions;
 use waits::Waits;
-pub use waits::{Condition, Wait, Waited};
 
 /// One running node.
 #[derive(Clone, Debug)]

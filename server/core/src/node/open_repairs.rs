@@ -1,6 +1,6 @@
 //! The state of repairs that are under way: of replicas of this node, and of peers' replicas.
 
-use super::Output;
+use super::{Figures, Output};
 use crate::id::{NodeId, ShardId};
 use crate::message::{Message, RepairRequestId};
 use crate::repair::{Receiver, RepairRequest, Source};
@@ -25,23 +25,6 @@ impl Repair {
         let id = RepairRequestId { number: self.request.number + 1, ..self.request };
         Output::Send { to: self.from, message: Message::Ask { shard, id, ask: RepairRequest::Close } }
     }
-}
-
-/// Figures of a finished repair.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
-    /// Number of requests, without the one that ends the repair.
-    pub requests: u64,
-    /// Number of fetched rows.
-    pub rows: u64,
-    /// Size of the fetched rows in bytes: keys and canonical contents.
-    pub row_bytes: u64,
-    /// Number of own rows that the source did not have.
-    pub absent: u64,
-    /// Number of deltas that the version vector covers through the repair.
-    pub deltas: u64,
-    /// Duration in milliseconds.
-    pub ms: u64,
 }
 
 /// A repair of a peer's replica that reads from this node.

@@ -9,7 +9,8 @@
 //! - All repairs together fetch at most `repair_bytes_per_s`. While shards move here, repairs and
 //!   pulls fetch at most `move_bytes_per_s` of them.
 
-use super::open_repairs::{Figures, Repair};
+use super::open_repairs::Repair;
+use super::seam::Figures;
 use super::shard::{Job, PeerState};
 use super::{Node, Now, Output, Step};
 use crate::frontier::Frontier;

@@ -1,6 +1,7 @@
 //! Clients' requests: read a key, or make a delta and apply it. Peers get the delta at the end of
 //! the turn.
 
+use super::operation::{Operation, Reply, Request};
 use super::shard::Job;
 use super::{Node, Step};
 use crate::cell::Type;
@@ -9,12 +10,12 @@ use crate::delta::Delta;
 use crate::expiry::{ClusterTime, Generation, Lifetime, Ttl};
 use crate::id::{Dot, ShardId};
 use crate::idempotency::KeyedRequest;
-use crate::name::{Bucket, Key};
+use crate::name::Bucket;
 use crate::planted::Bug;
 use crate::policy;
 use crate::replica::Replica;
 use crate::replica::expire::PurgeList;
-use crate::replica::read::{self, ReadRequest, ReadResult};
+use crate::replica::read::{self, ReadResult};
 use crate::replica::write::{self, Author, DefaultTtl, PreparedWrite, Write, WriteRequest, Written};
 use crate::rows::{self, KeyRef, Origins};
 use crate::storage::{Overlay, Read, StorageError};
@@ -27,55 +28,6 @@ use crate::version_vector::VersionVector;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-
-/// A client's request for one key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Request {
-    /// The bucket.
-    pub bucket: Bucket,
-    /// The key.
-    pub key: Key,
-    /// The operation on the key.
-    pub operation: Operation,
-}
-
-/// An operation on a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Operation {
-    /// Reads the key, or a part of it.
-    Read(ReadRequest),
-    /// Writes the key.
-    Write(WriteRequest),
-}
-
-/// The answer to a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
-    /// The content that was read.
-    Read(ReadResult),
-    /// The write is done, and durable when this reply leaves.
-    Written {
-        /// The result of the write.
-        written: Written,
-        /// The part of the key that a client with this answer has seen. It covers the write.
-        context: Context,
-        /// Number of milliseconds until the key expires, if it does.
-        expires_in_ms: Option<u64>,
-        /// True if the write was applied before, under the same `Idempotency-Key`.
-        is_repeated: bool,
-    },
-    /// The request was refused. Nothing was applied.
-    Refused(Refusal),
-    /// The replies to the requests of an atomic batch, in their order.
-    Batch(Vec<Reply>),
-    /// A request of an atomic batch was refused. Nothing of the batch was applied.
-    BatchRefused {
-        /// The position of the request in the batch, from 0.
-        position: usize,
-        /// The reason.
-        refusal: Refusal,
-    },
-}
 
 /// A delta that clients' writes have made, after it was applied.
 pub(super) struct AppliedWrite {

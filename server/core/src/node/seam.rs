@@ -1,6 +1,6 @@
 //! The interface between a node and its shell: inputs, outputs, turns, and errors of an opening.
 
-use super::{AtomicBatch, Figures, Freshness, Members, Reply, Request, Wait, Waited};
+use super::{AtomicBatch, Freshness, Members, Reply, Request, Wait, Waited};
 use crate::coordinator::{ClusterCommand, ClusterError, ClusterMap};
 use crate::delta::Delta;
 use crate::id::{Dot, NodeId, OriginId, RequestId, ShardId};
@@ -267,4 +267,21 @@ pub enum OpenError {
         /// Number of applied deltas, as the last turn has noted it.
         told: u64,
     },
+}
+
+/// Figures of a finished repair.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Figures {
+    /// Number of requests, without the one that ends the repair.
+    pub requests: u64,
+    /// Number of fetched rows.
+    pub rows: u64,
+    /// Size of the fetched rows in bytes: keys and canonical contents.
+    pub row_bytes: u64,
+    /// Number of own rows that the source did not have.
+    pub absent: u64,
+    /// Number of deltas that the version vector covers through the repair.
+    pub deltas: u64,
+    /// Duration in milliseconds.
+    pub ms: u64,
 }

@@ -1,7 +1,7 @@
 //! Applying a delta: the function that changes cells.
 
 use super::receipts::Receipts;
-use super::{Replica, ReplicaStatus};
+use super::{Draft, Replica, ReplicaStatus};
 use crate::cell::{Cell, RunningTotal, Sibling, Slot, SlotId, SlotSeen};
 use crate::context::Seen;
 use crate::delta::{Change, Delta, Effect};
@@ -10,47 +10,12 @@ use crate::id::{Dot, Seq};
 use crate::name::Member;
 use crate::planted::Bug;
 use crate::range_tombstones::{self, RangeTombstone, TombstoneScope};
-use crate::rows::{self, CellWriter, HeadRow, KeyRef, Origins, RowContent, Tally};
-use crate::storage::{Batch, Overlay, Read, Space, StorageError};
+use crate::rows::{self, CellWriter, HeadRow, KeyRef, RowContent, Tally};
+use crate::storage::{Overlay, Read, Space, StorageError};
 use crate::types::{self};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, Range};
-
-/// The changes of a turn: the disk before the turn, and the batch on top of it.
-pub struct Draft<'a> {
-    /// The disk before the turn.
-    pub disk: &'a dyn Read,
-    /// The changes of the turn so far.
-    pub batch: &'a mut Batch,
-    /// The short numbers that stand for origins in stored rows. New ones are written with the
-    /// batch.
-    pub origins: &'a mut Origins,
-}
-
-impl Draft<'_> {
-    /// Returns the rows as the turn sees them.
-    pub fn rows(&self) -> Overlay<'_> {
-        Overlay { disk: self.disk, batch: self.batch }
-    }
-
-    /// Runs `change`. If it fails, everything that it has changed is rolled back.
-    pub(super) fn atomically<T>(
-        &mut self,
-        change: impl FnOnce(&mut Self) -> Result<T, StorageError>,
-    ) -> Result<T, StorageError> {
-        let numbered = self.origins.len();
-        let changed = change(self);
-        match changed {
-            Ok(_) => self.batch.keep(),
-            Err(_) => {
-                self.batch.roll_back();
-                self.origins.truncate(numbered);
-            }
-        }
-        changed
-    }
-}
 
 impl Replica {
     /// Applies a delta that [`super::write::prepare`] has made, or that is [`super::Gate::Ready`].

@@ -16,6 +16,7 @@
 
 mod anchors;
 mod apply;
+mod draft;
 pub(crate) mod expire;
 mod install;
 mod receipts;
@@ -23,7 +24,7 @@ mod upkeep;
 pub mod write;
 pub mod read;
 
-pub use apply::Draft;
+pub use draft::Draft;
 pub(crate) use upkeep::RetainedDelta;
 
 use crate::delta::Delta;

@@ -16,14 +16,11 @@
 //! | `FILLED` | the new database has all data of the peers |
 //! | `RECOVERED` | the new database has all that was readable in this one, which can be removed |
 
-use super::error::{at, unreadable};
-use super::{DataDirError, exists, make_directory, read, sync_directory, write_new};
+use super::error::{DAMAGED_DBS_MAX, DataDirError, at, unreadable};
+use super::files::{exists, make_directory, read, sync_directory, write_new};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Maximum number of databases that are set aside. At the limit the next damaged one is refused:
-/// the machine probably damages everything it writes.
-pub const DAMAGED_DBS_MAX: usize = 3;
 const DATABASE: &str = "db";
 const PREFIX: &str = "db.damaged-";
 /// Temporary name of the empty database that is replaced by one that is put back.

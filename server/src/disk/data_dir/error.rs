@@ -1,8 +1,11 @@
 //! Errors of a refused start. Each says what was found, and what to do.
 
-use super::DAMAGED_DBS_MAX;
 use std::io;
 use std::path::{Path, PathBuf};
+
+/// Maximum number of databases that are set aside. At the limit the next damaged one is refused:
+/// the machine probably damages everything it writes.
+pub const DAMAGED_DBS_MAX: usize = 3;
 
 /// A data directory that cannot be used. Nothing in it was changed.
 #[derive(Debug, thiserror::Error)]

@@ -8,8 +8,8 @@
 //! A write without a sync is enough to survive a killed process. The file is synced at most once a
 //! second. It may be older than the database, but never newer.
 
-use super::error::{at, unreadable};
-use super::{DataDirError, exists, read, write_new};
+use super::error::{DataDirError, at, unreadable};
+use super::files::{exists, read, write_new};
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;

@@ -1,0 +1,241 @@
+//! The bytes of a cluster map.
+
+use super::holders::{Copies, Holders, NextHolders, Placement};
+use super::map::{ClusterMap, Lineage, REMOVED_MAX, SITE_BYTES_MAX};
+use super::member::{ClusterMember, MEMBERS_MAX, Role, Site, VoterId};
+use crate::codec::{self, DecodeError, Encode, Reader};
+use crate::id::{NodeId, OriginId, SEQ_MAX};
+use crate::name::ShardCount;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// Minimum number of bytes of an encoded member, and of a removed node.
+const MEMBER_BYTES_MIN: usize = 16 + 9 + 5;
+const REMOVED_BYTES_MIN: usize = 17;
+
+/// Reads a number that is increased by one at a time.
+pub(super) fn counted(input: &mut Reader<'_>) -> Result<u64, DecodeError> {
+    input.varint().and_then(|number| if number > SEQ_MAX { Err(DecodeError::Number) } else { Ok(number) })
+}
+
+/// Reads a truth value.
+pub(super) fn flag(input: &mut Reader<'_>, what: &'static str) -> Result<bool, DecodeError> {
+    match input.u8()? {
+        0 => Ok(false),
+        1 => Ok(true),
+        tag => Err(DecodeError::Tag { what, tag }),
+    }
+}
+
+pub(super) fn put_node(out: &mut Vec<u8>, node: NodeId) {
+    out.extend_from_slice(&node.0.to_be_bytes());
+}
+
+pub(super) fn node(input: &mut Reader<'_>) -> Result<NodeId, DecodeError> {
+    input.array().map(|bytes| NodeId(u128::from_be_bytes(bytes)))
+}
+
+pub(super) fn site_name(input: &mut Reader<'_>) -> Result<String, DecodeError> {
+    let name = input.text()?;
+    if name.len() > SITE_BYTES_MAX {
+        return Err(DecodeError::Invalid("site: name too long"));
+    }
+    Ok(name.into())
+}
+
+impl Encode for VoterId {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.run.0.to_be_bytes());
+        codec::put_varint(out, self.number);
+    }
+
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(VoterId { run: OriginId(input.u64()?), number: counted(input)? })
+    }
+}
+
+impl Encode for ClusterMember {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.voter_id.encode(out);
+        out.push(u8::from(self.is_voter));
+        codec::put_varint(out, self.joined);
+        codec::put_bytes(out, self.site.region.as_bytes());
+        codec::put_bytes(out, self.site.zone.as_bytes());
+        out.push(u8::from(self.role == Role::Gateway));
+    }
+
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(ClusterMember {
+            voter_id: VoterId::decode(input)?,
+            is_voter: flag(input, "voter")?,
+            joined: counted(input)?,
+            site: Site { region: site_name(input)?, zone: site_name(input)? },
+            role: if flag(input, "role")? { Role::Gateway } else { Role::Data },
+        })
+    }
+}
+
+impl Encode for Lineage {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.founded_ms.to_be_bytes());
+        out.extend_from_slice(&self.founder.0.to_be_bytes());
+        codec::put_varint(out, self.recoveries);
+        out.extend_from_slice(&self.recoverer.0.to_be_bytes());
+    }
+
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Lineage {
+            founded_ms: input.u64()?,
+            founder: OriginId(input.u64()?),
+            recoveries: counted(input)?,
+            recoverer: OriginId(input.u64()?),
+        })
+    }
+}
+
+impl Encode for ClusterMap {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.lineage.encode(out);
+        codec::put_varint(out, self.epoch);
+        codec::put_varint(out, self.rank);
+        codec::put_varint(out, self.members.len() as u64);
+        for (node, member) in &self.members {
+            put_node(out, *node);
+            member.encode(out);
+        }
+        codec::put_varint(out, self.removed.len() as u64);
+        for (node, epoch) in &self.removed {
+            put_node(out, *node);
+            codec::put_varint(out, *epoch);
+        }
+        codec::put_varint(out, self.members_since);
+        put_placement(out, self);
+    }
+
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let lineage = Lineage::decode(input)?;
+        let epoch = counted(input)?;
+        let rank = counted(input)?;
+        let mut members = Vec::new();
+        for _ in 0..input.count(MEMBER_BYTES_MIN)? {
+            members.push((node(input)?, ClusterMember::decode(input)?));
+        }
+        codec::ascending(&members, |(node, _)| *node, "map: members ascend")?;
+        let mut removed = Vec::new();
+        for _ in 0..input.count(REMOVED_BYTES_MIN)? {
+            removed.push((node(input)?, counted(input)?));
+        }
+        codec::ascending(&removed, |(node, _)| *node, "map: removed nodes ascend")?;
+        let members = members.into_iter().collect();
+        let members_since = counted(input)?;
+        let placement = placement(input, &members)?;
+        let removed = removed.into_iter().collect();
+        let map = ClusterMap { lineage, epoch, rank, members, removed, members_since, placement };
+        if map.voters().next().is_none() || map.members.len() > MEMBERS_MAX || map.removed.len() > REMOVED_MAX
+        {
+            return Err(DecodeError::Invalid("map: number of members"));
+        }
+        Ok(map)
+    }
+}
+
+impl Encode for Copies {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.push(self.count);
+        codec::put_varint(out, self.regions.len() as u64);
+        for (region, count) in &self.regions {
+            codec::put_bytes(out, region.as_bytes());
+            out.push(*count);
+        }
+        codec::put_varint(out, self.weights.len() as u64);
+        for (node, weight) in &self.weights {
+            put_node(out, *node);
+            out.push(*weight);
+        }
+    }
+
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let count = input.u8()?;
+        let (mut regions, mut weights) = (Vec::new(), Vec::new());
+        for _ in 0..input.count(2)? {
+            regions.push((site_name(input)?, input.u8()?));
+        }
+        codec::ascending(&regions, |(region, _)| region.clone(), "copies: regions ascend")?;
+        for _ in 0..input.count(17)? {
+            weights.push((node(input)?, input.u8()?));
+        }
+        codec::ascending(&weights, |(node, _)| *node, "copies: nodes ascend")?;
+        Ok(Copies { count, regions: regions.into_iter().collect(), weights: weights.into_iter().collect() })
+    }
+}
+
+/// Minimum number of bytes of the holders of a shard.
+const SHARD_BYTES_MIN: usize = 5;
+
+/// Writes the placement of a map. Nodes are written as their positions among the members.
+fn put_placement(out: &mut Vec<u8>, map: &ClusterMap) {
+    let positions: BTreeMap<&NodeId, u8> = map.members.keys().zip(0..).collect();
+    let put_set = |out: &mut Vec<u8>, nodes: &BTreeSet<NodeId>| {
+        out.push(nodes.len() as u8);
+        out.extend(nodes.iter().map(|node| positions[node]));
+    };
+    let Some(Placement { copies, earlier, shards }) = &map.placement else {
+        return codec::put_varint(out, 0);
+    };
+    codec::put_varint(out, shards.len() as u64);
+    copies.encode(out);
+    earlier.encode(out);
+    for Holders { nodes, half, since, next } in shards {
+        put_set(out, nodes);
+        out.push(*half);
+        codec::put_varint(out, *since);
+        out.push(u8::from(next.is_some()));
+        if let Some(NextHolders { nodes, filled, votes }) = next {
+            put_set(out, nodes);
+            put_set(out, filled);
+            out.push(u8::from(*votes));
+        }
+    }
+}
+
+/// Reads the placement of a map with these members.
+fn placement(
+    input: &mut Reader<'_>,
+    members: &BTreeMap<NodeId, ClusterMember>,
+) -> Result<Option<Placement>, DecodeError> {
+    let nodes: Vec<NodeId> = members.keys().copied().collect();
+    let set = |input: &mut Reader<'_>| -> Result<BTreeSet<NodeId>, DecodeError> {
+        let count = usize::from(input.u8()?);
+        let positions = input.take(count.min(MEMBERS_MAX + 1))?;
+        codec::ascending(positions, |position| *position, "placement: nodes ascend")?;
+        let found = positions.iter().map(|position| nodes.get(usize::from(*position)).copied());
+        found.collect::<Option<_>>().ok_or(DecodeError::Invalid("placement: unknown node"))
+    };
+    let count = input.count(SHARD_BYTES_MIN)?;
+    if count == 0 {
+        return Ok(None);
+    }
+    if u16::try_from(count).ok().and_then(ShardCount::new).is_none() {
+        return Err(DecodeError::Invalid("placement: number of shards"));
+    }
+    let (copies, earlier) = (Copies::decode(input)?, Copies::decode(input)?);
+    let mut shards = Vec::with_capacity(count);
+    for _ in 0..count {
+        let (nodes, half, since) = (set(input)?, input.u8()?, counted(input)?);
+        let next = if flag(input, "next holders")? {
+            let next = NextHolders { nodes: set(input)?, filled: set(input)?, votes: flag(input, "votes")? };
+            if next.nodes.is_empty() || !next.filled.is_subset(&next.nodes) {
+                return Err(DecodeError::Invalid("placement: next holders"));
+            }
+            Some(next)
+        } else {
+            None
+        };
+        if nodes.is_empty() {
+            return Err(DecodeError::Invalid("placement: a shard without holders"));
+        }
+        shards.push(Holders { nodes, half, since, next });
+    }
+    Ok(Some(Placement { copies, earlier, shards }))
+}
