@@ -19,10 +19,10 @@
 
 use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError};
 use crate::disk::rocks::damaged::SalvageDb;
-use crate::http::App;
 use crate::node::handle::NodeHandle;
 use crate::node::published::ReplicaSummary;
 use crate::peers::{DataNode, Vectors};
+use crate::service::Service;
 use anyhow::Context as _;
 use meridian_core::delta::Delta;
 use meridian_core::id::{NodeId, ShardId};
@@ -80,7 +80,7 @@ pub struct NoPeer {
 /// The work before the node serves.
 pub struct Bootstrap {
     /// Everything that is needed to answer requests.
-    pub app: Arc<App>,
+    pub service: Service,
     /// True if the node joins a cluster, and has not copied its data yet.
     pub joins: bool,
     /// Damaged databases whose deltas are not recovered yet, the latest last.
@@ -135,16 +135,16 @@ impl Bootstrap {
             if !database.is_filled()? {
                 database.note_filled()?;
             }
-            let app = self.app.clone();
+            let service = self.service.clone();
             let damaged = database.clone();
-            let recovered = tokio::task::spawn_blocking(move || recover_deltas(&app, &damaged)).await?;
+            let recovered = tokio::task::spawn_blocking(move || recover_deltas(&service, &damaged)).await?;
             if let Err(error) = recovered {
-                self.app.metrics.unreadable.increment(1.0);
+                self.service.metrics.unreadable.increment(1.0);
                 let path = database.path.display();
                 tracing::error!("cannot recover deltas from {path}: {error:#}. The next start tries again");
             }
         }
-        self.app.peers.end_bootstrap().await;
+        self.service.peers.end_bootstrap().await;
         tracing::info!("the node has all data of its peers, and now answers requests");
         Ok(())
     }
@@ -162,11 +162,11 @@ impl Bootstrap {
             ticks.tick().await;
             let is_late = began.elapsed() >= self.timeout;
             // A node that connects from now on is not asked yet.
-            let has_joined_all = self.app.peers.has_joined_all() || is_late;
+            let has_joined_all = self.service.peers.has_joined_all() || is_late;
             let answers = self.ask_peers(is_incomplete, has_joined_all).await;
             let has_data = |theirs: &ReplicaSummary| theirs.in_service || !theirs.vector.is_empty();
             has_seen_data |= answers.iter().flat_map(|(_, theirs)| theirs).any(has_data);
-            let map = self.app.node.membership().map();
+            let map = self.service.node.membership().map();
             if lineage.replace(map.map(|map| map.lineage)) != lineage {
                 // Another map may say that other nodes hold the shards.
                 copied.clear();
@@ -175,7 +175,7 @@ impl Bootstrap {
             let nobody_has_data = !has_seen_data && !answers.is_empty() && is_late;
             let has_heard_all =
                 !is_incomplete && (has_met_all && self.has_heard_all(&answers) || nobody_has_data);
-            if is_filled(&self.app, &answers, has_heard_all, &mut copied) {
+            if is_filled(&self.service, &answers, has_heard_all, &mut copied) {
                 return Ok(());
             }
             let is_complete =
@@ -203,7 +203,7 @@ impl Bootstrap {
     /// that `--join` names. Others are asked too if none of those can help, or if this node needs
     /// all.
     async fn ask_peers(&self, is_incomplete: bool, has_joined_all: bool) -> Vec<(NodeId, Vectors)> {
-        let App { node, peers, .. } = &*self.app;
+        let Service { node, peers, .. } = &self.service;
         let (joined, others): (Vec<_>, Vec<_>) =
             peers.data_nodes().into_iter().partition(|peer| peer.is_joined);
         let ask = async |nodes: Vec<DataNode>| {
@@ -223,10 +223,10 @@ impl Bootstrap {
 
     /// True if all known members have answered, and all that were asked.
     fn has_heard_all(&self, answers: &[(NodeId, Vectors)]) -> bool {
-        let own = self.app.peers.own();
+        let own = self.service.peers.own();
         let has_answered =
             |id: &NodeId| *id == own || answers.iter().any(|(peer, theirs)| peer == id && !theirs.is_empty());
-        let map = self.app.node.membership().map();
+        let map = self.service.node.membership().map();
         let mut members = map.iter().flat_map(|map| &map.members);
         answers.iter().all(|(peer, _)| has_answered(peer))
             && members.all(|(id, member)| member.role != Role::Data || has_answered(id))
@@ -235,7 +235,7 @@ impl Bootstrap {
     /// Handles a timeout without any complete peer. An empty node stops. One that has copied a part
     /// keeps waiting.
     fn give_up(&self) -> anyhow::Result<()> {
-        let is_empty = self.app.node.published().replicas.origins_max() == 0;
+        let is_empty = self.service.node.published().replicas.origins_max() == 0;
         let found = self.damaged_dbs.last().map(DamagedDb::found).transpose()?.unwrap_or_default();
         if is_empty {
             return Err(NoPeer { path: self.data_dir.path().to_owned(), found, waited: self.timeout }.into());
@@ -254,17 +254,17 @@ impl Bootstrap {
 /// to copy. If all holders join at the same time, none of them is in service: then one that has
 /// everything of all others is complete.
 fn is_filled(
-    app: &App,
+    service: &Service,
     peers: &[(NodeId, Vectors)],
     has_heard_all: bool,
     copied: &mut BTreeSet<ShardId>,
 ) -> bool {
-    let (published, membership) = (app.node.published(), app.node.membership());
+    let (published, membership) = (service.node.published(), service.node.membership());
     let map = membership.map();
     // A cluster that this node founded has removed nobody.
     let is_left_alone = map.as_ref().is_some_and(|map| {
         let mut data_nodes = map.members.iter().filter(|(_, member)| member.role == Role::Data);
-        !map.removed.is_empty() && data_nodes.all(|(node, _)| *node == app.peers.own())
+        !map.removed.is_empty() && data_nodes.all(|(node, _)| *node == service.peers.own())
     });
     let is_only_holder = |shard| {
         let holders = map.as_ref().and_then(|map| map.holders(shard));
@@ -284,19 +284,19 @@ fn is_filled(
             copied.insert(shard);
         }
         let is_complete = own.in_service && (is_best || copied.contains(&shard));
-        is_filled &= is_complete || !membership.serves(app.peers.own(), shard);
+        is_filled &= is_complete || !membership.serves(service.peers.own(), shard);
     }
     is_filled
 }
 
 /// True if other nodes have everything that the log of this node does not have any more. Only then
 /// a damaged database can be set aside while the node runs.
-pub async fn can_refill(app: &App) -> bool {
+pub async fn can_refill(service: &Service) -> bool {
     let mut peers = Vec::new();
-    for peer in app.peers.data_nodes() {
-        peers.extend(app.peers.vectors(peer.id, TAKEOVER_TIME_MAX).await);
+    for peer in service.peers.data_nodes() {
+        peers.extend(service.peers.vectors(peer.id, TAKEOVER_TIME_MAX).await);
     }
-    let published = app.node.published();
+    let published = service.node.published();
     published.replicas.count().shards().all(|shard| {
         let low = published.replicas.low(shard).expanded();
         let has_all = |theirs: &Vectors| {
@@ -311,42 +311,42 @@ pub async fn can_refill(app: &App) -> bool {
 
 /// Recovers the readable deltas of a damaged database that this node lacks. This takes as long as
 /// reading the database's log.
-fn recover_deltas(app: &App, damaged: &DamagedDb) -> anyhow::Result<()> {
+fn recover_deltas(service: &Service, damaged: &DamagedDb) -> anyhow::Result<()> {
     let began = Instant::now();
-    wait_for_room(app)?;
+    wait_for_room(service)?;
     let disk = SalvageDb::open(&damaged.path).context("cannot open the database, even for salvage")?;
     let disk = AnyFormat(disk);
-    let shards = app.node.published().replicas.summaries().count();
+    let shards = service.node.published().replicas.summaries().count();
     let shards = (0..shards).map(|shard| ShardId(shard as u16));
     let mut survey = Survey::begin(&disk);
     for shard in shards.clone() {
-        anyhow::ensure!(app.state.is_serving(), "the node is stopping");
+        anyhow::ensure!(service.state.is_serving(), "the node is stopping");
         survey.look(&disk, shard);
     }
     let unreadable = survey.unreadable(&disk);
-    app.metrics.unreadable.increment(unreadable as f64);
-    let mut sender = DeltaSender::new(&app.node, app.peers.own());
+    service.metrics.unreadable.increment(unreadable as f64);
+    let mut sender = DeltaSender::new(&service.node, service.peers.own());
     let mut given = 0;
     let mut waiting = 0;
     let mut wanted = Vec::new();
     for shard in shards {
-        wait_for_room(app)?;
+        wait_for_room(service)?;
         let give = |delta| {
-            if app.state.is_serving() {
+            if service.state.is_serving() {
                 sender.add(shard, delta);
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())
             }
         };
-        let salvaged = give_shard(app, &disk, &survey, shard, give).context("the node is stopping")?;
+        let salvaged = give_shard(service, &disk, &survey, shard, give).context("the node is stopping")?;
         sender.send(shard);
-        app.metrics.recovered.increment(salvaged.given + salvaged.waiting);
+        service.metrics.recovered.increment(salvaged.given + salvaged.waiting);
         given += salvaged.given;
         waiting += salvaged.waiting;
         wanted.push(salvaged.vector);
     }
-    wait_durable(app, &wanted)?;
+    wait_durable(service, &wanted)?;
     let summary = format!("{given} deltas recovered, {unreadable} rows of the log unreadable");
     let path = damaged.path.display();
     tracing::warn!("{path}: {summary}, after {:?}", began.elapsed());
@@ -362,9 +362,9 @@ fn recover_deltas(app: &App, damaged: &DamagedDb) -> anyhow::Result<()> {
 }
 
 /// Waits until there is enough free disk space.
-fn wait_for_room(app: &App) -> anyhow::Result<()> {
-    while !app.node.has_room() {
-        anyhow::ensure!(app.state.is_serving(), "the node is stopping");
+fn wait_for_room(service: &Service) -> anyhow::Result<()> {
+    while !service.node.has_room() {
+        anyhow::ensure!(service.state.is_serving(), "the node is stopping");
         thread::park_timeout(CHECK_INTERVAL);
     }
     Ok(())
@@ -372,13 +372,13 @@ fn wait_for_room(app: &App) -> anyhow::Result<()> {
 
 /// Passes the deltas of a shard that this node lacks to `give`. Returns `None` if `give` stops it.
 fn give_shard(
-    app: &App,
+    service: &Service,
     disk: &AnyFormat<SalvageDb>,
     survey: &Survey,
     shard: ShardId,
     mut give: impl FnMut(Delta) -> ControlFlow<()>,
 ) -> Option<Salvaged> {
-    let published = app.node.published();
+    let published = service.node.published();
     let have = published.replicas.summaries().nth(usize::from(shard.0))?;
     survey.give(disk, shard, &have.vector, &mut give).continue_value()
 }
@@ -426,15 +426,15 @@ impl DeltaSender<'_> {
 }
 
 /// Waits until the node's durable state includes the `wanted` version vector of each shard.
-fn wait_durable(app: &App, wanted: &[VersionVector]) -> anyhow::Result<()> {
+fn wait_durable(service: &Service, wanted: &[VersionVector]) -> anyhow::Result<()> {
     let mut began = Instant::now();
     let is_durable = || {
-        let published = app.node.published();
+        let published = service.node.published();
         published.replicas.summaries().zip(wanted).all(|(own, wanted)| own.vector.includes(wanted))
     };
     while !is_durable() {
-        anyhow::ensure!(app.state.is_serving(), "the node is stopping");
-        if !app.node.has_room() {
+        anyhow::ensure!(service.state.is_serving(), "the node is stopping");
+        if !service.node.has_room() {
             // On a full disk the node applies no deltas, so this time does not count.
             began = Instant::now();
         }

@@ -6,11 +6,19 @@ use crate::decoder::Decoder;
 use crate::disk::data_dir;
 use crate::http;
 use crate::peers;
+use crate::service;
 use crate::token;
 
 /// Returns all decoders of the server.
 pub fn all() -> Vec<Decoder> {
-    [&peers::DECODERS[..], &token::DECODERS, &http::DECODERS, &data_dir::DECODERS].concat()
+    [
+        &peers::DECODERS[..],
+        &token::DECODERS,
+        &service::decoders::DECODERS,
+        &http::DECODERS,
+        &data_dir::DECODERS,
+    ]
+    .concat()
 }
 
 #[cfg(test)]

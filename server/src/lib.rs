@@ -1,8 +1,8 @@
 //! A Meridian node: HTTP, peers and storage around the core, which makes all decisions.
 //!
 //! ```text
-//!   curl --> http --> driver (runs the core) --> committer (syncs, publishes) --> http --> curl
-//!              \\--reads--> published snapshot <--/
+//!   http --> service --> driver (runs the core) --> committer (syncs, publishes) --> service
+//!               \--reads--> published snapshot <--/
 //! ```
 //!
 //! The modules are listed in reading order: each uses only those above it.
@@ -24,6 +24,9 @@ pub mod peers;
 
 // -- clients --------------------------------------------------------------------------------------
 pub mod token;
+pub mod auth;
+pub mod net;
+pub mod service;
 pub mod http;
 
 // -- the process ----------------------------------------------------------------------------------

@@ -7,7 +7,7 @@ use crate::bootstrap::{self, Bootstrap, NoPeer};
 use crate::config::Config;
 use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError};
 use crate::disk::rocks::Rocks;
-use crate::http::{App, Limits, Listener, State, connections_allowed, runtime_count};
+use crate::http::{App, Limits, Listener, connections_allowed, runtime_count};
 use crate::identity::{Bundle, IdentityError, development};
 use crate::metrics::Metrics;
 use crate::node::clock;
@@ -17,9 +17,9 @@ use crate::node::handle::NodeHandle;
 use crate::node::outbox::Outbox;
 use crate::node::replies::ReplyRouter;
 use crate::peers::{self, Member, PeerStatus, PeerView, Peers, PeersThread};
+use crate::service::{Service, State};
 use crate::token::Tokens;
 use anyhow::Context as _;
-use hyper::header::HeaderValue;
 use meridian_api::cluster::Role;
 use meridian_core::id::{NodeId, OriginId};
 use meridian_core::node::{self, Input, Node};
@@ -105,9 +105,8 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     let joins = decide_to_join(config, &node, &data_dir, &damaged_dbs)?;
     let tokens = Tokens::new(&bundle.cluster.secret);
     let tokens = if core.shards.hashes_tags() { tokens } else { tokens.with_old_contexts() };
-    let (http_streams, forwarded) = mpsc::unbounded_channel();
-    let peer_config =
-        peer_config(config, core.shards, bundle, run, peer_address, is_incomplete, http_streams);
+    let (calls, forwarded) = mpsc::unbounded_channel();
+    let peer_config = peer_config(config, core.shards, bundle, run, peer_address, is_incomplete, calls);
     let (peers, peers_thread) =
         peers::start(peer_config, socket, node.clone(), outbox, data_dir.clone(), metrics.clone(), on_end)?;
     let supervisor = Supervisor::new(config, data_dir, rocks.clone(), metrics, node, peers, tokens)?;
@@ -235,7 +234,7 @@ fn finish(
     rocks: Rocks,
     outcome: anyhow::Result<StopReason>,
 ) -> anyhow::Result<bool> {
-    let conflict = supervisor.app.peers.conflict();
+    let conflict = supervisor.app.service.peers.conflict();
     let data_dir = supervisor.data_dir.clone();
     let database = rocks.clone();
     let closed = close(supervisor, threads, peers, rocks);
@@ -271,7 +270,7 @@ fn finish(
 fn close(supervisor: Supervisor, threads: Threads, peers: PeersThread, rocks: Rocks) -> anyhow::Result<()> {
     let began = Instant::now();
     let peers_ended = peers.stop();
-    supervisor.app.node.stop();
+    supervisor.app.service.node.stop();
     let ended = threads.join();
     drop(supervisor);
     let closed = rocks.close().context("cannot close the database");
@@ -317,20 +316,17 @@ impl Supervisor {
     ) -> anyhow::Result<Supervisor> {
         let limits = Limits {
             connections_max: connections_allowed(config.http_connections_max),
-            bytes_in_flight_max: config.http_bytes_in_flight_max,
             header_time_max: config.http_header_timeout,
             idle_time_max: config.http_idle_timeout,
             body_time_max: config.http_body_timeout,
-            move_bytes_per_s: config.move_bytes_per_second,
-            value_bytes_max: config.value_bytes_max,
             loopback: config.http.ip().is_loopback(),
             cors_origins: config.http_cors_origins.clone(),
         };
-        let served_by = HeaderValue::from_str(&format!("{};{}", config.name, config.region))
-            .context("invalid name or region: it cannot be sent in an HTTP header")?;
+        let served_by = format!("{};{}", config.name, config.region);
         let path = std::path::absolute(&config.data_dir)?;
-        let state = Arc::new(State::new(config.role == Role::Gateway, data_dir.admin_token()?, path));
-        let app = App::new(node, peers, tokens, limits, metrics, state, served_by);
+        let state = State::new(config.role == Role::Gateway, data_dir.admin_token()?, path, served_by);
+        let service = Service::new(node, peers, tokens, parts::service_limits(config), metrics, state);
+        let app = App::new(service, limits)?;
         Ok(Supervisor { app: Arc::new(app), data_dir, rocks, disk_reserve_bytes: config.disk_reserve_bytes })
     }
 
@@ -347,7 +343,7 @@ impl Supervisor {
         signals: &mut [Signal; 2],
         ended: &Notify,
     ) -> anyhow::Result<StopReason> {
-        let App { state, peers, .. } = &*self.app;
+        let Service { state, peers, .. } = &self.app.service;
         if !joins && damaged_dbs.is_empty() {
             tokio::select! {
                 () = peers.end_bootstrap() => {}
@@ -356,7 +352,7 @@ impl Supervisor {
         }
         let http = start_http(&self.app)?;
         let bootstrap = Bootstrap {
-            app: self.app.clone(),
+            service: self.app.service.clone(),
             joins,
             damaged_dbs,
             timeout: config.bootstrap_timeout,
@@ -385,7 +381,7 @@ impl Supervisor {
                 () = ended.notified() => (StopReason::Failure, "a part of the node has failed"),
                 _ = ticks.tick() => {
                     self.tick();
-                    if self.app.peers.has_met_untagged() && self.app.node.published().replicas.origins_max() == 0 {
+                    if self.app.service.peers.has_met_untagged() && self.app.service.node.published().replicas.origins_max() == 0 {
                         tracing::info!("the cluster hashes no tags: restarting to join it");
                         return StopReason::Untagged;
                     }
@@ -401,12 +397,12 @@ impl Supervisor {
     /// Returns true if the database is damaged and peers have its data. Otherwise the node keeps
     /// serving what is readable.
     async fn must_restart(&self) -> bool {
-        self.data_dir.has_found_damage() && bootstrap::can_refill(&self.app).await
+        self.data_dir.has_found_damage() && bootstrap::can_refill(&self.app.service).await
     }
 
     /// Updates the metrics, checks the free disk space, and starts the rebuild of damaged replicas.
     fn tick(&self) {
-        let metrics = &self.app.metrics;
+        let metrics = &self.app.service.metrics;
         match self.data_dir.free_bytes() {
             Ok(free) => {
                 metrics.disk_free.set(free as f64);
@@ -414,20 +410,20 @@ impl Supervisor {
             }
             Err(error) => tracing::error!(%error, "cannot read the free disk space"),
         }
-        let published = self.app.node.published();
+        let published = self.app.service.node.published();
         metrics.origins.set(published.replicas.origins_max() as f64);
         // The node ignores this while no peer has the shard's data.
         for shard in published.replicas.out_of_service() {
-            match driver::draw_origin(self.app.peers.own()) {
-                Ok(origin) => self.app.node.try_send(Input::Rebuild { shard, origin }),
+            match driver::draw_origin(self.app.service.peers.own()) {
+                Ok(origin) => self.app.service.node.try_send(Input::Rebuild { shard, origin }),
                 Err(error) => tracing::error!(%error, "cannot rebuild a damaged replica"),
             }
         }
         metrics.connections.set(self.app.connections() as f64);
-        metrics.bytes_in_flight.set(self.app.bytes_in_flight() as f64);
-        let membership = self.app.node.membership();
+        metrics.bytes_in_flight.set(self.app.service.budget.taken() as f64);
+        let membership = self.app.service.node.membership();
         let freshness = membership.freshness();
-        let (own, now_ms) = (self.app.peers.own(), clock::mono_ms());
+        let (own, now_ms) = (self.app.service.peers.own(), clock::mono_ms());
         let behind_s = |peer: &NodeId| {
             membership.behind_ms(own, *peer, now_ms).map_or(f64::INFINITY, |ms| ms as f64 / 1e3)
         };
@@ -435,11 +431,11 @@ impl Supervisor {
         let missing = freshness.peers.values().map(|peer| peer.lacking).max().unwrap_or(0);
         metrics.missing_deltas.set(missing as f64);
         metrics.unconfirmed_deltas.set(freshness.unconfirmed as f64);
-        let mut members = self.app.peers.view();
+        let mut members = self.app.service.peers.view();
         members.retain(|view| !membership.is_removed(view.member.node()));
         let connected = |view: &&PeerView| matches!(view.status, PeerStatus::Connected { .. });
         metrics.epoch.set(membership.map().map_or(0, |map| map.epoch) as f64);
-        let coordinates = membership.coordinator() == Some(self.app.peers.own());
+        let coordinates = membership.coordinator() == Some(self.app.service.peers.own());
         metrics.coordinates.set(f64::from(u8::from(coordinates)));
         metrics.members.set(members.len() as f64);
         metrics.peers_connected.set(members.iter().filter(connected).count() as f64);
@@ -447,7 +443,7 @@ impl Supervisor {
         match self.rocks.statistics() {
             Ok(statistics) => {
                 metrics.disk_used.set(statistics.disk_bytes as f64);
-                self.app.node.set_data_bytes(statistics.data_bytes);
+                self.app.service.node.set_data_bytes(statistics.data_bytes);
                 metrics.memtable_bytes.set(statistics.memtable_bytes as f64);
                 metrics.cache_bytes.set(statistics.cache_bytes as f64);
                 metrics.background_errors.set(statistics.background_errors as f64);
@@ -461,7 +457,7 @@ impl Supervisor {
 
     /// Logs an error if there is another cluster that does not become one with this cluster.
     fn check_rivals(&self) {
-        let App { node, peers, .. } = &*self.app;
+        let Service { node, peers, .. } = &self.app.service;
         let rivals = node.membership().rivals();
         if node.membership().has_new_rivals() && !rivals.is_empty() {
             let map = node.membership().map();
@@ -479,8 +475,8 @@ impl Supervisor {
     /// Tells the node whether there is enough free disk space.
     fn check_disk(&self, free: u64) {
         let full = free < self.disk_reserve_bytes;
-        self.app.metrics.disk_full.set(f64::from(u8::from(full)));
-        if self.app.node.set_room(!full) {
+        self.app.service.metrics.disk_full.set(f64::from(u8::from(full)));
+        if self.app.service.node.set_room(!full) {
             let reserve = self.disk_reserve_bytes;
             if full {
                 tracing::error!(

@@ -2,6 +2,7 @@
 //! of the directory can open it, so its requests need no token.
 
 use super::app::App;
+use super::exchange::Entrance;
 use super::router;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -26,10 +27,6 @@ const SOCKET: &str = "admin.sock";
 const PATH_BYTES_MAX: usize = 100;
 /// Pause after a connection could not be accepted.
 const RETRY: Duration = Duration::from_millis(20);
-
-/// Marks requests that have come through the socket.
-#[derive(Clone, Copy)]
-pub(super) struct FromAdministrator;
 
 /// Calls a function with a path of the socket that is short enough to bind or to connect to.
 ///
@@ -86,9 +83,8 @@ fn bind(directory: &Path) -> io::Result<UnixListener> {
 
 async fn serve_connection(app: Arc<App>, stream: UnixStream) {
     let Some(_slot) = app.slots.take().await else { return };
-    let service = service_fn(|mut request: Request<Incoming>| {
-        request.extensions_mut().insert(FromAdministrator);
-        let answer = Box::pin(router::answer(&app, request, false));
+    let service = service_fn(|request: Request<Incoming>| {
+        let answer = Box::pin(router::answer(&app, request, Entrance::AdminSocket));
         async { Ok::<_, Infallible>(answer.await) }
     });
     if let Err(error) = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await {

@@ -1,6 +1,6 @@
 //! Answers, and errors as problems (RFC 9457).
 
-use crate::token::BadToken;
+use crate::service::error::ServiceError;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -11,15 +11,13 @@ use hyper::header::{
     RETRY_AFTER, X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::{Response, StatusCode};
-use meridian_api::error::{Code, Outcome, PROBLEM_TYPE, Problem};
+use meridian_api::error::{Code, PROBLEM_TYPE, Problem};
 use meridian_api::header;
-use meridian_core::name::NameError;
-use meridian_core::types::Refusal;
 use serde::Serialize;
 use std::io;
 
 pub(super) const JSON: &str = "application/json";
-pub(super) const EVENT_STREAM: &str = "text/event-stream";
+const EVENT_STREAM: &str = "text/event-stream";
 pub(super) const CONTEXT: HeaderName = HeaderName::from_static(header::CONTEXT);
 pub(super) const EXPIRES_IN: HeaderName = HeaderName::from_static(header::EXPIRES_IN);
 pub(super) const KEY_TYPE: HeaderName = HeaderName::from_static(header::TYPE);
@@ -70,67 +68,11 @@ impl ApiError {
     pub(super) fn closing(self) -> Self {
         ApiError { closes: true, ..self }
     }
-
-    /// States which operation refuses an atomic batch.
-    pub(super) fn at_operation(mut self, position: usize) -> Self {
-        self.problem.operation = Some(position);
-        self.problem.detail = format!("ops[{position}]: {}", self.problem.detail);
-        self
-    }
-
-    /// States that the request was applied although it is answered with an error.
-    pub(super) fn applied(mut self) -> Self {
-        self.problem.outcome = Outcome::Applied;
-        self.problem.retryable = false;
-        self
-    }
 }
 
-impl From<Refusal> for ApiError {
-    fn from(refusal: Refusal) -> Self {
-        let code = match &refusal {
-            Refusal::TypeConflict { .. } => Code::TypeConflict,
-            Refusal::WrongType { .. } | Refusal::TypeMisfit { .. } => Code::WrongType,
-            Refusal::ValueTooLarge => Code::ValueTooLarge,
-            Refusal::BatchTooLarge => Code::RequestTooLarge,
-            Refusal::TooManyOperations | Refusal::TooManyCounters => Code::TooManyOperations,
-            Refusal::TooManySiblings => Code::ContextTooOld,
-            Refusal::CounterOverflow => Code::NotAnInteger,
-            Refusal::PageRequired { .. } => Code::PageRequired,
-            Refusal::ContextRequired | Refusal::SeveralValues => Code::ContextRequired,
-            Refusal::KeyMissing => Code::KeyNotFound,
-            Refusal::Purging => Code::Overloaded,
-            Refusal::Quarantined | Refusal::PolicyUnread => Code::Quarantined,
-            Refusal::Moved | Refusal::ContextAhead => Code::NotReady,
-            Refusal::KeyAhead => Code::IdempotencyKeyInvalid,
-            Refusal::KeyExpired => Code::IdempotencyExpired,
-            Refusal::KeyReused => Code::IdempotencyMismatch,
-            Refusal::OriginsFull => Code::OriginsFull,
-        };
-        let mut error = ApiError::new(code, refusal.to_string());
-        if let Refusal::TypeConflict { types } = refusal {
-            error.problem.types = types.into_iter().map(|is| is.as_str().to_string()).collect();
-        }
-        error
-    }
-}
-
-impl From<NameError> for ApiError {
-    fn from(error: NameError) -> Self {
-        let code = match error {
-            NameError::Bucket => Code::BucketInvalid,
-            NameError::KeyEmpty => Code::KeyEmpty,
-            NameError::KeyTooLong => Code::KeyTooLong,
-            NameError::Member | NameError::Field | NameError::Path => Code::BodyInvalid,
-            NameError::ContentType => Code::InvalidParameter,
-        };
-        ApiError::new(code, error.to_string())
-    }
-}
-
-impl From<BadToken> for ApiError {
-    fn from(error: BadToken) -> Self {
-        ApiError::new(Code::BadToken, error.to_string())
+impl<E: Into<ServiceError>> From<E> for ApiError {
+    fn from(error: E) -> Self {
+        ApiError { problem: error.into().problem, allow: None, closes: false }
     }
 }
 
@@ -187,23 +129,14 @@ pub(super) fn with_body(status: StatusCode, content_type: &str, body: impl Into<
     answer
 }
 
-/// Creates an answer with a stream of events.
+/// Creates an answer with a stream of events. It is the last one of its connection.
 pub(super) fn events(events: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Answer {
     let mut answer = with_body(StatusCode::OK, EVENT_STREAM, Bytes::new());
     answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    set_events(&mut answer, events);
-    answer
-}
-
-/// Replaces the body of an answer by a stream of events. The answer is the last one of its
-/// connection.
-pub(super) fn set_events(
-    answer: &mut Answer,
-    events: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
-) {
     let frames = events.map(|events| events.map(Frame::data));
     *answer.body_mut() = StreamBody::new(frames).boxed_unsync();
-    set_closing(answer);
+    set_closing(&mut answer);
+    answer
 }
 
 /// Creates an answer with a short JSON body.

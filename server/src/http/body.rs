@@ -2,7 +2,7 @@
 
 use super::answer::ApiError;
 use super::app::App;
-use super::budget::Share;
+use crate::net::budget::Share;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
@@ -45,7 +45,7 @@ pub(super) async fn read(
             if first.len() + rest.len() + data.len() > bytes_max {
                 return Err(refuse());
             }
-            app.budget.take(&mut share, data.len())?;
+            app.service.budget.take(&mut share, data.len())?;
             if first.is_empty() {
                 first = data;
             } else {

@@ -4,27 +4,24 @@
 //! A policy is stored as a key in a system bucket, and replicated like any other key. It is
 //! validated here, because every node relies on it once it is stored.
 
-use super::access::{self, KvRequest};
 use super::answer::{self, Answer, ApiError, no_content, set_local};
-use super::app::App;
+use super::exchange::Exchange;
 use super::json_fields::JsonFields;
-use super::parameters::{LIMIT_USUAL, Parameters, time_to_live};
-use super::{body, names};
+use super::parameters::{LIMIT_USUAL, time_to_live};
+use super::{body, names, previous};
+use crate::service::request::{CallOptions, ListCall, ReadCall, WriteCall};
+use bytes::Bytes;
 use hyper::Method;
 use hyper::body::Incoming;
-use hyper::http::request::Parts;
 use meridian_api::error::Code;
 use meridian_api::ttl;
 use meridian_core::cell::Type;
-use meridian_core::expiry::{Lifetime, Ttl};
+use meridian_core::expiry::Ttl;
 use meridian_core::listing::{Entry, ListedValue, Query};
 use meridian_core::name::Bucket;
 use meridian_core::policy::{self, OPERATIONS, Policy};
-use meridian_core::replica::read::ReadRequest;
-use meridian_core::replica::write::Write;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 /// Maximum bytes of a policy. A longer one is refused.
@@ -61,44 +58,47 @@ impl Serialize for Defaults<'_> {
 
 /// Answers a request for the policy of a bucket.
 pub(super) async fn respond(
-    app: &App,
-    parts: &Parts,
+    exchange: &Exchange<'_>,
     bucket: &str,
     body: &mut Incoming,
 ) -> Result<Answer, ApiError> {
+    let Exchange { app, service, caller, parts, .. } = exchange;
     if !matches!(parts.method, Method::GET | Method::HEAD | Method::PUT | Method::DELETE) {
         return Err(ApiError::method("GET, HEAD, PUT, DELETE"));
     }
-    Parameters::parse(parts.uri.query(), &[])?;
+    exchange.parameters(&[])?;
     let bucket = names::bucket(bucket)?;
-    let kv = KvRequest {
-        bucket: Bucket::policies(),
-        key: policy::key_of(&bucket),
-        named: None,
-        context: None,
-        overwrites: false,
-        lifetime: Lifetime::Usual,
-        keyed: None,
-    };
     let mut answer = match parts.method {
         Method::PUT => {
-            access::check_disk(app)?;
+            service.expect_write(caller, &Bucket::policies(), &policy::key_of(&bucket))?;
             let (body, _share) = body::read(app, body, POLICY_BYTES_MAX, Code::RequestTooLarge).await?;
-            access::write(app, &kv, parse(&body)?.write()).await?;
-            no_content()
+            write(exchange, WriteCall::policy(&bucket, Some(&parse(&body)?)), &body).await?
         }
-        Method::DELETE => {
-            access::write(app, &kv, Write::Delete).await?;
-            no_content()
-        }
-        _ => {
-            let found = access::read(app, &kv, &ReadRequest::default()).await?.value;
-            let policy = found.as_ref().map(Policy::of).unwrap_or_default();
-            answer::json(&policy_view(bucket.as_str(), Some(found.is_some()), &policy))
-        }
+        Method::DELETE => write(exchange, WriteCall::policy(&bucket, None), &Bytes::new()).await?,
+        _ => read(exchange, &bucket).await?,
     };
     set_local(&mut answer);
     Ok(answer)
+}
+
+async fn write(exchange: &Exchange<'_>, call: WriteCall, body: &Bytes) -> Result<Answer, ApiError> {
+    let options = CallOptions::default();
+    if let Some(answer) = previous::forward(exchange, &options, &call, body).await? {
+        return Ok(answer);
+    }
+    exchange.service.write(&exchange.caller, options, call).await?.result?;
+    Ok(no_content())
+}
+
+async fn read(exchange: &Exchange<'_>, bucket: &Bucket) -> Result<Answer, ApiError> {
+    let options = CallOptions::default();
+    let call = ReadCall::policy(bucket);
+    if let Some(answer) = previous::forward(exchange, &options, &call, &Bytes::new()).await? {
+        return Ok(answer);
+    }
+    let found = exchange.service.read(&exchange.caller, options, &call).await?.result?.found.read.value;
+    let policy = found.as_ref().map(Policy::of).unwrap_or_default();
+    Ok(answer::json(&policy_view(bucket.as_str(), Some(found.is_some()), &policy)))
 }
 
 // -- all declared policies ------------------------------------------------------------------------
@@ -111,35 +111,38 @@ struct PolicyPage<'a> {
 }
 
 /// Answers a request for a page of the declared policies.
-pub(super) async fn list(app: &App, parts: &Parts) -> Result<Answer, ApiError> {
-    if !matches!(parts.method, Method::GET | Method::HEAD) {
-        return Err(ApiError::method("GET, HEAD"));
-    }
-    let mut parameters = Parameters::parse(parts.uri.query(), &["limit", "cursor"])?;
+pub(super) async fn list(exchange: &Exchange<'_>) -> Result<Answer, ApiError> {
+    let Exchange { service, caller, .. } = exchange;
+    exchange.check_get()?;
+    let mut parameters = exchange.parameters(&["limit", "cursor"])?;
     let limit = parameters.limit()?.unwrap_or(LIMIT_USUAL);
     let mut query = Query { limit, values: true, ..Query::default() };
     if let Some(cursor) = parameters.bytes("cursor") {
-        let position = app.tokens.open_cursor(&Bucket::policies(), LISTING, &cursor);
+        let position = service.tokens.open_cursor(&Bucket::policies(), LISTING, &cursor);
         query.after = Some(position?);
     }
-    let (found, next) = access::list(app, Bucket::policies(), query, None, Vec::new(), add_policy).await?;
+    let options = CallOptions::default();
+    let call = ListCall { bucket: Bucket::policies(), query };
+    if let Some(answer) = previous::forward(exchange, &options, &call, &Bytes::new()).await? {
+        return Ok(answer);
+    }
+    let page = service.list(caller, options, &call).await?.result?;
+    let found: Vec<(String, Policy)> = page.entries.iter().filter_map(named_policy).collect();
     let buckets = found.iter().map(|(bucket, policy)| policy_view(bucket, None, policy)).collect();
-    let next = next.map(|next| app.tokens.cursor(&Bucket::policies(), LISTING, &next));
+    let next = page.next.map(|next| service.tokens.cursor(&Bucket::policies(), LISTING, &next));
     let mut answer = answer::json(&PolicyPage { buckets, next });
     set_local(&mut answer);
     Ok(answer)
 }
 
-/// Adds an entry of the system bucket to a page: a bucket's name and its policy.
-fn add_policy(page: &mut Vec<(String, Policy)>, entry: &Entry) -> ControlFlow<()> {
-    if let Entry::Key(listed) = entry {
-        let policy = match &listed.value {
-            ListedValue::Value(value) => Policy::of(value),
-            ListedValue::Nothing | ListedValue::PageRequired => Policy::default(),
-        };
-        page.push((String::from_utf8_lossy(listed.key.as_bytes()).into_owned(), policy));
-    }
-    ControlFlow::Continue(())
+/// Returns the name of a bucket and its policy, from an entry of the system bucket.
+fn named_policy(entry: &Entry) -> Option<(String, Policy)> {
+    let Entry::Key(listed) = entry else { return None };
+    let policy = match &listed.value {
+        ListedValue::Value(value) => Policy::of(value),
+        ListedValue::Nothing | ListedValue::PageRequired => Policy::default(),
+    };
+    Some((String::from_utf8_lossy(listed.key.as_bytes()).into_owned(), policy))
 }
 
 // -- policies as JSON -----------------------------------------------------------------------------

@@ -6,6 +6,7 @@
 
 use super::answer::{Answer, raw_problem};
 use super::app::App;
+use super::exchange::Entrance;
 use super::guard::HEAD_BYTES_MAX;
 use super::router;
 use super::stream::{ClientStream, Phase, Progress};
@@ -50,7 +51,7 @@ pub(super) async fn serve(app: Arc<App>, stream: TcpStream, mut stopped: watch::
         tracing::debug!(%error, "cannot set TCP_NODELAY: small answers may be delayed");
     }
     let Some(_slot) = app.slots.take().await else {
-        app.metrics.connections_refused.increment(1);
+        app.service.metrics.connections_refused.increment(1);
         let Ok(_permit) = app.slots.refused.try_acquire() else { return };
         let error = (Code::Overloaded, "too many connections are open: try again, or use another node");
         return close(stream, Some(error), LINGER_TIME_SHORT).await;
@@ -147,7 +148,7 @@ async fn serve_requests(
 
 async fn answer(app: &App, progress: &Progress, request: Request<Incoming>) -> Result<Answer, Infallible> {
     progress.enter(Phase::Service);
-    let answer = router::answer(app, request, false).await;
+    let answer = router::answer(app, request, Entrance::Client).await;
     let is_complete = answer.body().size_hint().exact().is_some();
     progress.enter(if is_complete { Phase::Answer } else { Phase::Events });
     Ok(answer)

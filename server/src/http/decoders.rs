@@ -38,12 +38,12 @@ fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
 /// encoded again.
 fn target(bytes: &[u8]) -> bool {
     let Ok(uri) = Uri::try_from(bytes) else { return false };
-    let is_listing = kv::parse_listing(uri.query()).is_ok();
+    let is_listing = kv::list::parse(uri.query()).is_ok();
     let (bucket, key) = match route::resource(uri.path()) {
         Resource::Kv(bucket, key) | Resource::Inspect(bucket, key) => (bucket, key),
         resource => return resource != Resource::Unknown,
     };
-    let known = kv::parameters_of(&Method::GET).expect("keys can be read");
+    let known = kv::request::parameters_of(&Method::GET).expect("keys can be read");
     let Ok(mut parameters) = Parameters::parse(uri.query(), known) else { return is_listing };
     let Ok(key64) = parameters.base64(KEY64) else { return false };
     if let Ok((bucket, key)) = names::bucket_and_key(bucket, key, key64)
@@ -164,7 +164,7 @@ fn some_ops() -> Vec<Vec<u8>> {
 
 /// Parses a batch. It keeps to the limits.
 fn batch(bytes: &[u8]) -> bool {
-    let Ok(batch) = batch::parse(bytes) else { return false };
+    let Ok(batch) = batch::parse::parse(bytes) else { return false };
     let writes = batch.operations.iter().flatten().filter_map(|operation| operation.write.as_ref());
     assert!(
         batch.operations.len() <= OPERATIONS_MAX && writes.map(Write::size).sum::<usize>() <= OPERATIONS_MAX

@@ -1,10 +1,13 @@
-//! The other end of [forwarding](super::forward): answers the requests that peers pass on.
+//! Requests that peers pass on: calls of the service, or HTTP until the version switch.
 
 use super::answer::{Answer, ApiError};
 use super::app::App;
+use super::exchange::Entrance;
 use super::guard::HEAD_BYTES_MAX;
 use super::router;
-use crate::peers::HttpStream;
+use crate::peers::{CallStream, ForwardedCall, Forwarding};
+use crate::service::error::ServiceError;
+use crate::service::peer;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, server};
@@ -14,20 +17,28 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 /// Answers a request that a peer forwards. It takes a slot, as a connection does.
-pub(super) async fn serve(app: Arc<App>, stream: HttpStream) {
-    match app.slots.take().await {
-        Some(_slot) => respond(stream, |request| router::answer(&app, request, true)).await,
-        None => refuse(stream, Code::Overloaded, "too many requests are open: use another node").await,
+pub(super) async fn serve(app: Arc<App>, call: ForwardedCall) {
+    let Some(_slot) = app.slots.take().await else {
+        return refuse(call, Code::Overloaded, "too many requests are open: use another node").await;
+    };
+    match call {
+        (Forwarding::Frames, stream) => Box::pin(peer::serve(&app.service, stream)).await,
+        (Forwarding::Http, stream) => {
+            respond(stream, |request| router::answer(&app, request, Entrance::Peer)).await;
+        }
     }
 }
 
 /// Refuses a request that a peer forwards. The peer then uses another node.
-pub(super) async fn refuse(stream: HttpStream, code: Code, detail: &str) {
-    respond(stream, async |_| ApiError::new(code, detail).into()).await;
+pub(super) async fn refuse(call: ForwardedCall, code: Code, detail: &str) {
+    match call {
+        (Forwarding::Frames, stream) => peer::refuse(stream, ServiceError::new(code, detail)).await,
+        (Forwarding::Http, stream) => respond(stream, async |_| ApiError::new(code, detail).into()).await,
+    }
 }
 
 /// Answers the request on a stream, and waits until the peer has the answer.
-async fn respond<F: Future<Output = Answer>>(stream: HttpStream, answer: impl Fn(Request<Incoming>) -> F) {
+async fn respond<F: Future<Output = Answer>>(stream: CallStream, answer: impl Fn(Request<Incoming>) -> F) {
     let delivered = stream.writer().stopped();
     let service = service_fn(|request| {
         let answer = Box::pin(answer(request));

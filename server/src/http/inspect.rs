@@ -1,14 +1,11 @@
 //! `/v1/inspect/{bucket}/{key…}`: the state of one key on every replica, side by side.
 
 use super::answer::{Answer, ApiError, JSON, with_body};
-use super::app::App;
-use super::cluster::{MEMBER_TIME_MAX, ask_members};
+use super::exchange::Exchange;
 use super::names::{self, pointer_text};
 use super::parameters::Parameters;
-use crate::peers::{PeerStatus, PeerView, Peers};
-use hyper::http::request::Parts;
-use hyper::{Method, StatusCode};
-use meridian_api::cluster::Role;
+use crate::service::admin::KeyInspection;
+use hyper::StatusCode;
 use meridian_api::kv::{KEY64, key64};
 use meridian_api::value::Embedded;
 use meridian_core::cell::{Blob, Head, Register, RunningTotal, Type};
@@ -17,9 +14,8 @@ use meridian_core::hlc::Hlc;
 use meridian_core::id::Dot;
 use meridian_core::inspect::{
     FieldEntry, Finding, Inspection, KeyContent, MemberEntry, Piece, SHOWN_MAX, SiblingEntry, SlotEntry,
-    agree,
 };
-use meridian_core::name::{Bucket, ContentType, Key};
+use meridian_core::name::ContentType;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use time::OffsetDateTime;
@@ -183,64 +179,29 @@ struct MemberView<'a> {
 
 /// Asks every node that holds a key for its state, and compares the answers.
 pub(super) async fn respond(
-    app: &App,
-    parts: &Parts,
+    exchange: &Exchange<'_>,
     bucket: &str,
     key: Option<&str>,
 ) -> Result<Answer, ApiError> {
-    if !matches!(parts.method, Method::GET | Method::HEAD) {
-        return Err(ApiError::method("GET, HEAD"));
-    }
+    let Exchange { service, caller, parts, .. } = exchange;
+    exchange.check_get()?;
     let in_parameter = Parameters::parse(parts.uri.query(), &[KEY64])?.base64(KEY64)?;
     let (bucket, key) = names::bucket_and_key(bucket, key, in_parameter)?;
-    let (found, unreachable) = ask(app, &bucket, &key).await;
+    let KeyInspection { found, unreachable, agree } = service.inspect(caller, &bucket, &key).await?;
     let asked = found.len() + unreachable.len();
     let inspections: Vec<&Inspection> = found.values().collect();
-    // An empty node does not know all members yet.
-    let is_complete = unreachable.is_empty() && !app.peers.is_filling();
     let view = InspectView {
         bucket: bucket.as_str(),
         key: str::from_utf8(key.as_bytes()).ok(),
         key64: str::from_utf8(key.as_bytes()).is_err().then(|| key64(key.as_bytes())),
-        shard: app.node.published().shard_of(&bucket, &key).0,
-        agree: if is_complete { agree(&inspections) } else { Some(false) },
+        shard: service.shard_of(&bucket, &key).0,
+        agree,
         asked,
         unreachable,
         replicas: found.iter().map(|(node, found)| replica_view(node, found, &inspections)).collect(),
     };
     let body = serde_json::to_vec(&view).expect("plain data and checked JSON can be written");
-    Ok(with_body(StatusCode::OK, JSON, app.budget.count(body)?))
-}
-
-/// Returns the state of a key on each data node that holds it, by the node's name, and the names of
-/// those that did not answer.
-async fn ask(app: &App, bucket: &Bucket, key: &Key) -> (BTreeMap<String, Inspection>, Vec<String>) {
-    let shard = app.node.published().shard_of(bucket, key);
-    let membership = app.node.membership();
-    let mut holders = app.peers.view();
-    holders.retain(|PeerView { member, .. }| {
-        let node = member.node();
-        member.role == Role::Data && !membership.is_removed(node) && membership.serves(node, shard)
-    });
-    let own = holders.iter().find(|view| matches!(view.status, PeerStatus::Own));
-    let mut found: BTreeMap<String, Inspection> =
-        own.map(|view| (view.member.name.clone(), app.node.inspect(bucket, key))).into_iter().collect();
-    let mut unreachable = Vec::new();
-    let inspect = |peers: Peers, node| {
-        let (bucket, key) = (bucket.clone(), key.clone());
-        async move { peers.inspect(node, &bucket, &key, MEMBER_TIME_MAX).await }
-    };
-    for (member, answer) in ask_members(app, &holders, inspect).await {
-        match answer {
-            Ok(inspection) => drop(found.insert(member.name, inspection)),
-            Err(why) => {
-                tracing::debug!("cannot inspect a key on {}: {why}", member.name);
-                unreachable.push(member.name);
-            }
-        }
-    }
-    unreachable.sort();
-    (found, unreachable)
+    Ok(with_body(StatusCode::OK, JSON, service.budget.count(body)?))
 }
 
 // -- views ----------------------------------------------------------------------------------------

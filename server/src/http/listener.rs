@@ -4,7 +4,7 @@ use super::app::App;
 use super::slots::{REFUSED_MAX, WAITING_MAX};
 use super::{admin, connection, forwarded as peer};
 use crate::node::replies::ReplyQueue;
-use crate::peers::HttpStream;
+use crate::peers::ForwardedCall;
 use anyhow::Context as _;
 use meridian_api::error::Code;
 use rustix::net::listen;
@@ -34,7 +34,7 @@ enum Accepted {
     /// A client's connection.
     Client(std::net::TcpStream),
     /// One request that a peer forwards.
-    Forwarded(HttpStream),
+    Forwarded(ForwardedCall),
 }
 
 /// The threads that serve HTTP.
@@ -65,7 +65,7 @@ impl Listener {
     pub fn start(
         listener: StdListener,
         data_dir: &Path,
-        forwarded: mpsc::UnboundedReceiver<HttpStream>,
+        forwarded: mpsc::UnboundedReceiver<ForwardedCall>,
         app: &Arc<App>,
         queues: Vec<ReplyQueue>,
     ) -> anyhow::Result<Listener> {
@@ -143,7 +143,7 @@ fn spawn(
 /// in turn. Then refuses forwarded requests, so that the peers use other nodes.
 async fn accept(
     listener: StdListener,
-    mut forwarded: mpsc::UnboundedReceiver<HttpStream>,
+    mut forwarded: mpsc::UnboundedReceiver<ForwardedCall>,
     runtimes: Vec<mpsc::UnboundedSender<Accepted>>,
     mut stopped: watch::Receiver<bool>,
 ) -> anyhow::Result<()> {

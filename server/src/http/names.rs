@@ -1,7 +1,6 @@
 //! Names in requests: buckets, keys, types, and paths within maps.
 
 use super::answer::ApiError;
-use super::app::App;
 use meridian_api::error::Code;
 use meridian_core::cell::Type;
 use meridian_core::name::{Bucket, Key};
@@ -18,22 +17,6 @@ pub(super) fn bucket(in_path: &str) -> Result<Bucket, ApiError> {
     let name = str::from_utf8(&name);
     let name = name.map_err(|_| ApiError::new(Code::BucketInvalid, "the bucket's name must be ASCII"))?;
     Ok(Bucket::new(name)?)
-}
-
-/// Refuses a bucket with strong consistency. Its name may be percent-encoded. A cluster that is
-/// older than hash tags is older than this rule too, and has ordinary buckets with such names.
-///
-/// # Errors
-/// 400.
-pub(super) fn check_reserved(app: &App, bucket: &str) -> Result<(), ApiError> {
-    const PREFIX: &str = "strong.";
-    let is_reserved = percent_decode_str(bucket).take(PREFIX.len()).eq(PREFIX.bytes());
-    if is_reserved && app.node.published().replicas.count().hashes_tags() {
-        let detail = "buckets whose names begin with `strong.` are reserved for strong consistency, which this \
-                      version does not have: use another name";
-        return Err(ApiError::new(Code::NotAvailable, detail));
-    }
-    Ok(())
 }
 
 /// Parses the bucket and the key of a request. The key is in the path, or in the parameter `key64`.

@@ -2,6 +2,7 @@
 //! is given twice.
 
 use super::answer::ApiError;
+use crate::service::request::LIMIT_MAX;
 use meridian_api::error::Code;
 use meridian_api::kv::from_key64;
 use meridian_api::ttl;
@@ -9,8 +10,6 @@ use meridian_core::expiry::{Lifetime, Ttl};
 use percent_encoding::percent_decode;
 use std::time::Duration;
 
-/// Maximum number of entries in a page. More are refused.
-const LIMIT_MAX: usize = 1_000;
 /// Number of entries in a page without `limit`.
 pub(super) const LIMIT_USUAL: usize = 100;
 

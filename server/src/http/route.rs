@@ -1,7 +1,6 @@
 //! The paths of the API.
 
-use super::members::MemberAction;
-use super::placement::PlanAction;
+use crate::service::admin::MemberAction;
 use meridian_api::batch::BATCH;
 use meridian_api::kv::WATCH_ROOT;
 
@@ -41,6 +40,17 @@ pub(super) enum Resource<'a> {
     Links,
     /// Any other path.
     Unknown,
+}
+
+/// A request about the placement of shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PlanAction {
+    /// Shows how the shards would be placed.
+    Show,
+    /// Moves them there.
+    Commit,
+    /// Stops moving them.
+    Cancel,
 }
 
 /// Returns the resource of a path.

@@ -6,7 +6,8 @@
 //! never wait for a write.
 
 use crate::disk::rocks::Snapshot;
-use hyper::header::HeaderValue;
+use bytes::Bytes;
+use meridian_api::session::Session;
 use meridian_core::delta_log::Reach;
 use meridian_core::expiry::ClusterTime;
 use meridian_core::feed::FeedSource;
@@ -36,6 +37,25 @@ pub struct ReplicaSummary {
     pub in_service: bool,
 }
 
+/// A session, with its text once a client has needed it.
+pub struct SessionToken {
+    /// The session.
+    pub session: Session,
+    text: OnceLock<Bytes>,
+}
+
+impl SessionToken {
+    /// Creates a token that answers can share.
+    pub fn shared(session: Session) -> Arc<SessionToken> {
+        Arc::new(SessionToken { session, text: OnceLock::new() })
+    }
+
+    /// Returns the token in base64url.
+    pub fn text(&self) -> Bytes {
+        self.text.get_or_init(|| self.session.to_string().into()).clone()
+    }
+}
+
 /// The state of an own replica, as reads need it.
 struct ReplicaView {
     summary: ReplicaSummary,
@@ -46,7 +66,7 @@ struct ReplicaView {
     /// Large removals whose rows are not purged yet. Reads must skip these rows.
     range_tombstones: RangeTombstones,
     /// See [`ReplicaTable::first_token`].
-    first_token: OnceLock<HeaderValue>,
+    first_token: OnceLock<Arc<SessionToken>>,
 }
 
 /// Number of replicas in a group. When one of them changes, the pointers of its group are copied,
@@ -109,7 +129,7 @@ impl ReplicaTable {
 
     /// Returns the session token of clients that have seen this state of a shard and nothing else.
     /// It is empty until the first answer needs it.
-    pub fn first_token(&self, shard: ShardId) -> &OnceLock<HeaderValue> {
+    pub fn first_token(&self, shard: ShardId) -> &OnceLock<Arc<SessionToken>> {
         &self.at(shard).first_token
     }
 

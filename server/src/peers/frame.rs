@@ -12,7 +12,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// Error of reading or writing a frame. The stream cannot be used afterwards.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum FrameError {
+pub(crate) enum FrameError {
     #[error("frame too long: {0} bytes")]
     TooLong(usize),
     #[error("stream ended: {0}")]
@@ -35,7 +35,7 @@ pub(super) async fn read_length(
 }
 
 /// Reads the bytes after a frame's length.
-pub(super) async fn read_body(
+pub(crate) async fn read_body(
     stream: &mut (impl AsyncRead + Unpin),
     length: usize,
 ) -> Result<Vec<u8>, FrameError> {

@@ -8,6 +8,7 @@
 //! | bidirectional | 2 | a request to inspect a key (`inspect`); a frame for request and answer |
 //! | bidirectional | 3 | an HTTP request that the peer forwards, and the answer, as over TCP |
 //! | bidirectional | 4 | a request for the state of the node (`status`); the answer is one frame |
+//! | bidirectional | 5 | a call of the service that the peer forwards, and the answer, in frames |
 //!
 //! The coordinator's messages have a stream of their own, which goes before the others.
 //!
@@ -35,6 +36,7 @@ const MESSAGES: u8 = 1;
 const MEMBERS: u8 = 2;
 const VECTORS: u8 = 1;
 const HTTP: u8 = 3;
+const CALL: u8 = 5;
 /// Maximum bytes of a member list. A longer one ends the connection.
 const MEMBERS_BYTES_MAX: usize = 256 << 10;
 /// Approximate bytes of frames that are written together.
@@ -46,8 +48,19 @@ const ROOT: u8 = 2;
 
 /// The states of a node's replicas, in the order of the shards.
 pub type Vectors = Vec<ReplicaSummary>;
-/// A stream for one HTTP request and its answer. Dropping it cancels the request.
-pub type HttpStream = Join<RecvStream, SendStream>;
+/// A stream for one call and its answer. Dropping it cancels the call.
+pub type CallStream = Join<RecvStream, SendStream>;
+/// A call that a peer forwards.
+pub type ForwardedCall = (Forwarding, CallStream);
+
+/// The form in which a call travels to a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Forwarding {
+    /// Typed frames.
+    Frames,
+    /// The client's HTTP request, as protocol 2 has it.
+    Http,
+}
 
 /// Serves a connection until it ends. Reads nothing before the sender of `peer_is_up` is dropped:
 /// then the driver knows that the peer is connected.
@@ -261,9 +274,10 @@ async fn answer_request(
             status::answer(&shared, send).await;
             Ok(())
         }
-        HTTP => {
+        HTTP | CALL => {
+            let forwarding = if kind == CALL { Forwarding::Frames } else { Forwarding::Http };
             // The receiver lives as long as the process.
-            let _ended = shared.http_streams.send(tokio::io::join(receive, send));
+            let _ended = shared.calls.send((forwarding, tokio::io::join(receive, send)));
             Ok(())
         }
         kind => {
@@ -282,10 +296,10 @@ pub(super) async fn ask_vectors(connection: &Connection) -> anyhow::Result<Vecto
     decode_vectors(&bytes).context("invalid version vectors")
 }
 
-/// Opens a stream for an HTTP request to a peer.
-pub(super) async fn open_http(connection: &Connection) -> anyhow::Result<HttpStream> {
+/// Opens a stream for a call to a peer.
+pub(super) async fn open_call(connection: &Connection, forwarding: Forwarding) -> anyhow::Result<CallStream> {
     let (mut send, receive) = connection.open_bi().await?;
-    send.write_all(&[HTTP]).await?;
+    send.write_all(&[if forwarding == Forwarding::Frames { CALL } else { HTTP }]).await?;
     Ok(tokio::io::join(receive, send))
 }
 

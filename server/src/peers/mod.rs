@@ -21,7 +21,7 @@ mod decoders;
 mod dial;
 mod endpoint;
 mod faults;
-mod frame;
+pub(crate) mod frame;
 mod hello;
 mod inspect;
 mod link;
@@ -33,7 +33,7 @@ pub use congestion::CongestionControl;
 #[cfg(any(test, fuzzing))]
 pub(crate) use decoders::DECODERS;
 pub use hello::Build;
-pub use link::{HttpStream, Vectors};
+pub use link::{CallStream, ForwardedCall, Forwarding, Vectors};
 pub use members::{Member, core_role};
 pub use status::milliseconds;
 pub use table::{DataNode, PeerStatus, PeerView};
@@ -103,8 +103,8 @@ pub struct PeerConfig {
     /// True if the node lost data with a damaged database, and has not recovered it yet. Until then
     /// its peers must not copy from it.
     pub is_incomplete: bool,
-    /// Receives the HTTP requests that peers forward.
-    pub http_streams: mpsc::UnboundedSender<HttpStream>,
+    /// Receives the calls that peers forward.
+    pub calls: mpsc::UnboundedSender<ForwardedCall>,
 }
 
 /// A handle of the peers, for any number of threads.
@@ -130,7 +130,7 @@ struct PeersState {
     is_incomplete: AtomicBool,
     is_filling: AtomicBool,
     has_met_untagged: AtomicBool,
-    http_streams: mpsc::UnboundedSender<HttpStream>,
+    calls: mpsc::UnboundedSender<ForwardedCall>,
     on_conflict: Box<dyn Fn() + Send + Sync>,
 }
 
@@ -205,7 +205,7 @@ pub fn start(
         is_incomplete: AtomicBool::new(config.is_incomplete),
         is_filling: AtomicBool::new(true),
         has_met_untagged: AtomicBool::new(false),
-        http_streams: config.http_streams,
+        calls: config.calls,
         on_conflict: Box::new(on_conflict),
     });
     let (stop, stopped) = watch::channel(false);
@@ -357,13 +357,17 @@ impl Peers {
         self.0.table().data_nodes()
     }
 
-    /// Opens a stream for an HTTP request to a peer.
+    /// Opens a stream for a call to a peer.
     ///
     /// # Errors
     /// The peer is not connected. Nothing was sent then.
-    pub async fn open_http(&self, peer: NodeId) -> Result<HttpStream, String> {
+    pub async fn open_call(&self, peer: NodeId, forwarding: Forwarding) -> Result<CallStream, String> {
+        let is_previous = |build: Build| build.protocol == hello::PROTOCOL_PREVIOUS;
+        if forwarding == Forwarding::Frames && self.build(peer).is_some_and(is_previous) {
+            return Err("the peer runs the previous release".into());
+        }
         let connection = self.0.table().connection(peer).ok_or("not connected")?;
-        link::open_http(&connection).await.map_err(|error| error.to_string())
+        link::open_call(&connection, forwarding).await.map_err(|error| error.to_string())
     }
 
     /// Records that a data node has failed to answer a forwarded request. For a while it comes

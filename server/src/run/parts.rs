@@ -5,7 +5,8 @@ use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError};
 use crate::identity::Bundle;
 use crate::node::clock;
 use crate::node::handle::NodeHandle;
-use crate::peers::{self, HttpStream};
+use crate::peers::{self, ForwardedCall};
+use crate::service::ServiceLimits;
 use meridian_api::cluster::Role;
 use meridian_core::coordinator::{CoordinatorConfig, Site};
 use meridian_core::id::OriginId;
@@ -52,7 +53,7 @@ pub(super) fn peer_config(
     run: OriginId,
     peer: SocketAddr,
     is_incomplete: bool,
-    http_streams: mpsc::UnboundedSender<HttpStream>,
+    calls: mpsc::UnboundedSender<ForwardedCall>,
 ) -> peers::PeerConfig {
     peers::PeerConfig {
         bundle,
@@ -65,7 +66,17 @@ pub(super) fn peer_config(
         faults: config.faults,
         congestion_control: config.congestion_control,
         is_incomplete,
-        http_streams,
+        calls,
+    }
+}
+
+/// Returns the limits of the service.
+pub(super) fn service_limits(config: &Config) -> ServiceLimits {
+    ServiceLimits {
+        bytes_in_flight_max: config.http_bytes_in_flight_max,
+        value_bytes_max: config.value_bytes_max,
+        move_bytes_per_s: config.move_bytes_per_second,
+        transfer_time_max: config.http_body_timeout,
     }
 }
 

@@ -3,18 +3,16 @@
 //!
 //! Each operation is parsed alone, so that an invalid one does not refuse the others.
 
-use crate::http::access::KvRequest;
 use crate::http::answer::ApiError;
+use crate::http::consistency;
 use crate::http::json_fields::JsonFields;
-use crate::http::kv::{check_overwrite, kv_request, parameters_of};
-use crate::http::levels;
+use crate::http::kv::request::{KvRequest, check_overwrite, kv_request, parameters_of};
 use crate::http::operations;
 use crate::http::parameters::Parameters;
 use hyper::Method;
 use meridian_api::error::Code;
 use meridian_api::kv::{KEY64, from_key64};
 use meridian_api::value::bytes_of;
-use meridian_core::cell::Type;
 use meridian_core::expiry::Lifetime;
 use meridian_core::name::{Bucket, ContentType, Key};
 use meridian_core::replica::write::Write;
@@ -45,8 +43,6 @@ pub(in crate::http) struct BatchOperation {
     pub(in crate::http) write: Option<Write>,
     /// The parameters of a read.
     pub(super) parameters: Parameters,
-    /// True if a second time leaves the same result. The rule is that of single requests.
-    pub(super) is_repeatable: bool,
 }
 
 /// Parses the body of a batch.
@@ -71,14 +67,6 @@ pub(in crate::http) fn parse(body: &[u8]) -> Result<Batch, ApiError> {
     let size = |operation: &BatchOperation| operation.write.as_ref().map_or(1, Write::size);
     operations::check_size(operations.iter().flatten().map(size))?;
     Ok(Batch { operations, is_atomic })
-}
-
-/// True if a batch can be sent again after it may have been applied.
-pub(in crate::http) fn is_repeatable(body: &[u8]) -> bool {
-    let is_repeatable = |operation: &Result<BatchOperation, ApiError>| {
-        operation.as_ref().is_ok_and(|operation| operation.is_repeatable)
-    };
-    parse(body).is_ok_and(|batch| batch.operations.iter().all(is_repeatable))
 }
 
 fn parse_one(text: &str) -> Result<BatchOperation, ApiError> {
@@ -114,9 +102,7 @@ fn parse_one(text: &str) -> Result<BatchOperation, ApiError> {
     let mut kv = kv_request(bucket, key, &mut parameters)?;
     kv.set_lifetime(lifetime)?;
     write.iter().try_for_each(|write| check_overwrite(&kv, write))?;
-    let may_add_value = token.is_some() || kv.named == Some(Type::Multi) || kv.overwrites;
-    let is_repeatable = method.is_idempotent() && !(method == Method::PUT && may_add_value);
-    Ok(BatchOperation { kv, token, write, parameters, is_repeatable })
+    Ok(BatchOperation { kv, token, write, parameters })
 }
 
 fn key(text: Option<&RawValue>, base64: Option<&RawValue>) -> Result<Key, ApiError> {
@@ -165,7 +151,7 @@ fn parameters(fields: Fields<'_>, method: &Method) -> Result<Parameters, ApiErro
         let text = serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned());
         (name.into_bytes(), text.into_bytes())
     });
-    let known = parameters_of(method)?.iter().filter(|name| !levels::PARAMETERS.contains(name));
+    let known = parameters_of(method)?.iter().filter(|name| !consistency::PARAMETERS.contains(name));
     Parameters::of(pairs, &known.copied().collect::<Vec<_>>())
 }
 

@@ -1,12 +1,17 @@
 //! GET and HEAD of a key: the whole value, one member, or a page of members or fields.
 
-use crate::http::access::{self, KvRequest, with_context};
+use super::request::{KvRequest, refuse, set_context};
 use crate::http::answer::{Answer, ApiError, JSON, KEY_TYPE, not_modified, with_body};
-use crate::http::app::App;
+use crate::http::exchange::Exchange;
 use crate::http::json_value::JsonValue;
 use crate::http::names::pointer;
 use crate::http::parameters::{LIMIT_USUAL, Parameters, invalid};
+use crate::http::{consistency, previous};
+use crate::service::Service;
+use crate::service::reply::{Found, ReadReply};
+use crate::service::request::{CallOptions, ReadCall};
 use crate::token::Collection;
+use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH};
 use meridian_api::error::Code;
@@ -37,29 +42,49 @@ struct CollectionPage<'a> {
 }
 
 /// Answers a GET or a HEAD.
-///
-/// # Errors
-/// 400 for parameters that are not valid, and as [`access::read`].
 pub(super) async fn respond(
-    app: &App,
-    headers: &HeaderMap,
-    kv: &KvRequest,
+    exchange: &Exchange<'_>,
+    options: CallOptions,
+    kv: KvRequest,
     parameters: Parameters,
 ) -> Result<Answer, ApiError> {
-    let request = read_request(app, kv, parameters)?;
-    let found = access::read(app, kv, &request).await?;
-    let ReadResult { value, next, hidden, shown, expires_in_ms, context } = found;
-    let Some(value) = value else {
-        let error = missing(app, kv, &request).await?;
-        return Ok(with_context(app, kv, &context, expires_in_ms, error.into()));
+    let Exchange { service, caller, parts, .. } = exchange;
+    let call = match read_request(service, &kv, parameters) {
+        Ok(request) => ReadCall { bucket: kv.bucket, key: kv.key, request },
+        Err(error) => return refuse(service, options, &kv, error),
     };
+    if let Some(answer) = previous::forward(exchange, &options, &call, &Bytes::new()).await? {
+        return Ok(answer);
+    }
+    let served = service.read(caller, options, &call).await?;
+    Ok(consistency::render(served, |ReadReply { found, reached, staleness_ms }| {
+        let context = service.tokens.context(&call.bucket, &call.key, &found.read.context);
+        let expires_in_ms = found.read.expires_in_ms;
+        let mut answer = found_answer(service, &parts.headers, &call, found)?;
+        set_context(&mut answer, context, expires_in_ms);
+        consistency::set_level(&mut answer, reached);
+        consistency::set_staleness(&mut answer, staleness_ms);
+        Ok(answer)
+    }))
+}
+
+fn found_answer(
+    service: &Service,
+    headers: &HeaderMap,
+    call: &ReadCall,
+    found: Found,
+) -> Result<Answer, ApiError> {
+    let ReadResult { value, next, hidden, shown, .. } = found.read;
+    let Some(value) = value else { return Ok(missing(call, found.lacks_field).into()) };
     let key_type = value.key_type();
     let siblings = siblings(&value);
     let tag = tag(key_type, &shown);
     let mut answer = if is_known(headers, tag.as_deref()) {
         not_modified()
+    } else if let Some(part) = part_json(service, call, &value, next) {
+        json(service, &part)?
     } else {
-        part_answer(app, kv, &request, value, next)?
+        whole(service, value)?
     };
     set_value_headers(&mut answer, key_type, siblings);
     if let Some(tag) = tag {
@@ -69,12 +94,12 @@ pub(super) async fn respond(
         let hidden: Vec<&str> = hidden.into_iter().map(Type::as_str).collect();
         answer.headers_mut().insert(HIDDEN, text_header(hidden.join(", ")));
     }
-    Ok(with_context(app, kv, &context, expires_in_ms, answer))
+    Ok(answer)
 }
 
 /// Returns the core's request for what the parameters ask for.
 pub(in crate::http) fn read_request(
-    app: &App,
+    service: &Service,
     kv: &KvRequest,
     mut parameters: Parameters,
 ) -> Result<ReadRequest, ApiError> {
@@ -98,7 +123,7 @@ pub(in crate::http) fn read_request(
     } else if is_page {
         let prefix = prefix.unwrap_or_default();
         let collection = Collection { key: &kv.key, path: &path, prefix: &prefix };
-        let open = |cursor: Vec<u8>| app.tokens.open_page(&kv.bucket, &collection, &cursor);
+        let open = |cursor: Vec<u8>| service.tokens.open_page(&kv.bucket, &collection, &cursor);
         let after = cursor.map(open).transpose()?;
         Part::Page { prefix, after, limit: limit.unwrap_or(LIMIT_USUAL) }
     } else {
@@ -108,48 +133,25 @@ pub(in crate::http) fn read_request(
 }
 
 /// Returns the error for a read that found nothing: the key is missing, or the field in its map.
-pub(in crate::http) async fn missing(
-    app: &App,
-    kv: &KvRequest,
-    request: &ReadRequest,
-) -> Result<ApiError, ApiError> {
-    if !request.path.is_root() {
-        let part = Part::Page { prefix: String::new(), after: None, limit: 0 };
-        let any = ReadRequest { named: Some(Type::Map), part, ..ReadRequest::default() };
-        if access::read(app, kv, &any).await?.value.is_some() {
-            let detail = format!("the map has no field {:?}", request.path);
-            return Ok(ApiError::new(Code::FieldNotFound, detail));
-        }
+pub(in crate::http) fn missing(call: &ReadCall, lacks_field: bool) -> ApiError {
+    if lacks_field {
+        return ApiError::new(Code::FieldNotFound, format!("the map has no field {:?}", call.request.path));
     }
-    Ok(ApiError::new(Code::KeyNotFound, "the key does not exist: create it with PUT or POST"))
-}
-
-fn part_answer(
-    app: &App,
-    kv: &KvRequest,
-    request: &ReadRequest,
-    value: Value,
-    next: Option<String>,
-) -> Result<Answer, ApiError> {
-    match part_json(app, kv, request, &value, next) {
-        Some(part) => json(app, &part),
-        None => whole(app, value),
-    }
+    ApiError::new(Code::KeyNotFound, "the key does not exist: create it with PUT or POST")
 }
 
 /// Returns the JSON for a part of a value: a member or a page. Returns `None` for a whole value.
 pub(in crate::http) fn part_json(
-    app: &App,
-    kv: &KvRequest,
-    request: &ReadRequest,
+    service: &Service,
+    ReadCall { bucket, key, request }: &ReadCall,
     value: &Value,
     next: Option<String>,
 ) -> Option<Box<RawValue>> {
     match (&request.part, value) {
         (Part::Member(_), Value::Set(found)) => Some(raw(&!found.is_empty())),
         (Part::Page { prefix, .. }, _) => {
-            let collection = Collection { key: &kv.key, path: &request.path, prefix };
-            let next = next.map(|last| app.tokens.page(&kv.bucket, &collection, &last));
+            let collection = Collection { key, path: &request.path, prefix };
+            let next = next.map(|last| service.tokens.page(bucket, &collection, &last));
             let is_map = value.key_type() == Type::Map;
             let members = (!is_map).then_some(JsonValue(value));
             let fields = is_map.then_some(JsonValue(value));
@@ -165,27 +167,27 @@ pub(in crate::http) fn raw(value: &impl Serialize) -> Box<RawValue> {
 }
 
 /// Answers with JSON that may be long.
-fn json(app: &App, body: &impl Serialize) -> Result<Answer, ApiError> {
+fn json(service: &Service, body: &impl Serialize) -> Result<Answer, ApiError> {
     let body = serde_json::to_vec(body).expect("plain data and checked JSON can be written");
-    Ok(with_body(StatusCode::OK, JSON, app.budget.count(body)?))
+    Ok(with_body(StatusCode::OK, JSON, service.budget.count(body)?))
 }
 
 /// Answers with a whole value.
 ///
 /// # Errors
 /// 503 if too many bytes of bodies are in memory.
-pub(super) fn value_answer(app: &App, value: Value) -> Result<Answer, ApiError> {
+pub(super) fn value_answer(service: &Service, value: Value) -> Result<Answer, ApiError> {
     let key_type = value.key_type();
     let siblings = siblings(&value);
-    let mut answer = whole(app, value)?;
+    let mut answer = whole(service, value)?;
     set_value_headers(&mut answer, key_type, siblings);
     Ok(answer)
 }
 
 /// Answers with the bytes as they were put, or with JSON.
-fn whole(app: &App, value: Value) -> Result<Answer, ApiError> {
+fn whole(service: &Service, value: Value) -> Result<Answer, ApiError> {
     let bytes = |content_type: &ContentType, bytes: Vec<u8>| {
-        Ok(with_body(StatusCode::OK, content_type.as_str(), app.budget.count(bytes)?))
+        Ok(with_body(StatusCode::OK, content_type.as_str(), service.budget.count(bytes)?))
     };
     match value {
         Value::Register { content_type, bytes: value } => bytes(&content_type, value),
@@ -193,7 +195,7 @@ fn whole(app: &App, value: Value) -> Result<Answer, ApiError> {
             let blob = blobs.remove(0);
             bytes(&blob.content_type, blob.value)
         }
-        value => json(app, &JsonValue(&value)),
+        value => json(service, &JsonValue(&value)),
     }
 }
 

@@ -1,59 +1,163 @@
 //! PUT, POST and DELETE of a key.
 
-use super::check_overwrite;
-use super::read::value_answer;
-use crate::http::access::{KvRequest, WriteResult, check_disk, read, with_context, write};
-use crate::http::answer::{Answer, ApiError, JSON, KEY_TYPE, no_content, with_body};
-use crate::http::app::App;
+use super::read::{raw, value_answer};
+use super::request::{KvRequest, check_overwrite, refuse, set_context};
+use crate::http::answer::{Answer, ApiError, JSON, KEY_TYPE, json, no_content, with_body};
 use crate::http::body::{self, POST_BYTES_MAX};
+use crate::http::exchange::Exchange;
 use crate::http::idempotency::{self, DUPLICATE};
-use crate::http::operations;
-use hyper::StatusCode;
+use crate::http::json_value::JsonValue;
+use crate::http::{consistency, operations, previous};
+use crate::net::budget::Share;
+use crate::service::Service;
+use crate::service::error::ServiceError;
+use crate::service::reply::{Reached, WriteReply};
+use crate::service::request::{CallOptions, WantsValue, WriteCall};
+use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
 use meridian_api::error::Code;
+use meridian_api::level::Unconfirmed;
 use meridian_core::cell::Type;
 use meridian_core::name::ContentType;
-use meridian_core::replica::read::{ReadRequest, ReadResult};
-use meridian_core::replica::write::{Write, Written};
+use meridian_core::replica::write::{Write, WriteRequest, Written};
+use meridian_core::types::Value;
 use meridian_core::types::set::SetChange;
+use serde::Serialize;
+use serde_json::value::RawValue;
 
 const PREFER: HeaderName = HeaderName::from_static("prefer");
 const PREFERENCE_APPLIED: HeaderName = HeaderName::from_static("preference-applied");
 
-/// Answers a PUT: the body is the value.
-pub(super) async fn put(
-    app: &App,
-    parts: &Parts,
-    mut request: KvRequest,
-    body: &mut Incoming,
-) -> Result<Answer, ApiError> {
-    check_disk(app)?;
-    let declared = declared_type(&parts.headers)?;
-    let (value, _budget_share) =
-        body::read(app, body, app.limits.value_bytes_max, Code::ValueTooLarge).await?;
-    request.keyed = idempotency::keyed(app.node.membership().version(), parts, &value)?;
-    let content_type = declared.unwrap_or_else(|| {
-        let guess = if str::from_utf8(&value).is_ok() {
-            "text/plain; charset=utf-8"
-        } else {
-            "application/octet-stream"
-        };
-        ContentType::new(guess).expect("both content types are valid")
-    });
-    let result = write(app, &request, Write::Put { content_type, value: value.into() }).await?;
-    Ok(with_result(app, &request, &result, written_answer(result.written)))
+/// The answer to a write of a set or a map.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum ChangeCount {
+    Set {
+        added: u64,
+        removed: u64,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        more: bool,
+    },
+    Map {
+        changed: u64,
+    },
 }
 
-/// Adds the headers about a write to its answer.
-fn with_result(app: &App, request: &KvRequest, result: &WriteResult, answer: Answer) -> Answer {
-    let WriteResult { context, expires_in_ms, is_repeated, .. } = result;
-    let mut answer = with_context(app, request, context, *expires_in_ms, answer);
-    if *is_repeated {
+/// Answers a write. Without a `Prefer` header the answer to a POST is the new value, or for a set
+/// or map the number of changes.
+pub(super) async fn respond(
+    exchange: &Exchange<'_>,
+    options: CallOptions,
+    mut kv: KvRequest,
+    body: &mut Incoming,
+) -> Result<Answer, ApiError> {
+    let Exchange { service, caller, parts, .. } = exchange;
+    let (request, body, _share) = match parse(exchange, &mut kv, body).await {
+        Ok(parsed) => parsed,
+        Err(error) => return refuse(service, options, &kv, error),
+    };
+    let is_post = parts.method == Method::POST;
+    let preference = if is_post { preference(&parts.headers) } else { None };
+    let wants_value = match preference {
+        Some(Preference::Representation) => WantsValue::Always,
+        None if is_post => WantsValue::OfRegister,
+        _ => WantsValue::Never,
+    };
+    let call = WriteCall { bucket: kv.bucket.clone(), key: kv.key.clone(), request, wants_value };
+    if let Some(answer) = previous::forward(exchange, &options, &call, &body).await? {
+        return Ok(answer);
+    }
+    let served = service.write(caller, options, call).await?;
+    Ok(consistency::render(served, |reply| render(service, &kv, preference, reply)))
+}
+
+/// Reads the body: the value of a PUT, or the operations of a POST. Returns the write and the body.
+async fn parse(
+    exchange: &Exchange<'_>,
+    kv: &mut KvRequest,
+    body: &mut Incoming,
+) -> Result<(WriteRequest, Bytes, Share), ApiError> {
+    let Exchange { app, service, caller, parts, .. } = exchange;
+    service.expect_write(caller, &kv.bucket, &kv.key)?;
+    let (write, body, share) = match parts.method {
+        Method::PUT => {
+            let declared = declared_type(&parts.headers)?;
+            let (body, share) =
+                body::read(app, body, service.limits.value_bytes_max, Code::ValueTooLarge).await?;
+            let content_type = declared.unwrap_or_else(|| guessed_type(&body));
+            (Write::Put { content_type, value: body.to_vec() }, body, share)
+        }
+        Method::POST => {
+            let (body, share) = body::read(app, body, POST_BYTES_MAX, Code::RequestTooLarge).await?;
+            let (write, lifetime) = operations::parse(&body)?;
+            check_overwrite(kv, &write)?;
+            kv.set_lifetime(lifetime)?;
+            (write, body, share)
+        }
+        _ => (Write::Delete, Bytes::new(), Share::default()),
+    };
+    let keyed = idempotency::keyed(service.node.membership().version(), parts, &body)?;
+    // Only forwarded HTTP needs the body beside the write.
+    let body = if exchange.is_switched { Bytes::new() } else { body };
+    Ok((kv.write_request(write, keyed), body, share))
+}
+
+fn render(
+    service: &Service,
+    kv: &KvRequest,
+    preference: Option<Preference>,
+    reply: WriteReply,
+) -> Result<Answer, ApiError> {
+    let WriteReply { written, value, context, expires_in_ms, is_repeated, reached } = reply;
+    let is_minimal = preference == Some(Preference::Minimal);
+    let unconfirmed = match reached {
+        // A node that only keeps the write does not know the value.
+        Reached::Unconfirmed { acks, wanted } if acks == 0 || is_minimal => {
+            Some(Unconfirmed { acks, wanted, value: None })
+        }
+        Reached::Unconfirmed { acks, wanted } => {
+            let value = value.as_ref().map_or_else(|| written_json(written), body_json);
+            Some(Unconfirmed { acks, wanted, value })
+        }
+        Reached::Local | Reached::Level { .. } => None,
+    };
+    let mut answer = match value {
+        _ if is_minimal => preferred(no_content(), "return=minimal"),
+        Some(value) => {
+            let answer =
+                value_answer(service, value).map_err(|error| ServiceError::from(error.problem).applied())?;
+            if preference.is_some() { preferred(answer, "return=representation") } else { answer }
+        }
+        None => written_answer(written),
+    };
+    if let Some(unconfirmed) = unconfirmed {
+        let (accepted, body) = json(&unconfirmed).into_parts();
+        answer.headers_mut().extend(accepted.headers);
+        (*answer.status_mut(), *answer.body_mut()) = (StatusCode::ACCEPTED, body);
+    }
+    set_context(&mut answer, service.tokens.context(&kv.bucket, &kv.key, &context), expires_in_ms);
+    if is_repeated {
         answer.headers_mut().insert(DUPLICATE, HeaderValue::from_static("true"));
     }
-    answer
+    consistency::set_level(&mut answer, reached);
+    Ok(answer)
+}
+
+/// Returns the body that shows a value, if that is JSON.
+fn body_json(value: &Value) -> Option<Box<RawValue>> {
+    match value {
+        Value::Register { bytes, .. } => serde_json::from_slice(bytes).ok(),
+        Value::Multi(blobs) if blobs.len() == 1 => serde_json::from_slice(&blobs[0].value).ok(),
+        value => Some(raw(&JsonValue(value))),
+    }
+}
+
+fn guessed_type(value: &[u8]) -> ContentType {
+    let guess =
+        if str::from_utf8(value).is_ok() { "text/plain; charset=utf-8" } else { "application/octet-stream" };
+    ContentType::new(guess).expect("both content types are valid")
 }
 
 /// Returns the content type in the request's headers. Ignores the one that curl sends by itself.
@@ -66,66 +170,6 @@ fn declared_type(headers: &HeaderMap) -> Result<Option<ContentType>, ApiError> {
     Ok(Some(ContentType::new(&declared)?))
 }
 
-/// Answers a DELETE.
-pub(super) async fn delete(app: &App, parts: &Parts, mut request: KvRequest) -> Result<Answer, ApiError> {
-    request.keyed = idempotency::keyed(app.node.membership().version(), parts, &[])?;
-    let result = write(app, &request, Write::Delete).await?;
-    Ok(with_result(app, &request, &result, no_content()))
-}
-
-/// Answers a POST: the body has one or more operations. Without a `Prefer` header the answer is the
-/// new value, or for a set or map the number of changes.
-pub(super) async fn post(
-    app: &App,
-    parts: &Parts,
-    mut request: KvRequest,
-    body: &mut Incoming,
-) -> Result<Answer, ApiError> {
-    check_disk(app)?;
-    let preference = preference(&parts.headers);
-    let (body, _budget_share) = body::read(app, body, POST_BYTES_MAX, Code::RequestTooLarge).await?;
-    let (operation, lifetime) = operations::parse(&body)?;
-    check_values(app, &operation)?;
-    check_overwrite(&request, &operation)?;
-    request.set_lifetime(lifetime)?;
-    request.keyed = idempotency::keyed(app.node.membership().version(), parts, &body)?;
-    let request = &request;
-    let mut result = write(app, request, operation).await?;
-    let wants_value = match preference {
-        Some(Preference::Minimal) => {
-            let answer = preferred(no_content(), "return=minimal");
-            return Ok(with_result(app, request, &result, answer));
-        }
-        Some(Preference::Representation) => true,
-        None => matches!(result.written, Written::Put(_)),
-    };
-    if wants_value
-        // The value may include later writes.
-        && let Ok(ReadResult { value: Some(value), context, expires_in_ms, .. }) =
-            read(app, request, &ReadRequest::whole(request.named)).await
-    {
-        let answer = value_answer(app, value).map_err(ApiError::applied)?;
-        let answer = if preference.is_some() { preferred(answer, "return=representation") } else { answer };
-        (result.context, result.expires_in_ms) = (context, expires_in_ms);
-        return Ok(with_result(app, request, &result, answer));
-    }
-    // The value may be too large for one answer, or deleted by now.
-    Ok(with_result(app, request, &result, written_answer(result.written)))
-}
-
-/// Refuses values that are longer than the setting allows.
-pub(in crate::http) fn check_values(app: &App, write: &Write) -> Result<(), ApiError> {
-    let bytes_max = app.limits.value_bytes_max;
-    match write {
-        Write::Put { value, .. } if value.len() > bytes_max => {
-            let detail = format!("the value is too long: the limit is {bytes_max} bytes");
-            Err(ApiError::new(Code::ValueTooLarge, detail))
-        }
-        Write::Map(ops) => ops.iter().try_for_each(|op| check_values(app, &op.write)),
-        _ => Ok(()),
-    }
-}
-
 /// Returns the answer that tells what a write has changed.
 fn written_answer(written: Written) -> Answer {
     let key_type = match written {
@@ -136,22 +180,20 @@ fn written_answer(written: Written) -> Answer {
         Written::Flag(_) => Type::Flag,
         Written::Map(_) => Type::Map,
     };
-    let answer = written_json(written).map_or_else(no_content, |body| with_body(StatusCode::OK, JSON, body));
+    let answer = written_json(written)
+        .map_or_else(no_content, |body| with_body(StatusCode::OK, JSON, body.get().to_owned()));
     with_type(answer, key_type)
 }
 
 /// Returns the JSON that tells what a write has changed; `None` if there is nothing to tell.
-pub(in crate::http) fn written_json(written: Written) -> Option<String> {
+pub(in crate::http) fn written_json(written: Written) -> Option<Box<RawValue>> {
     Some(match written {
         Written::Done | Written::Put(_) => return None,
-        Written::Counter(sum) => sum.to_string(),
-        Written::Set(SetChange { added, removed, more }) => {
-            let more = if more { r#","more":true"# } else { "" };
-            format!(r#"{{"added":{added},"removed":{removed}{more}}}"#)
-        }
-        Written::Flag(enabled) => enabled.to_string(),
-        Written::Extremum(_, number) => number.to_string(),
-        Written::Map(changed) => format!(r#"{{"changed":{changed}}}"#),
+        Written::Counter(sum) => raw(&sum),
+        Written::Set(SetChange { added, removed, more }) => raw(&ChangeCount::Set { added, removed, more }),
+        Written::Flag(enabled) => raw(&enabled),
+        Written::Extremum(_, number) => raw(&number),
+        Written::Map(changed) => raw(&ChangeCount::Map { changed }),
     })
 }
 

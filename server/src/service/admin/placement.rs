@@ -1,84 +1,81 @@
-//! `/v1/cluster/plan`, `…/commit` and `…/cancel`: which nodes hold which shards.
+//! Plans: which nodes hold which shards.
 //!
 //! The plan follows from the members, and is made anew for each request. So `plan` changes nothing,
 //! and `commit` does what `plan` shows.
 
-use super::answer::{Answer, ApiError, json};
-use super::app::App;
-use super::cluster::{self, node};
-use super::members::{check, map, refusal};
-use super::parameters::{Parameters, invalid};
-use hyper::body::Incoming;
-use hyper::http::request::Parts;
+use super::members::{map, refusal};
+use super::survey::{members, node};
+use crate::auth::{Caller, Right};
+use crate::service::error::ServiceError;
+use crate::service::state::Service;
 use meridian_api::cluster::{Failures, Member, MembersChange, PlannedNode, ShardPlan};
-use meridian_core::coordinator::{ClusterCommand, ClusterMap, ClusterMember, Copies, Holders, MEMBERS_MAX};
+use meridian_api::error::Code;
+use meridian_core::coordinator::{ClusterCommand, ClusterMap, ClusterMember, Copies, Holders};
 use meridian_core::id::NodeId;
 use meridian_core::node::Role;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A request about the placement of shards.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PlanAction {
-    /// Shows how the shards would be placed.
-    Show,
-    /// Moves them there.
-    Commit,
-    /// Stops moving them.
-    Cancel,
+/// A request for a placement. Everything that it does not name stays as it is.
+pub(crate) struct PlanRequest {
+    /// The number of copies, without weights.
+    pub(crate) copies: Option<Copies>,
+    /// The weights of members, by their names.
+    pub(crate) weights: Vec<(String, u8)>,
+    /// The epoch that the cluster map must have.
+    pub(crate) if_epoch: Option<u64>,
 }
 
-/// Answers a request about the placement of shards.
-pub(super) async fn respond(
-    app: &App,
-    parts: &Parts,
-    action: PlanAction,
-    body: &mut Incoming,
-) -> Result<Answer, ApiError> {
-    let known: &[&str] = match action {
-        PlanAction::Show => &["copies", "weights", "dry_run"],
-        PlanAction::Commit => &["copies", "weights", "dry_run", "if_epoch"],
-        PlanAction::Cancel => &["dry_run"],
-    };
-    let mut parameters = check(app, parts, body, known).await?;
-    let is_dry_run = parameters.flag("dry_run")? || action == PlanAction::Show;
-    // The members take time to answer. The map must not be older.
-    let members = if action == PlanAction::Cancel { Vec::new() } else { cluster::members(app).await };
-    let map = map(app)?;
-    if action == PlanAction::Cancel {
+impl Service {
+    /// Returns the plan for a placement, and begins to move the shards unless it is a dry run.
+    pub(crate) async fn place(
+        &self,
+        caller: &Caller,
+        request: PlanRequest,
+        is_dry_run: bool,
+    ) -> Result<ShardPlan, ServiceError> {
+        caller.may(Right::Admin)?;
+        // The members take time to answer. The map must not be older.
+        let members = members(self).await;
+        let map = map(self)?;
+        let if_epoch = request.if_epoch.unwrap_or(map.epoch);
+        let command =
+            ClusterCommand::Place { copies: copies(self, request, &map)?, shards: self.shards, if_epoch };
+        let next = map.after(&command).map_err(refusal)?;
+        let mut plan = plan(&map, next.as_ref().unwrap_or(&map), &members, self.limits.move_bytes_per_s);
+        if !is_dry_run && next.is_some() {
+            plan.epoch = self.node.change_members(command).await.map_err(refusal)?;
+        }
+        Ok(plan)
+    }
+
+    /// Stops moving shards.
+    pub(crate) async fn cancel_moves(
+        &self,
+        caller: &Caller,
+        is_dry_run: bool,
+    ) -> Result<MembersChange, ServiceError> {
+        caller.may(Right::Admin)?;
+        let mut epoch = map(self)?.epoch;
+        if !is_dry_run {
+            epoch = self.node.change_members(ClusterCommand::Cancel).await.map_err(refusal)?;
+        }
         let effect = "shards that are moving stay where they are. Those that have moved do not return";
-        let epoch = if is_dry_run {
-            map.epoch
-        } else {
-            app.node.change_members(ClusterCommand::Cancel).await.map_err(refusal)?
-        };
-        return Ok(json(&MembersChange { epoch, effect: effect.into() }));
+        Ok(MembersChange { epoch, effect: effect.into() })
     }
-    let copies = copies(app, &mut parameters, &map)?;
-    let shards = app.node.published().replicas.count();
-    let if_epoch = parameters
-        .text("if_epoch")?
-        .map(|text| text.parse().map_err(|_| invalid("`if_epoch` must be the `epoch` of a plan")));
-    let command = ClusterCommand::Place { copies, shards, if_epoch: if_epoch.unwrap_or(Ok(map.epoch))? };
-    let next = map.after(&command).map_err(refusal)?;
-    let mut plan = plan(&map, next.as_ref().unwrap_or(&map), &members, app.limits.move_bytes_per_s);
-    if !is_dry_run && next.is_some() {
-        plan.epoch = app.node.change_members(command).await.map_err(refusal)?;
-    }
-    Ok(json(&plan))
 }
 
 /// Returns the estimated time until the shards of a map have moved, in seconds.
-pub(super) fn seconds_left(app: &App, map: &ClusterMap, members: &[Member]) -> u64 {
-    plan(map, map, members, app.limits.move_bytes_per_s).seconds
+pub(super) fn seconds_left(service: &Service, map: &ClusterMap, members: &[Member]) -> u64 {
+    plan(map, map, members, service.limits.move_bytes_per_s).seconds
 }
 
 /// Returns the copies that a request asks for. What it does not name stays as it is.
-fn copies(app: &App, parameters: &mut Parameters, map: &ClusterMap) -> Result<Copies, ApiError> {
+fn copies(service: &Service, request: PlanRequest, map: &ClusterMap) -> Result<Copies, ServiceError> {
     let present = map.placement.as_ref().map(|placement| placement.copies.clone());
-    let mut copies = match (parameters.text("copies")?, present) {
-        (Some(text), present) => {
+    let mut copies = match (request.copies, present) {
+        (Some(copies), present) => {
             let weights = present.unwrap_or_default().weights;
-            Copies { weights, ..parse_copies(&text)? }
+            Copies { weights, ..copies }
         }
         (None, Some(present)) => present,
         (None, None) => {
@@ -87,9 +84,9 @@ fn copies(app: &App, parameters: &mut Parameters, map: &ClusterMap) -> Result<Co
             return Err(invalid(detail));
         }
     };
-    let members = app.peers.view();
+    let members = service.peers.view();
     let mut named = BTreeSet::new();
-    for (name, weight) in numbers(parameters.text("weights")?.as_deref().unwrap_or_default())? {
+    for (name, weight) in request.weights {
         let member = members.iter().find(|view| view.member.name == name);
         let member = member.ok_or_else(|| invalid(format!("`weights`: no member has the name `{name}`")))?;
         if !named.insert(member.member.node()) {
@@ -118,32 +115,8 @@ fn copies(app: &App, parameters: &mut Parameters, map: &ClusterMap) -> Result<Co
     Ok(copies)
 }
 
-/// Parses a number of copies, or one for each region, like `eu=3,us=2`.
-fn parse_copies(text: &str) -> Result<Copies, ApiError> {
-    let regions: BTreeMap<String, u8> =
-        if text.contains('=') { numbers(text)?.into_iter().collect() } else { BTreeMap::new() };
-    let count = if regions.is_empty() {
-        text.parse().ok()
-    } else {
-        regions.values().try_fold(0_u8, |sum, count| sum.checked_add(*count))
-    };
-    let count = count.filter(|count| (1..=MEMBERS_MAX as u8).contains(count)).ok_or_else(|| {
-        invalid(format!(
-            "`copies` must be a number from 1 to {MEMBERS_MAX}, or numbers of regions like eu=3,us=2"
-        ))
-    })?;
-    Ok(Copies { count, regions, ..Copies::default() })
-}
-
-/// Parses names with numbers, like `eu=3,us=2`.
-fn numbers(text: &str) -> Result<Vec<(String, u8)>, ApiError> {
-    let parse = |pair: &str| {
-        let parsed =
-            pair.rsplit_once('=').and_then(|(name, number)| Some((name.into(), number.parse().ok()?)));
-        parsed
-            .ok_or_else(|| invalid(format!("`{pair}` is not a name with a number from 0 to 255, like eu=3")))
-    };
-    text.split(',').filter(|pair| !pair.is_empty()).map(parse).collect()
+fn invalid(detail: impl Into<String>) -> ServiceError {
+    ServiceError::new(Code::InvalidParameter, detail)
 }
 
 /// Returns the plan that leads from one map to the next, if each node fetches `bytes_per_s`.

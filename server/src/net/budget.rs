@@ -1,8 +1,7 @@
 //! A limit on the bytes of all bodies that are in memory at the same time.
 
-use super::answer::ApiError;
 use bytes::Bytes;
-use meridian_api::error::Code;
+use meridian_api::error::{Code, Problem};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -13,23 +12,23 @@ const COUNTED_BYTES_MIN: usize = 16 << 10;
 /// The bytes that the bodies of requests and answers may take at the same time. A request beyond it
 /// is refused.
 #[derive(Clone)]
-pub(super) struct Budget {
+pub(crate) struct Budget {
     bytes: Arc<Semaphore>,
     bytes_max: usize,
 }
 
 /// A part of the budget that is taken until this is dropped.
 #[derive(Default)]
-pub(super) struct Share(Option<OwnedSemaphorePermit>);
+pub(crate) struct Share(Option<OwnedSemaphorePermit>);
 
 impl Budget {
     /// Creates a budget of `bytes_max` bytes.
-    pub(super) fn new(bytes_max: usize) -> Self {
+    pub(crate) fn new(bytes_max: usize) -> Self {
         Budget { bytes: Arc::new(Semaphore::new(bytes_max)), bytes_max }
     }
 
     /// Returns the number of bytes that are taken.
-    pub(super) fn taken(&self) -> usize {
+    pub(crate) fn taken(&self) -> usize {
         self.bytes_max - self.bytes.available_permits()
     }
 
@@ -37,13 +36,13 @@ impl Budget {
     ///
     /// # Errors
     /// 503 if the budget is used up.
-    pub(super) fn take(&self, share: &mut Share, bytes: usize) -> Result<(), ApiError> {
+    pub(crate) fn take(&self, share: &mut Share, bytes: usize) -> Result<(), Box<Problem>> {
         let permits = u32::try_from(bytes).ok();
         let taken = permits.and_then(|permits| self.bytes.clone().try_acquire_many_owned(permits).ok());
         let taken = taken.ok_or_else(|| {
             let detail =
                 "the request bodies and answers in memory reach their limit: try again, or use another node";
-            ApiError::new(Code::Overloaded, detail)
+            Problem::new(Code::Overloaded, detail)
         })?;
         match &mut share.0 {
             Some(held) => held.merge(taken),
@@ -56,7 +55,7 @@ impl Budget {
     ///
     /// # Errors
     /// 503 if the budget is used up.
-    pub(super) fn count(&self, body: Vec<u8>) -> Result<Bytes, ApiError> {
+    pub(crate) fn count(&self, body: Vec<u8>) -> Result<Bytes, Box<Problem>> {
         Ok(self.take_for_answer(body.len())?.hold(body.into()))
     }
 
@@ -64,7 +63,7 @@ impl Budget {
     ///
     /// # Errors
     /// 503 if the budget is used up.
-    pub(super) fn take_for_answer(&self, bytes: usize) -> Result<Share, ApiError> {
+    pub(crate) fn take_for_answer(&self, bytes: usize) -> Result<Share, Box<Problem>> {
         let mut share = Share::default();
         if bytes >= COUNTED_BYTES_MIN {
             self.take(&mut share, bytes)?;
@@ -75,7 +74,7 @@ impl Budget {
 
 impl Share {
     /// Ties the share to the body that it was taken for.
-    pub(super) fn hold(self, body: Bytes) -> Bytes {
+    pub(crate) fn hold(self, body: Bytes) -> Bytes {
         if self.0.is_none() { body } else { Bytes::from_owner(Counted { body, _share: self }) }
     }
 }

@@ -1,0 +1,79 @@
+//! A request whose head is checked, and whose caller is known.
+
+use super::answer::ApiError;
+use super::app::App;
+use super::parameters::Parameters;
+use crate::auth::Caller;
+use crate::service::Service;
+use crate::service::request::ShardSet;
+use hyper::Method;
+use hyper::header::{AUTHORIZATION, HeaderMap};
+use hyper::http::request::Parts;
+use ring::digest::{SHA256, digest};
+
+/// The way by which a request has come.
+#[derive(Clone, Copy)]
+pub(super) enum Entrance {
+    /// The port for clients.
+    Client,
+    /// The administration socket.
+    AdminSocket,
+    /// A stream of another node.
+    Peer,
+}
+
+/// A request that is being answered.
+pub(super) struct Exchange<'a> {
+    pub(super) app: &'a App,
+    pub(super) service: &'a Service,
+    pub(super) parts: &'a Parts,
+    pub(super) caller: Caller,
+    /// The shards for which a peer asks; `None` for all.
+    pub(super) shards: Option<ShardSet>,
+    /// True if the version switch was made before the request came. Until then other nodes may
+    /// understand only HTTP.
+    pub(super) is_switched: bool,
+}
+
+impl<'a> Exchange<'a> {
+    /// Identifies the caller of a request.
+    pub(super) fn new(app: &'a App, parts: &'a Parts, entrance: Entrance, shards: Option<ShardSet>) -> Self {
+        let service = &app.service;
+        let caller = match entrance {
+            Entrance::Peer => Caller::Peer,
+            Entrance::AdminSocket => Caller::Administrator,
+            Entrance::Client if has_token(&parts.headers, &service.state.admin_token) => {
+                Caller::Administrator
+            }
+            Entrance::Client => Caller::Anonymous,
+        };
+        let is_switched = service.node.membership().version().is_switched();
+        Exchange { app, service, parts, caller, shards, is_switched }
+    }
+
+    /// Parses the query, which may have the parameters `known`.
+    pub(super) fn parameters(&self, known: &[&'static str]) -> Result<Parameters, ApiError> {
+        Parameters::parse(self.parts.uri.query(), known)
+    }
+
+    /// Refuses all methods but GET and HEAD.
+    pub(super) fn check_get(&self) -> Result<(), ApiError> {
+        if matches!(self.parts.method, Method::GET | Method::HEAD) {
+            Ok(())
+        } else {
+            Err(ApiError::method("GET, HEAD"))
+        }
+    }
+
+    /// Like [`Exchange::check_get`], for a page that takes no parameters.
+    pub(super) fn check_plain_get(&self) -> Result<(), ApiError> {
+        self.check_get()?;
+        self.parameters(&[]).map(drop)
+    }
+}
+
+fn has_token(headers: &HeaderMap, token: &str) -> bool {
+    let given = headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
+    // Digests are compared, so the time says nothing about the token.
+    given.is_some_and(|given| digest(&SHA256, given).as_ref() == digest(&SHA256, token.as_bytes()).as_ref())
+}

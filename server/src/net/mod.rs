@@ -1,0 +1,3 @@
+//! Connections of clients and their limits, for all protocols.
+
+pub(crate) mod budget;

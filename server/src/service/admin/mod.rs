@@ -1,0 +1,13 @@
+//! Administration: the state of the cluster, and changes of its members and of the placement.
+
+mod health;
+mod survey;
+mod convergence;
+mod inspect;
+mod members;
+mod placement;
+mod status;
+
+pub(crate) use inspect::KeyInspection;
+pub(crate) use members::MemberAction;
+pub(crate) use placement::PlanRequest;

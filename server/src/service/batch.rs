@@ -1,0 +1,250 @@
+//! Batches: many operations in one call.
+//!
+//! All writes are sent to the node before the first reply is awaited, so that they share its turns
+//! and syncs. An atomic batch is one request to the node. If several nodes hold the keys, each gets
+//! only its own operations.
+
+use super::error::ServiceError;
+use super::frames::PeerCall;
+use super::remote::call_frame;
+use super::reply::{Found, OperationReply, Served, value_bytes};
+use super::request::{BatchCall, CallOptions, ReadCall, ShardSet};
+use super::routing::{AskHere, AskPeer, PartAnswers, Route};
+use super::state::Service;
+use super::{local, sessions};
+use crate::auth::Caller;
+use crate::net::budget::Share;
+use crate::node::published::Published;
+use futures_util::FutureExt as _;
+use meridian_api::error::Code;
+use meridian_core::id::ShardId;
+use meridian_core::node::{AtomicBatch, BatchError, Operation, Reply, Request};
+use meridian_core::replica::read::ReadResult;
+use meridian_core::types::Failure;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum bytes of the values that a batch reads. The read that exceeds it is still answered, and
+/// further ones are refused.
+const VALUES_BYTES_MAX: usize = 4 << 20;
+
+/// The replies to the operations of a batch, in their order.
+type BatchReply = Vec<OperationReply>;
+
+impl Service {
+    /// Answers a batch. The refusal of an operation refuses all of an atomic batch.
+    pub(crate) async fn batch(
+        &self,
+        caller: &Caller,
+        options: CallOptions,
+        call: BatchCall,
+    ) -> Result<Served<BatchReply>, ServiceError> {
+        match self.route(caller, &options, &call).await? {
+            Route::Here => self.batch_here(options, call).await,
+            Route::Divided => Ok(self.batch_divided(&options, &call.operations).await),
+            Route::Forward(nodes) => {
+                let count = call.operations.len();
+                let is_complete = |replies: &BatchReply| !replies.iter().any(has_failed);
+                let served = self.forward_call(&options, nodes, PeerCall::Batch(call), is_complete).await;
+                Ok(served.and_then(|replies| check_count(replies, count)))
+            }
+        }
+    }
+
+    async fn batch_divided(&self, options: &CallOptions, operations: &[Request]) -> Served<BatchReply> {
+        let shards: Vec<ShardId> = operations.iter().map(|op| self.shard_of(&op.bucket, &op.key)).collect();
+        let positions = |part: &ShardSet| -> Vec<usize> {
+            (0..shards.len()).filter(|at| part.contains(&shards[*at])).collect()
+        };
+        let call = |part: &ShardSet| {
+            let operations = positions(part).into_iter().map(|at| operations[at].clone()).collect();
+            BatchCall { operations, is_atomic: false }
+        };
+        let here: &AskHere<'_, _> = &|part| self.batch_here(options.clone(), call(&part)).boxed();
+        let peer: &AskPeer<'_, _> = &|attempt, part| {
+            let frame = call_frame(&options.part(part.clone()), &PeerCall::Batch(call(&part)));
+            async move { attempt.ask(&frame).await }.boxed()
+        };
+        let wanted = shards.iter().copied().collect();
+        let PartAnswers { parts, session } = self.ask_all(options, wanted, false, here, peer).await;
+        let mut replies = BTreeMap::new();
+        for (part, served) in parts {
+            let positions = positions(&part).into_iter();
+            match served.result.and_then(|replies| check_count(replies, positions.len())) {
+                Ok(part) => replies.extend(positions.zip(part)),
+                Err(error) => replies.extend(positions.map(|at| (at, OperationReply::Failed(error.clone())))),
+            }
+        }
+        assert_eq!(replies.len(), operations.len(), "each operation has one reply");
+        Served::new(Ok(replies.into_values().collect()), Some(session))
+    }
+
+    async fn batch_here(
+        &self,
+        options: CallOptions,
+        call: BatchCall,
+    ) -> Result<Served<BatchReply>, ServiceError> {
+        let BatchCall { operations, is_atomic } = call;
+        let shards: ShardSet = operations.iter().map(|op| self.shard_of(&op.bucket, &op.key)).collect();
+        // An atomic batch for several shards is refused below, and need not wait for them.
+        if let Some(session) = options.session.as_ref().filter(|_| !is_atomic || shards.len() == 1) {
+            sessions::catch_up_all(self, session, &shards, &options.consistency).await?;
+        }
+        // If the batch is refused as a whole, the client sends it to another node.
+        if operations.iter().any(|request| matches!(request.operation, Operation::Write(_))) {
+            local::check_disk(self)?;
+        }
+        let mut run = BatchRun { service: self, share: Share::default(), bytes: 0 };
+        let replies = if is_atomic { run.together(operations).await? } else { run.each(operations).await };
+        let session = sessions::after_all(self, options.session, &shards);
+        Ok(Served { share: run.share, ..Served::new(Ok(replies), Some(session)) })
+    }
+}
+
+fn has_failed(reply: &OperationReply) -> bool {
+    matches!(reply, OperationReply::Failed(error) if error.problem.code != Code::KeyNotFound)
+}
+
+/// Checks that another node has answered each operation.
+fn check_count(replies: BatchReply, count: usize) -> Result<BatchReply, ServiceError> {
+    if replies.len() == count { Ok(replies) } else { Err(ServiceError::unanswered(false)) }
+}
+
+/// A batch on this node, with the memory of the values that it has read.
+struct BatchRun<'a> {
+    service: &'a Service,
+    share: Share,
+    bytes: usize,
+}
+
+impl BatchRun<'_> {
+    /// Answers each operation as a call of its own.
+    ///
+    /// Reads see one published state of the node. A read of a key that the batch has written before
+    /// waits for the writes, and sees the state after them.
+    async fn each(&mut self, operations: Vec<Request>) -> BatchReply {
+        let service = self.service;
+        let mut replies = Vec::with_capacity(operations.len());
+        let mut writes = Vec::new();
+        let mut written = BTreeSet::new();
+        let mut state = service.node.published();
+        for (position, request) in operations.into_iter().enumerate() {
+            let key = (request.bucket.clone(), request.key.clone());
+            match self.check(&request) {
+                Err(error) => replies.push((position, OperationReply::Failed(error))),
+                Ok(None) => {
+                    written.insert(key);
+                    writes.push((position, local::send(service, request)));
+                }
+                Ok(Some(read)) => {
+                    if written.contains(&key) {
+                        end_writes(&mut writes, &mut replies).await;
+                        written.clear();
+                        state = service.node.published();
+                    }
+                    replies.push((
+                        position,
+                        self.read(&state, &read).await.unwrap_or_else(OperationReply::Failed),
+                    ));
+                }
+            }
+        }
+        end_writes(&mut writes, &mut replies).await;
+        replies.sort_unstable_by_key(|(position, _)| *position);
+        replies.into_iter().map(|(_, reply)| reply).collect()
+    }
+
+    /// Answers an atomic batch.
+    async fn together(&mut self, operations: Vec<Request>) -> Result<BatchReply, ServiceError> {
+        let mut reads = Vec::new();
+        for (position, request) in operations.iter().enumerate() {
+            reads.push(self.check(request).map_err(|error| error.at_operation(position))?);
+        }
+        let shards = self.service.shards;
+        let batch = AtomicBatch::new(shards, operations).map_err(|(position, error)| {
+            let error = match error {
+                BatchError::SpansShards if !shards.hashes_tags() => ServiceError::new(
+                    Code::SpansShards,
+                    "the keys lie in different shards, and this cluster is older than {tags}: to use them, copy \
+                     the data into a new cluster",
+                ),
+                BatchError::SpansShards => ServiceError::new(Code::SpansShards, error.to_string()),
+                BatchError::KeyTwice => ServiceError::new(Code::BodyInvalid, error.to_string()),
+            };
+            error.at_operation(position)
+        })?;
+        let answered = match local::answered(self.service.node.batch(batch)).await? {
+            Reply::Batch(replies) => replies,
+            Reply::BatchRefused { position, refusal } => {
+                return Err(ServiceError::from(refusal).at_operation(position));
+            }
+            other => unreachable!("a batch is not answered by {other:?}"),
+        };
+        let mut replies = Vec::with_capacity(answered.len());
+        for pair in reads.into_iter().zip(answered) {
+            replies.push(match pair {
+                (Some(call), Reply::Read(read)) => {
+                    self.found(&call, read).await.unwrap_or_else(OperationReply::Failed)
+                }
+                (_, reply) => write_reply(reply),
+            });
+        }
+        Ok(replies)
+    }
+
+    /// Checks an operation. Returns the call for a read, and `None` for a write.
+    fn check(&self, Request { bucket, key, operation }: &Request) -> Result<Option<ReadCall>, ServiceError> {
+        match operation {
+            Operation::Write(request) => local::check_values(self.service, &request.write).map(|()| None),
+            Operation::Read(request) => {
+                Ok(Some(ReadCall { bucket: bucket.clone(), key: key.clone(), request: request.clone() }))
+            }
+        }
+    }
+
+    /// Reads a key from a published state, unless the reply is full.
+    async fn read(&mut self, state: &Published, call: &ReadCall) -> Result<OperationReply, ServiceError> {
+        if self.bytes > VALUES_BYTES_MAX {
+            let detail = "the values in the answer exceed 4 MiB: read this key in another request";
+            return Err(ServiceError::new(Code::PageRequired, detail));
+        }
+        // A batch may read for a long time. Other calls on this thread go on meanwhile.
+        tokio::task::yield_now().await;
+        let read = match state.read(self.service.node.cluster_time(), &call.bucket, &call.key, &call.request)
+        {
+            Ok(read) => read,
+            Err(Failure::Refused(refusal)) => return Err(refusal.into()),
+            // The node finds the damaged row too, and takes the replica out of service.
+            Err(Failure::Storage(_)) => local::read(self.service, call).await?,
+        };
+        let reply = self.found(call, read).await?;
+        self.service.check_kept(self.service.shard_of(&call.bucket, &call.key))?;
+        Ok(reply)
+    }
+
+    /// Returns the reply to a read, and counts its memory.
+    async fn found(&mut self, call: &ReadCall, read: ReadResult) -> Result<OperationReply, ServiceError> {
+        let bytes = read.value.as_ref().map_or(0, value_bytes);
+        self.bytes += bytes;
+        self.service.budget.take(&mut self.share, bytes)?;
+        let lacks_field = local::lacks_field(self.service, call, &read).await?;
+        Ok(OperationReply::Read(Found { read, lacks_field }))
+    }
+}
+
+/// Waits for the replies to writes.
+async fn end_writes(
+    writes: &mut Vec<(usize, impl Future<Output = Result<Reply, ServiceError>>)>,
+    replies: &mut Vec<(usize, OperationReply)>,
+) {
+    for (position, reply) in writes.drain(..) {
+        replies.push((position, reply.await.map_or_else(OperationReply::Failed, write_reply)));
+    }
+}
+
+fn write_reply(reply: Reply) -> OperationReply {
+    match reply {
+        Reply::Written { written, .. } => OperationReply::Written(written),
+        Reply::Refused(refusal) => OperationReply::Failed(refusal.into()),
+        other => unreachable!("a write is not answered by {other:?}"),
+    }
+}

@@ -1,0 +1,163 @@
+//! Decoders of the calls between nodes and of their answers, for tests and fuzzers.
+
+use super::error::ServiceError;
+use super::frames::PeerCall;
+use super::remote::call_frame;
+use super::reply::{
+    ChangedKey, FeedEvent, Found, ListReply, OperationReply, Reached, ReadReply, Served, WriteReply,
+};
+use super::request::{BatchCall, CallOptions, ListCall, ReadCall, Since, WatchCall, WriteCall};
+use super::wire::{Wire, decode, encode};
+use crate::decoder::Decoder;
+use crate::node::published::SessionToken;
+use crate::token::FeedCursor;
+use meridian_api::session::Session;
+use meridian_core::cell::{Blob, Type};
+use meridian_core::context::Context;
+use meridian_core::feed::Selection;
+use meridian_core::hlc::Hlc;
+use meridian_core::id::{Dot, OriginId, ShardId};
+use meridian_core::listing::{Entry, ListedKey, ListedValue, Position, Query};
+use meridian_core::name::{Bucket, ContentType, Key, Member};
+use meridian_core::node::{Level, Operation, Request};
+use meridian_core::path::Field;
+use meridian_core::policy::Policy;
+use meridian_core::replica::read::ReadResult;
+use meridian_core::replica::write::{Write, WriteRequest, Written};
+use meridian_core::types::Value;
+use meridian_core::types::counter::CounterOp;
+use meridian_core::types::set::SetOp;
+
+pub(crate) const DECODERS: [Decoder; 2] = [
+    Decoder { name: "call", check: survives::<(CallOptions, PeerCall)>, seeds: calls, memory_per_byte: 256 },
+    Decoder { name: "call-answer", check: answer, seeds: answers, memory_per_byte: 512 },
+];
+
+/// Decodes a value. It survives being encoded again.
+fn survives<T: Wire>(bytes: &[u8]) -> bool {
+    let Ok(encoded) = decode::<T>(bytes).map(|value| encode(&value)) else { return false };
+    assert_eq!(decode::<T>(&encoded).map(|value| encode(&value)), Ok(encoded));
+    true
+}
+
+fn answer(bytes: &[u8]) -> bool {
+    survives::<Served<ReadReply>>(bytes)
+        | survives::<Served<WriteReply>>(bytes)
+        | survives::<Served<Vec<OperationReply>>>(bytes)
+        | survives::<Served<ListReply>>(bytes)
+        | survives::<FeedEvent>(bytes)
+}
+
+fn members() -> Vec<Member> {
+    vec![Member::new("m").expect("a member")]
+}
+
+fn calls() -> Vec<Vec<u8>> {
+    let bucket = Bucket::new("b").expect("a bucket");
+    let policy = Policy { defaults: vec![("put", Type::Multi)], ttl: None };
+    let call = WriteCall::policy(&bucket, Some(&policy));
+    let writes = [
+        Write::Counter(vec![CounterOp::Increment(-5), CounterOp::Reset]),
+        Write::Set(vec![SetOp::Add(members()), SetOp::Clear]),
+        Write::Observe(vec![i64::MIN]),
+        Write::Touch,
+    ];
+    let operations = writes.map(|write| {
+        let request = WriteRequest { write, context: Some(Context::default()), ..call.request.clone() };
+        Request { bucket: bucket.clone(), key: call.key.clone(), operation: Operation::Write(request) }
+    });
+    let query = Query { delimiter: Some(b"/".into()), limit: 5, ..Query::default() };
+    let selection = Selection { bucket: bucket.clone(), prefix: b"p".into() };
+    let calls = [
+        PeerCall::Read(ReadCall::policy(&bucket)),
+        PeerCall::Write(call),
+        PeerCall::Batch(BatchCall { operations: operations.into(), is_atomic: true }),
+        PeerCall::List(ListCall { bucket, query }),
+        PeerCall::Watch(WatchCall { selection, since: Since::Cursor(FeedCursor::default()) }),
+    ];
+    let options = CallOptions { session: Some(Session::new([1; 4])), ..CallOptions::default() };
+    calls.map(|call| call_frame(&options.part([ShardId(3)].into()), &call)).into()
+}
+
+/// Returns a map with a field of each type.
+fn value() -> Value {
+    let content_type = ContentType::new("a/b").expect("a content type");
+    let values = [
+        Value::Register { content_type: content_type.clone(), bytes: vec![0xff] },
+        Value::Multi(vec![Blob { content_type, value: vec![1] }]),
+        Value::Counter(i128::MIN),
+        Value::Set(members()),
+        Value::Flag(true),
+        Value::Max(1),
+        Value::Min(-1),
+    ];
+    Value::Map(values.map(|value| (Field::new(value.key_type().as_str()).expect("a field"), value)).into())
+}
+
+fn served(reply: impl Wire) -> Vec<u8> {
+    encode(&Served::new(Ok(reply), Some(SessionToken::shared(Session::new([1; 4])))))
+}
+
+fn answers() -> Vec<Vec<u8>> {
+    let reached = Reached::Level { level: Level::Quorum, acks: 2 };
+    let expires_in_ms = Some(9);
+    let shown = vec![Dot::new(OriginId(7), 1)];
+    let read = ReadResult {
+        value: Some(value()),
+        next: None,
+        hidden: vec![Type::Set],
+        shown,
+        expires_in_ms,
+        context: Context::default(),
+    };
+    let key = Key::new(b"k").expect("a key");
+    let key = ListedKey {
+        key,
+        types: vec![Type::Map],
+        register: None,
+        expires_in_ms,
+        value: ListedValue::Value(value()),
+    };
+    let entries = vec![Entry::Key(key.clone()), Entry::Prefix(b"p/".into())];
+    let written = Written::Extremum(Type::Max, 3);
+    vec![
+        served(ReadReply { found: Found { read, lacks_field: false }, reached, staleness_ms: None }),
+        served(WriteReply {
+            written,
+            value: None,
+            context: Context::default(),
+            expires_in_ms,
+            is_repeated: true,
+            reached,
+        }),
+        served(vec![OperationReply::Written(written), OperationReply::Failed(ServiceError::stopping())]),
+        served(ListReply { entries, next: Some(Position(b"q".into())), staleness_ms: Some(3) }),
+        encode(&FeedEvent::Changes(vec![ChangedKey { key, node: Some("n1".into()), hlc: Some(Hlc(5)) }])),
+        encode(&FeedEvent::Bookmark(FeedCursor::default())),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use meridian_core::path::DEPTH_MAX;
+
+    #[test]
+    fn the_deepest_map_is_decoded_and_an_endless_one_is_refused() {
+        let nest = |value, _| Value::Map(vec![(Field::new("f").unwrap(), value)]);
+        let deepest = vec![(1..DEPTH_MAX).fold(value(), nest)];
+        assert_eq!(decode(&encode(&deepest)), Ok(deepest));
+        assert!(decode::<Value>(&b"\x08\x01\x01f".repeat(1_000_000)).is_err());
+    }
+
+    #[test]
+    fn a_write_that_the_core_cannot_apply_is_refused() {
+        let mut call = WriteCall::policy(&Bucket::new("b").unwrap(), Some(&Policy::default()));
+        let Write::Map(mut nested) = call.request.write.clone() else { panic!("a policy is a map") };
+        nested[1].write = call.request.write.clone();
+        for write in [Write::Observe(Vec::new()), Write::Observe(vec![0; 1_001]), Write::Map(nested)] {
+            call.request.write = write;
+            assert!(decode::<WriteCall>(&encode(&call)).is_err());
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! The frames of calls between nodes. The order of the fields and the tags are the protocol.
+//!
+//! A call is [`CallOptions`] and a [`PeerCall`]. Its answer is a [`Served`] with the reply. For a
+//! watch the reply is empty, and each further frame is a [`FeedEvent`].
+
+use super::error::ServiceError;
+use super::reply::{
+    ChangedKey, FeedEvent, Found, ListReply, OperationReply, Reached, ReadReply, Served, WriteReply,
+};
+use super::request::{
+    BatchCall, CallOptions, Consistency, LIMIT_MAX, ListCall, ReadCall, ShardSet, Since, TIMEOUT_MAX,
+    WantsValue, WatchCall, WriteCall,
+};
+use super::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
+use crate::node::published::SessionToken;
+use crate::token::FeedCursor;
+use meridian_api::session::Session;
+use meridian_core::cell::{Blob, Type};
+use meridian_core::codec::{DecodeError, Encode, put_bytes};
+use meridian_core::context::Context;
+use meridian_core::expiry::{Lifetime, Ttl};
+use meridian_core::feed::Selection;
+use meridian_core::hlc::Hlc;
+use meridian_core::id::{Dot, ShardId};
+use meridian_core::idempotency::KeyedRequest;
+use meridian_core::listing::{Entry, ListedKey, ListedValue, Position, Query};
+use meridian_core::name::{Bucket, ContentType, Key, Member};
+use meridian_core::node::{Level, Operation, Request};
+use meridian_core::path::{Field, Path};
+use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
+use meridian_core::replica::write::{OPERATIONS_MAX, Write, WriteRequest, Written};
+use meridian_core::types::Value;
+use meridian_core::types::counter::CounterOp;
+use meridian_core::types::flag::FlagOp;
+use meridian_core::types::map::FieldWrite;
+use meridian_core::types::set::{SetChange, SetOp};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A call that one node sends to another.
+pub(super) enum PeerCall {
+    Read(ReadCall),
+    Write(WriteCall),
+    Batch(BatchCall),
+    List(ListCall),
+    Watch(WatchCall),
+}
+
+// -- calls ----------------------------------------------------------------------------------------
+
+wire_structs! {
+    CallOptions { consistency, session, shards };
+    Consistency { level, timeout, staleness_max } if has_valid_timeout;
+    ReadCall { bucket, key, request };
+    WriteCall { bucket, key, request, wants_value };
+    BatchCall { operations, is_atomic } if is_valid_batch;
+    ListCall { bucket, query };
+    WatchCall { selection, since };
+    Request { bucket, key, operation };
+    ReadRequest { named, path, part } if is_valid_read;
+    WriteRequest { write, named, context, overwrites, lifetime, keyed } if is_valid_write;
+    FieldWrite { path, named, write } if is_valid_field;
+    Query { prefix, start, end, delimiter, reverse, values, limit, after } if is_valid_query;
+    Selection { bucket, prefix };
+    FeedCursor { unlisted, seen };
+}
+
+wire_enums! {
+    PeerCall { 1 Read(call), 2 Write(call), 3 Batch(call), 4 List(call), 5 Watch(call) }
+    Level { 1 Quorum, 2 All }
+    WantsValue { 1 Never, 2 OfRegister, 3 Always }
+    Since { 1 Now, 2 Start, 3 Cursor(cursor) }
+    Operation { 1 Read(request), 2 Write(request) }
+    Part { 1 Whole, 2 Member(member), 3 Page { prefix, after, limit } }
+    Lifetime { 1 Usual, 2 Ttl(ttl), 3 Unlimited, 4 Keep(initial) }
+    Write {
+        1 Put { content_type, value }, 2 Delete, 3 Counter(ops), 4 Set(ops), 5 Flag(ops),
+        6 Observe(numbers), 7 Map(ops), 8 Touch
+    }
+    CounterOp { 1 Increment(by), 2 Reset }
+    SetOp { 1 Add(members), 2 Remove(members), 3 Clear }
+    FlagOp { 1 Enable, 2 Disable }
+}
+
+fn has_valid_timeout(consistency: &Consistency) -> bool {
+    consistency.timeout <= TIMEOUT_MAX
+}
+
+fn is_valid_batch(batch: &BatchCall) -> bool {
+    let size = |request: &Request| match &request.operation {
+        Operation::Read(_) => 1,
+        Operation::Write(request) => request.write.size(),
+    };
+    batch.operations.iter().map(size).sum::<usize>() <= OPERATIONS_MAX
+}
+
+fn is_valid_read(request: &ReadRequest) -> bool {
+    !matches!(request.part, Part::Page { limit, .. } if limit > LIMIT_MAX)
+}
+
+fn is_valid_write(request: &WriteRequest) -> bool {
+    (1..=OPERATIONS_MAX).contains(&request.write.size())
+}
+
+fn is_valid_field(field: &FieldWrite) -> bool {
+    match &field.write {
+        Write::Delete => true,
+        Write::Map(_) | Write::Touch => false,
+        write => !field.path.is_root() && write.size() > 0,
+    }
+}
+
+fn is_valid_query(query: &Query) -> bool {
+    (1..=LIMIT_MAX).contains(&query.limit) && !query.delimiter.iter().chain(&query.end).any(Vec::is_empty)
+}
+
+// -- replies --------------------------------------------------------------------------------------
+
+impl<T: Wire> Wire for Served<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.session.put(out);
+        self.served_by.put(out);
+        self.result.is_ok().put(out);
+        match &self.result {
+            Ok(reply) => reply.put(out),
+            Err(error) => error.put(out),
+        }
+    }
+
+    fn take(input: &mut WireInput<'_>) -> Result<Self, DecodeError> {
+        let (session, served_by) = Wire::take(input)?;
+        let result = if bool::take(input)? { Ok(T::take(input)?) } else { Err(Wire::take(input)?) };
+        Ok(Served { served_by, ..Served::new(result, session) })
+    }
+}
+
+wire_structs! {
+    ReadReply { found, reached, staleness_ms };
+    WriteReply { written, value, context, expires_in_ms, is_repeated, reached };
+    ListReply { entries, next, staleness_ms };
+    Found { read, lacks_field };
+    ReadResult { value, next, hidden, shown, expires_in_ms, context };
+    ChangedKey { key, node, hlc };
+    ListedKey { key, types, register, expires_in_ms, value };
+    SetChange { added, removed, more };
+    Blob { content_type, value };
+}
+
+wire_enums! {
+    Reached { 1 Local, 2 Level { level, acks }, 3 Unconfirmed { acks, wanted } }
+    OperationReply { 1 Read(found), 2 Written(written), 3 Failed(error) }
+    FeedEvent { 1 Changes(keys), 2 Bookmark(cursor), 3 End(error) }
+    Entry { 1 Key(listed), 2 Prefix(prefix) }
+    ListedValue { 1 Nothing, 2 Value(value), 3 PageRequired }
+    Written {
+        1 Done, 2 Put(key_type), 3 Counter(sum), 4 Set(change), 5 Flag(enabled),
+        6 Extremum(key_type, number), 7 Map(changed)
+    }
+    Value {
+        1 Register { content_type, bytes }, 2 Counter(sum), 3 Set(members), 4 Multi(blobs),
+        5 Flag(enabled), 6 Max(number), 7 Min(number), 8 Map(fields)
+    }
+}
+
+// -- names and numbers ----------------------------------------------------------------------------
+
+wire! {
+    Bucket: |name, out| put_bytes(out, name.as_str().as_bytes()), |input| Bucket::stored(input.bytes.text()?).ok();
+    Key: |key, out| put_bytes(out, key.as_bytes()), |input| Key::new(input.bytes.bytes()?).ok();
+    Member: |name, out| put_bytes(out, name.as_str().as_bytes()), |input| Member::new(input.bytes.text()?).ok();
+    Field: |name, out| put_bytes(out, name.as_str().as_bytes()), |input| Field::new(input.bytes.text()?).ok();
+    Position: |position, out| position.0.put(out), |input| Some(Position(Wire::take(input)?));
+    Hlc: |hlc, out| hlc.0.put(out), |input| Some(Hlc(Wire::take(input)?));
+    Ttl: |ttl, out| ttl.ms().put(out), |input| Ttl::from_ms(Wire::take(input)?);
+    Duration:
+        |time, out| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).put(out),
+        |input| Some(Duration::from_millis(Wire::take(input)?));
+    ShardSet:
+        |shards, out| Vec::from_iter(shards.iter().copied()).put(out),
+        |input| Some(Vec::<ShardId>::take(input)?.into_iter().collect());
+    Session: |session, out| session.to_bytes(usize::MAX).put(out), |input| Session::from_bytes(input.bytes.bytes()?);
+    Arc<SessionToken>: |token, out| token.session.put(out), |input| Some(SessionToken::shared(Wire::take(input)?));
+    ServiceError:
+        |error, out| serde_json::to_vec(&error.problem).expect("a problem is plain data").put(out),
+        |input| ServiceError::from_json(input.bytes.bytes()?);
+}
+
+/// Implements [`Wire`] for types that have an encoding in core.
+macro_rules! as_in_core {
+    ($($type:ty),+) => {
+        wire! { $($type: |value, out| value.encode(out), |input| Some(Encode::decode(&mut input.bytes)?);)+ }
+    };
+}
+
+as_in_core!(ContentType, Context, Dot, KeyedRequest, Path, ShardId, Type);

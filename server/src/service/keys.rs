@@ -1,0 +1,141 @@
+//! Reads and writes of one key: first the session, then the level, then the key.
+
+use super::error::ServiceError;
+use super::frames::PeerCall;
+use super::reply::{Found, Reached, ReadReply, Served, WriteReply};
+use super::request::{CallOptions, Consistency, ReadCall, WantsValue, WriteCall, check_key};
+use super::routing::Route;
+use super::state::Service;
+use super::{levels, local, sessions};
+use crate::auth::Caller;
+use crate::node::published::SessionToken;
+use meridian_core::id::ShardId;
+use meridian_core::name::{Bucket, Key};
+use meridian_core::node::{Operation, Reply, Request};
+use meridian_core::replica::read::{ReadRequest, ReadResult};
+use meridian_core::replica::write::Written;
+use std::sync::Arc;
+
+impl Service {
+    /// Reads a key, or a part of it.
+    pub(crate) async fn read(
+        &self,
+        caller: &Caller,
+        options: CallOptions,
+        call: &ReadCall,
+    ) -> Result<Served<ReadReply>, ServiceError> {
+        if let Route::Forward(nodes) = self.route(caller, &options, call).await? {
+            // Without the box, calls that this node answers would take more memory.
+            return Ok(
+                Box::pin(self.forward_call(&options, nodes, PeerCall::Read(call.clone()), |_| true)).await
+            );
+        }
+        let shard = self.shard_of(&call.bucket, &call.key);
+        let consistency = sessions::catch_up(self, &options, shard).await?;
+        let result = self.read_here(shard, &consistency, call).await;
+        // A refusal shows something of the key too, like its type.
+        Ok(Served::new(result, Some(sessions::after(self, options.session, shard))))
+    }
+
+    /// Refuses a write that is sure to fail, before a protocol receives its value.
+    pub(crate) fn expect_write(
+        &self,
+        caller: &Caller,
+        bucket: &Bucket,
+        key: &Key,
+    ) -> Result<(), ServiceError> {
+        check_key(caller, bucket, key, false)?;
+        local::check_disk(self)
+            .or_else(|full| if self.serves(self.shard_of(bucket, key)) { Err(full) } else { Ok(()) })
+    }
+
+    /// Writes a key.
+    pub(crate) async fn write(
+        &self,
+        caller: &Caller,
+        options: CallOptions,
+        mut call: WriteCall,
+    ) -> Result<Served<WriteReply>, ServiceError> {
+        if call.wants_value != WantsValue::Never && check_key(caller, &call.bucket, &call.key, true).is_err()
+        {
+            call.wants_value = WantsValue::Never;
+        }
+        if let Route::Forward(nodes) = self.route(caller, &options, &call).await? {
+            return Ok(Box::pin(self.forward_call(&options, nodes, PeerCall::Write(call), |_| true)).await);
+        }
+        let shard = self.shard_of(&call.bucket, &call.key);
+        // Otherwise this node keeps the write for holders that it cannot reach.
+        let is_served = self.serves(shard);
+        let consistency =
+            if is_served { sessions::catch_up(self, &options, shard).await? } else { options.consistency };
+        let mut result = self.write_here(shard, &consistency, call).await;
+        if is_served && let Ok(reply) = &mut result {
+            reply.reached = levels::after_write(self, shard, &consistency).await;
+        }
+        Ok(Served::new(result, Some(sessions::after(self, options.session, shard))))
+    }
+
+    /// Returns the caller's session after a call for a key that a protocol has refused.
+    pub(crate) fn session_after_refusal(
+        &self,
+        options: CallOptions,
+        bucket: &Bucket,
+        key: &Key,
+    ) -> Result<Arc<SessionToken>, ServiceError> {
+        sessions::check(self, &options)?;
+        // The caller has seen nothing new, and this node may lack what it has seen before.
+        Ok(options
+            .session
+            .map_or_else(|| sessions::after(self, None, self.shard_of(bucket, key)), SessionToken::shared))
+    }
+
+    async fn read_here(
+        &self,
+        shard: ShardId,
+        consistency: &Consistency,
+        call: &ReadCall,
+    ) -> Result<ReadReply, ServiceError> {
+        let (reached, staleness_ms) = levels::before_read(self, shard, consistency).await?;
+        let read = local::read(self, call).await?;
+        let lacks_field = local::lacks_field(self, call, &read).await?;
+        self.check_kept(shard)?;
+        Ok(ReadReply { found: Found { read, lacks_field }, reached, staleness_ms })
+    }
+
+    /// Applies a write. The reply has no confirmation of a holder yet.
+    async fn write_here(
+        &self,
+        shard: ShardId,
+        consistency: &Consistency,
+        call: WriteCall,
+    ) -> Result<WriteReply, ServiceError> {
+        let WriteCall { bucket, key, request, wants_value } = call;
+        levels::check_reachable(self, shard, consistency)?;
+        local::check_disk(self)?;
+        if shard != self.shards.system() {
+            local::check_values(self, &request.write)?;
+        }
+        let read = (wants_value != WantsValue::Never).then(|| ReadCall {
+            bucket: bucket.clone(),
+            key: key.clone(),
+            request: ReadRequest::whole(request.named),
+        });
+        let reply =
+            match local::send(self, Request { bucket, key, operation: Operation::Write(request) }).await? {
+                Reply::Written { written, context, expires_in_ms, is_repeated } => {
+                    let reached = Reached::Unconfirmed { acks: 0, wanted: 1 };
+                    WriteReply { written, value: None, context, expires_in_ms, is_repeated, reached }
+                }
+                Reply::Refused(refusal) => return Err(refusal.into()),
+                other => unreachable!("a write is not answered by {other:?}"),
+            };
+        if let Some(read) = &read
+            && (wants_value == WantsValue::Always || matches!(reply.written, Written::Put(_)))
+            && let Ok(ReadResult { value: value @ Some(_), context, expires_in_ms, .. }) =
+                local::read(self, read).await
+        {
+            return Ok(WriteReply { value, context, expires_in_ms, ..reply });
+        }
+        Ok(reply)
+    }
+}

@@ -1,0 +1,134 @@
+//! Consistency levels: how many nodes must have a write before it is answered, and how new a read
+//! must be.
+//!
+//! A write is applied here first, and then waits until enough nodes have it. A read waits until
+//! this node has what enough nodes have, and then reads its own copy. So no other part of the API
+//! knows of levels.
+
+use super::error::ServiceError;
+use super::reply::Reached;
+use super::request::{Consistency, ShardSet};
+use super::state::Service;
+use crate::node::clock;
+use meridian_api::error::Code;
+use meridian_core::id::ShardId;
+use meridian_core::node::{Condition, Level, Wait, Waited};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Time after which a sync of the disk is taken to hang.
+const DISK_TIME_MAX: Duration = Duration::from_secs(5);
+
+// -- reads ----------------------------------------------------------------------------------------
+
+/// Returns the maximum age of a listing of some shards, in milliseconds; `None` if it is unknown.
+pub(super) fn staleness_ms(service: &Service, shards: &ShardSet) -> Option<u64> {
+    let (membership, now_ms) = (service.node.membership(), clock::mono_ms());
+    let mut ages = shards.iter().map(|shard| membership.staleness_ms(*shard, now_ms));
+    ages.try_fold(0, |oldest_ms, ms| Some(ms?.max(oldest_ms)))
+}
+
+/// Waits until this node can answer a read of a shard with the level and the age that it asks for.
+/// Returns the level, and the maximum age in milliseconds.
+///
+/// # Errors
+/// 503 if that is not reached in time.
+pub(super) async fn before_read(
+    service: &Service,
+    shard: ShardId,
+    consistency: &Consistency,
+) -> Result<(Reached, Option<u64>), ServiceError> {
+    // The age is taken before the snapshot, which may only be newer.
+    let now_ms = clock::mono_ms();
+    let staleness_ms = service.node.membership().staleness_ms(shard, now_ms);
+    let is_new_enough = match consistency.staleness_max {
+        Some(max) => staleness_ms.is_some_and(|ms| u128::from(ms) <= max.as_millis()),
+        None => true,
+    };
+    let level = if is_new_enough { consistency.level } else { Some(Level::All) };
+    let Some(level) = level else { return Ok((Reached::Local, staleness_ms)) };
+    let refused = |waited| {
+        if is_new_enough {
+            return unreached(level, waited);
+        }
+        let detail = "not all nodes have answered, so newer writes may exist: read without `max_staleness`, or try \
+                      again later";
+        ServiceError::new(Code::TooStale, detail)
+    };
+    let waited = reachable(service, shard, level);
+    if waited.copies < waited.wanted {
+        return Err(refused(waited));
+    }
+    let waited = wait(service, shard, Condition::Newest(level), consistency).await?;
+    if waited.copies < waited.wanted {
+        return Err(refused(waited));
+    }
+    // All nodes have answered after `now_ms`.
+    let since_ms = clock::mono_ms().saturating_sub(now_ms);
+    let staleness_ms = if level == Level::All { Some(0) } else { staleness_ms }.map(|ms| ms + since_ms);
+    Ok((Reached::Level { level, acks: waited.copies }, staleness_ms))
+}
+
+// -- writes ---------------------------------------------------------------------------------------
+
+/// Refuses a write whose level cannot be reached, before it is applied.
+///
+/// # Errors
+/// 503.
+pub(super) fn check_reachable(
+    service: &Service,
+    shard: ShardId,
+    consistency: &Consistency,
+) -> Result<(), ServiceError> {
+    let Some(level) = consistency.level else { return Ok(()) };
+    let waited = reachable(service, shard, level);
+    if waited.copies >= waited.wanted { Ok(()) } else { Err(unreached(level, waited)) }
+}
+
+/// Returns the number of nodes that can be reached, and the number that a level needs.
+fn reachable(service: &Service, shard: ShardId, level: Level) -> Waited {
+    service.node.membership().reachable(service.peers.own(), shard, level, clock::mono_ms())
+}
+
+/// Waits until enough nodes have a write that was applied here. If that takes too long, the write
+/// is unconfirmed: it is on this node's disk, and the others will get it.
+pub(super) async fn after_write(service: &Service, shard: ShardId, consistency: &Consistency) -> Reached {
+    let Some(level) = consistency.level else { return Reached::Local };
+    // It covers the write, and all that the write has seen.
+    let vector = service.node.published().replicas.vector(shard).clone();
+    match wait(service, shard, Condition::Copied(vector, level), consistency).await {
+        Ok(waited) if waited.copies >= waited.wanted => Reached::Level { level, acks: waited.copies },
+        // Without an answer, only this node is known to have the write.
+        waited => {
+            let (acks, wanted) = waited.map_or((1, 0), |waited| (waited.copies, waited.wanted));
+            Reached::Unconfirmed { acks, wanted: wanted.max(reachable(service, shard, level).wanted) }
+        }
+    }
+}
+
+/// Waits for other nodes.
+///
+/// # Errors
+/// 503 if the node stops, or its disk hangs.
+pub(super) async fn wait(
+    service: &Service,
+    shard: ShardId,
+    until: Condition,
+    consistency: &Consistency,
+) -> Result<Waited, ServiceError> {
+    let wait = Wait { shard, until, deadline_ms: clock::mono_ms() + consistency.timeout.as_millis() as u64 };
+    let refused =
+        || ServiceError::new(Code::NotReady, "the node is stopping, or its disk hangs: use another node");
+    // The node answers in time, unless its disk hangs.
+    let waited = timeout(consistency.timeout + DISK_TIME_MAX, Box::pin(service.node.wait(wait))).await;
+    waited.ok().flatten().ok_or_else(refused)
+}
+
+fn unreached(level: Level, Waited { copies, wanted, .. }: Waited) -> ServiceError {
+    let level = if level == Level::All { "all" } else { "quorum" };
+    let detail = format!(
+        "the level `{level}` needs {wanted} nodes, and {copies} can be reached: try again later, use a node that \
+         reaches more of them, or use the level `local`"
+    );
+    ServiceError::new(Code::LevelUnreachable, detail)
+}

@@ -1,0 +1,188 @@
+//! Reads, writes and listings of the node's keys. A read takes the newest snapshot on this thread;
+//! a write waits for the node; a listing, which may read many rows, runs on another thread.
+
+use super::error::ServiceError;
+use super::reply::entry_bytes;
+use super::request::{ListCall, ReadCall, ShardSet};
+use super::state::Service;
+use crate::node::handle::RequestError;
+use meridian_api::error::Code;
+use meridian_core::cell::Type;
+use meridian_core::listing::{Entry, Position};
+use meridian_core::node::{Operation, Reply, Request};
+use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
+use meridian_core::replica::write::Write;
+use meridian_core::types::Failure;
+use std::fmt;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+/// Maximum time for an answer of the node. Then the client is told that the outcome is unknown.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Reads a key, or a part of it.
+///
+/// # Errors
+/// The node's refusals, and 503 if it takes no requests or does not answer.
+pub(super) async fn read(service: &Service, call: &ReadCall) -> Result<ReadResult, ServiceError> {
+    let ReadCall { bucket, key, request } = call;
+    if let Some(found) = service.node.read(bucket, key, request)? {
+        return Ok(found);
+    }
+    // The snapshot has a damaged row. The node finds it too, and takes the replica out of service.
+    let operation = Operation::Read(request.clone());
+    let asked = send(service, Request { bucket: bucket.clone(), key: key.clone(), operation });
+    // A read has no outcome that could be unknown.
+    let unanswered = |error: ServiceError| match error.problem.code {
+        Code::OutcomeUnknown => {
+            ServiceError::new(Code::NotReady, "the node does not answer: use another node")
+        }
+        _ => error,
+    };
+    match asked.await.map_err(unanswered)? {
+        Reply::Read(found) => Ok(found),
+        Reply::Refused(refusal) => Err(refusal.into()),
+        other => unreachable!("a read is not answered by {other:?}"),
+    }
+}
+
+/// True if a read has found no value because a map lacks the field.
+pub(super) async fn lacks_field(
+    service: &Service,
+    call: &ReadCall,
+    found: &ReadResult,
+) -> Result<bool, ServiceError> {
+    if found.value.is_some() || call.request.path.is_root() {
+        return Ok(false);
+    }
+    let part = Part::Page { prefix: String::new(), after: None, limit: 0 };
+    let request = ReadRequest { named: Some(Type::Map), part, ..ReadRequest::default() };
+    Ok(read(service, &ReadCall { request, ..call.clone() }).await?.value.is_some())
+}
+
+/// Refuses writes while the disk is nearly full.
+///
+/// # Errors
+/// 507.
+pub(super) fn check_disk(service: &Service) -> Result<(), ServiceError> {
+    if service.node.has_room() {
+        return Ok(());
+    }
+    let detail = "the disk is nearly full: free some space, or write to another node";
+    Err(ServiceError::new(Code::DiskFull, detail))
+}
+
+/// Refuses values that are longer than the setting allows.
+pub(super) fn check_values(service: &Service, write: &Write) -> Result<(), ServiceError> {
+    let bytes_max = service.limits.value_bytes_max;
+    match write {
+        Write::Put { value, .. } if value.len() > bytes_max => {
+            let detail = format!("the value is too long: the limit is {bytes_max} bytes");
+            Err(ServiceError::new(Code::ValueTooLarge, detail))
+        }
+        Write::Map(ops) => ops.iter().try_for_each(|op| check_values(service, &op.write)),
+        _ => Ok(()),
+    }
+}
+
+/// Sends a request to the node at once, and returns a future with its reply.
+pub(super) fn send(
+    service: &Service,
+    request: Request,
+) -> impl Future<Output = Result<Reply, ServiceError>> + use<> {
+    answered(service.node.request(request))
+}
+
+/// Waits for a reply of the node, for at most [`ANSWER_TIME_MAX`] from now.
+///
+/// # Errors
+/// 503 if the node takes no requests, and 504 if it does not answer.
+pub(super) fn answered<F: Future<Output = Result<Reply, RequestError>>>(
+    reply: F,
+) -> impl Future<Output = Result<Reply, ServiceError>> + use<F> {
+    let reply = timeout(ANSWER_TIME_MAX, reply);
+    async {
+        let (code, detail) = match reply.await {
+            Ok(Ok(reply)) => return Ok(reply),
+            Ok(Err(RequestError::Full)) => {
+                (Code::Overloaded, "too many requests are waiting: try again, or use another node")
+            }
+            Ok(Err(RequestError::Stopped)) => (Code::NotReady, "the node is stopping: use another node"),
+            Ok(Err(RequestError::Unknown)) => {
+                (Code::OutcomeUnknown, "the node stopped: read the key to see the outcome")
+            }
+            Err(_) => {
+                (Code::OutcomeUnknown, "the disk does not respond: read the key later to see the outcome")
+            }
+        };
+        Err(ServiceError::new(code, detail))
+    }
+}
+
+/// Reads a page of a bucket's keys in some shards, from one snapshot. It ends before the entry that
+/// exceeds `bytes_max`, unless that is the first. Returns the position after it if there is more.
+///
+/// # Errors
+/// The node's refusals, 503 if too many listings are running, and 500 if the disk fails.
+pub(super) async fn list(
+    service: &Service,
+    call: ListCall,
+    shards: ShardSet,
+    bytes_max: usize,
+) -> Result<(Vec<Entry>, Option<Position>), ServiceError> {
+    let node = service.node.clone();
+    let list = move || {
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut take = |entry| {
+            bytes += entry_bytes(&entry);
+            if bytes > bytes_max && !entries.is_empty() {
+                return ControlFlow::Break(());
+            }
+            entries.push(entry);
+            ControlFlow::Continue(())
+        };
+        let now = node.cluster_time();
+        let next = node.read_published(|published| {
+            published.list(now, &call.bucket, &call.query, Some(&shards), &mut take)
+        })?;
+        Ok((entries, next))
+    };
+    on_other_thread(&service.listings, list).await
+}
+
+/// Runs a read of many rows on another thread, as soon as there is a permit.
+///
+/// # Errors
+/// The node's refusals, 503 if no permit becomes free, and 500 if the disk fails.
+pub(super) async fn on_other_thread<T: Send + 'static>(
+    permits: &Arc<Semaphore>,
+    read: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, ServiceError> {
+    let permit = timeout(ANSWER_TIME_MAX, permits.clone().acquire_owned()).await;
+    let permit = permit.map_err(|_| {
+        ServiceError::new(
+            Code::Overloaded,
+            "too many listings and streams of changes are being read: try again, or use another node",
+        )
+    })?;
+    let permit = permit.expect("the semaphore is never closed");
+    let task = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        read()
+    });
+    match task.await {
+        Ok(Ok(found)) => Ok(found),
+        Ok(Err(Failure::Refused(refusal))) => Err(refusal.into()),
+        Ok(Err(Failure::Storage(error))) => Err(internal(&error)),
+        Err(panicked) => Err(internal(&panicked)),
+    }
+}
+
+fn internal(error: &dyn fmt::Display) -> ServiceError {
+    tracing::error!(%error, "cannot read keys");
+    ServiceError::new(Code::Internal, "cannot read the keys: see the node's log")
+}

@@ -1,0 +1,35 @@
+//! The service: everything that clients can ask of a node, as typed calls. Rights, routing, levels
+//! and sessions exist here, once for all protocols. A protocol only parses and renders.
+//!
+//! ```text
+//! http, peer --> keys, batch, list, watch --> routing --> local (this node)
+//!                                                     \-> remote (frames) --> another node's peer
+//! ```
+//!
+//! A call runs on the thread of its connection. A read of one key takes the newest durable
+//! snapshot there, a write waits for the node, and reads of many rows run on other threads.
+//!
+//! The modules are listed in reading order: each uses only those above it.
+
+pub(crate) mod error;
+pub(crate) mod reply;
+pub(crate) mod request;
+mod wire;
+mod frames;
+mod state;
+mod local;
+mod levels;
+mod sessions;
+pub(crate) mod remote;
+pub(crate) mod routing;
+mod keys;
+mod batch;
+mod list;
+mod watcher;
+mod watch;
+pub(crate) mod peer;
+pub(crate) mod admin;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod decoders;
+
+pub use state::{Service, ServiceLimits, State};

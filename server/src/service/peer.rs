@@ -1,0 +1,99 @@
+//! The other end of forwarding: answers the calls that peers pass on.
+
+use super::error::ServiceError;
+use super::frames::PeerCall;
+use super::remote::{read_frame, write_frame};
+use super::reply::{Feed, FeedEvent, Served};
+use super::state::Service;
+use super::wire::{self, Wire};
+use crate::auth::Caller;
+use crate::net::budget::Share;
+use crate::peers::CallStream;
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use meridian_api::error::Code;
+use std::io;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+/// Answers the call on a stream, until the peer has the answer or cancels the call.
+pub(crate) async fn serve(service: &Service, mut stream: CallStream) {
+    let cancelled = stream.writer().stopped();
+    let written = tokio::select! {
+        written = respond(service, &mut stream) => written,
+        _ = cancelled => return,
+    };
+    finish(stream, written).await;
+}
+
+/// Refuses the call on a stream. The peer then uses another node.
+pub(crate) async fn refuse(mut stream: CallStream, error: ServiceError) {
+    let written = write_frame(&mut stream, &refusal(error)).await;
+    finish(stream, written).await;
+}
+
+async fn finish(mut stream: CallStream, written: io::Result<()>) {
+    match written.and(stream.shutdown().await) {
+        // A node that stops closes its connections next. An answer on its way would be lost.
+        Ok(()) => drop(stream.writer().stopped().await),
+        Err(error) => tracing::debug!(%error, "a forwarded request was cancelled"),
+    }
+}
+
+async fn respond(service: &Service, stream: &mut CallStream) -> io::Result<()> {
+    let length = stream.read_u32().await?;
+    let (frame, feed) = answer(service, stream, length).await.unwrap_or_else(|error| (refusal(error), None));
+    write_frame(stream, &frame).await?;
+    let Some(mut feed) = feed else { return Ok(()) };
+    while let Some(frame) = feed.next().await.map(|event| wire::encode(&event)) {
+        match service.budget.count(frame) {
+            Ok(frame) => write_frame(stream, &frame).await?,
+            Err(error) => return write_frame(stream, &wire::encode(&FeedEvent::End(error.into()))).await,
+        }
+    }
+    Ok(())
+}
+
+/// Reads a call of `length` bytes. Returns the frame of its answer, and the events of a watch.
+async fn answer(
+    service: &Service,
+    stream: &mut CallStream,
+    length: u32,
+) -> Result<(Bytes, Option<Feed>), ServiceError> {
+    let mut share = Share::default();
+    service.budget.take(&mut share, length as usize)?;
+    let unread =
+        || ServiceError::new(Code::NotReady, "the data node cannot read the forwarded request: try again");
+    let (options, call) = read_frame(service, stream, length).await.ok_or_else(unread)?;
+    let caller = &Caller::Peer;
+    let frame = match call {
+        PeerCall::Read(call) => encode(service, service.read(caller, options, &call).await),
+        PeerCall::List(call) => encode(service, service.list(caller, options, &call).await),
+        PeerCall::Write(call) => {
+            encode(service, service.write(caller, options, call).await).map_err(ServiceError::applied)
+        }
+        PeerCall::Batch(call) => {
+            encode(service, service.batch(caller, options, call).await).map_err(ServiceError::applied)
+        }
+        PeerCall::Watch(call) => {
+            let feed = service.watch(caller, options, &call).await?;
+            return Ok((wire::encode(&Served::new(Ok(()), None)).into(), Some(feed)));
+        }
+    };
+    Ok((frame?, None))
+}
+
+/// Returns the frame of an answer, if there is memory for it.
+fn encode<T: Wire>(
+    service: &Service,
+    served: Result<Served<T>, ServiceError>,
+) -> Result<Bytes, ServiceError> {
+    let mut served = served.unwrap_or_else(Served::from);
+    served.served_by = Some(service.state.served_by.clone());
+    served.share = Share::default();
+    Ok(service.budget.count(wire::encode(&served))?)
+}
+
+/// Returns the frame of an error. It is the same for all calls.
+fn refusal(error: ServiceError) -> Bytes {
+    wire::encode(&Served::<()>::from(error)).into()
+}

@@ -1,0 +1,132 @@
+//! One attempt to have another node answer a call, on a QUIC stream of its own. Dropping the stream
+//! cancels the call.
+
+use super::error::ServiceError;
+use super::frames::PeerCall;
+use super::reply::{Feed, FeedEvent, Served};
+use super::request::CallOptions;
+use super::state::Service;
+use super::wire::{self, Wire};
+use crate::net::budget::Share;
+use crate::peers::{CallStream, DataNode, Forwarding, frame};
+use futures_util::{StreamExt as _, stream};
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::timeout;
+
+/// Maximum time until an answer begins, beside [`ROUND_TRIPS_MAX`] and the time that the call waits
+/// for its level. Then the data node counts as failed, and a call that can be repeated is sent to
+/// another one.
+const PATIENCE: Duration = Duration::from_millis(500);
+/// Number of round trips that are added to [`PATIENCE`]: a long call needs several.
+const ROUND_TRIPS_MAX: u32 = 10;
+/// Maximum time until an answer begins if the call cannot be sent to another data node. Data nodes
+/// answer within 30 s, and wait for a level for at most 60 s.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(95);
+
+/// An attempt at one node.
+#[derive(Clone, Copy)]
+pub(crate) struct Attempt<'a> {
+    pub(super) service: &'a Service,
+    pub(super) options: &'a CallOptions,
+    pub(super) node: DataNode,
+    /// True if the call changes nothing.
+    pub(crate) is_read: bool,
+    /// True if another node can be asked after this one may have applied the call.
+    pub(super) has_alternative: bool,
+}
+
+/// Returns the frame of a call.
+pub(super) fn call_frame(options: &CallOptions, call: &PeerCall) -> Vec<u8> {
+    let mut frame = wire::encode(options);
+    call.put(&mut frame);
+    frame
+}
+
+/// Writes a frame. Only the reader's budget limits its length.
+pub(super) async fn write_frame(stream: &mut CallStream, frame: &[u8]) -> io::Result<()> {
+    stream.write_u32(frame.len().try_into().map_err(io::Error::other)?).await?;
+    stream.write_all(frame).await
+}
+
+/// Reads and decodes the bytes after a frame's length. Returns `None` if they do not arrive in time
+/// or are not valid.
+pub(super) async fn read_frame<T: Wire>(
+    service: &Service,
+    stream: &mut CallStream,
+    length: u32,
+) -> Option<T> {
+    let bytes = timeout(service.limits.transfer_time_max, frame::read_body(stream, length as usize));
+    let decoded = wire::decode(&bytes.await.ok()?.ok()?);
+    decoded.inspect_err(|error| tracing::warn!("cannot decode a call or an answer of a peer: {error}")).ok()
+}
+
+impl Attempt<'_> {
+    /// Sends a call, and returns the answer.
+    pub(super) async fn ask<T: Wire>(self, frame: &[u8]) -> Served<T> {
+        self.exchange(frame).await.map_or_else(Served::from, |(served, _)| served)
+    }
+
+    /// Begins a watch. The feed lacks its last event if the node fails.
+    pub(super) async fn watch(self, frame: &[u8]) -> Served<Feed> {
+        let next = |(service, mut stream): (Service, CallStream)| async move {
+            let length = stream.read_u32().await.ok()?;
+            let event = match service.budget.take_for_answer(length as usize) {
+                Ok(_share) => read_frame(&service, &mut stream, length).await?,
+                Err(error) => FeedEvent::End(error.into()),
+            };
+            Some((event, (service, stream)))
+        };
+        self.exchange(frame).await.map_or_else(Served::from, |(served, stream)| {
+            served.and_then(|()| Ok(stream::unfold((self.service.clone(), stream), next).boxed()))
+        })
+    }
+
+    async fn exchange<T: Wire>(self, frame: &[u8]) -> Result<(Served<T>, CallStream), ServiceError> {
+        let mut stream = self.open(Forwarding::Frames).await?;
+        let length = self.answer(async {
+            write_frame(&mut stream, frame).await?;
+            stream.shutdown().await?;
+            stream.read_u32().await
+        });
+        let length = length.await?;
+        let share = self.share(length as usize)?;
+        let served = read_frame(self.service, &mut stream, length).await;
+        Ok((Served { share, ..served.ok_or_else(|| ServiceError::unanswered(self.is_read))? }, stream))
+    }
+
+    /// Opens the stream. If that fails, nothing was sent.
+    pub(crate) async fn open(self, forwarding: Forwarding) -> Result<CallStream, ServiceError> {
+        let opened = timeout(self.patience(), self.service.peers.open_call(self.node.id, forwarding)).await;
+        opened.ok().and_then(Result::ok).ok_or_else(ServiceError::no_data_node)
+    }
+
+    /// Waits for the beginning of the answer. Gives up early if there is an alternative.
+    pub(crate) async fn answer<T, E>(
+        self,
+        answer: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, ServiceError> {
+        let mut answer = pin!(answer);
+        let mut answered = timeout(self.patience(), answer.as_mut()).await;
+        if answered.is_err() && !self.has_alternative {
+            // Later calls use another node meanwhile.
+            self.service.peers.record_failure(self.node.id);
+            answered = timeout(ANSWER_TIME_MAX, answer).await;
+        }
+        answered.ok().and_then(Result::ok).ok_or_else(|| ServiceError::unanswered(self.is_read))
+    }
+
+    /// Takes memory for the answer.
+    pub(crate) fn share(self, bytes: usize) -> Result<Share, ServiceError> {
+        let share = self.service.budget.take_for_answer(bytes).map_err(ServiceError::from);
+        share.map_err(|error| if self.is_read { error } else { error.applied() })
+    }
+
+    fn patience(self) -> Duration {
+        let consistency = &self.options.consistency;
+        let waits = if consistency.is_local() { Duration::ZERO } else { consistency.timeout };
+        PATIENCE + ROUND_TRIPS_MAX * self.node.round_trip + waits
+    }
+}

@@ -1,0 +1,303 @@
+//! The calls for keys. Each knows its keys, the right that it needs, and if it can be repeated.
+
+use super::error::ServiceError;
+use crate::auth::{Caller, Right};
+use crate::token::FeedCursor;
+use meridian_api::session::Session;
+use meridian_core::cell::Type;
+use meridian_core::expiry::Lifetime;
+use meridian_core::feed::Selection;
+use meridian_core::id::ShardId;
+use meridian_core::listing::Query;
+use meridian_core::name::{Bucket, Key};
+use meridian_core::node::{Level, Operation, Request};
+use meridian_core::policy::{self, Policy};
+use meridian_core::replica::read::ReadRequest;
+use meridian_core::replica::write::{Write, WriteRequest};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Time for which a call waits for its level if it does not say so.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum of this time. A longer one is refused.
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+/// Maximum number of entries in a page. More are refused.
+pub(crate) const LIMIT_MAX: usize = 1_000;
+
+/// Some shards.
+pub(crate) type ShardSet = BTreeSet<ShardId>;
+
+/// The options that all calls take.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CallOptions {
+    pub(crate) consistency: Consistency,
+    /// Everything that the caller has seen; `None` if that is nothing.
+    pub(crate) session: Option<Session>,
+    /// The shards to answer for, if this is a part of a divided call.
+    pub(crate) shards: Option<ShardSet>,
+}
+
+impl CallOptions {
+    /// Returns the options for a part of the call.
+    pub(crate) fn part(&self, shards: ShardSet) -> CallOptions {
+        CallOptions { shards: Some(shards), ..self.clone() }
+    }
+}
+
+/// The level that a call asks for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Consistency {
+    /// The number of nodes that are needed; `None` for the level `local`.
+    pub(crate) level: Option<Level>,
+    /// Time for which the call may wait, for a session and then for its level.
+    pub(crate) timeout: Duration,
+    /// Maximum age of what a read shows.
+    pub(crate) staleness_max: Option<Duration>,
+}
+
+impl Default for Consistency {
+    fn default() -> Self {
+        Consistency { level: None, timeout: TIMEOUT, staleness_max: None }
+    }
+}
+
+impl Consistency {
+    /// True if the call needs no other node.
+    pub(crate) fn is_local(&self) -> bool {
+        self.level.is_none() && self.staleness_max.is_none()
+    }
+}
+
+/// The facts about a call by which it is checked and routed.
+pub(crate) trait Call {
+    /// True if a call of this kind changes nothing.
+    const IS_READ: bool;
+
+    /// Checks that the caller has the rights for all of the call.
+    fn check(&self, caller: &Caller) -> Result<(), ServiceError>;
+
+    /// Returns the data that the call needs.
+    fn needs(&self) -> Needs<'_>;
+
+    /// True if the call can be sent again after it may have been applied.
+    fn is_repeatable(&self) -> bool {
+        Self::IS_READ
+    }
+}
+
+/// The data that a node must hold to answer a call.
+pub(crate) enum Needs<'a> {
+    /// The shard of a key. If no holder can be reached, any data node takes a call that
+    /// `can_be_kept`, and hands it over later.
+    Key { bucket: &'a Bucket, key: &'a Key, can_be_kept: bool },
+    /// Many shards, for which several nodes may answer.
+    Shards,
+    /// The system's own data, which every data node holds.
+    System,
+}
+
+/// A read of one key.
+#[derive(Clone)]
+pub(crate) struct ReadCall {
+    pub(crate) bucket: Bucket,
+    pub(crate) key: Key,
+    pub(crate) request: ReadRequest,
+}
+
+impl ReadCall {
+    /// Creates the read of a bucket's policy.
+    pub(crate) fn policy(bucket: &Bucket) -> ReadCall {
+        ReadCall { bucket: Bucket::policies(), key: policy::key_of(bucket), request: ReadRequest::default() }
+    }
+}
+
+impl Call for ReadCall {
+    const IS_READ: bool = true;
+
+    fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
+        check_key(caller, &self.bucket, &self.key, true)
+    }
+
+    fn needs(&self) -> Needs<'_> {
+        Needs::Key { bucket: &self.bucket, key: &self.key, can_be_kept: false }
+    }
+}
+
+/// A write of one key.
+pub(crate) struct WriteCall {
+    pub(crate) bucket: Bucket,
+    pub(crate) key: Key,
+    pub(crate) request: WriteRequest,
+    pub(crate) wants_value: WantsValue,
+}
+
+/// The cases in which the reply to a write has the value afterwards, if the caller may read it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WantsValue {
+    Never,
+    /// For a register or a `multi`, whose writes have no other result.
+    OfRegister,
+    Always,
+}
+
+impl WriteCall {
+    /// Creates the write that replaces or deletes a bucket's policy.
+    pub(crate) fn policy(bucket: &Bucket, policy: Option<&Policy>) -> WriteCall {
+        let write = policy.map_or(Write::Delete, Policy::write);
+        let request = WriteRequest {
+            write,
+            named: None,
+            context: None,
+            overwrites: false,
+            lifetime: Lifetime::Usual,
+            keyed: None,
+        };
+        WriteCall {
+            bucket: Bucket::policies(),
+            key: policy::key_of(bucket),
+            request,
+            wants_value: WantsValue::Never,
+        }
+    }
+}
+
+impl Call for WriteCall {
+    const IS_READ: bool = false;
+
+    fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
+        check_key(caller, &self.bucket, &self.key, false)
+    }
+
+    fn needs(&self) -> Needs<'_> {
+        Needs::Key {
+            bucket: &self.bucket,
+            key: &self.key,
+            can_be_kept: !matches!(self.request.write, Write::Delete),
+        }
+    }
+
+    fn is_repeatable(&self) -> bool {
+        is_repeatable(&self.request) || self.bucket == Bucket::policies()
+    }
+}
+
+/// Many operations in one call. Each is a call of its own, unless the batch is atomic.
+pub(crate) struct BatchCall {
+    pub(crate) operations: Vec<Request>,
+    pub(crate) is_atomic: bool,
+}
+
+impl Call for BatchCall {
+    const IS_READ: bool = false;
+
+    fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
+        self.operations.iter().try_for_each(|Request { bucket, key, operation }| {
+            check_key(caller, bucket, key, matches!(operation, Operation::Read(_)))
+        })
+    }
+
+    fn needs(&self) -> Needs<'_> {
+        match self.operations.first() {
+            None => Needs::System,
+            Some(Request { bucket, key, .. }) if self.is_atomic => {
+                Needs::Key { bucket, key, can_be_kept: false }
+            }
+            Some(_) => Needs::Shards,
+        }
+    }
+
+    fn is_repeatable(&self) -> bool {
+        self.operations.iter().all(|request| match &request.operation {
+            Operation::Read(_) => true,
+            Operation::Write(write) => is_repeatable(write),
+        })
+    }
+}
+
+/// A call for a page of a bucket's keys.
+#[derive(Clone)]
+pub(crate) struct ListCall {
+    pub(crate) bucket: Bucket,
+    pub(crate) query: Query,
+}
+
+impl Call for ListCall {
+    const IS_READ: bool = true;
+
+    fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
+        let right = if is_system(&self.bucket) {
+            Right::Operate
+        } else {
+            Right::Read(&self.bucket, &self.query.prefix)
+        };
+        Ok(caller.may(right)?)
+    }
+
+    fn needs(&self) -> Needs<'_> {
+        if is_system(&self.bucket) { Needs::System } else { Needs::Shards }
+    }
+}
+
+/// A call for the changes of a bucket's keys.
+#[derive(Clone)]
+pub(crate) struct WatchCall {
+    pub(crate) selection: Selection,
+    pub(crate) since: Since,
+}
+
+/// The beginning of a watch.
+#[derive(Clone)]
+pub(crate) enum Since {
+    /// Changes from now on.
+    Now,
+    /// All keys, and then their changes.
+    Start,
+    /// Changes after a bookmark.
+    Cursor(FeedCursor),
+}
+
+impl Call for WatchCall {
+    const IS_READ: bool = true;
+
+    fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
+        Ok(caller.may(Right::Read(&self.selection.bucket, &self.selection.prefix))?)
+    }
+
+    fn needs(&self) -> Needs<'_> {
+        Needs::Shards
+    }
+}
+
+/// Checks the right to read or write a key. A policy needs that right for all of its bucket.
+pub(super) fn check_key(
+    caller: &Caller,
+    bucket: &Bucket,
+    key: &Key,
+    is_read: bool,
+) -> Result<(), ServiceError> {
+    let may = |bucket: &Bucket, prefix: &[u8]| {
+        Ok(caller.may(if is_read { Right::Read(bucket, prefix) } else { Right::Write(bucket, prefix) })?)
+    };
+    if !is_system(bucket) {
+        may(bucket, key.as_bytes())
+    } else if *bucket == Bucket::policies() {
+        may(&Bucket::new(&String::from_utf8_lossy(key.as_bytes()))?, b"")
+    } else {
+        Ok(caller.may(Right::Admin)?)
+    }
+}
+
+fn is_system(bucket: &Bucket) -> bool {
+    bucket.as_str().starts_with('_')
+}
+
+/// True if a second time leaves the same result, as with an idempotency key. It does not for a put
+/// with a context or to a `multi`: the second value would stay beside the first.
+fn is_repeatable(request: &WriteRequest) -> bool {
+    let may_add_value = request.context.is_some() || request.named == Some(Type::Multi) || request.overwrites;
+    match request.write {
+        Write::Delete => true,
+        Write::Put { .. } if !may_add_value => true,
+        _ => request.keyed.is_some(),
+    }
+}

@@ -1,0 +1,236 @@
+//! The choice of the nodes that answer a call. A gateway holds no keys, and a data node may hold
+//! only some of them.
+//!
+//! - A call for one key goes to a node that serves its shard. If that node fails, the next one is
+//!   tried, each at most once. A call that may have been applied is repeated only if a second time
+//!   leaves the same result.
+//! - A call for many keys is divided. Each of several nodes answers it for some of the shards, and
+//!   this node merges the replies.
+//!
+//! Until an operator places the shards, every data node serves all of them. Then a gateway passes
+//! calls on as they are, and a data node answers them itself.
+
+use super::error::ServiceError;
+use super::frames::PeerCall;
+use super::remote::{Attempt, call_frame};
+use super::reply::Served;
+use super::request::{Call, CallOptions, Needs, ShardSet};
+use super::sessions;
+use super::state::Service;
+use super::wire::Wire;
+use crate::auth::Caller;
+use crate::node::published::SessionToken;
+use crate::peers::DataNode;
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, join_all};
+use meridian_api::error::{Code, Outcome};
+use meridian_core::id::ShardId;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Number of times that shards are assigned to nodes, if some of the nodes do not answer.
+const ROUNDS: usize = 3;
+/// Time between two looks for a connected node that has a key.
+const CONNECTION_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The way of a call.
+pub(crate) enum Route {
+    /// This node answers.
+    Here,
+    /// Another node answers.
+    Forward(Candidates),
+    /// Several nodes answer, each for some shards.
+    Divided,
+}
+
+/// The nodes that can answer a call, in the order in which to ask them.
+pub(crate) struct Candidates {
+    nodes: Vec<DataNode>,
+    is_read: bool,
+    is_repeatable: bool,
+}
+
+/// A function that asks another node for a part of a divided call.
+pub(crate) type AskPeer<'a, T> = dyn Fn(Attempt<'a>, ShardSet) -> BoxFuture<'a, Served<T>> + Sync + 'a;
+/// A function that answers a part of a divided call on this node.
+pub(crate) type AskHere<'a, T> =
+    dyn Fn(ShardSet) -> BoxFuture<'a, Result<Served<T>, ServiceError>> + Sync + 'a;
+
+/// The answers to a divided call.
+pub(crate) struct PartAnswers<T> {
+    /// The answers, each with its shards. Every wanted shard occurs once.
+    pub(crate) parts: Vec<(ShardSet, Served<T>)>,
+    /// The caller's session, with everything that they show.
+    pub(crate) session: Arc<SessionToken>,
+}
+
+impl Service {
+    /// Checks the rights of a call, and decides which nodes answer it. Every call for keys begins
+    /// here.
+    pub(crate) async fn route<C: Call>(
+        &self,
+        caller: &Caller,
+        options: &CallOptions,
+        call: &C,
+    ) -> Result<Route, ServiceError> {
+        call.check(caller)?;
+        sessions::check(self, options)?;
+        if options.shards.iter().flatten().any(|shard| !self.shards.contains(*shard) || !self.serves(*shard))
+        {
+            return Err(ServiceError::not_served());
+        }
+        let has_placement = self.node.membership().has_placement();
+        let nodes = match call.needs() {
+            Needs::Key { bucket, key, can_be_kept } if has_placement => {
+                self.other_holders(self.shard_of(bucket, key), can_be_kept).await
+            }
+            Needs::Shards if has_placement && options.shards.is_none() => {
+                return self.check_filled().map(|()| Route::Divided);
+            }
+            _ => self.forwards().then(|| self.data_nodes()),
+        };
+        match nodes {
+            None => self.check_filled().map(|()| Route::Here),
+            // One of the two nodes has an old cluster map.
+            Some(_) if matches!(caller, Caller::Peer) => Err(ServiceError::not_served()),
+            Some(nodes) => Ok(Route::Forward(Candidates {
+                nodes,
+                is_read: C::IS_READ,
+                is_repeatable: call.is_repeatable(),
+            })),
+        }
+    }
+
+    /// Returns the nodes that answer a call for a shard; `None` if this node does.
+    async fn other_holders(&self, shard: ShardId, can_be_kept: bool) -> Option<Vec<DataNode>> {
+        if self.serves(shard) {
+            return None;
+        }
+        loop {
+            let mut nodes = self.data_nodes();
+            nodes.retain(|node| self.node.membership().serves(node.id, shard));
+            if nodes.is_empty() && self.state.has_just_started() {
+                sleep(CONNECTION_CHECK_INTERVAL).await;
+            } else if nodes.is_empty() && can_be_kept {
+                return self.forwards().then(|| self.data_nodes());
+            } else {
+                return Some(nodes);
+            }
+        }
+    }
+
+    /// Like [`Service::forward`], with the call as a frame.
+    pub(super) async fn forward_call<T: Wire + Send>(
+        &self,
+        options: &CallOptions,
+        nodes: Candidates,
+        call: PeerCall,
+        is_complete: fn(&T) -> bool,
+    ) -> Served<T> {
+        let frame = call_frame(options, &call);
+        drop(call);
+        self.forward(options, nodes, &|attempt| attempt.ask(&frame).boxed(), is_complete).await
+    }
+
+    /// Asks one node after the other, until one answers. `is_complete` tells if a reply shows that
+    /// all of the call was applied.
+    pub(crate) async fn forward<'a, T>(
+        &'a self,
+        options: &'a CallOptions,
+        Candidates { nodes, is_read, is_repeatable }: Candidates,
+        ask: &(dyn Fn(Attempt<'a>) -> BoxFuture<'a, Served<T>> + Sync),
+        is_complete: fn(&T) -> bool,
+    ) -> Served<T> {
+        self.metrics.forwarded.increment(1);
+        let mut last = Served::from(ServiceError::no_data_node());
+        let mut may_be_applied = false;
+        for (index, node) in nodes.iter().enumerate() {
+            let has_alternative = is_repeatable && index + 1 < nodes.len();
+            last = ask(Attempt { service: self, options, node: *node, is_read, has_alternative }).await;
+            let Some(outcome) = failure(&last, is_read) else { break };
+            tracing::debug!(node = ?node.id, ?outcome, "a forwarded request failed");
+            self.peers.record_failure(node.id);
+            may_be_applied |= outcome == Outcome::Unknown;
+            if outcome == Outcome::Applied || may_be_applied && !is_repeatable {
+                return last;
+            }
+        }
+        // The last node may have refused what an earlier one has applied.
+        if may_be_applied && !last.result.as_ref().is_ok_and(is_complete) {
+            return ServiceError::unanswered(false).into();
+        }
+        last
+    }
+
+    /// Asks nodes that together serve the `wanted` shards, each for some of them.
+    pub(crate) async fn ask_all<'a, T: Send + 'a>(
+        &'a self,
+        options: &'a CallOptions,
+        mut wanted: ShardSet,
+        is_read: bool,
+        ask_here: &AskHere<'a, T>,
+        ask_peer: &AskPeer<'a, T>,
+    ) -> PartAnswers<T> {
+        let mut parts = Vec::new();
+        let mut asks_here = true;
+        let detail = "no node that holds some of these keys can be reached: try again later";
+        let mut refusal = ServiceError::new(Code::NotReady, detail);
+        for round in 1..=ROUNDS {
+            let has_alternative = is_read && round < ROUNDS;
+            let divided = self.divide(&mut wanted, asks_here);
+            let mut asked = Vec::new();
+            for (node, shards) in divided.clone() {
+                asked.push(match node {
+                    Some(node) => {
+                        ask_peer(Attempt { service: self, options, node, is_read, has_alternative }, shards)
+                    }
+                    None => ask_here(shards).map(|part| part.unwrap_or_else(Served::from)).boxed(),
+                });
+            }
+            for ((node, shards), part) in divided.into_iter().zip(join_all(asked).await) {
+                let failure = failure(&part, is_read);
+                if let Some(node) = node.filter(|_| failure.is_some()) {
+                    self.peers.record_failure(node.id);
+                }
+                match part.result {
+                    Err(error) if failure == Some(Outcome::NotApplied) => {
+                        asks_here &= node.is_some();
+                        wanted.extend(shards);
+                        if error.problem.code != Code::NotReady {
+                            refusal = error;
+                        }
+                    }
+                    _ => parts.push((shards, part)),
+                }
+            }
+            if wanted.is_empty() {
+                break;
+            }
+        }
+        if !wanted.is_empty() {
+            parts.push((wanted, refusal.into()));
+        }
+        PartAnswers { session: sessions::merged(self, options, &parts), parts }
+    }
+
+    /// Assigns shards to nodes: as many as possible to this node, and then to the next ones in
+    /// order. Those that nobody serves stay in `wanted`.
+    fn divide(&self, wanted: &mut ShardSet, asks_here: bool) -> Vec<(Option<DataNode>, ShardSet)> {
+        let mut take = |serves: &dyn Fn(ShardId) -> bool| {
+            wanted.extract_if(.., |shard| serves(*shard)).collect::<ShardSet>()
+        };
+        let mut divided = vec![(None, take(&|shard| asks_here && self.serves(shard)))];
+        for node in self.data_nodes() {
+            divided.push((Some(node), take(&|shard| self.node.membership().serves(node.id, shard))));
+        }
+        divided.retain(|(_, shards)| !shards.is_empty());
+        divided
+    }
+}
+
+/// Returns the outcome of an attempt if the node is at fault, so that another one may do better.
+fn failure<T>(served: &Served<T>, is_read: bool) -> Option<Outcome> {
+    let error = served.result.as_ref().err().filter(|error| error.problem.status >= 500)?;
+    Some(if is_read { Outcome::NotApplied } else { error.problem.outcome })
+}

@@ -1,0 +1,218 @@
+//! The state that all calls share, and what it says about the data that this node serves.
+
+use super::error::ServiceError;
+use super::request::ShardSet;
+use crate::metrics::Metrics;
+use crate::net::budget::Budget;
+use crate::node::handle::NodeHandle;
+use crate::node::replies::ReplyQueue;
+use crate::peers::{DataNode, Peers};
+use crate::token::Tokens;
+use meridian_api::error::Code;
+use meridian_core::id::ShardId;
+use meridian_core::name::{Bucket, Key, ShardCount};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::{Semaphore, watch};
+
+/// Maximum number of pages of listings that are read at the same time. Further ones wait.
+const LISTINGS_MAX: usize = 4;
+/// Maximum number of watchers. Further ones are answered 503.
+const WATCHERS_MAX: usize = 100;
+/// Maximum number of watchers that read the log at the same time. Further ones wait.
+const READERS_MAX: usize = 2;
+/// Time after a start in which the node connects to others.
+const CONNECTION_TIME: Duration = Duration::from_secs(1);
+
+/// Everything that is needed to answer a call.
+#[derive(Clone)]
+pub struct Service {
+    /// The handle of the node.
+    pub node: NodeHandle,
+    /// The other nodes.
+    pub peers: Peers,
+    /// The key of contexts and cursors.
+    pub tokens: Tokens,
+    /// The limits of calls.
+    pub limits: ServiceLimits,
+    /// The metrics of this process.
+    pub metrics: Arc<Metrics>,
+    /// The state of the node.
+    pub state: Arc<State>,
+    pub(super) shards: ShardCount,
+    pub(crate) budget: Budget,
+    pub(super) listings: Arc<Semaphore>,
+    /// Permits for streams of changes.
+    pub(super) watchers: Arc<Semaphore>,
+    /// Permits for reading the log for them.
+    pub(super) feed_readers: Arc<Semaphore>,
+}
+
+impl Service {
+    /// Creates the service of a node.
+    pub fn new(
+        node: NodeHandle,
+        peers: Peers,
+        tokens: Tokens,
+        limits: ServiceLimits,
+        metrics: Arc<Metrics>,
+        state: State,
+    ) -> Self {
+        Service {
+            shards: node.published().replicas.count(),
+            node,
+            peers,
+            tokens,
+            limits,
+            metrics,
+            state: Arc::new(state),
+            budget: Budget::new(limits.bytes_in_flight_max),
+            listings: Arc::new(Semaphore::new(LISTINGS_MAX)),
+            watchers: Arc::new(Semaphore::new(WATCHERS_MAX)),
+            feed_readers: Arc::new(Semaphore::new(READERS_MAX)),
+        }
+    }
+
+    /// Returns a copy for the thread that serves a reply queue.
+    pub(crate) fn at(&self, queue: &ReplyQueue) -> Self {
+        Service { node: self.node.at(queue), ..self.clone() }
+    }
+
+    /// Checks that the node serves or forwards calls.
+    pub(crate) fn check_ready(&self) -> Result<(), ServiceError> {
+        if !self.state.is_serving() {
+            Err(ServiceError::stopping())
+        } else if self.node.is_disk_hanging() {
+            Err(ServiceError::new(Code::NotReady, "the disk does not answer: use another node"))
+        } else if !self.forwards() {
+            self.check_filled()
+        } else if self.data_nodes().is_empty() {
+            Err(ServiceError::no_data_node())
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Refuses calls while the node fetches the cluster's data.
+    pub(super) fn check_filled(&self) -> Result<(), ServiceError> {
+        if self.peers.is_filling() {
+            let detail =
+                "the node is still fetching the cluster's data: try again later, or use another node";
+            return Err(ServiceError::new(Code::NotReady, detail));
+        }
+        Ok(())
+    }
+
+    /// Refuses a bucket with strong consistency. A cluster that is older than hash tags is older
+    /// than this rule too, and has ordinary buckets with such names.
+    pub(crate) fn check_reserved(&self, bucket: &[u8]) -> Result<(), ServiceError> {
+        if bucket.starts_with(b"strong.") && self.shards.hashes_tags() {
+            let detail = "buckets whose names begin with `strong.` are reserved for strong consistency, which this \
+                          version does not have: use another name";
+            return Err(ServiceError::new(Code::NotAvailable, detail));
+        }
+        Ok(())
+    }
+
+    /// True if this node passes requests for keys on to data nodes: a gateway, a node that was
+    /// removed from the cluster, or one that has returned and still fetches what it has missed.
+    pub(super) fn forwards(&self) -> bool {
+        let membership = self.node.membership();
+        self.state.is_gateway()
+            || membership.is_removed(self.peers.own())
+            || membership.is_returning() && !self.data_nodes().is_empty()
+    }
+
+    /// Returns the connected data nodes that are members, in the order in which to forward requests
+    /// to them.
+    pub(super) fn data_nodes(&self) -> Vec<DataNode> {
+        let nodes = self.peers.data_nodes().into_iter();
+        nodes.filter(|node| !self.node.membership().is_removed(node.id)).collect()
+    }
+
+    /// True if this node answers calls for a shard.
+    pub(super) fn serves(&self, shard: ShardId) -> bool {
+        let membership = self.node.membership();
+        !self.forwards() && membership.serves(self.peers.own(), shard) && !membership.is_new_copy(shard)
+    }
+
+    /// Checks at the end of a read that this node still has the rows of a shard. If the shard has
+    /// moved away meanwhile, the node deletes them soon afterwards.
+    pub(super) fn check_kept(&self, shard: ShardId) -> Result<(), ServiceError> {
+        let is_given_up = !self.serves(shard) && self.node.published().replicas.vector(shard).is_empty();
+        if is_given_up { Err(ServiceError::not_served()) } else { Ok(()) }
+    }
+
+    /// Returns the shard of a key.
+    pub(crate) fn shard_of(&self, bucket: &Bucket, key: &Key) -> ShardId {
+        self.shards.shard_of(bucket, key)
+    }
+
+    /// Returns all shards.
+    pub(super) fn all_shards(&self) -> ShardSet {
+        self.shards.shards().collect()
+    }
+}
+
+/// Limits of calls.
+#[derive(Clone, Copy, Debug)]
+pub struct ServiceLimits {
+    /// Maximum bytes of all bodies in memory. A request beyond it is answered 503.
+    pub bytes_in_flight_max: usize,
+    /// Maximum bytes of a value. A longer one is answered 413.
+    pub value_bytes_max: usize,
+    /// Maximum speed at which a node fetches copies of shards, for the estimate in a plan.
+    pub move_bytes_per_s: u64,
+    /// Maximum time for the bytes of a peer's call or answer. Then the call fails.
+    pub transfer_time_max: Duration,
+}
+
+/// State of the node.
+#[derive(Debug)]
+pub struct State {
+    is_gateway: bool,
+    /// The token that allows changes of the members.
+    pub(crate) admin_token: String,
+    /// The data directory, for commands on the same machine.
+    pub(crate) data_dir: PathBuf,
+    /// Name and region of the node: `node;region`.
+    pub(crate) served_by: String,
+    started: Instant,
+    stopping: watch::Sender<bool>,
+}
+
+impl State {
+    /// Creates the state of a node that has just started. A gateway forwards requests for keys.
+    pub fn new(is_gateway: bool, admin_token: String, data_dir: PathBuf, served_by: String) -> State {
+        let (stopping, _) = watch::channel(false);
+        State { is_gateway, admin_token, data_dir, served_by, started: Instant::now(), stopping }
+    }
+
+    /// True if the node holds no keys, and forwards requests for them.
+    pub fn is_gateway(&self) -> bool {
+        self.is_gateway
+    }
+
+    /// True while the node may not have connected to others yet.
+    pub(super) fn has_just_started(&self) -> bool {
+        self.started.elapsed() < CONNECTION_TIME
+    }
+
+    /// True until the node begins to stop.
+    pub fn is_serving(&self) -> bool {
+        !*self.stopping.borrow()
+    }
+
+    /// Records that the node begins to stop.
+    pub fn stop(&self) {
+        self.stopping.send_replace(true);
+    }
+
+    /// Waits until the node begins to stop.
+    pub(crate) async fn stopped(&self) {
+        let mut stopping = self.stopping.subscribe();
+        // This cannot fail: the sender lives as long as this state.
+        drop(stopping.wait_for(|stopping| *stopping).await);
+    }
+}

@@ -1,0 +1,113 @@
+//! Watches: the changes of a bucket's keys. If no node has all keys, several nodes report changes,
+//! and this node merges their feeds.
+
+use super::error::ServiceError;
+use super::frames::PeerCall;
+use super::remote::call_frame;
+use super::reply::{Feed, FeedEvent, Served};
+use super::request::{CallOptions, WatchCall};
+use super::routing::{AskHere, AskPeer, Route};
+use super::state::{Service, State};
+use super::watcher;
+use crate::auth::Caller;
+use crate::token::FeedCursor;
+use futures_util::stream::{self, BoxStream, SelectAll, select_all};
+use futures_util::{FutureExt as _, StreamExt as _};
+use meridian_api::error::Code;
+use std::sync::Arc;
+
+impl Service {
+    /// Begins a watch.
+    pub(crate) async fn watch(
+        &self,
+        caller: &Caller,
+        options: CallOptions,
+        call: &WatchCall,
+    ) -> Result<Feed, ServiceError> {
+        match self.route(caller, &options, call).await? {
+            Route::Here => {
+                watcher::open(self, call, options.shards.unwrap_or_else(|| self.all_shards())).await
+            }
+            Route::Forward(nodes) => {
+                let frame = call_frame(&options, &PeerCall::Watch(call.clone()));
+                let served =
+                    self.forward(&options, nodes, &|attempt| attempt.watch(&frame).boxed(), |_| true).await;
+                Ok(self.merge_feeds(vec![served.result?]))
+            }
+            Route::Divided => {
+                let peer: &AskPeer<'_, _> = &|attempt, shards| {
+                    let frame = call_frame(&options.part(shards), &PeerCall::Watch(call.clone()));
+                    async move { attempt.watch(&frame).await }.boxed()
+                };
+                self.watch_divided(&options, call, peer).await
+            }
+        }
+    }
+
+    /// Answers a call whose route is [`Route::Divided`].
+    pub(crate) async fn watch_divided<'a>(
+        &'a self,
+        options: &'a CallOptions,
+        call: &'a WatchCall,
+        peer: &AskPeer<'a, Feed>,
+    ) -> Result<Feed, ServiceError> {
+        let here: &AskHere<'a, _> =
+            &|shards| watcher::open(self, call, shards).map(|feed| Ok(Served::new(feed, None))).boxed();
+        let parts = self.ask_all(options, self.all_shards(), true, here, peer).await.parts;
+        Ok(self.merge_feeds(parts.into_iter().map(|(_, part)| part.result).collect::<Result<_, _>>()?))
+    }
+
+    /// Merges the feeds of nodes that together serve all shards. The result ends with the first of
+    /// them, or when this node stops.
+    pub(crate) fn merge_feeds(&self, feeds: Vec<Feed>) -> Feed {
+        let cursors = vec![None; feeds.len()];
+        let numbered = feeds.into_iter().enumerate().map(|(index, feed)| {
+            let detail = "a node that reports some of the changes does not answer: resume the stream";
+            let end = FeedEvent::End(ServiceError::new(Code::NotReady, detail));
+            feed.chain(stream::iter([end])).map(move |event| (index, event)).boxed()
+        });
+        let merged = MergedFeed { state: self.state.clone(), feeds: select_all(numbered), cursors };
+        let next = |merged: Option<MergedFeed>| async move {
+            let mut merged = merged?;
+            let event = merged.next().await;
+            let goes_on = !matches!(event, FeedEvent::End(_));
+            Some((event, goes_on.then_some(merged)))
+        };
+        stream::unfold(Some(merged), next).boxed()
+    }
+}
+
+struct MergedFeed {
+    state: Arc<State>,
+    feeds: SelectAll<BoxStream<'static, (usize, FeedEvent)>>,
+    /// The last cursor of each feed.
+    cursors: Vec<Option<FeedCursor>>,
+}
+
+impl MergedFeed {
+    /// Waits for the next event. A bookmark of a node becomes one of this node, as soon as all
+    /// nodes have sent one.
+    async fn next(&mut self) -> FeedEvent {
+        loop {
+            let (index, event) = tokio::select! {
+                Some(next) = self.feeds.next() => next,
+                () = self.state.stopped() => return FeedEvent::End(ServiceError::stopping()),
+            };
+            let FeedEvent::Bookmark(cursor) = event else { return event };
+            self.cursors[index] = Some(cursor);
+            if let Some(cursor) = self.cursor() {
+                return FeedEvent::Bookmark(cursor);
+            }
+        }
+    }
+
+    fn cursor(&self) -> Option<FeedCursor> {
+        let mut merged = FeedCursor::default();
+        for cursor in &self.cursors {
+            let FeedCursor { unlisted, seen } = cursor.as_ref()?;
+            merged.seen.merge(seen);
+            merged.unlisted = merged.unlisted.into_iter().chain(unlisted.clone()).min();
+        }
+        Some(merged)
+    }
+}
