@@ -6,6 +6,7 @@ mod damage;
 mod dev;
 mod expiry;
 mod failover;
+mod forwarding;
 mod gateway;
 mod histories;
 mod large_set;

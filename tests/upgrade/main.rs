@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use load::Load;
 use meridian_tests::cluster::Cluster;
 use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
+use meridian_tests::transcript;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -28,6 +29,7 @@ fn a_cluster_is_upgraded_under_load() -> Result<()> {
     let (old, new) = (&previous(), binary());
     let scratch = Scratch::new("upgrade");
     let mut cluster = start(&scratch, &NAMES)?;
+    let answers = transcript::of(&cluster.nodes[0], "released")?;
     spread(&cluster);
     let now_ms = SystemTime::UNIX_EPOCH.elapsed()?.as_millis();
     let key = format!("{:08x}-{:04x}-7123-8000-000000005000", now_ms >> 16, now_ms & 0xffff);
@@ -36,6 +38,8 @@ fn a_cluster_is_upgraded_under_load() -> Result<()> {
     load.goes_on("all nodes run the previous release");
     for at in 0..GATEWAY {
         replace(&mut cluster, &load, at, new)?;
+        transcript::check(&cluster.nodes[at], &format!("at-new-{at}"), &answers);
+        transcript::check(&cluster.nodes[GATEWAY], &format!("at-old-{at}"), &answers);
     }
     wait_for(&cluster, 0, "/version/waits_for", &json!(["g1"]));
     wait_for(&cluster, 0, "/version/nodes/g1/protocol", &json!(2));
@@ -49,6 +53,7 @@ fn a_cluster_is_upgraded_under_load() -> Result<()> {
     replace(&mut cluster, &load, 0, new)?;
     (0..NAMES.len()).for_each(|at| wait_for(&cluster, at, "/version/switched", &json!(true)));
     load.goes_on("all nodes have switched");
+    transcript::check(&cluster.nodes[GATEWAY], "switched", &answers);
     refuse_old_binary(&mut cluster.nodes[1])?;
     load.goes_on("n2 has refused the old binary");
     let rounds = load.stop();

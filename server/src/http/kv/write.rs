@@ -33,7 +33,7 @@ const PREFERENCE_APPLIED: HeaderName = HeaderName::from_static("preference-appli
 /// The answer to a write of a set or a map.
 #[derive(Serialize)]
 #[serde(untagged)]
-enum ChangeCount {
+enum ChangesView {
     Set {
         added: u64,
         removed: u64,
@@ -190,10 +190,10 @@ pub(in crate::http) fn written_json(written: Written) -> Option<Box<RawValue>> {
     Some(match written {
         Written::Done | Written::Put(_) => return None,
         Written::Counter(sum) => raw(&sum),
-        Written::Set(SetChange { added, removed, more }) => raw(&ChangeCount::Set { added, removed, more }),
+        Written::Set(SetChange { added, removed, more }) => raw(&ChangesView::Set { added, removed, more }),
         Written::Flag(enabled) => raw(&enabled),
         Written::Extremum(_, number) => raw(&number),
-        Written::Map(changed) => raw(&ChangeCount::Map { changed }),
+        Written::Map(changed) => raw(&ChangesView::Map { changed }),
     })
 }
 
