@@ -5,7 +5,7 @@ use super::error::ServiceError;
 use super::frames::PeerCall;
 use super::remote::call_frame;
 use super::reply::{ListReply, Served, entry_bytes, entry_name};
-use super::request::{Call as _, CallOptions, ListCall, Needs};
+use super::request::{CallOptions, ListCall, Needs, ServiceCall as _};
 use super::routing::{AskHere, AskPeer, PartAnswers, Route};
 use super::state::Service;
 use super::{levels, local, sessions};

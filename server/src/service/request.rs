@@ -69,7 +69,7 @@ impl Consistency {
 }
 
 /// The facts about a call by which it is checked and routed.
-pub(crate) trait Call {
+pub(crate) trait ServiceCall {
     /// True if a call of this kind changes nothing.
     const IS_READ: bool;
 
@@ -111,7 +111,7 @@ impl ReadCall {
     }
 }
 
-impl Call for ReadCall {
+impl ServiceCall for ReadCall {
     const IS_READ: bool = true;
 
     fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
@@ -161,7 +161,7 @@ impl WriteCall {
     }
 }
 
-impl Call for WriteCall {
+impl ServiceCall for WriteCall {
     const IS_READ: bool = false;
 
     fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
@@ -187,7 +187,7 @@ pub(crate) struct BatchCall {
     pub(crate) is_atomic: bool,
 }
 
-impl Call for BatchCall {
+impl ServiceCall for BatchCall {
     const IS_READ: bool = false;
 
     fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
@@ -221,7 +221,7 @@ pub(crate) struct ListCall {
     pub(crate) query: Query,
 }
 
-impl Call for ListCall {
+impl ServiceCall for ListCall {
     const IS_READ: bool = true;
 
     fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
@@ -256,7 +256,7 @@ pub(crate) enum Since {
     Cursor(FeedCursor),
 }
 
-impl Call for WatchCall {
+impl ServiceCall for WatchCall {
     const IS_READ: bool = true;
 
     fn check(&self, caller: &Caller) -> Result<(), ServiceError> {

@@ -14,7 +14,7 @@ use super::error::ServiceError;
 use super::frames::PeerCall;
 use super::remote::{Attempt, call_frame};
 use super::reply::Served;
-use super::request::{Call, CallOptions, Needs, ShardSet};
+use super::request::{CallOptions, Needs, ServiceCall, ShardSet};
 use super::sessions;
 use super::state::Service;
 use super::wire::Wire;
@@ -68,7 +68,7 @@ pub(crate) struct PartAnswers<T> {
 impl Service {
     /// Checks the rights of a call, and decides which nodes answer it. Every call for keys begins
     /// here.
-    pub(crate) async fn route<C: Call>(
+    pub(crate) async fn route<C: ServiceCall>(
         &self,
         caller: &Caller,
         options: &CallOptions,

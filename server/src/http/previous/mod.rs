@@ -15,7 +15,7 @@ use super::exchange::Exchange;
 use crate::service::error::ServiceError;
 use crate::service::remote::Attempt;
 use crate::service::reply::{Feed, ListReply, Served};
-use crate::service::request::{BatchCall, Call, CallOptions, ListCall, ShardSet, WatchCall};
+use crate::service::request::{BatchCall, CallOptions, ListCall, ServiceCall, ShardSet, WatchCall};
 use crate::service::routing::{AskHere, AskPeer, PartAnswers, Route};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -26,7 +26,7 @@ use meridian_api::batch::{BATCH, BatchResults, OperationResult};
 pub(super) async fn forward(
     exchange: &Exchange<'_>,
     options: &CallOptions,
-    call: &impl Call,
+    call: &impl ServiceCall,
     body: &Bytes,
 ) -> Result<Option<Answer>, ApiError> {
     if exchange.is_switched {
@@ -138,7 +138,7 @@ pub(super) async fn watch<'a>(
 async fn is_divided(
     exchange: &Exchange<'_>,
     options: &CallOptions,
-    call: &impl Call,
+    call: &impl ServiceCall,
 ) -> Result<bool, ApiError> {
     Ok(!exchange.is_switched
         && matches!(exchange.service.route(&exchange.caller, options, call).await?, Route::Divided))
