@@ -2,7 +2,7 @@
 
 use super::answer::{self, Answer, ApiError};
 use super::exchange::Exchange;
-use super::kv::list::{KeyView, key_view};
+use super::kv::list::key_entry;
 use super::{inspect, names, previous};
 use crate::service::Service;
 use crate::service::error::ServiceError;
@@ -17,20 +17,6 @@ use serde::Serialize;
 
 const PARAMETERS: [&str; 3] = ["prefix", "prefix64", "since"];
 const LAST_EVENT_ID: &str = "last-event-id";
-
-/// A changed key.
-#[derive(Serialize)]
-struct ChangeView<'a> {
-    #[serde(flatten)]
-    key: KeyView<'a>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    deleted: bool,
-    /// Name of the node that made the change.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    node: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    hlc: Option<String>,
-}
 
 /// Answers a request for a stream of changes. hyper asks for the next events when the client has
 /// taken the last ones.
@@ -87,8 +73,9 @@ fn render(service: &Service, selection: &Selection, event: FeedEvent) -> Result<
         FeedEvent::Changes(keys) => {
             let mut events = Vec::new();
             for ChangedKey { key, node, hlc } in keys {
-                let hlc = hlc.map(|hlc| inspect::stamp(hlc).0);
-                let change = ChangeView { key: key_view(&key), deleted: key.types.is_empty(), node, hlc };
+                let mut change = key_entry(&key);
+                change.node = node;
+                change.hlc = hlc.map(|hlc| inspect::stamp(hlc).0);
                 put_event(&mut events, "change", &change);
             }
             Ok(service.budget.count(events)?)

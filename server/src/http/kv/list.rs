@@ -14,10 +14,9 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use meridian_api::error::Code;
 use meridian_api::kv::key64;
-use meridian_core::cell::Type;
+use meridian_api::listing::{KeyEntry, KeyPage};
 use meridian_core::listing::{Entry, ListedKey, ListedValue, Position, Query};
-use serde::Serialize;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::to_raw_value;
 
 /// Maximum bytes of a page's entries. The page ends before the entry that exceeds it.
 const PAGE_BYTES_MAX: usize = (1 << 20) - FRAME_BYTES_MAX;
@@ -123,82 +122,34 @@ fn range(query: &Query) -> Vec<u8> {
 
 // -- pages ----------------------------------------------------------------------------------------
 
-/// A page as JSON.
-#[derive(Default, Serialize)]
-struct ListPage {
-    keys: Vec<Box<RawValue>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    prefixes: Option<Vec<Box<RawValue>>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    prefixes64: Vec<Box<RawValue>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    next: Option<String>,
-}
-
-/// A key with its value, as listings and feeds show it.
-#[derive(Serialize)]
-pub(in crate::http) struct KeyView<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<&'a str>,
-    /// Replaces `key` if that is not UTF-8.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key64: Option<String>,
-    /// Missing if the key does not exist.
-    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
-    key_type: Option<&'static str>,
-    /// Types of a key that was created under several at once.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    types: Vec<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<JsonValue<'a>>,
-    /// The value has too many members to be shown.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    page_required: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    content_type: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    bytes: Option<u64>,
-    /// Milliseconds until the key expires.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expires_in: Option<u64>,
-}
-
-/// Returns the form of a key in JSON.
-pub(in crate::http) fn key_view(listed: &ListedKey) -> KeyView<'_> {
+/// Returns a key as listings and watches show it. The entry borrows the value.
+pub(in crate::http) fn key_entry(listed: &ListedKey) -> KeyEntry<'_, JsonValue<'_>> {
     let ListedKey { key, types, register, expires_in_ms, value } = listed;
-    let text = str::from_utf8(key.as_bytes()).ok();
-    let (key_type, types) = match &types[..] {
-        [] => (None, Vec::new()),
-        [is] => (Some(is.as_str()), Vec::new()),
-        several => (Some("conflict"), several.iter().copied().map(Type::as_str).collect()),
-    };
-    KeyView {
-        key: text,
-        key64: text.is_none().then(|| key64(key.as_bytes())),
-        key_type,
-        types,
-        value: match value {
-            ListedValue::Value(value) => Some(JsonValue(value)),
-            ListedValue::Nothing | ListedValue::PageRequired => None,
-        },
-        page_required: *value == ListedValue::PageRequired,
-        content_type: register.as_ref().map(|(content_type, _)| content_type.as_str()),
-        bytes: register.as_ref().map(|(_, bytes)| *bytes),
-        expires_in: *expires_in_ms,
+    let mut entry = KeyEntry::new(key.as_bytes(), types.iter().map(|kind| kind.as_str()));
+    match value {
+        ListedValue::Value(value) => entry.value = Some(JsonValue(value)),
+        ListedValue::PageRequired => entry.page_required = true,
+        ListedValue::Nothing => {}
     }
+    if let Some((content_type, bytes)) = register {
+        entry.content_type = Some(content_type.as_str().into());
+        entry.bytes = Some(*bytes);
+    }
+    entry.expires_in = *expires_in_ms;
+    entry
 }
 
 /// Returns a page as JSON. It ends before the entry that does not fit; the first one always fits.
 fn page_json(mut page: ListReply, query: &Query, cursor: impl Fn(Position) -> String) -> Vec<u8> {
-    let mut shown =
-        ListPage { prefixes: query.delimiter.as_ref().map(|_| Vec::new()), ..ListPage::default() };
+    let mut shown = KeyPage::new(query.delimiter.is_some());
     let mut bytes = 0;
     for (count, entry) in page.entries.iter().enumerate() {
-        let (list, json) = match entry {
-            Entry::Key(listed) => (&mut shown.keys, to_raw_value(&key_view(listed))),
+        // Only its JSON tells whether an entry fits.
+        let json = match entry {
+            Entry::Key(listed) => to_raw_value(&key_entry(listed)),
             Entry::Prefix(prefix) => match str::from_utf8(prefix) {
-                Ok(text) => (shown.prefixes.get_or_insert_default(), to_raw_value(text)),
-                Err(_) => (&mut shown.prefixes64, to_raw_value(&key64(prefix))),
+                Ok(text) => to_raw_value(text),
+                Err(_) => to_raw_value(&key64(prefix)),
             },
         };
         let json = json.expect("plain data and checked JSON can be written");
@@ -207,10 +158,15 @@ fn page_json(mut page: ListReply, query: &Query, cursor: impl Fn(Position) -> St
             page.truncate(count, query.reverse);
             break;
         }
-        list.push(json);
+        match entry {
+            Entry::Key(_) => shown.keys.push(json),
+            Entry::Prefix(prefix) => shown.add_prefix(prefix),
+        }
     }
     shown.next = page.next.map(cursor);
-    serde_json::to_vec(&shown).expect("JSON can be written again")
+    let mut body = Vec::with_capacity(bytes + FRAME_BYTES_MAX);
+    serde_json::to_writer(&mut body, &shown).expect("JSON can be written again");
+    body
 }
 
 #[cfg(test)]
