@@ -53,6 +53,7 @@ build: .setup ## builds the binary: target/release/meridian
 	@echo "Built: $(TARGET_DIRECTORY)/release/meridian"
 
 test: TEST_BROWSER = chromium
+test: TEST_PROGRAMS = curl node openssl python3
 test: .setup ## runs everything that CI runs: formatting, lints, docs and tests
 	@echo "Running all checks. The first run takes about 25 minutes on two cores."
 	cargo fmt --all --check
@@ -128,7 +129,8 @@ lag: build ## measures replication over lossy and narrow links in 5 minutes
 	cargo run --release --quiet --package meridian-chaos -- lag $(ARGS)
 
 # Checks what a build needs, and installs what is missing where that is possible. RocksDB needs a C++
-# compiler, and its Rust bindings need libclang. The tests open a page in a browser.
+# compiler, and its Rust bindings need libclang. The tests open a page in a browser, and call a node
+# with other HTTPS clients.
 .PHONY: .setup
 .setup:
 	@command -v cargo >/dev/null || { echo "Meridian needs Rust: see https://rustup.rs" >&2; exit 1; }
@@ -138,6 +140,7 @@ lag: build ## measures replication over lossy and narrow links in 5 minutes
 		compgen -G '/usr/lib/llvm-*/lib/libclang.so*' >/dev/null || compgen -G '/usr/lib*/libclang.so*' >/dev/null || \
 		missing+=(libclang-dev); \
 	[[ -z "$(TEST_BROWSER)" ]] || command -v chromium chromium-browser google-chrome >/dev/null || missing+=($(TEST_BROWSER)); \
+	for program in $(TEST_PROGRAMS); do command -v $$program >/dev/null || missing+=($${program/node/nodejs}); done; \
 	if (($${#missing[@]})); then \
 		command -v apt-get >/dev/null || { echo "Meridian needs $${missing[*]}: install them and try again" >&2; exit 1; }; \
 		sudo=(); ((EUID == 0)) || sudo=(sudo); \

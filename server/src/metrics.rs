@@ -72,7 +72,7 @@ metrics! {
         "Writes that this node lacks, and another data node has";
     unconfirmed_deltas: Gauge = "meridian_unconfirmed_deltas", "Writes that no other node has confirmed";
     certificate_expires: Gauge = "meridian_certificate_expires_seconds",
-        "Time at which the node's certificate expires, in seconds since 1970";
+        "Time at which the first of the node's certificates expires, in seconds since 1970";
     quarantined: Gauge = "meridian_quarantined_replicas", "Replicas out of service because a row is damaged";
     range_tombstones: Gauge = "meridian_range_tombstones", "Large removals whose rows are not purged yet";
     origins: Gauge = "meridian_origins_max",

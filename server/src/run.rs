@@ -1,5 +1,6 @@
 //! The life of a node: open, serve, supervise, drain, close.
 
+mod certificates;
 mod parts;
 mod migration;
 
@@ -7,9 +8,9 @@ use crate::bootstrap::{self, Bootstrap, NoPeer};
 use crate::config::Config;
 use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError};
 use crate::disk::rocks::Rocks;
-use crate::http::{App, Limits, Listener, connections_allowed, runtime_count};
-use crate::identity::{Bundle, IdentityError, development};
+use crate::http::{self, App, Limits};
 use crate::metrics::Metrics;
+use crate::net::{Listener, connections_allowed, runtime_count};
 use crate::node::clock;
 use crate::node::committer::Destinations;
 use crate::node::driver::{self, Threads};
@@ -20,12 +21,13 @@ use crate::peers::{self, Member, PeerStatus, PeerView, Peers, PeersThread};
 use crate::service::{Service, State};
 use crate::token::Tokens;
 use anyhow::Context as _;
+use certificates::Certificates;
 use meridian_api::cluster::Role;
 use meridian_core::id::{NodeId, OriginId};
 use meridian_core::node::{self, Input, Node};
 use meridian_core::rows::Origins;
 use meridian_core::storage::StorageError;
-use parts::{core_config, decide_to_join, log_addresses, peer_config, warn_of_expiry, warn_of_origins};
+use parts::{bind_ports, core_config, decide_to_join, log_addresses, peer_config, warn_of_origins};
 use std::env;
 use std::os::unix::process::CommandExt as _;
 use std::sync::Arc;
@@ -69,9 +71,11 @@ fn restart() -> anyhow::Error {
 /// Runs a node until it stops. Returns true if it must restart.
 fn run_once(config: &Config) -> anyhow::Result<bool> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (listener, address) = Listener::bind(config.http)?;
+    let certificates = Certificates::read(config)?;
+    let ports = bind_ports(config, certificates.https.clone())?;
     let (socket, peer_address) = peers::bind(config.peer)?;
-    let bundle = bundle(config)?;
+    let bundles = certificates.bundle.subscribe();
+    let bundle = bundles.borrow().clone();
     let mut data_dir = DataDir::open(&config.data_dir, &config.name)?;
     migration::migrate_files(&data_dir)?;
     check_role(config, &data_dir)?;
@@ -93,8 +97,7 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
         let ended = ended.clone();
         move || ended.notify_one()
     };
-    metrics.certificate_expires.set(bundle.expires as f64);
-    warn_of_expiry(bundle.expires);
+    let _reloading = certificates.keep_current(metrics.clone())?;
     let outbox = Arc::new(Outbox::new(metrics.peer_messages_dropped.clone()));
     let (reply_router, reply_queues) = ReplyRouter::new(runtime_count());
     let destinations = Destinations { outbox: outbox.clone(), reply_router };
@@ -106,16 +109,15 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     let tokens = Tokens::new(&bundle.cluster.secret);
     let tokens = if core.shards.hashes_tags() { tokens } else { tokens.with_old_contexts() };
     let (calls, forwarded) = mpsc::unbounded_channel();
-    let peer_config = peer_config(config, core.shards, bundle, run, peer_address, is_incomplete, calls);
+    let peer_config = peer_config(config, core.shards, bundles, run, peer_address, is_incomplete, calls);
     let (peers, peers_thread) =
         peers::start(peer_config, socket, node.clone(), outbox, data_dir.clone(), metrics.clone(), on_end)?;
     let supervisor = Supervisor::new(config, data_dir, rocks.clone(), metrics, node, peers, tokens)?;
     supervisor.tick();
     let mut signals = runtime.block_on(async { signals() })?;
     let start_http = |app: &_| {
-        let http = Listener::start(listener, &config.data_dir, forwarded, app, reply_queues)?;
-        log_addresses(config, address, peer_address);
-        Ok(http)
+        log_addresses(config, &ports, peer_address);
+        http::serve(ports, &config.data_dir, forwarded, app, reply_queues)
     };
     let outcome =
         runtime.block_on(supervisor.serve(config, start_http, damaged_dbs, joins, &mut signals, &ended));
@@ -205,14 +207,6 @@ fn check_role(config: &Config, data_dir: &DataDir) -> anyhow::Result<()> {
         "a gateway holds no data: name a data node of its cluster with --join HOST:PORT"
     );
     Ok(())
-}
-
-/// Reads the node's identity, or creates one with the development authority.
-fn bundle(config: &Config) -> Result<Bundle, IdentityError> {
-    match &config.tls_dir {
-        Some(directory) => Bundle::read(directory, &config.name),
-        None => development::bundle(&development::directory(|name| env::var_os(name))?, &config.name),
-    }
 }
 
 fn init_log(levels: Targets) -> anyhow::Result<()> {
@@ -319,7 +313,6 @@ impl Supervisor {
             header_time_max: config.http_header_timeout,
             idle_time_max: config.http_idle_timeout,
             body_time_max: config.http_body_timeout,
-            loopback: config.http.ip().is_loopback(),
             cors_origins: config.http_cors_origins.clone(),
         };
         let served_by = format!("{};{}", config.name, config.region);

@@ -16,4 +16,5 @@ mod placement;
 mod released;
 mod repair;
 mod replication;
+mod tls;
 mod versions;

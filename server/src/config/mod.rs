@@ -46,6 +46,12 @@ pub struct Config {
     pub zone: Option<String>,
     /// Address for HTTP clients: loopback, without `require_token` or `allow_unauthenticated_http`.
     pub http: SocketAddr,
+    /// Address for HTTPS clients, under the same condition.
+    pub https: Option<SocketAddr>,
+    /// File with the certificate chain for HTTPS. Without it, the node's certificate is used.
+    pub https_cert: Option<PathBuf>,
+    /// File with the key of `https_cert`. Both are set, or neither.
+    pub https_key: Option<PathBuf>,
     /// Address for peers: loopback, unless `tls_dir` is set.
     pub peer: SocketAddr,
     /// Address at which peers reach this node, if it is not `peer`.
@@ -222,6 +228,9 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         region: one(given, "region", label)?,
         zone: maybe(given, "zone", label)?,
         http: one(given, "http", parse::parsed)?,
+        https: maybe(given, "https", parse::parsed)?,
+        https_cert: maybe(given, "https-cert", parse::directory)?,
+        https_key: maybe(given, "https-key", parse::directory)?,
         peer: one(given, "peer", parse::parsed)?,
         advertise: maybe(given, "advertise", parse::host_and_port)?,
         join: option(given, "join").parse(parse::host_and_port)?,
@@ -253,6 +262,7 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         log: one(given, "log", parse::filter)?,
     };
     check_addresses(&config, given)?;
+    check_https(&config, given)?;
     if config.fault_clock_ahead.is_some() && !config.faults {
         return Err(option(given, "faults").invalid(false, "true, because --fault-clock-ahead is set"));
     }
@@ -285,6 +295,31 @@ fn check_addresses(config: &Config, given: &[Given]) -> Result<(), ConfigError> 
     if config.faults && !(http && peer) {
         return Err(option(given, "faults")
             .invalid(true, "false, because --http or --peer is not a loopback address"));
+    }
+    Ok(())
+}
+
+/// Checks that the options for HTTPS are complete, and that its address is protected.
+fn check_https(config: &Config, given: &[Given]) -> Result<(), ConfigError> {
+    for (name, needed) in [("https-cert", "https-key"), ("https-key", "https-cert"), ("https-cert", "https")]
+    {
+        let set = option(given, name);
+        if !set.texts.is_empty() && option(given, needed).texts.is_empty() {
+            return Err(set.invalid(set.display(), format!("--{needed} to be set too")));
+        }
+    }
+    let Some(address) = config.https.filter(|address| !address.ip().to_canonical().is_loopback()) else {
+        return Ok(());
+    };
+    if !config.require_token && !config.allow_unauthenticated_http {
+        return Err(option(given, "https").invalid(
+            address,
+            "a loopback address, like 127.0.0.1:7443, unless --require-token is set. With \
+             --allow-unauthenticated-http anyone who can reach the address can read and write all data",
+        ));
+    }
+    if config.faults {
+        return Err(option(given, "faults").invalid(true, "false, because --https is not a loopback address"));
     }
     Ok(())
 }

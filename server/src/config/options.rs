@@ -102,6 +102,11 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("zone", "ZONE", Kind::Text, None).describe("Zone of this node within its region", LABEL),
     OptionSpec::new("http", "ADDR", Kind::Text, Some("127.0.0.1:7480"))
         .describe("Address for HTTP clients", "an IP address and a port, like 127.0.0.1:7480 or [::1]:7480"),
+    OptionSpec::new("https", "ADDR", Kind::Text, None)
+        .describe("Address for HTTPS clients", "an IP address and a port, like 127.0.0.1:7443 or [::1]:7443"),
+    OptionSpec::new("https-cert", "FILE", Kind::Text, None)
+        .describe("Certificate chain for --https in PEM, instead of the node's certificate", "a file"),
+    OptionSpec::new("https-key", "FILE", Kind::Text, None).describe("Private key of --https-cert in PEM", "a file"),
     OptionSpec::new("peer", "ADDR", Kind::Text, Some("127.0.0.1:7481")).describe(
         "Address for other nodes, over UDP",
         "an IP address and a port, like 127.0.0.1:7481 or [::1]:7481",
@@ -139,7 +144,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("require-token", "BOOL", Kind::Switch, Some("false"))
         .describe("Refuse clients without an access token; see `meridian token`", "true or false"),
     OptionSpec::new("allow-unauthenticated-http", "BOOL", Kind::Switch, Some("false")).describe(
-        "Allow an --http address that other machines can reach, without access control",
+        "Allow an --http or --https address that other machines can reach, without access control",
         "true or false",
     ),
     OptionSpec::new("http-cors-origins", "ORIGIN", Kind::List, None).describe(

@@ -332,6 +332,18 @@ fn the_help_shows_every_option_with_its_default() {
 }
 
 #[test]
+fn https_needs_both_files_and_protection_beyond_loopback() {
+    let beyond = "--https=10.0.0.1:7443";
+    assert!(error(&[beyond], &[]).contains("unless --require-token is set"));
+    assert!(config(&[beyond, "--require-token"], &[]).https.is_some());
+    assert!(config(&[beyond, "--allow-unauthenticated-http"], &[]).https.is_some());
+    assert!(error(&[beyond, "--require-token", "--faults"], &[]).contains("--faults"));
+    assert!(error(&["--https-cert=a"], &[]).contains("--https-key to be set"));
+    assert!(error(&["--https-key=a"], &[]).contains("--https-cert to be set"));
+    assert!(error(&["--https-cert=a", "--https-key=a"], &[]).contains("--https to be set"));
+}
+
+#[test]
 fn a_peer_address_beyond_loopback_requires_a_certificate() {
     let beyond = error(&["--peer", "10.0.0.1:7481"], &[]);
     assert!(beyond.contains("unless --tls-dir is set"), "{beyond}");

@@ -1,6 +1,6 @@
 //! State that all HTTP connections share: the service, and the limits.
 
-use super::slots::Slots;
+use crate::net::Slots;
 use crate::node::replies::ReplyQueue;
 use crate::service::Service;
 use anyhow::Context as _;
@@ -56,8 +56,6 @@ pub struct Limits {
     /// Maximum time for a request's body, which is then answered 408. Also the maximum time for
     /// which a client may read nothing of its answer. Then the connection is closed.
     pub body_time_max: Duration,
-    /// The listener is reached from this machine only. A request for another host is refused.
-    pub loopback: bool,
     /// Origins of web pages that may use this node.
     pub cors_origins: Vec<String>,
 }

@@ -2,6 +2,7 @@
 
 use super::answer::ApiError;
 use super::app::App;
+use super::idle::LINGER_TIME_MAX;
 use crate::net::budget::Share;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
@@ -81,4 +82,11 @@ pub(super) async fn drain(body: &mut Incoming) -> bool {
         true
     };
     timeout(DRAIN_TIME_MAX, drain).await.unwrap_or(false)
+}
+
+/// Reads and drops the rest of a refused request's body in HTTP/2, while it keeps arriving. A
+/// stream with an unread body is reset, and some clients then lose the answer.
+pub(super) async fn linger(body: &mut Incoming) {
+    let read = async { while let Ok(Some(Ok(_))) = timeout(DRAIN_TIME_MAX, body.frame()).await {} };
+    let _too_long = timeout(LINGER_TIME_MAX, read).await;
 }

@@ -38,7 +38,7 @@ struct Links {
 pub(super) async fn status(exchange: &Exchange<'_>) -> Result<Answer, ApiError> {
     exchange.check_plain_get()?;
     let (mut cluster, version) = exchange.service.status(&exchange.caller).await?;
-    cluster.data_dir = cluster.data_dir.filter(|_| exchange.app.limits.loopback);
+    cluster.data_dir = cluster.data_dir.filter(|_| exchange.entrance.is_local());
     Ok(json(&VersionedCluster { cluster, version }))
 }
 

@@ -1,5 +1,5 @@
 //! One connection: it waits for a slot, serves requests one after the other under time limits, and
-//! ends so that the client can read its last answer.
+//! ends so that the client can read its last answer. With TLS, `http2` may take over.
 //!
 //! hyper keeps buffers of some 17 KB for a connection. They are freed when the connection has been
 //! idle for a moment: an idle connection costs its socket and one small task.
@@ -8,8 +8,9 @@ use super::answer::{Answer, raw_problem};
 use super::app::App;
 use super::exchange::Entrance;
 use super::guard::HEAD_BYTES_MAX;
-use super::router;
-use super::stream::{ClientStream, Phase, Progress};
+use super::idle::{self, CHECK_INTERVAL, FIRST_REQUEST_TIME, LINGER_TIME_MAX, LINGER_TIME_SHORT};
+use super::{http2, router};
+use crate::net::{Accepted, Arrival, ClientStream, Phase, Progress, Socket, Tls};
 use bytes::Bytes;
 use hyper::Request;
 use hyper::body::{Body as _, Incoming};
@@ -19,76 +20,77 @@ use hyper_util::rt::TokioIo;
 use meridian_api::error::Code;
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Interval at which the time limits of a busy connection are checked. One that was idle throughout
-/// gives up its buffers.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Time that a new connection has for its first request before it counts as idle. Idle connections
-/// are closed when others need their slots.
-const FIRST_REQUEST_TIME: Duration = Duration::from_secs(1);
-/// Maximum time for which a client may go on sending after the last answer. Then the connection is
-/// reset.
-const LINGER_TIME_MAX: Duration = Duration::from_secs(5);
-/// The same limit while the node stops, and for connections that are refused.
-const LINGER_TIME_SHORT: Duration = Duration::from_millis(300);
-/// Maximum number of bytes that a client may send after the last answer. Then the connection is
-/// reset.
-const LINGER_BYTES_MAX: usize = 256 << 20;
+/// The protocols of an HTTPS port, by their names in ALPN. The first one is preferred.
+pub const PROTOCOLS: &[&[u8]] = &[http2::PROTOCOL, b"http/1.1", b"http/1.0"];
 
 /// An error that is sent as the last answer of a connection.
 type LastError = (Code, &'static str);
 
 /// Serves a connection until it ends.
-pub(super) async fn serve(app: Arc<App>, stream: TcpStream, mut stopped: watch::Receiver<bool>) {
-    if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, "cannot set TCP_NODELAY: small answers may be delayed");
-    }
-    let Some(_slot) = app.slots.take().await else {
-        app.service.metrics.connections_refused.increment(1);
-        let Ok(_permit) = app.slots.refused.try_acquire() else { return };
-        let error = (Code::Overloaded, "too many connections are open: try again, or use another node");
-        return close(stream, Some(error), LINGER_TIME_SHORT).await;
+pub(super) async fn serve(app: Arc<App>, accepted: Accepted) {
+    let Accepted { tcp, tls, mut arrival, mut stopped } = accepted;
+    // The boxes keep the task of an idle connection small.
+    let Some(_slot) = app.slots.take().await else { return Box::pin(refuse(&app, tcp, tls)).await };
+    let socket = match tls {
+        None => Socket::Plain(tcp),
+        Some(tls) => {
+            let opened = idle::wait_for(Box::pin(handshake(&tls, tcp)), &app, &mut stopped, true).await;
+            let Some(socket) = opened.flatten() else { return };
+            arrival.has_certified_name = tls.has_certified_name(&socket);
+            socket
+        }
     };
-    let mut stream = ClientStream { tcp: stream, progress: Progress::default(), unread: Bytes::new() };
+    if socket.protocol() == Some(http2::PROTOCOL) {
+        return Box::pin(http2::serve(&app, socket, arrival, stopped)).await;
+    }
+    let mut stream = ClientStream { socket, progress: Progress::default(), unread: Bytes::new() };
     let mut is_new = true;
-    while !stream.unread.is_empty() || has_request(&app, &stream.tcp, &mut stopped, is_new).await {
-        match Box::pin(serve_requests(&app, stream, &mut stopped)).await {
+    while !stream.unread.is_empty()
+        || matches!(idle::wait_for(stream.socket.readable(), &app, &mut stopped, is_new).await, Some(Ok(())))
+    {
+        match Box::pin(serve_requests(&app, stream, arrival, &mut stopped)).await {
             Some(idle) => stream = idle,
             None => return,
         }
         is_new = false;
     }
+    stream.socket.close_idle();
 }
 
-/// Waits for a request on an idle connection. Returns false if the connection must be closed
-/// instead: it has been idle for too long, another connection needs its slot, or the node stops.
-async fn has_request(
-    app: &App,
-    stream: &TcpStream,
-    stopped: &mut watch::Receiver<bool>,
-    is_new: bool,
-) -> bool {
-    let evicted = async {
-        if is_new {
-            sleep(FIRST_REQUEST_TIME).await;
-        }
-        app.slots.evicted().await;
+/// Tells a client that there is no slot for its connection.
+async fn refuse(app: &App, tcp: TcpStream, tls: Option<Arc<Tls>>) {
+    app.service.metrics.connections_refused.increment(1);
+    let Ok(_permit) = app.slots.refused.try_acquire() else { return };
+    let socket = match tls {
+        None => Socket::Plain(tcp),
+        Some(tls) => match timeout(FIRST_REQUEST_TIME, handshake(&tls, tcp)).await {
+            Ok(Some(socket)) => socket,
+            Ok(None) | Err(_) => return,
+        },
     };
-    let time_max = if is_new { app.limits.header_time_max } else { app.limits.idle_time_max };
-    tokio::select! {
-        biased;
-        readable = stream.readable() => readable.is_ok(),
-        _ = stopped.changed() => false,
-        () = evicted => false,
-        () = sleep(time_max) => false,
+    if socket.protocol() == Some(http2::PROTOCOL) {
+        return http2::refuse(socket).await;
     }
+    let error = (Code::Overloaded, "too many connections are open: try again, or use another node");
+    close(socket, Some(error), LINGER_TIME_SHORT).await;
+}
+
+/// Performs the TLS handshake. Returns `None` if it fails.
+async fn handshake(tls: &Tls, tcp: TcpStream) -> Option<Socket> {
+    let socket =
+        tls.accept(tcp).await.inspect_err(|error| tracing::debug!(%error, "a TLS handshake failed")).ok()?;
+    if matches!(socket, Socket::Plain(_)) {
+        let error = (Code::BadRequest, "plain HTTP was sent to an HTTPS port: use https://");
+        close(socket, Some(error), LINGER_TIME_SHORT).await;
+        return None;
+    }
+    Some(socket)
 }
 
 /// Serves requests until the connection is idle, and returns it then. Returns `None` when the
@@ -96,10 +98,11 @@ async fn has_request(
 async fn serve_requests(
     app: &App,
     stream: ClientStream,
+    arrival: Arrival,
     stopped: &mut watch::Receiver<bool>,
 ) -> Option<ClientStream> {
     let progress = stream.progress.clone();
-    let service = service_fn(|request| Box::pin(answer(app, &progress, request)));
+    let service = service_fn(|request| Box::pin(answer(app, &progress, arrival, request)));
     let mut http = http1::Builder::new();
     http.header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX);
     let mut connection = http.serve_connection(TokioIo::new(stream), service);
@@ -140,15 +143,20 @@ async fn serve_requests(
             }
         }
     };
-    let tcp = connection.into_parts().io.into_inner().tcp;
+    let socket = connection.into_parts().io.into_inner().socket;
     let error = error.filter(|_| progress.is_between_answers());
-    close(tcp, error, if stopping { LINGER_TIME_SHORT } else { LINGER_TIME_MAX }).await;
+    close(socket, error, if stopping { LINGER_TIME_SHORT } else { LINGER_TIME_MAX }).await;
     None
 }
 
-async fn answer(app: &App, progress: &Progress, request: Request<Incoming>) -> Result<Answer, Infallible> {
+async fn answer(
+    app: &App,
+    progress: &Progress,
+    arrival: Arrival,
+    request: Request<Incoming>,
+) -> Result<Answer, Infallible> {
     progress.enter(Phase::Service);
-    let answer = router::answer(app, request, Entrance::Client).await;
+    let answer = router::answer(app, request, Entrance::Client(arrival)).await;
     let is_complete = answer.body().size_hint().exact().is_some();
     progress.enter(if is_complete { Phase::Answer } else { Phase::Events });
     Ok(answer)
@@ -165,26 +173,8 @@ fn last_error(error: hyper::Error) -> Option<LastError> {
     }
 }
 
-/// Sends a last answer, if there is one, and closes the connection. Reads what the client still
-/// sends: if unread bytes were left, the connection would be reset, and the client could lose the
-/// answer.
-async fn close(mut stream: TcpStream, error: Option<LastError>, time_max: Duration) {
-    let finish = async {
-        if let Some((code, detail)) = error {
-            stream.write_all(&raw_problem(code, detail)).await?;
-        }
-        stream.shutdown().await?;
-        let mut buffer = vec![0; 16 << 10];
-        let mut received = 0;
-        while received <= LINGER_BYTES_MAX {
-            match stream.read(&mut buffer).await? {
-                0 => break,
-                bytes => received += bytes,
-            }
-        }
-        io::Result::Ok(())
-    };
-    if let Ok(Err(error)) = timeout(time_max, finish).await {
-        tracing::debug!(%error, "the client closed the connection first");
-    }
+/// Sends a last answer, if there is one, and closes the connection.
+async fn close(socket: Socket, error: Option<LastError>, time_max: Duration) {
+    let answer = error.map(|(code, detail)| raw_problem(code, detail)).unwrap_or_default();
+    socket.close(&answer, time_max).await;
 }

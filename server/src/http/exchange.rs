@@ -4,6 +4,7 @@ use super::answer::ApiError;
 use super::app::App;
 use super::parameters::Parameters;
 use crate::auth::Caller;
+use crate::net::Arrival;
 use crate::service::Service;
 use crate::service::request::ShardSet;
 use hyper::Method;
@@ -14,12 +15,25 @@ use ring::digest::{SHA256, digest};
 /// The way by which a request has come.
 #[derive(Clone, Copy)]
 pub(super) enum Entrance {
-    /// The port for clients.
-    Client,
+    /// A port for clients.
+    Client(Arrival),
     /// The administration socket.
     AdminSocket,
     /// A stream of another node.
     Peer,
+}
+
+impl Entrance {
+    /// True if only this machine can send requests this way.
+    pub(super) fn is_local(self) -> bool {
+        matches!(self, Entrance::AdminSocket | Entrance::Client(Arrival { is_loopback: true, .. }))
+    }
+
+    /// True if a request must name a loopback host, against DNS rebinding. A web page cannot rebind
+    /// a name of the node's certificate.
+    pub(super) fn needs_loopback_host(self) -> bool {
+        matches!(self, Entrance::Client(Arrival { is_loopback: true, has_certified_name: false, .. }))
+    }
 }
 
 /// A request that is being answered.
@@ -27,6 +41,7 @@ pub(super) struct Exchange<'a> {
     pub(super) app: &'a App,
     pub(super) service: &'a Service,
     pub(super) parts: &'a Parts,
+    pub(super) entrance: Entrance,
     pub(super) caller: Caller,
     /// The shards for which a peer asks; `None` for all.
     pub(super) shards: Option<ShardSet>,
@@ -42,13 +57,13 @@ impl<'a> Exchange<'a> {
         let caller = match entrance {
             Entrance::Peer => Caller::Peer,
             Entrance::AdminSocket => Caller::Administrator,
-            Entrance::Client if has_token(&parts.headers, &service.state.admin_token) => {
+            Entrance::Client(_) if has_token(&parts.headers, &service.state.admin_token) => {
                 Caller::Administrator
             }
-            Entrance::Client => Caller::Anonymous,
+            Entrance::Client(_) => Caller::Anonymous,
         };
         let is_switched = service.node.membership().version().is_switched();
-        Exchange { app, service, parts, caller, shards, is_switched }
+        Exchange { app, service, parts, entrance, caller, shards, is_switched }
     }
 
     /// Parses the query, which may have the parameters `known`.

@@ -1,7 +1,7 @@
 //! HTTP: connections, their limits, and the API.
 //!
 //! ```text
-//! listener -> connection (stream, slots) -> hyper -> router
+//! serve -> connection, http2 -> hyper -> router
 //! router -> kv, batch, watch, buckets, cluster, inspect: parse, call the service, render
 //! ```
 //!
@@ -21,25 +21,27 @@ mod consistency;
 mod exchange;
 mod forwarded;
 mod guard;
+mod http2;
 mod idempotency;
+mod idle;
 mod inspect;
 mod json_fields;
 mod json_value;
 mod kv;
-mod listener;
 mod names;
+mod open_requests;
 mod operations;
 mod parameters;
 mod previous;
 mod route;
 mod router;
-mod slots;
-mod stream;
+mod serve;
 mod watch;
 
 pub use admin::with_socket;
 pub use app::{App, Limits};
+pub use connection::PROTOCOLS;
 #[cfg(any(test, fuzzing))]
 pub(crate) use decoders::DECODERS;
-pub use listener::{Listener, connections_allowed, runtime_count};
 pub(crate) use names::pointer;
+pub use serve::serve;

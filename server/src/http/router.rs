@@ -12,7 +12,7 @@ use hyper::header::{
     ACCESS_CONTROL_EXPOSE_HEADERS, CONNECTION, EXPECT, HeaderName, HeaderValue, ORIGIN, VARY,
 };
 use hyper::http::request::Parts;
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, Request, StatusCode, Version};
 use meridian_api::batch::BATCH;
 use meridian_api::error::Code;
 use meridian_api::kv::WATCH_ROOT;
@@ -59,7 +59,9 @@ pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entr
         let seconds = if is_read { &metrics.read_seconds } else { &metrics.write_seconds };
         seconds.record(began.elapsed().as_secs_f64());
     }
-    if !body.is_end_stream() && !answer.headers().contains_key(CONNECTION) {
+    if !body.is_end_stream() && parts.version == Version::HTTP_2 {
+        Box::pin(body::linger(&mut body)).await;
+    } else if !body.is_end_stream() && !answer.headers().contains_key(CONNECTION) {
         // A client that is refused while it waits for `100 Continue` does not send the body.
         let is_unsent = parts.headers.contains_key(EXPECT) && !answer.status().is_success();
         if is_unsent || !body::drain(&mut body).await {
@@ -72,7 +74,7 @@ pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entr
 fn check_head(app: &App, parts: &Parts, entrance: Entrance) -> Result<(), ApiError> {
     guard::check_size(parts)?;
     if !matches!(entrance, Entrance::Peer) {
-        guard::check_host(parts, app.limits.loopback, &app.limits.cors_origins)?;
+        guard::check_host(parts, entrance.needs_loopback_host(), &app.limits.cors_origins)?;
     }
     Ok(())
 }

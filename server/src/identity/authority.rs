@@ -1,37 +1,53 @@
-//! The certificate authority of a cluster. `meridian tls init` creates it, and `meridian tls issue`
-//! creates certificates for nodes.
+//! The certificate authority of a cluster: the directory on which `meridian tls` works.
 
-use super::{
-    AUTHORITY_FILE, Bundle, CERTIFICATE_FILE, CLUSTER_FILE, Cluster, IdentityError,
-    KEY_FILE as NODE_KEY_FILE, read, read_certificate,
+use super::bundle::Bundle;
+use super::certificate::Certificate;
+use super::cluster::Cluster;
+use super::error::{IdentityError, unusable};
+use super::files::{
+    AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, CLUSTER_FILE, KEY_FILE, PUBLIC, REVOKED_FILE,
+    SECRET, at, create_directory, encode, parsed, read_certificates, read_optional, replace, write_new,
 };
-use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose,
-};
-use ring::rand::{SecureRandom, SystemRandom};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
-use std::fs::{DirBuilder, OpenOptions};
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use super::revocation::{Revocations, is_unrecorded};
+use super::signer::{Signer, draw};
+use super::trust::Trust;
+use meridian_core::id::NodeId;
+use rcgen::KeyPair;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use time::{Duration, OffsetDateTime};
+use time::OffsetDateTime;
 use uuid::Uuid;
 
-/// File with the authority's private key.
-pub(super) const KEY_FILE: &str = "ca.key";
-/// Days for which an authority is valid.
-const AUTHORITY_DAYS: i64 = 3650;
 /// Days for which a node's certificate is valid by default.
 pub const NODE_DAYS: u16 = 825;
-/// Time by which certificates are backdated, so that nodes whose clocks are behind accept them.
-const BACKDATED: Duration = Duration::days(1);
+/// File with all certificates that were written into bundles.
+const ISSUED_FILE: &str = "issued.pem";
+/// File with the old key during a rotation.
+const PREVIOUS_KEY_FILE: &str = "ca.previous.key";
+/// Hosts that every certificate names.
+const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+const CERTIFICATE: &str = "CERTIFICATE";
 
 /// A certificate authority with its private key.
 pub struct Authority {
+    directory: PathBuf,
     cluster: Cluster,
-    certificate: CertificateDer<'static>,
-    issuer: Issuer<'static, KeyPair>,
+    /// Content of `ca.pem`.
+    trusted: Vec<CertificateDer<'static>>,
+    signer: Signer,
+    /// The old key during a rotation.
+    previous: Option<Signer>,
+    /// Lock of the directory, so that commands at the same time lose no change.
+    _lock: File,
+}
+
+/// The outcome of [`Authority::issue_into`].
+pub struct Issued {
+    /// End of the authority, if the certificate was shortened to it.
+    pub shortened_to: Option<OffsetDateTime>,
+    /// Reason why the authority has no record of the certificate, like a read-only directory.
+    pub unrecorded: Option<IdentityError>,
 }
 
 impl Authority {
@@ -40,109 +56,208 @@ impl Authority {
     /// # Errors
     /// An authority exists already, or another [`IdentityError`].
     pub fn init(directory: &Path) -> Result<Uuid, IdentityError> {
-        let cluster = Cluster { id: draw_id()?, secret: draw()? };
-        let key = KeyPair::generate()?;
-        let mut params = params(format!("Meridian cluster {}", cluster.id), AUTHORITY_DAYS);
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let certificate = params.self_signed(&key)?;
+        let cluster = Cluster { id: uuid::Builder::from_random_bytes(draw()?).into_uuid(), secret: draw()? };
+        let signer = Signer::generate(format!("Meridian cluster {}", cluster.id))?;
         create_directory(directory)?;
-        write_new(&directory.join(KEY_FILE), key.serialize_pem().as_bytes(), 0o600)?;
-        write_new(&directory.join(AUTHORITY_FILE), certificate.pem().as_bytes(), 0o644)?;
+        write_new(&directory.join(AUTHORITY_KEY_FILE), signer.key_pem(), SECRET)?;
+        write_new(&directory.join(AUTHORITY_FILE), encode(CERTIFICATE, [&signer.certificate]), PUBLIC)?;
         // This file is written last: it exists only if the others are complete.
-        write_new(&directory.join(CLUSTER_FILE), &cluster.to_json(), 0o600)?;
+        write_new(&directory.join(CLUSTER_FILE), cluster.to_json(), SECRET)?;
         Ok(cluster.id)
     }
 
-    /// Reads the authority in `directory`.
+    /// Reads the authority in `directory`. Waits while another process uses it.
     ///
     /// # Errors
     /// [`IdentityError`].
     pub fn read(directory: &Path) -> Result<Authority, IdentityError> {
         let cluster = Cluster::read(directory)?;
-        let path = directory.join(KEY_FILE);
-        let unusable = |reason: String| IdentityError::Unusable { path: path.clone(), reason };
-        let key = String::from_utf8(read(&path)?).map_err(|_| unusable("not UTF-8 text".into()))?;
-        let key = KeyPair::from_pem(&key).map_err(|error| unusable(error.to_string()))?;
-        let certificate = read_certificate(&directory.join(AUTHORITY_FILE))?;
-        let issuer = Issuer::from_ca_cert_der(&certificate, key)?;
-        Ok(Authority { cluster, certificate, issuer })
+        let path = directory.join(CLUSTER_FILE);
+        // NFS locks only files that are open for writing.
+        let lock =
+            File::options().append(true).open(&path).or_else(|_| File::open(&path)).map_err(at(&path))?;
+        lock.lock().map_err(at(&path))?;
+        let trusted = read_certificates(&directory.join(AUTHORITY_FILE))?;
+        let path = directory.join(AUTHORITY_KEY_FILE);
+        let signer = Signer::read(&path, &trusted)?
+            .ok_or_else(|| unusable(&path, "the key matches no certificate of ca.pem"))?;
+        let path = directory.join(PREVIOUS_KEY_FILE);
+        let previous = if path.exists() { Signer::read(&path, &trusted)? } else { None };
+        // A rotation that was interrupted before it replaced the key has not begun.
+        let previous = previous.filter(|previous| previous.certificate != signer.certificate);
+        Ok(Authority { directory: directory.into(), cluster, trusted, signer, previous, _lock: lock })
     }
 
-    /// Issues a certificate for the node `name`.
+    /// Issues a certificate that stays in memory. Clients may call the node by any of `hosts`.
     ///
     /// # Errors
-    /// [`IdentityError::Certificate`].
-    pub fn issue(&self, name: &str, days: u16) -> Result<Bundle, IdentityError> {
-        let (certificate, key) = self.sign(name, days)?;
-        let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
-        let certificate = certificate.der().clone();
-        let bundle = Bundle::new(self.cluster.clone(), name, self.certificate.clone(), certificate, key);
-        Ok(bundle.expect("the certificate was issued for this name"))
+    /// The authority cannot issue a valid certificate.
+    pub fn issue(&self, name: &str, hosts: &[String], days: u16) -> Result<Bundle, IdentityError> {
+        Ok(self.sign(name, hosts, days)?.0)
     }
 
     /// Writes a bundle for the node `name` into a new directory.
     ///
     /// # Errors
     /// A file exists already, or another [`IdentityError`].
-    pub fn issue_into(&self, directory: &Path, name: &str, days: u16) -> Result<(), IdentityError> {
-        let (certificate, key) = self.sign(name, days)?;
+    pub fn issue_into(
+        &self,
+        directory: &Path,
+        name: &str,
+        hosts: &[String],
+        days: u16,
+    ) -> Result<Issued, IdentityError> {
+        let (bundle, key) = self.sign(name, hosts, days)?;
+        let certificate = encode(CERTIFICATE, bundle.certificate.chain());
+        let revoked = read_optional(&self.directory.join(REVOKED_FILE))?;
+        let issued = encode(CERTIFICATE, self.issued()?) + &certificate;
         create_directory(directory)?;
-        write_new(&directory.join(NODE_KEY_FILE), key.serialize_pem().as_bytes(), 0o600)?;
-        write_new(&directory.join(CERTIFICATE_FILE), certificate.pem().as_bytes(), 0o644)?;
-        let authority = pem::encode(&pem::Pem::new("CERTIFICATE", self.certificate.to_vec()));
-        write_new(&directory.join(AUTHORITY_FILE), authority.as_bytes(), 0o644)?;
-        write_new(&directory.join(CLUSTER_FILE), &self.cluster.to_json(), 0o600)
+        write_new(&directory.join(KEY_FILE), key.serialize_pem(), SECRET)?;
+        let unrecorded = replace(&self.directory, ISSUED_FILE, &issued, PUBLIC).err();
+        write_new(&directory.join(CERTIFICATE_FILE), certificate, PUBLIC)?;
+        write_new(&directory.join(AUTHORITY_FILE), encode(CERTIFICATE, &self.trusted), PUBLIC)?;
+        if let Some(revoked) = revoked {
+            write_new(&directory.join(REVOKED_FILE), revoked, PUBLIC)?;
+        }
+        write_new(&directory.join(CLUSTER_FILE), self.cluster.to_json(), SECRET)?;
+        let end = self.signer.expires();
+        Ok(Issued {
+            shortened_to: (bundle.certificate.expires() == end.unix_timestamp()).then_some(end),
+            unrecorded,
+        })
     }
 
-    fn sign(&self, name: &str, days: u16) -> Result<(rcgen::Certificate, KeyPair), IdentityError> {
-        let key = KeyPair::generate()?;
-        let mut params = params(format!("Meridian node {name}"), i64::from(days));
-        for name in [self.cluster.server_name(self.cluster.node_id(name)), self.cluster.shared_name()] {
-            params.subject_alt_names.push(rcgen::SanType::DnsName(name.try_into()?));
+    /// Revokes all certificates that were issued for a name so far. Returns the number of those on
+    /// record, which those of earlier releases are not.
+    ///
+    /// # Errors
+    /// The name has no certificate, or another [`IdentityError`].
+    pub fn revoke_node(&self, name: &str) -> Result<usize, IdentityError> {
+        let node = self.cluster.node_id(name);
+        let mut issued = self.issued()?;
+        issued.retain(|certificate| {
+            self.cluster.node_of(certificate) == Some(node) && self.has_issued(certificate)
+        });
+        if issued.is_empty() && !self.signers().any(|signer| is_unrecorded(&parsed(&signer.certificate))) {
+            let reason =
+                format!("no certificate of {name:?} is on record: check the name, or use --cert FILE");
+            return Err(unusable(&self.directory, reason));
         }
-        params.is_ca = IsCa::ExplicitNoCa;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        params.use_authority_key_identifier_extension = true;
-        let certificate = params.signed_by(&key, &self.issuer)?;
-        Ok((certificate, key))
+        self.revoke(&issued, Some(node))?;
+        Ok(issued.len())
     }
-}
 
-fn params(name: String, days: i64) -> CertificateParams {
-    let now = OffsetDateTime::now_utc();
-    let mut params = CertificateParams::default();
-    params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, name);
-    params.not_before = now - BACKDATED;
-    params.not_after = now + Duration::days(days);
-    params
-}
-
-fn draw<const BYTES: usize>() -> Result<[u8; BYTES], IdentityError> {
-    let mut bytes = [0; BYTES];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| IdentityError::NoRandomness)?;
-    Ok(bytes)
-}
-
-fn draw_id() -> Result<Uuid, IdentityError> {
-    Ok(uuid::Builder::from_random_bytes(draw()?).into_uuid())
-}
-
-fn create_directory(path: &Path) -> Result<(), IdentityError> {
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    created.map_err(|error| IdentityError::Io { path: path.to_owned(), error })
-}
-
-fn write_new(path: &Path, bytes: &[u8], mode: u32) -> Result<(), IdentityError> {
-    let at = |error| IdentityError::Io { path: PathBuf::from(path), error };
-    let mut file = match OpenOptions::new().create_new(true).write(true).mode(mode).open(path) {
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            return Err(IdentityError::Exists { path: path.to_owned() });
+    /// Revokes the first certificate of a file.
+    ///
+    /// # Errors
+    /// It is no certificate of a node of this authority, or another [`IdentityError`].
+    pub fn revoke_file(&self, path: &Path) -> Result<(), IdentityError> {
+        let chain = read_certificates(path)?;
+        if !self.has_issued(&chain[0]) || self.cluster.node_of(&chain[0]).is_none() {
+            return Err(unusable(path, "this authority has not issued the certificate to a node"));
         }
-        opened => opened.map_err(at)?,
-    };
-    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(at)
+        self.revoke(&chain[..1], None)
+    }
+
+    /// Creates a new key, which signs all further certificates. `ca.pem` then trusts both keys.
+    ///
+    /// # Errors
+    /// A rotation is under way, or another [`IdentityError`].
+    pub fn begin_rotation(self) -> Result<(), IdentityError> {
+        if self.previous.is_some() {
+            return Err(unusable(
+                &self.directory,
+                "a rotation is under way: end it with `meridian tls rotate --finish`",
+            ));
+        }
+        // Verifiers find an authority and its revocation list by its name.
+        let new = Signer::generate(format!(
+            "Meridian cluster {} {:08x}",
+            self.cluster.id,
+            u32::from_be_bytes(draw()?)
+        ))?;
+        let both = encode(CERTIFICATE, self.trusted.iter().chain([&new.certificate]));
+        replace(&self.directory, PREVIOUS_KEY_FILE, &self.signer.key_pem(), SECRET)?;
+        replace(&self.directory, AUTHORITY_FILE, &both, PUBLIC)?;
+        replace(&self.directory, AUTHORITY_KEY_FILE, &new.key_pem(), SECRET)
+    }
+
+    /// Leaves only the new authority in `ca.pem`, and deletes the old key.
+    ///
+    /// # Errors
+    /// No rotation is under way, or another [`IdentityError`].
+    pub fn finish_rotation(self) -> Result<(), IdentityError> {
+        if self.previous.is_none() {
+            return Err(unusable(
+                &self.directory,
+                "no rotation is under way: begin one with `meridian tls rotate`",
+            ));
+        }
+        if !self.issued()?.iter().any(|certificate| self.signer.has_issued(certificate)) {
+            return Err(unusable(
+                &self.directory,
+                "the new key has issued nothing: first give every node a new certificate",
+            ));
+        }
+        replace(&self.directory, AUTHORITY_FILE, &encode(CERTIFICATE, [&self.signer.certificate]), PUBLIC)?;
+        let path = self.directory.join(PREVIOUS_KEY_FILE);
+        fs::remove_file(&path).map_err(at(&path))
+    }
+
+    fn sign(&self, name: &str, hosts: &[String], days: u16) -> Result<(Bundle, KeyPair), IdentityError> {
+        let path = self.directory.join(AUTHORITY_FILE);
+        if self.signer.expires() <= OffsetDateTime::now_utc() {
+            return Err(unusable(&path, "the authority has expired: run `meridian tls rotate`"));
+        }
+        let mut names =
+            vec![self.cluster.server_name(self.cluster.node_id(name)), self.cluster.shared_name()];
+        for host in hosts.iter().cloned().chain(LOOPBACK.map(String::from)) {
+            if !names.contains(&host) {
+                names.push(host);
+            }
+        }
+        let (certificate, key) = self.signer.issue(name, names, days)?;
+        let invalid = |error| {
+            unusable(&path, format!("nodes would refuse the certificates of this authority: {error}"))
+        };
+        let certificate =
+            Certificate::new(vec![certificate], PrivateKeyDer::Pkcs8(key.serialize_der().into()))
+                .map_err(invalid)?;
+        let trust = Trust::read(&self.directory, &[])?;
+        trust.verify(&self.cluster, certificate.chain()).map_err(invalid)?;
+        Ok((Bundle { cluster: self.cluster.clone(), name: name.into(), certificate, trust }, key))
+    }
+
+    /// Revokes certificates, and those that earlier releases have issued to `node`. The lists of
+    /// former keys stay in the file, for nodes that still trust them.
+    fn revoke(&self, certificates: &[CertificateDer<'_>], node: Option<NodeId>) -> Result<(), IdentityError> {
+        let mut lists = Revocations::read(&self.directory.join(REVOKED_FILE), &self.trusted)?;
+        for signer in self.signers() {
+            let own = certificates.iter().filter(|certificate| signer.has_issued(certificate));
+            let serials = own
+                .map(|certificate| parsed(certificate).serial.clone())
+                .chain(node.map(|node| node.0.into()));
+            let list = signer.revoke(lists.of(&signer.certificate), serials)?;
+            lists.0.insert(parsed(&signer.certificate).subject().as_raw().to_vec(), list);
+        }
+        replace(
+            &self.directory,
+            REVOKED_FILE,
+            &encode("X509 CRL", lists.0.values().map(|list| &list.der)),
+            PUBLIC,
+        )
+    }
+
+    fn issued(&self) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
+        let path = self.directory.join(ISSUED_FILE);
+        if path.exists() { read_certificates(&path) } else { Ok(Vec::new()) }
+    }
+
+    fn has_issued(&self, certificate: &CertificateDer<'_>) -> bool {
+        self.signers().any(|signer| signer.has_issued(certificate))
+    }
+
+    fn signers(&self) -> impl Iterator<Item = &Signer> {
+        self.previous.iter().chain([&self.signer])
+    }
 }

@@ -3,7 +3,9 @@
 //! loopback.
 
 use super::authority::{Authority, NODE_DAYS};
-use super::{Bundle, CLUSTER_FILE, IdentityError};
+use super::bundle::Bundle;
+use super::error::IdentityError;
+use super::files::{AUTHORITY_FILE, AUTHORITY_KEY_FILE, CLUSTER_FILE};
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -26,7 +28,7 @@ pub fn directory(variable: impl Fn(&str) -> Option<OsString>) -> Result<PathBuf,
 ///
 /// # Errors
 /// [`IdentityError`].
-pub fn bundle(directory: &Path, name: &str) -> Result<Bundle, IdentityError> {
+pub fn bundle(directory: &Path, name: &str, hosts: &[String]) -> Result<Bundle, IdentityError> {
     let at = |error| IdentityError::Io { path: directory.to_owned(), error };
     fs::create_dir_all(directory).map_err(at)?;
     let lock = OpenOptions::new().create(true).append(true).open(directory.join("LOCK")).map_err(at)?;
@@ -36,7 +38,7 @@ pub fn bundle(directory: &Path, name: &str) -> Result<Bundle, IdentityError> {
         Authority::init(directory)?;
     }
     drop(lock);
-    Authority::read(directory)?.issue(name, NODE_DAYS)
+    Authority::read(directory)?.issue(name, hosts, NODE_DAYS)
 }
 
 /// Returns true if the last file of the authority was written. A killed process may leave it empty.
@@ -47,7 +49,7 @@ fn is_finished(directory: &Path) -> io::Result<bool> {
 
 /// Removes the files of a process that was killed while it created the authority.
 fn remove_unfinished(directory: &Path) -> io::Result<()> {
-    for file in [super::authority::KEY_FILE, super::AUTHORITY_FILE, CLUSTER_FILE] {
+    for file in [AUTHORITY_KEY_FILE, AUTHORITY_FILE, CLUSTER_FILE] {
         match fs::remove_file(directory.join(file)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}

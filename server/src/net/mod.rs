@@ -1,3 +1,15 @@
-//! Connections of clients and their limits, for all protocols.
+//! The connections of clients, whatever protocol they speak: ports, threads, TLS and limits.
 
 pub(crate) mod budget;
+mod listener;
+mod slots;
+mod socket;
+mod stream;
+mod tls;
+
+pub(crate) use listener::{Accepted, Workers};
+pub use listener::{Arrival, Listener, Port, connections_allowed, runtime_count};
+pub(crate) use slots::{Slot, Slots};
+pub(crate) use socket::Socket;
+pub(crate) use stream::{ClientStream, Phase, Progress};
+pub use tls::Tls;

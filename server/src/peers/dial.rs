@@ -2,13 +2,12 @@
 
 use super::hello::{CloseReason, Greeting, HELLO_BYTES_MAX};
 use super::table::Link;
-use super::{Member, PeersState, frame, link};
+use super::{Member, PeersState, frame, link, trust};
 use crate::node::clock;
 use meridian_core::id::NodeId;
 use meridian_core::message::Message;
 use meridian_core::node::Input;
 use quinn::{Connection, ConnectionError, Incoming};
-use rustls::pki_types::CertificateDer;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -42,8 +41,8 @@ enum HandshakeError {
     Connection(#[from] ConnectionError),
     #[error(transparent)]
     Frame(#[from] frame::FrameError),
-    #[error("the certificate does not belong to a node of this cluster")]
-    Certificate,
+    #[error(transparent)]
+    Certificate(rustls::Error),
     #[error("{}", .0.text())]
     Refused(CloseReason),
     #[error("there is another connection, or an earlier attempt")]
@@ -113,7 +112,7 @@ impl PeersState {
         let address = addresses.get(clock::mono_ms() as usize % count).ok_or(HandshakeError::NoAddress)?;
         let cluster = &self.handshake.cluster;
         let name = target.node.map_or_else(|| cluster.shared_name(), |node| cluster.server_name(node));
-        let config = self.endpoint.client_config.clone();
+        let config = self.endpoint.client_config();
         let connection = self.endpoint.endpoint.connect_with(config, *address, &name)?.await?;
         let peer = self.peer_of(&connection)?;
         {
@@ -130,7 +129,9 @@ impl PeersState {
         }
         let _guard = HandshakeGuard { shared: self, peer };
         let answer = self.exchange_hellos(&connection, peer).await;
-        if let Some(reason) = connection.close_reason().as_ref().and_then(refusal) {
+        let refused = connection.close_reason().as_ref().and_then(refusal);
+        // A refused certificate is logged once, as it is when TLS refuses it.
+        if let Some(reason) = refused.filter(|reason| *reason != CloseReason::Untrusted) {
             self.handle_refusal(peer, reason);
             return Err(HandshakeError::Refused(reason));
         }
@@ -181,7 +182,7 @@ impl PeersState {
     }
 
     async fn try_accept(self: &Arc<Self>, incoming: Incoming) -> Result<(), HandshakeError> {
-        let connection = incoming.accept()?.await?;
+        let connection = incoming.accept_with(self.endpoint.server_config())?.await?;
         let peer = self.peer_of(&connection)?;
         let (mut send, mut receive) = connection.accept_bi().await?;
         let hello = frame::read(&mut receive, HELLO_BYTES_MAX).await?;
@@ -258,17 +259,21 @@ impl PeersState {
         tracing::info!(peer = name, at = %connection.remote_address(), "connected");
         let members = self.table().members.all().to_vec();
         tokio::spawn(link::send_members(connection.clone(), members));
+        let node = self.node.clone();
+        let is_switched = move || node.membership().version().is_switched();
+        let bundles = self.endpoint.bundles.clone();
+        tokio::spawn(trust::supervise(connection.clone(), peer, name.clone(), bundles, is_switched));
         tokio::spawn(link::serve(self.clone(), peer, name, protocol, connection, queues, peer_is_up));
         Ok(())
     }
 
-    /// Returns the node that a connection's certificate belongs to.
+    /// Returns the node that a connection's certificate belongs to. Unlike TLS, it knows the
+    /// revocations by name.
     fn peer_of(&self, connection: &Connection) -> Result<NodeId, HandshakeError> {
-        let identity = connection.peer_identity().ok_or(HandshakeError::Certificate)?;
-        let chain =
-            identity.downcast::<Vec<CertificateDer<'static>>>().map_err(|_| HandshakeError::Certificate)?;
-        let node = chain.first().and_then(|certificate| self.handshake.cluster.node_of(certificate));
-        node.ok_or(HandshakeError::Certificate)
+        self.endpoint.bundles.borrow().verify(&trust::chain_of(connection)).map_err(|error| {
+            refuse(connection, CloseReason::Untrusted);
+            HandshakeError::Certificate(error)
+        })
     }
 }
 

@@ -4,19 +4,18 @@
 use super::PEER_SILENCE_MAX;
 use super::congestion::{CONNECTION_WINDOW, CongestionControl};
 use super::faults::{CutSocket, Cuts};
-use crate::identity::Bundle;
+use crate::identity::{Bundle, provider};
 use anyhow::Context as _;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, Endpoint, EndpointConfig, Runtime, ServerConfig, TokioRuntime, TransportConfig};
 use ring::hmac;
 use rustix::io::Errno;
 use rustix::net::sockopt;
-use rustls::RootCertStore;
-use rustls::crypto::CryptoProvider;
-use rustls::server::WebPkiClientVerifier;
+use rustls::client::Resumption;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// Name of the protocol for TLS. An incompatible protocol needs another number.
 const ALPN: &[u8] = b"meridian/1";
@@ -34,28 +33,37 @@ const REQUESTS_MAX: u32 = 1024;
 /// refused.
 pub(super) const HANDSHAKES_MAX: usize = 64;
 
-/// The QUIC endpoint, and the configuration for dialling.
+/// The QUIC endpoint. Each handshake uses the newest certificates.
 pub(super) struct PeerEndpoint {
     pub(super) endpoint: Endpoint,
-    pub(super) client_config: ClientConfig,
+    pub(super) bundles: watch::Receiver<Arc<Bundle>>,
+    transport: Arc<TransportConfig>,
+}
+
+impl PeerEndpoint {
+    /// Returns the configuration for dialling.
+    pub(super) fn client_config(&self) -> ClientConfig {
+        let mut config = ClientConfig::new(Arc::new(client_crypto(&self.bundles.borrow())));
+        config.transport_config(self.transport.clone());
+        config
+    }
+
+    /// Returns the configuration for accepting.
+    pub(super) fn server_config(&self) -> Arc<ServerConfig> {
+        Arc::new(server_config(&self.bundles.borrow(), &self.transport))
+    }
 }
 
 /// Listens for peers on a bound socket. Must be called within the runtime that drives the endpoint.
 pub(super) fn listen(
-    bundle: &Bundle,
+    bundles: watch::Receiver<Arc<Bundle>>,
     socket: UdpSocket,
     congestion_control: CongestionControl,
     cuts: Option<Arc<Cuts>>,
 ) -> anyhow::Result<PeerEndpoint> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let mut roots = RootCertStore::empty();
-    roots.add(bundle.authority.clone()).context("invalid certificate of the cluster's authority")?;
-    let roots = Arc::new(roots);
+    let bundle = bundles.borrow().clone();
     let transport = Arc::new(transport(congestion_control));
-    let mut server = ServerConfig::with_crypto(Arc::new(server_crypto(bundle, &roots, &provider)?));
-    server.transport_config(transport.clone()).max_incoming(HANDSHAKES_MAX).migration(false);
-    let mut client_config = ClientConfig::new(Arc::new(client_crypto(bundle, roots, provider)?));
-    client_config.transport_config(transport);
+    let server = server_config(&bundle, &transport);
     // The key is the same after a restart. So the node can reset connections of its earlier run,
     // and peers notice the restart at once.
     let mut seed = b"meridian stateless reset".to_vec();
@@ -68,7 +76,7 @@ pub(super) fn listen(
         socket = Arc::new(CutSocket { socket, cuts });
     }
     let endpoint = Endpoint::new_with_abstract_socket(config, Some(server), socket, Arc::new(TokioRuntime))?;
-    Ok(PeerEndpoint { endpoint, client_config })
+    Ok(PeerEndpoint { endpoint, bundles, transport })
 }
 
 /// Binds the address for peers.
@@ -116,33 +124,30 @@ fn transport(congestion_control: CongestionControl) -> TransportConfig {
     transport
 }
 
-fn server_crypto(
-    bundle: &Bundle,
-    roots: &Arc<RootCertStore>,
-    provider: &Arc<CryptoProvider>,
-) -> anyhow::Result<QuicServerConfig> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build()?;
-    let mut tls = rustls::ServerConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_client_cert_verifier(verifier)
-        .with_single_cert(vec![bundle.certificate.clone()], bundle.key.clone_key())
-        .context("the node's private key does not match its certificate")?;
+fn server_config(bundle: &Bundle, transport: &Arc<TransportConfig>) -> ServerConfig {
+    let mut tls = rustls::ServerConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .expect("ring supports TLS 1.3")
+        .with_client_cert_verifier(bundle.trust.clients.clone())
+        .with_cert_resolver(bundle.certificate.resolver());
     tls.alpn_protocols = vec![ALPN.to_vec()];
-    Ok(tls.try_into()?)
+    // A resumed session would skip the check of the certificate, which may be revoked by then.
+    tls.send_tls13_tickets = 0;
+    let crypto = QuicServerConfig::try_from(tls).expect("ring has the cipher that QUIC needs");
+    let mut config = ServerConfig::with_crypto(Arc::new(crypto));
+    config.transport_config(transport.clone()).max_incoming(HANDSHAKES_MAX).migration(false);
+    config
 }
 
-fn client_crypto(
-    bundle: &Bundle,
-    roots: Arc<RootCertStore>,
-    provider: Arc<CryptoProvider>,
-) -> anyhow::Result<QuicClientConfig> {
-    let mut tls = rustls::ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_root_certificates(roots)
-        .with_client_auth_cert(vec![bundle.certificate.clone()], bundle.key.clone_key())
-        .context("the node's private key does not match its certificate")?;
+fn client_crypto(bundle: &Bundle) -> QuicClientConfig {
+    let mut tls = rustls::ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .expect("ring supports TLS 1.3")
+        .with_webpki_verifier(bundle.trust.servers.clone())
+        .with_client_cert_resolver(bundle.certificate.resolver());
     tls.alpn_protocols = vec![ALPN.to_vec()];
-    Ok(tls.try_into()?)
+    tls.resumption = Resumption::disabled();
+    tls.try_into().expect("ring has the cipher that QUIC needs")
 }
 
 #[cfg(test)]
@@ -155,32 +160,27 @@ mod tests {
 
     const TIME_MAX: Duration = Duration::from_secs(10);
 
-    fn bundles(names: [&str; 2]) -> [Bundle; 2] {
+    fn bundles(names: [&str; 2]) -> [Arc<Bundle>; 2] {
         let dir = tempfile::tempdir().unwrap();
         Authority::init(dir.path()).unwrap();
         let authority = Authority::read(dir.path()).unwrap();
-        names.map(|name| authority.issue(name, 1).unwrap())
+        names.map(|name| Arc::new(authority.issue(name, &[], 1).unwrap()))
     }
 
-    fn start(bundle: &Bundle) -> (PeerEndpoint, SocketAddr) {
+    fn start(bundle: &Arc<Bundle>) -> (PeerEndpoint, SocketAddr) {
         let socket = bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
         let address = socket.local_addr().unwrap();
-        (listen(bundle, socket, CongestionControl::Bbr, None).unwrap(), address)
+        (listen(watch::channel(bundle.clone()).1, socket, CongestionControl::Bbr, None).unwrap(), address)
     }
 
     /// Returns a configuration that trusts a cluster, and may have a certificate.
     fn config(trusts: &Bundle, shows: Option<&Bundle>, alpn: &[u8]) -> ClientConfig {
-        let mut roots = RootCertStore::empty();
-        roots.add(trusts.authority.clone()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let tls = rustls::ClientConfig::builder_with_provider(provider)
+        let tls = rustls::ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .unwrap()
-            .with_root_certificates(roots);
+            .with_webpki_verifier(trusts.trust.servers.clone());
         let mut tls = match shows {
-            Some(own) => {
-                tls.with_client_auth_cert(vec![own.certificate.clone()], own.key.clone_key()).unwrap()
-            }
+            Some(own) => tls.with_client_cert_resolver(own.certificate.resolver()),
             None => tls.with_no_client_auth(),
         };
         tls.alpn_protocols = vec![alpn.to_vec()];
@@ -237,8 +237,7 @@ mod tests {
             assert!(accepted.is_err(), "no connection is accepted");
             assert_eq!(alert(dialled), expected);
         }
-        let (dialled, accepted) =
-            connect(&client, client.client_config.clone(), (&server, address), &name).await;
+        let (dialled, accepted) = connect(&client, client.client_config(), (&server, address), &name).await;
         let certificates = accepted.expect("a member is accepted").peer_identity().expect("certificates");
         let certificates =
             certificates.downcast::<Vec<rustls::pki_types::CertificateDer<'_>>>().expect("certificates");
@@ -251,7 +250,7 @@ mod tests {
         let [n1, n2] = bundles(["n1", "n2"]);
         let (server, address) = start(&n1);
         let (client, _) = start(&n2);
-        let config = client.client_config.clone();
+        let config = client.client_config();
         let other = n1.cluster.server_name(n2.node());
         let (dialled, _) = connect(&client, config, (&server, address), &other).await;
         assert!(matches!(dialled, Err(ConnectionError::TransportError(_))), "{dialled:?}");

@@ -97,10 +97,12 @@ pub(super) enum CloseReason {
     OtherHash = 10,
     /// The nodes belong to two clusters, of which only one has made the version switch.
     OtherVersion = 11,
+    /// The peer's certificate is revoked, or its authority is no longer trusted.
+    Untrusted = 12,
 }
 
 impl CloseReason {
-    pub(super) const ALL: [CloseReason; 11] = [
+    pub(super) const ALL: [CloseReason; 12] = [
         CloseReason::Stopping,
         CloseReason::Replaced,
         CloseReason::NameInUse,
@@ -112,6 +114,7 @@ impl CloseReason {
         CloseReason::Silent,
         CloseReason::OtherHash,
         CloseReason::OtherVersion,
+        CloseReason::Untrusted,
     ];
 
     pub(super) fn code(self) -> VarInt {
@@ -127,6 +130,7 @@ impl CloseReason {
             CloseReason::OtherSecret => "different cluster secrets",
             CloseReason::NoCommonVersion => "no common version of the protocol: upgrade the older node",
             CloseReason::OtherIdentity => "the certificate belongs to another node",
+            CloseReason::Untrusted => "the certificate is revoked or no longer trusted",
             CloseReason::OtherShards => "different numbers of shards",
             CloseReason::Invalid => "invalid data",
             CloseReason::Silent => "no packets for too long",

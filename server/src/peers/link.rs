@@ -9,6 +9,7 @@
 //! | bidirectional | 3 | an HTTP request that the peer forwards, and the answer, as over TCP |
 //! | bidirectional | 4 | a request for the state of the node (`status`); the answer is one frame |
 //! | bidirectional | 5 | a call of the service that the peer forwards, and the answer, in frames |
+//! | bidirectional | 16 | a request for the newest certificate (`trust`); the answer is one frame |
 //!
 //! The coordinator's messages have a stream of their own, which goes before the others.
 //!
@@ -16,7 +17,7 @@
 
 use super::frame::{self, FRAME_BYTES_MAX};
 use super::hello::{CloseReason, PROTOCOL_PREVIOUS, protocol_min};
-use super::{Member, PeersState, inspect, status};
+use super::{Member, PeersState, inspect, status, trust};
 use crate::node::outbox::Queues;
 use crate::node::published::{ReplicaSummary, ReplicaTable};
 use anyhow::{Context as _, bail};
@@ -239,7 +240,7 @@ async fn answer_requests(shared: Arc<PeersState>, connection: Connection) -> any
         tokio::select! {
             streams = connection.accept_bi() => {
                 let (send, receive) = streams?;
-                answers.spawn(answer_request(shared.clone(), send, receive));
+                answers.spawn(answer_request(shared.clone(), connection.clone(), send, receive));
             }
             Some(ended) = answers.join_next() => {
                 ended??;
@@ -250,6 +251,7 @@ async fn answer_requests(shared: Arc<PeersState>, connection: Connection) -> any
 
 async fn answer_request(
     shared: Arc<PeersState>,
+    connection: Connection,
     mut send: SendStream,
     mut receive: RecvStream,
 ) -> anyhow::Result<()> {
@@ -268,6 +270,10 @@ async fn answer_request(
                 let _cancelled = send.finish();
             }
             Ok(())
+        }
+        trust::REQUEST => {
+            let bundle = shared.endpoint.bundles.borrow().clone();
+            trust::answer(&connection, &bundle, send).await
         }
         inspect::REQUEST => inspect::answer(shared, send, receive).await,
         status::REQUEST => {

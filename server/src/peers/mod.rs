@@ -28,6 +28,7 @@ mod link;
 mod members;
 mod status;
 mod table;
+mod trust;
 
 pub use congestion::CongestionControl;
 #[cfg(any(test, fuzzing))]
@@ -82,8 +83,8 @@ const STOP_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The configuration of this node among its peers.
 pub struct PeerConfig {
-    /// Identity of the node.
-    pub bundle: Bundle,
+    /// Identity of the node. Its certificates may change.
+    pub bundle: watch::Receiver<Arc<Bundle>>,
     /// Region of the node.
     pub region: String,
     /// Role of the node.
@@ -181,13 +182,14 @@ pub fn start(
     let cuts = config.faults.then(Arc::<Cuts>::default);
     let endpoint = {
         let _guard = runtime.enter();
-        endpoint::listen(&config.bundle, socket, config.congestion_control, cuts.clone())?
+        endpoint::listen(config.bundle.clone(), socket, config.congestion_control, cuts.clone())?
     };
     let stored = data_dir.members().context("cannot read the member list")?;
     let members = Members::new(stored, own_entry(&config));
     data_dir.keep_members(members.all()).context("cannot write the member list")?;
-    let own = config.bundle.node();
-    let handshake = Handshake { cluster: config.bundle.cluster, shards: config.shards, run: config.run };
+    let own = config.bundle.borrow().node();
+    let handshake =
+        Handshake { cluster: config.bundle.borrow().cluster.clone(), shards: config.shards, run: config.run };
     let (inputs, queue) = mpsc::unbounded_channel();
     let shared = Arc::new(PeersState {
         own,
@@ -219,9 +221,10 @@ pub fn start(
 }
 
 fn own_entry(config: &PeerConfig) -> Member {
+    let bundle = config.bundle.borrow();
     Member {
-        name: config.bundle.name.clone(),
-        id: uuid::Uuid::from_u128(config.bundle.node().0),
+        name: bundle.name.clone(),
+        id: uuid::Uuid::from_u128(bundle.node().0),
         region: config.region.clone(),
         role: config.role,
         address: config.advertise.clone(),

@@ -3,6 +3,7 @@
 use crate::config::Config;
 use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError};
 use crate::identity::Bundle;
+use crate::net::{Port, Tls};
 use crate::node::clock;
 use crate::node::handle::NodeHandle;
 use crate::peers::{self, ForwardedCall};
@@ -14,7 +15,8 @@ use meridian_core::name::ShardCount;
 use meridian_core::node;
 use meridian_core::version_vector::ORIGINS_MAX;
 use std::net::SocketAddr;
-use tokio::sync::mpsc;
+use std::sync::Arc;
+use tokio::sync::{mpsc, watch};
 
 /// Number of origins in a version vector from which the node logs a warning.
 const ORIGINS_WARNED: usize = ORIGINS_MAX / 5 * 4;
@@ -49,7 +51,7 @@ pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: u64, joins: bo
 pub(super) fn peer_config(
     config: &Config,
     shards: ShardCount,
-    bundle: Bundle,
+    bundle: watch::Receiver<Arc<Bundle>>,
     run: OriginId,
     peer: SocketAddr,
     is_incomplete: bool,
@@ -109,26 +111,28 @@ pub(super) fn warn_of_origins(node: &NodeHandle) {
     }
 }
 
-/// Warns of a certificate that has expired, or does so within 30 days. `expires` is in seconds
-/// since 1970.
-pub(super) fn warn_of_expiry(expires: i64) {
-    let days = (expires - clock::wall_ms() as i64 / 1_000).div_euclid(24 * 60 * 60);
-    if days < 30 {
-        tracing::warn!(
-            days,
-            "the node's certificate expires soon, or has expired: then other nodes refuse connections. Issue a new \
-             one with `meridian tls issue`, and restart the node with it"
-        );
+/// Binds the addresses of `--http` and `--https`.
+pub(super) fn bind_ports(config: &Config, tls: Option<Arc<Tls>>) -> anyhow::Result<Vec<Port>> {
+    let mut ports = vec![Port::bind(config.http, "--http", None)?];
+    if let Some(address) = config.https {
+        assert!(tls.is_some(), "--https has a certificate");
+        ports.push(Port::bind(address, "--https", tls)?);
     }
+    Ok(ports)
 }
 
-pub(super) fn log_addresses(config: &Config, address: SocketAddr, peer: SocketAddr) {
-    if !address.ip().is_loopback() {
-        tracing::warn!(
-            "HTTP at {address} has no access control: everyone who can reach it can read and write"
-        );
+pub(super) fn log_addresses(config: &Config, ports: &[Port], peer: SocketAddr) {
+    let url = |port: &Port| format!("{}://{}", if port.has_tls() { "https" } else { "http" }, port.address());
+    for port in ports.iter().filter(|port| !port.address().ip().to_canonical().is_loopback()) {
+        let url = url(port);
+        if !config.require_token {
+            tracing::warn!("{url} has no access control: everyone who can reach it can read and write");
+        } else if !port.has_tls() {
+            tracing::warn!("{url} is not encrypted: tokens and data can be read on the network. Use --https");
+        }
     }
+    let urls = ports.iter().map(url).collect::<Vec<_>>().join(", ");
     let name = &config.name;
     let dir = config.data_dir.display();
-    tracing::info!("{name} serves http://{address} and peers at {peer}/udp, with its data in {dir}");
+    tracing::info!("{name} serves {urls} and peers at {peer}/udp, with its data in {dir}");
 }

@@ -15,7 +15,7 @@ pub(super) const WAITING_MAX: usize = 1_000;
 pub(super) const REFUSED_MAX: usize = 500;
 
 /// Slots for open connections.
-pub(super) struct Slots {
+pub(crate) struct Slots {
     free: Arc<Semaphore>,
     slots_max: usize,
     /// Number of new connections that wait.
@@ -24,17 +24,17 @@ pub(super) struct Slots {
     /// close.
     evictions: Semaphore,
     /// Permits for refused connections to stay open.
-    pub(super) refused: Semaphore,
+    pub(crate) refused: Semaphore,
 }
 
 /// The slot of an open connection. It is free again when this is dropped.
-pub(super) struct Slot {
+pub(crate) struct Slot {
     _permit: OwnedSemaphorePermit,
 }
 
 impl Slots {
     /// Creates free slots.
-    pub(super) fn new(slots_max: usize) -> Self {
+    pub(crate) fn new(slots_max: usize) -> Self {
         let free = Arc::new(Semaphore::new(slots_max));
         Slots {
             free,
@@ -46,14 +46,14 @@ impl Slots {
     }
 
     /// Returns the number of slots that are taken.
-    pub(super) fn taken(&self) -> usize {
+    pub(crate) fn taken(&self) -> usize {
         self.slots_max - self.free.available_permits()
     }
 
     /// Takes a slot. If none is free, asks the connection that has been idle the longest to close,
     /// and waits. Returns `None` if no slot becomes free in time, or if too many connections wait
     /// already.
-    pub(super) async fn take(&self) -> Option<Slot> {
+    pub(crate) async fn take(&self) -> Option<Slot> {
         if let Ok(permit) = self.free.clone().try_acquire_owned() {
             return Some(Slot { _permit: permit });
         }
@@ -62,17 +62,27 @@ impl Slots {
             return None;
         }
         self.evictions.add_permits(1);
+        let _waiting = SlotWaiter(self);
         let acquired = timeout(WAIT_TIME_MAX, self.free.clone().acquire_owned()).await;
-        let still_waiting = self.waiting.fetch_sub(1, Ordering::Relaxed) - 1;
-        // The slot may have come from a connection that ended by itself.
-        self.evictions.forget_permits(self.evictions.available_permits().saturating_sub(still_waiting));
         let permit = acquired.ok()?.expect("the semaphore is never closed");
         Some(Slot { _permit: permit })
     }
 
     /// Waits until the calling connection must close to make room. Connections are picked in the
     /// order in which they called.
-    pub(super) async fn evicted(&self) {
+    pub(crate) async fn evicted(&self) {
         self.evictions.acquire().await.expect("the semaphore is never closed").forget();
+    }
+}
+
+/// A wait for a slot. It ends when this is dropped, also if the request is cancelled.
+struct SlotWaiter<'a>(&'a Slots);
+
+impl Drop for SlotWaiter<'_> {
+    fn drop(&mut self) {
+        let Slots { waiting, evictions, .. } = self.0;
+        let still_waiting = waiting.fetch_sub(1, Ordering::Relaxed) - 1;
+        // The slot may have come from a connection that ended by itself.
+        evictions.forget_permits(evictions.available_permits().saturating_sub(still_waiting));
     }
 }

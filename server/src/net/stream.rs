@@ -2,28 +2,28 @@
 //! applied, and it drops the answers that hyper writes by itself: they have no body. The connection
 //! sends a problem (RFC 9457) in their place.
 
+use super::socket::Socket;
 use bytes::{Buf as _, Bytes};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 
 /// Progress of a connection. Shared by its service, its stream and its time limits.
 #[derive(Clone, Default)]
-pub(super) struct Progress(Arc<Mutex<Step>>);
+pub(crate) struct Progress(Arc<Mutex<Step>>);
 
 /// A point in the life of a connection. Two equal steps mean that nothing has happened in between.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Step {
-    pub(super) phase: Phase,
+pub(crate) struct Step {
+    pub(crate) phase: Phase,
     number: u64,
 }
 
 /// Phase of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(crate) enum Phase {
     /// All answers have been sent, and no byte has arrived since.
     #[default]
     Idle,
@@ -39,29 +39,29 @@ pub(super) enum Phase {
 
 impl Progress {
     /// Returns the current step.
-    pub(super) fn step(&self) -> Step {
+    pub(crate) fn step(&self) -> Step {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Enters a phase.
-    pub(super) fn enter(&self, phase: Phase) {
+    pub(crate) fn enter(&self, phase: Phase) {
         let mut step = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *step = Step { phase, number: step.number + 1 };
     }
 
     /// True if hyper has nothing to send: the service has answered every request, and the answers
     /// have been sent.
-    pub(super) fn is_between_answers(&self) -> bool {
+    pub(crate) fn is_between_answers(&self) -> bool {
         matches!(self.step().phase, Phase::Idle | Phase::Head)
     }
 }
 
 /// The stream of one connection.
-pub(super) struct ClientStream {
-    pub(super) tcp: TcpStream,
-    pub(super) progress: Progress,
+pub(crate) struct ClientStream {
+    pub(crate) socket: Socket,
+    pub(crate) progress: Progress,
     /// Bytes that were received and not yet processed. They are read before those of the stream.
-    pub(super) unread: Bytes,
+    pub(crate) unread: Bytes,
 }
 
 impl AsyncRead for ClientStream {
@@ -72,7 +72,7 @@ impl AsyncRead for ClientStream {
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         if self.unread.is_empty() {
-            ready!(Pin::new(&mut self.tcp).poll_read(cx, buf))?;
+            ready!(Pin::new(&mut self.socket).poll_read(cx, buf))?;
         } else {
             let bytes = self.unread.len().min(buf.remaining());
             buf.put_slice(&self.unread[..bytes]);
@@ -101,7 +101,7 @@ impl AsyncWrite for ClientStream {
             assert!(is_answer || bytes == 0, "hyper sends a part of an answer that was complete");
             return Poll::Ready(Ok(bytes));
         }
-        let written = ready!(Pin::new(&mut self.tcp).poll_write_vectored(cx, bufs))?;
+        let written = ready!(Pin::new(&mut self.socket).poll_write_vectored(cx, bufs))?;
         let phase = self.progress.step().phase;
         if written < bytes || phase == Phase::Events {
             // The client reads slowly, but it does read.
@@ -115,14 +115,15 @@ impl AsyncWrite for ClientStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // hyper flushes when it has written all it has.
+        // hyper flushes when it has written all it has. TLS may still hold the end of the answer.
+        ready!(Pin::new(&mut self.socket).poll_flush(cx))?;
         if self.progress.step().phase == Phase::Answer {
             self.progress.enter(Phase::Idle);
         }
-        Pin::new(&mut self.tcp).poll_flush(cx)
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.tcp).poll_shutdown(cx)
+        Pin::new(&mut self.socket).poll_shutdown(cx)
     }
 }

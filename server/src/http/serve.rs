@@ -1,0 +1,58 @@
+//! The sources of requests: the ports, the administration socket, and the peers.
+
+use super::app::App;
+use super::{admin, connection, forwarded};
+use crate::net::{Listener, Port, Workers};
+use crate::node::replies::ReplyQueue;
+use crate::peers::ForwardedCall;
+use futures_util::future::try_join_all;
+use meridian_api::error::Code;
+use std::path::Path;
+use std::sync::Arc;
+use tokio::sync::{mpsc, watch};
+
+/// Serves HTTP on the ports and on the administration socket in the data directory, and the
+/// requests that peers forward, with one thread for each reply queue.
+///
+/// # Errors
+/// Fails if the system starts no thread.
+pub fn serve(
+    ports: Vec<Port>,
+    data_dir: &Path,
+    calls: mpsc::UnboundedReceiver<ForwardedCall>,
+    app: &Arc<App>,
+    queues: Vec<ReplyQueue>,
+) -> anyhow::Result<Listener> {
+    let accept = |workers: Workers<_>, stopped: watch::Receiver<bool>| {
+        let administration = admin::serve(app.clone(), data_dir.to_owned(), stopped.clone());
+        let clients = try_join_all(
+            ports.into_iter().map(|port| port.accept(workers.clone(), stopped.clone(), connection::serve)),
+        );
+        async {
+            tokio::spawn(administration);
+            let peers = tokio::spawn(serve_peers(calls, workers, stopped));
+            clients.await?;
+            Ok(peers.await?)
+        }
+    };
+    Listener::start(queues, |queue| Arc::new(app.at(queue)), accept)
+}
+
+/// Serves forwarded requests until the node stops. Then refuses them, so that the peers use other
+/// nodes, until the connections to the peers are closed.
+async fn serve_peers(
+    mut calls: mpsc::UnboundedReceiver<ForwardedCall>,
+    mut workers: Workers<Arc<App>>,
+    mut stopped: watch::Receiver<bool>,
+) {
+    loop {
+        tokio::select! {
+            Some(call) = calls.recv() => workers.spawn(|app| forwarded::serve(app, call)),
+            _ = stopped.changed() => break,
+        }
+    }
+    drop(workers);
+    while let Some(call) = calls.recv().await {
+        tokio::spawn(forwarded::refuse(call, Code::NotReady, "the node is stopping: use another node"));
+    }
+}

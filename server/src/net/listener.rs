@@ -1,0 +1,239 @@
+//! The listener: accepts connections and distributes them over the threads that serve clients.
+
+use super::slots::{REFUSED_MAX, WAITING_MAX};
+use super::tls::Tls;
+use crate::node::replies::ReplyQueue;
+use anyhow::Context as _;
+use futures_util::future::BoxFuture;
+use rustix::net::listen;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::net::{SocketAddr, TcpListener as StdListener};
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+
+/// Maximum number of connections that wait to be accepted. The client of a further one tries again
+/// after a second. (The standard library sets 128.)
+const BACKLOG: i32 = 4096;
+/// Files that the node opens beside its HTTP connections: most are tables of the database.
+const OTHER_FILES: usize = 1_500;
+
+/// Returns the number of threads that serve clients: one for each core, at most eight.
+pub fn runtime_count() -> usize {
+    thread::available_parallelism().map_or(1, |cores| cores.get()).min(8)
+}
+
+/// The way by which a client has reached the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Arrival {
+    /// Address of the client.
+    pub client: SocketAddr,
+    /// True if only this machine can reach the port.
+    pub is_loopback: bool,
+    /// True if the TLS handshake was for a name of the node's certificate, other than `localhost`.
+    pub has_certified_name: bool,
+}
+
+/// A new connection.
+pub(crate) struct Accepted {
+    pub(crate) tcp: TcpStream,
+    /// The TLS that the port demands. The handshake is still to be done.
+    pub(crate) tls: Option<Arc<Tls>>,
+    pub(crate) arrival: Arrival,
+    /// Changes when the node stops.
+    pub(crate) stopped: watch::Receiver<bool>,
+}
+
+/// A bound address for clients.
+pub struct Port {
+    listener: StdListener,
+    address: SocketAddr,
+    tls: Option<Arc<Tls>>,
+}
+
+impl Port {
+    /// Binds the address that `option` has set.
+    ///
+    /// # Errors
+    /// Fails if the address is in use or not available.
+    pub fn bind(address: SocketAddr, option: &str, tls: Option<Arc<Tls>>) -> anyhow::Result<Port> {
+        let listener =
+            StdListener::bind(address).with_context(|| format!("cannot listen on {address} ({option})"))?;
+        listen(&listener, BACKLOG)?;
+        listener.set_nonblocking(true)?;
+        Ok(Port { address: listener.local_addr()?, listener, tls })
+    }
+
+    /// Returns the bound address: it has a port even if the option has none.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// True if the port demands TLS.
+    pub fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Accepts connections until the node stops, and calls `serve` for each on one of the workers.
+    pub(crate) async fn accept<S: Clone + Send + 'static, F: Future<Output = ()> + Send + 'static>(
+        self,
+        mut workers: Workers<S>,
+        mut stopped: watch::Receiver<bool>,
+        serve: fn(S, Accepted) -> F,
+    ) -> anyhow::Result<()> {
+        let listener = TcpListener::from_std(self.listener)?;
+        let is_loopback = self.address.ip().to_canonical().is_loopback();
+        loop {
+            let accepted = tokio::select! {
+                accepted = listener.accept() => accepted,
+                _ = stopped.changed() => return Ok(()),
+            };
+            match accepted.and_then(|(tcp, client)| Ok((tcp.into_std()?, client))) {
+                Ok((tcp, client)) => {
+                    let arrival = Arrival { client, is_loopback, has_certified_name: false };
+                    let tls = self.tls.clone();
+                    let stopped = stopped.clone();
+                    workers.spawn(|state| async move {
+                        let Some(tcp) = register(tcp) else { return };
+                        serve(state, Accepted { tcp, tls, arrival, stopped }).await;
+                    });
+                }
+                Err(error) => {
+                    // No file descriptor is free, or the client has gone. Later connections may
+                    // succeed.
+                    tracing::warn!(%error, "cannot accept a connection");
+                    sleep(Duration::from_millis(20)).await;
+                }
+            }
+        }
+    }
+}
+
+/// A handle of the threads that serve clients, with the state of each. The threads end when all
+/// handles are dropped and all tasks have ended.
+#[derive(Clone)]
+pub(crate) struct Workers<S> {
+    threads: Vec<(S, mpsc::UnboundedSender<BoxFuture<'static, ()>>)>,
+    next: usize,
+}
+
+impl<S: Clone> Workers<S> {
+    /// Runs a task on the next thread, with the state of that thread.
+    pub(crate) fn spawn<F: Future<Output = ()> + Send + 'static>(&mut self, task: impl FnOnce(S) -> F) {
+        let (state, tasks) = &self.threads[self.next];
+        self.next = (self.next + 1) % self.threads.len();
+        // A thread ends only when the node stops.
+        drop(tasks.send(Box::pin(task(state.clone()))));
+    }
+}
+
+/// The threads that serve clients.
+pub struct Listener {
+    threads: Vec<JoinHandle<()>>,
+    stop: watch::Sender<bool>,
+}
+
+impl Listener {
+    /// Starts a worker for each reply queue, and a thread for `accept`. That function must drop the
+    /// workers when the node stops.
+    ///
+    /// # Errors
+    /// Fails if the system starts no thread.
+    pub(crate) fn start<S, F: Future<Output = anyhow::Result<()>> + Send + 'static>(
+        queues: Vec<ReplyQueue>,
+        state: impl Fn(&ReplyQueue) -> S,
+        accept: impl FnOnce(Workers<S>, watch::Receiver<bool>) -> F,
+    ) -> anyhow::Result<Listener> {
+        let (stop, stopped) = watch::channel(false);
+        let mut workers = Workers { threads: Vec::new(), next: 0 };
+        let mut threads = Vec::new();
+        for queue in queues {
+            let (sender, tasks) = mpsc::unbounded_channel();
+            workers.threads.push((state(&queue), sender));
+            let name = format!("http-{}", queue.number());
+            threads.push(spawn(&name, async {
+                tokio::spawn(queue.serve());
+                work(tasks).await;
+                Ok(())
+            })?);
+        }
+        spawn("http-accept", accept(workers, stopped))?;
+        Ok(Listener { threads, stop })
+    }
+
+    /// Stops accepting, and lets every connection finish its request. Returns false if some did not
+    /// finish in `time_max`.
+    pub async fn drain(self, time_max: Duration) -> bool {
+        // All threads may have ended already.
+        let _ended = self.stop.send(true);
+        let ended = async {
+            while self.threads.iter().any(|thread| !thread.is_finished()) {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(time_max, ended).await.is_ok()
+    }
+}
+
+/// Raises the limit of open files as far as the system allows. Returns how many HTTP connections
+/// may be open: at most `connections_max`, and fewer if the limit is too low. The database must
+/// always be able to open its files.
+pub fn connections_allowed(connections_max: usize) -> usize {
+    let others = (WAITING_MAX + REFUSED_MAX + OTHER_FILES) as u64;
+    let needed = connections_max as u64 + others;
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    // `None` stands for no limit.
+    let is_raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok();
+    let files = if is_raised { maximum } else { current };
+    let Some(files) = files.filter(|files| *files < needed) else { return connections_max };
+    let allowed = files.saturating_sub(others).max(files / 4) as usize;
+    tracing::warn!(
+        "{files} open files allow {allowed} HTTP connections, not {connections_max}: raise the limit \
+         (`ulimit -n {needed}`, or `LimitNOFILE=` of systemd)"
+    );
+    allowed.min(connections_max)
+}
+
+/// Starts a thread with a runtime that runs one future.
+fn spawn(
+    name: &str,
+    task: impl Future<Output = anyhow::Result<()>> + Send + 'static,
+) -> anyhow::Result<JoinHandle<()>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let thread = thread::Builder::new().name(name.into()).spawn(move || {
+        if let Err(error) = runtime.block_on(task) {
+            tracing::error!("HTTP stopped: {error:#}");
+        }
+    })?;
+    Ok(thread)
+}
+
+/// Registers a connection with the runtime of this thread.
+fn register(tcp: std::net::TcpStream) -> Option<TcpStream> {
+    if let Err(error) = tcp.set_nodelay(true) {
+        tracing::debug!(%error, "cannot set TCP_NODELAY: small answers may be delayed");
+    }
+    TcpStream::from_std(tcp).inspect_err(|error| tracing::warn!(%error, "cannot register a connection")).ok()
+}
+
+/// Runs tasks until there will be no more, and all have ended.
+async fn work(mut tasks: mpsc::UnboundedReceiver<BoxFuture<'static, ()>>) {
+    let mut running = tokio::task::JoinSet::new();
+    loop {
+        tokio::select! {
+            Some(task) = tasks.recv() => drop(running.spawn(task)),
+            Some(ended) = running.join_next() => report(ended),
+            else => break,
+        }
+    }
+}
+
+/// Logs the panic of a connection's task.
+fn report(ended: Result<(), tokio::task::JoinError>) {
+    if let Err(panicked) = ended {
+        tracing::error!("bug: the task of a connection panicked: {panicked}");
+    }
+}

@@ -1,0 +1,88 @@
+//! Certificates that other tools have made, valid and invalid.
+
+use super::operator::{Operator, wait_for_log};
+use meridian_tests::cluster::Cluster;
+
+/// Shell functions. `sign NAME ISSUER DAYS EXTENSIONS` creates `NAME.key` and the chain `NAME.pem`.
+const OPENSSL: &str = r#"
+key="-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+sign() {
+    openssl req -new $key -subj /CN=$(basename $1) -keyout $1.key |
+        openssl x509 -req -CA $2.pem -CAkey $2.key -set_serial 1$RANDOM -days $3 -extfile <(printf "$4") -out $1.pem
+    [ $2 = root ] || cat $2.pem >>$1.pem
+}
+names() { openssl x509 -in $1 -noout -ext subjectAltName | grep -o 'DNS:[^,]*' | paste -sd, -; }
+if [ ! -e root.pem ]; then
+    openssl req -x509 $key -subj /CN=root -days 30 -keyout root.key -out root.pem
+    sign middle root 30 basicConstraints=critical,CA:true
+fi
+"#;
+
+#[test]
+fn chains_work_for_peers_and_clients_and_only_valid_files_are_reloaded() {
+    let operator = Operator::new("tls-chains");
+    operator.run(&format!(
+        "{OPENSSL}
+        meridian tls issue n2 --dir authority --out n2-tls
+        sign n1-tls/node middle 25 subjectAltName=$(names n1-tls/node.pem)
+        cat root.pem | tee -a n1-tls/ca.pem >>n2-tls/ca.pem
+        for n in 1 2 3; do mkdir v$n; sign v$n/tls middle $n subjectAltName=DNS:v$n.localhost; done
+        ln -s v1 ..data; ln -s ..data/tls.pem ..data/tls.key ."
+    ));
+    let (mut n1, port) = operator.node("n1", &["--shards=4"]);
+    n1.add_option("--https-cert", &operator.path("tls.pem").to_string_lossy());
+    n1.add_option("--https-key", &operator.path("tls.key").to_string_lossy());
+    let (n2, _) = operator.node("n2", &["--shards=4"]);
+    let peers = [n1.peer(), n2.peer()];
+    let cluster = Cluster::join(vec![n1, n2], &peers).unwrap();
+    let n1 = &cluster.nodes[0];
+    let serves = |version: &str| {
+        let host = format!("{version}.localhost:{port}");
+        operator
+            .run(&format!("curl -fsS --cacert root.pem --resolve {host}:127.0.0.1 https://{host}/healthz"));
+        n1.metric("meridian_certificate_expires_seconds").unwrap()
+    };
+    let first = serves("v1");
+    operator.reload(n1, "ln -sfn v2 ..data");
+    let second = serves("v2");
+    assert!(second >= first + 24 * 60 * 60);
+
+    operator.run(
+        r"{ printf '\xef\xbb\xbf'; sed $'s/.*/ & \r/' v3/tls.pem; } >saved.pem; mv saved.pem v2/tls.pem",
+    );
+    wait_for_log(n1, "the key does not match");
+    // The other files are reloaded meanwhile, which takes several polls.
+    operator.reload(n1, "cat root.pem >>n1-tls/ca.pem");
+    assert_eq!(serves("v2"), second);
+    assert_eq!(n1.log().matches("the key does not match").count(), 1);
+    operator.reload(n1, "cp v3/tls.key tls.key");
+    assert!(serves("v3") > second);
+}
+
+#[test]
+fn unusable_files_are_refused_with_their_cause() {
+    let operator = Operator::new("tls-invalid");
+    operator.run("cp -r n1-tls good");
+    let (mut node, _) = operator.node("n1", &[]);
+    let foreign = "sign n1-tls/node root 1 subjectAltName=$(names good/node.pem)";
+    for (damage, cause) in [
+        ("openssl pkey -in good/node.key -aes128 -passout pass:word -out n1-tls/node.key", "is encrypted"),
+        ("openssl ecparam -genkey -name secp521r1 -out n1-tls/node.key", "unsupported type or size"),
+        ("openssl x509 -in good/node.pem -outform der -out n1-tls/node.pem", "convert DER to PEM"),
+        ("head -3 good/node.pem >n1-tls/node.pem", "END line is missing"),
+        ("touch n1-tls/crl.pem", "no revocation list"),
+        ("sign n1-tls/node root 1 subjectAltName=DNS:other", ".meridian and "),
+        (foreign, "no authority of ca.pem"),
+        (&format!("cp root.pem n1-tls/ca.pem; {foreign}'\nextendedKeyUsage=serverAuth'"), "clientAuth"),
+        ("meridian tls revoke n1 --dir authority; cp authority/crl.pem n1-tls", "is revoked"),
+    ] {
+        operator.run(&format!("{OPENSSL} rm -r n1-tls; cp -r good n1-tls; {damage}"));
+        let (status, log) = node.refuses_to_start().unwrap();
+        assert!(!status.success() && log.contains(cause), "{damage}: {log}");
+    }
+    let issue = "meridian tls issue n2 --dir authority";
+    operator.fails(&format!("{issue} --host db:7443"), "without a scheme or a port");
+    operator.fails(&format!("openssl ec -in root.key -out authority/ca.key; {issue}"), "pkcs8 -topk8");
+    operator.fails(&format!("cp root.key authority/ca.key; {issue}"), "matches no certificate");
+    assert!(operator.run(&format!("cp root.pem authority/ca.pem; {issue}")).contains("until the authority"));
+}

@@ -1,0 +1,6 @@
+//! HTTPS, and certificates that change while nodes run.
+
+mod changes;
+mod clients;
+mod files;
+mod operator;
