@@ -55,17 +55,11 @@ build: .setup ## builds the binary: target/release/meridian
 test: TEST_BROWSER = chromium
 test: TEST_PROGRAMS = curl node openssl python3
 test: .setup ## runs everything that CI runs: formatting, lints, docs and tests
-	@echo "Running all checks. The first run takes about 25 minutes on two cores."
-	cargo fmt --all --check
-	cargo clippy --release --workspace --all-targets -- -D warnings
-	RUSTDOCFLAGS="-D warnings" cargo doc --release --workspace --no-deps
-	cargo test --release --workspace --no-fail-fast
-	@echo "The core again, as it ships: without planted bugs."
-	cargo clippy --release --package meridian-core -- -D warnings
+	@tests/run "$(abspath $(TARGET_DIRECTORY))"
 
 upgrade-test: .setup $(PREVIOUS_BIN) ## upgrades a cluster of the previous release under load
 	MERIDIAN_PREVIOUS_BIN="$(abspath $(PREVIOUS_BIN))" \
-		cargo test --release --package meridian-tests --test upgrade -- --nocapture --test-threads 1
+		cargo test --release --package meridian-suites --test upgrade -- --nocapture --test-threads 1
 
 # With today's build script of RocksDB, the compiled library comes from the cache.
 $(PREVIOUS_DIRECTORY)/target/release/meridian: | .setup

@@ -48,6 +48,17 @@ fn start_in(scratch: &Path, directory: &str, base: u16) -> Child {
         .expect("the node starts")
 }
 
+/// Returns the command for an example of the client. `make test` has built them all; cargo would
+/// compile their dependencies again, with fewer features.
+fn example(name: &str) -> Command {
+    if let Some(built) = std::env::var_os("BUILT_EXAMPLES") {
+        return Command::new(Path::new(&built).join(name));
+    }
+    let mut cargo = Command::new(std::env::var_os("CARGO").expect("cargo runs the tests"));
+    cargo.args(["run", "--release", "--quiet", "-p", "meridian-client", "--example", name]);
+    cargo
+}
+
 /// Returns the output of the quickstart as the docs show it.
 fn printed() -> String {
     let page = include_str!("../../docs/rust-client.md");
@@ -67,8 +78,7 @@ fn the_quickstart_prints_what_the_docs_say() {
     let endpoints: Vec<String> = (base..base + 3).map(|port| format!("http://127.0.0.1:{port}")).collect();
     // The second run does not depend on data of the first one.
     for _ in 0..2 {
-        let run = Command::new(std::env::var_os("CARGO").expect("cargo runs the tests"))
-            .args(["run", "--release", "--quiet", "-p", "meridian-client", "--example", "quickstart"])
+        let run = example("quickstart")
             .env("MERIDIAN_ENDPOINTS", endpoints.join(","))
             .output()
             .expect("the node runs");

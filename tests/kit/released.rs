@@ -9,7 +9,7 @@ use std::process::Command;
 
 /// Returns the path of a file that was recorded with a release.
 pub fn file(release: &str, name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(release).join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../released").join(release).join(name)
 }
 
 /// Unpacks the data directories `n1/data`, `n2/data` and `n3/data`.

@@ -5,3 +5,6 @@
 mod chaos;
 mod model;
 mod simulation;
+
+// Replaces `malloc`, as in the server: the simulator runs faster.
+use mimalloc as _;

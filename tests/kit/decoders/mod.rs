@@ -55,7 +55,7 @@ pub fn all() -> Vec<Target> {
 
 /// Returns the inputs in `tests/fuzz/found` that once broke a target.
 pub fn found(name: &str) -> Vec<Vec<u8>> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/found").join(name);
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/found").join(name);
     let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
     let paths = entries.map(|entry| entry.expect("the repository can be read").path());
     paths.map(|path| fs::read(path).expect("the repository can be read")).collect()
