@@ -1,7 +1,6 @@
 //! The QUIC endpoint for peers. Both sides always authenticate with certificates (TLS 1.3). One
 //! socket dials and accepts.
 
-use super::PEER_SILENCE_MAX;
 use super::congestion::{CONNECTION_WINDOW, CongestionControl};
 use super::faults::{CutSocket, Cuts};
 use crate::identity::{Bundle, provider};
@@ -17,6 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
+/// Maximum time without a packet from a peer. Then the connection is closed.
+pub const PEER_SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Name of the protocol for TLS. An incompatible protocol needs another number.
 const ALPN: &[u8] = b"meridian/1";
 /// Time between packets on an idle connection.

@@ -15,6 +15,7 @@
 //!
 //! A stream of an unknown kind is refused, and the connection goes on.
 
+use super::call::{CallStream, Forwarding};
 use super::frame::{self, FRAME_BYTES_MAX};
 use super::hello::{CloseReason, PROTOCOL_PREVIOUS, protocol_min};
 use super::{Member, PeersState, inspect, status, trust};
@@ -29,7 +30,6 @@ use meridian_core::version_vector::VersionVector;
 use quinn::{Connection, RecvStream, SendStream};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::io::Join;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
@@ -49,19 +49,6 @@ const ROOT: u8 = 2;
 
 /// The states of a node's replicas, in the order of the shards.
 pub type Vectors = Vec<ReplicaSummary>;
-/// A stream for one call and its answer. Dropping it cancels the call.
-pub type CallStream = Join<RecvStream, SendStream>;
-/// A call that a peer forwards.
-pub type ForwardedCall = (Forwarding, CallStream);
-
-/// The form in which a call travels to a peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Forwarding {
-    /// Typed frames.
-    Frames,
-    /// The client's HTTP request, as protocol 2 has it.
-    Http,
-}
 
 /// Serves a connection until it ends. Reads nothing before the sender of `peer_is_up` is dropped:
 /// then the driver knows that the peer is connected.

@@ -15,6 +15,7 @@
 //! - Everything runs on one thread. It never reads the database. While the driver is busy, it only
 //!   stops reading from peers.
 
+mod call;
 mod congestion;
 #[cfg(any(test, fuzzing))]
 mod decoders;
@@ -26,15 +27,18 @@ mod hello;
 mod inspect;
 mod link;
 mod members;
+mod state;
 mod status;
 mod table;
 mod trust;
 
+pub use call::{CallStream, ForwardedCall, Forwarding};
 pub use congestion::CongestionControl;
 #[cfg(any(test, fuzzing))]
 pub(crate) use decoders::DECODERS;
+pub use endpoint::PEER_SILENCE_MAX;
 pub use hello::Build;
-pub use link::{CallStream, ForwardedCall, Forwarding, Vectors};
+pub use link::Vectors;
 pub use members::{Member, core_role};
 pub use status::milliseconds;
 pub use table::{DataNode, PeerStatus, PeerView};
@@ -47,7 +51,7 @@ use crate::node::driver::may_be_run_of;
 use crate::node::handle::NodeHandle;
 use crate::node::outbox::Outbox;
 use anyhow::Context as _;
-use endpoint::{HANDSHAKES_MAX, PeerEndpoint};
+use endpoint::HANDSHAKES_MAX;
 use faults::Cuts;
 use hello::{CloseReason, Handshake};
 use members::Members;
@@ -58,19 +62,18 @@ use meridian_core::name::{Bucket, Key, ShardCount};
 use meridian_core::node::Input;
 use quinn::{Connection, PathStats};
 use ring::rand::{SecureRandom, SystemRandom};
+use state::PeersState;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use table::PeerTable;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-/// Maximum time without a packet from a peer. Then the connection is closed.
-pub const PEER_SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Range of the random time between attempts to connect, in milliseconds.
 const REDIAL_MS: Range<u64> = 250..500;
 /// Time between calls of the driver to look at the clock.
@@ -111,29 +114,6 @@ pub struct PeerConfig {
 /// A handle of the peers, for any number of threads.
 #[derive(Clone)]
 pub struct Peers(Arc<PeersState>);
-
-/// State that all tasks of the peers' thread share.
-struct PeersState {
-    own: NodeId,
-    handshake: Handshake,
-    join: Vec<String>,
-    node: NodeHandle,
-    outbox: Arc<Outbox>,
-    data_dir: Arc<DataDir>,
-    metrics: Arc<Metrics>,
-    endpoint: PeerEndpoint,
-    cuts: Option<Arc<Cuts>>,
-    table: Mutex<PeerTable>,
-    /// Inputs for the node, in order. The sender with an input is dropped when the driver has it.
-    inputs: mpsc::UnboundedSender<(Input, Option<oneshot::Sender<()>>)>,
-    /// Permits for [`RECEIVED_BYTES_MAX`] bytes.
-    memory: Arc<Semaphore>,
-    is_incomplete: AtomicBool,
-    is_filling: AtomicBool,
-    has_met_untagged: AtomicBool,
-    calls: mpsc::UnboundedSender<ForwardedCall>,
-    on_conflict: Box<dyn Fn() + Send + Sync>,
-}
 
 /// The thread that serves all connections.
 pub struct PeersThread {
@@ -406,11 +386,6 @@ impl Peers {
 }
 
 impl PeersState {
-    fn table(&self) -> MutexGuard<'_, PeerTable> {
-        // No code that holds the lock can panic in the middle of a change.
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn run(
         self: Arc<Self>,
         mut inputs: mpsc::UnboundedReceiver<(Input, Option<oneshot::Sender<()>>)>,

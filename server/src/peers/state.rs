@@ -1,0 +1,46 @@
+//! The state that the tasks of the peers' thread share.
+
+use super::call::ForwardedCall;
+use super::endpoint::PeerEndpoint;
+use super::faults::Cuts;
+use super::hello::Handshake;
+use super::table::PeerTable;
+use crate::disk::data_dir::DataDir;
+use crate::metrics::Metrics;
+use crate::node::handle::NodeHandle;
+use crate::node::outbox::Outbox;
+use meridian_core::id::NodeId;
+use meridian_core::node::Input;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+/// State that all tasks of the peers' thread share.
+pub(super) struct PeersState {
+    pub(super) own: NodeId,
+    pub(super) handshake: Handshake,
+    pub(super) join: Vec<String>,
+    pub(super) node: NodeHandle,
+    pub(super) outbox: Arc<Outbox>,
+    pub(super) data_dir: Arc<DataDir>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) endpoint: PeerEndpoint,
+    pub(super) cuts: Option<Arc<Cuts>>,
+    pub(super) table: Mutex<PeerTable>,
+    /// Inputs for the node, in order. The sender with an input is dropped when the driver has it.
+    pub(super) inputs: mpsc::UnboundedSender<(Input, Option<oneshot::Sender<()>>)>,
+    /// Permits for `RECEIVED_BYTES_MAX` bytes.
+    pub(super) memory: Arc<Semaphore>,
+    pub(super) is_incomplete: AtomicBool,
+    pub(super) is_filling: AtomicBool,
+    pub(super) has_met_untagged: AtomicBool,
+    pub(super) calls: mpsc::UnboundedSender<ForwardedCall>,
+    pub(super) on_conflict: Box<dyn Fn() + Send + Sync>,
+}
+
+impl PeersState {
+    pub(super) fn table(&self) -> MutexGuard<'_, PeerTable> {
+        // No code that holds the lock can panic in the middle of a change.
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
