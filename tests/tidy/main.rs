@@ -3,6 +3,8 @@
 //!
 //! This is one file because the rules are short and share the code that reads files.
 
+mod imports;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs;
@@ -67,6 +69,30 @@ fn a_module_of_core_uses_only_modules_above_it() {
         let module = module.and_then(|name| name.to_str()).unwrap_or_default().trim_end_matches(".rs");
         names_upward(&order, module, text)
     });
+}
+
+#[test]
+fn no_files_import_each_other_in_a_circle() {
+    let mut circles = Vec::new();
+    for under in ["server/core/src", "server/src", "client/src", "client/api/src"] {
+        let mut imports = imports::imports(&|file| fs::read_to_string(root().join(under).join(file)).ok());
+        assert!(imports.values().flatten().count() > 1, "the imports of {under} were found");
+        // Core spreads the methods of `Node`, `Replica` and others over the files of a folder.
+        // These files may use what the folder's own module defines.
+        for (file, imported) in imports.iter_mut().filter(|_| under == "server/core/src") {
+            let folder = |other: &str| other.trim_end_matches("mod.rs").replace(".rs", "/");
+            imported.retain(|other| !file.starts_with(&folder(other)));
+        }
+        circles.extend(imports::circles(&imports).iter().map(|circle| format!("{under}: {circle}")));
+    }
+    assert!(circles.is_empty(), "\n{}", circles.join("\n"));
+}
+
+#[test]
+fn nothing_below_the_protocols_uses_hyper() {
+    for under in ["server/src/service", "server/src/auth", "server/src/node"] {
+        check(&rust_files(under), |_, text| words_in_code(&["hyper", "hyper_util", "http_body_util"], text));
+    }
 }
 
 #[test]
