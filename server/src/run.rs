@@ -1,9 +1,11 @@
 //! The life of a node: open, serve, supervise, drain, close.
 
 mod certificates;
+mod log;
 mod parts;
 mod migration;
 
+use crate::auth::Access;
 use crate::bootstrap::{self, Bootstrap, NoPeer};
 use crate::config::Config;
 use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError};
@@ -35,9 +37,6 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{MissedTickBehavior, interval, sleep};
-use tracing_subscriber::filter::Targets;
-use tracing_subscriber::layer::SubscriberExt as _;
-use tracing_subscriber::util::SubscriberInitExt as _;
 
 /// Maximum time for open requests when the node stops. Then their connections are closed.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(7);
@@ -52,7 +51,7 @@ const TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// # Errors
 /// The error because of which the node could not start, or had to stop.
 pub fn run(config: Config) -> anyhow::Result<()> {
-    init_log(config.log.clone())?;
+    log::init(&config)?;
     clock::set_ahead(config.fault_clock_ahead.unwrap_or_default());
     if run_once(&config)? { Err(restart()) } else { Ok(()) }
 }
@@ -106,13 +105,12 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     warn_of_origins(&node);
     // Peers may send data as soon as they are connected.
     let joins = decide_to_join(config, &node, &data_dir, &damaged_dbs)?;
-    let tokens = Tokens::new(&bundle.cluster.secret);
-    let tokens = if core.shards.hashes_tags() { tokens } else { tokens.with_old_contexts() };
+    let secret = bundle.cluster.secret;
     let (calls, forwarded) = mpsc::unbounded_channel();
     let peer_config = peer_config(config, core.shards, bundles, run, peer_address, is_incomplete, calls);
     let (peers, peers_thread) =
         peers::start(peer_config, socket, node.clone(), outbox, data_dir.clone(), metrics.clone(), on_end)?;
-    let supervisor = Supervisor::new(config, data_dir, rocks.clone(), metrics, node, peers, tokens)?;
+    let supervisor = Supervisor::new(config, data_dir, rocks.clone(), metrics, node, peers, &secret)?;
     supervisor.tick();
     let mut signals = runtime.block_on(async { signals() })?;
     let start_http = |app: &_| {
@@ -209,16 +207,6 @@ fn check_role(config: &Config, data_dir: &DataDir) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn init_log(levels: Targets) -> anyhow::Result<()> {
-    let ansi = std::io::IsTerminal::is_terminal(&std::io::stderr());
-    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(ansi);
-    tracing_subscriber::registry()
-        .with(lines)
-        .with(levels)
-        .try_init()
-        .map_err(|error| anyhow::anyhow!("cannot set up the log: {error}"))
-}
-
 /// Closes everything. Returns true if the node must restart.
 fn finish(
     config: &Config,
@@ -306,7 +294,7 @@ impl Supervisor {
         metrics: Arc<Metrics>,
         node: NodeHandle,
         peers: Peers,
-        tokens: Tokens,
+        secret: &[u8; 32],
     ) -> anyhow::Result<Supervisor> {
         let limits = Limits {
             connections_max: connections_allowed(config.http_connections_max),
@@ -317,8 +305,13 @@ impl Supervisor {
         };
         let served_by = format!("{};{}", config.name, config.region);
         let path = std::path::absolute(&config.data_dir)?;
-        let state = State::new(config.role == Role::Gateway, data_dir.admin_token()?, path, served_by);
-        let service = Service::new(node, peers, tokens, parts::service_limits(config), metrics, state);
+        let state = State::new(config.role == Role::Gateway, path, served_by);
+        let hashes_tags = node.published().replicas.count().hashes_tags();
+        let tokens = if hashes_tags { Tokens::new(secret) } else { Tokens::new(secret).with_old_contexts() };
+        let access =
+            Access::new(node.clone(), peers.clone(), secret, &data_dir.admin_token()?, config.require_token);
+        let service =
+            Service::new(node, peers, tokens, access, parts::service_limits(config), metrics, state);
         let app = App::new(service, limits)?;
         Ok(Supervisor { app: Arc::new(app), data_dir, rocks, disk_reserve_bytes: config.disk_reserve_bytes })
     }

@@ -182,7 +182,7 @@ fn unknown_requests_are_refused() {
         ("meridian-session", "x", (400, "bad_token")),
         ("idempotency-key", "x", (400, "idempotency_key_invalid")),
         ("idempotency-key", "9999999999:x", (400, "idempotency_key_invalid")),
-        ("authorization", "Bearer x", (400, "not_available")),
+        ("authorization", "Bearer x", (401, "unauthorized")),
         ("if-match", "\"x\"", (400, "condition_needs_strong")),
         ("if-none-match", "*", (400, "condition_needs_strong")),
         ("meridian-context", "x", (400, "bad_token")),

@@ -17,4 +17,5 @@ mod released;
 mod repair;
 mod replication;
 mod tls;
+mod tokens;
 mod versions;

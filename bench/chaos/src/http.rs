@@ -151,6 +151,11 @@ impl Client {
         Ok(())
     }
 
+    /// Returns the part of an endless answer that has arrived so far.
+    pub fn unread(&self) -> String {
+        String::from_utf8_lossy(&self.unread).into()
+    }
+
     /// Waits until the server closes the connection.
     ///
     /// # Errors

@@ -1,13 +1,20 @@
 //! The caller of a request, and the rights that requests need.
 
-use meridian_api::error::{Code, Problem};
+use super::denial::Denial;
+use super::grant::Grant;
+use meridian_api::error::Code;
+use meridian_api::token::Allow;
 use meridian_core::name::Bucket;
+use std::fmt;
+use std::sync::Arc;
 
 /// The sender of a request, as a protocol has identified it.
 #[derive(Clone, Debug)]
 pub enum Caller {
-    /// A client without a token.
+    /// A client without a token, at a node that requires none.
     Anonymous,
+    /// A client with an access token.
+    Token(Arc<Grant>),
     /// Somebody who can read the node's data directory.
     Administrator,
     /// Another node, which has checked the rights of its own caller.
@@ -21,11 +28,13 @@ pub enum Right<'a> {
     Read(&'a Bucket, &'a [u8]),
     /// Writing the keys of a bucket that begin with these bytes.
     Write(&'a Bucket, &'a [u8]),
+    /// Reading the policy of a bucket.
+    ReadPolicy(&'a Bucket),
     /// Reading the state of the cluster.
     Monitor,
     /// Administration that is open to clients without a token.
     Operate,
-    /// Changing the cluster.
+    /// Changing the cluster, and managing tokens.
     Admin,
 }
 
@@ -33,13 +42,51 @@ impl Caller {
     /// Checks that the caller has a right.
     ///
     /// # Errors
-    /// 401.
-    pub fn may(&self, right: Right<'_>) -> Result<(), Box<Problem>> {
-        if matches!(right, Right::Admin) && !matches!(self, Caller::Administrator) {
-            let detail = "send the token in the file `admin.token` of the node's data directory, as \
-                          `Authorization: Bearer TOKEN`";
-            return Err(Problem::new(Code::Unauthorized, detail).into());
+    /// 403 if the token lacks it, and 401 if it needs a token.
+    pub fn may(&self, right: Right<'_>) -> Result<(), Denial> {
+        match (self, right) {
+            (Caller::Token(grant), _) => check(grant, right),
+            (Caller::Anonymous | Caller::Peer, Right::Admin) => {
+                let detail = "send a token that allows `admin`, or the one in the file `admin.token` of the \
+                              node's data directory, as `Authorization: Bearer TOKEN`";
+                Err(Denial::new(Code::Unauthorized, detail))
+            }
+            (Caller::Anonymous | Caller::Peer | Caller::Administrator, _) => Ok(()),
         }
-        Ok(())
     }
+}
+
+/// Formats the caller for logs.
+impl fmt::Display for Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Caller::Anonymous => f.write_str("anonymous"),
+            Caller::Token(grant) => write!(f, "token:{}", grant.name),
+            Caller::Administrator => f.write_str("administrator"),
+            Caller::Peer => f.write_str("peer"),
+        }
+    }
+}
+
+fn check(grant: &Grant, right: Right<'_>) -> Result<(), Denial> {
+    let (kind, is_covered) = match right {
+        Right::Read(bucket, start) => (Allow::Read, grant.covers(bucket, start)),
+        Right::Write(bucket, start) => (Allow::Write, grant.covers(bucket, start)),
+        Right::ReadPolicy(bucket) if grant.allows(Allow::Write) => (Allow::Write, grant.has_bucket(bucket)),
+        Right::ReadPolicy(bucket) => (Allow::Read, grant.has_bucket(bucket)),
+        Right::Monitor => (Allow::Monitor, true),
+        Right::Operate | Right::Admin => (Allow::Admin, true),
+    };
+    let Grant { name, rights, .. } = grant;
+    let detail = if !grant.allows(kind) {
+        format!("the token `{name}` does not allow `{}`", kind.as_str())
+    } else if !is_covered {
+        format!(
+            "the token `{name}` is limited to the buckets {:?} and the prefix {:?}",
+            rights.buckets, rights.prefix
+        )
+    } else {
+        return Ok(());
+    };
+    Err(Denial::new(Code::Forbidden, detail))
 }

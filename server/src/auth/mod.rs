@@ -1,5 +1,17 @@
-//! Access control: who makes a request, and what they may do.
+//! Access control: who a client is, and what it may do. Every protocol uses it.
+//!
+//! The modules are listed in reading order: each uses only those above it.
 
+mod denial;
+mod grant;
 mod caller;
+pub mod audit;
+mod table;
+mod ticket;
+mod access;
+mod changes;
 
+pub use access::Access;
 pub use caller::{Caller, Right};
+pub use denial::Denial;
+pub use grant::{check_name, check_new};

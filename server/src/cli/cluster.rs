@@ -1,31 +1,20 @@
 //! `meridian cluster`: shows the members of the cluster, checks that all replicas hold the same
 //! data, and changes the members and the placement of shards.
 
+use super::admin::{self, AdminClient, view};
 use super::args::{flag, one, word};
 use super::table::{Cell, Column, TextTable};
 use super::terminal::{Format, Terminal, escape, on_one_line};
 use super::version::{self, VersionField};
 use super::{CliError, Environment, connect, plan};
 use crate::config::label;
-use crate::disk::data_dir::ADMIN_TOKEN;
-use crate::http::with_socket;
-use bytes::Bytes;
 use clap::builder::styling::AnsiColor;
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use http_body_util::{BodyExt as _, Empty};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
-use meridian_api::error::Problem;
 use meridian_api::kv;
 use meridian_client::cluster::{Cluster, Convergence, Member, MembersChange, NodeStatus, Role, ShardPlan};
 use meridian_client::{Client, Method, Request};
-use serde::de::DeserializeOwned;
-use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::time::timeout;
 
 /// Moves the cursor of a terminal to the top, and clears the screen.
 const CLEAR: &str = "\x1b[H\x1b[2J";
@@ -101,28 +90,24 @@ pub(super) fn command() -> Command {
         .arg_required_else_help(true)
         .subcommands([status, convergence].map(connect::with_arguments))
         .subcommands(
-            [remove, add, recover, plan, commit, cancel].map(with_change_arguments).map(connect::with_arguments),
+            [remove, add, recover, plan, commit, cancel].map(with_change_arguments),
         )
         .after_help("Examples:\n  meridian cluster status\n  meridian cluster convergence --endpoint http://127.0.0.1:7482")
 }
 
 /// Adds the options of the commands that change the members.
 fn with_change_arguments(command: Command) -> Command {
-    let directory = "Data directory of the node that gets the command. By default, the node at the endpoint \
-                     tells it. With --endpoint, only its file admin.token is used, which proves that you may \
-                     change the members [env: MERIDIAN_DATA_DIR=DIR]";
-    command
-        .arg(Arg::new("data-dir").long("data-dir").value_name("DIR").help(directory))
-        .arg(Arg::new("yes").long("yes").action(ArgAction::SetTrue).help("Do not ask for confirmation"))
+    let yes = Arg::new("yes").long("yes").action(ArgAction::SetTrue).help("Do not ask for confirmation");
+    admin::with_arguments(command.arg(yes))
 }
 
 /// Runs the command. Replicas that differ are an error.
 pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
     let (verb, matches) = matches.subcommand().expect("clap requires one");
-    let client = connect::client(matches, &environment)?;
     if !matches!(verb, "status" | "convergence") {
-        return change(verb, matches, &client, environment).await;
+        return change(verb, matches, environment).await;
     }
+    let client = connect::client(matches, &environment)?;
     if verb == "status" {
         return show_status(matches, &client, environment).await;
     }
@@ -178,31 +163,16 @@ fn as_given(json: &[u8]) -> String {
 }
 
 /// Changes the members, or the placement of shards. Asks first, unless `--yes` is given.
-async fn change(
-    verb: &str,
-    matches: &ArgMatches,
-    client: &Client,
-    mut environment: Environment<'_>,
-) -> Result<(), CliError> {
+async fn change(verb: &str, matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
     let path = change_path(verb, matches);
-    let time_max = one(matches, "timeout").unwrap_or(Duration::MAX);
-    let given = data_directory(matches, &environment);
-    let is_remote = matches.contains_id("endpoint") && given.is_some();
-    let directory = match given {
-        Some(directory) => directory,
-        None => ask_directory(client, time_max).await?,
-    };
+    let node = AdminClient::new(matches, &environment).await?;
     let send = async |is_dry_run: bool, if_epoch: Option<u64>| {
         let path = kv::with_parameter(&path, "dry_run", &is_dry_run.to_string());
         let path = match if_epoch {
             Some(epoch) => kv::with_parameter(&path, "if_epoch", &epoch.to_string()),
             None => path,
         };
-        if is_remote {
-            send_with_token(client, &directory, path).await
-        } else {
-            send_to_socket(&directory, Method::POST, path, time_max).await
-        }
+        node.send(Method::POST, &path).await
     };
     // What is committed is the plan that was shown.
     let mut if_epoch = None;
@@ -238,14 +208,7 @@ async fn change(
     if verb != "commit" {
         return Ok(());
     }
-    let status = async || {
-        let path = "/v1/cluster".to_owned();
-        view(&if is_remote {
-            client.send(Request::new(Method::GET, path)).await?.body
-        } else {
-            send_to_socket(&directory, Method::GET, path, time_max).await?
-        })
-    };
+    let status = async || view(&node.send(Method::GET, "/v1/cluster").await?);
     plan::watch(&view(&body)?, format, &mut environment, status).await
 }
 
@@ -255,7 +218,10 @@ fn options(matches: &ArgMatches) -> String {
         let values = matches.get_raw(name).into_iter().flatten();
         values.map(move |value| format!(" --{name} {}", value.to_string_lossy()))
     };
-    ["copies", "weight", "remove", "add", "endpoint", "data-dir"].into_iter().flat_map(given).collect()
+    ["copies", "weight", "remove", "add", "endpoint", "data-dir", "token-file", "ca-file"]
+        .into_iter()
+        .flat_map(given)
+        .collect()
 }
 
 /// Returns the path and the parameters of a change.
@@ -280,81 +246,12 @@ fn change_path(verb: &str, matches: &ArgMatches) -> String {
     if weights.is_empty() { path } else { kv::with_parameter(&path, "weights", &weights.join(",")) }
 }
 
-/// Returns the data directory that the user has named.
-fn data_directory(matches: &ArgMatches, environment: &Environment<'_>) -> Option<PathBuf> {
-    let directory = one::<String>(matches, "data-dir").map(PathBuf::from);
-    let from_variable = || environment.data_dir.as_ref().filter(|text| !text.is_empty()).map(PathBuf::from);
-    directory.or_else(from_variable)
-}
-
-/// Asks a node on this machine for its data directory.
-async fn ask_directory(client: &Client, time_max: Duration) -> Result<PathBuf, CliError> {
-    let unknown = || {
-        CliError::Usage(
-            "name the data directory of a node: add --data-dir DIR, or set MERIDIAN_DATA_DIR".into(),
-        )
-    };
-    let path = "/v1/cluster";
-    let asked: Cluster = view(&client.send(Request::new(Method::GET, path)).await?.body)?;
-    let directory = asked.data_dir.map(PathBuf::from).ok_or_else(unknown)?;
-    // The endpoint may lead to another machine, like a tunnel.
-    let found: Cluster = view(&send_to_socket(&directory, Method::GET, path.into(), time_max).await?)?;
-    if (found.cluster, found.node) == (asked.cluster, asked.node) { Ok(directory) } else { Err(unknown()) }
-}
-
 /// Returns the text for the answer to a change.
 fn effect(body: &[u8]) -> Result<String, CliError> {
     let Ok(plan) = serde_json::from_slice::<ShardPlan>(body) else {
         return Ok(escape(&view::<MembersChange>(body)?.effect));
     };
     Ok(escape(&plan::describe(plan)))
-}
-
-/// Sends a request to a node over HTTP, with the token from its data directory.
-async fn send_with_token(client: &Client, directory: &Path, path: String) -> Result<Bytes, CliError> {
-    let file = directory.join(ADMIN_TOKEN);
-    let token = fs::read_to_string(&file)
-        .map_err(|error| CliError::Failed(format!("cannot read {}: {error}", file.display())))?;
-    let request =
-        Request::new(Method::POST, path).header("authorization", format!("Bearer {}", token.trim()));
-    Ok(client.send(request.repeatable(true)).await?.body)
-}
-
-/// Sends a request to the node that runs on a data directory of this machine.
-async fn send_to_socket(
-    directory: &Path,
-    method: Method,
-    path: String,
-    time_max: Duration,
-) -> Result<Bytes, CliError> {
-    let stream = with_socket(directory, |socket| UnixStream::connect(socket)).map_err(|error| {
-        let directory = directory.display();
-        CliError::Failed(format!(
-            "cannot reach the node of {directory}: {error}. Start it, or run this command as the owner of the directory"
-        ))
-    })?;
-    let sent = async {
-        stream.set_nonblocking(true)?;
-        let stream = TokioIo::new(tokio::net::UnixStream::from_std(stream)?);
-        let (mut sender, connection) = http1::handshake(stream).await?;
-        tokio::spawn(connection);
-        let request = hyper::Request::builder().method(method).uri(path).header("host", "localhost");
-        let request = request.body(Empty::<Bytes>::new())?;
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        anyhow::Ok((head.status, body.collect().await?.to_bytes()))
-    };
-    let sent = timeout(time_max, sent).await.map_err(anyhow::Error::from).flatten();
-    let (status, body) =
-        sent.map_err(|error| CliError::Failed(format!("the node does not answer: {error}")))?;
-    if status.is_success() {
-        return Ok(body);
-    }
-    let problem: Problem = view(&body)?;
-    Err(CliError::Failed(escape(&format!("{}: {}", problem.code, problem.detail))))
-}
-
-fn view<T: DeserializeOwned>(body: &[u8]) -> Result<T, CliError> {
-    serde_json::from_slice(body).map_err(|_| CliError::unexpected_response())
 }
 
 fn status(view: &Cluster, version: &VersionField, terminal: Terminal) -> String {

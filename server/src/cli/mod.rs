@@ -1,12 +1,13 @@
 //! The command line: the definitions of all commands, and the commands that are clients of a node.
 //!
 //! - Client commands use the client library (`connect`, `key`, `list`, `watch`, `batch`, `bucket`,
-//!   `cluster`).
+//!   `cluster`, `token`).
 //! - They print JSON with `--json` or if standard output is not a terminal, and text otherwise.
 //!   `get` prints the value itself, unless `--json` is given.
 //! - The exit code is 0 on success, 1 if the operation failed, 2 on wrong usage. Errors go to
 //!   standard error.
 
+mod admin;
 mod args;
 mod batch;
 mod bucket;
@@ -21,6 +22,7 @@ mod plan;
 mod table;
 mod terminal;
 mod tls;
+mod token;
 mod version;
 mod watch;
 
@@ -53,6 +55,7 @@ pub fn command() -> Command {
             batch::command(),
             bucket::command(),
             cluster::command(),
+            token::command(),
         ])
         .subcommands([tls::command(), completions::command()])
         .after_help(
@@ -87,6 +90,7 @@ fn run_client(name: &str, matches: &ArgMatches, environment: Environment<'_>) ->
             "batch" => batch::run(matches, environment).await,
             "watch" => watch::run(matches, environment).await,
             "bucket" => bucket::run(matches, environment).await,
+            "token" => token::run(matches, environment).await,
             "cluster" => cluster::run(matches, environment).await,
             _ => key::run(name, matches, environment).await,
         }

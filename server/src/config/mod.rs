@@ -110,6 +110,10 @@ pub struct Config {
     pub shards: ShardCount,
     /// The log level of each module.
     pub log: Targets,
+    /// Writes the log as JSON.
+    pub logs_json: bool,
+    /// Logs each request of a client.
+    pub logs_requests: bool,
 }
 
 /// Values of all options with their sources. Every value is valid, but the data directory may be
@@ -260,6 +264,8 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         bootstrap_timeout: one(given, "bootstrap-timeout-ms", parse::milliseconds)?,
         shards: one(given, "shards", parse::shards)?,
         log: one(given, "log", parse::filter)?,
+        logs_json: one(given, "log-format", parse::is_json)?,
+        logs_requests: one(given, "log-requests", parse::parsed)?,
     };
     check_addresses(&config, given)?;
     check_https(&config, given)?;

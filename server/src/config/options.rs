@@ -199,4 +199,8 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "Log level, or levels by module",
         "a level or directives, like info or warn,meridian_server=debug",
     ),
+    OptionSpec::new("log-format", "FORMAT", Kind::Text, Some("text"))
+        .describe("Format of the log: text, or json with one object a line", "text or json"),
+    OptionSpec::new("log-requests", "BOOL", Kind::Switch, Some("false"))
+        .describe("Log each request of a client, without headers, query and body", "true or false"),
 ];

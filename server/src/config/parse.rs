@@ -90,6 +90,12 @@ pub(super) fn filter(text: &str) -> Option<Targets> {
     text.parse().ok().filter(|_| !text.trim().is_empty())
 }
 
+/// Parses the format of the log.
+pub(super) fn is_json(text: &str) -> Option<bool> {
+    let is_json = text.eq_ignore_ascii_case("json");
+    (is_json || text.eq_ignore_ascii_case("text")).then_some(is_json)
+}
+
 fn is_host_and_port(authority: &str) -> bool {
     let Ok(parsed) = authority.parse::<Authority>() else { return false };
     let without_port = parsed.host().len() == authority.len();

@@ -41,7 +41,9 @@ pub fn run() -> anyhow::Result<()> {
             print_line(
                 "\nMeridian demo: three nodes on this machine. Every node holds all data and accepts writes.",
             )?;
-            cluster.start(&free_ports()?, &["--faults".into()], Some(&home)).await?;
+            cluster
+                .start(&free_ports()?, &["--faults".into(), "--require-token=false".into()], Some(&home))
+                .await?;
             play(cluster.nodes()).await
         };
         let finished = until_signal(story).await;

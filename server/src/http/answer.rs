@@ -8,7 +8,7 @@ use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::Frame;
 use hyper::header::{
     ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue,
-    RETRY_AFTER, X_CONTENT_TYPE_OPTIONS,
+    RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::{Response, StatusCode};
 use meridian_api::error::{Code, PROBLEM_TYPE, Problem};
@@ -86,7 +86,10 @@ impl From<ApiError> for Answer {
         if let Some(allow) = allow {
             headers.insert(ALLOW, HeaderValue::from_static(allow));
         }
-        if status == StatusCode::SERVICE_UNAVAILABLE {
+        if status == StatusCode::UNAUTHORIZED {
+            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"meridian\""));
+        }
+        if matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
             headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
         if closes {
@@ -142,6 +145,13 @@ pub(super) fn events(events: impl Stream<Item = io::Result<Bytes>> + Send + 'sta
 /// Creates an answer with a short JSON body.
 pub(super) fn json(body: &impl Serialize) -> Answer {
     with_body(StatusCode::OK, JSON, serde_json::to_vec(body).expect("plain data can be written as JSON"))
+}
+
+/// Like [`json`], for a body that no cache may keep.
+pub(super) fn secret(body: &impl Serialize) -> Answer {
+    let mut answer = json(body);
+    answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    answer
 }
 
 /// Creates a 204 answer.

@@ -9,6 +9,7 @@ use super::exchange::Exchange;
 use super::json_fields::JsonFields;
 use super::parameters::{LIMIT_USUAL, time_to_live};
 use super::{body, names, previous};
+use crate::auth::audit::Act;
 use crate::service::request::{CallOptions, ListCall, ReadCall, WriteCall};
 use bytes::Bytes;
 use hyper::Method;
@@ -72,13 +73,35 @@ pub(super) async fn respond(
         Method::PUT => {
             service.expect_write(caller, &Bucket::policies(), &policy::key_of(&bucket))?;
             let (body, _share) = body::read(app, body, POLICY_BYTES_MAX, Code::RequestTooLarge).await?;
-            write(exchange, WriteCall::policy(&bucket, Some(&parse(&body)?)), &body).await?
+            change(exchange, &bucket, Some(&parse(&body)?), &body).await?
         }
-        Method::DELETE => write(exchange, WriteCall::policy(&bucket, None), &Bytes::new()).await?,
+        Method::DELETE => change(exchange, &bucket, None, &Bytes::new()).await?,
         _ => read(exchange, &bucket).await?,
     };
     set_local(&mut answer);
     Ok(answer)
+}
+
+/// Sets or deletes a policy, with a line in the audit log.
+async fn change(
+    exchange: &Exchange<'_>,
+    bucket: &Bucket,
+    policy: Option<&Policy>,
+    body: &Bytes,
+) -> Result<Answer, ApiError> {
+    let view = policy.map(|policy| policy_view(bucket.as_str(), None, policy));
+    let (action, subject) = match view {
+        Some(view) => ("set policy", serde_json::to_string(&view).expect("a policy is plain data")),
+        None => ("delete policy", bucket.as_str().into()),
+    };
+    let act = Act::begin(&exchange.caller, action, &subject);
+    let result = write(exchange, WriteCall::policy(bucket, policy), body).await;
+    match &result {
+        // The answer may be another node's.
+        Ok(answer) => act.end(Some(answer.status()).filter(|status| !status.is_success())),
+        Err(error) => act.end(Some(&error.problem.detail)),
+    }
+    result
 }
 
 async fn write(exchange: &Exchange<'_>, call: WriteCall, body: &Bytes) -> Result<Answer, ApiError> {

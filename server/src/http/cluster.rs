@@ -5,7 +5,6 @@ use super::body;
 use super::exchange::Exchange;
 use super::parameters::{Parameters, invalid};
 use super::route::PlanAction;
-use crate::auth::Right;
 use crate::service::admin::{MemberAction, PlanRequest};
 use hyper::Method;
 use hyper::body::Incoming;
@@ -117,8 +116,6 @@ async fn check_change(
     if exchange.parts.method != Method::POST {
         return Err(ApiError::method("POST"));
     }
-    // A missing right is reported before any mistake in the request.
-    exchange.caller.may(Right::Admin)?;
     let (bytes, _share) = body::read(exchange.app, body, BODY_BYTES_MAX, Code::RequestTooLarge).await?;
     if !matches!(bytes.trim_ascii(), b"" | b"{}") {
         let detail = "this request takes no body: put parameters into the query, like `?dry_run=true`";

@@ -8,9 +8,7 @@ use crate::net::Arrival;
 use crate::service::Service;
 use crate::service::request::ShardSet;
 use hyper::Method;
-use hyper::header::{AUTHORIZATION, HeaderMap};
 use hyper::http::request::Parts;
-use ring::digest::{SHA256, digest};
 
 /// The way by which a request has come.
 #[derive(Clone, Copy)]
@@ -51,15 +49,12 @@ pub(super) struct Exchange<'a> {
 }
 
 impl<'a> Exchange<'a> {
-    /// Identifies the caller of a request.
+    /// Begins an exchange. A client is anonymous until its token is checked.
     pub(super) fn new(app: &'a App, parts: &'a Parts, entrance: Entrance, shards: Option<ShardSet>) -> Self {
         let service = &app.service;
         let caller = match entrance {
             Entrance::Peer => Caller::Peer,
             Entrance::AdminSocket => Caller::Administrator,
-            Entrance::Client(_) if has_token(&parts.headers, &service.state.admin_token) => {
-                Caller::Administrator
-            }
             Entrance::Client(_) => Caller::Anonymous,
         };
         let is_switched = service.node.membership().version().is_switched();
@@ -85,10 +80,4 @@ impl<'a> Exchange<'a> {
         self.check_get()?;
         self.parameters(&[]).map(drop)
     }
-}
-
-fn has_token(headers: &HeaderMap, token: &str) -> bool {
-    let given = headers.get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
-    // Digests are compared, so the time says nothing about the token.
-    given.is_some_and(|given| digest(&SHA256, given).as_ref() == digest(&SHA256, token.as_bytes()).as_ref())
 }

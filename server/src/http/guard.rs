@@ -91,15 +91,6 @@ pub(super) fn check_headers(
             // A client may send its token with every request. Only answers about keys depend on it.
             "meridian-session" => {}
             "idempotency-key" if is_key || matches!(resource, Resource::Batch) => {}
-            "authorization"
-                if matches!(
-                    resource,
-                    Resource::Cluster
-                        | Resource::Convergence
-                        | Resource::Member(..)
-                        | Resource::Recover
-                        | Resource::Plan(_)
-                ) => {}
             "if-none-match" if is_key && is_read => {}
             condition @ ("if-match" | "if-none-match") if !is_read || is_key && condition == "if-match" => {
                 let detail = format!(
@@ -111,7 +102,7 @@ pub(super) fn check_headers(
                 let detail = "unsupported Content-Encoding: send the body without compression";
                 return Err(ApiError::new(Code::EncodingUnsupported, detail));
             }
-            "if-match" | "if-none-match" | "idempotency-key" | "authorization" => {
+            "if-match" | "if-none-match" | "idempotency-key" => {
                 return Err(unsupported(name.as_str()));
             }
             name if name.starts_with("meridian-") => return Err(unsupported(name)),
@@ -122,7 +113,7 @@ pub(super) fn check_headers(
 }
 
 fn unsupported(header: &str) -> ApiError {
-    let reserved = ["idempotency-key", "authorization"];
+    let reserved = ["idempotency-key"];
     ApiError::unknown(Code::UnknownParameter, &reserved, header, format!("unknown header `{header}`"))
 }
 

@@ -8,6 +8,7 @@
 //! Each runtime has one thread. It never writes to the database and never waits for the disk.
 
 mod admin;
+mod admission;
 mod answer;
 mod app;
 mod batch;
@@ -36,6 +37,7 @@ mod previous;
 mod route;
 mod router;
 mod serve;
+mod tokens;
 mod watch;
 
 pub use admin::with_socket;

@@ -3,6 +3,7 @@
 use crate::service::admin::MemberAction;
 use meridian_api::batch::BATCH;
 use meridian_api::kv::WATCH_ROOT;
+use meridian_api::token::TOKENS;
 
 /// Resource that a path names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +17,12 @@ pub(super) enum Resource<'a> {
     Inspect(&'a str, Option<&'a str>),
     /// `/v1/watch/{bucket}`: the bucket as in the path.
     Watch(&'a str),
+    /// `/v1/watch/{bucket}/ticket`: the bucket as in the path.
+    Ticket(&'a str),
+    /// `/v1/tokens`
+    Tokens,
+    /// `/v1/tokens/{name}`: the name as in the path.
+    Token(&'a str),
     /// `/v1/buckets`
     Buckets,
     /// `/v1/buckets/{bucket}`: the bucket as in the path.
@@ -64,7 +71,10 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
         return Resource::Inspect(bucket, key);
     }
     if let Some(bucket) = path.strip_prefix(WATCH_ROOT) {
-        return Resource::Watch(bucket);
+        return bucket.strip_suffix("/ticket").map_or(Resource::Watch(bucket), Resource::Ticket);
+    }
+    if let Some(name) = path.strip_prefix("/v1/tokens/") {
+        return Resource::Token(name);
     }
     if let Some(bucket) = path.strip_prefix("/v1/buckets/") {
         return Resource::Bucket(bucket);
@@ -74,6 +84,7 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
     }
     match path {
         BATCH => Resource::Batch,
+        TOKENS => Resource::Tokens,
         "/v1/buckets" => Resource::Buckets,
         "/v1/cluster" => Resource::Cluster,
         "/v1/cluster/convergence" => Resource::Convergence,

@@ -5,7 +5,7 @@ use super::app::App;
 use super::consistency::SERVED_BY;
 use super::exchange::{Entrance, Exchange};
 use super::route::{self, Resource};
-use super::{batch, body, buckets, cluster, guard, inspect, kv, previous, watch};
+use super::{admission, batch, body, buckets, cluster, guard, inspect, kv, previous, tokens, watch};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
@@ -34,15 +34,16 @@ pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entr
     // From a client it is an unknown header, which is refused.
     let shards =
         if matches!(entrance, Entrance::Peer) { previous::take_shards(&mut parts.headers) } else { None };
-    let mut answer = match check_head(app, &parts, entrance) {
-        Ok(()) => {
-            let exchange = Exchange::new(app, &parts, entrance, shards);
-            let mut answer = respond(&exchange, &mut body).await.unwrap_or_else(Answer::from);
-            share_with_origin(&parts, &mut answer);
-            answer
-        }
-        Err(error) => error.into(),
+    let mut exchange = Exchange::new(app, &parts, entrance, shards);
+    let (result, is_shared) = match check_head(app, &parts, entrance) {
+        Ok(()) => (respond(&mut exchange, &mut body).await, true),
+        Err(error) => (Err(error), false),
     };
+    admission::log(&exchange, &result, began);
+    let mut answer = result.unwrap_or_else(Answer::from);
+    if is_shared {
+        share_with_origin(&parts, &mut answer);
+    }
     let metrics = &app.service.metrics;
     let path = parts.uri.path();
     let is_kv = path.starts_with("/v1/kv/");
@@ -79,8 +80,8 @@ fn check_head(app: &App, parts: &Parts, entrance: Entrance) -> Result<(), ApiErr
     Ok(())
 }
 
-async fn respond(exchange: &Exchange<'_>, body: &mut Incoming) -> Result<Answer, ApiError> {
-    let Exchange { service, caller, parts, .. } = exchange;
+async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Answer, ApiError> {
+    let Exchange { service, parts, .. } = *exchange;
     let is_preflight = parts.method == Method::OPTIONS
         && parts.headers.contains_key(ORIGIN)
         && parts.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD);
@@ -88,9 +89,11 @@ async fn respond(exchange: &Exchange<'_>, body: &mut Incoming) -> Result<Answer,
         return Ok(no_content());
     }
     let resource = route::resource(parts.uri.path());
+    admission::admit(exchange, &resource)?;
     if let Resource::Kv(bucket, _)
     | Resource::Inspect(bucket, _)
     | Resource::Watch(bucket)
+    | Resource::Ticket(bucket)
     | Resource::Bucket(bucket) = resource
     {
         service.check_reserved(&Cow::from(percent_decode_str(bucket)))?;
@@ -101,6 +104,9 @@ async fn respond(exchange: &Exchange<'_>, body: &mut Incoming) -> Result<Answer,
         Resource::Kv(bucket, key) => kv::respond(exchange, bucket, key, body).await,
         Resource::Batch => Box::pin(batch::respond(exchange, body)).await,
         Resource::Watch(bucket) => Box::pin(watch::respond(exchange, bucket)).await,
+        Resource::Ticket(bucket) => watch::issue_ticket(exchange, bucket),
+        Resource::Tokens => Box::pin(tokens::respond(exchange, body)).await,
+        Resource::Token(name) => Box::pin(tokens::revoke(exchange, name)).await,
         Resource::Buckets => Box::pin(buckets::list(exchange)).await,
         Resource::Bucket(bucket) => Box::pin(buckets::respond(exchange, bucket, body)).await,
         Resource::Inspect(bucket, key) => inspect::respond(exchange, bucket, key).await,
@@ -121,7 +127,7 @@ async fn respond(exchange: &Exchange<'_>, body: &mut Incoming) -> Result<Answer,
         }
         Resource::Metrics => {
             exchange.check_plain_get()?;
-            Ok(with_body(StatusCode::OK, PROMETHEUS, service.metrics_text(caller)?))
+            Ok(with_body(StatusCode::OK, PROMETHEUS, service.metrics_text(&exchange.caller)?))
         }
         Resource::Unknown => Err(unknown_path(parts.uri.path())),
     }
@@ -149,13 +155,15 @@ fn share_with_origin(parts: &Parts, answer: &mut Answer) {
     headers.insert(VARY, HeaderValue::from_static("origin"));
     let exposed = "etag, meridian-context, meridian-type, meridian-siblings, meridian-hidden, \
                    meridian-expires-in, meridian-consistency, meridian-staleness, meridian-session, \
-                   meridian-served-by, meridian-duplicate, preference-applied";
+                   meridian-served-by, meridian-duplicate, preference-applied, retry-after, \
+                   www-authenticate";
     headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(exposed));
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, HEAD, PUT, POST, DELETE"));
     headers.insert(
         ACCESS_CONTROL_ALLOW_HEADERS,
         HeaderValue::from_static(
-            "content-type, idempotency-key, if-none-match, meridian-context, meridian-session, prefer",
+            "authorization, content-type, idempotency-key, if-none-match, last-event-id, \
+             meridian-context, meridian-session, prefer",
         ),
     );
 }

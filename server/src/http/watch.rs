@@ -3,7 +3,9 @@
 use super::answer::{self, Answer, ApiError};
 use super::exchange::Exchange;
 use super::kv::list::key_entry;
+use super::parameters::{self, Parameters};
 use super::{inspect, names, previous};
+use crate::auth::Caller;
 use crate::service::Service;
 use crate::service::error::ServiceError;
 use crate::service::reply::{ChangedKey, Feed, FeedEvent};
@@ -15,7 +17,7 @@ use meridian_api::error::Code;
 use meridian_core::feed::Selection;
 use serde::Serialize;
 
-const PARAMETERS: [&str; 3] = ["prefix", "prefix64", "since"];
+const PARAMETERS: [&str; 4] = ["prefix", "prefix64", "since", "ticket"];
 const LAST_EVENT_ID: &str = "last-event-id";
 
 /// Answers a request for a stream of changes. hyper asks for the next events when the client has
@@ -41,13 +43,33 @@ pub(super) async fn respond(exchange: &Exchange<'_>, bucket: &str) -> Result<Ans
     Ok(answer::events(stream::unfold(Some((exchange.service.clone(), call.selection, feed)), next)))
 }
 
+/// Answers a request for a ticket.
+pub(super) fn issue_ticket(exchange: &Exchange<'_>, bucket: &str) -> Result<Answer, ApiError> {
+    if exchange.parts.method != Method::POST {
+        return Err(ApiError::method("POST"));
+    }
+    let watch = selection(bucket, &mut exchange.parameters(&["prefix", "prefix64"])?)?;
+    Ok(answer::secret(&exchange.service.access.issue_ticket(&exchange.caller, &watch)?))
+}
+
+/// Returns the caller of a watch, if the request has a ticket.
+pub(super) fn redeem_ticket(exchange: &Exchange<'_>, bucket: &str) -> Result<Option<Caller>, ApiError> {
+    let Some(ticket) = parameters::get(exchange.parts.uri.query(), "ticket") else { return Ok(None) };
+    let watch = selection(bucket, &mut exchange.parameters(&PARAMETERS)?)?;
+    Ok(Some(exchange.service.access.redeem_ticket(&ticket, &watch)?))
+}
+
+fn selection(bucket: &str, parameters: &mut Parameters) -> Result<Selection, ApiError> {
+    let prefix = parameters.text_or_base64("prefix", "prefix64")?.unwrap_or_default();
+    Ok(Selection { bucket: names::bucket(bucket)?, prefix })
+}
+
 fn parse(exchange: &Exchange<'_>, bucket: &str) -> Result<WatchCall, ApiError> {
     if exchange.parts.method != Method::GET {
         return Err(ApiError::method("GET"));
     }
     let mut parameters = exchange.parameters(&PARAMETERS)?;
-    let prefix = parameters.text_or_base64("prefix", "prefix64")?.unwrap_or_default();
-    let selection = Selection { bucket: names::bucket(bucket)?, prefix };
+    let selection = selection(bucket, &mut parameters)?;
     // A browser that reconnects repeats its first request, and adds the last id that it has seen.
     let last_id = exchange.parts.headers.get(LAST_EVENT_ID).map(|id| id.as_bytes().to_vec());
     let since = match last_id.or(parameters.bytes("since")).as_deref() {

@@ -295,6 +295,12 @@ impl NodeHandle {
         self.published.load_full()
     }
 
+    /// Looks at the latest durable state. Unlike [`NodeHandle::published`], this changes no
+    /// reference count that threads share.
+    pub fn with_published<T>(&self, look: impl FnOnce(&Published) -> T) -> T {
+        look(&self.published.load())
+    }
+
     /// Returns a receiver that is notified when a newer state is published.
     pub fn subscribe(&self) -> watch::Receiver<()> {
         self.news.subscribe()

@@ -112,6 +112,11 @@ impl ReplicaTable {
         self.groups.iter().flat_map(|group| group.iter()).map(|replica| &**replica)
     }
 
+    /// Returns the state of the system shard's replica.
+    pub fn system(&self) -> &ReplicaSummary {
+        &self.at(self.count.system()).summary
+    }
+
     /// Returns the version vector of a replica.
     pub fn vector(&self, shard: ShardId) -> &VersionVector {
         &self.at(shard).summary.vector

@@ -1,5 +1,6 @@
 //! The error of a call, with its code and outcome.
 
+use crate::auth::Denial;
 use crate::token::BadToken;
 use meridian_api::error::{Code, Outcome, Problem};
 use meridian_core::name::NameError;
@@ -69,6 +70,12 @@ impl ServiceError {
 impl From<Box<Problem>> for ServiceError {
     fn from(problem: Box<Problem>) -> Self {
         ServiceError { problem }
+    }
+}
+
+impl From<Denial> for ServiceError {
+    fn from(denial: Denial) -> Self {
+        ServiceError::new(denial.code, denial.detail)
     }
 }
 

@@ -225,7 +225,7 @@ impl ServiceCall for ListCall {
     const IS_READ: bool = true;
 
     fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
-        let right = if is_system(&self.bucket) {
+        let right = if self.bucket.is_system() {
             Right::Operate
         } else {
             Right::Read(&self.bucket, &self.query.prefix)
@@ -234,7 +234,7 @@ impl ServiceCall for ListCall {
     }
 
     fn needs(&self) -> Needs<'_> {
-        if is_system(&self.bucket) { Needs::System } else { Needs::Shards }
+        if self.bucket.is_system() { Needs::System } else { Needs::Shards }
     }
 }
 
@@ -268,27 +268,23 @@ impl ServiceCall for WatchCall {
     }
 }
 
-/// Checks the right to read or write a key. A policy needs that right for all of its bucket.
+/// Checks the right to read or write a key.
 pub(super) fn check_key(
     caller: &Caller,
     bucket: &Bucket,
     key: &Key,
     is_read: bool,
 ) -> Result<(), ServiceError> {
-    let may = |bucket: &Bucket, prefix: &[u8]| {
-        Ok(caller.may(if is_read { Right::Read(bucket, prefix) } else { Right::Write(bucket, prefix) })?)
-    };
-    if !is_system(bucket) {
-        may(bucket, key.as_bytes())
+    let checked = if !bucket.is_system() {
+        let key = key.as_bytes();
+        caller.may(if is_read { Right::Read(bucket, key) } else { Right::Write(bucket, key) })
     } else if *bucket == Bucket::policies() {
-        may(&Bucket::new(&String::from_utf8_lossy(key.as_bytes()))?, b"")
+        let named = Bucket::new(&String::from_utf8_lossy(key.as_bytes()))?;
+        caller.may(if is_read { Right::ReadPolicy(&named) } else { Right::Operate })
     } else {
-        Ok(caller.may(Right::Admin)?)
-    }
-}
-
-fn is_system(bucket: &Bucket) -> bool {
-    bucket.as_str().starts_with('_')
+        caller.may(Right::Admin)
+    };
+    Ok(checked?)
 }
 
 /// True if a second time leaves the same result, as with an idempotency key. It does not for a put

@@ -2,6 +2,7 @@
 
 use super::error::ServiceError;
 use super::request::ShardSet;
+use crate::auth::Access;
 use crate::metrics::Metrics;
 use crate::net::budget::Budget;
 use crate::node::handle::NodeHandle;
@@ -34,6 +35,8 @@ pub struct Service {
     pub peers: Peers,
     /// The key of contexts and cursors.
     pub tokens: Tokens,
+    /// The access tokens.
+    pub access: Arc<Access>,
     /// The limits of calls.
     pub limits: ServiceLimits,
     /// The metrics of this process.
@@ -55,6 +58,7 @@ impl Service {
         node: NodeHandle,
         peers: Peers,
         tokens: Tokens,
+        access: Access,
         limits: ServiceLimits,
         metrics: Arc<Metrics>,
         state: State,
@@ -64,6 +68,7 @@ impl Service {
             node,
             peers,
             tokens,
+            access: Arc::new(access),
             limits,
             metrics,
             state: Arc::new(state),
@@ -81,6 +86,7 @@ impl Service {
 
     /// Checks that the node serves or forwards calls.
     pub(crate) fn check_ready(&self) -> Result<(), ServiceError> {
+        self.access.check_ready()?;
         if !self.state.is_serving() {
             Err(ServiceError::stopping())
         } else if self.node.is_disk_hanging() {
@@ -172,8 +178,6 @@ pub struct ServiceLimits {
 #[derive(Debug)]
 pub struct State {
     is_gateway: bool,
-    /// The token that allows changes of the members.
-    pub(crate) admin_token: String,
     /// The data directory, for commands on the same machine.
     pub(crate) data_dir: PathBuf,
     /// Name and region of the node: `node;region`.
@@ -184,9 +188,9 @@ pub struct State {
 
 impl State {
     /// Creates the state of a node that has just started. A gateway forwards requests for keys.
-    pub fn new(is_gateway: bool, admin_token: String, data_dir: PathBuf, served_by: String) -> State {
+    pub fn new(is_gateway: bool, data_dir: PathBuf, served_by: String) -> State {
         let (stopping, _) = watch::channel(false);
-        State { is_gateway, admin_token, data_dir, served_by, started: Instant::now(), stopping }
+        State { is_gateway, data_dir, served_by, started: Instant::now(), stopping }
     }
 
     /// True if the node holds no keys, and forwards requests for them.

@@ -9,7 +9,7 @@ use super::request::{CallOptions, WatchCall};
 use super::routing::{AskHere, AskPeer, Route};
 use super::state::{Service, State};
 use super::watcher;
-use crate::auth::Caller;
+use crate::auth::{Access, Caller};
 use crate::token::FeedCursor;
 use futures_util::stream::{self, BoxStream, SelectAll, select_all};
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -17,8 +17,18 @@ use meridian_api::error::Code;
 use std::sync::Arc;
 
 impl Service {
-    /// Begins a watch.
+    /// Begins a watch. It ends with the caller's token.
     pub(crate) async fn watch(
+        &self,
+        caller: &Caller,
+        options: CallOptions,
+        call: &WatchCall,
+    ) -> Result<Feed, ServiceError> {
+        let feed = self.open_feed(caller, options, call).await?;
+        Ok(while_allowed(feed, self.access.clone(), caller.clone()))
+    }
+
+    async fn open_feed(
         &self,
         caller: &Caller,
         options: CallOptions,
@@ -75,6 +85,22 @@ impl Service {
         };
         stream::unfold(Some(merged), next).boxed()
     }
+}
+
+/// Ends a feed when the caller's token is revoked or expires. No later event passes.
+fn while_allowed(feed: Feed, access: Arc<Access>, caller: Caller) -> Feed {
+    let next = |open: Option<(Feed, Arc<Access>, Caller)>| async move {
+        let (mut feed, access, caller) = open?;
+        let event = tokio::select! {
+            event = feed.next() => access.recheck(&caller).map(|()| event),
+            denial = access.ended(&caller) => Err(denial),
+        };
+        Some(match event {
+            Ok(event) => (event?, Some((feed, access, caller))),
+            Err(denial) => (FeedEvent::End(denial.into()), None),
+        })
+    };
+    stream::unfold(Some((feed, access, caller)), next).boxed()
 }
 
 struct MergedFeed {

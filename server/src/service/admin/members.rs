@@ -1,6 +1,6 @@
 //! Changes of the members, and of the links to them.
 
-use crate::auth::{Caller, Right};
+use crate::auth::{Caller, Right, audit};
 use crate::peers::{PeerStatus, PeerView};
 use crate::service::error::ServiceError;
 use crate::service::state::Service;
@@ -66,7 +66,9 @@ impl Service {
         if is_dry_run || !has_effect {
             return Ok(MembersChange { epoch: map.epoch, effect });
         }
-        let epoch = self.node.change_members(command).await.map_err(refusal)?;
+        let action = if action == MemberAction::Remove { "remove member" } else { "add member" };
+        let epoch =
+            audit::act(caller, action, name, self.node.change_members(command)).await.map_err(refusal)?;
         Ok(MembersChange { epoch, effect })
     }
 
@@ -99,7 +101,8 @@ impl Service {
         if is_dry_run {
             return Ok(MembersChange { epoch: map.epoch, effect });
         }
-        let epoch = self.node.recover_cluster().await.map_err(refusal)?;
+        let epoch =
+            audit::act(caller, "recover cluster", "", self.node.recover_cluster()).await.map_err(refusal)?;
         Ok(MembersChange { epoch, effect })
     }
 
@@ -107,7 +110,10 @@ impl Service {
     pub(crate) fn cut_links(&self, caller: &Caller, names: &[String]) -> Result<(), ServiceError> {
         caller.may(Right::Operate)?;
         match self.peers.cut(names) {
-            Some(Ok(())) => Ok(()),
+            Some(Ok(())) => {
+                audit::Act::begin(caller, "cut links", &names.join(",")).end(None::<&str>);
+                Ok(())
+            }
             Some(Err(name)) => {
                 let detail =
                     format!("cannot cut the link to `{name}`: GET /v1/cluster lists the other members");

@@ -5,7 +5,7 @@
 
 use super::members::{map, refusal};
 use super::survey::{members, node};
-use crate::auth::{Caller, Right};
+use crate::auth::{Caller, Right, audit};
 use crate::service::error::ServiceError;
 use crate::service::state::Service;
 use meridian_api::cluster::{Failures, Member, MembersChange, PlannedNode, ShardPlan};
@@ -43,7 +43,11 @@ impl Service {
         let next = map.after(&command).map_err(refusal)?;
         let mut plan = plan(&map, next.as_ref().unwrap_or(&map), &members, self.limits.move_bytes_per_s);
         if !is_dry_run && next.is_some() {
-            plan.epoch = self.node.change_members(command).await.map_err(refusal)?;
+            let shards: Vec<String> =
+                plan.nodes.iter().map(|node| format!("{}={}", node.name, node.shards)).collect();
+            let subject = format!("copies: {}; shards: {}", plan.copies, shards.join(","));
+            let change = self.node.change_members(command);
+            plan.epoch = audit::act(caller, "place shards", &subject, change).await.map_err(refusal)?;
         }
         Ok(plan)
     }
@@ -57,7 +61,8 @@ impl Service {
         caller.may(Right::Admin)?;
         let mut epoch = map(self)?.epoch;
         if !is_dry_run {
-            epoch = self.node.change_members(ClusterCommand::Cancel).await.map_err(refusal)?;
+            let change = self.node.change_members(ClusterCommand::Cancel);
+            epoch = audit::act(caller, "cancel moves", "", change).await.map_err(refusal)?;
         }
         let effect = "shards that are moving stay where they are. Those that have moved do not return";
         Ok(MembersChange { epoch, effect: effect.into() })

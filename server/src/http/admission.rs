@@ -1,0 +1,113 @@
+//! The token of a request, the right that its route needs, and its line in the logs.
+
+use super::answer::{Answer, ApiError};
+use super::exchange::{Entrance, Exchange};
+use super::route::Resource;
+use super::watch;
+use crate::auth::audit::{self, AUDIT, REQUEST, loggable};
+use crate::auth::{Caller, Right};
+use hyper::Method;
+use hyper::header::{AUTHORIZATION, HeaderMap};
+use meridian_api::error::Code;
+use std::time::Instant;
+
+/// The requirement of a route. The service checks each call too; the check here refuses a request
+/// before its body is read.
+enum Requirement {
+    /// The route is open to everybody.
+    Nothing,
+    /// Any valid token, if the node requires one.
+    AnyToken,
+    /// Rights for the keys that the request names, which only the service knows.
+    Keys,
+    /// One right.
+    Right(Right<'static>),
+}
+
+/// Returns the requirement of a route. It has no default, so a new route must declare one.
+fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
+    match resource {
+        Resource::Health | Resource::Ready => Requirement::Nothing,
+        Resource::Unknown => Requirement::AnyToken,
+        Resource::Kv(..)
+        | Resource::Batch
+        | Resource::Inspect(..)
+        | Resource::Watch(_)
+        | Resource::Ticket(_) => Requirement::Keys,
+        Resource::Bucket(_) if matches!(*method, Method::GET | Method::HEAD) => Requirement::Keys,
+        Resource::Metrics | Resource::Cluster | Resource::Convergence => Requirement::Right(Right::Monitor),
+        Resource::Bucket(_) | Resource::Buckets | Resource::Links => Requirement::Right(Right::Operate),
+        // These are answered 405.
+        Resource::Member(..) | Resource::Recover | Resource::Plan(_) if method != Method::POST => {
+            Requirement::AnyToken
+        }
+        Resource::Member(..)
+        | Resource::Recover
+        | Resource::Plan(_)
+        | Resource::Tokens
+        | Resource::Token(_) => Requirement::Right(Right::Admin),
+    }
+}
+
+/// Identifies a client by its token or ticket, and checks the requirement of the route.
+pub(super) fn admit(exchange: &mut Exchange<'_>, resource: &Resource<'_>) -> Result<(), ApiError> {
+    let access = &exchange.service.access;
+    let requirement = requirement(resource, &exchange.parts.method);
+    match requirement {
+        Requirement::Nothing => return Ok(()),
+        // Scrapers and proxies send credentials of their own to these routes.
+        Requirement::AnyToken | Requirement::Right(Right::Monitor) if !access.is_required() => return Ok(()),
+        _ => {}
+    }
+    if matches!(exchange.caller, Caller::Anonymous) {
+        let by_ticket = match resource {
+            Resource::Watch(bucket) => watch::redeem_ticket(exchange, bucket)?,
+            _ => None,
+        };
+        exchange.caller = match by_ticket {
+            Some(caller) => caller,
+            None => access.authenticate(bearer(&exchange.parts.headers)?)?,
+        };
+    }
+    if let Requirement::Right(right) = requirement {
+        exchange.caller.may(right)?;
+    }
+    Ok(())
+}
+
+/// Returns the secret in `Authorization`. The case of the scheme does not matter (RFC 9110, 11.1).
+fn bearer(headers: &HeaderMap) -> Result<Option<&[u8]>, ApiError> {
+    const SCHEME: &[u8] = b"bearer ";
+    let mut values = headers.get_all(AUTHORIZATION).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    match value.as_bytes().split_at_checked(SCHEME.len()) {
+        Some((scheme, secret)) if scheme.eq_ignore_ascii_case(SCHEME) && values.next().is_none() => {
+            Ok(Some(secret.trim_ascii()))
+        }
+        _ => Err(ApiError::new(
+            Code::Unauthorized,
+            "invalid credentials: send one `Authorization: Bearer TOKEN`",
+        )),
+    }
+}
+
+/// Adds a client's request to the request log, and to the audit log if access was refused.
+pub(super) fn log(exchange: &Exchange<'_>, result: &Result<Answer, ApiError>, began: Instant) {
+    let client = match exchange.entrance {
+        Entrance::Client(arrival) => Some(tracing::field::display(arrival.client)),
+        Entrance::AdminSocket => None,
+        Entrance::Peer => return,
+    };
+    let Exchange { caller, parts, .. } = exchange;
+    let method = || loggable(parts.method.as_str());
+    let path = || loggable(parts.uri.path());
+    let status = result.as_ref().map_or_else(|error| error.problem.status, |answer| answer.status().as_u16());
+    if let (Err(error), 401 | 403 | 429) = (result, status)
+        && let Some(skipped) = audit::count_refusal()
+    {
+        let reason = loggable(&error.problem.detail);
+        tracing::warn!(target: AUDIT, %caller, client, method = method(), path = path(), status, reason, skipped, "refused");
+    }
+    let micros = || began.elapsed().as_micros() as u64;
+    tracing::info!(target: REQUEST, %caller, client, method = method(), path = path(), status, micros = micros(), "answered");
+}

@@ -1,0 +1,6 @@
+//! Access tokens on real nodes.
+
+mod setup;
+mod rights;
+mod revocation;
+mod commands;

@@ -1,0 +1,118 @@
+//! The end of a token: on connected nodes, through a cut and a restart, and on nodes in trouble.
+
+use super::setup::{
+    PATIENCE, administer, cluster, create, open, prepare, probe, revoke, send, wait_connected,
+};
+use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use serde_json::json;
+use std::fs;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+const WATCH: &str = "GET /v1/watch/users?prefix=42/";
+
+fn wait_for(node: &NodeProcess, secret: &str, status: u16) {
+    wait_until(PATIENCE, || probe(node, secret) == status, || format!("no {status} at {}", node.name()));
+}
+
+#[test]
+fn revocation_and_expiry_end_requests_and_watches_on_all_nodes_within_a_second() {
+    let scratch = Scratch::alone("token-ends");
+    let nodes = cluster(&scratch);
+    let watch = |secret: &str, request: &str| {
+        nodes.each_ref().map(|node| {
+            let (answer, stream) = open(node, secret, request);
+            assert_eq!(answer.status, 200, "at {}", node.name());
+            stream
+        })
+    };
+    let expiring = watch(&create(&nodes[0], "brief", json!({"ttl": "3s"})), WATCH);
+    for revoker in &nodes {
+        let secret = create(revoker, "app", json!({}));
+        let ticket = send(revoker, &secret, "POST /v1/watch/users/ticket?prefix=42/").field("ticket");
+        let with_ticket = format!("{WATCH}&ticket={ticket}");
+        let streams = [watch(&secret, WATCH), watch("", &with_ticket)];
+        let began = Instant::now();
+        assert_eq!(revoke(revoker, "app"), json!([]));
+        for node in &nodes {
+            assert_eq!((probe(node, &secret), send(node, "", &with_ticket).status), (401, 401));
+        }
+        administer(revoker, "PUT /v1/kv/users/42/later 1");
+        for mut stream in streams.into_iter().flatten() {
+            stream.read_until("\r\n0\r\n\r\n").unwrap();
+            let events = stream.unread();
+            assert!(events.contains("unauthorized") && !events.contains("42/later"), "{events}");
+        }
+        assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+    }
+    for mut stream in expiring {
+        stream.read_until("has expired").unwrap();
+    }
+}
+
+#[test]
+fn a_revocation_wins_over_a_cut_an_old_backup_and_a_full_disk() {
+    let scratch = Scratch::new("token-cut");
+    let [n1, mut n2, gateway] = cluster(&scratch);
+    let [old, kept, spare] = ["app", "kept", "spare"].map(|name| create(&n1, name, json!({})));
+    n2.terminate().unwrap();
+    let backup = scratch.path().join("backup");
+    assert!(Command::new("cp").arg("-R").arg(n2.data()).arg(&backup).status().unwrap().success());
+    n2.restart().unwrap();
+
+    administer(&n2, r#"PUT /v1/dev/links {"cut":["n2"]}"#);
+    assert_eq!(revoke(&n1, "app"), json!(["n2"]));
+    assert_eq!([&n1, &gateway, &n2].map(|node| probe(node, &old)), [401, 401, 200]);
+    assert_eq!(revoke(&n2, "app"), json!(["g", "n1"]));
+    let concurrent = create(&n2, "app", json!({}));
+    assert_eq!((probe(&n2, &old), probe(&n2, &concurrent)), (401, 200));
+    administer(&n2, r#"PUT /v1/dev/links {"cut":[]}"#);
+    wait_for(&n2, &concurrent, 401);
+    wait_connected(&n2);
+    let renewed = create(&n2, "app", json!({}));
+    for node in [&n1, &n2, &gateway] {
+        wait_for(node, &renewed, 200);
+        assert_eq!((probe(node, &old), probe(node, &concurrent)), (401, 401));
+    }
+
+    n2.kill().unwrap();
+    fs::remove_dir_all(n2.data()).unwrap();
+    fs::rename(&backup, n2.data()).unwrap();
+    n2.add_option("--disk-reserve-bytes", &u64::MAX.to_string());
+    n2.restart().unwrap();
+    assert_eq!([&old, &concurrent, &renewed].map(|secret| probe(&n2, secret)), [401, 401, 200]);
+    assert_eq!(send(&n2, &kept, "PUT /v1/kv/users/42/k 1").status, 507);
+    wait_connected(&n2);
+    assert_eq!([revoke(&n1, "app"), revoke(&n2, "spare")], [json!([]), json!([])]);
+    assert_eq!((probe(&n2, &renewed), probe(&n1, &spare)), (401, 401));
+
+    drop((n1, gateway));
+    n2.kill().unwrap();
+    n2.restart().unwrap();
+    assert_eq!([&old, &renewed, &kept].map(|secret| probe(&n2, secret)), [401, 401, 200], "all alone");
+}
+
+#[test]
+fn a_node_that_cannot_know_the_tokens_answers_503() {
+    let scratch = Scratch::new("token-unknown");
+    let [n1, n2, _gateway] = cluster(&scratch);
+    let secret = create(&n1, "app", json!({}));
+    administer(&n1, "POST /v1/cluster/members/n2/remove");
+    wait_for(&n2, &secret, 503);
+    assert_eq!(n2.get("/readyz").unwrap().status, 503);
+    for (name, is_gateway) in [("g2", "true"), ("n3", "false")] {
+        let mut new = prepare(&scratch, name);
+        new.add_option("--gateway", is_gateway);
+        new.add_option("--join", &n1.peer().to_string());
+        n1.freeze().unwrap();
+        new.spawn().unwrap();
+        wait_until(PATIENCE, || new.get("/healthz").is_ok(), || new.log());
+        assert_eq!(probe(&new, &secret), 503);
+        n1.go_on().unwrap();
+        let is_accepted = || match probe(&new, &secret) {
+            status @ (200 | 503) => status == 200,
+            status => panic!("{status} at {name}"),
+        };
+        wait_until(PATIENCE, is_accepted, || new.log());
+    }
+}
