@@ -2,6 +2,7 @@
 
 use hyper::{Method, StatusCode};
 use meridian_api::cluster::Link;
+use meridian_core::health::Problem;
 use meridian_core::node::Figures;
 use metrics::{
     Counter, Gauge, Histogram, Label, counter, describe_counter, describe_gauge, describe_histogram, gauge,
@@ -10,6 +11,10 @@ use metrics::{
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use quinn::PathStats;
 use std::fmt::Write as _;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+/// Number of days before the end of a certificate from which the log and the status warn.
+pub const CERTIFICATE_DAYS_WARNED: i64 = 30;
 
 const SECONDS: [f64; 14] =
     [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0];
@@ -33,12 +38,23 @@ macro_rules! metrics {
         pub struct Metrics {
             handle: PrometheusHandle,
             requests: Vec<Counter>,
+            /// The number of problems of each kind.
+            problems: [Gauge; Problem::KINDS.len()],
+            /// The value of `certificate_expires`, because a gauge cannot be read.
+            certificate_expiry_s: AtomicI64,
             $(#[doc = $help] pub $field: $kind,)*
         }
 
         impl Metrics {
             fn register(handle: PrometheusHandle, requests: Vec<Counter>) -> Metrics {
-                Metrics { handle, requests, $($field: $kind::register($name, $help),)* }
+                describe_gauge!("meridian_problems", "Problems of the cluster as this node sees it, by kind");
+                Metrics {
+                    handle,
+                    requests,
+                    problems: Problem::KINDS.map(|kind| gauge!("meridian_problems", "kind" => kind)),
+                    certificate_expiry_s: AtomicI64::new(i64::MAX),
+                    $($field: $kind::register($name, $help),)*
+                }
             }
         }
     };
@@ -56,6 +72,12 @@ metrics! {
     turns: Counter = "meridian_turns_total", "Turns of the driver with at least one request";
     turn_requests: Histogram = "meridian_turn_requests", "Requests in a turn of the driver";
     sync_seconds: Histogram = "meridian_sync_seconds", "Seconds for a sync of the write-ahead log";
+    disk_wait_seconds: Gauge = "meridian_disk_wait_seconds",
+        "Time for which the present write or sync has waited for the disk";
+    healthy: Gauge = "meridian_healthy", "1 while the cluster has no problem: it is safe to stop one node";
+    shards_missing_copies: Gauge = "meridian_shards_missing_copies", "Shards with fewer copies than wanted";
+    shards_unreadable: Gauge = "meridian_shards_unreadable", "Shards that no reachable node serves";
+    shards_moving: Gauge = "meridian_shards_moving", "Shards that are moving to other nodes";
     members: Gauge = "meridian_members", "Members of the cluster, including this node";
     epoch: Gauge = "meridian_cluster_epoch", "Version of the cluster map";
     coordinates: Gauge = "meridian_is_coordinator", "1 while this node is the coordinator";
@@ -170,6 +192,36 @@ impl Metrics {
             set_info(name, region, zone);
             Metrics::register(handle, requests.collect())
         })
+    }
+
+    /// Records the problems that the cluster has now.
+    pub fn set_problems(&self, problems: &[Problem]) {
+        let mut missing_copies = 0;
+        let mut unreadable = 0;
+        for problem in problems {
+            match problem {
+                Problem::MissingCopies(shards, _) => missing_copies += shards,
+                Problem::Unreadable(shards, _) => unreadable += shards,
+                _ => {}
+            }
+        }
+        self.shards_missing_copies.set(missing_copies as f64);
+        self.shards_unreadable.set(unreadable as f64);
+        self.healthy.set(f64::from(u8::from(problems.is_empty())));
+        for (kind, gauge) in Problem::KINDS.into_iter().zip(&self.problems) {
+            gauge.set(problems.iter().filter(|problem| problem.kind() == kind).count() as f64);
+        }
+    }
+
+    /// Records the time at which the first certificate expires, in seconds since 1970.
+    pub fn set_certificate_expiry(&self, expiry_s: i64) {
+        self.certificate_expiry_s.store(expiry_s, Ordering::Relaxed);
+        self.certificate_expires.set(expiry_s as f64);
+    }
+
+    /// Returns the time at which the first certificate expires, in seconds since 1970.
+    pub fn certificate_expiry_s(&self) -> i64 {
+        self.certificate_expiry_s.load(Ordering::Relaxed)
     }
 
     /// Counts a finished repair.

@@ -345,6 +345,7 @@ impl Supervisor {
             data_dir: self.data_dir.clone(),
         };
         let reason = tokio::select! {
+            never = self.app.service.measure_health() => match never {},
             reason = self.wait_for_stop(signals, ended) => Ok(reason),
             Err(error) = bootstrap.run(), if peers.is_filling() => Err(error),
         };
@@ -389,6 +390,7 @@ impl Supervisor {
     /// Updates the metrics, checks the free disk space, and starts the rebuild of damaged replicas.
     fn tick(&self) {
         let metrics = &self.app.service.metrics;
+        self.app.service.node.stalls.log_change();
         match self.data_dir.free_bytes() {
             Ok(free) => {
                 metrics.disk_free.set(free as f64);

@@ -8,6 +8,7 @@ mod expiry;
 mod failover;
 mod forwarding;
 mod gateway;
+mod health;
 mod histories;
 mod large_set;
 mod members;

@@ -3,6 +3,7 @@
 mod consistency;
 mod costs;
 mod expiry;
+mod health;
 mod holders;
 mod messages;
 mod node;

@@ -20,7 +20,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 44] = [
+pub const FAULTS: [(&str, Fault); 46] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -44,6 +44,8 @@ pub const FAULTS: [(&str, Fault); 44] = [
     ("hidden-rows-in-root", Fault::Engine(Bug::HiddenRowsInRoot)),
     ("absence-answered", Fault::Engine(Bug::AbsenceAnswered)),
     ("room-ignored", Fault::Engine(Bug::RoomIgnored)),
+    ("planned-copy-counts", Fault::Engine(Bug::PlannedCopyCounts)),
+    ("lag-is-healthy", Fault::Engine(Bug::LagIsHealthy)),
     ("own-clock", Fault::Engine(Bug::OwnClock)),
     ("expiry-not-renewed", Fault::Engine(Bug::ExpiryNotRenewed)),
     ("touch-with-new-stamp", Fault::Engine(Bug::TouchWithNewStamp)),
@@ -101,6 +103,8 @@ impl Fault {
                         | Bug::SessionLostEarly
                         | Bug::EmptyReplicaCounts
                         | Bug::RoomIgnored
+                        | Bug::PlannedCopyCounts
+                        | Bug::LagIsHealthy
                         | Bug::OwnClock
                         | Bug::PurgeWithoutAsking
                         | Bug::SlotNotDropped

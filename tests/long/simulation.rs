@@ -39,6 +39,7 @@ fn two_cluster_hours_have_no_violation() {
         figures.session_reads,
         figures.retries,
         figures.watched,
+        figures.healthy,
         figures.full,
         figures.refused,
         figures.upgrades,

@@ -105,6 +105,8 @@ pub struct NodeProcess {
     directory: PathBuf,
     /// The home directory of the user. Nodes with the same home directory can form a cluster.
     home: PathBuf,
+    /// A library that the process loads before all others.
+    preloaded: Option<PathBuf>,
     options: Vec<String>,
     /// The program, if it is not [`binary`].
     binary: Option<PathBuf>,
@@ -134,12 +136,27 @@ impl NodeProcess {
         let name = name.into();
         let directory = directory.into();
         let home = home.into();
-        Ok(NodeProcess { name, child: None, address, peer, directory, home, options, binary: None })
+        Ok(NodeProcess {
+            name,
+            child: None,
+            address,
+            peer,
+            directory,
+            home,
+            preloaded: None,
+            options,
+            binary: None,
+        })
     }
 
     /// Adds an option for the next start.
     pub fn add_option(&mut self, name: &str, value: &str) {
         self.options.push(format!("{name}={value}"));
+    }
+
+    /// Sets a library that the next start loads before all others.
+    pub fn preload(&mut self, library: &Path) {
+        self.preloaded = Some(library.into());
     }
 
     /// Removes an option for the next start.
@@ -195,6 +212,7 @@ impl NodeProcess {
             .arg("--data-dir")
             .arg(self.data())
             .args(&self.options)
+            .envs(self.preloaded.iter().map(|library| ("LD_PRELOAD", library)))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)

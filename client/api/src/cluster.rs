@@ -28,8 +28,8 @@ pub struct Cluster {
     pub epoch: u64,
     /// The name of the coordinator, if the answering node knows it.
     pub coordinator: Option<String>,
-    /// True if there are no problems: every data node answers requests, and has confirmed within
-    /// the last 5 s that it holds everything that the others had acknowledged.
+    /// True if there are no problems: it is safe to stop one node, as far as the chosen number of
+    /// copies allows.
     pub healthy: bool,
     /// The problems, each with what to do.
     pub problems: Vec<String>,

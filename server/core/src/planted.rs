@@ -93,6 +93,10 @@ pub enum Bug {
     FormerHolderConfirms,
     /// Moves: a next holder says that it has a shard before it has everything.
     FilledTooEarly,
+    /// Health: a copy counts while it is still being made.
+    PlannedCopyCounts,
+    /// Health: a copy counts however far it is behind.
+    LagIsHealthy,
     /// Durability: a read of a damaged row answers that the key does not exist.
     AbsenceAnswered,
     /// Durability: accepts deltas of other nodes without enough free disk space.

@@ -19,6 +19,7 @@ mod error;
 mod key;
 mod list;
 mod plan;
+mod status;
 mod table;
 mod terminal;
 mod tls;

@@ -26,7 +26,12 @@ pub(super) fn describe(plan: ShardPlan) -> String {
     };
     let mut text = format!("{} of each shard:\n", count(copies.into(), "copy", "copies"));
     for PlannedNode { name, region, shards_now, shards, answers, fetch_bytes } in nodes {
-        text += &format!("  {name} ({region}): {shards} shards instead of {shards_now}");
+        text += &format!("  {name} ({region}): {}", count(shards, "shard", "shards"));
+        if shards != shards_now {
+            text += &format!(" instead of {shards_now}");
+        } else if fetch_bytes.is_empty() {
+            text += ", unchanged";
+        }
         let sources =
             fetch_bytes.iter().map(|(region, bytes)| format!("{} MB from {region}", megabytes(*bytes)));
         let sources: Vec<String> = sources.collect();

@@ -8,24 +8,15 @@ use super::route::PlanAction;
 use crate::service::admin::{MemberAction, PlanRequest};
 use hyper::Method;
 use hyper::body::Incoming;
-use meridian_api::cluster::{Cluster, ClusterVersion};
 use meridian_api::error::Code;
 use meridian_core::coordinator::{Copies, MEMBERS_MAX};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::collections::BTreeMap;
 
 /// Maximum bytes of the body of a change. Only an empty one is accepted.
 const BODY_BYTES_MAX: usize = 1 << 10;
 /// Maximum bytes of the body of a PUT to `/v1/dev/links`. A longer one is refused.
 const LINKS_BYTES_MAX: usize = 64 << 10;
-
-/// The answer to `/v1/cluster`.
-#[derive(Serialize)]
-struct VersionedCluster {
-    #[serde(flatten)]
-    cluster: Cluster,
-    version: ClusterVersion,
-}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -36,9 +27,9 @@ struct Links {
 /// Answers with the members, their states, and the problems of the cluster.
 pub(super) async fn status(exchange: &Exchange<'_>) -> Result<Answer, ApiError> {
     exchange.check_plain_get()?;
-    let (mut cluster, version) = exchange.service.status(&exchange.caller).await?;
-    cluster.data_dir = cluster.data_dir.filter(|_| exchange.entrance.is_local());
-    Ok(json(&VersionedCluster { cluster, version }))
+    let mut reply = exchange.service.status(&exchange.caller).await?;
+    reply.cluster.data_dir = reply.cluster.data_dir.filter(|_| exchange.entrance.is_local());
+    Ok(json(&reply))
 }
 
 /// Answers with the shards that differ, or with all of them (`?all=true`).

@@ -8,18 +8,17 @@
 use crate::disk::data_dir::DataDir;
 use crate::disk::rocks::Rocks;
 use crate::metrics::Metrics;
-use crate::node::clock;
 use crate::node::membership::Membership;
 use crate::node::outbox::Outbox;
 use crate::node::published::Published;
 use crate::node::replies::{PendingReply, ReplyRouter};
+use crate::node::stalls::Stalls;
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use meridian_core::id::NodeId;
 use meridian_core::message::Message;
 use meridian_core::node::{Output, Reply};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -113,8 +112,8 @@ pub struct Committer {
     pub published: Arc<ArcSwap<Published>>,
     /// Sender that announces a newer published state.
     pub news: watch::Sender<()>,
-    /// Monotonic time at which the present sync began, in milliseconds; 0 without one.
-    pub syncs_since_ms: Arc<AtomicU64>,
+    /// Record of the time that syncs wait for the disk.
+    pub stalls: Arc<Stalls>,
     /// Metrics of this process.
     pub metrics: Arc<Metrics>,
     /// Destination of the cluster map, and of answers to operators.
@@ -146,7 +145,7 @@ impl Committer {
             if let Some(Unsynced { state: (state, version), .. }) =
                 unsynced.take_if(|unsynced| is_due || unsynced.is_due())
             {
-                self.sync(version)?;
+                self.stalls.sync.time(|| self.sync(version))?;
                 self.published.store(Arc::new(state));
                 self.news.send_replace(());
             }
@@ -172,9 +171,7 @@ impl Committer {
 
     fn sync(&self, version: u64) -> anyhow::Result<()> {
         let began = Instant::now();
-        self.syncs_since_ms.store(clock::mono_ms(), Ordering::Relaxed);
         self.rocks.sync_wal()?;
-        self.syncs_since_ms.store(0, Ordering::Relaxed);
         self.metrics.sync_seconds.record(began.elapsed().as_secs_f64());
         self.data_dir.record_synced(version).context("cannot write the file SYNCED")
     }

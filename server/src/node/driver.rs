@@ -23,6 +23,7 @@ use crate::node::handle::{NodeHandle, QueueItem};
 use crate::node::membership::Membership;
 use crate::node::published::{Published, ReplicaTable};
 use crate::node::replies::PendingReply;
+use crate::node::stalls::Stalls;
 use crate::node::turn_cache::TurnCache;
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
@@ -104,11 +105,12 @@ pub fn start(
     let replicas = ReplicaTable::new(&node, config.shards);
     let published = Published { snapshot: rocks.snapshot(), replicas: replicas.clone() };
     let published = Arc::new(ArcSwap::from_pointee(published));
-    let (handle, queue) = NodeHandle::new(published.clone());
+    let (handle, queue) = NodeHandle::new(published.clone(), config.move_bytes_per_s);
     let membership = handle.membership().clone();
     let cluster_lead = handle.cluster_lead.clone();
     node.map().cloned().into_iter().for_each(|map| membership.set_map(map));
     membership.update(&node);
+    membership.set_standing(&node);
     // Until the others have reported, the age of the data is unknown.
     membership.set_freshness(node.freshness());
     let (written, turns) = sync_channel(committer::TURNS_MAX);
@@ -117,7 +119,7 @@ pub fn start(
         data_dir: data_dir.clone(),
         published: published.clone(),
         news: handle.news.clone(),
-        syncs_since_ms: handle.syncs_since_ms.clone(),
+        stalls: handle.stalls.clone(),
         metrics: metrics.clone(),
         membership: membership.clone(),
         destinations,
@@ -126,6 +128,7 @@ pub fn start(
         node,
         has_room: handle.has_room.clone(),
         had_room: true,
+        stalls: handle.stalls.clone(),
         data_dir,
         rocks: rocks.clone(),
         replicas,
@@ -195,6 +198,7 @@ struct Driver {
     has_room: Arc<AtomicBool>,
     /// The value of `has_room` that the node knows.
     had_room: bool,
+    stalls: Arc<Stalls>,
     data_dir: Arc<DataDir>,
     rocks: Rocks,
     replicas: ReplicaTable,
@@ -276,6 +280,7 @@ impl Driver {
         if now.mono_ms >= self.next_tick_ms {
             self.next_tick_ms = now.mono_ms + TICK_MS;
             self.node.step(now, &disk, Input::Tick)?;
+            self.membership.set_standing(&self.node);
             self.metrics.log_bytes.set(self.node.log_bytes() as f64);
             self.metrics.deltas_cut.absolute(self.node.deltas_cut());
         }
@@ -349,7 +354,7 @@ impl Driver {
             }
         }
         if !turn.batch.is_empty() || !turn.changed.is_empty() {
-            self.rocks.write_batch(&turn.batch)?;
+            self.stalls.write.time(|| self.rocks.write_batch(&turn.batch))?;
             self.replicas.update(&self.node, turn.changed);
             let published = Published { snapshot: self.rocks.snapshot(), replicas: self.replicas.clone() };
             written.state = Some((published, self.rocks.version()));

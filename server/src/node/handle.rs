@@ -5,10 +5,11 @@
 //!   is applied. Beyond theirs no further messages are read from peers.
 //! - Reads of the published state do not need the driver.
 
-use crate::node::clock::{self, ClusterLead};
+use crate::node::clock::ClusterLead;
 use crate::node::membership::{CommandAnswer, Membership};
 use crate::node::published::Published;
 use crate::node::replies::{PendingReply, ReplyQueue};
+use crate::node::stalls::Stalls;
 use arc_swap::ArcSwap;
 use meridian_core::coordinator::{ClusterCommand, ClusterError};
 use meridian_core::expiry::ClusterTime;
@@ -29,8 +30,6 @@ const REQUESTS_MAX: usize = 4096;
 /// Maximum number of peers' messages that wait for the driver. At the limit no further ones are
 /// read from peers. The limit is separate, so that messages cannot crowd out requests.
 const INPUTS_MAX: usize = 1024;
-/// Time after which a sync of the disk is taken to hang.
-const SYNC_MS_MAX: u64 = 2_000;
 
 /// A request, and the sender for its reply.
 pub(crate) struct PendingRequest {
@@ -84,14 +83,18 @@ pub struct NodeHandle {
     /// True while there is enough free disk space. The driver reads it in each turn.
     pub(crate) has_room: Arc<AtomicBool>,
     data_bytes: Arc<AtomicU64>,
-    /// Monotonic time at which the present sync of the disk began, in milliseconds; 0 without one.
-    pub(crate) syncs_since_ms: Arc<AtomicU64>,
+    pub(crate) stalls: Arc<Stalls>,
+    /// Maximum speed at which this node fetches shards that move to it.
+    pub(crate) move_bytes_per_s: u64,
     reply_queue: usize,
 }
 
 impl NodeHandle {
     /// Creates a handle, and the receiver of its queue.
-    pub(crate) fn new(published: Arc<ArcSwap<Published>>) -> (NodeHandle, mpsc::Receiver<QueueItem>) {
+    pub(crate) fn new(
+        published: Arc<ArcSwap<Published>>,
+        move_bytes_per_s: u64,
+    ) -> (NodeHandle, mpsc::Receiver<QueueItem>) {
         let (queue, receiver) = mpsc::channel(REQUESTS_MAX + INPUTS_MAX);
         let inputs = Arc::new(Semaphore::new(INPUTS_MAX));
         let has_room = Arc::new(AtomicBool::new(true));
@@ -108,7 +111,8 @@ impl NodeHandle {
                 cluster_lead,
                 has_room,
                 data_bytes: Arc::default(),
-                syncs_since_ms: Arc::default(),
+                stalls: Arc::default(),
+                move_bytes_per_s,
                 reply_queue: 0,
             },
             receiver,
@@ -253,10 +257,9 @@ impl NodeHandle {
         waited.await.ok()
     }
 
-    /// True if the disk has not ended a sync for a long time. Writes wait for it.
+    /// True if the disk has not ended a write or a sync for a long time. Writes wait for it.
     pub fn is_disk_hanging(&self) -> bool {
-        let since_ms = self.syncs_since_ms.load(Ordering::Relaxed);
-        since_ms > 0 && clock::mono_ms() > since_ms + SYNC_MS_MAX
+        self.stalls.is_stalled()
     }
 
     /// Returns the size of the data, as last measured.
@@ -343,7 +346,7 @@ mod tests {
         let replicas = ReplicaTable::new(&node, config.shards);
         let published = Arc::new(ArcSwap::from_pointee(Published { snapshot: rocks.snapshot(), replicas }));
         // There is no driver that empties the queue.
-        let (handle, mut queue) = NodeHandle::new(published);
+        let (handle, mut queue) = NodeHandle::new(published, 1);
         for _ in 0..INPUTS_MAX {
             timeout(A_WHILE, handle.send(Input::Tick, None)).await.expect("there is room");
         }
@@ -377,7 +380,7 @@ mod tests {
         rocks.write(&batch).expect("it is written");
         let replicas = ReplicaTable::new(&node, config.shards);
         let published = Arc::new(ArcSwap::from_pointee(Published { snapshot: rocks.snapshot(), replicas }));
-        let (handle, mut queue) = NodeHandle::new(published);
+        let (handle, mut queue) = NodeHandle::new(published, 1);
         let found = handle.inspect(&bucket, &key).finding;
         assert!(matches!(found, Finding::Damaged(_)), "{found:?}");
         let is_read =

@@ -3,6 +3,7 @@
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use meridian_core::coordinator::{ClusterError, ClusterMap};
+use meridian_core::health::Standing;
 use meridian_core::id::{NodeId, RequestId, ShardId};
 use meridian_core::node::{Freshness, Level, Node, Waited};
 use meridian_core::version::{Version, VersionNotice};
@@ -20,6 +21,8 @@ pub type CommandAnswer = Result<u64, ClusterError>;
 pub struct Membership {
     /// The newest durable map; `None` before the node has started.
     map: ArcSwapOption<ClusterMap>,
+    /// The place of this node in its cluster, at the last tick.
+    standing: ArcSwap<Standing>,
     /// The coordinator, if this node knows it.
     coordinator: ArcSwapOption<NodeId>,
     /// The connected peers in other clusters that do not become one with this cluster.
@@ -83,6 +86,11 @@ impl Membership {
     /// Returns the newest map; `None` before the node has started.
     pub fn map(&self) -> Option<Arc<ClusterMap>> {
         self.map.load_full()
+    }
+
+    /// Returns the place of this node in its cluster, at the last tick.
+    pub fn standing(&self) -> Standing {
+        **self.standing.load()
     }
 
     /// Returns the coordinator, if this node knows it. Only voters do.
@@ -206,6 +214,10 @@ impl Membership {
             Some(known) if missing <= known.missing => Some(CatchUp { missing, ..known }),
             _ => Some(CatchUp { began: Instant::now(), missing_at_first: missing, missing }),
         };
+    }
+
+    pub(crate) fn set_standing(&self, node: &Node) {
+        self.standing.store(Arc::new(node.standing().unwrap_or_default()));
     }
 
     pub(crate) fn set_map(&self, map: ClusterMap) {

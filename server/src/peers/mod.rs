@@ -40,7 +40,7 @@ pub use endpoint::PEER_SILENCE_MAX;
 pub use hello::Build;
 pub use link::Vectors;
 pub use members::{Member, core_role};
-pub use status::milliseconds;
+pub use status::{StatusDetails, StatusReport, milliseconds};
 pub use table::{DataNode, PeerStatus, PeerView};
 
 use crate::disk::data_dir::DataDir;
@@ -55,7 +55,7 @@ use endpoint::HANDSHAKES_MAX;
 use faults::Cuts;
 use hello::{CloseReason, Handshake};
 use members::Members;
-use meridian_api::cluster::{NodeStatus, Role};
+use meridian_api::cluster::Role;
 use meridian_core::id::{Dot, NodeId, OriginId};
 use meridian_core::inspect::Inspection;
 use meridian_core::name::{Bucket, Key, ShardCount};
@@ -262,7 +262,7 @@ impl Peers {
     }
 
     /// Returns the state of this node, as this node sees it.
-    pub fn own_status(&self) -> NodeStatus {
+    pub fn own_status(&self) -> StatusReport {
         status::own(&self.0)
     }
 
@@ -270,7 +270,7 @@ impl Peers {
     ///
     /// # Errors
     /// The peer is not connected, or does not answer in time.
-    pub async fn status(&self, peer: NodeId, time_max: Duration) -> Result<NodeStatus, String> {
+    pub async fn status(&self, peer: NodeId, time_max: Duration) -> Result<StatusReport, String> {
         self.ask(peer, time_max, |connection| async move { status::ask(&connection).await }).await
     }
 

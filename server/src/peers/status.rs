@@ -1,13 +1,16 @@
 //! The request between peers for the state of a node, as the node itself sees it. The answer is a
-//! frame with a [`NodeStatus`] as JSON.
+//! frame with a [`StatusReport`] as JSON.
 
 use super::PeersState;
 use super::frame;
-use super::table::PeerStatus;
+use super::table::{PeerStatus, PeerView};
 use crate::node::clock;
 use anyhow::Context as _;
 use meridian_api::cluster::{Link, NodeStatus};
+use meridian_core::health::Standing;
 use quinn::{Connection, SendStream};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -16,17 +19,76 @@ pub(super) const REQUEST: u8 = 4;
 /// Maximum bytes of an answer. A longer one is an error.
 const STATUS_BYTES_MAX: usize = 256 << 10;
 
+/// The answer of a node about its state.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct StatusReport {
+    /// The part that clients see.
+    #[serde(flatten)]
+    pub status: NodeStatus,
+    /// Further facts. The previous release sends none, and ignores them.
+    pub details: Option<StatusDetails>,
+}
+
+/// The facts about a node that clients see only as problems and estimates.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StatusDetails {
+    /// The hash of its cluster map.
+    pub map_hash: u64,
+    /// True if that map lists the node with its present disk.
+    pub is_admitted: bool,
+    /// Number of its shards that its disk never had completely.
+    pub incomplete_shards: usize,
+    /// Number of shards whose last copy was on its former disk.
+    pub lost_shards: usize,
+    /// The reason why it refuses requests for keys.
+    pub not_serving: Option<String>,
+    /// Time for which a write or a sync has waited for the disk, in milliseconds.
+    pub disk_wait_ms: u64,
+    /// The leads of the clocks that disagree with its own, in milliseconds, by the nodes' names.
+    pub clocks_ahead_ms: BTreeMap<String, i64>,
+    /// Time until its first certificate expires, in seconds.
+    pub certificate_left_s: Option<i64>,
+    /// Maximum speed at which it fetches shards that move to it.
+    pub move_bytes_per_s: u64,
+}
+
 /// Returns a time in milliseconds, with two digits after the point.
 pub fn milliseconds(time: Duration) -> f64 {
     (time.as_secs_f64() * 1e5).round() / 100.0
 }
 
 /// Returns the state of this node.
-pub(super) fn own(shared: &PeersState) -> NodeStatus {
+pub(super) fn own(shared: &PeersState) -> StatusReport {
+    let view = shared.table().view(shared.own, |_| 0);
+    StatusReport { details: Some(details(shared, &view)), status: status(shared, &view) }
+}
+
+fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
+    let membership = shared.node.membership();
+    let Standing { map_hash, is_admitted, incomplete_shards } = membership.standing();
+    let freshness = membership.freshness();
+    let clock_ahead_ms = |view: &PeerView| {
+        let ahead_ms = freshness.peers.get(&view.member.node())?.clock_ahead_ms?;
+        Some((view.member.name.clone(), ahead_ms))
+    };
+    StatusDetails {
+        map_hash,
+        is_admitted,
+        incomplete_shards,
+        lost_shards: 0,
+        not_serving: None,
+        disk_wait_ms: shared.node.stalls.wait_ms(),
+        clocks_ahead_ms: view.iter().filter_map(clock_ahead_ms).collect(),
+        certificate_left_s: Some(shared.metrics.certificate_expiry_s() - (clock::wall_ms() / 1_000) as i64),
+        move_bytes_per_s: shared.node.move_bytes_per_s,
+    }
+}
+
+fn status(shared: &PeersState, view: &[PeerView]) -> NodeStatus {
     let membership = shared.node.membership();
     let freshness = membership.freshness();
     let now_ms = clock::mono_ms();
-    let view = shared.table().view(shared.own, |_| 0);
     let links = view.iter().filter_map(|view| {
         let node = view.member.node();
         let missing = freshness.peers.get(&node)?.lacking;
@@ -60,7 +122,7 @@ pub(super) async fn answer(shared: &PeersState, mut send: SendStream) {
 }
 
 /// Asks a peer for its state.
-pub(super) async fn ask(connection: &Connection) -> anyhow::Result<NodeStatus> {
+pub(super) async fn ask(connection: &Connection) -> anyhow::Result<StatusReport> {
     let (mut send, mut receive) = connection.open_bi().await?;
     send.write_all(&[REQUEST]).await?;
     let bytes = frame::read(&mut receive, STATUS_BYTES_MAX).await?;

@@ -3,7 +3,7 @@
 use crate::config::Config;
 use crate::http::PROTOCOLS;
 use crate::identity::{Bundle, Certificate, IdentityError, Watched, development};
-use crate::metrics::Metrics;
+use crate::metrics::{CERTIFICATE_DAYS_WARNED, Metrics};
 use crate::net::Tls;
 use crate::node::clock;
 use std::convert::Infallible;
@@ -16,8 +16,6 @@ use tokio::sync::watch;
 
 /// Time between two looks at the files. A change takes effect at the second one.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Number of days before the end of a certificate from which the node logs a warning.
-const DAYS_WARNED: i64 = 30;
 
 /// The certificates in use, and the files that they come from.
 pub(super) struct Certificates {
@@ -110,9 +108,9 @@ impl Certificates {
     fn report_expiry(&self, metrics: &Metrics) {
         let node = self.bundle.borrow().certificate.expires();
         let expires = self.https.as_ref().map_or(node, |https| https.certificate().expires().min(node));
-        metrics.certificate_expires.set(expires as f64);
+        metrics.set_certificate_expiry(expires);
         let days = (expires - clock::wall_ms() as i64 / 1_000).div_euclid(24 * 60 * 60);
-        if days < DAYS_WARNED {
+        if days < CERTIFICATE_DAYS_WARNED {
             let which = if expires == node { "the node's certificate" } else { "--https-cert" };
             tracing::warn!(
                 days,

@@ -77,7 +77,6 @@ pub(super) fn service_limits(config: &Config) -> ServiceLimits {
     ServiceLimits {
         bytes_in_flight_max: config.http_bytes_in_flight_max,
         value_bytes_max: config.value_bytes_max,
-        move_bytes_per_s: config.move_bytes_per_second,
         transfer_time_max: config.http_body_timeout,
     }
 }

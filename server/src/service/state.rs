@@ -168,8 +168,6 @@ pub struct ServiceLimits {
     pub bytes_in_flight_max: usize,
     /// Maximum bytes of a value. A longer one is answered 413.
     pub value_bytes_max: usize,
-    /// Maximum speed at which a node fetches copies of shards, for the estimate in a plan.
-    pub move_bytes_per_s: u64,
     /// Maximum time for the bytes of a peer's call or answer. Then the call fails.
     pub transfer_time_max: Duration,
 }

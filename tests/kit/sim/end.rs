@@ -2,12 +2,13 @@
 
 use super::Simulation;
 use super::damage::Cause;
+use super::figures::Figures;
 use super::machine::Machine;
 use super::members::RECOVER_US;
 use super::plan::{Lag, Plan, SECOND};
 use super::requests::{end, input};
 use crate::checker;
-use crate::history::{Asked, End, Fact};
+use crate::history::{Asked, End, Fact, Op};
 use crate::workload::Drawn;
 use meridian_core::codec::Encode;
 use meridian_core::context::Context;
@@ -16,6 +17,7 @@ use meridian_core::node::{Config, Input, Output, Reply};
 use meridian_core::replica::{Replica, ReplicaStatus};
 use meridian_core::storage::Space;
 use std::collections::BTreeSet;
+use std::hash::Hasher;
 
 /// Time without writes before the faults end. Nodes pull the deltas that they know to be missing.
 const SILENCE_US: u64 = 8 * SECOND;
@@ -74,6 +76,7 @@ impl Simulation {
         self.wait_until_all_agree(false)?;
         self.wait_until_all_agree(true)?;
         self.run_until(self.now_us + EXPIRY_US)?;
+        self.wait_until_healthy()?;
         // Messages in flight and later reports must not change anything.
         let before = self.roots_now();
         let end_us = self.now_us + SETTLED_US;
@@ -416,5 +419,20 @@ impl Simulation {
             _ => None,
         });
         reply.ok_or_else(|| "a read has no reply".into())
+    }
+
+    /// Returns the statistics of the run.
+    pub(super) fn figures(&self) -> Figures {
+        let is_open = |op: &&Op| matches!(op.ended, None | Some((_, End::Info { .. })));
+        let mut excused = [0; Cause::ALL.len()];
+        self.excused.values().for_each(|cause| excused[*cause as usize] += 1);
+        Figures {
+            open: self.history.ops.iter().filter(is_open).count() as u64,
+            excused,
+            messages: self.network.sent,
+            dropped: self.network.dropped,
+            trace: self.hasher.finish(),
+            ..self.figures
+        }
     }
 }

@@ -29,6 +29,8 @@ pub struct Figures {
     pub retries: u64,
     /// Changes that watchers were told.
     pub watched: u64,
+    /// Verdicts of "healthy" that were checked before the faults ended.
+    pub healthy: u64,
     /// Judgements of keys that expire, for each [`Type`] in order.
     pub judged: [Judged; Type::ALL.len()],
     /// Nodes that were restarted to allow the version switch.
@@ -94,6 +96,7 @@ impl Figures {
         self.session_reads += other.session_reads;
         self.retries += other.retries;
         self.watched += other.watched;
+        self.healthy += other.healthy;
         self.judged.iter_mut().zip(other.judged).for_each(|(sum, more)| sum.add(more));
         self.upgrades += other.upgrades;
         self.excused.iter_mut().zip(other.excused).for_each(|(sum, more)| *sum += more);
@@ -146,7 +149,7 @@ impl fmt::Display for Figures {
         )?;
         write!(f, "{repeats} repeated, {pages} pages, {level_reads} reads with a level, ")?;
         write!(f, "{session_reads} in a session, {retries} retries, ")?;
-        write!(f, "{watched} watched changes; ")?;
+        write!(f, "{watched} watched changes, {} times healthy; ", self.healthy)?;
         let mut judged = Judged::default();
         self.judged.iter().for_each(|of_type| judged.add(*of_type));
         write!(f, "{judged}; {} nodes upgraded; ", self.upgrades)?;

@@ -39,6 +39,8 @@ pub(super) struct Machine {
     pub(super) listed: VecDeque<(usize, RequestId, End)>,
     /// True while a sync is in progress.
     pub(super) syncs: bool,
+    /// The time at which the last sync began.
+    pub(super) sync_began_us: u64,
     /// Factor by which syncs are slower.
     pub(super) slowness: u64,
     /// An old image of the disk, with its damage.
@@ -111,6 +113,7 @@ impl Machine {
             unsynced: VecDeque::new(),
             listed: VecDeque::new(),
             syncs: false,
+            sync_began_us: 0,
             slowness: 1,
             image: None,
             damage: DiskDamage::default(),

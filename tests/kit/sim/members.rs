@@ -9,7 +9,7 @@ use super::machine::{Machine, MachineClock, index_of, node_id};
 use super::plan::SECOND;
 use meridian_core::coordinator::{
     Ballot, BallotContent, ClusterCommand, ClusterMap, CoordinatorConfig, CoordinatorMessage, Copies,
-    Holders, Lineage, MEMBERS_MAX, Site,
+    Holders, Lineage, Site,
 };
 use meridian_core::id::{RequestId, ShardId};
 use meridian_core::message::Message;
@@ -142,7 +142,7 @@ impl Simulation {
         let at = self.newest();
         let Some(placement) = &self.machines[at].map().placement else { return false };
         let is_moving = placement.shards.iter().any(|holders| holders.next.is_some());
-        let command = self.place(at, MEMBERS_MAX as u8);
+        let command = self.place(at, self.plan.data_nodes() as u8);
         if !matches!(self.machines[at].map().after(&command), Ok(None)) {
             let id = self.next_id();
             self.enqueue(at, Input::Command { id, command });
@@ -163,7 +163,7 @@ impl Simulation {
         }
     }
 
-    fn is_connected(&self, one: usize, other: usize) -> bool {
+    pub(super) fn is_connected(&self, one: usize, other: usize) -> bool {
         self.connected.contains(&(one.min(other), one.max(other)))
     }
 

@@ -13,6 +13,7 @@
 //! - `expiring`: keys that expire, and the promises about them;
 //! - `members`: the cluster map, and an operator who changes it;
 //! - `promises`: the age of data, and reads and writes with the level `quorum`;
+//! - `health`: the health that nodes report;
 //! - `retries`: increments that are sent to several nodes under one idempotency key;
 //! - `inject`: the faults; `full_disk`: full disks; `damage`: damaged rows, and writes that may be
 //!   lost;
@@ -29,6 +30,7 @@ mod plan;
 mod end;
 mod figures;
 mod full_disk;
+mod health;
 mod queue;
 mod event_keys;
 mod expiring;
@@ -55,6 +57,7 @@ use crate::seeds;
 use crate::workload::{Drawn, Workload};
 use event_keys::{EventKey, EventKeys};
 use expiring::ExpiringKeys;
+use health::PastStates;
 use inject::FaultEnd;
 use machine::Machine;
 use members::Decisions;
@@ -77,7 +80,7 @@ use retries::KeyedIncrements;
 use sessions::Session;
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::hash::{DefaultHasher, Hasher};
+use std::hash::DefaultHasher;
 use std::ops::{ControlFlow, Range};
 use std::panic::{self, AssertUnwindSafe};
 use watchers::Watcher;
@@ -239,6 +242,7 @@ struct Simulation {
     is_ending: bool,
     decisions: Decisions,
     promises: Promises,
+    past: PastStates,
     sessions: BTreeMap<ShardId, Session>,
     retries: KeyedIncrements,
     figures: Figures,
@@ -286,6 +290,7 @@ impl Simulation {
             is_ending: false,
             decisions: Decisions::default(),
             promises: Promises::default(),
+            past: PastStates::default(),
             sessions: BTreeMap::new(),
             retries: KeyedIncrements::default(),
             figures: Figures { runs: 1, ..Figures::default() },
@@ -332,6 +337,7 @@ impl Simulation {
                 self.read_with_level(machine);
                 self.read_in_session(machine)?;
                 self.watch(machine)?;
+                self.check_health()?;
                 self.upgrade_if_due(machine)?;
             }
             Event::Turn { machine, run } if self.machines[machine].run == run => return self.turn(machine),
@@ -478,20 +484,6 @@ impl Simulation {
     fn trace(&self, what: impl FnOnce(&Simulation) -> String) {
         if self.options.trace {
             println!("{:12.6} {}", self.now_us as f64 / SECOND as f64, what(self));
-        }
-    }
-
-    fn figures(&self) -> Figures {
-        let is_open = |op: &&Op| matches!(op.ended, None | Some((_, End::Info { .. })));
-        let mut excused = [0; Cause::ALL.len()];
-        self.excused.values().for_each(|cause| excused[*cause as usize] += 1);
-        Figures {
-            open: self.history.ops.iter().filter(is_open).count() as u64,
-            excused,
-            messages: self.network.sent,
-            dropped: self.network.dropped,
-            trace: self.hasher.finish(),
-            ..self.figures
         }
     }
 }

@@ -152,6 +152,7 @@ impl Simulation {
             return;
         }
         machine.syncs = true;
+        machine.sync_began_us = self.now_us;
         let run = machine.run;
         let turns = machine.unsynced.len();
         let slowness = machine.slowness;

@@ -29,6 +29,7 @@ mod waits;
 mod cluster;
 mod members;
 mod moves;
+mod standing;
 mod cluster_time;
 mod rebuild;
 mod upkeep;

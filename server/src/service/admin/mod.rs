@@ -1,11 +1,12 @@
 //! Administration: the state of the cluster, and changes of its members and of the placement.
 
-mod health;
 mod survey;
 mod convergence;
 mod inspect;
 mod members;
 mod placement;
+mod health;
+mod advice;
 mod status;
 
 pub(crate) use inspect::KeyInspection;

@@ -4,7 +4,7 @@
 //! and `commit` does what `plan` shows.
 
 use super::members::{map, refusal};
-use super::survey::{members, node};
+use super::survey::{Survey, node};
 use crate::auth::{Caller, Right, audit};
 use crate::service::error::ServiceError;
 use crate::service::state::Service;
@@ -13,6 +13,7 @@ use meridian_api::error::Code;
 use meridian_core::coordinator::{ClusterCommand, ClusterMap, ClusterMember, Copies, Holders};
 use meridian_core::id::NodeId;
 use meridian_core::node::Role;
+use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A request for a placement. Everything that it does not name stays as it is.
@@ -25,6 +26,15 @@ pub(crate) struct PlanRequest {
     pub(crate) if_epoch: Option<u64>,
 }
 
+/// The answer to a request for a placement.
+#[derive(Serialize)]
+pub(crate) struct PlanReply {
+    #[serde(flatten)]
+    plan: ShardPlan,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
 impl Service {
     /// Returns the plan for a placement, and begins to move the shards unless it is a dry run.
     pub(crate) async fn place(
@@ -32,16 +42,16 @@ impl Service {
         caller: &Caller,
         request: PlanRequest,
         is_dry_run: bool,
-    ) -> Result<ShardPlan, ServiceError> {
+    ) -> Result<PlanReply, ServiceError> {
         caller.may(Right::Admin)?;
-        // The members take time to answer. The map must not be older.
-        let members = members(self).await;
-        let map = map(self)?;
+        let survey = Survey::take(self).await;
+        let map = &*survey.map;
         let if_epoch = request.if_epoch.unwrap_or(map.epoch);
-        let command =
-            ClusterCommand::Place { copies: copies(self, request, &map)?, shards: self.shards, if_epoch };
+        let copies = copies(self, request, map)?;
+        let wanted = copies.count;
+        let command = ClusterCommand::Place { copies, shards: self.shards, if_epoch };
         let next = map.after(&command).map_err(refusal)?;
-        let mut plan = plan(&map, next.as_ref().unwrap_or(&map), &members, self.limits.move_bytes_per_s);
+        let mut plan = plan(map, next.as_ref().unwrap_or(map), &survey.members, &|node| speed(&survey, node));
         if !is_dry_run && next.is_some() {
             let shards: Vec<String> =
                 plan.nodes.iter().map(|node| format!("{}={}", node.name, node.shards)).collect();
@@ -49,7 +59,14 @@ impl Service {
             let change = self.node.change_members(command);
             plan.epoch = audit::act(caller, "place shards", &subject, change).await.map_err(refusal)?;
         }
-        Ok(plan)
+        let warning = (plan.copies < wanted).then(|| {
+            format!(
+                "there are too few data nodes for {wanted} copies, so the cluster will not be healthy: start \
+                 more, or ask for {}",
+                copies_text(plan.copies.into())
+            )
+        });
+        Ok(PlanReply { plan, warnings: warning.into_iter().collect() })
     }
 
     /// Stops moving shards.
@@ -69,9 +86,50 @@ impl Service {
     }
 }
 
-/// Returns the estimated time until the shards of a map have moved, in seconds.
-pub(super) fn seconds_left(service: &Service, map: &ClusterMap, members: &[Member]) -> u64 {
-    plan(map, map, members, service.limits.move_bytes_per_s).seconds
+/// Returns the number of shards that are moving.
+pub(super) fn moving(map: &ClusterMap) -> usize {
+    let shards = map.placement.iter().flat_map(|placement| &placement.shards);
+    shards.filter(|holders| holders.next.is_some()).count()
+}
+
+/// Returns the end of a sentence about a move: the nodes for which it waits, or the time left.
+pub(super) fn outlook(survey: &Survey) -> String {
+    let Survey { map, members, .. } = survey;
+    let works = |member: &&Member| member.status.as_ref().is_some_and(|status| !status.disk_full);
+    let working: BTreeSet<NodeId> = members.iter().filter(works).map(node).collect();
+    let answering: BTreeSet<NodeId> =
+        members.iter().filter(|member| member.status.is_some()).map(node).collect();
+    let mut awaited = BTreeSet::new();
+    for holders in map.placement.iter().flat_map(|placement| &placement.shards) {
+        let Some(next) = &holders.next else { continue };
+        awaited.extend(next.nodes.difference(&working));
+        if holders.nodes.intersection(&answering).count() < usize::from(holders.half) {
+            awaited.extend(holders.nodes.difference(&answering));
+        }
+    }
+    if !awaited.is_empty() {
+        return format!(", but the move waits for {}", survey.names(&awaited));
+    }
+    if survey.coordinator().is_none() {
+        return ", but the move waits for a coordinator".into();
+    }
+    match plan(map, map, members, &|node| speed(survey, node)).seconds {
+        0 => String::new(),
+        seconds => format!(", for about {seconds} s more"),
+    }
+}
+
+pub(super) fn copies_text(count: usize) -> String {
+    format!("{count} {}", if count == 1 { "copy" } else { "copies" })
+}
+
+pub(super) fn shards_text(count: usize) -> String {
+    format!("{count} {}", if count == 1 { "shard" } else { "shards" })
+}
+
+/// Returns the bytes that a node fetches in a second of a move.
+fn speed(survey: &Survey, node: NodeId) -> u64 {
+    survey.details.get(&node).map_or(survey.move_bytes_per_s, |details| details.move_bytes_per_s).max(1)
 }
 
 /// Returns the copies that a request asks for. What it does not name stays as it is.
@@ -124,8 +182,13 @@ fn invalid(detail: impl Into<String>) -> ServiceError {
     ServiceError::new(Code::InvalidParameter, detail)
 }
 
-/// Returns the plan that leads from one map to the next, if each node fetches `bytes_per_s`.
-fn plan(map: &ClusterMap, next: &ClusterMap, members: &[Member], bytes_per_s: u64) -> ShardPlan {
+/// Returns the plan that leads from one map to the next, if each node fetches its `bytes_per_s`.
+fn plan(
+    map: &ClusterMap,
+    next: &ClusterMap,
+    members: &[Member],
+    bytes_per_s: &dyn Fn(NodeId) -> u64,
+) -> ShardPlan {
     let planned =
         |holders: &Holders| holders.next.as_ref().map_or(&holders.nodes, |next| &next.nodes).clone();
     let sets: Vec<BTreeSet<NodeId>> =
@@ -139,7 +202,8 @@ fn plan(map: &ClusterMap, next: &ClusterMap, members: &[Member], bytes_per_s: u6
     };
     let members: BTreeMap<NodeId, &Member> = members.iter().map(|member| (node(member), member)).collect();
     let shard_bytes = shard_bytes(&held, &members);
-    let nodes: Vec<PlannedNode> = members
+    let mut seconds = 0;
+    let mut nodes: Vec<PlannedNode> = members
         .iter()
         .filter(|(node, _)| next.members.get(*node).is_some_and(|member| member.role == Role::Data))
         .map(|(node, member)| {
@@ -151,6 +215,7 @@ fn plan(map: &ClusterMap, next: &ClusterMap, members: &[Member], bytes_per_s: u6
                     *fetch_bytes.entry(region).or_default() += shard_bytes;
                 }
             }
+            seconds = fetch_bytes.values().sum::<u64>().div_ceil(bytes_per_s(*node)).max(seconds);
             let count = |sets: &[BTreeSet<NodeId>]| sets.iter().filter(|nodes| nodes.contains(node)).count();
             PlannedNode {
                 name: member.name.clone(),
@@ -176,12 +241,12 @@ fn plan(map: &ClusterMap, next: &ClusterMap, members: &[Member], bytes_per_s: u6
             regions: fewest(&regions).unwrap_or(1).saturating_sub(1),
         }
     };
-    let most_bytes = nodes.iter().map(|node| node.fetch_bytes.values().sum()).max().unwrap_or(0_u64);
+    nodes.sort_by(|one, other| one.name.cmp(&other.name));
     ShardPlan {
         epoch: map.epoch,
         copies: sets.iter().map(BTreeSet::len).min().unwrap_or(0) as u8,
         nodes,
-        seconds: most_bytes.div_ceil(bytes_per_s),
+        seconds,
         survives_now: survives(&held),
         survives: survives(&sets),
     }
@@ -268,7 +333,7 @@ mod tests {
         let mut members: [Member; 3] = sites.map(member);
         let next = map([(1, 2), (3, 2), (3, 2), (1, 1)]);
         let now = map([(1, 1), (3, 3), (3, 3), (1, 1)]);
-        let plan = plan(&now, &next, &members, 400);
+        let plan = plan(&now, &next, &members, &|_| 400);
         let fetched = |node: usize| plan.nodes[node].fetch_bytes.iter().collect::<Vec<_>>();
         assert_eq!(fetched(1), [(&"eu".into(), &1_000), (&"us".into(), &2_000)]);
         assert_eq!((fetched(0), fetched(2), plan.seconds), (vec![], vec![], 8));
@@ -276,7 +341,7 @@ mod tests {
         assert_eq!((plan.copies, plan.survives_now.nodes, plan.survives.nodes), (1, 0, 0));
         members[2].status = None;
         let everywhere = ClusterMap { placement: None, ..now };
-        let plan = super::plan(&everywhere, &next, &members, 400);
+        let plan = super::plan(&everywhere, &next, &members, &|_| 400);
         assert_eq!(plan.survives_now.nodes, 1, "n3 does not answer, and one of the other two may fail");
     }
 }

@@ -1,58 +1,52 @@
 //! The status of the cluster, and the metrics of this node.
 
-use super::survey::{members, node};
-use super::{health, placement};
+use super::advice;
+use super::placement::{self, copies_text, moving, shards_text};
+use super::survey::{Survey, node};
 use crate::auth::{Caller, Right};
 use crate::metrics;
 use crate::service::error::ServiceError;
 use crate::service::state::Service;
 use meridian_api::cluster::{Cluster, ClusterVersion, Member, Role, ShardHolders};
-use meridian_core::coordinator::ClusterMap;
+use meridian_core::health::short_shards;
 use meridian_core::id::NodeId;
 use meridian_core::rows::{FORMAT, FORMAT_PREVIOUS};
+use serde::Serialize;
 use std::collections::BTreeSet;
-use uuid::Uuid;
+
+/// The answer to a request for the status.
+#[derive(Serialize)]
+pub(crate) struct StatusReply {
+    #[serde(flatten)]
+    pub(crate) cluster: Cluster,
+    /// Notes that do not make the cluster unhealthy.
+    warnings: Vec<String>,
+    version: ClusterVersion,
+}
 
 impl Service {
     /// Returns the members, their states, and the problems of the cluster.
-    pub(crate) async fn status(&self, caller: &Caller) -> Result<(Cluster, ClusterVersion), ServiceError> {
+    pub(crate) async fn status(&self, caller: &Caller) -> Result<StatusReply, ServiceError> {
         caller.may(Right::Monitor)?;
-        let members = members(self).await;
-        let map = self.node.membership().map();
-        let own = members.iter().find(|member| node(member) == self.peers.own());
-        // Another member may still name a coordinator that was lost.
-        let coordinates = |member: &&Member| {
-            let status = member.status.as_ref();
-            status.and_then(|status| status.coordinator.as_ref()) == Some(&member.name)
-        };
-        let coordinator = members.iter().find(coordinates).map(|member| member.name.clone());
-        let holders = map.as_deref().map(|map| holders(map, &members)).unwrap_or_default();
-        let mut problems = health::problems(&members, coordinator.is_some());
-        let freshness = self.node.membership().freshness();
-        problems.extend(members.iter().filter(|member| member.status.is_some()).filter_map(|member| {
-            let ahead_ms = freshness.peers.get(&node(member))?.clock_ahead_ms?;
-            Some(health::wrong_clock(&member.name, &own?.name, ahead_ms))
-        }));
-        if let Some(placement) = map.as_ref().and_then(|map| map.placement.as_ref()) {
-            problems.extend(health::missing_copies(&members, &holders, placement.copies.count.into()));
-        }
-        let data_dir = Some(self.state.data_dir.display().to_string());
-        let version = version(self, &members);
+        let survey = Survey::take(self).await;
+        let problems = self.problems(&survey);
+        let warnings = advice::warnings(&survey);
+        let version = version(self, &survey.members);
         let cluster = Cluster {
             cluster: self.peers.cluster().to_string(),
-            node: own.map(|member| member.name.clone()).unwrap_or_default(),
-            data_dir,
-            shards: usize::from(self.node.published().replicas.count().get()),
-            placement: map.as_deref().map(|map| describe_placement(self, map, &members)).unwrap_or_default(),
-            moving: map.as_deref().map_or(0, moving),
-            holders,
-            epoch: map.as_ref().map_or(0, |map| map.epoch),
-            coordinator,
+            node: survey.name(self.peers.own()),
+            data_dir: Some(self.state.data_dir.display().to_string()),
+            shards: usize::from(self.shards.get()),
+            placement: describe_placement(&survey),
+            moving: moving(&survey.map),
+            holders: holders(&survey),
+            epoch: survey.map.epoch,
+            coordinator: survey.coordinator().map(|member| member.name.clone()),
             healthy: problems.is_empty(),
-            problems,
-            members,
+            problems: problems.iter().map(|problem| advice::describe(&survey, problem)).collect(),
+            members: survey.members,
         };
-        Ok((cluster, version))
+        Ok(StatusReply { cluster, warnings, version })
     }
 
     /// Returns all metrics as text. Those that count replicas are computed only now.
@@ -61,7 +55,12 @@ impl Service {
         let published = self.node.published();
         self.metrics.quarantined.set(published.replicas.out_of_service().count() as f64);
         self.metrics.range_tombstones.set(published.replicas.range_tombstones() as f64);
-        let links = metrics::of_links(&self.peers.own_status().links);
+        self.metrics.disk_wait_seconds.set(self.node.stalls.wait_ms() as f64 / 1e3);
+        if self.node.stalls.is_stalled() {
+            // The thread that measures the health may wait for the disk too.
+            self.metrics.healthy.set(0.0);
+        }
+        let links = metrics::of_links(&self.peers.own_status().status.links);
         Ok(self.metrics.render() + &links + &metrics::of_paths(&self.peers.paths()))
     }
 }
@@ -87,13 +86,9 @@ fn version(service: &Service, members: &[Member]) -> ClusterVersion {
 
 /// Returns the names of the nodes that hold each shard; nothing until an operator has placed the
 /// shards.
-fn holders(map: &ClusterMap, members: &[Member]) -> Vec<ShardHolders> {
-    let name = |holder: &NodeId| {
-        let member = members.iter().find(|member| node(member) == *holder);
-        member.map_or_else(|| Uuid::from_u128(holder.0).to_string(), |member| member.name.clone())
-    };
-    let names = |nodes: &BTreeSet<NodeId>| nodes.iter().map(name).collect();
-    let shards = map.placement.iter().flat_map(|placement| &placement.shards);
+fn holders(survey: &Survey) -> Vec<ShardHolders> {
+    let names = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| survey.name(*node)).collect();
+    let shards = survey.map.placement.iter().flat_map(|placement| &placement.shards);
     let holders = shards.map(|holders| ShardHolders {
         nodes: names(&holders.nodes),
         next: holders.next.as_ref().map(|next| names(&next.nodes)),
@@ -101,32 +96,24 @@ fn holders(map: &ClusterMap, members: &[Member]) -> Vec<ShardHolders> {
     holders.collect()
 }
 
-/// Returns the number of shards that are moving.
-fn moving(map: &ClusterMap) -> usize {
-    let shards = map.placement.iter().flat_map(|placement| &placement.shards);
-    shards.filter(|holders| holders.next.is_some()).count()
-}
-
 /// Describes which nodes hold which shards, and which command would use a new node.
-fn describe_placement(service: &Service, map: &ClusterMap, members: &[Member]) -> String {
+fn describe_placement(survey: &Survey) -> String {
+    let Survey { map, members, .. } = survey;
     let Some(placement) = &map.placement else { return "every data node holds every shard".into() };
     let copies = &placement.copies;
-    let fewest = placement.shards.iter().map(|holders| holders.nodes.len()).min().unwrap_or(0);
-    let mut text = match usize::from(copies.count) {
-        wanted if fewest < wanted => format!("{fewest} of {wanted} copies of each shard"),
-        wanted => format!("{wanted} copies of each shard"),
-    };
+    let mut text = format!("{} of each shard", copies_text(copies.count.into()));
     if !copies.regions.is_empty() {
         let regions = copies.regions.iter().map(|(region, count)| format!("{count} in {region}"));
         text += &format!(" ({})", regions.collect::<Vec<_>>().join(", "));
     }
+    let short = short_shards(map).count();
+    if short > 0 {
+        text += &format!(", except for {} with fewer", shards_text(short));
+    }
     let moving = moving(map);
     if moving > 0 {
-        text += &format!("; {moving} shards are moving");
-        let seconds = placement::seconds_left(service, map, members);
-        if seconds > 0 {
-            text += &format!(", for about {seconds} s more");
-        }
+        let verb = if moving == 1 { "is" } else { "are" };
+        text += &format!("; {} {verb} moving{}", shards_text(moving), placement::outlook(survey));
     }
     let is_emptied = |member: &Member| copies.weights.get(&node(member)) == Some(&0);
     let is_idle = |member: &&Member| {

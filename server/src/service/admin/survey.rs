@@ -1,12 +1,15 @@
 //! Questions to all members at the same time.
 
-use crate::peers::{Member as PeerMember, PeerStatus, PeerView, Peers, milliseconds};
+use crate::peers::{
+    Member as PeerMember, PeerStatus, PeerView, Peers, StatusDetails, StatusReport, milliseconds,
+};
 use crate::service::state::Service;
-use meridian_api::cluster::{Member, NodeStatus};
+use meridian_api::cluster::Member;
 use meridian_core::coordinator::ClusterMap;
 use meridian_core::id::{NodeId, ShardId};
 use meridian_core::name::ShardCount;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use uuid::Uuid;
@@ -16,27 +19,64 @@ pub(super) const MEMBER_TIME_MAX: Duration = Duration::from_secs(1);
 /// Maximum time for a member's answer about its state. Then the state is unknown.
 const STATUS_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Returns the members and their states. Asks each connected member how it sees itself.
-pub(super) async fn members(service: &Service) -> Vec<Member> {
-    let members = service.peers.view();
-    let map = service.node.membership().map();
-    let rivals = service.node.membership().rivals();
-    let count = service.node.published().replicas.count();
-    let asked =
-        ask_members(
-            service,
-            &members,
-            |peers, node| async move { peers.status(node, STATUS_TIME_MAX).await },
-        );
-    let mut statuses: BTreeMap<NodeId, NodeStatus> =
-        asked.await.into_iter().filter_map(|(member, status)| Some((member.node(), status.ok()?))).collect();
-    statuses.insert(service.peers.own(), service.peers.own_status());
-    let members = members.into_iter().map(|view| {
-        let status = statuses.remove(&view.member.node());
-        let shards = map.as_deref().map_or(0, |map| held_shards(map, view.member.node(), count));
-        Member { status, shards, ..member_view(view, map.as_deref(), &rivals) }
-    });
-    members.collect()
+/// The members, and their answers about their states.
+pub(super) struct Survey {
+    /// The cluster map, which is not older than the answers.
+    pub(super) map: Arc<ClusterMap>,
+    pub(super) members: Vec<Member>,
+    /// The further facts of the members that have told some.
+    pub(super) details: BTreeMap<NodeId, StatusDetails>,
+    /// The speed of moves to this node. It stands in for that of a node which tells none.
+    pub(super) move_bytes_per_s: u64,
+}
+
+impl Survey {
+    /// Asks each connected member how it sees itself.
+    pub(super) async fn take(service: &Service) -> Survey {
+        let views = service.peers.view();
+        let ask = |peers: Peers, node| async move { peers.status(node, STATUS_TIME_MAX).await };
+        let answers = ask_members(service, &views, ask).await.into_iter();
+        let mut reports: BTreeMap<NodeId, StatusReport> =
+            answers.filter_map(|(member, report)| Some((member.node(), report.ok()?))).collect();
+        reports.insert(service.peers.own(), service.peers.own_status());
+        let details =
+            reports.iter_mut().filter_map(|(node, report)| Some((*node, report.details.take()?))).collect();
+        let map =
+            service.node.membership().map().expect("the driver sets the map before it returns a handle");
+        let rivals = service.node.membership().rivals();
+        let members = views.into_iter().map(|view| {
+            let status = reports.remove(&view.member.node()).map(|report| report.status);
+            let shards = held_shards(&map, view.member.node(), service.shards);
+            Member { status, shards, ..member_view(view, &map, &rivals) }
+        });
+        Survey { members: members.collect(), map, details, move_bytes_per_s: service.node.move_bytes_per_s }
+    }
+
+    pub(super) fn member(&self, id: NodeId) -> Option<&Member> {
+        self.members.iter().find(|member| node(member) == id)
+    }
+
+    /// Returns the name of a node, or its id if the name is unknown.
+    pub(super) fn name(&self, id: NodeId) -> String {
+        self.member(id).map_or_else(|| Uuid::from_u128(id.0).to_string(), |member| member.name.clone())
+    }
+
+    /// Returns the names of some nodes, sorted and with commas.
+    pub(super) fn names(&self, nodes: &BTreeSet<NodeId>) -> String {
+        let mut names: Vec<String> = nodes.iter().map(|node| self.name(*node)).collect();
+        names.sort();
+        names.join(", ")
+    }
+
+    /// Returns the member that says that it is the coordinator. Others may name one that was lost.
+    pub(super) fn coordinator(&self) -> Option<&Member> {
+        self.members.iter().find(|member| coordinates(member))
+    }
+}
+
+/// True if a member says that it is the coordinator.
+pub(super) fn coordinates(member: &Member) -> bool {
+    member.status.as_ref().and_then(|status| status.coordinator.as_ref()) == Some(&member.name)
 }
 
 /// Returns the id of a member.
@@ -64,10 +104,10 @@ pub(super) async fn ask_members<T: Send + 'static, F: Future<Output = Result<T, 
     answers.join_all().await
 }
 
-fn member_view(view: PeerView, map: Option<&ClusterMap>, rivals: &[NodeId]) -> Member {
+fn member_view(view: PeerView, map: &ClusterMap, rivals: &[NodeId]) -> Member {
     let member = view.member;
     let node = member.node();
-    let voter = map.and_then(|map| map.members.get(&node)).is_some_and(|member| member.is_voter);
+    let voter = map.members.get(&node).is_some_and(|member| member.is_voter);
     let base = |state: &str| Member {
         name: member.name,
         id: member.id.to_string(),
@@ -84,7 +124,7 @@ fn member_view(view: PeerView, map: Option<&ClusterMap>, rivals: &[NodeId]) -> M
         status: None,
     };
     match view.status {
-        _ if map.is_some_and(|map| map.removed.contains_key(&node)) => base("removed"),
+        _ if map.removed.contains_key(&node) => base("removed"),
         PeerStatus::Own => base("self"),
         PeerStatus::Connected { silence, round_trip, queued_bytes } => Member {
             silent_ms: Some(silence.as_millis() as u64),

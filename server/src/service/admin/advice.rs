@@ -1,0 +1,149 @@
+//! The problems and warnings of a cluster, each in one sentence that says what to do.
+
+use super::placement::{self, copies_text, shards_text};
+use super::survey::{Survey, node};
+use crate::metrics::CERTIFICATE_DAYS_WARNED;
+use meridian_api::cluster::Member;
+use meridian_core::health::{LinkProblem, NodeProblem, Problem, Remedy};
+use meridian_core::id::NodeId;
+
+const HOUR_S: i64 = 60 * 60;
+const DAY_S: i64 = 24 * HOUR_S;
+
+/// Describes a problem.
+pub(super) fn describe(survey: &Survey, problem: &Problem) -> String {
+    match problem {
+        Problem::Node(node, problem) => of_node(survey, *node, *problem),
+        Problem::Link(node, other, problem) => of_link(survey, *node, *other, *problem),
+        Problem::Unreadable(_, holders) if holders.is_empty() => {
+            "no key can be read, because this node knows no data node: check --join".into()
+        }
+        Problem::Unreadable(shards, holders) => format!(
+            "{} cannot be read until their holders serve again: {}",
+            shards_text(*shards),
+            survey.names(holders)
+        ),
+        Problem::MissingCopies(shards, remedy) => missing_copies(survey, *shards, *remedy),
+        Problem::NoCoordinator => {
+            "no coordinator answers, so the members cannot be changed: if most voters are lost for good, run \
+             `meridian cluster recover` on one node"
+                .into()
+        }
+        Problem::VotersReplaced(voters) => format!(
+            "no coordinator can be elected, because voters run on restored, copied or empty disks, which do \
+             not vote ({}): run `meridian cluster recover` on one node",
+            survey.names(voters)
+        ),
+        Problem::FewVoters => {
+            "there are fewer than 3 voters: wait until the coordinator has added more".into()
+        }
+    }
+}
+
+/// Returns the warnings about certificates that expire soon.
+pub(super) fn warnings(survey: &Survey) -> Vec<String> {
+    let warning = |member: &Member| {
+        let left_s = survey.details.get(&node(member))?.certificate_left_s?;
+        let left = if left_s < 2 * DAY_S {
+            format!("{} h", left_s / HOUR_S)
+        } else {
+            format!("{} days", left_s / DAY_S)
+        };
+        let is_soon = (0..CERTIFICATE_DAYS_WARNED * DAY_S).contains(&left_s);
+        is_soon.then(|| format!("a certificate of {} expires in {left}: renew it", member.name))
+    };
+    survey.members.iter().filter_map(warning).collect()
+}
+
+fn of_node(survey: &Survey, node: NodeId, problem: NodeProblem) -> String {
+    let name = survey.name(node);
+    match problem {
+        NodeProblem::Unreachable => {
+            let since_ms = survey.member(node).and_then(|member| member.unreachable_ms);
+            let since = since_ms.map(|ms| format!(" for {} s", ms / 1_000)).unwrap_or_default();
+            format!(
+                "{name} does not answer{since}: start it again, or run `meridian cluster remove {name}` if it \
+                 is gone for good"
+            )
+        }
+        NodeProblem::OtherCluster => format!(
+            "{name} belongs to another cluster, and members were removed from both: run `meridian cluster \
+             recover` on a node of the one whose members shall stay"
+        ),
+        NodeProblem::NotServing => {
+            let reason = survey.details.get(&node).and_then(|details| details.not_serving.as_deref());
+            let reason = reason.unwrap_or("it is copying its data from other nodes");
+            format!("{name} answers no requests for keys: {reason}")
+        }
+        NodeProblem::MapDiffers => {
+            format!("a change of the members or copies is still under way at {name}: wait")
+        }
+        NodeProblem::NotAdmitted => {
+            format!(
+                "{name} is new, or its disk was restored or replaced: wait until the coordinator admits it"
+            )
+        }
+        NodeProblem::Incomplete(shards) => {
+            format!(
+                "{name} has no complete copy of {} yet: keep the other nodes running",
+                shards_text(shards)
+            )
+        }
+        NodeProblem::Damaged(shards) => format!(
+            "{name} has damaged data in {}, which is out of service until it is rebuilt from other nodes: \
+             check the disk",
+            shards_text(shards)
+        ),
+        NodeProblem::Lost(shards) => format!(
+            "the last copy of {} was on a disk that {name} no longer has: start {name} on its former data \
+             directory, or on a backup",
+            shards_text(shards)
+        ),
+        NodeProblem::DiskFull => {
+            format!("the disk of {name} is nearly full, and {name} refuses writes: make space")
+        }
+        NodeProblem::Stalled(ms) => {
+            format!("writes at {name} are stalled for {} s: check its disk, or reduce the load", ms / 1_000)
+        }
+        NodeProblem::CertificateExpired => {
+            format!("a certificate of {name} has expired, so new connections fail: renew it")
+        }
+    }
+}
+
+fn of_link(survey: &Survey, node: NodeId, other: NodeId, problem: LinkProblem) -> String {
+    let name = survey.name(node);
+    let other = survey.name(other);
+    match problem {
+        LinkProblem::Disconnected => {
+            format!("{name} and {other} cannot reach each other: check the network between them")
+        }
+        LinkProblem::Behind(behind_ms) => {
+            let since = behind_ms.map(|ms| format!(" of the last {} s", ms / 1_000)).unwrap_or_default();
+            let left_s = survey.member(node).and_then(|member| member.status.as_ref()?.catch_up_s);
+            let left = left_s.map(|seconds| format!(", for about {seconds} s more")).unwrap_or_default();
+            format!("{name} may lack writes of {other}{since}: it is catching up{left}")
+        }
+        LinkProblem::Clock(ahead_ms) => {
+            let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
+            let seconds = ahead_ms.unsigned_abs() as f64 / 1_000.0;
+            format!(
+                "the clock of {other} is {seconds:.1} s {side} that of {name}, so keys may expire at the wrong \
+                 time: synchronize the clocks with NTP"
+            )
+        }
+    }
+}
+
+fn missing_copies(survey: &Survey, shards: usize, remedy: Remedy) -> String {
+    let wanted = survey.map.placement.as_ref().map_or(0, |placement| placement.copies.count);
+    let advice = match remedy {
+        Remedy::Wait => format!("the missing ones are being made{}", placement::outlook(survey)),
+        Remedy::Commit => "run `meridian cluster commit`".into(),
+        Remedy::AddNode(copies) => format!(
+            "start more data nodes and run `meridian cluster commit`, or run `meridian cluster commit --copies \
+             {copies}`"
+        ),
+    };
+    format!("there are fewer than {} of {}: {advice}", copies_text(wanted.into()), shards_text(shards))
+}

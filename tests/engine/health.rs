@@ -1,0 +1,126 @@
+//! Each problem of a cluster is named by its cause, and its consequences are left out.
+
+use meridian_core::coordinator::{
+    ClusterMap, ClusterMember, Copies, Holders, Lineage, NextHolders, Placement, Role, Site, VoterId,
+};
+use meridian_core::health::{HealthView, LinkHealth, NodeHealth, Problem, Remedy, Standing, map_hash};
+use meridian_core::id::{NodeId, OriginId};
+use meridian_core::name::ShardCount;
+use meridian_core::planted::Planted;
+
+const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
+
+type Change = fn(&mut HealthView<'_>);
+
+#[test]
+fn each_problem_is_named_once_by_its_cause() {
+    let cases: [(&str, Change); 19] = [
+        ("", |_| {}),
+        ("", |view| node(view, 1).standing = None),
+        ("unreachable", |view| drop(view.nodes.remove(&NODES[1]))),
+        ("other_cluster", |view| view.rivals = [NODES[1]].into()),
+        ("not_serving", |view| node(view, 1).is_refusing = true),
+        ("map_differs", |view| standing(view, 1).map_hash ^= 1),
+        ("not_admitted", |view| standing(view, 1).is_admitted = false),
+        ("incomplete", |view| standing(view, 1).incomplete_shards = 1),
+        ("damaged", |view| node(view, 1).damaged_shards = 1),
+        ("lost_shards", |view| node(view, 1).lost_shards = 1),
+        ("disk_full", |view| node(view, 1).is_disk_full = true),
+        ("certificate_expired", |view| node(view, 1).is_certificate_expired = true),
+        ("stalled", |view| (node(view, 1).disk_wait_ms, link(view, 0, 1).behind_ms) = (9_000, Some(9_000))),
+        ("disconnected", |view| {
+            (link(view, 1, 2).is_connected, link(view, 2, 1).is_connected) = (false, false);
+        }),
+        ("behind", |view| link(view, 1, 2).behind_ms = Some(5_001)),
+        ("behind behind", |view| node(view, 1).links.clear()),
+        ("clock", |view| link(view, 2, 1).clock_ahead_ms = Some(3_000)),
+        ("unreachable unreachable unreachable unreadable no_coordinator", |view| view.nodes.clear()),
+        ("voters_replaced", |view| {
+            node(view, 0).is_coordinator = false;
+            (0..2).for_each(|at| standing(view, at).is_admitted = false);
+        }),
+    ];
+    let mut map = map();
+    for (expected, change) in cases {
+        let mut view = view(&map);
+        change(&mut view);
+        let kinds: Vec<&str> = view.problems().iter().map(Problem::kind).collect();
+        assert_eq!(kinds.join(" "), expected);
+        assert!(kinds.iter().all(|kind| Problem::KINDS.contains(kind)), "{expected} has no metric");
+    }
+    map.members.get_mut(&NODES[2]).unwrap().is_voter = false;
+    assert_eq!(view(&map).problems(), [Problem::FewVoters]);
+}
+
+#[test]
+fn missing_copies_come_with_a_remedy_that_works() {
+    let in_lost_region =
+        Copies { regions: [("west".into(), 2), ("east".into(), 1)].into(), ..Copies::anywhere(3) };
+    for (copies, moves, remedy) in [
+        (Copies::anywhere(2), true, None),
+        (Copies::anywhere(3), true, Some(Remedy::Wait)),
+        (Copies::anywhere(3), false, Some(Remedy::Commit)),
+        (Copies::anywhere(4), true, Some(Remedy::AddNode(3))),
+        (in_lost_region, false, Some(Remedy::AddNode(3))),
+    ] {
+        let next = moves.then(|| NextHolders { nodes: NODES.into(), ..NextHolders::default() });
+        let holders = Holders { nodes: [NODES[0], NODES[1]].into(), next, ..Holders::default() };
+        let placement = Some(Placement { copies, earlier: Copies::default(), shards: vec![holders] });
+        let expected = remedy.map(|remedy| Problem::MissingCopies(1, remedy));
+        assert_eq!(view(&ClusterMap { placement, ..map() }).problems(), expected.as_slice());
+    }
+}
+
+#[test]
+fn the_docs_explain_each_kind_of_problem() {
+    for kind in Problem::KINDS {
+        assert!(include_str!("../../docs/health.md").contains(&format!("| `{kind}` |")), "{kind}");
+    }
+}
+
+fn map() -> ClusterMap {
+    let run = OriginId(1);
+    let site = Site { region: "west".into(), zone: String::new() };
+    let member = ClusterMember {
+        voter_id: VoterId { run, number: 1 },
+        is_voter: true,
+        joined: 1,
+        site,
+        role: Role::Data,
+    };
+    ClusterMap {
+        lineage: Lineage { founded_ms: 0, founder: run, recoveries: 0, recoverer: run },
+        epoch: 1,
+        rank: 0,
+        members: NODES.map(|node| (node, member.clone())).into(),
+        removed: [].into(),
+        members_since: 1,
+        placement: None,
+    }
+}
+
+/// Returns a view in which no node reports a problem.
+fn view(map: &ClusterMap) -> HealthView<'_> {
+    let link = LinkHealth { is_connected: true, behind_ms: Some(5_000), clock_ahead_ms: None };
+    let health = |node| NodeHealth {
+        links: NODES.into_iter().filter(|other| *other != node).map(|other| (other, link)).collect(),
+        standing: Some(Standing { map_hash: map_hash(map), is_admitted: true, incomplete_shards: 0 }),
+        is_coordinator: node == NODES[0],
+        ..NodeHealth::default()
+    };
+    let nodes = NODES.map(|node| (node, Some(health(node)))).into();
+    let shards = ShardCount::new(1).expect("a power of two");
+    HealthView { map, shards, nodes, rivals: [].into(), planted: Planted::default() }
+}
+
+fn node<'a>(view: &'a mut HealthView<'_>, at: usize) -> &'a mut NodeHealth {
+    view.nodes.get_mut(&NODES[at]).and_then(Option::as_mut).expect("the node answers")
+}
+
+fn standing<'a>(view: &'a mut HealthView<'_>, at: usize) -> &'a mut Standing {
+    node(view, at).standing.as_mut().expect("the node runs this release")
+}
+
+fn link<'a>(view: &'a mut HealthView<'_>, at: usize, to: usize) -> &'a mut LinkHealth {
+    node(view, at).links.get_mut(&NODES[to]).expect("the link exists")
+}
