@@ -1,5 +1,6 @@
 //! Calls: requests that are sent when they are awaited, and the decoding of their answers.
 
+use crate::collection::Reader;
 use crate::dispatch::Dispatcher;
 use crate::error::{Error, Kind};
 use crate::request::{Answer, Request, acks, milliseconds};
@@ -195,7 +196,7 @@ impl<T> Call<T> {
 
     async fn send(self) -> Result<T, Error> {
         let request = self.request?;
-        let mut answer = self.dispatcher.send(&request, self.timeout).await;
+        let mut answer = Reader::new(&self.dispatcher, Some(self.timeout)).send(&request).await;
         if let Ok(answer) = &mut answer {
             answer.take_unconfirmed();
         }
@@ -238,7 +239,7 @@ impl<T> LevelCall<T> {
             half if half < LEVEL_WAIT_MAX => request.parameter("timeout", &format!("{}ms", half.as_millis())),
             _ => request,
         };
-        let mut answer = dispatcher.send(&request, timeout).await;
+        let mut answer = Reader::new(&dispatcher, Some(timeout)).send(&request).await;
         let staleness = match &answer {
             Ok(answer) => answer.header(header::STALENESS).and_then(milliseconds),
             Err(error) => error.staleness(),

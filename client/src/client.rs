@@ -3,6 +3,7 @@
 use crate::batch::Batch;
 use crate::bucket::Bucket;
 use crate::call::Call;
+use crate::collection::Reader;
 use crate::dispatch::{Dispatcher, EndpointStatus};
 use crate::endpoint::Endpoint;
 use crate::error::Error;
@@ -12,6 +13,7 @@ use crate::settings::Settings;
 use crate::token::Token;
 use futures_util::{StreamExt, stream};
 use meridian_api::cluster::{Cluster, Convergence};
+use meridian_api::input;
 use std::future::IntoFuture;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -148,12 +150,15 @@ impl Builder {
 
     /// Creates a client for these endpoints, the preferred one first. Sends nothing yet.
     ///
+    /// A text may have several endpoints with commas. `host:port` stands for `http://host:port`.
+    ///
     /// # Errors
     /// [`Kind::Invalid`](crate::Kind::Invalid) if there is no endpoint, or one does not have the
     /// form `http://host:port` or `https://host:port`. Also if the token is not one word in ASCII,
     /// or the roots for an `https://` endpoint cannot be read.
     pub fn connect<E: AsRef<str>>(self, endpoints: impl IntoIterator<Item = E>) -> Result<Client, Error> {
-        let parsed = endpoints.into_iter().map(|endpoint| endpoint.as_ref().parse());
+        let lists: Vec<E> = endpoints.into_iter().collect();
+        let parsed = lists.iter().flat_map(|list| input::list(list.as_ref())).map(str::parse);
         let endpoints = parsed
             .collect::<Result<Vec<Endpoint>, String>>()
             .map_err(|reason| Error::invalid("connect", reason))?;
@@ -241,5 +246,14 @@ impl Client {
     /// The same as every call. A missing key is an error too.
     pub async fn send(&self, request: Request) -> Result<Answer, Error> {
         self.0.send(&request, self.0.settings().timeout).await
+    }
+
+    /// Like [`Client::send`], but reads a set or map that is too large for one answer in pages, and
+    /// joins them. Each page has the client's timeout. The headers are those of the first page.
+    ///
+    /// # Errors
+    /// The same as [`Client::send`]. [`Builder::answer_bytes_max`] limits all pages together.
+    pub async fn send_paged(&self, request: Request) -> Result<Answer, Error> {
+        Reader::new(&self.0, None).send(&request).await
     }
 }

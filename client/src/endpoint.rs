@@ -2,8 +2,12 @@
 
 use hyper::Uri;
 use hyper::http::uri::{Authority, Scheme};
+use meridian_api::input;
 use std::fmt;
 use std::str::FromStr;
+
+/// Usual ports of HTTPS. To guess `http://` for them would send a token in the clear.
+const HTTPS_PORTS: [u16; 3] = [443, 7443, 8443];
 
 /// The HTTP address of a node: `http://host:port` or `https://host:port`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,21 +43,23 @@ impl Endpoint {
 impl FromStr for Endpoint {
     type Err = String;
 
-    /// Parses `http://host:port` or `https://host:port`. The error text names these forms.
+    /// Parses `http://host:port`, `https://host:port`, or `host:port` for HTTP.
     fn from_str(text: &str) -> Result<Self, String> {
-        let invalid = || {
-            format!(
-                "invalid endpoint {text:?}: expected http://host:port or https://host:port without a path"
-            )
+        let invalid = |cause: &dyn fmt::Display| {
+            format!("invalid endpoint {text:?}: expected http://host:port or https://host:port; {cause}")
         };
-        let uri: Uri = text.parse().map_err(|_| invalid())?;
-        let is_bare = matches!(uri.path(), "" | "/") && uri.query().is_none() && !text.contains('#');
-        match (uri.scheme_str(), uri.authority()) {
-            (Some(scheme @ ("http" | "https")), Some(host)) if is_bare && !host.as_str().contains('@') => {
-                Ok(Endpoint { authority: host.clone(), is_https: scheme == "https" })
+        let address = input::address(text).map_err(|cause| invalid(&cause))?;
+        let is_https = match (address.scheme.as_deref(), address.port) {
+            (None, None) => return Err(invalid(&"the port is missing")),
+            (None, Some(port)) if HTTPS_PORTS.contains(&port) => {
+                return Err(invalid(&"this port is often used for HTTPS, so name the scheme"));
             }
-            _ => Err(invalid()),
-        }
+            (None | Some("http"), _) => false,
+            (Some("https"), _) => true,
+            (Some(_), _) => return Err(invalid(&"the scheme is unknown")),
+        };
+        let authority = address.authority().parse::<Authority>().map_err(|cause| invalid(&cause))?;
+        Ok(Endpoint { authority, is_https })
     }
 }
 
@@ -72,6 +78,7 @@ mod tests {
         for (text, shown) in [
             ("http://127.0.0.1:7480", "http://127.0.0.1:7480"),
             ("http://node.example:80/", "http://node.example:80"),
+            (" localhost:7480 ", "http://localhost:7480"),
             ("HTTPS://node.example", "https://node.example"),
             ("http://[::1]:7480", "http://[::1]:7480"),
         ] {
@@ -79,7 +86,9 @@ mod tests {
         }
         for text in [
             "",
-            "localhost:7480",
+            "localhost",
+            "a:443",
+            "http://a:74800",
             "ftp://a:1",
             "http://a:1/v1",
             "http://a:1?x",

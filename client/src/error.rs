@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The error of a call. Its text says what happened, whether the request was applied, and what to
 /// do.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Error(Box<Details>);
 
 #[derive(Clone, Debug)]
@@ -188,16 +188,23 @@ impl fmt::Display for Error {
         }
         // If the first attempt was refused, the text above already says everything.
         if !matches!(kind, Kind::Refused { .. }) || attempts.len() > 1 {
-            write_attempts(f, attempts)?;
+            write_attempts(f, kind, attempts)?;
         }
         f.write_str(self.advice())
+    }
+}
+
+impl fmt::Debug for Error {
+    /// Shows the message, because `main` and `unwrap` print this form. `{:#?}` shows all fields.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() { fmt::Debug::fmt(&self.0, f) } else { write!(f, "{:?}", self.to_string()) }
     }
 }
 
 impl std::error::Error for Error {}
 
 /// Writes the attempts in brackets, equal ones once with their number.
-fn write_attempts(f: &mut fmt::Formatter<'_>, attempts: &[Attempt]) -> fmt::Result {
+fn write_attempts(f: &mut fmt::Formatter<'_>, kind: &Kind, attempts: &[Attempt]) -> fmt::Result {
     let mut counted: Vec<(&Attempt, usize)> = Vec::new();
     for attempt in attempts {
         match counted.iter_mut().find(|(known, _)| *known == attempt) {
@@ -207,7 +214,12 @@ fn write_attempts(f: &mut fmt::Formatter<'_>, attempts: &[Attempt]) -> fmt::Resu
     }
     for (index, (attempt, times)) in counted.iter().enumerate() {
         let separator = if index == 0 { " (" } else { "; " };
-        write!(f, "{separator}{}: {}", attempt.endpoint, attempt.reason)?;
+        let reason = match kind {
+            // The detail was written already.
+            Kind::Refused { word, detail, .. } if attempt.reason == format!("{word}: {detail}") => word,
+            _ => &attempt.reason,
+        };
+        write!(f, "{separator}{}: {reason}", attempt.endpoint)?;
         if *times > 1 {
             write!(f, ", {times} times")?;
         }
@@ -266,7 +278,7 @@ mod tests {
             "PUT /k: wrong_type: it is a set"
         );
         assert_eq!(
-            text(kind, Outcome::Unknown, &["the connection ended", "wrong_type"]),
+            text(kind, Outcome::Unknown, &["the connection ended", "wrong_type: it is a set"]),
             "PUT /k: wrong_type: it is a set (http://n0:7480: the connection ended; http://n1:7480: wrong_type); it is not known \
              whether it was applied: read the key before you try again"
         );

@@ -1,10 +1,11 @@
-//! Lists in pages: the keys of a bucket, the members of a set.
+//! Lists in pages: the keys of a bucket, the members of a set, the fields of a map.
 //!
 //! A page costs a node the same wherever it begins. The pages together are not a snapshot: a list
 //! contains later writes if they are beyond the current page. A key that nobody changes is listed
 //! exactly once.
 
 use crate::call::{Call, json};
+use crate::collection::Reader;
 use crate::dispatch::Dispatcher;
 use crate::error::Error;
 use crate::request::{Method, Request};
@@ -14,6 +15,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use std::collections::VecDeque;
+use std::fmt;
+use std::time::Duration;
 
 /// The query parameter for descending order.
 const REVERSE: &str = "reverse";
@@ -43,6 +46,13 @@ pub struct Members {
     unread: VecDeque<String>,
 }
 
+/// A list of the fields of a map with their values, in byte order, one by one or in pages.
+#[derive(Debug)]
+pub struct Fields {
+    pages: Pages,
+    unread: VecDeque<(String, serde_json::Value)>,
+}
+
 /// A page of keys.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
@@ -55,7 +65,7 @@ pub struct Page {
 }
 
 /// A key in a list.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Entry {
     /// The key.
@@ -74,12 +84,29 @@ pub struct Entry {
     /// Numbers beyond 64 bits are rounded: read the key to get all digits. `None` if the node does
     /// not list the value, or if `serde_json::Value` cannot hold it, like `1e999`.
     pub value: Option<serde_json::Value>,
+    /// The time until the key expires, if it does.
+    pub expires_in: Option<Duration>,
 }
 
 impl Entry {
     /// Returns the key as text, with `�` for bytes that are not UTF-8.
     pub fn name(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(&self.key)
+    }
+}
+
+impl fmt::Debug for Entry {
+    /// Shows the key as text.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Entry")
+            .field("key", &self.name())
+            .field("kind", &self.kind)
+            .field("types", &self.types)
+            .field("content_type", &self.content_type)
+            .field("bytes", &self.bytes)
+            .field("value", &self.value)
+            .field("expires_in", &self.expires_in)
+            .finish()
     }
 }
 
@@ -222,6 +249,48 @@ impl Members {
     }
 }
 
+impl Fields {
+    pub(crate) fn new(dispatcher: Dispatcher, path: String) -> Fields {
+        Fields { pages: Pages::new(dispatcher, path), unread: VecDeque::new() }
+    }
+
+    /// Reads the next page. Returns `None` after the last page. After [`Fields::next`], returns the
+    /// rest of the page that `next` has begun. Each field is complete, also a large set or map.
+    ///
+    /// # Errors
+    /// The same as every call. After an error the next call reads the same page again.
+    pub async fn next_page(&mut self) -> Result<Option<Vec<(String, serde_json::Value)>>, Error> {
+        if !self.unread.is_empty() {
+            return Ok(Some(self.unread.drain(..).collect()));
+        }
+        let cursor = match &self.pages.next {
+            Next::First => None,
+            Next::At(cursor) => Some(cursor.as_str()),
+            Next::End => return Ok(None),
+        };
+        let request = Request::new(Method::GET, &self.pages.path);
+        let (_, page) = Reader::new(&self.pages.dispatcher, None).page(&request, cursor).await?;
+        let fields = page.fields.ok_or_else(|| Error::decode(request.name(), "the page has no fields"))?;
+        let decoded = fields.into_iter().map(|(name, json)| Ok((name, serde_json::from_str(json.get())?)));
+        let decoded = decoded.collect::<serde_json::Result<_>>();
+        let decoded = decoded.map_err(|error| Error::decode(request.name(), error))?;
+        self.pages.next = page.next.map_or(Next::End, Next::At);
+        Ok(Some(decoded))
+    }
+
+    /// Reads the next field. Returns `None` after the last field.
+    ///
+    /// # Errors
+    /// The same as [`Fields::next_page`].
+    pub async fn next(&mut self) -> Result<Option<(String, serde_json::Value)>, Error> {
+        while self.unread.is_empty() {
+            let Some(page) = self.next_page().await? else { return Ok(None) };
+            self.unread.extend(page);
+        }
+        Ok(self.unread.pop_front())
+    }
+}
+
 // -- pages as JSON ------------------------------------------------------------------------------
 
 /// Pages that follow each other by their cursors.
@@ -303,6 +372,7 @@ pub(crate) fn decode_entry(entry: RawEntry) -> Result<Entry, String> {
         types: entry.types.into_iter().map(String::from).collect(),
         content_type: entry.content_type.map(String::from),
         bytes: entry.bytes,
+        expires_in: entry.expires_in.map(Duration::from_millis),
         value: entry.value.and_then(|json| serde_json::from_str(json.get()).ok()),
     })
 }

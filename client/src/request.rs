@@ -6,8 +6,8 @@ use hyper::HeaderMap;
 pub use hyper::Method;
 use meridian_api::batch::BATCH;
 use meridian_api::error::Outcome;
-use meridian_api::header;
 use meridian_api::level::Unconfirmed;
+use meridian_api::{header, input};
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -36,8 +36,12 @@ impl Request {
     /// is.
     pub fn new(method: Method, path: impl Into<String>) -> Request {
         let path = path.into();
-        let adds_value =
-            method == Method::PUT && ["type=multi", "overwrite=true"].iter().any(|name| path.contains(name));
+        let is_for_multi = |(name, value)| match name {
+            "type" => input::word(value).contains("multi"),
+            "overwrite" => input::boolean(value) != Ok(false),
+            _ => false,
+        };
+        let adds_value = method == Method::PUT && parameters(&path).any(is_for_multi);
         let is_repeatable = method.is_idempotent() && !adds_value;
         Request { method, path, headers: Vec::new(), body: Bytes::new(), is_repeatable }
     }
@@ -101,6 +105,11 @@ impl Request {
         path.contains('/') || query.contains("key64=")
     }
 
+    /// Returns the parameters of the query, still encoded.
+    pub(crate) fn parameters(&self) -> impl Iterator<Item = (&str, &str)> {
+        parameters(&self.path)
+    }
+
     /// Adds a parameter to the query.
     pub(crate) fn parameter(mut self, name: &str, value: &str) -> Request {
         let separator = if self.path.contains('?') { '&' } else { '?' };
@@ -132,6 +141,11 @@ impl fmt::Debug for Request {
             .field("is_repeatable", &self.is_repeatable)
             .finish()
     }
+}
+
+fn parameters(path: &str) -> impl Iterator<Item = (&str, &str)> {
+    let (_, query) = path.split_once('?').unwrap_or_default();
+    query.split('&').filter_map(|pair| pair.split_once('='))
 }
 
 /// Returns a new UUIDv7: the time in milliseconds, and random bits.
@@ -214,6 +228,9 @@ mod tests {
         assert_eq!((increment.len(), &increment[14..15]), (36, "7"), "{increment}");
         assert_ne!(key(Method::POST, "/v1/kv/stats/home"), Some(increment));
         assert!(key(Method::PUT, "/v1/kv/docs/1?type=multi").is_some() && key(Method::POST, BATCH).is_some());
+        for path in ["/v1/kv/docs/1?type=Multi", "/v1/kv/docs/1?overwrite=1"] {
+            assert!(key(Method::PUT, path).is_some(), "{path}");
+        }
         assert_eq!(key(Method::PUT, "/v1/kv/users/42?type=register"), None);
         assert_eq!(key(Method::POST, "/v1/cluster/recover"), None);
     }

@@ -19,7 +19,7 @@ const FAILED: u8 = 1;
 const BAD_USAGE: u8 = 2;
 
 fn main() -> ExitCode {
-    let matches = cli::command().get_matches();
+    let matches = cli::command().get_matches_from(cli::arrange(env::args_os().collect()));
     let (name, matches) = matches.subcommand().expect("clap requires one");
     match name {
         "start" => start(matches),
@@ -56,8 +56,16 @@ fn settings(matches: &ArgMatches) -> Result<Settings, ConfigError> {
 }
 
 fn run_client(name: &str, matches: &ArgMatches) -> ExitCode {
+    for warning in config::unknown_variables(env::vars_os()) {
+        eprintln!("meridian: warning: {warning}");
+    }
+    let names @ [plural, singular] = [cli::ENDPOINTS_VARIABLE, cli::ENDPOINT_VARIABLE];
+    let [several, one] = names.map(|name| env::var_os(name).filter(|value| !value.is_empty()));
+    if several.is_some() && one.is_some() && several != one {
+        eprintln!("meridian: warning: {singular} is ignored, because {plural} is set");
+    }
     let environment = Environment {
-        endpoints: env::var_os(cli::ENDPOINTS_VARIABLE),
+        endpoints: several.or(one),
         data_dir: env::var_os(cli::DATA_DIR_VARIABLE),
         token: env::var_os(cli::TOKEN_VARIABLE),
         ca_file: env::var_os(cli::CA_FILE_VARIABLE),

@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Instant;
 
 /// Runs a command. Its standard output is not a terminal.
-fn meridian(node: Option<&NodeProcess>, args: &[&str]) -> Output {
+pub(crate) fn meridian(node: Option<&NodeProcess>, args: &[&str]) -> Output {
     let mut command = Command::new(binary());
     command.args(args).env_remove("MERIDIAN_ENDPOINTS");
     if let Some(node) = node {
@@ -16,12 +16,12 @@ fn meridian(node: Option<&NodeProcess>, args: &[&str]) -> Output {
     command.output().expect("it runs")
 }
 
-fn text(bytes: &[u8]) -> String {
+pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).trim_end().to_string()
 }
 
 /// Runs a command that must succeed, and returns its output.
-fn prints(node: &NodeProcess, args: &[&str]) -> String {
+pub(crate) fn prints(node: &NodeProcess, args: &[&str]) -> String {
     let output = meridian(Some(node), args);
     assert_eq!(output.status.code(), Some(0), "{args:?}: {}", text(&output.stderr));
     text(&output.stdout)

@@ -120,7 +120,7 @@ fn invalid_requests_are_refused_and_change_nothing() {
         ("PUT", "/v1/buckets/b", r#"{"defaults":{"explode":"set"}}"#, 400, "body_invalid"),
         ("PUT", "/v1/buckets/b", r#"{"defaults":{"put":"set"}}"#, 400, "body_invalid"),
         ("PUT", "/v1/buckets/b", r#"{"defaults":{"put":"mop"}}"#, 400, "body_invalid"),
-        ("PUT", "/v1/buckets/b", r#"{"ttl":"30"}"#, 400, "body_invalid"),
+        ("PUT", "/v1/buckets/b", r#"{"ttl":"1M"}"#, 400, "body_invalid"),
         ("PUT", "/v1/buckets/b", r#"{"defaults":{"add":"set-rw"}}"#, 400, "not_available"),
         ("PUT", "/v1/buckets/b?type=set", "{}", 400, "unknown_parameter"),
         ("GET", "/v1/buckets/b?limit=1", "", 400, "unknown_parameter"),

@@ -315,7 +315,7 @@ fn a_batch_answers_each_operation_by_itself() {
 
     for (fields, code) in [
         (r#""key":"k","op":"explode""#, "unknown_operation"),
-        (r#""key":"k","put":1,"ttl":"30""#, "invalid_parameter"),
+        (r#""key":"k","put":1,"ttl":"1M""#, "invalid_parameter"),
         (r#""key":"k","put":1,"ttl":"1m","initial_ttl":"1m""#, "invalid_parameter"),
         (r#""key":"k","op":"expire","ttl":"1m","initial_ttl":"1m""#, "invalid_parameter"),
         (r#""key":"k","delete":true,"ttl":"30m""#, "unknown_parameter"),

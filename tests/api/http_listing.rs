@@ -181,7 +181,7 @@ fn invalid_requests_are_refused() {
         ("/v1/kv/b?limit=0", "invalid_parameter"),
         ("/v1/kv/b?limit=1001", "invalid_parameter"),
         ("/v1/kv/b?limit=ten", "invalid_parameter"),
-        ("/v1/kv/b?reverse=1", "invalid_parameter"),
+        ("/v1/kv/b?reverse=2", "invalid_parameter"),
         ("/v1/kv/b?values=", "invalid_parameter"),
         ("/v1/kv/b?delimiter=", "invalid_parameter"),
         ("/v1/kv/b?prefix=a&prefix64=YQ", "invalid_parameter"),
@@ -234,7 +234,8 @@ fn a_cursor_is_valid_for_one_listing_only() {
         bench.refused("GET", &target, "", (400, "bad_token"));
     }
     let context = bench.get("/v1/kv/b/a1").context();
-    for bad in spoiled(&good).iter().chain([&context]) {
+    // An empty cursor asks for the first page.
+    for bad in spoiled(&good).iter().filter(|bad| !bad.is_empty()).chain([&context]) {
         bench.refused("GET", &format!("/v1/kv/b?prefix=a&cursor={bad}"), "", (400, "bad_token"));
     }
     bench.refused_with("GET", "/v1/kv/b/a1", &[("meridian-context", &good)], "", (400, "bad_token"));

@@ -341,7 +341,6 @@ fn a_large_set_is_read_in_pages() {
         format!("{key}?cursor={cursor}"),
         format!("{key}?member_prefix=o&cursor={}", &cursor[1..]),
         format!("{key}?member_prefix=o&cursor={context}"),
-        format!("{key}?member_prefix=o&cursor="),
     ] {
         bench.refused("GET", &target, "", (400, "bad_token"));
     }
@@ -545,7 +544,7 @@ fn a_key_expires() {
     for (target, body, expected) in [
         ("/v1/kv/sessions/none", r#"{"op":"expire","ttl":"30m"}"#, (404, "key_not_found")),
         ("/v1/kv/sessions/none", r#"{"op":"persist"}"#, (404, "key_not_found")),
-        ("/v1/kv/sessions/7?ttl=30", r#"{"op":"set","value":1}"#, (400, "invalid_parameter")),
+        ("/v1/kv/sessions/7?ttl=1M", r#"{"op":"set","value":1}"#, (400, "invalid_parameter")),
         ("/v1/kv/sessions/7?ttl=30m", r#"{"op":"persist"}"#, (400, "invalid_parameter")),
         ("/v1/kv/sessions/7", r#"{"op":"expire","ttl":"0s"}"#, (400, "body_invalid")),
     ] {

@@ -7,5 +7,7 @@ mod http_kv;
 mod http_limits;
 mod http_listing;
 mod http_types;
+mod large_values;
 mod readme;
 mod sdk;
+mod typed_input;

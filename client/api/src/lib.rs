@@ -4,6 +4,7 @@ pub mod batch;
 pub mod cluster;
 pub mod error;
 pub mod header;
+pub mod input;
 pub mod kv;
 pub mod level;
 pub mod listing;

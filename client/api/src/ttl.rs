@@ -1,17 +1,19 @@
 //! Times to live as text: a number and a unit, like `30m`.
 
+use crate::input;
 use std::time::Duration;
 
 /// The units with their lengths in milliseconds, the longest first.
 const UNITS: [(&str, u64); 5] =
     [("d", 24 * 60 * 60 * 1_000), ("h", 60 * 60 * 1_000), ("m", 60 * 1_000), ("s", 1_000), ("ms", 1)];
 
-/// Parses a time to live: `500ms`, `30s`, `30m`, `12h` or `7d`. Returns `None` for any other text.
+/// The unit of a time to live that is only a number.
+pub const BARE_UNIT: Option<Duration> = Some(Duration::from_secs(1));
+
+/// Parses a time to live: a [duration](input::duration) like `30m`, or a number of seconds. Returns
+/// `None` for any other text.
 pub fn parse(text: &str) -> Option<Duration> {
-    let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit());
-    let (_, ms) = UNITS.iter().find(|(name, _)| *name == unit)?;
-    let number: u64 = text[..text.len() - unit.len()].parse().ok()?;
-    number.checked_mul(*ms).map(Duration::from_millis)
+    input::duration(text, BARE_UNIT).ok()
 }
 
 /// Formats a time to live in the longest unit that gives a whole number. Rounds up to milliseconds.
@@ -36,9 +38,7 @@ mod tests {
         }
         assert_eq!(format(Duration::from_secs(120)), "2m");
         assert_eq!(format(Duration::from_micros(1_500)), "2ms");
-        for wrong in
-            ["", "30", "m", "-1s", "+1s", "1.5h", "1 s", " 1s", "1S", "1min", "18446744073709551615d"]
-        {
+        for wrong in ["", "m", "-1s", "1M", "18446744073709551615d"] {
             assert_eq!(parse(wrong), None, "{wrong}");
         }
     }

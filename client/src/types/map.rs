@@ -5,6 +5,7 @@ use super::set::strings;
 use crate::call::{Call, Change, Changed, Context, Level, LevelCall, json, user_json};
 use crate::error::Error;
 use crate::key::KeyRef;
+use crate::list::Fields;
 use crate::path::Path;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,8 +19,8 @@ handle! {
     ///
     /// [`Map::get`] returns a JSON object. Numbers beyond 64 bits are rounded: [`Map::get_as`]
     /// reads them into an `i128`, and JSON that `serde_json::Value` cannot hold (`1e999`) into a
-    /// `Box<RawValue>`. A map with more than 10,000 set members in its fields cannot be read at
-    /// once (`page_required`): use [`Map::get_field`].
+    /// `Box<RawValue>`. A large map is read in pages, which together are not a snapshot.
+    /// [`Map::fields`] holds only one page in memory.
     Map: "map", Value, user_json
 }
 
@@ -33,6 +34,14 @@ impl Map {
     pub fn get_field<T: DeserializeOwned + Send + 'static>(&self, path: impl Into<Path>) -> Call<Option<T>> {
         // A type in a request with a path would be that of the field.
         self.0.untyped().get(&[("path", &path.into().pointer())], |answer| user_json(answer).map(Some))
+    }
+
+    /// Lists the fields whose names begin with `prefix`, which may be empty, in byte order.
+    ///
+    /// If the key does not exist, the first page fails with
+    /// [`Code::KeyNotFound`](crate::Code::KeyNotFound).
+    pub fn fields(&self, prefix: &str) -> Fields {
+        Fields::new(self.0.dispatcher.clone(), self.0.path(&[("member_prefix", prefix)]))
     }
 
     /// Begins a change of one or more fields. They apply together or not at all, when awaited.

@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 handle! {
     /// A set of strings. An add wins over a concurrent remove.
     ///
-    /// [`Set::get`] fails with `page_required` if there are more than 10,000 members: use
-    /// [`Set::members`].
+    /// [`Set::get`] reads more than 10,000 members in pages, which together are not a snapshot.
+    /// [`Set::members`] holds only one page in memory.
     Set: "set", BTreeSet<String>, json
 }
 

@@ -178,7 +178,7 @@ async fn invalid_requests_are_not_sent() {
         assert!(matches!(error.kind(), Kind::Invalid(_)), "{error}");
         assert_eq!((error.outcome(), node.requests().len()), (Outcome::NotApplied, 0));
     }
-    for endpoints in [vec![], vec!["localhost:7480"], vec!["http://a:1", "ftp://b:1"]] {
+    for endpoints in [vec![], vec!["localhost"], vec!["http://a:1", "ftp://b:1"]] {
         assert!(matches!(Client::connect(endpoints).expect_err("no endpoints").kind(), Kind::Invalid(_)));
     }
 }

@@ -1,7 +1,7 @@
 //! The ways by which administrative commands reach a node, and prove their right.
 
 use super::args::one;
-use super::terminal::escape;
+use super::error::for_command_line;
 use super::{CliError, Environment, connect};
 use crate::disk::data_dir::ADMIN_TOKEN;
 use crate::http::with_socket;
@@ -47,7 +47,7 @@ impl AdminClient {
         let named = one::<String>(matches, "data-dir").map(PathBuf::from);
         let uses_token = named.is_none() && connect::token(matches, environment)?.is_some();
         let variable = environment.data_dir.as_ref().filter(|text| !text.is_empty()).map(PathBuf::from);
-        match (named.or(variable), matches.get_many::<Endpoint>("endpoint")) {
+        match (named.or(variable), matches.get_many::<Vec<Endpoint>>("endpoint").map(Iterator::flatten)) {
             (Some(directory), None) => Ok(AdminClient::Socket(directory, time_max)),
             _ if uses_token => Ok(AdminClient::Http(client, None)),
             (Some(directory), Some(endpoints)) => {
@@ -173,5 +173,5 @@ async fn send_to_socket(
         return Ok(body);
     }
     let problem: Problem = view(&body)?;
-    Err(CliError::Failed(escape(&format!("{}: {}", problem.code, problem.detail))))
+    Err(CliError::Failed(for_command_line(&format!("{}: {}", problem.code, problem.detail))))
 }

@@ -3,7 +3,7 @@
 
 use crate::http::pointer;
 use clap::ArgMatches;
-use meridian_api::ttl;
+use meridian_api::{input, ttl};
 use meridian_core::name::{Bucket, ContentType, Key, Member};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -52,7 +52,9 @@ pub(super) fn key(text: OsString) -> Result<KeyArg, String> {
 /// Parses the name of a bucket.
 pub(super) fn bucket(text: &str) -> Result<Bucket, String> {
     if text.contains('/') {
-        return Err("expected the name of a bucket without a key, like users".into());
+        return Err(
+            "expected the name of a bucket without a key, like users; `ls` and `watch` take --prefix".into(),
+        );
     }
     Bucket::new(text).map_err(|error| error.to_string())
 }
@@ -71,7 +73,24 @@ pub(super) fn member(text: &str) -> Result<String, String> {
 
 /// Parses a time to live.
 pub(super) fn time_to_live(text: &str) -> Result<Duration, String> {
-    ttl::parse(text).ok_or_else(|| "expected a number and a unit, like 500ms, 30s, 30m, 12h or 7d".into())
+    input::duration(text, ttl::BARE_UNIT).map_err(|cause| format!("expected a time, like 30m or 7d; {cause}"))
+}
+
+/// Parses a maximum age, and returns it as a parameter.
+pub(super) fn staleness(text: &str) -> Result<String, String> {
+    let age = input::duration(text, None).map_err(|cause| format!("expected a time, like 500ms; {cause}"))?;
+    Ok(ttl::format(age))
+}
+
+/// Parses a list of names, or of names with numbers, like `eu=2, us=1`.
+pub(super) fn names(text: &str) -> Result<String, String> {
+    let item = |item: &str| item.split('=').map(input::word).collect::<Vec<_>>().join("=");
+    word(&input::list(text).map(item).collect::<Vec<_>>().join(","))
+}
+
+/// Parses the name of a type.
+pub(super) fn keyword(text: &str) -> Result<String, String> {
+    word(&input::word(text))
 }
 
 /// Parses a content type.

@@ -7,7 +7,7 @@ use super::terminal::Format;
 use super::{CliError, Environment, connect};
 use clap::builder::styling::AnsiColor;
 use clap::{Arg, ArgMatches, Command};
-use meridian_api::ttl;
+use meridian_api::{input, ttl};
 use meridian_client::{Client, Policy};
 use meridian_core::name::Bucket;
 use serde::Serialize;
@@ -143,7 +143,7 @@ impl<'a> PolicyJson<'a> {
 fn parse_default(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((operation, named)) if !operation.is_empty() && !named.is_empty() => {
-            Ok((operation.into(), named.into()))
+            Ok((input::word(operation), named.into()))
         }
         _ => Err("expected OPERATION=TYPE, like put=multi".into()),
     }
@@ -152,7 +152,11 @@ fn parse_default(text: &str) -> Result<(String, String), String> {
 fn policy(matches: &ArgMatches) -> Result<Policy, CliError> {
     let mut policy = Policy { ttl: one(matches, "ttl"), ..Policy::default() };
     for (operation, named) in matches.get_many::<(String, String)>("DEFAULT").into_iter().flatten() {
-        if policy.defaults.insert(operation.clone(), named.clone()).is_some() {
+        if operation == "ttl" {
+            if policy.ttl.replace(args::time_to_live(named).map_err(CliError::Usage)?).is_some() {
+                return Err(CliError::Usage("the time to live is given twice".into()));
+            }
+        } else if policy.defaults.insert(operation.clone(), named.clone()).is_some() {
             return Err(CliError::Usage(format!("duplicate operation {operation}")));
         }
     }

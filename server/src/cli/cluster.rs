@@ -2,7 +2,7 @@
 //! data, and changes the members and the placement of shards.
 
 use super::admin::{self, AdminClient, view};
-use super::args::{flag, one, word};
+use super::args::{flag, names, one};
 use super::terminal::{Format, escape, on_one_line};
 use super::{CliError, Environment, connect, plan, status};
 use crate::config::label;
@@ -42,18 +42,18 @@ pub(super) fn command() -> Command {
             Arg::new(name)
                 .long(name)
                 .value_name("NODE")
-                .value_parser(word)
+                .value_parser(names)
                 .help(help)
                 .action(ArgAction::Append)
         };
         [
             node("remove", "Empty this node, so that you can remove it afterwards (its weight becomes 0)"),
             node("add", "Let this node hold data again (its weight becomes 1)"),
-            Arg::new("copies").long("copies").value_name("N").value_parser(word).help(copies),
+            Arg::new("copies").long("copies").value_name("N").value_parser(names).help(copies),
             Arg::new("weight")
                 .long("weight")
                 .value_name("NODE=N")
-                .value_parser(word)
+                .value_parser(names)
                 .help(weight)
                 .action(ArgAction::Append),
         ]
@@ -215,7 +215,10 @@ async fn change(verb: &str, matches: &ArgMatches, mut environment: Environment<'
 fn options(matches: &ArgMatches) -> String {
     let given = |name: &'static str| {
         let values = matches.get_raw(name).into_iter().flatten();
-        values.map(move |value| format!(" --{name} {}", value.to_string_lossy()))
+        values.map(move |value| match value.to_string_lossy() {
+            value if value.contains([' ', '\'']) => format!(" --{name} '{}'", value.replace('\'', r"'\''")),
+            value => format!(" --{name} {value}"),
+        })
     };
     ["copies", "weight", "remove", "add", "endpoint", "data-dir", "token-file", "ca-file"]
         .into_iter()
@@ -238,7 +241,11 @@ fn change_path(verb: &str, matches: &ArgMatches) -> String {
     };
     let given = |name: &str, weight: &'static str| {
         let names = matches.try_get_many::<String>(name).ok().flatten();
-        names.into_iter().flatten().map(move |name| format!("{name}{weight}"))
+        names
+            .into_iter()
+            .flatten()
+            .flat_map(|list| list.split(','))
+            .map(move |name| format!("{name}{weight}"))
     };
     let weights: Vec<String> =
         given("weight", "").chain(given("remove", "=0")).chain(given("add", "=1")).collect();

@@ -15,7 +15,8 @@ pub(super) fn command() -> Command {
             "Examples:\n  \
          meridian completions bash > ~/.local/share/bash-completion/completions/meridian\n  \
          meridian completions zsh > \"${fpath[1]}/_meridian\"\n  \
-         meridian completions fish > ~/.config/fish/completions/meridian.fish",
+         meridian completions fish > ~/.config/fish/completions/meridian.fish\n\n\
+         Create the directory first, with `mkdir -p`.",
         )
 }
 

@@ -4,6 +4,7 @@ use super::args::one;
 use super::terminal::escape;
 use super::{CliError, ENDPOINTS_VARIABLE, Environment, TOKEN_VARIABLE};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use meridian_api::input;
 use meridian_client::{Client, Endpoint};
 use std::ffi::OsString;
 use std::fs::File;
@@ -19,16 +20,17 @@ const ENDPOINT_DEFAULT: &str = "http://127.0.0.1:7480";
 const ROUNDS_MAX: u32 = 3;
 /// Maximum of `--timeout`, in seconds: a day.
 const TIMEOUT_SECONDS_MAX: f64 = 86_400.0;
+/// Maximum size of an answer, or of all pages of one value. A larger one is an error.
+const ANSWER_BYTES_MAX: usize = 1 << 30;
 /// Maximum size of a token file. A larger one is an error.
 const TOKEN_FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Adds the options that all client commands share.
 pub(super) fn with_arguments(command: Command) -> Command {
-    let endpoint =
-        Arg::new("endpoint").long("endpoint").value_name("URL").value_parser(str::parse::<Endpoint>);
-    let endpoint_help = "Address of a node; repeat it to add fallback nodes \
+    let endpoint = Arg::new("endpoint").long("endpoint").value_name("URL").value_parser(endpoint_list);
+    let endpoint_help = "Address of a node; repeat it or use commas to add fallback nodes \
          [default: http://127.0.0.1:7480] [env: MERIDIAN_ENDPOINTS=URL,URL]";
-    let timeout = Arg::new("timeout").long("timeout").value_name("SECONDS").value_parser(seconds);
+    let timeout = Arg::new("timeout").long("timeout").value_name("TIME").value_parser(seconds);
     let json = Arg::new("json").long("json").action(ArgAction::SetTrue);
     let file = |name| Arg::new(name).long(name).value_name("FILE").value_parser(value_parser!(PathBuf));
     let ca_help = "PEM file with the authorities to trust for https:// \
@@ -37,7 +39,7 @@ pub(super) fn with_arguments(command: Command) -> Command {
         endpoint.action(ArgAction::Append).help(endpoint_help),
         file("token-file").help("File with the access token [env: MERIDIAN_TOKEN=SECRET]"),
         file("ca-file").help(ca_help),
-        timeout.default_value("10").help("Maximum time for a request, including retries"),
+        timeout.default_value("10s").help("Maximum time for a request, including retries"),
         json.help("Print JSON, also on a terminal"),
     ];
     // After the command's own options.
@@ -65,11 +67,11 @@ fn client_with_rounds(
     environment: &Environment<'_>,
     rounds_max: u32,
 ) -> Result<Client, CliError> {
-    let endpoints: Vec<String> = match matches.get_many::<Endpoint>("endpoint") {
-        Some(given) => given.map(Endpoint::to_string).collect(),
+    let endpoints: Vec<Endpoint> = match matches.get_many::<Vec<Endpoint>>("endpoint") {
+        Some(given) => given.flatten().cloned().collect(),
         None => endpoints(environment.endpoints.as_ref())?,
     };
-    let settings = Client::builder().rounds_max(rounds_max);
+    let settings = Client::builder().rounds_max(rounds_max).answer_bytes_max(ANSWER_BYTES_MAX);
     let settings = settings.user_agent(concat!("meridian/", env!("CARGO_PKG_VERSION")));
     let settings = match one::<Duration>(matches, "timeout") {
         Some(timeout) => settings.timeout(timeout),
@@ -81,7 +83,7 @@ fn client_with_rounds(
         Some(path) => settings.ca_file(path),
         None => settings,
     };
-    Ok(settings.connect(endpoints)?)
+    Ok(settings.connect(endpoints.iter().map(Endpoint::to_string))?)
 }
 
 /// Returns the access token of `--token-file`, or else of the variable; `None` if that is empty.
@@ -118,16 +120,29 @@ fn parse_token(bytes: &[u8]) -> io::Result<Option<String>> {
     Ok((!secret.is_empty()).then(|| secret.to_owned()))
 }
 
-fn endpoints(variable: Option<&OsString>) -> Result<Vec<String>, CliError> {
+fn endpoints(variable: Option<&OsString>) -> Result<Vec<Endpoint>, CliError> {
     let usage = |error: &str| CliError::Usage(format!("{ENDPOINTS_VARIABLE}: {error}"));
     let text = variable.map(|text| text.to_str().ok_or_else(|| usage("not UTF-8"))).transpose()?;
-    let texts = text.filter(|text| !text.is_empty()).unwrap_or(ENDPOINT_DEFAULT).split(',');
-    let parsed = texts.map(|text| text.trim().parse::<Endpoint>().map_err(|error| usage(&error)));
-    parsed.map(|endpoint| endpoint.map(|endpoint| endpoint.to_string())).collect()
+    endpoint_list(text.filter(|text| !text.is_empty()).unwrap_or(ENDPOINT_DEFAULT))
+        .map_err(|error| usage(&error))
 }
 
+fn endpoint_list(text: &str) -> Result<Vec<Endpoint>, String> {
+    let endpoints = input::list(text).map(str::parse).collect::<Result<Vec<_>, _>>()?;
+    if endpoints.is_empty() {
+        Err(format!("expected an endpoint, like {ENDPOINT_DEFAULT}"))
+    } else {
+        Ok(endpoints)
+    }
+}
+
+/// Parses a number of seconds, also with an exponent, or a time with a unit.
 fn seconds(text: &str) -> Result<Duration, String> {
-    let seconds = text.parse::<f64>().ok().filter(|seconds| (0.001..=TIMEOUT_SECONDS_MAX).contains(seconds));
-    let seconds = seconds.ok_or("expected a number of seconds, like 10 or 0.5, up to 86400")?;
-    Ok(Duration::from_secs_f64(seconds))
+    let expected = "expected a time from 1ms to 1d, like 5s, or a number of seconds";
+    let seconds = text.trim().parse().or_else(|_| input::duration(text, None).map(|time| time.as_secs_f64()));
+    let seconds = seconds.map_err(|cause| format!("{expected}; {cause}"))?;
+    (0.001..=TIMEOUT_SECONDS_MAX)
+        .contains(&seconds)
+        .then(|| Duration::from_secs_f64(seconds))
+        .ok_or(expected.into())
 }

@@ -1,6 +1,6 @@
 //! Input, output and variables of a client command.
 
-use super::terminal::{Format, Terminal};
+use super::terminal::{Format, Terminal, escape_json};
 use super::{CliError, args};
 use clap::ArgMatches;
 use std::ffi::OsString;
@@ -8,6 +8,8 @@ use std::io::{self, Read, Write};
 
 /// Variable with the endpoints for commands without `--endpoint`, separated by commas.
 pub const ENDPOINTS_VARIABLE: &str = "MERIDIAN_ENDPOINTS";
+/// Variable that is read if [`ENDPOINTS_VARIABLE`] is not set.
+pub const ENDPOINT_VARIABLE: &str = "MERIDIAN_ENDPOINT";
 /// Variable with the data directory of a node, for commands without `--data-dir`.
 pub const DATA_DIR_VARIABLE: &str = "MERIDIAN_DATA_DIR";
 /// Variable with the access token, for commands without `--token-file`.
@@ -45,7 +47,16 @@ impl Environment<'_> {
     /// Writes to standard output. Returns false if the reader has closed it, as in `meridian ls
     /// users | head`.
     pub(super) fn write(&mut self, output: impl AsRef<[u8]>) -> Result<bool, CliError> {
-        match self.output.write_all(output.as_ref()).and_then(|()| self.output.flush()) {
+        if self.terminal.is_none() {
+            return self.write_exact(output.as_ref());
+        }
+        // Text is escaped where it is formatted, so this changes only JSON.
+        self.write_exact(escape_json(&String::from_utf8_lossy(output.as_ref())).as_bytes())
+    }
+
+    /// Like [`Environment::write`], but escapes nothing on a terminal.
+    pub(super) fn write_exact(&mut self, output: &[u8]) -> Result<bool, CliError> {
+        match self.output.write_all(output).and_then(|()| self.output.flush()) {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
             Err(error) => Err(CliError::Failed(format!(

@@ -3,6 +3,16 @@
 use super::terminal::escape;
 use meridian_client::Kind;
 
+/// Advice of a node for HTTP, each with its form for the command line.
+const ADVICE: [(&str, &str); 6] = [
+    (": create it with PUT or POST", ""),
+    ("send the Meridian-Context of a read", "give the --context of `get --json`"),
+    ("a PUT that has a context and ?ttl=", "a `put` that has --context and --ttl"),
+    (" ?overwrite=true", " --overwrite"),
+    (" ?type=", " --type"),
+    (" copies=", " --copies "),
+];
+
 /// Error of a client command, as the user reads it.
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
@@ -32,10 +42,15 @@ impl CliError {
 impl From<meridian_client::Error> for CliError {
     fn from(error: meridian_client::Error) -> CliError {
         // Parts of the message come from the server.
-        let message = escape(&error.to_string());
+        let message = for_command_line(&error.to_string());
         match error.kind() {
             Kind::Invalid(_) => CliError::Usage(message),
             _ => CliError::Failed(message),
         }
     }
+}
+
+/// Returns a node's message with options in place of HTTP parameters, and safe for a terminal.
+pub(super) fn for_command_line(message: &str) -> String {
+    ADVICE.iter().fold(escape(message), |message, (http, option)| message.replace(http, option))
 }

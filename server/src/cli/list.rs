@@ -7,9 +7,9 @@ use super::terminal::{Format, on_one_line};
 use super::{CliError, Environment, connect};
 use clap::builder::styling::AnsiColor;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use meridian_api::kv::key64;
+use meridian_api::kv::{key_path, key64, with_parameter};
 use meridian_api::listing::{KeyEntry, KeyPage};
-use meridian_client::{Client, Keys};
+use meridian_client::{Client, Code, Keys, Method, Request};
 use meridian_core::name::Bucket;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -67,6 +67,10 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     let mut keys = keys(&client, &bucket, matches);
     let mut output = ListOutput::new(environment.format(matches), flag(matches, "values"));
     let mut is_empty = true;
+    // A table shows only the beginning of a value.
+    let needs_values = flag(matches, "values") && matches!(output, ListOutput::Json);
+    let is_large =
+        |entry: &Entry<'_>| needs_values && entry.key.as_ref().is_some_and(|key| key.page_required);
     while left > 0
         && let Some(page) = keys.next_page_as_given().await?
     {
@@ -75,14 +79,34 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
         entries.truncate(usize::try_from(left).unwrap_or(usize::MAX));
         left -= entries.len() as u64;
         is_empty &= entries.is_empty();
-        if !entries.is_empty() && !environment.write(output.page(&entries))? {
-            return Ok(());
+        for part in entries.chunk_by(|one, next| !is_large(one) && !is_large(next)) {
+            let text = match part {
+                [entry] if is_large(entry) => line_with_value(&client, &bucket, entry).await?,
+                _ => output.page(part),
+            };
+            if !environment.write(text)? {
+                return Ok(());
+            }
         }
     }
     match output {
         ListOutput::Table(_) if is_empty => environment.write("no keys\n").map(|_| ()),
         _ => Ok(()),
     }
+}
+
+/// Fetches a value that is too large for a listing. Returns no line if the key is gone by now.
+async fn line_with_value(client: &Client, bucket: &Bucket, entry: &Entry<'_>) -> Result<String, CliError> {
+    let mut key = entry.key.clone().expect("only keys have values");
+    let path = key_path(bucket.as_str(), &entry.name);
+    let path = with_parameter(&path, "type", key.kind.as_deref().unwrap_or_default());
+    let answer = match client.send_paged(Request::new(Method::GET, path)).await {
+        Err(error) if error.code() == Some(Code::KeyNotFound) => return Ok(String::new()),
+        answer => answer?,
+    };
+    key.value = Some(serde_json::from_slice(&answer.body).map_err(|_| CliError::unexpected_response())?);
+    key.page_required = false;
+    Ok(on_one_line(&serde_json::to_string(&key).expect("an entry is plain data")) + "\n")
 }
 
 fn keys(client: &Client, bucket: &Bucket, matches: &ArgMatches) -> Keys {

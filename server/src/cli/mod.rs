@@ -26,10 +26,14 @@ mod tls;
 mod token;
 mod version;
 mod watch;
+mod words;
 
-pub use environment::{CA_FILE_VARIABLE, DATA_DIR_VARIABLE, ENDPOINTS_VARIABLE, Environment, TOKEN_VARIABLE};
+pub use environment::{
+    CA_FILE_VARIABLE, DATA_DIR_VARIABLE, ENDPOINT_VARIABLE, ENDPOINTS_VARIABLE, Environment, TOKEN_VARIABLE,
+};
 pub use error::CliError;
 pub use terminal::Terminal;
+pub use words::arrange;
 
 use crate::{config, dev};
 use clap::{ArgMatches, Command};

@@ -53,14 +53,36 @@ pub(super) fn escape_line(text: &str) -> String {
 
 fn is_control(letter: char) -> bool {
     letter.is_control()
-        || matches!(letter, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+        || matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Escapes bytes like [`escape_line`]. Bytes that are not UTF-8 become `\xff`.
 pub(super) fn escape_bytes(bytes: &[u8]) -> String {
+    escape_chunks(bytes, escape_line)
+}
+
+/// Like [`escape_bytes`], but keeps line ends and tabs.
+pub(super) fn escape_value(bytes: &[u8]) -> String {
+    escape_chunks(bytes, |text| escape(&text.replace("\r\n", "\n")))
+}
+
+/// Escapes the control characters that JSON allows in strings. The JSON keeps its meaning.
+pub(super) fn escape_json(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for letter in json.chars() {
+        if letter > ' ' && is_control(letter) {
+            escaped += &format!("\\u{:04x}", u32::from(letter));
+        } else {
+            escaped.push(letter);
+        }
+    }
+    escaped
+}
+
+fn escape_chunks(bytes: &[u8], escape_text: fn(&str) -> String) -> String {
     let escaped = bytes.utf8_chunks().map(|chunk| {
         let invalid = chunk.invalid().escape_ascii();
-        format!("{}{invalid}", escape_line(chunk.valid()))
+        format!("{}{invalid}", escape_text(chunk.valid()))
     });
     escaped.collect()
 }

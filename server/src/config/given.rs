@@ -1,5 +1,6 @@
 //! The text of an option with its source, and the errors that name that source.
 
+use super::clean::clean;
 use super::options::OptionSpec;
 use std::fmt;
 use std::io;
@@ -106,7 +107,8 @@ impl Given {
     }
 
     pub(super) fn display(&self) -> String {
-        if self.texts.is_empty() { "not set".into() } else { self.texts.join(",") }
+        let texts = self.texts.iter().map(|text| clean(self.spec, text).unwrap_or_else(|_| text.clone()));
+        if self.texts.is_empty() { "not set".into() } else { texts.collect::<Vec<_>>().join(",") }
     }
 
     pub(super) fn invalid(&self, value: impl fmt::Display, accepts: impl Into<String>) -> ConfigError {
@@ -114,8 +116,13 @@ impl Given {
     }
 
     pub(super) fn parse<T>(&self, parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, ConfigError> {
-        let invalid = |text: &str| self.invalid(format_args!("{text:?}"), self.spec.accepts);
-        self.texts.iter().map(|text| parse(text).ok_or_else(|| invalid(text))).collect()
+        let accepts = self.spec.accepts;
+        let one = |text: &String| {
+            let invalid = |accepts: String| self.invalid(format_args!("{text:?}"), accepts);
+            let plain = clean(self.spec, text).map_err(|cause| invalid(format!("{accepts}; {cause}")))?;
+            parse(&plain).ok_or_else(|| invalid(accepts.into()))
+        };
+        self.texts.iter().map(one).collect()
     }
 }
 

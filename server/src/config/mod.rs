@@ -9,6 +9,7 @@
 //!   accepted values. An unknown variable is only a warning.
 //! - A relative path is relative to the working directory, whatever its source.
 
+mod clean;
 mod given;
 mod options;
 mod parse;
@@ -17,7 +18,7 @@ mod sources;
 pub use given::{ConfigError, Source};
 pub use options::LABEL;
 pub use parse::{VALUE_BYTES_LIMIT, label};
-pub use sources::of_environment;
+pub use sources::{of_environment, unknown_variables};
 
 use crate::peers::CongestionControl;
 use clap::{Arg, ArgMatches, Command};
@@ -32,6 +33,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use tracing_subscriber::filter::Targets;
+
+/// Size below which a cache gets a warning: its unit was probably left out.
+const CACHE_BYTES_USEFUL: usize = 100_000;
 
 /// Configuration of a node. Every value is valid.
 #[derive(Clone, Debug)]
@@ -131,7 +135,8 @@ pub fn start_command() -> Command {
         "Each option can also be set by a variable, like MERIDIAN_DATA_DIR=./data, or in a TOML file:\n  \
          data-dir = \"./data\"\n  \
          join = [\"127.0.0.1:7481\", \"127.0.0.1:7483\"]\n\
-         The command line overrides the variables, and the variables override the file.\n\n\
+         The command line overrides the variables, and the variables override the file.\n\
+         Sizes and times may have units, like 512MiB, 1GB, 30s or 1h30m.\n\n\
          Examples:\n  \
          meridian start --data-dir ./data\n  \
          meridian start --data-dir ./data2 --name n2 --http 127.0.0.1:7482 --peer 127.0.0.1:7483 --join 127.0.0.1:7481\n  \
@@ -177,7 +182,11 @@ pub fn resolve(
         effective.push(last.map_or_else(|| Given::default_of(spec), |index| given.remove(index)));
     }
     let config = config_of(&effective)?;
-    Ok(Settings { given: effective, config, warnings: unknown(&variables) })
+    let mut warnings = unknown(&variables);
+    if let bytes @ 1..CACHE_BYTES_USEFUL = config.cache_bytes {
+        warnings.push(format!("--cache-bytes is only {bytes} bytes: for more, add a unit, like 512MiB"));
+    }
+    Ok(Settings { given: effective, config, warnings })
 }
 
 impl Settings {

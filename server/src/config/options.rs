@@ -19,12 +19,11 @@ const FORMER_NAMES: [(&str, &str); 3] = [
 pub(super) enum Kind {
     /// A string, in the file too.
     Text,
-    /// An integer, in the file too.
+    /// A number. In the file it is a string if it has a unit.
     Number,
     /// `true` or `false`. On the command line the option without a value is `true`.
     Switch,
-    /// Several strings: repeated on the command line, separated by commas in a variable, an array
-    /// in the file.
+    /// Several strings: separated by commas, repeated on the command line, or an array in the file.
     List,
 }
 
@@ -34,7 +33,7 @@ pub(super) struct OptionSpec {
     /// Name on the command line and in the file. In capitals, with underscores and after
     /// [`VARIABLE_PREFIX`] it is the variable.
     pub(super) name: &'static str,
-    /// Placeholder of the value in the help.
+    /// Placeholder of the value in the help. It also selects the forms that `clean` accepts.
     pub(super) value: &'static str,
     /// Type of the value.
     pub(super) kind: Kind,
@@ -90,7 +89,7 @@ fn variable(name: &str) -> String {
 
 /// Syntax of the name of a node, a region or a zone.
 pub const LABEL: &str = "1 to 63 characters of a-z 0-9 -, not starting with -";
-const MILLISECONDS: &str = "milliseconds from 1 to 3600000";
+const MILLISECONDS: &str = "milliseconds from 1 to 3600000, or a time like 30s";
 
 /// All options of a node, in the order of the help.
 pub(super) const OPTIONS: &[OptionSpec] = &[

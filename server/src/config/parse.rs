@@ -1,7 +1,7 @@
-//! Parsers for the texts of options. They return `None` if the option does not accept the text.
+//! Parsers for the plain forms of values. They return `None` if the option does not accept one.
 
 use hyper::http::uri::Authority;
-use meridian_api::ttl;
+use meridian_api::{input, ttl};
 use meridian_core::expiry::TTL_MS_MAX;
 use meridian_core::name::ShardCount;
 use std::path::PathBuf;
@@ -30,9 +30,10 @@ pub(super) fn parsed<T: FromStr>(text: &str) -> Option<T> {
 
 /// Parses the name of a node, a region or a zone.
 pub fn label(text: &str) -> Option<String> {
+    let text = input::word(text);
     let allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
     let fits = (1..=LABEL_BYTES_MAX).contains(&text.len()) && !text.starts_with('-');
-    (fits && text.bytes().all(allowed)).then(|| text.to_owned())
+    (fits && text.bytes().all(allowed)).then_some(text)
 }
 
 /// Parses a host and a port. Neither may be empty.

@@ -3,6 +3,7 @@
 use super::given::{ConfigError, Given, Source, invalid};
 use super::options::{Kind, OPTIONS, VARIABLE_PREFIX};
 use clap::ArgMatches;
+use meridian_api::input;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
@@ -11,17 +12,32 @@ use std::path::Path;
 /// Option with the path of the config file. It is not in the table.
 pub(super) const CONFIG: &str = "config";
 /// Variables with the same prefix that are not options of a node.
-const OTHER_VARIABLES: [&str; 5] =
-    ["MERIDIAN_CONFIG", "MERIDIAN_ENDPOINTS", "MERIDIAN_TOKEN", "MERIDIAN_CA_FILE", "MERIDIAN_BIN"];
+const OTHER_VARIABLES: [&str; 6] = [
+    "MERIDIAN_CONFIG",
+    "MERIDIAN_ENDPOINT",
+    "MERIDIAN_ENDPOINTS",
+    "MERIDIAN_TOKEN",
+    "MERIDIAN_CA_FILE",
+    "MERIDIAN_BIN",
+];
+/// Options whose empty variable is an error, because the default would do harm unnoticed. Other
+/// empty variables count as not set.
+const NEVER_EMPTY: [&str; 2] = ["name", "require-token"];
 /// Maximum size of the config file, in bytes. A larger one is an error.
 pub(super) const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Returns the options that the command line sets.
 pub(super) fn from_command_line(matches: &ArgMatches) -> impl Iterator<Item = Given> {
     OPTIONS.iter().filter_map(|spec| {
-        let texts = matches.get_many::<String>(spec.name)?.cloned().collect();
+        let texts = matches.get_many::<String>(spec.name)?.flat_map(|text| items(spec.kind, text)).collect();
         Some(Given { spec, texts, from: Source::CommandLine })
     })
+}
+
+/// Splits the value of a list. A value without items stays, and is refused later.
+fn items(kind: Kind, text: &str) -> Vec<String> {
+    let items: Vec<String> = input::list(text).map(String::from).collect();
+    if kind == Kind::List && !items.is_empty() { items } else { vec![text.into()] }
 }
 
 /// Returns the names and values of all variables that start with [`VARIABLE_PREFIX`].
@@ -34,13 +50,27 @@ pub(super) fn variables(
     mine.map(|(name, value)| utf8_variable(name, value)).collect()
 }
 
-/// Returns a warning for each variable that is not an option. It is not an error, because
-/// orchestrators set variables like `MERIDIAN_SERVICE_HOST`.
+/// Returns a warning for each `MERIDIAN_*` variable that no command reads.
+pub fn unknown_variables(environment: impl IntoIterator<Item = (OsString, OsString)>) -> Vec<String> {
+    let text = |text: OsString| text.to_string_lossy().into_owned();
+    let all = environment.into_iter().map(|(name, value)| (text(name), text(value)));
+    unknown(&all.filter(|(name, _)| name.starts_with(VARIABLE_PREFIX)).collect::<Vec<_>>())
+}
+
+/// Returns a warning for each variable that is not an option.
 pub(super) fn unknown(variables: &[(String, String)]) -> Vec<String> {
     let is_option = |name: &str| OPTIONS.iter().any(|spec| spec.has_variable(name));
-    let names = variables.iter().map(|(name, _)| name.as_str());
+    let names =
+        variables.iter().filter(|(name, value)| !is_service_link(name, value)).map(|(name, _)| name.as_str());
     let unknown = names.filter(|name| !is_option(name) && !OTHER_VARIABLES.contains(name));
     unknown.map(|name| format!("unknown variable {name} is ignored")).collect()
+}
+
+/// True for the variables that Kubernetes sets for a service whose name begins with `meridian`.
+/// `MERIDIAN_PORT=7480` is not one of them.
+fn is_service_link(name: &str, value: &str) -> bool {
+    let is_link = value.starts_with("tcp://") || value.starts_with("udp://");
+    name.contains("_SERVICE_") || name.contains("_PORT_") || name.ends_with("_PORT") && is_link
 }
 
 fn utf8_variable(name: String, value: OsString) -> Result<(String, String), ConfigError> {
@@ -65,8 +95,8 @@ pub(super) fn from_variables(variables: &[(String, String)]) -> impl Iterator<It
             return None;
         }
         let texts = match spec.kind {
-            Kind::List if value.is_empty() => Vec::new(),
-            Kind::List => value.split(',').map(|text| text.trim().to_owned()).collect(),
+            Kind::List => input::list(value).map(String::from).collect(),
+            _ if value.trim().is_empty() && !NEVER_EMPTY.contains(&spec.name) => return None,
             _ => vec![value.clone()],
         };
         Some(Given { spec, texts, from: Source::Variable(name.clone()) })
@@ -76,7 +106,7 @@ pub(super) fn from_variables(variables: &[(String, String)]) -> impl Iterator<It
 /// Returns the path of the config file, if the command line or the variable sets it.
 pub(super) fn file_path<'a>(matches: &'a ArgMatches, variables: &'a [(String, String)]) -> Option<&'a Path> {
     let variable = variables.iter().find(|(name, _)| name == "MERIDIAN_CONFIG").map(|(_, path)| path);
-    matches.get_one::<String>(CONFIG).or(variable).map(Path::new)
+    matches.get_one::<String>(CONFIG).or(variable.filter(|path| !path.is_empty())).map(Path::new)
 }
 
 /// Returns the options that the config file sets.
@@ -99,17 +129,17 @@ pub(super) fn read_file(path: &Path) -> Result<Vec<Given>, ConfigError> {
 }
 
 fn read_text(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
-    if text.len() as u64 > FILE_BYTES_MAX {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("the file is larger than {FILE_BYTES_MAX} bytes")));
     }
-    Ok(text)
+    input::text(&bytes).map(String::from).map_err(io::Error::other)
 }
 
 /// Converts a field of the file. Its name may have underscores in place of hyphens.
 fn from_field(path: &Path, field: &str, value: toml::Value) -> Result<Given, ConfigError> {
-    let name = field.replace('_', "-");
+    let name = input::word(field).replace('_', "-");
     let Some(spec) = OPTIONS.iter().find(|spec| spec.name == name || spec.former_name() == Some(&name))
     else {
         return Err(ConfigError::UnknownField { path: path.into(), field: field.into() });
@@ -125,8 +155,8 @@ fn from_field(path: &Path, field: &str, value: toml::Value) -> Result<Given, Con
 /// Returns the texts of a TOML value, or `None` if it does not have the type of the option.
 fn texts_of(kind: Kind, value: &toml::Value) -> Option<Vec<String>> {
     match (kind, value) {
-        (Kind::Text, toml::Value::String(text)) => Some(vec![text.clone()]),
-        (Kind::Number, toml::Value::Integer(number)) => Some(vec![number.to_string()]),
+        (_, toml::Value::String(text)) => Some(items(kind, text)),
+        (Kind::Number | Kind::Switch, toml::Value::Integer(number)) => Some(vec![number.to_string()]),
         (Kind::Switch, toml::Value::Boolean(on)) => Some(vec![on.to_string()]),
         (Kind::List, toml::Value::Array(texts)) => {
             texts.iter().map(|text| text.as_str().map(String::from)).collect()
@@ -138,7 +168,7 @@ fn texts_of(kind: Kind, value: &toml::Value) -> Option<Vec<String>> {
 fn toml_type(kind: Kind) -> &'static str {
     match kind {
         Kind::Text => "a string",
-        Kind::Number => "an integer",
+        Kind::Number => "an integer or a string",
         Kind::Switch => "a boolean",
         Kind::List => "an array of strings",
     }

@@ -91,7 +91,7 @@ fn the_command_line_overrides_variables_and_variables_override_the_file() {
 fn the_expiry_grace_is_a_time_with_a_unit() {
     assert_eq!(config(&[], &[]).expiry_grace, Duration::from_secs(24 * 60 * 60));
     assert_eq!(config(&["--expiry-grace", "90s"], &[]).expiry_grace, Duration::from_secs(90));
-    for wrong in ["24", "0s", "1.5h", "36501d", ""] {
+    for wrong in ["24", "0s", "1M", "36501d", ""] {
         let words = error(&["--expiry-grace", wrong], &[]);
         assert!(words.contains("--expiry-grace") && words.contains("like 24h"), "{words}");
     }
@@ -143,8 +143,10 @@ fn an_unknown_variable_is_a_warning() {
         let settings = settings(&DATA, &[(name, "x")]).expect("it is no reason to stop");
         settings.warnings().join("\n")
     };
-    assert!(warnings("MERIDIAN_SERVICE_HOST").contains("unknown variable MERIDIAN_SERVICE_HOST is ignored"));
+    assert!(warnings("MERIDIAN_PORT").contains("unknown variable MERIDIAN_PORT is ignored"));
     for fine in [
+        "MERIDIAN_SERVICE_HOST",
+        "MERIDIAN_PORT_7480_TCP_ADDR",
         "MERIDIAN_ENDPOINTS",
         "MERIDIAN_TOKEN",
         "MERIDIAN_CA_FILE",
@@ -206,9 +208,7 @@ fn an_error_names_the_option_its_source_and_the_accepted_values() {
 
 #[test]
 fn a_field_must_have_the_type_of_its_option() {
-    for bad in
-        ["name = 1", "shards = \"256\"", "allow-unauthenticated-http = \"true\"", "http-cors-origins = [1]"]
-    {
+    for bad in ["name = 1", "shards = true", "allow-unauthenticated-http = []", "http-cors-origins = [1]"] {
         assert!(file_error(bad).contains("invalid value of type"), "{bad}");
     }
     let (_dir, path) = file("allow-unauthenticated-http = true\nshards = 1_024\n");
@@ -221,18 +221,18 @@ fn each_option_accepts_only_valid_values() {
     let long = "x".repeat(64);
     let cases: [(&str, &[&str], &[&str]); 13] = [
         ("data-dir", &["x", "/a/b"], &[""]),
-        ("name", &["a", "n-1", "0", &long[1..]], &["", "-a", "A", "a_b", "a.b", "ä", &long]),
+        ("name", &["a", "n-1", "0", &long[1..]], &["", "-a", "a_b", "a.b", "ä", &long]),
         ("region", &["eu-west-1"], &["", "eu;west"]),
-        ("zone", &["a"], &["", "A"]),
+        ("zone", &["a", "A"], &["", "a b"]),
         (
             "http",
             &["127.0.0.1:0", "[::1]:7480", "127.9.9.9:1"],
             &["", "7480", "127.0.0.1", "127.0.0.1:65536"],
         ),
         ("http-connections-max", &["1", "1000000"], &["0", "-1", "1000001", "x", "1.5"]),
-        ("http-bytes-in-flight-max", &["1"], &["0", "64MB"]),
-        ("http-header-timeout-ms", &["1", "3600000"], &["0", "3600001", "10s"]),
-        ("value-bytes-max", &["1", "8388608"], &["0", "8388609"]),
+        ("http-bytes-in-flight-max", &["1", "64MB"], &["0", "0MB"]),
+        ("http-header-timeout-ms", &["1", "3600000"], &["0", "3600001", "2h"]),
+        ("value-bytes-max", &["1", "8388608"], &["0", "8388609", "9MB"]),
         ("disk-reserve-bytes", &["0"], &["-1", "x"]),
         ("cache-bytes", &["0"], &["-1", "x"]),
         ("shards", &["1", "32768"], &["0", "3", "65536", "x"]),
@@ -259,7 +259,8 @@ fn an_origin_must_look_as_browsers_send_it() {
     for good in ["http://localhost:3000", "https://a.example", "http://[::1]:8080", "app://x"] {
         assert!(said(good).is_ok(), "{good}");
     }
-    let bad = ["*", "null", "", "a.example", "http://", "http://a/", "http://a/b", "http://A", "HTTP://a"];
+    assert_eq!(config(&["--http-cors-origins", "HTTP://A/"], &[]).http_cors_origins, ["http://a"]);
+    let bad = ["*", "null", "", "a.example", "http://", "http://a/b"];
     let odd = [
         "http://u@a",
         "http://a?b",
@@ -286,7 +287,7 @@ fn an_http_address_beyond_loopback_requires_a_flag() {
     assert!(config(&["--http", "0.0.0.0:1"], &allowed).allow_unauthenticated_http);
     let denied = error(&["--http", "0.0.0.0:1", "--allow-unauthenticated-http=false"], &allowed);
     assert!(denied.contains("loopback"), "{denied}");
-    assert!(error(&[], &[("MERIDIAN_ALLOW_UNAUTHENTICATED_HTTP", "1")]).contains("true or false"));
+    assert!(error(&[], &[("MERIDIAN_ALLOW_UNAUTHENTICATED_HTTP", "2")]).contains("true or false"));
 }
 
 #[test]

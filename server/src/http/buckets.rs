@@ -7,7 +7,7 @@
 use super::answer::{self, Answer, ApiError, no_content, set_local};
 use super::exchange::Exchange;
 use super::json_fields::JsonFields;
-use super::parameters::{LIMIT_USUAL, time_to_live};
+use super::parameters::{LIMIT_USUAL, text_of, time_to_live};
 use super::{body, names, previous};
 use crate::auth::audit::Act;
 use crate::service::request::{CallOptions, ListCall, ReadCall, WriteCall};
@@ -15,9 +15,8 @@ use bytes::Bytes;
 use hyper::Method;
 use hyper::body::Incoming;
 use meridian_api::error::Code;
-use meridian_api::ttl;
+use meridian_api::{input, ttl};
 use meridian_core::cell::Type;
-use meridian_core::expiry::Ttl;
 use meridian_core::listing::{Entry, ListedValue, Query};
 use meridian_core::name::Bucket;
 use meridian_core::policy::{self, OPERATIONS, Policy};
@@ -140,7 +139,7 @@ pub(super) async fn list(exchange: &Exchange<'_>) -> Result<Answer, ApiError> {
     let mut parameters = exchange.parameters(&["limit", "cursor"])?;
     let limit = parameters.limit()?.unwrap_or(LIMIT_USUAL);
     let mut query = Query { limit, values: true, ..Query::default() };
-    if let Some(cursor) = parameters.bytes("cursor") {
+    if let Some(cursor) = parameters.cursor() {
         let position = service.tokens.open_cursor(&Bucket::policies(), LISTING, &cursor);
         query.after = Some(position?);
     }
@@ -175,12 +174,12 @@ fn named_policy(entry: &Entry) -> Option<(String, Policy)> {
 /// # Errors
 /// 400 if it is not valid.
 pub(super) fn parse(body: &[u8]) -> Result<Policy, ApiError> {
-    let text = str::from_utf8(body).map_err(|_| invalid("a policy must be JSON in UTF-8"))?;
+    let text = input::text(body).map_err(|cause| invalid(format!("a policy must be JSON, and {cause}")))?;
     let mut policy = Policy::default();
     for (name, value) in fields(text)? {
         match &name[..] {
             "defaults" => policy.defaults = defaults(value.get())?,
-            "ttl" => policy.ttl = Some(default_ttl(value.get())?),
+            "ttl" => policy.ttl = Some(time_to_live("ttl", &text_of(value)).map_err(invalid)?),
             _ => {
                 let detail = format!("unknown field `{name}`: a policy has only `defaults` and `ttl`");
                 return Err(ApiError::unknown(Code::BodyInvalid, &["consistency", "strong"], &name, detail));
@@ -188,12 +187,6 @@ pub(super) fn parse(body: &[u8]) -> Result<Policy, ApiError> {
         }
     }
     Ok(policy)
-}
-
-fn default_ttl(text: &str) -> Result<Ttl, ApiError> {
-    let text: String =
-        serde_json::from_str(text).map_err(|_| invalid("`ttl` must be a string, like \"30m\""))?;
-    time_to_live("ttl", &text).map_err(invalid)
 }
 
 fn defaults(text: &str) -> Result<Vec<(&'static str, Type)>, ApiError> {
@@ -205,7 +198,7 @@ fn defaults(text: &str) -> Result<Vec<(&'static str, Type)>, ApiError> {
         };
         let named: String = serde_json::from_str(value.get())
             .map_err(|_| invalid(format!("the default type for `{operation}` must be a string")))?;
-        let Some(default) = types.iter().copied().find(|known| known.as_str() == named) else {
+        let Some(default) = types.iter().copied().find(|known| known.as_str() == input::word(&named)) else {
             let types = types.iter().copied().map(Type::as_str).collect::<Vec<_>>().join(" or ");
             let detail = format!("`{operation}` cannot create the type `{named}`: use {types}");
             return Err(ApiError::unknown(Code::BodyInvalid, &names::RESERVED_TYPES, &named, detail));
@@ -231,6 +224,7 @@ fn fields(text: &str) -> Result<Vec<(String, &RawValue)>, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use meridian_core::expiry::Ttl;
 
     #[test]
     fn policies_are_parsed() {
@@ -266,8 +260,8 @@ mod tests {
             (r#"{"defaults":["put"]}"#, "object"),
             (r#"{} x"#, "trailing"),
             (r#"{"default":{}}"#, "unknown field"),
-            (r#"{"ttl":30}"#, "must be a string"),
-            (r#"{"ttl":"30"}"#, "30m"),
+            (r#"{"ttl":null}"#, "30m"),
+            (r#"{"ttl":"1M"}"#, "months"),
             (r#"{"ttl":"0s"}"#, "1ms"),
             (r#"{"defaults":{"explode":"set"}}"#, "put, increment, add"),
             (r#"{"defaults":{"reset":"counter"}}"#, "put, increment, add"),

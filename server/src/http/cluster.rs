@@ -9,6 +9,7 @@ use crate::service::admin::{MemberAction, PlanRequest};
 use hyper::Method;
 use hyper::body::Incoming;
 use meridian_api::error::Code;
+use meridian_api::input;
 use meridian_core::coordinator::{Copies, MEMBERS_MAX};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -120,7 +121,7 @@ fn parse_copies(text: &str) -> Result<Copies, ApiError> {
     let regions: BTreeMap<String, u8> =
         if text.contains('=') { numbers(text)?.into_iter().collect() } else { BTreeMap::new() };
     let count = if regions.is_empty() {
-        text.parse().ok()
+        text.trim().parse().ok()
     } else {
         regions.values().try_fold(0_u8, |sum, count| sum.checked_add(*count))
     };
@@ -135,10 +136,11 @@ fn parse_copies(text: &str) -> Result<Copies, ApiError> {
 /// Parses names with numbers, like `eu=3,us=2`.
 fn numbers(text: &str) -> Result<Vec<(String, u8)>, ApiError> {
     let parse = |pair: &str| {
-        let parsed =
-            pair.rsplit_once('=').and_then(|(name, number)| Some((name.into(), number.parse().ok()?)));
+        let parsed = pair
+            .rsplit_once('=')
+            .and_then(|(name, number)| Some((input::word(name), number.trim().parse().ok()?)));
         parsed
             .ok_or_else(|| invalid(format!("`{pair}` is not a name with a number from 0 to 255, like eu=3")))
     };
-    text.split(',').filter(|pair| !pair.is_empty()).map(parse).collect()
+    input::list(text).map(parse).collect()
 }

@@ -8,9 +8,10 @@ use crate::service::reply::{Reached, Served};
 use crate::service::request::{CallOptions, Consistency, TIMEOUT, TIMEOUT_MAX};
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use meridian_api::error::Code;
-use meridian_api::header;
 use meridian_api::session::Session;
+use meridian_api::{header, input};
 use meridian_core::node::Level;
+use std::time::Duration;
 
 pub(super) const SERVED_BY: HeaderName = HeaderName::from_static(header::SERVED_BY);
 const SESSION: HeaderName = HeaderName::from_static(header::SESSION);
@@ -26,7 +27,7 @@ pub(super) fn take(parameters: &mut Parameters) -> Result<Consistency, ApiError>
     if parameters.is_empty() {
         return Ok(Consistency::default());
     }
-    let level = match parameters.text("consistency")?.as_deref() {
+    let level = match parameters.text("consistency")?.as_deref().map(input::word).as_deref() {
         None | Some("local") => None,
         Some("quorum") => Some(Level::Quorum),
         Some("all") => Some(Level::All),
@@ -34,11 +35,12 @@ pub(super) fn take(parameters: &mut Parameters) -> Result<Consistency, ApiError>
             return Err(invalid(format!("unknown consistency level `{other}`: use local, quorum or all")));
         }
     };
-    let timeout = parameters.duration("timeout")?.unwrap_or(TIMEOUT);
+    let timeout = parameters.duration("timeout", Some(Duration::from_secs(1)))?.unwrap_or(TIMEOUT);
     if timeout > TIMEOUT_MAX {
-        return Err(invalid("`timeout` must be at most 60s"));
+        return Err(invalid("`timeout` must be at most 60s; a number without a unit is seconds"));
     }
-    let staleness_max = parameters.duration("max_staleness")?;
+    // Answers state the age in milliseconds, so a number alone could mean those or seconds.
+    let staleness_max = parameters.duration("max_staleness", None)?;
     Ok(Consistency { level, timeout, staleness_max })
 }
 
@@ -70,7 +72,7 @@ pub(super) fn options(exchange: &Exchange<'_>, consistency: Consistency) -> Resu
 /// # Errors
 /// 400 if it is not a token.
 pub(super) fn session(headers: &HeaderMap) -> Result<Option<Session>, ApiError> {
-    let mut tokens = headers.get_all(SESSION).iter();
+    let mut tokens = headers.get_all(SESSION).iter().filter(|token| !token.is_empty());
     let Some(token) = tokens.next() else { return Ok(None) };
     if tokens.next().is_some() {
         return Err(invalid("the header Meridian-Session is given twice"));

@@ -20,6 +20,8 @@ pub(super) const DUPLICATE: HeaderName = HeaderName::from_static(header::DUPLICA
 
 /// Maximum number of characters after the time in a key that is no UUID.
 const NAME_LEN_MAX: usize = 200;
+/// Time from which a key must have a smaller unit than seconds: after the year 5000.
+const WRONG_UNIT_FROM_MS: u64 = 100_000_000_000_000;
 
 /// Returns the name of a request, if it has an `Idempotency-Key`.
 ///
@@ -31,9 +33,15 @@ pub(super) fn keyed(version: Version, parts: &Parts, body: &[u8]) -> Result<Opti
     let text = key.to_str().ok().filter(|_| keys.next().is_none());
     let key = text.and_then(|text| parse(version, text)).ok_or_else(|| {
         let detail = "the header Idempotency-Key must be given once, as a UUIDv7 or as SECONDS:NAME, with the \
-                      seconds from 1970 to the first attempt and 1 to 200 printable characters";
+                      seconds from 1970 to the first attempt and 1 to 200 printable characters. A random \
+                      UUID needs the time before it, like `$(date +%s):$(uuidgen)`";
         ApiError::new(Code::IdempotencyKeyInvalid, detail)
     })?;
+    if key.time_ms >= WRONG_UNIT_FROM_MS {
+        let detail =
+            "the time in the Idempotency-Key is too large: SECONDS:NAME takes seconds, not milliseconds";
+        return Err(ApiError::new(Code::IdempotencyKeyInvalid, detail));
+    }
     Ok(Some(KeyedRequest { key, body: hash(parts, body) }))
 }
 

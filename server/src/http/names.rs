@@ -2,6 +2,7 @@
 
 use super::answer::ApiError;
 use meridian_api::error::Code;
+use meridian_api::input;
 use meridian_core::cell::Type;
 use meridian_core::name::{Bucket, Key};
 use meridian_core::path::{Field, Path};
@@ -73,7 +74,7 @@ pub(super) const RESERVED_TYPES: [&str; 5] = ["bounded", "set-rw", "flag-dw", "l
 /// # Errors
 /// 400 if there is no such type.
 pub(super) fn key_type(name: &str) -> Result<Type, ApiError> {
-    Type::named(name).ok_or_else(|| {
+    Type::named(name).or_else(|| Type::named(&input::word(name))).ok_or_else(|| {
         let types = Type::ALL.map(Type::as_str).join(", ");
         let detail = format!("unknown type `{name}`: use one of {types}");
         ApiError::unknown(Code::InvalidParameter, &RESERVED_TYPES, name, detail)
@@ -103,8 +104,12 @@ pub(crate) fn pointer(text: &str) -> Result<Path, String> {
 
 /// Writes a path as a JSON Pointer.
 pub(super) fn pointer_text(path: &Path) -> String {
-    let names = path.fields().iter().map(|field| field.as_str().replace('~', "~0").replace('/', "~1"));
-    names.map(|name| format!("/{name}")).collect()
+    path.fields().iter().map(|field| format!("/{}", pointer_name(field.as_str()))).collect()
+}
+
+/// Escapes the name of a field for a JSON Pointer.
+pub(super) fn pointer_name(name: &str) -> String {
+    name.replace('~', "~0").replace('/', "~1")
 }
 
 #[cfg(test)]

@@ -2,8 +2,9 @@
 
 use super::answer::ApiError;
 use super::names::key_type;
-use super::parameters::time_to_live;
+use super::parameters::{text_of, time_to_live};
 use meridian_api::error::Code;
+use meridian_api::input;
 use meridian_api::value::depth;
 use meridian_core::expiry::Lifetime;
 use meridian_core::name::{ContentType, Member};
@@ -13,6 +14,7 @@ use meridian_core::types::counter::CounterOp;
 use meridian_core::types::flag::FlagOp;
 use meridian_core::types::map::FieldWrite;
 use meridian_core::types::set::SetOp;
+use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
@@ -48,21 +50,33 @@ struct JsonOperation<'a> {
     op: String,
     #[serde(borrow, default, deserialize_with = "given")]
     by: Option<&'a RawValue>,
-    #[serde(default, deserialize_with = "given")]
+    #[serde(default, deserialize_with = "given_members")]
     members: Option<Vec<String>>,
     #[serde(borrow, default, deserialize_with = "given")]
     value: Option<&'a RawValue>,
-    #[serde(default, deserialize_with = "given")]
+    #[serde(default, deserialize_with = "given_path")]
     path: Option<Vec<String>>,
-    #[serde(default, deserialize_with = "given", rename = "type")]
+    #[serde(default, deserialize_with = "given_type", rename = "type")]
     leaf_type: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    ttl: Option<String>,
+    #[serde(borrow, default, deserialize_with = "given")]
+    ttl: Option<&'a RawValue>,
 }
 
 /// Deserializes a field that may be missing, but not `null`.
 fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
     T::deserialize(from).map(Some)
+}
+
+fn given_members<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
+    given(from).map_err(|error| D::Error::custom(format!(r#"`members` must be like ["a","1"]: {error}"#)))
+}
+
+fn given_path<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
+    given(from).map_err(|error| D::Error::custom(format!(r#"`path` must be like ["home","city"]: {error}"#)))
+}
+
+fn given_type<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    given(from).map_err(|error| D::Error::custom(format!(r#"`type` must be like "multi": {error}"#)))
 }
 
 /// Parses the body of a POST. Returns the write, and the expiry time that it gives to the key.
@@ -101,7 +115,9 @@ fn new_lifetime(op: &JsonOperation<'_>) -> Result<Option<Lifetime>, ApiError> {
     }
     check_fields(op, if op.op == "expire" { &["ttl"] } else { &[] })?;
     match &op.ttl {
-        Some(ttl) => Ok(Some(Lifetime::Ttl(time_to_live("ttl", ttl).map_err(|error| invalid(&error))?))),
+        Some(ttl) => {
+            Ok(Some(Lifetime::Ttl(time_to_live("ttl", &text_of(ttl)).map_err(|error| invalid(&error))?)))
+        }
         None if op.op == "expire" => Err(invalid("`expire` requires `ttl`, for example \"30m\"")),
         None => Ok(Some(Lifetime::Unlimited)),
     }
@@ -121,7 +137,7 @@ pub(super) fn check_size(sizes: impl Iterator<Item = usize>) -> Result<(), ApiEr
 }
 
 fn read(body: &[u8]) -> Result<Vec<JsonOperation<'_>>, ApiError> {
-    let text = str::from_utf8(body).map_err(|_| invalid("the body must be JSON in UTF-8"))?;
+    let text = input::text(body).map_err(|cause| invalid(&format!("the body must be JSON, and {cause}")))?;
     // The field `ops` decides how the body is read: serde's message is then about the right fields.
     #[derive(Deserialize)]
     struct Shape<'a> {
@@ -135,7 +151,7 @@ fn read(body: &[u8]) -> Result<Vec<JsonOperation<'_>>, ApiError> {
 }
 
 /// Operations that version 1 of the API has for features that do not exist yet.
-const RESERVED: [&str; 6] = ["create", "decrement", "transfer", "insert", "move", "delete"];
+const RESERVED: [&str; 5] = ["create", "transfer", "insert", "move", "delete"];
 
 /// Parses one operation.
 fn operation(text: &str) -> Result<JsonOperation<'_>, ApiError> {
@@ -144,12 +160,16 @@ fn operation(text: &str) -> Result<JsonOperation<'_>, ApiError> {
     struct Name {
         op: String,
     }
-    let name = object::<Name>(text)?.op;
+    let name = input::word(&object::<Name>(text)?.op);
+    if name == "decrement" {
+        let detail = "`decrement` is not supported in this version: use `increment` with a negative `by`";
+        return Err(ApiError::new(Code::NotAvailable, detail));
+    }
     if !OPERATIONS.contains(&&name[..]) {
         let detail = format!("unknown operation `{name}`: use one of {}", OPERATIONS.join(", "));
         return Err(ApiError::unknown(Code::UnknownOperation, &RESERVED, &name, detail));
     }
-    object(text)
+    Ok(JsonOperation { op: name, ..object(text)? })
 }
 
 /// Parses a JSON object. (serde would take an array, too, and read its items as the fields in
@@ -206,6 +226,9 @@ fn check_fields(op: &JsonOperation<'_>, known: &[&str]) -> Result<(), ApiError> 
         ("ttl", op.ttl.is_some()),
     ];
     match given.into_iter().find(|(field, given)| *given && !known.contains(field)) {
+        Some(("ttl", _)) if op.op != "persist" => {
+            Err(invalid(&format!("`{}` does not take `ttl`: put it into the query, like ?ttl=30m", op.op)))
+        }
         Some((field, _)) => Err(invalid(&format!("`{}` does not take `{field}`", op.op))),
         None => Ok(()),
     }
@@ -258,7 +281,8 @@ fn integer(field: &str, number: &RawValue) -> Result<i64, ApiError> {
     if !text.starts_with(|first: char| first == '-' || first.is_ascii_digit()) {
         return Err(invalid(&format!("`{field}` must be a number")));
     }
-    text.parse().map_err(|_| {
+    let whole = text.split_once('.').filter(|(_, places)| places.bytes().all(|digit| digit == b'0'));
+    whole.map_or(text, |(whole, _)| whole).parse().map_err(|_| {
         ApiError::new(Code::NotAnInteger, format!("`{field}` must be a 64-bit integer, not {text}"))
     })
 }
@@ -297,196 +321,4 @@ fn several_types() -> ApiError {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use meridian_core::cell::Type;
-    use meridian_core::expiry::Ttl;
-
-    fn code(body: &str) -> Code {
-        parse(body.as_bytes()).expect_err(body).problem.code
-    }
-
-    #[test]
-    fn operations_are_parsed() {
-        let parse = |body: &str| parse(body.as_bytes()).expect(body).0;
-        assert_eq!(parse(r#"{"op":"increment"}"#), Write::Counter(vec![CounterOp::Increment(1)]));
-        let both = vec![CounterOp::Reset, CounterOp::Increment(-5)];
-        assert_eq!(parse(r#"{"ops":[{"op":"reset"},{"op":"increment","by":-5}]}"#), Write::Counter(both));
-        let opera = vec![Member::new("opera").expect("a member")];
-        assert_eq!(parse(r#"{"op":"add","members":["opera"]}"#), Write::Set(vec![SetOp::Add(opera)]));
-        let Write::Put { value, .. } = parse(r#"{"op":"set","value":{"n": 1.50}}"#) else { panic!("a put") };
-        assert_eq!(value, br#"{"n": 1.50}"#, "numbers and spaces keep their text");
-        let nested = format!("{}{}", "[".repeat(DEPTH_MAX), "]".repeat(DEPTH_MAX));
-        for json in ["null", "1e999", "-0", "123456789012345678901234567890", r#""[[\"{""#, &nested] {
-            let Write::Put { value, .. } = parse(&format!(r#"{{"op":"set","value":{json}}}"#)) else {
-                panic!("a put")
-            };
-            assert_eq!(value, json.as_bytes());
-        }
-        assert_eq!(code(&format!(r#"{{"op":"set","value":[{nested}]}}"#)), Code::BodyInvalid);
-    }
-
-    #[test]
-    fn an_invalid_operation_is_refused() {
-        for body in [
-            "",
-            "{",
-            "[]",
-            "5",
-            "{}",
-            r#"{"op":5}"#,
-            r#"{"ops":[]}"#,
-            r#"{"op":"add"}"#,
-            r#"["increment"]"#,
-            r#"{"ops":[["reset"]]}"#,
-            "\u{0}",
-        ] {
-            assert_eq!(code(body), Code::BodyInvalid, "{body}");
-        }
-        for body in [
-            r#"{"op":"add","members":[""]}"#,
-            r#"{"op":"add","members":[5]}"#,
-            r#"{"op":"add","members":[]}"#,
-            r#"{"op":"increment","by":"5"}"#,
-            r#"{"op":"increment","by":null}"#,
-            r#"{"op":"increment","bye":5}"#,
-            r#"{"op":"reset","by":5}"#,
-            r#"{"op":"enable","value":true}"#,
-            r#"{"op":"observe"}"#,
-            r#"{"op":"observe","value":"5"}"#,
-            r#"{"op":"observe","value":true}"#,
-            r#"{"op":"remove"}"#,
-            r#"{"op":"set"}"#,
-            r#"{"op":"increment","type":"counter"}"#,
-            r#"{"op":"increment","op":"reset"}"#,
-            &format!(r#"{{"op":"set","value":{}1{}}}"#, "[".repeat(10_000), "]".repeat(10_000)),
-        ] {
-            assert_eq!(code(body), Code::BodyInvalid, "{body:.80}");
-        }
-        for by in ["1.5", "1e3", "9223372036854775808"] {
-            assert_eq!(code(&format!(r#"{{"op":"increment","by":{by}}}"#)), Code::NotAnInteger, "{by}");
-        }
-        for value in ["1.0", "1e3", "9223372036854775808", "-9223372036854775809"] {
-            assert_eq!(
-                code(&format!(r#"{{"op":"observe","value":{value}}}"#)),
-                Code::NotAnInteger,
-                "{value}"
-            );
-        }
-        assert_eq!(code(r#"{"op":"explode","at":0}"#), Code::UnknownOperation);
-        for ops in [
-            r#"{"op":"reset"},{"op":"clear"}"#,
-            r#"{"op":"enable"},{"op":"observe","value":1}"#,
-            r#"{"op":"reset"},{"op":"reset","path":["a"]}"#,
-        ] {
-            assert_eq!(code(&format!(r#"{{"ops":[{ops}]}}"#)), Code::WrongType, "{ops}");
-        }
-        let many = format!(r#"{{"op":"add","members":[{}]}}"#, vec!["\"m\""; 1001].join(","));
-        assert_eq!(code(&many), Code::TooManyOperations);
-    }
-
-    #[test]
-    fn an_expiry_time_comes_alone_or_with_a_write() {
-        let parse = |body: &str| parse(body.as_bytes()).expect(body);
-        let half_an_hour = Lifetime::Ttl(Ttl::from_ms(1_800_000).expect("it is valid"));
-        let increment = Write::Counter(vec![CounterOp::Increment(1)]);
-        assert_eq!(parse(r#"{"op":"expire","ttl":"30m"}"#), (Write::Touch, half_an_hour));
-        assert_eq!(parse(r#"{"op":"persist"}"#), (Write::Touch, Lifetime::Unlimited));
-        let both = r#"{"ops":[{"op":"increment"},{"op":"expire","ttl":"30m"}]}"#;
-        assert_eq!(parse(both), (increment, half_an_hour));
-        for body in [
-            r#"{"op":"expire"}"#,
-            r#"{"op":"expire","ttl":30}"#,
-            r#"{"op":"expire","ttl":"0s"}"#,
-            r#"{"op":"expire","ttl":"36501d"}"#,
-            r#"{"op":"expire","ttl":"30m","path":["a"]}"#,
-            r#"{"op":"persist","ttl":"30m"}"#,
-            r#"{"op":"increment","ttl":"30m"}"#,
-        ] {
-            assert_eq!(code(body), Code::BodyInvalid, "{body}");
-        }
-    }
-
-    #[test]
-    fn flags_and_extrema_are_parsed() {
-        let parse = |body: &str| parse(body.as_bytes()).expect(body).0;
-        assert_eq!(parse(r#"{"op":"enable"}"#), Write::Flag(vec![FlagOp::Enable]));
-        let both = r#"{"ops":[{"op":"disable"},{"op":"enable"}]}"#;
-        assert_eq!(parse(both), Write::Flag(vec![FlagOp::Disable, FlagOp::Enable]));
-        assert_eq!(parse(r#"{"op":"observe","value":-17}"#), Write::Observe(vec![-17]));
-        let ends = r#"{"ops":[{"op":"observe","value":9223372036854775807},{"op":"observe","value":-9223372036854775808}]}"#;
-        assert_eq!(parse(ends), Write::Observe(vec![i64::MAX, i64::MIN]));
-        let Write::Put { value, .. } = parse(r#"{"ops":[{"op":"set","value":1},{"op":"set","value":2}]}"#)
-        else {
-            panic!("a put")
-        };
-        assert_eq!(value, b"2", "the last one counts");
-    }
-
-    #[test]
-    fn an_operation_with_a_path_is_for_a_field() {
-        let path = |names: &[&str]| {
-            Path::new(names.iter().map(|name| Field::new(name).expect("a name")).collect()).expect("a path")
-        };
-        let of = |names: &[&str], named, write| FieldWrite { path: path(names), named, write };
-        let parse = |body: &str| parse(body.as_bytes()).expect(body).0;
-        let one = |body: &str, expected| assert_eq!(parse(body), Write::Map(vec![expected]), "{body}");
-        let json = ContentType::new("application/json").expect("a content type");
-        let london = Write::Put { content_type: json, value: b"\"London\"".to_vec() };
-        let members = vec![Member::new("m").expect("a member")];
-        one(
-            r#"{"path":["address","city"],"op":"set","value":"London","type":"multi"}"#,
-            of(&["address", "city"], Some(Type::Multi), london.clone()),
-        );
-        one(
-            r#"{"op":"increment","path":["visits"]}"#,
-            of(&["visits"], None, Write::Counter(vec![CounterOp::Increment(1)])),
-        );
-        one(r#"{"path":["old"],"op":"remove"}"#, of(&["old"], None, Write::Delete));
-        one(r#"{"path":[],"op":"remove"}"#, of(&[], None, Write::Delete));
-        let remove = Write::Set(vec![SetOp::Remove(members)]);
-        one(r#"{"path":["s"],"op":"remove","members":["m"]}"#, of(&["s"], None, remove.clone()));
-        one(
-            r#"{"path":["s"],"op":"remove","members":["m"],"type":"set"}"#,
-            of(&["s"], Some(Type::Set), remove),
-        );
-        one(
-            r#"{"path":["low"],"op":"observe","value":3,"type":"min"}"#,
-            of(&["low"], Some(Type::Min), Write::Observe(vec![3])),
-        );
-        let several =
-            r#"{"ops":[{"path":["old"],"op":"remove"},{"path":["city"],"op":"set","value":"London"}]}"#;
-        let expected = vec![of(&["old"], None, Write::Delete), of(&["city"], None, london)];
-        assert_eq!(parse(several), Write::Map(expected));
-    }
-
-    #[test]
-    fn a_path_has_limits() {
-        let increment = |path: &str| format!(r#"{{"op":"increment","path":{path}}}"#);
-        let deep = |depth: usize| format!("[{}]", vec!["\"f\""; depth].join(","));
-        let long = |bytes: usize| format!("[\"{}\"]", "f".repeat(bytes));
-        let both = format!("[\"{}\",\"f\"]", "f".repeat(4096));
-        assert!(
-            parse(increment(&deep(32)).as_bytes()).is_ok()
-                && parse(increment(&long(4096)).as_bytes()).is_ok()
-        );
-        for path in ["[]", "null", "\"a\"", "[1]", "[\"\"]", &deep(33), &long(4097), &both] {
-            assert_eq!(code(&increment(path)), Code::BodyInvalid, "{path:.40}");
-        }
-        for body in [
-            r#"{"path":["s"],"op":"remove","members":null}"#,
-            r#"{"path":["s"],"op":"remove","members":[]}"#,
-            r#"{"path":["s"],"op":"remove","type":"set"}"#,
-            r#"{"path":["s"],"op":"remove","value":1}"#,
-            r#"{"path":[],"op":"remove","members":["m"]}"#,
-            r#"{"path":["a"],"op":"increment","type":5}"#,
-        ] {
-            assert_eq!(code(body), Code::BodyInvalid, "{body}");
-        }
-        assert_eq!(code(r#"{"path":["a"],"op":"increment","type":"mop"}"#), Code::InvalidParameter);
-        let one = r#"{"path":["a"],"op":"reset"}"#;
-        let many = |count: usize| format!(r#"{{"ops":[{}]}}"#, vec![one; count].join(","));
-        assert!(parse(many(1000).as_bytes()).is_ok());
-        assert_eq!(code(&many(1001)), Code::TooManyOperations);
-    }
-}
+mod tests;

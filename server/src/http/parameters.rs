@@ -5,9 +5,10 @@ use super::answer::ApiError;
 use crate::service::request::LIMIT_MAX;
 use meridian_api::error::Code;
 use meridian_api::kv::from_key64;
-use meridian_api::ttl;
+use meridian_api::{input, ttl};
 use meridian_core::expiry::{Lifetime, Ttl};
 use percent_encoding::percent_decode;
+use serde_json::value::RawValue;
 use std::time::Duration;
 
 /// Number of entries in a page without `limit`.
@@ -101,11 +102,13 @@ impl Parameters {
     /// # Errors
     /// 400 if it is neither `true` nor `false`.
     pub(super) fn flag(&mut self, name: &str) -> Result<bool, ApiError> {
-        match self.bytes(name).as_deref() {
-            None | Some(b"false") => Ok(false),
-            Some(b"true") => Ok(true),
-            Some(_) => Err(invalid(format!("`{name}` must be true or false"))),
-        }
+        let flag = self.text(name)?.map_or(Ok(false), |text| input::boolean(&text));
+        flag.map_err(|cause| invalid(format!("`{name}` must be true or false; {cause}")))
+    }
+
+    /// Returns the parameter `cursor`. An empty one asks for the first page, like none.
+    pub(super) fn cursor(&mut self) -> Option<Vec<u8>> {
+        self.bytes("cursor").filter(|cursor| !cursor.is_empty())
     }
 
     /// Returns the parameter `limit`: the maximum number of entries in a page.
@@ -137,16 +140,17 @@ impl Parameters {
         self.text(name)?.map(|text| time_to_live(name, &text).map_err(invalid)).transpose()
     }
 
-    /// Returns a duration, like `500ms`.
+    /// Returns a duration, like `500ms`. A number alone counts in `bare_unit`.
     ///
     /// # Errors
-    /// 400 if it is not a number with a unit.
-    pub(super) fn duration(&mut self, name: &str) -> Result<Option<Duration>, ApiError> {
-        let Some(text) = self.text(name)? else { return Ok(None) };
-        let duration = ttl::parse(&text);
-        let detail =
-            || format!("`{name}` must be a number with one of the units ms, s, m, h and d, like 500ms");
-        duration.map(Some).ok_or_else(|| invalid(detail()))
+    /// 400 if it is not a duration.
+    pub(super) fn duration(
+        &mut self,
+        name: &str,
+        bare_unit: Option<Duration>,
+    ) -> Result<Option<Duration>, ApiError> {
+        let duration = self.text(name)?.map(|text| input::duration(&text, bare_unit)).transpose();
+        duration.map_err(|cause| invalid(format!("`{name}` must be a time, like 500ms or 5s; {cause}")))
     }
 }
 
@@ -160,10 +164,14 @@ pub(super) fn get(query: Option<&str>, name: &str) -> Option<Vec<u8>> {
 /// # Errors
 /// A description of what is allowed.
 pub(super) fn time_to_live(name: &str, text: &str) -> Result<Ttl, String> {
-    let ms = ttl::parse(text).and_then(|ttl| u64::try_from(ttl.as_millis()).ok());
-    ms.and_then(Ttl::from_ms).ok_or_else(|| {
-        format!("invalid `{name}`: use 1ms to 36500d, like 30m, with one of the units ms, s, m, h and d; got {text:?}")
-    })
+    let allowed = || format!("invalid `{name}` {text:?}: use 1ms to 36500d, like 30m or 1h30m");
+    let time = input::duration(text, ttl::BARE_UNIT).map_err(|cause| format!("{}; {cause}", allowed()))?;
+    u64::try_from(time.as_millis()).ok().and_then(Ttl::from_ms).ok_or_else(allowed)
+}
+
+/// Returns a field in JSON as the text of a parameter: a string without its quotes.
+pub(super) fn text_of(json: &RawValue) -> String {
+    serde_json::from_str(json.get()).unwrap_or_else(|_| json.get().to_owned())
 }
 
 /// True if a query string has a parameter.
@@ -219,10 +227,13 @@ mod tests {
             assert!(parse(&format!("limit={wrong}")).limit().is_err(), "{wrong}");
         }
         assert!(parse("a=true").flag("a").expect("it is valid"));
-        assert!(parse("a=1").flag("a").is_err() && parse("a").flag("a").is_err());
+        assert!(parse("a=2").flag("a").is_err() && parse("a").flag("a").is_err());
         assert!(parse("a=%ff").text("a").is_err());
         assert!(parse("b64=!").base64("b64").is_err());
-        assert_eq!(parse("a=500ms").duration("a").expect("it is valid"), Some(Duration::from_millis(500)));
-        assert!(parse("a=5").duration("a").is_err());
+        assert_eq!(
+            parse("a=500ms").duration("a", None).expect("it is valid"),
+            Some(Duration::from_millis(500))
+        );
+        assert!(parse("a=5").duration("a", None).is_err());
     }
 }

@@ -63,7 +63,8 @@ impl ReadRequest {
 pub struct ReadResult {
     /// The value, or `None` if the key or field does not exist.
     pub value: Option<Value>,
-    /// The last member or field of this page, if there are more.
+    /// The last member or field of this page, if there are more. With an empty page of a map, it is
+    /// a field that was skipped because it is too large for a page.
     pub next: Option<String>,
     /// Other types of the field, which the value does not show.
     pub hidden: Vec<Type>,
@@ -180,8 +181,8 @@ fn read_part(view: View<'_>, part: &Part, key_type: Type, found: &mut ReadResult
         }
         (Part::Page { prefix, after, limit }, Type::Map) => {
             let after = after.as_deref().and_then(|after| Field::new(after).ok());
-            let (fields, more) = map::page(view, prefix, after.as_ref(), *limit, MAP_ROOM)?;
-            found.next = fields.last().filter(|_| more).map(|(last, _)| last.as_str().into());
+            let (fields, last) = map::page(view, prefix, after.as_ref(), *limit, MAP_ROOM)?;
+            found.next = last.map(|last| last.as_str().into());
             found.value = Some(Value::Map(fields));
         }
         (_, is) => return Err(Refusal::WrongType { is }.into()),

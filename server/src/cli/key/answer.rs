@@ -3,7 +3,7 @@
 use super::request::ResultKind;
 use crate::cli::CliError;
 use crate::cli::args::KeyArg;
-use crate::cli::terminal::{Format, escape, on_one_line};
+use crate::cli::terminal::{Format, escape, escape_value, on_one_line};
 use meridian_api::header;
 use meridian_api::kv::key64;
 use meridian_api::value::Embedded;
@@ -109,7 +109,7 @@ fn json_line(result: ResultKind, key: &KeyArg, answer: &Answer) -> Result<String
 
 fn text(result: ResultKind, answer: &Answer) -> Result<Vec<u8>, CliError> {
     let text = match result {
-        ResultKind::Value => return Ok(answer.body.to_vec()),
+        ResultKind::Value => escape_value(&answer.body),
         ResultKind::Done => "ok".into(),
         ResultKind::Json => escape(&indented(json(answer)?)),
         ResultKind::Number => number(answer)?.get().into(),

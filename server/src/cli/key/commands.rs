@@ -2,7 +2,7 @@
 
 use crate::cli::args::{self, content_type, field, member, time_to_live, word};
 use crate::cli::connect;
-use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgAction, Command, value_parser};
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -37,7 +37,7 @@ fn put() -> Command {
     let content_type =
         Arg::new("content-type").long("content-type").value_name("TYPE").value_parser(content_type);
     let overwrite = Arg::new("overwrite").long("overwrite").action(ArgAction::SetTrue);
-    verb("put", "Stores a value under a key, and replaces the previous one")
+    verb("put", "Stores a value under a key, and replaces the previous one").alias("set")
         .args([
             value
                 .value_parser(value_parser!(OsString))
@@ -63,11 +63,11 @@ fn put() -> Command {
 
 fn get() -> Command {
     let contains = Arg::new("contains").long("contains").value_name("MEMBER").value_parser(member);
-    let staleness = Arg::new("max_staleness").long("max-staleness").value_name("TIME").value_parser(word);
-    // An earlier release needed this to print the bytes of a value.
-    let raw = Arg::new("raw").long("raw").action(ArgAction::SetTrue).conflicts_with("json").hide(true);
+    let staleness =
+        Arg::new("max_staleness").long("max-staleness").value_name("TIME").value_parser(args::staleness);
+    let raw = Arg::new("raw").long("raw").action(ArgAction::SetTrue).conflicts_with("json");
     verb("get", "Prints the value of a key")
-        .arg(raw)
+        .arg(raw.help("Print the exact bytes also on a terminal, with control characters"))
         .arg(contains.help("Print true if a set has MEMBER, and false otherwise"))
         .arg(staleness.help("Maximum age of what is printed, like 500ms; newer data is fetched if needed"))
         .after_help(
@@ -82,7 +82,7 @@ fn get() -> Command {
 }
 
 fn del() -> Command {
-    verb("del", "Deletes a key, or a field with --path").arg(context()).after_help(
+    verb("del", "Deletes a key, or a field with --path").alias("rm").arg(context()).after_help(
         "Examples:\n  \
          meridian del users/42\n  \
          meridian del users/43 --path /address\n  \
@@ -214,7 +214,7 @@ fn verb(name: &'static str, about: &'static str) -> Command {
 
 /// Returns a command on a value that does not work on fields.
 fn whole_key(name: &'static str, about: &'static str) -> Command {
-    let kind = Arg::new("type").long("type").value_name("TYPE").value_parser(word);
+    let kind = Arg::new("type").long("type").value_name("TYPE").value_parser(args::keyword);
     let help = "Type of the key or field, if it is not the default one, or if the key has several";
     connect::with_arguments(Command::new(name).about(about).args([key(), kind.help(help), consistency()]))
 }
@@ -222,7 +222,9 @@ fn whole_key(name: &'static str, about: &'static str) -> Command {
 fn consistency() -> Arg {
     let help = "How many nodes must have a write, or are asked before a read [default: local]";
     let level = Arg::new("consistency").long("consistency").value_name("LEVEL").help(help);
-    level.value_parser(["local", "quorum", "all"])
+    level.ignore_case(true).value_parser(
+        PossibleValuesParser::new(["local", "quorum", "all"]).try_map(|text| args::keyword(&text)),
+    )
 }
 
 fn ttl() -> Arg {

@@ -20,7 +20,7 @@ pub(super) async fn run(
 ) -> Result<(), CliError> {
     let client = connect::client(matches, &environment)?;
     let mut call = request::call(name, matches, environment.input)?;
-    let mut answer = client.send(call.request).await?;
+    let mut answer = client.send_paged(call.request).await?;
     if let Some(Unconfirmed { acks, wanted, .. }) = answer.take_unconfirmed() {
         if acks == 0 {
             eprintln!("applied: the nodes that hold the key cannot be reached, and get the write later");
@@ -34,10 +34,9 @@ pub(super) async fn run(
     }
     // In a pipe `get` writes the value byte for byte, and nothing else.
     let is_piped = environment.terminal.is_none() && !flag(matches, "json");
-    let output = if name == "get" && (is_piped || flag(matches, "raw")) {
-        answer.body.to_vec()
-    } else {
-        answer::format(call.result, &call.key, &answer, environment.format(matches))?
-    };
+    if name == "get" && (is_piped || flag(matches, "raw")) {
+        return environment.write_exact(&answer.body).map(|_| ());
+    }
+    let output = answer::format(call.result, &call.key, &answer, environment.format(matches))?;
     environment.write(output).map(|_| ())
 }

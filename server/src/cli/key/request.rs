@@ -229,7 +229,8 @@ fn json_value(matches: &ArgMatches, input: &mut dyn Read) -> Result<Box<RawValue
     };
     let text = String::from_utf8(value(matches, input)?).map_err(|_| usage("not UTF-8".into()))?;
     if is_json {
-        serde_json::from_str(&text).map_err(|error| usage(format!("not JSON: {error}")))
+        serde_json::from_str(text.trim_start_matches('\u{feff}'))
+            .map_err(|error| usage(format!("not JSON: {error}")))
     } else {
         Ok(to_raw_value(&text).expect("a string can be written"))
     }

@@ -65,12 +65,14 @@ fn get_prints_the_value_and_ends_the_line_only_on_a_terminal() {
     for (value, on_terminal) in [
         ("no newline", "no newline\n"),
         ("two\nlines\n", "two\nlines\n"),
-        ("\x1b[1m\0", "\x1b[1m\0\n"),
+        ("\x1b[1m\0", "\\u{1b}[1m\\u{0}\n"),
+        ("a\r\nb\r\u{9b}\u{202e}", "a\nb\\r\\u{9b}\\u{202e}\n"),
         ("", "\n"),
     ] {
         let answer = || read(value, "text/plain", "register");
         assert_eq!(exchange(answer(), &["get", "b/k"]).1.unwrap(), value);
         assert_eq!(run_at_terminal(answer(), &["get", "b/k"]), on_terminal);
+        assert_eq!(run_at_terminal(answer(), &["get", "b/k", "--raw"]), value);
     }
 }
 
@@ -153,4 +155,20 @@ fn any_key_is_sent_unchanged() {
     let ended = run_words(&words, &node.endpoint, b"", None).unwrap();
     assert_eq!(node.received().line, "DELETE /v1/kv/b?key64=_w&type=set HTTP/1.1");
     assert_eq!(ended, "{\"bucket\":\"b\",\"key64\":\"_w\",\"ok\":true,\"context\":\"ctx\"}\n");
+}
+
+#[test]
+fn json_on_a_terminal_has_no_control_characters_and_the_same_meaning() {
+    let text = "\"\u{9b}\x7f\u{202e}\"";
+    let listing = format!(r#"{{"keys":[{{"key":{text},"type":"set"}}]}}"#);
+    for (body, words) in [
+        (text, ["get", "b/k", "--json"]),
+        (text, ["inspect", "b/k", "--json"]),
+        (&listing, ["ls", "b", "--json"]),
+    ] {
+        let answer = || read(body, "application/json", "register");
+        assert!(run_at_terminal(answer(), &words).contains(r#""\u009b\u007f\u202e""#), "{words:?}");
+        assert!(exchange(answer(), &words).1.unwrap().contains(text), "{words:?}");
+    }
+    assert_eq!(run_at_terminal(read(b"\x9b2J", "image/png", "register"), &["get", "b/k"]), "\\x9b2J\n");
 }

@@ -52,7 +52,7 @@ fn invalid_arguments_are_wrong_usage() {
         assert_eq!(matches(&words).map(|_| ()).expect_err(&format!("{words:?}")).exit_code(), 2, "{words:?}");
     }
     for (endpoints, words, expected) in [
-        ("a:1", &["get", "b/k"][..], "MERIDIAN_ENDPOINTS: "),
+        ("ftp://a:1", &["get", "b/k"][..], "MERIDIAN_ENDPOINTS: "),
         ("", &["ls"], "missing bucket: name one, like `meridian ls users`"),
         ("", &["bucket", "declare", "b", "put=multi", "put=register"], "duplicate operation put"),
         (

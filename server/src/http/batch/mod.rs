@@ -182,7 +182,7 @@ fn read_result(
 ) -> Result<OperationResult, ApiError> {
     let ReadResult { value, next, context, expires_in_ms, .. } = found.read;
     let value = value.ok_or_else(|| read::missing(call, found.lacks_field))?;
-    let part = read::part_json(service, call, &value, next);
+    let part = read::part_json(service, call, &value, next, false)?;
     let content_type = match &value {
         _ if part.is_some() => None,
         Value::Register { content_type, .. } => Some(content_type),

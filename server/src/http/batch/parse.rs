@@ -6,11 +6,12 @@
 use crate::http::answer::ApiError;
 use crate::http::consistency;
 use crate::http::json_fields::JsonFields;
-use crate::http::kv::request::{KvRequest, check_overwrite, kv_request, parameters_of};
+use crate::http::kv::request::{KvRequest, SKIP_LARGE, check_overwrite, kv_request, parameters_of};
 use crate::http::operations;
-use crate::http::parameters::Parameters;
+use crate::http::parameters::{Parameters, text_of};
 use hyper::Method;
 use meridian_api::error::Code;
+use meridian_api::input;
 use meridian_api::kv::{KEY64, from_key64};
 use meridian_api::value::bytes_of;
 use meridian_core::expiry::Lifetime;
@@ -51,7 +52,7 @@ pub(in crate::http) struct BatchOperation {
 /// 400 if the body is not a batch, and 413 for too many operations and members. Errors in an
 /// operation are in its place.
 pub(in crate::http) fn parse(body: &[u8]) -> Result<Batch, ApiError> {
-    let text = str::from_utf8(body).map_err(|_| invalid("the body must be JSON in UTF-8"))?;
+    let text = input::text(body).map_err(|cause| invalid(format!("the body must be JSON, and {cause}")))?;
     let mut found: Option<Vec<&RawValue>> = None;
     let mut is_atomic = false;
     for (name, value) in object(text)? {
@@ -136,7 +137,7 @@ fn post(fields: Fields<'_>) -> Result<((Write, Lifetime), Fields<'_>), ApiError>
     }
     // With a path, `type` is the type of the field. `ttl` is a parameter of other operations.
     let names_field = has("path");
-    let expires = fields.iter().any(|(name, value)| name == "op" && value.get() == "\"expire\"");
+    let expires = fields.iter().any(|(name, value)| name == "op" && input::word(&text_of(value)) == "expire");
     let is_in_body =
         |name: &str| BODY_FIELDS.contains(&name) || names_field && name == "type" || expires && name == "ttl";
     let (body, rest): (Vec<_>, Vec<_>) = fields.into_iter().partition(|(name, _)| is_in_body(name));
@@ -147,12 +148,9 @@ fn post(fields: Fields<'_>) -> Result<((Write, Lifetime), Fields<'_>), ApiError>
 
 /// Returns the fields as the parameters of a request with this method.
 fn parameters(fields: Fields<'_>, method: &Method) -> Result<Parameters, ApiError> {
-    let pairs = fields.into_iter().map(|(name, value)| {
-        let text = serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned());
-        (name.into_bytes(), text.into_bytes())
-    });
+    let pairs = fields.into_iter().map(|(name, value)| (name.into_bytes(), text_of(value).into_bytes()));
     let known = parameters_of(method)?.iter().filter(|name| !consistency::PARAMETERS.contains(name));
-    Parameters::of(pairs, &known.copied().collect::<Vec<_>>())
+    Parameters::of(pairs, &known.copied().filter(|name| *name != SKIP_LARGE).collect::<Vec<_>>())
 }
 
 fn check_true(name: &str, value: &RawValue) -> Result<(), ApiError> {

@@ -97,7 +97,7 @@ pub(in crate::http) fn parse(query: Option<&str>) -> Result<ListRequest, ApiErro
         limit: parameters.limit()?.unwrap_or(LIMIT_USUAL),
         after: None,
     };
-    Ok(ListRequest { query, cursor: parameters.bytes("cursor"), consistency })
+    Ok(ListRequest { query, cursor: parameters.cursor(), consistency })
 }
 
 fn not_empty(name: &str, value: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, ApiError> {

@@ -1,10 +1,10 @@
 //! GET and HEAD of a key: the whole value, one member, or a page of members or fields.
 
-use super::request::{KvRequest, refuse, set_context};
+use super::request::{KvRequest, SKIP_LARGE, refuse, set_context};
 use crate::http::answer::{Answer, ApiError, JSON, KEY_TYPE, not_modified, with_body};
 use crate::http::exchange::Exchange;
 use crate::http::json_value::JsonValue;
-use crate::http::names::pointer;
+use crate::http::names::{pointer, pointer_name, pointer_text};
 use crate::http::parameters::{LIMIT_USUAL, Parameters, invalid};
 use crate::http::{consistency, previous};
 use crate::service::Service;
@@ -16,6 +16,7 @@ use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH};
 use meridian_api::error::Code;
 use meridian_api::header;
+use meridian_api::kv::with_parameter;
 use meridian_core::cell::Type;
 use meridian_core::codec::Encode as _;
 use meridian_core::id::Dot;
@@ -36,6 +37,9 @@ struct CollectionPage<'a> {
     members: Option<JsonValue<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     fields: Option<JsonValue<'a>>,
+    /// The name of a field that is too large for a page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    skipped: Option<&'a str>,
     /// The cursor of the next page.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
@@ -46,9 +50,10 @@ pub(super) async fn respond(
     exchange: &Exchange<'_>,
     options: CallOptions,
     kv: KvRequest,
-    parameters: Parameters,
+    mut parameters: Parameters,
 ) -> Result<Answer, ApiError> {
     let Exchange { service, caller, parts, .. } = exchange;
+    let skips_large = parameters.flag(SKIP_LARGE)?;
     let call = match read_request(service, &kv, parameters) {
         Ok(request) => ReadCall { bucket: kv.bucket, key: kv.key, request },
         Err(error) => return refuse(service, options, &kv, error),
@@ -60,7 +65,7 @@ pub(super) async fn respond(
     Ok(consistency::render(served, |ReadReply { found, reached, staleness_ms }| {
         let context = service.tokens.context(&call.bucket, &call.key, &found.read.context);
         let expires_in_ms = found.read.expires_in_ms;
-        let mut answer = found_answer(service, &parts.headers, &call, found)?;
+        let mut answer = found_answer(service, &parts.headers, &call, found, skips_large)?;
         set_context(&mut answer, context, expires_in_ms);
         consistency::set_level(&mut answer, reached);
         consistency::set_staleness(&mut answer, staleness_ms);
@@ -73,6 +78,7 @@ fn found_answer(
     headers: &HeaderMap,
     call: &ReadCall,
     found: Found,
+    skips_large: bool,
 ) -> Result<Answer, ApiError> {
     let ReadResult { value, next, hidden, shown, .. } = found.read;
     let Some(value) = value else { return Ok(missing(call, found.lacks_field).into()) };
@@ -81,7 +87,7 @@ fn found_answer(
     let tag = tag(key_type, &shown);
     let mut answer = if is_known(headers, tag.as_deref()) {
         not_modified()
-    } else if let Some(part) = part_json(service, call, &value, next) {
+    } else if let Some(part) = part_json(service, call, &value, next, skips_large)? {
         json(service, &part)?
     } else {
         whole(service, value)?
@@ -124,7 +130,7 @@ pub(in crate::http) fn read_request(
         let prefix = prefix.unwrap_or_default();
         let collection = Collection { key: &kv.key, path: &path, prefix: &prefix };
         let open = |cursor: Vec<u8>| service.tokens.open_page(&kv.bucket, &collection, &cursor);
-        let after = cursor.map(open).transpose()?;
+        let after = cursor.filter(|cursor| !cursor.is_empty()).map(open).transpose()?;
         Part::Page { prefix, after, limit: limit.unwrap_or(LIMIT_USUAL) }
     } else {
         Part::Whole
@@ -141,24 +147,39 @@ pub(in crate::http) fn missing(call: &ReadCall, lacks_field: bool) -> ApiError {
 }
 
 /// Returns the JSON for a part of a value: a member or a page. Returns `None` for a whole value.
+///
+/// # Errors
+/// 400 for a page that has skipped a field, unless the client expects that.
 pub(in crate::http) fn part_json(
     service: &Service,
     ReadCall { bucket, key, request }: &ReadCall,
     value: &Value,
     next: Option<String>,
-) -> Option<Box<RawValue>> {
-    match (&request.part, value) {
+    skips_large: bool,
+) -> Result<Option<Box<RawValue>>, ApiError> {
+    Ok(match (&request.part, value) {
         (Part::Member(_), Value::Set(found)) => Some(raw(&!found.is_empty())),
         (Part::Page { prefix, .. }, _) => {
             let collection = Collection { key, path: &request.path, prefix };
-            let next = next.map(|last| service.tokens.page(bucket, &collection, &last));
+            let skipped =
+                next.as_deref().filter(|_| matches!(value, Value::Map(fields) if fields.is_empty()));
+            if let Some(name) = skipped.filter(|_| !skips_large) {
+                let path = format!("{}/{}", pointer_text(&request.path), pointer_name(name));
+                let query = with_parameter("", "path", &path);
+                let detail = format!(
+                    "the field {path:?} is too large for a page: read it with {query}&limit=1000, \
+                     and go on here with {SKIP_LARGE}=true"
+                );
+                return Err(ApiError::new(Code::PageRequired, detail));
+            }
+            let next = next.as_ref().map(|last| service.tokens.page(bucket, &collection, last));
             let is_map = value.key_type() == Type::Map;
             let members = (!is_map).then_some(JsonValue(value));
             let fields = is_map.then_some(JsonValue(value));
-            Some(raw(&CollectionPage { members, fields, next }))
+            Some(raw(&CollectionPage { members, fields, skipped, next }))
         }
         _ => None,
-    }
+    })
 }
 
 /// Returns the JSON of a value or of a part of one.

@@ -18,6 +18,9 @@ use meridian_core::idempotency::KeyedRequest;
 use meridian_core::name::{Bucket, Key};
 use meridian_core::replica::write::{Write, WriteRequest};
 
+/// The parameter with which a page of a map skips a field that is too large for it.
+pub(in crate::http) const SKIP_LARGE: &str = "skip_large";
+
 /// A request for one key.
 pub(in crate::http) struct KvRequest {
     pub(in crate::http) bucket: Bucket,
@@ -106,6 +109,7 @@ pub(in crate::http) fn parameters_of(method: &Method) -> Result<&'static [&'stat
             "member_prefix",
             "limit",
             "cursor",
+            SKIP_LARGE,
         ]),
         Method::PUT => Ok(&["type", KEY64, "consistency", "timeout", "overwrite", "ttl", "initial_ttl"]),
         Method::POST => Ok(&["type", KEY64, "consistency", "timeout", "overwrite", "ttl", "initial_ttl"]),

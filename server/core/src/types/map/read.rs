@@ -7,7 +7,7 @@ use crate::path::{Field, Path};
 use crate::rows::{self, FieldName, FieldRow};
 use crate::storage::StorageError;
 use crate::types::counter::Slots;
-use crate::types::{Failure, Refusal, Value, View, extremum, flag, multi, register};
+use crate::types::{Value, View, extremum, flag, multi, register};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -23,6 +23,9 @@ pub(crate) struct ReadLimit {
 
 /// Number of bytes of registers after which a page ends. The last field may exceed it.
 const PAGE_BYTES_MAX: usize = 1 << 20;
+
+/// The fields of a page, and the field after which the next page begins.
+type FieldPage = (Vec<(Field, Value)>, Option<Field>);
 
 /// A field with everything below it.
 #[derive(Default)]
@@ -124,47 +127,43 @@ pub(crate) fn head_value(head: &Cell<Sibling>, key_type: Type) -> Option<Value> 
 }
 
 /// Returns at most `fields_max` fields in byte order that begin with `prefix` and come after
-/// `after`, and whether there are more. It returns fewer if the limits are reached.
-///
-/// # Errors
-/// Returns [`Refusal::PageRequired`] if the first field alone exceeds the limit.
+/// `after`, and the field after which the next page begins. It returns fewer if the limits are
+/// reached. If the first field alone exceeds them, the page is empty and the next begins after it.
 pub(crate) fn page(
     view: View<'_>,
     prefix: &str,
     after: Option<&Field>,
     fields_max: usize,
     room: ReadLimit,
-) -> Result<(Vec<(Field, Value)>, bool), Failure> {
+) -> Result<FieldPage, StorageError> {
     let mut from = after.map_or_else(|| FieldName::first_with(prefix), FieldName::after);
     let mut fields = Vec::new();
     let mut left = room;
+    let mut last = None;
     while let Some(name) = rows::next_field(view.disk, view.key_ref, &from)? {
         let field = name.field().filter(|field| field.as_str().starts_with(prefix));
         let Some(field) = field else { break };
         if fields_max == 0 {
             // Only the existence of a field matters here, not its value.
-            return Ok((fields, true));
+            break;
         }
         from = FieldName::after(&field);
         let mut path = view.key_ref.path.fields().to_vec();
         path.push(field.clone());
         let path = Path::new(path).expect("the path of a stored field is valid");
         let Some(tree) = read(view.at(&path), left)? else {
-            return if fields.is_empty() {
-                Err(Refusal::PageRequired { of: Type::Map }.into())
-            } else {
-                Ok((fields, true))
-            };
+            return Ok((fields, last.or(Some(field))));
         };
         let Some(value) = tree.types().first().and_then(|first| tree.value(*first)) else { continue };
         if fields.len() == fields_max || room.bytes - left.bytes > PAGE_BYTES_MAX {
-            return Ok((fields, true));
+            return Ok((fields, last));
         }
         left.rows = left.rows.saturating_sub(tree.rows());
         left.bytes = left.bytes.saturating_sub(tree.bytes());
+        last = Some(field.clone());
         fields.push((field, value));
     }
-    Ok((fields, false))
+    Ok((fields, None))
 }
 
 impl FieldTree {

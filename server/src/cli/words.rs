@@ -1,0 +1,27 @@
+//! Command lines that people expect to work, in the order that the parser needs.
+
+use super::connect;
+use clap::Command;
+use std::ffi::OsString;
+
+/// Moves the shared options of client commands behind the command, as in `meridian --endpoint URL
+/// get b/k`, and reads `status` as `cluster status`. The first word is the program.
+pub fn arrange(mut words: Vec<OsString>) -> Vec<OsString> {
+    let shared = connect::with_arguments(Command::new("shared"));
+    let length = |word: &OsString| {
+        let option = word.to_str()?.strip_prefix("--")?;
+        let known = shared.get_arguments().find(|known| known.get_long() == option.split('=').next())?;
+        Some(1 + usize::from(known.get_action().takes_values() && !option.contains('=')))
+    };
+    let mut options = Vec::new();
+    while let Some(length) = words.get(1).and_then(length).filter(|length| *length < words.len()) {
+        options.extend(words.drain(1..=length));
+    }
+    if words.get(1).is_some_and(|word| word == "status") {
+        words.insert(1, "cluster".into());
+    }
+    let has_verb = words.get(1).is_some_and(|word| word == "cluster" || word == "bucket" || word == "token");
+    let place = words.len().min(2 + usize::from(has_verb));
+    words.splice(place..place, options);
+    words
+}
