@@ -54,8 +54,9 @@ build: .setup ## builds the binary: target/release/meridian
 
 test: TEST_BROWSER = chromium
 test: TEST_PROGRAMS = curl node openssl python3
-test: .setup ## runs everything that CI runs: formatting, lints, docs and tests
-	@tests/run "$(abspath $(TARGET_DIRECTORY))"
+test: TEST_PACKAGES = python3-requests systemd
+test: .setup .nginx ## runs everything that CI runs: formatting, lints, docs and tests
+	@PATH="$(NGINX_PATH)" tests/run "$(abspath $(TARGET_DIRECTORY))"
 
 upgrade-test: .setup $(PREVIOUS_BIN) ## upgrades a cluster of the previous release under load
 	MERIDIAN_PREVIOUS_BIN="$(abspath $(PREVIOUS_BIN))" \
@@ -122,6 +123,18 @@ bench: build ## measures one node in 3 minutes, and writes the figures to RESULT
 lag: build ## measures replication over lossy and narrow links in 5 minutes
 	cargo run --release --quiet --package meridian-chaos -- lag $(ARGS)
 
+# The tests start nginx. Its package is only unpacked: installing it would start a public server.
+NGINX_DIRECTORY = $(abspath $(TARGET_DIRECTORY))/nginx
+NGINX_PATH = $(PATH):/usr/sbin:$(NGINX_DIRECTORY)/usr/sbin
+.PHONY: .nginx
+.nginx: .setup
+	@PATH="$(NGINX_PATH)" command -v nginx >/dev/null || { \
+		command -v apt-get >/dev/null || { echo "The tests need nginx: install it and try again" >&2; exit 1; }; \
+		mkdir -p "$(NGINX_DIRECTORY)"; cd "$(NGINX_DIRECTORY)"; sudo=(); ((EUID == 0)) || sudo=(sudo); \
+		apt-get download nginx &>/dev/null || { "$${sudo[@]}" apt-get update --quiet >/dev/null; apt-get download nginx; }; \
+		dpkg -x nginx_*.deb .; rm nginx_*.deb; \
+	}
+
 # Checks what a build needs, and installs what is missing where that is possible. RocksDB needs a C++
 # compiler, and its Rust bindings need libclang. The tests open a page in a browser, and call a node
 # with other HTTPS clients.
@@ -135,6 +148,7 @@ lag: build ## measures replication over lossy and narrow links in 5 minutes
 		missing+=(libclang-dev); \
 	[[ -z "$(TEST_BROWSER)" ]] || command -v chromium chromium-browser google-chrome >/dev/null || missing+=($(TEST_BROWSER)); \
 	for program in $(TEST_PROGRAMS); do command -v $$program >/dev/null || missing+=($${program/node/nodejs}); done; \
+	for package in $(TEST_PACKAGES); do ! command -v dpkg >/dev/null || dpkg -s $$package &>/dev/null || missing+=($$package); done; \
 	if (($${#missing[@]})); then \
 		command -v apt-get >/dev/null || { echo "Meridian needs $${missing[*]}: install them and try again" >&2; exit 1; }; \
 		sudo=(); ((EUID == 0)) || sudo=(sudo); \

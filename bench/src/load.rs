@@ -33,7 +33,7 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) struct Node {
     /// Host and port, as in the URL.
     pub(crate) authority: String,
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
 }
 
 /// The number of keys written before a run, and the time it took.

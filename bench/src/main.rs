@@ -22,6 +22,7 @@ mod load;
 mod machine;
 mod report;
 mod ceilings;
+mod watch;
 
 use clap::Parser;
 use options::{Cli, Command, RunOptions};
@@ -39,6 +40,7 @@ const BAD_USAGE: u8 = 2;
 fn main() -> ExitCode {
     match Cli::parse().command {
         Command::Run(options) => exit(options.check().map(|()| run(*options))),
+        Command::Watch(options) => exit(Ok(watch::run(&options).map(|()| true))),
         Command::Ceilings(options) => exit(options.check().map(|()| ceilings::run(*options).map(|()| true))),
     }
 }

@@ -4,6 +4,7 @@ use crate::distribution::Shape;
 use crate::workload::Workload;
 use clap::{Args, Parser, Subcommand};
 use serde::{Serialize, Serializer};
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -24,6 +25,20 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
+/// The options of `watch`.
+#[derive(Args)]
+pub(crate) struct WatchOptions {
+    /// The node.
+    #[arg(long, default_value = "http://127.0.0.1:7480")]
+    pub(crate) endpoint: String,
+    /// Number of watchers, each with a connection of its own.
+    #[arg(long, default_value_t = 5_000)]
+    pub(crate) watchers: usize,
+    /// Number of writes.
+    #[arg(long, default_value = "20")]
+    pub(crate) rounds: NonZeroUsize,
+}
+
 /// The commands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -42,6 +57,8 @@ Examples:
 
 Exit code: 1 if a request failed (unless --allow-errors), 2 after wrong usage.")]
     Run(Box<RunOptions>),
+    /// Measures the time from a write until the last of many watchers has it.
+    Watch(WatchOptions),
     /// Compares a node with the limits of this machine: a plain HTTP server, and a plain writer on
     /// the disk.
     #[command(after_help = "\

@@ -310,8 +310,15 @@ impl Supervisor {
         let tokens = if hashes_tags { Tokens::new(secret) } else { Tokens::new(secret).with_old_contexts() };
         let access =
             Access::new(node.clone(), peers.clone(), secret, &data_dir.admin_token()?, config.require_token);
-        let service =
-            Service::new(node, peers, tokens, access, parts::service_limits(config), metrics, state);
+        let service = Service::new(
+            node,
+            peers,
+            tokens,
+            access,
+            parts::service_limits(config, limits.connections_max),
+            metrics,
+            state,
+        );
         let app = App::new(service, limits)?;
         Ok(Supervisor { app: Arc::new(app), data_dir, rocks, disk_reserve_bytes: config.disk_reserve_bytes })
     }

@@ -13,6 +13,7 @@
 //! - [`storage_suite`]: the conformance tests for storages;
 //! - [`decoders`]: the decoders of core, as targets for fuzzing;
 //! - [`mod@bench`]: one node process with a connection, for tests of single requests;
+//! - [`browser`]: Chromium without a window;
 //! - [`transcript`]: requests that all nodes must answer alike;
 //! - [`faults`]: the planted bugs that the tests must notice.
 //!
@@ -32,6 +33,7 @@ pub mod sim;
 pub mod decoders;
 pub mod released;
 pub mod bench;
+pub mod browser;
 pub mod transcript;
 
 pub use meridian_chaos::{checker, cluster, history, http, links, process, workload};

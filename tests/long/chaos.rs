@@ -10,11 +10,7 @@ use meridian_chaos::run::{self, ChaosOptions};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
-
-/// The names that Chromium has on different systems.
-const BROWSERS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 
 /// A page that opens the report in frames of two widths, and replaces itself by what it measures.
 const MEASURING: &str = r#"<!doctype html><body><script>
@@ -92,18 +88,9 @@ fn the_report_opens_in_a_browser() {
 /// Opens the page in a browser, and returns what it has measured.
 fn open(scratch: &Scratch, is_dark: bool) -> Value {
     let profile = scratch.path().join(if is_dark { "dark" } else { "light" });
-    let run = |browser: &&str| {
-        let mut command = Command::new(browser);
-        command.args(["--headless", "--disable-gpu", "--no-first-run", "--disable-background-networking"]);
-        command.args(["--disable-component-update", "--disable-sync", "--dump-dom"]);
-        command.arg(format!("--user-data-dir={}", profile.display()));
-        command.arg(format!("--blink-settings=preferredColorScheme={}", u8::from(!is_dark)));
-        // Chromium refuses to run as root with its sandbox.
-        command.args(rustix::process::geteuid().is_root().then_some("--no-sandbox"));
-        command.arg(scratch.path().join("index.html")).output().ok()
-    };
-    let output = BROWSERS.iter().find_map(run);
-    let output = output.expect("this test needs a browser: install the package `chromium`");
+    let mut command = meridian_tests::browser::command(&profile);
+    command.arg("--dump-dom").arg(format!("--blink-settings=preferredColorScheme={}", u8::from(!is_dark)));
+    let output = command.arg(scratch.path().join("index.html")).output().expect("the browser starts");
     let page = String::from_utf8_lossy(&output.stdout);
     let measured = page.split_once("<body>").and_then(|(_, body)| body.split_once("</body>"));
     let measured = measured.and_then(|(measured, _)| serde_json::from_str(measured).ok());

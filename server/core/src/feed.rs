@@ -100,7 +100,12 @@ pub enum Progress {
 impl FeedPosition {
     /// Returns the position after everything that a replica has applied.
     pub fn end(source: FeedSource<'_>) -> FeedPosition {
-        FeedPosition { reported: source.reach.vector.clone(), frontier: source.frontier.clone() }
+        FeedPosition::at(source.reach.vector, source.frontier)
+    }
+
+    /// Returns the position after everything that a replica had applied at some time.
+    pub fn at(vector: &VersionVector, frontier: &Frontier) -> FeedPosition {
+        FeedPosition { reported: vector.clone(), frontier: frontier.clone() }
     }
 
     /// Returns the position with this frontier.
@@ -161,14 +166,7 @@ impl FeedPosition {
         if self.is_at(reach.vector) {
             return Ok(Progress::End);
         }
-        if !reach.goes_on_after(&self.reported) {
-            return Ok(Progress::Lost);
-        }
-        let missing = delta_log::missing(rows.disk, shard, reach, &self.reported, LOG_BYTES_MAX);
-        let Missing { deltas, rest } = match missing {
-            Err(error) if damaged_delta(&error, shard).is_some() => return Ok(Progress::Lost),
-            missing => missing?,
-        };
+        let Some(Missing { deltas, rest }) = self.unreported(source)? else { return Ok(Progress::Lost) };
         let mut latest = BTreeMap::new();
         for delta in &deltas {
             latest.extend(selection.changes(delta).map(|change| (&change.key, delta.dot)));
@@ -195,6 +193,42 @@ impl FeedPosition {
         *self = FeedPosition::end(source);
         Ok(Progress::End)
     }
+
+    /// Calls `visit` for each change since this position, in all buckets, until it breaks. Reads no
+    /// key. Returns true if it has visited all.
+    ///
+    /// # Errors
+    /// Returns errors of the storage.
+    pub fn visit_all(
+        mut self,
+        source: FeedSource<'_>,
+        visit: &mut dyn FnMut(&Delta, &Change) -> ControlFlow<()>,
+    ) -> Result<bool, StorageError> {
+        while let Some(Missing { deltas, rest }) = self.unreported(source)? {
+            for delta in &deltas {
+                if shown_changes(delta).try_for_each(|change| visit(delta, change)).is_break() {
+                    return Ok(false);
+                }
+                self.reported.raise(delta.dot);
+            }
+            if rest != Rest::More {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the next deltas; `None` if the log lacks some, or cannot be read.
+    fn unreported(&self, source: FeedSource<'_>) -> Result<Option<Missing>, StorageError> {
+        let FeedSource { rows, shard, reach, .. } = source;
+        if !reach.goes_on_after(&self.reported) {
+            return Ok(None);
+        }
+        match delta_log::missing(rows.disk, shard, reach, &self.reported, LOG_BYTES_MAX) {
+            Err(error) if damaged_delta(&error, shard).is_some() => Ok(None),
+            missing => missing.map(Some),
+        }
+    }
 }
 
 impl Selection {
@@ -203,10 +237,13 @@ impl Selection {
         let is_selected = |change: &&Change| {
             change.bucket == self.bucket && change.key.as_bytes().starts_with(&self.prefix)
         };
-        // A purge of spent slots changes nothing that a client sees.
-        let is_shown = |change: &&Change| {
-            change.effects.iter().any(|(_, effect)| !matches!(effect, Effect::Drop { .. }))
-        };
-        delta.changes.iter().filter(is_selected).filter(is_shown)
+        shown_changes(delta).filter(is_selected)
     }
+}
+
+/// Returns the changes of a delta that clients see. A purge of spent slots is none.
+fn shown_changes(delta: &Delta) -> impl Iterator<Item = &Change> {
+    let is_shown =
+        |change: &&Change| change.effects.iter().any(|(_, effect)| !matches!(effect, Effect::Drop { .. }));
+    delta.changes.iter().filter(is_shown)
 }

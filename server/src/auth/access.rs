@@ -28,7 +28,7 @@ use tokio::time::sleep;
 /// nodes may have. Then it goes by the tokens that it has.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time between two checks of the token of an idle watch.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(400);
 
 /// The access tokens, as one node knows them.
 pub struct Access {

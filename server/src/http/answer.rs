@@ -17,7 +17,8 @@ use serde::Serialize;
 use std::io;
 
 pub(super) const JSON: &str = "application/json";
-const EVENT_STREAM: &str = "text/event-stream";
+/// Without the charset, Python's `requests` decodes the events as Latin-1.
+const EVENT_STREAM: &str = "text/event-stream; charset=utf-8";
 pub(super) const CONTEXT: HeaderName = HeaderName::from_static(header::CONTEXT);
 pub(super) const EXPIRES_IN: HeaderName = HeaderName::from_static(header::EXPIRES_IN);
 pub(super) const KEY_TYPE: HeaderName = HeaderName::from_static(header::TYPE);
@@ -136,6 +137,8 @@ pub(super) fn with_body(status: StatusCode, content_type: &str, body: impl Into<
 pub(super) fn events(events: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Answer {
     let mut answer = with_body(StatusCode::OK, EVENT_STREAM, Bytes::new());
     answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // Otherwise nginx holds the events back until its buffer is full.
+    answer.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     let frames = events.map(|events| events.map(Frame::data));
     *answer.body_mut() = StreamBody::new(frames).boxed_unsync();
     set_closing(&mut answer);

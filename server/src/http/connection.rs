@@ -29,6 +29,9 @@ use tokio::time::{Instant, sleep, timeout};
 /// The protocols of an HTTPS port, by their names in ALPN. The first one is preferred.
 pub const PROTOCOLS: &[&[u8]] = &[http2::PROTOCOL, b"http/1.1", b"http/1.0"];
 
+/// Time between checks that the client of a watch reads. There may be thousands of them.
+const EVENTS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
 /// An error that is sent as the last answer of a connection.
 type LastError = (Code, &'static str);
 
@@ -110,6 +113,7 @@ async fn serve_requests(
     let mut last_step = progress.step();
     let mut last_change = Instant::now();
     let error = loop {
+        let interval = if last_step.phase == Phase::Events { EVENTS_CHECK_INTERVAL } else { CHECK_INTERVAL };
         tokio::select! {
             biased;
             ended = poll_fn(|cx| connection.poll_without_shutdown(cx)) => break ended.err().and_then(last_error),
@@ -117,7 +121,7 @@ async fn serve_requests(
                 stopping = true;
                 Pin::new(&mut connection).graceful_shutdown();
             }
-            () = sleep(CHECK_INTERVAL) => {
+            () = sleep(interval) => {
                 let step = progress.step();
                 if step != last_step {
                     last_step = step;

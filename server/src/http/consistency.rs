@@ -14,7 +14,7 @@ use meridian_core::node::Level;
 use std::time::Duration;
 
 pub(super) const SERVED_BY: HeaderName = HeaderName::from_static(header::SERVED_BY);
-const SESSION: HeaderName = HeaderName::from_static(header::SESSION);
+pub(super) const SESSION: HeaderName = HeaderName::from_static(header::SESSION);
 
 /// Parameters of requests for keys that set their level.
 pub(super) const PARAMETERS: [&str; 3] = ["consistency", "timeout", "max_staleness"];

@@ -98,7 +98,15 @@ pub(super) fn check_headers(
                 );
                 return Err(ApiError::new(Code::ConditionNeedsStrong, detail));
             }
-            "content-encoding" if value != "identity" => {
+            "content-range" if !is_read => {
+                let detail = "unsupported Content-Range: a write replaces the whole value, so send all of it";
+                return Err(ApiError::new(Code::BadRequest, detail));
+            }
+            "transfer-encoding" if !value.as_bytes().eq_ignore_ascii_case(b"chunked") => {
+                let detail = "unsupported Transfer-Encoding: send the body without compression";
+                return Err(ApiError::new(Code::EncodingUnsupported, detail));
+            }
+            "content-encoding" if !value.as_bytes().eq_ignore_ascii_case(b"identity") => {
                 let detail = "unsupported Content-Encoding: send the body without compression";
                 return Err(ApiError::new(Code::EncodingUnsupported, detail));
             }

@@ -34,6 +34,7 @@ mod open_requests;
 mod operations;
 mod parameters;
 mod previous;
+mod proxies;
 mod route;
 mod router;
 mod serve;

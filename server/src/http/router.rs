@@ -5,7 +5,7 @@ use super::app::App;
 use super::consistency::SERVED_BY;
 use super::exchange::{Entrance, Exchange};
 use super::route::{self, Resource};
-use super::{admission, batch, body, buckets, cluster, guard, inspect, kv, previous, tokens, watch};
+use super::{admission, batch, body, buckets, cluster, guard, inspect, kv, previous, proxies, tokens, watch};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
@@ -40,7 +40,7 @@ pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entr
         Err(error) => (Err(error), false),
     };
     admission::log(&exchange, &result, began);
-    let mut answer = result.unwrap_or_else(Answer::from);
+    let mut answer = result.unwrap_or_else(|error| watch::refuse(&exchange, error));
     if is_shared {
         share_with_origin(&parts, &mut answer);
     }
@@ -54,6 +54,7 @@ pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entr
     if is_kv || path == BATCH {
         // The answer of another node has the header already.
         answer.headers_mut().entry(SERVED_BY).or_insert_with(|| app.served_by.clone());
+        proxies::fit_head(&parts, &mut answer);
     }
     if is_kv {
         let is_read = matches!(parts.method, Method::GET | Method::HEAD);
@@ -75,7 +76,9 @@ pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entr
 fn check_head(app: &App, parts: &Parts, entrance: Entrance) -> Result<(), ApiError> {
     guard::check_size(parts)?;
     if !matches!(entrance, Entrance::Peer) {
-        guard::check_host(parts, entrance.needs_loopback_host(), &app.limits.cors_origins)?;
+        // A page that rebinds its name to this machine has no token.
+        let is_guarded = entrance.needs_loopback_host() && !app.service.access.is_required();
+        guard::check_host(parts, is_guarded, &app.limits.cors_origins)?;
     }
     Ok(())
 }

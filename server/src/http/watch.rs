@@ -1,21 +1,24 @@
 //! `GET /v1/watch/{bucket}`: the changes of a bucket's keys, as server-sent events.
 
 use super::answer::{self, Answer, ApiError};
-use super::exchange::Exchange;
+use super::exchange::{Entrance, Exchange};
 use super::kv::list::key_entry;
 use super::parameters::{self, Parameters};
 use super::{inspect, names, previous};
 use crate::auth::Caller;
+use crate::net::backlog::{Evicted, PIECE_BYTES, Unsent};
 use crate::service::Service;
-use crate::service::error::ServiceError;
 use crate::service::reply::{ChangedKey, Feed, FeedEvent};
 use crate::service::request::{CallOptions, Since, WatchCall};
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::Method;
+use hyper::header::ACCEPT;
 use meridian_api::error::Code;
+use meridian_api::kv::WATCH_ROOT;
 use meridian_core::feed::Selection;
 use serde::Serialize;
+use std::io;
 
 const PARAMETERS: [&str; 4] = ["prefix", "prefix64", "since", "ticket"];
 const LAST_EVENT_ID: &str = "last-event-id";
@@ -29,18 +32,23 @@ pub(super) async fn respond(exchange: &Exchange<'_>, bucket: &str) -> Result<Ans
         Some(feed) => feed,
         None => exchange.service.watch(&exchange.caller, options, &call).await?,
     };
-    let next = |watch: Option<(Service, Selection, Feed)>| async move {
-        let (service, selection, mut feed) = watch?;
-        Some(match render(&service, &selection, feed.next().await?) {
-            Ok(events) => (Ok(events), Some((service, selection, feed))),
-            Err(error) => {
-                let mut last = Vec::new();
-                put_event(&mut last, "end", &error.problem);
-                (Ok(last.into()), None)
-            }
-        })
-    };
-    Ok(answer::events(stream::unfold(Some((exchange.service.clone(), call.selection, feed)), next)))
+    let text = EventText { service: exchange.service.clone(), selection: call.selection, feed, unsent: None };
+    Ok(answer::events(stream::try_unfold(text, EventText::next).map_err(io::Error::other)))
+}
+
+/// Answers an error. `EventSource` gives up for good at any status but 200. So it gets an error
+/// that will pass as a stream that ends at once.
+pub(super) fn refuse(exchange: &Exchange<'_>, error: ApiError) -> Answer {
+    let will_pass = error.problem.retryable && error.problem.code != Code::CursorTooOld;
+    let is_event_source = matches!(exchange.entrance, Entrance::Client(_))
+        && exchange.parts.uri.path().starts_with(WATCH_ROOT)
+        && exchange.parts.headers.get(ACCEPT).is_some_and(|accept| accept == "text/event-stream");
+    if !will_pass || !is_event_source {
+        return error.into();
+    }
+    let mut events = b"retry: 1000\n".to_vec();
+    put_event(&mut events, "end", &error.problem);
+    answer::events(stream::iter([Ok(events.into())]))
 }
 
 /// Answers a request for a ticket.
@@ -71,7 +79,12 @@ fn parse(exchange: &Exchange<'_>, bucket: &str) -> Result<WatchCall, ApiError> {
     let mut parameters = exchange.parameters(&PARAMETERS)?;
     let selection = selection(bucket, &mut parameters)?;
     // A browser that reconnects repeats its first request, and adds the last id that it has seen.
-    let last_id = exchange.parts.headers.get(LAST_EVENT_ID).map(|id| id.as_bytes().to_vec());
+    let last_id = exchange
+        .parts
+        .headers
+        .get(LAST_EVENT_ID)
+        .filter(|id| !id.is_empty())
+        .map(|id| id.as_bytes().to_vec());
     let since = match last_id.or(parameters.bytes("since")).as_deref() {
         None | Some(b"now") => Since::Now,
         Some(b"start") => Since::Start,
@@ -84,34 +97,68 @@ fn parse(exchange: &Exchange<'_>, bucket: &str) -> Result<WatchCall, ApiError> {
     Ok(WatchCall { selection, since })
 }
 
-/// Returns the text of an event, or the error that ends the stream.
-fn render(service: &Service, selection: &Selection, event: FeedEvent) -> Result<Bytes, ServiceError> {
-    match event {
-        FeedEvent::End(error) => Err(error),
-        FeedEvent::Bookmark(cursor) => {
-            let cursor = service.tokens.feed(selection, &cursor);
-            Ok(format!("event: bookmark\nid: {cursor}\ndata: {{}}\n\n").into())
-        }
-        FeedEvent::Changes(keys) => {
-            let mut events = Vec::new();
-            for ChangedKey { key, node, hlc } in keys {
-                let mut change = key_entry(&key);
-                change.node = node;
-                change.hlc = hlc.map(|hlc| inspect::stamp(hlc).0);
-                put_event(&mut events, "change", &change);
+/// A feed as the body of an answer.
+struct EventText {
+    service: Service,
+    selection: Selection,
+    feed: Feed,
+    /// The rest of a long event.
+    unsent: Option<Unsent>,
+}
+
+impl EventText {
+    async fn next(mut self) -> Result<Option<(Bytes, Self)>, Evicted> {
+        let unsent = match self.unsent.take() {
+            Some(unsent) => unsent,
+            None => match self.feed.next().await.map(|event| self.render(event)) {
+                None => return Ok(None),
+                Some(text) if text.len() <= PIECE_BYTES => return Ok(Some((text.into(), self))),
+                Some(text) => self.service.backlog.keep(text),
+            },
+        };
+        let (piece, unsent) = unsent.split()?;
+        Ok(Some((piece, EventText { unsent, ..self })))
+    }
+
+    fn render(&self, event: FeedEvent) -> Vec<u8> {
+        let mut text = Vec::new();
+        match event {
+            FeedEvent::End(error) => put_event(&mut text, "end", &error.problem),
+            FeedEvent::Bookmark(cursor) => {
+                let cursor = self.service.tokens.feed(&self.selection, &cursor);
+                text = format!("event: bookmark\nid: {cursor}\ndata: {{}}\n\n").into();
             }
-            Ok(service.budget.count(events)?)
+            FeedEvent::Changes(keys) => {
+                for ChangedKey { key, node, hlc } in keys {
+                    let mut change = key_entry(&key);
+                    change.node = node;
+                    change.hlc = hlc.map(|hlc| inspect::stamp(hlc).0);
+                    put_event(&mut text, "change", &change);
+                }
+            }
         }
+        text
     }
 }
 
 /// Adds an event whose data is JSON on one line.
 fn put_event(events: &mut Vec<u8>, name: &str, content: &impl Serialize) {
+    let json = serde_json::to_string(content).expect("plain data and checked JSON can be written");
     events.extend(format!("event: {name}\ndata: ").into_bytes());
-    let begin = events.len();
-    serde_json::to_writer(&mut *events, content).expect("plain data and checked JSON can be written");
-    // Embedded JSON is written as the client has sent it. Line breaks can only be between its
-    // tokens.
-    events[begin..].iter_mut().filter(|byte| matches!(byte, b'\r' | b'\n')).for_each(|byte| *byte = b' ');
+    let mut rest = &json[..];
+    // Embedded JSON is written as the client has sent it, so CR and LF may be between its tokens.
+    // The others can only be in strings. Python takes them for the ends of lines too.
+    while let Some((at, end)) =
+        rest.char_indices().find(|(_, c)| matches!(c, '\r' | '\n' | '\u{85}' | '\u{2028}' | '\u{2029}'))
+    {
+        events.extend(&rest.as_bytes()[..at]);
+        if end.is_ascii() {
+            events.push(b' ');
+        } else {
+            events.extend(format!("\\u{:04x}", u32::from(end)).into_bytes());
+        }
+        rest = &rest[at + end.len_utf8()..];
+    }
+    events.extend(rest.as_bytes());
     events.extend(b"\n\n");
 }

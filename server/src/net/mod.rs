@@ -1,5 +1,6 @@
 //! The connections of clients, whatever protocol they speak: ports, threads, TLS and limits.
 
+pub(crate) mod backlog;
 pub(crate) mod budget;
 mod listener;
 mod slots;

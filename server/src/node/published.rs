@@ -14,7 +14,7 @@ use meridian_core::feed::FeedSource;
 use meridian_core::frontier::Frontier;
 use meridian_core::id::ShardId;
 use meridian_core::inspect::{Inspection, inspect};
-use meridian_core::listing::{self, Entry, Position, Query, Replicas};
+use meridian_core::listing::{self, Entry, ListedKey, Position, Query, Replicas};
 use meridian_core::name::{Bucket, Key, ShardCount};
 use meridian_core::node::Node;
 use meridian_core::range_tombstones::{LiveRows, RangeTombstones};
@@ -77,6 +77,8 @@ const GROUP: usize = 16;
 /// changed.
 #[derive(Clone)]
 pub struct ReplicaTable {
+    /// Number of updates since the start.
+    updates: u64,
     origins: Arc<Origins>,
     count: ShardCount,
     /// Groups of [`GROUP`] replicas, in the order of the shards.
@@ -88,11 +90,12 @@ impl ReplicaTable {
     pub fn new(node: &Node, shards: ShardCount) -> Self {
         let replicas: Vec<_> = shards.shards().map(|shard| Arc::new(replica_view(node, shard))).collect();
         let groups = replicas.chunks(GROUP).map(Arc::from).collect();
-        ReplicaTable { origins: Arc::new(node.origins().clone()), count: shards, groups }
+        ReplicaTable { updates: 0, origins: Arc::new(node.origins().clone()), count: shards, groups }
     }
 
     /// Updates the replicas that a turn has changed.
     pub fn update(&mut self, node: &Node, changed: impl IntoIterator<Item = ShardId>) {
+        self.updates += 1;
         if node.origins().len() != self.origins.len() {
             self.origins = Arc::new(node.origins().clone());
         }
@@ -101,6 +104,11 @@ impl ReplicaTable {
             Arc::make_mut(&mut self.groups[index / GROUP])[index % GROUP] =
                 Arc::new(replica_view(node, shard));
         }
+    }
+
+    /// True if this is a later state than the other one.
+    pub fn is_after(&self, other: &ReplicaTable) -> bool {
+        self.updates > other.updates
     }
 
     /// Returns the states of all replicas, in the order of the shards.
@@ -240,6 +248,18 @@ impl Published {
             shards,
         };
         listing::page(replicas, bucket, query, take)
+    }
+
+    /// Returns a key with its value, as a listing shows it. A missing key has no types.
+    ///
+    /// # Errors
+    /// As [`listing::entry`], and [`Refusal::Quarantined`].
+    pub fn entry(&self, now: ClusterTime, bucket: &Bucket, key: &Key) -> Result<ListedKey, Failure> {
+        let shard = self.shard_of(bucket, key);
+        if !self.replicas.at(shard).summary.in_service {
+            return Err(Refusal::Quarantined.into());
+        }
+        self.with_view(now, KeyRef::key(shard, bucket, key), |view| listing::entry(view, true))
     }
 
     /// Returns the shard of a key.

@@ -28,8 +28,8 @@ const STREAM_WINDOW: u32 = 8 << 20;
 /// Bytes of each buffer of the socket. When the receive buffer is full, the system drops packets.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// Maximum number of requests of a peer that are processed at the same time. At the limit the peer
-/// waits.
-const REQUESTS_MAX: u32 = 1024;
+/// waits. Watches may take 7,000 of them.
+const REQUESTS_MAX: u32 = 8192;
 /// Maximum number of simultaneous incoming handshakes. As many others wait, and further ones are
 /// refused.
 pub(super) const HANDSHAKES_MAX: usize = 64;

@@ -50,7 +50,7 @@ pub(crate) async fn read_body(
 }
 
 /// Reads a frame.
-pub(super) async fn read(
+pub(crate) async fn read(
     stream: &mut (impl AsyncRead + Unpin),
     bytes_max: usize,
 ) -> Result<Vec<u8>, FrameError> {

@@ -73,8 +73,9 @@ pub(super) fn peer_config(
 }
 
 /// Returns the limits of the service.
-pub(super) fn service_limits(config: &Config) -> ServiceLimits {
+pub(super) fn service_limits(config: &Config, connections_max: usize) -> ServiceLimits {
     ServiceLimits {
+        connections_max,
         bytes_in_flight_max: config.http_bytes_in_flight_max,
         value_bytes_max: config.value_bytes_max,
         transfer_time_max: config.http_body_timeout,

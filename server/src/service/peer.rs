@@ -2,15 +2,15 @@
 
 use super::error::ServiceError;
 use super::frames::PeerCall;
+use super::pipe;
 use super::remote::{read_frame, write_frame};
-use super::reply::{Feed, FeedEvent, Served};
+use super::reply::{Feed, Served};
 use super::state::Service;
 use super::wire::{self, Wire};
 use crate::auth::Caller;
 use crate::net::budget::Share;
 use crate::peers::CallStream;
 use bytes::Bytes;
-use futures_util::StreamExt as _;
 use meridian_api::error::Code;
 use std::io;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -41,16 +41,11 @@ async fn finish(mut stream: CallStream, written: io::Result<()>) {
 
 async fn respond(service: &Service, stream: &mut CallStream) -> io::Result<()> {
     let length = stream.read_u32().await?;
-    let (frame, feed) = answer(service, stream, length).await.unwrap_or_else(|error| (refusal(error), None));
+    let (frame, feed) =
+        Box::pin(answer(service, stream, length)).await.unwrap_or_else(|error| (refusal(error), None));
     write_frame(stream, &frame).await?;
-    let Some(mut feed) = feed else { return Ok(()) };
-    while let Some(frame) = feed.next().await.map(|event| wire::encode(&event)) {
-        match service.budget.count(frame) {
-            Ok(frame) => write_frame(stream, &frame).await?,
-            Err(error) => return write_frame(stream, &wire::encode(&FeedEvent::End(error.into()))).await,
-        }
-    }
-    Ok(())
+    let Some(feed) = feed else { return Ok(()) };
+    pipe::send(&service.backlog, feed, stream).await
 }
 
 /// Reads a call of `length` bytes. Returns the frame of its answer, and the events of a watch.

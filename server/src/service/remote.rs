@@ -3,13 +3,13 @@
 
 use super::error::ServiceError;
 use super::frames::PeerCall;
-use super::reply::{Feed, FeedEvent, Served};
+use super::pipe;
+use super::reply::{Feed, Served};
 use super::request::CallOptions;
 use super::state::Service;
 use super::wire::{self, Wire};
 use crate::net::budget::Share;
 use crate::peers::{CallStream, DataNode, Forwarding, frame};
-use futures_util::{StreamExt as _, stream};
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
@@ -71,16 +71,8 @@ impl Attempt<'_> {
 
     /// Begins a watch. The feed lacks its last event if the node fails.
     pub(super) async fn watch(self, frame: &[u8]) -> Served<Feed> {
-        let next = |(service, mut stream): (Service, CallStream)| async move {
-            let length = stream.read_u32().await.ok()?;
-            let event = match service.budget.take_for_answer(length as usize) {
-                Ok(_share) => read_frame(&service, &mut stream, length).await?,
-                Err(error) => FeedEvent::End(error.into()),
-            };
-            Some((event, (service, stream)))
-        };
         self.exchange(frame).await.map_or_else(Served::from, |(served, stream)| {
-            served.and_then(|()| Ok(stream::unfold((self.service.clone(), stream), next).boxed()))
+            served.and_then(|()| Ok(pipe::receive(self.service.backlog.clone(), stream)))
         })
     }
 
@@ -88,7 +80,6 @@ impl Attempt<'_> {
         let mut stream = self.open(Forwarding::Frames).await?;
         let length = self.answer(async {
             write_frame(&mut stream, frame).await?;
-            stream.shutdown().await?;
             stream.read_u32().await
         });
         let length = length.await?;

@@ -2,8 +2,10 @@
 
 use super::error::ServiceError;
 use super::request::ShardSet;
+use super::tail::Tail;
 use crate::auth::Access;
 use crate::metrics::Metrics;
+use crate::net::backlog::Backlog;
 use crate::net::budget::Budget;
 use crate::node::handle::NodeHandle;
 use crate::node::replies::ReplyQueue;
@@ -19,8 +21,10 @@ use tokio::sync::{Semaphore, watch};
 
 /// Maximum number of pages of listings that are read at the same time. Further ones wait.
 const LISTINGS_MAX: usize = 4;
-/// Maximum number of watchers. Further ones are answered 503.
-const WATCHERS_MAX: usize = 100;
+/// Maximum number of watchers. They take at most 7 of 10 connections. Further ones are refused.
+const WATCHERS_MAX: usize = 7_000;
+/// Maximum number of followers of the log that read their keys before requests get a turn.
+const FOLLOWERS_MAX: usize = 16;
 /// Maximum number of watchers that read the log at the same time. Further ones wait.
 const READERS_MAX: usize = 2;
 /// Time after a start in which the node connects to others.
@@ -50,6 +54,10 @@ pub struct Service {
     pub(super) watchers: Arc<Semaphore>,
     /// Permits for reading the log for them.
     pub(super) feed_readers: Arc<Semaphore>,
+    /// Permits for watchers that have caught up to read their keys.
+    pub(super) followers: Arc<Semaphore>,
+    pub(super) tail: Tail,
+    pub(crate) backlog: Backlog,
 }
 
 impl Service {
@@ -74,8 +82,11 @@ impl Service {
             state: Arc::new(state),
             budget: Budget::new(limits.bytes_in_flight_max),
             listings: Arc::new(Semaphore::new(LISTINGS_MAX)),
-            watchers: Arc::new(Semaphore::new(WATCHERS_MAX)),
+            watchers: Arc::new(Semaphore::new(WATCHERS_MAX.min((limits.connections_max * 7).div_ceil(10)))),
             feed_readers: Arc::new(Semaphore::new(READERS_MAX)),
+            followers: Arc::new(Semaphore::new(FOLLOWERS_MAX)),
+            tail: Tail::default(),
+            backlog: Backlog::new(limits.bytes_in_flight_max),
         }
     }
 
@@ -164,6 +175,8 @@ impl Service {
 /// Limits of calls.
 #[derive(Clone, Copy, Debug)]
 pub struct ServiceLimits {
+    /// Maximum number of connections of clients.
+    pub connections_max: usize,
     /// Maximum bytes of all bodies in memory. A request beyond it is answered 503.
     pub bytes_in_flight_max: usize,
     /// Maximum bytes of a value. A longer one is answered 413.

@@ -8,13 +8,14 @@ use super::reply::{Feed, FeedEvent, Served};
 use super::request::{CallOptions, WatchCall};
 use super::routing::{AskHere, AskPeer, Route};
 use super::state::{Service, State};
-use super::watcher;
+use super::{pipe, watcher};
 use crate::auth::{Access, Caller};
 use crate::token::FeedCursor;
 use futures_util::stream::{self, BoxStream, SelectAll, select_all};
 use futures_util::{FutureExt as _, StreamExt as _};
 use meridian_api::error::Code;
 use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
 
 impl Service {
     /// Begins a watch. It ends with the caller's token.
@@ -24,17 +25,21 @@ impl Service {
         options: CallOptions,
         call: &WatchCall,
     ) -> Result<Feed, ServiceError> {
-        let feed = self.open_feed(caller, options, call).await?;
-        Ok(while_allowed(feed, self.access.clone(), caller.clone()))
+        let route = self.route(caller, &options, call).await?;
+        let permit = self.watchers.clone().try_acquire_owned().map_err(|_| {
+            ServiceError::new(Code::Overloaded, "too many clients watch this node: use another node")
+        })?;
+        let feed = self.open_feed(route, options, call).await?;
+        Ok(while_allowed(feed, self.access.clone(), caller.clone(), permit))
     }
 
     async fn open_feed(
         &self,
-        caller: &Caller,
+        route: Route,
         options: CallOptions,
         call: &WatchCall,
     ) -> Result<Feed, ServiceError> {
-        match self.route(caller, &options, call).await? {
+        match route {
             Route::Here => {
                 watcher::open(self, call, options.shards.unwrap_or_else(|| self.all_shards())).await
             }
@@ -61,8 +66,10 @@ impl Service {
         call: &'a WatchCall,
         peer: &AskPeer<'a, Feed>,
     ) -> Result<Feed, ServiceError> {
-        let here: &AskHere<'a, _> =
-            &|shards| watcher::open(self, call, shards).map(|feed| Ok(Served::new(feed, None))).boxed();
+        let detach = |feed| pipe::detach(self.backlog.clone(), feed);
+        let here: &AskHere<'a, _> = &move |shards| {
+            watcher::open(self, call, shards).map(move |feed| Ok(Served::new(feed.map(detach), None))).boxed()
+        };
         let parts = self.ask_all(options, self.all_shards(), true, here, peer).await.parts;
         Ok(self.merge_feeds(parts.into_iter().map(|(_, part)| part.result).collect::<Result<_, _>>()?))
     }
@@ -88,19 +95,19 @@ impl Service {
 }
 
 /// Ends a feed when the caller's token is revoked or expires. No later event passes.
-fn while_allowed(feed: Feed, access: Arc<Access>, caller: Caller) -> Feed {
-    let next = |open: Option<(Feed, Arc<Access>, Caller)>| async move {
-        let (mut feed, access, caller) = open?;
+fn while_allowed(feed: Feed, access: Arc<Access>, caller: Caller, permit: OwnedSemaphorePermit) -> Feed {
+    let next = |open: Option<(Feed, Arc<Access>, Caller, _)>| async move {
+        let (mut feed, access, caller, permit) = open?;
         let event = tokio::select! {
             event = feed.next() => access.recheck(&caller).map(|()| event),
             denial = access.ended(&caller) => Err(denial),
         };
         Some(match event {
-            Ok(event) => (event?, Some((feed, access, caller))),
+            Ok(event) => (event?, Some((feed, access, caller, permit))),
             Err(denial) => (FeedEvent::End(denial.into()), None),
         })
     };
-    stream::unfold(Some((feed, access, caller)), next).boxed()
+    stream::unfold(Some((feed, access, caller, permit)), next).boxed()
 }
 
 struct MergedFeed {

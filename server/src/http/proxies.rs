@@ -1,0 +1,33 @@
+//! Answers that fit the default buffer of nginx, which turns a longer head into a 502.
+//!
+//! A session token that leaves out shards makes their requests wait for all holders. So only
+//! requests that look like those of nginx without tuning get one.
+
+use super::answer::Answer;
+use super::consistency::{self, SESSION};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hyper::Version;
+use hyper::header::{CONNECTION, HeaderValue};
+use hyper::http::request::Parts;
+
+/// Maximum bytes of the headers: 4 KiB, less the status line and the headers that hyper adds.
+const HEADERS_BYTES_MAX: usize = 4096 - 160;
+
+/// Shortens the session token of an answer if its head is too long for the client's proxy.
+pub(super) fn fit_head(request: &Parts, answer: &mut Answer) {
+    if request.version != Version::HTTP_10
+        && request.headers.get(CONNECTION).is_none_or(|value| value != "close")
+    {
+        return;
+    }
+    let headers = answer.headers_mut();
+    let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 4).sum();
+    if let Some(excess) = bytes.checked_sub(HEADERS_BYTES_MAX)
+        && let Ok(Some(session)) = consistency::session(headers)
+    {
+        let characters = headers[SESSION].len().saturating_sub(excess);
+        let token = URL_SAFE_NO_PAD.encode(session.to_bytes(characters / 4 * 3));
+        headers.insert(SESSION, HeaderValue::try_from(token).expect("base64url is ASCII"));
+    }
+}
