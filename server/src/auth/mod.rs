@@ -14,4 +14,4 @@ mod changes;
 pub use access::Access;
 pub use caller::{Caller, Right};
 pub use denial::Denial;
-pub use grant::{check_name, check_new};
+pub use grant::{SECRET_PREFIX, check_name, check_new};

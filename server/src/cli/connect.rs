@@ -92,6 +92,13 @@ fn client_with_rounds(
 /// The file cannot be read, or the text is not a token. The error does not show the text.
 pub(super) fn token(matches: &ArgMatches, environment: &Environment<'_>) -> Result<Option<String>, CliError> {
     let (source, token) = match (one::<PathBuf>(matches, "token-file"), &environment.token) {
+        (Some(path), _)
+            if path.to_string_lossy().starts_with(crate::auth::SECRET_PREFIX) && !path.exists() =>
+        {
+            return Err(CliError::Usage(format!(
+                "--token-file takes a file: put the token itself into {TOKEN_VARIABLE}"
+            )));
+        }
         (Some(path), _) => (escape(&path.to_string_lossy()), read_token(&path)),
         (None, Some(text)) => (TOKEN_VARIABLE.into(), parse_token(text.as_bytes())),
         (None, None) => return Ok(None),

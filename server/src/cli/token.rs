@@ -28,7 +28,7 @@ pub(super) fn command() -> Command {
         .value_parser(allow),
         list("bucket", "BUCKET", "Bucket for read and write; repeat it for several. * is all buckets")
             .default_value(ALL_BUCKETS),
-        option("prefix", "PREFIX", "Limit read and write to keys that begin with this"),
+        option("prefix", "PREFIX", "Limit read and write to keys that begin with this").value_parser(prefix),
         option("ttl", "TIME", "Time until the token expires, like 12h or 30d [default: never]"),
         option("rate", "N", "Maximum number of requests a second, at each node [default: no limit]")
             .value_parser(value_parser!(u32)),
@@ -89,6 +89,15 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
 fn allow(text: &str) -> Result<Allow, &'static str> {
     let named = Allow::ALL.iter().find(|kind| kind.as_str().eq_ignore_ascii_case(text.trim()));
     named.copied().ok_or("expected read, write, monitor or admin")
+}
+
+/// Refuses an empty prefix. It may come from a variable that is not set, and would allow all keys.
+fn prefix(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() {
+        Err("the prefix is empty: leave the option out to allow all keys")
+    } else {
+        Ok(text.into())
+    }
 }
 
 fn new_token(name: String, matches: &ArgMatches) -> NewToken {

@@ -45,6 +45,8 @@ fn the_data_directory_gives_the_first_token_and_an_admin_token_all_others() {
         (ops, "token create x --allow read --rate 0", "invalid rate"),
         (ops, "token create x --allow read --ttl 30", "invalid ttl"),
         (ops, "token create a/b --allow read", "invalid token name"),
+        (ops, "token create x --allow read --prefix=", "the prefix is empty"),
+        ("", &format!("token list --token-file {app}"), "takes a file"),
         (ops, "token revoke absent", "token_not_found"),
         (ops, &format!("token revoke {app}"), "looks like a secret"),
     ] {
