@@ -83,11 +83,19 @@ pub fn of(node: &NodeProcess, bucket: &str) -> Result<Vec<String>> {
         json!({"ops": [increment("counter"), {"key": "no bucket"}, get("counter"), get("gone"), increment("set"), get("b/null"), get("map")]}),
         json!({"atomic": true, "ops": [increment("{t}a"), op("{t}b", "put", json!(1))]}),
         json!({"atomic": true, "ops": [get("{t}a"), increment("{t}b")]}),
-        json!({"atomic": true, "ops": [get("{t}a"), get("{u}a")]}),
         json!({"ops": []}),
     ] {
         transcript.send("POST", "/v1/batch", &batch.to_string())?;
     }
+    // With a session, 3b63dc9 first waits for shards that it does not hold, and answers 503.
+    if node.get("/v1/cluster")?.json().get("version").is_none() {
+        transcript.session = None;
+    }
+    transcript.send(
+        "POST",
+        "/v1/batch",
+        &json!({"atomic": true, "ops": [get("{t}a"), get("{u}a")]}).to_string(),
+    )?;
     Ok(transcript.lines)
 }
 

@@ -39,12 +39,13 @@ fn unanswered(results: &Results) -> Vec<String> {
         let is_hit = phase.region.as_ref().is_none_or(|region| *region == cell.region);
         if !is_hit || phase.fault.is_none_or(|fault| fault.leaves_nodes_running()) {
             wrong.push(format!(
-                "{}: {} of {} {} in {} were not answered",
+                "{}: {} of {} {} in {} were not answered (refused: {:?})",
                 phase.name,
                 cell.asked - cell.ok,
                 cell.asked,
                 if cell.writes { "writes" } else { "reads" },
                 cell.region,
+                cell.refused,
             ));
         }
     }

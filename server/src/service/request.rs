@@ -90,6 +90,8 @@ pub(crate) enum Needs<'a> {
     /// The shard of a key. If no holder can be reached, any data node takes a call that
     /// `can_be_kept`, and hands it over later.
     Key { bucket: &'a Bucket, key: &'a Key, can_be_kept: bool },
+    /// The shard in which the keys of all these requests must lie.
+    OneShard(&'a [Request]),
     /// Many shards, for which several nodes may answer.
     Shards,
     /// The system's own data, which every data node holds.
@@ -199,9 +201,7 @@ impl ServiceCall for BatchCall {
     fn needs(&self) -> Needs<'_> {
         match self.operations.first() {
             None => Needs::System,
-            Some(Request { bucket, key, .. }) if self.is_atomic => {
-                Needs::Key { bucket, key, can_be_kept: false }
-            }
+            Some(_) if self.is_atomic => Needs::OneShard(&self.operations),
             Some(_) => Needs::Shards,
         }
     }

@@ -85,6 +85,12 @@ impl Service {
             Needs::Key { bucket, key, can_be_kept } if has_placement => {
                 self.other_holders(self.shard_of(bucket, key), can_be_kept).await
             }
+            Needs::OneShard([first, others @ ..]) if has_placement => {
+                let shard = self.shard_of(&first.bucket, &first.key);
+                // Otherwise no node can answer, and this one says why.
+                let is_one = others.iter().all(|other| self.shard_of(&other.bucket, &other.key) == shard);
+                if is_one { self.other_holders(shard, false).await } else { None }
+            }
             Needs::Shards if has_placement && options.shards.is_none() => {
                 return self.check_filled().map(|()| Route::Divided);
             }
