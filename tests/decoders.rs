@@ -148,6 +148,7 @@ fn the_samples_have_every_message_of_the_coordinator() {
         CoordinatorMessage::Propose { command: ClusterCommand::Place { .. }, .. } => 4,
         CoordinatorMessage::Propose { command: ClusterCommand::Cancel, .. } => 5,
         CoordinatorMessage::Propose { command: ClusterCommand::Filled { .. }, .. } => 6,
+        CoordinatorMessage::Propose { command: ClusterCommand::Leave { .. }, .. } => 12,
         CoordinatorMessage::Ballot(ballot) => match &ballot.content {
             BallotContent::AskVote { .. } => 7,
             BallotContent::Vote { .. } => 8,
@@ -156,7 +157,7 @@ fn the_samples_have_every_message_of_the_coordinator() {
             BallotContent::Accepted { .. } => 11,
         },
     };
-    check_all(&samples::coordinator_messages(), of_coordinator, 12);
+    check_all(&samples::coordinator_messages(), of_coordinator, 13);
 }
 
 #[test]

@@ -457,6 +457,7 @@ pub fn coordinator_messages() -> Vec<CoordinatorMessage> {
         ClusterCommand::Place { copies: copies(), shards: ShardCount::DEFAULT, if_epoch },
         ClusterCommand::Cancel,
         ClusterCommand::Filled { node, shards: [ShardId(0), ShardId(300)].into(), epoch: 300 },
+        ClusterCommand::Leave { node },
     ];
     let maps = [map, map_with_placement()];
     let mut messages: Vec<_> = maps.map(|map| CoordinatorMessage::Map { voter_id: voter_id(), map }).into();

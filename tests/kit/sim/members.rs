@@ -39,6 +39,7 @@ pub(super) fn node_config(config: &Config, at: usize, disk: u64, clock: MachineC
         started_ms: clock.now(now_us).wall_ms,
         site: Site { region: format!("r{}", at % 3), zone: String::new() },
         replace_ms: REPLACE_MS,
+        gateway_grace_ms: REPLACE_MS,
         ..CoordinatorConfig::default()
     };
     Config { coordinator: Some(own), ..config.clone() }

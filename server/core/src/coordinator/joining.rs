@@ -119,7 +119,9 @@ impl Coordinator {
         self.proposed_ms = now_ms;
         let admit = ClusterCommand::Admit { node: self.config.node, member: self.own_entry() };
         let first = self.commands.values().next().map(|pending| pending.command.clone());
-        if let Ok(Some(_)) = self.durable.map.after(&admit) {
+        if !self.is_leaving
+            && let Ok(Some(_)) = self.durable.map.after(&admit)
+        {
             self.propose(now_ms, admit);
         } else if let Some(command) = first {
             self.propose(now_ms, command);
@@ -145,6 +147,11 @@ impl Coordinator {
 
     /// Begins a command of an operator.
     pub(crate) fn command(&mut self, now_ms: u64, id: RequestId, command: ClusterCommand) {
+        if let ClusterCommand::Leave { node } = command {
+            assert!(self.is_switched, "the previous release cannot read this command");
+            assert_eq!((node, self.role), (self.config.node, Role::Gateway), "a gateway asks for itself");
+            self.is_leaving = true;
+        }
         let until_ms = now_ms + self.config.command_ms;
         self.commands.insert(id, PendingCommand { command: command.clone(), until_ms });
         self.propose(now_ms, command);

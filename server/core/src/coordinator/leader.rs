@@ -1,12 +1,13 @@
 //! The leader: proposes maps, one after the other, and commits them.
 
+use super::gateways::AbsentGateways;
 use super::map::{ClusterCommand, ClusterError, ClusterMap};
 use super::office::{Leadership, Office, VoterAnswer};
 use super::{BallotContent, Coordinator, MapStamp, VoterId, voters};
 use crate::id::NodeId;
 use crate::planted::Bug;
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 impl Coordinator {
@@ -19,6 +20,7 @@ impl Coordinator {
             is_committed: false,
             sent_ms: now_ms,
             waiting: BTreeMap::new(),
+            absent_gateways: AbsentGateways::default(),
         });
         self.propose_accepted(now_ms);
         self.advance(now_ms);
@@ -139,6 +141,10 @@ impl Coordinator {
         let map = &self.durable.accepted;
         let own = self.config.node;
         let waiting = core::mem::take(&mut leadership.waiting);
+        let is_connected = |node: NodeId| node == own || self.peers.contains_key(&node);
+        let absent: BTreeSet<NodeId> =
+            map.members.keys().copied().filter(|node| !is_connected(*node)).collect();
+        leadership.absent_gateways.update(now_ms, map, is_connected);
         let answers = &leadership.answers;
         // True if a node has answered within a time. One that is no voter must be connected. If it
         // has told another voter id than its entry has, it must be admitted first.
@@ -153,7 +159,7 @@ impl Coordinator {
         let mut leaving = None;
         let mut without_effect = Vec::new();
         for (proposer, command) in waiting {
-            match map.after(&command) {
+            match map.after_without(&command, &absent) {
                 _ if next.is_some() => drop(later.insert(proposer, command)),
                 Ok(Some(after)) => next = Some(after).filter(can_decide),
                 Err(ClusterError::OnlyVoter) => leaving = Some((proposer, command)),
@@ -165,10 +171,17 @@ impl Coordinator {
             let is_present = |node: NodeId| {
                 !is_leaving(node) && is_here(node, map.members[&node].voter_id, self.config.replace_ms)
             };
-            let change = voters::next_change(map, is_present);
+            let change = voters::next_change(map, is_present, is_connected, !self.is_switched);
             next = change.map(|(node, is_voter)| map.with_voter(node, is_voter)).filter(can_decide);
             // The only voter leaves when the next map has another one.
             later.extend(leaving.filter(|_| next.is_some()));
+        }
+        if next.is_none()
+            && self.is_switched
+            && let Some(node) = leadership.absent_gateways.overdue(now_ms, self.config.gateway_grace_ms)
+        {
+            let after = map.after(&ClusterCommand::Leave { node });
+            next = after.expect("the leader remains as a voter").filter(can_decide);
         }
         leadership.waiting = later;
         without_effect

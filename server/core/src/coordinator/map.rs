@@ -78,6 +78,11 @@ pub enum ClusterCommand {
         /// The epoch of the map in which it was seen. If it has joined since then, it stays.
         if_epoch: u64,
     },
+    /// Takes a gateway out of the map. It may join again by itself.
+    Leave {
+        /// The gateway.
+        node: NodeId,
+    },
     /// Lets a removed node join again.
     Allow {
         /// The node.
@@ -114,6 +119,7 @@ impl ClusterCommand {
         match self {
             ClusterCommand::Admit { node, .. }
             | ClusterCommand::Remove { node, .. }
+            | ClusterCommand::Leave { node }
             | ClusterCommand::Allow { node, .. }
             | ClusterCommand::Filled { node, .. } => Some(*node),
             ClusterCommand::Place { .. } | ClusterCommand::Cancel => None,
@@ -185,27 +191,22 @@ impl ClusterMap {
     /// # Errors
     /// The reason why the command is refused.
     pub fn after(&self, command: &ClusterCommand) -> Result<Option<ClusterMap>, ClusterError> {
+        self.after_without(command, &BTreeSet::new())
+    }
+
+    /// Like [`ClusterMap::after`]. Lost copies are made again on `absent` nodes only if no other
+    /// node can take them.
+    pub(super) fn after_without(
+        &self,
+        command: &ClusterCommand,
+        absent: &BTreeSet<NodeId>,
+    ) -> Result<Option<ClusterMap>, ClusterError> {
         let mut next = self.clone();
         next.epoch += 1;
         match command {
             ClusterCommand::Admit { node, member } => {
-                if self.removed.contains_key(node) {
-                    return Err(ClusterError::Removed);
-                }
-                let known = self.members.get(node);
-                let is_voter = known.is_some_and(|known| known.is_voter && known.voter_id == member.voter_id);
-                let joined = known.map_or(next.epoch, |known| known.joined);
-                let member = ClusterMember { is_voter, joined, ..member.clone() };
-                if known == Some(&member) {
+                if !next.admit(*node, member, absent)? {
                     return Ok(None);
-                }
-                if known.map(|known| known.role) != Some(member.role) {
-                    next.members_since = next.epoch;
-                }
-                let holds_no_more = member.role == Role::Gateway;
-                next.members.insert(*node, member);
-                if holds_no_more && !next.unplace(*node) {
-                    return Err(ClusterError::OnlyHolder);
                 }
             }
             ClusterCommand::Remove { node, if_epoch } => match self.members.get(node) {
@@ -215,10 +216,15 @@ impl ClusterMap {
                 _ => {
                     next.remove(*node);
                     let is_held = next.members.values().any(|member| member.role == Role::Data);
-                    if !is_held || !next.unplace(*node) {
+                    if !is_held || !next.unplace(*node, absent) {
                         return Err(ClusterError::OnlyHolder);
                     }
                 }
+            },
+            ClusterCommand::Leave { node } => match next.members.remove(node) {
+                // The system shard has one holder less.
+                Some(member) if member.role == Role::Gateway => next.members_since = next.epoch,
+                _ => return Ok(None),
             },
             ClusterCommand::Allow { node, if_epoch } => match self.removed.get(node) {
                 None => return Ok(None),
@@ -229,7 +235,7 @@ impl ClusterMap {
                 if !copies.is_valid() {
                     return Err(ClusterError::Copies);
                 }
-                if !next.place(copies, *shards) {
+                if !next.place(copies, *shards, &BTreeSet::new()) {
                     return Ok(None);
                 }
                 // Every member holds the system shard, so this notices new members too.
@@ -256,6 +262,34 @@ impl ClusterMap {
         } else {
             Ok(Some(next))
         }
+    }
+
+    /// Adds a node, or updates its entry. Returns false if that changes nothing.
+    fn admit(
+        &mut self,
+        node: NodeId,
+        member: &ClusterMember,
+        absent: &BTreeSet<NodeId>,
+    ) -> Result<bool, ClusterError> {
+        if self.removed.contains_key(&node) {
+            return Err(ClusterError::Removed);
+        }
+        let known = self.members.get(&node);
+        let is_voter = known.is_some_and(|known| known.is_voter && known.voter_id == member.voter_id);
+        let joined = known.map_or(self.epoch, |known| known.joined);
+        let member = ClusterMember { is_voter, joined, ..member.clone() };
+        if known == Some(&member) {
+            return Ok(false);
+        }
+        if known.map(|known| known.role) != Some(member.role) {
+            self.members_since = self.epoch;
+        }
+        let holds_no_more = member.role == Role::Gateway;
+        self.members.insert(node, member);
+        if holds_no_more && !self.unplace(node, absent) {
+            return Err(ClusterError::OnlyHolder);
+        }
+        Ok(true)
     }
 
     fn remove(&mut self, node: NodeId) {

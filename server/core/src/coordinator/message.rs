@@ -113,6 +113,7 @@ const ALLOW: u8 = 3;
 const PLACE: u8 = 4;
 const CANCEL: u8 = 5;
 const FILLED: u8 = 6;
+const LEAVE: u8 = 7;
 
 const ASK_VOTE: u8 = 1;
 const VOTE: u8 = 2;
@@ -181,6 +182,7 @@ impl Encode for ClusterCommand {
                 begin(REMOVE, node);
                 codec::put_varint(out, *if_epoch);
             }
+            ClusterCommand::Leave { node } => begin(LEAVE, node),
             ClusterCommand::Allow { node, if_epoch } => {
                 begin(ALLOW, node);
                 codec::put_varint(out, *if_epoch);
@@ -210,6 +212,7 @@ impl Encode for ClusterCommand {
                 node: encoding::node(input)?,
                 if_epoch: encoding::counted(input)?,
             }),
+            LEAVE => Ok(ClusterCommand::Leave { node: encoding::node(input)? }),
             ALLOW => Ok(ClusterCommand::Allow {
                 node: encoding::node(input)?,
                 if_epoch: encoding::counted(input)?,

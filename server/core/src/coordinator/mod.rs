@@ -9,6 +9,7 @@
 //! - `map`: the cluster map and its changes; `placement`: the holders of the shards; `message`: the
 //!   messages;
 //! - `election`: terms, votes and leaders; `leader`: the next map; `voters`: the choice of voters;
+//! - `gateways`: gateways that stop or stay away;
 //! - `joining`: founding, meeting another cluster, joining, and commands of an operator.
 //!
 //! No read or write of data waits for any of this. All state is written in the turn's batch, so it
@@ -21,6 +22,7 @@ mod placement;
 mod encoding;
 mod message;
 mod voters;
+mod gateways;
 mod office;
 mod election;
 mod leader;
@@ -63,6 +65,8 @@ pub struct CoordinatorConfig {
     pub election_ms: u64,
     /// Time after which a voter that does not answer is replaced, in milliseconds.
     pub replace_ms: u64,
+    /// Time after which a gateway that is not connected leaves the map, in milliseconds.
+    pub gateway_grace_ms: u64,
     /// Time after which a command without effect is refused, in milliseconds.
     pub command_ms: u64,
 }
@@ -77,6 +81,7 @@ impl Default for CoordinatorConfig {
             heartbeat_ms: 300,
             election_ms: 1_000,
             replace_ms: 600_000,
+            gateway_grace_ms: 60_000,
             command_ms: 700,
         }
     }
@@ -93,6 +98,10 @@ pub(crate) struct Coordinator {
     voter_ids: u64,
     durable: VoterState,
     office: Office,
+    /// True after the version switch.
+    is_switched: bool,
+    /// True once this gateway has asked to leave. It then asks for no admission.
+    is_leaving: bool,
     /// The leader of the term, if this voter has heard it.
     leader: Option<NodeId>,
     /// Time since which this voter waits for a leader, in milliseconds.
@@ -210,6 +219,8 @@ impl Coordinator {
             voter_ids: 1,
             durable,
             office: Office::Follower,
+            is_switched: false,
+            is_leaving: false,
             leader: None,
             waits_since_ms: 0,
             peers: BTreeMap::new(),
@@ -276,6 +287,11 @@ impl Coordinator {
     /// Takes the shards that move to this node and are complete here now.
     pub(crate) fn set_filled(&mut self, shards: BTreeSet<ShardId>) {
         self.filled = (shards, self.durable.map.epoch);
+    }
+
+    /// Takes note whether the node has made the version switch.
+    pub(crate) fn set_switched(&mut self, is_switched: bool) {
+        self.is_switched = is_switched;
     }
 
     /// Takes the measured round-trip time to a peer.

@@ -1,5 +1,6 @@
 //! The state that a voter has for the current term only.
 
+use super::gateways::AbsentGateways;
 use super::map::ClusterCommand;
 use super::member::VoterId;
 use crate::id::NodeId;
@@ -32,6 +33,7 @@ pub(super) struct Leadership {
     pub(super) sent_ms: u64,
     /// The last command of each proposer.
     pub(super) waiting: BTreeMap<NodeId, ClusterCommand>,
+    pub(super) absent_gateways: AbsentGateways,
 }
 
 /// The last answer of a voter to the leader.

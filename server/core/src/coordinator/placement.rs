@@ -49,7 +49,7 @@ impl ClusterMap {
     }
 
     /// Places the shards anew. Returns false if they lie as wanted, or if there is no data node.
-    pub(super) fn place(&mut self, copies: &Copies, shards: ShardCount) -> bool {
+    pub(super) fn place(&mut self, copies: &Copies, shards: ShardCount, absent: &BTreeSet<NodeId>) -> bool {
         let data_nodes = || self.members.iter().filter(|(_, member)| member.role == Role::Data);
         if data_nodes().next().is_none() {
             return false;
@@ -62,7 +62,7 @@ impl ClusterMap {
         });
         let was_moving = placed.is_moving();
         let held: Vec<&BTreeSet<NodeId>> = placed.shards.iter().map(|holders| &holders.nodes).collect();
-        let wanted = best_placement(data_nodes().collect(), copies, &held);
+        let wanted = best_placement(data_nodes().collect(), copies, &held, absent);
         for (holders, nodes) in placed.shards.iter_mut().zip(wanted) {
             holders.move_to(nodes, self.epoch);
         }
@@ -103,7 +103,7 @@ impl ClusterMap {
 
     /// Removes a node from the holders of all shards, and places the shards anew. Returns false if
     /// some shard would have no holder.
-    pub(super) fn unplace(&mut self, node: NodeId) -> bool {
+    pub(super) fn unplace(&mut self, node: NodeId, absent: &BTreeSet<NodeId>) -> bool {
         let Some(placement) = &mut self.placement else { return true };
         // If the node returns, it holds data like any other.
         placement.copies.weights.remove(&node);
@@ -117,7 +117,7 @@ impl ClusterMap {
         }
         let (copies, count) = (placement.copies.clone(), placement.shards.len());
         if let Some(shards) = u16::try_from(count).ok().and_then(ShardCount::new).filter(|_| is_held) {
-            self.place(&copies, shards);
+            self.place(&copies, shards, absent);
         }
         is_held
     }
@@ -130,11 +130,13 @@ impl ClusterMap {
 const SHARE: u64 = 1 << 32;
 
 /// Returns the best holders of each shard: in distinct regions, and then in distinct zones, as far
-/// as possible; then as even as the weights allow; then with as few moves as possible.
+/// as possible; then as even as the weights allow; then with as few moves as possible. An `absent`
+/// node gets a new copy only if no other node can take it.
 fn best_placement(
     mut nodes: BTreeMap<&NodeId, &ClusterMember>,
     copies: &Copies,
     held: &[&BTreeSet<NodeId>],
+    absent: &BTreeSet<NodeId>,
 ) -> Vec<BTreeSet<NodeId>> {
     nodes.retain(|node, _| copies.weight(**node) > 0);
     let mut load: BTreeMap<NodeId, u64> = nodes.keys().map(|node| (**node, 0)).collect();
@@ -157,7 +159,8 @@ fn best_placement(
                 let in_region = alike(&|other| other.site.region == member.site.region);
                 let in_zone = alike(&|other| other.site == member.site);
                 let share = load[node] * SHARE / copies.weight(*node);
-                (in_region, in_zone, !held.contains(node), share, *node)
+                let is_new = !held.contains(node);
+                (is_new && absent.contains(node), in_region, in_zone, is_new, share, *node)
             };
             let Some(best) = others.min_by_key(rank) else { continue };
             chosen.insert(best);
@@ -165,6 +168,7 @@ fn best_placement(
         }
         placed.push(if chosen.is_empty() { (*held).clone() } else { chosen });
     }
+    load.retain(|node, _| !absent.contains(node));
     let mut first_movable = FirstMovable::new();
     while let Some((shard, from, to)) = next_move(&nodes, copies, &load, &placed, &mut first_movable) {
         placed[shard].remove(&from);

@@ -1,5 +1,7 @@
 //! The choice of the voters: one for one or two members, three from three on, and five from five
 //! on. They are in distinct regions, and then in distinct zones, as far as possible.
+//!
+//! After the version switch a gateway votes only until a data node can take its place.
 
 use super::map::ClusterMap;
 use super::member::{ClusterMember, Role};
@@ -11,12 +13,24 @@ use alloc::vec::Vec;
 ///
 /// Two voters are worse than one, because the loss of either ends the elections. So the second one
 /// is added only when a third can follow at once.
-pub(super) fn next_change(map: &ClusterMap, is_present: impl Fn(NodeId) -> bool) -> Option<(NodeId, bool)> {
-    let best = best_voters(map, &is_present);
+///
+/// A voter counts as present for a while after its connection has ended, so that a restart changes
+/// nothing. But if there are too many voters, those without a connection go first.
+pub(super) fn next_change(
+    map: &ClusterMap,
+    is_present: impl Fn(NodeId) -> bool,
+    is_connected: impl Fn(NodeId) -> bool,
+    gateways_vote: bool,
+) -> Option<(NodeId, bool)> {
+    let count = map.voters().count();
+    let has_too_many = count > wanted_count(map);
+    let is_present = |node| is_present(node) && (!has_too_many || is_connected(node));
+    let is_barred = |node: NodeId| !gateways_vote && map.members[&node].role == Role::Gateway;
+    let best = best_voters(map, &is_present, &is_barred);
     let is_voter = |node: &NodeId| map.members[node].is_voter;
     let missing: Vec<&NodeId> = best.iter().filter(|node| !is_voter(node) && is_present(**node)).collect();
-    let count = map.voters().count();
-    let is_safe = best.len() == 1 || count + missing.len() > 2;
+    let is_handover = best.len() == 1 || map.voters().all(|(node, _)| is_barred(node));
+    let is_safe = is_handover || count + missing.len() > 2;
     if let Some(missing) = missing.first().filter(|_| count <= best.len() && is_safe) {
         return Some((**missing, true));
     }
@@ -24,22 +38,30 @@ pub(super) fn next_change(map: &ClusterMap, is_present: impl Fn(NodeId) -> bool)
     surplus.min_by_key(|node| is_present(*node)).map(|node| (node, false))
 }
 
-/// Returns the members that should be voters. Present nodes come first, then data nodes, then those
-/// that share their region and zone with the fewest others, and then those that are voters already.
-fn best_voters(map: &ClusterMap, is_present: &impl Fn(NodeId) -> bool) -> Vec<NodeId> {
-    let mut best: Vec<(NodeId, &ClusterMember)> = Vec::new();
-    let count = match map.members.values().filter(|member| member.role == Role::Data).count() {
+fn wanted_count(map: &ClusterMap) -> usize {
+    match map.members.values().filter(|member| member.role == Role::Data).count() {
         0..=2 => 1,
         3 | 4 => 3,
         _ => 5,
-    };
+    }
+}
+
+/// Returns the members that should be voters. Present nodes come first, then data nodes, then those
+/// that share their region and zone with the fewest others, and then those that are voters already.
+fn best_voters(
+    map: &ClusterMap,
+    is_present: &impl Fn(NodeId) -> bool,
+    is_barred: &impl Fn(NodeId) -> bool,
+) -> Vec<NodeId> {
+    let mut best: Vec<(NodeId, &ClusterMember)> = Vec::new();
+    let count = wanted_count(map);
     while best.len() < count {
         let rank = |node: NodeId, member: &ClusterMember| {
             let in_region =
                 best.iter().filter(|(_, chosen)| chosen.site.region == member.site.region).count();
             let in_zone = best.iter().filter(|(_, chosen)| chosen.site == member.site).count();
             let is_gateway = member.role == Role::Gateway;
-            (!is_present(node), is_gateway, in_region, in_zone, !member.is_voter, node)
+            (is_barred(node), !is_present(node), is_gateway, in_region, in_zone, !member.is_voter, node)
         };
         let others = map.members.iter().filter(|(node, _)| best.iter().all(|(chosen, _)| chosen != *node));
         let Some((node, member)) = others.min_by_key(|(node, member)| rank(**node, member)) else { break };

@@ -55,7 +55,9 @@ impl Node {
     /// Runs an action of the coordinator, if the node has one. A new map counts at once: a later
     /// input of this turn may ask who holds a shard.
     pub(super) fn coordinate(&mut self, act: impl FnOnce(&mut Coordinator)) {
+        let is_switched = self.is_switched();
         let Some(coordinator) = &mut self.coordinator else { return };
+        coordinator.set_switched(is_switched);
         let version = |coordinator: &Coordinator| (coordinator.map().lineage, coordinator.map().epoch);
         let before = version(coordinator);
         act(coordinator);

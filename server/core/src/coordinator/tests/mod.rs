@@ -1,6 +1,7 @@
 //! Random schedules of coordinators that exchange messages, without the rest of the node. At any
 //! time, a term has one leader and an epoch has one map. In the end all nodes agree.
 
+mod absent;
 mod placement;
 
 use super::*;
@@ -30,6 +31,9 @@ struct Seat {
 
 struct World {
     seats: Vec<Seat>,
+    /// Number of data nodes. The later seats are gateways.
+    data_nodes: usize,
+    is_switched: bool,
     draws: u64,
     seed: u64,
     now_ms: u64,
@@ -54,8 +58,15 @@ fn shards() -> ShardCount {
 
 impl World {
     fn new(count: usize, seed: u64, planted: Planted) -> World {
+        World::with_gateways(count, 0, seed, planted)
+    }
+
+    fn with_gateways(data_nodes: usize, gateways: usize, seed: u64, planted: Planted) -> World {
+        let count = data_nodes + gateways;
         let mut world = World {
             seats: Vec::new(),
+            data_nodes,
+            is_switched: true,
             draws: 0,
             seed,
             now_ms: 0,
@@ -95,7 +106,8 @@ impl World {
             replace_ms: 10_000,
             ..Default::default()
         };
-        Coordinator::open(storage, config, Role::Data, origin, self.planted).expect("the state is whole")
+        let role = if at < self.data_nodes { Role::Data } else { Role::Gateway };
+        Coordinator::open(storage, config, role, origin, self.planted).expect("the state is whole")
     }
 
     /// Starts a node again, with its disk or another one.
@@ -117,6 +129,7 @@ impl World {
     /// Runs one turn of a node, and checks its result.
     fn act(&mut self, at: usize, act: impl FnOnce(&mut Coordinator, u64)) {
         let Seat { coordinator, storage, .. } = &mut self.seats[at];
+        coordinator.set_switched(self.is_switched);
         act(coordinator, self.now_ms);
         // Each node that a shard moves to has it at once.
         let moves = |shard: &ShardId| {

@@ -1,0 +1,84 @@
+//! Members that are not connected: gateways leave, and data nodes get no new duties.
+
+use super::*;
+
+impl World {
+    fn disconnect(&mut self, lost: usize) {
+        self.cut.insert(lost);
+        for other in (0..self.seats.len()).filter(|other| *other != lost) {
+            self.act(other, |coordinator, _| coordinator.peer_down(id(lost)));
+            self.act(lost, |coordinator, _| coordinator.peer_down(id(other)));
+        }
+    }
+
+    fn voters(&self, at: usize) -> Vec<NodeId> {
+        self.map(at).voters().map(|(node, _)| node).collect()
+    }
+}
+
+#[test]
+fn gateways_leave_after_the_switch_and_return_by_themselves() {
+    let mut world = World::with_gateways(3, 2, 1, Planted::default());
+    world.is_switched = false;
+    world.calm(10_000);
+    world.disconnect(3);
+    world.calm(70_000);
+    assert_eq!(world.map(0).members.len(), 5, "the switch must wait for the gateway");
+    world.is_switched = true;
+    let request = world.command(4, ClusterCommand::Leave { node: id(4) });
+    world.calm(2_000);
+    assert!(world.answers[&request].is_ok());
+    let map = world.map(0);
+    assert_eq!((map.members.len(), map.removed.len(), map.rank), (3, 0, 0));
+    assert_eq!(map.after(&ClusterCommand::Leave { node: id(1) }), Ok(None), "a data node stays");
+    world.cut.clear();
+    world.connect(3);
+    world.restart(4, world.seats[4].storage.clone(), 4);
+    world.calm(2_000);
+    assert!(world.all_agree());
+    world.disconnect(3);
+    world.calm(50_000);
+    assert_eq!(world.map(0).members.len(), 5, "the grace begins anew");
+}
+
+#[test]
+fn a_gateway_gives_up_its_vote_after_the_switch() {
+    let mut world = World::with_gateways(3, 1, 2, Planted::default());
+    world.is_switched = false;
+    world.calm(10_000);
+    world.disconnect(2);
+    world.calm(20_000);
+    assert_eq!(world.voters(0), [0, 1, 3].map(id));
+    world.is_switched = true;
+    world.calm(5_000);
+    assert_eq!(world.voters(0), [0, 1].map(id));
+    world.disconnect(1);
+    world.act(3, |coordinator, _| coordinator.recover(RequestId(0)));
+    world.calm(5_000);
+    assert_eq!(world.voters(0), [id(0)], "also after a recovery on the gateway");
+}
+
+#[test]
+fn a_removal_gives_shards_and_votes_to_nodes_that_answer() {
+    let mut world = World::new(5, 3, Planted::default());
+    world.calm(10_000);
+    let if_epoch = world.map(1).epoch;
+    world.command(1, ClusterCommand::Place { copies: Copies::anywhere(3), shards: shards(), if_epoch });
+    world.calm(5_000);
+    let held = |map: &ClusterMap| -> Vec<bool> {
+        shards().shards().filter_map(|shard| Some(map.holders(shard)?.contains(id(3)))).collect()
+    };
+    let before = held(world.map(1));
+    assert!(before.contains(&false));
+    // These two are a region.
+    world.disconnect(0);
+    world.disconnect(3);
+    world.calm(4_000);
+    world.command(1, ClusterCommand::Remove { node: id(0), if_epoch });
+    world.calm(2_000);
+    let map = world.map(1);
+    assert_eq!(world.voters(1), [1, 2, 4].map(id));
+    assert_eq!(held(map), before);
+    let placement = map.placement.as_ref().expect("the shards are placed");
+    assert!(placement.shards.iter().all(|holders| holders.nodes.len() == 3));
+}
