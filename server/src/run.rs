@@ -1,6 +1,7 @@
 //! The life of a node: open, serve, supervise, drain, close.
 
 mod certificates;
+mod leave;
 mod log;
 mod parts;
 mod migration;
@@ -343,6 +344,7 @@ impl Supervisor {
                 () = ended.notified() => return Ok(StopReason::Failure),
             }
         }
+        peers.name_checked().await;
         let http = start_http(&self.app)?;
         let bootstrap = Bootstrap {
             service: self.app.service.clone(),
@@ -360,6 +362,9 @@ impl Supervisor {
         tracing::info!("stopping: waiting for open requests");
         if !http.drain(DRAIN_TIME_MAX).await {
             tracing::warn!("closed connections whose requests took longer than {DRAIN_TIME_MAX:?}");
+        }
+        if matches!(reason, Ok(StopReason::Signal)) {
+            leave::leave(&self.app.service).await;
         }
         reason
     }

@@ -238,6 +238,7 @@ fn no_request_fails_while_leaders_are_killed_and_voters_are_lost() {
     assert!(began.elapsed() < REFUSAL_TIME_MAX, "{:?}", began.elapsed());
     let recover = || command(left, "recover");
     wait_until(PATIENCE, || recover().status == 200, || recover().text());
+    assert_eq!(recover().field("effect"), "the cluster was recovered already");
     for name in ["n2", "n3", "n4", "n5"] {
         let removed = command(left, &format!("members/{name}/remove"));
         assert_eq!(removed.status, 200, "{}", removed.text());

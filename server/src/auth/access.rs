@@ -11,7 +11,7 @@ use super::table::GrantTable;
 use super::ticket::{TICKET_MS, TicketKey};
 use crate::node::clock;
 use crate::node::handle::NodeHandle;
-use crate::peers::Peers;
+use crate::peers::{NameClaim, Peers};
 use arc_swap::{ArcSwap, Guard};
 use meridian_api::error::Code;
 use meridian_api::token::WatchTicket;
@@ -167,6 +167,10 @@ impl Access {
         let membership = self.node.membership();
         if membership.is_removed(self.peers.own()) {
             let detail = "this node was removed from the cluster, and cannot check tokens: use another node";
+            return Err(Denial::new(Code::NotReady, detail));
+        }
+        if self.peers.name_claim() == NameClaim::Refused {
+            let detail = "another process has this node's name, so it cannot check tokens: use another node";
             return Err(Denial::new(Code::NotReady, detail));
         }
         if self.peers.is_filling() || membership.is_returning() || !self.has_caught_up() {

@@ -24,7 +24,7 @@ pub(super) fn command() -> Command {
         .about("Checks that all nodes hold the same data; exits with 1 if they do not");
     let name = || {
         let parse = |text: &str| label(text).ok_or("expected the name of a node, like n3");
-        Arg::new("NAME").required(true).value_parser(parse).help("Name of the node")
+        Arg::new("NAME").required(true).num_args(1..).value_parser(parse).help("Names of the nodes")
     };
     let remove = Command::new("remove")
         .about("Removes a node that is gone for good, or that shall leave")
@@ -98,7 +98,10 @@ fn with_change_arguments(command: Command) -> Command {
 pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
     let (verb, matches) = matches.subcommand().expect("clap requires one");
     if !matches!(verb, "status" | "convergence") {
-        return change(verb, matches, environment).await;
+        for path in change_paths(verb, matches) {
+            change(verb, &path, matches, &mut environment).await?;
+        }
+        return Ok(());
     }
     let client = connect::client(matches, &environment)?;
     if verb == "status" {
@@ -162,11 +165,15 @@ fn as_given(json: &[u8]) -> String {
 }
 
 /// Changes the members, or the placement of shards. Asks first, unless `--yes` is given.
-async fn change(verb: &str, matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
-    let path = change_path(verb, matches);
-    let node = AdminClient::new(matches, &environment).await?;
+async fn change(
+    verb: &str,
+    path: &str,
+    matches: &ArgMatches,
+    environment: &mut Environment<'_>,
+) -> Result<(), CliError> {
+    let node = AdminClient::new(matches, environment).await?;
     let send = async |is_dry_run: bool, if_epoch: Option<u64>| {
-        let path = kv::with_parameter(&path, "dry_run", &is_dry_run.to_string());
+        let path = kv::with_parameter(path, "dry_run", &is_dry_run.to_string());
         let path = match if_epoch {
             Some(epoch) => kv::with_parameter(&path, "if_epoch", &epoch.to_string()),
             None => path,
@@ -208,7 +215,7 @@ async fn change(verb: &str, matches: &ArgMatches, mut environment: Environment<'
         return Ok(());
     }
     let status = async || view(&node.send(Method::GET, "/v1/cluster").await?);
-    plan::watch(&view(&body)?, format, &mut environment, status).await
+    plan::watch(&view(&body)?, format, environment, status).await
 }
 
 /// Returns the options of `plan` as they were given, for `commit`.
@@ -226,11 +233,12 @@ fn options(matches: &ArgMatches) -> String {
         .collect()
 }
 
-/// Returns the path and the parameters of a change.
-fn change_path(verb: &str, matches: &ArgMatches) -> String {
+/// Returns the path and the parameters of each change that a command makes.
+fn change_paths(verb: &str, matches: &ArgMatches) -> Vec<String> {
     let path = match verb {
         "remove" | "add" => {
-            format!("/v1/cluster/members/{}/{verb}", one::<String>(matches, "NAME").unwrap_or_default())
+            let names = matches.get_many::<String>("NAME").into_iter().flatten();
+            return names.map(|name| format!("/v1/cluster/members/{name}/{verb}")).collect();
         }
         "commit" | "cancel" => format!("/v1/cluster/plan/{verb}"),
         _ => format!("/v1/cluster/{verb}"),
@@ -249,7 +257,7 @@ fn change_path(verb: &str, matches: &ArgMatches) -> String {
     };
     let weights: Vec<String> =
         given("weight", "").chain(given("remove", "=0")).chain(given("add", "=1")).collect();
-    if weights.is_empty() { path } else { kv::with_parameter(&path, "weights", &weights.join(",")) }
+    vec![if weights.is_empty() { path } else { kv::with_parameter(&path, "weights", &weights.join(",")) }]
 }
 
 /// Returns the text for the answer to a change.

@@ -74,6 +74,8 @@ pub struct Config {
     pub faults: bool,
     /// Time that the node adds to the wall clock, in tests.
     pub fault_clock_ahead: Option<Duration>,
+    /// A directory that takes the place of the name servers, in tests.
+    pub fault_names: Option<PathBuf>,
     /// Refuses clients without an access token.
     pub require_token: bool,
     /// Allows an HTTP address that other machines can reach.
@@ -108,6 +110,8 @@ pub struct Config {
     pub scrub_interval: Duration,
     /// Time for which the deletion of an expired key waits for a holder that is away.
     pub expiry_grace: Duration,
+    /// Time after which a gateway that is away is no member any more.
+    pub gateway_grace: Duration,
     /// Time for which a node without data looks for one that has the data.
     pub bootstrap_timeout: Duration,
     /// Number of shards, fixed when the cluster is created.
@@ -253,6 +257,7 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         holds_version: one(given, "hold-version", parse::parsed)?,
         faults: one(given, "faults", parse::parsed)?,
         fault_clock_ahead: maybe(given, "fault-clock-ahead", parse::duration)?,
+        fault_names: maybe(given, "fault-names", parse::directory)?,
         require_token: one(given, "require-token", parse::parsed)?,
         allow_unauthenticated_http: one(given, "allow-unauthenticated-http", parse::parsed)?,
         http_cors_origins: option(given, "http-cors-origins").parse(parse::origin)?,
@@ -269,6 +274,7 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         repair_bytes_per_second: one(given, "repair-bytes-per-second", parse::bytes_min_1)?,
         move_bytes_per_second: one(given, "move-bytes-per-second", parse::bytes_min_1)?,
         scrub_interval: one(given, "scrub-interval-hours", parse::hours)?,
+        gateway_grace: one(given, "gateway-grace", parse::duration)?,
         expiry_grace: one(given, "expiry-grace", parse::duration)?,
         bootstrap_timeout: one(given, "bootstrap-timeout-ms", parse::milliseconds)?,
         shards: one(given, "shards", parse::shards)?,
@@ -306,6 +312,9 @@ fn check_addresses(config: &Config, given: &[Given]) -> Result<(), ConfigError> 
     if config.peer.ip().is_unspecified() && config.advertise.is_none() {
         let accepts = "the address of one interface, unless --advertise is set to the address that peers use";
         return Err(option(given, "peer").invalid(config.peer, accepts));
+    }
+    if config.fault_names.is_some() && !config.faults {
+        return Err(option(given, "faults").invalid(false, "true, because --fault-names is set"));
     }
     if config.faults && !(http && peer) {
         return Err(option(given, "faults")

@@ -136,6 +136,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "Allow PUT /v1/dev/links to cut links between nodes, for tests; loopback only",
         "true or false",
     ),
+    OptionSpec::new("fault-names", "DIR", Kind::Text, None).describe(
+        "Use this in place of DNS, for tests: a file for each host lists IP:PORT; needs --faults",
+        "the path of a directory",
+    ),
     OptionSpec::new("fault-clock-ahead", "TIME", Kind::Text, None).describe(
         "Time that the node adds to the clock of the machine, for tests; needs --faults",
         "a time from 1ms to 36500d with one of the units ms, s, m, h and d, like 5s",
@@ -183,6 +187,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("scrub-interval-hours", "HOURS", Kind::Number, Some("24")).describe(
         "Time in which all data on the disk is read and checked once",
         "a number of hours from 1 to 8760",
+    ),
+    OptionSpec::new("gateway-grace", "TIME", Kind::Text, Some("1m")).describe(
+        "Time after which a gateway that is away is dropped from the members; set it on data nodes",
+        "a time with a unit, like 1m",
     ),
     OptionSpec::new("expiry-grace", "TIME", Kind::Text, Some("24h")).describe(
         "Time for which the deletion of an expired key waits for a node that is away",

@@ -1,14 +1,13 @@
 //! Connecting to peers: dialling, accepting, and the handshake.
 
+use super::addresses::Target;
 use super::hello::{CloseReason, Greeting, HELLO_BYTES_MAX};
 use super::table::Link;
-use super::{Member, PeersState, frame, link, trust};
-use crate::node::clock;
+use super::{PeersState, frame, link, trust};
 use meridian_core::id::NodeId;
 use meridian_core::message::Message;
 use meridian_core::node::Input;
-use quinn::{Connection, ConnectionError, Incoming};
-use std::net::SocketAddr;
+use quinn::{ConnectError, Connection, ConnectionError, Incoming};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -22,21 +21,11 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 /// made. A new attempt is made while older ones may still succeed.
 const ATTEMPTS_MAX: usize = 8;
 
-/// A node to dial: a member, or any node at an address of `--join`.
-struct Target {
-    node: Option<NodeId>,
-    address: String,
-}
-
 /// Error of an attempt to connect.
 #[derive(Debug, thiserror::Error)]
 enum HandshakeError {
-    #[error("cannot resolve the address: {0}")]
-    Address(std::io::Error),
-    #[error("cannot resolve the address")]
-    NoAddress,
     #[error(transparent)]
-    Dial(#[from] quinn::ConnectError),
+    Dial(#[from] ConnectError),
     #[error(transparent)]
     Connection(#[from] ConnectionError),
     #[error(transparent)]
@@ -54,15 +43,12 @@ impl PeersState {
     pub(super) fn dial_all(self: &Arc<Self>) {
         let mut table = self.table();
         table.close_silent();
-        // A removed node may be gone for good. If it is not, it dials this one.
-        let is_member = |member: &Member| !self.node.membership().is_removed(member.node());
-        let members = table.due(self.own).into_iter().filter(is_member);
-        let mut targets: Vec<Target> =
-            members.map(|member| Target { node: Some(member.node()), address: member.address }).collect();
-        let new = self.join.iter().filter(|address| !table.is_joined(address, self.own));
-        targets.extend(new.map(|address| Target { node: None, address: address.clone() }));
-        for target in targets {
-            let attempts = table.attempts.entry(target.address.clone()).or_default();
+        let unlisted = table.unlisted();
+        if !unlisted.is_empty() {
+            self.merge_members(&mut table, &unlisted);
+        }
+        for target in self.search(&mut table) {
+            let attempts = table.attempts.entry(target.clone()).or_default();
             if *attempts < ATTEMPTS_MAX {
                 *attempts += 1;
                 tokio::spawn(self.clone().attempt(target));
@@ -73,23 +59,39 @@ impl PeersState {
     async fn attempt(self: Arc<Self>, target: Target) {
         let outcome = timeout(HANDSHAKE_TIME_MAX, self.connect(&target)).await;
         let mut table = self.table();
-        if let Some(attempts) = table.attempts.get_mut(&target.address) {
+        if let Some(attempts) = table.attempts.get_mut(&target) {
             *attempts -= 1;
             if *attempts == 0 {
-                table.attempts.remove(&target.address);
+                table.attempts.remove(&target);
             }
         }
+        let address = target.label();
         let error = match outcome {
-            Ok(Ok(()) | Err(HandshakeError::Superfluous | HandshakeError::Refused(_))) => {
-                table.unreached.remove(&target.address);
+            Ok(
+                Ok(()) | Err(HandshakeError::Superfluous | HandshakeError::Refused(CloseReason::Replaced)),
+            ) => {
+                table.addresses.record_cause(&address, None);
                 return;
             }
+            // One of the two nodes stops.
+            Ok(Err(
+                HandshakeError::Dial(ConnectError::EndpointStopping)
+                | HandshakeError::Connection(ConnectionError::LocallyClosed)
+                | HandshakeError::Refused(CloseReason::Stopping),
+            )) => return,
+            // A refusal has been logged.
+            Ok(Err(HandshakeError::Refused(reason))) => {
+                table.addresses.record_cause(&address, Some(reason.text().into()));
+                return;
+            }
+            Ok(Err(HandshakeError::Connection(ConnectionError::TimedOut))) | Err(_) => {
+                "no answer over UDP (the port must be that of the node's --peer)".into()
+            }
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "no answer".into(),
         };
-        if table.unreached.insert(target.address.clone()) {
+        if table.addresses.record_cause(&address, Some(error.clone())) {
             tracing::warn!(
-                address = target.address,
+                address,
                 "cannot connect to another node: {error}. Check that it runs, that the firewall allows UDP, and that \
                  one authority issued both certificates. This node keeps trying"
             );
@@ -97,30 +99,15 @@ impl PeersState {
     }
 
     async fn connect(self: &Arc<Self>, target: &Target) -> Result<(), HandshakeError> {
-        let found = tokio::net::lookup_host(&target.address).await.map_err(HandshakeError::Address)?;
-        // A socket for IPv4 cannot send to other addresses.
-        let is_ipv4 = self.endpoint.endpoint.local_addr().is_ok_and(|own| own.is_ipv4());
-        let mut addresses: Vec<SocketAddr> = found.filter(|to| !is_ipv4 || to.is_ipv4()).collect();
-        let has_address = !addresses.is_empty();
-        addresses.retain(|to| !self.table().own_addresses.contains(to));
-        if has_address && addresses.is_empty() {
-            self.table().joined.insert(target.address.clone(), self.own);
-            return Err(HandshakeError::Superfluous);
-        }
-        // A name may stand for several nodes. The time decides which of them this attempt takes.
-        let count = addresses.len().max(1);
-        let address = addresses.get(clock::mono_ms() as usize % count).ok_or(HandshakeError::NoAddress)?;
         let cluster = &self.handshake.cluster;
         let name = target.node.map_or_else(|| cluster.shared_name(), |node| cluster.server_name(node));
         let config = self.endpoint.client_config();
-        let connection = self.endpoint.endpoint.connect_with(config, *address, &name)?.await?;
+        let connection = self.endpoint.endpoint.connect_with(config, target.address, &name)?.await?;
         let peer = self.peer_of(&connection)?;
         {
             let mut table = self.table();
-            if peer == self.own {
-                table.own_addresses.insert(*address);
-            } else if target.node.is_none() {
-                table.joined.insert(target.address.clone(), peer);
+            if target.node.is_none() {
+                table.addresses.record_node(target.address, peer);
             }
             let is_superfluous = peer == self.own || table.connection(peer).is_some();
             if is_superfluous || !table.handshakes.insert(peer) {
@@ -135,7 +122,10 @@ impl PeersState {
             self.handle_refusal(peer, reason);
             return Err(HandshakeError::Refused(reason));
         }
-        let closed = |error| connection.close_reason().map_or(error, HandshakeError::Connection);
+        let closed = |error| match error {
+            HandshakeError::Refused(_) => error,
+            _ => connection.close_reason().map_or(error, HandshakeError::Connection),
+        };
         let greeting = answer.map_err(closed)?;
         self.use_connection(connection, greeting, self.own)
     }
@@ -215,6 +205,7 @@ impl PeersState {
                 if self.table().record_refusal(peer) {
                     (self.on_conflict)();
                 }
+                self.publish_claim();
             }
             CloseReason::Replaced | CloseReason::Stopping | CloseReason::Silent => {}
             _ => tracing::warn!("a peer has refused this node: {}", reason.text()),
@@ -243,12 +234,12 @@ impl PeersState {
         let queues = {
             let mut table = self.table();
             table.admits(peer, run, dialled_by, &connection).map_err(|reason| refuse(&connection, reason))?;
-            // Requests are forwarded only to members whose role is known.
-            self.merge_members(&mut table, std::slice::from_ref(&member));
-            let link = Link::new(connection.clone(), build, run, dialled_by);
+            let link = Link::new(connection.clone(), member.clone(), build, run, dialled_by);
             if let Some(old) = table.put(peer, link) {
                 old.close(CloseReason::Replaced.code(), CloseReason::Replaced.text().as_bytes());
             }
+            // Requests are forwarded only to members whose role is known.
+            self.merge_members(&mut table, std::slice::from_ref(&member));
             let queues = self.outbox.open(peer);
             // The receiver lives as long as this runtime.
             let _stopping = self.inputs.send((Input::PeerUp(peer), None));
@@ -257,7 +248,8 @@ impl PeersState {
             queues
         };
         tracing::info!(peer = name, at = %connection.remote_address(), "connected");
-        let members = self.table().members.all().to_vec();
+        self.publish_claim();
+        let members = self.shared_members(&self.table());
         tokio::spawn(link::send_members(connection.clone(), members));
         let node = self.node.clone();
         let is_switched = move || node.membership().version().is_switched();

@@ -7,6 +7,7 @@ use crate::identity::{Bundle, provider};
 use anyhow::Context as _;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, Endpoint, EndpointConfig, Runtime, ServerConfig, TokioRuntime, TransportConfig};
+use quinn_proto::HashedConnectionIdGenerator;
 use ring::hmac;
 use rustix::io::Errno;
 use rustix::net::sockopt;
@@ -37,6 +38,8 @@ pub(super) const HANDSHAKES_MAX: usize = 64;
 /// The QUIC endpoint. Each handshake uses the newest certificates.
 pub(super) struct PeerEndpoint {
     pub(super) endpoint: Endpoint,
+    /// The address of the socket.
+    pub(super) address: SocketAddr,
     pub(super) bundles: watch::Receiver<Arc<Bundle>>,
     transport: Arc<TransportConfig>,
 }
@@ -71,13 +74,18 @@ pub(super) fn listen(
     seed.extend_from_slice(&bundle.node().0.to_be_bytes());
     let secret = hmac::Key::new(hmac::HMAC_SHA256, &bundle.cluster.secret);
     let reset_key = hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&secret, &seed).as_ref());
-    let config = EndpointConfig::new(Arc::new(reset_key));
+    let mut config = EndpointConfig::new(Arc::new(reset_key));
+    // Only packets whose connection id has this key's signature get a reset.
+    seed.extend_from_slice(b"connection ids");
+    let id_key = u64::from_be_bytes(*hmac::sign(&secret, &seed).as_ref().first_chunk().expect("32 bytes"));
+    config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(id_key)));
+    let address = socket.local_addr()?;
     let mut socket = TokioRuntime.wrap_udp_socket(socket)?;
     if let Some(cuts) = cuts {
         socket = Arc::new(CutSocket { socket, cuts });
     }
     let endpoint = Endpoint::new_with_abstract_socket(config, Some(server), socket, Arc::new(TokioRuntime))?;
-    Ok(PeerEndpoint { endpoint, bundles, transport })
+    Ok(PeerEndpoint { endpoint, address, bundles, transport })
 }
 
 /// Binds the address for peers.

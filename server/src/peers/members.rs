@@ -12,9 +12,11 @@ use meridian_api::cluster::Role;
 use meridian_core::id::NodeId;
 use meridian_core::node;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use uuid::Uuid;
 
-/// Maximum number of members. At the limit a further one replaces a removed one, or is ignored.
+/// Maximum number of members. At the limit a further one replaces a departed gateway or a removed
+/// node, or is ignored.
 pub(super) const MEMBERS_MAX: usize = 128;
 /// Maximum bytes of a name, region or address. A member with a longer one is ignored.
 const TEXT_BYTES_MAX: usize = 255;
@@ -135,6 +137,19 @@ impl Members {
         self.all != before
     }
 
+    /// Forgets as many departed gateways as the received entries need room, the oldest first.
+    pub(super) fn make_room(&mut self, received: &[Member], departed: &BTreeSet<NodeId>) {
+        let new = received.iter().filter(|member| self.get(member.node()).is_none()).count();
+        let is_free = |known: &&Member| {
+            departed.contains(&known.node()) && received.iter().all(|member| member.id != known.id)
+        };
+        let mut free: Vec<(u64, Uuid)> =
+            self.others().filter(is_free).map(|known| (known.version, known.id)).collect();
+        free.sort_unstable();
+        free.truncate((self.all.len() + new).saturating_sub(MEMBERS_MAX));
+        self.all.retain(|known| !free.contains(&(known.version, known.id)));
+    }
+
     fn sort(&mut self) {
         self.all.sort_by(|a, b| a.name.cmp(&b.name));
     }
@@ -212,6 +227,20 @@ mod tests {
         assert!(peer.merge(wiped.all(), &cluster(), |_| false));
         assert_eq!(peer.all()[0], member("n1", "new:1", 6));
         assert!(!wiped.merge(peer.all(), &cluster(), |_| false));
+    }
+
+    #[test]
+    fn the_oldest_departed_gateways_make_room() {
+        let mut members = Members::new(vec![member("n2", "a:1", 0)], member("n1", "x:1", 0));
+        let mut departed = BTreeSet::new();
+        for number in 1..=200 {
+            let new = [member(&format!("g{number}"), "a:1", number)];
+            members.make_room(&new, &departed);
+            assert!(members.merge(&new, &cluster(), |_| false));
+            departed.insert(new[0].node());
+        }
+        let is_known = |name| members.get(cluster().node_id(name)).is_some();
+        assert_eq!(["n1", "n2", "g74", "g75", "g200"].map(is_known), [true, true, false, true, true]);
     }
 
     #[test]

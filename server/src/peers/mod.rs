@@ -15,7 +15,9 @@
 //! - Everything runs on one thread. It never reads the database. While the driver is busy, it only
 //!   stops reading from peers.
 
+mod addresses;
 mod call;
+mod claim;
 mod congestion;
 #[cfg(any(test, fuzzing))]
 mod decoders;
@@ -27,12 +29,16 @@ mod hello;
 mod inspect;
 mod link;
 mod members;
+mod outdated;
+mod roster;
+mod search;
 mod state;
 mod status;
 mod table;
 mod trust;
 
 pub use call::{CallStream, ForwardedCall, Forwarding};
+pub use claim::NameClaim;
 pub use congestion::CongestionControl;
 #[cfg(any(test, fuzzing))]
 pub(crate) use decoders::DECODERS;
@@ -66,13 +72,14 @@ use state::PeersState;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use table::PeerTable;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// Range of the random time between attempts to connect, in milliseconds.
 const REDIAL_MS: Range<u64> = 250..500;
@@ -102,6 +109,8 @@ pub struct PeerConfig {
     pub run: OriginId,
     /// True if links can be cut.
     pub faults: bool,
+    /// A directory that takes the place of the name servers, in tests.
+    pub fault_names: Option<PathBuf>,
     /// Congestion control for sending.
     pub congestion_control: CongestionControl,
     /// True if the node lost data with a damaged database, and has not recovered it yet. Until then
@@ -175,6 +184,9 @@ pub fn start(
         own,
         handshake,
         join: config.join,
+        fault_names: config.fault_names,
+        has_new_addresses: Notify::new(),
+        name_claim: watch::Sender::new(NameClaim::Unchecked),
         node,
         outbox,
         data_dir,
@@ -218,11 +230,20 @@ impl Peers {
         self.0.handshake.cluster.id
     }
 
-    /// Returns all known members, and the state of the connections to them.
+    /// Returns the members without departed gateways, and the state of the connections to them.
     pub fn view(&self) -> Vec<PeerView> {
         let own = self.0.own;
         let outbox = &self.0.outbox;
-        self.0.table().view(own, |peer| outbox.bytes(peer))
+        let mut table = self.0.table();
+        let departed = self.0.departed(&table);
+        let mut view = table.view(own, |peer| outbox.bytes(peer));
+        view.retain(|view| !departed.contains(&view.member.node()));
+        view
+    }
+
+    /// Returns the node with a name, even if it is a gateway that has departed.
+    pub fn find(&self, name: &str) -> Option<NodeId> {
+        self.0.table().members.all().iter().find(|member| member.name == name).map(Member::node)
     }
 
     /// Returns the name of each connected peer, and the statistics of its connection.
@@ -315,8 +336,29 @@ impl Peers {
     /// True if this node is connected to all nodes that `--join` names.
     pub fn has_joined_all(&self) -> bool {
         let table = self.0.table();
-        let is_connected = |peer: &NodeId| *peer == self.0.own || table.connection(*peer).is_some();
-        self.0.join.iter().all(|address| table.joined.get(address).is_some_and(is_connected))
+        let is_connected = |peer| peer == self.0.own || table.connection(peer).is_some();
+        self.0.join.iter().all(|name| table.addresses.has_met_all(name, is_connected))
+    }
+
+    /// Returns "cannot reach ADDRESS: cause" for each such address of `--join` or of a member.
+    pub fn unreached(&self) -> Vec<String> {
+        self.0.table().addresses.unreached()
+    }
+
+    /// Returns what the peers say about the name of this process.
+    pub fn name_claim(&self) -> NameClaim {
+        *self.0.name_claim.borrow()
+    }
+
+    /// Waits until the peers have had the chance to refuse this process: at most a second.
+    pub async fn name_checked(&self) {
+        let mut claim = self.0.name_claim.subscribe();
+        claim.wait_for(|claim| *claim != NameClaim::Unchecked).await.expect("`self` has the sender");
+    }
+
+    /// True if a data node is cut off from the others, and a more current one is connected.
+    pub fn is_outdated(&self, node: NodeId) -> bool {
+        self.0.table().is_outdated(node)
     }
 
     /// True from the start until [`end_bootstrap`](Peers::end_bootstrap), while the node fetches
@@ -400,6 +442,7 @@ impl PeersState {
         });
         tokio::spawn(self.clone().tick());
         tokio::spawn(self.clone().dial());
+        tokio::spawn(outdated::supervise(self.clone()));
         let accepting = self.clone();
         tokio::spawn(async move {
             let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
@@ -425,30 +468,14 @@ impl PeersState {
         loop {
             ticks.tick().await;
             self.node.wake();
+            self.publish_claim();
         }
     }
 
     async fn dial(self: Arc<Self>) {
         loop {
             self.dial_all();
-            sleep(jitter()).await;
-        }
-    }
-
-    /// Merges members that a peer sent into the member list. If the list changes, stores it, and
-    /// sends it to all peers.
-    fn merge_members(&self, table: &mut PeerTable, received: &[Member]) {
-        let is_removed = |node| self.node.membership().is_removed(node);
-        if !table.members.merge(received, &self.handshake.cluster, is_removed) {
-            return;
-        }
-        if let Err(error) = self.data_dir.keep_members(table.members.all()) {
-            tracing::error!(%error, "cannot write the member list");
-        }
-        let members = table.members.all().to_vec();
-        tracing::info!(members = members.len(), "the member list has changed");
-        for connection in table.connections() {
-            tokio::spawn(link::send_members(connection, members.clone()));
+            let _nothing_new = timeout(jitter(), self.has_new_addresses.notified()).await;
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The state that the tasks of the peers' thread share.
 
 use super::call::ForwardedCall;
+use super::claim::NameClaim;
 use super::endpoint::PeerEndpoint;
 use super::faults::Cuts;
 use super::hello::Handshake;
@@ -11,15 +12,20 @@ use crate::node::handle::NodeHandle;
 use crate::node::outbox::Outbox;
 use meridian_core::id::NodeId;
 use meridian_core::node::Input;
+use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 
 /// State that all tasks of the peers' thread share.
 pub(super) struct PeersState {
     pub(super) own: NodeId,
     pub(super) handshake: Handshake,
     pub(super) join: Vec<String>,
+    pub(super) fault_names: Option<PathBuf>,
+    pub(super) has_new_addresses: Notify,
+    /// The result of the table's `claim_answers`, which every call reads.
+    pub(super) name_claim: watch::Sender<NameClaim>,
     pub(super) node: NodeHandle,
     pub(super) outbox: Arc<Outbox>,
     pub(super) data_dir: Arc<DataDir>,
@@ -39,6 +45,11 @@ pub(super) struct PeersState {
 }
 
 impl PeersState {
+    pub(super) fn publish_claim(&self) {
+        let claim = self.table().claim_answers.claim();
+        self.name_claim.send_if_modified(|known| std::mem::replace(known, claim) != claim);
+    }
+
     pub(super) fn table(&self) -> MutexGuard<'_, PeerTable> {
         // No code that holds the lock can panic in the middle of a change.
         self.table.lock().unwrap_or_else(PoisonError::into_inner)

@@ -2,26 +2,27 @@
 //! replaced or refused.
 
 use super::PEER_SILENCE_MAX;
+use super::addresses::{Addresses, Target};
+use super::claim::ClaimAnswers;
 use super::hello::{Build, CloseReason};
 use super::members::{Member, Members};
 use meridian_api::cluster::Role;
 use meridian_core::id::{NodeId, OriginId};
 use quinn::Connection;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// Time after a packet during which a peer counts as running. Another process with its name is
 /// refused meanwhile.
 const ALIVE: Duration = Duration::from_secs(2);
-/// Time for which peers may refuse this node because another process has its name. Then this node
-/// stops.
-const CONFLICT_TIME_MAX: Duration = Duration::from_secs(5);
 /// Time after a lost connection during which the node with the larger id waits to be dialled.
 const LARGER_ID_WAITS: Duration = Duration::from_secs(1);
 
 /// Time for which a data node that failed to answer a forwarded request comes after the others.
 const FAILURE_TIME: Duration = Duration::from_secs(3);
+/// Number of comparisons in a row that a data node must lose to be outdated. The answers of one
+/// are not of the same moment.
+const LOSSES_MIN: u8 = 2;
 /// Round-trip time up to which data nodes count as equally near.
 const NEAR: Duration = Duration::from_millis(10);
 
@@ -69,6 +70,8 @@ pub struct DataNode {
 /// The connection to a peer.
 pub(super) struct Link {
     pub(super) connection: Connection,
+    /// The entry in the peer's hello.
+    member: Member,
     build: Build,
     run: OriginId,
     dialled_by: NodeId,
@@ -76,11 +79,29 @@ pub(super) struct Link {
     datagrams: u64,
     /// Time at which the peer last failed to answer a forwarded request.
     failed: Option<Instant>,
+    /// Number of comparisons in a row in which another data node was more current.
+    losses: u8,
 }
 
 impl Link {
-    pub(super) fn new(connection: Connection, build: Build, run: OriginId, dialled_by: NodeId) -> Self {
-        Link { connection, build, run, dialled_by, last_packet: Instant::now(), datagrams: 0, failed: None }
+    pub(super) fn new(
+        connection: Connection,
+        member: Member,
+        build: Build,
+        run: OriginId,
+        dialled_by: NodeId,
+    ) -> Self {
+        Link {
+            connection,
+            member,
+            build,
+            run,
+            dialled_by,
+            last_packet: Instant::now(),
+            datagrams: 0,
+            failed: None,
+            losses: 0,
+        }
     }
 
     /// Updates the time of the last packet.
@@ -99,37 +120,30 @@ pub(super) struct PeerTable {
     links: BTreeMap<NodeId, Link>,
     /// Times at which connections were lost.
     lost: BTreeMap<NodeId, Instant>,
-    /// Nodes found at the addresses of `--join`.
-    pub(super) joined: BTreeMap<String, NodeId>,
-    /// The addresses at which this node has reached itself.
-    pub(super) own_addresses: BTreeSet<SocketAddr>,
+    pub(super) addresses: Addresses,
     /// Data node that was the first choice for forwarded requests the last time.
     preferred: Option<NodeId>,
     /// Numbers of attempts to connect that are under way, by address.
-    pub(super) attempts: BTreeMap<String, usize>,
-    /// Addresses that could not be reached since the last connection. That was logged.
-    pub(super) unreached: BTreeSet<String>,
+    pub(super) attempts: BTreeMap<Target, usize>,
     /// Peers with which this node has begun a handshake.
     pub(super) handshakes: BTreeSet<NodeId>,
-    /// Times since which peers refuse this node because another process has its name.
-    refusals: BTreeMap<NodeId, Instant>,
+    pub(super) claim_answers: ClaimAnswers,
     /// Description of a conflict because of which this node must stop.
     pub(super) conflict: Option<String>,
 }
 
 impl PeerTable {
     pub(super) fn new(members: Members) -> Self {
+        let claim_answers = ClaimAnswers::new(members.others().next().is_some());
         PeerTable {
             members,
             links: BTreeMap::new(),
             lost: BTreeMap::new(),
-            joined: BTreeMap::new(),
-            own_addresses: BTreeSet::new(),
+            addresses: Addresses::default(),
             preferred: None,
             attempts: BTreeMap::new(),
-            unreached: BTreeSet::new(),
             handshakes: BTreeSet::new(),
-            refusals: BTreeMap::new(),
+            claim_answers,
             conflict: None,
         }
     }
@@ -147,7 +161,7 @@ impl PeerTable {
     }
 
     /// Returns the connected data nodes, in the order in which to forward requests to them: those
-    /// that answer, in the same region, the nearest first.
+    /// that answer, are not outdated, in the same region, the nearest first.
     ///
     /// Clients want to read what they have just written, so the first node stays the first until
     /// another one is less than half as far away.
@@ -163,8 +177,14 @@ impl PeerTable {
                 || link.failed.is_some_and(|failed| failed.elapsed() < FAILURE_TIME);
             let distance = round_trip.max(NEAR) / if self.preferred == Some(id) { 2 } else { 1 };
             // Gateways that are equally near to several nodes choose different ones.
-            let order = (has_failed, member.region != own.region, distance, id.0 ^ own.node().0);
-            let is_joined = self.joined.values().any(|joined| *joined == id);
+            let order = (
+                has_failed,
+                link.losses >= LOSSES_MIN,
+                member.region != own.region,
+                distance,
+                id.0 ^ own.node().0,
+            );
+            let is_joined = self.addresses.is_joined(id);
             nodes.push((order, DataNode { id, is_joined, round_trip }));
         }
         nodes.sort_unstable_by_key(|(order, _)| *order);
@@ -178,9 +198,27 @@ impl PeerTable {
         }
     }
 
-    /// Returns true if the node at an address of `--join` is known. It is then dialled as a member.
-    pub(super) fn is_joined(&self, address: &str, own: NodeId) -> bool {
-        self.joined.get(address).is_some_and(|peer| *peer == own || self.members.get(*peer).is_some())
+    /// Records whether another data node is more current than this peer.
+    pub(super) fn record_comparison(&mut self, peer: NodeId, has_lost: bool) {
+        if let Some(link) = self.links.get_mut(&peer) {
+            link.losses = if has_lost { link.losses.saturating_add(1) } else { 0 };
+        }
+    }
+
+    pub(super) fn is_outdated(&self, peer: NodeId) -> bool {
+        self.links.get(&peer).is_some_and(|link| link.losses >= LOSSES_MIN)
+    }
+
+    /// Returns the connected peers for which the member list had no room.
+    pub(super) fn unlisted(&self) -> Vec<Member> {
+        let connected = self.links.values().map(|link| &link.member);
+        connected.filter(|member| self.members.get(member.node()).is_none()).cloned().collect()
+    }
+
+    /// Forgets the nodes and addresses that neither the member list nor `--join` names.
+    pub(super) fn forget_unused(&mut self, join: &[String]) {
+        self.lost.retain(|node, _| self.members.get(*node).is_some());
+        self.addresses.retain(join, |name| self.members.others().any(|member| member.address == name));
     }
 
     /// Decides whether a new connection to a peer may be used, beside the one in use.
@@ -214,7 +252,8 @@ impl PeerTable {
 
     /// Stores a connection. Returns the one that it replaces.
     pub(super) fn put(&mut self, peer: NodeId, link: Link) -> Option<Connection> {
-        self.refusals.remove(&peer);
+        self.claim_answers.record_acceptance(peer);
+        self.addresses.record_connection(&link.member.address, link.connection.remote_address());
         self.links.insert(peer, link).map(|old| old.connection)
     }
 
@@ -232,8 +271,7 @@ impl PeerTable {
     /// Records that a peer refuses this node because another process has its name. Returns true if
     /// this node must stop because of that.
     pub(super) fn record_refusal(&mut self, peer: NodeId) -> bool {
-        let since = *self.refusals.entry(peer).or_insert_with(Instant::now);
-        let must_stop = since.elapsed() >= CONFLICT_TIME_MAX;
+        let must_stop = self.claim_answers.record_refusal(peer);
         if must_stop && self.conflict.is_none() {
             let by = self.members.get(peer).map_or("a peer", |member| member.name.as_str());
             let own = &self.members.own().name;

@@ -28,6 +28,7 @@ pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: u64, joins: bo
         disk,
         started_ms: clock::wall_ms(),
         site: Site { region: config.region.clone(), zone: config.zone.clone().unwrap_or_default() },
+        gateway_grace_ms: config.gateway_grace.as_millis() as u64,
         ..CoordinatorConfig::default()
     };
     node::Config {
@@ -66,6 +67,7 @@ pub(super) fn peer_config(
         shards,
         run,
         faults: config.faults,
+        fault_names: config.fault_names.clone(),
         congestion_control: config.congestion_control,
         is_incomplete,
         calls,

@@ -75,6 +75,7 @@ impl Service {
         call: &C,
     ) -> Result<Route, ServiceError> {
         call.check(caller)?;
+        self.check_name()?;
         sessions::check(self, options)?;
         if options.shards.iter().flatten().any(|shard| !self.shards.contains(*shard) || !self.serves(*shard))
         {

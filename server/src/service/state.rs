@@ -9,7 +9,7 @@ use crate::net::backlog::Backlog;
 use crate::net::budget::Budget;
 use crate::node::handle::NodeHandle;
 use crate::node::replies::ReplyQueue;
-use crate::peers::{DataNode, Peers};
+use crate::peers::{DataNode, NameClaim, Peers};
 use crate::token::Tokens;
 use meridian_api::error::Code;
 use meridian_core::id::ShardId;
@@ -97,6 +97,7 @@ impl Service {
 
     /// Checks that the node serves or forwards calls.
     pub(crate) fn check_ready(&self) -> Result<(), ServiceError> {
+        self.check_name()?;
         self.access.check_ready()?;
         if !self.state.is_serving() {
             Err(ServiceError::stopping())
@@ -109,6 +110,16 @@ impl Service {
         } else {
             Ok(())
         }
+    }
+
+    /// Refuses calls while peers refuse this process: its writes would never reach them.
+    pub(super) fn check_name(&self) -> Result<(), ServiceError> {
+        if self.peers.name_claim() == NameClaim::Refused {
+            let detail =
+                "another process with this node's name is connected to the cluster: use another node";
+            return Err(ServiceError::new(Code::NotReady, detail));
+        }
+        Ok(())
     }
 
     /// Refuses calls while the node fetches the cluster's data.

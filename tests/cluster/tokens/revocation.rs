@@ -116,3 +116,19 @@ fn a_node_that_cannot_know_the_tokens_answers_503() {
         wait_until(PATIENCE, is_accepted, || new.log());
     }
 }
+
+#[test]
+fn a_revocation_that_only_a_gateway_has_outlives_its_stop() {
+    let scratch = Scratch::new("token-gateway");
+    let [n1, _n2, mut gateway] = cluster(&scratch);
+    let secret = create(&n1, "app", json!({}));
+    wait_for(&gateway, &secret, 200);
+    administer(&gateway, r#"PUT /v1/dev/links {"cut":["g"]}"#);
+    assert_eq!(revoke(&gateway, "app"), json!(["n1", "n2"]));
+    assert!(gateway.terminate().unwrap().success());
+    assert!(gateway.log().contains("that no data node has"), "{}", gateway.log());
+    gateway.restart().unwrap();
+    gateway.terminate().unwrap();
+    assert!(gateway.log().contains("has left the cluster"), "{}", gateway.log());
+    wait_for(&n1, &secret, 401);
+}

@@ -1,10 +1,12 @@
 //! Changes of the members, and of the links to them.
 
+use super::survey::Survey;
 use crate::auth::{Caller, Right, audit};
+use crate::node::driver::may_be_run_of;
 use crate::peers::{PeerStatus, PeerView};
 use crate::service::error::ServiceError;
 use crate::service::state::Service;
-use meridian_api::cluster::MembersChange;
+use meridian_api::cluster::{MembersChange, NodeStatus};
 use meridian_api::error::Code;
 use meridian_core::coordinator::{ClusterCommand, ClusterError, ClusterMap};
 use meridian_core::id::NodeId;
@@ -31,8 +33,7 @@ impl Service {
     ) -> Result<MembersChange, ServiceError> {
         caller.may(Right::Admin)?;
         let map = map(self)?;
-        let view = self.peers.view().into_iter().find(|view| view.member.name == name);
-        let Some(node) = view.map(|view| view.member.node()) else {
+        let Some(node) = self.peers.find(name) else {
             let detail = format!("no member has the name `{name}`: GET /v1/cluster lists the members");
             return Err(ServiceError::new(Code::MemberNotFound, detail));
         };
@@ -85,11 +86,12 @@ impl Service {
         let is_lost = |view: &PeerView| matches!(view.status, PeerStatus::Unreachable { .. });
         let lost = self.peers.names(|view| is_lost(view) && is_member(&view.member.node()));
         let joining = self.peers.names(|view| rivals.contains(&view.member.node()));
-        let views = self.peers.view();
-        let runs = |node: NodeId| views.iter().any(|view| view.member.node() == node && !is_lost(view));
-        let running_voters = map.voters().filter(|(node, _)| runs(*node)).count();
-        if is_dry_run && rivals.is_empty() && running_voters * 2 > map.voters().count() {
-            return Err(refusal(ClusterError::NotLost));
+        // Voters that run on restored disks answer, but elect nobody.
+        if is_dry_run
+            && rivals.is_empty()
+            && most_voters(self, &map, |status| status.coordinator.is_some()).await
+        {
+            return needless_recovery(self, &map).await;
         }
         let mut effect = String::from("this node becomes the coordinator, and the only voter at first");
         for (names, what) in [(lost, "Unreachable"), (joining, "These nodes join from another cluster")] {
@@ -101,9 +103,10 @@ impl Service {
         if is_dry_run {
             return Ok(MembersChange { epoch: map.epoch, effect });
         }
-        let epoch =
-            audit::act(caller, "recover cluster", "", self.node.recover_cluster()).await.map_err(refusal)?;
-        Ok(MembersChange { epoch, effect })
+        match audit::act(caller, "recover cluster", "", self.node.recover_cluster()).await {
+            Err(ClusterError::NotLost) => needless_recovery(self, &map).await,
+            answer => Ok(MembersChange { epoch: answer.map_err(refusal)?, effect }),
+        }
     }
 
     /// Cuts the links to the members with these names, and restores all others.
@@ -128,6 +131,26 @@ impl Service {
 
 pub(super) fn map(service: &Service) -> Result<Arc<ClusterMap>, ServiceError> {
     service.node.membership().map().ok_or_else(|| refusal(ClusterError::NoCoordinator))
+}
+
+/// Answers a recovery that is not needed. The repetition of one that has worked is no error.
+async fn needless_recovery(service: &Service, map: &ClusterMap) -> Result<MembersChange, ServiceError> {
+    let is_repeated = map.lineage.recoveries > 0 && may_be_run_of(map.lineage.recoverer, service.peers.own());
+    // Voters that were lost a moment ago still count as connected.
+    if is_repeated && most_voters(service, map, |_| true).await {
+        return Ok(MembersChange { epoch: map.epoch, effect: "the cluster was recovered already".into() });
+    }
+    Err(refusal(ClusterError::NotLost))
+}
+
+/// True if a majority of the voters answers now, with such a status.
+async fn most_voters(service: &Service, map: &ClusterMap, is_so: fn(&NodeStatus) -> bool) -> bool {
+    let survey = Survey::take(service).await;
+    let agreeing = map
+        .voters()
+        .filter_map(|(voter, _)| survey.member(voter)?.status.as_ref())
+        .filter(|status| is_so(status));
+    agreeing.count() * 2 > map.voters().count()
 }
 
 /// Returns the names of the running nodes that hold data, without one of them.

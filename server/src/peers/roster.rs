@@ -1,0 +1,52 @@
+//! Keeps the member list in step with the peers and with the cluster map.
+//!
+//! A gateway that is neither in the map nor connected has *departed*. It is not shown, dialled or
+//! passed on. Its entry stays until another member needs the room, so commands still know its name.
+
+use super::link;
+use super::members::Member;
+use super::state::PeersState;
+use super::table::PeerTable;
+use meridian_api::cluster::Role;
+use meridian_core::id::NodeId;
+use std::collections::BTreeSet;
+
+impl PeersState {
+    /// Returns the gateways that have departed. None does before the version switch.
+    pub(super) fn departed(&self, table: &PeerTable) -> BTreeSet<NodeId> {
+        let membership = self.node.membership();
+        let Some(map) = membership.map().filter(|_| membership.version().is_switched()) else {
+            return BTreeSet::new();
+        };
+        let is_in_map = |node: &NodeId| map.members.contains_key(node) || map.removed.contains_key(node);
+        let gateways = table.members.others().filter(|member| member.role == Role::Gateway).map(Member::node);
+        gateways.filter(|node| !is_in_map(node) && table.connection(*node).is_none()).collect()
+    }
+
+    /// Returns the entries that peers get.
+    pub(super) fn shared_members(&self, table: &PeerTable) -> Vec<Member> {
+        let departed = self.departed(table);
+        table.members.all().iter().filter(|member| !departed.contains(&member.node())).cloned().collect()
+    }
+
+    /// Merges members that a peer sent into the member list. If the list changes, stores it, and
+    /// sends it to all peers.
+    pub(super) fn merge_members(&self, table: &mut PeerTable, received: &[Member]) {
+        let (departed, before) = (self.departed(table), self.shared_members(table));
+        let is_removed = |node| self.node.membership().is_removed(node);
+        table.members.make_room(received, &departed);
+        if !table.members.merge(received, &self.handshake.cluster, is_removed) {
+            return;
+        }
+        if let Err(error) = self.data_dir.keep_members(table.members.all()) {
+            tracing::error!(%error, "cannot write the member list");
+        }
+        let members = self.shared_members(table);
+        if members != before {
+            tracing::info!(members = members.len(), "the member list has changed");
+            for connection in table.connections() {
+                tokio::spawn(link::send_members(connection, members.clone()));
+            }
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Nodes find each other by names, and refuse a copy of a node that runs.
+
+use meridian_tests::cluster::Cluster;
+use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+/// Maximum time for a condition.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Prepares a node that joins the name `all`, and looks names up in its own directory.
+fn prepare(directory: &Path, number: usize) -> NodeProcess {
+    let name = format!("n{number}");
+    let own = directory.join(&name);
+    let names = format!("--fault-names={}", own.display());
+    let options = ["--faults", "--shards=4", "--join=all:7481", &names];
+    NodeProcess::prepare(&name, &own, &directory.join("home"), &options).expect("free ports")
+}
+
+/// Sets the addresses that a node gets for a host.
+fn set_name(at: &NodeProcess, host: &str, nodes: &[NodeProcess]) {
+    let addresses: Vec<String> = nodes.iter().map(|node| node.peer().to_string()).collect();
+    fs::write(at.data().with_file_name(host), addresses.join("\n")).expect("the file is written");
+}
+
+fn wait_for_one_cluster(nodes: &[NodeProcess]) {
+    for node in nodes {
+        let status = || node.get("/v1/cluster").expect("the node answers");
+        let is_whole = || {
+            let status = status();
+            status.field("healthy") == "true"
+                && status.text().matches("\"connected\"").count() == nodes.len() - 1
+        };
+        wait_until(PATIENCE, is_whole, || status().text());
+    }
+}
+
+#[test]
+fn six_nodes_behind_one_name_become_one_cluster() {
+    for _ in 0..std::env::var("MERIDIAN_FOUNDINGS").map_or(3, |count| count.parse().unwrap()) {
+        let scratch = Scratch::new("one-name");
+        let mut nodes: Vec<_> = (1..=6).map(|number| prepare(scratch.path(), number)).collect();
+        nodes.iter().for_each(|node| set_name(node, "all", &nodes));
+        nodes.iter_mut().for_each(|node| node.spawn().unwrap());
+        nodes.iter_mut().for_each(|node| node.wait_ready().unwrap());
+        wait_for_one_cluster(&nodes);
+    }
+}
+
+#[test]
+fn nodes_follow_a_name_that_changes_and_outlast_a_mute_name_server() {
+    let scratch = Scratch::new("name-server");
+    let mut nodes: Vec<_> = (1..=2).map(|number| prepare(scratch.path(), number)).collect();
+    for node in &mut nodes {
+        set_name(node, "all", std::slice::from_ref(node));
+        // A lookup of this name never ends.
+        assert!(Command::new("mkfifo").arg(node.data().with_file_name("mute")).status().unwrap().success());
+        node.add_option("--advertise", &format!("mute:{}", node.peer().port()));
+        node.spawn().unwrap();
+        wait_until(PATIENCE, || node.get("/readyz").is_ok(), || node.log());
+    }
+    set_name(&nodes[0], "all", &nodes);
+    wait_for_one_cluster(&nodes);
+
+    // Only n2 can dial now, which has never got an answer with the address of n1.
+    set_name(&nodes[0], "all", &nodes[..1]);
+    nodes[0].terminate().unwrap();
+    wait_until(PATIENCE, || nodes[1].log().contains("the DNS lookup failed"), || nodes[1].log());
+    nodes[0].restart().unwrap();
+    wait_for_one_cluster(&nodes);
+
+    nodes[0].terminate().unwrap();
+    assert!(nodes[1].terminate().unwrap().success());
+    let log = nodes[1].log();
+    assert!(!log.split_once("SIGTERM").unwrap().1.contains("cannot connect"), "{log}");
+}
+
+#[test]
+fn a_copy_of_a_running_node_acknowledges_no_write() {
+    let scratch = Scratch::alone("clone");
+    let mut cluster = Cluster::start_with(scratch.path(), 2, &["--shards=4"]).unwrap();
+    cluster.request(1, "PUT", "/v1/kv/t/k", "original").unwrap();
+    let (directory, home) = (scratch.path().join("copy"), scratch.path().join("home"));
+    let mut copy = NodeProcess::prepare("n2", &directory, &home, &["--shards=4"]).unwrap();
+    cluster.nodes[1].terminate().unwrap();
+    assert!(
+        Command::new("cp").arg("-a").args([cluster.nodes[1].data(), copy.data()]).status().unwrap().success()
+    );
+    cluster.nodes[1].restart().unwrap();
+    cluster.wait_converged(PATIENCE).unwrap();
+
+    copy.spawn().unwrap();
+    // The first request waits at the port until the node serves.
+    wait_until(PATIENCE, || copy.client().is_ok(), || copy.log());
+    for (method, path) in [("PUT", "/v1/kv/t/k"), ("GET", "/v1/kv/t/k"), ("GET", "/readyz")] {
+        let answer = copy.request(method, path, &[], b"").unwrap();
+        assert!(answer.status == 503 && answer.text().contains("another process"), "{}", answer.text());
+    }
+    // Without the original, the node has merely moved.
+    cluster.nodes[1].terminate().unwrap();
+    copy.wait_ready().unwrap();
+    assert_eq!(copy.get("/v1/kv/t/k").unwrap().text(), "original");
+}
