@@ -111,6 +111,8 @@ metrics! {
         "Flushes and compactions that failed since the start";
     write_stopped: Gauge = "meridian_database_write_stopped",
         "1 while writes wait for flushes or compactions";
+    delayed_write_rate: Gauge = "meridian_database_delayed_write_bytes_per_second",
+        "Rate to which writes are slowed down while compactions are behind; otherwise 0";
     corruptions: Gauge = "meridian_database_corruptions",
         "Reads and writes of the database that found damage since the start";
     log_bytes: Gauge = "meridian_log_bytes",

@@ -5,11 +5,13 @@ mod leave;
 mod log;
 mod parts;
 mod migration;
+mod room;
 
 use crate::auth::Access;
 use crate::bootstrap::{self, Bootstrap, NoPeer};
 use crate::config::Config;
 use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError};
+use crate::disk::reclaimer::Reclaimer;
 use crate::disk::rocks::Rocks;
 use crate::http::{self, App, Limits};
 use crate::metrics::Metrics;
@@ -255,8 +257,8 @@ fn close(supervisor: Supervisor, threads: Threads, peers: PeersThread, rocks: Ro
     let peers_ended = peers.stop();
     supervisor.app.service.node.stop();
     let ended = threads.join();
-    drop(supervisor);
-    let closed = rocks.close().context("cannot close the database");
+    drop(supervisor.app);
+    let closed = supervisor.reclaimer.close(rocks).context("cannot close the database");
     // The error of a thread comes first, because it may also be the reason why the database cannot
     // be closed.
     ended?;
@@ -284,6 +286,7 @@ struct Supervisor {
     app: Arc<App>,
     data_dir: Arc<DataDir>,
     rocks: Rocks,
+    reclaimer: Reclaimer,
     disk_reserve_bytes: u64,
 }
 
@@ -321,7 +324,14 @@ impl Supervisor {
             state,
         );
         let app = App::new(service, limits)?;
-        Ok(Supervisor { app: Arc::new(app), data_dir, rocks, disk_reserve_bytes: config.disk_reserve_bytes })
+        let reclaimer = Reclaimer::start(rocks.clone(), data_dir.clone(), config.disk_reserve_bytes)?;
+        Ok(Supervisor {
+            app: Arc::new(app),
+            data_dir,
+            rocks,
+            reclaimer,
+            disk_reserve_bytes: config.disk_reserve_bytes,
+        })
     }
 
     /// Serves HTTP until the node must stop, and then waits for open requests.
@@ -406,7 +416,7 @@ impl Supervisor {
         match self.data_dir.free_bytes() {
             Ok(free) => {
                 metrics.disk_free.set(free as f64);
-                self.check_disk(free);
+                room::check(&self.app.service, &self.rocks, free, self.disk_reserve_bytes);
             }
             Err(error) => tracing::error!(%error, "cannot read the free disk space"),
         }
@@ -447,6 +457,7 @@ impl Supervisor {
                 metrics.memtable_bytes.set(statistics.memtable_bytes as f64);
                 metrics.cache_bytes.set(statistics.cache_bytes as f64);
                 metrics.background_errors.set(statistics.background_errors as f64);
+                metrics.delayed_write_rate.set(statistics.delayed_write_rate as f64);
                 metrics.write_stopped.set(f64::from(u8::from(statistics.write_stopped)));
             }
             Err(error) => tracing::error!(%error, "cannot read RocksDB statistics"),
@@ -469,24 +480,6 @@ impl Supervisor {
                 peers.names(|view| is_member(view.member.node())),
                 peers.names(|view| rivals.contains(&view.member.node())),
             );
-        }
-    }
-
-    /// Tells the node whether there is enough free disk space.
-    fn check_disk(&self, free: u64) {
-        let full = free < self.disk_reserve_bytes;
-        self.app.service.metrics.disk_full.set(f64::from(u8::from(full)));
-        if self.app.service.node.set_room(!full) {
-            let reserve = self.disk_reserve_bytes;
-            if full {
-                tracing::error!(
-                    free,
-                    reserve,
-                    "the disk is nearly full: writes are refused, and data from peers waits"
-                );
-            } else {
-                tracing::info!(free, reserve, "there is enough free disk space again: writes are accepted");
-            }
         }
     }
 }

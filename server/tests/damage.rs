@@ -189,7 +189,7 @@ fn a_killed_process_loses_only_unsynced_writes() {
 }
 
 #[test]
-fn a_flipped_bit_in_the_log_is_refused() {
+fn a_flipped_bit_in_the_log_is_refused_until_the_loss_is_accepted() {
     let node = start();
     node.write_synced();
     let crashed = node.crash();
@@ -200,6 +200,15 @@ fn a_flipped_bit_in_the_log_is_refused() {
         "{error}"
     );
     assert!(error.to_string().contains("restore a backup"), "{error}");
+    fs::remove_file(crashed.path().join("SYNCED")).expect("it was there");
+    let (data, rocks) = open(&crashed).expect("the loss was accepted");
+    let kept = count(&rocks);
+    assert!(kept.abs_diff(BATCHES as usize / 2) <= 1, "{kept} batches");
+    let recovered = Running { dir: crashed, data, rocks };
+    recovered.write(BATCHES);
+    recovered.sync();
+    let crashed = recovered.crash();
+    assert_eq!(count(&open(&crashed).expect("the damage is gone").1), kept + 1);
 }
 
 #[test]
@@ -292,13 +301,15 @@ fn a_gap_between_two_logs_is_refused() {
         let rocks = Rocks::open(&whole, CACHE_BYTES).expect("nothing is missing");
         assert_eq!(count(&rocks), BATCHES as usize + 1);
     }
-    fs::remove_file(before.path().join("SYNCED")).expect("it was there");
     change(&first, |bytes| bytes.truncate(bytes.len() - 7));
     let error = refused(&before);
     assert!(
         matches!(&error, DataDirError::Database { message, .. } if message.contains("Mismatched")),
         "{error}"
     );
+    fs::remove_file(before.path().join("SYNCED")).expect("it was there");
+    let (_data, rocks) = open(&before).expect("the loss was accepted");
+    assert_eq!(count(&rocks), BATCHES as usize - 1, "no batch after the gap is kept");
 }
 
 // -- the file SYNCED ------------------------------------------------------------------------------

@@ -141,6 +141,53 @@ fn an_empty_batch_changes_nothing_and_statistics_are_reported() {
     assert_eq!((statistics.background_errors, statistics.write_stopped, rocks.corruptions()), (0, false, 0));
 }
 
+/// Returns the bytes that this thread reads from files during `action`.
+#[cfg(target_os = "linux")]
+fn bytes_read(action: impl FnOnce()) -> usize {
+    let read = || {
+        let text = fs::read_to_string("/proc/thread-self/io").expect("Linux counts reads");
+        let bytes: usize = text.split_whitespace().nth(1).expect("rchar").parse().expect("a number");
+        (bytes, text.len())
+    };
+    let (before, own) = read();
+    action();
+    read().0 - before - own
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_read_loads_only_a_part_of_a_filter_that_is_larger_than_the_cache() {
+    let dir = directory();
+    let rocks = Rocks::open(dir.path(), 0).expect("it opens with the smallest cache");
+    for first in (0..300_000_u32).step_by(100) {
+        let mut batch = Batch::default();
+        (first..first + 100).for_each(|key| batch.put(Space::Head, key.to_be_bytes().into(), vec![1]));
+        rocks.write_batch(&batch).expect("it is written");
+    }
+    rocks.compact(Space::Head);
+    let get = |key: u32| assert_eq!(rocks.get(Space::Head, &(key * 3_000).to_be_bytes()), Ok(Some(vec![1])));
+    let bytes = bytes_read(|| (0..100).for_each(get)) / 100;
+    println!("{bytes} bytes for each read");
+    assert!((1..30_000).contains(&bytes), "the filter has 375,000 bytes");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn statistics_read_no_table_and_estimate_the_uncompressed_size() {
+    let dir = directory();
+    let rocks = open(&dir);
+    for table in 0..30 {
+        put(&rocks, &format!("k{table:02}"), &"x".repeat(100_000));
+        rocks.flush_space(Space::Cell).expect("it is flushed");
+    }
+    rocks.close().expect("it is closed");
+    // A start opens only 16 tables of a space.
+    let rocks = open(&dir);
+    let mut data_bytes = 0;
+    assert_eq!(bytes_read(|| data_bytes = rocks.statistics().expect("statistics").data_bytes), 0);
+    assert!(data_bytes.abs_diff(3_000_000) < 300_000, "{data_bytes} bytes");
+}
+
 #[test]
 fn an_open_database_cannot_be_opened_again() {
     let dir = directory();

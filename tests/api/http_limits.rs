@@ -274,14 +274,14 @@ fn connections_and_bytes_are_limited() {
 }
 
 #[test]
-fn writes_are_refused_while_the_disk_is_nearly_full() {
+fn only_removals_are_accepted_while_the_disk_is_nearly_full() {
     let scratch = Scratch::new("full");
     let mut node = NodeProcess::start(scratch.path(), &[]).expect("it starts");
     assert_eq!(node.request("PUT", "/v1/kv/b/k", &[], b"v").expect("it answers").status, 204);
     node.kill().expect("it runs");
     let full = NodeProcess::start(scratch.path(), &["--disk-reserve-bytes", "9000000000000000000"])
         .expect("it starts");
-    for (method, body) in [("PUT", &b"w"[..]), ("POST", br#"{"op":"increment"}"#), ("DELETE", b"")] {
+    for (method, body) in [("PUT", &b"w"[..]), ("POST", br#"{"op":"increment"}"#)] {
         let answer = full.request(method, "/v1/kv/b/k", &[], body).expect("it answers");
         assert_eq!((answer.status, answer.field("code").as_str()), (507, "disk_full"), "{method}");
         assert_eq!(answer.field("outcome"), "not_applied");
@@ -289,6 +289,10 @@ fn writes_are_refused_while_the_disk_is_nearly_full() {
     let batch = br#"{"ops":[{"bucket":"b","key":"k","get":true},{"bucket":"b","key":"k","put":1}]}"#;
     assert_eq!(full.request("POST", "/v1/batch", &[], batch).expect("it answers").status, 507);
     assert_eq!(full.get("/v1/kv/b/k").expect("it answers").body, b"v", "reads go on");
+    assert_eq!(full.request("DELETE", "/v1/kv/b/k", &[], b"").expect("it answers").status, 204);
+    assert_eq!(full.get("/v1/kv/b/k").expect("it answers").status, 404);
+    let batch = br#"{"ops":[{"bucket":"b","key":"k","delete":true}]}"#;
+    assert_eq!(full.request("POST", "/v1/batch", &[], batch).expect("it answers").status, 200);
 }
 
 #[test]

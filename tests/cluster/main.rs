@@ -20,6 +20,7 @@ mod placement;
 mod released;
 mod repair;
 mod replication;
+mod resources;
 mod tls;
 mod tokens;
 mod versions;

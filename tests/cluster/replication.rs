@@ -366,7 +366,7 @@ fn a_node_with_an_empty_disk_is_ready_after_it_has_copied_all_data() {
 }
 
 #[test]
-fn a_node_with_a_nearly_full_disk_accepts_no_deltas_from_peers() {
+fn a_node_with_a_nearly_full_disk_postpones_the_writes_of_peers() {
     /// Free bytes above the reserve. The test then uses twice as many. Other processes do not write
     /// that much meanwhile.
     const MARGIN: u64 = 256 << 20;
@@ -386,17 +386,18 @@ fn a_node_with_a_nearly_full_disk_accepts_no_deltas_from_peers() {
     let filler = File::create(scratch.path().join("filler")).unwrap();
     rustix::fs::fallocate(&filler, FallocateFlags::empty(), 0, 2 * MARGIN).unwrap();
     wait_until(PATIENCE, is_full, || full.log());
+    cluster.request(0, "DELETE", "/v1/kv/full/before", "").unwrap();
+    wait_until(PATIENCE, || full.get("/v1/kv/full/before").unwrap().status == 404, || full.log());
     for key in 0..300 {
         cluster.request(key % 2, "PUT", &format!("/v1/kv/full/{key}"), &format!("value {key}")).unwrap();
     }
-    cluster.request(0, "DELETE", "/v1/kv/full/before", "").unwrap();
     // Deltas, announcements and pulls take less time.
     thread::park_timeout(Duration::from_secs(2));
     let members = full.get("/v1/cluster").unwrap().text();
     assert_eq!(members.matches("\"connected\"").count(), 2, "the node is connected: {members}");
     assert_eq!(full.request("PUT", "/v1/kv/full/own", &[], b"v").unwrap().status, 507);
     let listed = full.get("/v1/kv/full").unwrap().text();
-    assert!(listed.contains("before") && !listed.contains("299"), "{listed}");
+    assert!(!listed.contains("299"), "{listed}");
     assert_eq!(reads(&cluster, "/v1/kv/full/299")[..2], ["value 299"; 2], "the others accept writes");
     let seen = cluster.nodes[0].get("/v1/cluster/convergence").unwrap();
     assert_eq!(seen.field("converged"), "false", "the full node has not converged: {}", seen.text());

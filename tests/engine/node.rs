@@ -8,7 +8,9 @@ use meridian_core::hlc::Hlc;
 use meridian_core::id::{Dot, NodeId, OriginId, RequestId, ShardId};
 use meridian_core::message::Message;
 use meridian_core::name::ShardCount;
-use meridian_core::node::{Config, Input, Members, Now, OpenError, Operation, Output, Reply, Request, Turn};
+use meridian_core::node::{
+    Config, Input, Members, Now, OpenError, Operation, Output, Reply, Request, Room, Turn,
+};
 use meridian_core::path::Path;
 use meridian_core::range_tombstones::RANGE_TOMBSTONES_MAX;
 use meridian_core::replica::read::{Part, ReadRequest};
@@ -328,21 +330,73 @@ fn a_node_without_disk_space_applies_and_parks_no_deltas_of_peers() {
     lab.write(N1, "l", put("b"));
     let [first, second] = lab.take_messages(N2).try_into().expect("two deltas are on their way");
     let state = |lab: &Lab| (lab.replica(N2).vector().deltas(), lab.members[N2].node.parked_bytes(SHARD) > 0);
-    lab.step(N2, Input::Room(false));
+    lab.step(N2, Input::Room(Room::None));
     lab.deliver(N2, vec![second.clone()]);
     assert_eq!(state(&lab), (0, false));
-    lab.step(N2, Input::Room(true));
+    lab.step(N2, Input::Room(Room::Enough));
     lab.deliver(N2, vec![second]);
     assert_eq!(state(&lab), (0, true));
-    lab.step(N2, Input::Room(false));
+    lab.step(N2, Input::Room(Room::None));
     lab.deliver(N2, vec![first.clone()]);
     assert_eq!(state(&lab), (0, true));
     // Deltas that were recovered from the node's own damaged database are always applied.
     let Ok(Message::Fresh { shard, deltas }) = Message::from_bytes(&first.1) else { panic!("{first:?}") };
     lab.step(N2, Input::RecoverDeltas { own: node_id(N2), shard, deltas });
     assert_eq!(state(&lab), (1, true));
-    lab.step(N2, Input::Room(true));
+    lab.step(N2, Input::Room(Room::Enough));
     assert_eq!(state(&lab), (2, false));
+}
+
+#[test]
+fn a_nearly_full_node_takes_removals_and_only_the_writes_that_they_wait_for() {
+    let settle = |lab: &mut Lab| {
+        for _ in 0..3 {
+            lab.tick_all(1_000);
+            lab.exchange_all();
+        }
+    };
+    let mut lab = Lab::new(2);
+    for name in ["a", "b"] {
+        lab.write(N1, name, put("old"));
+    }
+    lab.exchange();
+    lab.step(N2, Input::Room(Room::Removals));
+    lab.write(N1, "a", Write::Delete);
+    lab.write(N1, "c", put("new"));
+    lab.write(N1, "b", Write::Delete);
+    drop(lab.take_messages(N2));
+    settle(&mut lab);
+    assert_eq!(["a", "b", "c"].map(|name| lab.read(N2, name, None)), ["none", "old", "none"]);
+    lab.step(N2, Input::Room(Room::Low));
+    settle(&mut lab);
+    lab.write(N1, "d", put("new"));
+    settle(&mut lab);
+    assert_eq!(["b", "c", "d"].map(|name| lab.read(N2, name, None)), ["none", "new", "none"]);
+    lab.write(N1, "c", Write::Delete);
+    lab.exchange_all();
+    assert_eq!(lab.content(N1), lab.content(N2));
+}
+
+#[test]
+fn a_busy_shard_pushes_the_oldest_deltas_of_all_shards_out_of_the_log() {
+    const KEPT: u64 = 100_000;
+    let shards = ShardCount::new(16).expect("a power of two");
+    let mut lab = Lab::with(1, Config { shards, log_keep_bytes: KEPT, ..config() });
+    lab.name_members();
+    let mut write = |letter: &str, count: usize, keys: usize| {
+        for number in 0..count {
+            lab.write(N1, &format!("k{}", number % keys), put(&letter.repeat(1_000)));
+        }
+        lab.tick_all(60_000);
+        let log = lab.rows(N1, Space::Log);
+        let count = |text| log.iter().filter(|(_, row)| String::from_utf8_lossy(row).contains(text)).count();
+        (["aaaa", "bbbb", "cccc"].map(count), lab.members[N1].node.log_bytes())
+    };
+    write("a", 60, 60);
+    assert_eq!(write("b", 20, 20).0, [60, 20, 0]);
+    let ([_, recent, busy], bytes) = write("c", 60, 1);
+    assert_eq!((recent, busy), (20, 60));
+    assert!((KEPT - 1_200..=KEPT).contains(&bytes), "{bytes} bytes");
 }
 
 #[test]

@@ -51,7 +51,7 @@ use meridian_core::cell::Type;
 use meridian_core::codec::Encode;
 use meridian_core::context::Context;
 use meridian_core::message::Message;
-use meridian_core::node::{Config, Input, Members, Operation, Reply};
+use meridian_core::node::{Config, Input, Members, Operation, Reply, Room};
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::storage::Space;
 use meridian_core::types::Written;
@@ -152,7 +152,8 @@ impl Stage {
                 self.lab.wipe(at);
                 self.introduce(at);
             }
-            "full" | "room" => drop(self.lab.step(at, Input::Room(what == "room"))),
+            "full" => drop(self.lab.step(at, Input::Room(Room::Low))),
+            "room" => drop(self.lab.step(at, Input::Room(Room::Enough))),
             "damage" => self.lab.damage_cell(at),
             "rebuild" => {
                 let origin = self.lab.fresh_origin();

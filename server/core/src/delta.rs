@@ -153,6 +153,18 @@ impl Change {
         own.any(|(_, effect)| matches!(effect, Effect::Head { put: Some(_), .. }))
     }
 
+    /// True if the change removes something, and puts no value, member or increment. It may renew
+    /// the heads of the set or map from which it removes.
+    fn is_removal(&self) -> bool {
+        let effects = || self.effects.iter().map(|(_, effect)| effect);
+        let adds_content = |effect: &Effect| match effect {
+            Effect::Head { put: Some(sibling), .. } => sibling.bytes().is_some(),
+            effect => effect.adds(),
+        };
+        let removes = |effect: &Effect| !effect.adds() && !matches!(effect, Effect::TakeTime { .. });
+        effects().any(removes) && !effects().any(adds_content)
+    }
+
     /// True if nodes make such a change only after the version switch.
     pub(crate) fn needs_switch(&self) -> bool {
         let is_new = |(_, effect): &(Path, Effect)| match effect {
@@ -280,6 +292,11 @@ impl Delta {
             past.raise(Dot::new(self.dot.origin, self.dot.seq - 1));
         }
         past
+    }
+
+    /// True if the delta only removes data, so that a nearly full disk takes it.
+    pub fn is_removal(&self) -> bool {
+        self.changes.iter().all(Change::is_removal)
     }
 
     /// Joins the deltas that the writes of one batch would make into one. They have the same dot,

@@ -149,6 +149,14 @@ pub struct Reach<'a> {
 }
 
 impl Reach<'_> {
+    /// Iterates over the first delta of each origin's log, if `upto` covers it.
+    pub(crate) fn firsts(self, upto: &VersionVector) -> impl Iterator<Item = Dot> {
+        // The log has no deltas of other origins.
+        let firsts =
+            self.vector.listed().map(move |last| Dot::new(last.origin, self.low.at(last.origin) + 1));
+        firsts.filter(move |first| upto.covers(*first) && self.vector.covers(*first))
+    }
+
     /// True if the log has all deltas that `have` does not cover.
     pub(crate) fn goes_on_after(&self, have: &VersionVector) -> bool {
         self.vector.later_than(have).all(|last| have.at(last.origin) >= self.low.at(last.origin))
@@ -230,6 +238,8 @@ fn hole(dot: Dot) -> StorageError {
 pub(crate) struct Cut<'a> {
     /// The last deltas that may be cut off.
     pub(crate) upto: &'a VersionVector,
+    /// The latest stamp of a delta that may be cut off, in milliseconds since 1970.
+    pub(crate) until_ms: u64,
     /// Number of bytes to cut off.
     pub(crate) bytes: u64,
     /// Maximum number of rows to cut off at once.
@@ -255,7 +265,8 @@ pub(crate) fn cut(
         if !cut.upto.covers(next) || !reach.vector.covers(next) {
             return Ok(None);
         }
-        rows::get_delta(&rows, shard, next)?.ok_or_else(|| hole(next)).map(Some)
+        let delta = rows::get_delta(&rows, shard, next)?.ok_or_else(|| hole(next))?;
+        Ok((delta.hlc.ms() <= cut.until_ms).then_some(delta))
     };
     let mut fronts = Vec::new();
     // The log has no deltas of other origins.
@@ -277,11 +288,11 @@ pub(crate) fn cut(
     Ok((found, low))
 }
 
-/// Returns the deltas to cut off, each with its size in bytes, and the new low marks. The deltas
-/// are the first ones of the origin with most deltas that may go. They are not read.
+/// Returns the deltas to cut off, each with its size in bytes, and the new low marks. The origins
+/// are scanned one after the other, which is faster than [`cut`].
 ///
 /// # Errors
-/// [`StorageError`] when the disk cannot be read, or the log has a hole.
+/// [`StorageError`] when a row is damaged.
 pub(crate) fn cut_acknowledged(
     rows: Overlay<'_>,
     shard: ShardId,
@@ -289,28 +300,43 @@ pub(crate) fn cut_acknowledged(
     cut: Cut<'_>,
 ) -> Result<(Vec<(Dot, usize)>, VersionVector), StorageError> {
     let mut low = reach.low.clone();
-    let may_go = |last: &Dot| last.seq.min(reach.vector.at(last.origin)).saturating_sub(low.at(last.origin));
-    let Some(last) = cut.upto.listed().max_by_key(may_go).filter(|last| may_go(last) > 0) else {
-        return Ok((Vec::new(), low));
-    };
-    let mut next = low.at(last.origin) + 1;
     let mut found = Vec::new();
     let mut bytes = 0;
-    rows::scan_log(&rows, shard, Dot::new(last.origin, next), &mut |dot, size| {
-        let is_enough = found.len() >= cut.rows_max || bytes >= cut.bytes;
-        if is_enough || dot.seq != next || dot.seq > last.seq || !reach.vector.covers(dot) {
-            return ControlFlow::Break(());
+    for mut next in reach.firsts(cut.upto) {
+        if found.len() >= cut.rows_max || bytes >= cut.bytes {
+            break;
         }
-        bytes += rows::log_row_bytes(size) as u64;
-        found.push((dot, size));
-        next += 1;
-        ControlFlow::Continue(())
-    })?;
-    match found.last() {
-        Some((dot, _)) => low.raise(*dot),
-        None => return Err(hole(Dot::new(last.origin, next))),
+        let last = cut.upto.at(next.origin).min(reach.vector.at(next.origin));
+        rows::scan_deltas(&rows, shard, next, &mut |delta| {
+            if delta.dot != next || delta.hlc.ms() > cut.until_ms {
+                return ControlFlow::Break(());
+            }
+            let size = delta.size();
+            bytes += rows::log_row_bytes(size) as u64;
+            found.push((next, size));
+            low.raise(next);
+            next.seq += 1;
+            let is_enough = found.len() >= cut.rows_max || bytes >= cut.bytes || next.seq > last;
+            if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
     }
     Ok((found, low))
+}
+
+/// Returns the stamp of the oldest delta in the log that `upto` covers, in milliseconds since 1970.
+///
+/// # Errors
+/// [`StorageError`] when a row is damaged, or the log has a hole.
+pub(crate) fn oldest_ms(
+    rows: Overlay<'_>,
+    shard: ShardId,
+    reach: Reach<'_>,
+    upto: &VersionVector,
+) -> Result<Option<u64>, StorageError> {
+    reach.firsts(upto).try_fold(None, |oldest: Option<u64>, first| {
+        let ms = rows::get_delta(&rows, shard, first)?.ok_or_else(|| hole(first))?.hlc.ms();
+        Ok(Some(oldest.map_or(ms, |oldest| oldest.min(ms))))
+    })
 }
 
 /// Returns up to `rows_max` deltas of an origin's log that lie before its low mark, each with its

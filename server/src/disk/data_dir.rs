@@ -56,8 +56,9 @@ const FORMAT_PREVIOUS: u32 = 1;
 const JOINING: &str = "JOINING";
 const UNTAGGED: &str = "UNTAGGED";
 /// Names that may exist in a directory without a `FORMAT`: files of another or an interrupted first
-/// start, and a directory that some file systems create.
-const NAMES_BEFORE_FORMAT: [&str; 6] = ["LOCK", "NODE", "NODE.new", "FORMAT", "FORMAT.new", "lost+found"];
+/// start, and directories that some file systems create.
+const NAMES_BEFORE_FORMAT: [&str; 9] =
+    ["LOCK", "NODE", "NODE.new", "FORMAT", "FORMAT.new", "lost+found", ".snapshot", ".snapshots", ".zfs"];
 /// Maximum bytes of `DAMAGED`. Damage that is found beyond it is not recorded.
 const DAMAGED_BYTES_MAX: u64 = 4 << 10;
 
@@ -96,7 +97,8 @@ impl DataDir {
         Ok(DataDir { path: path.to_owned(), synced, found_damage: AtomicBool::new(false), _lock: lock })
     }
 
-    /// Opens the database, and creates an empty one at the first start.
+    /// Opens the database, and creates an empty one at the first start. Without the file `SYNCED` a
+    /// damaged write-ahead log is cut off: the operator has accepted the loss.
     ///
     /// # Errors
     /// An earlier run recorded damage, RocksDB cannot open the database, synced writes are missing,
@@ -116,15 +118,24 @@ impl DataDir {
         let synced = self.synced.version();
         // CURRENT is missing if RocksDB has not finished creating the database, or if its files are
         // lost.
-        let found = if exists(&database.join("CURRENT"))? {
-            Rocks::version_at(&database).map_err(refused)?
-        } else {
-            0
+        let found = if exists(&database.join("CURRENT"))? { Rocks::version_at(&database) } else { Ok(0) };
+        let rocks = match found {
+            Ok(found) if found < synced => {
+                return Err(DataDirError::LogVanished { path: path.clone(), found, synced });
+            }
+            Ok(_) => {
+                make_directory(&database)?;
+                Rocks::open(&database, cache_bytes).map_err(refused)?
+            }
+            Err(error) if error.is_damage && self.synced.is_missing() => {
+                let rocks = Rocks::open_before_damage(&database, cache_bytes).map_err(refused)?;
+                tracing::warn!(
+                    "SYNCED was removed: dropped the write-ahead log from its damage on ({error})"
+                );
+                rocks
+            }
+            Err(error) => return Err(refused(error)),
         };
-        if found < synced {
-            return Err(DataDirError::LogVanished { path: path.clone(), found, synced });
-        }
-        let rocks = Rocks::open(&database, cache_bytes).map_err(refused)?;
         sync_directory(path)?;
         self.synced.create(path)?;
         Ok(rocks)

@@ -2,3 +2,4 @@
 
 pub mod rocks;
 pub mod data_dir;
+pub mod reclaimer;

@@ -8,85 +8,39 @@
 //!   which quarantines the replica. Every other failure is [`StorageError::Io`], which stops the
 //!   process.
 //!
-//! `docs/storage.md` gives the reasons for the options. This is one file because reading, writing
-//! and opening share the options and errors. `damaged` reads a damaged database.
+//! This is one file because reading and writing share the handle and the errors. `options` has the
+//! options, `usage` estimates sizes, and `damaged` reads a damaged database.
 
 pub mod damaged;
+mod options;
+mod usage;
+
+pub use options::{OpenError, Sizes};
+pub use usage::SpaceUsage;
 
 use meridian_core::storage::{
     Batch, Disk, DiskSnapshot, Read, Space, Storage, StorageError, Visit, prefix_end, scan_end,
 };
+use options::{
+    Db, MEMTABLES_BYTES, STRICT, database_options, families, family, has_file, merge_small_files, open_error,
+};
 use rocksdb::properties;
 use rocksdb::{
-    BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
-    CompactOptions, DBCompressionType, DBRawIteratorWithThreadMode, DBRecoveryMode, DBWithThreadMode,
-    DataBlockIndexType, ErrorKind, FlushOptions, LogLevel, Options, ReadOptions, SingleThreaded,
-    SnapshotWithThreadMode, WriteBatch, WriteBufferManager,
+    BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions,
+    DBRawIteratorWithThreadMode, DBRecoveryMode, ErrorKind, FlushOptions, ReadOptions,
+    SnapshotWithThreadMode, WriteBatch,
 };
 use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use usage::UsageMeter;
 
-type Db = DBWithThreadMode<SingleThreaded>;
 type RawRows<'a> = DBRawIteratorWithThreadMode<'a, Db>;
 
-/// Makes each log file record where the previous one ended, so that a missing part is detected.
-/// (The bindings have no setter.)
-const VERIFY_LOGS: &str = "track_and_verify_wals=true";
-/// Caches the last insert position of each origin in each shard, because the log only grows at
-/// those positions. 10 is the length of a shard and an origin in a key. (The bindings have no
-/// setter.)
-const LOG_INSERT_HINT: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.10";
 /// Description of a row that RocksDB cannot read.
 const CORRUPTION: &str = "the database reports corruption";
-/// Text in RocksDB's message for a file that its manifest lists and that does not exist. RocksDB
-/// reports this as an I/O error, not as corruption.
-const FILE_MISSING: &str = "No such file or directory";
-/// Maximum bytes of all memtables together. At the limit the largest is flushed; writers do not
-/// wait.
-const MEMTABLES_BYTES: usize = 64 << 20;
-/// Maximum number of memtables of one space, including those that wait for their flush. At the
-/// limit writers wait.
-const MEMTABLES_MAX: i32 = 3;
-/// Maximum bytes of write-ahead log, all of which a restart may have to read. At the limit the
-/// memtable that needs the oldest log file is flushed.
-const WAL_BYTES_MAX: u64 = 256 << 20;
-/// Maximum number of open table files. At the limit the least recently used is closed, and reopened
-/// by its next read.
-const OPEN_FILES_MAX: i32 = 1_024;
-/// Number of table files of a space beyond which small ones are merged when the database is opened.
-const SMALL_FILES_MAX: usize = 32;
-/// Maximum bytes of all table files of a space for that. It takes a fraction of a second.
-const SMALL_FILES_BYTES_MAX: usize = 16 << 20;
-/// Maximum number of RocksDB's own (text) log files. At the limit the oldest is removed.
-const INFO_LOGS_MAX: usize = 4;
-/// Maximum bytes of one of RocksDB's own log files. At the limit a new file is begun.
-const INFO_LOG_BYTES_MAX: usize = 1 << 20;
-const BLOCK_BYTES: usize = 16 << 10;
-const BLOOM_BITS: f64 = 10.0;
-
-/// Memory limits of a database.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sizes {
-    /// Maximum bytes in the cache of blocks, indexes and filters. At the limit the least recently
-    /// used entry is evicted.
-    pub cache_bytes: usize,
-    /// Maximum bytes of all memtables together. At the limit the largest is flushed.
-    pub memtables_bytes: usize,
-}
-
-/// RocksDB could not open a database.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub struct OpenError {
-    /// RocksDB's message.
-    pub message: String,
-    /// True if files are damaged or missing. False for system errors and for a lock held by another
-    /// process.
-    pub is_damage: bool,
-}
 
 /// Statistics of a database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -103,6 +57,8 @@ pub struct Statistics {
     pub background_errors: u64,
     /// True while writes wait for flushes or compactions.
     pub write_stopped: bool,
+    /// Bytes per second to which writes are slowed down while compactions are behind; otherwise 0.
+    pub delayed_write_rate: u64,
 }
 
 /// An open database. Clones share it. It is closed when the last clone and the last snapshot are
@@ -115,6 +71,7 @@ struct Inner {
     cache: Cache,
     /// Number of reads and writes that found damage.
     corruptions: AtomicU64,
+    meter: UsageMeter,
 }
 
 impl Rocks {
@@ -132,11 +89,29 @@ impl Rocks {
     /// # Errors
     /// As [`Rocks::open`].
     pub fn open_sized(path: &Path, sizes: Sizes) -> Result<Rocks, OpenError> {
-        let cache = Cache::new_hyper_clock_cache(sizes.cache_bytes, 0);
-        let options = database_options(path, sizes)?;
+        Rocks::open_with(path, sizes, STRICT)
+    }
+
+    /// Opens a database like [`Rocks::open`], but ends the write-ahead log at its first damaged
+    /// record. All later batches are lost for good.
+    ///
+    /// # Errors
+    /// Other files are damaged, or tables have parts of later batches. No data was changed then.
+    pub fn open_before_damage(path: &Path, cache_bytes: usize) -> Result<Rocks, OpenError> {
+        Rocks::version_with(path, DBRecoveryMode::PointInTime)?;
+        Rocks::open_with(
+            path,
+            Sizes { cache_bytes, memtables_bytes: MEMTABLES_BYTES },
+            DBRecoveryMode::PointInTime,
+        )
+    }
+
+    fn open_with(path: &Path, sizes: Sizes, recovery: DBRecoveryMode) -> Result<Rocks, OpenError> {
+        let cache = sizes.cache();
+        let options = database_options(path, sizes, recovery)?;
         let db = Db::open_cf_descriptors(&options, path, families(sizes, &cache)).map_err(open_error)?;
         merge_small_files(&db)?;
-        Ok(Rocks(Arc::new(Inner { db, cache, corruptions: AtomicU64::new(0) })))
+        Ok(Rocks(Arc::new(Inner::new(db, cache))))
     }
 
     /// Returns the [`Rocks::version`] that a database would have after opening. Changes none of its
@@ -145,9 +120,13 @@ impl Rocks {
     /// # Errors
     /// As [`Rocks::open`], if there is no database, and if one with rows lacks a column family.
     pub fn version_at(path: &Path) -> Result<u64, OpenError> {
+        Rocks::version_with(path, STRICT)
+    }
+
+    fn version_with(path: &Path, recovery: DBRecoveryMode) -> Result<u64, OpenError> {
         let sizes = Sizes { cache_bytes: 1 << 20, memtables_bytes: MEMTABLES_BYTES };
-        let cache = Cache::new_hyper_clock_cache(sizes.cache_bytes, 0);
-        let mut options = database_options(path, sizes)?;
+        let cache = sizes.cache();
+        let mut options = database_options(path, sizes, recovery)?;
         options.create_if_missing(false);
         let names = Db::list_cf(&options, path).map_err(open_error)?;
         let is_listed = |family: &ColumnFamilyDescriptor| names.iter().any(|name| name == family.name());
@@ -174,6 +153,7 @@ impl Rocks {
         if batch.is_empty() {
             return Ok(());
         }
+        self.0.meter.count(&self.0.db, batch);
         let mut rows = WriteBatch::default();
         for (space, key, value) in batch.iter() {
             match value {
@@ -224,60 +204,54 @@ impl Rocks {
         self.0.corruptions.load(Ordering::Relaxed)
     }
 
-    /// Returns the database's statistics.
+    /// Returns the database's statistics. Reads no table file.
     ///
     /// # Errors
     /// [`StorageError::Io`].
     pub fn statistics(&self) -> Result<Statistics, StorageError> {
         let Inner { db, cache, .. } = &*self.0;
-        let failed = |error: &rocksdb::Error| self.0.other_error(error);
+        let number = |property| {
+            db.property_int_value(property)
+                .map(Option::unwrap_or_default)
+                .map_err(|error| self.0.other_error(&error))
+        };
         let mut statistics = Statistics {
-            disk_bytes: bytes_of_files(db.path()).map_err(|error| StorageError::Io(error.to_string()))?,
-            data_bytes: self.data_bytes(Space::Head)? + self.data_bytes(Space::Cell)?,
+            disk_bytes: bytes_beside_tables(db.path())
+                .map_err(|error| StorageError::Io(error.to_string()))?,
             cache_bytes: cache.get_usage() as u64,
+            background_errors: number(properties::BACKGROUND_ERRORS)?,
+            write_stopped: number(properties::IS_WRITE_STOPPED)? == 1,
+            delayed_write_rate: number(properties::ACTUAL_DELAYED_WRITE_RATE)?,
             ..Statistics::default()
         };
         for space in Space::ALL {
-            statistics.memtable_bytes += self.number(space, properties::CUR_SIZE_ALL_MEM_TABLES)?;
+            let usage = self.usage(space)?;
+            statistics.disk_bytes += usage.table_bytes;
+            statistics.memtable_bytes += usage.memtable_bytes;
+            if matches!(space, Space::Head | Space::Cell) {
+                statistics.data_bytes += usage.row_bytes - usage.deleted_bytes;
+            }
         }
-        let errors = db.property_int_value(properties::BACKGROUND_ERRORS).map_err(|error| failed(&error))?;
-        statistics.background_errors = errors.unwrap_or(0);
-        let stopped = db.property_int_value(properties::IS_WRITE_STOPPED).map_err(|error| failed(&error))?;
-        statistics.write_stopped = stopped == Some(1);
         Ok(statistics)
     }
 
-    /// Estimates the bytes of the rows of a space. Deleted rows do not count, but replaced ones do
-    /// until they are compacted away.
-    fn data_bytes(&self, space: Space) -> Result<u64, StorageError> {
-        let tables =
-            self.0.db.property_value_cf(self.0.family(space), properties::AGGREGATED_TABLE_PROPERTIES);
-        let tables = tables.map_err(|error| self.0.other_error(&error))?.unwrap_or_default();
-        let in_tables = |wanted| {
-            let pairs = tables.split(';').filter_map(|property| property.trim().split_once('='));
-            let number =
-                pairs.filter(|(name, _)| *name == wanted).find_map(|(_, number)| number.parse().ok());
-            number.unwrap_or(0_u64)
-        };
-        let entries = in_tables("# entries")
-            + self.number(space, properties::NUM_ENTRIES_ACTIVE_MEM_TABLE)?
-            + self.number(space, properties::NUM_ENTRIES_IMM_MEM_TABLES)?;
-        let deletions = in_tables("# deletions")
-            + self.number(space, properties::NUM_DELETES_ACTIVE_MEM_TABLE)?
-            + self.number(space, properties::NUM_DELETES_IMM_MEM_TABLES)?;
-        let bytes = in_tables("raw key size")
-            + in_tables("raw value size")
-            + self.number(space, properties::CUR_SIZE_ALL_MEM_TABLES)?;
-        let puts = entries.saturating_sub(deletions);
-        // Each deletion hides a put.
-        let live = puts.saturating_sub(deletions);
-        Ok((u128::from(bytes) * u128::from(live) / u128::from(puts.max(1))) as u64)
+    /// Estimates the size of a space. Reads no table file.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`].
+    pub fn usage(&self, space: Space) -> Result<SpaceUsage, StorageError> {
+        self.0.meter.usage(&self.0.db, space).map_err(|error| self.0.other_error(&error))
     }
 
-    /// Returns the value of a property of a space.
-    fn number(&self, space: Space, property: &properties::PropName) -> Result<u64, StorageError> {
-        let number = self.0.db.property_int_value_cf(self.0.family(space), property);
-        Ok(number.map_err(|error| self.0.other_error(&error))?.unwrap_or(0))
+    /// Rewrites the tables of a space without the deleted rows, a few tables at a time, while
+    /// writes go on. [`Rocks::close`] interrupts it. A failure counts as a background error.
+    pub fn compact(&self, space: Space) {
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        // The last level has deleted rows too, if a snapshot needed them when it was written.
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        self.0.meter.forget_deleted(space);
+        self.0.db.compact_range_cf_opt(self.0.family(space), None::<&[u8]>, None::<&[u8]>, &options);
     }
 
     /// Writes the memtables to table files, so that the next start has no log to read.
@@ -404,8 +378,12 @@ impl Read for Snapshot {
 // -- reading --------------------------------------------------------------------------------------
 
 impl Inner {
+    fn new(db: Db, cache: Cache) -> Inner {
+        Inner { db, cache, corruptions: AtomicU64::new(0), meter: UsageMeter::default() }
+    }
+
     fn family(&self, space: Space) -> &ColumnFamily {
-        self.db.cf_handle(family_name(space)).expect("every space was opened")
+        family(&self.db, space)
     }
 
     fn get(&self, space: Space, key: &[u8], options: &ReadOptions) -> Result<Option<Vec<u8>>, StorageError> {
@@ -497,130 +475,14 @@ impl Inner {
     }
 }
 
-fn bytes_of_files(path: &Path) -> io::Result<u64> {
+fn bytes_beside_tables(path: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for file in fs::read_dir(path)? {
-        // A file may be removed after it was listed.
-        bytes += file?.metadata().map_or(0, |file| file.len());
+        let file = file?;
+        if !file.file_name().as_encoded_bytes().ends_with(b".sst") {
+            // A file may be removed after it was listed.
+            bytes += file.metadata().map_or(0, |file| file.len());
+        }
     }
     Ok(bytes)
-}
-
-// -- options --------------------------------------------------------------------------------------
-
-fn family_name(space: Space) -> &'static str {
-    match space {
-        Space::Head => "head",
-        Space::Cell => "cell",
-        Space::Log => "log",
-        Space::Meta => "meta",
-        Space::Stage => "stage",
-    }
-}
-
-/// Returns the column families: one for each space, and RocksDB's mandatory `default`, which stays
-/// empty.
-fn families(sizes: Sizes, cache: &Cache) -> Vec<ColumnFamilyDescriptor> {
-    let spaces = Space::ALL
-        .into_iter()
-        .map(|space| ColumnFamilyDescriptor::new(family_name(space), family_options(space, sizes, cache)));
-    let unused = ColumnFamilyDescriptor::new("default", Options::default());
-    spaces.chain([unused]).collect()
-}
-
-fn database_options(path: &Path, sizes: Sizes) -> Result<Options, OpenError> {
-    let mut options = Options::default();
-    if !lacks_logs(path)? {
-        options = options.get_options_from_string(VERIFY_LOGS).map_err(open_error)?;
-    }
-    options.create_if_missing(true);
-    options.create_missing_column_families(true);
-    options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-    options.set_track_and_verify_wals_in_manifest(true);
-    options.set_manual_wal_flush(true);
-    options.set_paranoid_checks(true);
-    options.set_max_total_wal_size(WAL_BYTES_MAX);
-    options.set_max_background_jobs(2);
-    options.set_bytes_per_sync(1 << 20);
-    options.set_wal_bytes_per_sync(1 << 20);
-    options.set_avoid_unnecessary_blocking_io(true);
-    options.set_max_open_files(OPEN_FILES_MAX);
-    options.set_keep_log_file_num(INFO_LOGS_MAX);
-    options.set_max_log_file_size(INFO_LOG_BYTES_MAX);
-    options.set_log_level(LogLevel::Warn);
-    options.set_stats_dump_period_sec(0);
-    options.set_stats_persist_period_sec(0);
-    options.set_write_buffer_manager(&WriteBufferManager::new_write_buffer_manager(
-        sizes.memtables_bytes,
-        false,
-    ));
-    Ok(options)
-}
-
-/// Returns true if there is a database without any log file. With log verification RocksDB refuses
-/// to open it. Without verification it opens, and the data directory reports which versions are
-/// missing.
-fn lacks_logs(path: &Path) -> Result<bool, OpenError> {
-    let exists = path.join("CURRENT").try_exists().map_err(|error| io_error(path, &error))?;
-    Ok(exists && !has_file(path, "log")?)
-}
-
-fn has_file(path: &Path, extension: &str) -> Result<bool, OpenError> {
-    let unread = |error| io_error(path, &error);
-    for file in fs::read_dir(path).map_err(unread)? {
-        if file.map_err(unread)?.path().extension().is_some_and(|end| end == extension) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-fn io_error(path: &Path, error: &io::Error) -> OpenError {
-    OpenError { message: format!("cannot read {}: {error}", path.display()), is_damage: false }
-}
-
-/// Merges the table files of each space that has many small ones. Each start of a node leaves a
-/// few. RocksDB does not merge them if their keys do not overlap, and reads slow down.
-fn merge_small_files(db: &Db) -> Result<(), OpenError> {
-    let files = db.live_files().map_err(open_error)?;
-    let mut options = CompactOptions::default();
-    options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
-    for name in Space::ALL.map(family_name) {
-        let sizes = files.iter().filter(|file| file.column_family_name == name).map(|file| file.size);
-        if sizes.clone().count() > SMALL_FILES_MAX && sizes.sum::<usize>() < SMALL_FILES_BYTES_MAX {
-            let family = db.cf_handle(name).expect("every space was opened");
-            db.compact_range_cf_opt(family, None::<&[u8]>, None::<&[u8]>, &options);
-        }
-    }
-    Ok(())
-}
-
-fn open_error(error: rocksdb::Error) -> OpenError {
-    let is_corruption = error.kind() == ErrorKind::Corruption;
-    let message = error.into_string();
-    OpenError { is_damage: is_corruption || message.contains(FILE_MISSING), message }
-}
-
-fn family_options(space: Space, sizes: Sizes, cache: &Cache) -> Options {
-    let mut blocks = BlockBasedOptions::default();
-    blocks.set_block_cache(cache);
-    blocks.set_block_size(BLOCK_BYTES);
-    blocks.set_format_version(6);
-    blocks.set_cache_index_and_filter_blocks(true);
-    blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    if matches!(space, Space::Head | Space::Cell) {
-        blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
-        blocks.set_bloom_filter(BLOOM_BITS, false);
-        blocks.set_whole_key_filtering(true);
-    }
-    let mut options = Options::default();
-    if space == Space::Log {
-        options = options.get_options_from_string(LOG_INSERT_HINT).expect("RocksDB knows its own option");
-    }
-    options.set_block_based_table_factory(&blocks);
-    options.set_compression_type(DBCompressionType::Lz4);
-    options.set_paranoid_checks(true);
-    options.set_write_buffer_size(sizes.memtables_bytes / 2);
-    options.set_max_write_buffer_number(MEMTABLES_MAX);
-    options
 }

@@ -70,7 +70,7 @@ pub(super) async fn respond(
     let bucket = names::bucket(bucket)?;
     let mut answer = match parts.method {
         Method::PUT => {
-            service.expect_write(caller, &Bucket::policies(), &policy::key_of(&bucket))?;
+            service.expect_write(caller, &Bucket::policies(), &policy::key_of(&bucket), false)?;
             let (body, _share) = body::read(app, body, POLICY_BYTES_MAX, Code::RequestTooLarge).await?;
             change(exchange, &bucket, Some(&parse(&body)?), &body).await?
         }

@@ -1,25 +1,25 @@
 //! The listener: accepts connections and distributes them over the threads that serve clients.
 
-use super::slots::{REFUSED_MAX, WAITING_MAX};
 use super::tls::Tls;
+use crate::file_limit::{FILES, FileShares};
 use crate::node::replies::ReplyQueue;
 use anyhow::Context as _;
 use futures_util::future::BoxFuture;
 use rustix::net::listen;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::net::{SocketAddr, TcpListener as StdListener};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::sleep;
 
 /// Maximum number of connections that wait to be accepted. The client of a further one tries again
 /// after a second. (The standard library sets 128.)
 const BACKLOG: i32 = 4096;
-/// Files that the node opens beside its HTTP connections: most are tables of the database.
-const OTHER_FILES: usize = 1_500;
+
+/// Permits for the sockets of clients, on all ports of the process.
+static SOCKETS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(FILES.sockets));
 
 /// Returns the number of threads that serve clients: one for each core, at most eight.
 pub fn runtime_count() -> usize {
@@ -87,8 +87,12 @@ impl Port {
         let listener = TcpListener::from_std(self.listener)?;
         let is_loopback = self.address.ip().to_canonical().is_loopback();
         loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
+            let next = async {
+                let permit = SOCKETS.acquire().await.expect("the semaphore is never closed");
+                (permit, listener.accept().await)
+            };
+            let (permit, accepted) = tokio::select! {
+                next = next => next,
                 _ = stopped.changed() => return Ok(()),
             };
             match accepted.and_then(|(tcp, client)| Ok((tcp.into_std()?, client))) {
@@ -97,6 +101,7 @@ impl Port {
                     let tls = self.tls.clone();
                     let stopped = stopped.clone();
                     workers.spawn(|state| async move {
+                        let _permit = permit;
                         let Some(tcp) = register(tcp) else { return };
                         serve(state, Accepted { tcp, tls, arrival, stopped }).await;
                     });
@@ -178,23 +183,20 @@ impl Listener {
     }
 }
 
-/// Raises the limit of open files as far as the system allows. Returns how many HTTP connections
-/// may be open: at most `connections_max`, and fewer if the limit is too low. The database must
-/// always be able to open its files.
+/// Returns how many HTTP connections may be open: at most `connections_max`, and fewer if the limit
+/// of open files is too low.
 pub fn connections_allowed(connections_max: usize) -> usize {
-    let others = (WAITING_MAX + REFUSED_MAX + OTHER_FILES) as u64;
-    let needed = connections_max as u64 + others;
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    // `None` stands for no limit.
-    let is_raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok();
-    let files = if is_raised { maximum } else { current };
-    let Some(files) = files.filter(|files| *files < needed) else { return connections_max };
-    let allowed = files.saturating_sub(others).max(files / 4) as usize;
+    let FileShares { all: files, served: allowed, .. } = *FILES;
+    if allowed >= connections_max {
+        return connections_max;
+    }
+    let mut limits = (10..usize::BITS).map(|bits| 1 << bits);
+    let needed = limits.find(|limit| FileShares::of(*limit).served >= connections_max).unwrap_or(usize::MAX);
     tracing::warn!(
         "{files} open files allow {allowed} HTTP connections, not {connections_max}: raise the limit \
          (`ulimit -n {needed}`, or `LimitNOFILE=` of systemd)"
     );
-    allowed.min(connections_max)
+    allowed
 }
 
 /// Starts a thread with a runtime that runs one future.

@@ -1,5 +1,6 @@
 //! Slots for open connections. When none is free, idle connections are closed to make room.
 
+use crate::file_limit::FILES;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -8,11 +9,6 @@ use tokio::time::timeout;
 
 /// Maximum time that a new connection waits for a slot. Then it is refused.
 const WAIT_TIME_MAX: Duration = Duration::from_secs(1);
-/// Maximum number of connections that wait for a slot. Further ones are refused at once.
-pub(super) const WAITING_MAX: usize = 1_000;
-/// Maximum number of refused connections that stay open until the client has read the answer.
-/// Further ones are closed without an answer.
-pub(super) const REFUSED_MAX: usize = 500;
 
 /// Slots for open connections.
 pub(crate) struct Slots {
@@ -41,7 +37,7 @@ impl Slots {
             slots_max,
             waiting: AtomicUsize::new(0),
             evictions: Semaphore::new(0),
-            refused: Semaphore::new(REFUSED_MAX),
+            refused: Semaphore::new(FILES.refused),
         }
     }
 
@@ -57,7 +53,7 @@ impl Slots {
         if let Ok(permit) = self.free.clone().try_acquire_owned() {
             return Some(Slot { _permit: permit });
         }
-        if self.waiting.fetch_add(1, Ordering::Relaxed) >= WAITING_MAX {
+        if self.waiting.fetch_add(1, Ordering::Relaxed) >= FILES.waiting {
             self.waiting.fetch_sub(1, Ordering::Relaxed);
             return None;
         }

@@ -29,14 +29,13 @@ use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use meridian_core::id::{NodeId, OriginId, RequestId};
 use meridian_core::message::Message;
-use meridian_core::node::{Config, Input, Node, Now, Operation, Output, Request};
+use meridian_core::node::{Config, Input, Node, Now, Operation, Output, Request, Room};
 use meridian_core::path::Path;
 use meridian_core::replica::write::Write;
 use meridian_core::rows::FORMAT;
 use meridian_core::storage::StorageError;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -126,9 +125,9 @@ pub fn start(
     };
     let mut driver = Driver {
         node,
-        has_room: handle.has_room.clone(),
-        had_room: true,
         stalls: handle.stalls.clone(),
+        room: handle.room.clone(),
+        known_room: Room::Enough,
         data_dir,
         rocks: rocks.clone(),
         replicas,
@@ -194,11 +193,11 @@ struct Steps {
 
 struct Driver {
     node: Node,
-    /// True while there is enough free disk space.
-    has_room: Arc<AtomicBool>,
-    /// The value of `has_room` that the node knows.
-    had_room: bool,
     stalls: Arc<Stalls>,
+    /// The free space of the disk.
+    room: Arc<ArcSwap<Room>>,
+    /// The value of `room` that the node knows.
+    known_room: Room,
     data_dir: Arc<DataDir>,
     rocks: Rocks,
     replicas: ReplicaTable,
@@ -272,10 +271,10 @@ impl Driver {
     ) -> Result<Steps, StorageError> {
         let now = Self::now();
         let disk = TurnCache::new(&self.rocks);
-        let has_room = self.has_room.load(Ordering::Relaxed);
-        if has_room != self.had_room {
-            self.had_room = has_room;
-            self.node.step(now, &disk, Input::Room(has_room))?;
+        let room = **self.room.load();
+        if room != self.known_room {
+            self.known_room = room;
+            self.node.step(now, &disk, Input::Room(room))?;
         }
         if now.mono_ms >= self.next_tick_ms {
             self.next_tick_ms = now.mono_ms + TICK_MS;

@@ -16,12 +16,12 @@ use meridian_core::expiry::ClusterTime;
 use meridian_core::id::ShardId;
 use meridian_core::inspect::{Finding, Inspection};
 use meridian_core::name::{Bucket, Key};
-use meridian_core::node::{AtomicBatch, Input, Operation, Reply, Request, Wait, Waited};
+use meridian_core::node::{AtomicBatch, Input, Operation, Reply, Request, Room, Wait, Waited};
 use meridian_core::replica::read::{ReadRequest, ReadResult};
 use meridian_core::storage::StorageError;
 use meridian_core::types::{Failure, Refusal};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
@@ -80,8 +80,8 @@ pub struct NodeHandle {
     pub(crate) news: watch::Sender<()>,
     membership: Arc<Membership>,
     pub(crate) cluster_lead: Arc<ClusterLead>,
-    /// True while there is enough free disk space. The driver reads it in each turn.
-    pub(crate) has_room: Arc<AtomicBool>,
+    /// The free space of the disk. The driver reads it in each turn.
+    pub(crate) room: Arc<ArcSwap<Room>>,
     data_bytes: Arc<AtomicU64>,
     pub(crate) stalls: Arc<Stalls>,
     /// Maximum speed at which this node fetches shards that move to it.
@@ -97,7 +97,7 @@ impl NodeHandle {
     ) -> (NodeHandle, mpsc::Receiver<QueueItem>) {
         let (queue, receiver) = mpsc::channel(REQUESTS_MAX + INPUTS_MAX);
         let inputs = Arc::new(Semaphore::new(INPUTS_MAX));
-        let has_room = Arc::new(AtomicBool::new(true));
+        let room = Arc::new(ArcSwap::from_pointee(Room::Enough));
         let membership = Arc::default();
         let cluster_lead = Arc::default();
         let (news, _) = watch::channel(());
@@ -109,7 +109,7 @@ impl NodeHandle {
                 news,
                 membership,
                 cluster_lead,
-                has_room,
+                room,
                 data_bytes: Arc::default(),
                 stalls: Arc::default(),
                 move_bytes_per_s,
@@ -272,20 +272,24 @@ impl NodeHandle {
         self.data_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// True while there is enough free disk space. Otherwise clients' writes are refused, and
-    /// peers' deltas wait.
+    /// True while there is enough free disk space for all writes.
     pub fn has_room(&self) -> bool {
-        self.has_room.load(Ordering::Relaxed)
+        self.room() == Room::Enough
     }
 
-    /// Sets whether there is enough free disk space. Returns true if that is a change. The node's
-    /// next turn begins with it.
-    pub fn set_room(&self, has_room: bool) -> bool {
-        let is_change = self.has_room.swap(has_room, Ordering::Relaxed) != has_room;
-        if is_change {
+    /// Returns the free space of the disk.
+    pub fn room(&self) -> Room {
+        **self.room.load()
+    }
+
+    /// Sets the free space of the disk, with which the node's next turn begins. Returns true if
+    /// [`NodeHandle::has_room`] changes.
+    pub fn set_room(&self, room: Room) -> bool {
+        let before = *self.room.swap(Arc::new(room));
+        if before != room {
             self.wake();
         }
-        is_change
+        (before == Room::Enough) != (room == Room::Enough)
     }
 
     /// Wakes an idle driver, so that it looks at the clock. A busy one does so anyway.

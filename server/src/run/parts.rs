@@ -38,7 +38,7 @@ pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: u64, joins: bo
         shards: config.shards,
         role: peers::core_role(config.role),
         seed: bundle.cluster.digest_seed(),
-        log_keep_bytes: config.log_keep_bytes,
+        log_keep_bytes: config.log_keep_bytes.min(config.log_bytes_max),
         log_bytes_max: config.log_bytes_max,
         repair_bytes_per_s: config.repair_bytes_per_second,
         move_bytes_per_s: config.move_bytes_per_second,

@@ -90,8 +90,10 @@ impl Service {
             sessions::catch_up_all(self, session, &shards, &options.consistency).await?;
         }
         // If the batch is refused as a whole, the client sends it to another node.
-        if operations.iter().any(|request| matches!(request.operation, Operation::Write(_))) {
-            local::check_disk(self)?;
+        for request in &operations {
+            if let Operation::Write(request) = &request.operation {
+                local::check_disk(self, request.write.is_removal())?;
+            }
         }
         let mut run = BatchRun { service: self, share: Share::default(), bytes: 0 };
         let replies = if is_atomic { run.together(operations).await? } else { run.each(operations).await };

@@ -43,9 +43,10 @@ impl Service {
         caller: &Caller,
         bucket: &Bucket,
         key: &Key,
+        may_remove: bool,
     ) -> Result<(), ServiceError> {
         check_key(caller, bucket, key, false)?;
-        local::check_disk(self)
+        local::check_disk(self, may_remove)
             .or_else(|full| if self.serves(self.shard_of(bucket, key)) { Err(full) } else { Ok(()) })
     }
 
@@ -111,7 +112,7 @@ impl Service {
     ) -> Result<WriteReply, ServiceError> {
         let WriteCall { bucket, key, request, wants_value } = call;
         levels::check_reachable(self, shard, consistency)?;
-        local::check_disk(self)?;
+        local::check_disk(self, request.write.is_removal())?;
         if shard != self.shards.system() {
             local::check_values(self, &request.write)?;
         }

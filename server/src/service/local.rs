@@ -63,15 +63,20 @@ pub(super) async fn lacks_field(
     Ok(read(service, &ReadCall { request, ..call.clone() }).await?.value.is_some())
 }
 
-/// Refuses writes while the disk is nearly full.
+/// Refuses a write for which the disk has no room.
 ///
 /// # Errors
 /// 507.
-pub(super) fn check_disk(service: &Service) -> Result<(), ServiceError> {
-    if service.node.has_room() {
+pub(super) fn check_disk(service: &Service, is_removal: bool) -> Result<(), ServiceError> {
+    let room = service.node.room();
+    if room.takes_write(is_removal) {
         return Ok(());
     }
-    let detail = "the disk is nearly full: free some space, or write to another node";
+    let detail = if room.takes_write(true) {
+        "the disk is nearly full: delete keys, free other space, or write to another node"
+    } else {
+        "the disk is too full even for deletes: free some space, or write to another node"
+    };
     Err(ServiceError::new(Code::DiskFull, detail))
 }
 

@@ -1,7 +1,7 @@
 //! Full disks. As in the server:
 //!
-//! - While a disk is nearly full, the node refuses clients' writes and is told to accept no deltas
-//!   from peers. Reads still work.
+//! - While a disk is nearly full, the node refuses clients' writes and is told which deltas of
+//!   peers to accept. Reads still work.
 //! - If a batch does not fit, the write or the next sync fails. Then the process exits and sends
 //!   nothing more.
 //! - A start may fail too, because opening the database writes to the disk. The start is repeated
@@ -9,6 +9,7 @@
 
 use super::machine::Machine;
 use super::{Event, FaultEnd, Simulation};
+use meridian_core::node::Room;
 use meridian_core::storage::Batch;
 use rand::RngExt;
 
@@ -27,6 +28,14 @@ impl Machine {
     /// Returns true if clients' writes are refused and deltas from peers must wait.
     pub(super) fn is_nearly_full(&self) -> bool {
         self.free_space.is_some_and(|free_space| free_space.bytes < free_space.reserve)
+    }
+
+    /// Returns the room that the node is told. The reserve holds only a few batches, so its size
+    /// selects one kind of shortage for the whole fault.
+    pub(super) fn room(&self) -> Room {
+        let kinds = [Room::None, Room::Low, Room::None, Room::Removals];
+        let full = self.free_space.filter(|_| self.is_nearly_full());
+        full.map_or(Room::Enough, |full| kinds[full.reserve as usize % kinds.len()])
     }
 
     /// Takes the space for a batch. Returns false if it does not fit.

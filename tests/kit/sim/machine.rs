@@ -8,7 +8,7 @@ use super::full_disk::FreeSpace;
 use super::members::node_config;
 use crate::history::End;
 use meridian_core::id::{Dot, NodeId, OriginId, RequestId, ShardId};
-use meridian_core::node::{Config, Input, Node, Now, OpenError, Output, Turn};
+use meridian_core::node::{Config, Input, Node, Now, OpenError, Output, Room, Turn};
 use meridian_core::storage::{MemStorage, Storage};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -49,7 +49,7 @@ pub(super) struct Machine {
     pub(super) damage: DiskDamage,
     /// The free space, while the disk is full.
     pub(super) free_space: Option<FreeSpace>,
-    /// The last [`Input::Room`] of the node.
+    /// True unless the last [`Input::Room`] of the node allowed no changes.
     has_room: bool,
     /// True if the next sync fails.
     pub(super) sync_fails: bool,
@@ -145,8 +145,8 @@ impl Machine {
     pub(super) fn step(&mut self, now_us: u64, input: Input) -> Result<(), String> {
         let now = self.clock.now(now_us);
         self.wall_ms_highest = self.wall_ms_highest.max(now.wall_ms);
-        if let Input::Room(has_room) = input {
-            self.has_room = has_room;
+        if let Input::Room(room) = input {
+            self.has_room = room != Room::None;
         }
         let brings =
             self.has_room || matches!(input, Input::Request { .. } | Input::Batch { .. } | Input::Work);

@@ -332,7 +332,7 @@ impl Simulation {
             Event::Tick { machine, run } if self.machines[machine].run == run => {
                 self.schedule(TICK_US, Event::Tick { machine, run });
                 self.enqueue(machine, Input::Tick);
-                self.enqueue(machine, Input::Room(!self.machines[machine].is_nearly_full()));
+                self.enqueue(machine, Input::Room(self.machines[machine].room()));
                 self.rebuild(machine);
                 self.read_with_level(machine);
                 self.read_in_session(machine)?;

@@ -1,6 +1,7 @@
 //! Messages from peers about a shard: deltas are applied, parked or dropped, and pulls are
 //! answered.
 
+use super::room::{Room, keep_removals};
 use super::shard::Shard;
 use super::{Node, Now, Output, Step};
 use crate::delta::Delta;
@@ -16,15 +17,15 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 impl Node {
-    /// Takes note that the disk has room for what peers send, or has none. When there is room
-    /// again, what had to wait is done.
-    pub(super) fn set_room(&mut self, step: Step<'_>, has_room: bool) -> Result<(), StorageError> {
-        let has_room = has_room || self.config.planted.has(Bug::RoomIgnored);
-        let had_room = core::mem::replace(&mut self.has_room, has_room);
-        if has_room == had_room {
+    /// Takes note of the free space of the disk. When there is room again, what had to wait is
+    /// done.
+    pub(super) fn set_room(&mut self, step: Step<'_>, room: Room) -> Result<(), StorageError> {
+        let room = if self.config.planted.has(Bug::RoomIgnored) { Room::Enough } else { room };
+        if core::mem::replace(&mut self.room, room) == room {
             return Ok(());
         }
-        if !has_room {
+        self.shards.0.iter_mut().for_each(|shard| shard.backlog.is_stalled = false);
+        if room != Room::Enough {
             return self.abort_repairs(step);
         }
         for shard in self.config.shards.shards() {
@@ -34,10 +35,30 @@ impl Node {
         self.repairs_due(step)
     }
 
-    /// True if there is room for peers' deltas of a shard. The small system shard may use the
-    /// disk's reserve, so that the revocation of an access token never waits.
-    fn takes_deltas(&self, shard: ShardId) -> bool {
-        self.has_room || shard == self.config.shards.system()
+    /// True if there is room for everything that peers have of a shard.
+    pub(super) fn has_room_for(&self, shard: ShardId) -> bool {
+        self.room_for(shard) == Room::Enough
+    }
+
+    fn room_for(&self, shard: ShardId) -> Room {
+        self.room.for_shard(shard == self.config.shards.system(), self.moves_here(shard))
+    }
+
+    /// Drops the deltas of a peer for which there is no room. Returns true if there were any.
+    fn drop_unfit(&mut self, shard: ShardId, deltas: &mut Vec<Arc<Delta>>) -> bool {
+        let room = self.room_for(shard);
+        if room == Room::Enough {
+            return false;
+        }
+        let count = deltas.len();
+        let state = &mut self.shards[shard];
+        state.backlog.note(deltas, state.replica.vector());
+        if room == Room::None {
+            deltas.clear();
+        } else if !state.takes_all(room) {
+            keep_removals(deltas, state.replica.vector());
+        }
+        deltas.len() < count
     }
 
     /// Takes the deltas that an older database of this node still had.
@@ -93,7 +114,7 @@ impl Node {
         step: Step<'_>,
         from: NodeId,
         shard: ShardId,
-        deltas: Vec<Arc<Delta>>,
+        mut deltas: Vec<Arc<Delta>>,
     ) -> Result<(), StorageError> {
         let Some(last) = deltas.last() else { return Ok(()) };
         if self.shards[shard].replica.is_out_of_service() {
@@ -101,9 +122,8 @@ impl Node {
         }
         let mut has = last.past();
         has.raise(last.dot);
-        if self.takes_deltas(shard) {
-            self.take_in(step, from, shard, deltas)?;
-        }
+        self.drop_unfit(shard, &mut deltas);
+        self.take_in(step, from, shard, deltas)?;
         self.pull_gap(step.now, from, shard, has);
         Ok(())
     }
@@ -115,11 +135,11 @@ impl Node {
         from: NodeId,
         shard: ShardId,
         number: u64,
-        deltas: Vec<Arc<Delta>>,
+        mut deltas: Vec<Arc<Delta>>,
         rest: Rest,
     ) -> Result<(), StorageError> {
         let replica = &self.shards[shard].replica;
-        if !self.takes_deltas(shard) || replica.is_out_of_service() {
+        if self.room_for(shard) == Room::None || replica.is_out_of_service() {
             self.pull_answered(step.now, from, shard, number, None);
             return Ok(());
         }
@@ -132,12 +152,16 @@ impl Node {
             // A single delta may be larger.
             self.repairs.pay(step.now, bytes.saturating_sub(counted) as u64, bytes_per_s);
         }
+        let has_unfit = self.drop_unfit(shard, &mut deltas);
+        self.shards[shard].backlog.is_stalled = has_unfit || rest == Rest::Truncated;
         self.take_in(step, from, shard, deltas)?;
         let has_progress = *self.shards[shard].replica.vector() != before;
         if rest == Rest::Truncated {
             self.want_repair(step.now, shard, from);
         }
-        self.pull_answered(step.now, from, shard, number, has_progress.then_some(rest == Rest::More));
+        // Deltas that did not fit are pulled as soon as there is room.
+        let brought = (has_progress || has_unfit).then_some(rest == Rest::More);
+        self.pull_answered(step.now, from, shard, number, brought);
         Ok(())
     }
 
@@ -215,7 +239,7 @@ impl Node {
 
     /// Applies parked deltas until none is ready, or there is no room.
     pub(super) fn apply_parked(&mut self, step: Step<'_>, shard: ShardId) -> Result<(), StorageError> {
-        while self.takes_deltas(shard) {
+        while self.has_room_for(shard) {
             let Shard { replica, parking, .. } = &mut self.shards[shard];
             let mut fronts = parking.fronts().map(|delta| (delta.dot, replica.gate(delta)));
             let Some((dot, gate)) = fronts.find(|(_, gate)| matches!(gate, Gate::Ready | Gate::Duplicate))

@@ -18,6 +18,7 @@ mod config;
 mod freshness;
 mod condition;
 mod operation;
+mod room;
 mod seam;
 mod open_repairs;
 mod level;
@@ -32,6 +33,7 @@ mod moves;
 mod standing;
 mod cluster_time;
 mod rebuild;
+mod log_limit;
 mod upkeep;
 mod expire;
 mod repairs;
@@ -72,6 +74,7 @@ use pulls::Pulls;
 use receipts::KeyWindow;
 use repairs::Repairs;
 use requests::DefaultTtls;
+pub use room::Room;
 pub use seam::{Figures, Input, Now, OpenError, Output, Turn};
 use shard::{JobQueue, Shard, Shards};
 use version::Versions;
@@ -111,8 +114,7 @@ pub struct Node {
     deltas_cut: u64,
     /// Number of shards that were due for a scrub since the clock's beginning, at the last tick.
     scrubs_due: Option<u64>,
-    /// True while there is enough free disk space to accept deltas and rows from peers.
-    has_room: bool,
+    room: Room,
     turn: Turn,
     /// Deltas that clients' writes made in this turn, for the peers.
     fresh: BTreeMap<ShardId, Vec<Arc<Delta>>>,
@@ -176,7 +178,7 @@ impl Node {
             repairs: Repairs::default(),
             deltas_cut: 0,
             scrubs_due: None,
-            has_room: true,
+            room: Room::Enough,
             turn: Turn { batch, ..Turn::default() },
             fresh: BTreeMap::new(),
         };
@@ -256,7 +258,7 @@ impl Node {
             }
             Input::Check { shard } => self.scrub(shard),
             Input::RecoverDeltas { own, shard, deltas } => self.recover(step, own, shard, deltas)?,
-            Input::Room(has_room) => self.set_room(step, has_room)?,
+            Input::Room(room) => self.set_room(step, room)?,
         }
         Ok(())
     }

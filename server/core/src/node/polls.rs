@@ -112,11 +112,10 @@ impl Node {
                 self.on_shard(shard, |node| node.review(now, *peer, shard, false))?;
             }
             self.confirm(shard);
-            // While a holder is away, nobody reports that it has the deltas.
-            self.cut_if_long(shard);
             self.rest_if_long(now, shard);
         }
         self.poll_changes(now, &peers);
+        self.cut_due();
         self.forget_due(now);
         self.move_due(now);
         self.expire_due(now);
@@ -301,8 +300,8 @@ impl Node {
         Ok(())
     }
 
-    /// Compares a replica with the state that a peer has reported, pulls or repairs what is lacking
-    /// here, and has the log cut if all holders have its deltas.
+    /// Compares a replica with the state that a peer has reported, and pulls or repairs what is
+    /// lacking here.
     fn review(&mut self, now: Now, peer: NodeId, shard: ShardId, is_first: bool) -> Result<(), StorageError> {
         let state = &self.shards[shard];
         let Some(PeerState { vector, root }) = state.peers.get(&peer).cloned() else { return Ok(()) };
@@ -312,7 +311,6 @@ impl Node {
         }
         let compared = self.compare(peer, shard, &vector, root);
         self.pull_reported(now, peer, shard, vector, is_first);
-        self.cut_if_long(shard);
         self.rest_if_long(now, shard);
         compared
     }

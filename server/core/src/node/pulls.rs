@@ -378,9 +378,9 @@ impl Node {
         }
     }
 
-    /// Asks a peer for what is due. Without room on the disk it asks only for the system shard.
+    /// Asks a peer for what is due, as far as the disk has room.
     fn pull_from(&mut self, now: Now, peer: NodeId) {
-        let has_room = self.has_room;
+        let room = self.room;
         let Node { pulls, repairs, shards, config, members, turn: node_turn, .. } = self;
         let lacks = |shard, vector: &VersionVector| shards[shard].replica.lacks(vector);
         let moves = |shard| members.as_ref().is_some_and(|members| members.moves_here(shard));
@@ -390,8 +390,9 @@ impl Node {
             let may_move = repairs.wait_ms(now) <= MOVES_AHEAD_MS;
             let turn = |shard| {
                 let replica = &shards[shard].replica;
+                let room = room.for_shard(shard == config.shards.system(), moves(shard));
                 match moves(shard) {
-                    _ if !has_room && shard != config.shards.system() => PullPriority::Never,
+                    _ if !shards[shard].may_pull(room) => PullPriority::Never,
                     // During a repair, pulled deltas would only wait.
                     _ if replica.is_frozen() || replica.is_out_of_service() => PullPriority::Never,
                     false => PullPriority::First,

@@ -123,7 +123,7 @@ impl Node {
             ReplicaStatus::Quarantined => rebuilds,
             _ => false,
         };
-        if !self.has_room || !is_ready || replica.is_frozen() || state.has_staged {
+        if !self.has_room_for(shard) || !is_ready || replica.is_frozen() || state.has_staged {
             return None;
         }
         let can_help = |peer: NodeId| !rebuilds || self.can_rebuild(shard, peer);

@@ -1,5 +1,6 @@
 //! The interface between a node and its shell: inputs, outputs, turns, and errors of an opening.
 
+use super::room::Room;
 use super::{AtomicBatch, Freshness, Members, Reply, Request, Wait, Waited};
 use crate::coordinator::{ClusterCommand, ClusterError, ClusterMap};
 use crate::delta::Delta;
@@ -65,10 +66,10 @@ pub enum Input {
         /// 64 random bits that were never used before.
         origin: OriginId,
     },
-    /// True while the disk has room for what peers send, as it has at the start. Without room the
-    /// node only remembers what peers have, and pulls it or repairs from it later. (The shell
-    /// refuses clients' writes itself.) Deltas of the system shard are applied in any case.
-    Room(bool),
+    /// The free space of the disk, which is enough at the start. The node remembers what peers have
+    /// and what does not fit, and pulls or repairs it later. (The shell refuses clients' writes
+    /// itself.) Deltas of the system shard are applied in any case.
+    Room(Room),
     /// Deltas that an older database of this node still had. They are applied like a peer's, but
     /// with or without room, because no peer will send them again.
     RecoverDeltas {

@@ -6,6 +6,7 @@
 
 use super::open_repairs::{Repair, RepairSource};
 use super::purge_round::{PurgeRound, Purges};
+use super::room::{Backlog, Room};
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::parking::Parking;
 use crate::replica::{Replica, ReplicaStatus};
@@ -40,8 +41,12 @@ pub(super) struct Shard {
     pub(super) has_retained: bool,
     /// The version vector at which no retained delta could be applied.
     pub(super) retained_tried_at: Option<VersionVector>,
-    /// True from when the log was found too long until nothing more can be cut off.
+    /// True if the logs are too long, and this one is cut next.
     pub(super) is_log_long: bool,
+    /// The stamp of the oldest delta that could be cut off when the log was last cut, in
+    /// milliseconds since 1970; 0 before that.
+    pub(super) log_oldest_ms: u64,
+    pub(super) backlog: Backlog,
     /// The number of the last change of the replica in this run; 0 if it is empty.
     pub(super) changed: u64,
     /// Number of deltas that no other holder has reported.
@@ -89,6 +94,8 @@ impl Shard {
             has_retained: false,
             retained_tried_at: None,
             is_log_long: false,
+            log_oldest_ms: 0,
+            backlog: Backlog::default(),
             changed: u64::from(has_state),
             unconfirmed: 0,
             holders_since: 0,
@@ -116,6 +123,18 @@ impl Shard {
         let includes =
             |peer: &PeerState| !peer.is_out_of_service() && self.replica.vector().includes(&peer.vector);
         !self.replica.is_out_of_service() && self.peers.get(&peer).is_some_and(includes)
+    }
+
+    /// True if there is room for all deltas of peers. A purge of expired keys is a removal too, and
+    /// waits until the holders have each other's deltas.
+    pub(super) fn takes_all(&self, room: Room) -> bool {
+        let removal_waits = || self.backlog.has_removal(self.replica.vector()) || self.purges.round.is_some();
+        room == Room::Enough || room == Room::Low && removal_waits()
+    }
+
+    /// True if a pull may bring deltas for which there is room.
+    pub(super) fn may_pull(&self, room: Room) -> bool {
+        self.takes_all(room) || room != Room::None && !self.backlog.is_stalled
     }
 
     /// Takes the replica out of service, and drops all that was under way for it. Returns the

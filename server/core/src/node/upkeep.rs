@@ -5,16 +5,12 @@
 //!   `scrub_interval_ms`.
 //! - Staged rows are installed, or removed if their repair was given up.
 //! - Rows that a range tombstone hides are purged.
-//! - Logs are cut, and rows before their beginning removed.
+//! - Logs are cut (`log_limit`), and rows before their beginning removed.
 //! - Expired keys are deleted (`expire`).
 //! - A replica with a damaged row is rebuilt (`rebuild`).
-//!
-//! A peer reports only deltas that it has on disk. So deltas that all members have reported may be
-//! cut off the log.
 
 use super::shard::{Job, PeerState};
 use super::{Members, Node, Now, Output, Step};
-use crate::delta_log::Cut;
 use crate::id::{NodeId, ShardId};
 use crate::merkle;
 use crate::replica::{Draft, ReplicaStatus};
@@ -74,7 +70,7 @@ impl Node {
             self.poll_soon(has_new_copy);
         }
         // Deltas may have been kept for a member that has left.
-        self.config.shards.shards().for_each(|shard| self.cut_if_long(shard));
+        self.cut_due();
     }
 
     /// Forgets what peers have reported on a shard that this node begins to hold. The peers are
@@ -110,7 +106,7 @@ impl Node {
             Job::CountRows => node.count_rows(disk, shard),
             Job::Purge => node.purge(disk, shard),
             Job::TrimLog => node.trim_log(disk, shard),
-            Job::CutLog => node.cut_log(disk, shard),
+            Job::CutLog => node.cut_log(step, shard),
             Job::DeleteExpired => node.delete_expired(step, shard),
             Job::ForgetReceipts => node.forget_receipts(step, shard),
             Job::RecoverDeltas => node.recover_retained(step, shard),
@@ -190,29 +186,6 @@ impl Node {
         self.shards[shard].replica.purge_log(&mut draft, self.config.portion_rows)
     }
 
-    /// Has the log of a shard cut if it is longer than configured.
-    pub(super) fn cut_if_long(&mut self, shard: ShardId) {
-        let kept = self.config.log_keep_bytes / u64::from(self.config.shards.get());
-        let replica = &self.shards[shard].replica;
-        if !replica.is_out_of_service() && replica.log_bytes().is_some_and(|bytes| bytes > kept) {
-            self.shards[shard].is_log_long = true;
-            self.update_jobs(shard);
-        }
-    }
-
-    /// Returns the version vector of the deltas that all holders of a shard have. It is empty while
-    /// the state of a holder is unknown.
-    fn acknowledged(&self, shard: ShardId) -> VersionVector {
-        let Some(holders) = self.holders(shard) else { return VersionVector::default() };
-        let state = &self.shards[shard];
-        let mut all = state.replica.vector().clone();
-        for holder in holders {
-            let Some(peer) = state.peers.get(&holder) else { return VersionVector::default() };
-            all.meet(&peer.vector);
-        }
-        all
-    }
-
     /// Lets the version vector of a shard name an anchor in place of old origins, if it lists many.
     /// All holders must have applied the anchor, because the log then begins after it.
     pub(super) fn rest_if_long(&mut self, now: Now, shard: ShardId) {
@@ -230,30 +203,6 @@ impl Node {
             self.turn.changed.insert(shard);
             self.update_jobs(shard);
         }
-    }
-
-    fn cut_log(&mut self, disk: &dyn Disk, shard: ShardId) -> Result<(), StorageError> {
-        let count = u64::from(self.config.shards.get());
-        let kept = self.config.log_keep_bytes / count;
-        let most = self.config.log_bytes_max / count;
-        let acknowledged_by_all = self.acknowledged(shard);
-        let state = &mut self.shards[shard];
-        let bytes = state.replica.log_bytes().unwrap_or(0);
-        // A log beyond the limit also loses deltas that some member lacks, but no more of them than
-        // it must.
-        let acknowledged = bytes <= most;
-        let (upto, bytes) = if acknowledged {
-            (acknowledged_by_all, bytes.saturating_sub(kept))
-        } else {
-            (state.replica.vector().clone(), bytes - most)
-        };
-        let mut draft = Draft { disk, batch: &mut self.turn.batch, origins: &mut self.origins };
-        let cut = Cut { upto: &upto, bytes, rows_max: self.config.portion_rows, acknowledged };
-        let gone = if bytes == 0 { 0 } else { state.replica.cut_log(&mut draft, cut)? };
-        self.deltas_cut += gone as u64;
-        self.turn.changed.insert(shard);
-        state.is_log_long = gone > 0;
-        Ok(())
     }
 
     // -- comparing --------------------------------------------------------------------------------

@@ -149,6 +149,15 @@ impl Write {
         }
     }
 
+    /// True if the write only removes from a key or its fields. A nearly full disk takes it.
+    pub fn is_removal(&self) -> bool {
+        match self {
+            Write::Map(ops) => ops.iter().all(|op| op.write.is_removal()),
+            Write::Flag(_) => false,
+            write => write.only_removes(),
+        }
+    }
+
     /// True if the type supports this operation. All types support DELETE and an expiry time.
     pub fn fits(&self, key_type: Type) -> bool {
         match self {

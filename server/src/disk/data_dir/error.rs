@@ -106,7 +106,9 @@ pub enum DataDirError {
     /// RocksDB cannot open the database.
     #[error(
         "cannot open the database in {path}: {message}. No data was changed. If it is damaged, \
-         restore a backup of the directory, or move it away and start with an empty one",
+         restore a backup of the directory, or move it away and start with an empty one. If only \
+         its write-ahead log is damaged, you can remove the file SYNCED to accept the loss of all \
+         writes from the damage on",
         path = .path.display()
     )]
     Database {

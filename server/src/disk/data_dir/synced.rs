@@ -62,6 +62,11 @@ impl Synced {
         self.found
     }
 
+    /// True if there is no file.
+    pub(super) fn is_missing(&self) -> bool {
+        self.file.get().is_none()
+    }
+
     /// Creates the file if there is none.
     pub(super) fn create(&self, directory: &Path) -> Result<(), DataDirError> {
         if self.file.get().is_some() {

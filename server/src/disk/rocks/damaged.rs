@@ -1,17 +1,17 @@
 //! Reading what is left of a damaged database. A healthy node never uses this module.
 
-use super::{
-    Db, Inner, MEMTABLES_BYTES, OPEN_FILES_MAX, OpenError, Sizes, families, family_name, io_error, open_error,
-};
+use super::Inner;
+use super::options::{Db, MEMTABLES_BYTES, OpenError, Sizes, families, family_name, io_error, open_error};
 use meridian_core::storage::{Read, Space, StorageError, Visit};
-use rocksdb::{Cache, ColumnFamilyDescriptor, DBRecoveryMode, LogLevel, Options, ReadOptions};
+use rocksdb::{ColumnFamilyDescriptor, DBRecoveryMode, LogLevel, Options, ReadOptions};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicU64;
 
 /// Bytes of the cache for reading a damaged database.
 const SALVAGE_CACHE_BYTES: usize = 8 << 20;
+/// Maximum number of open table files of the copy. At the limit one is closed.
+const OPEN_FILES_MAX: i32 = 64;
 /// Directory for the copy, inside the directory of the damaged database.
 const SALVAGE: &str = "salvage";
 /// A key that no row has, in any space.
@@ -39,7 +39,7 @@ impl SalvageDb {
     /// The rebuilt copy cannot be opened either, or the disk failed.
     pub fn open(path: &Path) -> Result<SalvageDb, OpenError> {
         let sizes = Sizes { cache_bytes: SALVAGE_CACHE_BYTES, memtables_bytes: MEMTABLES_BYTES };
-        let cache = Cache::new_hyper_clock_cache(sizes.cache_bytes, 0);
+        let cache = sizes.cache();
         let options = salvage_options();
         let make_copy = || SalvageCopy::new(path).map_err(|error| io_error(path, &error));
         let open = |copy: &SalvageCopy| {
@@ -56,7 +56,7 @@ impl SalvageDb {
                 (open(&copy)?, copy)
             }
         };
-        Ok(SalvageDb { inner: Inner { db, cache, corruptions: AtomicU64::new(0) }, _copy: copy })
+        Ok(SalvageDb { inner: Inner::new(db, cache), _copy: copy })
     }
 }
 

@@ -80,7 +80,7 @@ async fn parse(
     body: &mut Incoming,
 ) -> Result<(WriteRequest, Bytes, Share), ApiError> {
     let Exchange { app, service, caller, parts, .. } = exchange;
-    service.expect_write(caller, &kv.bucket, &kv.key)?;
+    service.expect_write(caller, &kv.bucket, &kv.key, parts.method != Method::PUT)?;
     let (write, body, share) = match parts.method {
         Method::PUT => {
             let declared = declared_type(&parts.headers)?;

@@ -1,0 +1,90 @@
+//! Free disk space, and the deltas of peers that a node takes with little of it.
+//!
+//! Removals free space, so they may use the disk's reserve. But deltas are applied in causal order,
+//! so a part of the reserve is also given to the writes that a removal waits for.
+
+use crate::delta::Delta;
+use crate::id::Dot;
+use crate::version_vector::VersionVector;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+/// Free bytes below which not even removals are written, unless the reserve is small.
+const REMOVALS_BYTES_MIN: u64 = 16 << 20;
+
+/// The free space of the disk, by the changes that it allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Room {
+    /// All changes.
+    Enough,
+    /// Removals, and the deltas of peers that a removal waits for.
+    Low,
+    /// Only removals.
+    Removals,
+    /// No changes.
+    None,
+}
+
+impl Room {
+    /// Returns the room of a disk with this free space.
+    pub fn of(free_bytes: u64, reserve_bytes: u64) -> Room {
+        if free_bytes >= reserve_bytes {
+            Room::Enough
+        } else if free_bytes >= reserve_bytes / 4 * 3 {
+            Room::Low
+        } else if free_bytes >= REMOVALS_BYTES_MIN.min(reserve_bytes / 4) {
+            Room::Removals
+        } else {
+            Room::None
+        }
+    }
+
+    /// True if a client's write is accepted.
+    pub fn takes_write(self, is_removal: bool) -> bool {
+        self == Room::Enough || is_removal && self != Room::None
+    }
+
+    /// Returns the room for one shard. The small system shard may use the whole reserve, so that
+    /// the revocation of an access token never waits. A shard that moves here frees nothing.
+    pub(super) fn for_shard(self, is_system: bool, moves_here: bool) -> Room {
+        if is_system || self == Room::Enough {
+            Room::Enough
+        } else if moves_here {
+            Room::None
+        } else {
+            self
+        }
+    }
+}
+
+/// The deltas of one shard that wait at peers for room.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Backlog {
+    /// True if another pull would bring nothing for which there is room.
+    pub(super) is_stalled: bool,
+    /// The last removal that a peer has sent without enough room.
+    removal: Option<Dot>,
+}
+
+impl Backlog {
+    /// Takes note of the removals among a peer's deltas.
+    pub(super) fn note(&mut self, deltas: &[Arc<Delta>], applied: &VersionVector) {
+        for delta in deltas.iter().filter(|delta| delta.is_removal() && !applied.covers(delta.dot)) {
+            let is_later = |known: Dot| applied.covers(known) || delta.past().covers(known);
+            if self.removal.is_none_or(is_later) {
+                self.removal = Some(delta.dot);
+            }
+        }
+    }
+
+    /// True if a peer has a removal that is not applied here.
+    pub(super) fn has_removal(&self, applied: &VersionVector) -> bool {
+        self.removal.is_some_and(|dot| !applied.covers(dot))
+    }
+}
+
+/// Drops the first delta that would add data, and all after it.
+pub(super) fn keep_removals(deltas: &mut Vec<Arc<Delta>>, applied: &VersionVector) {
+    let count = deltas.iter().take_while(|delta| delta.is_removal() || applied.covers(delta.dot)).count();
+    deltas.truncate(count);
+}

@@ -1,0 +1,165 @@
+//! The thread that gives the space of deleted rows back.
+//!
+//! RocksDB compacts when enough bytes were written, and a deletion has hardly any. So this thread
+//! compacts a space when a good part of it is deleted, which costs a constant amount for each
+//! deleted byte. It is more patient while much is written, and less on a nearly full disk.
+
+use super::data_dir::DataDir;
+use super::rocks::{Rocks, SpaceUsage};
+use meridian_core::storage::{Space, StorageError};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, TryRecvError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+use std::{io, mem, panic};
+
+/// Time between two looks at the database.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// Bytes put between two looks from which the database counts as busy.
+const BUSY_BYTES: u64 = 1 << 20;
+/// Length of the pause after a compaction of a busy database, as a multiple of its duration.
+const PAUSE_RATIO: u32 = 9;
+/// Number of deletions from which a memtable is flushed, so that scans need not step over them.
+const MEMTABLE_DELETIONS: u64 = 2_000;
+/// Free bytes that a flush needs beside its tables: RocksDB allocates the next write-ahead log.
+const NEXT_WAL_BYTES: u64 = 36 << 20;
+/// Free bytes for flushes and write-ahead logs while the largest compaction runs.
+const BESIDE_COMPACTION_BYTES: u64 = 128 << 20;
+/// The spaces, beginning with those that are quick to compact.
+const SPACES: [Space; 5] = [Space::Stage, Space::Log, Space::Meta, Space::Head, Space::Cell];
+
+/// A handle of the thread.
+pub struct Reclaimer {
+    /// The thread ends when this is dropped.
+    running: Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl Reclaimer {
+    /// Starts the thread. `reserve_bytes` is the configured reserve of the disk.
+    ///
+    /// # Errors
+    /// Fails if the system starts no thread.
+    pub fn start(rocks: Rocks, data_dir: Arc<DataDir>, reserve_bytes: u64) -> io::Result<Reclaimer> {
+        let (running, stopped) = mpsc::channel();
+        let state = Reclaiming {
+            rocks,
+            data_dir,
+            reserve_bytes,
+            last: Default::default(),
+            was_full: false,
+            paused_until: Instant::now(),
+        };
+        let thread = thread::Builder::new().name("reclaimer".into()).spawn(move || state.run(&stopped))?;
+        Ok(Reclaimer { running, thread })
+    }
+
+    /// Closes the database, which interrupts a compaction, and waits for the thread.
+    ///
+    /// # Errors
+    /// As [`Rocks::close`].
+    pub fn close(self, rocks: Rocks) -> Result<(), StorageError> {
+        drop(self.running);
+        let closed = rocks.close();
+        self.thread.join().unwrap_or_else(|panicked| panic::resume_unwind(panicked));
+        closed
+    }
+}
+
+/// Returns the free bytes below which the disk is nearly full: the configured reserve, or more if
+/// the next compaction would not fit into it.
+///
+/// # Errors
+/// [`StorageError::Io`].
+pub fn needed_reserve(rocks: &Rocks, configured_bytes: u64) -> Result<u64, StorageError> {
+    SPACES.into_iter().try_fold(configured_bytes, |bytes, space| {
+        Ok(bytes.max(rocks.usage(space)?.compaction_bytes + BESIDE_COMPACTION_BYTES.min(configured_bytes)))
+    })
+}
+
+struct Reclaiming {
+    rocks: Rocks,
+    data_dir: Arc<DataDir>,
+    reserve_bytes: u64,
+    /// The sizes of [`SPACES`] at the last look.
+    last: [SpaceUsage; 5],
+    was_full: bool,
+    /// The time until which a busy database is not compacted.
+    paused_until: Instant,
+}
+
+impl Reclaiming {
+    fn run(mut self, stopped: &Receiver<()>) {
+        while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            if let Err(error) = self.look()
+                && stopped.try_recv() == Err(TryRecvError::Empty)
+            {
+                tracing::error!("cannot free the space of deleted data: {error:#}");
+            }
+        }
+    }
+
+    fn look(&mut self) -> anyhow::Result<()> {
+        let before = self.last;
+        for (space, usage) in SPACES.into_iter().zip(&mut self.last) {
+            *usage = self.rocks.usage(space)?;
+        }
+        let free_bytes = self.data_dir.free_bytes()?;
+        // A flush that fails for lack of space would stop the node.
+        if free_bytes < NEXT_WAL_BYTES + self.last.iter().map(|usage| usage.memtable_bytes).sum::<u64>() {
+            return Ok(());
+        }
+        let is_full = free_bytes < needed_reserve(&self.rocks, self.reserve_bytes)?;
+        if !mem::replace(&mut self.was_full, is_full) && is_full {
+            // This frees the write-ahead log.
+            self.rocks.flush()?;
+        }
+        let put_bytes = |spaces: &[SpaceUsage]| spaces.iter().map(|usage| usage.put_bytes).sum::<u64>();
+        let is_busy = !is_full && put_bytes(&self.last) - put_bytes(&before) >= BUSY_BYTES;
+        if is_busy && Instant::now() < self.paused_until {
+            return Ok(());
+        }
+        let began = Instant::now();
+        for ((space, usage), before) in SPACES.into_iter().zip(self.last).zip(before) {
+            if usage.deleted_bytes >= deleted_bytes_min(usage.row_bytes, is_full, is_busy) {
+                self.compact(space, usage)?;
+            } else if space != Space::Log && have_deletions_settled(before, usage) {
+                // RocksDB then compacts the table if its deletions are adjacent.
+                self.rocks.flush_space(space)?;
+            }
+        }
+        self.paused_until = Instant::now() + PAUSE_RATIO * began.elapsed();
+        Ok(())
+    }
+
+    /// Compacts a space, unless the disk is too full for the new tables of one step.
+    fn compact(&self, space: Space, usage: SpaceUsage) -> anyhow::Result<()> {
+        // The write-ahead log has the deleted values too, until all spaces are flushed.
+        self.rocks.flush()?;
+        let live = 1.0 - usage.deleted_bytes as f64 / usage.row_bytes as f64;
+        let step_bytes = self.rocks.usage(space)?.compaction_bytes;
+        if self.data_dir.free_bytes()? as f64 >= step_bytes as f64 * live {
+            tracing::debug!(?space, ?usage, "compacting");
+            self.rocks.compact(space);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the deleted bytes from which a space of this size is compacted.
+fn deleted_bytes_min(row_bytes: u64, is_full: bool, is_busy: bool) -> u64 {
+    if is_full {
+        (row_bytes / 100).clamp(1 << 20, 64 << 20)
+    } else if is_busy {
+        (row_bytes / 2).max(32 << 20)
+    } else {
+        (row_bytes / 4).max(1 << 20)
+    }
+}
+
+/// True if a memtable has many deletions, and few of them are new. With a steady rate of deletions
+/// that is once in 30 looks.
+fn have_deletions_settled(before: SpaceUsage, now: SpaceUsage) -> bool {
+    let deletions = now.memtable_deletions;
+    deletions >= MEMTABLE_DELETIONS && deletions.abs_diff(before.memtable_deletions) <= deletions / 30
+}

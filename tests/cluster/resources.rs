@@ -1,0 +1,98 @@
+//! Nodes that run short of disk space or of files, and the space of deleted data.
+
+use meridian_tests::cluster::Cluster;
+use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Returns a value of 1 MB that cannot be compressed.
+fn noise() -> Vec<u8> {
+    let mut value = vec![0; 1_000_000];
+    ChaCha8Rng::seed_from_u64(1).fill(&mut value[..]);
+    value
+}
+
+fn write_keys(node: &NodeProcess, method: &str, count: usize, body: &[u8]) {
+    for key in 0..count {
+        let answer = node.request(method, &format!("/v1/kv/large/{key}"), &[], body).expect("it answers");
+        assert_eq!(answer.status, 204, "{}", answer.text());
+    }
+}
+
+fn wait_until_smaller(node: &NodeProcess, bytes_max: u64) {
+    let bytes = || {
+        let files = fs::read_dir(node.data().join("db")).expect("it can be listed");
+        files.map(|file| file.expect("an entry").metadata().map_or(0, |file| file.len())).sum::<u64>()
+    };
+    wait_until(PATIENCE, || bytes() < bytes_max, || format!("{} bytes: {}", bytes(), node.log()));
+}
+
+#[test]
+fn the_space_of_a_few_large_keys_among_many_small_ones_is_freed() {
+    let scratch = Scratch::new("reclaim");
+    let node = NodeProcess::start(scratch.path(), &["--log-bytes-max=1048576"]).unwrap();
+    let ops: Vec<_> =
+        (0..1_000).map(|key| format!(r#"{{"bucket":"small","key":"{key}","put":1}}"#)).collect();
+    let batch = format!(r#"{{"ops":[{}]}}"#, ops.join(","));
+    assert_eq!(node.request("POST", "/v1/batch", &[], batch.as_bytes()).unwrap().status, 200);
+    write_keys(&node, "PUT", 40, &noise());
+    write_keys(&node, "DELETE", 40, b"");
+    wait_until_smaller(&node, 5_000_000);
+    assert_eq!(node.get("/v1/kv/small/999").unwrap().text(), "1");
+}
+
+#[test]
+fn deletes_free_tables_and_logs_while_all_nodes_are_full() {
+    let scratch = Scratch::new("all-full");
+    let mut cluster = Cluster::start(scratch.path(), 2).unwrap();
+    write_keys(&cluster.nodes[0], "PUT", 20, &noise());
+    cluster.wait_converged(PATIENCE).unwrap();
+    for node in &mut cluster.nodes {
+        node.terminate().unwrap();
+        node.add_option("--disk-reserve-bytes", "9000000000000000000");
+        node.restart().unwrap();
+    }
+    write_keys(&cluster.nodes[0], "DELETE", 20, b"");
+    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.nodes.iter().for_each(|node| wait_until_smaller(node, 8_000_000));
+}
+
+#[test]
+fn clients_cannot_take_the_files_of_the_database() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    let scratch = Scratch::new("files");
+    let limited = scratch.path().join("limited");
+    fs::write(&limited, format!("#!/bin/sh\nulimit -n 1024\nexec '{}' \"$@\"\n", binary().display()))
+        .unwrap();
+    fs::set_permissions(&limited, Permissions::from_mode(0o700)).unwrap();
+    let mut node = NodeProcess::prepare("n1", scratch.path(), &scratch.path().join("home"), &[]).unwrap();
+    node.use_binary(&limited);
+    node.restart().unwrap();
+    // The writer is never idle, so it keeps its connection. It fills a memtable, which needs files.
+    let head = b"PUT /v1/kv/b/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n";
+    let mut writer = node.client().unwrap();
+    writer.send(head).unwrap();
+    let unfinished = |_| {
+        let mut client = node.client().unwrap();
+        let _refused =
+            client.send(b"PUT /v1/kv/b/u HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n");
+        client
+    };
+    let clients: Vec<_> = (0..1_500).map(unfinished).collect();
+    let body_and_head = [&noise()[..], head].concat();
+    for _ in 0..40 {
+        writer.send(&body_and_head).unwrap();
+        assert_eq!(writer.answer(false).unwrap().status, 204, "{}", node.log());
+    }
+    drop(clients);
+    let has_refused = || node.metric("meridian_http_connections_refused_total").is_ok_and(|count| count > 0);
+    wait_until(PATIENCE, has_refused, || node.log());
+    assert!(!node.log().contains("Too many open files"), "{}", node.log());
+}
