@@ -87,8 +87,12 @@ fn a_gateway_turns_away_from_a_data_node_that_is_cut_off() {
     assert_eq!(put.status, 204, "{}", put.text());
     let served_by = put.header("meridian-served-by").unwrap();
     let chosen = cluster.nodes.iter().position(|node| served_by.starts_with(node.name())).unwrap();
+    let mut watch = g1.client().unwrap();
+    watch.send(b"GET /v1/watch/t HTTP/1.0\r\n\r\n").unwrap();
+    watch.read_until("event: bookmark").unwrap();
     cluster.cut_off(chosen).unwrap();
     cluster.request((chosen + 1) % 3, "PUT", "/v1/kv/t/k", "new").unwrap();
     let read = || g1.get("/v1/kv/t/k").unwrap().text();
     wait_until(Duration::from_secs(10), || read() == "new", read);
+    watch.read_until("resume the stream").unwrap();
 }

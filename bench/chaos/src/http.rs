@@ -5,7 +5,7 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Timeout of an answer.
 const TIME_MAX: Duration = Duration::from_secs(20);
@@ -143,9 +143,11 @@ impl Client {
     /// Reads until the server has sent a text, as a part of an endless answer.
     ///
     /// # Errors
-    /// If the connection breaks first.
+    /// If the connection breaks first, or only other text comes.
     pub fn read_until(&mut self, text: &str) -> Result<()> {
+        let began = Instant::now();
         while !self.unread.windows(text.len()).any(|bytes| bytes == text.as_bytes()) {
+            ensure!(began.elapsed() < TIME_MAX, "{text:?} does not come");
             ensure!(self.read_more()? > 0, "the connection was closed before {text:?}");
         }
         Ok(())

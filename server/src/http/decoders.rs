@@ -188,7 +188,11 @@ fn policy(bytes: &[u8]) -> bool {
     let defaults = policy.defaults.iter().map(|(operation, named)| (*operation, named.as_str()));
     let defaults: serde_json::Map<String, serde_json::Value> =
         defaults.map(|(operation, named)| (operation.to_owned(), named.into())).collect();
-    let again = serde_json::json!({ "defaults": defaults }).to_string();
+    let mut again = serde_json::json!({ "defaults": defaults });
+    if let Some(ttl) = policy.ttl {
+        again["ttl"] = format!("{}ms", ttl.ms()).into();
+    }
+    let again = again.to_string();
     assert!(buckets::parse(again.as_bytes()).is_ok_and(|read| read == policy), "{again}");
     true
 }
@@ -197,6 +201,7 @@ fn policies() -> Vec<Vec<u8>> {
     texts(&[
         "{}",
         r#"{"defaults":{}}"#,
+        r#"{"ttl":"30m"}"#,
         r#"{"defaults":{"put":"multi","observe":"min"}}"#,
         r#"{"defaults":{"put":"register","increment":"counter","add":"set","remove":"set","clear":"set","enable":"flag","disable":"flag","observe":"max"}}"#,
     ])

@@ -86,8 +86,9 @@ fn parse(exchange: &Exchange<'_>, bucket: &str) -> Result<WatchCall, ApiError> {
         .filter(|id| !id.is_empty())
         .map(|id| id.as_bytes().to_vec());
     let since = match last_id.or(parameters.bytes("since")).as_deref() {
-        None | Some(b"now") => Since::Now,
-        Some(b"start") => Since::Start,
+        None => Since::Now,
+        Some(word) if word.eq_ignore_ascii_case(b"now") => Since::Now,
+        Some(word) if word.eq_ignore_ascii_case(b"start") => Since::Start,
         Some(token) => {
             Since::Cursor(exchange.service.tokens.open_feed(&selection, token).map_err(|error| {
                 ApiError::new(Code::BadToken, format!("{error}: use `since=now` or `since=start`"))

@@ -10,11 +10,12 @@ use super::state::Service;
 use super::wire::{self, Wire};
 use crate::net::budget::Share;
 use crate::peers::{CallStream, DataNode, Forwarding, frame};
+use futures_util::StreamExt as _;
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// Maximum time until an answer begins, beside [`ROUND_TRIPS_MAX`] and the time that the call waits
 /// for its level. Then the data node counts as failed, and a call that can be repeated is sent to
@@ -25,6 +26,8 @@ const ROUND_TRIPS_MAX: u32 = 10;
 /// Maximum time until an answer begins if the call cannot be sent to another data node. Data nodes
 /// answer within 30 s, and wait for a level for at most 60 s.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(95);
+/// Time between two checks that the node of a watch still gets the changes of the others.
+const OUTDATED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An attempt at one node.
 #[derive(Clone, Copy)]
@@ -72,8 +75,26 @@ impl Attempt<'_> {
     /// Begins a watch. The feed lacks its last event if the node fails.
     pub(super) async fn watch(self, frame: &[u8]) -> Served<Feed> {
         self.exchange(frame).await.map_or_else(Served::from, |(served, stream)| {
-            served.and_then(|()| Ok(pipe::receive(self.service.backlog.clone(), stream)))
+            served.and_then(|()| Ok(self.while_current(pipe::receive(self.service.backlog.clone(), stream))))
         })
+    }
+
+    /// Ends a feed when its node gets cut off from the others, and so would stay silent. A node
+    /// that is cut off already was chosen because no other one holds the keys.
+    pub(crate) fn while_current(self, feed: Feed) -> Feed {
+        let (peers, node) = (self.service.peers.clone(), self.node.id);
+        let mut was_outdated = peers.is_outdated(node);
+        let outdated = async move {
+            loop {
+                sleep(OUTDATED_CHECK_INTERVAL).await;
+                let is_outdated = peers.is_outdated(node);
+                if is_outdated && !was_outdated {
+                    return;
+                }
+                was_outdated = is_outdated;
+            }
+        };
+        feed.take_until(outdated).boxed()
     }
 
     async fn exchange<T: Wire>(self, frame: &[u8]) -> Result<(Served<T>, CallStream), ServiceError> {

@@ -5,7 +5,6 @@ use crate::auth::{Caller, Right};
 use crate::token::FeedCursor;
 use meridian_api::session::Session;
 use meridian_core::cell::Type;
-use meridian_core::expiry::Lifetime;
 use meridian_core::feed::Selection;
 use meridian_core::id::ShardId;
 use meridian_core::listing::Query;
@@ -146,14 +145,7 @@ impl WriteCall {
     /// Creates the write that replaces or deletes a bucket's policy.
     pub(crate) fn policy(bucket: &Bucket, policy: Option<&Policy>) -> WriteCall {
         let write = policy.map_or(Write::Delete, Policy::write);
-        let request = WriteRequest {
-            write,
-            named: None,
-            context: None,
-            overwrites: false,
-            lifetime: Lifetime::Usual,
-            keyed: None,
-        };
+        let request = WriteRequest::of(write);
         WriteCall {
             bucket: Bucket::policies(),
             key: policy::key_of(bucket),

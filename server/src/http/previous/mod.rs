@@ -118,7 +118,9 @@ pub(super) async fn watch<'a>(
     }
     let service = exchange.service;
     let open = move |attempt: Attempt<'a>, shards: Option<ShardSet>| {
-        let feed = move |events| replies::feed(events, service.tokens.clone(), call.selection.clone());
+        let feed = move |events| {
+            attempt.while_current(replies::feed(events, service.tokens.clone(), call.selection.clone()))
+        };
         relay::events(exchange, attempt, shards)
             .map(move |events| Served::new(events.map(feed), None))
             .boxed()
