@@ -21,9 +21,11 @@ const BUSY_BYTES: u64 = 1 << 20;
 const PAUSE_RATIO: u32 = 9;
 /// Number of deletions from which a memtable is flushed, so that scans need not step over them.
 const MEMTABLE_DELETIONS: u64 = 2_000;
+/// Bytes of memtables beyond which they are flushed on a nearly full disk.
+const FULL_MEMTABLE_BYTES: u64 = 8 << 20;
 /// Free bytes that a flush needs beside its tables: RocksDB allocates the next write-ahead log.
 const NEXT_WAL_BYTES: u64 = 36 << 20;
-/// Free bytes for flushes and write-ahead logs while the largest compaction runs.
+/// Free bytes for write-ahead logs, and for the writes between two checks of the disk.
 const BESIDE_COMPACTION_BYTES: u64 = 128 << 20;
 /// The spaces, beginning with those that are quick to compact.
 const SPACES: [Space; 5] = [Space::Stage, Space::Log, Space::Meta, Space::Head, Space::Cell];
@@ -72,9 +74,16 @@ impl Reclaimer {
 /// # Errors
 /// [`StorageError::Io`].
 pub fn needed_reserve(rocks: &Rocks, configured_bytes: u64) -> Result<u64, StorageError> {
-    SPACES.into_iter().try_fold(configured_bytes, |bytes, space| {
-        Ok(bytes.max(rocks.usage(space)?.compaction_bytes + BESIDE_COMPACTION_BYTES.min(configured_bytes)))
-    })
+    let mut compaction_bytes = 0;
+    let mut memtable_bytes = 0;
+    for space in SPACES {
+        let usage = rocks.usage(space)?;
+        compaction_bytes = compaction_bytes.max(usage.compaction_bytes);
+        memtable_bytes += usage.memtable_bytes;
+    }
+    // Memtables become tables, which the compaction may rewrite too.
+    let bytes = compaction_bytes + 2 * memtable_bytes + BESIDE_COMPACTION_BYTES.min(configured_bytes);
+    Ok(bytes.max(configured_bytes))
 }
 
 struct Reclaiming {
@@ -105,12 +114,14 @@ impl Reclaiming {
             *usage = self.rocks.usage(space)?;
         }
         let free_bytes = self.data_dir.free_bytes()?;
+        let memtable_bytes: u64 = self.last.iter().map(|usage| usage.memtable_bytes).sum();
         // A flush that fails for lack of space would stop the node.
-        if free_bytes < NEXT_WAL_BYTES + self.last.iter().map(|usage| usage.memtable_bytes).sum::<u64>() {
+        if free_bytes < NEXT_WAL_BYTES + memtable_bytes {
             return Ok(());
         }
         let is_full = free_bytes < needed_reserve(&self.rocks, self.reserve_bytes)?;
-        if !mem::replace(&mut self.was_full, is_full) && is_full {
+        let was_full = mem::replace(&mut self.was_full, is_full);
+        if is_full && (!was_full || memtable_bytes > FULL_MEMTABLE_BYTES) {
             // This frees the write-ahead log.
             self.rocks.flush()?;
         }

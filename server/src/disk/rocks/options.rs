@@ -203,9 +203,10 @@ fn family_options(space: Space, sizes: Sizes, cache: &Cache) -> Options {
         // The log is cut all the time, and its scans begin after the deleted rows.
         options.add_compact_on_deletion_collector_factory(DELETIONS_ADJACENT, DELETIONS_ADJACENT, 0.0);
     }
-    options.set_max_compaction_bytes(COMPACTION_BYTES_MAX);
+    // RocksDB takes tables until it is beyond this limit, and so up to twice as much.
+    options.set_max_compaction_bytes(COMPACTION_BYTES_MAX / 2);
     options.set_max_bytes_for_level_base(COMPACTION_BYTES_MAX);
-    options.set_target_file_size_base(COMPACTION_BYTES_MAX / 4);
+    options.set_target_file_size_base(COMPACTION_BYTES_MAX / 8);
     options.set_block_based_table_factory(&blocks);
     options.set_compression_type(DBCompressionType::Lz4);
     options.set_paranoid_checks(true);
