@@ -10,27 +10,28 @@
 //!
 //! - Meanwhile the node refuses requests for keys, and tells its peers that its replicas are out of
 //!   service. So two nodes without their data do not take each other for complete.
-//! - In a new cluster, in which all nodes join each other, nobody has data. Then nothing is copied.
-//! - A shard is complete when it includes everything that some peer has, whose own replica is in
-//!   service.
+//! - [`meridian_core::bootstrap`] decides when it may serve. This file asks peers, and keeps notes.
 //! - Deltas of the damaged database that no peer has are recovered before the node serves. So
 //!   clients do not miss writes that this node has acknowledged. The core handles these deltas like
 //!   those of a peer: it ignores known ones, and parks those that depend on missing ones.
 
-use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError};
+use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError, Mark};
 use crate::disk::rocks::damaged::SalvageDb;
+use crate::node::clock;
 use crate::node::handle::NodeHandle;
-use crate::node::published::ReplicaSummary;
-use crate::peers::{DataNode, Vectors};
+use crate::peers::{NameClaim, Vectors};
 use crate::service::Service;
 use anyhow::Context as _;
+use futures_util::future::join_all;
+use meridian_core::bootstrap::{Bootstrap, BootstrapConfig, BootstrapStep, Evidence, Hindrance};
 use meridian_core::delta::Delta;
 use meridian_core::id::{NodeId, ShardId};
 use meridian_core::migration::AnyFormat;
-use meridian_core::node::{Input, Role};
+use meridian_core::node::Input;
+use meridian_core::planted::Planted;
 use meridian_core::salvage::{Salvaged, Survey};
 use meridian_core::version_vector::VersionVector;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::mem;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -45,8 +46,8 @@ use tokio::time::{MissedTickBehavior, interval};
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum time for a peer's answer.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
-/// Time in which all running members connect to a node that has started.
-const MEETING_TIME: Duration = Duration::from_secs(1);
+/// Time between log lines about the same hindrance.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum time for a peer's answer while this node serves requests, and has found damage.
 const TAKEOVER_TIME_MAX: Duration = Duration::from_millis(500);
 /// Maximum bytes of deltas in a batch. A larger delta is a batch of its own.
@@ -78,7 +79,7 @@ pub struct NoPeer {
 }
 
 /// The work before the node serves.
-pub struct Bootstrap {
+pub struct Startup {
     /// Everything that is needed to answer requests.
     pub service: Service,
     /// True if the node joins a cluster, and has not copied its data yet.
@@ -89,6 +90,15 @@ pub struct Bootstrap {
     pub timeout: Duration,
     /// The data directory.
     pub data_dir: Arc<DataDir>,
+}
+
+/// The way in which a bootstrap has ended.
+#[derive(Clone, Copy, Default)]
+struct Filled {
+    /// True if this run had learned of a lost disk by then.
+    knew_of_lost_disk: bool,
+    /// True if an operator has accepted a loss.
+    has_consent: bool,
 }
 
 /// Returns the damaged databases whose deltas are not recovered yet.
@@ -119,18 +129,44 @@ pub fn is_incomplete(damaged_dbs: &[DamagedDb]) -> Result<bool, DataDirError> {
     Ok(false)
 }
 
-impl Bootstrap {
+impl Startup {
     /// Copies the missing data from peers, recovers deltas of damaged databases, and lets the node
-    /// serve.
+    /// serve. Copies again if the node learns only later that it has lost a disk.
     ///
     /// # Errors
     /// [`NoPeer`]: the node is still empty, and the latest damaged database must be put back.
     pub async fn run(self) -> anyhow::Result<()> {
-        let is_incomplete = is_incomplete(&self.damaged_dbs)?;
-        if is_incomplete || self.joins {
-            self.fill(is_incomplete).await?;
+        let Service { node, peers, .. } = &self.service;
+        let mut filled = Filled::default();
+        if peers.is_filling() {
+            let is_damaged = is_incomplete(&self.damaged_dbs)?;
+            if is_damaged || self.joins {
+                filled = self.fill(is_damaged).await?;
+            }
+            self.recover_damaged().await?;
+            self.serve(filled).await;
         }
-        self.data_dir.end_joining()?;
+        if !filled.knew_of_lost_disk {
+            node.membership().readiness().lost_disk().await;
+            peers.resume_bootstrap();
+            tracing::warn!(
+                "the cluster knows this node with another disk: refusing requests until the data is back"
+            );
+            self.serve(self.fill(false).await?).await;
+        }
+        Ok(())
+    }
+
+    async fn serve(&self, filled: Filled) {
+        self.service.peers.end_bootstrap().await;
+        if filled.has_consent {
+            tracing::warn!("the node now answers requests, without the data whose loss was accepted");
+        } else {
+            tracing::info!("the node has all data of its peers, and now answers requests");
+        }
+    }
+
+    async fn recover_damaged(&self) -> anyhow::Result<()> {
         for database in &self.damaged_dbs {
             if !database.is_filled()? {
                 database.note_filled()?;
@@ -144,149 +180,121 @@ impl Bootstrap {
                 tracing::error!("cannot recover deltas from {path}: {error:#}. The next start tries again");
             }
         }
-        self.service.peers.end_bootstrap().await;
-        tracing::info!("the node has all data of its peers, and now answers requests");
         Ok(())
     }
 
-    /// Waits until the node has copied all data of some peers. The core does the copying.
-    async fn fill(&self, is_incomplete: bool) -> anyhow::Result<()> {
-        let mut ticks = interval(CHECK_INTERVAL);
-        let began = Instant::now();
-        let mut alone_since = began;
+    /// Asks peers until the core decides that the node may serve, and removes the marks.
+    async fn fill(&self, is_damaged: bool) -> anyhow::Result<Filled> {
+        let Service { node, peers, .. } = &self.service;
+        let readiness = node.membership().readiness();
+        let config = BootstrapConfig {
+            node: peers.own(),
+            shards: node.published().replicas.count(),
+            is_damaged,
+            timeout_ms: self.timeout.as_millis() as u64,
+            planted: Planted::default(),
+        };
+        let mut bootstrap = Bootstrap::new(config, clock::mono_ms());
+        let was_replaced = self.data_dir.has_mark(Mark::Replaced)?;
+        let mut filled = Filled::default();
         let mut logged = Instant::now();
-        let (mut copied, mut lineage) = (BTreeSet::new(), None);
-        let mut has_seen_data = false;
+        let mut ticks = interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let is_late = began.elapsed() >= self.timeout;
+            if readiness.take_consent() {
+                let shards = bootstrap.accept_loss();
+                tracing::warn!(shards, "an operator has accepted the loss of data");
+                filled.has_consent = true;
+            }
             // A node that connects from now on is not asked yet.
-            let has_joined_all = self.service.peers.has_joined_all() || is_late;
-            let answers = self.ask_peers(is_incomplete, has_joined_all).await;
-            let has_data = |theirs: &ReplicaSummary| theirs.in_service || !theirs.vector.is_empty();
-            has_seen_data |= answers.iter().flat_map(|(_, theirs)| theirs).any(has_data);
-            let map = self.service.node.membership().map();
-            if lineage.replace(map.map(|map| map.lineage)) != lineage {
-                // Another map may say that other nodes hold the shards.
-                copied.clear();
+            let has_joined_all = peers.has_joined_all();
+            let answers = self.ask_peers(bootstrap.asks_all()).await;
+            let map = node.membership().map().context("the node has no cluster map")?;
+            let published = node.published();
+            // The driver sets this before the map that shows it is published.
+            filled.knew_of_lost_disk = readiness.has_lost_disk();
+            let evidence = Evidence {
+                map: &map,
+                own: published.replicas.summaries().collect(),
+                peers: &answers,
+                has_joined_all,
+                has_lost_disk: was_replaced || filled.knew_of_lost_disk,
+                is_refused: peers.name_claim() == NameClaim::Refused,
+            };
+            match bootstrap.step(clock::mono_ms(), &evidence) {
+                BootstrapStep::Serve => break,
+                BootstrapStep::Wait(hindrance) => self.report(hindrance, &mut logged),
+                BootstrapStep::GiveUp => return Err(self.no_peer()?.into()),
             }
-            let has_met_all = has_joined_all && began.elapsed() >= MEETING_TIME;
-            let nobody_has_data = !has_seen_data && !answers.is_empty() && is_late;
-            let has_heard_all =
-                !is_incomplete && (has_met_all && self.has_heard_all(&answers) || nobody_has_data);
-            if is_filled(&self.service, &answers, has_heard_all, &mut copied) {
-                return Ok(());
+        }
+        if was_replaced || filled.knew_of_lost_disk {
+            self.data_dir.unmark(Mark::Replaced)?;
+        }
+        self.data_dir.unmark(Mark::Joining)?;
+        readiness.set_hindrance(None);
+        Ok(filled)
+    }
+
+    /// Returns the replicas of the connected data nodes; none for one that is not asked, or does
+    /// not answer.
+    async fn ask_peers(&self, asks_all: bool) -> BTreeMap<NodeId, Vectors> {
+        let peers = &self.service.peers;
+        let answers = peers.data_nodes().into_iter().map(|peer| async move {
+            if !asks_all && !peer.is_joined {
+                return (peer.id, Vectors::new());
             }
-            let is_complete =
-                |(_, theirs): &&(NodeId, Vectors)| theirs.iter().any(|theirs| theirs.in_service);
-            let complete = answers.iter().filter(is_complete).count();
-            if complete > 0 || !is_incomplete {
-                alone_since = Instant::now();
+            (peer.id, peers.vectors(peer.id, ANSWER_TIME_MAX).await.unwrap_or_default())
+        });
+        join_all(answers).await.into_iter().collect()
+    }
+
+    /// Publishes a hindrance. Logs a loss at once, and any hindrance from time to time.
+    fn report(&self, hindrance: Hindrance, logged: &mut Instant) {
+        let readiness = self.service.node.membership().readiness();
+        let reason = self.reason(hindrance);
+        let is_due = logged.elapsed() >= LOG_INTERVAL;
+        if matches!(hindrance, Hindrance::Lost { .. }) && (is_due || readiness.hindrance() != Some(hindrance))
+        {
+            tracing::error!("the node refuses requests: {reason}");
+        } else if is_due {
+            tracing::warn!("the node refuses requests: {reason}");
+        }
+        if is_due {
+            *logged = Instant::now();
+        }
+        readiness.set_hindrance(Some((hindrance, reason)));
+    }
+
+    /// Describes a hindrance, and says what to do.
+    fn reason(&self, hindrance: Hindrance) -> String {
+        let peers = &self.service.peers;
+        let name = peers.names(|view| view.member.node() == peers.own());
+        let consent = format!("run `meridian cluster accept-loss` on {name}");
+        match hindrance {
+            Hindrance::Copying => {
+                "it is still fetching the cluster's data: try again later, or use another node".into()
             }
-            if alone_since.elapsed() >= self.timeout {
-                self.give_up()?;
-                alone_since = Instant::now();
-            }
-            if logged.elapsed() >= self.timeout {
-                tracing::warn!(
-                    peers = complete,
-                    "still copying data from other nodes: requests are refused. If all other \
-                     nodes are gone for good, remove each with `meridian cluster remove NAME`"
-                );
-                logged = Instant::now();
+            Hindrance::Refused => "another process has its name: stop one of the two".into(),
+            Hindrance::Lost { shards } => format!(
+                "it has lost its disk, and no node has a complete copy of {shards} shards: start it with its earlier data \
+                 directory or a backup, or {consent} to go on without their keys"
+            ),
+            Hindrance::Unanswered => {
+                let away = peers.unreached().join("; ");
+                let away = if away.is_empty() { away } else { format!(" ({away})") };
+                format!(
+                    "it waits for nodes that may have the data{away}: start them, or {consent} if they are gone for good \
+                     or never had any"
+                )
             }
         }
     }
 
-    /// Returns the replicas of data nodes; none for one that does not answer. These are the nodes
-    /// that `--join` names. Others are asked too if none of those can help, or if this node needs
-    /// all.
-    async fn ask_peers(&self, is_incomplete: bool, has_joined_all: bool) -> Vec<(NodeId, Vectors)> {
-        let Service { node, peers, .. } = &self.service;
-        let (joined, others): (Vec<_>, Vec<_>) =
-            peers.data_nodes().into_iter().partition(|peer| peer.is_joined);
-        let ask = async |nodes: Vec<DataNode>| {
-            let mut answers: Vec<(NodeId, Vectors)> = Vec::new();
-            for node in nodes {
-                answers.push((node.id, peers.vectors(node.id, ANSWER_TIME_MAX).await.unwrap_or_default()));
-            }
-            answers
-        };
-        let mut answers = ask(joined).await;
-        let can_help = answers.iter().any(|(_, theirs)| theirs.iter().any(|theirs| theirs.in_service));
-        if is_incomplete || node.membership().has_placement() || has_joined_all && !can_help {
-            answers.extend(ask(others).await);
-        }
-        answers
-    }
-
-    /// True if all known members have answered, and all that were asked.
-    fn has_heard_all(&self, answers: &[(NodeId, Vectors)]) -> bool {
-        let own = self.service.peers.own();
-        let has_answered =
-            |id: &NodeId| *id == own || answers.iter().any(|(peer, theirs)| peer == id && !theirs.is_empty());
-        let map = self.service.node.membership().map();
-        let mut members = map.iter().flat_map(|map| &map.members);
-        answers.iter().all(|(peer, _)| has_answered(peer))
-            && members.all(|(id, member)| member.role != Role::Data || has_answered(id))
-    }
-
-    /// Handles a timeout without any complete peer. An empty node stops. One that has copied a part
-    /// keeps waiting.
-    fn give_up(&self) -> anyhow::Result<()> {
-        let is_empty = self.service.node.published().replicas.origins_max() == 0;
+    fn no_peer(&self) -> Result<NoPeer, DataDirError> {
         let found = self.damaged_dbs.last().map(DamagedDb::found).transpose()?.unwrap_or_default();
-        if is_empty {
-            return Err(NoPeer { path: self.data_dir.path().to_owned(), found, waited: self.timeout }.into());
-        }
-        let waited = self.timeout;
-        tracing::error!(
-            "no complete peer found for {waited:?}: this node keeps looking, and refuses requests"
-        );
-        Ok(())
+        Ok(NoPeer { path: self.data_dir.path().to_owned(), found, waited: self.timeout })
     }
-}
-
-/// Returns true if each replica that this node holds is in service, and has included everything of
-/// some other holder's replica in service. Clients may write all the time, so that this is never
-/// true of all shards at once: `copied` remembers them. A shard without another holder has nothing
-/// to copy. If all holders join at the same time, none of them is in service: then one that has
-/// everything of all others is complete.
-fn is_filled(
-    service: &Service,
-    peers: &[(NodeId, Vectors)],
-    has_heard_all: bool,
-    copied: &mut BTreeSet<ShardId>,
-) -> bool {
-    let (published, membership) = (service.node.published(), service.node.membership());
-    let map = membership.map();
-    // A cluster that this node founded has removed nobody.
-    let is_left_alone = map.as_ref().is_some_and(|map| {
-        let mut data_nodes = map.members.iter().filter(|(_, member)| member.role == Role::Data);
-        !map.removed.is_empty() && data_nodes.all(|(node, _)| *node == service.peers.own())
-    });
-    let is_only_holder = |shard| {
-        let holders = map.as_ref().and_then(|map| map.holders(shard));
-        holders.map_or(is_left_alone, |holders| holders.nodes.len() == 1)
-    };
-    let mut is_filled = true;
-    for (shard, own) in published.replicas.count().shards().zip(published.replicas.summaries()) {
-        let holders = peers.iter().filter(|(peer, _)| membership.serves(*peer, shard));
-        let theirs: Vec<&ReplicaSummary> =
-            holders.filter_map(|(_, replicas)| replicas.get(usize::from(shard.0))).collect();
-        let is_copied = |theirs: &&ReplicaSummary| theirs.in_service && own.vector.includes(&theirs.vector);
-        // A node whose damaged database was set aside has no roots.
-        let has_no_more =
-            |theirs: &&ReplicaSummary| theirs.root.is_some() && own.vector.includes(&theirs.vector);
-        let is_best = has_heard_all && !theirs.is_empty() && theirs.iter().all(has_no_more);
-        if own.in_service && (theirs.iter().any(is_copied) || is_only_holder(shard)) {
-            copied.insert(shard);
-        }
-        let is_complete = own.in_service && (is_best || copied.contains(&shard));
-        is_filled &= is_complete || !membership.serves(service.peers.own(), shard);
-    }
-    is_filled
 }
 
 /// True if other nodes have everything that the log of this node does not have any more. Only then

@@ -8,7 +8,7 @@ mod migration;
 mod room;
 
 use crate::auth::Access;
-use crate::bootstrap::{self, Bootstrap, NoPeer};
+use crate::bootstrap::{self, NoPeer, Startup};
 use crate::config::Config;
 use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError};
 use crate::disk::reclaimer::Reclaimer;
@@ -82,7 +82,8 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     migration::migrate_files(&data_dir)?;
     check_role(config, &data_dir)?;
     data_dir.enter(bundle.cluster.id)?;
-    let mut core = core_config(config, &bundle, data_dir.disk_number()?, knows_peers(config, &data_dir)?);
+    let disk = data_dir.disk_number()?;
+    let mut core = core_config(config, &bundle, &disk, knows_peers(config, &data_dir)?);
     let run = driver::draw_origin(bundle.node())?;
     let (rocks, node) = open(config, &mut data_dir, &mut core, run)?;
     let damaged_dbs = match config.role {
@@ -103,8 +104,10 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     let outbox = Arc::new(Outbox::new(metrics.peer_messages_dropped.clone()));
     let (reply_router, reply_queues) = ReplyRouter::new(runtime_count());
     let destinations = Destinations { outbox: outbox.clone(), reply_router };
+    disk.begin()?;
     let (node, threads) =
         driver::start(&core, node, &rocks, data_dir.clone(), metrics.clone(), destinations, on_end.clone())?;
+    disk.retire_earlier()?;
     warn_of_origins(&node);
     // Peers may send data as soon as they are connected.
     let joins = decide_to_join(config, &node, &data_dir, &damaged_dbs)?;
@@ -356,7 +359,7 @@ impl Supervisor {
         }
         peers.name_checked().await;
         let http = start_http(&self.app)?;
-        let bootstrap = Bootstrap {
+        let bootstrap = Startup {
             service: self.app.service.clone(),
             joins,
             damaged_dbs,
@@ -366,7 +369,7 @@ impl Supervisor {
         let reason = tokio::select! {
             never = self.app.service.measure_health() => match never {},
             reason = self.wait_for_stop(signals, ended) => Ok(reason),
-            Err(error) = bootstrap.run(), if peers.is_filling() => Err(error),
+            Err(error) = bootstrap.run() => Err(error),
         };
         state.stop();
         tracing::info!("stopping: waiting for open requests");

@@ -689,3 +689,36 @@ fn damage_in_a_table_quarantines_its_shard_and_no_other() {
     );
     assert_eq!(rocks.corruptions(), noticed as u64);
 }
+
+/// Starts with a database that has the disk number `stored`, and stops after some of the three
+/// steps. Returns true if the directory counts as the original.
+fn renumber(data: &DataDir, stored: &mut u64, steps: usize) -> bool {
+    let number = data.disk_number().expect("it is read");
+    let is_original = number.current == *stored || number.earlier.contains(stored);
+    number.begin().expect("it is written");
+    if steps > 1 {
+        *stored = number.current;
+    }
+    if steps > 2 {
+        number.retire_earlier().expect("they are deleted");
+    }
+    is_original
+}
+
+#[test]
+fn the_disk_number_survives_crashes_and_the_switch_but_not_a_backup() {
+    for starts in [&[][..], &[1, 2, 1, 3, 2, 2, 3]] {
+        let [dir, backup] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let data = DataDir::open(dir.path(), "n1").unwrap();
+        let first = data.disk_number().unwrap().current;
+        let mut stored = first;
+        assert!(renumber(&data, &mut stored, 3) && stored == first, "the previous release needs this number");
+        copy_files(dir.path(), backup.path());
+        data.raise_format().unwrap();
+        assert!(starts.iter().all(|steps| renumber(&data, &mut stored, *steps)));
+        copy_files(backup.path(), dir.path());
+        stored = first;
+        assert!(!renumber(&data, &mut stored, 1) && !renumber(&data, &mut stored, 3));
+        assert!(renumber(&data, &mut stored, 3));
+    }
+}

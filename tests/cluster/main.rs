@@ -5,6 +5,7 @@ mod custom_types;
 mod damage;
 mod dev;
 mod discovery;
+mod disks;
 mod expiry;
 mod failover;
 mod forwarding;

@@ -434,7 +434,7 @@ fn an_empty_node_is_not_ready_before_it_reaches_a_peer() {
     let seen = second.get("/v1/cluster/convergence").unwrap();
     assert_eq!(seen.field("converged"), "false", "the node is connected to no peer: {}", seen.text());
     let seen = second.get("/v1/cluster").unwrap();
-    assert!(seen.text().contains("n2 answers no requests for keys until"), "{}", seen.text());
+    assert!(seen.text().contains("n2 answers no requests for keys: "), "{}", seen.text());
     assert_eq!(second.get("/healthz").unwrap().status, 200);
     first.restart().unwrap();
     second.wait_ready().unwrap();

@@ -20,7 +20,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 46] = [
+pub const FAULTS: [(&str, Fault); 47] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -29,6 +29,7 @@ pub const FAULTS: [(&str, Fault); 46] = [
     ("session-behind", Fault::Engine(Bug::SessionBehind)),
     ("session-lost-early", Fault::Engine(Bug::SessionLostEarly)),
     ("empty-replica-counts", Fault::Engine(Bug::EmptyReplicaCounts)),
+    ("serves-too-early", Fault::Engine(Bug::ServesTooEarly)),
     ("mark-outlives-run", Fault::Engine(Bug::MarkOutlivesRun)),
     ("batch-split", Fault::Engine(Bug::BatchSplit)),
     ("truncation-denied", Fault::Engine(Bug::TruncationDenied)),
@@ -102,6 +103,7 @@ impl Fault {
                         | Bug::SessionBehind
                         | Bug::SessionLostEarly
                         | Bug::EmptyReplicaCounts
+                        | Bug::ServesTooEarly
                         | Bug::RoomIgnored
                         | Bug::PlannedCopyCounts
                         | Bug::LagIsHealthy

@@ -37,6 +37,7 @@ fn two_cluster_hours_have_no_violation() {
         figures.pages,
         figures.level_reads,
         figures.session_reads,
+        figures.first_reads,
         figures.retries,
         figures.watched,
         figures.healthy,

@@ -47,6 +47,7 @@ pub mod parking;
 // -- the cluster ----------------------------------------------------------------------------------
 pub mod coordinator;
 pub mod health;
+pub mod bootstrap;
 
 // -- the node -------------------------------------------------------------------------------------
 pub mod message;

@@ -33,6 +33,8 @@ pub enum Bug {
     OldAnswerCounts,
     /// Levels: a replica on an empty disk counts before it has copied the data.
     EmptyReplicaCounts,
+    /// Bootstrap: an empty node takes its cluster for a new one although some nodes do not answer.
+    ServesTooEarly,
     /// Replication: an answer from a truncated log claims to be complete.
     TruncationDenied,
     /// Replication: each write of an atomic batch makes a delta of its own.

@@ -32,7 +32,7 @@ pub(super) fn command() -> Command {
         .after_help("Example:\n  meridian cluster remove n3");
     let add = Command::new("add").about("Lets a removed node join again").arg(name());
     let recover =
-        Command::new("recover").about("Elects a new coordinator after most voters were lost for good");
+        Command::new("recover").about("Elects a new coordinator after most voters were lost or restored");
     let wanted = || {
         let copies = "Number of copies of each shard, or a number for each region, like eu=3,us=2. Later \
                       plans keep it";
@@ -83,9 +83,15 @@ pub(super) fn command() -> Command {
         .arg_required_else_help(true)
         .subcommands([status::command(), convergence].map(connect::with_arguments))
         .subcommands(
-            [remove, add, recover, plan, commit, cancel].map(with_change_arguments),
+            [remove, add, recover, accept_loss(), plan, commit, cancel].map(with_change_arguments),
         )
         .after_help("Examples:\n  meridian cluster status\n  meridian cluster convergence --endpoint http://127.0.0.1:7482")
+}
+
+fn accept_loss() -> Command {
+    Command::new("accept-loss")
+        .about("Lets a node with an empty disk serve without the data for which it waits")
+        .after_help("Example:\n  meridian cluster accept-loss --data-dir ./n2")
 }
 
 /// Adds the options of the commands that change the members.

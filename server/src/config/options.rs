@@ -197,7 +197,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "a time from 1ms to 36500d with one of the units ms, s, m, h and d, like 24h",
     ),
     OptionSpec::new("bootstrap-timeout-ms", "MS", Kind::Number, Some("30000"))
-        .describe("Time for which a node without data looks for one that has the data", MILLISECONDS),
+        .describe("Time for which a node with a damaged database looks for a peer", MILLISECONDS),
     OptionSpec::new("shards", "N", Kind::Number, Some("256")).describe(
         "Number of shards of the cluster; fixed when the cluster is created",
         "a power of two from 1 to 32768",

@@ -10,6 +10,8 @@
 //! | `admin.sock` | the socket for administration (`http/admin.rs`); removed when the node stops |
 //! | `MEMBERS` | the member list, as JSON |
 //! | `JOINING` | an empty file, while the node copies the data of the cluster that it joins |
+//! | `REPLACED` | an empty file, while the node lacks the data of an earlier disk |
+//! | `DISK-N` | tells the directory from a copy (`data_dir/disk_number.rs`) |
 //! | `UNTAGGED` | an empty file, if the cluster is older than hash tags |
 //! | `SYNCED` | how far the database was made durable (`data_dir/synced.rs`) |
 //! | `DAMAGED` | what was found to be damaged, if anything was |
@@ -22,11 +24,13 @@
 //!   renamed, so it is complete or absent.
 
 mod damaged_db;
+mod disk_number;
 mod error;
 mod files;
 mod synced;
 
 pub use damaged_db::DamagedDb;
+pub use disk_number::DiskNumber;
 pub use error::{DAMAGED_DBS_MAX, DataDirError};
 #[cfg(any(test, fuzzing))]
 pub(crate) use synced::DECODERS;
@@ -40,10 +44,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::SystemTime;
 use synced::Synced;
 use uuid::Uuid;
 
@@ -53,7 +55,6 @@ pub const ADMIN_TOKEN: &str = "admin.token";
 const FORMAT: u32 = 2;
 /// Number of the directory layout until the version switch.
 const FORMAT_PREVIOUS: u32 = 1;
-const JOINING: &str = "JOINING";
 const UNTAGGED: &str = "UNTAGGED";
 /// Names that may exist in a directory without a `FORMAT`: files of another or an interrupted first
 /// start, and directories that some file systems create.
@@ -61,6 +62,24 @@ const NAMES_BEFORE_FORMAT: [&str; 9] =
     ["LOCK", "NODE", "NODE.new", "FORMAT", "FORMAT.new", "lost+found", ".snapshot", ".snapshots", ".zfs"];
 /// Maximum bytes of `DAMAGED`. Damage that is found beyond it is not recorded.
 const DAMAGED_BYTES_MAX: u64 = 4 << 10;
+
+/// A file that says that the database lacks data. A start that finds one resumes the bootstrap.
+#[derive(Clone, Copy, Debug)]
+pub enum Mark {
+    /// The node began empty, and has nodes to join.
+    Joining,
+    /// The cluster has known the node with another database.
+    Replaced,
+}
+
+impl Mark {
+    fn name(self) -> &'static str {
+        match self {
+            Mark::Joining => "JOINING",
+            Mark::Replaced => "REPLACED",
+        }
+    }
+}
 
 /// A node's data directory. It stays locked until this is dropped.
 #[derive(Debug)]
@@ -161,7 +180,8 @@ impl DataDir {
     /// # Errors
     /// The disk failed.
     pub fn put_back(&self) -> Result<(), DataDirError> {
-        damaged_db::put_back(&self.path)
+        damaged_db::put_back(&self.path)?;
+        self.unmark(Mark::Replaced)
     }
 
     /// Returns the databases that were set aside, the latest last.
@@ -181,7 +201,8 @@ impl DataDir {
         if check_format(&self.path)? == FORMAT {
             return Ok(());
         }
-        write_new(&self.path, "FORMAT", FORMAT.to_string().as_bytes(), 0o644)
+        write_new(&self.path, "FORMAT", FORMAT.to_string().as_bytes(), 0o644)?;
+        disk_number::note_switch(&self.path)
     }
 
     /// Binds the directory to a cluster, unless it belongs to one already.
@@ -204,33 +225,28 @@ impl DataDir {
         &self.path
     }
 
-    /// Decides whether the node must copy the data of a cluster before it answers requests, and
-    /// takes note of it: it is empty and has peers to join, or it has begun to copy and not
-    /// finished.
+    /// Sets a mark.
     ///
     /// # Errors
     /// The disk failed.
-    pub fn decide_to_join(
-        &self,
-        is_empty: bool,
-        has_peers: bool,
-        has_damaged: bool,
-    ) -> Result<bool, DataDirError> {
-        if is_empty && !has_peers {
-            self.end_joining()?;
-        } else if is_empty && !has_damaged {
-            // A damaged database that was set aside has a note of its own, and may be put back.
-            write_new(&self.path, JOINING, b"", 0o644)?;
-        }
-        Ok(is_empty && has_peers || exists(&self.path.join(JOINING))?)
+    pub fn mark(&self, mark: Mark) -> Result<(), DataDirError> {
+        write_new(&self.path, mark.name(), b"", 0o644)
     }
 
-    /// Takes note that the node has copied the data.
+    /// True if a mark is set.
     ///
     /// # Errors
     /// The disk failed.
-    pub fn end_joining(&self) -> Result<(), DataDirError> {
-        let path = self.path.join(JOINING);
+    pub fn has_mark(&self, mark: Mark) -> Result<bool, DataDirError> {
+        exists(&self.path.join(mark.name()))
+    }
+
+    /// Removes a mark, if it is set.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn unmark(&self, mark: Mark) -> Result<(), DataDirError> {
+        let path = self.path.join(mark.name());
         match fs::remove_file(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             removed => removed.map_err(at(&path)).and_then(|()| sync_directory(&self.path)),
@@ -270,18 +286,12 @@ impl DataDir {
         Ok(token)
     }
 
-    /// Returns a number that a copy of the directory does not have. It is made of the number and
-    /// the creation time of a file that is written once.
+    /// Returns the numbers that tell the directory from a copy of it.
     ///
     /// # Errors
-    /// The disk failed.
-    pub fn disk_number(&self) -> Result<u64, DataDirError> {
-        let path = self.path.join("NODE");
-        let metadata = fs::metadata(&path).map_err(at(&path))?;
-        // Some file systems do not know the creation time.
-        let created =
-            metadata.created().ok().and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
-        Ok(metadata.ino() ^ created.unwrap_or_default().as_nanos() as u64)
+    /// The disk failed, or the system has no random bytes.
+    pub fn disk_number(&self) -> Result<DiskNumber, DataDirError> {
+        DiskNumber::read(&self.path, check_format(&self.path)? == FORMAT)
     }
 
     /// Returns the stored member list, which is empty at the first start.

@@ -38,11 +38,14 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         Resource::Metrics | Resource::Cluster | Resource::Convergence => Requirement::Right(Right::Monitor),
         Resource::Bucket(_) | Resource::Buckets | Resource::Links => Requirement::Right(Right::Operate),
         // These are answered 405.
-        Resource::Member(..) | Resource::Recover | Resource::Plan(_) if method != Method::POST => {
+        Resource::Member(..) | Resource::Recover | Resource::AcceptLoss | Resource::Plan(_)
+            if method != Method::POST =>
+        {
             Requirement::AnyToken
         }
         Resource::Member(..)
         | Resource::Recover
+        | Resource::AcceptLoss
         | Resource::Plan(_)
         | Resource::Tokens
         | Resource::Token(_) => Requirement::Right(Right::Admin),

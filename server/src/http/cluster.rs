@@ -57,6 +57,12 @@ pub(super) async fn recover(exchange: &Exchange<'_>, body: &mut Incoming) -> Res
     Ok(json(&exchange.service.recover(&exchange.caller, is_dry_run).await?))
 }
 
+/// Lets this node serve without the data for which it waits.
+pub(super) async fn accept_loss(exchange: &Exchange<'_>, body: &mut Incoming) -> Result<Answer, ApiError> {
+    let is_dry_run = check_change(exchange, body, &["dry_run"]).await?.flag("dry_run")?;
+    Ok(json(&exchange.service.accept_loss(&exchange.caller, is_dry_run).await?))
+}
+
 /// Answers a request about the placement of shards.
 pub(super) async fn plan(
     exchange: &Exchange<'_>,

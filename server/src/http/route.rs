@@ -41,6 +41,8 @@ pub(super) enum Resource<'a> {
     Member(&'a str, MemberAction),
     /// `/v1/cluster/recover`
     Recover,
+    /// `/v1/cluster/accept-loss`
+    AcceptLoss,
     /// `/v1/cluster/plan`, `/v1/cluster/plan/commit` and `/v1/cluster/plan/cancel`
     Plan(PlanAction),
     /// `/v1/dev/links`
@@ -89,6 +91,7 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
         "/v1/cluster" => Resource::Cluster,
         "/v1/cluster/convergence" => Resource::Convergence,
         "/v1/cluster/recover" => Resource::Recover,
+        "/v1/cluster/accept-loss" => Resource::AcceptLoss,
         "/v1/cluster/plan" => Resource::Plan(PlanAction::Show),
         "/v1/cluster/plan/commit" => Resource::Plan(PlanAction::Commit),
         "/v1/cluster/plan/cancel" => Resource::Plan(PlanAction::Cancel),

@@ -118,6 +118,7 @@ async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Ans
         Resource::Cluster => cluster::status(exchange).await,
         Resource::Member(name, action) => cluster::change_member(exchange, name, action, body).await,
         Resource::Recover => cluster::recover(exchange, body).await,
+        Resource::AcceptLoss => cluster::accept_loss(exchange, body).await,
         Resource::Plan(action) => Box::pin(cluster::plan(exchange, action, body)).await,
         Resource::Health => {
             exchange.check_plain_get()?;

@@ -14,7 +14,7 @@
 //! - If the disk fails, the driver ends without any output. The process then stops, and a restart
 //!   recovers.
 
-use crate::disk::data_dir::DataDir;
+use crate::disk::data_dir::{DataDir, Mark};
 use crate::disk::rocks::Rocks;
 use crate::metrics::Metrics;
 use crate::node::clock::{self, ClusterLead};
@@ -333,6 +333,10 @@ impl Driver {
             tracing::info!(
                 "switched to data format {FORMAT}: earlier releases refuse this directory from now on"
             );
+        }
+        if self.node.has_lost_disk() && !self.membership.readiness().has_lost_disk() {
+            self.data_dir.mark(Mark::Replaced)?;
+            self.membership.readiness().set_lost_disk();
         }
         self.membership.update(&self.node);
         if !waiting.is_empty() {

@@ -1,6 +1,7 @@
 //! The other members as all threads see them: the cluster map, the age of the data compared with
 //! theirs, and requests that wait for them.
 
+use super::readiness::Readiness;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use meridian_core::coordinator::{ClusterError, ClusterMap};
 use meridian_core::health::Standing;
@@ -27,6 +28,7 @@ pub struct Membership {
     coordinator: ArcSwapOption<NodeId>,
     /// The connected peers in other clusters that do not become one with this cluster.
     rivals: ArcSwap<Vec<NodeId>>,
+    readiness: Readiness,
     /// The shards of which this node does not have everything yet.
     new_copies: ArcSwap<BTreeSet<ShardId>>,
     /// True while nobody has logged the newest rivals.
@@ -101,6 +103,11 @@ impl Membership {
     /// Returns the connected peers in other clusters that do not become one with this cluster.
     pub fn rivals(&self) -> Arc<Vec<NodeId>> {
         self.rivals.load_full()
+    }
+
+    /// Returns the state of the bootstrap.
+    pub fn readiness(&self) -> &Readiness {
+        &self.readiness
     }
 
     /// Returns what this node tells its peers about its version.

@@ -8,6 +8,7 @@ pub mod clock;
 pub mod stalls;
 pub mod outbox;
 pub mod published;
+pub mod readiness;
 pub mod replies;
 pub mod membership;
 pub mod committer;

@@ -26,16 +26,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
 
-/// The state of a replica, as nodes compare it. It is equal on all nodes that agree.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplicaSummary {
-    /// Version vector of the applied deltas.
-    pub vector: VersionVector,
-    /// Root of the Merkle tree; `None` until it has been computed.
-    pub root: Option<u128>,
-    /// False if a row is known to be damaged, or while the replica is rebuilt.
-    pub in_service: bool,
-}
+pub use meridian_core::bootstrap::ReplicaSummary;
 
 /// A session, with its text once a client has needed it.
 pub struct SessionToken {
@@ -176,12 +167,7 @@ impl ReplicaTable {
 fn replica_view(node: &Node, shard: ShardId) -> ReplicaView {
     let replica = node.replica(shard).expect("a node has a replica of every shard");
     ReplicaView {
-        summary: ReplicaSummary {
-            vector: replica.vector().clone(),
-            root: replica.tree().map(|tree| tree.root()),
-            // A copy that moves away is deleted, and nobody asks for it.
-            in_service: !replica.is_out_of_service() || replica.is_leaving(),
-        },
+        summary: ReplicaSummary::of(replica),
         low: replica.low().clone(),
         frontier: replica.frontier().clone(),
         range_tombstones: replica.range_tombstones().clone(),

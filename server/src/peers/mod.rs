@@ -367,6 +367,11 @@ impl Peers {
         self.0.is_filling.load(Ordering::Relaxed)
     }
 
+    /// Records that the node lacks data, although it has begun to serve.
+    pub fn resume_bootstrap(&self) {
+        self.0.is_filling.store(true, Ordering::Relaxed);
+    }
+
     /// Records that the node has all its data. Peers may then copy from it.
     pub async fn end_bootstrap(&self) {
         // This input follows the versions of the connected peers. So the node knows the version of

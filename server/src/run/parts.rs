@@ -1,7 +1,7 @@
 //! The configurations of the core and of the peers, from the options of the node.
 
 use crate::config::Config;
-use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError};
+use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError, DiskNumber, Mark};
 use crate::identity::Bundle;
 use crate::net::{Port, Tls};
 use crate::node::clock;
@@ -9,6 +9,7 @@ use crate::node::handle::NodeHandle;
 use crate::peers::{self, ForwardedCall};
 use crate::service::ServiceLimits;
 use meridian_api::cluster::Role;
+use meridian_core::bootstrap;
 use meridian_core::coordinator::{CoordinatorConfig, Site};
 use meridian_core::id::OriginId;
 use meridian_core::name::ShardCount;
@@ -22,10 +23,11 @@ use tokio::sync::{mpsc, watch};
 const ORIGINS_WARNED: usize = ORIGINS_MAX / 5 * 4;
 
 /// Returns the configuration of the core.
-pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: u64, joins: bool) -> node::Config {
+pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: &DiskNumber, joins: bool) -> node::Config {
     let coordinator = CoordinatorConfig {
         node: bundle.node(),
-        disk,
+        disk: disk.current,
+        earlier_disks: disk.earlier.clone(),
         started_ms: clock::wall_ms(),
         site: Site { region: config.region.clone(), zone: config.zone.clone().unwrap_or_default() },
         gateway_grace_ms: config.gateway_grace.as_millis() as u64,
@@ -94,10 +96,19 @@ pub(super) fn decide_to_join(
     data_dir: &DataDir,
     damaged_dbs: &[DamagedDb],
 ) -> Result<bool, DataDirError> {
+    if config.role != Role::Data {
+        return Ok(false);
+    }
     let is_empty = node.published().replicas.origins_max() == 0;
-    let has_damaged = !damaged_dbs.is_empty();
-    Ok(config.role == Role::Data
-        && data_dir.decide_to_join(is_empty, !config.join.is_empty(), has_damaged)?)
+    let map = node.membership().map().expect("the driver sets the map before it returns a handle");
+    let begins = bootstrap::begins(is_empty, !config.join.is_empty(), &map);
+    if is_empty && config.join.is_empty() {
+        data_dir.unmark(Mark::Joining)?;
+    } else if begins && damaged_dbs.is_empty() {
+        // A damaged database that was set aside has a note of its own, and may be put back.
+        data_dir.mark(Mark::Joining)?;
+    }
+    Ok(begins || data_dir.has_mark(Mark::Joining)? || data_dir.has_mark(Mark::Replaced)?)
 }
 
 /// Logs a warning if a version vector is nearly full. A start is the time to check, because each

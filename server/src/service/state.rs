@@ -125,8 +125,11 @@ impl Service {
     /// Refuses calls while the node fetches the cluster's data.
     pub(super) fn check_filled(&self) -> Result<(), ServiceError> {
         if self.peers.is_filling() {
-            let detail =
-                "the node is still fetching the cluster's data: try again later, or use another node";
+            let detail = match self.node.membership().readiness().reason() {
+                Some(reason) => format!("the node is not ready: {reason}"),
+                None => "the node is still fetching the cluster's data: try again later, or use another node"
+                    .into(),
+            };
             return Err(ServiceError::new(Code::NotReady, detail));
         }
         Ok(())

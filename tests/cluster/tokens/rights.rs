@@ -54,6 +54,7 @@ Convergence | monitor | 200 | GET /v1/cluster/convergence
 Member | - | 404 | POST /v1/cluster/members/n9/remove
 Member | - | 200 | POST /v1/cluster/members/n2/add
 Recover | - | 409 | POST /v1/cluster/recover?dry_run=true
+AcceptLoss | - | 409 | POST /v1/cluster/accept-loss?dry_run=true
 Plan | - | 200 | POST /v1/cluster/plan?copies=2
 Plan | - | 200 | POST /v1/cluster/plan/commit?copies=2&dry_run=true
 Plan | - | 200 | POST /v1/cluster/plan/cancel?dry_run=true

@@ -52,6 +52,9 @@ pub(super) struct DiskDamage {
     flips: Vec<FlippedRow>,
     /// Shards whose log has unreadable deltas.
     pub(super) unread: BTreeSet<ShardId>,
+    /// The server's marks `JOINING` and `REPLACED`, which a copy of the disk has too.
+    pub(super) is_joining: bool,
+    pub(super) is_replaced: bool,
 }
 
 impl DiskDamage {

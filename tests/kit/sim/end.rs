@@ -90,6 +90,7 @@ impl Simulation {
             return Err(format!("nodes diverged after they had converged: {}", self.status()));
         }
         if !self.options.only_history {
+            self.check_bootstraps()?;
             self.compare_contents()?;
             self.check_expiring_keys()?;
             self.check_watchers()?;

@@ -25,6 +25,8 @@ pub struct Figures {
     pub level_reads: u64,
     /// Reads that had to include what a session had seen.
     pub session_reads: u64,
+    /// Reads at the end of a bootstrap that had to show acknowledged writes.
+    pub first_reads: u64,
     /// Increments that a node had applied before, under the same idempotency key.
     pub retries: u64,
     /// Changes that watchers were told.
@@ -94,6 +96,7 @@ impl Figures {
         self.pages += other.pages;
         self.level_reads += other.level_reads;
         self.session_reads += other.session_reads;
+        self.first_reads += other.first_reads;
         self.retries += other.retries;
         self.watched += other.watched;
         self.healthy += other.healthy;
@@ -150,6 +153,7 @@ impl fmt::Display for Figures {
         write!(f, "{repeats} repeated, {pages} pages, {level_reads} reads with a level, ")?;
         write!(f, "{session_reads} in a session, {retries} retries, ")?;
         write!(f, "{watched} watched changes, {} times healthy; ", self.healthy)?;
+        write!(f, "{} reads after a bootstrap, ", self.first_reads)?;
         let mut judged = Judged::default();
         self.judged.iter().for_each(|of_type| judged.add(*of_type));
         write!(f, "{judged}; {} nodes upgraded; ", self.upgrades)?;

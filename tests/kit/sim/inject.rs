@@ -176,6 +176,7 @@ impl Simulation {
         cause: Cause,
     ) -> Result<(), String> {
         self.figures.replaced += 1;
+        self.owe_acknowledged(at);
         self.set_wrong_clocks();
         let machine = &mut self.machines[at];
         let confirmed = machine.durable.clone();

@@ -17,6 +17,7 @@
 //! - `retries`: increments that are sent to several nodes under one idempotency key;
 //! - `inject`: the faults; `full_disk`: full disks; `damage`: damaged rows, and writes that may be
 //!   lost;
+//! - `startup`: the bootstrap of a node that lacks data;
 //! - `watchers`: clients that watch all keys;
 //! - `turns`: the turns of a node, and the checks after each turn;
 //! - `end`: ends all faults, waits until the nodes converge, and runs the
@@ -43,6 +44,7 @@ mod promises;
 mod retries;
 mod sessions;
 mod shrink;
+mod startup;
 mod turns;
 mod watchers;
 
@@ -78,6 +80,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use retries::KeyedIncrements;
 use sessions::Session;
+use startup::Startup;
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::DefaultHasher;
@@ -221,6 +224,7 @@ struct Simulation {
     event_keys: EventKeys,
     network: Network,
     machines: Vec<Machine>,
+    startups: Vec<Startup>,
     /// Connected pairs of nodes, the lower index first.
     connected: BTreeSet<(usize, usize)>,
     workload: Workload<Context>,
@@ -276,6 +280,7 @@ impl Simulation {
             event_keys: EventKeys::default(),
             network: Network::new(plan.nodes),
             machines,
+            startups: (0..plan.nodes).map(|_| Startup::default()).collect(),
             connected: BTreeSet::new(),
             workload: Workload::new(plan.clients),
             watchers: vec![Watcher::default(); WATCHERS],
@@ -334,6 +339,7 @@ impl Simulation {
                 self.enqueue(machine, Input::Tick);
                 self.enqueue(machine, Input::Room(self.machines[machine].room()));
                 self.rebuild(machine);
+                self.step_bootstrap(machine)?;
                 self.read_with_level(machine);
                 self.read_in_session(machine)?;
                 self.watch(machine)?;
@@ -362,25 +368,6 @@ impl Simulation {
         let tie = self.rng.rest.random();
         self.event_keys.add(EventKey::of(&event));
         self.queue.push(self.now_us + us, tie, event);
-    }
-
-    /// Starts a machine, unless it runs.
-    fn start(&mut self, at: usize) {
-        let Machine { is_up, run, .. } = self.machines[at];
-        if is_up {
-            return;
-        }
-        if !self.has_room_to_start(at) {
-            return self.start_later(at);
-        }
-        self.machines[at].is_up = true;
-        self.trace(|_| format!("n{} starts", at + 1));
-        self.schedule(TICK_US, Event::Tick { machine: at, run });
-        for other in 0..self.machines.len() {
-            if other != at {
-                self.check_link_soon(at, other);
-            }
-        }
     }
 
     /// Sends the next request of a client to a random node.

@@ -76,6 +76,7 @@ impl Simulation {
             self.note_dot(at, id, shard, author, before)?;
         }
         let visit = self.visit(at, has_tick)?;
+        self.follow_startup(at);
         let at_once = self.rng.rest.random();
         let Some(turn) = self.machines[at].end_turn(at_once) else { return self.disk_fails(at) };
         self.hash(at, &turn);

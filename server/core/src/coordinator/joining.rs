@@ -67,6 +67,9 @@ impl Coordinator {
             (self.durable.complete_at, self.durable.is_returning) = (complete_at, is_returning);
         } else {
             self.durable.is_returning = !held_all;
+            let listed = map.members.get(&self.config.node).filter(|_| self.role == Role::Data);
+            self.has_lost_disk |=
+                listed.is_some_and(|own| own.role == Role::Data && own.voter_id.run != self.origin);
         }
         self.peers.values_mut().for_each(|known| *known = None);
         self.rivals.clear();

@@ -50,9 +50,10 @@ use office::Office;
 pub struct CoordinatorConfig {
     /// This node.
     pub node: NodeId,
-    /// A number that no other disk has, and no copy of this one. For example a hash of the node's
-    /// id, and of the number and the creation time of a file that the data directory began with.
+    /// A number that no other disk has, and no copy of this one. It may be new at each start.
     pub disk: u64,
+    /// The numbers that this disk may have had in its last run. A copy has none of them.
+    pub earlier_disks: Vec<u64>,
     /// The wall time of the start, in milliseconds since 1970. A node without a map founds a
     /// cluster at this time.
     pub started_ms: u64,
@@ -76,6 +77,7 @@ impl Default for CoordinatorConfig {
         CoordinatorConfig {
             node: NodeId(0),
             disk: 0,
+            earlier_disks: Vec::new(),
             started_ms: 0,
             site: Site::default(),
             heartbeat_ms: 300,
@@ -97,6 +99,8 @@ pub(crate) struct Coordinator {
     /// Number of voter ids that this run has drawn.
     voter_ids: u64,
     durable: VoterState,
+    /// True once this run has come to a cluster that lists the node with another disk.
+    has_lost_disk: bool,
     office: Office,
     /// True after the version switch.
     is_switched: bool,
@@ -204,6 +208,9 @@ impl Coordinator {
         let is_changed = !stored.as_ref().is_some_and(is_original);
         let durable = match stored {
             Some(stored) if !is_changed => stored,
+            Some(stored) if config.earlier_disks.contains(&stored.disk) => {
+                VoterState { disk: config.disk, ..stored }
+            }
             // A copied disk. If this node was alone in its cluster, nobody else knows the cluster.
             Some(stored) if !stored.map.members.keys().eq([&node]) => {
                 let new_copies = stored.new_copies;
@@ -218,6 +225,7 @@ impl Coordinator {
             planted,
             voter_ids: 1,
             durable,
+            has_lost_disk: false,
             office: Office::Follower,
             is_switched: false,
             is_leaving: false,
@@ -237,6 +245,11 @@ impl Coordinator {
     /// Returns the newest committed map that this node knows.
     pub(crate) fn map(&self) -> &ClusterMap {
         &self.durable.map
+    }
+
+    /// True once this run has come to a cluster that lists the node with another disk.
+    pub(crate) fn has_lost_disk(&self) -> bool {
+        self.has_lost_disk
     }
 
     /// Returns the leader, if this voter has heard it.

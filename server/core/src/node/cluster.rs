@@ -23,6 +23,13 @@ impl Node {
         self.coordinator.iter().flat_map(Coordinator::rivals)
     }
 
+    /// True once this run has come to a cluster that lists this data node with another disk. The
+    /// shell must record that before it writes the turn's batch, and refuse clients until a
+    /// [bootstrap](crate::bootstrap) has ended.
+    pub fn has_lost_disk(&self) -> bool {
+        self.coordinator.as_ref().is_some_and(Coordinator::has_lost_disk)
+    }
+
     /// Returns the term in which this node leads the coordinator, if it does.
     pub fn leads(&self) -> Option<u64> {
         self.coordinator.as_ref().and_then(Coordinator::leads)

@@ -8,6 +8,7 @@ use crate::service::error::ServiceError;
 use crate::service::state::Service;
 use meridian_api::cluster::{MembersChange, NodeStatus};
 use meridian_api::error::Code;
+use meridian_core::bootstrap::Hindrance;
 use meridian_core::coordinator::{ClusterCommand, ClusterError, ClusterMap};
 use meridian_core::id::NodeId;
 use meridian_core::node::Role;
@@ -107,6 +108,38 @@ impl Service {
             Err(ClusterError::NotLost) => needless_recovery(self, &map).await,
             answer => Ok(MembersChange { epoch: answer.map_err(refusal)?, effect }),
         }
+    }
+
+    /// Lets this node serve without the data for which it waits.
+    pub(crate) async fn accept_loss(
+        &self,
+        caller: &Caller,
+        is_dry_run: bool,
+    ) -> Result<MembersChange, ServiceError> {
+        caller.may(Right::Admin)?;
+        let epoch = map(self)?.epoch;
+        let name = self.peers.names(|view| view.member.node() == self.peers.own());
+        let readiness = self.node.membership().readiness();
+        let Some(hindrance) = readiness.hindrance().filter(|hindrance| hindrance.needs_consent()) else {
+            let detail = format!(
+                "{name} waits for no lost data: run the command on the node that `meridian cluster status` names"
+            );
+            return Err(ServiceError::new(Code::MembersConflict, detail));
+        };
+        let missing = match hindrance {
+            Hindrance::Lost { shards } => format!("what its earlier disk had in {shards} shards"),
+            _ => "the data of the nodes that do not answer".into(),
+        };
+        if !is_dry_run {
+            let consent = async {
+                readiness.give_consent(hindrance);
+                Ok::<(), ClusterError>(())
+            };
+            audit::act(caller, "accept loss", &name, consent).await.map_err(refusal)?;
+        }
+        let effect =
+            format!("{name} serves without {missing}. These keys are missing at every consistency level");
+        Ok(MembersChange { epoch, effect })
     }
 
     /// Cuts the links to the members with these names, and restores all others.

@@ -1,0 +1,59 @@
+//! The state of the bootstrap as all threads see it, and the consent of an operator.
+
+use arc_swap::ArcSwapOption;
+use meridian_core::bootstrap::Hindrance;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// The reason why the node does not serve.
+#[derive(Debug, Default)]
+pub struct Readiness {
+    hindrance: ArcSwapOption<(Hindrance, String)>,
+    /// The hindrance that an operator has accepted, until the bootstrap takes it.
+    consent: ArcSwapOption<Hindrance>,
+    /// True once this run has learned that the cluster knows the node with another disk.
+    has_lost_disk: watch::Sender<bool>,
+}
+
+impl Readiness {
+    /// Returns the hindrance that the bootstrap has found last.
+    pub fn hindrance(&self) -> Option<Hindrance> {
+        self.hindrance.load().as_deref().map(|(hindrance, _)| *hindrance)
+    }
+
+    /// Returns the hindrance as a sentence that says what to do.
+    pub fn reason(&self) -> Option<String> {
+        self.hindrance.load().as_deref().map(|(_, reason)| reason.clone())
+    }
+
+    /// Returns the number of shards whose loss waits for the consent of an operator.
+    pub fn lost_shards(&self) -> usize {
+        if let Some(Hindrance::Lost { shards }) = self.hindrance() { shards } else { 0 }
+    }
+
+    pub(crate) fn set_hindrance(&self, hindrance: Option<(Hindrance, String)>) {
+        self.hindrance.store(hindrance.map(Arc::new));
+    }
+
+    pub(crate) fn give_consent(&self, hindrance: Hindrance) {
+        self.consent.store(Some(Arc::new(hindrance)));
+    }
+
+    /// Returns true once if an operator has accepted the present hindrance.
+    pub(crate) fn take_consent(&self) -> bool {
+        self.consent.swap(None).is_some_and(|accepted| Some(*accepted) == self.hindrance())
+    }
+
+    pub(crate) fn has_lost_disk(&self) -> bool {
+        *self.has_lost_disk.borrow()
+    }
+
+    pub(crate) fn set_lost_disk(&self) {
+        self.has_lost_disk.send_replace(true);
+    }
+
+    /// Waits until the node learns that it has lost a disk.
+    pub(crate) async fn lost_disk(&self) {
+        self.has_lost_disk.subscribe().wait_for(|is_lost| *is_lost).await.expect("`self` has the sender");
+    }
+}
