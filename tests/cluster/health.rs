@@ -46,6 +46,7 @@ fn a_cluster_is_not_healthy_until_its_missing_copies_exist() {
 
     n2.kill().unwrap();
     wait_for(n1, "placement", "the move waits for n2");
+    wait_for(n1, "warnings", &n2.peer().to_string());
     n2.remove_option("--move-bytes-per-second");
     n2.restart().unwrap();
     wait_until_healthy(n1);

@@ -2,6 +2,7 @@
 //! frame with a [`StatusReport`] as JSON.
 
 use super::PeersState;
+use super::claim::NameClaim;
 use super::frame;
 use super::table::{PeerStatus, PeerView};
 use crate::node::clock;
@@ -72,12 +73,14 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
         let ahead_ms = freshness.peers.get(&view.member.node())?.clock_ahead_ms?;
         Some((view.member.name.clone(), ahead_ms))
     };
+    let is_refused = *shared.name_claim.borrow() == NameClaim::Refused;
+    let refusal = is_refused.then(|| "another process has its name: stop one of the two".into());
     StatusDetails {
         map_hash,
         is_admitted,
         incomplete_shards,
         lost_shards: membership.readiness().lost_shards(),
-        not_serving: membership.readiness().reason(),
+        not_serving: membership.readiness().reason().or(refusal),
         disk_wait_ms: shared.node.stalls.wait_ms(),
         clocks_ahead_ms: view.iter().filter_map(clock_ahead_ms).collect(),
         certificate_left_s: Some(shared.metrics.certificate_expiry_s() - (clock::wall_ms() / 1_000) as i64),

@@ -123,6 +123,7 @@ impl Simulation {
             links: links.collect(),
             standing: machine.node.standing(),
             is_coordinator: machine.node.leader() == Some(node_id(at)),
+            is_refusing: self.startups[at].is_running(),
             is_disk_full: machine.is_nearly_full(),
             disk_wait_ms: self.sync_wait_us(at) / 1_000,
             damaged_shards: replicas

@@ -35,6 +35,13 @@ pub(super) struct Startup {
     owed: BTreeMap<ShardId, VersionVector>,
 }
 
+impl Startup {
+    /// True while the node refuses clients.
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+}
+
 struct RunningBootstrap {
     bootstrap: Bootstrap,
     began_us: u64,

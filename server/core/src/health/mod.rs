@@ -78,6 +78,7 @@ impl HealthView<'_> {
         let Some(health) = self.answer(node) else { return [NodeProblem::Unreachable].into() };
         let NodeHealth { disk_wait_ms, damaged_shards, lost_shards, .. } = *health;
         let of_standing = match health.standing {
+            _ if lost_shards > 0 => Some(NodeProblem::Lost(lost_shards)),
             _ if health.is_refusing => Some(NodeProblem::NotServing),
             _ if !self.map.members.contains_key(&node) => Some(NodeProblem::NotAdmitted),
             Some(Standing { is_admitted: false, .. }) => Some(NodeProblem::NotAdmitted),
@@ -90,7 +91,6 @@ impl HealthView<'_> {
             health.is_disk_full.then_some(NodeProblem::DiskFull),
             health.is_certificate_expired.then_some(NodeProblem::CertificateExpired),
             (damaged_shards > 0).then_some(NodeProblem::Damaged(damaged_shards)),
-            (lost_shards > 0).then_some(NodeProblem::Lost(lost_shards)),
             of_standing,
         ];
         problems.into_iter().flatten().collect()

@@ -70,7 +70,7 @@ fn of_node(survey: &Survey, node: NodeId, problem: NodeProblem) -> String {
             "{name} belongs to another cluster, and members were removed from both: run `meridian cluster \
              recover` on a node of the one whose members shall stay"
         ),
-        NodeProblem::NotServing => {
+        NodeProblem::NotServing | NodeProblem::Lost(_) => {
             let reason = survey.details.get(&node).and_then(|details| details.not_serving.as_deref());
             let reason = reason.unwrap_or("it is copying its data from other nodes");
             format!("{name} answers no requests for keys: {reason}")
@@ -92,11 +92,6 @@ fn of_node(survey: &Survey, node: NodeId, problem: NodeProblem) -> String {
         NodeProblem::Damaged(shards) => format!(
             "{name} has damaged data in {}, which is out of service until it is rebuilt from other nodes: \
              check the disk",
-            shards_text(shards)
-        ),
-        NodeProblem::Lost(shards) => format!(
-            "the last copy of {} was on a disk that {name} no longer has: start {name} on its former data \
-             directory, or on a backup",
             shards_text(shards)
         ),
         NodeProblem::DiskFull => {

@@ -30,7 +30,14 @@ impl Service {
         caller.may(Right::Monitor)?;
         let survey = Survey::take(self).await;
         let problems = self.problems(&survey);
-        let warnings = advice::warnings(&survey);
+        let problems: Vec<String> =
+            problems.iter().map(|problem| advice::describe(&survey, problem)).collect();
+        let mut warnings = advice::warnings(&survey);
+        // In a healthy cluster these are only outdated addresses of `--join`.
+        if !problems.is_empty() {
+            let is_new = |cause: &String| !problems.iter().any(|problem| problem.contains(cause));
+            warnings.extend(self.peers.unreached().into_iter().filter(is_new));
+        }
         let version = version(self, &survey.members);
         let cluster = Cluster {
             cluster: self.peers.cluster().to_string(),
@@ -43,7 +50,7 @@ impl Service {
             epoch: survey.map.epoch,
             coordinator: survey.coordinator().map(|member| member.name.clone()),
             healthy: problems.is_empty(),
-            problems: problems.iter().map(|problem| advice::describe(&survey, problem)).collect(),
+            problems,
             members: survey.members,
         };
         Ok(StatusReply { cluster, warnings, version })
