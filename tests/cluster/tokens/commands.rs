@@ -43,7 +43,7 @@ fn the_data_directory_gives_the_first_token_and_an_admin_token_all_others() {
         (ops, "token create x --allow admin --bucket users", "cannot be limited"),
         (ops, "token create x --allow read --bucket _tokens", "invalid bucket"),
         (ops, "token create x --allow read --rate 0", "invalid rate"),
-        (ops, "token create x --allow read --ttl 30", "invalid ttl"),
+        (ops, "token create x --allow read --ttl 30x", "invalid ttl"),
         (ops, "token create a/b --allow read", "invalid token name"),
         (ops, "token create x --allow read --prefix=", "the prefix is empty"),
         ("", &format!("token list --token-file {app}"), "takes a file"),
