@@ -278,14 +278,16 @@ impl Startup {
             Hindrance::Refused => "another process has its name: stop one of the two".into(),
             Hindrance::Lost { shards } => format!(
                 "it has lost its disk, and no node has a complete copy of {shards} shards: start it with its earlier data \
-                 directory or a backup, or {consent} to go on without their keys"
+                 directory or a backup, run `meridian cluster add` for a removed node that has them, or \
+                 {consent} to go on without their keys"
             ),
             Hindrance::Unanswered => {
                 let away = peers.unreached().join("; ");
                 let away = if away.is_empty() { away } else { format!(" ({away})") };
                 format!(
-                    "it waits for nodes that may have the data{away}: start them, or {consent} if they are gone for good \
-                     or never had any"
+                    "it waits for nodes that may have the data{away}: start them, and check that --join names their \
+                     ports for peers and that all have certificates of one authority. Or {consent} if they are \
+                     gone for good or never had any"
                 )
             }
         }

@@ -60,10 +60,13 @@ fn of_node(survey: &Survey, node: NodeId, problem: NodeProblem) -> String {
     match problem {
         NodeProblem::Unreachable => {
             let since_ms = survey.member(node).and_then(|member| member.unreachable_ms);
-            let since = since_ms.map(|ms| format!(" for {} s", ms / 1_000)).unwrap_or_default();
+            let since = since_ms
+                .filter(|ms| *ms >= 1_000)
+                .map(|ms| format!(" for {} s", ms / 1_000))
+                .unwrap_or_default();
             format!(
-                "{name} does not answer{since}: start it again, or run `meridian cluster remove {name}` if it \
-                 is gone for good"
+                "{name} does not answer{since}: start it again or check the network, or run `meridian cluster \
+                 remove {name}` if it is gone for good"
             )
         }
         NodeProblem::OtherCluster => format!(
