@@ -13,7 +13,7 @@ use crate::service::request::{CallOptions, Since, WatchCall};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::Method;
-use hyper::header::ACCEPT;
+use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use meridian_api::error::Code;
 use meridian_api::kv::WATCH_ROOT;
 use meridian_core::feed::Selection;
@@ -33,7 +33,12 @@ pub(super) async fn respond(exchange: &Exchange<'_>, bucket: &str) -> Result<Ans
         None => exchange.service.watch(&exchange.caller, options, &call).await?,
     };
     let text = EventText { service: exchange.service.clone(), selection: call.selection, feed, unsent: None };
-    Ok(answer::events(stream::try_unfold(text, EventText::next).map_err(io::Error::other)))
+    let mut answer = answer::events(stream::try_unfold(text, EventText::next).map_err(io::Error::other));
+    if matches!(exchange.entrance, Entrance::Peer) {
+        // The previous release relays only this exact type as a stream.
+        answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+    }
+    Ok(answer)
 }
 
 /// Answers an error. `EventSource` gives up for good at any status but 200. So it gets an error
