@@ -18,15 +18,17 @@ fn a_cluster_is_not_healthy_until_its_missing_copies_exist() {
     assert!(plan["warnings"][0].to_string().contains("too few data nodes for 5 copies"), "{plan}");
     let names: Vec<&Json> = plan["nodes"].as_array().unwrap().iter().map(|node| &node["name"]).collect();
     assert_eq!(names, ["n1", "n2", "n3", "n4"]);
-    for key in 0..100 {
-        cluster.request(0, "PUT", &format!("/v1/kv/t/{key}"), &"x".repeat(10_000)).unwrap();
-    }
     command(&cluster.nodes[0], "plan/commit?copies=3");
     wait_for(&cluster.nodes[0], "placement", "\"3 copies of each shard\"");
     // Only n2 fetches slowly, and n1 is asked.
     cluster.nodes[1].terminate().unwrap();
     cluster.nodes[1].add_option("--move-bytes-per-second", "100");
     cluster.nodes[1].restart().unwrap();
+    wait_until_healthy(&cluster.nodes[0]);
+    // Of data from before the placement, n2 might still have a copy, and would fetch nothing.
+    for key in 0..100 {
+        cluster.request(0, "PUT", &format!("/v1/kv/t/{key}"), &"x".repeat(10_000)).unwrap();
+    }
     wait_until_healthy(&cluster.nodes[0]);
     assert_eq!(exit_code(&cluster.nodes[0], &["--check"]), Some(0));
 
