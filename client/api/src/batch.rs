@@ -56,7 +56,7 @@ pub struct OperationResult {
 }
 
 /// Deserializes a field that may be missing. The JSON `null` is a value.
-fn given<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
+pub(crate) fn given<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Deserialize::deserialize(from).map(Some)
 }
 

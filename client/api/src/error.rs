@@ -30,7 +30,7 @@ macro_rules! codes {
 
         impl Code {
             /// All codes, in order of their statuses.
-            pub const ALL: &[Code] = &[$(Code::$variant,)+];
+            pub const ALL: &[Code] = &by_status([$(Code::$variant,)+]);
 
             /// Returns the code as text.
             pub fn as_str(self) -> &'static str {
@@ -38,7 +38,7 @@ macro_rules! codes {
             }
 
             /// Returns the HTTP status.
-            pub fn status(self) -> u16 {
+            pub const fn status(self) -> u16 {
                 match self { $(Code::$variant => $status,)+ }
             }
 
@@ -50,6 +50,7 @@ macro_rules! codes {
     };
 }
 
+// New codes go to the end, so that the older variants keep their numbers.
 codes! {
     /// The request is not valid HTTP.
     BadRequest = "bad_request", 400, "Malformed request";
@@ -161,6 +162,28 @@ codes! {
     OutcomeUnknown = "outcome_unknown", 504, "Outcome unknown";
     /// The disk is nearly full.
     DiskFull = "disk_full", 507, "Disk nearly full";
+    /// The lease has ended, or has never existed.
+    LeaseNotFound = "lease_not_found", 404, "Lease not found";
+    /// The condition on a strong key is false.
+    ConditionFailed = "condition_failed", 412, "Condition failed";
+    /// The node cannot reach a majority of the voters.
+    NoMajority = "no_majority", 503, "No majority";
+    /// Strong keys and leases have used up their space.
+    StrongFull = "strong_full", 507, "No room for strong keys";
+}
+
+/// Sorts codes by status. Codes with the same status keep their order.
+const fn by_status<const N: usize>(mut codes: [Code; N]) -> [Code; N] {
+    let mut sorted = 1;
+    while sorted < N {
+        let mut at = sorted;
+        while at > 0 && codes[at - 1].status() > codes[at].status() {
+            codes.swap(at - 1, at);
+            at -= 1;
+        }
+        sorted += 1;
+    }
+    codes
 }
 
 impl Code {
@@ -193,6 +216,7 @@ impl Code {
                 | Code::TooStale
                 | Code::CursorTooOld
                 | Code::NoCoordinator
+                | Code::NoMajority
                 | Code::DiskFull
         )
     }

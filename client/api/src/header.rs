@@ -23,6 +23,8 @@ pub const SESSION: &str = "meridian-session";
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// `true` if a write was applied before, under the same `Idempotency-Key`.
 pub const DUPLICATE: &str = "meridian-duplicate";
+/// The revision of all strong keys at the time of the answer.
+pub const REVISION: &str = "meridian-revision";
 
 #[cfg(test)]
 mod tests {
@@ -42,6 +44,7 @@ mod tests {
             SESSION,
             IDEMPOTENCY_KEY,
             DUPLICATE,
+            REVISION,
         ];
         for name in all {
             assert!(name.bytes().all(|b| b.is_ascii_lowercase() || b == b'-'), "{name}");

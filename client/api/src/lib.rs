@@ -9,6 +9,7 @@ pub mod kv;
 pub mod level;
 pub mod listing;
 pub mod session;
+pub mod strong;
 pub mod token;
 pub mod ttl;
 pub mod value;

@@ -67,6 +67,18 @@ pub struct KeyEntry<'a, V> {
     /// The time of the change (RFC 3339) by the clock of that node. Only in watches.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hlc: Option<String>,
+    /// The revision of a strong key's last change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    /// The revision at which a strong key was created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub created: Option<u64>,
+    /// The lease that a strong key is bound to, or that has taken an item.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lease: Option<u64>,
+    /// The number of times that an item of a queue was taken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attempts: Option<u64>,
 }
 
 /// A key or prefix is missing, or is not base64url.
@@ -121,6 +133,10 @@ impl<'a, V> KeyEntry<'a, V> {
             deleted: kind.is_none(),
             node: None,
             hlc: None,
+            revision: None,
+            created: None,
+            lease: None,
+            attempts: None,
         }
     }
 
