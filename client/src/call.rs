@@ -333,7 +333,7 @@ impl<T> Deref for Seen<T> {
 // -- decoding of answers ------------------------------------------------------------------------
 
 /// Returns the error of a request whose answer cannot be decoded.
-fn answer_error(request: &Request, kind: Kind) -> Error {
+pub(crate) fn answer_error(request: &Request, kind: Kind) -> Error {
     let outcome = if request.is_read() { Outcome::NotApplied } else { Outcome::Applied };
     Error::new(request.name(), kind, outcome, Vec::new())
 }
@@ -373,6 +373,6 @@ pub(crate) fn context(answer: &Answer) -> Result<Context, Kind> {
     Ok(Context(required_header(answer, header::CONTEXT)?.into()))
 }
 
-fn invalid(reason: &str) -> Kind {
+pub(crate) fn invalid(reason: &str) -> Kind {
     Kind::InvalidAnswer(format!("{reason} (is this a Meridian node?)"))
 }

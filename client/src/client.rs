@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::policy::Policies;
 use crate::request::{Answer, Method, Request};
 use crate::settings::Settings;
+use crate::strong::Strong;
 use crate::token::Token;
 use futures_util::{StreamExt, stream};
 use meridian_api::cluster::{Cluster, Convergence};
@@ -84,7 +85,8 @@ impl Builder {
     }
 
     /// Sets the maximum number of requests in flight, at least 1. The default is 64. Each has its
-    /// own connection. Further requests wait.
+    /// own connection. Further requests wait. Requests for leases, and those that wait for a
+    /// condition, do not count.
     pub fn calls_max(mut self, calls_max: usize) -> Builder {
         self.0.calls_max = calls_max.clamp(1, Semaphore::MAX_PERMITS);
         self
@@ -104,6 +106,7 @@ impl Builder {
     ///
     /// Every node keeps some 60 bytes for each key for a day. Without keys, a write of these kinds
     /// that may have been applied is not sent again: the error says that the outcome is unknown.
+    /// Writes through [`Client::strong`] always have a key.
     pub fn idempotency_keys(mut self, sends_keys: bool) -> Builder {
         self.0.sends_keys = sends_keys;
         self
@@ -190,6 +193,18 @@ impl Client {
     /// Returns a bucket. It need not exist: the first write creates it.
     pub fn bucket(&self, name: impl Into<String>) -> Bucket {
         Bucket::new(self.0.clone(), name.into())
+    }
+
+    /// Returns a bucket with linearizable keys, locks and queues. Its name must begin with
+    /// `strong.`, or reads and writes of its keys fail.
+    pub fn strong(&self, name: impl Into<String>) -> Strong {
+        Strong::new(self.0.clone(), name.into())
+    }
+
+    /// Waits until the leases of all dropped guards are ended, or until the timeout for that is
+    /// over. A program that exits earlier leaves its locks held until their leases run out.
+    pub async fn leases_ended(&self) {
+        self.0.endings().closed().await;
     }
 
     /// Lists the declared policies in order of their buckets.

@@ -6,19 +6,23 @@ use crate::health::Table;
 use crate::request::{Answer, Method, Request};
 use crate::retry::{is_safe_again, pause, rate_limit_pause};
 use crate::settings::Settings;
-use crate::transport::{Failure, ReadBody, Transport, after};
+use crate::transport::{Failure, ReadBody, Transport, after, unanswered};
 use bytes::Bytes;
+use futures_util::future::{Either, select};
 use meridian_api::error::Code;
 use meridian_api::header;
 use meridian_api::session::Session;
 use std::ops::ControlFlow;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
 /// Maximum duration of a probe that checks if a failed endpoint is ready again.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(20);
+/// Time between two checks of the endpoint at which a request waits.
+const WAIT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The sending half of a client. Clones share connections, limits and the health of the endpoints.
 #[derive(Clone, Debug)]
@@ -33,6 +37,8 @@ struct State {
     permits: Semaphore,
     /// Everything that this client has seen.
     session: Mutex<Session>,
+    /// A channel with a receiver for each dropped lease that is still being ended.
+    endings: watch::Sender<()>,
     settings: Settings,
 }
 
@@ -60,6 +66,7 @@ impl Dispatcher {
             transport: Transport::new(&endpoints, &settings)?,
             permits: Semaphore::new(settings.calls_max),
             session: Mutex::default(),
+            endings: watch::Sender::new(()),
             endpoints,
             settings,
         })))
@@ -67,6 +74,10 @@ impl Dispatcher {
 
     pub(crate) fn settings(&self) -> &Settings {
         &self.0.settings
+    }
+
+    pub(crate) fn endings(&self) -> &watch::Sender<()> {
+        &self.0.endings
     }
 
     /// Returns the status of each endpoint, in the order in which they were given.
@@ -117,6 +128,7 @@ impl Dispatcher {
     }
 
     /// Sends a request to one endpoint after the other until one answers or `time_max` is over.
+    /// The request's `wait` comes on top.
     ///
     /// The request belongs to the client's session. If no endpoint has everything that the session
     /// has seen, a new one begins: the client prefers an answer to none.
@@ -125,7 +137,8 @@ impl Dispatcher {
         request: &Request,
         time_max: Duration,
     ) -> Result<Answer<B>, Error> {
-        let deadline = after(Instant::now(), time_max);
+        let began = Instant::now();
+        let deadline = after(began, time_max.saturating_add(request.wait().unwrap_or_default()));
         let mut rounds_max = self.0.settings.rounds_max;
         let mut failures = Vec::new();
         let mut round = 1;
@@ -134,8 +147,9 @@ impl Dispatcher {
             let sent = self.session().clone();
             let has_session = request.is_about_keys() && sent != Session::default();
             let in_session = has_session.then(|| request.clone().header(header::SESSION, sent.to_string()));
-            let tried =
-                self.try_each(in_session.as_ref().unwrap_or(request), deadline, round, &mut failures).await;
+            let tried = self
+                .try_each(in_session.as_ref().unwrap_or(request), (began, deadline), round, &mut failures)
+                .await;
             for (_, failure) in &failures[before..] {
                 self.record_session(&sent, failure.session.as_deref());
             }
@@ -189,25 +203,34 @@ impl Dispatcher {
     async fn try_each<B: ReadBody>(
         &self,
         request: &Request,
-        deadline: Instant,
+        (began, deadline): (Instant, Instant),
         round: u32,
         failures: &mut Vec<(usize, Failure)>,
     ) -> ControlFlow<Option<Answer<B>>> {
         self.probe_failed_endpoints();
-        let Ok(Ok(_permit)) = timeout_at(deadline, self.0.permits.acquire()).await else {
+        // Requests that wait must not hold up others, and nothing may hold up a renewal.
+        let permits = u32::from(request.wait().is_none() && request.urgency.is_none());
+        let Ok(Ok(_permit)) = timeout_at(deadline, self.0.permits.acquire_many(permits)).await else {
             return ControlFlow::Break(None);
         };
         let is_repeatable =
             request.can_be_sent_again() && (request.is_read() || self.0.settings.repeats_writes);
-        let attempt_timeout = self.0.settings.attempt_timeout.saturating_mul(2_u32.saturating_pow(round - 1));
+        let attempt_timeout = self.attempt_timeout(request).saturating_mul(2_u32.saturating_pow(round - 1));
         let order = self.health().order();
         for index in &order {
-            let until = if is_repeatable && order.len() > 1 {
-                deadline.min(after(Instant::now(), attempt_timeout))
-            } else {
-                deadline
+            let shortened = request.after_waiting(began.elapsed()).filter(|_| !failures.is_empty());
+            let request = shortened.as_ref().unwrap_or(request);
+            let attempted = match request.wait() {
+                _ if !is_repeatable || order.len() == 1 => self.attempt(*index, request, deadline).await,
+                None => {
+                    self.attempt(*index, request, deadline.min(after(Instant::now(), attempt_timeout))).await
+                }
+                Some(wait) => {
+                    let until = deadline.min(after(Instant::now() + wait, attempt_timeout));
+                    Box::pin(self.attempt_while_healthy(*index, request, until)).await
+                }
             };
-            let failure = match self.attempt(*index, request, until).await {
+            let failure = match attempted {
                 Ok(answer) => return ControlFlow::Break(Some(answer)),
                 Err(failure) => failure,
             };
@@ -220,6 +243,33 @@ impl Dispatcher {
         ControlFlow::Continue(())
     }
 
+    /// Returns the time for one endpoint in the first round.
+    fn attempt_timeout(&self, request: &Request) -> Duration {
+        self.0.settings.attempt_timeout.min(request.urgency.unwrap_or(Duration::MAX))
+    }
+
+    /// Sends a request that waits. Gives up when another request finds that the endpoint has
+    /// failed, because a node that hangs looks like one that waits.
+    async fn attempt_while_healthy<B: ReadBody>(
+        &self,
+        index: usize,
+        request: &Request,
+        until: Instant,
+    ) -> Result<Answer<B>, Failure> {
+        let failures = || self.health().all()[index].failures;
+        let failed = async {
+            let mut before = failures();
+            while failures() <= before {
+                before = failures();
+                tokio::time::sleep(WAIT_CHECK_INTERVAL).await;
+            }
+        };
+        match select(pin!(self.attempt(index, request, until)), pin!(failed)).await {
+            Either::Left((result, _)) => result,
+            Either::Right(_) => Err(unanswered(request, "has failed while the request waited")),
+        }
+    }
+
     /// Sends a request to one endpoint and records the result in the endpoint's health.
     async fn attempt<B: ReadBody>(
         &self,
@@ -227,7 +277,8 @@ impl Dispatcher {
         request: &Request,
         until: Instant,
     ) -> Result<Answer<B>, Failure> {
-        let in_flight = InFlight { dispatcher: self, index, began: Instant::now(), has_ended: false };
+        let in_flight =
+            InFlight { dispatcher: self, request, index, began: Instant::now(), has_ended: false };
         let result = self.0.transport.send(&self.0.endpoints[index], request, until).await;
         in_flight.end(&result);
         result
@@ -283,6 +334,7 @@ fn is_lasting((_, failure): &(usize, Failure)) -> bool {
 /// A request in flight. Its result counts for the endpoint's health, even if the caller drops it.
 struct InFlight<'a> {
     dispatcher: &'a Dispatcher,
+    request: &'a Request,
     index: usize,
     began: Instant,
     has_ended: bool,
@@ -291,14 +343,13 @@ struct InFlight<'a> {
 impl InFlight<'_> {
     fn end<B>(mut self, result: &Result<Answer<B>, Failure>) {
         self.has_ended = true;
-        let Settings { attempt_timeout, connect_timeout, .. } = self.dispatcher.0.settings;
         match result {
             Err(failure) if failure.is_endpoint_down => {
                 self.dispatcher.health().failed(self.index, Instant::now().into(), fastrand::f64());
             }
             Err(failure) if failure.is_timeout => match failure.kind {
-                Kind::Unreachable => self.timed_out(connect_timeout),
-                _ => self.timed_out(attempt_timeout),
+                Kind::Unreachable => self.timed_out(self.dispatcher.0.settings.connect_timeout),
+                _ => self.timed_out(self.dispatcher.attempt_timeout(self.request)),
             },
             // Nothing was sent, so this says nothing about the endpoint.
             Err(failure) if matches!(failure.kind, Kind::Invalid(_)) => {}
@@ -314,7 +365,7 @@ impl InFlight<'_> {
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        if !self.has_ended {
+        if !self.has_ended && self.request.wait().is_none() {
             self.timed_out(self.dispatcher.0.settings.connect_timeout);
         }
     }

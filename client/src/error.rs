@@ -58,6 +58,9 @@ pub enum Kind {
     /// The TLS handshake failed, for example because the certificate is not trusted. The
     /// [attempts](Error::attempts) say why, and what to do.
     Tls,
+    /// The call's [lease](crate::Lease) was lost. Anything that the call has acquired is given up
+    /// with it.
+    LeaseLost,
     /// The earlier name of [`Kind::InvalidAnswer`].
     #[deprecated = "no error has this kind any more: match `Kind::InvalidAnswer`"]
     Strange(String),
@@ -151,6 +154,7 @@ impl Error {
         match (kind, outcome) {
             (Kind::Refused { .. } | Kind::Invalid(_), Outcome::NotApplied) => "",
             (Kind::InvalidAnswer(_) | Kind::Decode(_), Outcome::NotApplied) | (Kind::Kept, _) => "",
+            (Kind::LeaseLost, _) => ": check that a majority of the voters can be reached, and try again",
             (Kind::Tls, Outcome::NotApplied) => "; nothing was sent",
             (Kind::Busy, _) => "; nothing was sent: make fewer calls at a time, or raise calls_max",
             (Kind::Unreachable, Outcome::NotApplied) => {
@@ -174,6 +178,7 @@ impl fmt::Display for Error {
             Kind::Busy => write!(f, "too many requests in flight in this client")?,
             Kind::Unreachable => write!(f, "no node could be reached")?,
             Kind::Tls => write!(f, "the TLS handshake failed")?,
+            Kind::LeaseLost => write!(f, "the lease has ended, or was not renewed in time")?,
             Kind::Unanswered => write!(f, "no answer")?,
             Kind::Refused { word, detail, .. } => write!(f, "{word}: {detail}")?,
             Kind::InvalidAnswer(reason) => write!(f, "invalid answer: {reason}")?,

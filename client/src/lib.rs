@@ -26,6 +26,8 @@
 //!   nevertheless.
 //! - **A write can be limited to what you have read.** [`Multi::update`] does that by itself. For
 //!   other writes, pass the context of a read: `tags.clear().seen(&read.context)`.
+//! - **Strong keys are linearizable.** [`Client::strong`] has them, with locks, elections and
+//!   queues.
 //!
 //! The client runs on tokio and speaks HTTP/1.1, with TLS to `https://` endpoints. Connections
 //! belong to the runtime that opened them, so use a client in one runtime only.
@@ -52,6 +54,7 @@ mod key;
 mod types;
 mod bucket;
 mod batch;
+pub mod strong;
 mod client;
 mod deprecated;
 
@@ -72,6 +75,7 @@ pub use meridian_api::level::Unconfirmed;
 pub use path::Path;
 pub use policy::{Policies, Policy};
 pub use request::{Answer, Method, Request};
+pub use strong::{Job, Lease, Lock, Strong, Versioned};
 pub use types::{Changes, Counter, Crdt, Flag, Handle, Map, Max, Min, Multi, Register, Set, Sibling, Type};
 pub use value::Value;
 pub use watch::{KeyChange, Watch, WatchEvent};

@@ -86,6 +86,14 @@ pub struct Entry {
     pub value: Option<serde_json::Value>,
     /// The time until the key expires, if it does.
     pub expires_in: Option<Duration>,
+    /// The revision of a strong key's last change.
+    pub revision: Option<u64>,
+    /// The revision at which a strong key was created.
+    pub created: Option<u64>,
+    /// The lease that a strong key is bound to, or that has taken an item.
+    pub lease: Option<u64>,
+    /// The number of times that an item of a queue was taken.
+    pub attempts: Option<u64>,
 }
 
 impl Entry {
@@ -106,6 +114,10 @@ impl fmt::Debug for Entry {
             .field("bytes", &self.bytes)
             .field("value", &self.value)
             .field("expires_in", &self.expires_in)
+            .field("revision", &self.revision)
+            .field("created", &self.created)
+            .field("lease", &self.lease)
+            .field("attempts", &self.attempts)
             .finish()
     }
 }
@@ -148,6 +160,11 @@ impl Keys {
     /// Includes the values.
     pub fn with_values(self) -> Keys {
         self.parameter("values", "true")
+    }
+
+    /// Lists a strong bucket from the node's own copy, which needs no majority and may be old.
+    pub fn stale(self) -> Keys {
+        self.parameter("stale", "true")
     }
 
     /// Reads the next page. Returns `None` after the last page.
@@ -373,6 +390,10 @@ pub(crate) fn decode_entry(entry: RawEntry) -> Result<Entry, String> {
         content_type: entry.content_type.map(String::from),
         bytes: entry.bytes,
         expires_in: entry.expires_in.map(Duration::from_millis),
+        revision: entry.revision,
+        created: entry.created,
+        lease: entry.lease,
+        attempts: entry.attempts,
         value: entry.value.and_then(|json| serde_json::from_str(json.get()).ok()),
     })
 }

@@ -7,7 +7,7 @@ pub use hyper::Method;
 use meridian_api::batch::BATCH;
 use meridian_api::error::Outcome;
 use meridian_api::level::Unconfirmed;
-use meridian_api::{header, input};
+use meridian_api::{header, input, kv, strong};
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -29,6 +29,9 @@ pub struct Request {
     pub(crate) body: Bytes,
     /// True if a second time leaves the same result. Otherwise the client adds an idempotency key.
     pub(crate) is_repeatable: bool,
+    /// The time for one endpoint, if a lease depends on the request. Such a request needs no
+    /// permit.
+    pub(crate) urgency: Option<Duration>,
 }
 
 impl Request {
@@ -42,8 +45,10 @@ impl Request {
             _ => false,
         };
         let adds_value = method == Method::PUT && parameters(&path).any(is_for_multi);
-        let is_repeatable = method.is_idempotent() && !adds_value;
-        Request { method, path, headers: Vec::new(), body: Bytes::new(), is_repeatable }
+        // A strong write that is applied twice can undo the write of another client in between.
+        let is_strong_write = !method.is_safe() && path.strip_prefix(kv::ROOT).is_some_and(strong::is_strong);
+        let is_repeatable = method.is_idempotent() && !adds_value && !is_strong_write;
+        Request { method, path, headers: Vec::new(), body: Bytes::new(), is_repeatable, urgency: None }
     }
 
     /// Adds a header.
@@ -69,9 +74,9 @@ impl Request {
     /// Sets whether the client may send the request again after it may have been applied. Allow
     /// this if a second time leaves the same result.
     ///
-    /// By default a GET, HEAD, PUT or DELETE is repeatable, and a POST or a PUT to a `multi` is
-    /// not. A write of a key that is not repeatable gets an `Idempotency-Key`, so that it can be
-    /// sent again too.
+    /// By default a GET, HEAD, PUT or DELETE is repeatable, and a POST, a PUT to a `multi` or a
+    /// write of a strong key is not. A write of a key that is not repeatable gets an
+    /// `Idempotency-Key`, so that it can be sent again too.
     pub fn repeatable(self, is_repeatable: bool) -> Request {
         Request { is_repeatable, ..self }
     }
@@ -85,7 +90,27 @@ impl Request {
     pub(crate) fn with_key(&self) -> Option<Request> {
         let takes_key = self.names_key() || self.path == BATCH;
         let needs_key = takes_key && !self.can_be_sent_again();
-        needs_key.then(|| self.clone().header(header::IDEMPOTENCY_KEY, idempotency_key()))
+        needs_key.then(|| self.clone().keyed())
+    }
+
+    /// Adds a new `Idempotency-Key`.
+    pub(crate) fn keyed(self) -> Request {
+        self.header(header::IDEMPOTENCY_KEY, idempotency_key())
+    }
+
+    /// Returns the time for which a node may hold the request until its condition is true.
+    pub(crate) fn wait(&self) -> Option<Duration> {
+        let (_, wait) = self.parameters().find(|(name, _)| *name == "wait")?;
+        input::duration(wait, None).ok().filter(|wait| *wait <= strong::WAIT_MAX)
+    }
+
+    /// Returns the request with what is left of its wait; `None` if it does not wait.
+    pub(crate) fn after_waiting(&self, waited: Duration) -> Option<Request> {
+        let left = self.wait()?.saturating_sub(waited).as_millis().max(1);
+        let bare = Request { path: self.path.split('?').next()?.into(), ..self.clone() };
+        let others = self.parameters().filter(|(name, _)| *name != "wait");
+        let request = others.fold(bare, |request, (name, value)| request.parameter(name, value));
+        Some(request.parameter("wait", &format!("{left}ms")))
     }
 
     /// True if the request changes nothing.

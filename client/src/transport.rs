@@ -240,7 +240,7 @@ fn timed_out(failure: Failure) -> Failure {
     Failure { is_endpoint_down: false, is_timeout: true, ..failure }
 }
 
-fn unanswered(request: &Request, reason: &str) -> Failure {
+pub(crate) fn unanswered(request: &Request, reason: &str) -> Failure {
     Failure { kind: Kind::Unanswered, outcome: outcome_without_answer(request), ..unreachable(reason) }
 }
 
@@ -308,7 +308,8 @@ fn refused(request: &Request, status: u16, headers: &HeaderMap, body: &[u8]) -> 
         is_transient: match status {
             // The token is the cause, and the next node gets the same one.
             401 | 403 | 429 => false,
-            500..600 => true,
+            // All nodes share the space for strong keys.
+            500..600 => code != Some(Code::StrongFull),
             // After a lost session the client begins a new one.
             _ => problem.retryable || code == Some(Code::SessionLost),
         },

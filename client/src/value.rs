@@ -4,6 +4,7 @@ use crate::error::Error;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::net::SocketAddr;
 
 /// The content type of plain bytes.
 const BYTES: &str = "application/octet-stream";
@@ -12,7 +13,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 
 /// The value of a register: bytes with a content type. A string becomes `text/plain`, bytes become
-/// `application/octet-stream`.
+/// `application/octet-stream`, and an integer becomes JSON.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value {
     /// The bytes.
@@ -86,3 +87,21 @@ impl From<Bytes> for Value {
         Value::new(BYTES, bytes)
     }
 }
+
+impl From<SocketAddr> for Value {
+    fn from(address: SocketAddr) -> Value {
+        Value::new(TEXT, address.to_string())
+    }
+}
+
+macro_rules! from_integers {
+    ($($integer:ty),+) => {$(
+        impl From<$integer> for Value {
+            fn from(number: $integer) -> Value {
+                Value::new(JSON, number.to_string())
+            }
+        }
+    )+};
+}
+
+from_integers!(i32, u32, i64, u64);

@@ -3,6 +3,7 @@
 //!
 //! A node sends a cursor every few seconds, which is valid at every node. After a lost connection
 //! the stream continues from the last cursor. So no change is missed, and some are repeated.
+//! In a strong bucket, revisions show which changes are repeated, and those are left out.
 
 use crate::dispatch::Dispatcher;
 use crate::error::{Error, Kind};
@@ -15,7 +16,9 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use meridian_api::error::{Code, Outcome};
 use meridian_api::kv::{key64, with_parameter};
+use meridian_api::{kv, strong};
 use serde_json::value::RawValue;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -50,6 +53,18 @@ pub struct Watch {
     events: Option<EventStream>,
     /// True if a node has ended the stream since the last change because its log lacks some.
     was_lost: bool,
+    /// The progress in a strong bucket; `None` in others.
+    delivered: Option<Delivered>,
+}
+
+/// The newest changes that the watch of a strong bucket has returned.
+#[derive(Debug, Default)]
+struct Delivered {
+    revision: u64,
+    /// The keys that were returned with this revision.
+    keys: BTreeSet<Vec<u8>>,
+    /// True if some of the keys that exist were returned, and the cursor after them is still due.
+    is_listing: bool,
 }
 
 /// An event of a [`Watch`].
@@ -76,6 +91,8 @@ pub struct KeyChange {
     pub node: Option<String>,
     /// The time of the change (RFC 3339) by the clock of that node.
     pub hlc: Option<String>,
+    /// The revision of the change, in a strong bucket.
+    pub revision: Option<u64>,
 }
 
 impl KeyChange {
@@ -87,7 +104,17 @@ impl KeyChange {
 
 impl Watch {
     pub(crate) fn new(dispatcher: Dispatcher, path: String) -> Watch {
-        Watch { dispatcher, path, prefix: Vec::new(), since: "now".into(), events: None, was_lost: false }
+        let is_strong = path.strip_prefix(kv::WATCH_ROOT).is_some_and(strong::is_strong);
+        let delivered = is_strong.then(Delivered::default);
+        Watch {
+            dispatcher,
+            path,
+            prefix: Vec::new(),
+            since: "now".into(),
+            events: None,
+            was_lost: false,
+            delivered,
+        }
     }
 
     /// Selects keys that begin with `prefix`.
@@ -98,6 +125,11 @@ impl Watch {
     /// Begins with all keys that exist. By default, the stream begins with the next change.
     pub fn from_start(self) -> Watch {
         Watch { since: START.into(), ..self }
+    }
+
+    /// Begins with the first change after this revision. Only strong buckets have revisions.
+    pub fn after(self, revision: u64) -> Watch {
+        Watch { since: revision.to_string(), ..self }
     }
 
     /// Waits for the next event. If you drop the future, no event is lost.
@@ -121,6 +153,10 @@ impl Watch {
     pub async fn next_as_given(&mut self) -> Result<Option<Box<RawValue>>, Error> {
         loop {
             let Some(events) = &mut self.events else {
+                // A key that was returned may have been deleted since.
+                if self.since == START && self.delivered.as_ref().is_some_and(|it| it.is_listing) {
+                    return Ok(self.restart());
+                }
                 match self.connect().await {
                     Err(error) if error.code() == Some(Code::CursorTooOld) => return Ok(self.restart()),
                     connected => connected?,
@@ -131,7 +167,9 @@ impl Watch {
                 Ok(Some(ServerEvent { id: Some(cursor), .. })) => self.since = cursor,
                 Ok(Some(ServerEvent { change: Some(change), .. })) => {
                     self.was_lost = false;
-                    return Ok(Some(change));
+                    if self.is_new(&change).map_err(|reason| self.error(Kind::InvalidAnswer(reason)))? {
+                        return Ok(Some(change));
+                    }
                 }
                 Ok(Some(ServerEvent { denial: Some(kind), .. })) => {
                     self.events = None;
@@ -152,8 +190,23 @@ impl Watch {
         }
     }
 
+    /// Records a change. Returns false if it is a strong one that was returned before.
+    fn is_new(&mut self, change: &RawValue) -> Result<bool, String> {
+        let Some(delivered) = &mut self.delivered else { return Ok(true) };
+        let KeyChange { key, revision: Some(revision), .. } = decode(change.get())? else { return Ok(true) };
+        delivered.is_listing = self.since == START;
+        if delivered.is_listing {
+            return Ok(true);
+        }
+        if revision > delivered.revision {
+            *delivered = Delivered { revision, ..Delivered::default() };
+        }
+        Ok(revision == delivered.revision && delivered.keys.insert(key))
+    }
+
     /// Begins again with all keys.
     fn restart(&mut self) -> Option<Box<RawValue>> {
+        self.delivered = self.delivered.take().map(|_| Delivered::default());
         self.since = START.into();
         self.events = None;
         self.was_lost = false;
@@ -246,6 +299,7 @@ fn decode(json: &str) -> Result<KeyChange, String> {
     let key = change.key_bytes().map_err(|error| error.to_string())?;
     let node = change.node.take();
     let hlc = change.hlc.take();
+    let revision = change.revision;
     let entry = if change.deleted { None } else { Some(decode_entry(change)?) };
-    Ok(KeyChange { key, entry, node, hlc })
+    Ok(KeyChange { key, entry, node, hlc, revision })
 }

@@ -4,6 +4,7 @@ mod answers;
 mod health;
 mod node;
 mod retries;
+mod strong;
 mod timeouts;
 mod tls;
 mod tokens;

@@ -103,7 +103,7 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) {
         };
         let with_header = |header: &str, status, body: &str| {
             let head = "meridian-context: c\r\nmeridian-type: counter\r\ncontent-type: application/json\r\n\
-                        meridian-session: AQECAwQAyAEBAAAAAAAAAAAHrAI";
+                        etag: \"7\"\r\nmeridian-session: AQECAwQAyAEBAAAAAAAAAAAHrAI";
             format!("HTTP/1.1 {status} x\r\n{head}\r\n{header}content-length: {}\r\n\r\n{body}", body.len())
         };
         let answer = |status, body| with_header("", status, body);
