@@ -75,6 +75,7 @@ fn run_client(name: &str, matches: &ArgMatches) -> ExitCode {
     };
     match cli::run(name, matches, environment) {
         Ok(()) => ExitCode::SUCCESS,
+        Err(cli::CliError::Exit(code, message)) if message.is_empty() => ExitCode::from(code),
         Err(error) => fail(error.exit_code(), error),
     }
 }

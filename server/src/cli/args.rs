@@ -2,8 +2,9 @@
 //! anything is sent.
 
 use crate::http::pointer;
-use clap::ArgMatches;
-use meridian_api::{input, ttl};
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
+use clap::{Arg, ArgMatches};
+use meridian_api::{input, strong, ttl};
 use meridian_core::name::{Bucket, ContentType, Key, Member};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -23,6 +24,24 @@ pub(super) struct FieldArg {
     pub(super) pointer: String,
     /// Field names from the top of the map down.
     pub(super) names: Vec<String>,
+}
+
+/// Returns the argument `KEY` of a command that works only in strong buckets.
+pub(super) fn strong_key(help: &'static str) -> Arg {
+    let parse = |text| match key(text)? {
+        key if strong::is_strong(key.bucket.as_str()) => Ok(key),
+        _ => Err("expected a bucket whose name begins with `strong.`, like strong.app/cron".to_owned()),
+    };
+    Arg::new("KEY").help(help).required(true).value_parser(OsStringValueParser::new().try_map(parse))
+}
+
+/// Returns the option `--ttl` for a lease.
+pub(super) fn lease_ttl(help: &'static str) -> Arg {
+    let parse = |text: &str| match time_to_live(text)? {
+        ttl if (strong::LEASE_TTL_MIN..=strong::LEASE_TTL_MAX).contains(&ttl) => Ok(ttl),
+        _ => Err("expected a time from 1s to 1h".to_owned()),
+    };
+    Arg::new("ttl").long("ttl").value_name("TIME").help(help).default_value("15s").value_parser(parse)
 }
 
 // -- reading arguments ----------------------------------------------------------------------------

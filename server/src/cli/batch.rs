@@ -4,7 +4,9 @@ use super::terminal::{Format, escape_line, on_one_line};
 use super::{CliError, Environment, connect};
 use clap::{ArgMatches, Command};
 use meridian_api::batch::{BATCH, BatchResults};
+use meridian_api::strong::TransactionResults;
 use meridian_client::{Method, Request};
+use serde::Serialize;
 
 /// Returns the command-line definition.
 pub(super) fn command() -> Command {
@@ -27,18 +29,33 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     read.map_err(|error| CliError::Failed(format!("cannot read standard input: {error}")))?;
     let client = connect::client(matches, &environment)?;
     let answer = client.send(Request::new(Method::POST, BATCH).body(body)).await?;
-    let answer: BatchResults =
-        serde_json::from_slice(&answer.body).map_err(|_| CliError::unexpected_response())?;
+    let (results, failed) = results(&answer.body)?;
     let format = environment.format(matches);
-    for result in &answer.results {
-        let json = on_one_line(&serde_json::to_string(result).expect("a result is plain data"));
+    for result in &results {
+        let json = on_one_line(result);
         let line = if format == Format::Json { json } else { escape_line(&json) };
         if !environment.write(line + "\n")? {
             break;
         }
     }
-    match answer.results.iter().filter(|result| result.outcome.is_some()).count() {
+    match failed {
         0 => Ok(()),
-        failed => Err(CliError::Failed(format!("{failed} of {} operations failed", answer.results.len()))),
+        failed => Err(CliError::Failed(format!("{failed} of {} operations failed", results.len()))),
     }
+}
+
+/// Returns the JSON of each result, and the number of operations that have failed.
+fn results(body: &[u8]) -> Result<(Vec<String>, usize), CliError> {
+    fn json(result: &impl Serialize) -> String {
+        serde_json::to_string(result).expect("a result is plain data")
+    }
+    if let Ok(TransactionResults { revision, mut results, .. }) = serde_json::from_slice(body) {
+        for write in results.iter_mut().filter(|result| result.status == 204) {
+            write.revision = Some(revision);
+        }
+        return Ok((results.iter().map(json).collect(), 0));
+    }
+    let BatchResults { results } =
+        serde_json::from_slice(body).map_err(|_| CliError::unexpected_response())?;
+    Ok((results.iter().map(json).collect(), results.iter().filter(|result| result.outcome.is_some()).count()))
 }

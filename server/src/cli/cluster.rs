@@ -7,7 +7,7 @@ use super::terminal::{Format, escape, on_one_line};
 use super::{CliError, Environment, connect, plan, status};
 use crate::config::label;
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use meridian_api::kv;
+use meridian_api::{kv, strong};
 use meridian_client::cluster::{Cluster, Convergence, MembersChange, ShardPlan};
 use meridian_client::{Client, Method, Request};
 use std::io::{BufRead as _, BufReader};
@@ -31,8 +31,6 @@ pub(super) fn command() -> Command {
         .arg(name())
         .after_help("Example:\n  meridian cluster remove n3");
     let add = Command::new("add").about("Lets a removed node join again").arg(name());
-    let recover =
-        Command::new("recover").about("Elects a new coordinator after most voters were lost or restored");
     let wanted = || {
         let copies = "Number of copies of each shard, or a number for each region, like eu=3,us=2. Later \
                       plans keep it";
@@ -83,9 +81,23 @@ pub(super) fn command() -> Command {
         .arg_required_else_help(true)
         .subcommands([status::command(), convergence].map(connect::with_arguments))
         .subcommands(
-            [remove, add, recover, accept_loss(), plan, commit, cancel].map(with_change_arguments),
+            [remove, add, recover(), accept_loss(), enable_strong(), plan, commit, cancel].map(with_change_arguments),
         )
         .after_help("Examples:\n  meridian cluster status\n  meridian cluster convergence --endpoint http://127.0.0.1:7482")
+}
+
+fn recover() -> Command {
+    let help = "Go on with this node's copy of the strong keys. Writes that it lacks are lost, and a lock can \
+                have two holders if other voters still run";
+    Command::new("recover")
+        .about("Elects a new coordinator after most voters were lost or restored")
+        .arg(Arg::new("accept-strong-loss").long("accept-strong-loss").action(ArgAction::SetTrue).help(help))
+}
+
+fn enable_strong() -> Command {
+    Command::new("enable-strong")
+        .about("Enables strong keys, locks and queues; this cannot be undone")
+        .after_help("Example:\n  meridian cluster enable-strong")
 }
 
 fn accept_loss() -> Command {
@@ -188,7 +200,9 @@ async fn change(
     };
     // What is committed is the plan that was shown.
     let mut if_epoch = None;
-    let asks = !flag(matches, "yes") && verb != "plan";
+    // Enabling loses nothing, so a script needs no `--yes` for it.
+    let is_harmless = verb == "plan" || verb == "enable-strong" && environment.terminal.is_none();
+    let asks = !flag(matches, "yes") && !is_harmless;
     if asks {
         if environment.terminal.is_none() {
             return Err(CliError::Usage("nobody can be asked here: use --yes".into()));
@@ -247,6 +261,10 @@ fn change_paths(verb: &str, matches: &ArgMatches) -> Vec<String> {
             return names.map(|name| format!("/v1/cluster/members/{name}/{verb}")).collect();
         }
         "commit" | "cancel" => format!("/v1/cluster/plan/{verb}"),
+        "enable-strong" => strong::ENABLE.into(),
+        "recover" if flag(matches, "accept-strong-loss") => {
+            kv::with_parameter("/v1/cluster/recover", strong::ACCEPT_LOSS, "true")
+        }
         _ => format!("/v1/cluster/{verb}"),
     };
     let path = match one::<String>(matches, "copies") {

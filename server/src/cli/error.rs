@@ -4,7 +4,8 @@ use super::terminal::escape;
 use meridian_client::Kind;
 
 /// Advice of a node for HTTP, each with its form for the command line.
-const ADVICE: [(&str, &str); 6] = [
+const ADVICE: [(&str, &str); 7] = [
+    ("?accept_strong_loss=true", "--accept-strong-loss"),
     (": create it with PUT or POST", ""),
     ("send the Meridian-Context of a read", "give the --context of `get --json`"),
     ("a PUT that has a context and ?ttl=", "a `put` that has --context and --ttl"),
@@ -22,6 +23,9 @@ pub enum CliError {
     /// The operation failed, or its outcome is unknown.
     #[error("{0}")]
     Failed(String),
+    /// The process ends with this exit code. The message is empty if there is nothing to say.
+    #[error("{1}")]
+    Exit(u8, String),
 }
 
 impl CliError {
@@ -30,6 +34,7 @@ impl CliError {
         match self {
             CliError::Usage(_) => 2,
             CliError::Failed(_) => 1,
+            CliError::Exit(code, _) => *code,
         }
     }
 

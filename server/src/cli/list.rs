@@ -9,6 +9,7 @@ use clap::builder::styling::AnsiColor;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use meridian_api::kv::{key_path, key64, with_parameter};
 use meridian_api::listing::{KeyEntry, KeyPage};
+use meridian_api::strong::is_strong;
 use meridian_client::{Client, Code, Keys, Method, Request};
 use meridian_core::name::Bucket;
 use serde_json::json;
@@ -65,7 +66,7 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     let client = connect::client(matches, &environment)?;
     let mut left = one::<u64>(matches, "limit").unwrap_or(u64::MAX);
     let mut keys = keys(&client, &bucket, matches);
-    let mut output = ListOutput::new(environment.format(matches), flag(matches, "values"));
+    let mut output = ListOutput::new(environment.format(matches), &bucket, flag(matches, "values"));
     let mut is_empty = true;
     // A table shows only the beginning of a value.
     let needs_values = flag(matches, "values") && matches!(output, ListOutput::Json);
@@ -194,10 +195,12 @@ pub(super) enum ListOutput {
 
 impl ListOutput {
     /// Creates the output in a format.
-    pub(super) fn new(format: Format, with_values: bool) -> ListOutput {
+    pub(super) fn new(format: Format, bucket: &Bucket, with_values: bool) -> ListOutput {
         match format {
             Format::Json => ListOutput::Json,
-            Format::Text(terminal) => ListOutput::Table(TextTable::new(terminal, columns(with_values))),
+            Format::Text(terminal) => {
+                ListOutput::Table(TextTable::new(terminal, columns(bucket, with_values)))
+            }
         }
     }
 
@@ -210,8 +213,9 @@ impl ListOutput {
     }
 }
 
-fn columns(with_values: bool) -> Vec<Column> {
+fn columns(bucket: &Bucket, with_values: bool) -> Vec<Column> {
     let mut columns = vec![Column::left("KEY"), Column::left("TYPE"), Column::right("BYTES")];
+    columns.extend(is_strong(bucket.as_str()).then(|| Column::right("REVISION")));
     columns.extend(with_values.then(|| Column::truncated("VALUE")));
     columns
 }
@@ -230,7 +234,8 @@ fn row(entry: &Entry<'_>) -> Vec<Cell> {
         Cell::new(&format!("{kind}: {}", key.types.join(", "))).painted(AnsiColor::Red)
     };
     let bytes = key.bytes.map(|bytes| bytes.to_string()).unwrap_or_default();
-    vec![name, kind, Cell::new(&bytes), Cell::new(&value(key))]
+    let revision = key.revision.map(|revision| Cell::new(&revision.to_string()));
+    [name, kind, Cell::new(&bytes)].into_iter().chain(revision).chain([Cell::new(&value(key))]).collect()
 }
 
 /// Returns the value for the table: a string without quotes, anything else as JSON.

@@ -1,16 +1,17 @@
 //! The command line: the definitions of all commands, and the commands that are clients of a node.
 //!
 //! - Client commands use the client library (`connect`, `key`, `list`, `watch`, `batch`, `bucket`,
-//!   `cluster`, `token`).
+//!   `lock`, `queue`, `cluster`, `token`).
 //! - They print JSON with `--json` or if standard output is not a terminal, and text otherwise.
 //!   `get` prints the value itself, unless `--json` is given.
 //! - The exit code is 0 on success, 1 if the operation failed, 2 on wrong usage. Errors go to
-//!   standard error.
+//!   standard error. `lock` has the exit code of its command.
 
 mod admin;
 mod args;
 mod batch;
 mod bucket;
+mod child;
 mod cluster;
 mod completions;
 mod connect;
@@ -18,7 +19,9 @@ mod environment;
 mod error;
 mod key;
 mod list;
+mod lock;
 mod plan;
+mod queue;
 mod status;
 mod table;
 mod terminal;
@@ -58,6 +61,8 @@ pub fn command() -> Command {
             list::command(),
             watch::command(),
             batch::command(),
+            lock::command(),
+            queue::command(),
             bucket::command(),
             cluster::command(),
             token::command(),
@@ -94,6 +99,8 @@ fn run_client(name: &str, matches: &ArgMatches, environment: Environment<'_>) ->
             "ls" => list::run(matches, environment).await,
             "batch" => batch::run(matches, environment).await,
             "watch" => watch::run(matches, environment).await,
+            "lock" => lock::run(matches, environment).await,
+            "queue" => queue::run(matches, environment).await,
             "bucket" => bucket::run(matches, environment).await,
             "token" => token::run(matches, environment).await,
             "cluster" => cluster::run(matches, environment).await,

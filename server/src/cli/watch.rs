@@ -38,7 +38,7 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     if flag(matches, "start") {
         watch = watch.from_start();
     }
-    let mut output = ListOutput::new(environment.format(matches), true);
+    let mut output = ListOutput::new(environment.format(matches), &bucket, true);
     loop {
         let text = match (watch.next_as_given().await?, &mut output) {
             (Some(change), output) => {

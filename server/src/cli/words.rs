@@ -20,7 +20,9 @@ pub fn arrange(mut words: Vec<OsString>) -> Vec<OsString> {
     if words.get(1).is_some_and(|word| word == "status") {
         words.insert(1, "cluster".into());
     }
-    let has_verb = words.get(1).is_some_and(|word| word == "cluster" || word == "bucket" || word == "token");
+    let has_verb = words
+        .get(1)
+        .is_some_and(|word| ["cluster", "bucket", "token", "queue"].iter().any(|name| word == name));
     let place = words.len().min(2 + usize::from(has_verb));
     words.splice(place..place, options);
     words

@@ -12,13 +12,16 @@ use std::path::Path;
 /// Option with the path of the config file. It is not in the table.
 pub(super) const CONFIG: &str = "config";
 /// Variables with the same prefix that are not options of a node.
-const OTHER_VARIABLES: [&str; 6] = [
+const OTHER_VARIABLES: [&str; 9] = [
     "MERIDIAN_CONFIG",
     "MERIDIAN_ENDPOINT",
     "MERIDIAN_ENDPOINTS",
     "MERIDIAN_TOKEN",
     "MERIDIAN_CA_FILE",
     "MERIDIAN_BIN",
+    "MERIDIAN_FENCE",
+    "MERIDIAN_ITEM",
+    "MERIDIAN_ATTEMPTS",
 ];
 /// Options whose empty variable is an error, because the default would do harm unnoticed. Other
 /// empty variables count as not set.

@@ -4,9 +4,9 @@ use super::request::ResultKind;
 use crate::cli::CliError;
 use crate::cli::args::KeyArg;
 use crate::cli::terminal::{Format, escape, escape_value, on_one_line};
-use meridian_api::header;
 use meridian_api::kv::key64;
 use meridian_api::value::Embedded;
+use meridian_api::{header, strong};
 use meridian_client::Answer;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -23,7 +23,7 @@ pub(super) fn format(
 ) -> Result<Vec<u8>, CliError> {
     let mut output = match format {
         Format::Json => on_one_line(&json_line(result, key, answer)?).into_bytes(),
-        Format::Text(_) => text(result, answer)?,
+        Format::Text(_) => text(result, key, answer)?,
     };
     if !output.ends_with(b"\n") {
         output.push(b'\n');
@@ -61,6 +61,8 @@ struct JsonLine<'a> {
     expires_in: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
 }
 
 /// Response to a change of a set or a map.
@@ -80,7 +82,7 @@ enum ChangeCount {
 }
 
 fn json_line(result: ResultKind, key: &KeyArg, answer: &Answer) -> Result<String, CliError> {
-    let named = named(key);
+    let named = JsonLine { revision: revision(key, answer), ..named(key) };
     let content_type = answer.header("content-type");
     let context = answer.header(header::CONTEXT);
     let expires_in = answer.header(header::EXPIRES_IN).and_then(|ms| ms.parse().ok());
@@ -107,10 +109,12 @@ fn json_line(result: ResultKind, key: &KeyArg, answer: &Answer) -> Result<String
     Ok(serde_json::to_string(&line).expect("strings, numbers and checked JSON can be written"))
 }
 
-fn text(result: ResultKind, answer: &Answer) -> Result<Vec<u8>, CliError> {
+fn text(result: ResultKind, key: &KeyArg, answer: &Answer) -> Result<Vec<u8>, CliError> {
     let text = match result {
         ResultKind::Value => escape_value(&answer.body),
-        ResultKind::Done => "ok".into(),
+        ResultKind::Done => {
+            revision(key, answer).map_or("ok".into(), |revision| format!("ok, revision {revision}"))
+        }
         ResultKind::Json => escape(&indented(json(answer)?)),
         ResultKind::Number => number(answer)?.get().into(),
         ResultKind::Bool => boolean(answer)?.get().into(),
@@ -123,6 +127,11 @@ fn text(result: ResultKind, answer: &Answer) -> Result<Vec<u8>, CliError> {
         },
     };
     Ok(text.into_bytes())
+}
+
+/// Returns the revision of a strong key.
+fn revision(key: &KeyArg, answer: &Answer) -> Option<u64> {
+    answer.header("etag").filter(|_| strong::is_strong(key.bucket.as_str())).and_then(strong::revision_of)
 }
 
 /// Returns a line with only the key.

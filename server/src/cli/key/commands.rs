@@ -37,6 +37,7 @@ fn put() -> Command {
     let content_type =
         Arg::new("content-type").long("content-type").value_name("TYPE").value_parser(content_type);
     let overwrite = Arg::new("overwrite").long("overwrite").action(ArgAction::SetTrue);
+    let if_absent = Arg::new("if-absent").long("if-absent").action(ArgAction::SetTrue);
     verb("put", "Stores a value under a key, and replaces the previous one").alias("set")
         .args([
             value
@@ -49,6 +50,8 @@ fn put() -> Command {
             context(),
             ttl(),
             initial_ttl(),
+            if_revision(),
+            if_absent.help("Write only if the strong key does not exist").conflicts_with_all(["if-revision", "path"]),
         ])
         .after_help(
             "With --path the value is stored as a string. Use --content-type application/json to store JSON.\n\n\
@@ -57,6 +60,7 @@ fn put() -> Command {
              meridian put users/43 London --path /address/city\n  \
              meridian put pictures/ada --file ada.png --content-type image/png\n  \
              meridian put sessions/7 ada --ttl 30m\n  \
+             meridian put strong.app/limit 8 --if-revision 17\n  \
              date | meridian put stats/today -",
         )
 }
@@ -66,14 +70,16 @@ fn get() -> Command {
     let staleness =
         Arg::new("max_staleness").long("max-staleness").value_name("TIME").value_parser(args::staleness);
     let raw = Arg::new("raw").long("raw").action(ArgAction::SetTrue).conflicts_with("json");
+    let stale = Arg::new("stale").long("stale").action(ArgAction::SetTrue);
     verb("get", "Prints the value of a key")
+        .arg(stale.help("Read a strong key from the node's own copy, which needs no majority and may be old"))
         .arg(raw.help("Print the exact bytes also on a terminal, with control characters"))
         .arg(contains.help("Print true if a set has MEMBER, and false otherwise"))
         .arg(staleness.help("Maximum age of what is printed, like 500ms; newer data is fetched if needed"))
         .after_help(
             "Examples:\n  \
              meridian get users/42\n  \
-             meridian get users/42 --json    (with its type, content type and context)\n  \
+             meridian get users/42 --json    (with its type, content type, and context or revision)\n  \
              meridian get users/43 --path /address/city\n  \
              meridian get users/42 --consistency quorum\n  \
              meridian get users/42/tags --contains opera\n  \
@@ -82,12 +88,15 @@ fn get() -> Command {
 }
 
 fn del() -> Command {
-    verb("del", "Deletes a key, or a field with --path").alias("rm").arg(context()).after_help(
-        "Examples:\n  \
+    verb("del", "Deletes a key, or a field with --path")
+        .alias("rm")
+        .args([context(), if_revision()])
+        .after_help(
+            "Examples:\n  \
          meridian del users/42\n  \
          meridian del users/43 --path /address\n  \
          meridian del users/42 --context TOKEN    (only what that read has returned)",
-    )
+        )
 }
 
 // -- numbers --------------------------------------------------------------------------------------
@@ -248,6 +257,12 @@ fn key() -> Arg {
 fn context() -> Arg {
     let help = "Affect only data that a read has returned; TOKEN is the context in its --json output";
     Arg::new("context").long("context").value_name("TOKEN").help(help).value_parser(word)
+}
+
+fn if_revision() -> Arg {
+    let help = "Write only if the strong key has this revision, as `get --json` shows it";
+    let revision = Arg::new("if-revision").long("if-revision").value_name("N").help(help);
+    revision.value_parser(value_parser!(u64)).conflicts_with("path")
 }
 
 fn some_members() -> Arg {

@@ -5,6 +5,7 @@ mod commands;
 mod request;
 
 pub(super) use commands::commands;
+pub(super) use request::value;
 
 use super::args::flag;
 use super::{CliError, Environment, connect};

@@ -9,7 +9,7 @@ use crate::cli::CliError;
 use crate::cli::args::{FieldArg, KeyArg, flag, one};
 use crate::config::VALUE_BYTES_LIMIT;
 use clap::ArgMatches;
-use meridian_api::{header, kv, ttl};
+use meridian_api::{header, kv, strong, ttl};
 use meridian_client::{Method, Request};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
@@ -97,7 +97,20 @@ pub(super) fn call(name: &str, matches: &ArgMatches, input: &mut dyn Read) -> Re
         Some(token) => request.header(header::CONTEXT, token),
         None => request,
     };
-    Ok(Call { request, key: options.key, result })
+    Ok(Call { request: with_condition(request, &options.key, matches)?, key: options.key, result })
+}
+
+/// Adds the condition of a write.
+fn with_condition(request: Request, key: &KeyArg, matches: &ArgMatches) -> Result<Request, CliError> {
+    let (name, value) = match one(matches, "if-revision") {
+        Some(revision) => ("if-match", strong::etag(revision)),
+        None if flag(matches, "if-absent") => ("if-none-match", "*".into()),
+        None => return Ok(request),
+    };
+    if !strong::is_strong(key.bucket.as_str()) {
+        return Err(CliError::Usage("a condition needs a bucket whose name begins with `strong.`".into()));
+    }
+    Ok(request.header(name, value))
 }
 
 /// Returns the kind of an operation's result. For a field it is always the number of changes.
@@ -133,6 +146,9 @@ impl KeyOptions {
         }
         if let Some(member) = one::<String>(matches, "contains") {
             path = kv::with_parameter(&path, "contains", &member);
+        }
+        if flag(matches, "stale") {
+            path = kv::with_parameter(&path, "stale", "true");
         }
         Request::new(Method::GET, path)
     }
@@ -238,7 +254,8 @@ fn json_value(matches: &ArgMatches, input: &mut dyn Read) -> Result<Box<RawValue
 
 // -- values ---------------------------------------------------------------------------------------
 
-fn value(matches: &ArgMatches, input: &mut dyn Read) -> Result<Vec<u8>, CliError> {
+/// Returns the argument `VALUE`, or the content of the file or input that stands for it.
+pub(in crate::cli) fn value(matches: &ArgMatches, input: &mut dyn Read) -> Result<Vec<u8>, CliError> {
     if let Some(path) = one::<PathBuf>(matches, "file") {
         let read = File::open(&path).and_then(|mut file| read_value(&mut file));
         return read.map_err(|error| CliError::Failed(format!("cannot read {}: {error}", path.display())));

@@ -53,6 +53,7 @@ fn invalid_arguments_are_wrong_usage() {
     }
     for (endpoints, words, expected) in [
         ("ftp://a:1", &["get", "b/k"][..], "MERIDIAN_ENDPOINTS: "),
+        ("", &["put", "b/k", "v", "--if-absent"], "a condition needs a bucket whose name begins"),
         ("", &["ls"], "missing bucket: name one, like `meridian ls users`"),
         ("", &["bucket", "declare", "b", "put=multi", "put=register"], "duplicate operation put"),
         (
@@ -68,6 +69,24 @@ fn invalid_arguments_are_wrong_usage() {
     ] {
         let error = run_at(endpoints, words).unwrap_err();
         assert!(error.to_string().starts_with(expected) && error.exit_code() == 2, "{words:?}: {error}");
+    }
+}
+
+#[test]
+fn invalid_arguments_for_strong_keys_are_wrong_usage() {
+    let bad: &[&[&str]] = &[
+        &["put", "strong.b/k", "v", "--if-revision", "1", "--if-absent"],
+        &["del", "strong.b/k", "--if-revision", "-1"],
+        &["lock", "strong.b/k"],
+        &["lock", "b/k", "--", "true"],
+        &["lock", "strong.b/k", "--ttl", "500ms", "--", "true"],
+        &["lock", "strong.b/k", "--wait", "soon", "--", "true"],
+        &["queue", "push", "b/k", "v"],
+        &["queue", "work", "strong.b/k"],
+    ];
+    for words in bad {
+        let words: Vec<&OsStr> = words.iter().map(OsStr::new).collect();
+        assert_eq!(matches(&words).map(|_| ()).expect_err(&format!("{words:?}")).exit_code(), 2, "{words:?}");
     }
 }
 
