@@ -149,11 +149,12 @@ fn the_samples_have_every_message_of_the_coordinator() {
         CoordinatorMessage::Propose { command: ClusterCommand::Cancel, .. } => 5,
         CoordinatorMessage::Propose { command: ClusterCommand::Filled { .. }, .. } => 6,
         CoordinatorMessage::Propose { command: ClusterCommand::Leave { .. }, .. } => 12,
+        CoordinatorMessage::Propose { command: ClusterCommand::EnableStrong, .. } => 13,
         CoordinatorMessage::Ballot(ballot) => match &ballot.content {
             BallotContent::AskVote { .. } => 7,
             BallotContent::Vote { .. } => 8,
-            BallotContent::Lead { map: None } => 9,
-            BallotContent::Lead { map: Some(_) } => 10,
+            BallotContent::Lead { map: None, .. } => 9,
+            BallotContent::Lead { map: Some(_), .. } => 10,
             BallotContent::Accepted { .. } => 11,
         },
     };
@@ -173,6 +174,7 @@ fn the_samples_have_every_variant() {
         Message::Ask { .. } => 7,
         Message::Answer { .. } => 8,
         Message::Coordinator(_) => 9,
+        Message::Strong(_) => 11,
         Message::Version(_) => 10,
     };
     check_all(&samples::messages(), message, 11);

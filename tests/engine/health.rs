@@ -96,6 +96,8 @@ fn map() -> ClusterMap {
         removed: [].into(),
         members_since: 1,
         placement: None,
+        store: None,
+        replaces: [].into(),
     }
 }
 

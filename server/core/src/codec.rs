@@ -105,6 +105,14 @@ pub fn put_list<T: Encode>(out: &mut Vec<u8>, items: &[T]) {
     }
 }
 
+/// Appends 0, or 1 and a value.
+pub fn put_option<T>(out: &mut Vec<u8>, value: Option<T>, put: impl FnOnce(&mut Vec<u8>, T)) {
+    out.push(u8::from(value.is_some()));
+    if let Some(value) = value {
+        put(out, value);
+    }
+}
+
 /// Creates a list for a count that comes from untrusted bytes. It reserves at most 4 items and
 /// grows with the items that are really there.
 pub(crate) fn list_for<T>(count: usize) -> Vec<T> {
@@ -245,6 +253,29 @@ impl<'a> Reader<'a> {
             items.push(T::decode(self)?);
         }
         Ok(items)
+    }
+
+    /// Reads a truth value: 0 or 1.
+    ///
+    /// # Errors
+    /// Returns [`DecodeError::Tag`] and [`DecodeError::Truncated`].
+    pub fn flag(&mut self) -> Result<bool, DecodeError> {
+        match self.u8()? {
+            0 => Ok(false),
+            1 => Ok(true),
+            tag => Err(DecodeError::Tag { what: "truth value", tag }),
+        }
+    }
+
+    /// Reads a value that [`put_option`] wrote.
+    ///
+    /// # Errors
+    /// Returns the errors of [`Reader::flag`] and of the value.
+    pub fn option<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Option<T>, DecodeError> {
+        if self.flag()? { read(self).map(Some) } else { Ok(None) }
     }
 
     /// Checks that no bytes are left.

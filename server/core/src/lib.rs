@@ -27,6 +27,7 @@ pub mod context;
 pub mod delta;
 pub mod frontier;
 pub mod receipt;
+pub mod round;
 
 // -- one replica ----------------------------------------------------------------------------------
 pub mod storage;
@@ -48,6 +49,8 @@ pub mod parking;
 pub mod coordinator;
 pub mod health;
 pub mod bootstrap;
+pub mod room;
+pub mod strong;
 
 // -- the node -------------------------------------------------------------------------------------
 pub mod message;

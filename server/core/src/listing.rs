@@ -241,7 +241,7 @@ fn show(view: View<'_>, types: Vec<Type>, head: &Cell<Sibling>, values: bool) ->
 
 impl Query {
     /// Returns the first key that may be listed, and the exclusive end.
-    fn range(&self) -> (Vec<u8>, Option<Vec<u8>>) {
+    pub(crate) fn range(&self) -> (Vec<u8>, Option<Vec<u8>>) {
         let after = self.after.as_ref().map(|position| &position.0);
         let (from, upto) = if self.reverse { (None, after) } else { (after, None) };
         let first = [Some(&self.prefix), Some(&self.start), from].into_iter().flatten().max();

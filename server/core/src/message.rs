@@ -12,6 +12,7 @@
 //! | 7 | `Answer` | a source's answer in a repair | the next `Ask` |
 //! | 8 | `Coordinator` | the cluster map, a proposal to change it, or a message between voters | see the module `coordinator` |
 //! | 9 | `Version` | the version of the sender's data, and whether it agrees to the switch | none |
+//! | 10 | `Strong` | calls for the leader and its answers, committed rounds, or the state of a copy | see the module `strong` |
 
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::coordinator::CoordinatorMessage;
@@ -20,6 +21,7 @@ use crate::delta_log::Rest;
 use crate::id::{OriginId, ShardId};
 use crate::idempotency::KeyTimes;
 use crate::repair::{RepairRequest, RepairResponse};
+use crate::strong::StrongMessage;
 use crate::version::VersionNotice;
 use crate::version_vector::VersionVector;
 use alloc::boxed::Box;
@@ -89,6 +91,8 @@ pub enum Message {
     Coordinator(Box<CoordinatorMessage>),
     /// The version of the sender. A peer of the previous release must not get it.
     Version(VersionNotice),
+    /// A message about the strong store. Only a cluster that has one sends it.
+    Strong(Box<StrongMessage>),
 }
 
 /// The id of a poll.
@@ -172,7 +176,11 @@ impl Message {
             | Message::Missing { shard, .. }
             | Message::Ask { shard, .. }
             | Message::Answer { shard, .. } => Some(*shard),
-            Message::Poll { .. } | Message::Report(_) | Message::Coordinator(_) | Message::Version(_) => None,
+            Message::Poll { .. }
+            | Message::Report(_)
+            | Message::Coordinator(_)
+            | Message::Version(_)
+            | Message::Strong(_) => None,
         }
     }
 
@@ -191,6 +199,7 @@ const ASK: u8 = 6;
 const ANSWER: u8 = 7;
 const COORDINATOR: u8 = 8;
 const VERSION: u8 = 9;
+const STRONG: u8 = 10;
 /// Minimum number of bytes of an encoded [`ReplicaReport`].
 const REPLICA_REPORT_BYTES_MIN: usize = 4;
 
@@ -251,6 +260,10 @@ impl Encode for Message {
                 out.push(VERSION);
                 notice.encode(out);
             }
+            Message::Strong(message) => {
+                out.push(STRONG);
+                message.encode(out);
+            }
             Message::Coordinator(message) => {
                 out.push(COORDINATOR);
                 message.encode(out);
@@ -266,6 +279,7 @@ impl Encode for Message {
             }
             REPORT => return Report::decode(input).map(Message::Report),
             VERSION => return VersionNotice::decode(input).map(Message::Version),
+            STRONG => return Ok(Message::Strong(Box::new(StrongMessage::decode(input)?))),
             COORDINATOR => {
                 let message = CoordinatorMessage::decode(input)?;
                 return Ok(Message::Coordinator(Box::new(message)));

@@ -87,6 +87,26 @@ pub enum Bug {
     ClustersWithoutOrder,
     /// Coordinator: members ignore the reports of a removed node.
     RemovedIgnored,
+    /// Strong keys: a voter votes for a candidate that lacks revisions.
+    VoteIgnoresRevision,
+    /// Strong keys: the leader answers reads without asking the voters.
+    ReadWithoutRound,
+    /// Strong keys: a voter's answer to an earlier proposal counts.
+    OldAcceptCounts,
+    /// Strong keys: a voter takes part although its copy lacks earlier revisions.
+    AcceptWithoutCopy,
+    /// Strong keys: a node installs a whole copy that is older than its own.
+    OlderCopyInstalled,
+    /// Strong keys: a leader keeps the deadlines of leases from its earlier term.
+    OldDeadlineKept,
+    /// Strong keys: each cluster has a store from its founding.
+    EnabledAtFounding,
+    /// Strong keys: a cluster gives up its store for one with a higher rank.
+    MergeByRank,
+    /// Strong keys: a recovery adds a constant to the revision, instead of taking the time.
+    RecoveryAddsConstant,
+    /// Strong keys: recoveries are ordered by their count, instead of by their time.
+    RecoveriesCounted,
     /// Moves: a former holder deletes its copy although it has got something new since it asked.
     GrownCopyDeleted,
     /// Moves: a shard that returns to a node gets the origin of the earlier copy.

@@ -235,7 +235,11 @@ impl Committer {
             Output::Freshness(freshness) => self.membership.set_freshness(freshness),
             Output::Commanded { id, answer } => self.membership.commands().answer(id, answer),
             Output::Waited { id, waited } => self.membership.waits().answer(id, waited),
-            Output::Reply { .. } | Output::Send { .. } => unreachable!("the driver has separated these"),
+            Output::StrongDamaged { error } => tracing::error!(%error, "a row of strong keys is damaged"),
+            Output::StrongAnswer { .. }
+            | Output::StrongDropped
+            | Output::Reply { .. }
+            | Output::Send { .. } => unreachable!("the driver has separated these"),
         }
         Ok(())
     }

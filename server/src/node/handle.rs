@@ -246,7 +246,7 @@ impl NodeHandle {
     /// A majority of the voters can be reached.
     pub async fn recover_cluster(&self) -> CommandAnswer {
         let (id, answer) = self.membership.commands().begin();
-        self.send(Input::Recover { id }, None).await;
+        self.send(Input::Recover { id, accepts_strong_loss: false }, None).await;
         answer.await.unwrap_or(Err(ClusterError::NoCoordinator))
     }
 

@@ -1,7 +1,8 @@
 //! Messages that wait to be sent: two bounded queues for each connected peer. The committer adds a
 //! message when its content is durable. The peer's connection takes it out.
 //!
-//! The coordinator's messages have a queue of their own, so that no election waits for data.
+//! The messages of the coordinator and of strong keys have a queue of their own, so that no
+//! election or round waits for data.
 //!
 //! Nothing waits for a slow peer. A message that does not fit is dropped and counted. The peer
 //! detects the gap with the next delta or report, and pulls what it lacks.
@@ -9,6 +10,7 @@
 use meridian_core::coordinator::CoordinatorMessage;
 use meridian_core::id::NodeId;
 use meridian_core::message::{Message, ReplicaReport};
+use meridian_core::strong::StrongMessage;
 use meridian_core::version_vector::VersionVector;
 use metrics::Counter;
 use std::collections::{BTreeMap, VecDeque};
@@ -74,7 +76,11 @@ impl Outbox {
     pub fn send(&self, messages: impl IntoIterator<Item = (NodeId, Message)>) {
         let queues = lock(&self.queues);
         for (to, message) in messages {
-            let is_data = !matches!(message, Message::Coordinator(_) | Message::Version(_));
+            let is_data = match &message {
+                Message::Coordinator(_) | Message::Version(_) => false,
+                Message::Strong(message) => message.is_bulk(),
+                _ => true,
+            };
             let queue =
                 queues.get(&to).map(|queues| if is_data { &queues.data } else { &queues.coordinator });
             match queue.map(|queue| queue.push(message)) {
@@ -135,6 +141,9 @@ fn footprint(message: &Message) -> usize {
         }
         Message::Coordinator(message) => {
             return size_of::<Message>() + size_of::<CoordinatorMessage>() + message.footprint();
+        }
+        Message::Strong(message) => {
+            return size_of::<Message>() + size_of::<StrongMessage>() + message.footprint();
         }
         Message::Ask { ask, .. } => return size_of::<Message>() + ask.footprint(),
         Message::Answer { answer, .. } => return size_of::<Message>() + answer.footprint(),

@@ -59,6 +59,7 @@ pub fn target_of(message: &Message) -> &'static str {
         Message::Answer { .. } => "message-answer",
         Message::Coordinator(_) => "message-coordinator",
         Message::Version(_) => "message-version",
+        Message::Strong(_) => "message-strong",
     }
 }
 

@@ -395,7 +395,17 @@ fn cluster_map() -> ClusterMap {
     };
     let members = [(NodeId(1), member(Role::Data, true)), (NodeId(2), member(Role::Gateway, false))].into();
     let removed = [(NodeId(3), 9)].into();
-    ClusterMap { lineage, epoch: 300, rank: 1, members, removed, members_since: 9, placement: None }
+    ClusterMap {
+        lineage,
+        epoch: 300,
+        rank: 1,
+        members,
+        removed,
+        members_since: 9,
+        placement: None,
+        store: None,
+        replaces: [].into(),
+    }
 }
 
 fn copies() -> Copies {
@@ -438,13 +448,13 @@ pub fn voter_states() -> Vec<VoterState> {
 pub fn coordinator_messages() -> Vec<CoordinatorMessage> {
     let (node, if_epoch, map) = (NodeId(u128::MAX), 300, cluster_map());
     let member = map.members[&NodeId(1)].clone();
-    let stamp = MapStamp { term: 1, epoch: 300 };
+    let stamp = MapStamp { term: 1, epoch: 300, revision: 0 };
     let contents = [
         BallotContent::AskVote { is_trial: true, stamp },
         BallotContent::Vote { is_trial: false, is_granted: true },
-        BallotContent::Lead { map: None },
-        BallotContent::Lead { map: Some(Box::new(map.clone())) },
-        BallotContent::Accepted { stamp },
+        BallotContent::Lead { map: None, proposal: None },
+        BallotContent::Lead { map: Some(Box::new(map.clone())), proposal: None },
+        BallotContent::Accepted { stamp, number: 0 },
     ];
     let ballot = |content| {
         let (lineage, from, to) = (cluster_map().lineage, voter_id(), voter_id());

@@ -82,7 +82,7 @@ impl Simulation {
                 let CoordinatorMessage::Ballot(Ballot { lineage, term, content, .. }) = &**message else {
                     return Ok(());
                 };
-                let BallotContent::Lead { map: Some(map) } = content else { return Ok(()) };
+                let BallotContent::Lead { map: Some(map), .. } = content else { return Ok(()) };
                 let (this, last) = ((*lineage, *term), (*lineage, u64::MAX));
                 let is_new = leaders.range(this..=last).next().is_none();
                 let leader = *leaders.entry(this).or_insert(at);
@@ -113,7 +113,14 @@ impl Simulation {
         };
         let id = self.next_id();
         let recovers = self.rng.faults.random_ratio(1, 8);
-        self.enqueue(at, if recovers { Input::Recover { id } } else { Input::Command { id, command } });
+        self.enqueue(
+            at,
+            if recovers {
+                Input::Recover { id, accepts_strong_loss: false }
+            } else {
+                Input::Command { id, command }
+            },
+        );
     }
 
     /// Lets an operator spread the shards over some of the nodes, or stop moving them. If there is
@@ -121,7 +128,7 @@ impl Simulation {
     pub(super) fn place_shards(&mut self, at: usize) {
         if self.machines[at].node.rivals().next().is_some() {
             let id = self.next_id();
-            return self.enqueue(at, Input::Recover { id });
+            return self.enqueue(at, Input::Recover { id, accepts_strong_loss: false });
         }
         let copies = self.rng.faults.random_range(2..=4);
         let id = self.next_id();
@@ -212,7 +219,7 @@ impl Simulation {
         // Some nodes do not know of the lost voters, and refuse.
         let (at, id) = (self.rng.faults.random_range(0..self.machines.len()), self.next_id());
         self.trace(|_| format!("the operator recovers the cluster on n{}", at + 1));
-        self.enqueue(at, Input::Recover { id });
+        self.enqueue(at, Input::Recover { id, accepts_strong_loss: false });
         true
     }
 

@@ -5,10 +5,14 @@
 
 use super::map::ClusterMap;
 use super::office::Office;
-use super::{Ballot, BallotContent, Coordinator, CoordinatorMessage, MapStamp, VoterId, VoterState};
+use super::rounds::AcceptedRound;
+use super::{
+    Ballot, BallotContent, Coordinator, CoordinatorMessage, MapStamp, Proposal, VoterId, VoterState,
+};
 use crate::id::NodeId;
 use crate::planted::Bug;
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 
 impl Coordinator {
     /// True if this node may lead. A map that removes a voter may need that voter to be decided.
@@ -16,12 +20,15 @@ impl Coordinator {
         let VoterState { voter_id, accepted, map, .. } = &self.durable;
         let lists = |map: &ClusterMap| map.voters().any(|voter| voter == (self.config.node, *voter_id));
         let is_decided = accepted.epoch <= map.epoch;
-        if is_decided { lists(accepted) && lists(map) } else { lists(accepted) || lists(map) }
+        let is_listed =
+            if is_decided { lists(accepted) && lists(map) } else { lists(accepted) || lists(map) };
+        is_listed && self.has_copy_to_lead()
     }
 
-    /// Returns the age of the accepted map.
-    fn stamp(&self) -> MapStamp {
-        MapStamp { term: self.durable.accepted_term, epoch: self.durable.accepted.epoch }
+    /// Returns the age of the accepted proposal.
+    pub(super) fn stamp(&self) -> MapStamp {
+        let VoterState { accepted_term, accepted, .. } = &self.durable;
+        MapStamp { term: *accepted_term, epoch: accepted.epoch, revision: self.rounds.revision }
     }
 
     /// Acts as a leader, or asks for votes if there has been no leader for too long.
@@ -87,7 +94,9 @@ impl Coordinator {
         if !self.durable.accepted.has_majority(|_, voter| votes.contains(&voter)) {
             return;
         }
-        if is_trial {
+        if !self.has_copy_to_lead() {
+            self.follow(None);
+        } else if is_trial {
             self.ask_votes(now_ms, false);
         } else {
             self.begin_to_lead(now_ms);
@@ -121,23 +130,27 @@ impl Coordinator {
                 }
                 _ => {}
             },
-            BallotContent::Lead { map } => {
+            BallotContent::Lead { map, proposal } => {
+                let number = proposal.as_ref().filter(|_| is_current).map_or(0, |proposal| proposal.number);
                 if is_current {
                     self.follow(Some(from));
                     self.waits_since_ms = now_ms;
-                    map.into_iter().for_each(|map| self.accept(*map));
+                    self.accept(map.map(|map| *map), proposal);
                 }
                 let stamp = self.stamp();
-                self.reply(from, voter, BallotContent::Accepted { stamp });
+                self.reply(from, voter, BallotContent::Accepted { stamp, number });
             }
-            BallotContent::Accepted { stamp } if is_current => self.accepted(now_ms, voter, stamp),
+            BallotContent::Accepted { stamp, number } if is_current => {
+                self.accepted(now_ms, voter, stamp, number);
+            }
             BallotContent::Accepted { .. } => {}
         }
     }
 
     /// Decides about a request for a vote in the current term, or about a trial for the next one.
     fn grants(&mut self, now_ms: u64, candidate: VoterId, is_trial: bool, stamp: MapStamp) -> bool {
-        if stamp < self.stamp() && !self.planted.has(Bug::OldMapElected) {
+        let revision = if self.planted.has(Bug::VoteIgnoresRevision) { u64::MAX } else { stamp.revision };
+        if (MapStamp { revision, ..stamp }) < self.stamp() && !self.planted.has(Bug::OldMapElected) {
             return false;
         }
         if is_trial {
@@ -159,16 +172,28 @@ impl Coordinator {
         self.leader = leader;
     }
 
-    /// Accepts the map of the current leader, unless a later one of the same leader has arrived.
-    fn accept(&mut self, map: ClusterMap) {
-        let stamp = MapStamp { term: self.durable.term, epoch: map.epoch };
-        if stamp > self.stamp() && map.lineage == self.durable.map.lineage {
+    /// Accepts the proposal of the current leader, unless a later one of the same leader has arrived
+    /// or the copy of the store is behind. The map is left out if this voter has it.
+    fn accept(&mut self, map: Option<ClusterMap>, proposal: Option<Proposal>) {
+        let epoch = map.as_ref().map(|map| map.epoch).or(proposal.as_ref().map(|proposal| proposal.epoch));
+        let Some(epoch) = epoch else { return };
+        let rounds = proposal.map(|Proposal { revision, round, .. }| AcceptedRound { revision, round });
+        let rounds = rounds.unwrap_or_default();
+        let stamp = MapStamp { term: self.durable.term, epoch, revision: rounds.revision };
+        let own = self.stamp();
+        if stamp <= own || !self.can_accept(&rounds) {
+            return;
+        }
+        if (stamp.term, stamp.epoch) != (own.term, own.epoch) {
+            let Some(map) = map.filter(|map| map.lineage == self.durable.map.lineage) else { return };
             (self.durable.accepted_term, self.durable.accepted) = (stamp.term, map);
             self.effects.is_changed = true;
         }
+        self.set_rounds(rounds);
+        assert_eq!(self.stamp(), stamp, "a voter has the whole proposal that it accepts");
     }
 
-    fn reply(&mut self, node: NodeId, to: VoterId, content: BallotContent) {
+    pub(super) fn reply(&mut self, node: NodeId, to: VoterId, content: BallotContent) {
         let (lineage, from) = (self.durable.map.lineage, self.durable.voter_id);
         let ballot = Ballot { lineage, from, to, term: self.durable.term, content };
         self.send(node, CoordinatorMessage::Ballot(ballot));
@@ -177,7 +202,8 @@ impl Coordinator {
     /// Sends a message to all other voters of the accepted map.
     pub(super) fn send_to_voters(&mut self, content: impl Fn(VoterId) -> BallotContent) {
         let own = self.durable.voter_id;
-        for (node, voter) in self.durable.accepted.clone().voters().filter(|(_, voter)| *voter != own) {
+        let others: Vec<_> = self.durable.accepted.voters().filter(|(_, voter)| *voter != own).collect();
+        for (node, voter) in others {
             self.reply(node, voter, content(voter));
         }
     }

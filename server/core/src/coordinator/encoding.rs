@@ -1,18 +1,22 @@
 //! The bytes of a cluster map.
 
 use super::holders::{Copies, Holders, NextHolders, Placement};
-use super::map::{ClusterMap, Lineage, REMOVED_MAX, SITE_BYTES_MAX};
+use super::map::{ClusterMap, Lineage, REMOVED_MAX, REPLACED_MAX, SITE_BYTES_MAX};
 use super::member::{ClusterMember, MEMBERS_MAX, Role, Site, VoterId};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::id::{NodeId, OriginId, SEQ_MAX};
 use crate::name::ShardCount;
+use crate::round::Round;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// Minimum number of bytes of an encoded member, and of a removed node.
 const MEMBER_BYTES_MIN: usize = 16 + 9 + 5;
 const REMOVED_BYTES_MIN: usize = 17;
+/// Minimum number of bytes of an encoded lineage.
+const LINEAGE_BYTES_MIN: usize = 25;
 
 /// Reads a number that is increased by one at a time.
 pub(super) fn counted(input: &mut Reader<'_>) -> Result<u64, DecodeError> {
@@ -25,6 +29,14 @@ pub(super) fn flag(input: &mut Reader<'_>, what: &'static str) -> Result<bool, D
         0 => Ok(false),
         1 => Ok(true),
         tag => Err(DecodeError::Tag { what, tag }),
+    }
+}
+
+/// Reads a round that may be absent, and that must end at a revision.
+pub(super) fn round_to(input: &mut Reader<'_>, revision: u64) -> Result<Option<Arc<Round>>, DecodeError> {
+    match input.option(Round::decode)? {
+        Some(round) if round.to() != revision => Err(DecodeError::Invalid("round: last revision")),
+        round => Ok(round.map(Arc::new)),
     }
 }
 
@@ -97,6 +109,7 @@ impl Encode for Lineage {
 impl Encode for ClusterMap {
     fn encode(&self, out: &mut Vec<u8>) {
         self.lineage.encode(out);
+        put_stores(out, self);
         codec::put_varint(out, self.epoch);
         codec::put_varint(out, self.rank);
         codec::put_varint(out, self.members.len() as u64);
@@ -115,6 +128,7 @@ impl Encode for ClusterMap {
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let lineage = Lineage::decode(input)?;
+        let (store, replaces) = stores(input)?;
         let epoch = counted(input)?;
         let rank = counted(input)?;
         let mut members = Vec::new();
@@ -131,13 +145,37 @@ impl Encode for ClusterMap {
         let members_since = counted(input)?;
         let placement = placement(input, &members)?;
         let removed = removed.into_iter().collect();
-        let map = ClusterMap { lineage, epoch, rank, members, removed, members_since, placement };
+        let map =
+            ClusterMap { lineage, epoch, rank, members, removed, members_since, placement, store, replaces };
         if map.voters().next().is_none() || map.members.len() > MEMBERS_MAX || map.removed.len() > REMOVED_MAX
         {
             return Err(DecodeError::Invalid("map: number of members"));
         }
         Ok(map)
     }
+}
+
+/// Writes the stores of a map. One without any has the bytes of the previous release.
+fn put_stores(out: &mut Vec<u8>, map: &ClusterMap) {
+    if map.store.is_some() || !map.replaces.is_empty() {
+        out.extend(codec::MARK);
+        codec::put_option(out, map.store, |out, store| store.encode(out));
+        codec::put_list(out, &Vec::from_iter(map.replaces.iter().copied()));
+    }
+}
+
+/// Reads the store of a map, and those that it replaces.
+fn stores(input: &mut Reader<'_>) -> Result<(Option<Lineage>, BTreeSet<Lineage>), DecodeError> {
+    if !input.mark() {
+        return Ok((None, BTreeSet::new()));
+    }
+    let store = input.option(Lineage::decode)?;
+    let replaces: Vec<Lineage> = input.list(LINEAGE_BYTES_MIN)?;
+    codec::ascending(&replaces, |store| *store, "map: replaced stores ascend")?;
+    if store.is_none() && replaces.is_empty() || replaces.len() > REPLACED_MAX {
+        return Err(DecodeError::Invalid("map: number of stores"));
+    }
+    Ok((store, replaces.into_iter().collect()))
 }
 
 impl Encode for Copies {

@@ -8,9 +8,10 @@
 //! Two clusters whose operators have both changed the members do not give way to each other. A
 //! recovery in one of them decides which members stay.
 
-use super::map::{ClusterCommand, ClusterError, ClusterMap};
+use super::map::{ClusterCommand, ClusterError, ClusterMap, Lineage};
 use super::member::ClusterMember;
-use super::{Coordinator, CoordinatorMessage, Role, VoterId, VoterState};
+use super::rounds::AcceptedRound;
+use super::{Coordinator, CoordinatorMessage, CopyFacts, Role, VoterId, VoterState};
 use crate::id::{NodeId, RequestId};
 use crate::planted::Bug;
 use alloc::vec::Vec;
@@ -27,12 +28,22 @@ pub(super) struct PendingCommand {
     until_ms: u64,
 }
 
+/// The cluster of a peer, which does not give way to this one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rival {
+    pub(super) rank: u64,
+    pub(super) recoveries: u64,
+    pub(super) store: Option<Lineage>,
+}
+
 impl Coordinator {
     /// Takes the map of a peer if it supersedes the own one. Sends the own one if that is newer.
     pub(super) fn hear_map(&mut self, from: NodeId, voter_id: VoterId, map: ClusterMap) {
         let own = &self.durable.map;
         let (lineage, is_foreign) = (map.lineage, map.lineage != own.lineage);
-        let is_newer = map.supersedes(own) || is_foreign && self.planted.has(Bug::ClustersWithoutOrder);
+        let ignores_stores = self.planted.has(Bug::MergeByRank) || self.planted.has(Bug::EnabledAtFounding);
+        let supersedes = if ignores_stores { ClusterMap::outranks } else { ClusterMap::supersedes };
+        let is_newer = supersedes(&map, own) || is_foreign && self.planted.has(Bug::ClustersWithoutOrder);
         if is_newer && is_foreign {
             let commands = core::mem::take(&mut self.commands);
             let refused = commands.into_keys().map(|id| (id, Err(ClusterError::NoCoordinator)));
@@ -41,10 +52,11 @@ impl Coordinator {
             self.begin_lineage(own_id, map);
         } else if is_newer {
             self.set_map(map);
-        } else if own.supersedes(&map) {
+        } else if supersedes(own, &map) {
             self.tell(from);
         } else if is_foreign {
-            self.rivals.insert(from, map.rank);
+            self.rivals
+                .insert(from, Rival { rank: map.rank, recoveries: lineage.recoveries, store: map.store });
         }
         if lineage == self.durable.map.lineage {
             self.rivals.remove(&from);
@@ -56,8 +68,9 @@ impl Coordinator {
 
     /// Begins anew as a voter of other maps. Votes and promises about the earlier ones are
     /// forgotten, so the node needs another voter id, and so do its peers.
-    fn begin_lineage(&mut self, voter_id: VoterId, map: ClusterMap) {
+    pub(super) fn begin_lineage(&mut self, voter_id: VoterId, map: ClusterMap) {
         let is_same_cluster = map.lineage.cluster() == self.durable.map.lineage.cluster();
+        self.check_store_kept(&map);
         let VoterState { complete_at, is_returning, .. } = self.durable;
         let new_copies = core::mem::take(&mut self.durable.new_copies);
         // The holders of the other shards may come to this cluster later.
@@ -73,11 +86,13 @@ impl Coordinator {
         }
         self.peers.values_mut().for_each(|known| *known = None);
         self.rivals.clear();
+        self.rounds = AcceptedRound::default();
+        self.copies = CopyFacts::default();
         self.follow(None);
         self.set_map(map);
     }
 
-    fn draw_voter_id(&mut self) -> VoterId {
+    pub(super) fn draw_voter_id(&mut self) -> VoterId {
         self.voter_ids += 1;
         VoterId { run: self.origin, number: self.voter_ids }
     }
@@ -88,7 +103,7 @@ impl Coordinator {
         map.members.get(&self.config.node).is_some_and(|member| member.voter_id == *voter_id)
     }
 
-    fn own_entry(&self) -> ClusterMember {
+    pub(super) fn own_entry(&self) -> ClusterMember {
         let (voter_id, site) = (self.durable.voter_id, self.config.site.clone());
         ClusterMember { voter_id, is_voter: false, joined: 0, site, role: self.role }
     }
@@ -155,10 +170,20 @@ impl Coordinator {
             assert_eq!((node, self.role), (self.config.node, Role::Gateway), "a gateway asks for itself");
             self.is_leaving = true;
         }
+        if command == ClusterCommand::EnableStrong && !self.can_enable_store() {
+            return self.effects.answers.push((id, Err(ClusterError::MemberAway)));
+        }
         let until_ms = now_ms + self.config.command_ms;
         self.commands.insert(id, PendingCommand { command: command.clone(), until_ms });
         self.propose(now_ms, command);
         self.answer_commands(now_ms);
+    }
+
+    /// True if there is a store already, or all members are connected and can read its messages.
+    fn can_enable_store(&self) -> bool {
+        let is_connected = |node: &NodeId| *node == self.config.node || self.peers.contains_key(node);
+        self.durable.map.store.is_some()
+            || self.is_switched && self.durable.map.members.keys().all(is_connected)
     }
 
     /// Answers the commands whose effect, or the reason against them, shows in the map.
@@ -175,42 +200,5 @@ impl Coordinator {
             effects.answers.push((*id, answer));
             false
         });
-    }
-
-    /// Begins a new lineage with the newest map that this node knows, and with this node as its
-    /// only voter. If another cluster does not give way, it does so now. Without one, this is
-    /// refused while a majority of the voters is connected.
-    pub(crate) fn recover(&mut self, id: RequestId) {
-        let answer = self.try_recover();
-        self.effects.answers.push((id, answer));
-    }
-
-    fn try_recover(&mut self) -> Result<u64, ClusterError> {
-        let VoterState { voter_id, accepted, map, .. } = &self.durable;
-        // The accepted map may have been committed by voters that are lost.
-        let newest = if accepted.epoch > map.epoch { accepted.clone() } else { map.clone() };
-        let is_alive = |node, voter| {
-            let known = self.peers.get(&node);
-            voter == *voter_id || known.is_some_and(|known| known.is_none_or(|known| known == voter))
-        };
-        if self.rivals.is_empty() && newest.has_majority(is_alive) {
-            return Err(ClusterError::NotLost);
-        }
-        // The removal of this node may be what the lost voters had to decide.
-        let is_removed = |map: &ClusterMap| map.removed.contains_key(&self.config.node);
-        let newest = if is_removed(&newest) { map.clone() } else { newest };
-        // If all members have gone to other clusters, none of them can let this node return.
-        let is_left = newest.members.keys().all(|member| self.rivals.contains_key(member));
-        if is_removed(&newest) && !is_left {
-            return Err(ClusterError::Removed);
-        }
-        let voter_id = self.draw_voter_id();
-        let member = ClusterMember { voter_id, ..self.own_entry() };
-        let rank = self.rivals.values().max().map_or(1, |rank| rank + 1);
-        let map = newest.recovered(self.origin, self.config.node, member, rank);
-        let epoch = map.epoch;
-        self.begin_lineage(voter_id, map);
-        self.tell_all();
-        Ok(epoch)
     }
 }

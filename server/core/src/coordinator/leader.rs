@@ -3,7 +3,8 @@
 use super::gateways::AbsentGateways;
 use super::map::{ClusterCommand, ClusterError, ClusterMap};
 use super::office::{Leadership, Office, VoterAnswer};
-use super::{BallotContent, Coordinator, MapStamp, VoterId, voters};
+use super::rounds::AcceptedRound;
+use super::{BallotContent, Coordinator, MapStamp, Proposal, VoterId, voters};
 use crate::id::NodeId;
 use crate::planted::Bug;
 use alloc::boxed::Box;
@@ -11,46 +12,66 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 impl Coordinator {
-    /// Begins the term as the leader. The accepted map is proposed again, because a map of an
-    /// earlier term is committed only with one of this term.
+    /// Begins the term as the leader. The accepted map and round are proposed again, because a
+    /// proposal of an earlier term is committed only with one of this term.
     pub(super) fn begin_to_lead(&mut self, now_ms: u64) {
         self.leader = Some(self.config.node);
         self.office = Office::Leader(Leadership {
             answers: BTreeMap::new(),
+            number: 0,
             is_committed: false,
+            has_round: false,
             sent_ms: now_ms,
             waiting: BTreeMap::new(),
             absent_gateways: AbsentGateways::default(),
         });
-        self.propose_accepted(now_ms);
+        self.propose_accepted(now_ms, true);
         self.advance(now_ms);
     }
 
-    /// Sends the accepted map to its voters, under the current term.
-    fn propose_accepted(&mut self, now_ms: u64) {
-        let Office::Leader(leadership) = &mut self.office else { return };
+    /// Sends the accepted map to its voters, under the current term, and the accepted round if it is
+    /// new to them. Returns the number of the proposal.
+    pub(super) fn propose_accepted(&mut self, now_ms: u64, has_round: bool) -> u64 {
+        let Office::Leader(leadership) = &mut self.office else { unreachable!("only a leader proposes") };
         let voters = self.durable.accepted.voters().map(|(_, voter)| voter);
         let answer = |voter| {
-            let at_ms = leadership.answers.get(&voter).map_or(now_ms, |answer| answer.at_ms);
-            (voter, VoterAnswer { epoch: 0, at_ms })
+            let first = VoterAnswer { at_ms: now_ms, ..VoterAnswer::default() };
+            (
+                voter,
+                VoterAnswer { lacks_round: has_round, ..*leadership.answers.get(&voter).unwrap_or(&first) },
+            )
         };
         leadership.answers = voters.map(answer).collect();
-        leadership.is_committed = false;
+        leadership.number += u64::from(self.durable.accepted.store.is_some());
+        (leadership.is_committed, leadership.has_round) = (false, has_round);
+        let number = leadership.number;
+        self.effects.is_changed |= self.durable.accepted_term != self.durable.term;
         self.durable.accepted_term = self.durable.term;
-        self.effects.is_changed = true;
         self.send_lead(now_ms);
+        number
     }
 
-    /// Tells all voters that this node leads. Those that have not accepted the map get it.
+    /// Tells all voters that this node leads. Those that have not accepted the map get it. A round
+    /// can be large, so a voter gets it again only if its answer shows that it lacks it.
     fn send_lead(&mut self, now_ms: u64) {
         let Office::Leader(leadership) = &mut self.office else { return };
         leadership.sent_ms = now_ms;
-        let answers = leadership.answers.clone();
-        let map = self.durable.accepted.clone();
-        self.send_to_voters(|voter| {
-            let has_map = answers.get(&voter).is_some_and(|answer| answer.epoch == map.epoch);
-            BallotContent::Lead { map: (!has_map).then(|| Box::new(map.clone())) }
-        });
+        let map = &self.durable.accepted;
+        let AcceptedRound { revision, round } = &self.rounds;
+        let mut leads = Vec::new();
+        for (node, voter) in map.voters().filter(|(_, voter)| *voter != self.durable.voter_id) {
+            let answer = leadership.answers.get_mut(&voter).expect("each voter has an answer");
+            let lacks_round = core::mem::take(&mut answer.lacks_round);
+            let proposal = map.store.map(|_| Proposal {
+                number: leadership.number,
+                epoch: map.epoch,
+                revision: *revision,
+                round: round.clone().filter(|_| lacks_round),
+            });
+            let map = (answer.epoch != map.epoch).then(|| Box::new(map.clone()));
+            leads.push((node, voter, BallotContent::Lead { map, proposal }));
+        }
+        leads.into_iter().for_each(|(node, voter, lead)| self.reply(node, voter, lead));
     }
 
     /// Does what a leader has to do from time to time. It resigns if a majority of the voters does
@@ -65,7 +86,7 @@ impl Coordinator {
                 self.waits_since_ms = now_ms;
                 return self.follow(None);
             }
-            self.propose_accepted(now_ms);
+            self.propose_accepted(now_ms, false);
             return self.advance(now_ms);
         }
         if now_ms >= leadership.sent_ms + self.config.heartbeat_ms {
@@ -75,12 +96,18 @@ impl Coordinator {
     }
 
     /// Takes the answer of a voter.
-    pub(super) fn accepted(&mut self, now_ms: u64, voter: VoterId, stamp: MapStamp) {
+    pub(super) fn accepted(&mut self, now_ms: u64, voter: VoterId, stamp: MapStamp, number: u64) {
+        let own = self.stamp();
         let Office::Leader(leadership) = &mut self.office else { return };
         let Some(answer) = leadership.answers.get_mut(&voter) else { return };
         answer.at_ms = now_ms;
         if stamp.term == self.durable.term {
             answer.epoch = answer.epoch.max(stamp.epoch);
+            answer.revision = answer.revision.max(stamp.revision);
+        }
+        answer.number = answer.number.max(number);
+        if number == leadership.number {
+            answer.lacks_round = stamp != own;
         }
         self.advance(now_ms);
     }
@@ -100,7 +127,7 @@ impl Coordinator {
 
     /// Commits the accepted map if a majority has it, proposes the next one, and so on. A leader
     /// that is no voter any more resigns.
-    fn advance(&mut self, now_ms: u64) {
+    pub(super) fn advance(&mut self, now_ms: u64) {
         while self.commit() {
             if !self.may_lead() {
                 return self.follow(None);
@@ -111,7 +138,7 @@ impl Coordinator {
         }
     }
 
-    /// Commits the accepted map if a majority of its voters has it. Returns true if it is
+    /// Commits the last proposal if a majority of the voters has it. Returns true if it is
     /// committed.
     fn commit(&mut self) -> bool {
         let Office::Leader(leadership) = &mut self.office else { return false };
@@ -119,15 +146,23 @@ impl Coordinator {
             return true;
         }
         let (own, map) = (self.durable.voter_id, &self.durable.accepted);
-        let has = |voter| leadership.answers.get(&voter).is_some_and(|answer| answer.epoch == map.epoch);
+        let is_present = |answer: &VoterAnswer| {
+            let is_recent = answer.number == leadership.number || self.planted.has(Bug::OldAcceptCounts);
+            is_recent && (answer.epoch, answer.revision) == (map.epoch, self.rounds.revision)
+        };
+        let has = |voter| leadership.answers.get(&voter).is_some_and(is_present);
         if !map.has_majority(|_, voter| voter == own || has(voter)) && !self.planted.has(Bug::MinorityCommits)
         {
             return false;
         }
         leadership.is_committed = true;
+        let has_round = leadership.has_round;
         if map.epoch > self.durable.map.epoch {
             self.set_map(map.clone());
             self.tell_all();
+        }
+        if has_round {
+            self.commit_round();
         }
         true
     }
@@ -147,9 +182,11 @@ impl Coordinator {
         leadership.absent_gateways.update(now_ms, map, is_connected);
         let answers = &leadership.answers;
         // True if a node has answered within a time. One that is no voter must be connected. If it
-        // has told another voter id than its entry has, it must be admitted first.
+        // has told another voter id than its entry has, it must be admitted first. If there is a
+        // store, its copy must be nearly current.
         let is_here = |node: NodeId, voter: VoterId, within_ms: u64| {
-            let has_told = self.peers.get(&node) == Some(&Some(voter));
+            let has_copy = map.store.is_none() || self.copies.current.contains(&node);
+            let has_told = self.peers.get(&node) == Some(&Some(voter)) && has_copy;
             let is_recent = |answer: &VoterAnswer| answer.at_ms + within_ms >= now_ms;
             node == own || answers.get(&voter).map_or(has_told, is_recent)
         };
@@ -190,7 +227,8 @@ impl Coordinator {
             .for_each(|proposer| self.tell(proposer));
         let Some(next) = next else { return false };
         self.durable.accepted = next;
-        self.propose_accepted(now_ms);
+        self.effects.is_changed = true;
+        self.propose_accepted(now_ms, false);
         true
     }
 }

@@ -11,6 +11,9 @@ use alloc::collections::{BTreeMap, BTreeSet};
 /// Maximum number of removed nodes in a map. Beyond it the node that was removed first is
 /// forgotten, and could join again by itself.
 pub(super) const REMOVED_MAX: usize = 1_024;
+/// Maximum number of replaced stores in a map. Beyond it the oldest is forgotten, and a node that
+/// returns with it is a rival again.
+pub(super) const REPLACED_MAX: usize = 128;
 /// Maximum length of the name of a region or zone, in bytes.
 pub(super) const SITE_BYTES_MAX: usize = 255;
 
@@ -22,7 +25,8 @@ pub struct Lineage {
     pub founded_ms: u64,
     /// The run that founded the cluster.
     pub founder: OriginId,
-    /// Number of recoveries.
+    /// Number of recoveries. One that involves a strong store raises it to its time in
+    /// microseconds, so that the later of two stays.
     pub recoveries: u64,
     /// The run that made the last recovery. It tells recoveries on two sides of a partition apart.
     pub recoverer: OriginId,
@@ -47,9 +51,9 @@ pub struct ClusterMap {
     pub lineage: Lineage,
     /// The number of the map. Each change increases it.
     pub epoch: u64,
-    /// The rank among clusters that meet. It is 0 until an operator removes a node, places shards
-    /// or recovers the cluster, and then 1. A recovery beside another cluster ranks this one above
-    /// it.
+    /// The rank among clusters that meet. It is 0 until an operator removes a node, places shards,
+    /// enables strong keys or recovers the cluster, and then 1. A recovery beside another cluster
+    /// ranks this one above it.
     pub rank: u64,
     /// The members.
     pub members: BTreeMap<NodeId, ClusterMember>,
@@ -59,6 +63,10 @@ pub struct ClusterMap {
     pub members_since: u64,
     /// The holders of the shards; `None` while every data node holds every shard.
     pub placement: Option<Placement>,
+    /// The id of the strong store: the lineage in which an operator enabled it.
+    pub store: Option<Lineage>,
+    /// The stores of other clusters that recoveries have given up.
+    pub replaces: BTreeSet<Lineage>,
 }
 
 /// A change of the cluster map. Repeating a command changes nothing.
@@ -102,6 +110,8 @@ pub enum ClusterCommand {
     },
     /// Stops moving shards. What has moved completely stays.
     Cancel,
+    /// Creates the strong store. There is no way back.
+    EnableStrong,
     /// Says that a node has some shards completely. Each next holder sends this by itself.
     Filled {
         /// The node.
@@ -122,7 +132,7 @@ impl ClusterCommand {
             | ClusterCommand::Leave { node }
             | ClusterCommand::Allow { node, .. }
             | ClusterCommand::Filled { node, .. } => Some(*node),
-            ClusterCommand::Place { .. } | ClusterCommand::Cancel => None,
+            ClusterCommand::Place { .. } | ClusterCommand::Cancel | ClusterCommand::EnableStrong => None,
         }
     }
 }
@@ -169,6 +179,24 @@ pub enum ClusterError {
     /// A majority of the voters can be reached, and there is no other cluster.
     #[error("a majority of the voters is connected, or was a few seconds ago: a recovery is not needed")]
     NotLost,
+    /// A member is not connected, or the cluster has not made the version switch.
+    #[error(
+        "strong keys can be enabled only while every member is connected and runs this version: `meridian \
+         cluster status` names the members that are missing"
+    )]
+    MemberAway,
+    /// A gateway is a voter, and cannot keep a copy of the store.
+    #[error("a gateway is still a voter: repeat the command when a data node has taken its place")]
+    GatewayVotes,
+    /// The recovery involves a strong store, and has no consent.
+    #[error(
+        "a recovery may lose writes of strong keys, and grant a lock twice if other voters still run: make \
+         sure that they are gone, and run `meridian cluster recover --accept-strong-loss`"
+    )]
+    StrongLoss,
+    /// A connected member has a newer copy of the strong store.
+    #[error("a connected member has a newer copy of the strong keys: recover the cluster on that node")]
+    NewerCopy(NodeId),
 }
 
 impl ClusterMap {
@@ -183,6 +211,8 @@ impl ClusterMap {
             removed: BTreeMap::new(),
             members_since: 1,
             placement: None,
+            store: None,
+            replaces: BTreeSet::new(),
         }
     }
 
@@ -249,6 +279,8 @@ impl ClusterMap {
                     return Ok(None);
                 }
             }
+            ClusterCommand::EnableStrong if self.store.is_some() => return Ok(None),
+            ClusterCommand::EnableStrong => next.enable_store()?,
             ClusterCommand::Filled { node, shards, epoch } => {
                 if !next.fill(*node, shards, *epoch) {
                     return Ok(None);
@@ -290,6 +322,15 @@ impl ClusterMap {
             return Err(ClusterError::OnlyHolder);
         }
         Ok(true)
+    }
+
+    fn enable_store(&mut self) -> Result<(), ClusterError> {
+        if self.members.values().any(|member| member.is_voter && member.role == Role::Gateway) {
+            return Err(ClusterError::GatewayVotes);
+        }
+        self.store = Some(self.lineage);
+        self.rank = self.rank.max(1);
+        Ok(())
     }
 
     fn remove(&mut self, node: NodeId) {
@@ -353,7 +394,15 @@ impl ClusterMap {
     /// Within a cluster the later map counts. Of two clusters that meet, the one with the higher
     /// rank stays, or the older one if both have rank 0. Two clusters with another equal rank both
     /// stay, because an operator has decided about the members of each.
+    ///
+    /// A map with a strong store yields only to one that has this store, or replaces it.
     pub fn supersedes(&self, other: &ClusterMap) -> bool {
+        let keeps = |store| self.store == Some(store) || self.replaces.contains(&store);
+        other.store.is_none_or(keeps) && self.outranks(other)
+    }
+
+    /// Like [`ClusterMap::supersedes`], whatever stores the maps have.
+    pub(super) fn outranks(&self, other: &ClusterMap) -> bool {
         if self.lineage.cluster() == other.lineage.cluster() {
             return (self.lineage, self.epoch) > (other.lineage, other.epoch);
         }

@@ -7,8 +7,10 @@ use super::member::{ClusterMember, VoterId};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::id::{NodeId, ShardId};
 use crate::name::ShardCount;
+use crate::round::Round;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// A message of the coordinator.
@@ -68,30 +70,51 @@ pub enum BallotContent {
     Lead {
         /// The leader's map, unless the receiver has accepted it.
         map: Option<Box<ClusterMap>>,
+        /// The leader's state of the strong store, if the cluster has one.
+        proposal: Option<Proposal>,
     },
     /// The answer to `Lead`.
     Accepted {
         /// The map that the sender has accepted.
         stamp: MapStamp,
+        /// The number of the proposal in `Lead`; 0 without one, or if its term has ended.
+        number: u64,
     },
 }
 
-/// The age of a map that is not committed yet. The greatest stamp is the newest.
+/// The proposal of a leader in a cluster with a strong store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proposal {
+    /// The number of the proposal in its term.
+    pub number: u64,
+    /// The epoch of the leader's map.
+    pub epoch: u64,
+    /// The last revision of the store.
+    pub revision: u64,
+    /// The round that leads to this revision. A heartbeat has it only for a voter that lacks it.
+    pub round: Option<Arc<Round>>,
+}
+
+/// The age of a proposal that is not committed yet. The greatest stamp is the newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MapStamp {
     /// The term of the leader that proposed the map.
     pub term: u64,
     /// The epoch of the map.
     pub epoch: u64,
+    /// The last revision of the strong store.
+    pub revision: u64,
 }
 
 impl CoordinatorMessage {
     /// Returns the approximate memory of the message beside its own size, in bytes.
     pub fn footprint(&self) -> usize {
-        let map = match self {
-            CoordinatorMessage::Map { map, .. } => Some(map),
-            CoordinatorMessage::Ballot(Ballot { content: BallotContent::Lead { map }, .. }) => map.as_deref(),
-            CoordinatorMessage::Propose { .. } | CoordinatorMessage::Ballot(_) => None,
+        let (map, round) = match self {
+            CoordinatorMessage::Map { map, .. } => (Some(map), None),
+            CoordinatorMessage::Ballot(Ballot { content: BallotContent::Lead { map, proposal }, .. }) => {
+                (map.as_deref(), proposal.as_ref().and_then(|proposal| proposal.round.as_deref()))
+            }
+            CoordinatorMessage::Propose { .. } | CoordinatorMessage::Ballot(_) => (None, None),
         };
         let placement = map.and_then(|map| map.placement.as_ref());
         // Two small sets for each shard.
@@ -99,7 +122,7 @@ impl CoordinatorMessage {
         let members = |map: &ClusterMap| {
             map.members.len() * size_of::<(NodeId, ClusterMember)>() + map.removed.len() * 24
         };
-        placed + map.map_or(0, members)
+        placed + map.map_or(0, members) + round.map_or(0, Round::footprint)
     }
 }
 
@@ -114,21 +137,59 @@ const PLACE: u8 = 4;
 const CANCEL: u8 = 5;
 const FILLED: u8 = 6;
 const LEAVE: u8 = 7;
+const ENABLE_STRONG: u8 = 8;
 
 const ASK_VOTE: u8 = 1;
 const VOTE: u8 = 2;
 const LEAD: u8 = 3;
 const ACCEPTED: u8 = 4;
+const LEAD_STORE: u8 = 5;
+const ACCEPTED_STORE: u8 = 6;
 
 impl Encode for MapStamp {
     fn encode(&self, out: &mut Vec<u8>) {
+        put_marked(out, self.revision);
         codec::put_varint(out, self.term);
         codec::put_varint(out, self.epoch);
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(MapStamp { term: encoding::counted(input)?, epoch: encoding::counted(input)? })
+        let revision = marked(input)?;
+        Ok(MapStamp { term: encoding::counted(input)?, epoch: encoding::counted(input)?, revision })
     }
+}
+
+impl Encode for Proposal {
+    fn encode(&self, out: &mut Vec<u8>) {
+        [self.number, self.epoch, self.revision]
+            .into_iter()
+            .for_each(|number| codec::put_varint(out, number));
+        codec::put_option(out, self.round.as_deref(), |out, round| round.encode(out));
+    }
+
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let number = encoding::counted(input)?;
+        let epoch = encoding::counted(input)?;
+        let revision = encoding::counted(input)?;
+        Ok(Proposal { number, epoch, revision, round: encoding::round_to(input, revision)? })
+    }
+}
+
+/// Writes a number that is 0 in a cluster without a store. It takes no bytes then, as the previous
+/// release expects.
+fn put_marked(out: &mut Vec<u8>, number: u64) {
+    if number > 0 {
+        out.extend(codec::MARK);
+        codec::put_varint(out, number);
+    }
+}
+
+/// Reads a number that [`put_marked`] wrote.
+fn marked(input: &mut Reader<'_>) -> Result<u64, DecodeError> {
+    if !input.mark() {
+        return Ok(0);
+    }
+    Some(encoding::counted(input)?).filter(|number| *number > 0).ok_or(DecodeError::Number)
 }
 
 impl Encode for CoordinatorMessage {
@@ -194,6 +255,7 @@ impl Encode for ClusterCommand {
                 codec::put_varint(out, *if_epoch);
             }
             ClusterCommand::Cancel => out.push(CANCEL),
+            ClusterCommand::EnableStrong => out.push(ENABLE_STRONG),
             ClusterCommand::Filled { node, shards, epoch } => {
                 begin(FILLED, node);
                 put_shards(out, shards);
@@ -224,6 +286,7 @@ impl Encode for ClusterCommand {
                 Ok(ClusterCommand::Place { copies, shards, if_epoch: encoding::counted(input)? })
             }
             CANCEL => Ok(ClusterCommand::Cancel),
+            ENABLE_STRONG => Ok(ClusterCommand::EnableStrong),
             FILLED => {
                 let (node, shards) = (encoding::node(input)?, shards(input)?);
                 Ok(ClusterCommand::Filled { node, shards, epoch: encoding::counted(input)? })
@@ -263,13 +326,19 @@ impl Encode for Ballot {
             BallotContent::Vote { is_trial, is_granted } => {
                 out.extend([VOTE, u8::from(*is_trial), u8::from(*is_granted)]);
             }
-            BallotContent::Lead { map } => {
-                out.extend([LEAD, u8::from(map.is_some())]);
-                map.iter().for_each(|map| map.encode(out));
+            BallotContent::Lead { map, proposal } => {
+                out.push(if proposal.is_some() { LEAD_STORE } else { LEAD });
+                codec::put_option(out, map.as_ref(), |out, map| map.encode(out));
+                proposal.iter().for_each(|proposal| proposal.encode(out));
             }
-            BallotContent::Accepted { stamp } => {
+            BallotContent::Accepted { stamp, number: 0 } => {
                 out.push(ACCEPTED);
                 stamp.encode(out);
+            }
+            BallotContent::Accepted { stamp, number } => {
+                out.push(ACCEPTED_STORE);
+                stamp.encode(out);
+                codec::put_varint(out, *number);
             }
         }
     }
@@ -288,11 +357,15 @@ impl Encode for Ballot {
                 is_trial: encoding::flag(input, "trial")?,
                 is_granted: encoding::flag(input, "vote")?,
             },
-            LEAD if encoding::flag(input, "map")? => {
-                BallotContent::Lead { map: Some(Box::new(ClusterMap::decode(input)?)) }
-            }
-            LEAD => BallotContent::Lead { map: None },
-            ACCEPTED => BallotContent::Accepted { stamp: MapStamp::decode(input)? },
+            tag @ (LEAD | LEAD_STORE) => BallotContent::Lead {
+                map: input.option(ClusterMap::decode)?.map(Box::new),
+                proposal: (tag == LEAD_STORE).then(|| Proposal::decode(input)).transpose()?,
+            },
+            ACCEPTED => BallotContent::Accepted { stamp: MapStamp::decode(input)?, number: 0 },
+            ACCEPTED_STORE => match (MapStamp::decode(input)?, encoding::counted(input)?) {
+                (_, 0) => return Err(DecodeError::Number),
+                (stamp, number) => BallotContent::Accepted { stamp, number },
+            },
             tag => return Err(DecodeError::Tag { what: "ballot", tag }),
         };
         Ok(Ballot { lineage, from, to, term, content })

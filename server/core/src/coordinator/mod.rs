@@ -10,10 +10,12 @@
 //!   messages;
 //! - `election`: terms, votes and leaders; `leader`: the next map; `voters`: the choice of voters;
 //! - `gateways`: gateways that stop or stay away;
-//! - `joining`: founding, meeting another cluster, joining, and commands of an operator.
+//! - `rounds`: proposals that change the strong store;
+//! - `joining`: founding, meeting another cluster, joining, and commands of an operator;
+//! - `recovery`: a new start after most voters were lost.
 //!
-//! No read or write of data waits for any of this. All state is written in the turn's batch, so it
-//! is durable before a message leaves.
+//! Only strong keys wait for any of this. All state is written in the turn's batch, so it is
+//! durable before a message leaves.
 
 mod member;
 mod holders;
@@ -26,24 +28,31 @@ mod gateways;
 mod office;
 mod election;
 mod leader;
+mod rounds;
 mod joining;
+mod recovery;
 #[cfg(test)]
 mod tests;
 
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::id::{NodeId, OriginId, RequestId, ShardId};
 use crate::planted::{Bug, Planted};
+use crate::round::Round;
 use crate::rows;
 use crate::storage::{Batch, Read, StorageError};
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 pub use holders::{Copies, Holders, NextHolders, Placement};
-use joining::PendingCommand;
+use joining::{PendingCommand, Rival};
 pub use map::{ClusterCommand, ClusterError, ClusterMap, Lineage};
 pub use member::{ClusterMember, MEMBERS_MAX, Role, Site, VoterId};
-pub use message::{Ballot, BallotContent, CoordinatorMessage, MapStamp};
+pub use message::{Ballot, BallotContent, CoordinatorMessage, MapStamp, Proposal};
 use office::Office;
+pub(crate) use recovery::StoreRecovery;
+use rounds::AcceptedRound;
+pub(crate) use rounds::CopyFacts;
 
 /// The configuration of the coordinator.
 #[derive(Clone, Debug)]
@@ -99,6 +108,11 @@ pub(crate) struct Coordinator {
     /// Number of voter ids that this run has drawn.
     voter_ids: u64,
     durable: VoterState,
+    /// The accepted state of the strong store. It is durable too.
+    rounds: AcceptedRound,
+    copies: CopyFacts,
+    /// The round that this node has just committed.
+    committed: Option<Arc<Round>>,
     /// True once this run has come to a cluster that lists the node with another disk.
     has_lost_disk: bool,
     office: Office,
@@ -114,9 +128,8 @@ pub(crate) struct Coordinator {
     peers: BTreeMap<NodeId, Option<VoterId>>,
     /// The round-trip times to the connected peers, in milliseconds.
     round_trips_ms: BTreeMap<NodeId, u64>,
-    /// The connected peers in another cluster of the same rank, each with this rank. Neither
-    /// cluster gives way.
-    rivals: BTreeMap<NodeId, u64>,
+    /// The connected peers in another cluster. Neither cluster gives way.
+    rivals: BTreeMap<NodeId, Rival>,
     /// Time of the last proposal, in milliseconds.
     proposed_ms: u64,
     /// Time of the last map sent in turn, in milliseconds, and its receiver.
@@ -133,6 +146,8 @@ pub(crate) struct Coordinator {
 pub(crate) struct Effects {
     /// True if the durable state has changed.
     is_changed: bool,
+    /// True if the accepted state of the store has changed.
+    has_new_round: bool,
     /// True if the node has a new map.
     pub(crate) has_new_map: bool,
     pub(crate) messages: Vec<(NodeId, CoordinatorMessage)>,
@@ -200,7 +215,8 @@ impl Coordinator {
         let voter_id = VoterId { run: origin, number: 1 };
         let lineage = Lineage::founded(config.started_ms, origin);
         let member = ClusterMember { voter_id, is_voter: true, joined: 1, site: config.site.clone(), role };
-        let founded = ClusterMap::founded(lineage, node, member);
+        let store = Some(lineage).filter(|_| planted.has(Bug::EnabledAtFounding));
+        let founded = ClusterMap { store, ..ClusterMap::founded(lineage, node, member) };
         let complete_at = founded.epoch;
         let founded = VoterState { complete_at, ..VoterState::new(config.disk, voter_id, founded) };
         let stored = rows::get_coordinator(disk, VoterState::decode)?;
@@ -212,12 +228,15 @@ impl Coordinator {
                 VoterState { disk: config.disk, ..stored }
             }
             // A copied disk. If this node was alone in its cluster, nobody else knows the cluster.
-            Some(stored) if !stored.map.members.keys().eq([&node]) => {
+            // But a store must not go on as if the copy had all of its writes.
+            Some(stored) if !stored.map.members.keys().eq([&node]) || stored.map.store.is_some() => {
                 let new_copies = stored.new_copies;
                 VoterState { new_copies, ..VoterState::new(config.disk, voter_id, stored.map) }
             }
             _ => founded,
         };
+        let rounds = rows::get_round(disk, AcceptedRound::from_row)?;
+        let rounds = rounds.filter(|(voter_id, _)| *voter_id == durable.voter_id).map(|(_, rounds)| rounds);
         Ok(Coordinator {
             config,
             role,
@@ -225,6 +244,9 @@ impl Coordinator {
             planted,
             voter_ids: 1,
             durable,
+            rounds: rounds.unwrap_or_default(),
+            copies: CopyFacts::default(),
+            committed: None,
             has_lost_disk: false,
             office: Office::Follower,
             is_switched: false,
@@ -365,6 +387,10 @@ impl Coordinator {
             rows::put_coordinator(batch, self.durable.to_bytes());
             batch.keep();
         }
+        if self.effects.has_new_round {
+            rows::put_round(batch, self.rounds.to_row(self.durable.voter_id));
+            batch.keep();
+        }
         core::mem::take(&mut self.effects)
     }
 
@@ -385,8 +411,16 @@ impl Coordinator {
             // A removed node gets no data.
             (self.durable.complete_at, self.durable.is_returning) = (0, true);
         }
+        self.check_store_kept(&map);
         self.durable.map = map;
         (self.effects.is_changed, self.effects.has_new_map) = (true, true);
+    }
+
+    /// Asserts that the next map has the store, unless a recovery has given it up.
+    fn check_store_kept(&self, next: &ClusterMap) {
+        let is_kept = |store| next.store == Some(store) || next.replaces.contains(&store);
+        let is_planted = self.planted.has(Bug::MergeByRank) || self.planted.has(Bug::EnabledAtFounding);
+        assert!(self.durable.map.store.is_none_or(is_kept) || is_planted, "only a recovery gives up a store");
     }
 }
 

@@ -18,7 +18,7 @@ pub(super) enum Office {
         /// The voters that have agreed.
         votes: BTreeSet<VoterId>,
     },
-    /// Proposes maps.
+    /// Proposes maps and rounds.
     Leader(Leadership),
 }
 
@@ -27,8 +27,12 @@ pub(super) enum Office {
 pub(super) struct Leadership {
     /// The last answer of each voter.
     pub(super) answers: BTreeMap<VoterId, VoterAnswer>,
-    /// True if the accepted map is committed in this term.
+    /// The number of the last proposal; 0 in a cluster without a store.
+    pub(super) number: u64,
+    /// True if the last proposal is committed in this term.
     pub(super) is_committed: bool,
+    /// True if the last proposal has a round.
+    pub(super) has_round: bool,
     /// Time of the last message to all voters, in milliseconds.
     pub(super) sent_ms: u64,
     /// The last command of each proposer.
@@ -37,10 +41,17 @@ pub(super) struct Leadership {
 }
 
 /// The last answer of a voter to the leader.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct VoterAnswer {
     /// The epoch of the map that the voter has accepted in this term; 0 if there is none.
     pub(super) epoch: u64,
+    /// The revision that the voter has accepted in this term.
+    pub(super) revision: u64,
+    /// The number of the last proposal that the voter has answered.
+    pub(super) number: u64,
+    /// True if the voter has answered the last proposal without accepting it, until it gets the
+    /// round again.
+    pub(super) lacks_round: bool,
     /// The time of the answer, in milliseconds. At first it is the time of the question.
     pub(super) at_ms: u64,
 }

@@ -1,7 +1,7 @@
 //! The node's side of the coordinator: the map names the members.
 
 use super::{Members, Node, Output};
-use crate::coordinator::{ClusterMap, Coordinator};
+use crate::coordinator::{ClusterMap, Coordinator, Lineage};
 use crate::id::NodeId;
 use crate::message::Message;
 use alloc::boxed::Box;
@@ -63,14 +63,18 @@ impl Node {
     /// input of this turn may ask who holds a shard.
     pub(super) fn coordinate(&mut self, act: impl FnOnce(&mut Coordinator)) {
         let is_switched = self.is_switched();
+        let before = self.map_version();
         let Some(coordinator) = &mut self.coordinator else { return };
         coordinator.set_switched(is_switched);
-        let version = |coordinator: &Coordinator| (coordinator.map().lineage, coordinator.map().epoch);
-        let before = version(coordinator);
         act(coordinator);
-        if version(coordinator) != before {
+        if self.map_version() != before {
             self.use_map();
         }
+    }
+
+    /// Returns a value that changes with each new map.
+    pub(super) fn map_version(&self) -> Option<(Lineage, u64)> {
+        self.map().map(|map| (map.lineage, map.epoch))
     }
 
     /// Takes the other members from the map.

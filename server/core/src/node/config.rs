@@ -6,6 +6,7 @@ use crate::merkle::Seed;
 use crate::name::ShardCount;
 use crate::parking::PARKED_BYTES_MAX;
 use crate::planted::Planted;
+use crate::strong::StrongLimits;
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]
@@ -93,6 +94,8 @@ pub struct Config {
     /// Maximum size of the logs, in bytes over all shards. Beyond it the oldest deltas are cut off,
     /// whoever lacks them.
     pub log_bytes_max: u64,
+    /// The limits of the strong store.
+    pub strong: StrongLimits,
     /// The planted bug of this node; none outside of tests.
     pub planted: Planted,
 }
@@ -140,6 +143,7 @@ impl Default for Config {
             scrub_interval_ms: 24 * 60 * 60 * 1_000,
             log_keep_bytes: 1 << 30,
             log_bytes_max: 4 << 30,
+            strong: StrongLimits::default(),
             planted: Planted::default(),
         }
     }

@@ -4,11 +4,11 @@
 //! A peer reports only deltas that it has on disk. So deltas that all holders have reported may be
 //! cut off. Writes do nothing for this: the size is checked at each poll, and after each portion.
 
-use super::room::Room;
 use super::{Node, Step};
 use crate::delta_log::{self, Cut};
 use crate::id::ShardId;
 use crate::replica::Draft;
+use crate::room::Room;
 use crate::storage::StorageError;
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;

@@ -1,7 +1,6 @@
 //! Messages from peers about a shard: deltas are applied, parked or dropped, and pulls are
 //! answered.
 
-use super::room::{Room, keep_removals};
 use super::shard::Shard;
 use super::{Node, Now, Output, Step};
 use crate::delta::Delta;
@@ -10,6 +9,7 @@ use crate::id::{NodeId, ShardId};
 use crate::message::Message;
 use crate::planted::Bug;
 use crate::replica::Gate;
+use crate::room::{Room, keep_removals};
 use crate::rows;
 use crate::storage::{Disk, Overlay, StorageError};
 use crate::version_vector::VersionVector;
@@ -100,7 +100,11 @@ impl Node {
                 Ok(())
             }
             Message::Answer { id, answer, .. } => node.repair_answered(step, from, shard, id, answer),
-            Message::Poll { .. } | Message::Report(_) | Message::Coordinator(_) | Message::Version(_) => {
+            Message::Poll { .. }
+            | Message::Report(_)
+            | Message::Coordinator(_)
+            | Message::Version(_)
+            | Message::Strong(_) => {
                 unreachable!("the message has a shard")
             }
         })?;

@@ -18,7 +18,6 @@ mod config;
 mod freshness;
 mod condition;
 mod operation;
-mod room;
 mod seam;
 mod open_repairs;
 mod level;
@@ -28,6 +27,7 @@ mod pulls;
 mod polls;
 mod waits;
 mod cluster;
+mod strong;
 mod members;
 mod moves;
 mod standing;
@@ -48,19 +48,21 @@ use crate::coordinator::Coordinator;
 use crate::delta::{Change, Delta};
 use crate::delta_log::{self, LogRanges};
 use crate::hlc::Clock;
-use crate::id::{OriginId, ShardId};
+use crate::id::{NodeId, OriginId, ShardId};
 use crate::message::Message;
 use crate::name::ShardCount;
 use crate::planted::PLANTED_BUGS;
 use crate::replica::{Draft, Replica, ReplicaConfig, ReplicaStatus, StoredReplica};
 use crate::rows::{self, KeyRef, LogRange, Origins, StoredStatus};
 use crate::storage::{Batch, Disk, Overlay, Read, StorageError};
+use crate::strong::Strong;
 use crate::types::View;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 pub use crate::coordinator::Role;
+pub use crate::room::Room;
 pub use batch::{AtomicBatch, BatchError};
 use cluster_time::ClusterClock;
 pub use condition::{Condition, Wait, Waited};
@@ -74,7 +76,6 @@ use pulls::Pulls;
 use receipts::KeyWindow;
 use repairs::Repairs;
 use requests::DefaultTtls;
-pub use room::Room;
 pub use seam::{Figures, Input, Now, OpenError, Output, Turn};
 use shard::{JobQueue, Shard, Shards};
 use version::Versions;
@@ -97,6 +98,8 @@ pub struct Node {
     applied_written: u64,
     /// The cluster map and this node's part in elections; `None` if the shell names the members.
     coordinator: Option<Coordinator>,
+    /// This node's part in the strong store, if it has a coordinator.
+    strong: Option<Strong>,
     cluster_clock: ClusterClock,
     /// The defaults of buckets that were read last.
     default_ttls: DefaultTtls,
@@ -149,9 +152,8 @@ impl Node {
         if applied != applied_written {
             return Err(OpenError::PartOlder { found: applied, told: applied_written });
         }
-        let Config { seed, removal_rows_max, origins_listed, planted, role, .. } = config;
-        let coordinator = config.coordinator.clone();
-        let coordinator = coordinator.map(|own| Coordinator::open(disk, own, role, origin, planted));
+        let Config { seed, removal_rows_max, origins_listed, planted, .. } = config;
+        let (coordinator, strong) = open_cluster(&config, disk, origin)?.unzip();
         let common = ReplicaConfig { seed, removal_rows_max, origins_listed, planted };
         let open = |(shard, found)| Shard::new(Replica::open(shard, origin, common, found));
         let shards = Shards(config.shards.shards().zip(loaded).map(open).collect());
@@ -165,7 +167,8 @@ impl Node {
             jobs: JobQueue::default(),
             applied,
             applied_written,
-            coordinator: coordinator.transpose()?,
+            coordinator,
+            strong,
             cluster_clock: ClusterClock::default(),
             default_ttls: DefaultTtls::default(),
             key_window: KeyWindow::new(rows::get_floor(disk)?),
@@ -212,54 +215,89 @@ impl Node {
                 let reply = self.batch(step, &batch)?;
                 self.turn.outputs.push(Output::Reply { id, reply });
             }
-            Input::Message { from, message: Message::Coordinator(message) } => {
-                self.coordinate(|coordinator| coordinator.message(now.mono_ms, from, *message));
+            Input::Strong { id, call } => self.call_strong(step, id, call),
+            Input::StrongCancel { id } => {
+                self.tell_strong(step, |strong, _| strong.cancel(now.mono_ms, id))?;
             }
-            Input::Message { from, message: Message::Poll { id, scope } } => {
-                self.polled(now, from, id, scope);
+            Input::StrongDamaged { error } => {
+                self.tell_strong(step, |strong, step| strong.damage(step.batch, error))?;
             }
-            Input::Message { from, message: Message::Report(report) } => self.reported(step, from, report)?,
-            Input::Message { from, message: Message::Version(notice) } => self.hear_version(from, notice),
-            Input::Message { from, message } => self.message(step, from, message)?,
+            Input::Round => self.strong_round(step)?,
+            Input::Message { from, message } => self.receive(step, from, message)?,
             Input::Wait { id, wait } => self.wait(now, id, wait),
             Input::Command { id, command } => {
-                self.coordinate(|coordinator| coordinator.command(now.mono_ms, id, command));
+                self.decide_with(step, |coordinator| coordinator.command(now.mono_ms, id, command))?;
             }
-            Input::Recover { id } => self.coordinate(|coordinator| coordinator.recover(id)),
+            Input::Recover { id, accepts_strong_loss } => {
+                self.on_strong(step, |strong, step| {
+                    strong.recover(step, id, accepts_strong_loss, now.wall_ms)
+                })?;
+            }
             Input::PeerUp(peer) => {
                 self.end_repairs_with(step, peer)?;
                 self.coordinate(|coordinator| coordinator.peer_up(peer));
+                self.tell_strong(step, |strong, step| strong.set_connected(step, peer, true))?;
                 self.greet(peer);
                 self.end_purges_with(peer);
                 self.peer_up(now, peer);
             }
             Input::PeerDown(peer) => {
                 self.coordinate(|coordinator| coordinator.peer_down(peer));
+                self.tell_strong(step, |strong, step| strong.set_connected(step, peer, false))?;
                 self.pulls.down(peer);
                 self.versions.peer_down(peer);
                 self.end_repairs_with(step, peer)?;
             }
             Input::Joined => self.joined(),
-            Input::Tick => {
-                self.coordinate(|coordinator| coordinator.tick(now.mono_ms));
-                self.switch_due(now);
-                self.poll_due(now)?;
-                self.waits_due(now);
-                self.pull_due(now);
-                self.repairs_due(step)?;
-                self.scrub_due(now);
-            }
+            Input::Tick => self.tick(step)?,
             Input::Members(members) if self.coordinator.is_none() => self.set_members(members),
             Input::Members(_) => {}
-            Input::Work => self.work(step)?,
+            Input::Work => {
+                self.strong_work(step)?;
+                self.work(step)?;
+            }
             Input::Rebuild { shard, origin } => {
                 self.rebuild(now, shard, origin);
                 self.repairs_due(step)?;
             }
             Input::Check { shard } => self.scrub(shard),
             Input::RecoverDeltas { own, shard, deltas } => self.recover(step, own, shard, deltas)?,
-            Input::Room(room) => self.set_room(step, room)?,
+            Input::Room(room) => {
+                self.tell_strong(step, |strong, _| strong.set_room(room))?;
+                self.set_room(step, room)?;
+            }
         }
+        Ok(())
+    }
+
+    /// Passes a peer's message to the part that it is for.
+    fn receive(&mut self, step: Step<'_>, from: NodeId, message: Message) -> Result<(), StorageError> {
+        match message {
+            Message::Coordinator(message) => {
+                self.decide_with(step, |coordinator| coordinator.message(step.now.mono_ms, from, *message))?;
+            }
+            Message::Strong(message) => {
+                self.on_strong(step, |strong, step| strong.message(step, from, *message))?;
+            }
+            Message::Poll { id, scope } => self.polled(step.now, from, id, scope),
+            Message::Report(report) => self.reported(step, from, report)?,
+            Message::Version(notice) => self.hear_version(from, notice),
+            message => self.message(step, from, message)?,
+        }
+        Ok(())
+    }
+
+    /// Does everything that is due.
+    fn tick(&mut self, step: Step<'_>) -> Result<(), StorageError> {
+        let now = step.now;
+        self.decide_with(step, |coordinator| coordinator.tick(now.mono_ms))?;
+        self.tell_strong(step, |strong, _| strong.tick(now.mono_ms))?;
+        self.switch_due(now);
+        self.poll_due(now)?;
+        self.waits_due(now);
+        self.pull_due(now);
+        self.repairs_due(step)?;
+        self.scrub_due(now);
         Ok(())
     }
 
@@ -273,6 +311,7 @@ impl Node {
                 self.turn.outputs.push(Output::Send { to, message });
             }
         }
+        self.end_strong();
         self.end_coordination();
         self.end_polls();
         self.end_turn_of_waits();
@@ -395,6 +434,19 @@ impl Node {
         self.applied = self.applied.wrapping_add(1);
         Ok(())
     }
+}
+
+/// Opens the coordinator and the strong store, unless the shell names the members.
+fn open_cluster(
+    config: &Config,
+    disk: &dyn Read,
+    origin: OriginId,
+) -> Result<Option<(Coordinator, Strong)>, StorageError> {
+    let Some(own) = config.coordinator.clone() else { return Ok(None) };
+    let node = own.node;
+    let mut coordinator = Coordinator::open(disk, own, config.role, origin, config.planted)?;
+    let strong = Strong::open(disk, &mut coordinator, (node, origin), config.strong, config.planted)?;
+    Ok(Some((coordinator, strong)))
 }
 
 /// Loads the replicas of all shards. A version vector is the ends of the logs; notes of the ends

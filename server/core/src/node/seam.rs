@@ -1,12 +1,13 @@
 //! The interface between a node and its shell: inputs, outputs, turns, and errors of an opening.
 
-use super::room::Room;
 use super::{AtomicBatch, Freshness, Members, Reply, Request, Wait, Waited};
 use crate::coordinator::{ClusterCommand, ClusterError, ClusterMap};
 use crate::delta::Delta;
 use crate::id::{Dot, NodeId, OriginId, RequestId, ShardId};
 use crate::message::Message;
+use crate::room::Room;
 use crate::storage::{Batch, StorageError};
+use crate::strong::{StrongAnswer, StrongCall};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -37,6 +38,26 @@ pub enum Input {
         /// The requests.
         batch: AtomicBatch,
     },
+    /// A client's call for strong keys or leases. It is answered once, in this turn or a later one.
+    Strong {
+        /// Comes back with the answer. No other call of this run has it.
+        id: RequestId,
+        /// The call.
+        call: StrongCall,
+    },
+    /// Nobody waits for a call any more. It is answered at once, unless it has its answer.
+    StrongCancel {
+        /// The id of the call.
+        id: RequestId,
+    },
+    /// A reader beside the node has met a damaged row of the strong store.
+    StrongDamaged {
+        /// The damage.
+        error: StorageError,
+    },
+    /// The turn has no further input, and [`super::Node::wants_round`] is true. All calls so far
+    /// share one round.
+    Round,
     /// A peer's message.
     Message {
         /// The sender, as the connection proves.
@@ -99,6 +120,8 @@ pub enum Input {
     Recover {
         /// Comes back with the answer.
         id: RequestId,
+        /// True if the operator accepts that writes of strong keys may be lost.
+        accepts_strong_loss: bool,
     },
     /// A reader beside the node has met a damaged row. All rows of the shard are read again, in
     /// portions.
@@ -117,6 +140,22 @@ pub enum Output {
         id: RequestId,
         /// The answer.
         reply: Reply,
+    },
+    /// The answer to a call for strong keys or leases.
+    StrongAnswer {
+        /// The id of the call.
+        id: RequestId,
+        /// The answer.
+        answer: StrongAnswer,
+    },
+    /// The turn's batch gives up a copy of the strong store whose writes the cluster may lack. The
+    /// shell must save the copy from the disk before it writes the batch.
+    StrongDropped,
+    /// A row of the strong store is damaged. The node fetches another copy, unless the row is in
+    /// the history. To be logged.
+    StrongDamaged {
+        /// The damage.
+        error: StorageError,
     },
     /// A message to a peer.
     Send {

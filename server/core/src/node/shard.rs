@@ -6,10 +6,10 @@
 
 use super::open_repairs::{Repair, RepairSource};
 use super::purge_round::{PurgeRound, Purges};
-use super::room::{Backlog, Room};
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::parking::Parking;
 use crate::replica::{Replica, ReplicaStatus};
+use crate::room::{Backlog, Room};
 use crate::storage::Batch;
 use crate::version_vector::{Anchor, VersionVector};
 use alloc::boxed::Box;

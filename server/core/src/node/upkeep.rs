@@ -16,6 +16,7 @@ use crate::merkle;
 use crate::replica::{Draft, ReplicaStatus};
 use crate::rows::{self, Remove, ScanLimit};
 use crate::storage::{Disk, Overlay, Space, StorageError};
+use crate::strong::Strong;
 use crate::version_vector::{ORIGINS_MAX, VersionVector};
 use alloc::vec::Vec;
 
@@ -23,6 +24,8 @@ impl Node {
     /// True if the shell should give time for [`Input::Work`](super::Input).
     pub fn has_work(&self) -> bool {
         self.jobs.has_portions()
+            || self.strong.as_ref().is_some_and(Strong::has_garbage)
+            || self.wants_round()
     }
 
     /// Returns the number of deltas cut off the logs since the start.

@@ -39,6 +39,9 @@ pub(super) const META_ANCHORED: u8 = 12;
 pub(super) const META_LEFTOVER: u8 = 13;
 pub(super) const META_INDEXED: u8 = 14;
 pub(super) const META_VERSION: u8 = 16;
+pub(super) const META_ROUND: u8 = 17;
+pub(crate) const META_STRONG_HEADER: u8 = 18;
+pub(crate) const META_STRONG: u8 = 19;
 
 /// The byte after the shard in the rows of [`Space::Stage`](crate::storage::Space::Stage): their
 /// kind.

@@ -28,6 +28,9 @@
 //! Meta   0D shard(2) space(1) row                           nothing: the row may be a leftover
 //! Meta   0E shard(2)                                        nothing: old spent slots are indexed
 //! Meta   10                                                 version of the node, with the switch
+//! Meta   11                                                 round that this voter has accepted
+//! Meta   12                                                 header of the copy of the strong store
+//! Meta   13 area(4) row                                     row of a copy of it (`strong/rows.rs`)
 //! Stage  shard(2) 01 space(1) row                           fetched row, in canonical form
 //! Stage  shard(2) 02 origin(8) seq(8)                       delta retained during a rebuild
 //! ```
@@ -76,15 +79,16 @@ pub use keys::KeyRef;
 pub use origins::Origins;
 pub(crate) use origins::scan_origins_unchecked;
 
-pub(crate) use coordinator::{get_coordinator, put_coordinator};
+pub(crate) use coordinator::{get_coordinator, get_round, put_coordinator, put_round};
 pub(crate) use expiries::{first_expiry, replace_expiry, scan_expiries};
+pub(crate) use keys::{META_STRONG, META_STRONG_HEADER};
 pub(crate) use keys::{counter_of, double_of, heads, location, owner, receipt_key, shard_of, slot_of};
 pub(crate) use leftovers::{Leftover, first_leftovers, index_old_slots, is_indexed};
 pub(crate) use range_tombstones::{
     RangeTombstoneRow, delete_range_tombstone, put_range_tombstone, range_tombstones,
 };
 pub(crate) use receipts::{doubles, first_receipts, get_double, get_floor, get_receipts, put_floor};
-pub(crate) use sealed::{is_whole, open_row, seal};
+pub(crate) use sealed::{CHECKSUM_BYTES, is_whole, open_row, seal};
 pub(crate) use tally::Tally;
 pub(crate) use version::{get_version, put_version};
 

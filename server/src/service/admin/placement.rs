@@ -308,6 +308,8 @@ mod tests {
             members: sites.map(member).into(),
             removed: BTreeMap::new(),
             members_since: 1,
+            store: None,
+            replaces: [].into(),
             placement: Some(Placement {
                 copies: Copies::anywhere(1),
                 earlier: Copies::anywhere(1),

@@ -53,7 +53,7 @@ fn a_gateway_gives_up_its_vote_after_the_switch() {
     world.calm(5_000);
     assert_eq!(world.voters(0), [0, 1].map(id));
     world.disconnect(1);
-    world.act(3, |coordinator, _| coordinator.recover(RequestId(0)));
+    world.act(3, recover);
     world.calm(5_000);
     assert_eq!(world.voters(0), [id(0)], "also after a recovery on the gateway");
 }

@@ -52,6 +52,10 @@ fn id(at: usize) -> NodeId {
     NodeId(at as u128)
 }
 
+fn recover(coordinator: &mut Coordinator, _now_ms: u64) {
+    assert_eq!(coordinator.recover(RequestId(0), StoreRecovery::default()), None, "there is no store");
+}
+
 fn shards() -> ShardCount {
     ShardCount::new(SHARDS).expect("a number of shards")
 }
@@ -246,7 +250,7 @@ impl World {
     /// Recovers the cluster on the first node that allows it.
     fn recover(&mut self) {
         for at in 0..self.seats.len() {
-            self.act(at, |coordinator, _| coordinator.recover(RequestId(0)));
+            self.act(at, recover);
             if self.answers[&RequestId(0)].is_ok() {
                 return;
             }
@@ -350,7 +354,7 @@ fn without_a_majority_commands_are_refused_until_a_recovery() {
     let request = world.command(0, ClusterCommand::Remove { node: id(1), if_epoch });
     world.calm(1_100);
     assert_eq!(world.answers[&request], Err(ClusterError::NoCoordinator));
-    world.act(0, |coordinator, _| coordinator.recover(RequestId(0)));
+    world.act(0, recover);
     assert!(world.answers[&RequestId(0)].is_ok());
     world.calm(1_000);
     assert_eq!(world.leader(), Some(0));
@@ -358,7 +362,7 @@ fn without_a_majority_commands_are_refused_until_a_recovery() {
     (1..3).for_each(|at| world.connect(at));
     world.calm(5_000);
     assert!(world.all_agree());
-    world.act(0, |coordinator, _| coordinator.recover(RequestId(0)));
+    world.act(0, recover);
     assert_eq!(world.answers[&RequestId(0)], Err(ClusterError::NotLost));
 }
 
@@ -377,7 +381,7 @@ fn a_recovery_decides_between_two_clusters_with_removals() {
     for (at, rivals) in [(0, [2, 3]), (2, [0, 1])] {
         assert!(world.seats[at].coordinator.rivals().eq(rivals.map(id)), "neither cluster gives way");
     }
-    world.act(0, |coordinator, _| coordinator.recover(RequestId(0)));
+    world.act(0, recover);
     world.calm(5_000);
     assert!(world.all_agree());
     assert!(world.map(2).members.contains_key(&id(2)) && !world.has_rivals());
@@ -400,7 +404,7 @@ fn a_cluster_whose_members_have_left_can_be_recovered() {
     world.cut.clear();
     world.calm(5_000);
     assert!([0, 1].into_iter().all(|at| world.map(at).removed.contains_key(&id(at))));
-    world.act(0, |coordinator, _| coordinator.recover(RequestId(0)));
+    world.act(0, recover);
     world.calm(5_000);
     assert!(world.all_agree() && world.map(1).members.contains_key(&id(0)));
 }

@@ -12,8 +12,8 @@ use alloc::vec::Vec;
 /// Free bytes below which not even removals are written, unless the reserve is small.
 const REMOVALS_BYTES_MIN: u64 = 16 << 20;
 
-/// The free space of the disk, by the changes that it allows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The free space of the disk, by the changes that it allows. More space sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Room {
     /// All changes.
     Enough,
@@ -46,7 +46,7 @@ impl Room {
 
     /// Returns the room for one shard. The small system shard may use the whole reserve, so that
     /// the revocation of an access token never waits. A shard that moves here frees nothing.
-    pub(super) fn for_shard(self, is_system: bool, moves_here: bool) -> Room {
+    pub(crate) fn for_shard(self, is_system: bool, moves_here: bool) -> Room {
         if is_system || self == Room::Enough {
             Room::Enough
         } else if moves_here {
@@ -59,16 +59,16 @@ impl Room {
 
 /// The deltas of one shard that wait at peers for room.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Backlog {
+pub(crate) struct Backlog {
     /// True if another pull would bring nothing for which there is room.
-    pub(super) is_stalled: bool,
+    pub(crate) is_stalled: bool,
     /// The last removal that a peer has sent without enough room.
     removal: Option<Dot>,
 }
 
 impl Backlog {
     /// Takes note of the removals among a peer's deltas.
-    pub(super) fn note(&mut self, deltas: &[Arc<Delta>], applied: &VersionVector) {
+    pub(crate) fn note(&mut self, deltas: &[Arc<Delta>], applied: &VersionVector) {
         for delta in deltas.iter().filter(|delta| delta.is_removal() && !applied.covers(delta.dot)) {
             let is_later = |known: Dot| applied.covers(known) || delta.past().covers(known);
             if self.removal.is_none_or(is_later) {
@@ -78,13 +78,13 @@ impl Backlog {
     }
 
     /// True if a peer has a removal that is not applied here.
-    pub(super) fn has_removal(&self, applied: &VersionVector) -> bool {
+    pub(crate) fn has_removal(&self, applied: &VersionVector) -> bool {
         self.removal.is_some_and(|dot| !applied.covers(dot))
     }
 }
 
 /// Drops the first delta that would add data, and all after it.
-pub(super) fn keep_removals(deltas: &mut Vec<Arc<Delta>>, applied: &VersionVector) {
+pub(crate) fn keep_removals(deltas: &mut Vec<Arc<Delta>>, applied: &VersionVector) {
     let count = deltas.iter().take_while(|delta| delta.is_removal() || applied.covers(delta.dot)).count();
     deltas.truncate(count);
 }

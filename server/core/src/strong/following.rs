@@ -1,0 +1,194 @@
+//! Keeping a copy current: nodes tell each other their states, and fetch what they lack.
+//!
+//! A node whose disk is nearly full stops taking rounds if a majority of the voters has room.
+//! Otherwise the leader refuses writes, and the node goes on for reads, deletes and changes of the
+//! map.
+
+use super::forwarder::KnownLeader;
+use super::message::{CopyPart, CopyStatus, StrongContent};
+use super::own_copy::StoreName;
+use super::request::Revision;
+use super::source::Fetcher;
+use super::{Strong, StrongStep};
+use crate::coordinator::{ClusterMap, Coordinator, Role};
+use crate::id::NodeId;
+use crate::planted::Bug;
+use crate::room::Room;
+use crate::round::Round;
+use crate::storage::StorageError;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+/// Interval between the heartbeats of a leader, and between the statuses of other nodes, in
+/// milliseconds.
+const HEARTBEAT_MS: u64 = 300;
+const STATUS_MS: u64 = 1_000;
+/// Time for which a copy counts as nearly current, in milliseconds.
+const CURRENT_MS: u64 = 2_000;
+/// Time after which an unanswered fetch is repeated, in milliseconds. It doubles each time, up to
+/// the maximum.
+const FETCH_MS: u64 = 500;
+const FETCH_MS_MAX: u64 = 8_000;
+
+/// True if a node keeps a copy. A gateway does only as long as it votes.
+pub(super) fn keeps_copy(map: &ClusterMap, node: NodeId) -> bool {
+    map.members.get(&node).is_some_and(|member| member.role == Role::Data || member.is_voter)
+}
+
+impl Strong {
+    /// Sends the status to a peer that has connected.
+    pub(super) fn greet(&mut self, step: &StrongStep<'_>, peer: NodeId) {
+        if step.name().is_some() {
+            self.send(peer, StrongContent::Status(self.status(step)));
+        }
+    }
+
+    /// Sends the status to all peers: from time to time, and when more than its revisions change.
+    pub(super) fn tell_due(&mut self, step: &StrongStep<'_>) {
+        let status = self.status(step);
+        let interval_ms = if status.leads.is_some() { HEARTBEAT_MS } else { STATUS_MS };
+        let state = |status: CopyStatus| (status.leads, status.has.is_some(), status.is_current, status.room);
+        if self
+            .told
+            .is_some_and(|(told, at_ms)| state(told) == state(status) && step.now_ms < at_ms + interval_ms)
+        {
+            return;
+        }
+        self.told = Some((status, step.now_ms));
+        let peers: Vec<NodeId> = self.peers.keys().copied().collect();
+        peers.into_iter().for_each(|peer| self.send(peer, StrongContent::Status(status)));
+    }
+
+    fn status(&self, step: &StrongStep<'_>) -> CopyStatus {
+        CopyStatus {
+            run: self.run,
+            leads: step.coordinator.confirmed_ms(step.now_ms).and(step.coordinator.leads()),
+            has: self.has(),
+            newest: self.newest(step.coordinator),
+            is_current: self.has().and(self.current_ms).is_some_and(|at_ms| step.now_ms < at_ms + CURRENT_MS),
+            room: self.room,
+        }
+    }
+
+    pub(super) fn hear_status(&mut self, now_ms: u64, from: NodeId, status: CopyStatus) {
+        let Some(known) = self.peers.get_mut(&from) else { return };
+        *known = Some(status);
+        let Some(term) = status.leads else { return self.forwarder.forget(from) };
+        let is_newest = self.forwarder.hear(now_ms, KnownLeader { node: from, run: status.run, term });
+        if is_newest && self.has().is_some() && self.has() >= status.has {
+            self.current_ms = Some(now_ms);
+        }
+    }
+
+    /// Returns the last statuses of the connected members that keep a copy.
+    pub(super) fn member_statuses(
+        &self,
+        coordinator: &Coordinator,
+    ) -> impl Iterator<Item = (NodeId, CopyStatus)> {
+        let members = self.peers.iter().filter(|(peer, _)| keeps_copy(coordinator.map(), **peer));
+        members.filter_map(|(peer, status)| Some((*peer, (*status)?)))
+    }
+
+    /// Returns the revision with which a recovery on this node would begin.
+    pub(super) fn newest(&self, coordinator: &Coordinator) -> Revision {
+        let of_copy = self.copy.header().map_or(0, |header| header.revision);
+        self.applicable_round(coordinator).map_or(of_copy, |round| round.to())
+    }
+
+    /// Returns the accepted round, if it is the next one for the copy.
+    pub(super) fn applicable_round<'a>(&self, coordinator: &'a Coordinator) -> Option<&'a Arc<Round>> {
+        let revision =
+            self.copy.header().map_or(Some(0), |own| (own.lineage == self.lineage).then_some(own.revision));
+        coordinator.accepted_round().filter(|round| Some(round.from) == revision)
+    }
+
+    // -- free space -------------------------------------------------------------------------------
+
+    /// Returns the free space that a majority of the voters has. Voters whose space is unknown are
+    /// left out, because they cannot be counted on.
+    pub(super) fn majority_room(&self, coordinator: &Coordinator) -> Room {
+        let room_of = |node| {
+            if node == self.node { Some(self.room) } else { Some(self.peers.get(&node).copied()??.room) }
+        };
+        let mut rooms: Vec<Room> = coordinator.map().voters().filter_map(|(node, _)| room_of(node)).collect();
+        rooms.sort_unstable();
+        let middle = coordinator.map().voters().count() / 2;
+        rooms.get(middle).or(rooms.last()).copied().unwrap_or(Room::Enough)
+    }
+
+    /// True if this node's disk is nearly full, and a majority of the voters has room.
+    pub(super) fn is_spared(&self, coordinator: &Coordinator) -> bool {
+        self.room != Room::Enough && self.majority_room(coordinator) == Room::Enough
+    }
+
+    pub(super) fn takes_rounds(&self, coordinator: &Coordinator) -> bool {
+        self.room != Room::None && !self.is_spared(coordinator)
+    }
+
+    // -- catching up ------------------------------------------------------------------------------
+
+    fn takes_changes(&self, coordinator: &Coordinator) -> bool {
+        keeps_copy(coordinator.map(), self.node) && self.takes_rounds(coordinator)
+    }
+
+    pub(super) fn hear_rounds(
+        &mut self,
+        step: &mut StrongStep<'_>,
+        name: StoreName,
+        from: NodeId,
+        rounds: &[Arc<Round>],
+    ) {
+        if let Some(Some(status)) = self.peers.get_mut(&from) {
+            status.has = status.has.max(rounds.last().map(|round| round.to()));
+        }
+        if !self.takes_changes(step.coordinator) {
+            return;
+        }
+        for round in rounds {
+            if self.copy.apply(step.batch, name, round) {
+                self.fetching = None;
+            }
+        }
+    }
+
+    pub(super) fn hear_part(&mut self, step: &mut StrongStep<'_>, name: StoreName, part: CopyPart) {
+        let is_newer = Some(part.revision) > self.has() || self.planted.has(Bug::OlderCopyInstalled);
+        if is_newer && self.takes_changes(step.coordinator) && self.copy.stage(step.batch, name, part) {
+            self.fetching = None;
+        }
+    }
+
+    pub(super) fn hear_fetch(&mut self, step: &StrongStep<'_>, fetcher: Fetcher) -> Result<(), StorageError> {
+        let peer = fetcher.peer;
+        let Some(header) =
+            self.copy.counting(self.lineage).filter(|_| keeps_copy(step.coordinator.map(), peer))
+        else {
+            return Ok(());
+        };
+        let answer = self.source.answer(step.disk, step.batch, header, fetcher)?;
+        answer.into_iter().for_each(|answer| self.send(peer, answer));
+        Ok(())
+    }
+
+    /// Asks for what the copy lacks. The leader is the best source, because its next rounds follow
+    /// its answer.
+    pub(super) fn fetch_due(&mut self, step: &StrongStep<'_>) {
+        let leader = self.forwarder.leader().map(|leader| leader.node);
+        let sources = self
+            .member_statuses(step.coordinator)
+            .filter(|(peer, _)| leader.is_none_or(|leader| leader == *peer));
+        let newest =
+            sources.map(|(peer, status)| (status.has, peer)).max().filter(|(has, _)| *has > self.has());
+        let Some((_, source)) = newest.filter(|_| self.takes_changes(step.coordinator)) else {
+            self.fetching = None;
+            return self.copy.give_up_staging();
+        };
+        let patience_ms = match self.fetching {
+            None => FETCH_MS,
+            Some((until_ms, _)) if step.now_ms < until_ms => return,
+            Some((_, patience_ms)) => FETCH_MS_MAX.min(2 * patience_ms),
+        };
+        self.fetching = Some((step.now_ms + patience_ms, patience_ms));
+        self.send(source, StrongContent::Fetch { has: self.has(), staged: self.copy.staged() });
+    }
+}

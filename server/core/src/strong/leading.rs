@@ -1,0 +1,181 @@
+//! The store at the coordinator's leader: it takes calls, proposes rounds, and answers when they
+//! are committed.
+
+use super::draft::RoundDraft;
+use super::executor::{Executor, RoundRules};
+use super::following::keeps_copy;
+use super::forwarder::KnownLeader;
+use super::message::{self, ForwardedCall, ForwardedCalls, StrongContent, Verdict};
+use super::own_copy::StoreName;
+use super::request::{StrongAnswer, StrongError};
+use super::waiters::{LeaderCall, ReplyAddress};
+use super::{Strong, StrongStep};
+use crate::coordinator::Coordinator;
+use crate::id::NodeId;
+use crate::planted::Bug;
+use crate::room::Room;
+use crate::storage::{Overlay, StorageError};
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::RangeInclusive;
+
+impl Strong {
+    /// True if this node leads, its last proposal is committed, and there is more to do.
+    pub(crate) fn wants_round(&self, coordinator: &Coordinator) -> bool {
+        let has_work = |executor: &Executor| executor.has_work(self.room_for_writes(coordinator));
+        coordinator.awaits_round() && self.executor.as_ref().is_some_and(has_work)
+    }
+
+    /// Runs the calls that have come, and proposes the result. `key_times_ms` are the times that a
+    /// new idempotency key may have.
+    pub(crate) fn round(
+        &mut self,
+        step: &mut StrongStep<'_>,
+        key_times_ms: RangeInclusive<u64>,
+    ) -> Result<(), StorageError> {
+        if !self.wants_round(step.coordinator) {
+            return Ok(());
+        }
+        let rules =
+            RoundRules { limits: self.limits, room: self.room_for_writes(step.coordinator), key_times_ms };
+        let header = self.copy.counting(self.lineage).expect("a leader has a copy");
+        let executor = self.executor.as_mut().expect("this node leads");
+        let rows = Overlay { disk: step.disk, batch: step.batch };
+        let draft = RoundDraft::begin(header.area(&rows), header.revision, self.copy.totals());
+        // The state of the term has changes that will not be proposed, so it begins anew.
+        let round = match executor.round(draft, &rules) {
+            Ok(round) => round,
+            Err(error) => {
+                self.resign();
+                return Err(error);
+            }
+        };
+        if round.is_none() && self.planted.has(Bug::ReadWithoutRound) {
+            executor.proposed(0);
+        } else if round.is_some() || executor.has_answers() {
+            executor.proposed(step.coordinator.propose_round(step.now_ms, round.map(Arc::new)));
+        }
+        Ok(())
+    }
+
+    fn room_for_writes(&self, coordinator: &Coordinator) -> Room {
+        self.room.max(self.majority_room(coordinator))
+    }
+
+    /// Applies the round that the coordinator has committed, and sends it to all who keep a copy.
+    pub(super) fn apply_committed(&mut self, step: &mut StrongStep<'_>, name: StoreName) {
+        let Some(round) = step.coordinator.take_committed() else { return };
+        self.copy.apply(step.batch, name, &round);
+        assert!(self.has() >= Some(round.to()), "a leader has every round that it commits");
+        let map = step.coordinator.map();
+        let peers: Vec<NodeId> = self.peers.keys().copied().filter(|peer| keeps_copy(map, *peer)).collect();
+        peers.into_iter().for_each(|peer| self.send(peer, StrongContent::Rounds([round.clone()].into())));
+    }
+
+    /// Begins or ends a term as the coordinator has, and answers what is committed.
+    pub(super) fn follow_office(&mut self, step: &mut StrongStep<'_>, name: StoreName) {
+        let leads = step.coordinator.leads();
+        if self.executor.as_ref().map(|executor| executor.term) != leads {
+            self.resign();
+            self.executor = leads.map(|term| Executor::new(term, core::mem::take(&mut self.old_deadlines)));
+        }
+        let Some((executor, number)) = self.executor.as_mut().zip(step.coordinator.committed_number()) else {
+            return;
+        };
+        let (term, verdicts) = (executor.term, executor.committed(number));
+        self.end_calls(verdicts);
+        // A leader without a copy has accepted no revision yet.
+        self.copy.begin(step.batch, name);
+        match step.coordinator.confirmed_ms(step.now_ms) {
+            Some(confirmed_ms) => {
+                self.forwarder.hear(step.now_ms, KnownLeader { node: self.node, run: self.run, term });
+                self.current_ms = Some(confirmed_ms);
+            }
+            None => self.forwarder.forget(self.node),
+        }
+    }
+
+    /// Ends the term of this node, if it has one.
+    pub(super) fn resign(&mut self) {
+        let Some(mut executor) = self.executor.take() else { return };
+        self.forwarder.forget(self.node);
+        self.end_calls(executor.resign());
+        if self.planted.has(Bug::OldDeadlineKept) {
+            self.old_deadlines = executor.deadlines;
+        }
+    }
+
+    /// Gives the calls of this node's clients to this node, if it leads. For another leader they
+    /// are collected until the end of the turn.
+    pub(super) fn forward_here(&mut self, now_ms: u64) {
+        if self.executor.is_some() {
+            self.forward(now_ms);
+        }
+    }
+
+    /// Sends the calls of this node's clients to the leader.
+    pub(super) fn forward(&mut self, now_ms: u64) {
+        for (leader, calls) in self.forwarder.flush(now_ms, self.run) {
+            if leader == self.node {
+                self.take_calls(now_ms, leader, calls);
+            } else {
+                self.send(leader, StrongContent::Calls(calls));
+            }
+        }
+    }
+
+    /// Takes the calls of a peer, unless they may have come before.
+    pub(super) fn hear_calls(&mut self, now_ms: u64, from: NodeId, calls: ForwardedCalls) {
+        if calls.leader_run == self.run && self.duplicates.is_new(now_ms, calls.run, calls.number) {
+            self.take_calls(now_ms, from, calls);
+        }
+    }
+
+    fn take_calls(
+        &mut self,
+        now_ms: u64,
+        node: NodeId,
+        ForwardedCalls { run, calls, mut cancelled, .. }: ForwardedCalls,
+    ) {
+        if let Some(executor) = self.executor.as_mut().filter(|_| !cancelled.is_empty()) {
+            cancelled.sort_unstable();
+            executor
+                .waiters
+                .remove(|address| address.run == run && cancelled.binary_search(&address.attempt.id).is_ok());
+        }
+        for ForwardedCall { attempt, wait_ms, call } in calls {
+            let address = ReplyAddress { node, run, attempt };
+            let call = LeaderCall { address, call, until_ms: (wait_ms > 0).then_some(now_ms + wait_ms) };
+            let verdict = match self.executor.as_mut().map(|executor| executor.waiters.add(call)) {
+                Some(true) => continue,
+                Some(false) => Verdict::Answered(StrongAnswer::unconfirmed(StrongError::Overloaded)),
+                None => Verdict::Returned,
+            };
+            self.end_calls([(address, verdict)]);
+        }
+    }
+
+    fn end_calls(&mut self, verdicts: impl IntoIterator<Item = (ReplyAddress, Verdict)>) {
+        for (address, verdict) in verdicts {
+            if address.node == self.node {
+                self.forwarder.verdict(self.node, address.attempt, verdict);
+            } else {
+                self.verdicts.push((address, verdict));
+            }
+        }
+    }
+
+    /// Sends the ends of other nodes' calls, in one message for each if they are small.
+    pub(super) fn send_verdicts(&mut self) {
+        let mut by_run: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (ReplyAddress { node, run, attempt }, verdict) in core::mem::take(&mut self.verdicts) {
+            by_run.entry((node, run)).or_default().push((attempt, verdict));
+        }
+        for ((node, run), verdicts) in by_run {
+            for verdicts in message::in_messages(verdicts, |(_, verdict)| verdict.footprint()) {
+                self.send(node, StrongContent::Verdicts { run, verdicts });
+            }
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! The limits of the store.
+
+/// The limits of the store. All nodes of a cluster must have the same.
+#[derive(Clone, Copy, Debug)]
+pub struct StrongLimits {
+    /// Maximum size of the keys and leases, in bytes. Beyond it, writes that add bytes are refused.
+    pub store_bytes_max: u64,
+    /// Maximum number of keys and items on a lease. Further ones are refused.
+    pub lease_keys_max: u64,
+    /// Maximum number of requests that wait for a key or an item. Further ones are refused.
+    pub waiting_max: usize,
+    /// Maximum size of the history, in bytes. Beyond it the oldest rounds are deleted.
+    pub history_bytes_max: u64,
+    /// Maximum size of the stored answers, in bytes. Beyond it the oldest are deleted, and keys up
+    /// to their time are refused.
+    pub answers_bytes_max: u64,
+    /// Size of changes and answers at which a round takes no further request, in bytes.
+    pub round_bytes_max: usize,
+    /// Size at which a part of a whole copy takes no further row, in bytes.
+    pub part_bytes_max: usize,
+}
+
+impl Default for StrongLimits {
+    fn default() -> Self {
+        StrongLimits {
+            store_bytes_max: 256 << 20,
+            lease_keys_max: 1_000,
+            waiting_max: 4_096,
+            history_bytes_max: 64 << 20,
+            answers_bytes_max: 64 << 20,
+            round_bytes_max: 4 << 20,
+            part_bytes_max: 1 << 20,
+        }
+    }
+}

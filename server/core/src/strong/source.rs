@@ -1,0 +1,93 @@
+//! The answers to nodes whose copies are behind: rounds from the history, or a whole copy in parts.
+
+use super::copy;
+use super::message::{CopyPart, StrongContent};
+use super::request::Revision;
+use super::rows::{self, Header};
+use crate::id::NodeId;
+use crate::round::RowChange;
+use crate::storage::{Batch, Disk, Overlay, Snapshot, StorageError};
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::ControlFlow;
+
+/// Time for which a snapshot is kept for a peer that asks nothing, in milliseconds.
+const IDLE_MS: u64 = 30_000;
+
+/// The whole copies that peers are fetching: at most one for each.
+#[derive(Clone, Debug, Default)]
+pub(super) struct CopySource(BTreeMap<NodeId, SentCopy>);
+
+/// A whole copy at one revision.
+#[derive(Clone, Debug)]
+struct SentCopy {
+    header: Header,
+    snapshot: Snapshot,
+    /// The time of the last request, in milliseconds.
+    asked_ms: u64,
+}
+
+/// A peer's request for what it lacks.
+pub(super) struct Fetcher {
+    pub(super) peer: NodeId,
+    pub(super) now_ms: u64,
+    pub(super) has: Option<Revision>,
+    pub(super) staged: Option<(Revision, Vec<u8>)>,
+    pub(super) part_bytes_max: usize,
+}
+
+impl CopySource {
+    /// Answers a peer from this node's copy; `None` if the peer lacks nothing.
+    pub(super) fn answer(
+        &mut self,
+        disk: &dyn Disk,
+        batch: &Batch,
+        header: Header,
+        Fetcher { peer, now_ms, has, staged, part_bytes_max }: Fetcher,
+    ) -> Result<Option<StrongContent>, StorageError> {
+        if has >= Some(header.revision) {
+            return Ok(None);
+        }
+        if let Some(has) = has.filter(|has| *has >= header.history_from) {
+            let rounds = copy::history(header.area(&Overlay { disk, batch }), &header, has)?;
+            return Ok(Some(StrongContent::Rounds(rounds.into_iter().map(Arc::new).collect())));
+        }
+        let begun = self.0.remove(&peer).filter(|sent| Some(sent.header.revision) > has);
+        let sent =
+            begun.unwrap_or_else(|| SentCopy { header, snapshot: Snapshot::take(disk, batch), asked_ms: 0 });
+        let staged = staged.filter(|(revision, _)| *revision == sent.header.revision);
+        let part = sent.part(staged.map(|(_, row)| row).unwrap_or_default(), part_bytes_max)?;
+        if !part.is_last {
+            self.0.insert(peer, SentCopy { asked_ms: now_ms, ..sent });
+        }
+        Ok(Some(StrongContent::Part(part)))
+    }
+
+    /// Drops the snapshots that nobody asks for.
+    pub(super) fn tick(&mut self, now_ms: u64) {
+        self.0.retain(|_, sent| now_ms < sent.asked_ms + IDLE_MS);
+    }
+}
+
+impl SentCopy {
+    /// Returns the rows after a row, without the history.
+    fn part(&self, after: Vec<u8>, bytes_max: usize) -> Result<CopyPart, StorageError> {
+        let area = self.header.area(&self.snapshot);
+        let first = [&after[..], &[0]].concat();
+        let mut part = CopyPart { revision: self.header.revision, after, rows: Vec::new(), is_last: true };
+        let mut bytes = 0;
+        area.scan_sealed(&[], &first, &mut |row, sealed| {
+            let is_history = row.first() >= Some(&rows::HISTORY);
+            if is_history || bytes >= bytes_max {
+                part.is_last = is_history;
+                return Ok(ControlFlow::Break(()));
+            }
+            let change = RowChange { row: row.to_vec(), value: Some(area.unseal(row, sealed)?) };
+            bytes += change.footprint();
+            part.rows.push(change);
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(part)
+    }
+}
