@@ -1,8 +1,9 @@
 //! `meridian dev`: runs a cluster on this machine until Ctrl-C.
 //!
-//! When all nodes are ready, `endpoints.json` in the data directory lists them, each with the
-//! command that starts it again. A node that exits is reported and not restarted. At the end the
-//! command stops all nodes, also those that somebody has started again.
+//! When all nodes are ready, and a new cluster has strong keys, `endpoints.json` in the data
+//! directory lists the nodes, each with the command that starts it again. A node that exits is
+//! reported and not restarted. At the end the command stops all nodes, also those that somebody has
+//! started again.
 
 pub mod demo;
 mod nodes;
@@ -10,6 +11,7 @@ mod nodes;
 use crate::config;
 use anyhow::Context as _;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use meridian_api::input;
 use nodes::{LocalCluster, LocalNode, Ports, until_signal};
 use serde::Serialize;
 use std::env;
@@ -102,7 +104,12 @@ pub fn run(matches: &ArgMatches) -> anyhow::Result<()> {
 
 /// Starts the nodes, announces them, and reports those that exit. Returns only on an error.
 async fn serve(cluster: &mut LocalCluster, ports: &[Ports], options: &[String]) -> anyhow::Result<()> {
+    // Strong keys need the version switch.
+    let enables_strong = cluster.is_new() && !options.iter().any(|option| holds_version(option));
     cluster.start(ports, options, None).await?;
+    if enables_strong {
+        cluster.enable_strong().await?;
+    }
     announce(cluster)?;
     let mut checks = interval(CHECK_INTERVAL);
     loop {
@@ -157,6 +164,10 @@ fn inherited_options() -> anyhow::Result<Vec<String>> {
     let given = config::of_environment(env::vars_os())?;
     let inherited = given.into_iter().filter(|(flag, _)| !own.contains(flag));
     Ok(inherited.map(|(flag, text)| format!("--{flag}={text}")).collect())
+}
+
+fn holds_version(option: &str) -> bool {
+    option.strip_prefix("--hold-version=").is_some_and(|value| input::boolean(value).unwrap_or(false))
 }
 
 fn ports_from(base: u16, count: u16) -> Vec<Ports> {

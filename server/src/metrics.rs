@@ -136,6 +136,15 @@ metrics! {
         "Unreadable deltas in the log, which now starts after them";
     divergence: Counter = "meridian_divergence_total",
         "Replicas with equal version vectors but different content; must be 0";
+    strong_requests: Counter = "meridian_strong_requests_total",
+        "Requests for strong keys and leases that this node has taken to the leader";
+    strong_unanswered: Counter = "meridian_strong_unanswered_total",
+        "Requests for strong keys and leases that no majority answered in time";
+    strong_waiting: Gauge = "meridian_strong_waiting",
+        "Requests that wait for a strong key or an item at this leader; the limit is 4096";
+    strong_revision: Gauge = "meridian_strong_revision", "Revision of this node's copy of the strong keys";
+    strong_bytes: Gauge = "meridian_strong_bytes",
+        "Bytes of strong keys and leases in this node's copy; the limit is 256 MiB";
     recovered: Counter = "meridian_recovered_deltas_total", "Deltas recovered from damaged databases";
     unreadable: Gauge = "meridian_unreadable_rows", "Unreadable rows in the logs of damaged databases";
 }

@@ -28,6 +28,8 @@ pub enum Right<'a> {
     Read(&'a Bucket, &'a [u8]),
     /// Writing the keys of a bucket that begin with these bytes.
     Write(&'a Bucket, &'a [u8]),
+    /// Creating, renewing and ending leases.
+    Lease,
     /// Reading the policy of a bucket.
     ReadPolicy(&'a Bucket),
     /// Reading the state of the cluster.
@@ -54,6 +56,16 @@ impl Caller {
             (Caller::Anonymous | Caller::Peer | Caller::Administrator, _) => Ok(()),
         }
     }
+
+    /// Returns the number under which the caller owns leases; `None` if it may use all leases.
+    pub fn lease_owner(&self) -> Option<u64> {
+        match self {
+            Caller::Token(grant) if !grant.allows(Allow::Admin) => {
+                grant.hash.0.first_chunk().copied().map(u64::from_be_bytes)
+            }
+            _ => None,
+        }
+    }
 }
 
 /// Formats the caller for logs.
@@ -74,6 +86,7 @@ fn check(grant: &Grant, right: Right<'_>) -> Result<(), Denial> {
         Right::Write(bucket, start) => (Allow::Write, grant.covers(bucket, start)),
         Right::ReadPolicy(bucket) if grant.allows(Allow::Write) => (Allow::Write, grant.has_bucket(bucket)),
         Right::ReadPolicy(bucket) => (Allow::Read, grant.has_bucket(bucket)),
+        Right::Lease => (Allow::Write, grant.has_strong_bucket()),
         Right::Monitor => (Allow::Monitor, true),
         Right::Operate | Right::Admin => (Allow::Admin, true),
     };

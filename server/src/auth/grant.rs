@@ -5,7 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use meridian_api::error::Code;
 use meridian_api::token::{ALL_BUCKETS, Allow, ListedToken, NewToken, Rights};
-use meridian_api::ttl;
+use meridian_api::{strong, ttl};
 use meridian_core::expiry::{ClusterTime, TTL_MS_MAX};
 use meridian_core::name::{Bucket, KEY_BYTES_MAX};
 use ring::digest::{SHA256, digest};
@@ -68,6 +68,11 @@ impl Grant {
     /// True if the token is for this bucket.
     pub(super) fn has_bucket(&self, bucket: &Bucket) -> bool {
         self.rights.buckets.iter().any(|name| name == bucket.as_str() || name == ALL_BUCKETS)
+    }
+
+    /// True if the token is for some bucket with strong keys.
+    pub(super) fn has_strong_bucket(&self) -> bool {
+        self.rights.buckets.iter().any(|name| strong::is_strong(name) || name == ALL_BUCKETS)
     }
 
     /// True if the token is for all keys of the bucket that begin with these bytes.

@@ -2,6 +2,7 @@
 
 use crate::disk::data_dir::{holder, is_in_use};
 use anyhow::{Context as _, bail, ensure};
+use meridian_api::strong::ENABLE;
 use meridian_client::{Client, Method, Request};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
@@ -120,6 +121,37 @@ impl LocalCluster {
                 ensure!(began.elapsed() < READY_TIME_MAX, "{name} is not ready after {READY_TIME_MAX:?}");
                 sleep(POLL_INTERVAL).await;
             }
+        }
+        Ok(())
+    }
+
+    /// True if no node has run in the directory.
+    pub(super) fn is_new(&self) -> bool {
+        !self.node_dirs.iter().any(|path| path.exists())
+    }
+
+    /// Enables strong keys, as soon as all nodes are members and the voters are chosen.
+    ///
+    /// # Errors
+    /// The cluster still refuses after [`READY_TIME_MAX`].
+    pub(super) async fn enable_strong(&self) -> anyhow::Result<()> {
+        let token =
+            fs::read_to_string(self.node_dirs[0].join("admin.token")).context("cannot read admin.token")?;
+        let client = Client::builder().token(token.trim()).connect([&self.nodes[0].http])?;
+        let voters_min = if self.nodes.len() < 3 { 1 } else { 3 };
+        let enable = async || {
+            let members = client.cluster().await?.members;
+            let voters = members.iter().filter(|member| member.voter).count();
+            ensure!(
+                members.len() >= self.nodes.len() && voters >= voters_min,
+                "the voters are not chosen yet"
+            );
+            anyhow::Ok(client.send(Request::new(Method::POST, ENABLE)).await?)
+        };
+        let began = Instant::now();
+        while let Err(error) = enable().await {
+            ensure!(began.elapsed() < READY_TIME_MAX, "cannot enable strong keys: {error}");
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

@@ -220,6 +220,23 @@ impl DataDir {
         }
     }
 
+    /// Writes the next file `strong-dropped-N.jsonl` durably, and returns its path.
+    ///
+    /// # Errors
+    /// The disk failed, or `write` did.
+    pub fn keep_dropped(
+        &self,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<PathBuf, DataDirError> {
+        let name = |number: u64| format!("strong-dropped-{number}.jsonl");
+        let mut number = 1;
+        while exists(&self.path.join(name(number)))? {
+            number += 1;
+        }
+        files::write_with(&self.path, &name(number), 0o600, write)?;
+        Ok(self.path.join(name(number)))
+    }
+
     /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.path

@@ -31,6 +31,7 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         Resource::Unknown => Requirement::AnyToken,
         Resource::Kv(..)
         | Resource::Batch
+        | Resource::Leases(_)
         | Resource::Inspect(..)
         | Resource::Watch(_)
         | Resource::Ticket(_) => Requirement::Keys,
@@ -38,13 +39,18 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         Resource::Metrics | Resource::Cluster | Resource::Convergence => Requirement::Right(Right::Monitor),
         Resource::Bucket(_) | Resource::Buckets | Resource::Links => Requirement::Right(Right::Operate),
         // These are answered 405.
-        Resource::Member(..) | Resource::Recover | Resource::AcceptLoss | Resource::Plan(_)
+        Resource::Member(..)
+        | Resource::Recover
+        | Resource::EnableStrong
+        | Resource::AcceptLoss
+        | Resource::Plan(_)
             if method != Method::POST =>
         {
             Requirement::AnyToken
         }
         Resource::Member(..)
         | Resource::Recover
+        | Resource::EnableStrong
         | Resource::AcceptLoss
         | Resource::Plan(_)
         | Resource::Tokens

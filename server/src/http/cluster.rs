@@ -9,7 +9,7 @@ use crate::service::admin::{MemberAction, PlanRequest};
 use hyper::Method;
 use hyper::body::Incoming;
 use meridian_api::error::Code;
-use meridian_api::input;
+use meridian_api::{input, strong};
 use meridian_core::coordinator::{Copies, MEMBERS_MAX};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -53,8 +53,16 @@ pub(super) async fn change_member(
 
 /// Starts the coordinator anew on this node.
 pub(super) async fn recover(exchange: &Exchange<'_>, body: &mut Incoming) -> Result<Answer, ApiError> {
+    let mut parameters = check_change(exchange, body, &["dry_run", strong::ACCEPT_LOSS]).await?;
+    let accepts_strong_loss = parameters.flag(strong::ACCEPT_LOSS)?;
+    let is_dry_run = parameters.flag("dry_run")?;
+    Ok(json(&exchange.service.recover(&exchange.caller, accepts_strong_loss, is_dry_run).await?))
+}
+
+/// Enables strong keys.
+pub(super) async fn enable_strong(exchange: &Exchange<'_>, body: &mut Incoming) -> Result<Answer, ApiError> {
     let is_dry_run = check_change(exchange, body, &["dry_run"]).await?.flag("dry_run")?;
-    Ok(json(&exchange.service.recover(&exchange.caller, is_dry_run).await?))
+    Ok(json(&exchange.service.enable_strong(&exchange.caller, is_dry_run).await?))
 }
 
 /// Lets this node serve without the data for which it waits.

@@ -3,6 +3,7 @@
 use super::names::{self, pointer, pointer_text};
 use super::parameters::Parameters;
 use super::route::{self, Resource};
+use super::strong;
 use super::{batch, buckets, guard, kv, operations};
 use crate::decoder::Decoder;
 use hyper::header::{HOST, HeaderValue, ORIGIN};
@@ -10,6 +11,7 @@ use hyper::{Method, Request, Uri};
 use meridian_api::kv::KEY64;
 use meridian_core::path::Path;
 use meridian_core::replica::write::{OPERATIONS_MAX, Write};
+use meridian_core::strong::LEASE_TTL_MS;
 use meridian_core::types::map::FieldWrite;
 use meridian_core::types::set::SetOp;
 use serde::de::IgnoredAny;
@@ -21,12 +23,13 @@ const WORDS: u64 = 256;
 /// The same for a batch, in which each operation may have an error.
 const MANY_WORDS: u64 = 2048;
 
-pub(crate) const DECODERS: [Decoder; 6] = [
+pub(crate) const DECODERS: [Decoder; 7] = [
     Decoder { name: "http-target", check: target, seeds: targets, memory_per_byte: WORDS },
     Decoder { name: "http-host", check: host, seeds: hosts, memory_per_byte: WORDS },
     Decoder { name: "http-path", check: path, seeds: paths, memory_per_byte: WORDS },
     Decoder { name: "http-operations", check: ops, seeds: some_ops, memory_per_byte: WORDS },
     Decoder { name: "http-batch", check: batch, seeds: batches, memory_per_byte: MANY_WORDS },
+    Decoder { name: "http-strong", check: strong_body, seeds: strong_bodies, memory_per_byte: WORDS },
     Decoder { name: "http-policy", check: policy, seeds: policies, memory_per_byte: WORDS },
 ];
 
@@ -179,6 +182,24 @@ fn batches() -> Vec<Vec<u8>> {
         r#"{"ops":[{"bucket":"b","key":"k","content_type":"image/png","put":{"base64":"/w=="}}]}"#,
         r#"{"ops":[{"bucket":"b","key":"k","path":["a"],"op":"increment","by":5},{"bucket":"b","key":"k","delete":true}]}"#,
         r#"{"ops":[{"bucket":"b","key":"k","get":true,"path":"/a","limit":10}]}"#,
+    ])
+}
+
+/// Parses the JSON of a request for strong keys or leases.
+fn strong_body(bytes: &[u8]) -> bool {
+    let ttl_ms = strong::leases::ttl_ms(bytes).inspect(|ms| assert!(LEASE_TTL_MS.contains(ms)));
+    ttl_ms.is_ok()
+        | strong::operation::of_post(bytes, None).is_ok()
+        | str::from_utf8(bytes).is_ok_and(|text| strong::operation::of_transaction(text).is_ok())
+}
+
+fn strong_bodies() -> Vec<Vec<u8>> {
+    texts(&[
+        r#"{"ttl":"10s"}"#,
+        r#"{"op":"push","value":{"base64":"/w=="},"content_type":"a/b"}"#,
+        r#"{"op":"release"}"#,
+        r#"{"bucket":"strong.b","key":"k","put":[1],"if_none_match":"*","lease":9}"#,
+        r#"{"bucket":"strong.b","key64":"_w","get":true,"if_match":17}"#,
     ])
 }
 

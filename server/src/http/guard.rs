@@ -76,6 +76,7 @@ fn is_loopback(host: &str) -> bool {
 /// 400, and 415 for a compressed body.
 pub(super) fn check_headers(
     resource: &Resource<'_>,
+    is_strong: bool,
     method: &Method,
     headers: &HeaderMap,
 ) -> Result<(), ApiError> {
@@ -90,11 +91,12 @@ pub(super) fn check_headers(
             "meridian-context" if is_key => {}
             // A client may send its token with every request. Only answers about keys depend on it.
             "meridian-session" => {}
-            "idempotency-key" if is_key || matches!(resource, Resource::Batch) => {}
+            "idempotency-key" if is_key || matches!(resource, Resource::Batch | Resource::Leases(_)) => {}
+            "if-match" | "if-none-match" if is_key && is_strong => {}
             "if-none-match" if is_key && is_read => {}
             condition @ ("if-match" | "if-none-match") if !is_read || is_key && condition == "if-match" => {
                 let detail = format!(
-                    "unsupported header `{name}`: only buckets with strong consistency have conditions"
+                    "unsupported header `{name}`: only requests for one key in a bucket `strong.…` have conditions"
                 );
                 return Err(ApiError::new(Code::ConditionNeedsStrong, detail));
             }

@@ -28,6 +28,11 @@ const WRONG_UNIT_FROM_MS: u64 = 100_000_000_000_000;
 /// # Errors
 /// 400 if the key does not contain the time at which it was made.
 pub(super) fn keyed(version: Version, parts: &Parts, body: &[u8]) -> Result<Option<KeyedRequest>, ApiError> {
+    Ok(key(version, parts)?.map(|key| KeyedRequest { key, body: hash(parts, body) }))
+}
+
+/// Like [`keyed`], without the hash of the request.
+pub(super) fn key(version: Version, parts: &Parts) -> Result<Option<IdempotencyKey>, ApiError> {
     let mut keys = parts.headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(key) = keys.next() else { return Ok(None) };
     let text = key.to_str().ok().filter(|_| keys.next().is_none());
@@ -42,7 +47,7 @@ pub(super) fn keyed(version: Version, parts: &Parts, body: &[u8]) -> Result<Opti
             "the time in the Idempotency-Key is too large: SECONDS:NAME takes seconds, not milliseconds";
         return Err(ApiError::new(Code::IdempotencyKeyInvalid, detail));
     }
-    Ok(Some(KeyedRequest { key, body: hash(parts, body) }))
+    Ok(Some(key))
 }
 
 /// Returns the name of an operation in a batch with a key.

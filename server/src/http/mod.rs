@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! serve -> connection, http2 -> hyper -> router
-//! router -> kv, batch, watch, buckets, cluster, inspect: parse, call the service, render
+//! router -> kv, batch, watch, strong, buckets, cluster, inspect: parse, call the service, render
 //! ```
 //!
 //! Each runtime has one thread. It never writes to the database and never waits for the disk.
@@ -38,6 +38,7 @@ mod proxies;
 mod route;
 mod router;
 mod serve;
+mod strong;
 mod tokens;
 mod watch;
 

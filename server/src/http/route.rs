@@ -3,6 +3,7 @@
 use crate::service::admin::MemberAction;
 use meridian_api::batch::BATCH;
 use meridian_api::kv::WATCH_ROOT;
+use meridian_api::strong::{ENABLE, LEASES};
 use meridian_api::token::TOKENS;
 
 /// Resource that a path names.
@@ -19,6 +20,8 @@ pub(super) enum Resource<'a> {
     Watch(&'a str),
     /// `/v1/watch/{bucket}/ticket`: the bucket as in the path.
     Ticket(&'a str),
+    /// `/v1/leases` and `/v1/leases/{id}`: the id as in the path.
+    Leases(Option<&'a str>),
     /// `/v1/tokens`
     Tokens,
     /// `/v1/tokens/{name}`: the name as in the path.
@@ -41,6 +44,8 @@ pub(super) enum Resource<'a> {
     Member(&'a str, MemberAction),
     /// `/v1/cluster/recover`
     Recover,
+    /// `/v1/cluster/strong/enable`
+    EnableStrong,
     /// `/v1/cluster/accept-loss`
     AcceptLoss,
     /// `/v1/cluster/plan`, `/v1/cluster/plan/commit` and `/v1/cluster/plan/cancel`
@@ -75,6 +80,9 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
     if let Some(bucket) = path.strip_prefix(WATCH_ROOT) {
         return bucket.strip_suffix("/ticket").map_or(Resource::Watch(bucket), Resource::Ticket);
     }
+    if let Some(id) = path.strip_prefix("/v1/leases/") {
+        return Resource::Leases(Some(id));
+    }
     if let Some(name) = path.strip_prefix("/v1/tokens/") {
         return Resource::Token(name);
     }
@@ -86,6 +94,8 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
     }
     match path {
         BATCH => Resource::Batch,
+        LEASES => Resource::Leases(None),
+        ENABLE => Resource::EnableStrong,
         TOKENS => Resource::Tokens,
         "/v1/buckets" => Resource::Buckets,
         "/v1/cluster" => Resource::Cluster,

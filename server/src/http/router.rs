@@ -5,7 +5,10 @@ use super::app::App;
 use super::consistency::SERVED_BY;
 use super::exchange::{Entrance, Exchange};
 use super::route::{self, Resource};
-use super::{admission, batch, body, buckets, cluster, guard, inspect, kv, previous, proxies, tokens, watch};
+use super::{
+    admission, batch, body, buckets, cluster, guard, inspect, kv, previous, proxies, strong, tokens, watch,
+};
+use crate::service::Service;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
@@ -16,6 +19,7 @@ use hyper::{Method, Request, StatusCode, Version};
 use meridian_api::batch::BATCH;
 use meridian_api::error::Code;
 use meridian_api::kv::WATCH_ROOT;
+use meridian_api::strong::LEASES;
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 use std::time::Instant;
@@ -25,7 +29,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Paths that version 1 of the API has for features that do not exist yet.
-const RESERVED_PATHS: [&str; 2] = ["/v1/leases", "/openapi.json"];
+const RESERVED_PATHS: [&str; 1] = ["/openapi.json"];
 
 /// Answers a request, which comes from a client or was forwarded by a peer.
 pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entrance) -> Answer {
@@ -51,7 +55,7 @@ pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entr
         answer::set_harmless(&mut answer);
     }
     metrics.request(&parts.method, answer.status());
-    if is_kv || path == BATCH {
+    if is_kv || path == BATCH || path.starts_with(LEASES) {
         // The answer of another node has the header already.
         answer.headers_mut().entry(SERVED_BY).or_insert_with(|| app.served_by.clone());
         proxies::fit_head(&parts, &mut answer);
@@ -93,17 +97,15 @@ async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Ans
     }
     let resource = route::resource(parts.uri.path());
     admission::admit(exchange, &resource)?;
-    if let Resource::Kv(bucket, _)
-    | Resource::Inspect(bucket, _)
-    | Resource::Watch(bucket)
-    | Resource::Ticket(bucket)
-    | Resource::Bucket(bucket) = resource
-    {
-        service.check_reserved(&Cow::from(percent_decode_str(bucket)))?;
-    }
-    guard::check_headers(&resource, &parts.method, &parts.headers)?;
+    let is_strong = is_strong(service, &resource)?;
+    guard::check_headers(&resource, is_strong, &parts.method, &parts.headers)?;
     // Without the boxes, requests for keys would take more memory.
     match resource {
+        Resource::Kv(bucket, key) if is_strong => {
+            Box::pin(strong::keys::respond(exchange, bucket, key, body)).await
+        }
+        Resource::Watch(bucket) if is_strong => Box::pin(strong::watch::respond(exchange, bucket)).await,
+        Resource::Leases(id) => Box::pin(strong::leases::respond(exchange, id, body)).await,
         Resource::Kv(bucket, key) => kv::respond(exchange, bucket, key, body).await,
         Resource::Batch => Box::pin(batch::respond(exchange, body)).await,
         Resource::Watch(bucket) => Box::pin(watch::respond(exchange, bucket)).await,
@@ -117,7 +119,8 @@ async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Ans
         Resource::Links => cluster::set_links(exchange, body).await,
         Resource::Cluster => cluster::status(exchange).await,
         Resource::Member(name, action) => cluster::change_member(exchange, name, action, body).await,
-        Resource::Recover => cluster::recover(exchange, body).await,
+        Resource::Recover => Box::pin(cluster::recover(exchange, body)).await,
+        Resource::EnableStrong => Box::pin(cluster::enable_strong(exchange, body)).await,
         Resource::AcceptLoss => cluster::accept_loss(exchange, body).await,
         Resource::Plan(action) => Box::pin(cluster::plan(exchange, action, body)).await,
         Resource::Health => {
@@ -135,6 +138,25 @@ async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Ans
         }
         Resource::Unknown => Err(unknown_path(parts.uri.path())),
     }
+}
+
+/// True if a resource is in a bucket with strong keys.
+///
+/// # Errors
+/// 400 if they are not enabled, or have no such resource.
+fn is_strong(service: &Service, resource: &Resource<'_>) -> Result<bool, ApiError> {
+    let name = |bucket| Cow::from(percent_decode_str(bucket));
+    match *resource {
+        Resource::Kv(bucket, _) | Resource::Watch(bucket) | Resource::Ticket(bucket) => {
+            return Ok(service.is_strong(&name(bucket))?);
+        }
+        Resource::Inspect(bucket, _) => {
+            service.check_merging(&name(bucket), "inspection: read with `?stale=true`")?;
+        }
+        Resource::Bucket(bucket) => service.check_merging(&name(bucket), "policies")?,
+        _ => {}
+    }
+    Ok(false)
 }
 
 /// Creates the error for a path that does not exist, or not yet.
@@ -159,14 +181,14 @@ fn share_with_origin(parts: &Parts, answer: &mut Answer) {
     headers.insert(VARY, HeaderValue::from_static("origin"));
     let exposed = "etag, meridian-context, meridian-type, meridian-siblings, meridian-hidden, \
                    meridian-expires-in, meridian-consistency, meridian-staleness, meridian-session, \
-                   meridian-served-by, meridian-duplicate, preference-applied, retry-after, \
-                   www-authenticate";
+                   meridian-served-by, meridian-duplicate, meridian-revision, preference-applied, \
+                   retry-after, www-authenticate";
     headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(exposed));
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, HEAD, PUT, POST, DELETE"));
     headers.insert(
         ACCESS_CONTROL_ALLOW_HEADERS,
         HeaderValue::from_static(
-            "authorization, content-type, idempotency-key, if-none-match, last-event-id, \
+            "authorization, content-type, idempotency-key, if-match, if-none-match, last-event-id, \
              meridian-context, meridian-session, prefer",
         ),
     );

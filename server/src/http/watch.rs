@@ -7,6 +7,7 @@ use super::parameters::{self, Parameters};
 use super::{inspect, names, previous};
 use crate::auth::Caller;
 use crate::net::backlog::{Evicted, PIECE_BYTES, Unsent};
+use crate::node::dropped;
 use crate::service::Service;
 use crate::service::reply::{ChangedKey, Feed, FeedEvent};
 use crate::service::request::{CallOptions, Since, WatchCall};
@@ -16,9 +17,12 @@ use hyper::Method;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use meridian_api::error::Code;
 use meridian_api::kv::WATCH_ROOT;
+use meridian_api::listing::KeyEntry;
 use meridian_core::feed::Selection;
+use meridian_core::strong::KeyChange;
 use serde::Serialize;
-use std::io;
+use std::fmt::Display;
+use std::{io, iter};
 
 const PARAMETERS: [&str; 4] = ["prefix", "prefix64", "since", "ticket"];
 const LAST_EVENT_ID: &str = "last-event-id";
@@ -32,13 +36,18 @@ pub(super) async fn respond(exchange: &Exchange<'_>, bucket: &str) -> Result<Ans
         Some(feed) => feed,
         None => exchange.service.watch(&exchange.caller, options, &call).await?,
     };
-    let text = EventText { service: exchange.service.clone(), selection: call.selection, feed, unsent: None };
+    Ok(stream_answer(exchange, call.selection, feed))
+}
+
+/// Answers with the events of a feed.
+pub(super) fn stream_answer(exchange: &Exchange<'_>, selection: Selection, feed: Feed) -> Answer {
+    let text = EventText { service: exchange.service.clone(), selection, feed, unsent: None };
     let mut answer = answer::events(stream::try_unfold(text, EventText::next).map_err(io::Error::other));
     if matches!(exchange.entrance, Entrance::Peer) {
         // The previous release relays only this exact type as a stream.
         answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     }
-    Ok(answer)
+    answer
 }
 
 /// Answers an error. `EventSource` gives up for good at any status but 200. So it gets an error
@@ -77,7 +86,11 @@ fn selection(bucket: &str, parameters: &mut Parameters) -> Result<Selection, Api
     Ok(Selection { bucket: names::bucket(bucket)?, prefix })
 }
 
-fn parse(exchange: &Exchange<'_>, bucket: &str) -> Result<WatchCall, ApiError> {
+/// Returns the keys of a watch, and the text that says where it begins.
+pub(super) fn parse_target(
+    exchange: &Exchange<'_>,
+    bucket: &str,
+) -> Result<(Selection, Option<Vec<u8>>), ApiError> {
     if exchange.parts.method != Method::GET {
         return Err(ApiError::method("GET"));
     }
@@ -90,7 +103,12 @@ fn parse(exchange: &Exchange<'_>, bucket: &str) -> Result<WatchCall, ApiError> {
         .get(LAST_EVENT_ID)
         .filter(|id| !id.is_empty())
         .map(|id| id.as_bytes().to_vec());
-    let since = match last_id.or(parameters.bytes("since")).as_deref() {
+    Ok((selection, last_id.or(parameters.bytes("since"))))
+}
+
+fn parse(exchange: &Exchange<'_>, bucket: &str) -> Result<WatchCall, ApiError> {
+    let (selection, since) = parse_target(exchange, bucket)?;
+    let since = match since.as_deref() {
         None => Since::Now,
         Some(word) if word.eq_ignore_ascii_case(b"now") => Since::Now,
         Some(word) if word.eq_ignore_ascii_case(b"start") => Since::Start,
@@ -131,8 +149,16 @@ impl EventText {
         match event {
             FeedEvent::End(error) => put_event(&mut text, "end", &error.problem),
             FeedEvent::Bookmark(cursor) => {
-                let cursor = self.service.tokens.feed(&self.selection, &cursor);
-                text = format!("event: bookmark\nid: {cursor}\ndata: {{}}\n\n").into();
+                put_bookmark(&mut text, self.service.tokens.feed(&self.selection, &cursor));
+            }
+            FeedEvent::Revisions(changes, reached) => {
+                for KeyChange { revision, key, entry, .. } in changes.iter().map(|change| &**change) {
+                    let deleted = || KeyEntry::new(key.as_bytes(), iter::empty());
+                    let mut change = entry.as_ref().map_or_else(deleted, |entry| dropped::shown(key, entry));
+                    change.revision = Some(*revision);
+                    put_event(&mut text, "change", &change);
+                }
+                reached.into_iter().for_each(|revision| put_bookmark(&mut text, revision));
             }
             FeedEvent::Changes(keys) => {
                 for ChangedKey { key, node, hlc } in keys {
@@ -145,6 +171,10 @@ impl EventText {
         }
         text
     }
+}
+
+fn put_bookmark(events: &mut Vec<u8>, cursor: impl Display) {
+    events.extend(format!("event: bookmark\nid: {cursor}\ndata: {{}}\n\n").into_bytes());
 }
 
 /// Adds an event whose data is JSON on one line.

@@ -11,13 +11,14 @@ use crate::metrics::Metrics;
 use crate::node::membership::Membership;
 use crate::node::outbox::Outbox;
 use crate::node::published::Published;
-use crate::node::replies::{PendingReply, ReplyRouter};
+use crate::node::replies::{Answered, PendingReply, ReplyRouter};
 use crate::node::stalls::Stalls;
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use meridian_core::id::NodeId;
 use meridian_core::message::Message;
 use meridian_core::node::{Output, Reply};
+use meridian_core::strong::StrongAnswer;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -37,6 +38,8 @@ pub struct WrittenTurn {
     pub state: Option<(Published, u64)>,
     /// Replies to clients, to release after the sync.
     pub replies: Vec<(PendingReply, Reply)>,
+    /// Answers to strong calls, to release after the sync.
+    pub answers: Answered<StrongAnswer>,
     /// Messages to peers, to release after the sync.
     pub messages: Vec<(NodeId, Message)>,
     /// Other outputs of the node, such as damaged rows or finished repairs.
@@ -52,7 +55,10 @@ impl WrittenTurn {
     }
 
     fn has_outputs(&self) -> bool {
-        !(self.replies.is_empty() && self.messages.is_empty() && self.events.is_empty())
+        !(self.replies.is_empty()
+            && self.answers.is_empty()
+            && self.messages.is_empty()
+            && self.events.is_empty())
     }
 }
 
@@ -150,15 +156,22 @@ impl Committer {
                 self.news.send_replace(());
             }
             let mut replies = Vec::new();
-            let released = batch.into_iter().try_for_each(|turn| self.release(turn, &mut replies));
-            self.destinations.reply_router.release(replies);
+            let mut answers = Vec::new();
+            let released =
+                batch.into_iter().try_for_each(|turn| self.release(turn, &mut replies, &mut answers));
+            self.destinations.reply_router.release(replies, answers);
             released?;
         }
         Ok(())
     }
 
     /// Records the events of a synced turn, sends its messages, and collects its replies.
-    fn release(&self, turn: WrittenTurn, replies: &mut Vec<(PendingReply, Reply)>) -> anyhow::Result<()> {
+    fn release(
+        &self,
+        turn: WrittenTurn,
+        replies: &mut Answered<Reply>,
+        answers: &mut Answered<StrongAnswer>,
+    ) -> anyhow::Result<()> {
         for event in turn.events {
             self.record_event(event)?;
         }
@@ -166,6 +179,7 @@ impl Committer {
             self.destinations.outbox.send(turn.messages);
         }
         replies.extend(turn.replies);
+        answers.extend(turn.answers);
         Ok(())
     }
 
@@ -235,11 +249,18 @@ impl Committer {
             Output::Freshness(freshness) => self.membership.set_freshness(freshness),
             Output::Commanded { id, answer } => self.membership.commands().answer(id, answer),
             Output::Waited { id, waited } => self.membership.waits().answer(id, waited),
-            Output::StrongDamaged { error } => tracing::error!(%error, "a row of strong keys is damaged"),
-            Output::StrongAnswer { .. }
-            | Output::StrongDropped
-            | Output::Reply { .. }
-            | Output::Send { .. } => unreachable!("the driver has separated these"),
+            Output::StrongDamaged { error } => {
+                tracing::error!(%error, "a row of the strong keys is damaged");
+                if self.rocks.corruptions() > 0 {
+                    self.data_dir
+                        .mark_damaged(&error.to_string())
+                        .context("cannot write the file DAMAGED")?;
+                }
+            }
+            Output::Reply { .. }
+            | Output::Send { .. }
+            | Output::StrongAnswer { .. }
+            | Output::StrongDropped => unreachable!("the driver has separated these"),
         }
         Ok(())
     }

@@ -19,6 +19,7 @@ use crate::disk::rocks::Rocks;
 use crate::metrics::Metrics;
 use crate::node::clock::{self, ClusterLead};
 use crate::node::committer::{self, Committer, Destinations, WrittenTurn};
+use crate::node::dropped;
 use crate::node::handle::{NodeHandle, QueueItem};
 use crate::node::membership::Membership;
 use crate::node::published::{Published, ReplicaTable};
@@ -34,7 +35,9 @@ use meridian_core::path::Path;
 use meridian_core::replica::write::Write;
 use meridian_core::rows::FORMAT;
 use meridian_core::storage::StorageError;
+use meridian_core::strong::StrongAnswer;
 use ring::rand::{SecureRandom, SystemRandom};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
@@ -139,6 +142,7 @@ pub fn start(
         next_background_ms: 0,
         paused_until: Instant::now(),
         last_request: None,
+        strong_calls: HashMap::new(),
         cluster_lead,
     };
     driver.node.agree_on_time(Driver::now());
@@ -214,6 +218,8 @@ struct Driver {
     paused_until: Instant,
     /// Time of the last client's request.
     last_request: Option<Instant>,
+    /// The strong calls that the node has not answered. It limits their number.
+    strong_calls: HashMap<RequestId, PendingReply<StrongAnswer>>,
     cluster_lead: Arc<ClusterLead>,
 }
 
@@ -222,8 +228,11 @@ impl Driver {
         let mut waiting = Vec::new();
         while let Some(first) = self.next(&mut queue) {
             let began = Instant::now();
-            let was_idle = matches!(first, QueueItem::Wake);
+            let was_idle = matches!(first, QueueItem::Wake) && !self.node.wants_round();
             let Steps { stops, is_background } = self.steps(first, &mut queue, &mut waiting)?;
+            if self.node.wants_round() {
+                self.node.step(Self::now(), &self.rocks, Input::Round)?;
+            }
             // Before the replies: a read after a write must not have an earlier time.
             self.cluster_lead.set(self.node.cluster_lead_ms());
             if stops {
@@ -240,11 +249,14 @@ impl Driver {
         Ok(())
     }
 
-    /// Returns the first item of the next turn: one from the queue, or `Wake` for background work.
-    /// `None` is the end.
+    /// Returns the first item of the next turn: one from the queue, or `Wake` for a round or
+    /// background work. `None` is the end.
     fn next(&mut self, queue: &mut mpsc::Receiver<QueueItem>) -> Option<QueueItem> {
         if !self.node.has_work() {
             return queue.blocking_recv();
+        }
+        if self.node.wants_round() {
+            return Some(QueueItem::Wake);
         }
         loop {
             match queue.try_recv() {
@@ -308,6 +320,13 @@ impl Driver {
                     self.last_request = Some(Instant::now());
                     self.node.step(now, &disk, Input::Batch { id, batch: *batch })?;
                 }
+                QueueItem::Strong(pending) => {
+                    let (id, call, reply) = *pending;
+                    bytes += call.request.footprint();
+                    self.strong_calls.insert(id, reply);
+                    self.last_request = Some(Instant::now());
+                    self.node.step(now, &disk, Input::Strong { id, call })?;
+                }
                 QueueItem::Input(input, permits) => {
                     bytes += permits.memory.map_or(0, |memory| memory.num_permits());
                     bytes += if is_pull(&input) { self.pull_bytes_max } else { 0 };
@@ -352,6 +371,11 @@ impl Driver {
                     let pending = pending.expect("a request is answered once, in its turn");
                     written.replies.push((pending, reply));
                 }
+                Output::StrongAnswer { id, answer } => {
+                    let pending = self.strong_calls.remove(&id).expect("a strong call is answered once");
+                    written.answers.push((pending, answer));
+                }
+                Output::StrongDropped => dropped::export(&self.rocks, &self.data_dir)?,
                 Output::Send { to, message } => written.messages.push((to, message)),
                 event => written.events.push(event),
             }

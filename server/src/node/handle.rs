@@ -13,12 +13,13 @@ use crate::node::stalls::Stalls;
 use arc_swap::ArcSwap;
 use meridian_core::coordinator::{ClusterCommand, ClusterError};
 use meridian_core::expiry::ClusterTime;
-use meridian_core::id::ShardId;
+use meridian_core::id::{RequestId, ShardId};
 use meridian_core::inspect::{Finding, Inspection};
 use meridian_core::name::{Bucket, Key};
 use meridian_core::node::{AtomicBatch, Input, Operation, Reply, Request, Room, Wait, Waited};
 use meridian_core::replica::read::{ReadRequest, ReadResult};
 use meridian_core::storage::StorageError;
+use meridian_core::strong::{StrongAnswer, StrongCall};
 use meridian_core::types::{Failure, Refusal};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,6 +44,8 @@ pub(crate) enum QueueItem {
     Request(Box<PendingRequest>),
     /// An atomic batch of a client, and the sender for its reply.
     Batch(Box<AtomicBatch>, PendingReply),
+    /// A call for strong keys, and the sender for its answer.
+    Strong(Box<(RequestId, StrongCall, PendingReply<StrongAnswer>)>),
     /// A peer's message, or another input.
     Input(Box<Input>, InputPermits),
     /// A call to look at the clock.
@@ -86,7 +89,7 @@ pub struct NodeHandle {
     pub(crate) stalls: Arc<Stalls>,
     /// Maximum speed at which this node fetches shards that move to it.
     pub(crate) move_bytes_per_s: u64,
-    reply_queue: usize,
+    pub(super) reply_queue: usize,
 }
 
 impl NodeHandle {
@@ -199,14 +202,19 @@ impl NodeHandle {
         item: QueueItem,
         reply: oneshot::Receiver<Reply>,
     ) -> impl Future<Output = Result<Reply, RequestError>> + use<> {
-        let sent = self.queue.try_send(item).map_err(|error| match error {
-            TrySendError::Full(_) => RequestError::Full,
-            TrySendError::Closed(_) => RequestError::Stopped,
-        });
+        let sent = self.enqueue(item);
         async move {
             sent?;
             reply.await.map_err(|_| RequestError::Unknown)
         }
+    }
+
+    /// Queues a client's request, unless too many wait.
+    pub(super) fn enqueue(&self, item: QueueItem) -> Result<(), RequestError> {
+        self.queue.try_send(item).map_err(|error| match error {
+            TrySendError::Full(_) => RequestError::Full,
+            TrySendError::Closed(_) => RequestError::Stopped,
+        })
     }
 
     /// Queues an input, and waits while there is no room. `memory` is returned when the driver has
@@ -243,10 +251,10 @@ impl NodeHandle {
     /// Starts the coordinator anew on this node, after the majority of the voters was lost.
     ///
     /// # Errors
-    /// A majority of the voters can be reached.
-    pub async fn recover_cluster(&self) -> CommandAnswer {
+    /// A majority of the voters can be reached, or strong keys may be lost without consent.
+    pub async fn recover_cluster(&self, accepts_strong_loss: bool) -> CommandAnswer {
         let (id, answer) = self.membership.commands().begin();
-        self.send(Input::Recover { id, accepts_strong_loss: false }, None).await;
+        self.send(Input::Recover { id, accepts_strong_loss }, None).await;
         answer.await.unwrap_or(Err(ClusterError::NoCoordinator))
     }
 

@@ -7,6 +7,7 @@ use meridian_core::coordinator::{ClusterError, ClusterMap};
 use meridian_core::health::Standing;
 use meridian_core::id::{NodeId, RequestId, ShardId};
 use meridian_core::node::{Freshness, Level, Node, Waited};
+use meridian_core::strong::StrongState;
 use meridian_core::version::{Version, VersionNotice};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,6 +25,8 @@ pub struct Membership {
     map: ArcSwapOption<ClusterMap>,
     /// The place of this node in its cluster, at the last tick.
     standing: ArcSwap<Standing>,
+    /// The state of the strong keys, at the last tick.
+    strong: ArcSwap<StrongState>,
     /// The coordinator, if this node knows it.
     coordinator: ArcSwapOption<NodeId>,
     /// The connected peers in other clusters that do not become one with this cluster.
@@ -93,6 +96,16 @@ impl Membership {
     /// Returns the place of this node in its cluster, at the last tick.
     pub fn standing(&self) -> Standing {
         **self.standing.load()
+    }
+
+    /// True if strong keys are enabled.
+    pub fn has_store(&self) -> bool {
+        self.map.load().as_ref().is_some_and(|map| map.store.is_some())
+    }
+
+    /// Returns the state of the strong keys, at the last tick.
+    pub fn strong(&self) -> StrongState {
+        **self.strong.load()
     }
 
     /// Returns the coordinator, if this node knows it. Only voters do.
@@ -225,6 +238,7 @@ impl Membership {
 
     pub(crate) fn set_standing(&self, node: &Node) {
         self.standing.store(Arc::new(node.standing().unwrap_or_default()));
+        self.strong.store(Arc::new(node.strong_state()));
     }
 
     pub(crate) fn set_map(&self, map: ClusterMap) {

@@ -13,5 +13,7 @@ pub mod replies;
 pub mod membership;
 pub mod committer;
 pub mod turn_cache;
+pub mod dropped;
 pub mod handle;
+pub mod strong_call;
 pub mod driver;

@@ -19,7 +19,7 @@ use meridian_core::name::{Bucket, Key, ShardCount};
 use meridian_core::node::Node;
 use meridian_core::range_tombstones::{LiveRows, RangeTombstones};
 use meridian_core::replica::read::{self, ReadRequest, ReadResult};
-use meridian_core::rows::{KeyRef, Origins};
+use meridian_core::rows::{self, KeyRef, Origins};
 use meridian_core::types::{Failure, Refusal, View};
 use meridian_core::version_vector::VersionVector;
 use std::collections::BTreeSet;
@@ -234,6 +234,37 @@ impl Published {
             shards,
         };
         listing::page(replicas, bucket, query, take)
+    }
+
+    /// Returns a bucket whose name has a prefix, and that has a key in one of these shards.
+    ///
+    /// # Errors
+    /// As [`Published::list`].
+    pub fn bucket_with_keys(
+        &self,
+        now: ClusterTime,
+        prefix: &str,
+        shards: &BTreeSet<ShardId>,
+    ) -> Result<Option<Bucket>, Failure> {
+        for shard in shards {
+            for bucket in rows::buckets(&self.snapshot, *shard, prefix)? {
+                let mut query = Query { limit: 1, ..Query::default() };
+                loop {
+                    let mut has_key = false;
+                    let mut take = |_| {
+                        has_key = true;
+                        ControlFlow::Continue(())
+                    };
+                    query.after = self.list(now, &bucket, &query, Some(&[*shard].into()), &mut take)?;
+                    if has_key {
+                        return Ok(Some(bucket));
+                    } else if query.after.is_none() {
+                        break;
+                    }
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Returns a key with its value, as a listing shows it. A missing key has no types.

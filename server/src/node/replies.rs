@@ -5,24 +5,33 @@
 //! runtime then passes them to the waiting requests.
 
 use meridian_core::node::Reply;
+use meridian_core::strong::StrongAnswer;
 use tokio::sync::{mpsc, oneshot};
 
 /// The sender for the reply of one request.
-pub struct PendingReply {
+pub struct PendingReply<T = Reply> {
     /// Number of the [`ReplyQueue`] that the request's runtime serves.
     queue: usize,
-    sender: oneshot::Sender<Reply>,
+    sender: oneshot::Sender<T>,
 }
 
-impl PendingReply {
+impl<T> PendingReply<T> {
     /// Creates the sender and the receiver of a reply that goes through a queue.
-    pub fn at(queue: usize) -> (PendingReply, oneshot::Receiver<Reply>) {
+    pub fn at(queue: usize) -> (Self, oneshot::Receiver<T>) {
         let (sender, reply) = oneshot::channel();
         (PendingReply { queue, sender }, reply)
     }
 }
 
-type Replies = Vec<(oneshot::Sender<Reply>, Reply)>;
+/// Replies of one kind, each with its request.
+pub type Answered<T> = Vec<(PendingReply<T>, T)>;
+
+/// The replies for one queue.
+#[derive(Default)]
+struct Replies {
+    merging: Answered<Reply>,
+    strong: Answered<StrongAnswer>,
+}
 
 /// The sending side of all reply queues.
 pub struct ReplyRouter(Vec<mpsc::UnboundedSender<Replies>>);
@@ -43,13 +52,12 @@ impl ReplyRouter {
 
     /// Sends replies to their queues. The queues are unbounded, but the number of requests under
     /// way is limited.
-    pub fn release(&self, replies: Vec<(PendingReply, Reply)>) {
-        let mut sorted: Vec<Replies> = self.0.iter().map(|_| Replies::new()).collect();
-        for (PendingReply { queue, sender }, reply) in replies {
-            sorted[queue].push((sender, reply));
-        }
+    pub fn release(&self, merging: Answered<Reply>, strong: Answered<StrongAnswer>) {
+        let mut sorted: Vec<Replies> = self.0.iter().map(|_| Replies::default()).collect();
+        merging.into_iter().for_each(|reply| sorted[reply.0.queue].merging.push(reply));
+        strong.into_iter().for_each(|reply| sorted[reply.0.queue].strong.push(reply));
         for (queue, replies) in self.0.iter().zip(sorted) {
-            if !replies.is_empty() {
+            if !(replies.merging.is_empty() && replies.strong.is_empty()) {
                 // If the runtime has ended, no request waits any more.
                 let _ended = queue.send(replies);
             }
@@ -66,11 +74,16 @@ impl ReplyQueue {
     /// Passes replies to their requests until the [`ReplyRouter`] is dropped.
     pub async fn serve(mut self) {
         while let Some(replies) = self.replies.recv().await {
-            for (sender, reply) in replies {
-                // The client may have disconnected. Its write is applied nevertheless.
-                let _gone = sender.send(reply);
-            }
+            deliver(replies.merging);
+            deliver(replies.strong);
         }
+    }
+}
+
+fn deliver<T>(replies: Answered<T>) {
+    for (pending, reply) in replies {
+        // The client may have disconnected. Its write is applied nevertheless.
+        let _gone = pending.sender.send(reply);
     }
 }
 
@@ -85,10 +98,10 @@ mod tests {
         let replies =
             [Refusal::Quarantined, Refusal::OriginsFull, Refusal::ContextRequired].map(Reply::Refused);
         let (pending, receivers): (Vec<_>, Vec<_>) = [1, 0, 1].map(PendingReply::at).into_iter().unzip();
-        router.release(pending.into_iter().zip(replies.clone()).collect());
+        router.release(pending.into_iter().zip(replies.clone()).collect(), Vec::new());
         for (queue, expected) in queues.iter_mut().zip([1, 2]) {
             let replies = queue.replies.try_recv().expect("each queue has replies");
-            assert_eq!(replies.len(), expected);
+            assert_eq!(replies.merging.len(), expected);
             assert!(queue.replies.try_recv().is_err(), "they came at once");
             router.0[queue.number()].send(replies).expect("the queue is open");
         }
@@ -105,9 +118,9 @@ mod tests {
         let (router, queues) = ReplyRouter::new(1);
         let (pending, reply) = PendingReply::at(0);
         drop(queues);
-        router.release(vec![(pending, Reply::Refused(Refusal::Quarantined))]);
+        router.release(vec![(pending, Reply::Refused(Refusal::Quarantined))], Vec::new());
         assert!(reply.await.is_err(), "the runtime has ended");
-        let (pending, reply) = PendingReply::at(0);
+        let (pending, reply) = PendingReply::<Reply>::at(0);
         drop(pending);
         assert!(reply.await.is_err(), "the driver has ended");
     }

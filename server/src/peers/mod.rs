@@ -46,7 +46,7 @@ pub use endpoint::PEER_SILENCE_MAX;
 pub use hello::Build;
 pub use link::Vectors;
 pub use members::{Member, core_role};
-pub use status::{StatusDetails, StatusReport, milliseconds};
+pub use status::{StatusDetails, StatusReport, StrongDetails, milliseconds};
 pub use table::{DataNode, PeerStatus, PeerView};
 
 use crate::disk::data_dir::DataDir;

@@ -52,6 +52,20 @@ pub struct StatusDetails {
     pub certificate_left_s: Option<i64>,
     /// Maximum speed at which it fetches shards that move to it.
     pub move_bytes_per_s: u64,
+    /// Its copy of the strong keys; `None` until it knows that they are enabled.
+    pub strong: Option<StrongDetails>,
+}
+
+/// The facts about a node's copy of the strong keys. Without a copy the numbers are 0.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StrongDetails {
+    /// The last revision.
+    pub revision: u64,
+    /// The bytes of the keys and leases.
+    pub bytes: u64,
+    /// True if a row is damaged.
+    pub is_damaged: bool,
 }
 
 /// Returns a time in milliseconds, with two digits after the point.
@@ -85,6 +99,11 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
         clocks_ahead_ms: view.iter().filter_map(clock_ahead_ms).collect(),
         certificate_left_s: Some(shared.metrics.certificate_expiry_s() - (clock::wall_ms() / 1_000) as i64),
         move_bytes_per_s: shared.node.move_bytes_per_s,
+        strong: membership.has_store().then(|| membership.strong()).map(|state| StrongDetails {
+            revision: state.revision.unwrap_or(0),
+            bytes: state.bytes,
+            is_damaged: state.is_damaged,
+        }),
     }
 }
 

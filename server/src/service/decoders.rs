@@ -6,7 +6,9 @@ use super::remote::call_frame;
 use super::reply::{
     ChangedKey, FeedEvent, Found, ListReply, OperationReply, Reached, ReadReply, Served, WriteReply,
 };
-use super::request::{BatchCall, CallOptions, ListCall, ReadCall, Since, WatchCall, WriteCall};
+use super::request::{
+    BatchCall, CallOptions, ListCall, ReadCall, Since, StaleCall, StrongWatchCall, WatchCall, WriteCall,
+};
 use super::wire::{Wire, decode, encode};
 use crate::decoder::Decoder;
 use crate::node::published::SessionToken;
@@ -24,6 +26,7 @@ use meridian_core::path::Field;
 use meridian_core::policy::Policy;
 use meridian_core::replica::read::ReadResult;
 use meridian_core::replica::write::{Write, WriteRequest, Written};
+use meridian_core::strong::{KeyChange, Precondition, StrongAnswer};
 use meridian_core::types::Value;
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::set::SetOp;
@@ -45,6 +48,7 @@ fn answer(bytes: &[u8]) -> bool {
         | survives::<Served<WriteReply>>(bytes)
         | survives::<Served<Vec<OperationReply>>>(bytes)
         | survives::<Served<ListReply>>(bytes)
+        | survives::<Served<StrongAnswer>>(bytes)
         | survives::<FeedEvent>(bytes)
 }
 
@@ -70,6 +74,8 @@ fn calls() -> Vec<Vec<u8>> {
     let selection = Selection { bucket: bucket.clone(), prefix: b"p".into() };
     let calls = [
         PeerCall::Read(ReadCall::policy(&bucket)),
+        PeerCall::Stale(StaleCall::Get(bucket.clone(), call.key.clone(), Precondition::Revision(7))),
+        PeerCall::StrongWatch(StrongWatchCall { selection: selection.clone(), current: 9, after: Some(7) }),
         PeerCall::Write(call),
         PeerCall::Batch(BatchCall { operations: operations.into(), is_atomic: true }),
         PeerCall::List(ListCall { bucket, query }),
@@ -111,6 +117,8 @@ fn answers() -> Vec<Vec<u8>> {
         context: Context::default(),
     };
     let key = Key::new(b"k").expect("a key");
+    let bucket = Bucket::new("strong.b").expect("a bucket");
+    let change = KeyChange { revision: 7, bucket, key: key.clone(), entry: None };
     let key = ListedKey {
         key,
         types: vec![Type::Map],
@@ -133,6 +141,7 @@ fn answers() -> Vec<Vec<u8>> {
         served(vec![OperationReply::Written(written), OperationReply::Failed(ServiceError::stopping())]),
         served(ListReply { entries, next: Some(Position(b"q".into())), staleness_ms: Some(3) }),
         encode(&FeedEvent::Changes(vec![ChangedKey { key, node: Some("n1".into()), hlc: Some(Hlc(5)) }])),
+        encode(&FeedEvent::Revisions(vec![change.into()], Some(7))),
         encode(&FeedEvent::Bookmark(FeedCursor::default())),
     ]
 }

@@ -1,6 +1,7 @@
 //! The error of a call, with its code and outcome.
 
 use crate::auth::Denial;
+use crate::node::handle::RequestError;
 use crate::token::BadToken;
 use meridian_api::error::{Code, Outcome, Problem};
 use meridian_core::name::NameError;
@@ -76,6 +77,21 @@ impl From<Box<Problem>> for ServiceError {
 impl From<Denial> for ServiceError {
     fn from(denial: Denial) -> Self {
         ServiceError::new(denial.code, denial.detail)
+    }
+}
+
+impl From<RequestError> for ServiceError {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Full => ServiceError::new(
+                Code::Overloaded,
+                "too many requests are waiting: try again, or use another node",
+            ),
+            RequestError::Stopped => ServiceError::stopping(),
+            RequestError::Unknown => {
+                ServiceError::new(Code::OutcomeUnknown, "the node stopped: read the key to see the outcome")
+            }
+        }
     }
 }
 

@@ -8,8 +8,8 @@ use super::reply::{
     ChangedKey, FeedEvent, Found, ListReply, OperationReply, Reached, ReadReply, Served, WriteReply,
 };
 use super::request::{
-    BatchCall, CallOptions, Consistency, LIMIT_MAX, ListCall, ReadCall, ShardSet, Since, TIMEOUT_MAX,
-    WantsValue, WatchCall, WriteCall,
+    BatchCall, CallOptions, Consistency, LIMIT_MAX, ListCall, ReadCall, ShardSet, Since, StaleCall,
+    StrongWatchCall, TIMEOUT_MAX, WantsValue, WatchCall, WriteCall,
 };
 use super::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
 use crate::node::published::SessionToken;
@@ -29,6 +29,7 @@ use meridian_core::node::{Level, Operation, Request};
 use meridian_core::path::{Field, Path};
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::replica::write::{OPERATIONS_MAX, Write, WriteRequest, Written};
+use meridian_core::strong::{KeyChange, Precondition, StrongAnswer, StrongEntry};
 use meridian_core::types::Value;
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::flag::FlagOp;
@@ -44,6 +45,10 @@ pub(super) enum PeerCall {
     Batch(BatchCall),
     List(ListCall),
     Watch(WatchCall),
+    Stale(StaleCall),
+    StrongWatch(StrongWatchCall),
+    /// Asks for a merging bucket with keys whose name begins with `strong.`.
+    MisnamedBucket,
 }
 
 // -- calls ----------------------------------------------------------------------------------------
@@ -56,6 +61,7 @@ wire_structs! {
     BatchCall { operations, is_atomic } if is_valid_batch;
     ListCall { bucket, query };
     WatchCall { selection, since };
+    StrongWatchCall { selection, current, after };
     Request { bucket, key, operation };
     ReadRequest { named, path, part } if is_valid_read;
     WriteRequest { write, named, context, overwrites, lifetime, keyed } if is_valid_write;
@@ -66,7 +72,12 @@ wire_structs! {
 }
 
 wire_enums! {
-    PeerCall { 1 Read(call), 2 Write(call), 3 Batch(call), 4 List(call), 5 Watch(call) }
+    PeerCall {
+        1 Read(call), 2 Write(call), 3 Batch(call), 4 List(call), 5 Watch(call), 6 Stale(call),
+        7 StrongWatch(call), 8 MisnamedBucket
+    }
+    StaleCall { 1 Get(bucket, key, precondition), 2 List(call) }
+    Precondition { 1 None, 2 Revision(revision), 3 Exists, 4 Absent }
     Level { 1 Quorum, 2 All }
     WantsValue { 1 Never, 2 OfRegister, 3 Always }
     Since { 1 Now, 2 Start, 3 Cursor(cursor) }
@@ -141,6 +152,7 @@ wire_structs! {
     Found { read, lacks_field };
     ReadResult { value, next, hidden, shown, expires_in_ms, context };
     ChangedKey { key, node, hlc };
+    KeyChange { revision, bucket, key, entry };
     ListedKey { key, types, register, expires_in_ms, value };
     SetChange { added, removed, more };
     Blob { content_type, value };
@@ -149,7 +161,7 @@ wire_structs! {
 wire_enums! {
     Reached { 1 Local, 2 Level { level, acks }, 3 Unconfirmed { acks, wanted } }
     OperationReply { 1 Read(found), 2 Written(written), 3 Failed(error) }
-    FeedEvent { 1 Changes(keys), 2 Bookmark(cursor), 3 End(error) }
+    FeedEvent { 1 Changes(keys), 2 Bookmark(cursor), 3 End(error), 4 Revisions(changes, reached) }
     Entry { 1 Key(listed), 2 Prefix(prefix) }
     ListedValue { 1 Nothing, 2 Value(value), 3 PageRequired }
     Written {
@@ -180,6 +192,7 @@ wire! {
         |input| Some(Vec::<ShardId>::take(input)?.into_iter().collect());
     Session: |session, out| session.to_bytes(usize::MAX).put(out), |input| Session::from_bytes(input.bytes.bytes()?);
     Arc<SessionToken>: |token, out| token.session.put(out), |input| Some(SessionToken::shared(Wire::take(input)?));
+    Arc<KeyChange>: |change, out| KeyChange::put(change, out), |input| Some(Arc::new(Wire::take(input)?));
     ServiceError:
         |error, out| serde_json::to_vec(&error.problem).expect("a problem is plain data").put(out),
         |input| ServiceError::from_json(input.bytes.bytes()?);
@@ -192,4 +205,4 @@ macro_rules! as_in_core {
     };
 }
 
-as_in_core!(ContentType, Context, Dot, KeyedRequest, Path, ShardId, Type);
+as_in_core!(ContentType, Context, Dot, KeyedRequest, Path, ShardId, StrongAnswer, StrongEntry, Type);

@@ -82,15 +82,21 @@ pub(super) fn check_disk(service: &Service, is_removal: bool) -> Result<(), Serv
 
 /// Refuses values that are longer than the setting allows.
 pub(super) fn check_values(service: &Service, write: &Write) -> Result<(), ServiceError> {
-    let bytes_max = service.limits.value_bytes_max;
     match write {
-        Write::Put { value, .. } if value.len() > bytes_max => {
-            let detail = format!("the value is too long: the limit is {bytes_max} bytes");
-            Err(ServiceError::new(Code::ValueTooLarge, detail))
-        }
+        Write::Put { value, .. } => check_value(service, value),
         Write::Map(ops) => ops.iter().try_for_each(|op| check_values(service, &op.write)),
         _ => Ok(()),
     }
+}
+
+/// Like [`check_values`], for one value.
+pub(super) fn check_value(service: &Service, value: &[u8]) -> Result<(), ServiceError> {
+    let bytes_max = service.limits.value_bytes_max;
+    if value.len() > bytes_max {
+        let detail = format!("the value is too long: the limit is {bytes_max} bytes");
+        return Err(ServiceError::new(Code::ValueTooLarge, detail));
+    }
+    Ok(())
 }
 
 /// Sends a request to the node at once, and returns a future with its reply.
@@ -110,20 +116,8 @@ pub(super) fn answered<F: Future<Output = Result<Reply, RequestError>>>(
 ) -> impl Future<Output = Result<Reply, ServiceError>> + use<F> {
     let reply = timeout(ANSWER_TIME_MAX, reply);
     async {
-        let (code, detail) = match reply.await {
-            Ok(Ok(reply)) => return Ok(reply),
-            Ok(Err(RequestError::Full)) => {
-                (Code::Overloaded, "too many requests are waiting: try again, or use another node")
-            }
-            Ok(Err(RequestError::Stopped)) => (Code::NotReady, "the node is stopping: use another node"),
-            Ok(Err(RequestError::Unknown)) => {
-                (Code::OutcomeUnknown, "the node stopped: read the key to see the outcome")
-            }
-            Err(_) => {
-                (Code::OutcomeUnknown, "the disk does not respond: read the key later to see the outcome")
-            }
-        };
-        Err(ServiceError::new(code, detail))
+        let detail = "the disk does not respond: read the key later to see the outcome";
+        Ok(reply.await.map_err(|_| ServiceError::new(Code::OutcomeUnknown, detail))??)
     }
 }
 
@@ -187,7 +181,8 @@ pub(super) async fn on_other_thread<T: Send + 'static>(
     }
 }
 
-fn internal(error: &dyn fmt::Display) -> ServiceError {
+/// Logs a failure of the disk, and returns its error.
+pub(super) fn internal(error: &dyn fmt::Display) -> ServiceError {
     tracing::error!(%error, "cannot read keys");
     ServiceError::new(Code::Internal, "cannot read the keys: see the node's log")
 }

@@ -6,6 +6,8 @@
 //!                                                     \-> remote (frames) --> another node's peer
 //! ```
 //!
+//! Calls for strong keys take another way, through `strong` and core to the leader.
+//!
 //! A call runs on the thread of its connection. A read of one key takes the newest durable
 //! snapshot there, a write waits for the node, and reads of many rows run on other threads.
 //!
@@ -18,6 +20,7 @@ mod wire;
 mod frames;
 mod pipe;
 mod tail;
+mod recent;
 mod state;
 mod local;
 mod levels;
@@ -30,8 +33,9 @@ mod list;
 mod log_reader;
 mod watcher;
 mod watch;
-pub(crate) mod peer;
+pub(crate) mod strong;
 pub(crate) mod admin;
+pub(crate) mod peer;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod decoders;
 

@@ -60,6 +60,7 @@ async fn answer(
         || ServiceError::new(Code::NotReady, "the data node cannot read the forwarded request: try again");
     let (options, call) = read_frame(service, stream, length).await.ok_or_else(unread)?;
     let caller = &Caller::Peer;
+    let opened = |feed| (wire::encode(&Served::new(Ok(()), None)).into(), Some(feed));
     let frame = match call {
         PeerCall::Read(call) => encode(service, service.read(caller, options, &call).await),
         PeerCall::List(call) => encode(service, service.list(caller, options, &call).await),
@@ -69,10 +70,10 @@ async fn answer(
         PeerCall::Batch(call) => {
             encode(service, service.batch(caller, options, call).await).map_err(ServiceError::applied)
         }
-        PeerCall::Watch(call) => {
-            let feed = service.watch(caller, options, &call).await?;
-            return Ok((wire::encode(&Served::new(Ok(()), None)).into(), Some(feed)));
-        }
+        PeerCall::Stale(call) => encode(service, Ok(Served::new(service.read_stale_here(call).await, None))),
+        PeerCall::MisnamedBucket => encode(service, Ok(Served::new(service.misnamed_bucket().await, None))),
+        PeerCall::Watch(call) => return service.watch(caller, options, &call).await.map(opened),
+        PeerCall::StrongWatch(call) => return service.watch_strong_here(&call).await.map(opened),
     };
     Ok((frame?, None))
 }

@@ -12,6 +12,7 @@ use meridian_core::node::Level;
 use meridian_core::replica::read::ReadResult;
 use meridian_core::replica::write::Written;
 use meridian_core::storage::prefix_end;
+use meridian_core::strong::{KeyChange, Revision};
 use meridian_core::types::Value;
 use std::sync::Arc;
 
@@ -133,6 +134,9 @@ pub(crate) enum FeedEvent {
     Changes(Vec<ChangedKey>),
     /// The position after all earlier events. It is valid on every node.
     Bookmark(FeedCursor),
+    /// Changes of strong keys, and the revision up to which all are reported then. It is `None`
+    /// while the first listing goes on.
+    Revisions(Vec<Arc<KeyChange>>, Option<Revision>),
     /// The reason why the watch ends.
     End(ServiceError),
 }
@@ -146,7 +150,7 @@ pub(crate) struct ChangedKey {
 }
 
 /// Returns the key or the common prefix by which an entry is sorted.
-pub(super) fn entry_name(entry: &Entry) -> &[u8] {
+pub(crate) fn entry_name(entry: &Entry) -> &[u8] {
     match entry {
         Entry::Key(listed) => listed.key.as_bytes(),
         Entry::Prefix(prefix) => prefix,

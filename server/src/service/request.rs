@@ -13,6 +13,7 @@ use meridian_core::node::{Level, Operation, Request};
 use meridian_core::policy::{self, Policy};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, WriteRequest};
+use meridian_core::strong::{Precondition, Revision};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -258,6 +259,33 @@ impl ServiceCall for WatchCall {
     fn needs(&self) -> Needs<'_> {
         Needs::Shards
     }
+}
+
+/// A read of a data node's own copy of the strong keys.
+#[derive(Clone)]
+pub(crate) enum StaleCall {
+    Get(Bucket, Key, Precondition),
+    List(ListCall),
+}
+
+/// The beginning of a watch of strong keys.
+#[derive(Clone, Copy)]
+pub(crate) enum StrongSince {
+    /// Changes from now on.
+    Now,
+    /// All keys, and then their changes.
+    Start,
+    /// Changes after a revision.
+    After(Revision),
+}
+
+/// A call for the changes in a data node's copy of the strong keys.
+pub(crate) struct StrongWatchCall {
+    pub(crate) selection: Selection,
+    /// The revision of the store when the watch began.
+    pub(crate) current: Revision,
+    /// The revision after which the changes begin; `None` for all keys first.
+    pub(crate) after: Option<Revision>,
 }
 
 /// Checks the right to read or write a key.

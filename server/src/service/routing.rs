@@ -51,6 +51,13 @@ pub(crate) struct Candidates {
     is_repeatable: bool,
 }
 
+impl Candidates {
+    /// Returns the candidates for a call that changes nothing.
+    pub(super) fn of_read(nodes: Vec<DataNode>) -> Self {
+        Candidates { nodes, is_read: true, is_repeatable: true }
+    }
+}
+
 /// A function that asks another node for a part of a divided call.
 pub(crate) type AskPeer<'a, T> = dyn Fn(Attempt<'a>, ShardSet) -> BoxFuture<'a, Served<T>> + Sync + 'a;
 /// A function that answers a part of a divided call on this node.

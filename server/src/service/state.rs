@@ -1,6 +1,7 @@
 //! The state that all calls share, and what it says about the data that this node serves.
 
 use super::error::ServiceError;
+use super::recent::Recent;
 use super::request::ShardSet;
 use super::tail::Tail;
 use crate::auth::Access;
@@ -57,6 +58,7 @@ pub struct Service {
     /// Permits for watchers that have caught up to read their keys.
     pub(super) followers: Arc<Semaphore>,
     pub(super) tail: Tail,
+    pub(super) recent: Recent,
     pub(crate) backlog: Backlog,
 }
 
@@ -86,6 +88,7 @@ impl Service {
             feed_readers: Arc::new(Semaphore::new(READERS_MAX)),
             followers: Arc::new(Semaphore::new(FOLLOWERS_MAX)),
             tail: Tail::default(),
+            recent: Recent::default(),
             backlog: Backlog::new(limits.bytes_in_flight_max),
         }
     }
@@ -131,17 +134,6 @@ impl Service {
                     .into(),
             };
             return Err(ServiceError::new(Code::NotReady, detail));
-        }
-        Ok(())
-    }
-
-    /// Refuses a bucket with strong consistency. A cluster that is older than hash tags is older
-    /// than this rule too, and has ordinary buckets with such names.
-    pub(crate) fn check_reserved(&self, bucket: &[u8]) -> Result<(), ServiceError> {
-        if bucket.starts_with(b"strong.") && self.shards.hashes_tags() {
-            let detail = "buckets whose names begin with `strong.` are reserved for strong consistency, which this \
-                          version does not have: use another name";
-            return Err(ServiceError::new(Code::NotAvailable, detail));
         }
         Ok(())
     }

@@ -26,11 +26,16 @@ impl Service {
         call: &WatchCall,
     ) -> Result<Feed, ServiceError> {
         let route = self.route(caller, &options, call).await?;
-        let permit = self.watchers.clone().try_acquire_owned().map_err(|_| {
-            ServiceError::new(Code::Overloaded, "too many clients watch this node: use another node")
-        })?;
+        let permit = self.admit_watcher()?;
         let feed = self.open_feed(route, options, call).await?;
         Ok(while_allowed(feed, self.access.clone(), caller.clone(), permit))
+    }
+
+    /// Returns the permit of a new watcher.
+    pub(super) fn admit_watcher(&self) -> Result<OwnedSemaphorePermit, ServiceError> {
+        self.watchers.clone().try_acquire_owned().map_err(|_| {
+            ServiceError::new(Code::Overloaded, "too many clients watch this node: use another node")
+        })
     }
 
     async fn open_feed(
@@ -95,7 +100,12 @@ impl Service {
 }
 
 /// Ends a feed when the caller's token is revoked or expires. No later event passes.
-fn while_allowed(feed: Feed, access: Arc<Access>, caller: Caller, permit: OwnedSemaphorePermit) -> Feed {
+pub(super) fn while_allowed(
+    feed: Feed,
+    access: Arc<Access>,
+    caller: Caller,
+    permit: OwnedSemaphorePermit,
+) -> Feed {
     let next = |open: Option<(Feed, Arc<Access>, Caller, _)>| async move {
         let (mut feed, access, caller, permit) = open?;
         let event = tokio::select! {

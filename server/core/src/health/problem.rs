@@ -20,6 +20,10 @@ pub enum Problem {
     VotersReplaced(BTreeSet<NodeId>),
     /// The coordinator depends on each voter, although there are enough nodes for three voters.
     FewVoters,
+    /// Strong keys are enabled, and no leader runs their requests.
+    StrongNoMajority,
+    /// The share of their maximum size that strong keys take, in percent.
+    StrongFull(u64),
 }
 
 /// A problem of one node.
@@ -73,7 +77,7 @@ pub enum Remedy {
 
 impl Problem {
     /// The names of all kinds of problems.
-    pub const KINDS: [&str; 19] = [
+    pub const KINDS: [&str; 21] = [
         "unreachable",
         "other_cluster",
         "not_serving",
@@ -93,6 +97,8 @@ impl Problem {
         "no_coordinator",
         "voters_replaced",
         "few_voters",
+        "strong_no_majority",
+        "strong_full",
     ];
 
     /// Returns the name of the problem's kind, which is one of [`Problem::KINDS`].
@@ -117,6 +123,8 @@ impl Problem {
             Problem::NoCoordinator => "no_coordinator",
             Problem::VotersReplaced(_) => "voters_replaced",
             Problem::FewVoters => "few_voters",
+            Problem::StrongNoMajority => "strong_no_majority",
+            Problem::StrongFull(_) => "strong_full",
         }
     }
 }

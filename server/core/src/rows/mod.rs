@@ -75,7 +75,7 @@ mod version;
 
 pub(crate) use anchors::{delete_anchored, get_anchors, put_anchor, put_anchored};
 pub use cells::VisitContent;
-pub use keys::KeyRef;
+pub use keys::{KeyRef, buckets};
 pub use origins::Origins;
 pub(crate) use origins::scan_origins_unchecked;
 

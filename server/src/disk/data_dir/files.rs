@@ -2,7 +2,7 @@
 
 use super::error::{DataDirError, at, unreadable};
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{ErrorKind, Write};
+use std::io::{self, BufWriter, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
@@ -39,11 +39,22 @@ pub(super) fn read_text(directory: &Path, name: &'static str) -> Result<String, 
 
 /// Writes a file atomically: after a power failure it is complete or unchanged.
 pub(super) fn write_new(directory: &Path, name: &str, bytes: &[u8], mode: u32) -> Result<(), DataDirError> {
+    write_with(directory, name, mode, |file| file.write_all(bytes))
+}
+
+/// Like [`write_new`], for content that a function writes.
+pub(super) fn write_with(
+    directory: &Path,
+    name: &str,
+    mode: u32,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> Result<(), DataDirError> {
     let path = directory.join(name);
     let new = directory.join(format!("{name}.new"));
     let mut options = OpenOptions::new();
-    let mut file = options.create(true).write(true).truncate(true).mode(mode).open(&new).map_err(at(&new))?;
-    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(at(&new))?;
+    let file = options.create(true).write(true).truncate(true).mode(mode).open(&new).map_err(at(&new))?;
+    let mut buffered = BufWriter::new(&file);
+    write(&mut buffered).and_then(|()| buffered.flush()).and_then(|()| file.sync_all()).map_err(at(&new))?;
     fs::rename(&new, &path).map_err(at(&path))?;
     sync_directory(directory)
 }

@@ -8,7 +8,7 @@ use super::body::{self, POST_BYTES_MAX};
 use super::exchange::Exchange;
 use super::json_value::JsonValue;
 use super::kv::{read, write};
-use super::{consistency, idempotency, previous};
+use super::{consistency, idempotency, previous, strong};
 use crate::net::budget::Share;
 use crate::service::Service;
 use crate::service::error::ServiceError;
@@ -20,12 +20,16 @@ use hyper::body::Incoming;
 use hyper::{Method, StatusCode};
 use meridian_api::batch::{BatchResults, OperationResult};
 use meridian_api::error::Code;
+use meridian_api::strong::BUCKET_PREFIX;
 use meridian_core::idempotency::KeyedRequest;
 use meridian_core::node::{Operation, Request};
 use meridian_core::replica::read::ReadResult;
 use meridian_core::types::Value;
 use parse::{Batch, BatchOperation};
 use std::mem;
+
+/// The end of the refusal of a strong key in an ordinary batch.
+const NOT_ATOMIC: &str = "batches that are not atomic: add \"atomic\":true";
 
 /// The place of an operation in the answer.
 enum Place {
@@ -42,16 +46,25 @@ pub(super) async fn respond(exchange: &Exchange<'_>, body: &mut Incoming) -> Res
     if exchange.parts.method != Method::POST {
         return Err(ApiError::method("POST"));
     }
-    let consistency = consistency::take_local(&mut exchange.parameters(&consistency::PARAMETERS)?)?;
+    let mut parameters = exchange.parameters(&consistency::PARAMETERS)?;
     let (body, _share) = body::read(exchange.app, body, POST_BYTES_MAX, Code::RequestTooLarge).await?;
-    let options = consistency::options(exchange, consistency)?;
-    let (places, call) = prepare(exchange, &options, &body)?;
+    let batch = parse::parse(&body)?;
+    if !batch.strong.is_empty() && exchange.service.node.membership().has_store() {
+        if batch.is_atomic {
+            return strong::transaction::respond(exchange, batch).await;
+        } else if batch.strong.len() == batch.texts.len() {
+            exchange.service.check_merging(BUCKET_PREFIX.as_bytes(), NOT_ATOMIC)?;
+        }
+    }
+    let options = consistency::options(exchange, consistency::take_local(&mut parameters)?)?;
+    let (places, call) = prepare(exchange, &options, batch, &body)?;
     if let Some(answer) = previous::forward(exchange, &options, &call, &body).await? {
         return Ok(answer);
     }
     let here: &AskHere<'_, _> = &|shards| {
         let options = options.part(shards);
-        let prepared = prepare(exchange, &options, &body).map_err(|error| error.problem);
+        let prepared = parse::parse(&body).and_then(|batch| prepare(exchange, &options, batch, &body));
+        let prepared = prepared.map_err(|error| error.problem);
         async move {
             let (places, call) = prepared?;
             results(exchange, options, places, call).await
@@ -73,14 +86,20 @@ pub(super) async fn respond(exchange: &Exchange<'_>, body: &mut Incoming) -> Res
     }))
 }
 
-/// Parses a batch. Returns the place of each operation, and the call for those that are not filled.
+/// Returns the place of each operation of a batch, and the call for those that are not filled.
 fn prepare(
     exchange: &Exchange<'_>,
     options: &CallOptions,
+    batch: Batch<'_>,
     body: &[u8],
 ) -> Result<(Vec<Place>, BatchCall), ApiError> {
     let service = exchange.service;
-    let Batch { operations, is_atomic } = parse::parse(body)?;
+    let Batch { mut operations, is_atomic, strong, .. } = batch;
+    for position in strong {
+        if let Err(error) = service.check_merging(BUCKET_PREFIX.as_bytes(), NOT_ATOMIC) {
+            operations[position] = Err(error.into());
+        }
+    }
     let version = service.node.membership().version();
     let keyed = idempotency::keyed(version, exchange.parts, body)?;
     let is_asked = |Request { bucket, key, .. }: &Request| {
@@ -114,7 +133,6 @@ fn request(
     keyed: Option<KeyedRequest>,
 ) -> Result<(Place, Request), ApiError> {
     let BatchOperation { mut kv, token, write, parameters } = operation;
-    service.check_reserved(kv.bucket.as_str().as_bytes())?;
     kv.context =
         token.map(|token| service.tokens.open_context(&kv.bucket, &kv.key, token.as_bytes())).transpose()?;
     let (place, operation) = if let Some(write) = write {

@@ -13,6 +13,7 @@ use hyper::Method;
 use meridian_api::error::Code;
 use meridian_api::input;
 use meridian_api::kv::{KEY64, from_key64};
+use meridian_api::strong::is_strong;
 use meridian_api::value::bytes_of;
 use meridian_core::expiry::Lifetime;
 use meridian_core::name::{Bucket, ContentType, Key};
@@ -25,13 +26,17 @@ use std::collections::BTreeMap;
 const BODY_FIELDS: [&str; 6] = ["op", "ops", "by", "members", "value", "path"];
 
 /// The fields of a JSON object, in their order.
-type Fields<'a> = Vec<(String, &'a RawValue)>;
+pub(in crate::http) type Fields<'a> = Vec<(String, &'a RawValue)>;
 
 /// A batch.
-pub(in crate::http) struct Batch {
+pub(in crate::http) struct Batch<'a> {
     /// The operations, or the errors in them.
     pub(in crate::http) operations: Vec<Result<BatchOperation, ApiError>>,
     pub(super) is_atomic: bool,
+    /// The JSON of each operation.
+    pub(in crate::http) texts: Vec<&'a RawValue>,
+    /// The positions of the operations whose buckets have the names of strong ones.
+    pub(in crate::http) strong: Vec<usize>,
 }
 
 /// An operation of a batch.
@@ -51,7 +56,7 @@ pub(in crate::http) struct BatchOperation {
 /// # Errors
 /// 400 if the body is not a batch, and 413 for too many operations and members. Errors in an
 /// operation are in its place.
-pub(in crate::http) fn parse(body: &[u8]) -> Result<Batch, ApiError> {
+pub(in crate::http) fn parse(body: &[u8]) -> Result<Batch<'_>, ApiError> {
     let text = input::text(body).map_err(|cause| invalid(format!("the body must be JSON, and {cause}")))?;
     let mut found: Option<Vec<&RawValue>> = None;
     let mut is_atomic = false;
@@ -64,24 +69,39 @@ pub(in crate::http) fn parse(body: &[u8]) -> Result<Batch, ApiError> {
     }
     let found = found.ok_or_else(|| invalid("`ops` is missing: a batch is {\"ops\":[…]}"))?;
     operations::check_size(found.iter().map(|_| 1))?;
-    let operations: Vec<_> = found.into_iter().map(|operation| parse_one(operation.get())).collect();
+    let mut strong = Vec::new();
+    let parse = |(position, text): (usize, &&RawValue)| {
+        let (bucket, key, fields) = name_of(text.get())?;
+        strong.extend(is_strong(bucket.as_str()).then_some(position));
+        parse_one(bucket, key, fields)
+    };
+    let operations: Vec<_> = found.iter().enumerate().map(parse).collect();
     let size = |operation: &BatchOperation| operation.write.as_ref().map_or(1, Write::size);
     operations::check_size(operations.iter().flatten().map(size))?;
-    Ok(Batch { operations, is_atomic })
+    Ok(Batch { operations, is_atomic, texts: found, strong })
 }
 
-fn parse_one(text: &str) -> Result<BatchOperation, ApiError> {
+/// Returns the bucket and the key of an operation, and its other fields.
+pub(in crate::http) fn name_of(text: &str) -> Result<(Bucket, Key, Fields<'_>), ApiError> {
     let mut fields = object(text)?;
-    let mut take = |name: &str| {
-        let place = fields.iter().position(|(known, _)| known == name)?;
-        Some(fields.remove(place).1)
-    };
+    let mut take = |name| take_field(&mut fields, name);
     let bucket: String = json("bucket", take("bucket").ok_or_else(|| invalid("`bucket` is missing"))?)?;
     let bucket = Bucket::new(&bucket)?;
     let key = key(take("key"), take(KEY64))?;
+    Ok((bucket, key, fields))
+}
+
+/// Removes a field, and returns its value.
+pub(in crate::http) fn take_field<'a>(fields: &mut Fields<'a>, name: &str) -> Option<&'a RawValue> {
+    let place = fields.iter().position(|(known, _)| known == name)?;
+    Some(fields.remove(place).1)
+}
+
+fn parse_one(bucket: Bucket, key: Key, mut fields: Fields<'_>) -> Result<BatchOperation, ApiError> {
+    let mut take = |name| take_field(&mut fields, name);
     let token: Option<String> = take("context").map(|token| json("context", token)).transpose()?;
     if take("if_match").or_else(|| take("if_none_match")).is_some() {
-        let detail = "unsupported condition: only buckets with strong consistency have conditions";
+        let detail = "unsupported condition: only keys in a bucket `strong.…` have conditions";
         return Err(ApiError::new(Code::ConditionNeedsStrong, detail));
     }
     let mut lifetime = Lifetime::Usual;
@@ -93,7 +113,8 @@ fn parse_one(text: &str) -> Result<BatchOperation, ApiError> {
         (Method::DELETE, Some(Write::Delete), fields)
     } else if let Some(value) = take("put") {
         let content_type = take("content_type").map(|named| json("content_type", named)).transpose()?;
-        (Method::PUT, Some(put(value, content_type)?), fields)
+        let (content_type, value) = value_of(value, content_type)?;
+        (Method::PUT, Some(Write::Put { content_type, value }), fields)
     } else {
         let ((write, named), rest) = post(fields)?;
         lifetime = named;
@@ -118,15 +139,18 @@ fn key(text: Option<&RawValue>, base64: Option<&RawValue>) -> Result<Key, ApiErr
     Ok(Key::new(&bytes)?)
 }
 
-/// Returns the write of a `put`. The value is stored as JSON, unless `content_type` is another
+/// Returns the value of a `put`. The value is stored as JSON, unless `content_type` is another
 /// type. Then it is a string or `{"base64":"…"}`, as [values in answers](meridian_api::value) are.
-fn put(value: &RawValue, content_type: Option<String>) -> Result<Write, ApiError> {
+pub(in crate::http) fn value_of(
+    value: &RawValue,
+    content_type: Option<String>,
+) -> Result<(ContentType, Vec<u8>), ApiError> {
     let content_type = ContentType::new(content_type.as_deref().unwrap_or("application/json"))?;
     operations::json_value(value)?;
     let value = bytes_of(content_type.as_str(), value).ok_or_else(|| {
-        invalid("`put` must be a string or {\"base64\":\"…\"} if `content_type` is not a type of JSON")
+        invalid("the value must be a string or {\"base64\":\"…\"} if `content_type` is not a type of JSON")
     })?;
-    Ok(Write::Put { content_type, value })
+    Ok((content_type, value))
 }
 
 /// Returns the write of the fields that are the body of a POST, and the other fields.
@@ -153,7 +177,7 @@ fn parameters(fields: Fields<'_>, method: &Method) -> Result<Parameters, ApiErro
     Parameters::of(pairs, &known.copied().filter(|name| *name != SKIP_LARGE).collect::<Vec<_>>())
 }
 
-fn check_true(name: &str, value: &RawValue) -> Result<(), ApiError> {
+pub(in crate::http) fn check_true(name: &str, value: &RawValue) -> Result<(), ApiError> {
     if value.get() == "true" { Ok(()) } else { Err(invalid(format!("`{name}` must be true"))) }
 }
 
@@ -162,10 +186,10 @@ fn object(text: &str) -> Result<Fields<'_>, ApiError> {
     fields.map_err(|error| invalid(format!("invalid batch: {error}")))
 }
 
-fn json<'a, T: Deserialize<'a>>(name: &str, value: &'a RawValue) -> Result<T, ApiError> {
+pub(in crate::http) fn json<'a, T: Deserialize<'a>>(name: &str, value: &'a RawValue) -> Result<T, ApiError> {
     serde_json::from_str(value.get()).map_err(|error| invalid(format!("invalid `{name}`: {error}")))
 }
 
-fn invalid(detail: impl Into<String>) -> ApiError {
+pub(in crate::http) fn invalid(detail: impl Into<String>) -> ApiError {
     ApiError::new(Code::BodyInvalid, detail)
 }

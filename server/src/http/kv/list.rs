@@ -3,6 +3,7 @@
 //! A cursor is valid for one bucket, one range and one order. `limit` and `values` may change
 //! between pages.
 
+use super::read::raw;
 use crate::http::answer::{Answer, ApiError, CONTEXT, JSON, set_local, with_body};
 use crate::http::exchange::Exchange;
 use crate::http::json_value::JsonValue;
@@ -16,14 +17,15 @@ use meridian_api::error::Code;
 use meridian_api::kv::key64;
 use meridian_api::listing::{KeyEntry, KeyPage};
 use meridian_core::listing::{Entry, ListedKey, ListedValue, Position, Query};
-use serde_json::value::to_raw_value;
+use serde_json::value::RawValue;
 
 /// Maximum bytes of a page's entries. The page ends before the entry that exceeds it.
 const PAGE_BYTES_MAX: usize = (1 << 20) - FRAME_BYTES_MAX;
 /// Maximum bytes of a page beside its entries. Most are the cursor: a key in base64.
 const FRAME_BYTES_MAX: usize = 6 << 10;
 
-const PARAMETERS: [&str; 14] = [
+/// The parameters of a listing.
+pub(in crate::http) const PARAMETERS: [&str; 14] = [
     "prefix",
     "prefix64",
     "start",
@@ -62,7 +64,8 @@ pub(super) async fn respond(exchange: &Exchange<'_>, bucket: &str) -> Result<Ans
     };
     Ok(consistency::render(served, |page| {
         let staleness_ms = page.staleness_ms;
-        let body = page_json(page, &call.query, |next| service.tokens.cursor(&call.bucket, &range, &next));
+        let cursor = |next| service.tokens.cursor(&call.bucket, &range, &next);
+        let body = page_json(page, &call.query, cursor, |listed| raw(&key_entry(listed)));
         let mut answer = with_body(StatusCode::OK, JSON, service.budget.count(body)?);
         set_local(&mut answer);
         consistency::set_staleness(&mut answer, staleness_ms);
@@ -87,7 +90,12 @@ pub(in crate::http) struct ListRequest {
 pub(in crate::http) fn parse(query: Option<&str>) -> Result<ListRequest, ApiError> {
     let mut parameters = Parameters::parse(query, &PARAMETERS)?;
     let consistency = consistency::take_local(&mut parameters)?;
-    let query = Query {
+    Ok(ListRequest { query: take_query(&mut parameters)?, cursor: parameters.cursor(), consistency })
+}
+
+/// Takes the query for the first page out of the parameters.
+pub(in crate::http) fn take_query(parameters: &mut Parameters) -> Result<Query, ApiError> {
+    Ok(Query {
         prefix: parameters.text_or_base64("prefix", "prefix64")?.unwrap_or_default(),
         start: parameters.text_or_base64("start", "start64")?.unwrap_or_default(),
         end: not_empty("end", parameters.text_or_base64("end", "end64")?)?,
@@ -96,8 +104,7 @@ pub(in crate::http) fn parse(query: Option<&str>) -> Result<ListRequest, ApiErro
         values: parameters.flag("values")?,
         limit: parameters.limit()?.unwrap_or(LIMIT_USUAL),
         after: None,
-    };
-    Ok(ListRequest { query, cursor: parameters.cursor(), consistency })
+    })
 }
 
 fn not_empty(name: &str, value: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, ApiError> {
@@ -108,7 +115,7 @@ fn not_empty(name: &str, value: Option<Vec<u8>>) -> Result<Option<Vec<u8>>, ApiE
 }
 
 /// Returns the range and order of a listing, as the bytes that its cursors are valid for.
-fn range(query: &Query) -> Vec<u8> {
+pub(in crate::http) fn range(query: &Query) -> Vec<u8> {
     let Query { prefix, start, end, delimiter, reverse, .. } = query;
     let mut range = vec![u8::from(*reverse)];
     // An end and a delimiter are never empty, so an empty one means none.
@@ -140,19 +147,23 @@ pub(in crate::http) fn key_entry(listed: &ListedKey) -> KeyEntry<'_, JsonValue<'
 }
 
 /// Returns a page as JSON. It ends before the entry that does not fit; the first one always fits.
-fn page_json(mut page: ListReply, query: &Query, cursor: impl Fn(Position) -> String) -> Vec<u8> {
+pub(in crate::http) fn page_json(
+    mut page: ListReply,
+    query: &Query,
+    cursor: impl Fn(Position) -> String,
+    show: impl Fn(&ListedKey) -> Box<RawValue>,
+) -> Vec<u8> {
     let mut shown = KeyPage::new(query.delimiter.is_some());
     let mut bytes = 0;
     for (count, entry) in page.entries.iter().enumerate() {
         // Only its JSON tells whether an entry fits.
         let json = match entry {
-            Entry::Key(listed) => to_raw_value(&key_entry(listed)),
+            Entry::Key(listed) => show(listed),
             Entry::Prefix(prefix) => match str::from_utf8(prefix) {
-                Ok(text) => to_raw_value(text),
-                Err(_) => to_raw_value(&key64(prefix)),
+                Ok(text) => raw(&text),
+                Err(_) => raw(&key64(prefix)),
             },
         };
-        let json = json.expect("plain data and checked JSON can be written");
         bytes += json.get().len() + 1;
         if count > 0 && bytes > PAGE_BYTES_MAX {
             page.truncate(count, query.reverse);

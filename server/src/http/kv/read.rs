@@ -259,7 +259,7 @@ fn tag(key_type: Type, shown: &[Dot]) -> Option<String> {
 }
 
 /// True if the client has the value already: `If-None-Match` has its tag, weak or not, or `*`.
-fn is_known(headers: &HeaderMap, tag: Option<&str>) -> bool {
+pub(in crate::http) fn is_known(headers: &HeaderMap, tag: Option<&str>) -> bool {
     let values = headers.get_all(IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
     // The node's tags have no comma.
     values

@@ -154,14 +154,15 @@ fn body_json(value: &Value) -> Option<Box<RawValue>> {
     }
 }
 
-fn guessed_type(value: &[u8]) -> ContentType {
+/// Returns the content type of a value that has declared none.
+pub(in crate::http) fn guessed_type(value: &[u8]) -> ContentType {
     let guess =
         if str::from_utf8(value).is_ok() { "text/plain; charset=utf-8" } else { "application/octet-stream" };
     ContentType::new(guess).expect("both content types are valid")
 }
 
 /// Returns the content type in the request's headers. Ignores the one that curl sends by itself.
-fn declared_type(headers: &HeaderMap) -> Result<Option<ContentType>, ApiError> {
+pub(in crate::http) fn declared_type(headers: &HeaderMap) -> Result<Option<ContentType>, ApiError> {
     let Some(declared) = headers.get(CONTENT_TYPE) else { return Ok(None) };
     let declared = String::from_utf8_lossy(declared.as_bytes());
     if declared.is_empty() || declared.eq_ignore_ascii_case("application/x-www-form-urlencoded") {
@@ -204,14 +205,14 @@ fn with_type(mut answer: Answer, key_type: Type) -> Answer {
 
 /// Preferred answer to a POST (RFC 7240).
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Preference {
+pub(in crate::http) enum Preference {
     Representation,
     Minimal,
 }
 
 /// Returns the first known preference in the header `Prefer`. The RFC lets a server ignore all
 /// others.
-fn preference(headers: &HeaderMap) -> Option<Preference> {
+pub(in crate::http) fn preference(headers: &HeaderMap) -> Option<Preference> {
     let values = headers.get_all(PREFER).iter().filter_map(|value| value.to_str().ok());
     let mut preferences = values
         .flat_map(|value| value.split(','))
@@ -228,7 +229,8 @@ fn preference(headers: &HeaderMap) -> Option<Preference> {
     })
 }
 
-fn preferred(mut answer: Answer, applied: &'static str) -> Answer {
+/// Names the preference that an answer follows.
+pub(in crate::http) fn preferred(mut answer: Answer, applied: &'static str) -> Answer {
     answer.headers_mut().insert(PREFERENCE_APPLIED, HeaderValue::from_static(applied));
     answer
 }

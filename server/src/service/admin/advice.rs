@@ -34,6 +34,16 @@ pub(super) fn describe(survey: &Survey, problem: &Problem) -> String {
              not vote ({}): run `meridian cluster recover` on one node",
             survey.names(voters)
         ),
+        Problem::StrongNoMajority => {
+            "strong keys are refused, because no majority of the voters has a leader: start the voters, or \
+             run `meridian cluster recover --accept-strong-loss` on one node if most are lost for good"
+                .into()
+        }
+        Problem::StrongFull(percent) => {
+            format!(
+                "strong keys and leases take {percent} % of their space, and cannot grow beyond it: delete some"
+            )
+        }
         Problem::FewVoters => {
             "there are fewer than 3 voters: wait until the coordinator has added more".into()
         }

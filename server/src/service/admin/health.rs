@@ -1,13 +1,14 @@
 //! The health of the cluster: gives core the members' answers, and keeps the metrics current.
 
-use super::placement;
 use super::survey::{Survey, coordinates, node};
+use super::{placement, strong};
 use crate::peers::StatusDetails;
 use crate::service::state::Service;
 use meridian_api::cluster::{Link, Member};
 use meridian_core::health::{HealthView, LinkHealth, NodeHealth, Problem, Standing};
 use meridian_core::id::NodeId;
 use meridian_core::planted::Planted;
+use meridian_core::strong::StrongLimits;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -41,6 +42,9 @@ impl Service {
             planted: Planted::default(),
         };
         view.problems()
+            .into_iter()
+            .chain(strong::problems(survey, StrongLimits::default().store_bytes_max))
+            .collect()
     }
 }
 

@@ -52,8 +52,9 @@ impl Service {
             (MemberAction::Remove, true) => {
                 let others = other_data_nodes(self, &map, node);
                 let returns = if map.placement.is_some() { ", then `meridian cluster commit`" } else { "" };
+                let note = map.store.map(|_| single_voter_note(&map, Some(node))).unwrap_or_default();
                 format!(
-                    "{name} leaves the cluster. These nodes hold the data then: {others}. Undo: `meridian cluster add \
+                    "{name} leaves the cluster. These nodes hold the data then: {others}{note}. Undo: `meridian cluster add \
                  {name}`{returns}"
                 )
             }
@@ -78,6 +79,7 @@ impl Service {
     pub(crate) async fn recover(
         &self,
         caller: &Caller,
+        accepts_strong_loss: bool,
         is_dry_run: bool,
     ) -> Result<MembersChange, ServiceError> {
         caller.may(Right::Admin)?;
@@ -100,11 +102,24 @@ impl Service {
                 effect += &format!(". {what}: {names}");
             }
         }
+        let survey = Survey::take(self).await;
+        let strong_loss = strong_loss(&survey, self.peers.own(), &rivals);
+        effect += strong_loss.as_deref().unwrap_or_default();
         effect += ". Do this on one node only: it cannot be undone";
         if is_dry_run {
+            if strong_loss.is_some() && !accepts_strong_loss {
+                return Err(refusal(ClusterError::StrongLoss));
+            }
             return Ok(MembersChange { epoch: map.epoch, effect });
         }
-        match audit::act(caller, "recover cluster", "", self.node.recover_cluster()).await {
+        match audit::act(caller, "recover cluster", "", self.node.recover_cluster(accepts_strong_loss)).await
+        {
+            Err(ClusterError::NewerCopy(node)) => {
+                let name = survey.name(node);
+                let detail =
+                    format!("{name} has a newer copy of the strong keys: recover the cluster on that node");
+                Err(ServiceError::new(Code::MembersConflict, detail))
+            }
             Err(ClusterError::NotLost) => needless_recovery(self, &map).await,
             answer => Ok(MembersChange { epoch: answer.map_err(refusal)?, effect }),
         }
@@ -164,6 +179,35 @@ impl Service {
 
 pub(super) fn map(service: &Service) -> Result<Arc<ClusterMap>, ServiceError> {
     service.node.membership().map().ok_or_else(|| refusal(ClusterError::NoCoordinator))
+}
+
+/// Returns a sentence to append to an effect if the data nodes, without one that leaves, are too
+/// few for three voters.
+pub(super) fn single_voter_note(map: &ClusterMap, leaving: Option<NodeId>) -> &'static str {
+    let staying =
+        map.members.iter().filter(|(node, member)| member.role == Role::Data && Some(**node) != leaving);
+    if staying.count() >= 3 {
+        return "";
+    }
+    ". With fewer than three data nodes there is one voter: a write of a strong key is on one disk, and all \
+     strong requests fail while that node is down"
+}
+
+/// Returns sentences to append to the effect of a recovery; `None` if it involves no strong keys.
+fn strong_loss(survey: &Survey, own: NodeId, rivals: &[NodeId]) -> Option<String> {
+    let mut loss = String::new();
+    if survey.map.store.is_some() {
+        loss += ". Writes of strong keys that this node lacks are lost, and all leases run out. If other voters \
+                 still run, a lock can have two holders";
+    }
+    let own_revision = survey.copy(own).filter(|copy| !copy.is_damaged).map_or(0, |copy| copy.revision);
+    if let Some((newer, _)) = survey.newest_copy().filter(|(_, copy)| copy.revision > own_revision) {
+        loss += &format!(". {} reports a newer copy: recover the cluster there", survey.name(newer));
+    }
+    if rivals.iter().any(|rival| survey.details.get(rival).is_some_and(|details| details.strong.is_some())) {
+        loss += ". The nodes of the other cluster give up their strong keys, and save them to a file";
+    }
+    Some(loss).filter(|loss| !loss.is_empty())
 }
 
 /// Answers a recovery that is not needed. The repetition of one that has worked is no error.

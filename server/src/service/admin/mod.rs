@@ -4,6 +4,7 @@ mod survey;
 mod convergence;
 mod inspect;
 mod members;
+mod strong;
 mod placement;
 mod health;
 mod advice;

@@ -2,6 +2,7 @@
 
 use super::advice;
 use super::placement::{self, copies_text, moving, shards_text};
+use super::strong::{self, StrongStatus};
 use super::survey::{Survey, node};
 use crate::auth::{Caller, Right};
 use crate::metrics;
@@ -22,6 +23,7 @@ pub(crate) struct StatusReply {
     /// Notes that do not make the cluster unhealthy.
     warnings: Vec<String>,
     version: ClusterVersion,
+    strong: StrongStatus,
 }
 
 impl Service {
@@ -39,6 +41,7 @@ impl Service {
             warnings.extend(self.peers.unreached().into_iter().filter(is_new));
         }
         let version = version(self, &survey.members);
+        let strong = strong::status(&survey);
         let cluster = Cluster {
             cluster: self.peers.cluster().to_string(),
             node: survey.name(self.peers.own()),
@@ -53,7 +56,7 @@ impl Service {
             problems,
             members: survey.members,
         };
-        Ok(StatusReply { cluster, warnings, version })
+        Ok(StatusReply { cluster, warnings, version, strong })
     }
 
     /// Returns all metrics as text. Those that count replicas are computed only now.
@@ -63,6 +66,10 @@ impl Service {
         self.metrics.quarantined.set(published.replicas.out_of_service().count() as f64);
         self.metrics.range_tombstones.set(published.replicas.range_tombstones() as f64);
         self.metrics.disk_wait_seconds.set(self.node.stalls.wait_ms() as f64 / 1e3);
+        let strong = self.node.membership().strong();
+        self.metrics.strong_revision.set(strong.revision.unwrap_or(0) as f64);
+        self.metrics.strong_waiting.set(strong.waiting as f64);
+        self.metrics.strong_bytes.set(strong.bytes as f64);
         if self.node.stalls.is_stalled() {
             // The thread that measures the health may wait for the disk too.
             self.metrics.healthy.set(0.0);

@@ -1,7 +1,8 @@
 //! Questions to all members at the same time.
 
 use crate::peers::{
-    Member as PeerMember, PeerStatus, PeerView, Peers, StatusDetails, StatusReport, milliseconds,
+    Member as PeerMember, PeerStatus, PeerView, Peers, StatusDetails, StatusReport, StrongDetails,
+    milliseconds,
 };
 use crate::service::state::Service;
 use meridian_api::cluster::Member;
@@ -66,6 +67,18 @@ impl Survey {
         let mut names: Vec<String> = nodes.iter().map(|node| self.name(*node)).collect();
         names.sort();
         names.join(", ")
+    }
+
+    /// Returns the state of a member's copy of the strong keys.
+    pub(super) fn copy(&self, id: NodeId) -> Option<&StrongDetails> {
+        let is_own_cluster = self.member(id).is_some_and(|member| member.state != "other_cluster");
+        self.details.get(&id)?.strong.as_ref().filter(|_| is_own_cluster && self.map.store.is_some())
+    }
+
+    /// Returns the member with the newest copy of the strong keys that is not damaged.
+    pub(super) fn newest_copy(&self) -> Option<(NodeId, &StrongDetails)> {
+        let copies = self.map.members.keys().filter_map(|member| Some((*member, self.copy(*member)?)));
+        copies.filter(|(_, copy)| !copy.is_damaged).max_by_key(|(_, copy)| copy.revision)
     }
 
     /// Returns the member that says that it is the coordinator. Others may name one that was lost.

@@ -1,0 +1,114 @@
+//! The parameters and headers that requests for strong keys share.
+
+use crate::http::answer::{ApiError, CONTEXT};
+use crate::http::exchange::Exchange;
+use crate::http::parameters::{Parameters, invalid};
+use crate::http::{consistency, idempotency, names};
+use crate::service::strong::StrongOptions;
+use hyper::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use meridian_api::error::Code;
+use meridian_api::strong::{WAIT_MAX, revision_of};
+use meridian_core::cell::Type;
+use meridian_core::strong::{LeaseId, Precondition};
+use std::time::Duration;
+
+/// Takes the options out of a request. Any level is accepted, because `strong` meets them all.
+pub(super) fn take(exchange: &Exchange<'_>, parameters: &mut Parameters) -> Result<StrongOptions, ApiError> {
+    let Exchange { service, parts, .. } = exchange;
+    if parts.headers.contains_key(CONTEXT) {
+        return Err(no_contexts());
+    }
+    let consistency = consistency::take(parameters)?;
+    let is_stale = parameters.flag("stale")?;
+    if is_stale && consistency.staleness_max.is_some() {
+        return Err(ApiError::new(Code::NotAvailable, "a stale read has no maximum age: leave out `stale`"));
+    }
+    if consistency.timeout.is_zero() && !is_stale {
+        return Err(invalid(
+            "`timeout` must be more than 0: a strong request needs the time to reach a majority",
+        ));
+    }
+    let wait = parameters.duration("wait", Some(Duration::from_secs(1)))?.unwrap_or_default();
+    if wait > WAIT_MAX {
+        return Err(invalid("`wait` must be at most 60s; a number without a unit is seconds"));
+    }
+    let version = service.node.membership().version();
+    let key = if parts.method.is_safe() { None } else { idempotency::key(version, parts)? };
+    Ok(StrongOptions { key, timeout: consistency.timeout, wait, is_stale })
+}
+
+/// Refuses the parameters of a key that only merging keys have.
+pub(super) fn check_register(parameters: &mut Parameters) -> Result<(), ApiError> {
+    if parameters.bytes("ttl").or(parameters.bytes("initial_ttl")).is_some() {
+        return Err(no_expiry());
+    }
+    // A register accepts it, and has no use for it.
+    parameters.flag("overwrite")?;
+    let named = parameters.text("type")?.map(|name| names::key_type(&name)).transpose()?;
+    let of_collections = ["path", "contains", "member_prefix", "limit", "cursor"];
+    if named.is_some_and(|named| named != Type::Register)
+        || of_collections.iter().any(|name| parameters.bytes(name).is_some())
+    {
+        return Err(only_registers());
+    }
+    Ok(())
+}
+
+/// Takes the parameter `lease`.
+pub(super) fn lease(parameters: &mut Parameters) -> Result<Option<LeaseId>, ApiError> {
+    parameters.text("lease")?.map(|text| lease_id(&text)).transpose()
+}
+
+/// Parses the id of a lease.
+pub(super) fn lease_id(text: &str) -> Result<LeaseId, ApiError> {
+    number(text).map(LeaseId).ok_or_else(|| invalid("invalid lease: use the number from POST /v1/leases"))
+}
+
+/// Parses a number that has only digits.
+pub(super) fn number(text: &str) -> Option<u64> {
+    text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+/// Returns the condition in the headers. `If-None-Match` is no condition of a read.
+pub(super) fn header_precondition(headers: &HeaderMap, is_read: bool) -> Result<Precondition, ApiError> {
+    let text = |name: HeaderName| {
+        let mut values = headers.get_all(&name).iter();
+        match (values.next(), values.next()) {
+            (_, Some(_)) => Err(invalid(format!("the header {name} is given twice"))),
+            (value, None) => Ok(value.map(|value| value.to_str().unwrap_or_default())),
+        }
+    };
+    precondition(text(IF_MATCH)?, if is_read { None } else { text(IF_NONE_MATCH)? })
+}
+
+/// Parses a condition.
+pub(super) fn precondition(
+    if_match: Option<&str>,
+    if_none_match: Option<&str>,
+) -> Result<Precondition, ApiError> {
+    match (if_match, if_none_match) {
+        (None, None) => Ok(Precondition::None),
+        (Some("*"), None) => Ok(Precondition::Exists),
+        (Some(tag), None) => revision_of(tag)
+            .or_else(|| number(tag))
+            .map(Precondition::Revision)
+            .ok_or_else(|| invalid("If-Match must be `*` or one revision, like \"17\"")),
+        (None, Some("*")) => Ok(Precondition::Absent),
+        (None, Some(_)) => Err(invalid("If-None-Match must be `*` here: use If-Match for a revision")),
+        (Some(_), Some(_)) => Err(invalid("use If-Match or If-None-Match, not both")),
+    }
+}
+
+pub(super) fn no_contexts() -> ApiError {
+    ApiError::new(Code::NotAvailable, "strong keys do not support contexts: use If-Match with the ETag")
+}
+
+pub(super) fn no_expiry() -> ApiError {
+    ApiError::new(Code::NotAvailable, "strong keys do not support a time to live: use a lease")
+}
+
+pub(super) fn only_registers() -> ApiError {
+    let detail =
+        "a strong key is a register: it supports GET, PUT, DELETE, `set`, `push`, `take` and `release`";
+    ApiError::new(Code::WrongType, detail)
+}

@@ -1,0 +1,177 @@
+//! Linearizable calls: their rights, their limits and their time.
+
+use crate::auth::{Caller, Right};
+use crate::node::strong_call::OpenCall;
+use crate::service::error::ServiceError;
+use crate::service::local;
+use crate::service::request::TIMEOUT;
+use crate::service::state::Service;
+use meridian_api::error::Code;
+use meridian_api::strong::BUCKET_PREFIX;
+use meridian_core::idempotency::IdempotencyKey;
+use meridian_core::name::Bucket;
+use meridian_core::strong::{
+    KeyAction, KeyOperation, Owner, Precondition, StrongAnswer, StrongCall, StrongError, StrongRequest,
+};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Maximum time before the end of its timeout at which a call is cancelled, so that the answer
+/// comes in time.
+const CANCEL_LEAD_MAX: Duration = Duration::from_millis(50);
+/// Maximum time for the answer to a cancelled call. It takes longer only if the disk hangs.
+const CANCEL_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The options of a strong call.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StrongOptions {
+    /// The key under which the first answer is stored.
+    pub(crate) key: Option<IdempotencyKey>,
+    /// Time for reaching a majority.
+    pub(crate) timeout: Duration,
+    /// Further time for which a put or a take waits until it can succeed.
+    pub(crate) wait: Duration,
+    /// True if a data node's own copy answers a read of one key or one page.
+    pub(crate) is_stale: bool,
+}
+
+/// The answer to a strong call.
+pub(crate) struct StrongServed {
+    pub(crate) answer: StrongAnswer,
+    /// Name and region of the node whose copy has answered, if that is another one.
+    pub(crate) served_by: Option<String>,
+}
+
+impl Default for StrongOptions {
+    fn default() -> Self {
+        StrongOptions { key: None, timeout: TIMEOUT, wait: Duration::ZERO, is_stale: false }
+    }
+}
+
+impl Service {
+    /// True if the keys of a bucket are strong. A cluster that is older than hash tags has merging
+    /// buckets with such names, until strong keys are enabled.
+    ///
+    /// # Errors
+    /// The name is reserved, and strong keys are not enabled.
+    pub(crate) fn is_strong(&self, bucket: &[u8]) -> Result<bool, ServiceError> {
+        if !bucket.starts_with(BUCKET_PREFIX.as_bytes()) {
+            Ok(false)
+        } else if self.shards.hashes_tags() {
+            self.check_strong_enabled().map(|()| true)
+        } else {
+            Ok(self.node.membership().has_store())
+        }
+    }
+
+    /// Refuses a bucket with strong keys, for a feature that only merging keys have.
+    pub(crate) fn check_merging(&self, bucket: &[u8], feature: &str) -> Result<(), ServiceError> {
+        if self.is_strong(bucket)? {
+            return Err(ServiceError::new(
+                Code::NotAvailable,
+                format!("strong keys do not support {feature}"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Checks that the cluster has strong keys.
+    ///
+    /// # Errors
+    /// 400, and 503 while this node may not know its cluster.
+    pub(crate) fn check_strong_enabled(&self) -> Result<(), ServiceError> {
+        let membership = self.node.membership();
+        if membership.has_store() {
+            return Ok(());
+        }
+        self.check_filled()?;
+        if self.state.is_gateway() && self.data_nodes().is_empty() {
+            return Err(ServiceError::no_data_node());
+        }
+        Err(StrongError::NotEnabled.into())
+    }
+
+    /// Refuses a write of a key that the caller has no right to, before a protocol receives it.
+    pub(crate) fn expect_strong_write(
+        caller: &Caller,
+        bucket: &Bucket,
+        key: &[u8],
+    ) -> Result<(), ServiceError> {
+        // The items of a queue need the least.
+        Ok(caller.may(Right::Write(bucket, &[key, b"/"].concat()))?)
+    }
+
+    /// Checks the rights and the size of a request.
+    pub(super) fn check_strong(&self, caller: &Caller, request: &StrongRequest) -> Result<(), ServiceError> {
+        match request {
+            StrongRequest::Transaction(operations) => {
+                for operation in operations {
+                    check_rights(caller, operation)?;
+                    if let KeyAction::Put { value, .. } | KeyAction::Push(value) = &operation.action {
+                        local::check_value(self, &value.bytes)?;
+                    }
+                }
+            }
+            StrongRequest::List { bucket, query } => caller.may(Right::Read(bucket, &query.prefix))?,
+            StrongRequest::Grant { .. } | StrongRequest::Renew(_) | StrongRequest::Revoke(_) => {
+                caller.may(Right::Lease)?;
+            }
+        }
+        self.check_name()
+    }
+
+    /// Has the leader run a request whose rights are checked. Dropping the future withdraws it.
+    pub(super) async fn ask_leader(
+        &self,
+        owner: Option<Owner>,
+        options: StrongOptions,
+        request: StrongRequest,
+    ) -> Result<StrongAnswer, ServiceError> {
+        let StrongOptions { key, wait, .. } = options;
+        let unanswered =
+            if request.is_read() { StrongError::NoMajority } else { StrongError::OutcomeUnknown };
+        let timeout_ms = options.timeout.as_millis() as u64;
+        let call = StrongCall { request, key, owner, timeout_ms, wait_ms: wait.as_millis() as u64 };
+        let mut call = OpenCall::begin(&self.node, call)?;
+        let time = wait + options.timeout - CANCEL_LEAD_MAX.min(options.timeout / 10);
+        let answer = tokio::select! {
+            biased;
+            answer = call.answer() => Some(answer),
+            () = sleep(time) => None,
+            () = self.state.stopped(), if !wait.is_zero() => None,
+        };
+        let answer = match answer {
+            Some(answer) => answer.ok(),
+            None => {
+                call.cancel();
+                timeout(CANCEL_TIME_MAX, call.answer()).await.ok().and_then(Result::ok)
+            }
+        };
+        let answer = answer.unwrap_or_else(|| StrongAnswer::unconfirmed(unanswered));
+        self.metrics.strong_requests.increment(1);
+        if matches!(answer.result, Err(StrongError::NoMajority | StrongError::OutcomeUnknown)) {
+            self.metrics.strong_unanswered.increment(1);
+        }
+        Ok(answer)
+    }
+}
+
+fn check_rights(caller: &Caller, operation: &KeyOperation) -> Result<(), ServiceError> {
+    let KeyOperation { bucket, key, precondition, action } = operation;
+    let key = key.as_bytes();
+    let items = || [key, b"/"].concat();
+    match action {
+        KeyAction::Get => caller.may(Right::Read(bucket, key))?,
+        KeyAction::Push(_) if *precondition == Precondition::None => {
+            caller.may(Right::Write(bucket, &items()))?;
+        }
+        KeyAction::Take(_) => {
+            caller.may(Right::Write(bucket, &items()))?;
+            caller.may(Right::Read(bucket, &items()))?;
+        }
+        KeyAction::Put { .. } | KeyAction::Delete | KeyAction::Push(_) | KeyAction::Release => {
+            caller.may(Right::Write(bucket, key))?;
+        }
+    }
+    Ok(())
+}
