@@ -12,6 +12,7 @@ use meridian_core::inspect::{FieldEntry, Finding, Inspection, Piece};
 use meridian_core::message::Message;
 use meridian_core::repair::{Leaves, RepairRefusal, RepairRequest, RepairResponse};
 use meridian_core::storage::Space;
+use meridian_core::strong::StrongContent;
 use meridian_tests::decoders::{self, samples};
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,7 +23,7 @@ const MUTATIONS: u64 = 50_000;
 
 /// For each encoded type, a target that decodes it. A type that is only a part of others has the
 /// target of one of these.
-const TYPES: [(&str, &str); 49] = [
+const TYPES: [(&str, &str); 72] = [
     ("RepairResponse", "answer"),
     ("RepairRequest", "ask"),
     ("Cell<P>", "head-cell"),
@@ -72,10 +73,33 @@ const TYPES: [(&str, &str); 49] = [
     ("Version", "row-version"),
     ("VersionNotice", "message-version"),
     ("VersionVector", "version-vector"),
+    ("Round", "message-strong"),
+    ("RowChange", "message-strong"),
+    ("StrongCall", "message-strong"),
+    ("StrongRequest", "message-strong"),
+    ("KeyOperation", "message-strong"),
+    ("StrongValue", "message-strong"),
+    ("StrongEntry", "message-strong"),
+    ("StrongAnswer", "message-strong"),
+    ("StrongError", "message-strong"),
+    ("StrongReply", "message-strong"),
+    ("KeyOutcome", "message-strong"),
+    ("StrongPage", "message-strong"),
+    ("ListedEntry", "message-strong"),
+    ("StrongMessage", "message-strong"),
+    ("CopyStatus", "message-strong"),
+    ("ForwardedCalls", "message-strong"),
+    ("ForwardedCall", "message-strong"),
+    ("(CallAttempt, Verdict)", "message-strong"),
+    ("Proposal", "message-coordinator"),
+    ("Header", "row-strong-header"),
+    ("StoredAnswer", "row-strong"),
+    ("LeaseRow", "row-strong"),
+    ("Totals", "row-strong"),
 ];
 
 /// For each kind of row, the constant in the row's key and the target.
-const KINDS_OF_ROWS: [(&str, &str); 24] = [
+const KINDS_OF_ROWS: [(&str, &str); 27] = [
     ("DOUBLE_KIND", "row-double"),
     ("FIELD_DOUBLE_KIND", "row-field-double"),
     ("FIELD_HEAD_KIND", "row-field-head"),
@@ -94,6 +118,9 @@ const KINDS_OF_ROWS: [(&str, &str); 24] = [
     ("META_LEFTOVER", "row-leftover"),
     ("META_RANGE_TOMBSTONE", "row-tombstone"),
     ("META_ORIGIN", "row-origin"),
+    ("META_ROUND", "row-round"),
+    ("META_STRONG", "row-strong"),
+    ("META_STRONG_HEADER", "row-strong-header"),
     ("META_STATUS", "row-status"),
     ("META_LOG_RANGE", "row-log-range"),
     ("META_TREE", "row-tree"),
@@ -153,16 +180,18 @@ fn the_samples_have_every_message_of_the_coordinator() {
         CoordinatorMessage::Ballot(ballot) => match &ballot.content {
             BallotContent::AskVote { .. } => 7,
             BallotContent::Vote { .. } => 8,
+            BallotContent::Lead { proposal: Some(_), .. } => 14,
+            BallotContent::Accepted { number: 1.., .. } => 15,
             BallotContent::Lead { map: None, .. } => 9,
             BallotContent::Lead { map: Some(_), .. } => 10,
             BallotContent::Accepted { .. } => 11,
         },
     };
-    check_all(&samples::coordinator_messages(), of_coordinator, 13);
+    check_all(&samples::coordinator_messages(), of_coordinator, 16);
 }
 
 #[test]
-fn the_samples_have_every_variant() {
+fn the_samples_have_every_message() {
     let message = |message: &Message| match message {
         Message::Fresh { .. } => 0,
         Message::Pull { .. } => 1,
@@ -174,10 +203,21 @@ fn the_samples_have_every_variant() {
         Message::Ask { .. } => 7,
         Message::Answer { .. } => 8,
         Message::Coordinator(_) => 9,
-        Message::Strong(_) => 11,
+        Message::Strong(message) => match message.content {
+            StrongContent::Status(_) => 11,
+            StrongContent::Rounds(_) => 12,
+            StrongContent::Fetch { .. } => 13,
+            StrongContent::Part(_) => 14,
+            StrongContent::Calls(_) => 15,
+            StrongContent::Verdicts { .. } => 16,
+        },
         Message::Version(_) => 10,
     };
-    check_all(&samples::messages(), message, 11);
+    check_all(&samples::messages(), message, 17);
+}
+
+#[test]
+fn the_samples_have_every_variant() {
     let ask = |ask: &RepairRequest| match ask {
         RepairRequest::Open { .. } => 0,
         RepairRequest::Walk { .. } => 1,
@@ -251,7 +291,10 @@ fn encoded_type(line: &str) -> Option<String> {
 }
 
 fn kind_of_row(line: &str) -> Option<String> {
-    let (name, _) = line.strip_prefix("pub(super) const ")?.split_once(": u8 = ")?;
+    let (name, _) = line
+        .strip_prefix("pub(super) const ")
+        .or(line.strip_prefix("pub(crate) const "))?
+        .split_once(": u8 = ")?;
     Some(name.to_owned()).filter(|name| !name.starts_with("PATH_"))
 }
 

@@ -20,7 +20,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 47] = [
+pub const FAULTS: [(&str, Fault); 57] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -65,6 +65,16 @@ pub const FAULTS: [(&str, Fault); 47] = [
     ("old-answer-counts", Fault::Engine(Bug::OldAnswerCounts)),
     ("former-holder-confirms", Fault::Engine(Bug::FormerHolderConfirms)),
     ("filled-too-early", Fault::Engine(Bug::FilledTooEarly)),
+    ("vote-ignores-revision", Fault::Engine(Bug::VoteIgnoresRevision)),
+    ("read-without-round", Fault::Engine(Bug::ReadWithoutRound)),
+    ("old-accept-counts", Fault::Engine(Bug::OldAcceptCounts)),
+    ("accept-without-copy", Fault::Engine(Bug::AcceptWithoutCopy)),
+    ("older-copy-installed", Fault::Engine(Bug::OlderCopyInstalled)),
+    ("old-deadline-kept", Fault::Engine(Bug::OldDeadlineKept)),
+    ("enabled-at-founding", Fault::Engine(Bug::EnabledAtFounding)),
+    ("merge-by-rank", Fault::Engine(Bug::MergeByRank)),
+    ("recovery-adds-constant", Fault::Engine(Bug::RecoveryAddsConstant)),
+    ("recoveries-counted", Fault::Engine(Bug::RecoveriesCounted)),
     ("sync-skipped", Fault::SyncSkipped),
     ("sync-error-ignored", Fault::SyncErrorIgnored),
     ("feed-skips-repair", Fault::FeedSkipsRepair),
@@ -77,6 +87,25 @@ impl Fault {
             Fault::Engine(bug) => Planted::bug(bug),
             Fault::SyncSkipped | Fault::SyncErrorIgnored | Fault::FeedSkipsRepair => Planted::default(),
         }
+    }
+
+    /// Returns true if only requests for strong keys show the bug.
+    pub fn is_strong(self) -> bool {
+        matches!(
+            self,
+            Fault::Engine(
+                Bug::VoteIgnoresRevision
+                    | Bug::ReadWithoutRound
+                    | Bug::OldAcceptCounts
+                    | Bug::AcceptWithoutCopy
+                    | Bug::OlderCopyInstalled
+                    | Bug::OldDeadlineKept
+                    | Bug::EnabledAtFounding
+                    | Bug::MergeByRank
+                    | Bug::RecoveryAddsConstant
+                    | Bug::RecoveriesCounted
+            )
+        )
     }
 
     /// Returns true if the simulator notices the bug. The others need a write in the moment in
@@ -121,7 +150,7 @@ impl Fault {
                         | Bug::FilledTooEarly
                 )
         );
-        !is_other
+        !is_other && !self.is_strong()
     }
 }
 

@@ -115,12 +115,24 @@ struct RunArgs {
     /// Check only the history, and neither the state of the nodes nor their outputs.
     #[arg(long)]
     only_history: bool,
+    /// Spend the run on strong keys: many requests for them, few others, and many faults.
+    #[arg(long)]
+    strong: bool,
 }
 
 impl RunArgs {
     fn options(self, trace: bool) -> Options {
-        let RunArgs { hours, without, nodes_max, bug, only_history } = self;
-        Options { hours, without, nodes_max: nodes_max.max(1), until_s: None, bug, only_history, trace }
+        let RunArgs { hours, without, nodes_max, bug, only_history, strong } = self;
+        Options {
+            hours,
+            without,
+            nodes_max: nodes_max.max(1),
+            until_s: None,
+            bug,
+            only_history,
+            strong,
+            trace,
+        }
     }
 }
 

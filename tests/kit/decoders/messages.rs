@@ -1,7 +1,7 @@
 //! Messages between nodes, one target for each kind. The input is the message without its tag.
 
 use super::values::whole;
-use super::{Target, samples};
+use super::{Target, samples, strong};
 use meridian_core::codec::Encode as _;
 use meridian_core::delta::FOOTPRINT_PER_BYTE_MAX;
 use meridian_core::message::Message;
@@ -15,12 +15,13 @@ const ASK: u8 = 6;
 const ANSWER: u8 = 7;
 const COORDINATOR: u8 = 8;
 const VERSION: u8 = 9;
+const STRONG: u8 = 10;
 
 /// Memory for deltas, which are read, written and read again.
 const DELTAS: u64 = 3 * FOOTPRINT_PER_BYTE_MAX as u64;
 const LISTS: u64 = 64;
 
-pub(super) const TARGETS: [Target; 9] = [
+pub(super) const TARGETS: [Target; 10] = [
     Target { name: "message-fresh", check: check::<FRESH>, seeds: seeds::<FRESH>, memory_per_byte: DELTAS },
     Target { name: "message-pull", check: check::<PULL>, seeds: seeds::<PULL>, memory_per_byte: LISTS },
     Target {
@@ -44,6 +45,12 @@ pub(super) const TARGETS: [Target; 9] = [
         check: check::<VERSION>,
         seeds: seeds::<VERSION>,
         memory_per_byte: LISTS,
+    },
+    Target {
+        name: "message-strong",
+        check: check::<STRONG>,
+        seeds: seeds::<STRONG>,
+        memory_per_byte: strong::LISTS,
     },
 ];
 

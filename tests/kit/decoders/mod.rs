@@ -19,6 +19,7 @@ pub mod samples;
 mod values;
 mod messages;
 mod rows;
+mod strong;
 mod salvaged;
 mod mutation;
 mod short;
@@ -50,7 +51,7 @@ impl Target {
 
 /// Returns all decoders of core.
 pub fn all() -> Vec<Target> {
-    [&messages::TARGETS[..], &values::TARGETS, &rows::TARGETS, &salvaged::TARGETS].concat()
+    [&messages::TARGETS[..], &values::TARGETS, &rows::TARGETS, &strong::TARGETS, &salvaged::TARGETS].concat()
 }
 
 /// Returns the inputs in `tests/fuzz/found` that once broke a target.

@@ -152,6 +152,9 @@ pub fn targets_of(space: Space) -> &'static [&'static str] {
             "row-version",
             "row-leftover",
             "row-indexed",
+            "row-round",
+            "row-strong-header",
+            "row-strong",
         ],
         Space::Stage => &["row-staged", "row-retained"],
     }

@@ -2,12 +2,13 @@
 //!
 //! This is one file because the larger values are made of the smaller ones.
 
+use super::strong;
 use meridian_core::cell::{Blob, Cell, Head, Register, RunningTotal, Sibling, Slot, SlotId, SlotSeen};
 use meridian_core::codec::Encode as _;
 use meridian_core::context::{Context, Seen};
 use meridian_core::coordinator::{
     Ballot, BallotContent, ClusterCommand, ClusterMap, ClusterMember, CoordinatorMessage, Copies, Holders,
-    Lineage, MapStamp, NextHolders, Placement, Role, Site, VoterId, VoterState,
+    Lineage, MapStamp, NextHolders, Placement, Proposal, Role, Site, VoterId, VoterState,
 };
 use meridian_core::delta::{Change, Delta, Effect};
 use meridian_core::delta_log::Rest;
@@ -372,6 +373,7 @@ pub fn messages() -> Vec<Message> {
     let notice =
         |version| VersionNotice { version, holds: version == Version::Previous, founder: ORIGINS[0] };
     messages.extend(versions().map(notice).map(Message::Version));
+    messages.extend(strong::messages().into_iter().map(|message| Message::Strong(Box::new(message))));
     messages
 }
 
@@ -427,7 +429,13 @@ fn map_with_placement() -> ClusterMap {
     ClusterMap { placement: Some(placement), ..cluster_map() }
 }
 
-/// Returns the states of a voter, with and without a vote.
+/// Returns a map with a strong store that has replaced another one.
+fn map_with_store() -> ClusterMap {
+    let replaces = [cluster_map().lineage].into();
+    ClusterMap { store: Some(strong::LINEAGE), replaces, ..map_with_placement() }
+}
+
+/// Returns the states of a voter, with and without a vote, and one with a strong store.
 pub fn voter_states() -> Vec<VoterState> {
     let state = |vote| VoterState {
         disk: 5,
@@ -441,7 +449,7 @@ pub fn voter_states() -> Vec<VoterState> {
         is_returning: vote.is_some(),
         new_copies: vote.iter().map(|_| ShardId(3)).collect(),
     };
-    [None, Some(voter_id())].map(state).into()
+    vec![state(None), state(Some(voter_id())), VoterState { accepted: map_with_store(), ..state(None) }]
 }
 
 /// Returns every message of the coordinator.
@@ -449,12 +457,16 @@ pub fn coordinator_messages() -> Vec<CoordinatorMessage> {
     let (node, if_epoch, map) = (NodeId(u128::MAX), 300, cluster_map());
     let member = map.members[&NodeId(1)].clone();
     let stamp = MapStamp { term: 1, epoch: 300, revision: 0 };
+    let proposal = |round| Some(Proposal { number: 9, epoch: 300, revision: 300, round });
     let contents = [
         BallotContent::AskVote { is_trial: true, stamp },
         BallotContent::Vote { is_trial: false, is_granted: true },
         BallotContent::Lead { map: None, proposal: None },
         BallotContent::Lead { map: Some(Box::new(map.clone())), proposal: None },
         BallotContent::Accepted { stamp, number: 0 },
+        BallotContent::Lead { map: Some(Box::new(map_with_store())), proposal: proposal(None) },
+        BallotContent::Lead { map: None, proposal: proposal(Some(Arc::new(strong::round()))) },
+        BallotContent::Accepted { stamp: MapStamp { revision: 300, ..stamp }, number: 9 },
     ];
     let ballot = |content| {
         let (lineage, from, to) = (cluster_map().lineage, voter_id(), voter_id());
@@ -468,8 +480,9 @@ pub fn coordinator_messages() -> Vec<CoordinatorMessage> {
         ClusterCommand::Cancel,
         ClusterCommand::Filled { node, shards: [ShardId(0), ShardId(300)].into(), epoch: 300 },
         ClusterCommand::Leave { node },
+        ClusterCommand::EnableStrong,
     ];
-    let maps = [map, map_with_placement()];
+    let maps = [map, map_with_placement(), map_with_store()];
     let mut messages: Vec<_> = maps.map(|map| CoordinatorMessage::Map { voter_id: voter_id(), map }).into();
     let lineage = cluster_map().lineage;
     messages.extend(commands.map(|command| CoordinatorMessage::Propose { lineage, command }));

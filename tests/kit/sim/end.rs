@@ -77,6 +77,9 @@ impl Simulation {
         self.wait_until_all_agree(true)?;
         self.run_until(self.now_us + EXPIRY_US)?;
         self.wait_until_healthy()?;
+        if !self.options.only_history {
+            self.check_strong()?;
+        }
         // Messages in flight and later reports must not change anything.
         let before = self.roots_now();
         let end_us = self.now_us + SETTLED_US;

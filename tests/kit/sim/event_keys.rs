@@ -18,6 +18,7 @@ pub(super) enum EventKey {
     Start { machine: usize, run: u32 },
     CheckLink { one: usize, other: usize },
     ClientRequest { client: usize },
+    StrongStep,
     Fault(FaultKind),
     SlowDiskEnds { machine: usize },
     FullDiskEnds { machine: usize },
@@ -33,6 +34,7 @@ impl EventKey {
             Event::Start { machine, run } => Some(EventKey::Start { machine: *machine, run: *run }),
             Event::CheckLink { one, other } => Some(EventKey::CheckLink { one: *one, other: *other }),
             Event::ClientRequest { client } => Some(EventKey::ClientRequest { client: *client }),
+            Event::StrongStep => Some(EventKey::StrongStep),
             Event::Fault(kind) => Some(EventKey::Fault(*kind)),
             Event::FaultEnds(FaultEnd::SlowDisk(machine)) => {
                 Some(EventKey::SlowDiskEnds { machine: *machine })

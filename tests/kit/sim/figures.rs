@@ -3,6 +3,7 @@
 use super::damage::Cause;
 use super::expiring::Judged;
 use super::plan::{Options, SECOND};
+use super::strong::StrongFigures;
 use meridian_core::cell::Type;
 use std::fmt;
 
@@ -35,6 +36,8 @@ pub struct Figures {
     pub healthy: u64,
     /// Judgements of keys that expire, for each [`Type`] in order.
     pub judged: [Judged; Type::ALL.len()],
+    /// Requests for strong keys.
+    pub strong: StrongFigures,
     /// Nodes that were restarted to allow the version switch.
     pub upgrades: u64,
     /// Acknowledged writes that were lost without a violation, for each [`Cause`] in order.
@@ -101,6 +104,7 @@ impl Figures {
         self.watched += other.watched;
         self.healthy += other.healthy;
         self.judged.iter_mut().zip(other.judged).for_each(|(sum, more)| sum.add(more));
+        self.strong.add(other.strong);
         self.upgrades += other.upgrades;
         self.excused.iter_mut().zip(other.excused).for_each(|(sum, more)| *sum += more);
         self.replaced += other.replaced;
@@ -157,6 +161,7 @@ impl fmt::Display for Figures {
         let mut judged = Judged::default();
         self.judged.iter().for_each(|of_type| judged.add(*of_type));
         write!(f, "{judged}; {} nodes upgraded; ", self.upgrades)?;
+        write!(f, "strong keys: {}; ", self.strong)?;
         write!(f, "{messages} messages, {dropped} lost; {faults} faults, {replaced} disks replaced; ")?;
         write!(f, "{full} crashes by full disks, {refused} writes refused by nearly full disks; ")?;
         write!(
@@ -191,6 +196,9 @@ impl fmt::Display for Failure {
         }
         if options.nodes_max != default.nodes_max {
             write!(f, " --nodes-max {}", options.nodes_max)?;
+        }
+        if options.strong {
+            write!(f, " --strong")?;
         }
         options.without.iter().try_for_each(|kind| write!(f, " --without {kind}"))?;
         options.bug.iter().try_for_each(|bug| write!(f, " --bug {bug}"))

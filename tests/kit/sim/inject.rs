@@ -38,6 +38,7 @@ impl Simulation {
         self.schedule_fault(kind);
         self.figures.faults += 1;
         let at = self.rng.faults.random_range(0..self.machines.len());
+        let at = self.aim_at_leader(at);
         self.trace(|_| format!("{kind} at n{}", at + 1));
         match kind {
             FaultKind::Partition => self.partition(at),
@@ -69,7 +70,10 @@ impl Simulation {
                     self.replace_disk(at, copy, Cause::Replaced)?;
                 }
             }
-            FaultKind::BitFlip => self.flip_bit(at),
+            FaultKind::BitFlip => {
+                self.flip_bit(at);
+                self.flip_strong_bit(at);
+            }
             FaultKind::Clock => {
                 self.machines[at].clock.ahead_ms = self.draw_clock_ms(at);
             }
@@ -147,6 +151,7 @@ impl Simulation {
 
     fn end_process(&mut self, at: usize, kept: usize) -> Result<(), String> {
         let origin = OriginId(self.rng.faults.random());
+        self.observe_crash(at, kept)?;
         // A restart does not read all rows, so it does not notice a flipped bit.
         let ended = self.machines[at].end(&self.plan.config(at), self.now_us, kept, origin);
         ended.map_err(|error| format!("n{}: cannot open the disk: {error}", at + 1))?;
@@ -183,6 +188,7 @@ impl Simulation {
         machine.replace_disk(disk, damage);
         let kept = machine.disk.unsynced();
         self.forget_shown(at);
+        self.forget_copy(at);
         self.end_process(at, kept)?;
         self.forget_promises(at);
         self.excuse(cause, &confirmed);

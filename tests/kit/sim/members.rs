@@ -111,24 +111,18 @@ impl Simulation {
             Some(node) => ClusterCommand::Allow { node, if_epoch },
             None => ClusterCommand::Remove { node, if_epoch },
         };
+        if self.rng.faults.random_ratio(1, 8) {
+            return self.recover(at);
+        }
         let id = self.next_id();
-        let recovers = self.rng.faults.random_ratio(1, 8);
-        self.enqueue(
-            at,
-            if recovers {
-                Input::Recover { id, accepts_strong_loss: false }
-            } else {
-                Input::Command { id, command }
-            },
-        );
+        self.enqueue(at, Input::Command { id, command });
     }
 
     /// Lets an operator spread the shards over some of the nodes, or stop moving them. If there is
     /// another cluster, the operator first makes one of both.
     pub(super) fn place_shards(&mut self, at: usize) {
         if self.machines[at].node.rivals().next().is_some() {
-            let id = self.next_id();
-            return self.enqueue(at, Input::Recover { id, accepts_strong_loss: false });
+            return self.recover(at);
         }
         let copies = self.rng.faults.random_range(2..=4);
         let id = self.next_id();
@@ -180,7 +174,7 @@ impl Simulation {
         self.plan.config.shards.shards().all(|shard| self.machines[at].node.serves(shard))
     }
 
-    fn next_id(&mut self) -> RequestId {
+    pub(super) fn next_id(&mut self) -> RequestId {
         self.request_count += 1;
         RequestId(self.request_count)
     }
@@ -217,9 +211,9 @@ impl Simulation {
             return false;
         }
         // Some nodes do not know of the lost voters, and refuse.
-        let (at, id) = (self.rng.faults.random_range(0..self.machines.len()), self.next_id());
+        let at = self.rng.faults.random_range(0..self.machines.len());
         self.trace(|_| format!("the operator recovers the cluster on n{}", at + 1));
-        self.enqueue(at, Input::Recover { id, accepts_strong_loss: false });
+        self.recover(at);
         true
     }
 

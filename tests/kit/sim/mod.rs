@@ -11,6 +11,7 @@
 //! - `requests`: the requests of the [workload](crate::workload) and their results; `pages`:
 //!   listings;
 //! - `expiring`: keys that expire, and the promises about them;
+//! - `strong`: strong keys, leases, locks and queues, and the promises about them;
 //! - `members`: the cluster map, and an operator who changes it;
 //! - `promises`: the age of data, and reads and writes with the level `quorum`;
 //! - `health`: the health that nodes report;
@@ -45,6 +46,7 @@ mod retries;
 mod sessions;
 mod shrink;
 mod startup;
+mod strong;
 mod turns;
 mod watchers;
 
@@ -53,6 +55,7 @@ pub use expiring::Judged;
 pub use figures::{Failure, Figures};
 pub use plan::{FaultKind, Options};
 pub use shrink::shrink;
+pub use strong::StrongFigures;
 
 use crate::history::{Asked, End, History, Op};
 use crate::seeds;
@@ -86,6 +89,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::DefaultHasher;
 use std::ops::{ControlFlow, Range};
 use std::panic::{self, AssertUnwindSafe};
+use strong::StrongKeys;
 use watchers::Watcher;
 
 /// Interval between ticks, as in the server.
@@ -179,6 +183,8 @@ enum Event {
     CheckLink { one: usize, other: usize },
     /// A client sends its next request.
     ClientRequest { client: usize },
+    /// The operator and the clients of the store act.
+    StrongStep,
     /// A node lists a page for a client.
     ListPage { machine: usize, run: u32, request: RequestId },
     /// A request times out.
@@ -233,6 +239,7 @@ struct Simulation {
     request_count: u64,
     history: History,
     expiring: ExpiringKeys,
+    strong: StrongKeys,
     /// Acknowledged writes by the delta that they depend on. Used to find the writes that a
     /// destroyed disk has lost.
     writes_by_delta: BTreeMap<(ShardId, OriginId), BTreeMap<Seq, Vec<u64>>>,
@@ -261,7 +268,8 @@ impl Simulation {
             rng
         };
         let mut rest = rng(0);
-        let plan = Plan::draw(&mut rest, options);
+        let mut plan = Plan::draw(&mut rest, options);
+        let strong = StrongKeys::draw(rng(7), &mut plan, options);
         let machines =
             (0..plan.nodes).map(|at| Machine::new(&plan.config(at), at, OriginId(rest.random()))).collect();
         let mut simulation = Simulation {
@@ -288,6 +296,7 @@ impl Simulation {
             request_count: 0,
             history: History::default(),
             expiring: ExpiringKeys::default(),
+            strong,
             writes_by_delta: BTreeMap::new(),
             excused: BTreeMap::new(),
             dots: BTreeSet::new(),
@@ -302,22 +311,27 @@ impl Simulation {
             hasher: DefaultHasher::new(),
             plan,
         };
-        simulation.trace(|simulation| format!("{:?}", simulation.plan));
-        for machine in 0..simulation.plan.nodes {
-            if simulation.plan.has(FaultKind::Clock) {
-                simulation.machines[machine].clock.drift_ppm = simulation.rng.faults.random_range(-200..200);
-            }
-            simulation.schedule(0, Event::Start { machine, run: 0 });
-        }
-        for client in 0..simulation.plan.clients {
-            simulation.schedule(SECOND, Event::ClientRequest { client });
-        }
-        for kind in simulation.plan.kinds.clone() {
-            if kind.is_timed() {
-                simulation.schedule_fault(kind);
-            }
-        }
+        simulation.schedule_first_events();
         simulation
+    }
+
+    fn schedule_first_events(&mut self) {
+        self.trace(|simulation| format!("{:?}", simulation.plan));
+        for machine in 0..self.plan.nodes {
+            if self.plan.has(FaultKind::Clock) {
+                self.machines[machine].clock.drift_ppm = self.rng.faults.random_range(-200..200);
+            }
+            self.schedule(0, Event::Start { machine, run: 0 });
+        }
+        for client in 0..self.plan.clients {
+            self.schedule(SECOND, Event::ClientRequest { client });
+        }
+        self.schedule(SECOND, Event::StrongStep);
+        for kind in self.plan.kinds.clone() {
+            if kind.is_timed() {
+                self.schedule_fault(kind);
+            }
+        }
     }
 
     /// Handles events until a time.
@@ -354,6 +368,7 @@ impl Simulation {
             Event::Deliver { from, to, bytes } => self.deliver(from, to, &bytes)?,
             Event::CheckLink { one, other } => self.check_link(one, other),
             Event::ClientRequest { client } => self.next_request(client),
+            Event::StrongStep => self.step_strong()?,
             Event::ListPage { machine, run, request } => self.list(machine, run, request)?,
             Event::Timeout { request } => self.time_out(request),
             Event::Fault(kind) => self.inject_fault(kind)?,

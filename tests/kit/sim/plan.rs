@@ -119,6 +119,8 @@ pub struct Options {
     pub bug: Option<Fault>,
     /// Checks the history only, and neither the state of the nodes nor their outputs.
     pub only_history: bool,
+    /// Spends the run on strong keys: many requests for them, few others, and many faults.
+    pub strong: bool,
     /// Prints all events.
     pub trace: bool,
 }
@@ -132,6 +134,7 @@ impl Default for Options {
             until_s: None,
             bug: None,
             only_history: false,
+            strong: false,
             trace: false,
         }
     }
@@ -178,7 +181,7 @@ impl Plan {
         }
         let nodes = one_of(rng, &[1, 2, 3, 3, 3, 4, 5, 5, 7, 9]);
         // Draw a subset of the faults. Some seeds have none, some have all.
-        let share = one_of(rng, &[0.0, 0.2, 0.4, 0.7, 1.0]);
+        let share = one_of(rng, if options.strong { &[0.4, 0.7, 1.0] } else { &[0.0, 0.2, 0.4, 0.7, 1.0] });
         let drawn: Vec<FaultKind> =
             FaultKind::ALL.iter().map(|(_, kind)| *kind).filter(|_| rng.random_bool(share)).collect();
         let kinds: Vec<FaultKind> =
@@ -213,6 +216,11 @@ impl Plan {
         if rng.random_ratio(1, 4) {
             let within_us = one_of(&[20, 120], rng) * SECOND;
             plan.upgrades_us = (0..nodes).map(|at| (at, rng.random_range(0..within_us))).collect();
+        }
+        if options.strong {
+            plan.request_every_us = 2 * SECOND;
+            plan.fault_interval_us = plan.fault_interval_us.min(20 * SECOND);
+            plan.upgrades_us.clear();
         }
         if !plan.separates_clusters() {
             plan.config.key_window_ms = KEY_WINDOW_MS;

@@ -64,6 +64,10 @@ impl Simulation {
                     Some((*id, self.plan.config.shards.shard_of(&request.bucket, &request.key)))
                 }
                 Input::Batch { id, batch } => Some((*id, batch.shard())),
+                Input::Recover { .. } => {
+                    self.step_recovery(at, input)?;
+                    continue;
+                }
                 _ => None,
             };
             let Some((id, shard)) = asked else {
@@ -75,6 +79,9 @@ impl Simulation {
             self.machines[at].step(now_us, input)?;
             self.note_dot(at, id, shard, author, before)?;
         }
+        if self.machines[at].node.wants_round() {
+            self.machines[at].step(now_us, Input::Round)?;
+        }
         let visit = self.visit(at, has_tick)?;
         self.follow_startup(at);
         let at_once = self.rng.rest.random();
@@ -82,6 +89,7 @@ impl Simulation {
         self.hash(at, &turn);
         self.check_outputs(at, &turn, &damaged_shards)?;
         self.check(at, &turn)?;
+        self.observe_turn(at, &turn)?;
         if let Some(visit) = visit {
             self.judge_visit(visit, &turn.outputs)?;
         }
@@ -182,7 +190,9 @@ impl Simulation {
         if outputs.iter().any(reports_loss) {
             self.record_loss(at);
         }
+        self.observe_sync(at, turns)?;
         for output in outputs {
+            self.observe_output(at, &output)?;
             if !self.options.only_history {
                 self.check_decision(at, &output)?;
             }
@@ -244,7 +254,10 @@ impl Simulation {
     fn send(&mut self, from: usize, to: usize, message: &Message) {
         let bytes = message.to_bytes();
         let Simulation { network, plan, rng, now_us, .. } = self;
-        let arrivals = network.send(plan, &mut rng.network, *now_us, (from, to), bytes.len());
+        let mut arrivals = network.send(plan, &mut rng.network, *now_us, (from, to), bytes.len());
+        if let Some(first_us) = arrivals.first().copied() {
+            arrivals.extend(self.draw_late_us(message).map(|us| first_us + us));
+        }
         for at_us in arrivals {
             self.schedule(at_us - self.now_us, Event::Deliver { from, to, bytes: bytes.clone() });
         }
@@ -324,6 +337,9 @@ impl Simulation {
                 | Output::Map(_)
                 | Output::Freshness(_)
                 | Output::Waited { .. }
+                | Output::StrongAnswer { .. }
+                | Output::StrongDropped
+                | Output::StrongDamaged { .. }
                 | Output::Commanded { .. } => {}
                 Output::Quarantined { shard, .. } if damaged_shards.contains(shard) => {
                     self.figures.quarantines += 1;

@@ -51,7 +51,7 @@ pub use member::{ClusterMember, MEMBERS_MAX, Role, Site, VoterId};
 pub use message::{Ballot, BallotContent, CoordinatorMessage, MapStamp, Proposal};
 use office::Office;
 pub(crate) use recovery::StoreRecovery;
-use rounds::AcceptedRound;
+pub(crate) use rounds::AcceptedRound;
 pub(crate) use rounds::CopyFacts;
 
 /// The configuration of the coordinator.

@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 
 /// The state of the store that a voter has accepted. It is one row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct AcceptedRound {
+pub(crate) struct AcceptedRound {
     /// The last revision. It may not be committed.
     pub(super) revision: u64,
     /// The round that leads to it; `None` if the voter's copy had the revision already.
@@ -136,14 +136,14 @@ impl Coordinator {
 
 impl AcceptedRound {
     /// Returns the bytes of the row. The row counts only for the voter that wrote it.
-    pub(super) fn to_row(&self, voter_id: VoterId) -> Vec<u8> {
+    pub(crate) fn to_row(&self, voter_id: VoterId) -> Vec<u8> {
         let mut out = voter_id.to_bytes();
         codec::put_varint(&mut out, self.revision);
         codec::put_option(&mut out, self.round.as_deref(), |out, round| round.encode(out));
         out
     }
 
-    pub(super) fn from_row(input: &mut Reader<'_>) -> Result<(VoterId, AcceptedRound), DecodeError> {
+    pub(crate) fn from_row(input: &mut Reader<'_>) -> Result<(VoterId, AcceptedRound), DecodeError> {
         let voter_id = VoterId::decode(input)?;
         let revision = encoding::counted(input)?;
         Ok((voter_id, AcceptedRound { revision, round: encoding::round_to(input, revision)? }))

@@ -16,7 +16,7 @@ use core::ops::{ControlFlow, RangeInclusive};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The first answer to a request.
-struct StoredAnswer {
+pub(super) struct StoredAnswer {
     /// A hash of the request and its client.
     hash: u64,
     answer: StrongAnswer,

@@ -30,6 +30,8 @@ mod forwarder;
 mod source;
 mod following;
 mod leading;
+#[cfg(feature = "fuzzing")]
+pub mod reencode;
 
 use crate::coordinator::{ClusterError, Coordinator, CopyFacts, Lineage, StoreRecovery};
 use crate::id::{NodeId, OriginId, RequestId};
