@@ -3,7 +3,7 @@
 
 use meridian_core::coordinator::Lineage;
 use meridian_core::feed::Selection;
-use meridian_core::strong::{KeyChange, KeyChanges, Revision};
+use meridian_core::strong::{EntryChange, EntryChanges, Revision};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
@@ -27,7 +27,7 @@ struct RecentChanges {
     from: Revision,
     /// The revision up to which they are complete.
     reached: Revision,
-    changes: VecDeque<Arc<KeyChange>>,
+    changes: VecDeque<Arc<EntryChange>>,
     bytes: usize,
     readers: BTreeMap<u64, RecentReader>,
     last_reader: u64,
@@ -82,7 +82,7 @@ impl Recent {
     }
 
     /// Adds the next changes, and wakes the watchers of their keys.
-    pub(super) fn append(&self, KeyChanges { changes, reached }: KeyChanges) {
+    pub(super) fn append(&self, EntryChanges { changes, reached }: EntryChanges) {
         let keys: BTreeSet<(&str, &[u8])> =
             changes.iter().map(|change| (change.bucket.as_str(), change.key.as_bytes())).collect();
         let is_touched = |Selection { bucket, prefix }: &Selection| {
@@ -119,14 +119,14 @@ impl Subscription {
     ///
     /// # Errors
     /// The revision after which the watcher must read the disk.
-    pub(super) fn take(&self, lineage: Lineage) -> Result<(Vec<Arc<KeyChange>>, Revision), Revision> {
+    pub(super) fn take(&self, lineage: Lineage) -> Result<(Vec<Arc<EntryChange>>, Revision), Revision> {
         let recent = &mut *self.recent.lock();
         let reader = recent.readers.get_mut(&self.number).expect("it stays until the subscription ends");
         if recent.lineage != Some(lineage) || reader.after < recent.from {
             return Err(reader.after);
         }
         let first = recent.changes.partition_point(|change| change.revision <= reader.after);
-        let mut taken: Vec<Arc<KeyChange>> = Vec::new();
+        let mut taken: Vec<Arc<EntryChange>> = Vec::new();
         let mut bytes = 0;
         reader.after = reader.after.max(recent.reached);
         for change in recent.changes.range(first..).filter(|change| is_selected(&reader.selection, change)) {
@@ -155,13 +155,13 @@ impl Drop for Subscription {
 }
 
 /// True if a change is of a selected key.
-pub(super) fn is_selected(selection: &Selection, change: &KeyChange) -> bool {
+pub(super) fn is_selected(selection: &Selection, change: &EntryChange) -> bool {
     change.bucket == selection.bucket && change.key.as_bytes().starts_with(&selection.prefix)
 }
 
-fn footprint(change: &KeyChange) -> usize {
+fn footprint(change: &EntryChange) -> usize {
     let value = change.entry.as_ref().map_or(0, |entry| entry.value.bytes.len());
-    size_of::<KeyChange>() + change.bucket.as_str().len() + change.key.as_bytes().len() + value
+    size_of::<EntryChange>() + change.bucket.as_str().len() + change.key.as_bytes().len() + value
 }
 
 #[cfg(test)]
@@ -176,15 +176,15 @@ mod tests {
         Lineage { founded_ms: 1, founder: OriginId(1), recoveries: 0, recoverer: OriginId(1) };
 
     /// Returns a revision that writes a large value to each key.
-    fn revision(revision: Revision, keys: &[&str]) -> KeyChanges {
+    fn revision(revision: Revision, keys: &[&str]) -> EntryChanges {
         let value = StrongValue { content_type: ContentType::new("a/b").unwrap(), bytes: vec![0; 1 << 20] };
         let entry = Some(StrongEntry { value, revision, created: revision, lease: None, attempts: None });
         let bucket = Bucket::new("strong.b").unwrap();
         let change = |key: &&str| {
             let key = Key::new(key.as_bytes()).unwrap();
-            KeyChange { revision, bucket: bucket.clone(), key, entry: entry.clone() }
+            EntryChange { revision, bucket: bucket.clone(), key, entry: entry.clone() }
         };
-        KeyChanges { changes: keys.iter().map(change).collect(), reached: revision }
+        EntryChanges { changes: keys.iter().map(change).collect(), reached: revision }
     }
 
     #[test]

@@ -172,8 +172,8 @@ impl Coordinator {
         self.leader = leader;
     }
 
-    /// Accepts the proposal of the current leader, unless a later one of the same leader has arrived
-    /// or the copy of the store is behind. The map is left out if this voter has it.
+    /// Accepts the proposal of the current leader, unless a later one of the same leader has
+    /// arrived or the copy of the store is behind. The map is left out if this voter has it.
     fn accept(&mut self, map: Option<ClusterMap>, proposal: Option<Proposal>) {
         let epoch = map.as_ref().map(|map| map.epoch).or(proposal.as_ref().map(|proposal| proposal.epoch));
         let Some(epoch) = epoch else { return };

@@ -29,8 +29,8 @@ impl Coordinator {
         self.advance(now_ms);
     }
 
-    /// Sends the accepted map to its voters, under the current term, and the accepted round if it is
-    /// new to them. Returns the number of the proposal.
+    /// Sends the accepted map to its voters, under the current term, and the accepted round if it
+    /// is new to them. Returns the number of the proposal.
     pub(super) fn propose_accepted(&mut self, now_ms: u64, has_round: bool) -> u64 {
         let Office::Leader(leadership) = &mut self.office else { unreachable!("only a leader proposes") };
         let voters = self.durable.accepted.voters().map(|(_, voter)| voter);

@@ -2,8 +2,8 @@
 //! beside a rival cluster.
 //!
 //! A recovery may lose writes of the strong store, so it needs consent if there is one. The
-//! store's revision jumps to the wall time in microseconds. So fencing tokens go on rising, although
-//! the lost voters may have issued any number of them.
+//! store's revision jumps to the wall time in microseconds. So fencing tokens go on rising,
+//! although the lost voters may have issued any number of them.
 
 use super::map::{ClusterError, ClusterMap, REPLACED_MAX};
 use super::member::ClusterMember;

@@ -15,6 +15,7 @@
 //!   lists the jobs that follow.
 
 mod config;
+mod stored;
 mod freshness;
 mod condition;
 mod operation;
@@ -46,14 +47,12 @@ mod batch;
 
 use crate::coordinator::Coordinator;
 use crate::delta::{Change, Delta};
-use crate::delta_log::{self, LogRanges};
 use crate::hlc::Clock;
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::message::Message;
-use crate::name::ShardCount;
 use crate::planted::PLANTED_BUGS;
-use crate::replica::{Draft, Replica, ReplicaConfig, ReplicaStatus, StoredReplica};
-use crate::rows::{self, KeyRef, LogRange, Origins, StoredStatus};
+use crate::replica::{Draft, Replica, ReplicaConfig, ReplicaStatus};
+use crate::rows::{self, KeyRef, Origins};
 use crate::storage::{Batch, Disk, Overlay, Read, StorageError};
 use crate::strong::Strong;
 use crate::types::View;
@@ -145,7 +144,7 @@ impl Node {
         if origins.contains(origin) {
             return Err(OpenError::OriginUsed(origin));
         }
-        let loaded = load(disk, config.shards, &mut batch)?;
+        let loaded = stored::load(disk, config.shards, &mut batch)?;
         batch.keep();
         let applied = loaded.iter().map(|found| found.vector.deltas()).fold(0, u64::wrapping_add);
         let applied_written = rows::get_applied(disk)?;
@@ -153,7 +152,7 @@ impl Node {
             return Err(OpenError::PartOlder { found: applied, told: applied_written });
         }
         let Config { seed, removal_rows_max, origins_listed, planted, .. } = config;
-        let (coordinator, strong) = open_cluster(&config, disk, origin)?.unzip();
+        let (coordinator, strong) = stored::open_cluster(&config, disk, origin)?.unzip();
         let common = ReplicaConfig { seed, removal_rows_max, origins_listed, planted };
         let open = |(shard, found)| Shard::new(Replica::open(shard, origin, common, found));
         let shards = Shards(config.shards.shards().zip(loaded).map(open).collect());
@@ -434,75 +433,4 @@ impl Node {
         self.applied = self.applied.wrapping_add(1);
         Ok(())
     }
-}
-
-/// Opens the coordinator and the strong store, unless the shell names the members.
-fn open_cluster(
-    config: &Config,
-    disk: &dyn Read,
-    origin: OriginId,
-) -> Result<Option<(Coordinator, Strong)>, StorageError> {
-    let Some(own) = config.coordinator.clone() else { return Ok(None) };
-    let node = own.node;
-    let mut coordinator = Coordinator::open(disk, own, config.role, origin, config.planted)?;
-    let strong = Strong::open(disk, &mut coordinator, (node, origin), config.strong, config.planted)?;
-    Ok(Some((coordinator, strong)))
-}
-
-/// Loads the replicas of all shards. A version vector is the ends of the logs; notes of the ends
-/// for the next opening go into the batch.
-fn load(disk: &dyn Read, shards: ShardCount, batch: &mut Batch) -> Result<Vec<StoredReplica>, StorageError> {
-    let mut noted: BTreeMap<ShardId, BTreeMap<OriginId, LogRange>> = BTreeMap::new();
-    rows::scan_log_ranges(disk, &mut |shard, origin, stretch| {
-        noted.entry(shard).or_default().insert(origin, stretch);
-    })?;
-    let mut all = Vec::new();
-    for shard in shards.shards() {
-        let mut stored_status = rows::get_status(disk, shard)?;
-        if stored_status == Some(StoredStatus::Leaving) {
-            all.push(StoredReplica { stored_status, ..StoredReplica::default() });
-            continue;
-        }
-        let (anchors, anchored) = rows::get_anchors(disk, shard)?;
-        stored_status.iter_mut().for_each(|status| status.look_up(&anchors));
-        if let Some(StoredStatus::Emptying { .. }) = stored_status {
-            all.push(StoredReplica { stored_status, anchors, ..StoredReplica::default() });
-            continue;
-        }
-        let mut range_tombstones = rows::range_tombstones(disk, shard)?;
-        for tombstone in &mut range_tombstones {
-            tombstone.seen.look_up(&anchors);
-        }
-        let first_expiry = rows::first_expiry(disk, shard)?;
-        let known = noted.remove(&shard).unwrap_or_default();
-        let LogRanges { low, ends, garbage, frontier } =
-            delta_log::log_ranges(disk, shard, &known, &anchored)?;
-        for last in ends.listed() {
-            let known = known.get(&last.origin).copied().unwrap_or_default();
-            if known.reached < last.seq {
-                let is_seen = !frontier.dots().contains(&last);
-                let range = LogRange { low: low.at(last.origin), reached: last.seq, is_seen };
-                rows::put_log_range(batch, shard, last.origin, range);
-            }
-        }
-        // The anchor covers the other origins.
-        for origin in known.keys().filter(|origin| !ends.lists(**origin)) {
-            rows::delete_log_range(batch, shard, *origin);
-        }
-        // While staged rows are installed, the rows are not those of a version vector.
-        let kept = rows::get_tree(disk, shard)?.filter(|kept| kept.vector == ends && stored_status.is_none());
-        let kept = kept.map(|kept| (kept.tree, kept.log_bytes));
-        all.push(StoredReplica {
-            vector: ends,
-            anchors,
-            low,
-            garbage,
-            frontier,
-            stored_status,
-            kept,
-            range_tombstones,
-            first_expiry,
-        });
-    }
-    Ok(all)
 }

@@ -31,19 +31,19 @@ const RECEIPTS_MAX: usize = 250;
 pub(super) struct KeyWindow {
     /// Keys up to this time are refused, in milliseconds since 1970. It is on disk, and only grows.
     floor_ms: u64,
-    closed_by_all: Round,
-    settled_by_all: Round,
+    closed_by_all: KeyRound,
+    settled_by_all: KeyRound,
 }
 
 /// The time up to which all nodes have done a step, and this node has all that they had then.
 #[derive(Clone, Copy, Debug, Default)]
-struct Round {
+struct KeyRound {
     done_ms: u64,
     /// A later time that all nodes have reported, and when this node knew it.
     next: Option<(u64, Now)>,
 }
 
-impl Round {
+impl KeyRound {
     /// Takes note of the time that all nodes have reported. `covered_ms` is the monotonic time up
     /// to which this node has everything that the other nodes had acknowledged.
     fn advance(&mut self, now: Now, reported_ms: u64, covered_ms: u64) {

@@ -144,7 +144,7 @@ struct Cells<'a, 'd> {
 }
 
 /// The key of a row, its content, and its content after a removal.
-type RowChange = (Vec<u8>, RowContent, RowContent);
+type ContentChange = (Vec<u8>, RowContent, RowContent);
 
 /// The changes that a delta makes to range tombstones, and the rows that it may still delete
 /// without one.
@@ -331,7 +331,7 @@ impl Cells<'_, '_> {
         prefixes: &[Vec<u8>],
         seen: &Seen,
         generations: &Range<Generation>,
-    ) -> Result<Option<Vec<RowChange>>, StorageError> {
+    ) -> Result<Option<Vec<ContentChange>>, StorageError> {
         let mut changed = Vec::new();
         let mut count = 0;
         let mut bytes = 0;

@@ -6,9 +6,8 @@ use crate::id::{Dot, OriginId, ShardId};
 use crate::idempotency::{IdempotencyKey, KeyedRequest};
 use crate::name::{Bucket, Key, Member};
 use crate::path::{Field, Path, ROOT};
-use crate::storage::{Read, Space, StorageError};
+use crate::storage::{Space, StorageError};
 use alloc::vec::Vec;
-use core::ops::ControlFlow;
 
 /// The byte after the escaped key: the kind of the row. In the rows of fields, the path comes next.
 pub(super) const SLOT_KIND: u8 = 1;
@@ -196,33 +195,6 @@ impl<'a> KeyRef<'a> {
             }
         }
         prefixes
-    }
-}
-
-/// Returns the buckets whose names have a prefix, and that have rows of keys in a shard. The keys
-/// may be deleted or expired.
-///
-/// # Errors
-/// Returns errors of the storage.
-pub fn buckets(disk: &dyn Read, shard: ShardId, prefix: &str) -> Result<Vec<Bucket>, StorageError> {
-    let prefix = [&shard.0.to_be_bytes(), prefix.as_bytes()].concat();
-    let mut from = prefix.clone();
-    let mut buckets = Vec::new();
-    loop {
-        let mut first = None;
-        disk.scan(Space::Head, &prefix, &from, &mut |row, _| {
-            first = Some(row.to_vec());
-            Ok(ControlFlow::Break(()))
-        })?;
-        let Some(row) = first else { return Ok(buckets) };
-        let name = row[2..].split(|byte| *byte == 0).next().unwrap_or_default();
-        from = [&row[..2], name, &[1]].concat();
-        let bucket = str::from_utf8(name).ok().and_then(|name| Bucket::stored(name).ok());
-        buckets.push(bucket.ok_or(StorageError::Corrupt {
-            space: Space::Head,
-            key: row,
-            why: "the name of the bucket",
-        })?);
     }
 }
 

@@ -58,6 +58,7 @@
 #[cfg(feature = "fuzzing")]
 pub mod reencode;
 mod anchors;
+mod buckets;
 mod cells;
 mod coordinator;
 mod expiries;
@@ -74,8 +75,9 @@ mod tally;
 mod version;
 
 pub(crate) use anchors::{delete_anchored, get_anchors, put_anchor, put_anchored};
+pub use buckets::buckets;
 pub use cells::VisitContent;
-pub use keys::{KeyRef, buckets};
+pub use keys::KeyRef;
 pub use origins::Origins;
 pub(crate) use origins::scan_origins_unchecked;
 

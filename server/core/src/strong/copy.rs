@@ -27,16 +27,16 @@ pub type ExportedKey = Result<(Bucket, Key, StrongEntry), StorageError>;
 
 /// A part of the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyChanges {
+pub struct EntryChanges {
     /// The changes of the keys of all buckets, in the order of their revisions.
-    pub changes: Vec<KeyChange>,
+    pub changes: Vec<EntryChange>,
     /// The revision up to which the changes are complete.
     pub reached: Revision,
 }
 
 /// A change of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyChange {
+pub struct EntryChange {
     /// The revision of the change.
     pub revision: Revision,
     /// The bucket.
@@ -84,11 +84,11 @@ impl<'a> StrongCopy<'a> {
 
     /// Returns the next changes after a revision; `None` if the history does not reach back to it.
     /// A revision that the copy has not reached has no changes yet.
-    pub fn changes(&self, after: Revision) -> Result<Option<KeyChanges>, StorageError> {
+    pub fn changes(&self, after: Revision) -> Result<Option<EntryChanges>, StorageError> {
         if after < self.header.history_from {
             return Ok(None);
         }
-        let mut found = KeyChanges { changes: Vec::new(), reached: after };
+        let mut found = EntryChanges { changes: Vec::new(), reached: after };
         for round in history(self.area, &self.header, after)? {
             found.reached = round.to();
             let revisions = (round.from + 1..).zip(round.revisions).filter(|(revision, _)| *revision > after);
@@ -97,7 +97,7 @@ impl<'a> StrongCopy<'a> {
                     let Some((bucket, key)) = rows::key_of_row(&change.row) else { continue };
                     let entry = change.value.map(|value| StrongEntry::from_bytes(&value)).transpose();
                     let entry = entry.map_err(|_| self.area.corrupt(&change.row))?;
-                    found.changes.push(KeyChange { revision, bucket, key, entry });
+                    found.changes.push(EntryChange { revision, bucket, key, entry });
                 }
             }
         }

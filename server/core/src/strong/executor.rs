@@ -5,7 +5,6 @@ use super::answers;
 use super::deadlines::Deadlines;
 use super::draft::RoundDraft;
 use super::limits::StrongLimits;
-use super::message::Verdict;
 use super::request::{
     KeyAction, KeyOutcome, LeaseId, StrongAnswer, StrongCall, StrongEntry, StrongError, StrongReply,
     StrongRequest,
@@ -13,6 +12,7 @@ use super::request::{
 use super::rows;
 use super::store::{Halt, QueueHeads, Store};
 use super::waiters::{LeaderCall, ReplyAddress, Waiters};
+use super::wire::Verdict;
 use crate::room::Room;
 use crate::round::Round;
 use crate::storage::StorageError;

@@ -5,10 +5,10 @@
 //! map.
 
 use super::forwarder::KnownLeader;
-use super::message::{CopyPart, CopyStatus, StrongContent};
 use super::own_copy::StoreName;
 use super::request::Revision;
 use super::source::Fetcher;
+use super::wire::{CopyPart, CopyStatus, StrongContent};
 use super::{Strong, StrongStep};
 use crate::coordinator::{ClusterMap, Coordinator, Role};
 use crate::id::NodeId;

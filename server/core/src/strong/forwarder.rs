@@ -3,8 +3,8 @@
 //! A call waits here while there is no leader. It is sent again only if it was certainly not
 //! applied, or if a second time does no harm: it has an idempotency key, or changes no row.
 
-use super::message::{self, CallAttempt, ForwardedCall, ForwardedCalls, Verdict};
 use super::request::{StrongAnswer, StrongCall, StrongError};
+use super::wire::{self, CallAttempt, ForwardedCall, ForwardedCalls, Verdict};
 use crate::id::{NodeId, OriginId, RequestId};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -154,7 +154,7 @@ impl Forwarder {
         }
         if let Some(leader) = self.leader.filter(|_| !self.unsent.is_empty()) {
             let calls = core::mem::take(&mut self.unsent).into_iter().map(|id| self.send(now_ms, leader, id));
-            let messages = message::in_messages(calls.collect(), ForwardedCall::footprint);
+            let messages = wire::in_messages(calls.collect(), ForwardedCall::footprint);
             all.extend(messages.into_iter().map(|calls| (leader, calls, Vec::new())));
         }
         let numbered = |(leader, calls, cancelled): (KnownLeader, _, _)| {

@@ -5,10 +5,10 @@ use super::draft::RoundDraft;
 use super::executor::{Executor, RoundRules};
 use super::following::keeps_copy;
 use super::forwarder::KnownLeader;
-use super::message::{self, ForwardedCall, ForwardedCalls, StrongContent, Verdict};
 use super::own_copy::StoreName;
 use super::request::{StrongAnswer, StrongError};
 use super::waiters::{LeaderCall, ReplyAddress};
+use super::wire::{self, ForwardedCall, ForwardedCalls, StrongContent, Verdict};
 use super::{Strong, StrongStep};
 use crate::coordinator::Coordinator;
 use crate::id::NodeId;
@@ -173,7 +173,7 @@ impl Strong {
             by_run.entry((node, run)).or_default().push((attempt, verdict));
         }
         for ((node, run), verdicts) in by_run {
-            for verdicts in message::in_messages(verdicts, |(_, verdict)| verdict.footprint()) {
+            for verdicts in wire::in_messages(verdicts, |(_, verdict)| verdict.footprint()) {
                 self.send(node, StrongContent::Verdicts { run, verdicts });
             }
         }

@@ -5,7 +5,7 @@
 //! proposes the changed rows as one [round](crate::round). When the voters have committed it, the
 //! leader answers, and sends the round to all data nodes.
 //!
-//! - `request`, `encoding`, `limits`: calls and answers; `message`: the messages;
+//! - `request`, `encoding`, `limits`: calls and answers; `wire`: the messages;
 //! - `rows`, `copy`: a copy on disk, and reads of it; `own_copy`: its changes;
 //! - `draft`, `store`, `answers`: the changes that one request makes;
 //! - `deadlines`, `waiters`, `executor`: the leader's rounds; `duplicates`, `leading`: its calls;
@@ -17,7 +17,7 @@ mod limits;
 mod encoding;
 mod rows;
 mod copy;
-mod message;
+mod wire;
 mod own_copy;
 mod draft;
 mod store;
@@ -41,15 +41,12 @@ use crate::storage::{Batch, Disk, Read, StorageError};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-pub use copy::{ExportedKey, KeyChange, KeyChanges, StrongCopy};
+pub use copy::{EntryChange, EntryChanges, ExportedKey, StrongCopy};
 use deadlines::Deadlines;
 use duplicates::Duplicates;
 use executor::Executor;
 use forwarder::Forwarder;
 pub use limits::StrongLimits;
-pub use message::{
-    CallAttempt, CopyPart, CopyStatus, ForwardedCall, ForwardedCalls, StrongContent, StrongMessage, Verdict,
-};
 use own_copy::{OwnCopy, StoreName};
 pub use request::{
     KeyAction, KeyOperation, KeyOutcome, LEASE_TTL_MS, LeaseId, ListedEntry, Owner, Precondition, Revision,
@@ -57,6 +54,9 @@ pub use request::{
 };
 use source::{CopySource, Fetcher};
 use waiters::ReplyAddress;
+pub use wire::{
+    CallAttempt, CopyPart, CopyStatus, ForwardedCall, ForwardedCalls, StrongContent, StrongMessage, Verdict,
+};
 
 /// The store as one node sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 //! and a recovery.
 
 use super::limits::StrongLimits;
-use super::message::CopyPart;
 use super::request::Revision;
 use super::rows::{self, AREA_PREFIX_BYTES, Area, AreaId, Header, TOTALS, Totals};
+use super::wire::CopyPart;
 use crate::codec::Encode;
 use crate::coordinator::Lineage;
 use crate::round::Round;

@@ -1,9 +1,9 @@
 //! The answers to nodes whose copies are behind: rounds from the history, or a whole copy in parts.
 
 use super::copy;
-use super::message::{CopyPart, StrongContent};
 use super::request::Revision;
 use super::rows::{self, Header};
+use super::wire::{CopyPart, StrongContent};
 use crate::id::NodeId;
 use crate::round::RowChange;
 use crate::storage::{Batch, Disk, Overlay, Snapshot, StorageError};

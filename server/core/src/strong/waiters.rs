@@ -1,9 +1,9 @@
 //! The calls that a leader has not answered: those for its next round, and those that wait until
 //! they can succeed.
 
-use super::message::CallAttempt;
 use super::request::{KeyAction, KeyOperation, LeaseId, StrongCall, StrongRequest};
 use super::rows;
+use super::wire::CallAttempt;
 use crate::id::{NodeId, OriginId};
 use crate::round::RowChange;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};

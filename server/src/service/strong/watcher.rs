@@ -18,7 +18,7 @@ use meridian_api::error::Code;
 use meridian_core::coordinator::Lineage;
 use meridian_core::feed::Selection;
 use meridian_core::listing::{Position, Query};
-use meridian_core::strong::{KeyChange, KeyChanges, ListedEntry, Revision, StrongError};
+use meridian_core::strong::{EntryChange, EntryChanges, ListedEntry, Revision, StrongError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -148,7 +148,7 @@ async fn read_history(
     service: &Service,
     lineage: Lineage,
     after: Revision,
-) -> Result<KeyChanges, ServiceError> {
+) -> Result<EntryChanges, ServiceError> {
     let reader = service.clone();
     let read = move || {
         Ok(reader.read_copy(&reader.node.published(), |copy| {
@@ -180,12 +180,12 @@ impl StrongWatcher {
     }
 
     /// Returns the next changes, and the revision up to which they are complete.
-    async fn take(&self) -> Result<(Vec<Arc<KeyChange>>, Revision), ServiceError> {
+    async fn take(&self) -> Result<(Vec<Arc<EntryChange>>, Revision), ServiceError> {
         let after = match self.subscription.take(self.lineage) {
             Ok(taken) => return Ok(taken),
             Err(after) => after,
         };
-        let KeyChanges { changes, reached } = read_history(&self.service, self.lineage, after).await?;
+        let EntryChanges { changes, reached } = read_history(&self.service, self.lineage, after).await?;
         self.subscription.advance(reached);
         let selected = changes.into_iter().filter(|change| is_selected(&self.selection, change));
         Ok((selected.map(Arc::new).collect(), reached))
@@ -208,7 +208,7 @@ impl StrongWatcher {
         let (page, revision) = local::on_other_thread(&self.service.listings, read).await??;
         let change = |ListedEntry { key, entry, .. }| {
             let bucket = self.selection.bucket.clone();
-            Arc::new(KeyChange { revision: entry.revision, bucket, key, entry: Some(entry) })
+            Arc::new(EntryChange { revision: entry.revision, bucket, key, entry: Some(entry) })
         };
         let changes = page.keys.into_iter().map(change).collect();
         self.listing = page.next.map(|next| FirstListing { after: Some(next), ..listing });
