@@ -14,4 +14,5 @@ mod retries;
 mod scripts;
 mod slow_links;
 mod storage;
+mod strong;
 mod versions;
