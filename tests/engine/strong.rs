@@ -30,10 +30,14 @@ impl Nodes {
         let open = |at: usize| {
             let coordinator =
                 Some(CoordinatorConfig { node: NodeId(at as u128), ..CoordinatorConfig::default() });
-            let config =
-                Config { coordinator, strong, shards: ShardCount::new(1).unwrap(), ..Config::default() };
+            let config = Config {
+                coordinator,
+                strong,
+                shards: ShardCount::new(1).expect("a number of shards"),
+                ..Config::default()
+            };
             let disk = MemStorage::default();
-            (Node::open(config, &disk, OriginId(at as u64 + 1)).unwrap(), disk)
+            (Node::open(config, &disk, OriginId(at as u64 + 1)).expect("an empty disk opens"), disk)
         };
         let mut nodes =
             Nodes { nodes: (0..count).map(open).collect(), now_ms: 0, calls: 0, answers: [].into() };
@@ -52,9 +56,9 @@ impl Nodes {
         let mut inputs = VecDeque::from([(at, input)]);
         while let Some((at, input)) = inputs.pop_front() {
             let (node, disk) = &mut self.nodes[at];
-            node.step(now, disk, input).unwrap();
+            node.step(now, disk, input).expect("the disk is in memory");
             let turn = node.end_turn();
-            disk.write(&turn.batch).and_then(|()| disk.sync()).unwrap();
+            disk.write(&turn.batch).and_then(|()| disk.sync()).expect("the disk is in memory");
             inputs.extend(node.has_work().then_some((at, Input::Work)));
             for output in turn.outputs {
                 match output {
@@ -124,7 +128,7 @@ impl Nodes {
     }
 
     fn copy(&self, at: usize) -> StrongCopy<'_> {
-        StrongCopy::open(&self.nodes[at].1).unwrap().expect("the node has a copy")
+        StrongCopy::open(&self.nodes[at].1).expect("the header is intact").expect("the node has a copy")
     }
 
     /// Flips a bit in the row of a key.
@@ -132,20 +136,23 @@ impl Nodes {
         let disk = &mut self.nodes[at].1;
         let row =
             disk.rows(Space::Meta).map(|(row, _)| row.to_vec()).find(|row| row.ends_with(key.as_bytes()));
-        disk.damage(Space::Meta, &row.unwrap(), |value| value[0] ^= 1);
+        disk.damage(Space::Meta, &row.expect("the key has a row"), |value| value[0] ^= 1);
     }
 }
 
 fn bucket() -> Bucket {
-    Bucket::new("strong.b").unwrap()
+    Bucket::new("strong.b").expect("a bucket")
 }
 
 fn value(bytes: usize) -> StrongValue {
-    StrongValue { content_type: ContentType::new("text/plain").unwrap(), bytes: vec![b'x'; bytes] }
+    StrongValue {
+        content_type: ContentType::new("text/plain").expect("a content type"),
+        bytes: vec![b'x'; bytes],
+    }
 }
 
 fn operation(key: &str, precondition: Precondition, action: KeyAction) -> KeyOperation {
-    KeyOperation { bucket: bucket(), key: Key::new(key.as_bytes()).unwrap(), precondition, action }
+    KeyOperation { bucket: bucket(), key: Key::new(key.as_bytes()).expect("a key"), precondition, action }
 }
 
 fn call(key: &str, action: KeyAction) -> StrongCall {

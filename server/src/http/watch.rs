@@ -19,7 +19,7 @@ use meridian_api::error::Code;
 use meridian_api::kv::WATCH_ROOT;
 use meridian_api::listing::KeyEntry;
 use meridian_core::feed::Selection;
-use meridian_core::strong::KeyChange;
+use meridian_core::strong::EntryChange;
 use serde::Serialize;
 use std::fmt::Display;
 use std::{io, iter};
@@ -152,7 +152,7 @@ impl EventText {
                 put_bookmark(&mut text, self.service.tokens.feed(&self.selection, &cursor));
             }
             FeedEvent::Revisions(changes, reached) => {
-                for KeyChange { revision, key, entry, .. } in changes.iter().map(|change| &**change) {
+                for EntryChange { revision, key, entry, .. } in changes.iter().map(|change| &**change) {
                     let deleted = || KeyEntry::new(key.as_bytes(), iter::empty());
                     let mut change = entry.as_ref().map_or_else(deleted, |entry| dropped::shown(key, entry));
                     change.revision = Some(*revision);

@@ -26,7 +26,7 @@ use meridian_core::path::Field;
 use meridian_core::policy::Policy;
 use meridian_core::replica::read::ReadResult;
 use meridian_core::replica::write::{Write, WriteRequest, Written};
-use meridian_core::strong::{KeyChange, Precondition, StrongAnswer};
+use meridian_core::strong::{EntryChange, Precondition, StrongAnswer};
 use meridian_core::types::Value;
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::set::SetOp;
@@ -118,7 +118,7 @@ fn answers() -> Vec<Vec<u8>> {
     };
     let key = Key::new(b"k").expect("a key");
     let bucket = Bucket::new("strong.b").expect("a bucket");
-    let change = KeyChange { revision: 7, bucket, key: key.clone(), entry: None };
+    let change = EntryChange { revision: 7, bucket, key: key.clone(), entry: None };
     let key = ListedKey {
         key,
         types: vec![Type::Map],

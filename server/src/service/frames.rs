@@ -29,7 +29,7 @@ use meridian_core::node::{Level, Operation, Request};
 use meridian_core::path::{Field, Path};
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::replica::write::{OPERATIONS_MAX, Write, WriteRequest, Written};
-use meridian_core::strong::{KeyChange, Precondition, StrongAnswer, StrongEntry};
+use meridian_core::strong::{EntryChange, Precondition, StrongAnswer, StrongEntry};
 use meridian_core::types::Value;
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::flag::FlagOp;
@@ -152,7 +152,7 @@ wire_structs! {
     Found { read, lacks_field };
     ReadResult { value, next, hidden, shown, expires_in_ms, context };
     ChangedKey { key, node, hlc };
-    KeyChange { revision, bucket, key, entry };
+    EntryChange { revision, bucket, key, entry };
     ListedKey { key, types, register, expires_in_ms, value };
     SetChange { added, removed, more };
     Blob { content_type, value };
@@ -192,7 +192,7 @@ wire! {
         |input| Some(Vec::<ShardId>::take(input)?.into_iter().collect());
     Session: |session, out| session.to_bytes(usize::MAX).put(out), |input| Session::from_bytes(input.bytes.bytes()?);
     Arc<SessionToken>: |token, out| token.session.put(out), |input| Some(SessionToken::shared(Wire::take(input)?));
-    Arc<KeyChange>: |change, out| KeyChange::put(change, out), |input| Some(Arc::new(Wire::take(input)?));
+    Arc<EntryChange>: |change, out| EntryChange::put(change, out), |input| Some(Arc::new(Wire::take(input)?));
     ServiceError:
         |error, out| serde_json::to_vec(&error.problem).expect("a problem is plain data").put(out),
         |input| ServiceError::from_json(input.bytes.bytes()?);

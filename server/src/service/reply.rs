@@ -12,7 +12,7 @@ use meridian_core::node::Level;
 use meridian_core::replica::read::ReadResult;
 use meridian_core::replica::write::Written;
 use meridian_core::storage::prefix_end;
-use meridian_core::strong::{KeyChange, Revision};
+use meridian_core::strong::{EntryChange, Revision};
 use meridian_core::types::Value;
 use std::sync::Arc;
 
@@ -136,7 +136,7 @@ pub(crate) enum FeedEvent {
     Bookmark(FeedCursor),
     /// Changes of strong keys, and the revision up to which all are reported then. It is `None`
     /// while the first listing goes on.
-    Revisions(Vec<Arc<KeyChange>>, Option<Revision>),
+    Revisions(Vec<Arc<EntryChange>>, Option<Revision>),
     /// The reason why the watch ends.
     End(ServiceError),
 }
