@@ -8,7 +8,7 @@ use meridian_core::coordinator::Lineage;
 use meridian_core::id::RequestId;
 use meridian_core::node::{Input, Output, Turn};
 use meridian_core::storage::{Read, Space, StorageError};
-use meridian_core::strong::{KeyChanges, Revision, StrongAnswer, StrongCopy};
+use meridian_core::strong::{EntryChanges, Revision, StrongAnswer, StrongCopy};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use std::collections::{BTreeMap, VecDeque};
@@ -41,7 +41,7 @@ struct Sighting {
     lineage: Lineage,
     revision: Revision,
     /// The history after the previous revision, if the copy has it.
-    history: Option<(Revision, KeyChanges)>,
+    history: Option<(Revision, EntryChanges)>,
     /// All keys, if they were read.
     keys: Option<Entries>,
 }

@@ -2,7 +2,7 @@
 
 use super::model::{Edits, Entries};
 use meridian_core::coordinator::Lineage;
-use meridian_core::strong::{KeyChanges, Revision};
+use meridian_core::strong::{EntryChanges, Revision};
 use std::rc::Rc;
 
 /// All revisions of a lineage.
@@ -51,7 +51,7 @@ impl Ledger {
     pub(super) fn follow(
         &mut self,
         after: Revision,
-        history: KeyChanges,
+        history: EntryChanges,
         seen_us: Option<u64>,
     ) -> Result<(), String> {
         let mut changes = history.changes.into_iter().peekable();
