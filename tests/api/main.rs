@@ -10,4 +10,5 @@ mod http_types;
 mod large_values;
 mod readme;
 mod sdk;
+mod strong;
 mod typed_input;

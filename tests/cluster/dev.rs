@@ -107,6 +107,11 @@ fn a_cluster_lists_its_nodes_and_stops_all_of_them() {
         assert_eq!(field(index, "http"), format!("http://127.0.0.1:{}", base + index as u16));
         assert_eq!(field(index, "peer"), format!("127.0.0.1:{}", base + 100 + index as u16));
         assert!(is_ready(&field(index, "http")));
+        let mut client =
+            Client::connect(field(index, "http")["http://".len()..].parse().expect("an address"));
+        let put =
+            client.as_mut().expect("it listens").request("PUT", "/v1/kv/strong.b/k?timeout=15s", &[], b"1");
+        assert_eq!(put.expect("it answers").status, 204, "a new cluster has strong keys");
         let command = node["command"].as_array().expect("a list");
         assert!(command.contains(&"--value-bytes-max=4000".into()), "environment variables become options");
     }

@@ -22,6 +22,7 @@ mod released;
 mod repair;
 mod replication;
 mod resources;
+mod strong;
 mod tls;
 mod tokens;
 mod versions;

@@ -104,6 +104,20 @@ fn a_node_that_is_migrated_late_is_counted_and_brings_back_no_policy() -> Result
 }
 
 #[test]
+fn merging_buckets_with_strong_names_must_be_empty_before_strong_keys_are_enabled() -> Result<()> {
+    let scratch = Scratch::new("released-strong");
+    let cluster = start(released::nodes("87152d8", scratch.path())?)?;
+    wait_healthy(&cluster);
+    let refused = cluster.nodes[0].administer("strong/enable")?;
+    assert!(refused.status == 409 && refused.text().contains("`strong.accounts`"), "{}", refused.text());
+    let key = "/v1/kv/strong.accounts/ada?consistency=all&timeout=15s";
+    assert_eq!(cluster.request(1, "DELETE", key, "")?.header("meridian-revision"), None);
+    assert_eq!(cluster.nodes[0].administer("strong/enable")?.status, 200);
+    assert_eq!(cluster.request(1, "PUT", key, "1")?.header("meridian-consistency"), Some("strong"));
+    Ok(())
+}
+
+#[test]
 fn damaged_wiped_and_new_nodes_hash_no_tags_either() -> Result<()> {
     let scratch = Scratch::new("released-joined");
     let mut nodes = released::nodes("87152d8", scratch.path())?;

@@ -54,6 +54,8 @@ Convergence | monitor | 200 | GET /v1/cluster/convergence
 Member | - | 404 | POST /v1/cluster/members/n9/remove
 Member | - | 200 | POST /v1/cluster/members/n2/add
 Recover | - | 409 | POST /v1/cluster/recover?dry_run=true
+EnableStrong | - | 200 | POST /v1/cluster/strong/enable
+Leases | - | 204 | DELETE /v1/leases/1
 AcceptLoss | - | 409 | POST /v1/cluster/accept-loss?dry_run=true
 Plan | - | 200 | POST /v1/cluster/plan?copies=2
 Plan | - | 200 | POST /v1/cluster/plan/commit?copies=2&dry_run=true
@@ -88,6 +90,7 @@ fn nothing_outside_a_token_is_read_written_or_named() {
     let first = &nodes[0];
     administer(first, "PUT /v1/buckets/users {}");
     let secrets = secrets(first);
+    administer(first, "POST /v1/cluster/strong/enable");
     for (key, value) in HIDDEN.map(|key| (key, "hidden")).into_iter().chain([("users/42/k", "1")]) {
         administer(first, &format!("PUT /v1/kv/{key}?consistency=all {value}"));
     }

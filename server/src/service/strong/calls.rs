@@ -2,6 +2,7 @@
 
 use crate::auth::{Caller, Right};
 use crate::node::strong_call::OpenCall;
+use crate::peers::DataNode;
 use crate::service::error::ServiceError;
 use crate::service::local;
 use crate::service::request::TIMEOUT;
@@ -80,12 +81,11 @@ impl Service {
     /// # Errors
     /// 400, and 503 while this node may not know its cluster.
     pub(crate) fn check_strong_enabled(&self) -> Result<(), ServiceError> {
-        let membership = self.node.membership();
-        if membership.has_store() {
-            return Ok(());
-        }
+        let Some(map) = self.node.membership().map().filter(|map| map.store.is_none()) else { return Ok(()) };
         self.check_filled()?;
-        if self.state.is_gateway() && self.data_nodes().is_empty() {
+        // A new gateway is alone in its map until it has joined.
+        let is_member = |node: &DataNode| map.members.contains_key(&node.id);
+        if self.state.is_gateway() && !self.data_nodes().iter().any(is_member) {
             return Err(ServiceError::no_data_node());
         }
         Err(StrongError::NotEnabled.into())

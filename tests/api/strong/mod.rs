@@ -1,0 +1,8 @@
+//! Strong keys, leases and queues as `docs/http-api.md` describes them.
+
+mod keys;
+mod leases;
+mod limits;
+mod rights;
+mod setup;
+mod watches;
