@@ -1,12 +1,17 @@
-//! Runs the curl commands of README and the recipes against three nodes, and compares the output.
+//! Runs the commands of README and the recipes against three nodes, and compares the output.
 
 use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{Scratch, wait_until};
-use std::time::Duration;
+use meridian_tests::process::{Scratch, binary, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
 /// HTTP addresses of the nodes that `make dev` starts.
 const ENDPOINTS: [&str; 3] = ["http://127.0.0.1:7480", "http://127.0.0.1:7481", "http://127.0.0.1:7482"];
 const PATIENCE: Duration = Duration::from_secs(30);
+/// Time between two runs of a command that is repeated.
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// Splits a command line into words. Supports single quotes without escapes.
 fn words(line: &str) -> Vec<String> {
@@ -67,15 +72,70 @@ fn the_commands_in_the_readme_print_what_it_shows() {
     }
 }
 
+/// The commands that a recipe has started in the background.
+#[derive(Default)]
+struct Jobs(Vec<Child>);
+
+impl Jobs {
+    /// Runs a line as a reader's shell does. Returns its output and its errors.
+    fn run(&mut self, cluster: &Cluster, directory: &Path, line: &str) -> String {
+        if line.starts_with("curl ") {
+            return curl(cluster, line);
+        }
+        if let Some((kill, number)) = line.split_once(" %").filter(|_| line.starts_with("kill ")) {
+            let job = &mut self.0[number.parse::<usize>().expect("the number of a job") - 1];
+            let signal = if kill == "kill -KILL" { Signal::KILL } else { Signal::TERM };
+            kill_process(Pid::from_child(job), signal).expect("the job runs");
+            job.wait().expect("the job ends");
+            return String::new();
+        }
+        let real: Vec<String> =
+            cluster.nodes.iter().map(|node| format!("http://{}", node.address())).collect();
+        let line = ENDPOINTS
+            .iter()
+            .zip(&real)
+            .fold(line.to_owned(), |line, (shown, real)| line.replace(shown, real));
+        let programs = binary().parent().expect("a directory").display();
+        let mut shell = Command::new("sh");
+        shell.env("PATH", format!("{programs}:{}", std::env::var("PATH").expect("there is a path")));
+        shell.env("MERIDIAN_ENDPOINTS", real.join(",")).current_dir(directory).stdin(Stdio::null()).arg("-c");
+        if let Some(line) = line.strip_suffix(" &") {
+            self.0.push(shell.arg(format!("exec {line}")).spawn().expect("the shell starts"));
+            return String::new();
+        }
+        let output = shell.arg(format!("exec 2>&1; {line}")).output().expect("the shell runs");
+        String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
+    }
+}
+
+impl Drop for Jobs {
+    fn drop(&mut self) {
+        for job in &mut self.0 {
+            job.kill().and_then(|()| job.wait()).expect("the job ends");
+        }
+    }
+}
+
 /// Runs the commands in a section of the recipes, and does what their comments say.
 fn follow_recipe(title: &str) {
     let mut sections = include_str!("../../docs/recipes.md").split("\n## ");
     let section = sections.find(|section| section.starts_with(title)).expect("the recipe is there");
-    assert!(section.contains("# Kill") && section.contains("/v1/dev/links"), "it has a restart and a cut");
     let scratch = Scratch::new(&title.replace(' ', "-"));
     let mut cluster = Cluster::start(scratch.path(), 3).expect("it starts");
+    if section.contains("strong.") {
+        assert!(section.contains("**It does not protect from**"), "it names its limits");
+        cluster.wait_voters(3, 0, PATIENCE).expect("all nodes vote");
+        let enable = || cluster.nodes[0].administer("strong/enable").expect("it answers");
+        wait_until(PATIENCE, || enable().status == 200, || enable().text());
+    } else {
+        assert!(
+            section.contains("# Kill") && section.contains("/v1/dev/links"),
+            "it has a restart and a cut"
+        );
+    }
     let blocks = section.split("```\n").skip(1).step_by(2);
     let mut lines = blocks.flat_map(str::lines).peekable();
+    let mut jobs = Jobs::default();
     let mut is_cut = false;
     while let Some(line) = lines.next() {
         if let Some(rest) = line.strip_prefix("# Kill ") {
@@ -86,12 +146,15 @@ fn follow_recipe(title: &str) {
             let repeats = line.starts_with("# Repeat until");
             let line = if repeats { lines.next().expect("a command") } else { line };
             let command = line.strip_prefix("$ ").expect("a command");
-            let printed = lines.next_if(|line| !line.starts_with(['$', '#'])).unwrap_or_default();
-            if repeats {
-                wait_until(PATIENCE, || curl(&cluster, command) == printed, || command.into());
-            } else {
-                assert_eq!(curl(&cluster, command), printed, "{command}");
+            let printed = std::iter::from_fn(|| lines.next_if(|line| !line.starts_with(['$', '#'])));
+            let printed = printed.collect::<Vec<_>>().join("\n");
+            let began = Instant::now();
+            let mut output = jobs.run(&cluster, scratch.path(), command);
+            while repeats && output != printed && began.elapsed() < PATIENCE {
+                std::thread::park_timeout(PAUSE);
+                output = jobs.run(&cluster, scratch.path(), command);
             }
+            assert_eq!(output, printed, "{command}");
             if command.contains("/v1/dev/links") {
                 is_cut = !command.contains("[]");
             }
@@ -115,4 +178,29 @@ fn the_recipe_for_a_rate_limiter_prints_what_it_shows() {
 #[test]
 fn the_recipe_for_a_cart_prints_what_it_shows() {
     follow_recipe("A cart");
+}
+
+#[test]
+fn the_recipe_for_configuration_prints_what_it_shows() {
+    follow_recipe("Configuration");
+}
+
+#[test]
+fn the_recipe_for_naming_prints_what_it_shows() {
+    follow_recipe("Naming");
+}
+
+#[test]
+fn the_recipe_for_a_lock_prints_what_it_shows() {
+    follow_recipe("A lock");
+}
+
+#[test]
+fn the_recipe_for_an_election_prints_what_it_shows() {
+    follow_recipe("An election");
+}
+
+#[test]
+fn the_recipe_for_a_queue_prints_what_it_shows() {
+    follow_recipe("A queue");
 }

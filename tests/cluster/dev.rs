@@ -197,6 +197,10 @@ fn the_packed_binary_runs_the_demo_and_leaves_nothing_behind() {
     let story = String::from_utf8_lossy(&ended.stdout);
     assert!(ended.status.success(), "{story}{}", String::from_utf8_lossy(&ended.stderr));
     assert!(story.contains("visits  1300              1300              1300"), "{story}");
+    for line in ["n1 (eu)  increment  accepted", "n1 (eu)  lock       refused", "n2 (us)  lock       granted"]
+    {
+        assert!(story.contains(line), "{story}");
+    }
     assert!(is_empty());
     // Ctrl-C stops the nodes too.
     let mut interrupted = demo();

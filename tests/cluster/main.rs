@@ -11,6 +11,7 @@ mod failover;
 mod forwarding;
 mod gateway;
 mod gateway_fleet;
+mod guards;
 mod health;
 mod histories;
 mod infrastructure;

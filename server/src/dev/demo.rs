@@ -3,7 +3,7 @@
 use super::nodes::{LocalCluster, LocalNode, Ports, until_signal};
 use anyhow::{bail, ensure};
 use clap::Command;
-use meridian_client::{Client, Method, Request};
+use meridian_client::{Client, Code, Method, Request};
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::time::{Duration, Instant};
@@ -44,6 +44,7 @@ pub fn run() -> anyhow::Result<()> {
             cluster
                 .start(&free_ports()?, &["--faults".into(), "--require-token=false".into()], Some(&home))
                 .await?;
+            cluster.enable_strong().await?;
             play(cluster.nodes()).await
         };
         let finished = until_signal(story).await;
@@ -99,7 +100,10 @@ async fn play(nodes: &[LocalNode]) -> anyhow::Result<()> {
     print_line(&format!("   {} writes in {seconds:.2} s, none refused.", 2 * 3 * ROUNDS))?;
     print_values(&nodes).await?;
 
-    print_line("\n3. Connect n1 again. The nodes exchange what they missed:")?;
+    print_line("\n3. A lock must have one holder, so it needs a majority. n1 is still cut off:")?;
+    show_lock(n1, n2).await?;
+
+    print_line("\n4. Connect n1 again. The nodes exchange what they missed:")?;
     n1.cut_links(&[]).await?;
     let took = wait_converged(&nodes).await?;
     print_line(&format!("   All three hold the same data after {} ms.", took.as_millis()))?;
@@ -116,6 +120,26 @@ async fn play(nodes: &[LocalNode]) -> anyhow::Result<()> {
     print_line(
         "\nTo try it yourself, run `meridian dev`: it starts three nodes and prints their addresses.\n",
     )
+}
+
+/// Shows that a node in the minority counts and refuses a lock, and that the majority grants it.
+async fn show_lock(alone: &DemoNode, other: &DemoNode) -> anyhow::Result<()> {
+    let clicks = alone.client.bucket("demo").counter("clicks").increment(1).await?;
+    print_line(&format!("   {}  increment  accepted: {clicks}", alone.name))?;
+    let once = Client::builder().rounds_max(1).connect([&alone.http])?;
+    let Err(error) = once.strong("strong.demo").lock("cron").await else {
+        bail!("{} has granted a lock without a majority", alone.name);
+    };
+    // Just after the cut, the node cannot tell if a leader has got its request for a lease.
+    let code = error.code().filter(|code| matches!(code, Code::NoMajority | Code::OutcomeUnknown));
+    print_line(&format!(
+        "   {}  lock       refused: it reaches no majority ({})",
+        alone.name,
+        code.ok_or(error)?
+    ))?;
+    let lock = other.client.strong("strong.demo").lock("cron").await?;
+    print_line(&format!("   {}  lock       granted, with the fencing token {}", other.name, lock.token()))?;
+    Ok(lock.unlock().await?)
 }
 
 /// Waits until each node finds that all nodes hold the same data. Returns the time it took.
