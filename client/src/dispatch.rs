@@ -305,6 +305,10 @@ impl Dispatcher {
         let last =
             |is_meant: &dyn Fn(&Kind) -> bool| failures.iter().rfind(|(_, failure)| is_meant(&failure.kind));
         let refusal = last(&|kind| request.is_read() && matches!(kind, Kind::Refused { .. }));
+        // The end of the call has cut the last attempt short. The others say why it took so long.
+        let is_cut_short = failures.last().is_some_and(|(_, failure)| failure.is_timeout);
+        let no_majority = |kind: &Kind| matches!(kind, Kind::Refused { code: Some(Code::NoMajority), .. });
+        let refusal = refusal.or(last(&no_majority).filter(|_| is_cut_short));
         let sent = last(&|kind| !matches!(kind, Kind::Unreachable | Kind::Tls));
         let decisive = refusal.or(sent).or(last(&|kind| *kind == Kind::Tls)).or(failures.last());
         // Without an attempt there was never a permit.

@@ -2,7 +2,7 @@
 
 use crate::node::{Node, Reaction};
 use crate::{TIME_MAX, assert_failed, connect, impatient, short, wait};
-use meridian_client::{Kind, Outcome, WatchEvent};
+use meridian_client::{Code, Kind, Outcome, WatchEvent};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -26,6 +26,14 @@ async fn a_strong_write_is_repeated_only_with_its_key() {
     assert_failed(&error, Outcome::Unknown, 2);
     let error = client(true).strong("b").lock("k").await.expect_err("the keys of this bucket merge");
     assert_failed(&error, Outcome::NotApplied, 0);
+}
+
+#[tokio::test]
+async fn a_missing_majority_is_reported_also_if_the_last_attempt_has_no_answer() {
+    let refused = Reaction::Answer(503, r#"{"code":"no_majority","outcome":"not_applied","retryable":true}"#);
+    let node = Node::start(&[refused, Reaction::Hang]).await;
+    let error = connect(short(), &[&node]).strong("strong.b").key("k").put(1).await.expect_err("no majority");
+    assert_eq!((error.code(), error.outcome()), (Some(Code::NoMajority), Outcome::Unknown), "{error}");
 }
 
 #[tokio::test]
