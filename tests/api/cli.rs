@@ -304,7 +304,10 @@ fn the_state_of_the_cluster_is_printed_as_json() {
 #[test]
 fn bash_accepts_its_completion_script() {
     let script = text(&meridian(None, &["completions", "bash"]).stdout);
-    let checked = Command::new("bash").args(["-n", "-c", &script]).status().expect("there is a bash");
+    let scratch = Scratch::new("completions");
+    let file = scratch.path().join("meridian.bash");
+    std::fs::write(&file, &script).expect("the directory exists");
+    let checked = Command::new("bash").arg("-n").arg(file).status().expect("there is a bash");
     assert!(checked.success() && script.contains("observe"), "bash reads it");
     assert_eq!(meridian(None, &["completions", "cmd"]).status.code(), Some(2));
 }
