@@ -150,7 +150,7 @@ fn seen(op: &Op) -> Option<u64> {
 }
 
 /// Sorts times in µs, and returns a percentile in ms.
-fn percentile_ms(times: &mut [u64], percent: usize) -> Option<f64> {
+pub(crate) fn percentile_ms(times: &mut [u64], percent: usize) -> Option<f64> {
     times.sort_unstable();
     let index = (times.len() * percent / 100).min(times.len().checked_sub(1)?);
     Some(times[index] as f64 / 1e3)

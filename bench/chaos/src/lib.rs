@@ -9,7 +9,8 @@
 //! - [`report`]: the results as a web page;
 //! - `timeline`: the part of the page with each second of the run;
 //! - [`levels`]: how long requests take at each consistency level;
-//! - [`lag`]: replication over long, lossy and narrow links.
+//! - [`lag`]: replication over long, lossy and narrow links;
+//! - [`failover`]: strong keys after a fault of their leader.
 //!
 //! The tests use its lower half too. Nothing here depends on the engine.
 //!
@@ -17,7 +18,8 @@
 //! - [`checker`]: the rules that every history must satisfy;
 //! - [`workload`]: random requests of clients, for simulated and for real nodes;
 //! - [`http`], [`process`] and [`cluster`]: the released binary, as one process or several;
-//! - [`links`]: delay, loss and cuts between such processes.
+//! - [`links`]: delay, loss and cuts between such processes;
+//! - [`strong`]: a cluster with strong keys, and the faults of its leader.
 
 mod scratch;
 pub mod history;
@@ -27,8 +29,10 @@ pub mod http;
 pub mod process;
 pub mod links;
 pub mod cluster;
+pub mod strong;
 
 pub mod clients;
+pub mod failover;
 pub mod faults;
 pub mod figures;
 mod judge;

@@ -4,6 +4,7 @@
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand, ValueEnum as _};
 use meridian_chaos::clients::RATE;
+use meridian_chaos::failover;
 use meridian_chaos::faults::ChaosFault;
 use meridian_chaos::lag::ROUTES;
 use meridian_chaos::levels;
@@ -42,6 +43,18 @@ enum ChaosCommand {
     Levels,
     /// Measure replication between two nodes over long, lossy and narrow links.
     Lag(LagArgs),
+    /// Measure how soon strong keys work again after their leader is killed, cut off or paused.
+    Failover(FailoverArgs),
+}
+
+#[derive(Args)]
+struct FailoverArgs {
+    /// Number of times that each of the three faults is injected.
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=10_000))]
+    rounds: u16,
+    /// Number of clusters that share the rounds. Each has three nodes.
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=32))]
+    clusters: u16,
 }
 
 #[derive(Args)]
@@ -84,6 +97,7 @@ fn main() -> ExitCode {
         ChaosCommand::Run(args) => run_and_report(args),
         ChaosCommand::Levels => print_levels().map(|()| Verdict::Pass),
         ChaosCommand::Lag(args) => print_lag(&args).map(|()| Verdict::Pass),
+        ChaosCommand::Failover(args) => print_failover(&args),
     };
     match verdict {
         Ok(Verdict::Pass) => ExitCode::SUCCESS,
@@ -141,6 +155,19 @@ fn print_levels() -> Result<()> {
         println!("{:6}{}{}", price.region, ms(&price.writes), ms(&price.reads));
     }
     Ok(())
+}
+
+fn print_failover(args: &FailoverArgs) -> Result<Verdict> {
+    let scratch = Scratch::new("failover");
+    println!("Killing, cutting off and pausing leaders, {} times each.\n", args.rounds);
+    let failovers = failover::measure(scratch.path(), args.rounds.into(), args.clusters.into())?;
+    print!("{}", failover::tables(&failovers));
+    let wrong = failover::wrong_answers(&failovers);
+    if wrong > 0 {
+        println!("\nFAIL: {wrong} requests to nodes that were cut off got a wrong answer, or none");
+        return Ok(Verdict::Fail);
+    }
+    Ok(Verdict::Pass)
 }
 
 /// Returns a seed that differs from run to run.
