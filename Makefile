@@ -13,7 +13,7 @@ SIM_SEEDS ?= 0..60
 # Number of counters of `make expiry-test`.
 COUNTERS ?= 1000000
 
-# Options of `make chaos`, like ARGS="--seed 42 --all", and of `make lag`.
+# Options of `make chaos`, like ARGS="--seed 42 --all", and of `make lag`, `failover` and `peers`.
 ARGS ?=
 
 # Number of inputs for each decoder of `make fuzz`. TARGET=name runs one decoder only, and
@@ -122,6 +122,28 @@ bench: build ## measures one node in 3 minutes, and writes the figures to RESULT
 .PHONY: lag
 lag: build ## measures replication over lossy and narrow links in 5 minutes
 	cargo run --release --quiet --package meridian-chaos -- lag $(ARGS)
+
+.PHONY: failover
+failover: build ## kills, cuts off and pauses the leader of strong keys, 100 times each, in 3 minutes
+	cargo run --release --quiet --package meridian-chaos -- failover $(ARGS)
+
+# ETCD=file names a ready binary. Debian's package is only unpacked: installing it would start a server.
+ETCD_DIRECTORY = $(abspath $(TARGET_DIRECTORY))/etcd
+ETCD ?= $(ETCD_DIRECTORY)/usr/bin/etcd
+.PHONY: peers
+peers: RESULT = $(TARGET_DIRECTORY)/bench/peers.json
+peers: $(ETCD) build ## compares strong keys with etcd in 2 minutes, and writes the figures to RESULT=file
+	@mkdir -p "$(dir $(RESULT))"
+	cargo run --release --quiet --package meridian-bench -- peers \
+		--bin $(TARGET_DIRECTORY)/release/meridian --etcd "$(ETCD)" \
+		--label "$$(git describe --always --dirty 2>/dev/null || echo unknown)" --json "$(RESULT)" $(ARGS)
+	@echo "All figures: $(RESULT)"
+
+$(ETCD_DIRECTORY)/usr/bin/etcd:
+	@command -v apt-get >/dev/null || { echo "The comparison needs etcd: name its binary with ETCD=file" >&2; exit 1; }
+	@mkdir -p "$(ETCD_DIRECTORY)"; cd "$(ETCD_DIRECTORY)"; sudo=(); ((EUID == 0)) || sudo=(sudo); \
+	apt-get download etcd-server &>/dev/null || { "$${sudo[@]}" apt-get update --quiet >/dev/null; apt-get download etcd-server; }; \
+	dpkg -x etcd-server_*.deb .; rm etcd-server_*.deb
 
 # The tests start nginx. Its package is only unpacked: installing it would start a public server.
 NGINX_DIRECTORY = $(abspath $(TARGET_DIRECTORY))/nginx

@@ -11,7 +11,8 @@
 mod processes;
 mod summary;
 
-use crate::load;
+use crate::http::Connection;
+use crate::load::{self, Driver};
 use crate::machine::Machine;
 use crate::options::{CeilingOptions, RunOptions};
 use crate::plan::Plan;
@@ -25,6 +26,8 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::time::{SystemTime, UNIX_EPOCH};
 use summary::Summary;
+
+pub(crate) use summary::quantile;
 
 /// Version of the JSON. It increases when a field is removed or changes its meaning.
 const SCHEMA: u32 = 1;
@@ -94,7 +97,7 @@ pub(crate) fn run(options: CeilingOptions) -> anyhow::Result<()> {
 }
 
 fn round(options: &CeilingOptions, processes: &Processes, number: u32) -> anyhow::Result<Round> {
-    let measure = |endpoint: &str, workload| row(&options.run(endpoint, workload));
+    let measure = |endpoint: &str, workload| row_with::<Connection>(&options.run(endpoint, workload));
     let echo = processes.echo();
     let node = processes.node();
     Ok(Round {
@@ -108,12 +111,13 @@ fn round(options: &CeilingOptions, processes: &Processes, number: u32) -> anyhow
     })
 }
 
-/// Measures one workload on one endpoint. No request may fail.
-fn row(options: &RunOptions) -> anyhow::Result<Row> {
-    let measured = load::measure(&Plan::new(options), options, &load::resolve(&options.endpoints)?)?;
+/// Measures one workload. No request may fail.
+pub(crate) fn row_with<D: Driver>(options: &RunOptions) -> anyhow::Result<Row> {
+    let measured =
+        load::measure_with::<D>(&Plan::new(options), options, &load::resolve(&options.endpoints)?)?;
     let records = &measured.records;
     let seconds = measured.seconds;
-    let endpoint = &options.endpoints[0];
+    let endpoint = options.endpoints.join(", ");
     ensure!(records.errors() == 0, "requests to {endpoint} failed: {:?}", records.errors_by_code());
     let (kind, record) = records.kinds().next().with_context(|| format!("no answer from {endpoint}"))?;
     Ok(Row::new(kind, record, seconds))

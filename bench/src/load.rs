@@ -53,10 +53,30 @@ pub(crate) struct Measured {
 }
 
 /// A failed operation.
-struct Failure {
+pub(crate) struct Failure {
     code: String,
     /// True if the connection was refused. An immediate retry would fail again.
     unreachable: bool,
+}
+
+impl Failure {
+    /// Creates a failure that is counted under this text.
+    pub(crate) fn new(code: impl ToString) -> Self {
+        Failure { code: code.to_string(), unreachable: false }
+    }
+}
+
+/// A connection that performs operations in the protocol of its server.
+pub(crate) trait Driver: Send + 'static {
+    /// Creates the connection without connecting yet.
+    fn new(address: SocketAddr) -> Self;
+
+    /// Sends the requests of an operation, and checks the answers.
+    fn perform(
+        &mut self,
+        requests: &mut RequestGenerator,
+        operation: Operation,
+    ) -> impl Future<Output = Result<(), Failure>> + Send;
 }
 
 /// Parses URLs and resolves their host names.
@@ -99,13 +119,22 @@ fn version_in(metrics: &str) -> Option<&str> {
 /// # Errors
 /// A key cannot be written, or does not reach a node in time.
 pub(crate) fn keys(plan: &Arc<Plan>, options: &RunOptions, nodes: &[Node]) -> anyhow::Result<Loaded> {
+    keys_with::<Connection>(plan, options, nodes)
+}
+
+/// Like [`keys`], in any protocol.
+pub(crate) fn keys_with<D: Driver>(
+    plan: &Arc<Plan>,
+    options: &RunOptions,
+    nodes: &[Node],
+) -> anyhow::Result<Loaded> {
     let began = Instant::now();
     let keys = options.keys;
     let next = Arc::new(AtomicU64::new(0));
     let bar = bar(keys, "loading {wide_bar} {pos}/{len} keys, {eta} left");
     let write = |slot: Slot| {
         let next = next.clone();
-        let mut worker = Worker::new(slot, plan);
+        let mut worker = Worker::<D>::new(slot, plan);
         async move {
             loop {
                 let key = next.fetch_add(1, Ordering::Relaxed);
@@ -125,7 +154,7 @@ pub(crate) fn keys(plan: &Arc<Plan>, options: &RunOptions, nodes: &[Node]) -> an
             // Connections 0, n, 2n, … belong to the first of n nodes. They share the keys.
             let first = slot.index / each;
             let step = (connections - slot.index % each).div_ceil(each);
-            let mut worker = Worker::new(slot, plan);
+            let mut worker = Worker::<D>::new(slot, plan);
             async move {
                 for key in (first as u64..keys).step_by(step) {
                     worker.wait_until_replicated(key, until).await?;
@@ -145,6 +174,15 @@ pub(crate) fn keys(plan: &Arc<Plan>, options: &RunOptions, nodes: &[Node]) -> an
 /// # Errors
 /// A node cannot be reached at the start. Later failures are counted.
 pub(crate) fn measure(plan: &Arc<Plan>, options: &RunOptions, nodes: &[Node]) -> anyhow::Result<Measured> {
+    measure_with::<Connection>(plan, options, nodes)
+}
+
+/// Like [`measure`], in any protocol.
+pub(crate) fn measure_with<D: Driver>(
+    plan: &Arc<Plan>,
+    options: &RunOptions,
+    nodes: &[Node],
+) -> anyhow::Result<Measured> {
     for node in nodes {
         std::net::TcpStream::connect_timeout(&node.address, Duration::from_secs(5))
             .with_context(|| format!("cannot connect to http://{}", node.authority))?;
@@ -160,7 +198,7 @@ pub(crate) fn measure(plan: &Arc<Plan>, options: &RunOptions, nodes: &[Node]) ->
         let records = records[slot.index % records.len()].clone();
         let pace = pace.clone();
         let answered = answered.clone();
-        let worker = Worker::new(slot, plan);
+        let worker = Worker::<D>::new(slot, plan);
         async move {
             worker.run(&pace, times, &records, &answered).await;
             Ok(())
@@ -253,17 +291,14 @@ where
 }
 
 /// A connection with the generator of its requests.
-struct Worker {
-    connection: Connection,
+struct Worker<D> {
+    connection: D,
     requests: RequestGenerator,
 }
 
-impl Worker {
+impl<D: Driver> Worker<D> {
     fn new(slot: Slot, plan: &Arc<Plan>) -> Self {
-        Worker {
-            connection: Connection::new(slot.address),
-            requests: plan.requests(slot.index, &slot.authority),
-        }
+        Worker { connection: D::new(slot.address), requests: plan.requests(slot.index, &slot.authority) }
     }
 
     /// Sends requests until the end of the run.
@@ -301,16 +336,7 @@ impl Worker {
     }
 
     async fn perform(&mut self, operation: Operation) -> Result<(), Failure> {
-        let Worker { connection, requests } = self;
-        if let Err(error) = connection.open().await {
-            return Err(Failure { code: format!("connect: {}", error.kind()), unreachable: true });
-        }
-        let response = checked(connection.send(requests.request(operation)).await)?;
-        if operation.kind == Kind::ReadModifyWrite {
-            let context = response.header(header::CONTEXT).map(<[u8]>::to_vec);
-            checked(connection.send(requests.put(operation.key, context.as_deref())).await)?;
-        }
-        Ok(())
+        self.connection.perform(&mut self.requests, operation).await
     }
 
     /// Writes a key before the run.
@@ -333,6 +359,28 @@ impl Worker {
     }
 }
 
+impl Driver for Connection {
+    fn new(address: SocketAddr) -> Self {
+        Connection::new(address)
+    }
+
+    async fn perform(
+        &mut self,
+        requests: &mut RequestGenerator,
+        operation: Operation,
+    ) -> Result<(), Failure> {
+        if let Err(error) = self.open().await {
+            return Err(Failure { code: format!("connect: {}", error.kind()), unreachable: true });
+        }
+        let response = checked(self.send(requests.request(operation)).await)?;
+        if operation.kind == Kind::ReadModifyWrite {
+            let context = response.header(header::CONTEXT).map(<[u8]>::to_vec);
+            checked(self.send(requests.put(operation.key, context.as_deref())).await)?;
+        }
+        Ok(())
+    }
+}
+
 /// The code in the body of an error.
 #[derive(Deserialize)]
 struct Problem {
@@ -340,7 +388,7 @@ struct Problem {
 }
 
 /// Turns an error response or a broken connection into a failure.
-fn checked(response: std::io::Result<Response<'_>>) -> Result<Response<'_>, Failure> {
+pub(crate) fn checked(response: std::io::Result<Response<'_>>) -> Result<Response<'_>, Failure> {
     match response {
         Ok(response) if response.is_success() => Ok(response),
         Ok(Response { status, body, .. }) => {

@@ -7,7 +7,8 @@
 //!          report (table, JSON) <- record (latencies, errors)
 //! ```
 //!
-//! `ceilings` compares a node with the limits of its machine, under the same load.
+//! `ceilings` compares a node with the limits of its machine, under the same load. `peers`
+//! compares strong keys with etcd.
 //!
 //! The load generator often shares a machine with the nodes, so the work for each request is small.
 
@@ -22,6 +23,7 @@ mod load;
 mod machine;
 mod report;
 mod ceilings;
+mod peers;
 mod watch;
 
 use clap::Parser;
@@ -42,6 +44,7 @@ fn main() -> ExitCode {
         Command::Run(options) => exit(options.check().map(|()| run(*options))),
         Command::Watch(options) => exit(Ok(watch::run(&options).map(|()| true))),
         Command::Ceilings(options) => exit(options.check().map(|()| ceilings::run(*options).map(|()| true))),
+        Command::Peers(options) => exit(options.check().map(|()| peers::run(*options).map(|()| true))),
     }
 }
 

@@ -14,6 +14,9 @@ const VALUE_BYTES_MAX: usize = 8 << 20;
 const MEMBER_BYTES_MAX: usize = 4096;
 /// Minimum size of a set's member, so that it can contain a unique number.
 const MEMBER_BYTES_MIN: usize = 16;
+/// Maximum size of a value for `peers`. etcd sends longer JSON answers in chunks, which the load
+/// generator does not read.
+const PEER_VALUE_BYTES_MAX: usize = 1024;
 /// Maximum rate of an open loop. Beyond it, the load generator itself is the limit.
 const RATE_MAX: f64 = 10_000_000.0;
 
@@ -69,6 +72,40 @@ Examples:
   meridian-bench ceilings --bin target/release/meridian
   meridian-bench ceilings --bin target/release/meridian --rounds 5 --duration 2s --json figures.json")]
     Ceilings(Box<CeilingOptions>),
+    /// Compares strong keys with etcd: durable writes and linearizable reads on three nodes each.
+    #[command(
+        mut_arg("bin", |bin| bin.help("The binary `meridian`")),
+        mut_arg("rounds", |rounds| rounds.default_value("15")),
+        mut_arg("keys", |keys| keys.default_value("10000")),
+        after_help = "\
+This command starts both clusters itself, on free loopback ports and in a temporary directory. It
+measures them in turns, and etcd both over gRPC and over its JSON gateway.
+
+Example:
+  meridian-bench peers --bin target/release/meridian --etcd /usr/bin/etcd --json figures.json"
+    )]
+    Peers(Box<PeerOptions>),
+}
+
+/// The options of `peers`.
+#[derive(Args)]
+pub(crate) struct PeerOptions {
+    /// The binary `etcd`.
+    #[arg(long, value_name = "FILE", default_value = "etcd")]
+    pub(crate) etcd: PathBuf,
+    #[command(flatten)]
+    pub(crate) common: CeilingOptions,
+}
+
+impl PeerOptions {
+    /// Checks the combination of options.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        if !(1..=PEER_VALUE_BYTES_MAX).contains(&self.common.value_bytes) {
+            return Err(format!("--value-bytes must be from 1 to {PEER_VALUE_BYTES_MAX}"));
+        }
+        let endpoints = vec![String::new(); meridian_chaos::strong::NODES];
+        RunOptions { endpoints, ..self.common.run("", Workload::Put) }.check()
+    }
 }
 
 /// The options of `ceilings`.

@@ -135,6 +135,11 @@ impl RequestGenerator {
         }
     }
 
+    /// Returns a value that depends only on the key, so that a read can be checked.
+    pub(crate) fn value_of(&self, key: u64) -> &[u8] {
+        &self.plan.pool[key as usize % POOL_BYTES..][..self.plan.value_bytes]
+    }
+
     /// Builds a GET of a register.
     pub(crate) fn get(&mut self, key: u64) -> &[u8] {
         self.begin("GET", 'r', key);

@@ -137,7 +137,7 @@ fn put_bar(echo_per_second: f64, fdatasync_ms: f64, connections: usize) -> f64 {
 
 /// Returns a quantile, interpolated between the two nearest numbers. There must be at least one
 /// number.
-fn quantile(mut numbers: Vec<f64>, share: f64) -> f64 {
+pub(crate) fn quantile(mut numbers: Vec<f64>, share: f64) -> f64 {
     numbers.sort_unstable_by(f64::total_cmp);
     let position = share * (numbers.len() - 1) as f64;
     let below = numbers[position.floor() as usize];
