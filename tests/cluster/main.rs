@@ -16,6 +16,7 @@ mod health;
 mod histories;
 mod infrastructure;
 mod large_set;
+mod linearizable;
 mod members;
 mod placement;
 #[path = "../released/main.rs"]
