@@ -7,7 +7,7 @@ use meridian_tests::checker;
 use meridian_tests::faults::{FAULTS, Fault};
 use meridian_tests::history::History;
 use meridian_tests::seeds::cores;
-use meridian_tests::sim::{self, Cause, Failure, Figures, Options};
+use meridian_tests::sim::{self, Cause, Failure, FaultKind, Figures, Options};
 use std::ops::ControlFlow;
 
 /// Runs seeds on all cores until one fails.
@@ -46,6 +46,8 @@ fn two_cluster_hours_have_no_violation() {
         figures.upgrades,
     ];
     assert!(happened.iter().all(|count| *count > 10), "too few events: {figures}");
+    let strong = figures.strong;
+    assert!(strong.answers > 10_000 && strong.counts().iter().all(|(count, _)| *count > 0), "{strong}");
     for (key_type, judged) in Type::ALL.iter().zip(figures.judged) {
         println!("{key_type:?}: {judged}");
         let at_stake = [judged.kept, judged.gone, judged.deleted, judged.purged];
@@ -68,7 +70,7 @@ const SEEDS_MAX: u64 = 300;
 
 #[test]
 fn planted_bugs_are_noticed() {
-    for (name, bug) in FAULTS.into_iter().filter(|(_, bug)| bug.is_for_simulator()) {
+    for (name, bug) in FAULTS.into_iter().filter(|(_, bug)| bug.is_for_simulator() && !bug.is_strong()) {
         // Few runs have the moment in which a missing copy shows.
         let hours = if bug == Fault::Engine(Bug::FilledTooEarly) { 0.03 } else { 0.01 };
         let options = Options { hours, bug: Some(bug), ..Options::default() };
@@ -79,6 +81,52 @@ fn planted_bugs_are_noticed() {
         // The run must fail because of the bug.
         if let Err(failure) = sim::run(first, &Options { bug: None, ..options }) {
             panic!("fails without {name} too: {failure}");
+        }
+    }
+}
+
+#[test]
+fn runs_that_are_spent_on_strong_keys_have_no_violation() {
+    let (figures, failures) = run_all(60, &Options { hours: 0.015, strong: true, ..Options::default() });
+    println!("{figures}");
+    if let Some(failure) = failures.first() {
+        panic!("{failure}");
+    }
+    assert!(figures.strong.counts().iter().all(|(count, _)| *count > 0), "too few events: {figures}");
+}
+
+/// The planted bugs of the strong store, each with the faults that show it soon.
+const STRONG_BUGS: [(Bug, &[FaultKind]); 11] = {
+    use FaultKind::{Crash, Duplication, Loss, Members, OldImage, Partition, Wipe};
+    [
+        (Bug::VoteIgnoresRevision, &[Loss, Partition, Crash]),
+        (Bug::ReadWithoutRound, &[Duplication, Partition]),
+        (Bug::OldAcceptCounts, &[Duplication, Partition]),
+        (Bug::AcceptWithoutCopy, &[Loss, Partition, Crash, Wipe]),
+        (Bug::OlderCopyInstalled, &[Duplication, Wipe]),
+        (Bug::OldDeadlineKept, &[Partition]),
+        (Bug::VotesCopied, &[OldImage]),
+        (Bug::EnabledAtFounding, &[]),
+        (Bug::MergeByRank, &[Partition, Crash, Wipe, Members]),
+        (Bug::RecoveryAddsConstant, &[Partition, Crash, Wipe, Members]),
+        (Bug::RecoveriesCounted, &[Partition, Crash, Wipe, Members]),
+    ]
+};
+
+#[test]
+fn planted_bugs_of_the_strong_store_are_noticed() {
+    let is_listed = |fault: &Fault| STRONG_BUGS.iter().any(|(bug, _)| Fault::Engine(*bug) == *fault);
+    assert!(FAULTS.iter().all(|(_, fault)| is_listed(fault) || !fault.is_strong()));
+    for (bug, kinds) in STRONG_BUGS {
+        let without =
+            FaultKind::ALL.iter().map(|(_, kind)| *kind).filter(|kind| !kinds.contains(kind)).collect();
+        let sound = Options { hours: 0.012, nodes_max: 3, strong: true, without, ..Options::default() };
+        let options = Options { bug: Some(Fault::Engine(bug)), ..sound.clone() };
+        let found = (0..SEEDS_MAX).find_map(|seed| sim::run(seed, &options).err());
+        let found = found.unwrap_or_else(|| panic!("{bug:?} is not noticed with {SEEDS_MAX} seeds"));
+        println!("{bug:?} noticed with seed {}: {:.100}", found.seed, found.what);
+        if let Err(failure) = sim::run(found.seed, &sound) {
+            panic!("fails without {bug:?} too: {failure}");
         }
     }
 }

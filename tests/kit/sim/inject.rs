@@ -106,7 +106,7 @@ impl Simulation {
         let mut all: Vec<usize> = (0..nodes).collect();
         all.shuffle(&mut self.rng.faults);
         let links: Vec<(usize, usize)> = match self.rng.faults.random_range(0..4) {
-            0 => {
+            shape if shape == 0 || self.options.strong && self.machines[at].node.leads().is_some() => {
                 (0..nodes).filter(|other| *other != at).flat_map(|other| [(at, other), (other, at)]).collect()
             }
             1 => {

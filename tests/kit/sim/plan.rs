@@ -220,6 +220,7 @@ impl Plan {
         if options.strong {
             plan.request_every_us = 2 * SECOND;
             plan.fault_interval_us = plan.fault_interval_us.min(20 * SECOND);
+            plan.fault_duration_us = plan.fault_duration_us.max(2 * SECOND);
             plan.upgrades_us.clear();
         }
         if !plan.separates_clusters() {

@@ -4,7 +4,7 @@
 //! The keys: `k/…` are plain, `lock/…` and `name/…` are bound to leases, and `q` is a queue.
 
 use super::calls::{CallAttempt, CallEnd, RecordedCall};
-use super::plan::one_of;
+use super::plan::{LONG_TTL_MS, StrongPlan, one_of};
 use crate::sim::Simulation;
 use crate::sim::machine::MachineClock;
 use crate::sim::plan::SECOND;
@@ -124,23 +124,25 @@ impl StrongClient {
     }
 
     /// Draws a request for a lease, a lock, a name or an item.
-    fn draw_guarded(&mut self, rng: &mut ChaCha8Rng, index: usize) -> StrongRequest {
+    fn draw_guarded(&mut self, rng: &mut ChaCha8Rng, index: usize, plan: &StrongPlan) -> StrongRequest {
         let Some(guard) = &mut self.guard else {
-            return StrongRequest::Grant { ttl_ms: one_of(rng, &[2_000, 4_000, 8_000]) };
+            return StrongRequest::Grant {
+                ttl_ms: one_of(rng, &[2_000, 4_000, LONG_TTL_MS]).max(plan.ttl_ms_min),
+            };
         };
         let put = |lease| KeyAction::Put { value: value(index), lease };
         let lease = guard.lease;
         let operations = match (rng.random_range(0..16), guard.lock.clone(), guard.item.clone()) {
-            // Some clients die, and leave their lease to run out.
-            (0, ..) => {
+            // Some clients die, and leave their lease to run out. Long leases see several leaders.
+            (0, ..) if guard.ttl_ms < LONG_TTL_MS || rng.random_ratio(1, 8) => {
                 self.guard = None;
                 return if rng.random() {
                     StrongRequest::Revoke(lease)
                 } else {
-                    self.draw_guarded(rng, index)
+                    self.draw_guarded(rng, index, plan)
                 };
             }
-            (1, ..) => {
+            (0 | 1, ..) => {
                 vec![operation(key(&format!("name/{}", index % 2)), Precondition::None, put(Some(lease)))]
             }
             (2..=5, Some((lock, token)), _) => vec![
@@ -256,7 +258,7 @@ impl Simulation {
                 Precondition::None,
                 KeyAction::Push(value(index)),
             )]),
-            _ => clients[client].draw_guarded(rng, index),
+            _ => clients[client].draw_guarded(rng, index, plan),
         };
         let is_take = matches!(&request, StrongRequest::Transaction(all) if matches!(all[0].action, KeyAction::Take(_)));
         let may_wait = is_take || lock_of(&request).is_some();
@@ -283,10 +285,19 @@ impl Simulation {
         self.strong.calls.all.len() - 1
     }
 
-    /// Sends a request to a random node. A client that cannot connect tries one more node.
+    /// Sends a request to a random node that runs. Most writes avoid a node that is cut off, so that
+    /// a former leader goes on to get reads with no write in their way.
     fn attempt_anywhere(&mut self, index: usize) {
-        let nodes = [(); 2].map(|()| self.strong.rng.random_range(0..self.machines.len()));
-        if let Some(to) = nodes.into_iter().find(|to| self.machines[*to].is_up) {
+        let nodes = 0..self.machines.len();
+        let is_picky =
+            !self.strong.calls.all[index].call.request.is_read() && self.strong.rng.random_ratio(15, 16);
+        let drawn = [(); 3].map(|()| self.strong.rng.random_range(nodes.clone()));
+        let is_cut_off = |at: usize| {
+            nodes.len() > 2 && nodes.clone().all(|other| other == at || !self.network.is_open(at, other))
+        };
+        if let Some(to) =
+            drawn.into_iter().find(|to| self.machines[*to].is_up && !(is_picky && is_cut_off(*to)))
+        {
             self.attempt(index, to);
         }
     }

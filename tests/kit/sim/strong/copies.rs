@@ -25,6 +25,8 @@ pub(super) struct ObservedCopy {
     pub(super) written: Option<(Lineage, Revision)>,
     /// The same after the last turn that is durable.
     durable: Option<(Lineage, Revision)>,
+    /// True if the durable copy is damaged, so that an older one may replace it.
+    is_damaged: bool,
     /// The change of each turn that is not synced.
     unsynced: VecDeque<Option<Sighting>>,
     /// The lineage of the map after the last turn.
@@ -40,6 +42,7 @@ struct Sighting {
     store: Lineage,
     lineage: Lineage,
     revision: Revision,
+    is_damaged: bool,
     /// The history after the previous revision, if the copy has it.
     history: Option<(Revision, EntryChanges)>,
     /// All keys, if they were read.
@@ -51,14 +54,15 @@ impl Simulation {
     pub(in crate::sim) fn observe_turn(&mut self, at: usize, turn: &Turn) -> Result<(), String> {
         let lineage = self.machines[at].map().lineage;
         let observed = &mut self.strong.copies[at];
-        let is_same = observed.lineage.replace(lineage).is_none_or(|earlier| earlier == lineage);
+        let earlier = observed.lineage.replace(lineage);
+        let is_same = earlier.is_none_or(|earlier| earlier == lineage);
         for output in &turn.outputs {
             if let Output::StrongAnswer { id, .. } = output {
                 observed.answers.insert(*id, is_same.then_some(lineage));
             }
         }
         let is_changed = turn.batch.iter().any(|(space, row, _)| space == Space::Meta && row == HEADER_ROW);
-        let sighting = if is_changed { self.sight(at) } else { Ok(None) };
+        let sighting = if is_changed || earlier.is_none() { self.sight(at) } else { Ok(None) };
         let sighting = sighting.map_err(|error| format!("cannot read the store of n{}: {error}", at + 1))?;
         self.strong.copies[at].unsynced.push_back(sighting);
         Ok(())
@@ -68,11 +72,12 @@ impl Simulation {
         let has_flip = self.has_flip(at);
         let machine = &self.machines[at];
         let observed = &mut self.strong.copies[at];
-        let copy = StrongCopy::open(&machine.disk)?.filter(|copy| copy.counts_in(machine.map().lineage));
+        let copy = StrongCopy::open(&machine.disk)?.filter(|copy| copy.lineage() == machine.map().lineage);
         let (Some(copy), Some(store)) = (copy, machine.map().store) else { return Ok(None) };
         let (lineage, revision) = (copy.lineage(), copy.revision());
         let before = observed.written.replace((lineage, revision));
-        if before == observed.written {
+        let is_damaged = has_flip || !copy.counts_in(lineage);
+        if before == observed.written && !is_damaged {
             return Ok(None);
         }
         let after = before.filter(|(earlier, _)| *earlier == lineage).map_or(0, |(_, after)| after);
@@ -83,7 +88,7 @@ impl Simulation {
         let is_first = !self.strong.ledgers.contains_key(&lineage);
         let reads_all = is_first || !has_flip && (history.is_none() || revision % 8 == 0);
         let keys = reads_all.then(|| all_keys(&copy, has_flip)).transpose()?;
-        Ok(Some(Sighting { store, lineage, revision, history, keys }))
+        Ok(Some(Sighting { store, lineage, revision, is_damaged, history, keys }))
     }
 
     /// Checks the copies of the first turns, which are durable now.
@@ -99,8 +104,9 @@ impl Simulation {
     /// Takes note that a process has ended, and that its disk has kept some turns.
     pub(in crate::sim) fn observe_crash(&mut self, at: usize, kept: usize) -> Result<(), String> {
         self.observe_sync(at, kept)?;
-        let ObservedCopy { durable, store, .. } = self.strong.copies[at];
-        self.strong.copies[at] = ObservedCopy { written: durable, durable, store, ..Default::default() };
+        let ObservedCopy { durable, is_damaged, store, .. } = self.strong.copies[at];
+        self.strong.copies[at] =
+            ObservedCopy { written: durable, durable, is_damaged, store, ..Default::default() };
         Ok(())
     }
 
@@ -131,8 +137,9 @@ impl Simulation {
 
     /// Checks that a copy only moves on, and equals all others at its revision.
     fn check_copy(&mut self, at: usize, sighting: Sighting) -> Result<(), String> {
-        let Sighting { store, lineage, revision, history, keys } = sighting;
+        let Sighting { store, lineage, revision, is_damaged, history, keys } = sighting;
         let before = self.strong.copies[at].durable.replace((lineage, revision));
+        let was_damaged = std::mem::replace(&mut self.strong.copies[at].is_damaged, is_damaged);
         let wrong =
             |what: String| format!("revisions: the copy of n{} at revision {revision}: {what}", at + 1);
         if !self.strong.ledgers.contains_key(&lineage) {
@@ -161,7 +168,7 @@ impl Simulation {
         let first = ledger.first;
         let Some((earlier, had)) = before else { return Ok(()) };
         let left = &self.strong.ledgers[&earlier];
-        if earlier == lineage && revision < had {
+        if earlier == lineage && revision < had && !was_damaged {
             Err(wrong(format!("it had revision {had} before")))
         } else if left.store == store && first < left.first {
             Err(format!(

@@ -25,8 +25,9 @@ use calls::Calls;
 use clients::StrongClient;
 use copies::ObservedCopy;
 use ledger::Ledger;
-use meridian_core::coordinator::{CoordinatorMessage, Lineage};
+use meridian_core::coordinator::{Ballot, BallotContent, CoordinatorMessage, Lineage};
 use meridian_core::message::Message;
+use meridian_core::strong::StrongContent;
 use plan::StrongPlan;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -94,15 +95,20 @@ impl Simulation {
     }
 
     /// Returns the time after which a ballot or a message about the store arrives once more,
-    /// whatever is cut by then.
+    /// whatever is cut by then. Most are answers of voters, which let a former leader go on.
     pub(super) fn draw_late_us(&mut self, message: &Message) -> Option<u64> {
-        let is_ballot =
-            matches!(message, Message::Coordinator(of) if matches!(**of, CoordinatorMessage::Ballot(_)));
-        let may_be_late = self.strong.plan.has_late_duplicates && !self.is_ending;
-        let is_late = may_be_late
-            && (is_ballot || matches!(message, Message::Strong(_)))
-            && self.strong.rng.random_ratio(1, 4);
-        is_late.then(|| self.strong.rng.random_range(1..LATE_US))
+        let one_in = match message {
+            _ if !self.strong.plan.has_late_duplicates || self.is_ending => return None,
+            Message::Coordinator(message) => match &**message {
+                CoordinatorMessage::Ballot(Ballot { content: BallotContent::Accepted { .. }, .. }) => 2,
+                CoordinatorMessage::Ballot(_) => 100,
+                _ => return None,
+            },
+            Message::Strong(message) if matches!(message.content, StrongContent::Status(_)) => 100,
+            Message::Strong(_) => 8,
+            _ => return None,
+        };
+        self.strong.rng.random_ratio(1, one_in).then(|| self.strong.rng.random_range(1..LATE_US))
     }
 
     /// Checks at the end of a run that the store works, and judges all answers.

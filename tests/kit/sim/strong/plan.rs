@@ -6,6 +6,9 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 
+/// The longest time of a lease, in milliseconds.
+pub(super) const LONG_TTL_MS: u64 = 8_000;
+
 /// The values that a seed draws for the store.
 #[derive(Clone, Debug)]
 pub(super) struct StrongPlan {
@@ -15,8 +18,13 @@ pub(super) struct StrongPlan {
     pub(super) idle_steps: u32,
     /// The share of the requests that only read, in percent.
     pub(super) reads_percent: u32,
+    /// The shortest time of a lease, in milliseconds.
+    pub(super) ttl_ms_min: u64,
     /// The time from which the operator tries to enable the store.
     pub(super) enable_us: u64,
+    /// True if the operator also enables the store on single nodes, and tries to recover all the
+    /// time.
+    pub(super) is_hasty: bool,
     /// True if some messages arrive again seconds later.
     pub(super) has_late_duplicates: bool,
     /// True if disks become full.
@@ -38,7 +46,9 @@ impl StrongPlan {
             clients,
             idle_steps: one_of(rng, if options.strong { &[1, 3] } else { &[4, 10, 20] }),
             reads_percent: one_of(rng, &[10, 30, 80]),
+            ttl_ms_min: one_of(rng, &[0, 0, LONG_TTL_MS]),
             enable_us: one_of(rng, if options.strong { &[0] } else { &[0, 0, 0, 20 * SECOND] }),
+            is_hasty: options.strong && rng.random_ratio(1, 3),
             has_late_duplicates: clients > 0 && plan.has(FaultKind::Duplication),
             has_full_disks: plan.has(FaultKind::FullDisk),
             has_wrong_clocks: plan.has(FaultKind::Clock),

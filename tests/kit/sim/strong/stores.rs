@@ -46,13 +46,14 @@ impl Simulation {
         let at = self.strong.rng.random_range(0..self.machines.len());
         let map = self.machines[at].map();
         let may_separate = self.plan.separates_clusters();
+        let is_hasty = self.strong.plan.is_hasty;
         let is_whole = map.members.len() + map.removed.len() == self.machines.len();
         let enables = if is_whole {
             may_separate || self.strong.ledgers.is_empty()
         } else {
-            may_separate && self.strong.rng.random_ratio(1, 60)
+            may_separate && self.strong.rng.random_ratio(1, if is_hasty { 2 } else { 60 })
         };
-        let is_out = self.now_us > self.strong.operator.answered_us + OUTAGE_US;
+        let is_out = is_hasty || self.now_us > self.strong.operator.answered_us + OUTAGE_US;
         if map.store.is_none() && enables && self.now_us >= self.strong.plan.enable_us {
             let id = self.next_id();
             self.enqueue(at, Input::Command { id, command: ClusterCommand::EnableStrong });
