@@ -329,9 +329,11 @@ impl Coordinator {
         self.is_switched = is_switched;
     }
 
-    /// Takes the measured round-trip time to a peer.
+    /// Takes the measured round-trip time to a peer. The known time rises only in small steps, so
+    /// that one late answer does not delay the next election.
     pub(crate) fn measured(&mut self, peer: NodeId, round_trip_ms: u64) {
-        self.round_trips_ms.insert(peer, round_trip_ms);
+        let known_ms = self.round_trips_ms.entry(peer).or_default();
+        *known_ms = round_trip_ms.min(*known_ms + self.config.election_ms / 20);
     }
 
     /// Returns the minimum time without a leader until a voter asks for votes, in milliseconds.
