@@ -285,8 +285,8 @@ impl Simulation {
         self.strong.calls.all.len() - 1
     }
 
-    /// Sends a request to a random node that runs. Most writes avoid a node that is cut off, so that
-    /// a former leader goes on to get reads with no write in their way.
+    /// Sends a request to a random node that runs. Most writes avoid a node that is cut off, so
+    /// that a former leader goes on to get reads with no write in their way.
     fn attempt_anywhere(&mut self, index: usize) {
         let nodes = 0..self.machines.len();
         let is_picky =

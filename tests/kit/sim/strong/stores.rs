@@ -131,8 +131,8 @@ impl Simulation {
         }
     }
 
-    /// Checks that a write succeeds at each node, that all leases run out, and that all copies become
-    /// current.
+    /// Checks that a write succeeds at each node, that all leases run out, and that all copies
+    /// become current.
     pub(super) fn check_store_works(&mut self) -> Result<(), String> {
         if self.machines[0].map().store.is_none() {
             return Ok(());
