@@ -74,7 +74,7 @@ pub(super) fn messages() -> Vec<StrongMessage> {
         answers().into_iter().map(Verdict::Answered).chain([Verdict::Returned, Verdict::Interrupted]);
     let rows = round().revisions.swap_remove(0);
     let mut contents = vec![
-        StrongContent::Rounds(vec![Arc::new(round()); 2]),
+        StrongContent::Rounds(vec![Arc::new(round()), Arc::new(round())]),
         StrongContent::Fetch { has: None, staged: None },
         StrongContent::Fetch { has: Some(3), staged: Some((300, b"\x01b\0k".to_vec())) },
         StrongContent::Part(CopyPart { revision: 300, after: vec![1], rows, is_last: true }),

@@ -118,7 +118,7 @@ impl Replay<'_> {
             return Err(format!("another request has made revision {revision} too"));
         }
         match (request, result, model::lease_of(request)) {
-            (StrongRequest::Renew(lease), ..) if lease.0 < self.ledger.first => {
+            (StrongRequest::Renew(lease), ..) if lease.0 < self.ledger.first.min(self.lineage.recoveries) => {
                 return Err("a lease is renewed after a recovery".into());
             }
             (StrongRequest::Revoke(lease), ..) => self.end(*lease, revision, end.at_us),
