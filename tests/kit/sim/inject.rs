@@ -100,12 +100,15 @@ impl Simulation {
     }
 
     /// Cuts links: around one node, between two halves, one way between two nodes, or along a
-    /// chain.
+    /// chain. A run for strong keys also cuts all links, so that recoveries compete.
     fn partition(&mut self, at: usize) {
         let nodes = self.machines.len();
         let mut all: Vec<usize> = (0..nodes).collect();
         all.shuffle(&mut self.rng.faults);
         let links: Vec<(usize, usize)> = match self.rng.faults.random_range(0..4) {
+            3 if self.options.strong && self.rng.faults.random() => {
+                (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b))).filter(|(a, b)| a != b).collect()
+            }
             shape if shape == 0 || self.options.strong && self.machines[at].node.leads().is_some() => {
                 (0..nodes).filter(|other| *other != at).flat_map(|other| [(at, other), (other, at)]).collect()
             }
