@@ -370,6 +370,10 @@ pub(crate) fn done(_: &Answer) -> Result<(), Kind> {
 
 /// Returns the context of a read.
 pub(crate) fn context(answer: &Answer) -> Result<Context, Kind> {
+    // A strong key has none. Nodes refuse a write with this one, and say what to use instead.
+    if answer.header(header::CONTEXT).is_none() && answer.header(header::REVISION).is_some() {
+        return Ok(Context("strong".into()));
+    }
     Ok(Context(required_header(answer, header::CONTEXT)?.into()))
 }
 

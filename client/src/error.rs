@@ -17,6 +17,8 @@ struct Details {
     kind: Kind,
     outcome: Outcome,
     attempts: Vec<Attempt>,
+    /// The end of the text in place of the usual one, if the request may have been applied.
+    advice: Option<&'static str>,
 }
 
 /// The kind of an [`Error`].
@@ -91,7 +93,7 @@ impl Attempt {
 
 impl Error {
     pub(crate) fn new(request: String, kind: Kind, outcome: Outcome, attempts: Vec<Attempt>) -> Error {
-        Error(Box::new(Details { request, kind, outcome, attempts }))
+        Error(Box::new(Details { request, kind, outcome, attempts, advice: None }))
     }
 
     /// Creates the error of a request that cannot be sent. `request` says what was to be done.
@@ -128,6 +130,33 @@ impl Error {
         &self.0.attempts
     }
 
+    /// True if the cause may pass by itself, like an outage. Whether a write may be sent again
+    /// depends on the [outcome](Error::outcome).
+    pub fn is_temporary(&self) -> bool {
+        match self.kind() {
+            Kind::Refused { code: Some(code), .. } => {
+                code.status() >= 500 || code.retryable() || *code == Code::IdempotencyExpired
+            }
+            // A proxy has no node to ask.
+            Kind::Refused { word, .. } => word.starts_with("HTTP 5"),
+            kind => matches!(kind, Kind::Busy | Kind::Unreachable | Kind::Unanswered | Kind::LeaseLost),
+        }
+    }
+
+    /// Replaces the advice to read the key, for a call that deals with an unknown outcome itself.
+    pub(crate) fn advising(mut self, advice: &'static str) -> Error {
+        const UNCONFIRMED: &str = "no majority has confirmed the request in time";
+        let word = Code::OutcomeUnknown.to_string();
+        if let Kind::Refused { code: Some(Code::OutcomeUnknown), detail, .. } = &mut self.0.kind {
+            *detail = UNCONFIRMED.into();
+        }
+        for attempt in self.0.attempts.iter_mut().filter(|attempt| attempt.reason.starts_with(&word)) {
+            *attempt = Attempt::new(attempt.endpoint.clone(), format!("{word}: {UNCONFIRMED}"));
+        }
+        self.0.advice = Some(advice);
+        self
+    }
+
     /// True if the key or the field does not exist.
     pub(crate) fn is_not_found(&self) -> bool {
         matches!(self.code(), Some(Code::KeyNotFound | Code::FieldNotFound))
@@ -150,7 +179,10 @@ impl Error {
     }
 
     fn advice(&self) -> &'static str {
-        let Details { kind, outcome, .. } = &*self.0;
+        let Details { kind, outcome, advice, .. } = &*self.0;
+        if let Some(advice) = advice.filter(|_| *outcome != Outcome::NotApplied && *kind != Kind::LeaseLost) {
+            return advice;
+        }
         match (kind, outcome) {
             (Kind::Refused { .. } | Kind::Invalid(_), Outcome::NotApplied) => "",
             (Kind::InvalidAnswer(_) | Kind::Decode(_), Outcome::NotApplied) | (Kind::Kept, _) => "",

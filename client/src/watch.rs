@@ -132,6 +132,15 @@ impl Watch {
         Watch { since: revision.to_string(), ..self }
     }
 
+    /// Returns the revision [after](Watch::after) which a new watch misses no change. It may repeat
+    /// those of the last revision. `None` if the bucket is not strong, or the watch has no position
+    /// yet.
+    pub fn resume_revision(&self) -> Option<u64> {
+        // More changes of the last revision may follow.
+        let complete = self.delivered.as_ref()?.revision.checked_sub(1);
+        self.since.parse().ok().max(complete)
+    }
+
     /// Waits for the next event. If you drop the future, no event is lost.
     ///
     /// # Errors

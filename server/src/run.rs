@@ -479,7 +479,7 @@ impl Supervisor {
             tracing::error!(
                 "there are two clusters: ({}) and ({}). Members of both were removed, so they do not become \
                  one by themselves. Run `meridian cluster recover` on a node of the one whose members \
-                 shall stay",
+                 shall stay, with --accept-strong-loss if either has strong keys",
                 peers.names(|view| is_member(view.member.node())),
                 peers.names(|view| rivals.contains(&view.member.node())),
             );

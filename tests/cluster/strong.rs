@@ -137,6 +137,9 @@ fn a_recovery_needs_consent_raises_the_tokens_and_saves_what_it_gives_up() {
         let refusal = || survivor.administer(command).unwrap().text();
         wait_until(PATIENCE, || refusal().contains("--accept-strong-loss"), refusal);
     }
+    let status = || survivor.get("/v1/cluster").unwrap().text();
+    wait_until(PATIENCE, || status().contains("at another node first"), status);
+    assert!(!status().contains("cluster remove") && !status().contains("recover`"), "{}", status());
     wait_for(200, || survivor.administer(RECOVER));
     assert_eq!(wait_for(200, || survivor.get(KEY)).text(), "kept");
     assert!(put(survivor, "recovered") > lost);

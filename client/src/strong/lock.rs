@@ -5,8 +5,10 @@ use super::lease::{Lease, TTL_DEFAULT};
 use super::send::{Target, awaitable};
 use crate::error::Error;
 use crate::request::Method;
+use crate::retry::pause;
 use crate::value::Value;
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// A lock that is held. It is unlocked when it is dropped.
 ///
@@ -23,7 +25,10 @@ pub struct Lock {
 /// A request for a lock, which is sent when it is awaited. Callers get the lock in the order of
 /// their arrival.
 ///
-/// If you drop the future, its lease is ended, so the lock does not stay held.
+/// The call goes on through [temporary](Error::is_temporary) errors for all of its
+/// [wait](Acquire::wait), with a new lease and a new place in that order. After an error the caller
+/// does not hold the lock. If you drop the future, its lease is ended, so the lock does not
+/// stay held.
 #[derive(Debug)]
 #[must_use = "a call is sent when it is awaited"]
 pub struct Acquire {
@@ -48,18 +53,42 @@ impl Acquire {
         Acquire { ttl, ..self }
     }
 
-    /// Limits the time to wait for another holder. Then the call fails with
-    /// [`Code::ConditionFailed`](crate::Code::ConditionFailed). By default there is no limit.
+    /// Limits the time to wait for another holder, or for the cluster. Then the call fails with
+    /// [`Code::ConditionFailed`](crate::Code::ConditionFailed), or with the last error. By default
+    /// there is no limit.
     pub fn wait(self, wait: Duration) -> Acquire {
         Acquire { wait, ..self }
     }
 
     async fn send(self) -> Result<Lock, Error> {
-        let Acquire { target, value, ttl, wait } = self;
-        let lease = Lease::grant(&target, ttl).await?;
-        let put = StrongKey(target.clone()).put(value).if_absent().lease(&lease).wait(wait);
-        let token = lease.during(target.request(Method::PUT).name(), put.into_future()).await?;
-        Ok(Lock { target, lease, token })
+        let began = Instant::now();
+        let left = || self.wait.saturating_sub(began.elapsed());
+        let mut lease = None;
+        let mut round = 1;
+        loop {
+            match self.attempt(&mut lease, left).await {
+                Ok(token) => {
+                    let mut lease = lease.expect("the key was put with a lease");
+                    lease.guard_key();
+                    return Ok(Lock { target: self.target, lease, token });
+                }
+                Err(error) if error.is_temporary() && !left().is_zero() => {}
+                Err(error) => return Err(error.advising("; the lock was not acquired")),
+            }
+            sleep(pause(round, fastrand::f64()).min(left())).await;
+            round = round.saturating_add(1);
+        }
+    }
+
+    /// Puts the key with a new lease. Ends the old one first, because it may have got the lock.
+    async fn attempt(&self, lease: &mut Option<Lease>, left: impl Fn() -> Duration) -> Result<u64, Error> {
+        if let Some(old) = lease {
+            old.try_end().await?;
+            *lease = None;
+        }
+        let lease = lease.insert(Lease::grant(&self.target, self.ttl).await?);
+        let put = StrongKey(self.target.clone()).put(self.value.clone()).if_absent().lease(lease);
+        lease.during(self.target.request(Method::PUT).name(), put.wait(left()).into_future()).await
     }
 }
 
@@ -79,8 +108,8 @@ impl Lock {
         self.lease.is_lost()
     }
 
-    /// Waits until another may get the lock: see [`Lease::lost`]. The guard does not notice if
-    /// somebody deletes or overwrites the lock's key.
+    /// Waits until another may get the lock, or the guard finds that somebody has deleted or
+    /// overwritten its key: see [`Lease::lost`].
     pub async fn lost(&self) {
         self.lease.lost().await;
     }

@@ -2,7 +2,7 @@
 
 use super::key::StrongKey;
 use super::lease::{Lease, TTL_DEFAULT};
-use super::send::{Target, embed, extract};
+use super::send::{Target, check_queue, embed, extract};
 use super::transaction::Item;
 use crate::call::{invalid, json};
 use crate::error::{Error, Kind};
@@ -52,6 +52,7 @@ impl Queue {
     /// # Errors
     /// The same as every call.
     pub async fn push(&self, value: impl Into<Value>) -> Result<Item, Error> {
+        check_queue(&self.target.key)?;
         let value = value.into();
         let content_type = serde_json::Value::from(value.content_type.as_str());
         let body = format!(r#"{{"op":"push","value":{},"content_type":{content_type}}}"#, embed(&value)?);
@@ -73,6 +74,7 @@ impl Queue {
     /// # Errors
     /// The same as [`Queue::take`].
     pub async fn take_within(&self, wait: Duration) -> Result<Option<Job>, Error> {
+        check_queue(&self.target.key)?;
         let lease = Lease::grant(&self.target, self.ttl).await?;
         let request = self.target.request(Method::POST).parameter("lease", &lease.id().to_string());
         let request = request.json(&serde_json::json!({"op": "take"}));

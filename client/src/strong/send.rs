@@ -84,6 +84,15 @@ impl Target {
     }
 }
 
+/// Refuses the name of a queue that looks like the prefix of another queue's items.
+pub(super) fn check_queue(name: &[u8]) -> Result<(), Error> {
+    if name.ends_with(b"/") {
+        let request = format!("use the queue {:?}", String::from_utf8_lossy(name));
+        return Err(Error::invalid(request, "the name of a queue must not end with `/`: leave it out"));
+    }
+    Ok(())
+}
+
 /// Returns the revision in the `ETag` of an answer.
 pub(super) fn revision(answer: &Answer) -> Result<u64, Kind> {
     let etag = required_header(answer, "etag")?;

@@ -49,15 +49,17 @@ impl Service {
     }
 
     /// Registers an instance until the lease is dropped or [lost](Lease::lost). Replaces an
-    /// instance with the same name, so a program that restarts need not wait.
+    /// instance with the same name, so a program that restarts need not wait. The guard of the
+    /// replaced instance is then lost.
     ///
     /// # Errors
     /// The same as every call.
     pub async fn register(&self, name: &str, value: impl Into<Value>) -> Result<Lease, Error> {
         let target = self.target.with_key([&self.target.key, name.as_bytes()].concat());
         let put = StrongKey(target.clone()).put(value);
-        let lease = Lease::grant(&target, self.ttl).await?;
+        let mut lease = Lease::grant(&target, self.ttl).await?;
         lease.during(target.request(Method::PUT).name(), put.lease(&lease).into_future()).await?;
+        lease.guard_key();
         Ok(lease)
     }
 

@@ -3,7 +3,7 @@
 use super::key::Versioned;
 use super::lease::Lease;
 use super::lock::Lock;
-use super::send::{Target, awaitable, embed, extract};
+use super::send::{Target, awaitable, check_queue, embed, extract};
 use crate::call::{invalid, json};
 use crate::error::{Error, Kind};
 use crate::request::{Answer, Method, Request};
@@ -130,7 +130,12 @@ impl Transaction {
     pub fn push(self, queue: impl AsRef<[u8]>, value: impl Into<Value>) -> Transaction {
         let value = value.into();
         let step = Step { content_type: Some(value.content_type.clone()), ..Step::default() };
-        self.step(queue.as_ref(), embed(&value).map(|json| Step { push: Some(json), ..step }))
+        self.step(
+            queue.as_ref(),
+            check_queue(queue.as_ref())
+                .and_then(|()| embed(&value))
+                .map(|json| Step { push: Some(json), ..step }),
+        )
     }
 
     /// Requires that the key of the last operation has this revision.

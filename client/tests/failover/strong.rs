@@ -60,13 +60,49 @@ async fn a_guard_counts_from_the_first_attempt_of_its_grant() {
 async fn a_guard_is_lost_when_a_node_says_that_its_lease_has_ended() {
     let node = Node::start(&[Reaction::Answer(200, r#"{"lease":9,"ttl_ms":1000}"#), ENDED]).await;
     let app = connect(impatient(), &[&node]).strong("strong.b");
-    let error = app.lock("k").ttl(SECOND).await.expect_err("the lease has ended");
+    let error = app.lock("k").ttl(SECOND).wait(Duration::ZERO).await.expect_err("the lease has ended");
     assert_eq!(error.kind(), &Kind::LeaseLost);
 
     let node = Node::start(&[Reaction::Answer(200, r#"{"lease":9,"ttl_ms":3000}"#), ENDED]).await;
     let lease = connect(impatient(), &[&node]).strong("strong.b").lease(3 * SECOND).await.expect("a lease");
     timeout(TIME_MAX, lease.lost()).await.expect("it is lost");
     assert_eq!(node.requests(), ["POST /v1/leases", "PUT /v1/leases/9"]);
+}
+
+#[tokio::test]
+async fn a_waiter_ends_its_old_lease_and_goes_on_with_a_new_one() {
+    let old = Reaction::Answer(200, r#"{"lease":9,"ttl_ms":60000}"#);
+    let new = Reaction::Answer(200, r#"{"lease":10,"ttl_ms":60000}"#);
+    let failed =
+        Reaction::Answer(504, r#"{"code":"outcome_unknown","detail":"read the key","outcome":"unknown"}"#);
+    let lock =
+        |node| connect(impatient().rounds_max(1), &[node]).strong("strong.b").lock("k").ttl(60 * SECOND);
+    let node = Node::start(&[failed, old, failed, failed, DONE, new, DONE]).await;
+    assert_eq!(lock(&node).await.expect("it goes on").lease().id(), 10);
+    assert_eq!(node.requests()[3..6], ["DELETE /v1/leases/9", "DELETE /v1/leases/9", "POST /v1/leases"]);
+
+    let node = Node::start(&[old, failed]).await;
+    for wait in [Duration::ZERO, SECOND / 10] {
+        let error = lock(&node).wait(wait).await.expect_err("the wait is over").to_string();
+        assert!(error.ends_with("the lock was not acquired") && !error.contains("read the key"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_refused_check_is_no_loss_and_a_refused_renewal_is_named() {
+    let granted = Reaction::Answer(200, r#"{"lease":9,"ttl_ms":1500}"#);
+    let forbidden = Reaction::Answer(403, r#"{"code":"forbidden","outcome":"not_applied"}"#);
+    let node = Node::start(&[granted, DONE, forbidden]).await;
+    let lock = connect(impatient(), &[&node])
+        .strong("strong.b")
+        .lock("k")
+        .ttl(SECOND * 3 / 2)
+        .await
+        .expect("it is free");
+    timeout(TIME_MAX, lock.lost()).await.expect("it is not renewed");
+    let reason = lock.lease().loss_reason().expect("it is lost");
+    assert!(reason.contains("not renewed in time: PUT /v1/leases/9: forbidden"), "{reason}");
+    assert_eq!(node.requests().iter().filter(|request| request.starts_with("GET")).count(), 1);
 }
 
 #[tokio::test]

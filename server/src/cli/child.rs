@@ -39,8 +39,8 @@ pub(super) struct Signals {
 pub(super) enum Ending {
     /// The exit code, or 128 plus the number of the signal that has killed the command.
     Exited(u8),
-    /// The lease was lost, and the command was killed.
-    Lost,
+    /// The lease was lost for this reason, and the command was killed.
+    Lost(String),
 }
 
 /// A running command.
@@ -90,8 +90,8 @@ pub(super) async fn run(
             _ = timeout(CHECK_INTERVAL, changes.recv()) => {}
         }
     }
-    let is_lost = lease.is_lost();
-    if is_lost {
+    let loss = lease.loss_reason();
+    if loss.is_some() {
         group.send(Signal::KILL).map_err(failed)?;
     }
     let had_terminal = group.take_terminal().map_err(failed)?;
@@ -102,7 +102,7 @@ pub(super) async fn run(
     }
     let code =
         status.code().map_or_else(|| exit_code(status.signal().unwrap_or_default()), |code| code as u8);
-    Ok(if is_lost { Ending::Lost } else { Ending::Exited(code) })
+    Ok(loss.map_or(Ending::Exited(code), |reason| Ending::Lost(escape_line(&reason))))
 }
 
 impl Signals {

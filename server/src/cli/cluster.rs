@@ -157,12 +157,13 @@ async fn show_status(
             (answer, format) => {
                 let body = answer?.body;
                 let version = view(&body)?;
+                let strong = view(&body)?;
                 let warnings = view(&body)?;
                 let view: Cluster = view(&body)?;
                 is_healthy = view.healthy;
                 match format {
                     Format::Json => as_given(&body),
-                    Format::Text(terminal) => status::describe(&view, &version, &warnings, terminal),
+                    Format::Text(terminal) => status::describe(&view, &version, &strong, &warnings, terminal),
                 }
             }
         };

@@ -1,7 +1,10 @@
 //! The error of a client command.
 
 use super::terminal::escape;
-use meridian_client::Kind;
+use meridian_client::{Code, Kind};
+
+/// Exit code if the condition of a write is false.
+const CONDITION_FAILED: u8 = 3;
 
 /// Advice of a node for HTTP, each with its form for the command line.
 const ADVICE: [(&str, &str); 7] = [
@@ -50,6 +53,9 @@ impl From<meridian_client::Error> for CliError {
         let message = for_command_line(&error.to_string());
         match error.kind() {
             Kind::Invalid(_) => CliError::Usage(message),
+            Kind::Refused { code: Some(Code::ConditionFailed), .. } => {
+                CliError::Exit(CONDITION_FAILED, message)
+            }
             _ => CliError::Failed(message),
         }
     }

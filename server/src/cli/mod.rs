@@ -4,8 +4,8 @@
 //!   `lock`, `queue`, `cluster`, `token`).
 //! - They print JSON with `--json` or if standard output is not a terminal, and text otherwise.
 //!   `get` prints the value itself, unless `--json` is given.
-//! - The exit code is 0 on success, 1 if the operation failed, 2 on wrong usage. Errors go to
-//!   standard error. `lock` has the exit code of its command.
+//! - The exit code is 0 on success, 1 if the operation failed, 2 on wrong usage, 3 if a condition
+//!   is false. Errors go to standard error. `lock` has the exit code of its command.
 
 mod admin;
 mod args;

@@ -7,7 +7,7 @@ use super::{CliError, Environment, connect, key, lock};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use meridian_api::kv::key64;
 use meridian_client::strong::Queue;
-use meridian_client::{Client, Code, Error, Job, Kind, Value};
+use meridian_client::{Client, Job, Value};
 use serde_json::json;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
@@ -121,7 +121,9 @@ async fn work(queue: &Queue, matches: &ArgMatches, paused: &mut JoinSet<()>) -> 
                     drop(job);
                 });
             }
-            Ending::Lost => eprintln!("meridian: lost the lease of {name}, so the command was killed"),
+            Ending::Lost(reason) => {
+                eprintln!("meridian: lost the lease of {name}, so the command was killed: {reason}");
+            }
         }
     }
     Ok(())
@@ -135,23 +137,12 @@ async fn take(queue: &Queue, paused: &mut JoinSet<()>) -> Result<Job, CliError> 
     }
     loop {
         match queue.take().await {
-            Err(error) if may_pass(&error) => {
+            Err(error) if error.is_temporary() => {
                 eprintln!("meridian: cannot take an item: {}", CliError::from(error));
             }
             result => return Ok(result?),
         }
         sleep(PAUSE_MIN).await;
-    }
-}
-
-fn may_pass(error: &Error) -> bool {
-    let is_temporary =
-        |code: Code| code.status() >= 500 || code.retryable() || code == Code::IdempotencyExpired;
-    match error.kind() {
-        Kind::Refused { code: Some(code), .. } => is_temporary(*code),
-        // A proxy has no node to ask.
-        Kind::Refused { word, .. } => word.starts_with("HTTP 5"),
-        kind => matches!(kind, Kind::Unreachable | Kind::Unanswered | Kind::LeaseLost),
     }
 }
 

@@ -23,6 +23,33 @@ impl Warnings {
     }
 }
 
+/// The strong keys in a status. The previous release has none.
+#[derive(Deserialize)]
+pub(super) struct StrongField {
+    strong: Option<Strong>,
+}
+
+#[derive(Deserialize)]
+struct Strong {
+    enabled: bool,
+    revision: Option<u64>,
+    bytes: Option<u64>,
+}
+
+impl StrongField {
+    /// Returns the lines about strong keys, if they are enabled.
+    fn lines(&self, view: &Cluster) -> String {
+        let Some(Strong { enabled: true, revision, bytes }) = &self.strong else { return String::new() };
+        let state =
+            revision.zip(*bytes).map(|(revision, bytes)| format!(", revision {revision}, {bytes} bytes"));
+        let mut lines = format!("strong keys: enabled{}\n", state.unwrap_or_default());
+        if view.members.iter().filter(|member| member.voter).count() == 1 {
+            lines += "note: with a single voter, a write of a strong key is on one disk; three data nodes give three voters\n";
+        }
+        lines
+    }
+}
+
 /// Returns the command-line definition.
 pub(super) fn command() -> Command {
     let watch = Arg::new("watch").long("watch").action(ArgAction::SetTrue);
@@ -37,6 +64,7 @@ pub(super) fn command() -> Command {
 pub(super) fn describe(
     view: &Cluster,
     version: &VersionField,
+    strong: &StrongField,
     warnings: &Warnings,
     terminal: Terminal,
 ) -> String {
@@ -46,6 +74,7 @@ pub(super) fn describe(
     let voters = voters.collect::<Vec<_>>().join(", ");
     head += &format!("coordinator: {coordinator}; voters: {voters}; epoch {}\n", view.epoch);
     head += &format!("data: {}\n", view.placement);
+    head += &strong.lines(view);
     head += &version::describe(version);
     head += if view.healthy { "healthy\n" } else { "not healthy:\n" };
     view.problems.iter().for_each(|problem| head += &format!("- {problem}\n"));
@@ -121,17 +150,19 @@ mod tests {
         let text = describe(
             &view.unwrap(),
             &VersionField::default(),
+            &serde_json::from_str(r#"{"strong":{"enabled":true,"revision":7,"bytes":90}}"#).unwrap(),
             &warnings,
             Terminal { columns: 80, has_colours: false },
         );
         assert_eq!(
             text.lines().count(),
-            13,
-            "two lines of head, placement, health, problem, warning, four lines of members, three of links: {text}"
+            15,
+            "two lines of head, placement, two of strong keys, health, problem, warning, four lines of members, three of links: {text}"
         );
         assert!(text.contains("- n3 does not answer") && text.contains("320 ms"), "{text}");
         assert!(text.contains("connected, round trip 0.5 ms") && !text.contains('\u{1b}'), "{text}");
         assert!(text.lines().any(|line| line.contains("b:1") && line.contains("does not answer")), "{text}");
+        assert!(text.contains("enabled, revision 7, 90 bytes\nnote: with a single voter"), "{text}");
         assert!(text.contains("unreachable for 5.2 s"), "{text}");
     }
 }

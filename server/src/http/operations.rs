@@ -172,13 +172,14 @@ fn operation(text: &str) -> Result<JsonOperation<'_>, ApiError> {
     Ok(JsonOperation { op: name, ..object(text)? })
 }
 
+/// The operation that errors show as an example.
+pub(super) const EXAMPLE: &str = r#"{"op":"increment","by":5}"#;
+
 /// Parses a JSON object. (serde would take an array, too, and read its items as the fields in
 /// order.)
 fn object<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, ApiError> {
     if !text.trim_start().starts_with('{') {
-        return Err(invalid(
-            "an operation must be a JSON object, for example {\"op\":\"increment\",\"by\":5}",
-        ));
+        return Err(invalid(&format!("an operation must be a JSON object, for example {EXAMPLE}")));
     }
     serde_json::from_str(text).map_err(|error| invalid(&format!("invalid operation: {error}")))
 }

@@ -35,11 +35,22 @@ impl Parameters {
         pairs: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
         known: &[&'static str],
     ) -> Result<Self, ApiError> {
+        Parameters::of_listed(pairs, known, &[])
+    }
+
+    /// Like [`Parameters::of`], but an error does not offer the parameters `refused`, which the
+    /// caller knows only to explain why it refuses them.
+    pub(super) fn of_listed(
+        pairs: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
+        known: &[&'static str],
+        refused: &[&str],
+    ) -> Result<Self, ApiError> {
         let mut found: Vec<(&'static str, Vec<u8>)> = Vec::new();
         for (name, value) in pairs {
             let Some(name) = known.iter().copied().find(|known| known.as_bytes() == name) else {
                 let name = String::from_utf8_lossy(&name);
-                let detail = match known {
+                let listed: Vec<_> = known.iter().copied().filter(|known| !refused.contains(known)).collect();
+                let detail = match &listed[..] {
                     [] => format!("unknown parameter `{name}`: this request takes none"),
                     known => format!("unknown parameter `{name}`: this request takes {}", known.join(", ")),
                 };
@@ -180,7 +191,7 @@ pub(super) fn has(query: Option<&str>, name: &str) -> bool {
 }
 
 /// Returns the decoded names and values of a query string.
-fn pairs(query: Option<&str>) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+pub(super) fn pairs(query: Option<&str>) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
     let decode = |text: &str| percent_decode(text.replace('+', " ").as_bytes()).collect();
     let pairs = query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
     pairs.map(move |pair| {

@@ -60,6 +60,19 @@ fn a_key_has_the_revision_of_its_last_change_and_conditions_compare_it() {
 }
 
 #[test]
+fn errors_offer_only_what_strong_keys_have() {
+    let store = Store::new("strong-advice", &[]);
+    for (status, request, said, unsaid) in [
+        (400, "POST ~/k push", "push", "increment"),
+        (400, "PUT ~/k?x=1 1", "lease", "ttl"),
+        (412, "PUT ~/k 1|if-match: *", "the key does not exist", "revision"),
+    ] {
+        let text = store.expect(status, request).text();
+        assert!(text.contains(said) && !text.contains(unsaid), "{text}");
+    }
+}
+
+#[test]
 fn what_strong_keys_lack_is_refused() {
     let store = Store::new("strong-refusals", &["--value-bytes-max=1024"]);
     store.refuses(

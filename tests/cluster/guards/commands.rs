@@ -62,6 +62,7 @@ fn keys_show_their_revisions_once_they_are_enabled() {
     let run = |words: &str, input: &str| Running::start(&cluster, words, "", input).end();
     let (code, _, errors) = run("put strong.app/k 1", "");
     assert!(code == Some(1) && errors.contains("enable-strong"), "{errors}");
+    assert_eq!(run("lock strong.app/k -- true", "").0, Some(125));
     wait_until(
         TIME_MAX,
         || run("cluster enable-strong", "").0 == Some(0),
@@ -80,9 +81,20 @@ fn keys_show_their_revisions_once_they_are_enabled() {
     let mut watch = Running::start(&cluster, "watch strong.app --from-start", "", "");
     assert!(watch.line().contains(&format!(r#""revision":{first}"#)));
     let (code, _, errors) = run(&format!("del strong.app/k --if-revision {}", first + 1), "");
-    assert!(code == Some(1) && errors.contains("condition_failed"), "{errors}");
+    assert!(code == Some(3) && errors.contains("is no longer at revision"), "{errors}");
+    let (code, _, errors) = run("put strong.app/k 2 --if-absent", "");
+    assert!(code == Some(3) && errors.contains("the key exists"), "{errors}");
+    let (code, _, errors) = run("queue push strong.app/q/ x", "");
+    assert!(code == Some(2) && errors.contains("must not end with `/`"), "{errors}");
     assert_eq!(run(&format!("del strong.app/k --if-revision {first}"), "").0, Some(0));
-    assert!(watch.line().contains(r#""deleted":true"#));
+    let deleted = watch.line();
+    assert!(deleted.contains(r#""deleted":true"#));
+    let mut resumed =
+        Running::start(&cluster, &format!("watch strong.app --timeout 1s --since {first}"), "", "");
+    assert_eq!(resumed.line(), deleted);
+    drop(cluster);
+    let (code, _, errors) = resumed.end();
+    assert!(code == Some(1) && errors.contains("Resume with --since"), "{errors}");
 }
 
 #[test]
@@ -115,12 +127,37 @@ fn a_lost_lock_kills_the_command_with_its_children() {
     let mut cluster = start(&scratch, 1);
     let mut holder = Running::start(&cluster, "lock strong.app/k --ttl 2s", FAMILY, "");
     assert_eq!(holder.line(), "started");
+    let mut waiter = Running::start(&cluster, "lock strong.app/k --ttl 2s --timeout 1s", "echo ran", "");
     cluster.nodes[0].kill().expect("it runs");
     let (code, output, errors) = holder.end();
     assert!(
         code == Some(76) && output.is_empty() && errors.contains("lost the lock strong.app/k"),
         "{errors}"
     );
+    cluster.nodes[0].restart().expect("it starts");
+    assert_eq!(waiter.line(), "ran", "a waiter outlasts the outage");
+}
+
+#[test]
+fn a_holder_loses_a_key_that_is_changed_and_a_waiter_names_one_without_a_lease() {
+    let scratch = Scratch::new("guards-broken");
+    let cluster = start(&scratch, 1);
+    let run = |words, script| Running::start(&cluster, words, script, "");
+    for (change, reason) in [("del strong.app/k", "was deleted"), ("put strong.app/k x", "was overwritten")] {
+        let mut holder = run("lock strong.app/k --ttl 3s", FAMILY);
+        assert_eq!(holder.line(), "started");
+        assert_eq!(run(change, "").end().0, Some(0));
+        let (code, output, errors) = holder.end();
+        assert!(code == Some(76) && output.is_empty() && errors.contains(reason), "{errors}");
+    }
+    let (code, _, errors) = run("lock strong.app/k --wait 0", "true").end();
+    assert!(code == Some(75) && errors.contains("has no lease"), "{errors}");
+    let mut waiter = run("lock strong.app/k --ttl 3s", "sleep 2; echo ran");
+    let mut notice = String::new();
+    BufReader::new(waiter.child.stderr.as_mut().expect("a pipe")).read_line(&mut notice).expect("text");
+    assert!(notice.contains("waiting for the lock strong.app/k: its key has no lease"), "{notice}");
+    assert_eq!(run("del strong.app/k", "").end().0, Some(0));
+    assert_eq!(waiter.end(), (Some(0), "ran".into(), String::new()));
 }
 
 #[test]

@@ -40,6 +40,11 @@ async fn keys_and_transactions_have_conditions_and_revisions() -> Result<(), Err
     for read in [key.get().await?, key.get().stale().await?] {
         assert_eq!(read.map(|read| (read.value, read.revision)), Some((8.into(), second)));
     }
+    let ordinary = Client::builder().connect([endpoints(&cluster, &[0])])?.bucket("strong.app").key("n");
+    let seen = ordinary.read().await?.expect("it exists");
+    assert_eq!(seen.value.1, 8.into());
+    let refused = ordinary.delete().seen(&seen.context).await.expect_err("it has no context");
+    assert_eq!(refused.code(), Some(Code::NotAvailable));
     let entry = app.keys().stale().next().await?.expect("a key");
     assert_eq!((entry.revision, entry.created), (Some(second), Some(first)));
 
@@ -85,11 +90,15 @@ async fn elections_services_and_queues_follow_their_guards() -> Result<(), Error
     let one = web.register("1", "10.0.0.1:80").await?;
     let mut instances = web.watch();
     assert_eq!(instances.next().await?, web.list().await?);
+    let replaced = web.clone().ttl(Duration::from_secs(3)).register("2", "10.0.0.3:80").await?;
     let _two = web.register("2", "10.0.0.2:80").await?;
     drop(one);
-    for names in [&["1", "2"][..], &["2"]] {
+    for names in [&["1", "2"][..], &["1", "2"], &["2"]] {
         assert_eq!(soon(instances.next()).await?.iter().map(|it| &it.name).collect::<Vec<_>>(), names);
     }
+
+    soon(replaced.lost()).await;
+    assert!(replaced.loss_reason().is_some_and(|reason| reason.contains("overwritten")));
 
     let queue = app.queue("mail");
     assert!(queue.take_within(Duration::from_millis(50)).await?.is_none());

@@ -47,7 +47,8 @@ impl DiskNumber {
         if is_copy {
             tracing::warn!(
                 "the data directory was restored or copied: the node votes again when the coordinator has admitted it. \
-                 If most voters were restored, run `meridian cluster recover` on one node"
+                 If most voters were restored, run `meridian cluster recover` on one node, with \
+                 --accept-strong-loss if strong keys are enabled"
             );
         }
         if is_copy && !is_switched {

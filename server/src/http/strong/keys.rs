@@ -8,7 +8,7 @@ use crate::http::exchange::Exchange;
 use crate::http::kv::read::is_known;
 use crate::http::kv::request::parameters_of;
 use crate::http::kv::write::{Preference, declared_type, guessed_type, preference, preferred};
-use crate::http::parameters::{self, invalid};
+use crate::http::parameters::{self, Parameters, invalid};
 use crate::http::{consistency, names};
 use crate::net::budget::Share;
 use crate::service::Service;
@@ -21,8 +21,8 @@ use meridian_api::kv::KEY64;
 use meridian_api::strong::{Pushed, Taken, etag};
 use meridian_api::value::Embedded;
 use meridian_core::strong::{
-    KeyAction, KeyOperation, KeyOutcome, LeaseId, Precondition, Revision, StrongEntry, StrongReply,
-    StrongRequest, StrongValue,
+    KeyAction, KeyOperation, KeyOutcome, LeaseId, Precondition, Revision, StrongEntry, StrongError,
+    StrongReply, StrongRequest, StrongValue,
 };
 
 /// Answers a request for a key or a bucket.
@@ -42,7 +42,9 @@ pub(in crate::http) async fn respond(
         Method::DELETE => &[],
         _ => &["stale"],
     };
-    let mut parameters = exchange.parameters(&[parameters_of(&parts.method)?, further].concat())?;
+    let known = [parameters_of(&parts.method)?, further].concat();
+    let mut parameters =
+        Parameters::of_listed(parameters::pairs(parts.uri.query()), &known, &options::MERGING_ONLY)?;
     let (bucket, key) = names::bucket_and_key(bucket, key, parameters.base64(KEY64)?)?;
     let options = options::take(exchange, &mut parameters)?;
     options::check_register(&mut parameters)?;
@@ -59,6 +61,9 @@ pub(in crate::http) async fn respond(
     };
     let request = StrongRequest::Transaction(vec![KeyOperation { bucket, key, precondition, action }]);
     render::call(exchange, options, request, |reply, revision| {
+        if let Err(StrongError::ConditionFailed(_)) = reply {
+            return Err(options::condition_failed(precondition).into());
+        }
         let StrongReply::Outcomes(mut outcomes) = reply? else { return Err(unexpected()) };
         match (outcomes.pop().ok_or_else(unexpected)?, set) {
             (KeyOutcome::Done, Some(value)) => Ok(tagged(set_answer(exchange, value)?, revision)),

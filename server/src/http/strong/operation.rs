@@ -69,7 +69,7 @@ pub(in crate::http) fn of_transaction(text: &str) -> Result<KeyOperation, ApiErr
         })?;
     let mut action = action(&mut fields)?;
     let pairs = fields.into_iter().map(|(name, value)| (name.into_bytes(), text_of(value).into_bytes()));
-    let mut parameters = Parameters::of(pairs, &PARAMETERS)?;
+    let mut parameters = Parameters::of_listed(pairs, &PARAMETERS, &options::MERGING_ONLY)?;
     options::check_register(&mut parameters)?;
     let given = options::lease(&mut parameters)?;
     if let KeyAction::Put { lease, .. } = &mut action {
@@ -117,6 +117,9 @@ fn set_value(body: &[u8]) -> Result<StrongValue, ApiError> {
     let parsed = operations::parse(body).map_err(|error| match error.problem.code {
         Code::UnknownOperation => {
             ApiError::new(Code::UnknownOperation, "unknown operation: use one of set, push, take, release")
+        }
+        Code::BodyInvalid => {
+            invalid(error.problem.detail.replace(operations::EXAMPLE, r#"{"op":"push","value":"ada"}"#))
         }
         _ => error,
     });

@@ -4,6 +4,7 @@ use crate::http::answer::{ApiError, CONTEXT};
 use crate::http::exchange::Exchange;
 use crate::http::parameters::{Parameters, invalid};
 use crate::http::{consistency, idempotency, names};
+use crate::service::error::ServiceError;
 use crate::service::strong::StrongOptions;
 use hyper::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use meridian_api::error::Code;
@@ -11,6 +12,10 @@ use meridian_api::strong::{WAIT_MAX, revision_of};
 use meridian_core::cell::Type;
 use meridian_core::strong::{LeaseId, Precondition};
 use std::time::Duration;
+
+/// The parameters that [`check_register`] refuses.
+pub(super) const MERGING_ONLY: [&str; 7] =
+    ["ttl", "initial_ttl", "path", "contains", "member_prefix", "limit", "cursor"];
 
 /// Takes the options out of a request. Any level is accepted, because `strong` meets them all.
 pub(super) fn take(exchange: &Exchange<'_>, parameters: &mut Parameters) -> Result<StrongOptions, ApiError> {
@@ -45,9 +50,8 @@ pub(super) fn check_register(parameters: &mut Parameters) -> Result<(), ApiError
     // A register accepts it, and has no use for it.
     parameters.flag("overwrite")?;
     let named = parameters.text("type")?.map(|name| names::key_type(&name)).transpose()?;
-    let of_collections = ["path", "contains", "member_prefix", "limit", "cursor"];
     if named.is_some_and(|named| named != Type::Register)
-        || of_collections.iter().any(|name| parameters.bytes(name).is_some())
+        || MERGING_ONLY.iter().any(|name| parameters.bytes(name).is_some())
     {
         return Err(only_registers());
     }
@@ -97,6 +101,19 @@ pub(super) fn precondition(
         (None, Some(_)) => Err(invalid("If-None-Match must be `*` here: use If-Match for a revision")),
         (Some(_), Some(_)) => Err(invalid("use If-Match or If-None-Match, not both")),
     }
+}
+
+/// Returns the error for a condition that is false.
+pub(super) fn condition_failed(precondition: Precondition) -> ServiceError {
+    let detail = match precondition {
+        Precondition::Absent => "the key exists".into(),
+        Precondition::Exists => "the key does not exist".into(),
+        Precondition::Revision(revision) => {
+            format!("the key does not exist or is no longer at revision {revision}")
+        }
+        Precondition::None => "the condition is false".into(),
+    };
+    ServiceError::new(Code::ConditionFailed, detail)
 }
 
 pub(super) fn no_contexts() -> ApiError {

@@ -30,6 +30,7 @@ pub(in crate::http) async fn respond(exchange: &Exchange<'_>, batch: Batch<'_>) 
         };
         operations.push(operation.map_err(|error| ServiceError::from(error.problem).at_operation(position))?);
     }
+    let preconditions: Vec<_> = operations.iter().map(|operation| operation.precondition).collect();
     render::call(exchange, options, StrongRequest::Transaction(operations), |reply, revision| match reply {
         Ok(StrongReply::Outcomes(outcomes)) => {
             let results = outcomes.into_iter().map(|outcome| result(outcome, revision));
@@ -39,7 +40,11 @@ pub(in crate::http) async fn respond(exchange: &Exchange<'_>, batch: Batch<'_>) 
             )
         }
         Ok(_) => Err(unexpected()),
-        Err(error @ (StrongError::ConditionFailed(position) | StrongError::KeyRepeated(position))) => {
+        Err(StrongError::ConditionFailed(position)) => {
+            let precondition = preconditions.get(position).ok_or_else(unexpected)?;
+            Err(options::condition_failed(*precondition).at_operation(position).into())
+        }
+        Err(error @ StrongError::KeyRepeated(position)) => {
             Err(ServiceError::from(error).at_operation(position).into())
         }
         Err(error) => Err(error.into()),

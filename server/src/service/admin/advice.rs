@@ -1,5 +1,6 @@
 //! The problems and warnings of a cluster, each in one sentence that says what to do.
 
+use super::members::STRONG_RECOVERY;
 use super::placement::{self, copies_text, shards_text};
 use super::survey::{Survey, node};
 use crate::metrics::CERTIFICATE_DAYS_WARNED;
@@ -24,6 +25,11 @@ pub(super) fn describe(survey: &Survey, problem: &Problem) -> String {
             survey.names(holders)
         ),
         Problem::MissingCopies(shards, remedy) => missing_copies(survey, *shards, *remedy),
+        // `StrongNoMajority` comes with it, and has the advice.
+        Problem::NoCoordinator if survey.map.store.is_some() => {
+            "no coordinator answers, so the members cannot be changed: start the voters, or check the network"
+                .into()
+        }
         Problem::NoCoordinator => {
             "no coordinator answers, so the members cannot be changed: if most voters are lost for good, run \
              `meridian cluster recover` on one node"
@@ -31,14 +37,14 @@ pub(super) fn describe(survey: &Survey, problem: &Problem) -> String {
         }
         Problem::VotersReplaced(voters) => format!(
             "no coordinator can be elected, because voters run on restored, copied or empty disks, which do \
-             not vote ({}): run `meridian cluster recover` on one node",
-            survey.names(voters)
+             not vote ({}): run `{}` on one node",
+            survey.names(voters),
+            recover_command(survey)
         ),
-        Problem::StrongNoMajority => {
+        Problem::StrongNoMajority => format!(
             "strong keys are refused, because no majority of the voters has a leader: start the voters, or \
-             run `meridian cluster recover --accept-strong-loss` on one node if most are lost for good"
-                .into()
-        }
+             {STRONG_RECOVERY}"
+        ),
         Problem::StrongFull(percent) => {
             format!(
                 "strong keys and leases take {percent} % of their space, and cannot grow beyond it: delete some"
@@ -65,6 +71,14 @@ pub(super) fn warnings(survey: &Survey) -> Vec<String> {
     survey.members.iter().filter_map(warning).collect()
 }
 
+fn recover_command(survey: &Survey) -> &'static str {
+    if survey.map.store.is_some() {
+        "meridian cluster recover --accept-strong-loss"
+    } else {
+        "meridian cluster recover"
+    }
+}
+
 fn of_node(survey: &Survey, node: NodeId, problem: NodeProblem) -> String {
     let name = survey.name(node);
     match problem {
@@ -74,14 +88,17 @@ fn of_node(survey: &Survey, node: NodeId, problem: NodeProblem) -> String {
                 .filter(|ms| *ms >= 1_000)
                 .map(|ms| format!(" for {} s", ms / 1_000))
                 .unwrap_or_default();
-            format!(
-                "{name} does not answer{since}: start it again or check the network, or run `meridian cluster \
-                 remove {name}` if it is gone for good"
-            )
+            let advice = format!("{name} does not answer{since}: start it again or check the network");
+            // A removal needs a coordinator.
+            if survey.map.store.is_some() && survey.coordinator().is_none() {
+                return advice;
+            }
+            format!("{advice}, or run `meridian cluster remove {name}` if it is gone for good")
         }
         NodeProblem::OtherCluster => format!(
-            "{name} belongs to another cluster, and members were removed from both: run `meridian cluster \
-             recover` on a node of the one whose members shall stay"
+            "{name} belongs to another cluster, and members were removed from both: run `{}` on a node of the \
+             one whose members shall stay",
+            recover_command(survey)
         ),
         NodeProblem::NotServing | NodeProblem::Lost(_) => {
             let reason = survey.details.get(&node).and_then(|details| details.not_serving.as_deref());

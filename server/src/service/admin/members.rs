@@ -14,6 +14,11 @@ use meridian_core::id::NodeId;
 use meridian_core::node::Role;
 use std::sync::Arc;
 
+/// The advice for a cluster with strong keys that may have lost most voters.
+pub(super) const STRONG_RECOVERY: &str = "check `meridian cluster status` at another node first, because a node \
+    that is only cut off sees the same, and a recovery there is unsafe. If most voters are lost for good, run \
+    `meridian cluster recover --accept-strong-loss` on one node";
+
 /// A change of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberAction {
@@ -70,8 +75,9 @@ impl Service {
             return Ok(MembersChange { epoch: map.epoch, effect });
         }
         let action = if action == MemberAction::Remove { "remove member" } else { "add member" };
-        let epoch =
-            audit::act(caller, action, name, self.node.change_members(command)).await.map_err(refusal)?;
+        let epoch = audit::act(caller, action, name, self.node.change_members(command))
+            .await
+            .map_err(|error| refusal_in(&map, error))?;
         Ok(MembersChange { epoch, effect })
     }
 
@@ -239,7 +245,25 @@ fn other_data_nodes(service: &Service, map: &ClusterMap, without: NodeId) -> Str
     service.peers.names(|view| runs(view) && holds(&view.member.node()))
 }
 
+/// Like [`refusal`], but names the recovery that works in a cluster with this map.
+pub(super) fn refusal_in(map: &ClusterMap, error: ClusterError) -> ServiceError {
+    if error != ClusterError::NoCoordinator || map.store.is_none() {
+        return refusal(error);
+    }
+    let detail = format!(
+        "no coordinator answered in time: the change may still happen, so repeat the command, or {STRONG_RECOVERY}"
+    );
+    ServiceError::new(Code::NoCoordinator, detail)
+}
+
 pub(super) fn refusal(error: ClusterError) -> ServiceError {
+    if error == ClusterError::StrongLoss {
+        let detail = format!(
+            "a recovery may lose writes of strong keys, and grant a lock twice if other voters still run: \
+             {STRONG_RECOVERY}"
+        );
+        return ServiceError::new(Code::MembersConflict, detail);
+    }
     let code = match error {
         ClusterError::NoCoordinator => Code::NoCoordinator,
         _ => Code::MembersConflict,

@@ -3,7 +3,7 @@
 //! The plan follows from the members, and is made anew for each request. So `plan` changes nothing,
 //! and `commit` does what `plan` shows.
 
-use super::members::{map, refusal};
+use super::members::{map, refusal, refusal_in};
 use super::survey::{Survey, node};
 use crate::auth::{Caller, Right, audit};
 use crate::service::error::ServiceError;
@@ -57,7 +57,9 @@ impl Service {
                 plan.nodes.iter().map(|node| format!("{}={}", node.name, node.shards)).collect();
             let subject = format!("copies: {}; shards: {}", plan.copies, shards.join(","));
             let change = self.node.change_members(command);
-            plan.epoch = audit::act(caller, "place shards", &subject, change).await.map_err(refusal)?;
+            plan.epoch = audit::act(caller, "place shards", &subject, change)
+                .await
+                .map_err(|error| refusal_in(map, error))?;
         }
         let warning = (plan.copies < wanted).then(|| {
             format!(
@@ -76,10 +78,13 @@ impl Service {
         is_dry_run: bool,
     ) -> Result<MembersChange, ServiceError> {
         caller.may(Right::Admin)?;
-        let mut epoch = map(self)?.epoch;
+        let map = map(self)?;
+        let mut epoch = map.epoch;
         if !is_dry_run {
             let change = self.node.change_members(ClusterCommand::Cancel);
-            epoch = audit::act(caller, "cancel moves", "", change).await.map_err(refusal)?;
+            epoch = audit::act(caller, "cancel moves", "", change)
+                .await
+                .map_err(|error| refusal_in(&map, error))?;
         }
         let effect = "shards that are moving stay where they are. Those that have moved do not return";
         Ok(MembersChange { epoch, effect: effect.into() })
