@@ -296,6 +296,21 @@ fn the_only_copy_is_recovered_without_its_damaged_row() {
 }
 
 #[test]
+fn a_damaged_copy_is_not_replaced_by_an_older_one() {
+    let mut nodes = Nodes::start(2, StrongLimits::default());
+    let voter = nodes.leader();
+    nodes.give(1 - voter, Input::Room(Room::None));
+    ["first", "second", "third"].into_iter().for_each(|key| drop(nodes.ask(put(key, 5, None)).unwrap()));
+    nodes.give(voter, Input::PeerDown(NodeId(1 - voter as u128)));
+    nodes.damage(voter, "first");
+    nodes.give(voter, Input::Strong { id: RequestId(0), call: call("first", KeyAction::Get) });
+    nodes.give(voter, Input::PeerUp(NodeId(1 - voter as u128)));
+    nodes.pass(3_000);
+    assert!(nodes.nodes[voter].0.strong_state().is_damaged);
+    assert_eq!((nodes.copy(voter).revision(), nodes.copy(1 - voter).revision()), (3, 0));
+}
+
+#[test]
 fn pages_have_each_key_and_prefix_once_in_both_directions() {
     let mut nodes = Nodes::start(1, StrongLimits::default());
     ["a", "b/1", "b/2", "c", "d/1", "e"]

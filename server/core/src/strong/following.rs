@@ -131,6 +131,14 @@ impl Strong {
         keeps_copy(coordinator.map(), self.node) && self.takes_rounds(coordinator)
     }
 
+    /// True if a peer's copy is newer than the own one. A damaged copy is replaced only if no
+    /// revision is lost by that, because a recovery could still save its other rows.
+    fn wants(&self, coordinator: &Coordinator, revision: Option<Revision>) -> bool {
+        let own = self.copy.header().filter(|own| own.lineage == self.lineage).map_or(0, |own| own.revision);
+        let accepted = coordinator.accepted_round().filter(|round| round.to() == own);
+        revision > self.has() && revision >= Some(accepted.map_or(own, |round| round.from))
+    }
+
     pub(super) fn hear_rounds(
         &mut self,
         step: &mut StrongStep<'_>,
@@ -152,7 +160,8 @@ impl Strong {
     }
 
     pub(super) fn hear_part(&mut self, step: &mut StrongStep<'_>, name: StoreName, part: CopyPart) {
-        let is_newer = Some(part.revision) > self.has() || self.planted.has(Bug::OlderCopyInstalled);
+        let is_newer =
+            self.wants(step.coordinator, Some(part.revision)) || self.planted.has(Bug::OlderCopyInstalled);
         if is_newer && self.takes_changes(step.coordinator) && self.copy.stage(step.batch, name, part) {
             self.fetching = None;
         }
@@ -177,8 +186,10 @@ impl Strong {
         let sources = self
             .member_statuses(step.coordinator)
             .filter(|(peer, _)| leader.is_none_or(|leader| leader == *peer));
-        let newest =
-            sources.map(|(peer, status)| (status.has, peer)).max().filter(|(has, _)| *has > self.has());
+        let newest = sources
+            .map(|(peer, status)| (status.has, peer))
+            .max()
+            .filter(|(has, _)| self.wants(step.coordinator, *has));
         let Some((_, source)) = newest.filter(|_| self.takes_changes(step.coordinator)) else {
             self.fetching = None;
             return self.copy.give_up_staging();

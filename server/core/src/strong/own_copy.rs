@@ -89,9 +89,11 @@ impl OwnCopy {
         self.staged.as_ref().map(|staged| (staged.revision, staged.last_row.clone()))
     }
 
-    /// Begins the copy of a store without revisions, unless there is one that counts.
+    /// Begins the copy of a store without revisions, unless there is one that counts, or a damaged
+    /// one with revisions.
     pub(super) fn begin(&mut self, batch: &mut Batch, name: StoreName) {
-        if self.counting(name.lineage).is_none() {
+        let is_kept = |own: Header| own.lineage == name.lineage && (!own.is_damaged || own.revision > 0);
+        if !self.header.is_some_and(is_kept) {
             let empty = self.next_area(0);
             self.install(batch, name, empty);
         }

@@ -24,7 +24,7 @@ pub(super) struct CopySource(BTreeMap<NodeId, SentCopy>);
 struct SentCopy {
     header: Header,
     snapshot: Snapshot,
-    /// The time of the last request, in milliseconds.
+    /// The time of the last request for a further part, or of the snapshot, in milliseconds.
     asked_ms: u64,
 }
 
@@ -54,12 +54,16 @@ impl CopySource {
             return Ok(Some(StrongContent::Rounds(rounds.into_iter().map(Arc::new).collect())));
         }
         let begun = self.0.remove(&peer).filter(|sent| Some(sent.header.revision) > has);
-        let sent =
-            begun.unwrap_or_else(|| SentCopy { header, snapshot: Snapshot::take(disk, batch), asked_ms: 0 });
+        let sent = begun.unwrap_or_else(|| SentCopy {
+            header,
+            snapshot: Snapshot::take(disk, batch),
+            asked_ms: now_ms,
+        });
         let staged = staged.filter(|(revision, _)| *revision == sent.header.revision);
+        let asked_ms = if staged.is_some() { now_ms } else { sent.asked_ms };
         let part = sent.part(staged.map(|(_, row)| row).unwrap_or_default(), part_bytes_max)?;
         if !part.is_last {
-            self.0.insert(peer, SentCopy { asked_ms: now_ms, ..sent });
+            self.0.insert(peer, SentCopy { asked_ms, ..sent });
         }
         Ok(Some(StrongContent::Part(part)))
     }
