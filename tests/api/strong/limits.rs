@@ -1,6 +1,7 @@
 //! The limits of the store. Each gives its error and changes nothing.
 
-use super::setup::{Store, keyed, transaction};
+use super::setup::{PATIENCE, Store, keyed, transaction};
+use meridian_tests::process::wait_until;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 
@@ -16,8 +17,9 @@ fn a_full_store_takes_deletes_and_takes_and_forgets_old_history_and_answers() {
         "507 strong_full {}\n410 cursor_too_old GET /v1/watch/strong.b?since={lease}",
         put(255)
     ));
-    let status = store.expect(200, "GET /v1/cluster").text();
-    assert!(status.contains("take 99 % of their space") && status.contains("\"healthy\":false"), "{status}");
+    let status = || store.expect(200, "GET /v1/cluster").text();
+    wait_until(PATIENCE, || status().contains("take 99 % of their space"), status);
+    assert!(status().contains("\"healthy\":false"), "{}", status());
     store.expect(200, &format!(r#"POST ~/q?lease={lease} {{"op":"take"}}"#));
     store.expect(204, "DELETE ~/254");
     store.expect(204, &put(255));
