@@ -165,12 +165,12 @@ impl Simulation {
             }
             _ => {}
         }
-        let first = ledger.first;
+        let began = |lineage| self.strong.operator.began(lineage);
         let Some((earlier, had)) = before else { return Ok(()) };
         let left = &self.strong.ledgers[&earlier];
         if earlier == lineage && revision < had && !was_damaged {
             Err(wrong(format!("it had revision {had} before")))
-        } else if left.store == store && first < left.first {
+        } else if left.store == store && began(lineage) < began(earlier) {
             Err(format!(
                 "holders: tokens fall on n{} from {had} to {revision}: an earlier recovery stays",
                 at + 1

@@ -29,11 +29,18 @@ pub(super) struct StoreOperator {
     given_up: BTreeSet<Lineage>,
     /// The lineages that recoveries have begun, each with its wall time in microseconds.
     recovered: BTreeMap<Lineage, u64>,
+    /// The revision at which each of them began. Its first round may follow in the same turn.
+    began: BTreeMap<Lineage, u64>,
     /// The lineages that come from the recovery of a damaged copy.
     damaged: BTreeSet<Lineage>,
 }
 
 impl StoreOperator {
+    /// Returns the revision at which a lineage began.
+    pub(super) fn began(&self, lineage: Lineage) -> u64 {
+        self.began.get(&lineage).copied().unwrap_or(0)
+    }
+
     pub(super) fn has_lost_rows(&self, lineage: Lineage) -> bool {
         self.damaged.contains(&lineage)
     }
@@ -85,6 +92,7 @@ impl Simulation {
         let has_lost =
             self.figures.replaced > 0 || !self.strong.flips.is_empty() || !operator.recovered.is_empty();
         operator.recovered.insert(map.lineage, machine.clock.now(self.now_us).wall_ms * 1_000);
+        operator.began.extend(machine.node.strong_state().revision.map(|revision| (map.lineage, revision)));
         operator.damaged.extend(is_damaged.then_some(map.lineage));
         if has_consent {
             operator.given_up.extend(map.replaces.iter().copied());
