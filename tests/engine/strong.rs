@@ -285,7 +285,9 @@ fn a_leader_with_a_damaged_row_resigns_and_fetches_a_copy() {
 #[test]
 fn the_only_copy_is_recovered_without_its_damaged_row() {
     let mut nodes = Nodes::start(1, StrongLimits::default());
-    ["first", "second"].into_iter().for_each(|key| drop(nodes.ask(put(key, 5, None)).unwrap()));
+    let puts = ["first", "second"]
+        .map(|key| operation(key, Precondition::None, KeyAction::Put { value: value(5), lease: None }));
+    nodes.ask(StrongCall::of(StrongRequest::Transaction(puts.into()))).unwrap();
     nodes.damage(0, "first");
     let read = nodes.send(call("first", KeyAction::Get));
     nodes.pass(2_000);

@@ -32,6 +32,8 @@ pub(crate) struct AcceptedRound {
 pub(crate) struct CopyFacts {
     /// The revision of this node's copy; 0 if it has none that counts.
     pub(crate) revision: u64,
+    /// True if the copy is damaged and has revisions. It then is not even that of an empty store.
+    pub(crate) is_damaged: bool,
     /// True if the disk has no room for a round.
     pub(crate) refuses_rounds: bool,
     /// True if the disk is nearly full, and a majority of the voters can do without this node.
@@ -103,17 +105,18 @@ impl Coordinator {
     /// True if the copy is at the accepted revision, or at the beginning of the accepted round.
     /// A copy that is ahead shows that a later leader has decided.
     pub(super) fn has_copy_to_lead(&self) -> bool {
-        let CopyFacts { revision, is_spared, .. } = self.copies;
+        let CopyFacts { revision, is_damaged, is_spared, .. } = self.copies;
         let begins_round = self.rounds.round.as_ref().is_some_and(|round| round.from == revision);
         let is_excused = revision < self.rounds.revision && self.planted.has(Bug::AcceptWithoutCopy);
-        !is_spared && (revision == self.rounds.revision || begins_round || is_excused)
+        !is_spared && !is_damaged && (revision == self.rounds.revision || begins_round || is_excused)
     }
 
     /// True if this voter may accept a state of the store.
     pub(super) fn can_accept(&self, next: &AcceptedRound) -> bool {
         let earlier = next.round.as_ref().map_or(next.revision, |round| round.from);
         let has_room = next.round.is_none() || !self.copies.refuses_rounds;
-        has_room && (self.copies.revision >= earlier || self.planted.has(Bug::AcceptWithoutCopy))
+        let has_copy = !self.copies.is_damaged && self.copies.revision >= earlier;
+        has_room && (has_copy || self.planted.has(Bug::AcceptWithoutCopy))
     }
 
     pub(super) fn set_rounds(&mut self, rounds: AcceptedRound) {

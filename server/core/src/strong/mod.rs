@@ -339,6 +339,7 @@ impl Strong {
         let current = self.member_statuses(coordinator).filter(|(_, status)| status.is_current);
         CopyFacts {
             revision: self.has().unwrap_or(0),
+            is_damaged: self.copy.has_damaged(self.lineage),
             refuses_rounds: !self.takes_rounds(coordinator),
             is_spared: self.is_spared(coordinator),
             current: current.map(|(peer, _)| peer).collect(),

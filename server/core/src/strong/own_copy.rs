@@ -84,6 +84,11 @@ impl OwnCopy {
         self.counting(lineage).map(|header| header.revision)
     }
 
+    /// True if the copy has revisions of a lineage, and a damaged row.
+    pub(super) fn has_damaged(&self, lineage: Lineage) -> bool {
+        self.header.is_some_and(|own| own.lineage == lineage && own.is_damaged && own.revision > 0)
+    }
+
     /// Returns the revision and the last row of the whole copy that is being staged.
     pub(super) fn staged(&self) -> Option<(Revision, Vec<u8>)> {
         self.staged.as_ref().map(|staged| (staged.revision, staged.last_row.clone()))
@@ -92,8 +97,7 @@ impl OwnCopy {
     /// Begins the copy of a store without revisions, unless there is one that counts, or a damaged
     /// one with revisions.
     pub(super) fn begin(&mut self, batch: &mut Batch, name: StoreName) {
-        let is_kept = |own: Header| own.lineage == name.lineage && (!own.is_damaged || own.revision > 0);
-        if !self.header.is_some_and(is_kept) {
+        if self.counting(name.lineage).is_none() && !self.has_damaged(name.lineage) {
             let empty = self.next_area(0);
             self.install(batch, name, empty);
         }
