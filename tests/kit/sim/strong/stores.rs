@@ -175,12 +175,13 @@ impl Simulation {
         index
     }
 
-    /// True if each data node has the last revision, at which no key has a lease.
+    /// True if each data member has the last revision, at which no key has a lease. A removal that
+    /// was answered with "may still happen" can take effect this late.
     fn is_store_settled(&self) -> bool {
         let lineage = self.machines[0].map().lineage;
         let Some(ledger) = self.strong.ledgers.get(&lineage) else { return false };
-        let copies = &self.strong.copies[..self.plan.data_nodes()];
-        copies.iter().all(|copy| copy.written == Some((lineage, ledger.last())))
+        let mut members = (0..self.plan.data_nodes()).filter(|at| self.machines[*at].node.is_member());
+        members.all(|at| self.strong.copies[at].written == Some((lineage, ledger.last())))
             && (ledger.has_lost_rows
                 || ledger.keys(ledger.last()).values().all(|entry| entry.lease.is_none()))
     }
