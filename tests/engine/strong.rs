@@ -7,7 +7,7 @@ use meridian_core::idempotency::IdempotencyKey;
 use meridian_core::listing::Query;
 use meridian_core::name::{Bucket, ContentType, Key, ShardCount};
 use meridian_core::node::{Config, Input, Node, Now, Output, Room};
-use meridian_core::storage::{MemStorage, Space, Storage as _};
+use meridian_core::storage::{MemStorage, Space, Storage as _, StorageError};
 use meridian_core::strong::{
     KeyAction, KeyOperation, KeyOutcome, LeaseId, Precondition, StrongAnswer, StrongCall, StrongCopy,
     StrongError, StrongLimits, StrongReply, StrongRequest, StrongValue,
@@ -295,6 +295,30 @@ fn the_only_copy_is_recovered_without_its_damaged_row() {
     nodes.give(0, Input::Recover { id: RequestId(0), accepts_strong_loss: true });
     nodes.pass(100);
     assert_eq!((nodes.read("first"), nodes.read("second")), (None, Some(value(5).bytes)));
+}
+
+#[test]
+fn a_recovery_mends_the_queue_when_all_copies_are_damaged() {
+    let mut nodes = Nodes::start(3, StrongLimits::default());
+    nodes.ask(call("jobs", KeyAction::Push(value(5)))).unwrap();
+    // The row that says that the item is ready ends with the queue and the item's number.
+    let ready = "jobs\0\0\0\0\0\0\0\x01";
+    let mut errors = Vec::new();
+    for at in 0..3 {
+        nodes.damage(at, ready);
+        let row =
+            nodes.nodes[at].1.rows(Space::Meta).find(|(row, _)| row.ends_with(ready.as_bytes())).unwrap();
+        let error = StorageError::Corrupt { space: Space::Meta, key: row.0.to_vec(), why: "wrong checksum" };
+        errors.push(error);
+    }
+    for (at, error) in errors.into_iter().enumerate() {
+        nodes.give(at, Input::StrongDamaged { error });
+    }
+    nodes.pass(3_000);
+    nodes.give(2, Input::Recover { id: RequestId(0), accepts_strong_loss: true });
+    nodes.pass(3_000);
+    let lease = nodes.grant();
+    assert!(matches!(nodes.ask(call("jobs", KeyAction::Take(lease))).map(only), Ok(KeyOutcome::Taken(..))));
 }
 
 #[test]

@@ -40,6 +40,8 @@ pub(crate) struct CopyFacts {
     pub(crate) is_spared: bool,
     /// The peers whose copies are nearly current. Only they are made voters.
     pub(crate) current: BTreeSet<NodeId>,
+    /// The peers whose copies have revisions and do not count, as after damage.
+    pub(crate) unusable: BTreeSet<NodeId>,
 }
 
 impl Coordinator {

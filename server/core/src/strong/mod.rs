@@ -6,7 +6,7 @@
 //! leader answers, and sends the round to all data nodes.
 //!
 //! - `request`, `encoding`, `limits`: calls and answers; `wire`: the messages;
-//! - `rows`, `copy`: a copy on disk, and reads of it; `own_copy`: its changes;
+//! - `rows`, `copy`: a copy on disk, and reads of it; `mending`, `own_copy`: its changes;
 //! - `draft`, `store`, `answers`: the changes that one request makes;
 //! - `deadlines`, `waiters`, `executor`: the leader's rounds; `duplicates`, `leading`: its calls;
 //! - `forwarder`: the calls of this node's clients;
@@ -18,6 +18,7 @@ mod encoding;
 mod rows;
 mod copy;
 mod wire;
+mod mending;
 mod own_copy;
 mod draft;
 mod store;
@@ -258,8 +259,11 @@ impl Strong {
         wall_ms: u64,
     ) -> Result<(), StorageError> {
         let revision = self.newest(step.coordinator);
-        let copies = self.member_statuses(step.coordinator).map(|(peer, status)| (status.newest, peer));
-        let newer = copies.max().filter(|(newest, _)| *newest > revision).map(|(_, peer)| peer);
+        // Of two copies at one revision, an intact one is better.
+        let own = (revision, self.has().is_some());
+        let statuses = self.member_statuses(step.coordinator);
+        let copies = statuses.map(|(peer, status)| ((status.newest, status.has.is_some()), peer));
+        let newer = copies.max().filter(|(copy, _)| *copy > own).map(|(_, peer)| peer);
         let refusal =
             if accepts_loss { newer.map(ClusterError::NewerCopy) } else { Some(ClusterError::StrongLoss) };
         let accepted = self.applicable_round(step.coordinator).cloned();
@@ -337,12 +341,15 @@ impl Strong {
 
     fn facts(&self, coordinator: &Coordinator) -> CopyFacts {
         let current = self.member_statuses(coordinator).filter(|(_, status)| status.is_current);
+        let is_unusable = |status: &CopyStatus| status.has.is_none() && status.newest > 0;
+        let unusable = self.member_statuses(coordinator).filter(|(_, status)| is_unusable(status));
         CopyFacts {
             revision: self.has().unwrap_or(0),
             is_damaged: self.copy.has_damaged(self.lineage),
             refuses_rounds: !self.takes_rounds(coordinator),
             is_spared: self.is_spared(coordinator),
             current: current.map(|(peer, _)| peer).collect(),
+            unusable: unusable.map(|(peer, _)| peer).collect(),
         }
     }
 

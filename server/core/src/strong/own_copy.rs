@@ -2,8 +2,9 @@
 //! and a recovery.
 
 use super::limits::StrongLimits;
+use super::mending;
 use super::request::Revision;
-use super::rows::{self, AREA_PREFIX_BYTES, Area, AreaId, Header, TOTALS, Totals};
+use super::rows::{self, AREA_PREFIX_BYTES, AreaId, Header, TOTALS, Totals};
 use super::wire::CopyPart;
 use crate::codec::Encode;
 use crate::coordinator::Lineage;
@@ -232,13 +233,14 @@ impl OwnCopy {
             self.begin(batch, name);
         }
         let header = self.header.expect("the copy was begun");
-        let damaged =
-            if header.is_damaged { damaged_rows(header.area(&Overlay { disk, batch }))? } else { Vec::new() };
-        damaged.iter().for_each(|row| header.area.write(batch, row, None));
         if let Some(round) = accepted.filter(|round| round.from == header.revision) {
             self.write_round(batch, header, round);
         }
         let header = self.header.expect("the copy was begun");
+        if header.is_damaged {
+            let changes = mending::changes(header.area(&Overlay { disk, batch }))?;
+            changes.into_iter().for_each(|change| header.area.write(batch, &change.row, change.value));
+        }
         assert!(revision > header.revision, "fencing tokens rise through a recovery");
         self.totals.recovered = revision;
         header.area.write(batch, &[TOTALS], Some(self.totals.to_bytes()));
@@ -303,18 +305,4 @@ impl OwnCopy {
 /// Returns the totals, if this is their row.
 fn totals_in(row: &[u8], value: Option<&[u8]>) -> Option<Totals> {
     Totals::from_bytes(value.filter(|_| row == [TOTALS])?).ok()
-}
-
-/// Returns the rows whose checksums are wrong, as far as the disk can be read.
-fn damaged_rows(area: Area<'_>) -> Result<Vec<Vec<u8>>, StorageError> {
-    let mut damaged = Vec::new();
-    let scanned = area.scan_sealed(&[], &[], &mut |row, sealed| {
-        damaged.extend(area.unseal(row, sealed).is_err().then(|| row.to_vec()));
-        Ok(ControlFlow::Continue(()))
-    });
-    match scanned {
-        // The next read of that place finds the damage again.
-        Ok(()) | Err(StorageError::Corrupt { .. }) => Ok(damaged),
-        Err(error) => Err(error),
-    }
 }

@@ -33,6 +33,8 @@ pub(super) const ANSWER: u8 = 5;
 pub(super) const TOTALS: u8 = 6;
 pub(super) const HISTORY: u8 = 7;
 
+/// Number of bytes that an item's key has after the name of its queue: `/` and 16 digits.
+const ITEM_SUFFIX_BYTES: usize = 17;
 /// Number of bytes before the row within an area.
 pub(super) const AREA_PREFIX_BYTES: usize = 5;
 
@@ -218,6 +220,11 @@ pub(super) fn bound_row(lease: LeaseId, key_row: &[u8]) -> Vec<u8> {
 /// Returns the prefix of the rows of a queue's items that are not taken.
 pub(super) fn ready_prefix(bucket: &Bucket, queue: &[u8]) -> Vec<u8> {
     [&[READY], bucket.as_str().as_bytes(), &[0], &(queue.len() as u16).to_be_bytes(), queue].concat()
+}
+
+/// Returns the same prefix for the queue of an item.
+pub(super) fn ready_prefix_of_item(bucket: &Bucket, item: &Key) -> Vec<u8> {
+    ready_prefix(bucket, &item.as_bytes()[..item.as_bytes().len().saturating_sub(ITEM_SUFFIX_BYTES)])
 }
 
 pub(super) fn answer_row(key: IdempotencyKey) -> Vec<u8> {

@@ -28,8 +28,6 @@ const LEASE_CHANGES_BYTES_MAX: u64 = 16 << 20;
 /// Maximum size of the values in the answer to a transaction with several operations, in bytes. A
 /// transaction that reads more is refused.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
-/// Number of bytes that an item's key has after the name of its queue: `/` and 16 digits.
-const ITEM_SUFFIX_BYTES: usize = 17;
 /// Maximum number of queues whose heads are remembered. At the limit all are forgotten.
 const HEADS_MAX: usize = 1_024;
 
@@ -293,8 +291,7 @@ impl Store<'_, '_> {
 
     /// Lets an item wait in its queue, or takes it out.
     fn set_ready(&mut self, bucket: &Bucket, item: &Key, created: Revision, is_ready: bool) {
-        let queue = &item.as_bytes()[..item.as_bytes().len().saturating_sub(ITEM_SUFFIX_BYTES)];
-        let mut row = rows::ready_prefix(bucket, queue);
+        let mut row = rows::ready_prefix_of_item(bucket, item);
         // Also if the item goes, because the request may be rolled back.
         if let Some(head) = self.heads.get_mut(&row) {
             *head = created.min(*head);
