@@ -156,7 +156,11 @@ impl Replay<'_> {
                 let is_old = end.at_us - recorded.began_us > self.plan.key_window_ms * 900;
                 recorded.call.key.is_some() && (self.plan.is_tiny || self.plan.has_wrong_clocks || is_old)
             }
-            (Err(StrongError::KeyAhead), _) => recorded.call.key.is_some() && self.plan.has_wrong_clocks,
+            (Err(StrongError::KeyAhead), _) => {
+                // The cluster time lags by the age of reports. A shrunk window may be shorter.
+                let is_shrunk = self.plan.key_window_ms / 24 < 60_000;
+                recorded.call.key.is_some() && (self.plan.has_wrong_clocks || is_shrunk)
+            }
             (Err(StrongError::DiskFull), _) => is_write && self.plan.has_full_disks,
             _ => false,
         };
