@@ -122,12 +122,15 @@ async fn play(nodes: &[LocalNode]) -> anyhow::Result<()> {
     )
 }
 
+/// Maximum time for the majority to elect a leader. Then the demo fails.
+const ELECTION_TIME_MAX: Duration = Duration::from_secs(30);
+
 /// Shows that a node in the minority counts and refuses a lock, and that the majority grants it.
 async fn show_lock(alone: &DemoNode, other: &DemoNode) -> anyhow::Result<()> {
     let clicks = alone.client.bucket("demo").counter("clicks").increment(1).await?;
     print_line(&format!("   {}  increment  accepted: {clicks}", alone.name))?;
     let once = Client::builder().rounds_max(1).connect([&alone.http])?;
-    let Err(error) = once.strong("strong.demo").lock("cron").await else {
+    let Err(error) = once.strong("strong.demo").lock("cron").wait(Duration::ZERO).await else {
         bail!("{} has granted a lock without a majority", alone.name);
     };
     // Just after the cut, the node cannot tell if a leader has got its request for a lease.
@@ -137,7 +140,7 @@ async fn show_lock(alone: &DemoNode, other: &DemoNode) -> anyhow::Result<()> {
         alone.name,
         code.ok_or(error)?
     ))?;
-    let lock = other.client.strong("strong.demo").lock("cron").await?;
+    let lock = other.client.strong("strong.demo").lock("cron").wait(ELECTION_TIME_MAX).await?;
     print_line(&format!("   {}  lock       granted, with the fencing token {}", other.name, lock.token()))?;
     Ok(lock.unlock().await?)
 }
