@@ -1,6 +1,7 @@
 //! A bucket: handles for its keys, the list of its keys, and its policy.
 
 use crate::call::{Call, Change, Seen, done, required_header, user_json};
+use crate::contents::Deletion;
 use crate::dispatch::Dispatcher;
 use crate::error::{Error, Kind};
 use crate::key::KeyRef;
@@ -83,6 +84,16 @@ impl Bucket {
     /// Lists the keys in byte order.
     pub fn keys(&self) -> Keys {
         Keys::new(self.dispatcher.clone(), kv::bucket_path(&self.name))
+    }
+
+    /// Deletes all keys that begin with a prefix, in steps. An empty prefix is an error.
+    pub fn delete_prefix(&self, prefix: impl Into<Vec<u8>>) -> Deletion {
+        Deletion::new(&self.dispatcher, &self.name, Some(prefix.into()))
+    }
+
+    /// Deletes all keys of the bucket, in steps.
+    pub fn delete_all(&self) -> Deletion {
+        Deletion::new(&self.dispatcher, &self.name, None)
     }
 
     /// Watches the keys: returns a stream of their changes.

@@ -16,7 +16,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 /// Maximum time that a node waits for a level, unless the request says something else.
-const LEVEL_WAIT_MAX: Duration = Duration::from_secs(1);
+pub(crate) const LEVEL_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A call that is sent when it is awaited.
 ///
@@ -127,6 +127,17 @@ pub enum Level {
     All,
 }
 
+impl Level {
+    /// Returns the value of the parameter `consistency`.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Level::Local => "local",
+            Level::Quorum => "quorum",
+            Level::All => "all",
+        }
+    }
+}
+
 /// A call with a [level](Call::at), which is sent when it is awaited.
 #[derive(Debug)]
 #[must_use = "a call is sent when it is awaited"]
@@ -177,12 +188,7 @@ impl<T> Call<T> {
     /// A read at `Quorum` includes every write that was confirmed at `Quorum` before. A write that
     /// is applied but not confirmed in time is a success with [missing](Replicated::missing) nodes.
     pub fn at(self, level: Level) -> LevelCall<T> {
-        let level = match level {
-            Level::Local => "local",
-            Level::Quorum => "quorum",
-            Level::All => "all",
-        };
-        let request = self.request.map(|request| request.parameter("consistency", level));
+        let request = self.request.map(|request| request.parameter("consistency", level.as_str()));
         LevelCall(Call { request, ..self })
     }
 

@@ -4,6 +4,7 @@ use crate::batch::Batch;
 use crate::bucket::Bucket;
 use crate::call::Call;
 use crate::collection::Reader;
+use crate::contents::Buckets;
 use crate::dispatch::{Dispatcher, EndpointStatus};
 use crate::endpoint::Endpoint;
 use crate::error::Error;
@@ -205,6 +206,11 @@ impl Client {
     /// over. A program that exits earlier leaves its locks held until their leases run out.
     pub async fn leases_ended(&self) {
         self.0.endings().closed().await;
+    }
+
+    /// Lists the buckets that hold keys, with their estimated sizes.
+    pub fn buckets(&self) -> Buckets {
+        Buckets::new(self.0.clone())
     }
 
     /// Lists the declared policies in order of their buckets.

@@ -120,7 +120,7 @@ impl Request {
 
     /// True if the request reads or writes keys, so that it belongs to a session.
     pub(crate) fn is_about_keys(&self) -> bool {
-        self.path.starts_with("/v1/kv/") || self.path == BATCH
+        self.path.starts_with(kv::CONTENTS) || self.path.starts_with(kv::DELETE_ROOT) || self.path == BATCH
     }
 
     /// True if the path names a single key.

@@ -11,6 +11,9 @@
 //!
 //! The signature protects data: a forged context could name future deltas, and thereby remove
 //! writes that no client has seen.
+//!
+//! A hidden cursor is `base64url( nonce(12) ciphertext tag(16) )`, with ChaCha20-Poly1305. Its key
+//! is a MAC of `bound`, and its nonce a MAC of the position too.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -21,6 +24,7 @@ use meridian_core::feed::Selection;
 use meridian_core::listing::Position;
 use meridian_core::name::{Bucket, Key};
 use meridian_core::path::Path;
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
 
 const VERSION: u8 = 1;
@@ -28,6 +32,10 @@ const CONTEXT: u8 = 1;
 const CURSOR: u8 = 2;
 const PAGE: u8 = 3;
 const FEED: u8 = 4;
+const HIDDEN_KEY: u8 = 5;
+const HIDDEN_NONCE: u8 = 6;
+/// The length of a hidden position is padded to a multiple of this. All bucket names fit into one.
+const HIDDEN_BLOCK_BYTES: usize = 132;
 const MAC_BYTES: usize = 16;
 /// Maximum bytes of a usual token, with a few origins.
 const TOKEN_BYTES_USUAL: usize = 96;
@@ -124,6 +132,40 @@ impl Tokens {
     /// [`BadToken::Cursor`].
     pub fn open_cursor(&self, bucket: &Bucket, listing: &[u8], token: &[u8]) -> Result<Position, BadToken> {
         self.open(CURSOR, token, bucket, listing).map(Position).ok_or(BadToken::Cursor)
+    }
+
+    /// Encodes a cursor whose position the client cannot read.
+    pub fn hidden(&self, bucket: &Bucket, bound: &[u8], position: &[u8]) -> String {
+        let mut bytes = Vec::new();
+        codec::put_bytes(&mut bytes, position);
+        bytes.resize(bytes.len().next_multiple_of(HIDDEN_BLOCK_BYTES), 0);
+        let mac = self.mac(&[&[VERSION, HIDDEN_NONCE], position].concat(), bucket, bound);
+        let nonce: [u8; NONCE_LEN] = *mac.as_ref().first_chunk().expect("a MAC is longer than a nonce");
+        let sealed = self.cipher(bucket, bound).seal_in_place_append_tag(
+            Nonce::assume_unique_for_key(nonce),
+            Aad::empty(),
+            &mut bytes,
+        );
+        sealed.expect("a position is short");
+        URL_SAFE_NO_PAD.encode([&nonce, &bytes[..]].concat())
+    }
+
+    /// Decodes a hidden cursor with the same bucket and bound.
+    ///
+    /// # Errors
+    /// [`BadToken::Cursor`].
+    pub fn open_hidden(&self, bucket: &Bucket, bound: &[u8], token: &[u8]) -> Result<Vec<u8>, BadToken> {
+        let mut bytes = URL_SAFE_NO_PAD.decode(token).map_err(|_| BadToken::Cursor)?;
+        let (nonce, sealed) = bytes.split_first_chunk_mut().ok_or(BadToken::Cursor)?;
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let padded = self.cipher(bucket, bound).open_in_place(nonce, Aad::empty(), sealed);
+        let position = Reader::new(padded.map_err(|_| BadToken::Cursor)?).bytes().map(<[u8]>::to_vec);
+        position.map_err(|_| BadToken::Cursor)
+    }
+
+    fn cipher(&self, bucket: &Bucket, bound: &[u8]) -> LessSafeKey {
+        let key = self.mac(&[VERSION, HIDDEN_KEY], bucket, bound);
+        LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, key.as_ref()).expect("a MAC has 32 bytes"))
     }
 
     /// Encodes the cursor of a feed.

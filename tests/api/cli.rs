@@ -254,13 +254,6 @@ fn ls_succeeds_if_its_reader_stops_early() {
     assert_eq!((ended.status.code(), text(&ended.stderr).as_str()), (Some(0), ""));
 }
 
-#[test]
-fn ls_without_a_bucket_suggests_a_command() {
-    let output = meridian(None, &["ls"]);
-    assert_eq!(output.status.code(), Some(2));
-    assert!(text(&output.stderr).contains("`meridian ls users`"), "{}", text(&output.stderr));
-}
-
 // -- buckets, completions, time -------------------------------------------------------------------
 
 #[test]

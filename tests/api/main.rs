@@ -1,6 +1,7 @@
 //! The HTTP API, the command line and the Rust client, against the binary that ships.
 
 mod cli;
+mod contents;
 mod http_buckets;
 mod http_inspect;
 mod http_kv;

@@ -23,6 +23,10 @@ pub const ROOT: &str = "/v1/kv/";
 pub const INSPECT_ROOT: &str = "/v1/inspect/";
 /// The path before the bucket whose keys are watched.
 pub const WATCH_ROOT: &str = "/v1/watch/";
+/// The path before the bucket in which a prefix is deleted.
+pub const DELETE_ROOT: &str = "/v1/delete/";
+/// The path of all buckets that hold keys.
+pub const CONTENTS: &str = "/v1/kv";
 /// The path of all policies. The policy of one bucket is below it.
 pub const BUCKETS: &str = "/v1/buckets";
 /// The query parameter for a key in base64url without padding.
@@ -51,6 +55,11 @@ pub fn bucket_path(bucket: &str) -> String {
 /// Returns the path to watch the keys of a bucket: `/v1/watch/users`.
 pub fn watch_path(bucket: &str) -> String {
     format!("{WATCH_ROOT}{}", encoded(bucket))
+}
+
+/// Returns the path to delete a prefix in a bucket: `/v1/delete/users`.
+pub fn deletion_path(bucket: &str) -> String {
+    format!("{DELETE_ROOT}{}", encoded(bucket))
 }
 
 /// Returns the path of a bucket's policy: `/v1/buckets/users`.

@@ -2,6 +2,7 @@
 
 pub mod batch;
 pub mod cluster;
+pub mod contents;
 pub mod error;
 pub mod header;
 pub mod input;

@@ -8,6 +8,7 @@ use super::queue::Queue;
 use super::send::Target;
 use super::service::Service;
 use super::transaction::Transaction;
+use crate::contents::Deletion;
 use crate::dispatch::Dispatcher;
 use crate::error::Error;
 use crate::list::Keys;
@@ -33,6 +34,16 @@ impl Strong {
     /// Lists the keys in byte order, with their revisions.
     pub fn keys(&self) -> Keys {
         Keys::new(self.0.dispatcher.clone(), kv::bucket_path(&self.0.bucket))
+    }
+
+    /// Deletes all keys that begin with a prefix, in steps. An empty prefix is an error.
+    pub fn delete_prefix(&self, prefix: impl Into<Vec<u8>>) -> Deletion {
+        Deletion::new(&self.0.dispatcher, &self.0.bucket, Some(prefix.into()))
+    }
+
+    /// Deletes all keys of the bucket, in steps.
+    pub fn delete_all(&self) -> Deletion {
+        Deletion::new(&self.0.dispatcher, &self.0.bucket, None)
     }
 
     /// Watches the keys: returns every change once, in the order of the revisions.

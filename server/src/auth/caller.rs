@@ -3,7 +3,7 @@
 use super::denial::Denial;
 use super::grant::Grant;
 use meridian_api::error::Code;
-use meridian_api::token::Allow;
+use meridian_api::token::{ALL_BUCKETS, Allow};
 use meridian_core::name::Bucket;
 use std::fmt;
 use std::sync::Arc;
@@ -55,6 +55,21 @@ impl Caller {
             }
             (Caller::Anonymous | Caller::Peer | Caller::Administrator, _) => Ok(()),
         }
+    }
+
+    /// Returns the buckets that the caller may read, or `None` for all, and the prefix of the keys.
+    ///
+    /// # Errors
+    /// 403 if the token does not allow reading.
+    pub fn readable(&self) -> Result<(Option<Vec<Bucket>>, Vec<u8>), Denial> {
+        let Caller::Token(grant) = self else { return Ok((None, Vec::new())) };
+        let Grant { name, rights, .. } = &**grant;
+        if !grant.allows(Allow::Read) {
+            return Err(Denial::new(Code::Forbidden, format!("the token `{name}` does not allow `read`")));
+        }
+        let is_limited = rights.buckets.iter().all(|name| name != ALL_BUCKETS);
+        let named = rights.buckets.iter().filter_map(|name| Bucket::new(name).ok());
+        Ok((is_limited.then(|| named.collect()), rights.prefix.clone().into_bytes()))
     }
 
     /// Returns the number under which the caller owns leases; `None` if it may use all leases.

@@ -17,6 +17,13 @@ pub(super) struct KeyArg {
     pub(super) key: Key,
 }
 
+/// The argument of `del`.
+#[derive(Clone, Debug)]
+pub(super) enum DeleteArg {
+    Key(KeyArg),
+    Bucket(Bucket),
+}
+
 /// The argument of `--path`: a field of a map.
 #[derive(Clone, Debug)]
 pub(super) struct FieldArg {
@@ -66,6 +73,15 @@ pub(super) fn key(text: OsString) -> Result<KeyArg, String> {
     let bucket = Bucket::new(bucket).map_err(|error| error.to_string())?;
     let key = Key::new(&bytes[slash + 1..]).map_err(|error| error.to_string())?;
     Ok(KeyArg { bucket, key })
+}
+
+/// Parses `BUCKET/KEY` or `BUCKET`.
+pub(super) fn key_or_bucket(text: OsString) -> Result<DeleteArg, String> {
+    if text.as_bytes().contains(&b'/') {
+        key(text).map(DeleteArg::Key)
+    } else {
+        bucket(&text.to_string_lossy()).map(DeleteArg::Bucket)
+    }
 }
 
 /// Parses the name of a bucket.

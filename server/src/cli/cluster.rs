@@ -10,7 +10,6 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use meridian_api::{kv, strong};
 use meridian_client::cluster::{Cluster, Convergence, MembersChange, ShardPlan};
 use meridian_client::{Client, Method, Request};
-use std::io::{BufRead as _, BufReader};
 use std::time::Duration;
 
 /// Moves the cursor of a terminal to the top, and clears the screen.
@@ -210,12 +209,7 @@ async fn change(
         }
         let planned = send(true, None).await?;
         if_epoch = serde_json::from_slice(&planned).ok().map(|plan: ShardPlan| plan.epoch);
-        environment.write(format!("{}.\nContinue? [y/N] ", effect(&planned)?))?;
-        let mut answer = String::new();
-        let read = BufReader::new(&mut *environment.input).read_line(&mut answer);
-        if read.is_err() || !answer.trim().eq_ignore_ascii_case("y") {
-            return Err(CliError::Failed("nothing was changed".into()));
-        }
+        environment.confirm(&effect(&planned)?)?;
     }
     let body = send(verb == "plan", if_epoch).await?;
     let format = environment.format(matches);

@@ -4,7 +4,7 @@ use super::terminal::{Format, Terminal, escape_json};
 use super::{CliError, args};
 use clap::ArgMatches;
 use std::ffi::OsString;
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead as _, BufReader, Read, Write};
 
 /// Variable with the endpoints for commands without `--endpoint`, separated by commas.
 pub const ENDPOINTS_VARIABLE: &str = "MERIDIAN_ENDPOINTS";
@@ -42,6 +42,17 @@ impl Environment<'_> {
             Some(terminal) if !args::flag(matches, "json") => Format::Text(terminal),
             _ => Format::Json,
         }
+    }
+
+    /// Shows the effect of a command, and fails unless the user agrees.
+    pub(super) fn confirm(&mut self, effect: &str) -> Result<(), CliError> {
+        self.write(format!("{effect}.\nContinue? [y/N] "))?;
+        let mut answer = String::new();
+        let read = BufReader::new(&mut *self.input).read_line(&mut answer);
+        if read.is_err() || !answer.trim().eq_ignore_ascii_case("y") {
+            return Err(CliError::Failed("nothing was changed".into()));
+        }
+        Ok(())
     }
 
     /// Writes to standard output. Returns false if the reader has closed it, as in `meridian ls

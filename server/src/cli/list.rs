@@ -4,7 +4,7 @@
 use super::args::{bucket, flag, one};
 use super::table::{Cell, Column, TextTable};
 use super::terminal::{Format, on_one_line};
-use super::{CliError, Environment, connect};
+use super::{CliError, Environment, connect, contents};
 use clap::builder::styling::AnsiColor;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use meridian_api::kv::{key_path, key64, with_parameter};
@@ -28,26 +28,29 @@ const BOUNDS: [(&str, &str); 3] = [
 
 /// Returns the command-line definition.
 pub(super) fn command() -> Command {
-    let name = Arg::new("BUCKET").help("Name of the bucket, like users").value_parser(bucket);
+    let name = Arg::new("BUCKET")
+        .help("Name of the bucket, like users; without it the buckets are listed")
+        .value_parser(bucket);
     let bounds = BOUNDS.map(|(bound, help)| {
         let arg = Arg::new(bound).long(bound).value_name("KEY").help(help);
-        arg.value_parser(value_parser!(OsString)).allow_hyphen_values(true)
+        arg.value_parser(value_parser!(OsString)).allow_hyphen_values(true).requires("BUCKET")
     });
-    let set = |name, help| Arg::new(name).long(name).help(help).action(ArgAction::SetTrue);
+    let set = |name, help| Arg::new(name).long(name).help(help).action(ArgAction::SetTrue).requires("BUCKET");
     let delimiter = Arg::new("delimiter").long("delimiter").value_name("TEXT").value_parser(delimiter);
     let limit = Arg::new("limit").long("limit").value_name("N").value_parser(value_parser!(u64).range(1..));
-    // `run` reports a missing bucket: its message helps more than that of the parser.
-    let ls = Command::new("ls").override_usage("meridian ls [OPTIONS] <BUCKET>");
-    connect::with_arguments(ls.about("Lists the keys of a bucket, in byte order").arg(name))
+    let ls =
+        Command::new("ls").about("Lists the keys of a bucket in byte order, or the buckets that hold keys");
+    connect::with_arguments(ls.arg(name))
         .args(bounds)
         .args([
             set("reverse", "List in reverse order"),
-            delimiter.help("Group keys by the part up to TEXT, like directories"),
+            delimiter.requires("BUCKET").help("Group keys by the part up to TEXT, like directories"),
             limit.help("Maximum number of entries [default: all]"),
             set("values", "Include the values"),
         ])
         .after_help(
             "Examples:\n  \
+             meridian ls    (~ marks an estimate, and > a number that is too low)\n  \
              meridian ls users --prefix 42/\n  \
              meridian ls users --delimiter /\n  \
              meridian ls users --values --limit 10 --reverse\n  \
@@ -57,12 +60,9 @@ pub(super) fn command() -> Command {
 
 /// Lists the keys.
 pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
-    let bucket = one::<Bucket>(matches, "BUCKET").ok_or_else(|| {
-        CliError::Usage(
-            "missing bucket: name one, like `meridian ls users` (`meridian bucket list` lists those with a policy)"
-                .into(),
-        )
-    })?;
+    let Some(bucket) = one::<Bucket>(matches, "BUCKET") else {
+        return contents::list(matches, environment).await;
+    };
     let client = connect::client(matches, &environment)?;
     let mut left = one::<u64>(matches, "limit").unwrap_or(u64::MAX);
     let mut keys = keys(&client, &bucket, matches);

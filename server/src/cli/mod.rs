@@ -15,6 +15,7 @@ mod child;
 mod cluster;
 mod completions;
 mod connect;
+mod contents;
 mod environment;
 mod error;
 mod key;
@@ -97,6 +98,7 @@ fn run_client(name: &str, matches: &ArgMatches, environment: Environment<'_>) ->
     let result = runtime.block_on(async {
         match name {
             "ls" => list::run(matches, environment).await,
+            "del" if contents::deletes_many(matches) => contents::delete(matches, environment).await,
             "batch" => batch::run(matches, environment).await,
             "watch" => watch::run(matches, environment).await,
             "lock" => lock::run(matches, environment).await,

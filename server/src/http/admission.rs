@@ -30,6 +30,8 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         Resource::Health | Resource::Ready => Requirement::Nothing,
         Resource::Unknown => Requirement::AnyToken,
         Resource::Kv(..)
+        | Resource::Contents
+        | Resource::Delete(_)
         | Resource::Batch
         | Resource::Leases(_)
         | Resource::Inspect(..)

@@ -19,6 +19,7 @@ mod connection;
 #[cfg(any(test, fuzzing))]
 mod decoders;
 mod consistency;
+mod contents;
 mod exchange;
 mod forwarded;
 mod guard;

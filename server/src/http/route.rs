@@ -2,7 +2,7 @@
 
 use crate::service::admin::MemberAction;
 use meridian_api::batch::BATCH;
-use meridian_api::kv::WATCH_ROOT;
+use meridian_api::kv::{CONTENTS, DELETE_ROOT, WATCH_ROOT};
 use meridian_api::strong::{ENABLE, LEASES};
 use meridian_api::token::TOKENS;
 
@@ -12,6 +12,10 @@ pub(super) enum Resource<'a> {
     /// `/v1/kv/{bucket}/{key…}`: bucket and key as in the path. Without a key it is the bucket's
     /// listing.
     Kv(&'a str, Option<&'a str>),
+    /// `/v1/kv`
+    Contents,
+    /// `/v1/delete/{bucket}`: the bucket as in the path.
+    Delete(&'a str),
     /// `/v1/batch`
     Batch,
     /// `/v1/inspect/{bucket}/{key…}`: bucket and key as in the path.
@@ -80,6 +84,9 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
     if let Some(bucket) = path.strip_prefix(WATCH_ROOT) {
         return bucket.strip_suffix("/ticket").map_or(Resource::Watch(bucket), Resource::Ticket);
     }
+    if let Some(bucket) = path.strip_prefix(DELETE_ROOT) {
+        return Resource::Delete(bucket);
+    }
     if let Some(id) = path.strip_prefix("/v1/leases/") {
         return Resource::Leases(Some(id));
     }
@@ -94,6 +101,7 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
     }
     match path {
         BATCH => Resource::Batch,
+        CONTENTS => Resource::Contents,
         LEASES => Resource::Leases(None),
         ENABLE => Resource::EnableStrong,
         TOKENS => Resource::Tokens,

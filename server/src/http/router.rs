@@ -6,7 +6,8 @@ use super::consistency::SERVED_BY;
 use super::exchange::{Entrance, Exchange};
 use super::route::{self, Resource};
 use super::{
-    admission, batch, body, buckets, cluster, guard, inspect, kv, previous, proxies, strong, tokens, watch,
+    admission, batch, body, buckets, cluster, contents, guard, inspect, kv, previous, proxies, strong,
+    tokens, watch,
 };
 use crate::service::Service;
 use hyper::body::{Body as _, Incoming};
@@ -18,7 +19,7 @@ use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode, Version};
 use meridian_api::batch::BATCH;
 use meridian_api::error::Code;
-use meridian_api::kv::WATCH_ROOT;
+use meridian_api::kv::{CONTENTS, DELETE_ROOT, WATCH_ROOT};
 use meridian_api::strong::LEASES;
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
@@ -55,7 +56,8 @@ pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entr
         answer::set_harmless(&mut answer);
     }
     metrics.request(&parts.method, answer.status());
-    if is_kv || path == BATCH || path.starts_with(LEASES) {
+    if is_kv || path == BATCH || path == CONTENTS || path.starts_with(LEASES) || path.starts_with(DELETE_ROOT)
+    {
         // The answer of another node has the header already.
         answer.headers_mut().entry(SERVED_BY).or_insert_with(|| app.served_by.clone());
         proxies::fit_head(&parts, &mut answer);
@@ -107,6 +109,8 @@ async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Ans
         Resource::Watch(bucket) if is_strong => Box::pin(strong::watch::respond(exchange, bucket)).await,
         Resource::Leases(id) => Box::pin(strong::leases::respond(exchange, id, body)).await,
         Resource::Kv(bucket, key) => kv::respond(exchange, bucket, key, body).await,
+        Resource::Contents => Box::pin(contents::list(exchange)).await,
+        Resource::Delete(bucket) => Box::pin(contents::delete(exchange, bucket, body)).await,
         Resource::Batch => Box::pin(batch::respond(exchange, body)).await,
         Resource::Watch(bucket) => Box::pin(watch::respond(exchange, bucket)).await,
         Resource::Ticket(bucket) => watch::issue_ticket(exchange, bucket),

@@ -4,10 +4,12 @@ use super::error::ServiceError;
 use super::frames::PeerCall;
 use super::remote::call_frame;
 use super::reply::{
-    ChangedKey, FeedEvent, Found, ListReply, OperationReply, Reached, ReadReply, Served, WriteReply,
+    BucketsReply, ChangedKey, CountedBucket, FeedEvent, Found, ListReply, OperationReply, Precision, Reached,
+    ReadReply, Served, WriteReply,
 };
 use super::request::{
-    BatchCall, CallOptions, ListCall, ReadCall, Since, StaleCall, StrongWatchCall, WatchCall, WriteCall,
+    BatchCall, BucketsCall, CallOptions, ListCall, ReadCall, Since, StaleCall, StrongWatchCall, WatchCall,
+    WriteCall,
 };
 use super::wire::{Wire, decode, encode};
 use crate::decoder::Decoder;
@@ -49,6 +51,7 @@ fn answer(bytes: &[u8]) -> bool {
         | survives::<Served<Vec<OperationReply>>>(bytes)
         | survives::<Served<ListReply>>(bytes)
         | survives::<Served<StrongAnswer>>(bytes)
+        | survives::<Served<BucketsReply>>(bytes)
         | survives::<FeedEvent>(bytes)
 }
 
@@ -78,6 +81,12 @@ fn calls() -> Vec<Vec<u8>> {
         PeerCall::StrongWatch(StrongWatchCall { selection: selection.clone(), current: 9, after: Some(7) }),
         PeerCall::Write(call),
         PeerCall::Batch(BatchCall { operations: operations.into(), is_atomic: true }),
+        PeerCall::Buckets(BucketsCall {
+            only: Some(vec![bucket.clone()]),
+            prefix: b"p".into(),
+            after: None,
+            limit: 5,
+        }),
         PeerCall::List(ListCall { bucket, query }),
         PeerCall::Watch(WatchCall { selection, since: Since::Cursor(FeedCursor::default()) }),
     ];
@@ -118,6 +127,7 @@ fn answers() -> Vec<Vec<u8>> {
     };
     let key = Key::new(b"k").expect("a key");
     let bucket = Bucket::new("strong.b").expect("a bucket");
+    let counted = CountedBucket { bucket: bucket.clone(), keys: 2, bytes: 9, precision: Precision::Sampled };
     let change = EntryChange { revision: 7, bucket, key: key.clone(), entry: None };
     let key = ListedKey {
         key,
@@ -140,6 +150,7 @@ fn answers() -> Vec<Vec<u8>> {
         }),
         served(vec![OperationReply::Written(written), OperationReply::Failed(ServiceError::stopping())]),
         served(ListReply { entries, next: Some(Position(b"q".into())), staleness_ms: Some(3) }),
+        served(BucketsReply { last: Some(counted.bucket.clone()), buckets: vec![counted] }),
         encode(&FeedEvent::Changes(vec![ChangedKey { key, node: Some("n1".into()), hlc: Some(Hlc(5)) }])),
         encode(&FeedEvent::Revisions(vec![change.into()], Some(7))),
         encode(&FeedEvent::Bookmark(FeedCursor::default())),

@@ -5,11 +5,12 @@
 
 use super::error::ServiceError;
 use super::reply::{
-    ChangedKey, FeedEvent, Found, ListReply, OperationReply, Reached, ReadReply, Served, WriteReply,
+    BucketsReply, ChangedKey, CountedBucket, FeedEvent, Found, ListReply, OperationReply, Precision, Reached,
+    ReadReply, Served, WriteReply,
 };
 use super::request::{
-    BatchCall, CallOptions, Consistency, LIMIT_MAX, ListCall, ReadCall, ShardSet, Since, StaleCall,
-    StrongWatchCall, TIMEOUT_MAX, WantsValue, WatchCall, WriteCall,
+    BatchCall, BucketsCall, CallOptions, Consistency, LIMIT_MAX, ListCall, ReadCall, ShardSet, Since,
+    StaleCall, StrongWatchCall, TIMEOUT_MAX, WantsValue, WatchCall, WriteCall,
 };
 use super::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
 use crate::node::published::SessionToken;
@@ -49,6 +50,7 @@ pub(super) enum PeerCall {
     StrongWatch(StrongWatchCall),
     /// Asks for a merging bucket with keys whose name begins with `strong.`.
     MisnamedBucket,
+    Buckets(BucketsCall),
 }
 
 // -- calls ----------------------------------------------------------------------------------------
@@ -60,6 +62,7 @@ wire_structs! {
     WriteCall { bucket, key, request, wants_value };
     BatchCall { operations, is_atomic } if is_valid_batch;
     ListCall { bucket, query };
+    BucketsCall { only, prefix, after, limit } if has_valid_limit;
     WatchCall { selection, since };
     StrongWatchCall { selection, current, after };
     Request { bucket, key, operation };
@@ -74,7 +77,7 @@ wire_structs! {
 wire_enums! {
     PeerCall {
         1 Read(call), 2 Write(call), 3 Batch(call), 4 List(call), 5 Watch(call), 6 Stale(call),
-        7 StrongWatch(call), 8 MisnamedBucket
+        7 StrongWatch(call), 8 MisnamedBucket, 9 Buckets(call)
     }
     StaleCall { 1 Get(bucket, key, precondition), 2 List(call) }
     Precondition { 1 None, 2 Revision(revision), 3 Exists, 4 Absent }
@@ -95,6 +98,10 @@ wire_enums! {
 
 fn has_valid_timeout(consistency: &Consistency) -> bool {
     consistency.timeout <= TIMEOUT_MAX
+}
+
+fn has_valid_limit(call: &BucketsCall) -> bool {
+    (1..=LIMIT_MAX).contains(&call.limit)
 }
 
 fn is_valid_batch(batch: &BatchCall) -> bool {
@@ -149,6 +156,8 @@ wire_structs! {
     ReadReply { found, reached, staleness_ms };
     WriteReply { written, value, context, expires_in_ms, is_repeated, reached };
     ListReply { entries, next, staleness_ms };
+    BucketsReply { buckets, last };
+    CountedBucket { bucket, keys, bytes, precision };
     Found { read, lacks_field };
     ReadResult { value, next, hidden, shown, expires_in_ms, context };
     ChangedKey { key, node, hlc };
@@ -162,6 +171,7 @@ wire_enums! {
     Reached { 1 Local, 2 Level { level, acks }, 3 Unconfirmed { acks, wanted } }
     OperationReply { 1 Read(found), 2 Written(written), 3 Failed(error) }
     FeedEvent { 1 Changes(keys), 2 Bookmark(cursor), 3 End(error), 4 Revisions(changes, reached) }
+    Precision { 1 Exact, 2 Sampled, 3 TooLow }
     Entry { 1 Key(listed), 2 Prefix(prefix) }
     ListedValue { 1 Nothing, 2 Value(value), 3 PageRequired }
     Written {

@@ -12,6 +12,7 @@ use super::{levels, local, sessions};
 use crate::auth::Caller;
 use crate::node::clock;
 use futures_util::FutureExt as _;
+use futures_util::future::try_join_all;
 use meridian_core::listing::{Entry, Position, Query};
 use meridian_core::storage::prefix_end;
 
@@ -70,6 +71,11 @@ impl Service {
         };
         if let Some(session) = &options.session {
             sessions::catch_up_all(self, session, &shards, &options.consistency).await?;
+        }
+        if options.consistency.level.is_some() {
+            let with_keys = shards.iter().filter(|shard| **shard != self.shards.system());
+            try_join_all(with_keys.map(|shard| levels::before_read(self, *shard, &options.consistency)))
+                .await?;
         }
         let staleness_ms = levels::staleness_ms(self, &shards);
         let (entries, next) = local::list(self, call.clone(), shards.clone(), PAGE_BYTES_MAX).await?;

@@ -30,10 +30,13 @@ pub(crate) mod routing;
 mod keys;
 mod batch;
 mod list;
+mod census;
 mod log_reader;
 mod watcher;
 mod watch;
 pub(crate) mod strong;
+mod buckets;
+pub(crate) mod deletion;
 pub(crate) mod admin;
 pub(crate) mod peer;
 #[cfg(any(test, fuzzing))]

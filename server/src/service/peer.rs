@@ -64,6 +64,7 @@ async fn answer(
     let frame = match call {
         PeerCall::Read(call) => encode(service, service.read(caller, options, &call).await),
         PeerCall::List(call) => encode(service, service.list(caller, options, &call).await),
+        PeerCall::Buckets(call) => encode(service, service.count_buckets(caller, options, &call).await),
         PeerCall::Write(call) => {
             encode(service, service.write(caller, options, call).await).map_err(ServiceError::applied)
         }

@@ -39,6 +39,8 @@ pub(crate) struct Attempt<'a> {
     pub(crate) is_read: bool,
     /// True if another node can be asked after this one may have applied the call.
     pub(super) has_alternative: bool,
+    /// Time that the node may need for a long call. It is added to [`PATIENCE`].
+    pub(super) work_time: Duration,
 }
 
 /// Returns the frame of a call.
@@ -139,6 +141,6 @@ impl Attempt<'_> {
     fn patience(self) -> Duration {
         let consistency = &self.options.consistency;
         let waits = if consistency.is_local() { Duration::ZERO } else { consistency.timeout };
-        PATIENCE + ROUND_TRIPS_MAX * self.node.round_trip + waits
+        PATIENCE + ROUND_TRIPS_MAX * self.node.round_trip + waits + self.work_time
     }
 }

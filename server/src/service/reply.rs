@@ -8,6 +8,7 @@ use futures_util::stream::BoxStream;
 use meridian_core::context::Context;
 use meridian_core::hlc::Hlc;
 use meridian_core::listing::{Entry, ListedKey, ListedValue, Position};
+use meridian_core::name::Bucket;
 use meridian_core::node::Level;
 use meridian_core::replica::read::ReadResult;
 use meridian_core::replica::write::Written;
@@ -123,6 +124,34 @@ impl ListReply {
             Entry::Prefix(_) => prefix_end(&name).unwrap_or(name),
         }));
     }
+}
+
+/// A page of the buckets that hold keys.
+#[derive(Default)]
+pub(crate) struct BucketsReply {
+    pub(crate) buckets: Vec<CountedBucket>,
+    /// The name up to which the page is complete, if more may follow. The client may have no right
+    /// to see it.
+    pub(crate) last: Option<Bucket>,
+}
+
+/// A bucket with the number of its keys, and the bytes of its keys and values.
+pub(crate) struct CountedBucket {
+    pub(crate) bucket: Bucket,
+    pub(crate) keys: u64,
+    pub(crate) bytes: u64,
+    pub(crate) precision: Precision,
+}
+
+/// The quality of a count, the best one first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Precision {
+    /// Every key was read.
+    Exact,
+    /// Some shards stand for the others.
+    Sampled,
+    /// Even those shards were too large to read.
+    TooLow,
 }
 
 /// The events of a watch. The last one is [`FeedEvent::End`].

@@ -231,6 +231,40 @@ impl ServiceCall for ListCall {
     }
 }
 
+/// A call for a page of the buckets that hold keys.
+#[derive(Clone)]
+pub(crate) struct BucketsCall {
+    /// The buckets that the client may read; `None` for all.
+    pub(crate) only: Option<Vec<Bucket>>,
+    /// The prefix of the keys that the client may read.
+    pub(crate) prefix: Vec<u8>,
+    /// The end of the previous page.
+    pub(crate) after: Option<Bucket>,
+    /// Maximum number of buckets.
+    pub(crate) limit: usize,
+}
+
+impl BucketsCall {
+    /// True if the client may see a bucket.
+    pub(super) fn shows(&self, bucket: &Bucket) -> bool {
+        self.only.as_ref().is_none_or(|only| only.contains(bucket))
+    }
+}
+
+impl ServiceCall for BucketsCall {
+    const IS_READ: bool = true;
+
+    fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
+        let (only, prefix) = caller.readable()?;
+        let is_within = only.is_none_or(|only| self.only == Some(only)) && self.prefix.starts_with(&prefix);
+        Ok(if is_within { Ok(()) } else { caller.may(Right::Operate) }?)
+    }
+
+    fn needs(&self) -> Needs<'_> {
+        Needs::Shards
+    }
+}
+
 /// A call for the changes of a bucket's keys.
 #[derive(Clone)]
 pub(crate) struct WatchCall {

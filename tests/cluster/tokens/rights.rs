@@ -34,6 +34,12 @@ Kv | both reader | 200 | GET /v1/kv/users?prefix=42/&start=0&end=9&reverse=true&
 Kv | - | 200 | GET /v1/kv/users
 Kv | - | 200 | GET /v1/kv/users?prefix=42
 Kv | - | 200 | GET /v1/kv/users?start=42/
+Contents | any-bucket both reader other-prefix other-bucket | 200 | GET /v1/kv
+Delete | both writer | 200 | POST /v1/delete/users?prefix=42/new
+Delete | both | 200 | POST /v1/delete/users?prefix64=NDIv&dry_run=true
+Delete | - | 200 | POST /v1/delete/users?prefix=42&dry_run=true
+Delete | - | 200 | POST /v1/delete/users?prefix=6
+Delete | - | 200 | POST /v1/delete/users3?all=true
 Batch | both reader | 200 | POST /v1/batch {"ops":[{"bucket":"users","key64":"NDIvaw","get":true}]}
 Batch | both writer | 200 | POST /v1/batch {"atomic":true,"ops":[{"bucket":"users","key":"42/k","put":1}]}
 Batch | both | 200 | POST /v1/batch {"ops":[{"bucket":"users","key":"42/a","put":1},{"bucket":"users","key":"42/k","get":true}]}
@@ -44,7 +50,7 @@ Watch | both reader | 200 | GET /v1/watch/users?prefix=42/
 Watch | - | 200 | GET /v1/watch/users?since=start
 Ticket | both reader | 200 | POST /v1/watch/users/ticket?prefix64=NDIv
 Ticket | - | 200 | POST /v1/watch/users/ticket?prefix=4
-Bucket | both reader writer other-prefix | 200 | GET /v1/buckets/users
+Bucket | any-bucket both reader writer other-prefix | 200 | GET /v1/buckets/users
 Bucket | - | 204 | PUT /v1/buckets/orders {}
 Bucket | - | 204 | DELETE /v1/buckets/orders
 Buckets | - | 200 | GET /v1/buckets
@@ -55,7 +61,7 @@ Member | - | 404 | POST /v1/cluster/members/n9/remove
 Member | - | 200 | POST /v1/cluster/members/n2/add
 Recover | - | 409 | POST /v1/cluster/recover?dry_run=true
 EnableStrong | - | 200 | POST /v1/cluster/strong/enable
-Leases | - | 204 | DELETE /v1/leases/1
+Leases | any-bucket | 204 | DELETE /v1/leases/1
 AcceptLoss | - | 409 | POST /v1/cluster/accept-loss?dry_run=true
 Plan | - | 200 | POST /v1/cluster/plan?copies=2
 Plan | - | 200 | POST /v1/cluster/plan/commit?copies=2&dry_run=true
@@ -64,7 +70,7 @@ Links | - | 204 | PUT /v1/dev/links {"cut":[]}
 Tokens | - | 200 | GET /v1/tokens
 Tokens | - | 409 | POST /v1/tokens {"name":"admin","allow":["admin"]}
 Token | - | 200 | DELETE /v1/tokens/revoked
-Unknown | both reader writer other-prefix other-bucket monitor | 404 | GET /v1/other
+Unknown | any-bucket both reader writer other-prefix other-bucket monitor | 404 | GET /v1/other
 "#;
 
 type Secrets = BTreeMap<&'static str, String>;
@@ -107,6 +113,7 @@ fn nothing_outside_a_token_is_read_written_or_named() {
             play_matrix(node, &secrets);
             check_refused_writes(node, &secrets["both"]);
             check_write_only(node, &secrets);
+            check_buckets(node, &secrets);
             check_cursors_and_tickets(node, first, &secrets);
         }
     }
@@ -135,6 +142,7 @@ fn secrets(node: &NodeProcess) -> Secrets {
         ("writer", json!({"allow": ["write"]})),
         ("other-bucket", json!({"buckets": ["orders", "user"]})),
         ("other-prefix", json!({"prefix": "43/"})),
+        ("any-bucket", json!({"buckets": ["*"], "prefix": "41/"})),
         ("monitor", json!({"allow": ["monitor"], "buckets": [], "prefix": ""})),
         ("admin", json!({"allow": ["admin"], "buckets": [], "prefix": ""})),
     ];
@@ -169,6 +177,8 @@ fn check_refused_writes(node: &NodeProcess, secret: &str) {
         for request in [
             format!("PUT /v1/kv/{path} changed"),
             format!("DELETE /v1/kv/{path}"),
+            format!("POST /v1/delete/{bucket}?prefix={key}"),
+            format!("POST /v1/delete/{bucket}?all=true"),
             format!("POST /v1/kv/{path} {}", json!({"op": "set", "value": 1})),
             format!("POST /v1/batch {}", json!({"ops": ops})),
             format!("POST /v1/batch {}", json!({"ops": [ops[1]], "atomic": true})),
@@ -195,6 +205,15 @@ fn check_write_only(node: &NodeProcess, secrets: &Secrets) {
     administer(node, "PUT /v1/kv/users/42/text private");
     let touched = send(node, &secrets["writer"], r#"POST /v1/kv/users/42/text {"op":"persist"}"#);
     assert!(touched.status < 300 && !touched.text().contains("private"), "{touched:?}");
+}
+
+/// Checks that the list of buckets counts only keys that the token may read.
+fn check_buckets(node: &NodeProcess, secrets: &Secrets) {
+    let list = |name: &str| send(node, &secrets[name], "GET /v1/kv").json();
+    assert_eq!(["other-prefix", "other-bucket"].map(list), [(); 2].map(|()| json!({"buckets": []})));
+    let only = json!({"buckets": [{"bucket": "users", "keys": 1, "bytes": 15, "exact": true}]});
+    assert_eq!(list("any-bucket"), only);
+    assert_eq!(list("reader")["buckets"].as_array().map(Vec::len), Some(1), "users2 is not listed");
 }
 
 fn check_cursors_and_tickets(node: &NodeProcess, issuer: &NodeProcess, secrets: &Secrets) {

@@ -12,23 +12,46 @@ use core::ops::ControlFlow;
 /// # Errors
 /// Returns errors of the storage.
 pub fn buckets(disk: &dyn Read, shard: ShardId, prefix: &str) -> Result<Vec<Bucket>, StorageError> {
-    let prefix = [&shard.0.to_be_bytes(), prefix.as_bytes()].concat();
-    let mut from = prefix.clone();
     let mut buckets = Vec::new();
-    loop {
-        let mut first = None;
-        disk.scan(Space::Head, &prefix, &from, &mut |row, _| {
-            first = Some(row.to_vec());
-            Ok(ControlFlow::Break(()))
-        })?;
-        let Some(row) = first else { return Ok(buckets) };
-        let name = row[2..].split(|byte| *byte == 0).next().unwrap_or_default();
-        from = [&row[..2], name, &[1]].concat();
-        let bucket = str::from_utf8(name).ok().and_then(|name| Bucket::stored(name).ok());
-        buckets.push(bucket.ok_or(StorageError::Corrupt {
-            space: Space::Head,
-            key: row,
-            why: "the name of the bucket",
-        })?);
+    while let Some(bucket) = first_bucket(disk, shard, prefix, buckets.last())? {
+        buckets.push(bucket);
     }
+    Ok(buckets)
+}
+
+/// Returns the first bucket after a name that has rows of keys in a shard. It takes one seek.
+///
+/// # Errors
+/// Returns errors of the storage.
+pub fn next_bucket(
+    disk: &dyn Read,
+    shard: ShardId,
+    after: Option<&Bucket>,
+) -> Result<Option<Bucket>, StorageError> {
+    first_bucket(disk, shard, "", after)
+}
+
+fn first_bucket(
+    disk: &dyn Read,
+    shard: ShardId,
+    prefix: &str,
+    after: Option<&Bucket>,
+) -> Result<Option<Bucket>, StorageError> {
+    let shard = shard.0.to_be_bytes();
+    let prefix = [&shard, prefix.as_bytes()].concat();
+    // A name ends with a zero byte. Rows with an empty name belong to no bucket.
+    let from = [&shard, after.map_or("", Bucket::as_str).as_bytes(), &[1]].concat().max(prefix.clone());
+    let mut first = None;
+    disk.scan(Space::Head, &prefix, &from, &mut |row, _| {
+        first = Some(row.to_vec());
+        Ok(ControlFlow::Break(()))
+    })?;
+    let Some(row) = first else { return Ok(None) };
+    let name = row[2..].split(|byte| *byte == 0).next().unwrap_or_default();
+    let bucket = str::from_utf8(name).ok().and_then(|name| Bucket::stored(name).ok());
+    bucket.map(Some).ok_or(StorageError::Corrupt {
+        space: Space::Head,
+        key: row,
+        why: "the name of the bucket",
+    })
 }

@@ -75,7 +75,7 @@ mod tally;
 mod version;
 
 pub(crate) use anchors::{delete_anchored, get_anchors, put_anchor, put_anchored};
-pub use buckets::buckets;
+pub use buckets::{buckets, next_bucket};
 pub use cells::VisitContent;
 pub use keys::KeyRef;
 pub use origins::Origins;

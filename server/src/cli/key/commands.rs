@@ -3,7 +3,7 @@
 use crate::cli::args::{self, content_type, field, member, time_to_live, word};
 use crate::cli::connect;
 use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
-use clap::{Arg, ArgAction, Command, value_parser};
+use clap::{Arg, ArgAction, ArgGroup, Command, value_parser};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -88,14 +88,33 @@ fn get() -> Command {
 }
 
 fn del() -> Command {
-    verb("del", "Deletes a key, or a field with --path")
+    let set = |name, help| Arg::new(name).long(name).help(help).action(ArgAction::SetTrue);
+    // It takes no value with a hyphen: in `--prefix $UNSET --yes` that would be `--yes`.
+    let prefix = Arg::new("prefix").long("prefix").value_name("KEY").value_parser(value_parser!(OsString));
+    let many = ArgGroup::new("many").args(["prefix", "all"]);
+    let target = |key: Arg| {
+        let help = "Bucket and key, like users/42; only the bucket with --prefix or --all";
+        key.help(help).value_parser(OsStringValueParser::new().try_map(args::key_or_bucket))
+    };
+    verb("del", "Deletes a key, a field with --path, or many keys with --prefix")
         .alias("rm")
+        .mut_arg("KEY", target)
         .args([context(), if_revision()])
+        .args([
+            prefix.help("Delete all keys of the bucket that start with KEY; counts them and asks first"),
+            set("all", "Delete all keys of the bucket; counts them and asks first"),
+            set("yes", "Do not ask for confirmation").requires("many"),
+            set("dry-run", "Only count the keys").requires("many"),
+        ])
+        .group(many.conflicts_with_all(["path", "type", "context", "if-revision"]))
         .after_help(
-            "Examples:\n  \
-         meridian del users/42\n  \
-         meridian del users/43 --path /address\n  \
-         meridian del users/42 --context TOKEN    (only what that read has returned)",
+            "Deleting many keys is not atomic. If it fails, repeat it.\n\n\
+             Examples:\n  \
+             meridian del users/42\n  \
+             meridian del users/43 --path /address\n  \
+             meridian del users/42 --context TOKEN    (only what that read has returned)\n  \
+             meridian del users --prefix 42/\n  \
+             meridian del sessions --all --yes",
         )
 }
 

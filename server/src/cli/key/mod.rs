@@ -8,7 +8,7 @@ pub(super) use commands::commands;
 pub(super) use request::value;
 
 use super::args::flag;
-use super::{CliError, Environment, connect};
+use super::{CliError, Environment, connect, contents};
 use clap::ArgMatches;
 use meridian_api::level::Unconfirmed;
 use request::ResultKind;
@@ -21,7 +21,12 @@ pub(super) async fn run(
 ) -> Result<(), CliError> {
     let client = connect::client(matches, &environment)?;
     let mut call = request::call(name, matches, environment.input)?;
+    let is_delete = name == "del" && !matches.contains_id("path");
+    let advice = if is_delete { contents::pattern_advice(&client, &call.key).await } else { None };
     let mut answer = client.send_paged(call.request).await?;
+    if let Some(advice) = advice {
+        eprintln!("{advice}");
+    }
     if let Some(Unconfirmed { acks, wanted, .. }) = answer.take_unconfirmed() {
         if acks == 0 {
             eprintln!("applied: the nodes that hold the key cannot be reached, and get the write later");

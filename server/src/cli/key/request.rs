@@ -6,7 +6,7 @@
 //!   of a `multi`.
 
 use crate::cli::CliError;
-use crate::cli::args::{FieldArg, KeyArg, flag, one};
+use crate::cli::args::{DeleteArg, FieldArg, KeyArg, flag, one};
 use crate::config::VALUE_BYTES_LIMIT;
 use clap::ArgMatches;
 use meridian_api::{header, kv, strong, ttl};
@@ -73,8 +73,12 @@ pub(super) fn call(name: &str, matches: &ArgMatches, input: &mut dyn Read) -> Re
     if !level.is_empty() && time_max < Duration::from_secs(1) {
         level.push(("timeout", format!("{}ms", time_max.as_millis())));
     }
+    let key = match one(matches, "KEY") {
+        Some(DeleteArg::Key(key)) => key,
+        _ => one(matches, "KEY").expect("clap requires it"),
+    };
     let options = KeyOptions {
-        key: one::<KeyArg>(matches, "KEY").expect("clap requires it"),
+        key,
         kind: one(matches, "type"),
         field: one(matches, "path"),
         context: one(matches, "context"),

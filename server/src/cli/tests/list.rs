@@ -136,3 +136,28 @@ fn batch_sends_its_input_and_prints_a_line_for_each_result() {
     let error = exchange(results(failed), &["batch"]).1.unwrap_err();
     assert_eq!((error.to_string().as_str(), error.exit_code()), ("1 of 2 operations failed", 1));
 }
+
+#[test]
+fn buckets_are_a_table_that_marks_estimates() {
+    let buckets = r#"{"buckets":[{"bucket":"a","keys":2,"bytes":30,"exact":true},
+        {"bucket":"b","keys":90000,"bytes":1250000,"exact":false},
+        {"bucket":"c","keys":7,"bytes":2000,"exact":false,"more":true}]}"#;
+    let shown = run_at_terminal(page(buckets), &["ls"]);
+    let words: Vec<&str> = shown.split_whitespace().collect();
+    assert_eq!(words.join(" "), "BUCKET KEYS SIZE a 2 30 B b ~90000 ~1.2 MB c >7 >2.0 kB");
+}
+
+#[test]
+fn del_with_a_prefix_says_how_many_keys_and_asks() {
+    let step = || FakeNode::answers(page(r#"{"keys":3,"unconfirmed":0}"#));
+    let words = ["del", "b", "--prefix", "a/"].map(OsStr::new);
+    let refused = run_words(&words, &step().endpoint, b"n\n", TERMINAL);
+    assert_eq!(refused.unwrap_err().to_string(), "nothing was changed");
+    let (counts, deletes) = (step(), step());
+    let shown = run_words(&words, &format!("{},{}", counts.endpoint, deletes.endpoint), b"y\n", TERMINAL);
+    let keys = "3 keys with the prefix `a/` in the bucket b";
+    let expected = format!("This deletes {keys}, and cannot be undone.\nContinue? [y/N] deleted {keys}\n");
+    assert_eq!(shown.unwrap(), expected);
+    assert_eq!(counts.received().line, "POST /v1/delete/b?prefix=a%2F&dry_run=true HTTP/1.1");
+    assert_eq!(deletes.received().line, "POST /v1/delete/b?prefix=a%2F HTTP/1.1");
+}

@@ -39,6 +39,11 @@ fn invalid_arguments_are_wrong_usage() {
         &["ls", "users/42"],
         &["ls", "users", "--limit", "0"],
         &["ls", "users", "--delimiter", ""],
+        &["ls", "--prefix", "a"],
+        &["del", "b", "--prefix", "--yes"],
+        &["del", "b", "--prefix", "a", "--all"],
+        &["del", "b", "--all", "--path", "/a"],
+        &["del", "b/k", "--dry-run"],
         &["bucket"],
         &["bucket", "show"],
         &["bucket", "declare", "users"],
@@ -54,7 +59,6 @@ fn invalid_arguments_are_wrong_usage() {
     for (endpoints, words, expected) in [
         ("ftp://a:1", &["get", "b/k"][..], "MERIDIAN_ENDPOINTS: "),
         ("", &["put", "b/k", "v", "--if-absent"], "a condition needs a bucket whose name begins"),
-        ("", &["ls"], "missing bucket: name one, like `meridian ls users`"),
         ("", &["bucket", "declare", "b", "put=multi", "put=register"], "duplicate operation put"),
         (
             "",
@@ -68,6 +72,18 @@ fn invalid_arguments_are_wrong_usage() {
         ),
     ] {
         let error = run_at(endpoints, words).unwrap_err();
+        assert!(error.to_string().starts_with(expected) && error.exit_code() == 2, "{words:?}: {error}");
+    }
+}
+
+#[test]
+fn a_deletion_of_many_keys_must_be_explicit() {
+    for (words, expected) in [
+        (&["del", "b"][..], "expected BUCKET/KEY"),
+        (&["del", "b/k", "--all"], "expected a bucket without a key"),
+        (&["del", "b", "--prefix", "", "--yes"], "the prefix is empty"),
+    ] {
+        let error = run_at(&unreachable_endpoint(), words).unwrap_err();
         assert!(error.to_string().starts_with(expected) && error.exit_code() == 2, "{words:?}: {error}");
     }
 }

@@ -68,7 +68,7 @@ impl Service {
     ///
     /// # Errors
     /// 503 if this node has no copy that counts, or a damaged one.
-    pub(super) fn read_copy<T>(
+    pub(in crate::service) fn read_copy<T>(
         &self,
         published: &Published,
         read: impl FnOnce(StrongCopy<'_>) -> Result<T, StorageError>,
