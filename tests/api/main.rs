@@ -12,4 +12,5 @@ mod large_values;
 mod readme;
 mod sdk;
 mod strong;
+mod transfer;
 mod typed_input;

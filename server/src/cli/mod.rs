@@ -1,7 +1,7 @@
 //! The command line: the definitions of all commands, and the commands that are clients of a node.
 //!
 //! - Client commands use the client library (`connect`, `key`, `list`, `watch`, `batch`, `bucket`,
-//!   `lock`, `queue`, `cluster`, `token`).
+//!   `lock`, `queue`, `cluster`, `token`, `transfer`).
 //! - They print JSON with `--json` or if standard output is not a terminal, and text otherwise.
 //!   `get` prints the value itself, unless `--json` is given.
 //! - The exit code is 0 on success, 1 if the operation failed, 2 on wrong usage, 3 if a condition
@@ -28,6 +28,7 @@ mod table;
 mod terminal;
 mod tls;
 mod token;
+mod transfer;
 mod version;
 mod watch;
 mod words;
@@ -62,6 +63,8 @@ pub fn command() -> Command {
             list::command(),
             watch::command(),
             batch::command(),
+            transfer::export::command(),
+            transfer::import::command(),
             lock::command(),
             queue::command(),
             bucket::command(),
@@ -100,6 +103,8 @@ fn run_client(name: &str, matches: &ArgMatches, environment: Environment<'_>) ->
             "ls" => list::run(matches, environment).await,
             "del" if contents::deletes_many(matches) => contents::delete(matches, environment).await,
             "batch" => batch::run(matches, environment).await,
+            "export" => transfer::export::run(matches, environment).await,
+            "import" => transfer::import::run(matches, environment).await,
             "watch" => watch::run(matches, environment).await,
             "lock" => lock::run(matches, environment).await,
             "queue" => queue::run(matches, environment).await,

@@ -1,0 +1,21 @@
+//! `meridian export` and `meridian import`: a bucket as JSON Lines, and files as keys.
+//!
+//! - `format` defines the lines of an export, and `export` writes them with the help of `walk`.
+//! - `import` reads a file twice, through `source`: first to check it, then for `writer`.
+//! - Requests run on a thread of their own, so that a slow file or pipe cannot make them time out.
+
+mod background;
+mod csv_rows;
+pub(super) mod export;
+mod format;
+pub(super) mod import;
+mod json_texts;
+mod repeats;
+mod send;
+mod siblings;
+mod source;
+mod walk;
+mod writer;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,177 @@
+//! The file of an import as records. It can be read several times.
+
+use super::csv_rows::CsvRows;
+use super::format::{ExportLine, FORMAT_VERSION, Record};
+use super::json_texts::{self, JsonTexts};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek as _, SeekFrom, Write as _};
+
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// A file in UTF-8.
+pub(super) struct ImportFile {
+    file: File,
+    /// The offset after the byte order mark.
+    start: u64,
+    /// The first byte that is not a space.
+    first: Option<u8>,
+}
+
+/// One pass over a file.
+pub(super) enum Records<'a> {
+    Export(ExportRecords<'a>),
+    Json(JsonTexts<BufReader<&'a File>>, &'a str),
+    Csv(Box<CsvRows<BufReader<&'a File>>>),
+}
+
+/// The records of an export.
+pub(super) struct ExportRecords<'a> {
+    texts: JsonTexts<BufReader<&'a File>>,
+    count: u64,
+    /// True between the first and the last line of an export.
+    is_open: bool,
+}
+
+impl ImportFile {
+    /// Takes a file. Copies it if it is a pipe or in UTF-16.
+    pub(super) fn new(mut file: File) -> io::Result<ImportFile> {
+        if !file.metadata()?.is_file() {
+            return ImportFile::of_stream(&mut file);
+        }
+        let mut head = Vec::new();
+        file.rewind()?;
+        (&file).take(4).read_to_end(&mut head)?;
+        file.rewind()?;
+        let start = match head[..] {
+            [0xff, 0xfe, 0, 0] | [0, 0, ..] => {
+                return Err(io::Error::other("it is UTF-32: save it as UTF-8"));
+            }
+            [b'P', b'K', 3, 4] | [0xd0, 0xcf, 0x11, 0xe0] => {
+                return Err(io::Error::other("it is a workbook or an archive: save the table as CSV"));
+            }
+            [0x1f, 0x8b, ..] => return Err(io::Error::other("it is compressed: pipe it through gunzip")),
+            [0xff, 0xfe, ..] | [_, 0, _, 0] => {
+                return ImportFile::new(from_utf16(&file, u16::from_le_bytes)?);
+            }
+            [0xfe, 0xff, ..] | [0, _, 0, _] => {
+                return ImportFile::new(from_utf16(&file, u16::from_be_bytes)?);
+            }
+            [0xef, 0xbb, 0xbf, ..] => 3,
+            _ => 0,
+        };
+        file.seek(SeekFrom::Start(start))?;
+        let first =
+            BufReader::new(&file).bytes().find(|byte| !byte.as_ref().is_ok_and(u8::is_ascii_whitespace));
+        Ok(ImportFile { first: first.transpose()?, file, start })
+    }
+
+    /// Copies a stream into a temporary file.
+    pub(super) fn of_stream(input: &mut dyn Read) -> io::Result<ImportFile> {
+        let mut file = temporary_file()?;
+        io::copy(input, &mut file)?;
+        ImportFile::new(file)
+    }
+
+    /// Begins a pass. Without a `field` the file is an export. Without `is_csv` its first character
+    /// decides.
+    pub(super) fn records<'a>(&'a self, field: Option<&'a str>, is_csv: bool) -> Result<Records<'a>, String> {
+        (&self.file).seek(SeekFrom::Start(self.start)).map_err(|error| error.to_string())?;
+        let input = BufReader::with_capacity(BUFFER_BYTES, &self.file);
+        match (field, self.first.ok_or("the file is empty")?) {
+            (None, b'{') => {
+                Ok(Records::Export(ExportRecords { texts: JsonTexts::new(input), count: 0, is_open: false }))
+            }
+            (None, _) => Err(format!("it is not an export: {NAME_THE_KEY}")),
+            (Some(field), b'{' | b'[') if !is_csv => Ok(Records::Json(JsonTexts::new(input), field)),
+            (Some(field), _) => Ok(Records::Csv(Box::new(CsvRows::new(input, field)?))),
+        }
+    }
+}
+
+const NAME_THE_KEY: &str = "for other files, name the field with the key, like --key id";
+
+impl Records<'_> {
+    /// Returns the next record. An error names its line.
+    pub(super) fn next_record(&mut self) -> Result<Option<Record>, String> {
+        match self {
+            Records::Export(records) => records.next_record(),
+            Records::Csv(rows) => rows.next_record(),
+            Records::Json(texts, field) => {
+                let Some((line, text)) = texts.next_text()? else { return Ok(None) };
+                if text.starts_with("{\"meridian_export\":") {
+                    return Err("it is an export: import it without --key".into());
+                }
+                json_texts::record(line, text, field)
+                    .map(Some)
+                    .map_err(|error| format!("line {line}: {error}"))
+            }
+        }
+    }
+}
+
+impl ExportRecords<'_> {
+    fn next_record(&mut self) -> Result<Option<Record>, String> {
+        while let Some((line, text)) = self.texts.next_text()? {
+            if let Some(record) = self.take(line, text).map_err(|error| format!("line {line}: {error}"))? {
+                return Ok(Some(record));
+            }
+        }
+        if self.is_open { Err("the export is incomplete: its last line is missing".into()) } else { Ok(None) }
+    }
+
+    /// Returns the record in a line; `None` for the first and the last line of an export.
+    fn take(&mut self, line: u64, text: String) -> Result<Option<Record>, String> {
+        let parsed: ExportLine = serde_json::from_str(&text).map_err(|error| {
+            let cause = json_texts::cause(&error, line);
+            let cause = cause.split(", expected one of").next().unwrap_or_default();
+            format!("not a line of an export ({cause}): {NAME_THE_KEY}")
+        })?;
+        drop(text);
+        match (parsed.meridian_export, parsed.complete) {
+            (None, None) => {
+                self.count += 1;
+                return parsed.into_record(line).map(Some);
+            }
+            (Some(_), _) if self.is_open => return Err("the export before this line is incomplete".into()),
+            (Some(FORMAT_VERSION), _) => self.is_open = true,
+            (Some(version), _) => {
+                return Err(format!("unsupported format {version}: use a newer `meridian`"));
+            }
+            (None, Some(count)) if count == self.count => self.is_open = false,
+            (None, Some(count)) => {
+                return Err(format!("the export had {count} records, but the file has {}", self.count));
+            }
+        }
+        self.count = 0;
+        Ok(None)
+    }
+}
+
+/// Creates a file that has no name, and so disappears with the process.
+pub(super) fn temporary_file() -> io::Result<File> {
+    tempfile::tempfile().map_err(|error| io::Error::other(format!("cannot create a file in TMPDIR: {error}")))
+}
+
+/// Returns a temporary file with the same text in UTF-8.
+fn from_utf16(file: &File, unit: fn([u8; 2]) -> u16) -> io::Result<File> {
+    let mut input = BufReader::new(file);
+    let mut failure = Ok(());
+    let units = std::iter::from_fn(|| {
+        let mut pair = [0; 2];
+        if input.fill_buf().is_ok_and(<[u8]>::is_empty) {
+            return None;
+        }
+        failure = input.read_exact(&mut pair);
+        failure.is_ok().then(|| unit(pair))
+    });
+    let mut output = BufWriter::new(temporary_file()?);
+    let mut line = 1_u64;
+    for letter in char::decode_utf16(units) {
+        let letter = letter.ok().filter(|letter| *letter != '\0');
+        let letter = letter.ok_or_else(|| io::Error::other(format!("line {line}: invalid UTF-16")))?;
+        line += u64::from(letter == '\n');
+        output.write_all(letter.encode_utf8(&mut [0; 4]).as_bytes())?;
+    }
+    failure.map_err(|error| io::Error::other(format!("line {line}: invalid UTF-16: {error}")))?;
+    Ok(output.into_inner()?)
+}

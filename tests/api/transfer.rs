@@ -1,0 +1,166 @@
+//! `meridian export` and `meridian import` against real nodes.
+
+use crate::cli::{meridian, prints, text};
+use meridian_tests::cluster::Cluster;
+use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
+use serde_json::{Value, json};
+use std::fs;
+use std::process::{Command, Output};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Records of every type, in the order and form of an export.
+const RECORDS: &str = r#"{"key":"a/..","type":"register","value":{"n": 1.50},"content_type":"application/json"}
+{"key":"binary","type":"register","base64":"/wA=","content_type":"image/png"}
+{"key":"counter","type":"counter","value":-7}
+{"key":"counter0","type":"counter","value":0}
+{"key":"empty-map","type":"map","value":{}}
+{"key":"empty-set","type":"set","value":[]}
+{"key":"flag","type":"flag","value":false}
+{"key":"invalid","type":"register","text":"{\n","content_type":"application/json"}
+{"key":"map","path":["a/~","count"],"type":"counter","value":3}
+{"key":"map","path":["a/~","empty"],"type":"map","value":{}}
+{"key":"map","path":["a/~","zero"],"type":"counter","value":0}
+{"key":"map","path":["list"],"type":"register","value":["x"]}
+{"key":"map","path":["low"],"type":"min","value":3}
+{"key":"map","path":["multi"],"type":"multi","value":1}
+{"key":"map","path":["multi"],"type":"multi","value":null}
+{"key":"map","path":["off"],"type":"flag","value":false}
+{"key":"map","path":["set"],"type":"set","value":["x"]}
+{"key":"max","type":"max","value":9223372036854775807}
+{"key":"multi","type":"multi","value":"a","content_type":"text/plain"}
+{"key":"multi","type":"multi","text":"{","content_type":"application/json"}
+{"key":"multi","type":"multi","value":"a","content_type":"application/json"}
+{"key":"multi","type":"multi","base64":"/w==","content_type":"image/png"}
+{"key":"multi1","type":"multi","value":[1,2],"content_type":"application/json"}
+{"key64":"_w","type":"register","value":"","content_type":"text/csv"}
+"#;
+
+fn import(node: &NodeProcess, scratch: &Scratch, bucket: &str, content: &str, options: &[&str]) -> Output {
+    let file = scratch.path().join("input");
+    fs::write(&file, content).expect("it is written");
+    meridian(
+        Some(node),
+        &[&["import", bucket, file.to_str().expect("UTF-8"), "--timeout", "60s"], options].concat(),
+    )
+}
+
+#[track_caller]
+fn summary(output: Output) -> Value {
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    serde_json::from_slice(&output.stdout).expect("it is JSON")
+}
+
+fn framed(records: &str) -> String {
+    format!("{{\"meridian_export\":1}}\n{records}{{\"complete\":{}}}", records.lines().count())
+}
+
+#[test]
+fn every_type_is_the_same_after_import_and_export_also_when_repeated() {
+    let scratch = Scratch::new("transfer");
+    let node = NodeProcess::start(scratch.path(), &[]).expect("it starts");
+    let mut records = String::new();
+    let members: Vec<String> = (0..10_500).map(|number| format!("{number:05}")).collect();
+    for name in [r#""key":"0""#, r#""key":"1","path":["large"]"#] {
+        for part in members.chunks(1_000) {
+            records += &format!("{{{name},\"type\":\"set\",\"value\":{}}}\n", json!(part));
+        }
+    }
+    for name in &members[..1_100] {
+        records += &format!("{{\"key\":\"1\",\"path\":[\"n{name}\"],\"type\":\"counter\",\"value\":1}}\n");
+    }
+    for name in &members[..1_100] {
+        records += &format!("{{\"key\":\"2{name}\",\"type\":\"counter\",\"value\":1}}\n");
+    }
+    let file = framed(&(records + RECORDS));
+    prints(&node, &["inc", "b/binary"]);
+    prints(&node, &["inc", "b/invalid"]);
+    prints(&node, &["add", "b/0", "old"]);
+    for policy in [None, Some(br#"{"ttl":"1h","defaults":{"put":"multi"}}"#)] {
+        if let Some(policy) = policy {
+            assert_eq!(node.request("PUT", "/v1/buckets/b", &[], policy).expect("an answer").status, 204);
+        }
+        assert_eq!(summary(import(&node, &scratch, "b", &file, &[]))["imported"], 1_115);
+        let exported = prints(&node, &["export", "b"]);
+        assert_eq!(exported.lines().zip(file.lines()).find(|(is, expected)| is != expected), None);
+        assert_eq!(exported.len(), file.len());
+    }
+    assert_eq!(node.get("/v1/kv/b/binary").expect("an answer").body, b"\xff\0");
+    assert_eq!(prints(&node, &["get", "b/multi"]), r#"["a","{","a",{"base64":"/w=="}]"#);
+
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time").as_secs();
+    let expiring =
+        |key, time| format!("{}\n", json!({"key": key, "type": "set", "value": [], "expires_at": time}));
+    let done =
+        summary(import(&node, &scratch, "e", &(expiring("a", now + 900) + &expiring("b", now - 1)), &[]));
+    assert_eq!((&done["imported"], &done["skipped_expired"]), (&json!(1), &json!(1)));
+    let line: Value =
+        serde_json::from_str(prints(&node, &["export", "e"]).lines().nth(1).expect("a key")).expect("JSON");
+    assert!(line["expires_at"].as_u64().expect("a time").abs_diff(now + 900) < 30, "{line}");
+
+    let refused = import(&node, &scratch, "c", "id;n\n1;a\n1;b\n", &["--key", "id"]);
+    assert!(text(&refused.stderr).contains("line 3: the key `1` is repeated from line 2"));
+    assert_eq!((refused.status.code(), prints(&node, &["export", "c"])), (Some(1), framed("")));
+    summary(import(&node, &scratch, "c", "id;n\n01;a\n", &["--key", "id"]));
+    assert_eq!(prints(&node, &["get", "c/01"]), r#"{"id":"01","n":"a"}"#);
+
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    drop(reader);
+    let mut export = Command::new(binary());
+    export.args(["export", "b", "--endpoint", &node.address().to_string()]).stdout(writer);
+    let closed = export.output().expect("it runs");
+    assert!(closed.status.code() == Some(1) && text(&closed.stderr).contains("the export is incomplete"));
+}
+
+#[test]
+fn conflicts_leases_and_items_are_exported_and_imported_only_on_request() {
+    let scratch = Scratch::new("transfer-cluster");
+    let cluster = Cluster::start(scratch.path(), 2).expect("they start");
+    let node = &cluster.nodes[0];
+    let send =
+        |index, method, path: &str, body| cluster.request(index, method, path, body).expect("it succeeds");
+    cluster.cut_off(0).expect("links are cut");
+    for (index, op) in [r#""op":"increment""#, r#""op":"add","members":["m"]"#].into_iter().enumerate() {
+        cluster.wait_alone(index, PATIENCE).expect("they part");
+        cluster.request(index, "POST", "/v1/kv/b/key", &format!("{{{op}}}")).expect("it is written");
+        cluster
+            .request(index, "POST", "/v1/kv/b/map", &format!(r#"{{"path":["f"],{op}}}"#))
+            .expect("it is written");
+    }
+    cluster.heal(0).expect("links are healed");
+    cluster.wait_converged(PATIENCE).expect("they agree");
+    let exported = prints(node, &["export", "b"]);
+    assert_eq!(
+        [r#""value":1"#, r#""value":["m"]"#, r#""conflict":true"#].map(|it| exported.matches(it).count()),
+        [2; 3]
+    );
+    assert!(
+        text(&import(node, &scratch, "c", &exported, &[]).stderr)
+            .contains("line 3: the key or field has several")
+    );
+    assert_eq!(
+        summary(import(node, &scratch, "c", &exported, &["--skip-conflicts"]))["skipped_conflicts"],
+        2
+    );
+    assert_eq!(prints(node, &["get", "c/map"]), r#"{"f":["m"]}"#);
+
+    let enable = || node.administer("strong/enable").expect("the node answers");
+    wait_until(PATIENCE, || enable().status == 200, || enable().text());
+    let lease = send(0, "POST", "/v1/leases?timeout=30s", r#"{"ttl":"1h"}"#).json()["lease"].clone();
+    send(0, "PUT", &format!("/v1/kv/strong.a/lock?lease={lease}"), "n1");
+    send(0, "PUT", "/v1/kv/strong.a/mode", "fast");
+    prints(node, &["put", "strong.a/spaced", "1\n", "--content-type", "application/json"]);
+    send(0, "POST", "/v1/kv/strong.a/queue", r#"{"op":"push","value":"job"}"#);
+    let exported = prints(node, &["export", "strong.a"]);
+    let done = summary(import(node, &scratch, "strong.b", &exported, &[]));
+    assert_eq!(["imported", "skipped_leased", "skipped_items"].map(|name| done[name].clone()), [2, 1, 1]);
+    let plain = exported.lines().filter(|line| line.contains("\"mode\"") || line.contains(r#""text":"1\n""#));
+    assert_eq!(
+        prints(node, &["export", "strong.b"]),
+        framed(&plain.map(|line| line.to_owned() + "\n").collect::<String>())
+    );
+    summary(import(node, &scratch, "strong.b", &exported, &["--push-items"]));
+    let taken = send(0, "POST", &format!("/v1/kv/strong.b/queue?lease={lease}"), r#"{"op":"take"}"#);
+    assert_eq!(taken.json()["value"], "job");
+}
