@@ -17,6 +17,8 @@ pub(super) struct CsvRows<R> {
     row: ByteRecord,
     names: Vec<String>,
     key_column: usize,
+    /// True if the header has a space after each separator. Such spaces are not part of a cell.
+    is_padded: bool,
     /// The line of the header.
     pub(super) header_line: u64,
 }
@@ -61,11 +63,20 @@ impl<R: Read> CsvRows<R> {
             row_lines: VecDeque::new(),
         };
         let reader = reader(separator, check);
-        let mut rows =
-            CsvRows { reader, row: ByteRecord::new(), names: Vec::new(), key_column: 0, header_line: line };
+        let mut rows = CsvRows {
+            reader,
+            row: ByteRecord::new(),
+            names: Vec::new(),
+            key_column: 0,
+            is_padded: false,
+            header_line: line,
+        };
         rows.next_row()?;
         rows.names = names(&rows.row).map_err(|error| format!("line {line}: {error}"))?;
+        let mut later = rows.row.iter().take(rows.names.len()).skip(1);
+        rows.is_padded = rows.names.len() > 1 && later.all(|cell| cell.starts_with(b" "));
         let column = rows.names.iter().position(|name| name == field);
+        let column = column.or_else(|| rows.names.iter().position(|name| name.eq_ignore_ascii_case(field)));
         rows.key_column = column.ok_or_else(|| format!("line {line}: no column is named `{field}`"))?;
         Ok(rows)
     }
@@ -88,7 +99,13 @@ impl<R: Read> CsvRows<R> {
     }
 
     fn record(&self, line: u64) -> Result<Record, String> {
-        let cells = texts(&self.row)?;
+        let mut cells = texts(&self.row)?;
+        for cell in cells.iter_mut().filter(|_| self.is_padded) {
+            if cell.starts_with(' ') && cell.trim_start().starts_with('"') {
+                return Err("a space stands before an opening quote: remove it".into());
+            }
+            *cell = cell.trim_matches(' ');
+        }
         let width = self.names.len();
         if cells.len() < width || cells[width..].iter().any(|cell| !cell.trim().is_empty()) {
             let header = self.header_line;
@@ -129,7 +146,7 @@ fn find_header(start: &[u8], field: &str) -> Result<(u64, usize, u8), String> {
             let mut row = ByteRecord::new();
             reader(separator, &start[offset..]).read_byte_record(&mut row).map_err(|it| it.to_string())?;
             row.trim();
-            let has_field = row.iter().any(|cell| cell == field.as_bytes());
+            let has_field = row.iter().any(|cell| cell.eq_ignore_ascii_case(field.as_bytes()));
             let filled = row.iter().filter(|cell| !cell.is_empty()).count();
             rows.push(((has_field, filled > 1, row.len(), Reverse(rows.len())), (line, offset, separator)));
         }

@@ -177,6 +177,7 @@ impl Import {
         {
             eprintln!("meridian: the header is in line {}; the lines above it are ignored", rows.header_line);
         }
+        let is_csv = matches!(records, Records::Csv(_));
         let bar = progress("imported", Some(total));
         let mut summary = ImportSummary::default();
         let mut conflicts = 0;
@@ -196,6 +197,12 @@ impl Import {
             if begins_key {
                 is_written = summary.count(&record, self.pushes_items);
             }
+            if is_csv && next.is_none() && is_total(&record) {
+                let line = record.line;
+                bar.suspend(|| {
+                    eprintln!("meridian: warning: line {line} looks like a total, and becomes a key");
+                });
+            }
             let more = next.as_ref().filter(|next| record.goes_on_in(next));
             if is_written {
                 writer.write(&record, begins_key, more).await?;
@@ -208,6 +215,12 @@ impl Import {
         }
         Ok(ImportSummary { skipped_conflicts: conflicts, ..summary })
     }
+}
+
+/// True if the key is what a spreadsheet calls its row of sums.
+fn is_total(record: &Record) -> bool {
+    let key = String::from_utf8_lossy(record.key.as_bytes()).to_lowercase();
+    ["total", "totals", "grand total", "sum"].contains(&key.trim_matches([' ', ':']))
 }
 
 impl ImportSummary {

@@ -43,6 +43,7 @@ fn csv_is_read_as_spreadsheets_save_it() {
         let file: Vec<u8> = file;
         assert_eq!(read(&file, Some("id")), Ok(vec![format!(r#"{line} 007 {{"id":"007","n":"ü,1"}}"#)]));
     }
+    assert_eq!(read(b"n, ID\na b, 1", Some("id")), Ok(vec![r#"2 1 {"n":"a b","ID":"1"}"#.into()]));
     let rows = read(b",id\n\"a\r\n\"\"b\",1\n5\" disk,2", Some("id")).expect("it is valid");
     assert_eq!(rows, [r#"2 1 {"column_1":"a\r\n\"b","id":"1"}"#, r#"4 2 {"column_1":"5\" disk","id":"2"}"#]);
 }
@@ -71,7 +72,8 @@ fn a_bad_record_is_named_with_its_line() {
         (b"id,n\n1,\xfc\n", "line 2: not UTF-8"),
         (b"id,n\n1,a\nid,n\n", "line 3: the row repeats the header"),
         (b"id,n,n\n", "line 1: two columns"),
-        (b"ID,n\n1,a\n", "no CSV header has a column `id`: line 1 is `ID,n`"),
+        (b"no,n\n1,a\n", "no CSV header has a column `id`: line 1 is `no,n`"),
+        (b"id, n\n1, \"a\"\n", "line 2: a space stands before"),
         (b" \n", "the file is empty"),
         (b"{\"id\":1}\n{\"id\":\"1\"}", "line 2: the key `1` is repeated from line 1"),
         (b"{\"id\":1}\n{\"id\":2\n{\"id\":3}", "line 2: the object has no end"),

@@ -144,7 +144,7 @@ impl Walk {
         Ok(())
     }
 
-    /// Returns `None` if the key or field is gone, or does not have the type that the request needs.
+    /// Returns `None` if the key or field is gone, or lacks the type that the request needs.
     async fn get(&self, path: String) -> Result<Option<Answer>, CliError> {
         let is_absent = |code| matches!(code, Code::KeyNotFound | Code::FieldNotFound | Code::WrongType);
         match self.client.send(Request::new(Method::GET, path)).await {
