@@ -55,8 +55,10 @@ build: .setup ## builds the binary: target/release/meridian
 test: TEST_BROWSER = chromium
 test: TEST_PROGRAMS = curl node openssl python3
 test: TEST_PACKAGES = python3-requests systemd
-test: .setup .nginx ## runs everything that CI runs: formatting, lints, docs and tests
+test: .setup .nginx tools ## runs everything that CI runs: formatting, lints, docs and tests
 	@PATH="$(NGINX_PATH)" tests/run "$(abspath $(TARGET_DIRECTORY))"
+
+include tests/tools.mk
 
 upgrade-test: .setup $(PREVIOUS_BIN) ## upgrades a cluster of the previous release under load
 	MERIDIAN_PREVIOUS_BIN="$(abspath $(PREVIOUS_BIN))" \
