@@ -60,6 +60,18 @@ test: .setup .nginx tools ## runs everything that CI runs: formatting, lints, do
 
 include tests/tools.mk
 
+.PHONY: openapi openapi-test
+openapi: .setup ## writes /openapi.json anew from the types and routes of the API
+	WRITE_OPENAPI=1 cargo test --release --workspace --config tests/profile.toml --quiet --lib -- http::openapi
+
+# The seed of `make openapi-test`, its number of requests for each operation, and the phases of Schemathesis.
+OPENAPI_SEED ?= 1
+OPENAPI_EXAMPLES ?= 200
+OPENAPI_PHASES ?= examples,coverage,fuzzing,stateful
+openapi-test: .setup .python-tools ## checks the answers to many generated requests against /openapi.json
+	OPENAPI_SEED=$(OPENAPI_SEED) OPENAPI_EXAMPLES=$(OPENAPI_EXAMPLES) OPENAPI_PHASES=$(OPENAPI_PHASES) \
+		cargo test --release --workspace --config tests/profile.toml --test api -- openapi:: --nocapture
+
 upgrade-test: .setup $(PREVIOUS_BIN) ## upgrades a cluster of the previous release under load
 	MERIDIAN_PREVIOUS_BIN="$(abspath $(PREVIOUS_BIN))" \
 		cargo test --release --package meridian-suites --test upgrade -- --nocapture --test-threads 1

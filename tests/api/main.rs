@@ -9,6 +9,7 @@ mod http_limits;
 mod http_listing;
 mod http_types;
 mod large_values;
+mod openapi;
 mod readme;
 mod sdk;
 mod strong;

@@ -9,6 +9,7 @@ pub const BATCH: &str = "/v1/batch";
 
 /// The body of the answer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BatchResults {
     /// The results, in the order of the operations.
     pub results: Vec<OperationResult>,
@@ -16,6 +17,7 @@ pub struct BatchResults {
 
 /// The result of one operation. Fields that do not apply are left out.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct OperationResult {
     /// The HTTP status that the operation would have as a request of its own.
@@ -40,6 +42,7 @@ pub struct OperationResult {
     pub expires_in: Option<u64>,
     /// The code of an error.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::error::Code>"))]
     pub code: Option<String>,
     /// The description of an error. A missing key or field has none.
     #[serde(skip_serializing_if = "Option::is_none")]

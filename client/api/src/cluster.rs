@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 /// The cluster, as one node sees it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Cluster {
     /// The ID of the cluster, a UUID.
     pub cluster: String,
@@ -39,6 +40,8 @@ pub struct Cluster {
 
 /// The field `version` of `/v1/cluster`, beside those of [`Cluster`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(description = "The data format, and the builds of the nodes."))]
 #[non_exhaustive]
 pub struct ClusterVersion {
     /// The data format that the answering node writes.
@@ -53,6 +56,7 @@ pub struct ClusterVersion {
 
 /// The program that a node runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct NodeBuild {
     /// Its version, with the newest data format that it reads. Nodes of protocol 2 tell none.
@@ -63,6 +67,7 @@ pub struct NodeBuild {
 
 /// The nodes that hold a shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ShardHolders {
     /// The names of the nodes that answer requests for the shard.
     pub nodes: Vec<String>,
@@ -73,6 +78,7 @@ pub struct ShardHolders {
 
 /// The role of a node in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
     /// Holds data.
@@ -83,6 +89,7 @@ pub enum Role {
 
 /// A member, as the answering node sees it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Member {
     /// The name.
     pub name: String,
@@ -96,6 +103,7 @@ pub struct Member {
     pub address: String,
     /// `self`, `connected`, `unreachable`, `removed`, or `other_cluster`: connected, but a member
     /// of another cluster that does not become one with this cluster.
+    #[cfg_attr(feature = "schema", schemars(extend("enum" = ["self", "connected", "unreachable", "removed", "other_cluster"])))]
     pub state: String,
     /// True if the member takes part in the election of the coordinator.
     pub voter: bool,
@@ -120,6 +128,7 @@ pub struct Member {
 
 /// The state of a node, as the node itself sees it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NodeStatus {
     /// The other data nodes.
     pub links: Vec<Link>,
@@ -143,6 +152,7 @@ pub struct NodeStatus {
 
 /// The state of a node in relation to another data node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Link {
     /// The name of the other node.
     pub to: String,
@@ -158,6 +168,7 @@ pub struct Link {
 
 /// The answer to a change of the members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct MembersChange {
     /// The version of the cluster map that shows the change.
     pub epoch: u64,
@@ -167,6 +178,7 @@ pub struct MembersChange {
 
 /// A plan of which data nodes hold which shards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ShardPlan {
     /// The version of the cluster map: the present one, or the one that has the plan.
     pub epoch: u64,
@@ -184,6 +196,7 @@ pub struct ShardPlan {
 
 /// Failures at the same time that leave some copy of each shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Failures {
     /// Number of nodes.
     pub nodes: usize,
@@ -193,6 +206,7 @@ pub struct Failures {
 
 /// A data node in a plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PlannedNode {
     /// The name.
     pub name: String,
@@ -210,6 +224,7 @@ pub struct PlannedNode {
 
 /// The result of a comparison of all replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Convergence {
     /// True if all members answered and all replicas are equal.
     pub converged: bool,
@@ -223,6 +238,7 @@ pub struct Convergence {
 
 /// The replicas of one shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Shard {
     /// The number of the shard.
     pub shard: usize,
@@ -234,6 +250,7 @@ pub struct Shard {
 
 /// One member's replica of a shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Replica {
     /// The name of the member.
     pub node: String,

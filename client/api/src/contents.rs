@@ -5,6 +5,7 @@ use std::ops::Not;
 
 /// A page of the buckets that hold keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct BucketPage {
     /// The buckets, in the order of their names.
@@ -16,6 +17,7 @@ pub struct BucketPage {
 
 /// A bucket with its size. Only keys that the client may read count.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct BucketSize {
     /// The name.
@@ -33,6 +35,7 @@ pub struct BucketSize {
 
 /// The answer to one step of a deletion.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct DeletionStep {
     /// Number of keys that were deleted, or counted in a dry run.

@@ -5,6 +5,7 @@ use serde_json::value::RawValue;
 
 /// The body of a 202: the write is applied, and too few nodes have confirmed it in time.
 #[derive(Debug, Deserialize, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Unconfirmed {
     /// Number of nodes that have the write on disk.
     pub acks: usize,

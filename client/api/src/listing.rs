@@ -11,6 +11,8 @@ use std::ops::Not;
 
 /// A page of a listing. `K` is a [`KeyEntry`], or its JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(description = "A page of a listing."))]
 #[non_exhaustive]
 pub struct KeyPage<K> {
     /// The keys, in the order of the listing.
@@ -28,6 +30,7 @@ pub struct KeyPage<K> {
 
 /// A key in a page, or in a `change` event of a watch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(bound(deserialize = "V: Deserialize<'de>"))]
 #[non_exhaustive]
 pub struct KeyEntry<'a, V> {

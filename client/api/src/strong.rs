@@ -44,6 +44,7 @@ pub fn revision_of(etag: &str) -> Option<u64> {
 
 /// The answer when a lease is created or renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Granted {
     /// The id of the lease.
@@ -54,6 +55,7 @@ pub struct Granted {
 
 /// An item of a queue, and the answer to a `push`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Pushed {
     /// The item's key without the bucket, if it is UTF-8.
@@ -68,6 +70,8 @@ pub struct Pushed {
 
 /// The answer to a `take` that got an item. `V` is the value as JSON shows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(description = "The answer to a `take` that got an item."))]
 #[non_exhaustive]
 pub struct Taken<V> {
     /// The item's key without the bucket, if it is UTF-8.
@@ -88,6 +92,7 @@ pub struct Taken<V> {
 
 /// The answer to a transaction.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct TransactionResults {
     /// The revision of the transaction, or of the store if it changed nothing.
@@ -98,6 +103,7 @@ pub struct TransactionResults {
 
 /// The result of one operation of a transaction. Fields that do not apply are left out.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct TransactionResult {
@@ -123,6 +129,7 @@ pub struct TransactionResult {
     pub lease: Option<u64>,
     /// `key_not_found` if the key that was read does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::error::Code>"))]
     pub code: Option<String>,
 }
 

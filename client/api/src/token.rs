@@ -9,6 +9,7 @@ pub const ALL_BUCKETS: &str = "*";
 
 /// A kind of request that a token can allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Allow {
@@ -39,20 +40,25 @@ impl Allow {
 
 /// The body of `POST /v1/tokens`. An unknown field is refused, because it may be meant as a limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct NewToken {
     /// The name, for listings, logs and the revocation.
+    #[cfg_attr(feature = "schema", schemars(pattern("^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$")))]
     pub name: String,
-    /// See [`Rights::allow`].
+    /// The kinds of requests.
+    #[cfg_attr(feature = "schema", schemars(length(min = 1)))]
     pub allow: Vec<Allow>,
-    /// See [`Rights::buckets`].
+    /// The buckets for `read` and `write`, or `*` for all.
     #[serde(default)]
+    #[cfg_attr(feature = "schema", schemars(length(max = 32)))]
     pub buckets: Vec<String>,
-    /// See [`Rights::prefix`].
+    /// The prefix of the keys for `read` and `write`.
     #[serde(default)]
     pub prefix: String,
-    /// See [`Rights::rate`].
+    /// Maximum number of requests a second at each node.
+    #[cfg_attr(feature = "schema", schemars(range(min = 1, max = 1_000_000)))]
     pub rate: Option<u32>,
     /// The time to live, like `30d`. Without it the token does not expire.
     pub ttl: Option<String>,
@@ -60,11 +66,12 @@ pub struct NewToken {
 
 /// The requests that a token allows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Rights {
     /// The kinds of requests.
     pub allow: Vec<Allow>,
-    /// The buckets for `read` and `write`, or [`ALL_BUCKETS`].
+    /// The buckets for `read` and `write`, or `*` for all.
     pub buckets: Vec<String>,
     /// The prefix of the keys for `read` and `write`.
     pub prefix: String,
@@ -74,6 +81,7 @@ pub struct Rights {
 
 /// A token without its secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ListedToken {
     /// The name.
@@ -87,14 +95,17 @@ pub struct ListedToken {
 
 /// The answer to `GET /v1/tokens`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct TokenList {
     /// The tokens that are not revoked, by name.
     pub tokens: Vec<ListedToken>,
 }
 
-/// The answer to `POST /v1/tokens`. It has no `Debug`, which would print the secret.
+/// The answer to `POST /v1/tokens`.
+// It has no `Debug`, which would print the secret.
 #[derive(Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct CreatedToken {
     /// The secret. No node can show it again.
@@ -108,6 +119,7 @@ pub struct CreatedToken {
 
 /// The answer to `DELETE /v1/tokens/{name}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct RevokedToken {
     /// The name of the token.
@@ -118,6 +130,7 @@ pub struct RevokedToken {
 
 /// The answer to `POST /v1/watch/{bucket}/ticket`.
 #[derive(Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct WatchTicket {
     /// The value for the watch's parameter `ticket`.

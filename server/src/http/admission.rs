@@ -27,7 +27,7 @@ enum Requirement {
 /// Returns the requirement of a route. It has no default, so a new route must declare one.
 fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
     match resource {
-        Resource::Health | Resource::Ready => Requirement::Nothing,
+        Resource::Health | Resource::Ready | Resource::OpenApi => Requirement::Nothing,
         Resource::Unknown => Requirement::AnyToken,
         Resource::Kv(..)
         | Resource::Contents

@@ -32,11 +32,13 @@ const LISTING: &[u8] = b"policies";
 // -- one bucket -----------------------------------------------------------------------------------
 
 #[derive(Serialize)]
-struct PolicyView<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Policy"))]
+pub(super) struct PolicyView<'a> {
     bucket: &'a str,
     /// Left out in lists: they have declared policies only.
     #[serde(skip_serializing_if = "Option::is_none")]
     declared: Option<bool>,
+    #[cfg_attr(test, schemars(schema_with = "schema::defaults"))]
     defaults: Defaults<'a>,
     /// Time to live of the bucket's keys.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -126,7 +128,8 @@ async fn read(exchange: &Exchange<'_>, bucket: &Bucket) -> Result<Answer, ApiErr
 // -- all declared policies ------------------------------------------------------------------------
 
 #[derive(Serialize)]
-struct PolicyPage<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct PolicyPage<'a> {
     buckets: Vec<PolicyView<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
@@ -220,6 +223,9 @@ fn fields(text: &str) -> Result<Vec<(String, &RawValue)>, ApiError> {
         invalid(format!("invalid policy: {error} (example: {{\"defaults\":{{\"put\":\"multi\"}}}})"))
     })
 }
+
+#[cfg(test)]
+pub(super) mod schema;
 
 #[cfg(test)]
 mod tests {

@@ -20,8 +20,10 @@ const BODY_BYTES_MAX: usize = 1 << 10;
 const LINKS_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct Links {
+pub(super) struct Links {
+    /// The names of the members whose links are cut. All other links are restored.
     cut: Vec<String>,
 }
 

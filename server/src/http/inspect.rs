@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 use time::OffsetDateTime;
 
 #[derive(Serialize)]
-struct InspectView<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Inspection"))]
+pub(super) struct InspectView<'a> {
     bucket: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'a str>,
@@ -39,6 +40,7 @@ struct InspectView<'a> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "InspectedReplica"))]
 struct InspectReplica<'a> {
     node: &'a str,
     vv: BTreeMap<String, u64>,
@@ -68,6 +70,7 @@ struct InspectReplica<'a> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct ContentView<'a> {
     digest: String,
     head: Vec<SiblingView<'a>>,
@@ -87,6 +90,7 @@ struct ContentView<'a> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "InspectedWrite"))]
 struct SiblingView<'a> {
     dot: String,
     #[serde(rename = "type")]
@@ -97,6 +101,7 @@ struct SiblingView<'a> {
     bytes: Option<BytesView<'a>>,
     /// The value of a flag, `max` or `min`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "serde_json::Value", description = "The value, as JSON shows it."))]
     value: Option<PlainView>,
     /// True for the write whose value a register has.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -107,15 +112,18 @@ struct SiblingView<'a> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct StampView {
     hlc: String,
     hlc_counter: u64,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 struct BytesView<'a> {
     content_type: &'a str,
     bytes: u64,
+    #[cfg_attr(test, schemars(with = "serde_json::Value"))]
     value: Embedded<'a>,
     /// The value is cut off.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -130,6 +138,7 @@ enum PlainView {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "InspectedField"))]
 struct FieldView<'a> {
     /// The path as a JSON Pointer (RFC 6901).
     path: String,
@@ -138,6 +147,7 @@ struct FieldView<'a> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(untagged)]
 enum PieceView<'a> {
     Sibling(SiblingView<'a>),
@@ -156,6 +166,7 @@ enum PieceView<'a> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "CounterSlot"))]
 struct SlotView {
     origin: String,
     birth: u64,
@@ -166,12 +177,14 @@ struct SlotView {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "CounterMark"))]
 struct MarkView {
     seq: u64,
     total: i128,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "InspectedMember"))]
 struct MemberView<'a> {
     member: &'a str,
     dots: Vec<String>,

@@ -32,6 +32,7 @@ mod json_value;
 mod kv;
 mod names;
 mod open_requests;
+mod openapi;
 mod operations;
 mod parameters;
 mod previous;

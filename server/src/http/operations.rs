@@ -322,4 +322,6 @@ fn several_types() -> ApiError {
 }
 
 #[cfg(test)]
+pub(super) mod schema;
+#[cfg(test)]
 mod tests;

@@ -40,6 +40,8 @@ pub(super) enum Resource<'a> {
     Ready,
     /// `/metrics`
     Metrics,
+    /// `/openapi.json`
+    OpenApi,
     /// `/v1/cluster`
     Cluster,
     /// `/v1/cluster/convergence`
@@ -117,6 +119,7 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
         "/healthz" => Resource::Health,
         "/readyz" => Resource::Ready,
         "/metrics" => Resource::Metrics,
+        "/openapi.json" => Resource::OpenApi,
         _ => Resource::Unknown,
     }
 }

@@ -6,8 +6,8 @@ use super::consistency::SERVED_BY;
 use super::exchange::{Entrance, Exchange};
 use super::route::{self, Resource};
 use super::{
-    admission, batch, body, buckets, cluster, contents, guard, inspect, kv, previous, proxies, strong,
-    tokens, watch,
+    admission, batch, body, buckets, cluster, contents, guard, inspect, kv, openapi, previous, proxies,
+    strong, tokens, watch,
 };
 use crate::service::Service;
 use hyper::body::{Body as _, Incoming};
@@ -28,9 +28,6 @@ use std::time::Instant;
 const ACCESS_CONTROL_REQUEST_METHOD: HeaderName = HeaderName::from_static("access-control-request-method");
 const TEXT: &str = "text/plain; charset=utf-8";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
-
-/// Paths that version 1 of the API has for features that do not exist yet.
-const RESERVED_PATHS: [&str; 1] = ["/openapi.json"];
 
 /// Answers a request, which comes from a client or was forwarded by a peer.
 pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entrance) -> Answer {
@@ -127,6 +124,7 @@ async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Ans
         Resource::EnableStrong => Box::pin(cluster::enable_strong(exchange, body)).await,
         Resource::AcceptLoss => cluster::accept_loss(exchange, body).await,
         Resource::Plan(action) => Box::pin(cluster::plan(exchange, action, body)).await,
+        Resource::OpenApi => openapi::respond(exchange),
         Resource::Health => {
             exchange.check_plain_get()?;
             Ok(with_body(StatusCode::OK, TEXT, "ok\n"))
@@ -170,11 +168,7 @@ fn unknown_path(path: &str) -> ApiError {
         return ApiError::new(Code::NotAvailable, detail);
     }
     let detail = "unknown path: keys are under /v1/kv/{bucket}/{key}";
-    let is_reserved = |reserved: &&str| {
-        path.strip_prefix(*reserved).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    };
-    let name = RESERVED_PATHS.into_iter().find(is_reserved).unwrap_or(path);
-    ApiError::unknown(Code::PathNotFound, &RESERVED_PATHS, name, detail)
+    ApiError::new(Code::PathNotFound, detail)
 }
 
 /// Lets a web page read the answer. Requests of pages that may not use this node have been refused.

@@ -2,6 +2,8 @@
 //! place, and the service gets the others.
 
 pub(super) mod parse;
+#[cfg(test)]
+pub(super) mod schema;
 
 use super::answer::{Answer, ApiError, JSON, set_local, with_body};
 use super::body::{self, POST_BYTES_MAX};

@@ -32,10 +32,13 @@ const HIDDEN: HeaderName = HeaderName::from_static(header::HIDDEN);
 
 /// A page of a set's members or of a map's fields.
 #[derive(Serialize)]
-struct CollectionPage<'a> {
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(in crate::http) struct CollectionPage<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<Vec<String>>"))]
     members: Option<JsonValue<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<serde_json::Map<String, serde_json::Value>>"))]
     fields: Option<JsonValue<'a>>,
     /// The name of a field that is too large for a page.
     #[serde(skip_serializing_if = "Option::is_none")]

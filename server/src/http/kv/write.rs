@@ -32,8 +32,9 @@ const PREFERENCE_APPLIED: HeaderName = HeaderName::from_static("preference-appli
 
 /// The answer to a write of a set or a map.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Changes"))]
 #[serde(untagged)]
-enum ChangesView {
+pub(in crate::http) enum ChangesView {
     Set {
         added: u64,
         removed: u64,

@@ -59,3 +59,11 @@ pub(in crate::http) fn ttl_ms(body: &[u8]) -> Result<u64, ApiError> {
         time.and_then(|time| u64::try_from(time.as_millis()).ok()).filter(|ms| LEASE_TTL_MS.contains(ms));
     ms.ok_or_else(|| invalid(r#"the body must be like {"ttl":"10s"}, with a time from 1s to 1h"#))
 }
+
+/// Returns the schema of the body that [`ttl_ms`] parses.
+#[cfg(test)]
+pub(in crate::http) fn schema() -> serde_json::Value {
+    use crate::http::openapi::shapes::{described, named, object};
+    let ttl = described(named("Time"), "The time that the lease lasts without a renewal: 1s to 1h.");
+    object("The body that creates a lease.", &["ttl"], serde_json::json!({"ttl": ttl}))
+}

@@ -13,3 +13,5 @@ mod status;
 pub(crate) use inspect::KeyInspection;
 pub(crate) use members::MemberAction;
 pub(crate) use placement::PlanRequest;
+#[cfg(test)]
+pub(crate) use {placement::PlanReply, status::StatusReply};

@@ -28,6 +28,7 @@ pub(crate) struct PlanRequest {
 
 /// The answer to a request for a placement.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Plan"))]
 pub(crate) struct PlanReply {
     #[serde(flatten)]
     plan: ShardPlan,

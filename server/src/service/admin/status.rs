@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 
 /// The answer to a request for the status.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ClusterStatus"))]
 pub(crate) struct StatusReply {
     #[serde(flatten)]
     pub(crate) cluster: Cluster,

@@ -29,6 +29,7 @@ const NEARLY_FULL_PERCENT: u64 = 90;
 
 /// The state of the strong keys in the status of the cluster.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct StrongStatus {
     enabled: bool,
     /// The revision of the newest copy that has answered.

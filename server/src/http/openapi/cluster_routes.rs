@@ -1,0 +1,104 @@
+//! The operations for operators: tokens, the cluster, and the state of one node.
+
+use super::operation::ApiOperation;
+use meridian_api::error::Code::*;
+use serde_json::{Value, json};
+
+/// Returns the operations on access tokens.
+pub(super) fn tokens() -> Vec<ApiOperation> {
+    let writing = [Quarantined, OriginsFull, OutcomeUnknown, DiskFull];
+    vec![
+        admin("get /v1/tokens", "listTokens", "List the access tokens").answers_json(
+            200,
+            "The tokens.",
+            "TokenList",
+        ),
+        admin("post /v1/tokens", "createToken", "Create an access token")
+            .reads_json(
+                "NewToken",
+                json!({"name": "report", "allow": ["read"], "buckets": ["users"], "ttl": "30d"}),
+            )
+            .answers_json(201, "The token, with its secret.", "CreatedToken")
+            .fails(&[BucketInvalid, TokenConflict])
+            .fails(&writing),
+        admin("delete /v1/tokens/{name}", "revokeToken", "Revoke an access token")
+            .takes("name.token")
+            .answers_json(200, "The token is revoked.", "RevokedToken")
+            .fails(&[TokenNotFound])
+            .fails(&writing),
+    ]
+}
+
+/// Returns the operations on the cluster.
+pub(super) fn cluster() -> Vec<ApiOperation> {
+    let member = |line, id, summary| change(line, id, summary).takes("name.member").fails(&[MemberNotFound]);
+    let plan = |line, id, summary| {
+        change(line, id, summary)
+            .takes("copies weights")
+            .answers_json(200, "The plan.", "Plan")
+            .fails(&[MemberNotFound])
+    };
+    vec![
+        ApiOperation::new("get /v1/cluster", "getCluster", "Show the members and the problems")
+            .answers_json(200, "The cluster, as this node sees it.", "ClusterStatus")
+            .fails(&[NoCoordinator]),
+        ApiOperation::new("get /v1/cluster/convergence", "getConvergence", "Compare all replicas")
+            .takes("all.shards")
+            .answers_json(200, "The result of the comparison.", "Convergence"),
+        member("post /v1/cluster/members/{name}/remove", "removeMember", "Remove a node from the cluster"),
+        member("post /v1/cluster/members/{name}/add", "addMember", "Let a removed node join again"),
+        change("post /v1/cluster/recover", "recover", "Elect a coordinator after most voters were lost")
+            .takes("accept_strong_loss"),
+        change("post /v1/cluster/accept-loss", "acceptLoss", "Let this node serve without lost data"),
+        change("post /v1/cluster/strong/enable", "enableStrong", "Enable strong keys, for good"),
+        plan("post /v1/cluster/plan", "showPlan", "Show how the shards would be placed"),
+        plan("post /v1/cluster/plan/commit", "commitPlan", "Move the shards").takes("if_epoch"),
+        change("post /v1/cluster/plan/cancel", "cancelPlan", "Stop moving the shards"),
+    ]
+}
+
+/// Returns the operations on the node that answers.
+pub(super) fn node() -> Vec<ApiOperation> {
+    let text = json!({"text/plain": {"schema": {"type": "string"}}});
+    let document =
+        json!({"application/json": {"schema": {"type": "object", "required": ["openapi", "info", "paths"]}}});
+    vec![
+        ApiOperation::new("get /healthz", "getHealth", "Check that the process runs").open().answers(
+            200,
+            "The process runs.",
+            text.clone(),
+        ),
+        ApiOperation::new("get /readyz", "getReadiness", "Check that the node serves requests")
+            .open()
+            .answers(200, "The node is ready.", text.clone())
+            .fails(&[NotReady]),
+        ApiOperation::new("get /metrics", "getMetrics", "Read the metrics").answers(
+            200,
+            "Prometheus text format 0.0.4.",
+            text,
+        ),
+        ApiOperation::new("get /openapi.json", "getOpenApi", "Read this document")
+            .open()
+            .answers(200, "The document.", document)
+            .fails(&[EncodingUnsupported]),
+        ApiOperation::new("put /v1/dev/links", "cutLinks", "Cut network links, in tests")
+            .about("The node must run with `--faults`. Otherwise the answer is 404.")
+            .reads_json("Links", json!({"cut": []}))
+            .answers(204, "Done.", Value::Null)
+            .fails(&[PathNotFound]),
+    ]
+}
+
+fn admin(line: &'static str, id: &str, summary: &str) -> ApiOperation {
+    ApiOperation::new(line, id, summary)
+        .about("Needs an `admin` token, also at a node that requires no tokens.")
+}
+
+fn change(line: &'static str, id: &str, summary: &str) -> ApiOperation {
+    admin(line, id, summary).takes("dry_run").answers_json(200, "The effect.", "MembersChange").fails(&[
+        BodyInvalid,
+        MembersConflict,
+        RequestTooLarge,
+        NoCoordinator,
+    ])
+}

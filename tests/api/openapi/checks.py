@@ -1,0 +1,67 @@
+"""Checks of answers beside those of Schemathesis, and a count of the operations that succeed."""
+
+from collections import Counter
+from pathlib import Path
+
+import jsonschema_rs
+import schemathesis
+
+# The headers of the API, beside those that begin with `meridian-`.
+HEADERS = {"etag", "preference-applied", "retry-after", "www-authenticate"}
+
+successes = Counter()
+unions = {}
+
+
+def described(case, response):
+    """Returns the response object of an answer. An unknown status fails another check."""
+    document = case.operation.schema.raw_schema
+    operation = document["paths"][case.operation.path][case.operation.method.lower()]
+    found = operation["responses"].get(str(response.status_code))
+    if found is None or response.request.method != case.operation.method.upper():
+        return None
+    if response.status_code < 300:
+        successes[operation["operationId"]] += 1
+    shared = document["components"]["responses"][str(response.status_code)] if "$ref" in found else {}
+    return shared | found
+
+
+@schemathesis.check
+def details_are_described(ctx, response, case):
+    """Checks the code of an error, the names of the headers, and the form of a key's value."""
+    answer = described(case, response)
+    is_error = response.status_code >= 400
+    is_head = response.request.method == "HEAD"
+    if answer is None or (is_head and is_error):
+        return
+    sent = {name for name in response.headers if name.startswith("meridian-") or name in HEADERS}
+    unknown = sent - {name.lower() for name in answer.get("headers", {})}
+    assert not unknown, f"headers that are not described: {sorted(unknown)}"
+    if is_error:
+        code = response.json()["code"]
+        assert code in answer["description"].split(", "), f"code that is not described: {code}"
+    elif response.status_code == 200 and not is_head and not is_stored(response):
+        name = answer["content"].get("application/json", {}).get("schema", {}).get("$ref", "")
+        if name.endswith(("/ReadResult", "/UpdateResult")):
+            assert computed_forms(case, name).is_valid(response.json()), f"not a form of {name}"
+
+
+def is_stored(response):
+    """True if the body is what a client has stored, and so may be anything."""
+    return response.headers.get("meridian-type") in (["register"], ["multi"])
+
+
+def computed_forms(case, reference):
+    """Returns a validator for a union without its last form, which allows any stored JSON."""
+    if reference not in unions:
+        components = case.operation.schema.raw_schema["components"]
+        forms = components["schemas"][reference.rpartition("/")[2]]["anyOf"][:-1]
+        unions[reference] = jsonschema_rs.validator_for({"anyOf": forms, "components": components})
+    return unions[reference]
+
+
+def report(document):
+    """Writes the operations without a 2xx answer to a file."""
+    names = {operation["operationId"] for path in document["paths"].values() for operation in path.values()}
+    print(f"{len(successes)} of {len(names)} operations had a 2xx answer, {successes.total()} in all")
+    Path("without-success").write_text("".join(f"{name}\n" for name in sorted(names - set(successes))))
