@@ -34,9 +34,12 @@ FUZZ_FLAGS = -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
 # File for the figures of `make bench`.
 RESULT ?= $(TARGET_DIRECTORY)/bench/one-node.json
 
-# Directory of cargo's output, and directory for the archive of `make dist`.
+# Directory of cargo's output, and directory for the packages of `make dist`.
 TARGET_DIRECTORY = $(or $(CARGO_TARGET_DIR),target)
 DIST ?= $(TARGET_DIRECTORY)/dist
+
+# Parts of `make install-test`. Without `git`, MERIDIAN_BIN=file names the binary for `packages`.
+PARTS ?= git packages crates
 
 # The release from which `make upgrade-test` upgrades. PREVIOUS_BIN=file names a ready binary of it.
 PREVIOUS = 3b63dc9
@@ -92,15 +95,19 @@ mutants: .setup ## plants each bug in turn, and counts the schedules that find i
 
 fix: .setup ## formats the code and applies the fixes of the lints
 	cargo fmt --all
-	cargo clippy --release --workspace --all-targets --fix --allow-dirty --allow-staged
+	cargo clippy --release --workspace --features meridian/ceiling --all-targets --fix --allow-dirty --allow-staged
 
 demo: .setup ## starts three nodes, cuts one off, reconnects it, and shows that all agree
 	@echo "Building Meridian. The first build takes about 7 minutes on two cores."
 	cargo build --release --package meridian --bin meridian
 	$(TARGET_DIRECTORY)/release/meridian demo
 
-dist: build ## packs the binary for other machines (Linux with glibc 2.34 or later)
+dist: build ## packs the binary as .tar.gz and .deb (Linux with glibc 2.34 or later)
 	server/dist/pack "$(TARGET_DIRECTORY)/release/meridian" "$(DIST)"
+
+.PHONY: install-test
+install-test: .setup ## installs the last commit as the README says, and tries the packages
+	tests/install $(PARTS)
 
 dev: build ## starts three nodes on this machine until Ctrl-C
 	$(TARGET_DIRECTORY)/release/meridian dev --faults
@@ -127,7 +134,7 @@ fuzz: .setup ## fuzzes all decoders with RUNS inputs each, or one with TARGET=na
 
 bench: build ## measures one node in 3 minutes, and writes the figures to RESULT=file
 	@mkdir -p "$(dir $(RESULT))"
-	cargo build --release --quiet --package meridian --bin meridian-ceiling
+	cargo build --release --quiet --package meridian --features ceiling --bin meridian-ceiling
 	cargo run --release --quiet --package meridian-bench -- ceilings \
 		--bin $(TARGET_DIRECTORY)/release/meridian \
 		--label "$$(git describe --always --dirty 2>/dev/null || echo unknown)" --json "$(RESULT)"

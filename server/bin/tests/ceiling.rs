@@ -1,5 +1,8 @@
 //! `meridian-ceiling`, which `make bench` uses: both measurements work without a node.
 
+// `make test` sets the feature, without which the program is not built.
+#![cfg(feature = "ceiling")]
+
 use meridian_tests::http::Client;
 use meridian_tests::process::Scratch;
 use std::io::{BufRead as _, BufReader};
