@@ -1,0 +1,29 @@
+# Build it at the top of the repository: docker build --file server/dist/Dockerfile --tag meridian .
+
+FROM rust:1.95-bookworm AS build
+RUN apt-get update && apt-get install --yes --no-install-recommends libclang-dev
+WORKDIR /source
+COPY . .
+RUN cargo build --release --locked --package meridian --bin meridian \
+    && strip target/release/meridian
+
+FROM debian:bookworm-slim
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates \
+    && rm -rf /var/lib/apt/lists/* \
+    && groupadd --gid 10001 meridian \
+    && useradd --uid 10001 --gid 10001 --no-create-home --shell /usr/sbin/nologin meridian \
+    && install --directory --owner 10001 --group 10001 --mode 700 /var/lib/meridian
+COPY --from=build /source/target/release/meridian /usr/local/bin/meridian
+USER 10001:10001
+VOLUME /var/lib/meridian
+ENV MERIDIAN_DATA_DIR=/var/lib/meridian/data
+# The place of the development authority, which a node without MERIDIAN_TLS_DIR uses.
+ENV XDG_DATA_HOME=/var/lib/meridian/home
+# A published port does not reach the container's loopback address.
+ENV MERIDIAN_HTTP=0.0.0.0:7480
+ENV MERIDIAN_REQUIRE_TOKEN=true
+EXPOSE 7480 7443 7481/udp
+# Without a shell in between, the node gets the signal, and ends within 7 s.
+STOPSIGNAL SIGTERM
+ENTRYPOINT ["meridian"]
+CMD ["start"]
