@@ -21,6 +21,7 @@ mod large_set;
 mod linearizable;
 mod members;
 mod placement;
+mod recipes;
 #[path = "../released/main.rs"]
 mod released;
 mod repair;
