@@ -63,7 +63,7 @@ macro_rules! metrics {
 metrics! {
     read_seconds: Histogram = "meridian_http_read_seconds", "Seconds to answer a GET or HEAD of a key";
     write_seconds: Histogram = "meridian_http_write_seconds",
-        "Seconds to answer a write, including its sync to disk";
+        "Seconds to answer a write without `wait`, including its sync to disk";
     connections: Gauge = "meridian_http_connections", "Open HTTP connections";
     connections_refused: Counter = "meridian_http_connections_refused_total",
         "HTTP connections refused at the limit";

@@ -59,7 +59,10 @@ pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entr
         answer.headers_mut().entry(SERVED_BY).or_insert_with(|| app.served_by.clone());
         proxies::fit_head(&parts, &mut answer);
     }
-    if is_kv {
+    // The time of a request that waits for a lock or an item says nothing about the node.
+    let may_wait =
+        || parts.uri.query().is_some_and(|query| query.split('&').any(|is| is.starts_with("wait=")));
+    if is_kv && !may_wait() {
         let is_read = matches!(parts.method, Method::GET | Method::HEAD);
         let seconds = if is_read { &metrics.read_seconds } else { &metrics.write_seconds };
         seconds.record(began.elapsed().as_secs_f64());
