@@ -20,6 +20,7 @@ mod infrastructure;
 mod large_set;
 mod linearizable;
 mod members;
+mod monitoring;
 mod placement;
 mod recipes;
 #[path = "../released/main.rs"]
