@@ -112,6 +112,13 @@ install-test: .setup ## installs the last commit as the README says, and tries t
 dev: build ## starts three nodes on this machine until Ctrl-C
 	$(TARGET_DIRECTORY)/release/meridian dev --faults
 
+.PHONY: screenshot
+screenshot: TEST_BROWSER = chromium
+screenshot: TEST_PROGRAMS = node
+screenshot: build .node-tools ## takes the picture of the dashboard for the README, in a minute
+	node tests/cluster/dashboard/screenshot.mjs "$(TARGET_DIRECTORY)/release/meridian" \
+		"$$(command -v chromium chromium-browser google-chrome | sed -n 1p)" docs/dashboard.png
+
 sim: .setup ## simulates clusters: the seeds of CI, or SIM_SEEDS=first..end
 	cargo run --release --quiet -p meridian-tests --bin meridian-sim -- run --seeds $(SIM_SEEDS)
 

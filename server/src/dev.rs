@@ -12,7 +12,7 @@ use crate::config;
 use anyhow::Context as _;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use meridian_api::input;
-use nodes::{LocalCluster, LocalNode, Ports, until_signal};
+use nodes::{LocalCluster, LocalNode, Ports, name, until_signal};
 use serde::Serialize;
 use std::env;
 use std::fs;
@@ -70,7 +70,7 @@ pub fn command() -> Command {
             Arg::new("faults")
                 .long("faults")
                 .action(ArgAction::SetTrue)
-                .help("Allow PUT /v1/dev/links, which cuts the connections between nodes"),
+                .help("Let the dashboard and PUT /v1/dev/links cut the links between nodes"),
         )
         .after_help("Examples:\n  meridian dev\n  meridian dev --nodes 5 --faults --data-dir ./five")
 }
@@ -83,15 +83,16 @@ pub fn run(matches: &ArgMatches) -> anyhow::Result<()> {
     let data_dir = matches.get_one::<PathBuf>("data-dir").expect("it has a default");
     let count = *matches.get_one::<u16>("nodes").expect("it has a default");
     let mut options = inherited_options()?;
-    if matches.get_flag("faults") {
-        options.push("--faults".into());
-    }
     let mut cluster = LocalCluster::new(data_dir, count)?;
     remove_endpoints(cluster.data_dir())?;
     let ports = match matches.get_one::<u16>("http-base") {
         Some(base) => ports_from(*base, count),
         None => default_ports(count)?,
     };
+    if matches.get_flag("faults") {
+        let nodes = ports.iter().enumerate().map(|(index, ports)| format!("{}={}", name(index), ports.http));
+        options.extend(["--faults".into(), format!("--fault-nodes={}", nodes.collect::<Vec<_>>().join(","))]);
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let ran = until_signal(serve(&mut cluster, &ports, &options)).await;
@@ -132,7 +133,7 @@ struct Endpoints<'a> {
     nodes: &'a [LocalNode],
 }
 
-/// Writes `endpoints.json` and prints the nodes, then `ready`.
+/// Writes `endpoints.json` and prints the nodes and the address of the dashboard, then `ready`.
 fn announce(cluster: &LocalCluster) -> anyhow::Result<()> {
     let nodes = cluster.nodes();
     let file = cluster.data_dir().join(ENDPOINTS_FILE);
@@ -144,6 +145,7 @@ fn announce(cluster: &LocalCluster) -> anyhow::Result<()> {
         writeln!(out, "{:4} {:4} {}  peers at {}", node.id, node.region, node.http, node.peer)?;
     }
     writeln!(out, "{}", file.display())?;
+    writeln!(out, "dashboard: {}/", nodes[0].http)?;
     writeln!(out, "ready")?;
     Ok(out.flush()?)
 }
@@ -160,7 +162,18 @@ fn remove_endpoints(data_dir: &Path) -> anyhow::Result<()> {
 /// Returns the options that `MERIDIAN_*` variables set, for the commands in `endpoints.json` to be
 /// complete. Leaves out those that each command sets itself.
 fn inherited_options() -> anyhow::Result<Vec<String>> {
-    let own = ["name", "region", "data-dir", "http", "peer", "advertise", "join", "gateway", "faults"];
+    let own = [
+        "name",
+        "region",
+        "data-dir",
+        "http",
+        "peer",
+        "advertise",
+        "join",
+        "gateway",
+        "faults",
+        "fault-nodes",
+    ];
     let given = config::of_environment(env::vars_os())?;
     let inherited = given.into_iter().filter(|(flag, _)| !own.contains(flag));
     Ok(inherited.map(|(flag, text)| format!("--{flag}={text}")).collect())

@@ -309,6 +309,7 @@ impl Supervisor {
             idle_time_max: config.http_idle_timeout,
             body_time_max: config.http_body_timeout,
             cors_origins: config.http_cors_origins.clone(),
+            fault_nodes: config.faults.then(|| config.fault_nodes.iter().cloned().collect()),
         };
         let served_by = format!("{};{}", config.name, config.region);
         let path = std::path::absolute(&config.data_dir)?;

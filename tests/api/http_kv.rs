@@ -168,7 +168,7 @@ fn unknown_requests_are_refused() {
         ("/v1/kv/b/k?prefix=a", (400, "unknown_parameter")),
         ("/v1/kv/b?key64=aw&values=true", (400, "unknown_parameter")),
         ("/v1/leases", (400, "not_available")),
-        ("/", (400, "not_available")),
+        ("/dashboard/other.js", (404, "path_not_found")),
         ("/v1/kv/strong.b/k", (400, "not_available")),
         ("/v1/nothing", (404, "path_not_found")),
         ("/healthz?x=1", (400, "unknown_parameter")),

@@ -12,7 +12,7 @@ const TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Returns the first of the ports for three nodes, all of them free. Tests that run in parallel
 /// pass different values of `first`, below the ports of `bind_unused`.
-fn free_base(first: u16) -> u16 {
+pub(crate) fn free_base(first: u16) -> u16 {
     let is_free = |base: u16| {
         let tcp = (base..base + 3).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
         tcp && (base + 100..base + 103).all(|port| UdpSocket::bind(("127.0.0.1", port)).is_ok())

@@ -5,6 +5,7 @@ mod contents;
 mod crash;
 mod custom_types;
 mod damage;
+mod dashboard;
 mod dev;
 mod discovery;
 mod disks;

@@ -76,6 +76,8 @@ pub struct Config {
     pub fault_clock_ahead: Option<Duration>,
     /// A directory that takes the place of the name servers, in tests.
     pub fault_names: Option<PathBuf>,
+    /// The names and HTTP ports of the local nodes whose dashboards may use each other.
+    pub fault_nodes: Vec<(String, u16)>,
     /// Refuses clients without an access token.
     pub require_token: bool,
     /// Allows an HTTP address that other machines can reach.
@@ -258,6 +260,7 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         faults: one(given, "faults", parse::parsed)?,
         fault_clock_ahead: maybe(given, "fault-clock-ahead", parse::duration)?,
         fault_names: maybe(given, "fault-names", parse::directory)?,
+        fault_nodes: option(given, "fault-nodes").parse(parse::name_and_port)?,
         require_token: one(given, "require-token", parse::parsed)?,
         allow_unauthenticated_http: one(given, "allow-unauthenticated-http", parse::parsed)?,
         http_cors_origins: option(given, "http-cors-origins").parse(parse::origin)?,
@@ -315,6 +318,9 @@ fn check_addresses(config: &Config, given: &[Given]) -> Result<(), ConfigError> 
     }
     if config.fault_names.is_some() && !config.faults {
         return Err(option(given, "faults").invalid(false, "true, because --fault-names is set"));
+    }
+    if !config.fault_nodes.is_empty() && !config.faults {
+        return Err(option(given, "faults").invalid(false, "true, because --fault-nodes is set"));
     }
     if config.faults && !(http && peer) {
         return Err(option(given, "faults")

@@ -140,6 +140,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "Use this in place of DNS, for tests: a file for each host lists IP:PORT; needs --faults",
         "the path of a directory",
     ),
+    OptionSpec::new("fault-nodes", "NAME=PORT", Kind::List, None).describe(
+        "Node on this machine whose dashboard may use this node, and the other way round; needs --faults",
+        "the name of a node and its HTTP port, like n2=7481",
+    ),
     OptionSpec::new("fault-clock-ahead", "TIME", Kind::Text, None).describe(
         "Time that the node adds to the clock of the machine, for tests; needs --faults",
         "a time from 1ms to 36500d with one of the units ms, s, m, h and d, like 5s",

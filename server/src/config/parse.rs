@@ -42,6 +42,12 @@ pub(super) fn host_and_port(text: &str) -> Option<String> {
     (is_host_and_port(text) && port.parse::<u16>().is_ok_and(|port| port > 0)).then(|| text.to_owned())
 }
 
+/// Parses the name of a node and a port, like `n2=7481`.
+pub(super) fn name_and_port(text: &str) -> Option<(String, u16)> {
+    let (name, port) = text.split_once('=')?;
+    Some((label(name)?, port.trim().parse().ok().filter(|port| *port > 0)?))
+}
+
 pub(super) fn origin(text: &str) -> Option<String> {
     let (scheme, authority) = text.split_once("://")?;
     let letters = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'+' | b'-' | b'.');

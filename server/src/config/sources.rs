@@ -12,13 +12,14 @@ use std::path::Path;
 /// Option with the path of the config file. It is not in the table.
 pub(super) const CONFIG: &str = "config";
 /// Variables with the same prefix that are not options of a node.
-const OTHER_VARIABLES: [&str; 9] = [
+const OTHER_VARIABLES: [&str; 10] = [
     "MERIDIAN_CONFIG",
     "MERIDIAN_ENDPOINT",
     "MERIDIAN_ENDPOINTS",
     "MERIDIAN_TOKEN",
     "MERIDIAN_CA_FILE",
     "MERIDIAN_BIN",
+    "MERIDIAN_TOOLS",
     "MERIDIAN_FENCE",
     "MERIDIAN_ITEM",
     "MERIDIAN_ATTEMPTS",

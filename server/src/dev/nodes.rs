@@ -163,7 +163,7 @@ impl LocalCluster {
         options: &[String],
         home: Option<&Path>,
     ) -> anyhow::Result<()> {
-        let id = format!("n{}", index + 1);
+        let id = name(index);
         let region = REGIONS.get(index).map_or(format!("r{}", index + 1), ToString::to_string);
         let http = SocketAddr::from((Ipv4Addr::LOCALHOST, ports[index].http));
         let peer = |ports: &Ports| SocketAddr::from((Ipv4Addr::LOCALHOST, ports.peer));
@@ -255,6 +255,11 @@ impl LocalCluster {
             sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// Returns the name of a node. The first has the index 0.
+pub(super) fn name(index: usize) -> String {
+    format!("n{}", index + 1)
 }
 
 fn utf8(path: &Path) -> anyhow::Result<String> {

@@ -39,6 +39,9 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         | Resource::Ticket(_) => Requirement::Keys,
         Resource::Bucket(_) if matches!(*method, Method::GET | Method::HEAD) => Requirement::Keys,
         Resource::Metrics | Resource::Cluster | Resource::Convergence => Requirement::Right(Right::Monitor),
+        Resource::Links if matches!(*method, Method::GET | Method::HEAD) => {
+            Requirement::Right(Right::Monitor)
+        }
         Resource::Bucket(_) | Resource::Buckets | Resource::Links => Requirement::Right(Right::Operate),
         // These are answered 405.
         Resource::Member(..)

@@ -5,6 +5,7 @@ use crate::node::replies::ReplyQueue;
 use crate::service::Service;
 use anyhow::Context as _;
 use hyper::header::HeaderValue;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,4 +59,21 @@ pub struct Limits {
     pub body_time_max: Duration,
     /// Origins of web pages that may use this node.
     pub cors_origins: Vec<String>,
+    /// The HTTP ports of the nodes whose dashboards may use each other, by name. `None` without
+    /// `--faults`.
+    pub fault_nodes: Option<BTreeMap<String, u16>>,
+}
+
+impl Limits {
+    /// True if an option allows the web pages of this origin.
+    pub(super) fn lists_origin(&self, origin: &str) -> bool {
+        self.cors_origins.iter().any(|listed| listed == origin)
+            || self.fault_origins().any(|listed| listed == origin)
+    }
+
+    /// Returns the origins of the dashboards of `fault_nodes`.
+    pub(super) fn fault_origins(&self) -> impl Iterator<Item = String> {
+        let ports = self.fault_nodes.iter().flat_map(BTreeMap::values);
+        ports.flat_map(|port| ["127.0.0.1", "localhost"].map(|host| format!("http://{host}:{port}")))
+    }
 }

@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 use meridian_api::error::Code;
 use meridian_api::{input, strong};
 use meridian_core::coordinator::{Copies, MEMBERS_MAX};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Maximum bytes of the body of a change. Only an empty one is accepted.
@@ -25,6 +25,16 @@ const LINKS_BYTES_MAX: usize = 64 << 10;
 pub(super) struct Links {
     /// The names of the members whose links are cut. All other links are restored.
     cut: Vec<String>,
+}
+
+/// The links that a node has cut, and the nodes at which the dashboard can cut others.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct CutLinks {
+    /// The names of the members to which this node has cut its links.
+    cut: Vec<String>,
+    /// The HTTP ports of the nodes in `--fault-nodes`, by name.
+    ports: BTreeMap<String, u16>,
 }
 
 /// Answers with the members, their states, and the problems of the cluster.
@@ -99,12 +109,18 @@ pub(super) async fn plan(
     Ok(json(&service.place(caller, request, is_dry_run).await?))
 }
 
-/// Cuts the links to the members that the body names, and restores all others.
-pub(super) async fn set_links(exchange: &Exchange<'_>, body: &mut Incoming) -> Result<Answer, ApiError> {
-    if exchange.parts.method != Method::PUT {
-        return Err(ApiError::method("PUT"));
+/// Answers with the links that this node has cut. A PUT cuts those that its body names, and
+/// restores all others.
+pub(super) async fn links(exchange: &Exchange<'_>, body: &mut Incoming) -> Result<Answer, ApiError> {
+    if !matches!(exchange.parts.method, Method::GET | Method::HEAD | Method::PUT) {
+        return Err(ApiError::method("GET, HEAD, PUT"));
     }
     exchange.parameters(&[])?;
+    if exchange.parts.method != Method::PUT {
+        let cut = exchange.service.cut_names(&exchange.caller)?;
+        let ports = exchange.app.limits.fault_nodes.clone().unwrap_or_default();
+        return Ok(json(&CutLinks { cut, ports }));
+    }
     let (bytes, _share) = body::read(exchange.app, body, LINKS_BYTES_MAX, Code::RequestTooLarge).await?;
     let links: Links = serde_json::from_slice(&bytes).map_err(|error| {
         let detail = format!("invalid body: {error} (example: {{\"cut\":[\"n2\"]}})");

@@ -1,11 +1,13 @@
 //! Decoders of what HTTP clients send, for tests and fuzzers.
 
+use super::exchange::Entrance;
 use super::names::{self, pointer, pointer_text};
 use super::parameters::Parameters;
 use super::route::{self, Resource};
 use super::strong;
 use super::{batch, buckets, guard, kv, operations};
 use crate::decoder::Decoder;
+use crate::net::Arrival;
 use hyper::header::{HOST, HeaderValue, ORIGIN};
 use hyper::{Method, Request, Uri};
 use meridian_api::kv::KEY64;
@@ -86,8 +88,11 @@ fn host(bytes: &[u8]) -> bool {
         request = request.header(name, value);
     }
     let (parts, ()) = request.body(()).expect("it is valid").into_parts();
-    let origins = ["https://example.org".to_owned()];
-    let accepted = guard::check_host(&parts, true, &origins).is_ok();
+    let client = ([127, 0, 0, 1], 1).into();
+    let entrance = Entrance::Client(Arrival { client, is_loopback: true, has_certified_name: false });
+    let is_listed = |origin: &str| origin == "https://example.org";
+    let accepted =
+        guard::check_host(&parts).is_ok() && guard::check_origin(&parts, entrance, is_listed).is_ok();
     if accepted {
         let host = String::from_utf8_lossy(parts.headers[HOST].as_bytes()).to_ascii_lowercase();
         let bare = match host.strip_prefix('[') {
@@ -98,13 +103,24 @@ fn host(bytes: &[u8]) -> bool {
         let named = [bare.unwrap_or_default(), host.as_str()].into_iter().any(is_loopback);
         assert!(named || host.contains("localhost"), "{host:?} is let in");
         let origin = parts.headers.get(ORIGIN);
-        assert!(origin.is_none_or(|origin| origin == "https://example.org"), "{origin:?} is let in");
+        let allowed = ["https://example.org".to_owned(), format!("http://{host}"), format!("https://{host}")];
+        let is_allowed = |origin: &HeaderValue| {
+            allowed.iter().any(|text| text.as_bytes().eq_ignore_ascii_case(origin.as_bytes()))
+        };
+        assert!(origin.is_none_or(is_allowed), "{origin:?} is let in");
     }
     accepted
 }
 
 fn hosts() -> Vec<Vec<u8>> {
-    texts(&["localhost", "LocalHost.:8080", "127.0.0.1:80", "[::1]:80\nhttps://example.org", "127.9.8.7"])
+    texts(&[
+        "localhost",
+        "LocalHost.:8080",
+        "127.0.0.1:80",
+        "[::1]:80\nhttps://example.org",
+        "127.9.8.7",
+        "localhost:7480\nhttp://localhost:7480",
+    ])
 }
 
 /// Parses a path. Each path has exactly one JSON Pointer.

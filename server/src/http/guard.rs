@@ -2,6 +2,7 @@
 //! headers.
 
 use super::answer::ApiError;
+use super::exchange::Entrance;
 use super::route::Resource;
 use hyper::header::{HOST, HeaderMap, ORIGIN};
 use hyper::http::request::Parts;
@@ -27,32 +28,56 @@ pub(super) fn check_size(parts: &Parts) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Refuses requests for another host, and requests of web pages that may not use this node.
+/// Refuses requests for a host that is not this machine.
 ///
 /// # Errors
-/// 400 without exactly one `Host`, 421 for another host, and 403 for another origin.
-pub(super) fn check_host(parts: &Parts, loopback: bool, cors_origins: &[String]) -> Result<(), ApiError> {
-    if loopback {
-        let mut hosts = parts.headers.get_all(HOST).iter();
-        let header = hosts.next();
-        if hosts.next().is_some() || header.is_none() && parts.version == Version::HTTP_11 {
-            return Err(ApiError::new(Code::BadRequest, "a request must have exactly one Host header"));
-        }
-        let host = header.map(|host| String::from_utf8_lossy(host.as_bytes()));
-        let authority = parts.uri.authority().map(|named| Cow::Borrowed(named.as_str()));
-        let mut named = host.into_iter().chain(authority);
-        if let Some(host) = named.find(|host| !is_loopback(host)) {
-            let detail =
-                format!("unknown host {host:?}: this node listens on loopback, use 127.0.0.1 or localhost");
-            return Err(ApiError::new(Code::WrongHost, detail));
-        }
+/// 400 without exactly one `Host`, and 421 for another host.
+pub(super) fn check_host(parts: &Parts) -> Result<(), ApiError> {
+    let count = parts.headers.get_all(HOST).iter().count();
+    if count > 1 || count == 0 && parts.version == Version::HTTP_11 {
+        return Err(ApiError::new(Code::BadRequest, "a request must have exactly one Host header"));
     }
-    let is_allowed = |origin: &[u8]| cors_origins.iter().any(|allowed| allowed.as_bytes() == origin);
-    if parts.headers.get_all(ORIGIN).iter().any(|origin| !is_allowed(origin.as_bytes())) {
+    if let Some(host) = hosts(parts).find(|host| !is_loopback(host)) {
+        let detail =
+            format!("unknown host {host:?}: this node listens on loopback, use 127.0.0.1 or localhost");
+        return Err(ApiError::new(Code::WrongHost, detail));
+    }
+    Ok(())
+}
+
+/// Refuses requests of web pages that may not use this node.
+///
+/// # Errors
+/// 403.
+pub(super) fn check_origin(
+    parts: &Parts,
+    entrance: Entrance,
+    is_listed: impl Fn(&str) -> bool,
+) -> Result<(), ApiError> {
+    let is_allowed = |origin: &str| is_listed(origin) || is_own(origin, parts, entrance);
+    if !parts.headers.get_all(ORIGIN).iter().all(|origin| origin.to_str().is_ok_and(is_allowed)) {
         let detail = "the web page's origin may not use this node: add it with --http-cors-origins";
         return Err(ApiError::new(Code::OriginNotAllowed, detail));
     }
     Ok(())
+}
+
+/// True if an origin is the host of the request, and that host is known to be this node. After DNS
+/// rebinding a foreign page has the same origin and host too, so equality alone proves nothing.
+fn is_own(origin: &str, parts: &Parts, entrance: Entrance) -> bool {
+    let Entrance::Client(arrival) = entrance else { return false };
+    let Some((scheme @ ("http" | "https"), host)) = origin.split_once("://") else { return false };
+    // A proxy sends `Host: localhost` for all its names. A page on port 80 is not this node's.
+    let has_port = host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    let is_validated = arrival.is_loopback && is_loopback(host) && has_port
+        || arrival.has_certified_name && scheme == "https";
+    is_validated && hosts(parts).next().is_some() && hosts(parts).all(|named| named == host)
+}
+
+/// Returns the hosts that a request names, in headers and in its target.
+fn hosts(parts: &Parts) -> impl Iterator<Item = Cow<'_, str>> {
+    let headers = parts.headers.get_all(HOST).iter().map(|host| String::from_utf8_lossy(host.as_bytes()));
+    headers.chain(parts.uri.authority().map(|named| Cow::Borrowed(named.as_str())))
 }
 
 fn is_loopback(host: &str) -> bool {
@@ -130,6 +155,34 @@ fn unsupported(header: &str) -> ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::net::Arrival;
+
+    #[test]
+    fn the_own_origin_counts_only_with_a_validated_host() {
+        // Each row: a loopback port, a certified name, `Host`, `Origin`, and the result.
+        for (is_loopback, has_certified_name, host, origin, expected) in [
+            (true, false, "127.0.0.1:7480", "http://127.0.0.1:7480", true),
+            (true, false, "[::1]:7443", "https://[::1]:7443", true),
+            (true, false, "127.0.0.1:7480", "http://127.0.0.1:3000", false),
+            (true, false, "127.0.0.1:7480", "ftp://127.0.0.1:7480", false),
+            (true, false, "rebound.example:7480", "http://rebound.example:7480", false),
+            (true, false, "localhost", "http://localhost", false),
+            (true, false, "[::1]", "http://[::1]", false),
+            (false, false, "localhost:7480", "http://localhost:7480", false),
+            (false, false, "rebound.example", "https://rebound.example", false),
+            (false, true, "db.example", "https://db.example", true),
+            (false, true, "db.example", "http://db.example", false),
+            (false, true, "db.example", "https://db.example:8443", false),
+        ] {
+            let arrival = Arrival { client: ([127, 0, 0, 1], 1).into(), is_loopback, has_certified_name };
+            let http1 = hyper::Request::get("/").header(HOST, host);
+            let http2 = hyper::Request::get(format!("https://{host}/"));
+            for request in [http1, http2] {
+                let (parts, ()) = request.body(()).unwrap().into_parts();
+                assert_eq!(is_own(origin, &parts, Entrance::Client(arrival)), expected, "{origin} at {host}");
+            }
+        }
+    }
 
     #[test]
     fn loopback_hosts_are_known() {

@@ -20,6 +20,7 @@ mod connection;
 mod decoders;
 mod consistency;
 mod contents;
+mod dashboard;
 mod exchange;
 mod forwarded;
 mod guard;

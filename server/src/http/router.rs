@@ -6,8 +6,8 @@ use super::consistency::SERVED_BY;
 use super::exchange::{Entrance, Exchange};
 use super::route::{self, Resource};
 use super::{
-    admission, batch, body, buckets, cluster, contents, guard, inspect, kv, openapi, previous, proxies,
-    strong, tokens, watch,
+    admission, batch, body, buckets, cluster, contents, dashboard, guard, inspect, kv, openapi, previous,
+    proxies, strong, tokens, watch,
 };
 use crate::service::Service;
 use hyper::body::{Body as _, Incoming};
@@ -38,6 +38,7 @@ pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entr
         if matches!(entrance, Entrance::Peer) { previous::take_shards(&mut parts.headers) } else { None };
     let mut exchange = Exchange::new(app, &parts, entrance, shards);
     let (result, is_shared) = match check_head(app, &parts, entrance) {
+        Ok(()) if dashboard::has(parts.uri.path()) => (dashboard::respond(&exchange), false),
         Ok(()) => (respond(&mut exchange, &mut body).await, true),
         Err(error) => (Err(error), false),
     };
@@ -84,7 +85,13 @@ fn check_head(app: &App, parts: &Parts, entrance: Entrance) -> Result<(), ApiErr
     if !matches!(entrance, Entrance::Peer) {
         // A page that rebinds its name to this machine has no token.
         let is_guarded = entrance.needs_loopback_host() && !app.service.access.is_required();
-        guard::check_host(parts, is_guarded, &app.limits.cors_origins)?;
+        if is_guarded {
+            guard::check_host(parts)?;
+        }
+        // Browsers send `Origin` for a module, also behind a proxy that changes `Host`.
+        if !dashboard::has(parts.uri.path()) {
+            guard::check_origin(parts, entrance, |origin| app.limits.lists_origin(origin))?;
+        }
     }
     Ok(())
 }
@@ -120,7 +127,7 @@ async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Ans
         Resource::Bucket(bucket) => Box::pin(buckets::respond(exchange, bucket, body)).await,
         Resource::Inspect(bucket, key) => inspect::respond(exchange, bucket, key).await,
         Resource::Convergence => cluster::convergence(exchange).await,
-        Resource::Links => cluster::set_links(exchange, body).await,
+        Resource::Links => cluster::links(exchange, body).await,
         Resource::Cluster => cluster::status(exchange).await,
         Resource::Member(name, action) => cluster::change_member(exchange, name, action, body).await,
         Resource::Recover => Box::pin(cluster::recover(exchange, body)).await,
@@ -141,7 +148,9 @@ async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Ans
             exchange.check_plain_get()?;
             Ok(with_body(StatusCode::OK, PROMETHEUS, service.metrics_text(&exchange.caller)?))
         }
-        Resource::Unknown => Err(unknown_path(parts.uri.path())),
+        Resource::Unknown => {
+            Err(ApiError::new(Code::PathNotFound, "unknown path: keys are under /v1/kv/{bucket}/{key}"))
+        }
     }
 }
 
@@ -162,16 +171,6 @@ fn is_strong(service: &Service, resource: &Resource<'_>) -> Result<bool, ApiErro
         _ => {}
     }
     Ok(false)
-}
-
-/// Creates the error for a path that does not exist, or not yet.
-fn unknown_path(path: &str) -> ApiError {
-    if path == "/" {
-        let detail = "this version has no dashboard: GET /v1/cluster shows the state of the cluster";
-        return ApiError::new(Code::NotAvailable, detail);
-    }
-    let detail = "unknown path: keys are under /v1/kv/{bucket}/{key}";
-    ApiError::new(Code::PathNotFound, detail)
 }
 
 /// Lets a web page read the answer. Requests of pages that may not use this node have been refused.

@@ -1,6 +1,7 @@
 //! Cut links, for demonstrations and tests: a UDP socket that drops every packet to and from chosen
 //! addresses. Used only with `--faults`, which is allowed only on loopback.
 
+use super::members::Member;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use std::collections::BTreeSet;
@@ -18,6 +19,12 @@ impl Cuts {
     /// Cuts the links to these addresses, and restores all others.
     pub(super) fn set(&self, addresses: BTreeSet<SocketAddr>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = addresses;
+    }
+
+    /// Returns the names of those members whose links are cut.
+    pub(super) fn names<'a>(&self, members: impl Iterator<Item = &'a Member>) -> Vec<String> {
+        let cut = members.filter(|member| member.address.parse().is_ok_and(|address| self.has(address)));
+        cut.map(|member| member.name.clone()).collect()
     }
 
     fn has(&self, address: SocketAddr) -> bool {

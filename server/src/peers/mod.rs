@@ -425,6 +425,11 @@ impl Peers {
         Some(addresses.map(|addresses| cuts.set(addresses)))
     }
 
+    /// Returns the members to which this node has cut its links, or `None` without `--faults`.
+    pub fn cut_names(&self) -> Option<Vec<String>> {
+        Some(self.0.cuts.as_ref()?.names(self.0.table().members.others()))
+    }
+
     /// Returns the description of a conflict, if another process has this node's name. The node
     /// must then stop.
     pub fn conflict(&self) -> Option<String> {

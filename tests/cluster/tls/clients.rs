@@ -36,6 +36,12 @@ async fn the_clients_of_the_manual_work() {
     ] {
         assert_eq!(operator.run(&format!("{curl} {options} {url}/v1/kv/users/ada")), expected, "{options}");
     }
+    // A page is the node's own under a name of its certificate, and under no other name.
+    for (host, expected) in [("db1.example.org", "2 200"), ("other.example", "2 421")] {
+        let page = format!("https://{host}:{port}");
+        let options = format!("--noproxy '*' --insecure --connect-to ::127.0.0.1: -H 'Origin: {page}'");
+        assert_eq!(operator.run(&format!("{curl} {options} {page}/v1/kv/users/ada")), expected, "{host}");
+    }
     let verify =
         "openssl verify -CAfile authority/ca.pem -verify_hostname db1.example.org -verify_ip 10.0.0.1";
     operator.run(&format!("{verify} n1-tls/node.pem"));

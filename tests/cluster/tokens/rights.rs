@@ -66,6 +66,7 @@ AcceptLoss | - | 409 | POST /v1/cluster/accept-loss?dry_run=true
 Plan | - | 200 | POST /v1/cluster/plan?copies=2
 Plan | - | 200 | POST /v1/cluster/plan/commit?copies=2&dry_run=true
 Plan | - | 200 | POST /v1/cluster/plan/cancel?dry_run=true
+Links | monitor | 200 | GET /v1/dev/links
 Links | - | 204 | PUT /v1/dev/links {"cut":[]}
 Tokens | - | 200 | GET /v1/tokens
 Tokens | - | 409 | POST /v1/tokens {"name":"admin","allow":["admin"]}

@@ -81,6 +81,10 @@ pub(super) fn node() -> Vec<ApiOperation> {
             .open()
             .answers(200, "The document.", document)
             .fails(&[EncodingUnsupported]),
+        ApiOperation::new("get /v1/dev/links", "listCutLinks", "List the cut network links, in tests")
+            .about("The node must run with `--faults`. Otherwise the answer is 404.")
+            .answers_json(200, "The links that this node has cut.", "CutLinks")
+            .fails(&[PathNotFound]),
         ApiOperation::new("put /v1/dev/links", "cutLinks", "Cut network links, in tests")
             .about("The node must run with `--faults`. Otherwise the answer is 404.")
             .reads_json("Links", json!({"cut": []}))

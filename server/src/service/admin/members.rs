@@ -176,11 +176,19 @@ impl Service {
                     format!("cannot cut the link to `{name}`: GET /v1/cluster lists the other members");
                 Err(ServiceError::new(Code::BodyInvalid, detail))
             }
-            None => {
-                Err(ServiceError::new(Code::PathNotFound, "cannot cut links: start the node with --faults"))
-            }
+            None => Err(without_faults()),
         }
     }
+
+    /// Returns the names of the members to which this node has cut its links.
+    pub(crate) fn cut_names(&self, caller: &Caller) -> Result<Vec<String>, ServiceError> {
+        caller.may(Right::Monitor)?;
+        self.peers.cut_names().ok_or_else(without_faults)
+    }
+}
+
+fn without_faults() -> ServiceError {
+    ServiceError::new(Code::PathNotFound, "cannot cut links: start the node with --faults")
 }
 
 pub(super) fn map(service: &Service) -> Result<Arc<ClusterMap>, ServiceError> {

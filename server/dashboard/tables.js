@@ -1,0 +1,97 @@
+// The tables of the overview: the nodes, and the shards that move.
+
+import { card, h, sentence } from "./dom.js";
+import { count, duration, lag, size } from "./format.js";
+import { nodeCondition } from "./map.js";
+import { longestLag, status } from "./status.js";
+
+/** @typedef {import("./status.js").Cluster} Cluster */
+
+/** @param {Cluster} cluster */
+export function nodesView(cluster) {
+  const builds = new Map(Object.entries(cluster.version.nodes));
+  const rows = cluster.members.map((member) => {
+    const { tone, text } = nodeCondition(member);
+    const isData = member.role === "data";
+    const roles = [
+      member.role,
+      member.name === cluster.coordinator ? "coordinator" : member.voter && "voter",
+    ];
+    const lagMs = longestLag([member]);
+    return [
+      h("b", {}, member.name),
+      h("span.dot", { class: tone }, text),
+      member.region,
+      roles.filter(Boolean).join(", "),
+      isData ? `${member.shards}` : "–",
+      isData && member.status ? size(member.status.data_bytes) : "–",
+      lagMs >= 0 ? lag(lagMs) : "–",
+      member.round_trip_ms === undefined ? "–" : duration(member.round_trip_ms),
+      member.address,
+      builds.get(member.name)?.build ?? "–",
+    ];
+  });
+  const head = [
+    "Node",
+    "State",
+    "Region",
+    "Role",
+    "Shards",
+    "Data",
+    "Lag",
+    "Round trip",
+    "Peer address",
+    "Build",
+  ];
+  return card("Nodes", null, table("Nodes", head, rows));
+}
+
+/** @param {Cluster} cluster */
+export function movesView(cluster) {
+  if (!cluster.moving) return null;
+  const rows = cluster.members.flatMap(({ name, shards }) => {
+    const moves = (cluster.holders ?? []).flatMap(({ nodes, next }) =>
+      next ? [Number(next.includes(name)) - Number(nodes.includes(name))] : [],
+    );
+    const gains = moves.filter((change) => change > 0).length;
+    const losses = moves.filter((change) => change < 0).length;
+    return gains || losses ? [[h("b", {}, name), `${shards}`, `${gains}`, `${losses}`]] : [];
+  });
+  const done = {
+    max: status.movingMax,
+    value: status.movingMax - cluster.moving,
+    "aria-label": "Shards moved",
+  };
+  return card(
+    "Moves",
+    h("span.note", {}, `${count(cluster.moving, "shard")} left`),
+    h("progress", done),
+    h("p.note", {}, sentence(cluster.placement)),
+    table("Moves", ["Node", "Shards now", "Still to receive", "Still to give up"], rows),
+  );
+}
+
+/**
+ * @param {string} name
+ * @param {string[]} head
+ * @param {import("./dom.js").Child[][]} rows
+ */
+function table(name, head, rows) {
+  const titles = h(
+    "tr",
+    {},
+    head.map((title) => h("th", { scope: "col" }, title)),
+  );
+  const body = rows.map((cells) =>
+    h(
+      "tr",
+      {},
+      cells.map((cell) => h("td", {}, cell)),
+    ),
+  );
+  return h(
+    "div.scrolls",
+    {},
+    h("table", { "aria-label": name }, h("thead", {}, titles), h("tbody", {}, body)),
+  );
+}

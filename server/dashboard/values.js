@@ -1,0 +1,180 @@
+// Stored values as text. Bytes that are not UTF-8 are shown in hexadecimal.
+
+import { h } from "./dom.js";
+import { count, fromBase64, hex, size, utf8, visible } from "./format.js";
+
+/**
+ * A write, a counter's slot or a set's member, as `/v1/inspect` shows it.
+ * @typedef {object} Entry
+ * @property {string} type
+ * @property {string} [path]
+ * @property {any} [value]
+ * @property {string} [member]
+ * @property {string} [content_type]
+ * @property {number} [bytes]
+ * @property {boolean} [truncated]
+ * @property {boolean} [wins]
+ * @property {string} [hlc]
+ * @property {string} [expires]
+ */
+/**
+ * @typedef {object} Replica
+ * @property {string} node
+ * @property {string} [digest]
+ * @property {Entry[]} [head]
+ * @property {unknown} [sum]
+ * @property {{member: string}[]} [members]
+ * @property {number} [member_count]
+ * @property {Entry[]} [fields]
+ * @property {boolean} [more]
+ * @property {boolean} [uncounted]
+ * @property {boolean} [expired]
+ * @property {boolean} [purging]
+ * @property {string} [damaged]
+ */
+
+/** Maximum number of characters that are shown of a value. The rest is left out, with a note. */
+const CHARACTERS_MAX = 4096;
+
+/**
+ * Returns the types that a key has at a replica. Concurrent writes can give it several.
+ * @param {Replica} replica
+ */
+export function typesOf(replica) {
+  return [...new Set(replica.head?.map((entry) => entry.type))].filter((type) => type !== "expiry");
+}
+
+/**
+ * Describes what a replica holds.
+ * @param {Replica} replica
+ * @returns {import("./dom.js").Child[]}
+ */
+export function contentView(replica) {
+  const { head } = replica;
+  if (replica.expired) return [h("p.absent", {}, "Expired")];
+  if (replica.purging) return [h("p.absent", {}, "Purging a large removal")];
+  if (!head) return [h("p.failure", {}, `Out of service: ${replica.damaged ?? "data is damaged"}`)];
+  const types = typesOf(replica);
+  if (!types.length) return [h("p.absent", {}, "No value")];
+  const expires = head
+    .flatMap((entry) => entry.expires ?? [])
+    .sort()
+    .at(-1);
+  return [
+    ...types.flatMap((type) => [
+      types.length > 1 && h("p.note", {}, `As a ${type}:`),
+      ...typeView(
+        replica,
+        type,
+        head.filter((entry) => entry.type === type),
+      ),
+    ]),
+    replica.more && h("p.note", {}, "Only the beginning is shown."),
+    expires && h("p.note", {}, `Expires at ${time(expires)}`),
+  ];
+}
+
+/**
+ * Describes the bytes of a value, with a line about them.
+ * @param {Uint8Array | string} value The value, or its beginning.
+ * @param {{content_type?: string, bytes?: number, truncated?: boolean, hlc?: string}} about
+ */
+export function bytesView(value, { content_type, bytes = 0, truncated, hlc }) {
+  const decoded = typeof value === "string" ? value : utf8(value);
+  const text = decoded ?? hex(/** @type {Uint8Array} */ (value).subarray(0, CHARACTERS_MAX));
+  const notes = [
+    content_type?.split(";")[0],
+    size(bytes),
+    decoded === undefined && "in hexadecimal",
+    (truncated || text.length > CHARACTERS_MAX) && "only the beginning is shown",
+    hlc && time(hlc),
+  ];
+  return [
+    text ? block(text.slice(0, CHARACTERS_MAX)) : h("p.absent", {}, "Empty"),
+    h("p.note", {}, notes.filter(Boolean).join(" · ")),
+  ];
+}
+
+/**
+ * @param {Replica} replica
+ * @param {string} type
+ * @param {Entry[]} entries
+ */
+function typeView({ sum = 0, members = [], member_count = 0, uncounted, fields = [] }, type, entries) {
+  if (type === "register" || type === "multi") {
+    return entries
+      .filter((entry) => entry.wins !== false)
+      .flatMap((entry) => bytesView(stored(entry), entry));
+  }
+  if (type === "set") {
+    const note = `${uncounted ? "More than " : ""}${count(member_count, "member")}`;
+    return [
+      h(
+        "ul.members",
+        {},
+        members.map(({ member }) => h("li", {}, visible(member))),
+      ),
+      h("p.note", {}, note),
+    ];
+  }
+  if (type === "map") return [block(fieldLines(fields).join("\n") || "{}")];
+  return [h("p.number", {}, type === "counter" ? JSON.stringify(sum) : merged(type, entries))];
+}
+
+/**
+ * Returns a line for each field of a map that has a value.
+ * @param {Entry[]} entries
+ */
+function fieldLines(entries) {
+  /** @type {Map<string, Entry[]>} */
+  const fields = new Map();
+  for (const entry of entries.filter(({ type }) => type !== "map" && type !== "expiry")) {
+    const name = `${entry.type} ${entry.path}`;
+    fields.set(name, [...(fields.get(name) ?? []), entry]);
+  }
+  return [...fields.values()].map(
+    (field) => `${visible(field[0].path ?? "")}: ${merged(field[0].type, field)}`,
+  );
+}
+
+/**
+ * Returns the value that the entries of one type give together, on one line.
+ * @param {string} type
+ * @param {Entry[]} entries
+ */
+function merged(type, entries) {
+  if (type === "set") return JSON.stringify(entries.flatMap((entry) => entry.member ?? []));
+  if (type === "flag") return `${entries.some((entry) => entry.value)}`;
+  const texts = entries
+    .filter((entry) => entry.wins !== false && "value" in entry)
+    .map((entry) => JSON.stringify(entry.value));
+  if (type === "register" || type === "multi") {
+    return texts.map((text) => (text.length > 200 ? `${text.slice(0, 200)}…` : text)).join(" | ");
+  }
+  const numbers = texts.map(BigInt).sort((one, other) => Number(one - other));
+  if (type === "counter") return `${numbers.reduce((sum, number) => sum + number, 0n)}`;
+  return `${numbers.at(type === "max" ? -1 : 0)}`;
+}
+
+/**
+ * Returns the text or the bytes of a register.
+ * @param {Entry} entry
+ */
+function stored({ value, content_type = "", truncated, bytes }) {
+  // Text arrives with all its bytes. A string in JSON had quotes too, and so more of them.
+  if (typeof value === "string") {
+    return truncated || new TextEncoder().encode(value).length === bytes ? value : JSON.stringify(value);
+  }
+  const isBinary = truncated || !/^\s*(application\/|[^;]*\+)json\s*(;|$)/i.test(content_type);
+  return isBinary ? fromBase64(value.base64) : JSON.stringify(value, null, 2);
+}
+
+/** @param {string} text */
+function block(text) {
+  return h("pre", {}, visible(text, "\n\r\t"));
+}
+
+/** @param {string} stamp A time in RFC 3339. */
+function time(stamp) {
+  return stamp.replace("T", " ").replace(/\.\d+Z$/, " UTC");
+}

@@ -1,0 +1,201 @@
+// Uses the dashboard in a browser: drive.mjs BINARY BROWSER DIRECTORY PORT
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { createServer, request } from "node:http";
+import { stage } from "./stage.mjs";
+
+const [binary, browser, directory, port] = process.argv.slice(2);
+const HOSTILE = `<img src=x onerror="window.ran=1"></pre><script>window.ran=1</script>`;
+const env = { MERIDIAN_REQUIRE_TOKEN: "true", MERIDIAN_SHARDS: "8" };
+
+await stage({ binary, browser, directory, port, env }, async (scene) => {
+  const { page, nodes, call } = scene;
+  const errors = [];
+  const origins = new Set(nodes.map((node) => node.http));
+  // The browser itself logs each failed request. A step names those that it expects.
+  let expected;
+  page.on("pageerror", (error) => errors.push(error.stack));
+  page.on(
+    "console",
+    (line) => line.type() === "error" && !expected?.test(line.text()) && errors.push(line.text()),
+  );
+  page.on("request", (sent) => {
+    if (!origins.has(new URL(sent.url()).origin) || sent.url().includes("mdn_"))
+      errors.push(`requested ${sent.url()}`);
+  });
+  const token = async (name, ...allow) => {
+    const buckets = allow.includes("read") ? ["*"] : undefined;
+    return JSON.parse(await call("POST", "v1/tokens", JSON.stringify({ name, allow, buckets }))).token;
+  };
+  const tokens = { reader: await token("reader", "read"), admin: await token("operator", "admin") };
+  for (const [step, failures] of [
+    [entersTokens, /status of 40[13]/],
+    [divergesAndMerges],
+    [browsesKeys],
+    [plotsTheLoadAlone],
+    [runsNoStoredValue, /Trusted|sandboxed|Content Security Policy/],
+    [worksBehindAProxyWithHostileNames],
+    [namesKilledNodes, /net::ERR_(CONNECTION_|EMPTY_RESPONSE)/],
+  ]) {
+    expected = failures;
+    await step({ ...scene, tokens, origins }).catch(async (error) => {
+      console.error(`${step.name} has failed. The page shows:\n${await page.innerText("body")}`, errors);
+      throw error;
+    });
+    assert.deepEqual(errors, [], step.name);
+  }
+});
+
+function sees(within, text) {
+  return within
+    .getByText(text, { exact: typeof text === "string" })
+    .first()
+    .waitFor();
+}
+
+function button(page, name) {
+  return page.getByRole("button", { name });
+}
+
+function replica(page, name) {
+  return page.getByRole("region", { name: `Replica at ${name}` });
+}
+
+async function enter(page, token) {
+  await page.locator("input[type=password]:focus").fill(token);
+  await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
+}
+
+/** Reaches an element with the tab key alone, and presses Enter. */
+async function tabTo(page, element) {
+  await element.waitFor();
+  for (let presses = 0; !(await element.evaluate((it) => it === document.activeElement)); presses++) {
+    assert(presses < 60, `the keyboard does not reach ${element}`);
+    await page.keyboard.press("Tab");
+  }
+  await page.keyboard.press("Enter");
+}
+
+async function entersTokens({ page, address, tokens }) {
+  await page.goto(address);
+  await enter(page, "mdn_wrong");
+  await sees(page, /Valid token required/);
+  await page.getByLabel("Token", { exact: true }).focus();
+  await enter(page, tokens.reader);
+  await sees(page, "This token cannot see the cluster");
+  await page.getByRole("link", { name: "Keys" }).click();
+  await sees(page, /No bucket has keys yet/);
+  await Promise.all([page.waitForEvent("load"), button(page, "Forget token").click()]);
+  await enter(page, tokens.admin);
+  await page.getByRole("link", { name: "Overview" }).click();
+  await sees(page, "Healthy");
+  assert.deepEqual(await page.evaluate(() => [localStorage.length, document.cookie]), [0, ""]);
+}
+
+async function divergesAndMerges({ page }) {
+  // The page's node is not an end of the first link.
+  await tabTo(page, button(page, "Cut the link between n2 and n3"));
+  await button(page, "Cut the link between n1 and n3").click();
+  await button(page, "Reconnect n3").waitFor();
+  for (const name of ["n1", "n3", "n3"]) await button(page, `Add 1 at ${name}`).click();
+  for (const [name, value] of Object.entries({ n1: "1", n2: "1", n3: "2" }))
+    await sees(replica(page, name), value);
+  await sees(page, "The replicas differ");
+  await button(page, "Heal the link between n2 and n3").click();
+  await tabTo(page, button(page, "Heal all"));
+  for (const name of ["n1", "n2", "n3"]) await sees(replica(page, name), "3");
+  await sees(page, "All replicas agree");
+  await sees(page, "Healthy");
+}
+
+async function browsesKeys({ page, call }) {
+  await call("PUT", `v1/kv/b/${encodeURIComponent(HOSTILE)}`, HOSTILE, { "content-type": "text/html" });
+  await call("PUT", "v1/kv/b?key64=_wA", new Uint8Array([0xff, 0xfe]));
+  await call("PUT", "v1/kv/b/huge", "x".repeat(900_000));
+  await call("POST", "v1/kv/b/map", '{"path":["n"],"op":"increment","by":9007199254740993}');
+  await call("PUT", "v1/kv/strong.b/k?timeout=20s", HOSTILE);
+  await tabTo(page, page.getByRole("link", { name: "Keys" }));
+  await button(page, "Refresh the buckets").click();
+  await tabTo(page, page.getByRole("link", { name: /^b 4 keys/ }));
+  for (const [key, shown] of [
+    [HOSTILE, HOSTILE],
+    ["\\xff\\x00", "ff fe"],
+    ["huge", /900 kB · only the beginning/],
+    ["map", "/n: 9007199254740993"],
+  ]) {
+    await page.getByRole("link", { name: key }).click();
+    await sees(replica(page, "n2"), shown);
+  }
+  await page.getByRole("link", { name: /^strong\.b/ }).click();
+  await page.getByRole("link", { name: /^k register/ }).click();
+  await sees(page.getByRole("region", { name: "Majority" }), HOSTILE);
+  assert.equal(await page.evaluate(() => window.ran), undefined);
+}
+
+async function plotsTheLoadAlone({ page, address, call }) {
+  await page.goto(address);
+  const plot = (text) => page.locator(`[aria-label="Requests per second"][aria-valuetext${text}]`);
+  await plot('$="reads 0, writes 0, batches, other 0, 5xx 0"').waitFor();
+  await call("GET", "v1/kv/b/map");
+  await plot('*="reads 0."').focus();
+  await page.keyboard.press("Home");
+  await plot('*="reads 0,"][aria-valuenow="0"').waitFor();
+  const log = readFileSync(`${directory}/dev/n1.log`, "utf8");
+  const refusals = log.split("\n").filter((line) => line.includes("audit") && line.includes("refused"));
+  assert(
+    refusals.length > 0 && refusals.length <= 5,
+    `only the first requests of two tokens are refused: ${refusals}`,
+  );
+}
+
+async function runsNoStoredValue({ page, address, call, tokens }) {
+  await call("PUT", "v1/kv/b/script", "window.ran=1", { "content-type": "text/javascript" });
+  await page.route("**/v1/kv/**", (route) =>
+    route.continue({ headers: { ...route.request().headers(), authorization: `Bearer ${tokens.admin}` } }),
+  );
+  const load = () =>
+    document.head.append(Object.assign(document.createElement("script"), { src: "v1/kv/b/script" }));
+  await assert.rejects(page.evaluate(load), /TrustedScriptURL/);
+  await page.goto(`${address}v1/kv/b/${encodeURIComponent(HOSTILE)}`);
+  assert.deepEqual(await page.evaluate(() => [document.scripts.length, window.ran, window.origin]), [
+    1,
+    undefined,
+    "null",
+  ]);
+  await page.unrouteAll();
+  await page.goto("about:blank");
+}
+
+/** The proxy adds a prefix and changes `Host`. It also forges names, which no node would accept. */
+async function worksBehindAProxyWithHostileNames({ page, address, tokens, origins }) {
+  const proxy = createServer((asked, answer) => {
+    const headers = { ...asked.headers, host: "localhost" };
+    const passed = request(address + asked.url.slice("/db/".length), { headers }, async (got) => {
+      const forged = JSON.stringify(HOSTILE);
+      const text = Buffer.concat(await got.toArray()).toString();
+      delete got.headers["content-length"];
+      answer.writeHead(got.statusCode, got.headers).end(text.replace(/"(n2|ap)"/g, forged));
+    });
+    passed.end();
+  });
+  await once(proxy.listen(0, "127.0.0.1").unref(), "listening");
+  const origin = `http://127.0.0.1:${proxy.address().port}`;
+  origins.add(origin);
+  await page.goto(`${origin}/db/`);
+  await enter(page, tokens.admin);
+  await page.getByRole("cell", { name: HOSTILE }).nth(1).waitFor();
+  assert.deepEqual(await page.evaluate(() => [document.images.length, window.ran]), [1, undefined]);
+  await page.goto(address);
+  await sees(page, "Healthy");
+}
+
+async function namesKilledNodes({ page, nodes }) {
+  process.kill(nodes[2].pid, "SIGKILL");
+  await page.getByRole("heading", { name: "n3 does not answer" }).waitFor();
+  await sees(page, "meridian cluster remove n3");
+  process.kill(nodes[0].pid, "SIGKILL");
+  await page.getByRole("heading", { name: "n1 does not answer" }).waitFor();
+  await page.getByRole("link", { name: "Open n2" }).waitFor();
+}
