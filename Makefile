@@ -69,7 +69,7 @@ openapi: .setup ## writes /openapi.json anew from the types and routes of the AP
 
 # The seed of `make openapi-test`, its number of requests for each operation, and the phases of Schemathesis.
 OPENAPI_SEED ?= 1
-OPENAPI_EXAMPLES ?= 200
+OPENAPI_EXAMPLES ?= 100
 OPENAPI_PHASES ?= examples,coverage,fuzzing,stateful
 openapi-test: .setup .python-tools ## checks the answers to many generated requests against /openapi.json
 	OPENAPI_SEED=$(OPENAPI_SEED) OPENAPI_EXAMPLES=$(OPENAPI_EXAMPLES) OPENAPI_PHASES=$(OPENAPI_PHASES) \

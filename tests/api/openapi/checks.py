@@ -1,5 +1,7 @@
 """Checks of answers beside those of Schemathesis, and a count of the operations that succeed."""
 
+import json
+import re
 from collections import Counter
 from pathlib import Path
 
@@ -9,20 +11,23 @@ import schemathesis
 # The headers of the API, beside those that begin with `meridian-`.
 HEADERS = {"etag", "preference-applied", "retry-after", "www-authenticate"}
 
+# Schemathesis changes its own copy when it infers links between operations.
+document = json.loads(Path("openapi.json").read_text())
 successes = Counter()
 unions = {}
 
 
 def described(case, response):
     """Returns the response object of an answer. An unknown status fails another check."""
-    document = case.operation.schema.raw_schema
     operation = document["paths"][case.operation.path][case.operation.method.lower()]
     found = operation["responses"].get(str(response.status_code))
     if found is None or response.request.method != case.operation.method.upper():
         return None
     if response.status_code < 300:
         successes[operation["operationId"]] += 1
-    shared = document["components"]["responses"][str(response.status_code)] if "$ref" in found else {}
+    shared = (
+        document["components"]["responses"][str(response.status_code)] if "$ref" in found else {}
+    )
     return shared | found
 
 
@@ -43,7 +48,8 @@ def details_are_described(ctx, response, case):
     elif response.status_code == 200 and not is_head and not is_stored(response):
         name = answer["content"].get("application/json", {}).get("schema", {}).get("$ref", "")
         if name.endswith(("/ReadResult", "/UpdateResult")):
-            assert computed_forms(case, name).is_valid(response.json()), f"not a form of {name}"
+            forms = computed_forms(name, is_whole_map(response))
+            assert forms.is_valid(response.json()), f"not a form of {name}"
 
 
 def is_stored(response):
@@ -51,17 +57,36 @@ def is_stored(response):
     return response.headers.get("meridian-type") in (["register"], ["multi"])
 
 
-def computed_forms(case, reference):
-    """Returns a validator for a union without its last form, which allows any stored JSON."""
-    if reference not in unions:
-        components = case.operation.schema.raw_schema["components"]
-        forms = components["schemas"][reference.rpartition("/")[2]]["anyOf"][:-1]
-        unions[reference] = jsonschema_rs.validator_for({"anyOf": forms, "components": components})
-    return unions[reference]
+def is_whole_map(response):
+    """True if the body is the value of a map, and neither a page nor a number of changes."""
+    if response.headers.get("meridian-type") != ["map"]:
+        return False
+    if response.request.method == "POST":
+        return "preference-applied" in response.headers
+    return not re.search(r"[?&](limit|cursor|member_prefix)=", response.request.url)
 
 
-def report(document):
+def computed_forms(reference, is_map):
+    """Returns a validator for a union, without the forms that would let any object pass."""
+    if (reference, is_map) not in unions:
+        components = document["components"]
+        *forms, _stored = components["schemas"][reference.rpartition("/")[2]]["anyOf"]
+        forms = [form for form in forms if (form.get("type") == "object") == is_map]
+        union = {"anyOf": forms, "components": components}
+        unions[reference, is_map] = jsonschema_rs.validator_for(union)
+    return unions[reference, is_map]
+
+
+def report():
     """Writes the operations without a 2xx answer to a file."""
-    names = {operation["operationId"] for path in document["paths"].values() for operation in path.values()}
-    print(f"{len(successes)} of {len(names)} operations had a 2xx answer, {successes.total()} in all")
-    Path("without-success").write_text("".join(f"{name}\n" for name in sorted(names - set(successes))))
+    names = {
+        operation["operationId"]
+        for path in document["paths"].values()
+        for operation in path.values()
+    }
+    print(
+        f"{len(successes)} of {len(names)} operations had a 2xx answer, {successes.total()} in all"
+    )
+    Path("without-success").write_text(
+        "".join(f"{name}\n" for name in sorted(names - set(successes)))
+    )

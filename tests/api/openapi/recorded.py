@@ -3,11 +3,10 @@
 import json
 from pathlib import Path
 
+import checks
 import requests
 import schemathesis
 from schemathesis.specs.openapi import checks as conformance
-
-import checks
 
 CHECKS = [
     conformance.status_code_conformance,
@@ -36,10 +35,12 @@ for answer in json.loads(Path("record.json").read_text()):
         verify=False,
     )
     parts = zip(operation.path.split("/"), path.split("/"), strict=True)
-    case = operation.Case(path_parameters={name.strip("{}"): part for name, part in parts if "{" in name})
+    case = operation.Case(
+        path_parameters={name.strip("{}"): part for name, part in parts if "{" in name}
+    )
     try:
         case.validate_response(response, checks=CHECKS)
     except BaseException as failure:
         failure.add_note(f"in the answer to {method} {target}")
         raise
-checks.report(schema.raw_schema)
+checks.report()

@@ -72,6 +72,7 @@ impl Session {
             client.read_until("e}").unwrap();
             answer.body = client.unread().into();
         }
+        assert_ne!(answer.status, 500, "{request}: {}", answer.text());
         let Answer { status, headers, body } = &answer;
         let entry =
             json!({"method": method, "target": target, "status": status, "headers": headers, "body": body});

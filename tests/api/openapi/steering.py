@@ -10,11 +10,13 @@ import os
 import random
 import re
 
-import schemathesis
-
 import checks
+import schemathesis
+from schemathesis.core.failures import MalformedJson
+from schemathesis.openapi.checks import MalformedMediaType
 
 KEYS = ["42", "text", "multi", "counter", "set", "flag", "max", "min", "map", "bytes/1", "queue"]
+KEYS += ["no-json", "no-type"]
 # Only a node can make a valid one of these.
 OPAQUE = {"cursor", "ticket", "since", "Last-Event-ID", "Meridian-Context", "Meridian-Session"}
 # Without these parameters the operations are refused.
@@ -23,10 +25,7 @@ NEEDED["/v1/cluster/plan/commit"] = NEEDED["/v1/cluster/plan"]
 # The beginning of a time that the node may accept. One with six digits is beyond every limit.
 TIME = re.compile(r"\s*\+?(?![1-9]\d{5})[\d.]")
 
-
-@schemathesis.hook
-def after_load_schema(context, schema):
-    atexit.register(checks.report, schema.raw_schema)
+atexit.register(checks.report)
 
 
 @schemathesis.hook
@@ -36,11 +35,20 @@ def before_call(context, case, kwargs):
     if case.meta and case.meta.phase.name == "examples":
         aim(case, "kept" if is_read else "users", "42", None)
     elif chance.random() < 2 / 3:
-        bucket = chance.choice(["", "", "strong."]) + chance.choice(["users", "kept" if is_read else "users"])
+        bucket = chance.choice(["", "", "strong."]) + chance.choice(
+            ["users", "kept" if is_read else "users"]
+        )
         parameters = sorted({*case.query, *case.headers} - OPAQUE)
         aim(case, bucket, chance.choice(KEYS), chance.choice([None, *parameters]))
         aim_batch(case.body, bucket, chance)
     bound_times(case)
+
+
+@schemathesis.hook
+def filter_failure(context, failure, case, response):
+    """A node does not parse a value or its content type, so it rightly returns malformed ones."""
+    is_malformed = isinstance(failure, MalformedJson | MalformedMediaType)
+    return not (is_malformed and checks.is_stored(response))
 
 
 def aim(case, bucket, key, parameter):
@@ -48,9 +56,13 @@ def aim(case, bucket, key, parameter):
     known = {"bucket": bucket, "key": key}
     if case.method == "PUT":
         known["id"] = os.environ["LEASE"]
-    case.path_parameters = {name: known.get(name, value) for name, value in case.path_parameters.items()}
+    case.path_parameters = {
+        name: known.get(name, value) for name, value in case.path_parameters.items()
+    }
     kept = {parameter, "key64", "Authorization", "Content-Type"}
-    case.query = NEEDED.get(case.path, {}) | {name: value for name, value in case.query.items() if name in kept}
+    case.query = NEEDED.get(case.path, {}) | {
+        name: value for name, value in case.query.items() if name in kept
+    }
     for header in set(case.headers) - kept:
         del case.headers[header]
     if "lease" in case.query:

@@ -113,7 +113,8 @@ fn unions() -> Value {
     json!({
         "ReadResult": {
             "description": "The value of a key, or a part of it. `Meridian-Type` tells which form it has.",
-            "anyOf": [number, flag, set, named("CollectionPage"), map, stored],
+            // Generated clients take the first form that fits, and any object fits a page.
+            "anyOf": [number, flag, set, map, named("CollectionPage"), stored],
         },
         "UpdateResult": {
             "description": "The new value, the changes of a set or map, or an item of a queue.",
