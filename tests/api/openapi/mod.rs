@@ -101,7 +101,7 @@ fn split(session: &Session, cluster: &Cluster) {
     }
     session.run(first, "200 GET /v1/inspect/users/both");
     session.run(third, r#"204 PUT /v1/dev/links {"cut":[]}"#);
-    cluster.wait_converged(Duration::from_secs(60)).unwrap();
+    cluster.wait_converged(Duration::from_secs(60)).expect("the replicas agree");
     let reads = r#"
         409 GET /v1/kv/users/both
         200 GET /v1/kv/users/siblings
@@ -114,7 +114,7 @@ fn split(session: &Session, cluster: &Cluster) {
 /// Kills two of three nodes, and then the disk of the last one. Runs the commands that help.
 fn lose_nodes(session: &Session, cluster: &mut Cluster) {
     for node in &mut cluster.nodes[1..] {
-        node.kill().unwrap();
+        node.kill().expect("the node runs");
     }
     let node = &mut cluster.nodes[0];
     let commands = "
@@ -128,15 +128,16 @@ fn lose_nodes(session: &Session, cluster: &mut Cluster) {
         200 GET /v1/cluster
         200 POST /v1/cluster/plan/cancel";
     session.run(node, commands);
-    node.kill().unwrap();
-    fs::remove_dir_all(node.data()).unwrap();
-    node.spawn().unwrap();
+    node.kill().expect("the node runs");
+    fs::remove_dir_all(node.data()).expect("the directory exists");
+    node.spawn().expect("the node starts");
     wait_until(Duration::from_secs(60), || node.get("/healthz").is_ok(), || node.log());
     session.run(node, "503 GET /readyz\n200 POST /v1/cluster/accept-loss");
 }
 
 fn save_document(node: &NodeProcess, directory: &Path) {
-    fs::write(directory.join("openapi.json"), node.get("/openapi.json").unwrap().body).unwrap();
+    let answer = node.get("/openapi.json").expect("the node answers");
+    fs::write(directory.join("openapi.json"), answer.body).expect("the directory exists");
 }
 
 fn here() -> PathBuf {
@@ -157,9 +158,13 @@ fn python(directory: &Path) -> Command {
 
 /// Runs checks that must pass. Returns the operations that have never had a 2xx answer.
 fn without_success(mut checks: Command, directory: &Path, replay: &str) -> Vec<String> {
-    let output = checks.output().unwrap();
+    let output = checks.output().expect("Python runs");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success(), "{text}\nreplay: {replay}");
     println!("{text}");
-    fs::read_to_string(directory.join("without-success")).unwrap().lines().map(String::from).collect()
+    fs::read_to_string(directory.join("without-success"))
+        .expect("the checks write it")
+        .lines()
+        .map(String::from)
+        .collect()
 }

@@ -33,10 +33,10 @@ impl Session {
     /// Runs lines of the form `STATUS REQUEST`. A HEAD follows each GET that has one.
     pub(super) fn run(&self, node: &NodeProcess, lines: &str) {
         for line in lines.trim().lines().map(str::trim).filter(|line| !line.starts_with('#')) {
-            let (status, request) = line.split_once(' ').unwrap();
-            self.until(node, status.parse().unwrap(), request);
+            let (status, request) = line.split_once(' ').expect("a space");
+            self.until(node, status.parse().expect("a status"), request);
             if let Some(target) = request.strip_prefix("GET ").filter(|target| !is_watch(target)) {
-                self.until(node, status.parse().unwrap(), &format!("HEAD {target}"));
+                self.until(node, status.parse().expect("a status"), &format!("HEAD {target}"));
             }
         }
     }
@@ -46,13 +46,13 @@ impl Session {
         let mut last = None;
         let seen = || format!("{request}: {}", self.send(node, request).text());
         wait_until(PATIENCE, || last.insert(self.send(node, request)).status == status, seen);
-        last.unwrap()
+        last.expect("an answer")
     }
 
     /// Sends a request. The body of a watch is its events up to the first bookmark.
     pub(super) fn send(&self, node: &NodeProcess, request: &str) -> Answer {
         let (line, header) = request.split_once('|').unwrap_or((request, "accept: */*"));
-        let (method, rest) = line.split_once(' ').unwrap();
+        let (method, rest) = line.split_once(' ').expect("a space");
         let (target, body) = rest.split_once(' ').unwrap_or((rest, ""));
         let mut head = format!("host: localhost\r\n{header}");
         if !header.starts_with("authorization") {
@@ -60,16 +60,16 @@ impl Session {
         }
         let text =
             format!("{method} {target} HTTP/1.1\r\n{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        let mut client = node.client().unwrap();
-        client.send(text.as_bytes()).unwrap();
-        let mut answer = client.answer(method == "HEAD" || is_watch(target)).unwrap();
+        let mut client = node.client().expect("the node listens");
+        client.send(text.as_bytes()).expect("the node reads");
+        let mut answer = client.answer(method == "HEAD" || is_watch(target)).expect("the node answers");
         if is_watch(target) && answer.status == 200 {
-            client.read_until("data: {}\n\n").unwrap();
+            client.read_until("data: {}\n\n").expect("the node sends it");
             // Each chunk follows a line with its length.
             answer.body = client.unread().split("\r\n").skip(1).step_by(2).collect::<String>().into();
         } else if is_watch(target) {
             // An error ends with the field `retryable`.
-            client.read_until("e}").unwrap();
+            client.read_until("e}").expect("the node sends it");
             answer.body = client.unread().into();
         }
         assert_ne!(answer.status, 500, "{request}: {}", answer.text());
@@ -83,7 +83,7 @@ impl Session {
 
 /// Returns the administrator's token of a node.
 pub(super) fn token(node: &NodeProcess) -> String {
-    fs::read_to_string(node.data().join("admin.token")).unwrap().trim().into()
+    fs::read_to_string(node.data().join("admin.token")).expect("the node has a token").trim().into()
 }
 
 fn is_watch(target: &str) -> bool {
