@@ -39,6 +39,7 @@ pub mod policy;
 pub mod delta_log;
 pub mod replica;
 pub mod listing;
+pub mod dump;
 pub mod feed;
 pub mod inspect;
 pub mod repair;

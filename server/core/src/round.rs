@@ -14,6 +14,8 @@ pub struct Round {
     pub from: u64,
     /// The rows that each revision changes. There is at least one revision.
     pub revisions: Vec<Vec<RowChange>>,
+    /// Number of revisions after these that change nothing, because a restore skips them.
+    pub skipped: u64,
 }
 
 /// The new state of a row.
@@ -28,7 +30,7 @@ pub struct RowChange {
 impl Round {
     /// Returns the last revision.
     pub fn to(&self) -> u64 {
-        self.from + self.revisions.len() as u64
+        self.from + self.revisions.len() as u64 + self.skipped
     }
 
     /// Returns the approximate memory of the round, in bytes.
@@ -47,14 +49,15 @@ impl RowChange {
 impl Encode for Round {
     fn encode(&self, out: &mut Vec<u8>) {
         codec::put_varint(out, self.from);
+        codec::put_varint(out, self.skipped);
         codec::put_varint(out, self.revisions.len() as u64);
         self.revisions.iter().for_each(|changes| codec::put_list(out, changes));
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let from = input.varint()?;
+        let (from, skipped) = (input.varint()?, input.varint()?);
         let count = input.count(1)?;
-        if count == 0 || from.saturating_add(count as u64) >= SEQ_MAX {
+        if count == 0 || from.saturating_add(count as u64).saturating_add(skipped) >= SEQ_MAX {
             return Err(DecodeError::Invalid("round: revisions"));
         }
         let mut revisions = codec::list_for(count);
@@ -65,7 +68,7 @@ impl Encode for Round {
             }
             revisions.push(changes);
         }
-        Ok(Round { from, revisions })
+        Ok(Round { from, revisions, skipped })
     }
 }
 

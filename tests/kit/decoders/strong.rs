@@ -92,7 +92,7 @@ pub(super) fn messages() -> Vec<StrongMessage> {
 pub(super) fn round() -> Round {
     let put = RowChange { row: b"\x01b\0k".to_vec(), value: Some(entries()[0].to_bytes()) };
     let delete = RowChange { row: b"\x01b\0l".to_vec(), value: None };
-    Round { from: 298, revisions: vec![vec![put], vec![delete]] }
+    Round { from: 200, revisions: vec![vec![put], vec![delete]], skipped: 98 }
 }
 
 fn key() -> Key {
@@ -121,6 +121,7 @@ fn calls() -> Vec<StrongCall> {
         KeyAction::Push(value()),
         KeyAction::Take(lease),
         KeyAction::Release,
+        KeyAction::PutItem { value: value(), attempts: 2 },
     ];
     let preconditions =
         [Precondition::None, Precondition::Revision(300), Precondition::Exists, Precondition::Absent];
@@ -144,6 +145,7 @@ fn calls() -> Vec<StrongCall> {
         StrongRequest::List { bucket: bucket.clone(), query },
         StrongRequest::Grant { ttl_ms: 15_000 },
         StrongRequest::Renew(lease),
+        StrongRequest::Raise(1 << 50),
     ];
     let key = Some(IdempotencyKey { time_ms: 1 << 41, name: u64::MAX });
     let keyed = StrongCall { key, owner: Some(Owner(7)), ..StrongCall::of(StrongRequest::Revoke(lease)) };

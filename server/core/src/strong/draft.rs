@@ -25,7 +25,7 @@ pub(super) struct RoundDraft<'a> {
 impl<'a> RoundDraft<'a> {
     /// Begins a round after the last revision of a copy.
     pub(super) fn begin(copy: Area<'a>, from: Revision, totals: Totals) -> RoundDraft<'a> {
-        let round = Round { from, revisions: Vec::new() };
+        let round = Round { from, revisions: Vec::new(), skipped: 0 };
         RoundDraft {
             copy,
             batch: Batch::default(),
@@ -85,9 +85,20 @@ impl<'a> RoundDraft<'a> {
         if self.changes.is_empty() {
             return &[];
         }
+        assert!(!self.has_skipped(), "the skipped revisions are the last of their round");
         self.bytes += self.changes.iter().map(RowChange::footprint).sum::<usize>();
         self.round.revisions.push(core::mem::take(&mut self.changes));
         self.round.revisions.last().expect("the revision was added")
+    }
+
+    /// Lets the round end at a later revision. It takes no further request.
+    pub(super) fn skip_to(&mut self, revision: Revision) {
+        assert!(self.has_revisions() && self.changes.is_empty(), "a skip follows a whole revision");
+        self.round.skipped += revision.saturating_sub(self.revision());
+    }
+
+    pub(super) fn has_skipped(&self) -> bool {
+        self.round.skipped > 0
     }
 
     /// True if a request has changed something.

@@ -11,7 +11,7 @@ use crate::name::{Bucket, ContentType, Key};
 use alloc::vec::Vec;
 
 /// The errors without a position, by their tags. New ones go at the end.
-const ERRORS: [StrongError; 17] = [
+const ERRORS: [StrongError; 19] = [
     StrongError::NotEnabled,
     StrongError::NoMajority,
     StrongError::OutcomeUnknown,
@@ -29,6 +29,8 @@ const ERRORS: [StrongError; 17] = [
     StrongError::KeyExpired,
     StrongError::KeyAhead,
     StrongError::KeyReused,
+    StrongError::ItemName,
+    StrongError::RevisionTooHigh,
 ];
 const CONDITION_FAILED: u8 = 128;
 const KEY_REPEATED: u8 = 129;
@@ -101,6 +103,7 @@ impl Encode for StrongRequest {
             StrongRequest::Grant { ttl_ms } => put_tagged(out, 3, *ttl_ms),
             StrongRequest::Renew(lease) => put_tagged(out, 4, lease.0),
             StrongRequest::Revoke(lease) => put_tagged(out, 5, lease.0),
+            StrongRequest::Raise(revision) => put_tagged(out, 6, *revision),
         }
     }
 
@@ -111,6 +114,7 @@ impl Encode for StrongRequest {
             3 => StrongRequest::Grant { ttl_ms: input.varint()? },
             4 => StrongRequest::Renew(lease(input)?),
             5 => StrongRequest::Revoke(lease(input)?),
+            6 => StrongRequest::Raise(input.varint()?),
             tag => return Err(DecodeError::Tag { what: "strong request", tag }),
         })
     }
@@ -167,6 +171,10 @@ impl Encode for KeyOperation {
             }
             KeyAction::Take(lease) => put_tagged(out, 5, lease.0),
             KeyAction::Release => out.push(6),
+            KeyAction::PutItem { value, attempts } => {
+                put_tagged(out, 7, *attempts);
+                value.encode(out);
+            }
         }
     }
 
@@ -186,6 +194,7 @@ impl Encode for KeyOperation {
             4 => KeyAction::Push(StrongValue::decode(input)?),
             5 => KeyAction::Take(lease(input)?),
             6 => KeyAction::Release,
+            7 => KeyAction::PutItem { attempts: input.varint()?, value: StrongValue::decode(input)? },
             tag => return Err(DecodeError::Tag { what: "action", tag }),
         };
         Ok(KeyOperation { bucket, key, precondition, action })

@@ -6,8 +6,7 @@ use super::deadlines::Deadlines;
 use super::draft::RoundDraft;
 use super::limits::StrongLimits;
 use super::request::{
-    KeyAction, KeyOutcome, LeaseId, StrongAnswer, StrongCall, StrongEntry, StrongError, StrongReply,
-    StrongRequest,
+    KeyOutcome, LeaseId, StrongAnswer, StrongCall, StrongEntry, StrongError, StrongReply, StrongRequest,
 };
 use super::rows;
 use super::store::{Halt, QueueHeads, Store};
@@ -74,7 +73,7 @@ impl Executor {
         assert!(self.held.is_empty(), "a round begins when the last one is answered");
         self.proposal = None;
         draft.read(|copy| self.deadlines.load(copy))?;
-        while draft.bytes() + self.held_bytes < rules.limits.round_bytes_max {
+        while !draft.has_skipped() && draft.bytes() + self.held_bytes < rules.limits.round_bytes_max {
             if self.run_woken(&mut draft, rules)? {
                 continue;
             }
@@ -172,7 +171,7 @@ impl Executor {
         call: &StrongCall,
         may_wait: bool,
     ) -> Result<Option<StrongAnswer>, StorageError> {
-        let key = call.key.filter(|_| call.request.changes_rows());
+        let key = call.key.filter(|_| !call.request.is_repeatable());
         let stored = key.map_or(Ok(None), |key| answers::find(draft, key, call, &rules.key_times_ms));
         let result = match stored {
             Ok(Some(first)) => return Ok(Some(first)),
@@ -201,6 +200,11 @@ impl Executor {
             answers::store(draft, key, call, &answer);
         }
         self.waiters.wake(draft.end_request());
+        if let (StrongRequest::Raise(revision), Ok(_)) = (&call.request, &answer.result)
+            && draft.revision() < *revision
+        {
+            draft.skip_to(*revision);
+        }
         answer.revision = Some(draft.revision());
         self.follow_lease(&call.request, &answer);
         Ok(Some(answer))
@@ -225,9 +229,8 @@ fn answer(revision: u64, result: Result<StrongReply, StrongError>) -> StrongAnsw
 
 /// True if the disks have room for a request. Deletes and takes go on when writes are refused.
 fn has_room(room: Room, request: &StrongRequest) -> bool {
-    let adds = |action: &KeyAction| matches!(action, KeyAction::Put { .. } | KeyAction::Push(_));
     let is_removal = match request {
-        StrongRequest::Transaction(operations) => !operations.iter().any(|operation| adds(&operation.action)),
+        StrongRequest::Transaction(operations) => operations.iter().all(|it| it.action.value().is_none()),
         _ => !matches!(request, StrongRequest::Grant { .. }),
     };
     !request.changes_rows() || room.takes_write(is_removal)

@@ -9,6 +9,11 @@ use core::ops::RangeInclusive;
 /// The times for which a lease can be granted, in milliseconds.
 pub const LEASE_TTL_MS: RangeInclusive<u64> = 1_000..=3_600_000;
 
+/// The highest revision from which a restore goes on. It leaves half of the numbers below 2⁵³.
+const RESTORED_REVISION_MAX: Revision = 1 << 52;
+/// The rise of the revision at a restore if the wall time would be less.
+const RESTORE_JUMP: u64 = 1 << 32;
+
 /// The number of a change of the store. Each request that changes something gets the next one.
 pub type Revision = u64;
 
@@ -26,7 +31,7 @@ pub struct Owner(pub u64);
 pub struct StrongCall {
     /// The request.
     pub request: StrongRequest,
-    /// The key under which the first answer is stored. Reads and renewals ignore it.
+    /// The key under which the first answer is stored. Repeatable requests ignore it.
     pub key: Option<IdempotencyKey>,
     /// The client; `None` if it may use all leases.
     pub owner: Option<Owner>,
@@ -58,6 +63,8 @@ pub enum StrongRequest {
     Renew(LeaseId),
     /// Ends a lease, if it has not ended.
     Revoke(LeaseId),
+    /// Skips to this revision, unless the store has reached it. It changes no key.
+    Raise(Revision),
 }
 
 /// An operation on one key.
@@ -107,6 +114,13 @@ pub enum KeyAction {
     Take(LeaseId),
     /// Returns an item to its queue.
     Release,
+    /// Writes an item under its old name, which gives it its old place in its queue.
+    PutItem {
+        /// The value.
+        value: StrongValue,
+        /// Number of times that the item was taken.
+        attempts: u64,
+    },
 }
 
 /// The value of a key.
@@ -262,6 +276,12 @@ pub enum StrongError {
     /// The idempotency key names another request.
     #[error("the Idempotency-Key was used for another request: use a new key for each request")]
     KeyReused,
+    /// The key of an item does not end with a revision that the store has reached.
+    #[error("an item needs a key like QUEUE/0000000000000021, with a revision that the cluster has reached")]
+    ItemName,
+    /// The revision to skip to would leave too few later ones.
+    #[error("the revision is too high: the limit is 2^52")]
+    RevisionTooHigh,
 }
 
 impl StrongCall {
@@ -272,11 +292,22 @@ impl StrongCall {
 
     /// True if the call can be sent again after it may have been applied.
     pub(super) fn is_repeatable(&self) -> bool {
-        self.key.is_some() || !self.request.changes_rows()
+        self.key.is_some() || self.request.is_repeatable()
     }
 }
 
 impl StrongRequest {
+    /// Creates the request that lets revisions go on above those of a store whose backup has the
+    /// revision `saved`. That store may have issued any number of fencing tokens afterwards, but
+    /// fewer than one a microsecond. So they are below the wall time in microseconds.
+    pub fn raise_above(saved: Revision, wall_ms: u64) -> StrongRequest {
+        StrongRequest::Raise(wall_ms.saturating_mul(1_000).max(saved.saturating_add(RESTORE_JUMP)))
+    }
+
+    pub(super) fn check_raise(revision: Revision) -> Result<(), StrongError> {
+        if revision <= RESTORED_REVISION_MAX { Ok(()) } else { Err(StrongError::RevisionTooHigh) }
+    }
+
     /// True if the request only reads.
     pub fn is_read(&self) -> bool {
         match self {
@@ -284,16 +315,16 @@ impl StrongRequest {
                 operations.iter().all(|operation| operation.action == KeyAction::Get)
             }
             StrongRequest::List { .. } => true,
-            StrongRequest::Grant { .. } | StrongRequest::Renew(_) | StrongRequest::Revoke(_) => false,
+            StrongRequest::Grant { .. }
+            | StrongRequest::Renew(_)
+            | StrongRequest::Revoke(_)
+            | StrongRequest::Raise(_) => false,
         }
     }
 
     /// Returns the approximate size of the request, in bytes.
     pub fn footprint(&self) -> usize {
-        let bytes = |operation: &KeyOperation| match &operation.action {
-            KeyAction::Put { value, .. } | KeyAction::Push(value) => value.bytes.len(),
-            _ => 0,
-        };
+        let bytes = |operation: &KeyOperation| operation.action.value().map_or(0, |value| value.bytes.len());
         let named = |operation: &KeyOperation| size_of::<KeyOperation>() + operation.key.as_bytes().len();
         match self {
             StrongRequest::Transaction(operations) => {
@@ -304,12 +335,27 @@ impl StrongRequest {
         }
     }
 
+    /// True if a second time changes nothing more: a read, a renewal or a raise.
+    pub(super) fn is_repeatable(&self) -> bool {
+        !self.changes_rows() || matches!(self, StrongRequest::Raise(_))
+    }
+
     pub(super) fn changes_rows(&self) -> bool {
         !self.is_read() && !matches!(self, StrongRequest::Renew(_))
     }
 }
 
 impl KeyAction {
+    /// Returns the value that the action writes.
+    pub fn value(&self) -> Option<&StrongValue> {
+        match self {
+            KeyAction::Put { value, .. } | KeyAction::Push(value) | KeyAction::PutItem { value, .. } => {
+                Some(value)
+            }
+            _ => None,
+        }
+    }
+
     /// Returns the lease that the action names.
     pub fn lease(&self) -> Option<LeaseId> {
         match self {

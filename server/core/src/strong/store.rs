@@ -78,6 +78,14 @@ impl Store<'_, '_> {
                 }
                 StrongReply::Revoked
             }
+            // A round needs a revision with a change. The executor skips the others.
+            StrongRequest::Raise(revision) => {
+                StrongRequest::check_raise(*revision)?;
+                if self.draft.revision() < *revision {
+                    self.draft.write([rows::TOTALS].into(), Some(self.draft.totals.to_bytes()));
+                }
+                StrongReply::Outcomes(Vec::new())
+            }
         };
         if self.draft.outgrows(self.limits.store_bytes_max) {
             Err(StrongError::Full.into())
@@ -130,6 +138,18 @@ impl Store<'_, '_> {
             KeyAction::Delete => self.set(bucket, key, old.as_ref(), None)?,
             KeyAction::Push(value) => return self.push(bucket, key, value),
             KeyAction::Take(lease) => return self.take(bucket, key, *lease),
+            KeyAction::PutItem { value, attempts } => {
+                let created =
+                    item_number(key).filter(|created| *created < revision).ok_or(StrongError::ItemName)?;
+                let item = StrongEntry {
+                    value: value.clone(),
+                    revision,
+                    created,
+                    lease: None,
+                    attempts: Some(*attempts),
+                };
+                self.set(bucket, key, old.as_ref(), Some(&item))?;
+            }
             KeyAction::Release => match old {
                 None => return Err(StrongError::ItemMissing.into()),
                 Some(StrongEntry { attempts: None, .. }) => return Err(StrongError::NotAnItem.into()),
@@ -304,6 +324,14 @@ impl Store<'_, '_> {
 fn item_key(queue: &Key, revision: Revision) -> Result<Key, StrongError> {
     let key = [queue.as_bytes(), format!("/{revision:016}").as_bytes()].concat();
     Key::new(&key).map_err(|_| StrongError::QueueNameTooLong)
+}
+
+/// Returns the revision in the key of an item; `None` if no push makes such a key.
+fn item_number(key: &Key) -> Option<Revision> {
+    let (queue, digits) = key.as_bytes().split_last_chunk::<16>()?;
+    let number = core::str::from_utf8(digits).ok()?.parse().ok()?;
+    let queue = Key::new(queue.strip_suffix(b"/")?).ok()?;
+    (item_key(&queue, number).ok()? == *key).then_some(number)
 }
 
 /// Adds to a sum, or takes from it. A sum can be too low after a recovery of a damaged copy.

@@ -252,6 +252,15 @@ impl Simulation {
         let only_reads = rng.random_ratio(plan.reads_percent, 100);
         let request = match rng.random_range(0..12) {
             _ if only_reads => clients[client].draw_plain(rng, index, true),
+            // A restore skips revisions, and brings an item back.
+            0 if index.is_multiple_of(8) => {
+                StrongRequest::Raise(ledgers.values().next_back().map_or(0, |ledger| ledger.last()) + 5)
+            }
+            1 if index.is_multiple_of(8) => StrongRequest::Transaction(vec![operation(
+                key("q/0000000000000000"),
+                Precondition::Absent,
+                KeyAction::PutItem { value: value(index), attempts: 3 },
+            )]),
             0..=3 => clients[client].draw_plain(rng, index, false),
             4 if has_room => StrongRequest::Transaction(vec![operation(
                 key("q"),
@@ -264,7 +273,7 @@ impl Simulation {
         let may_wait = is_take || lock_of(&request).is_some();
         let time_ms = MachineClock::default().now(self.now_us).wall_ms;
         let call = StrongCall {
-            key: (!only_reads && rng.random_ratio(2, 3))
+            key: (!only_reads && rng.random_ratio(2, 3) && !matches!(request, StrongRequest::Raise(_)))
                 .then(|| IdempotencyKey { time_ms, name: rng.random() }),
             timeout_ms: one_of(rng, &[100, 1_000, 1_000, 3_000]),
             wait_ms: if may_wait { one_of(rng, &[0, 500, 3_000]) } else { 0 },

@@ -34,6 +34,9 @@ pub(super) fn gives(
         }
         (StrongRequest::Renew(lease), Ok(StrongReply::Lease { id, .. })) => lease == id,
         (StrongRequest::Revoke(_), Ok(StrongReply::Revoked)) => true,
+        (StrongRequest::Raise(revision), Ok(StrongReply::Outcomes(none))) => {
+            none.is_empty() && next > *revision
+        }
         _ => false,
     };
     is_right && edits_of(keys, next, request) == *edits
@@ -115,6 +118,15 @@ fn operate(keys: &Entries, next: Revision, operation: &KeyOperation, edits: &mut
             let item = Key::new(&[queue, format!("{next:016}").into_bytes()].concat()).expect("a valid key");
             edits.insert(item.clone(), Some(StrongEntry { attempts: Some(0), ..created(value) }));
             return KeyOutcome::Pushed(item);
+        }
+        KeyAction::PutItem { value, attempts } => {
+            let number =
+                String::from_utf8_lossy(key.as_bytes()).rsplit('/').next().and_then(|it| it.parse().ok());
+            let place = number.expect("the clients name items well");
+            edits.insert(
+                key.clone(),
+                Some(StrongEntry { attempts: Some(*attempts), created: place, ..created(value) }),
+            );
         }
         KeyAction::Take(lease) => {
             let is_free = |(item, entry): &(&Key, &StrongEntry)| {

@@ -1,0 +1,164 @@
+//! All values of a shard, for a backup. They are passed on one by one, so a shard, a set or a map
+//! of any size takes little memory.
+
+use crate::cell::{Cell, Sibling, Type};
+use crate::expiry::ClusterTime;
+use crate::id::ShardId;
+use crate::name::{Bucket, Key, Member};
+use crate::path::Path;
+use crate::range_tombstones::LiveRows;
+use crate::rows::{self, FieldName, KeyRef};
+use crate::storage::{Space, StorageError};
+use crate::types::counter::Slots;
+use crate::types::shown::ShownKey;
+use crate::types::{Value, View, map, set};
+use crate::version_vector::VersionVector;
+use alloc::vec::Vec;
+use core::ops::ControlFlow;
+
+/// Number of keys that one scan reads.
+const KEYS_AT_ONCE: usize = 1_000;
+/// Maximum number of members in one value. A larger set has several values.
+const MEMBERS_AT_ONCE: usize = 250;
+
+/// The value of a key or field as one of its types, or a part of a set.
+pub struct DumpedValue<'a> {
+    /// The key, or the field.
+    pub key_ref: KeyRef<'a>,
+    /// The value. A map has values only for its fields, unless it is empty.
+    pub value: Value,
+    /// The time at which the key expires, if it does.
+    pub expiry: Option<ClusterTime>,
+    /// True if the value is in a further type of a key or field that has several.
+    pub is_conflict: bool,
+}
+
+/// The reason why a dump has ended early.
+pub enum DumpEnd {
+    /// A row cannot be read, or too many are hidden.
+    Storage(StorageError),
+    /// The receiver takes no more values.
+    Stopped,
+}
+
+impl From<StorageError> for DumpEnd {
+    fn from(error: StorageError) -> Self {
+        DumpEnd::Storage(error)
+    }
+}
+
+/// The receiver of a dump.
+pub type TakeValue<'a> = &'a mut dyn FnMut(DumpedValue<'_>) -> ControlFlow<()>;
+
+/// Passes on the values of all keys that exist at the time `now`, ordered by bucket, key and path.
+///
+/// # Errors
+/// Returns errors of the storage. Unlike a listing, a dump skips no key that it cannot read.
+pub fn shard(
+    rows: &LiveRows<'_>,
+    vector: &VersionVector,
+    now: ClusterTime,
+    shard: ShardId,
+    take: TakeValue<'_>,
+) -> Result<(), DumpEnd> {
+    let mut last = None;
+    while let Some(bucket) = rows::next_bucket(rows.disk, shard, last.as_ref())? {
+        let mut keys = keys_after(rows, shard, &bucket, None)?;
+        while let Some(last_key) = keys.last() {
+            for key in &keys {
+                let (shown, head) =
+                    ShownKey::open(View::new(rows, vector, now, KeyRef::key(shard, &bucket, key)))?;
+                let types = shown.view().types(&head)?;
+                KeyDump { expiry: head.expiry(), take }.each_type(shown.view(), &head, &types, false)?;
+            }
+            keys = keys_after(rows, shard, &bucket, Some(last_key))?;
+        }
+        last = Some(bucket);
+    }
+    Ok(())
+}
+
+/// Returns the next keys that have a head or a placeholder.
+fn keys_after(
+    rows: &LiveRows<'_>,
+    shard: ShardId,
+    bucket: &Bucket,
+    after: Option<&Key>,
+) -> Result<Vec<Key>, StorageError> {
+    let heads = rows::heads(shard, bucket);
+    let from = after.map_or_else(Vec::new, |key| [&heads, key.as_bytes(), &[0]].concat());
+    let mut keys = Vec::new();
+    rows.disk.scan(Space::Head, &heads, &from, &mut |row, _| {
+        let invalid = |_| StorageError::Corrupt { space: Space::Head, key: row.into(), why: "invalid key" };
+        keys.push(Key::new(&row[heads.len()..]).map_err(invalid)?);
+        Ok(if keys.len() < KEYS_AT_ONCE { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+    })?;
+    Ok(keys)
+}
+
+/// The dump of one key.
+struct KeyDump<'a> {
+    expiry: Option<ClusterTime>,
+    take: TakeValue<'a>,
+}
+
+impl KeyDump<'_> {
+    fn each_type(
+        &mut self,
+        view: View<'_>,
+        head: &Cell<Sibling>,
+        types: &[Type],
+        is_in_conflict: bool,
+    ) -> Result<(), DumpEnd> {
+        for (index, key_type) in types.iter().enumerate() {
+            let is_conflict = is_in_conflict || index > 0;
+            match key_type {
+                Type::Set => self.members(view, is_conflict)?,
+                Type::Map => self.fields(view, is_conflict)?,
+                Type::Counter => self.pass(view, Value::Counter(Slots::read(view)?.value()), is_conflict)?,
+                other => {
+                    let value = map::head_value(head, *other).expect("the head has this type");
+                    self.pass(view, value, is_conflict)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn members(&mut self, view: View<'_>, is_conflict: bool) -> Result<(), DumpEnd> {
+        let mut after: Option<Member> = None;
+        loop {
+            let (members, more) =
+                set::members(view, "", after.as_ref().map(Member::as_str), MEMBERS_AT_ONCE)?;
+            after = members.last().cloned();
+            self.pass(view, Value::Set(members), is_conflict)?;
+            if !more {
+                return Ok(());
+            }
+        }
+    }
+
+    fn fields(&mut self, view: View<'_>, is_conflict: bool) -> Result<(), DumpEnd> {
+        let mut from = FieldName::first_with("");
+        let mut is_empty = true;
+        while let Some(name) = rows::next_field(view.disk, view.key_ref, &from)? {
+            let invalid = || {
+                let key = rows::heads(view.key_ref.shard, view.key_ref.bucket);
+                StorageError::Corrupt { space: Space::Cell, key, why: "invalid field in key" }
+            };
+            let field = name.field().ok_or_else(invalid)?;
+            from = FieldName::after(&field);
+            let path = Path::new([view.key_ref.path.fields(), &[field]].concat()).map_err(|_| invalid())?;
+            let head = view.at(&path).head()?;
+            let types = map::types(view.at(&path), &head)?;
+            is_empty &= types.is_empty();
+            self.each_type(view.at(&path), &head, &types, is_conflict)?;
+        }
+        if is_empty { self.pass(view, Value::Map(Vec::new()), is_conflict) } else { Ok(()) }
+    }
+
+    fn pass(&mut self, view: View<'_>, value: Value, is_conflict: bool) -> Result<(), DumpEnd> {
+        let dumped = DumpedValue { key_ref: view.key_ref, value, expiry: self.expiry, is_conflict };
+        (self.take)(dumped).continue_value().ok_or(DumpEnd::Stopped)
+    }
+}
