@@ -13,6 +13,9 @@ SIM_SEEDS ?= 0..60
 # Number of counters of `make expiry-test`.
 COUNTERS ?= 1000000
 
+# Number of keys of `make transfer` and `make backup-test`.
+KEYS ?= 1000000
+
 # Options of `make chaos`, like ARGS="--seed 42 --all", and of `make lag`, `failover` and `peers`.
 ARGS ?=
 
@@ -73,7 +76,7 @@ OPENAPI_EXAMPLES ?= 100
 OPENAPI_PHASES ?= examples,coverage,fuzzing,stateful
 openapi-test: .setup .python-tools ## checks the answers to many generated requests against /openapi.json
 	OPENAPI_SEED=$(OPENAPI_SEED) OPENAPI_EXAMPLES=$(OPENAPI_EXAMPLES) OPENAPI_PHASES=$(OPENAPI_PHASES) \
-		cargo test --release --workspace --config tests/profile.toml --test api -- openapi:: --nocapture
+		cargo test --release --workspace --features meridian/ceiling --config tests/profile.toml --test api -- openapi:: --nocapture
 
 upgrade-test: .setup $(PREVIOUS_BIN) ## upgrades a cluster of the previous release under load
 	MERIDIAN_PREVIOUS_BIN="$(abspath $(PREVIOUS_BIN))" \
@@ -146,6 +149,33 @@ bench: build ## measures one node in 3 minutes, and writes the figures to RESULT
 		--bin $(TARGET_DIRECTORY)/release/meridian \
 		--label "$$(git describe --always --dirty 2>/dev/null || echo unknown)" --json "$(RESULT)"
 	@echo "All figures: $(RESULT)"
+
+.PHONY: transfer
+transfer: build ## measures import, export, backup and restore with KEYS keys; a million take 2 minutes
+	cargo run --release --quiet --package meridian-bench -- transfer \
+		--bin $(TARGET_DIRECTORY)/release/meridian --keys $(KEYS)
+
+# The tests of these two targets are built as in `make test`.
+SUITE = cp -f "$(TARGET_DIRECTORY)/release/meridian" "$(TARGET_DIRECTORY)/meridian-tested"; \
+	export MERIDIAN_BIN="$(abspath $(TARGET_DIRECTORY))/meridian-tested"; \
+	cargo test --release --workspace --config tests/profile.toml --test
+
+.PHONY: backup-test
+backup-test: export MERIDIAN_BACKUP_KEYS = $(KEYS)
+backup-test: build ## backs KEYS keys up from five nodes under load, and restores them into one and three
+	$(SUITE) cluster -- --nocapture backup::
+
+# WEED=file names a ready binary of SeaweedFS.
+SEAWEED_DIRECTORY = $(abspath $(TARGET_DIRECTORY))/seaweedfs
+WEED ?= $(SEAWEED_DIRECTORY)/bin/weed
+.PHONY: s3-test
+s3-test: export MERIDIAN_WEED = $(WEED)
+s3-test: $(WEED) build ## backs up to SeaweedFS on this machine, and restores from it
+	$(SUITE) s3
+
+$(SEAWEED_DIRECTORY)/bin/weed:
+	@command -v micromamba >/dev/null || { echo "The test needs SeaweedFS: install micromamba, or name its binary with WEED=file" >&2; exit 1; }
+	micromamba create --yes --quiet --prefix "$(SEAWEED_DIRECTORY)" --channel conda-forge seaweedfs=4.18
 
 .PHONY: lag
 lag: build ## measures replication over lossy and narrow links in 5 minutes

@@ -8,12 +8,13 @@
 //! ```
 //!
 //! `ceilings` compares a node with the limits of its machine, under the same load. `peers`
-//! compares strong keys with etcd.
+//! compares strong keys with etcd. `transfer` measures the commands that move data in and out.
 //!
 //! The load generator often shares a machine with the nodes, so the work for each request is small.
 
 mod distribution;
 mod workload;
+mod transfer;
 mod options;
 mod plan;
 mod http;
@@ -43,6 +44,7 @@ fn main() -> ExitCode {
     match Cli::parse().command {
         Command::Run(options) => exit(options.check().map(|()| run(*options))),
         Command::Watch(options) => exit(Ok(watch::run(&options).map(|()| true))),
+        Command::Transfer(options) => exit(Ok(transfer::run(&options).map(|()| true))),
         Command::Ceilings(options) => exit(options.check().map(|()| ceilings::run(*options).map(|()| true))),
         Command::Peers(options) => exit(options.check().map(|()| peers::run(*options).map(|()| true))),
     }

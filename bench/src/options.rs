@@ -1,6 +1,7 @@
 //! The command line.
 
 use crate::distribution::Shape;
+use crate::transfer::TransferOptions;
 use crate::workload::Workload;
 use clap::{Args, Parser, Subcommand};
 use serde::{Serialize, Serializer};
@@ -62,6 +63,8 @@ Exit code: 1 if a request failed (unless --allow-errors), 2 after wrong usage.")
     Run(Box<RunOptions>),
     /// Measures the time from a write until the last of many watchers has it.
     Watch(WatchOptions),
+    /// Measures import, export, backup and restore on a node that it starts.
+    Transfer(TransferOptions),
     /// Compares a node with the limits of this machine: a plain HTTP server, and a plain writer on
     /// the disk.
     #[command(after_help = "\

@@ -6,6 +6,7 @@ use crate::call::Call;
 use crate::collection::Reader;
 use crate::contents::Buckets;
 use crate::dispatch::{Dispatcher, EndpointStatus};
+use crate::download::Download;
 use crate::endpoint::Endpoint;
 use crate::error::Error;
 use crate::policy::Policies;
@@ -267,6 +268,15 @@ impl Client {
     /// The same as every call. A missing key is an error too.
     pub async fn send(&self, request: Request) -> Result<Answer, Error> {
         self.0.send(&request, self.0.settings().timeout).await
+    }
+
+    /// Like [`Client::send`], for a read whose answer may not fit into memory. Only its beginning
+    /// fails over to another endpoint.
+    ///
+    /// # Errors
+    /// The same as [`Client::send`].
+    pub async fn download(&self, request: Request) -> Result<Download, Error> {
+        Download::begin(&self.0, &request).await
     }
 
     /// Like [`Client::send`], but reads a set or map that is too large for one answer in pages, and

@@ -45,6 +45,7 @@ mod transport;
 mod retry;
 mod health;
 mod dispatch;
+mod download;
 mod collection;
 mod call;
 mod list;
@@ -68,6 +69,7 @@ pub use crdts;
 #[expect(deprecated, reason = "the name was released")]
 pub use deprecated::Standing;
 pub use dispatch::EndpointStatus;
+pub use download::Download;
 pub use endpoint::Endpoint;
 pub use error::{Attempt, Error, Kind};
 pub use list::{Entry, Fields, Keys, Members, Page};

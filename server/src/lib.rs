@@ -25,6 +25,7 @@ pub mod peers;
 
 // -- clients --------------------------------------------------------------------------------------
 pub mod token;
+mod line;
 pub mod auth;
 pub mod net;
 pub mod service;

@@ -1,5 +1,6 @@
 //! The HTTP API, the command line and the Rust client, against the binary that ships.
 
+mod backup;
 mod cli;
 mod contents;
 mod http_buckets;

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Records of every type, in the order and form of an export.
-const RECORDS: &str = r#"{"key":"a/..","type":"register","value":{"n": 1.50},"content_type":"application/json"}
+pub(crate) const RECORDS: &str = r#"{"key":"a/..","type":"register","value":{"n": 1.50},"content_type":"application/json"}
 {"key":"binary","type":"register","base64":"/wA=","content_type":"image/png"}
 {"key":"counter","type":"counter","value":-7}
 {"key":"counter0","type":"counter","value":0}
@@ -37,7 +37,13 @@ const RECORDS: &str = r#"{"key":"a/..","type":"register","value":{"n": 1.50},"co
 {"key64":"_w","type":"register","value":"","content_type":"text/csv"}
 "#;
 
-fn import(node: &NodeProcess, scratch: &Scratch, bucket: &str, content: &str, options: &[&str]) -> Output {
+pub(crate) fn import(
+    node: &NodeProcess,
+    scratch: &Scratch,
+    bucket: &str,
+    content: &str,
+    options: &[&str],
+) -> Output {
     let file = scratch.path().join("input");
     fs::write(&file, content).expect("it is written");
     meridian(
@@ -47,12 +53,12 @@ fn import(node: &NodeProcess, scratch: &Scratch, bucket: &str, content: &str, op
 }
 
 #[track_caller]
-fn summary(output: Output) -> Value {
+pub(crate) fn summary(output: Output) -> Value {
     assert!(output.status.success(), "{}", text(&output.stderr));
     serde_json::from_slice(&output.stdout).expect("it is JSON")
 }
 
-fn framed(records: &str) -> String {
+pub(crate) fn framed(records: &str) -> String {
     format!("{{\"meridian_export\":1}}\n{records}{{\"complete\":{}}}", records.lines().count())
 }
 

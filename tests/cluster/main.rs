@@ -1,6 +1,7 @@
 //! Processes of the binary that ships, while they are cut off, killed, damaged and replaced.
 
 mod containers;
+mod backup;
 mod contents;
 mod crash;
 mod custom_types;

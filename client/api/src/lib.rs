@@ -1,5 +1,6 @@
 //! Meridian's HTTP contract: the names and types that the server and its clients share.
 
+pub mod backup;
 pub mod batch;
 pub mod cluster;
 pub mod contents;

@@ -93,7 +93,7 @@ impl Access {
                 let detail = format!("no token has the name `{name}`: `meridian token list` shows the names");
                 return Err(Denial::new(Code::TokenNotFound, detail));
             }
-            self.write(table::revoke(name), deletions).await
+            self.write(table::revoke(name, 1), deletions).await
         };
         audit::act(caller, "revoke token", name, revoke).await?;
         let mut revoked = RevokedToken::default();
@@ -103,7 +103,7 @@ impl Access {
     }
 
     /// Refuses a change that the previous release could not read.
-    fn check_switched(&self) -> Result<(), Denial> {
+    pub(super) fn check_switched(&self) -> Result<(), Denial> {
         // A node that still fills does not know the version of its cluster.
         self.table()?;
         if self.node.membership().version().is_switched() {
@@ -115,7 +115,7 @@ impl Access {
     }
 
     /// Checks that a token can be created. Returns the deletions of ended tokens that go with it.
-    fn make_room(&self, name: &str) -> Result<Vec<Request>, Denial> {
+    pub(super) fn make_room(&self, name: &str) -> Result<Vec<Request>, Denial> {
         let tokens = self.table()?;
         let now = self.node.cluster_time();
         let (expired, valid): (Vec<&Grant>, Vec<&Grant>) =
@@ -133,12 +133,12 @@ impl Access {
         Ok(replaced.chain(&tokens.void).map(table::delete).collect())
     }
 
-    fn revocations(&self, name: &str) -> Result<i128, Denial> {
+    pub(super) fn revocations(&self, name: &str) -> Result<i128, Denial> {
         self.node.read_published(|published| table::revocations(published, name)).map_err(unreadable)
     }
 
     /// Applies a change and some deletions in one delta.
-    async fn write(&self, change: Request, deletions: Vec<Request>) -> Result<(), Denial> {
+    pub(super) async fn write(&self, change: Request, deletions: Vec<Request>) -> Result<(), Denial> {
         let requests = deletions.into_iter().take(DELETIONS_MAX).chain([change]).collect();
         let batch = AtomicBatch::new(self.node.published().replicas.count(), requests);
         let reply = self.node.batch(batch.expect("the keys differ, and are in the system shard"));

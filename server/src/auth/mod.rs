@@ -10,6 +10,7 @@ mod table;
 mod ticket;
 mod access;
 mod changes;
+mod backup;
 
 pub use access::Access;
 pub use caller::{Caller, Right};

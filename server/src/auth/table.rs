@@ -108,9 +108,9 @@ pub(super) fn delete(grant: &Grant) -> Request {
     request(grant_key(grant), Write::Delete)
 }
 
-/// Returns the request that revokes the tokens of a name.
-pub(super) fn revoke(name: &str) -> Request {
-    request(counter_key(name), Write::Counter(vec![CounterOp::Increment(1)]))
+/// Returns the request that revokes the tokens of a name a number of times.
+pub(super) fn revoke(name: &str, times: i64) -> Request {
+    request(counter_key(name), Write::Counter(vec![CounterOp::Increment(times)]))
 }
 
 fn request(key: Key, write: Write) -> Request {

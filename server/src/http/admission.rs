@@ -2,7 +2,7 @@
 
 use super::answer::{Answer, ApiError};
 use super::exchange::{Entrance, Exchange};
-use super::route::Resource;
+use super::route::{Resource, RestoreAction};
 use super::watch;
 use crate::auth::audit::{self, AUDIT, REQUEST, loggable};
 use crate::auth::{Caller, Right};
@@ -33,6 +33,7 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         | Resource::Contents
         | Resource::Delete(_)
         | Resource::Batch
+        | Resource::Backup(_)
         | Resource::Leases(_)
         | Resource::Inspect(..)
         | Resource::Watch(_)
@@ -42,7 +43,10 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         Resource::Links if matches!(*method, Method::GET | Method::HEAD) => {
             Requirement::Right(Right::Monitor)
         }
-        Resource::Bucket(_) | Resource::Buckets | Resource::Links => Requirement::Right(Right::Operate),
+        Resource::Restore(RestoreAction::Token) => Requirement::Right(Right::Admin),
+        Resource::Bucket(_) | Resource::Buckets | Resource::Links | Resource::Restore(_) => {
+            Requirement::Right(Right::Operate)
+        }
         // These are answered 405.
         Resource::Member(..)
         | Resource::Recover

@@ -43,6 +43,7 @@ mod router;
 mod serve;
 mod strong;
 mod tokens;
+mod backup;
 mod watch;
 
 pub use admin::with_socket;

@@ -1,6 +1,7 @@
 //! The paths of the API.
 
 use crate::service::admin::MemberAction;
+use meridian_api::backup::{BACKUP, PART_ROOT, RAISE, RESTORE_TOKEN, SETTLE};
 use meridian_api::batch::BATCH;
 use meridian_api::kv::{CONTENTS, DELETE_ROOT, WATCH_ROOT};
 use meridian_api::strong::{ENABLE, LEASES};
@@ -56,6 +57,10 @@ pub(super) enum Resource<'a> {
     AcceptLoss,
     /// `/v1/cluster/plan`, `/v1/cluster/plan/commit` and `/v1/cluster/plan/cancel`
     Plan(PlanAction),
+    /// `/v1/backup` and `/v1/backup/{part}`: the part as in the path.
+    Backup(Option<&'a str>),
+    /// `/v1/restore/settle`, `/v1/restore/revision` and `/v1/restore/token`
+    Restore(RestoreAction),
     /// `/v1/dev/links`
     Links,
     /// Any other path.
@@ -71,6 +76,17 @@ pub(super) enum PlanAction {
     Commit,
     /// Stops moving them.
     Cancel,
+}
+
+/// A request of a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RestoreAction {
+    /// Lets the holders of each shard exchange what they have.
+    Settle,
+    /// Raises the revision of the strong keys.
+    Raise,
+    /// Brings an access token back.
+    Token,
 }
 
 /// Returns the resource of a path.
@@ -89,6 +105,9 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
     if let Some(bucket) = path.strip_prefix(DELETE_ROOT) {
         return Resource::Delete(bucket);
     }
+    if let Some(part) = path.strip_prefix(PART_ROOT) {
+        return Resource::Backup(Some(part));
+    }
     if let Some(id) = path.strip_prefix("/v1/leases/") {
         return Resource::Leases(Some(id));
     }
@@ -106,6 +125,10 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
         CONTENTS => Resource::Contents,
         LEASES => Resource::Leases(None),
         ENABLE => Resource::EnableStrong,
+        BACKUP => Resource::Backup(None),
+        SETTLE => Resource::Restore(RestoreAction::Settle),
+        RAISE => Resource::Restore(RestoreAction::Raise),
+        RESTORE_TOKEN => Resource::Restore(RestoreAction::Token),
         TOKENS => Resource::Tokens,
         "/v1/buckets" => Resource::Buckets,
         "/v1/cluster" => Resource::Cluster,

@@ -6,8 +6,8 @@ use super::consistency::SERVED_BY;
 use super::exchange::{Entrance, Exchange};
 use super::route::{self, Resource};
 use super::{
-    admission, batch, body, buckets, cluster, contents, dashboard, guard, inspect, kv, openapi, previous,
-    proxies, strong, tokens, watch,
+    admission, backup, batch, body, buckets, cluster, contents, dashboard, guard, inspect, kv, openapi,
+    previous, proxies, strong, tokens, watch,
 };
 use crate::service::Service;
 use hyper::body::{Body as _, Incoming};
@@ -126,6 +126,8 @@ async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Ans
         Resource::Buckets => Box::pin(buckets::list(exchange)).await,
         Resource::Bucket(bucket) => Box::pin(buckets::respond(exchange, bucket, body)).await,
         Resource::Inspect(bucket, key) => inspect::respond(exchange, bucket, key).await,
+        Resource::Backup(part) => Box::pin(backup::respond(exchange, part)).await,
+        Resource::Restore(action) => Box::pin(backup::restore(exchange, action, body)).await,
         Resource::Convergence => cluster::convergence(exchange).await,
         Resource::Links => cluster::links(exchange, body).await,
         Resource::Cluster => cluster::status(exchange).await,

@@ -9,6 +9,7 @@ use crate::disk::rocks::Snapshot;
 use bytes::Bytes;
 use meridian_api::session::Session;
 use meridian_core::delta_log::Reach;
+use meridian_core::dump::{self, DumpEnd, TakeValue};
 use meridian_core::expiry::ClusterTime;
 use meridian_core::feed::FeedSource;
 use meridian_core::frontier::Frontier;
@@ -234,6 +235,22 @@ impl Published {
             shards,
         };
         listing::page(replicas, bucket, query, take)
+    }
+
+    /// Passes on all values of a shard, until `take` breaks.
+    ///
+    /// # Errors
+    /// As [`dump::shard`], and [`Refusal::Quarantined`].
+    pub fn dump(&self, now: ClusterTime, shard: ShardId, take: TakeValue<'_>) -> Result<(), Failure> {
+        let ReplicaView { summary, range_tombstones, .. } = self.replicas.at(shard);
+        if !summary.in_service {
+            return Err(Refusal::Quarantined.into());
+        }
+        let rows = LiveRows { disk: &self.snapshot, origins: &self.replicas.origins, range_tombstones };
+        match dump::shard(&rows, &summary.vector, now, shard, take) {
+            Ok(()) | Err(DumpEnd::Stopped) => Ok(()),
+            Err(DumpEnd::Storage(error)) => Err(error.into()),
+        }
     }
 
     /// Returns a bucket whose name has a prefix, and that has a key in one of these shards.

@@ -87,6 +87,9 @@ fn calls() -> Vec<Vec<u8>> {
             after: None,
             limit: 5,
         }),
+        PeerCall::BackupShard(ShardId(3)),
+        PeerCall::BackupStrong(7),
+        PeerCall::Settle,
         PeerCall::List(ListCall { bucket, query }),
         PeerCall::Watch(WatchCall { selection, since: Since::Cursor(FeedCursor::default()) }),
     ];
@@ -153,6 +156,7 @@ fn answers() -> Vec<Vec<u8>> {
         served(BucketsReply { last: Some(counted.bucket.clone()), buckets: vec![counted] }),
         encode(&FeedEvent::Changes(vec![ChangedKey { key, node: Some("n1".into()), hlc: Some(Hlc(5)) }])),
         encode(&FeedEvent::Revisions(vec![change.into()], Some(7))),
+        encode(&FeedEvent::Lines(b"{}\n".into())),
         encode(&FeedEvent::Bookmark(FeedCursor::default())),
     ]
 }

@@ -1,7 +1,7 @@
 //! The frames of calls between nodes. The order of the fields and the tags are the protocol.
 //!
 //! A call is [`CallOptions`] and a [`PeerCall`]. Its answer is a [`Served`] with the reply. For a
-//! watch the reply is empty, and each further frame is a [`FeedEvent`].
+//! watch or a backup the reply is empty, and each further frame is a [`FeedEvent`].
 
 use super::error::ServiceError;
 use super::reply::{
@@ -51,6 +51,10 @@ pub(super) enum PeerCall {
     /// Asks for a merging bucket with keys whose name begins with `strong.`.
     MisnamedBucket,
     Buckets(BucketsCall),
+    BackupShard(ShardId),
+    /// Asks for all strong keys, at this revision or a later one.
+    BackupStrong(u64),
+    Settle,
 }
 
 // -- calls ----------------------------------------------------------------------------------------
@@ -77,7 +81,8 @@ wire_structs! {
 wire_enums! {
     PeerCall {
         1 Read(call), 2 Write(call), 3 Batch(call), 4 List(call), 5 Watch(call), 6 Stale(call),
-        7 StrongWatch(call), 8 MisnamedBucket, 9 Buckets(call)
+        7 StrongWatch(call), 8 MisnamedBucket, 9 Buckets(call), 10 BackupShard(shard),
+        11 BackupStrong(revision), 12 Settle
     }
     StaleCall { 1 Get(bucket, key, precondition), 2 List(call) }
     Precondition { 1 None, 2 Revision(revision), 3 Exists, 4 Absent }
@@ -170,7 +175,9 @@ wire_structs! {
 wire_enums! {
     Reached { 1 Local, 2 Level { level, acks }, 3 Unconfirmed { acks, wanted } }
     OperationReply { 1 Read(found), 2 Written(written), 3 Failed(error) }
-    FeedEvent { 1 Changes(keys), 2 Bookmark(cursor), 3 End(error), 4 Revisions(changes, reached) }
+    FeedEvent {
+        1 Changes(keys), 2 Bookmark(cursor), 3 End(error), 4 Revisions(changes, reached), 5 Lines(bytes)
+    }
     Precision { 1 Exact, 2 Sampled, 3 TooLow }
     Entry { 1 Key(listed), 2 Prefix(prefix) }
     ListedValue { 1 Nothing, 2 Value(value), 3 PageRequired }

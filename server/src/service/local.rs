@@ -173,11 +173,14 @@ pub(super) async fn on_other_thread<T: Send + 'static>(
         let _permit = permit;
         read()
     });
-    match task.await {
-        Ok(Ok(found)) => Ok(found),
-        Ok(Err(Failure::Refused(refusal))) => Err(refusal.into()),
-        Ok(Err(Failure::Storage(error))) => Err(internal(&error)),
-        Err(panicked) => Err(internal(&panicked)),
+    task.await.map_err(|panicked| internal(&panicked))?.map_err(failed)
+}
+
+/// Returns the error of a read of many rows.
+pub(super) fn failed(failure: Failure) -> ServiceError {
+    match failure {
+        Failure::Refused(refusal) => refusal.into(),
+        Failure::Storage(error) => internal(&error),
     }
 }
 

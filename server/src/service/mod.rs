@@ -37,6 +37,7 @@ mod watch;
 pub(crate) mod strong;
 mod buckets;
 pub(crate) mod deletion;
+pub(crate) mod backup;
 pub(crate) mod admin;
 pub(crate) mod peer;
 #[cfg(any(test, fuzzing))]

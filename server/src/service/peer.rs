@@ -73,6 +73,11 @@ async fn answer(
         }
         PeerCall::Stale(call) => encode(service, Ok(Served::new(service.read_stale_here(call).await, None))),
         PeerCall::MisnamedBucket => encode(service, Ok(Served::new(service.misnamed_bucket().await, None))),
+        PeerCall::Settle => encode(service, Ok(Served::new(service.settle(caller, options).await, None))),
+        PeerCall::BackupShard(shard) => {
+            return service.backup_shard(caller, options, shard).await.map(opened);
+        }
+        PeerCall::BackupStrong(revision) => return service.backup_copy(&options, revision).await.map(opened),
         PeerCall::Watch(call) => return service.watch(caller, options, &call).await.map(opened),
         PeerCall::StrongWatch(call) => return service.watch_strong_here(&call).await.map(opened),
     };

@@ -157,7 +157,7 @@ pub(crate) enum Precision {
 /// The events of a watch. The last one is [`FeedEvent::End`].
 pub(crate) type Feed = BoxStream<'static, FeedEvent>;
 
-/// An event of a watch.
+/// An event of a watch, or of a part of a backup.
 pub(crate) enum FeedEvent {
     /// Keys that have changed.
     Changes(Vec<ChangedKey>),
@@ -166,6 +166,8 @@ pub(crate) enum FeedEvent {
     /// Changes of strong keys, and the revision up to which all are reported then. It is `None`
     /// while the first listing goes on.
     Revisions(Vec<Arc<EntryChange>>, Option<Revision>),
+    /// Whole lines of a part of a backup.
+    Lines(Vec<u8>),
     /// The reason why the watch ends.
     End(ServiceError),
 }

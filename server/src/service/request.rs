@@ -3,6 +3,7 @@
 use super::error::ServiceError;
 use crate::auth::{Caller, Right};
 use crate::token::FeedCursor;
+use meridian_api::error::Code;
 use meridian_api::session::Session;
 use meridian_core::cell::Type;
 use meridian_core::feed::Selection;
@@ -92,6 +93,8 @@ pub(crate) enum Needs<'a> {
     Key { bucket: &'a Bucket, key: &'a Key, can_be_kept: bool },
     /// The shard in which the keys of all these requests must lie.
     OneShard(&'a [Request]),
+    /// All keys of a shard.
+    Shard(ShardId),
     /// Many shards, for which several nodes may answer.
     Shards,
     /// The system's own data, which every data node holds.
@@ -265,6 +268,36 @@ impl ServiceCall for BucketsCall {
     }
 }
 
+/// A call for all keys of a shard.
+pub(crate) struct ShardCall(pub(crate) ShardId);
+
+impl ServiceCall for ShardCall {
+    const IS_READ: bool = true;
+
+    fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
+        check_reads_all(caller)
+    }
+
+    fn needs(&self) -> Needs<'_> {
+        Needs::Shard(self.0)
+    }
+}
+
+/// A call that lets the holders of each shard exchange what they have.
+pub(crate) struct SettleCall;
+
+impl ServiceCall for SettleCall {
+    const IS_READ: bool = true;
+
+    fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
+        Ok(caller.may(Right::Operate)?)
+    }
+
+    fn needs(&self) -> Needs<'_> {
+        Needs::Shards
+    }
+}
+
 /// A call for the changes of a bucket's keys.
 #[derive(Clone)]
 pub(crate) struct WatchCall {
@@ -320,6 +353,15 @@ pub(crate) struct StrongWatchCall {
     pub(crate) current: Revision,
     /// The revision after which the changes begin; `None` for all keys first.
     pub(crate) after: Option<Revision>,
+}
+
+/// Checks the right to read every key of every bucket.
+pub(super) fn check_reads_all(caller: &Caller) -> Result<(), ServiceError> {
+    if caller.readable()? == (None, Vec::new()) {
+        return Ok(());
+    }
+    let detail = "a backup needs a token that allows `read` on all buckets, without a prefix";
+    Err(ServiceError::new(Code::Forbidden, detail))
 }
 
 /// Checks the right to read or write a key.

@@ -99,6 +99,7 @@ impl Service {
                 let is_one = others.iter().all(|other| self.shard_of(&other.bucket, &other.key) == shard);
                 if is_one { self.other_holders(shard, false).await } else { None }
             }
+            Needs::Shard(shard) if has_placement => self.other_holders(shard, false).await,
             Needs::Shards if has_placement && options.shards.is_none() => {
                 return self.check_filled().map(|()| Route::Divided);
             }

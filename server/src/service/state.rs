@@ -22,6 +22,8 @@ use tokio::sync::{Semaphore, watch};
 
 /// Maximum number of pages of listings that are read at the same time. Further ones wait.
 const LISTINGS_MAX: usize = 4;
+/// Maximum number of parts of backups that are read at the same time. Further ones are refused.
+const BACKUP_PARTS_MAX: usize = 16;
 /// Maximum number of watchers. They take at most 7 of 10 connections. Further ones are refused.
 const WATCHERS_MAX: usize = 7_000;
 /// Maximum number of followers of the log that read their keys before requests get a turn.
@@ -51,6 +53,8 @@ pub struct Service {
     pub(super) shards: ShardCount,
     pub(crate) budget: Budget,
     pub(super) listings: Arc<Semaphore>,
+    /// Permits for parts of backups.
+    pub(super) backups: Arc<Semaphore>,
     /// Permits for streams of changes.
     pub(super) watchers: Arc<Semaphore>,
     /// Permits for reading the log for them.
@@ -84,6 +88,7 @@ impl Service {
             state: Arc::new(state),
             budget: Budget::new(limits.bytes_in_flight_max),
             listings: Arc::new(Semaphore::new(LISTINGS_MAX)),
+            backups: Arc::new(Semaphore::new(BACKUP_PARTS_MAX)),
             watchers: Arc::new(Semaphore::new(WATCHERS_MAX.min((limits.connections_max * 7).div_ceil(10)))),
             feed_readers: Arc::new(Semaphore::new(READERS_MAX)),
             followers: Arc::new(Semaphore::new(FOLLOWERS_MAX)),

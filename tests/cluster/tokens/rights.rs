@@ -54,6 +54,10 @@ Bucket | any-bucket both reader writer other-prefix | 200 | GET /v1/buckets/user
 Bucket | - | 204 | PUT /v1/buckets/orders {}
 Bucket | - | 204 | DELETE /v1/buckets/orders
 Buckets | - | 200 | GET /v1/buckets
+Backup | - | 200 | GET /v1/backup/tokens
+Restore | - | 200 | POST /v1/restore/settle
+Restore | - | 400 | POST /v1/restore/revision
+Restore | - | 400 | POST /v1/restore/token {}
 Metrics | monitor | 200 | GET /metrics
 Cluster | monitor | 200 | GET /v1/cluster
 Convergence | monitor | 200 | GET /v1/cluster/convergence

@@ -44,7 +44,8 @@ pub(super) fn open(node: &NodeProcess, secret: &str, request: &str) -> (Answer, 
         format!("{method} {target} HTTP/1.1\r\nhost: localhost\r\n{token}content-length: {}", body.len());
     let mut client = node.client().expect("the node listens");
     client.send(format!("{head}\r\n\r\n{body}").as_bytes()).expect("the node reads");
-    let answer = client.answer(method == "HEAD" || request.starts_with("GET /v1/watch/"));
+    let is_stream = ["GET /v1/watch/", "GET /v1/backup/"].iter().any(|path| request.starts_with(path));
+    let answer = client.answer(method == "HEAD" || is_stream);
     (answer.expect("the node answers"), client)
 }
 

@@ -1,11 +1,12 @@
 //! `meridian export`: writes a bucket as JSON Lines. Only a complete export has the last line.
 
 use super::background::{Background, Spawned, joined, progress};
-use super::format::{ExportLine, FORMAT_VERSION};
+use super::format::FORMAT_VERSION;
 use super::walk::{Walk, WalkRead, WalkStep};
 use crate::cli::args::{bucket, one};
 use crate::cli::terminal::escape_json;
 use crate::cli::{CliError, Environment, connect};
+use crate::line::ExportLine;
 use clap::{Arg, ArgMatches, Command};
 use indicatif::ProgressBar;
 use meridian_core::name::Bucket;

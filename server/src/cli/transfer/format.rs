@@ -1,15 +1,12 @@
-//! The lines of an export, and the records that an import makes of all its formats.
+//! The records that an import or a restore makes of all its formats.
 
+use crate::line::{ExportLine, is_json, raw};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use meridian_api::kv::{from_key64, key64};
 use meridian_api::value::{DEPTH_MAX, Embedded, bytes_of, depth};
 use meridian_core::cell::{Type, VALUE_BYTES_MAX};
 use meridian_core::name::{ContentType, Key, Member};
 use meridian_core::path::{Field, Path};
-use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::value::{RawValue, to_raw_value};
-use std::ops::Not;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Version of the format.
@@ -21,46 +18,6 @@ pub(super) const RECORD_BYTES_MAX: usize = 12 << 20;
 /// Number of members, and their bytes, after which a set goes on in the next line or operation.
 const MEMBERS_MAX: (usize, usize) = (1_000, 256 << 10);
 
-/// A line of an export: the first, the last, or a value. Fields that do not apply are left out.
-#[derive(Clone, Default, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct ExportLine {
-    /// The version of the format, in the first line.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) meridian_export: Option<u64>,
-    /// The number of records, in the last line.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) complete: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) key: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) key64: Option<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) path: Vec<String>,
-    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
-    pub(super) kind: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "given")]
-    pub(super) value: Option<Box<RawValue>>,
-    /// The bytes of a value that `value` cannot show exactly, if they are UTF-8.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) text: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) base64: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) content_type: Option<String>,
-    /// Seconds since 1970.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) expires_at: Option<u64>,
-    /// True for a further type of a key or field that has several.
-    #[serde(skip_serializing_if = "Not::not")]
-    pub(super) conflict: bool,
-    #[serde(skip_serializing_if = "Not::not")]
-    pub(super) leased: bool,
-    /// True for an item of a queue.
-    #[serde(skip_serializing_if = "Not::not")]
-    pub(super) item: bool,
-}
-
 /// A checked value of a key or field, or a part of the value.
 #[derive(Debug)]
 pub(super) struct Record {
@@ -71,10 +28,13 @@ pub(super) struct Record {
     /// The type; `None` leaves the choice between register and `multi` to the bucket's policy.
     pub(super) kind: Option<Type>,
     pub(super) content: RecordValue,
-    pub(super) expires_at: Option<u64>,
+    /// Milliseconds since 1970.
+    pub(super) expires_at_ms: Option<u64>,
     pub(super) is_conflict: bool,
     pub(super) is_leased: bool,
     pub(super) is_item: bool,
+    /// Number of times that an item was taken, if it keeps its name.
+    pub(super) attempts: Option<u64>,
 }
 
 /// The value in a record.
@@ -88,37 +48,6 @@ pub(super) enum RecordValue {
 }
 
 impl ExportLine {
-    pub(super) fn of_key(key: &[u8]) -> ExportLine {
-        let text = str::from_utf8(key).ok().map(String::from);
-        ExportLine { key64: text.is_none().then(|| key64(key)), key: text, ..ExportLine::default() }
-    }
-
-    pub(super) fn key_bytes(&self) -> Result<Vec<u8>, String> {
-        match (&self.key, &self.key64) {
-            (Some(text), None) => Ok(text.clone().into_bytes()),
-            (None, Some(text)) => from_key64(text).ok_or_else(|| "`key64` is not base64url".into()),
-            _ => Err("expected either `key` or `key64`".into()),
-        }
-    }
-
-    /// Returns the line with these bytes, in the most readable form that keeps all of them.
-    pub(super) fn with_bytes(mut self, content_type: &str, bytes: &[u8]) -> ExportLine {
-        self.content_type = self.path.is_empty().then(|| content_type.into());
-        let escapes = || bytes.iter().filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\')).count();
-        match Embedded::of(Some(content_type), bytes) {
-            Embedded::Json(json) if json.get().len() == bytes.len() && !json.get().contains(['\n', '\r']) => {
-                self.value = Some(json.to_owned());
-            }
-            Embedded::Bytes { base64 } => self.base64 = Some(base64),
-            _ if bytes.len() + 5 * escapes() > VALUE_BYTES_MAX => {
-                self.base64 = Some(BASE64_STANDARD.encode(bytes));
-            }
-            Embedded::Text(text) if !is_json(content_type) => self.value = Some(raw(&text)),
-            _ => self.text = Some(String::from_utf8_lossy(bytes).into_owned()),
-        }
-        self
-    }
-
     /// Checks the line, and returns its record.
     pub(super) fn into_record(mut self, line: u64) -> Result<Record, String> {
         let key = Key::new(&self.key_bytes()?).map_err(|error| error.to_string())?;
@@ -136,9 +65,20 @@ impl ExportLine {
         if self.expires_at.is_some_and(|time| time > now_ms() / 1_000 + 36_500 * 86_400) {
             return Err("`expires_at` is over 100 years ahead: expected seconds since 1970".into());
         }
-        let ExportLine { path, expires_at, conflict: is_conflict, leased: is_leased, item: is_item, .. } =
-            self;
-        Ok(Record { line, key, path, kind: Some(kind), content, expires_at, is_conflict, is_leased, is_item })
+        let expires_at_ms = self.expires_at_ms.or(self.expires_at.map(|time| time * 1_000));
+        let ExportLine { path, conflict: is_conflict, leased: is_leased, item: is_item, attempts, .. } = self;
+        Ok(Record {
+            line,
+            key,
+            path,
+            kind: Some(kind),
+            content,
+            expires_at_ms,
+            is_conflict,
+            is_leased,
+            is_item,
+            attempts,
+        })
     }
 
     fn take_bytes(&mut self) -> Result<RecordValue, String> {
@@ -168,10 +108,11 @@ impl Record {
             path: Vec::new(),
             kind: None,
             content: sized(JSON.into(), bytes)?,
-            expires_at: None,
+            expires_at_ms: None,
             is_conflict: false,
             is_leased: false,
             is_item: false,
+            attempts: None,
         })
     }
 
@@ -180,6 +121,10 @@ impl Record {
         let are_fields = !self.path.is_empty() && !next.path.is_empty();
         let are_parts = self.path == next.path && self.kind == next.kind && self.has_parts();
         self.key == next.key && (are_fields || are_parts)
+    }
+
+    pub(super) fn has_expired(&self) -> bool {
+        self.expires_at_ms.is_some_and(|time| time <= now_ms())
     }
 
     /// True if the value may have several records.
@@ -212,17 +157,9 @@ pub(super) fn parts(mut members: &[String]) -> impl Iterator<Item = &[String]> {
     })
 }
 
-pub(super) fn raw(value: &(impl Serialize + ?Sized)) -> Box<RawValue> {
-    to_raw_value(value).expect("plain data can be written")
-}
-
 /// Returns the milliseconds since 1970.
 pub(super) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
-}
-
-fn is_json(content_type: &str) -> bool {
-    matches!(Embedded::of(Some(content_type), b"0"), Embedded::Json(_))
 }
 
 fn sized(content_type: String, bytes: Vec<u8>) -> Result<RecordValue, String> {
@@ -246,9 +183,4 @@ fn typed_value(kind: Type, json: &str) -> Result<RecordValue, String> {
         Type::Map => Err(expected("{}: each field has a line with its `path`")),
         _ => json.parse().map(RecordValue::Number).map_err(|_| expected("a 64-bit integer")),
     }
-}
-
-/// Deserializes a field that may be missing. The JSON `null` is a value.
-pub(super) fn given<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
-    Deserialize::deserialize(from).map(Some)
 }

@@ -1,7 +1,7 @@
 //! `meridian import`: checks a whole file, and then writes its records as keys.
 
 use super::background::progress;
-use super::format::{Record, now_ms};
+use super::format::Record;
 use super::repeats::Repeats;
 use super::source::{ImportFile, Records};
 use super::writer::KeyWriter;
@@ -144,7 +144,7 @@ impl Import {
                  give --skip-conflicts to import only the first";
             return if self.skips_conflicts { Ok(()) } else { Err(advice) };
         }
-        if self.is_strong && (!is_register || record.expires_at.is_some()) {
+        if self.is_strong && (!is_register || record.expires_at_ms.is_some()) {
             return Err("a strong bucket holds only registers that do not expire");
         }
         if record.is_item && self.pushes_items && !(self.is_strong && record.key.as_bytes().contains(&b'/')) {
@@ -230,7 +230,7 @@ impl ImportSummary {
             &mut self.skipped_leased
         } else if record.is_item && !pushes_items {
             &mut self.skipped_items
-        } else if record.expires_at.is_some_and(|time| time * 1_000 <= now_ms()) {
+        } else if record.has_expired() {
             &mut self.skipped_expired
         } else {
             self.imported += 1;

@@ -2,9 +2,11 @@
 //!
 //! - `format` defines the lines of an export, and `export` writes them with the help of `walk`.
 //! - `import` reads a file twice, through `source`: first to check it, then for `writer`.
+//! - `backup` saves a whole cluster in such lines, and restores it through `writer`.
 //! - Requests run on a thread of their own, so that a slow file or pipe cannot make them time out.
 
 mod background;
+pub(super) mod backup;
 mod csv_rows;
 pub(super) mod export;
 mod format;

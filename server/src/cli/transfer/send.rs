@@ -46,7 +46,7 @@ pub(super) struct Load {
 /// An operation of a batch.
 pub(super) struct LoadOperation {
     pub(super) line: u64,
-    /// The JSON field with the key.
+    /// The JSON fields with the bucket and the key.
     pub(super) name: String,
     /// The other JSON fields.
     pub(super) fields: String,
@@ -61,6 +61,8 @@ pub(super) struct BatchSender {
     pub(super) bucket: Bucket,
     /// Maximum time for which a batch is repeated.
     pub(super) timeout: Duration,
+    /// The words that stand before a line in errors.
+    pub(super) file: String,
 }
 
 impl BatchSender {
@@ -74,7 +76,7 @@ impl BatchSender {
             if operation.replaces && OTHER_TYPE.iter().any(has) {
                 blocked.push(operation);
             } else {
-                check(&operation, &result)?;
+                self.check(&operation, &result)?;
             }
         }
         self.apply(&blocked.iter().map(LoadOperation::delete).collect::<Vec<_>>()).await?;
@@ -87,7 +89,10 @@ impl BatchSender {
 
     /// Sends one request for the record in `line`.
     pub(super) async fn single(self, line: u64, request: Request) -> Result<Answer, CliError> {
-        self.client.send(request).await.map_err(|error| failed(&format!("line {line}"), &error.to_string()))
+        self.client
+            .send(request)
+            .await
+            .map_err(|error| self.failed(&format!("line {line}"), &error.to_string()))
     }
 
     async fn put(&self, operation: &LoadOperation, request: &Request) -> Result<(), CliError> {
@@ -99,14 +104,14 @@ impl BatchSender {
                 self.apply(&[operation.delete()]).await?;
                 self.clone().single(operation.line, request.clone()).await.map(drop)
             }
-            Err(error) => Err(failed(&format!("line {}", operation.line), &error.to_string())),
+            Err(error) => Err(self.failed(&format!("line {}", operation.line), &error.to_string())),
         }
     }
 
     /// Sends operations that must all succeed.
     async fn apply(&self, operations: &[LoadOperation]) -> Result<(), CliError> {
         let results = self.batch(operations).await?;
-        operations.iter().zip(&results).try_for_each(|(operation, result)| check(operation, result))
+        operations.iter().zip(&results).try_for_each(|(operation, result)| self.check(operation, result))
     }
 
     /// Returns the result of each operation. All attempts have the same idempotency key.
@@ -115,7 +120,7 @@ impl BatchSender {
             return Ok(Vec::new());
         };
         let bucket = self.bucket.as_str();
-        let json = |it: &LoadOperation| format!(r#"{{"bucket":"{bucket}",{},{}}}"#, it.name, it.fields);
+        let json = |it: &LoadOperation| format!(r#"{{{},{}}}"#, it.name, it.fields);
         let ops = operations.iter().map(json).collect::<Vec<_>>().join(",");
         let body = Bytes::from(format!(r#"{{"atomic":{},"ops":[{ops}]}}"#, is_strong(bucket)));
         drop(ops);
@@ -125,7 +130,7 @@ impl BatchSender {
         loop {
             let answer = self.client.send(request.clone()).await;
             let answer = answer.map_err(|error| {
-                failed(&format!("lines {} to {}", first.line, last.line), &error.to_string())
+                self.failed(&format!("lines {} to {}", first.line, last.line), &error.to_string())
             })?;
             let BatchResults { results } = serde_json::from_slice(&answer.body).unwrap_or_default();
             if results.len() != operations.len() {
@@ -136,6 +141,19 @@ impl BatchSender {
             }
             tokio::time::sleep(PAUSE).await;
         }
+    }
+
+    fn check(&self, operation: &LoadOperation, result: &OperationResult) -> Result<(), CliError> {
+        if (200..300).contains(&result.status) {
+            return Ok(());
+        }
+        let code = result.code.as_deref().unwrap_or("no code");
+        let cause = result.detail.as_ref().map_or(code.into(), |detail| format!("{detail} ({code})"));
+        Err(self.failed(&format!("line {}", operation.line), &cause))
+    }
+
+    fn failed(&self, place: &str, cause: &str) -> CliError {
+        CliError::Failed(format!("{}{place}: {}", self.file, for_command_line(cause)))
     }
 }
 
@@ -148,19 +166,6 @@ impl LoadOperation {
             replaces: false,
         }
     }
-}
-
-fn check(operation: &LoadOperation, result: &OperationResult) -> Result<(), CliError> {
-    if (200..300).contains(&result.status) {
-        return Ok(());
-    }
-    let code = result.code.as_deref().unwrap_or("no code");
-    let cause = result.detail.as_ref().map_or(code.into(), |detail| format!("{detail} ({code})"));
-    Err(failed(&format!("line {}", operation.line), &cause))
-}
-
-fn failed(place: &str, cause: &str) -> CliError {
-    CliError::Failed(format!("{place}: {}", for_command_line(cause)))
 }
 
 fn idempotency_key() -> Result<String, CliError> {

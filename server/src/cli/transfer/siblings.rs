@@ -1,8 +1,8 @@
 //! The content types of a `multi` with several values. A read has the values, and only an
 //! inspection has their content types.
 
-use super::format::{ExportLine, given};
 use crate::cli::CliError;
+use crate::line::{ExportLine, given};
 use meridian_api::kv::inspect_path;
 use meridian_api::value::bytes_of;
 use meridian_client::{Client, Method, Request};

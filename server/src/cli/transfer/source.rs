@@ -1,8 +1,9 @@
 //! The file of an import as records. It can be read several times.
 
 use super::csv_rows::CsvRows;
-use super::format::{ExportLine, FORMAT_VERSION, Record};
+use super::format::{FORMAT_VERSION, Record};
 use super::json_texts::{self, JsonTexts};
+use crate::line::ExportLine;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek as _, SeekFrom, Write as _};
 
@@ -127,6 +128,11 @@ impl ExportRecords<'_> {
             format!("not a line of an export ({cause}): {NAME_THE_KEY}")
         })?;
         drop(text);
+        if parsed.is_of_backup() {
+            return Err(format!(
+                "not a line of an export: use `meridian restore` for a backup, or {NAME_THE_KEY}"
+            ));
+        }
         match (parsed.meridian_export, parsed.complete) {
             (None, None) => {
                 self.count += 1;

@@ -1,9 +1,10 @@
 //! The files that an import reads, and those that it refuses.
 
-use super::format::{ExportLine, RecordValue};
+use super::format::RecordValue;
 use super::import::Import;
 use super::repeats::Repeats;
 use super::source::ImportFile;
+use crate::line::ExportLine;
 
 /// Checks a file, and returns `LINE KEY VALUE` for each record.
 fn read(mut bytes: &[u8], field: Option<&str>) -> Result<Vec<String>, String> {

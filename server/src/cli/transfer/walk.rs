@@ -3,9 +3,10 @@
 //! A listing has most values. It lacks the types of fields, the content types of a `multi`, large
 //! collections, and the exact bytes of some JSON, so these are read by themselves.
 
-use super::format::{ExportLine, JSON, now_ms, parts, raw};
+use super::format::{JSON, now_ms, parts};
 use super::siblings;
 use crate::cli::CliError;
+use crate::line::{ExportLine, raw};
 use meridian_api::header;
 use meridian_api::kv::{bucket_path, key_path, with_parameter};
 use meridian_api::listing::{KeyEntry, KeyPage};

@@ -4,16 +4,17 @@
 //! repeated import gives the same counters.
 
 use super::background::{Background, Spawned, joined};
-use super::format::{JSON, Record, RecordValue, in_batch, now_ms, parts, raw};
+use super::format::{JSON, Record, RecordValue, in_batch, now_ms, parts};
 use super::send::{BatchSender, Load, LoadOperation, LoadStage};
 use crate::cli::CliError;
+use crate::line::raw;
 use meridian_api::header;
 use meridian_api::kv::{key_path, key64, policy_path, with_parameter};
 use meridian_api::strong::is_strong;
 use meridian_client::{Client, Code, Method, Request};
 use meridian_core::cell::Type;
 use meridian_core::name::Bucket;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::time::Duration;
 
@@ -26,12 +27,14 @@ const LOAD_MAX: (usize, usize) = (1_000, 3 << 20);
 /// A member or field that is added and removed, which leaves an empty set or map.
 const PLACEHOLDER: &str = "meridian-import";
 
-/// The writer of one import.
+/// The writer of one import or restore.
 pub(super) struct KeyWriter {
     background: Background,
     sender: BatchSender,
     /// True if the bucket's policy could give a key another type or time than its record has.
     overrides_policy: bool,
+    /// The same for each bucket so far; `None` if the policy decides.
+    policies: Option<BTreeMap<Bucket, bool>>,
     load: Load,
     in_flight: VecDeque<Spawned<()>>,
     /// True if the next operation must follow those before it.
@@ -50,20 +53,43 @@ impl KeyWriter {
         timeout: Duration,
         is_exact: bool,
     ) -> Result<Self, CliError> {
-        let background = Background::start()?;
-        let overrides_policy = is_exact
-            && !is_strong(bucket.as_str())
-            && joined(background.spawn(may_have_policy(client.clone(), bucket.clone()))).await?;
-        Ok(KeyWriter {
-            background,
-            sender: BatchSender { client, bucket, timeout },
-            overrides_policy,
+        let mut writer = KeyWriter {
+            background: Background::start()?,
+            sender: BatchSender { client, bucket: bucket.clone(), timeout, file: String::new() },
+            overrides_policy: false,
+            policies: is_exact.then(BTreeMap::new),
             load: Load::default(),
             in_flight: VecDeque::new(),
             is_key_open: false,
             load_waits: false,
             context: None,
-        })
+        };
+        writer.begin_bucket(bucket).await.map(|()| writer)
+    }
+
+    /// Lets the next records go to a bucket.
+    pub(super) async fn begin_bucket(&mut self, bucket: Bucket) -> Result<(), CliError> {
+        if is_strong(bucket.as_str()) != is_strong(self.sender.bucket.as_str()) {
+            self.flush().await?;
+        }
+        self.overrides_policy = false;
+        if let Some(policies) = self.policies.as_mut().filter(|_| !is_strong(bucket.as_str())) {
+            if !policies.contains_key(&bucket) {
+                let asked =
+                    self.background.spawn(may_have_policy(self.sender.client.clone(), bucket.clone()));
+                policies.insert(bucket.clone(), joined(asked).await?);
+            }
+            self.overrides_policy = policies[&bucket];
+        }
+        self.sender.bucket = bucket;
+        Ok(())
+    }
+
+    /// Names the file of the next records, for errors.
+    pub(super) async fn begin_file(&mut self, file: &str) -> Result<(), CliError> {
+        self.flush().await?;
+        self.sender.file = format!("{file}, ");
+        Ok(())
     }
 
     /// Writes a record, or queues it. `more` is the next record, if it belongs to the same key.
@@ -94,7 +120,7 @@ impl KeyWriter {
         if !has_sibling {
             self.context = None;
         }
-        if self.overrides_policy && more.is_none() && record.expires_at.is_none() {
+        if self.overrides_policy && more.is_none() && record.expires_at_ms.is_none() {
             self.add(LoadStage::Finish, record, r#""op":"persist""#, 1).await?;
         }
         Ok(())
@@ -170,16 +196,20 @@ impl KeyWriter {
 
     async fn put(&mut self, record: &Record, content_type: &str, bytes: &[u8]) -> Result<(), CliError> {
         let parameters = self.parameters(record);
-        let fits = |value: &String| value.len() < LOAD_MAX.1;
-        if let Some(value) =
-            (bytes.len() < LOAD_MAX.1).then(|| in_batch(content_type, bytes)).flatten().filter(fits)
+        // Only a batch can write an item.
+        let fits = |bytes: usize| bytes < LOAD_MAX.1 || record.attempts.is_some();
+        if let Some(value) = fits(bytes.len())
+            .then(|| in_batch(content_type, bytes))
+            .flatten()
+            .filter(|value| fits(value.len()))
         {
             let named = if content_type == JSON {
                 String::new()
             } else {
                 format!(r#","content_type":{}"#, raw(content_type))
             };
-            let fields = format!(r#""put":{value}{named}{}"#, as_fields(&parameters));
+            let attempts = record.attempts.map(|count| format!(r#","attempts":{count}"#)).unwrap_or_default();
+            let fields = format!(r#""put":{value}{named}{attempts}{}"#, as_fields(&parameters));
             return self.add(LoadStage::Write, record, &fields, 1).await;
         }
         let mut request = Request::new(Method::PUT, {
@@ -206,7 +236,7 @@ impl KeyWriter {
             Some(kind) if record.path.is_empty() => parameters.push(("type", kind.as_str().into())),
             _ => {}
         }
-        let left_ms = record.expires_at.map(|time| (time * 1_000).saturating_sub(now_ms()).max(1));
+        let left_ms = record.expires_at_ms.map(|time| time.saturating_sub(now_ms()).max(1));
         parameters.extend(left_ms.map(|ms| ("ttl", format!("{ms}ms"))));
         parameters.extend(self.context.clone().map(|context| ("context", context)));
         parameters
@@ -254,9 +284,10 @@ impl KeyWriter {
 
     fn queued(&self, record: &Record, fields: &str) -> LoadOperation {
         let key = record.key.as_bytes();
+        let bucket = self.sender.bucket.as_str();
         let name = match str::from_utf8(key) {
-            Ok(text) => format!(r#""key":{}"#, raw(text)),
-            Err(_) => format!(r#""key64":"{}""#, key64(key)),
+            Ok(text) => format!(r#""bucket":"{bucket}","key":{}"#, raw(text)),
+            Err(_) => format!(r#""bucket":"{bucket}","key64":"{}""#, key64(key)),
         };
         let replaces = record.path.is_empty() && matches!(record.kind, None | Some(Type::Register));
         LoadOperation { line: record.line, name, fields: fields.into(), replaces }

@@ -88,7 +88,12 @@ fn action(fields: &mut Fields<'_>) -> Result<KeyAction, ApiError> {
     Ok(match (&name[..], &*if name == "op" { input::word(&text_of(given)) } else { String::new() }) {
         ("get", _) => check_true(name, given).map(|()| KeyAction::Get)?,
         ("delete", _) => check_true(name, given).map(|()| KeyAction::Delete)?,
-        ("put", _) => KeyAction::Put { value: value(given, fields)?, lease: None },
+        ("put", _) => match take_field(fields, "attempts") {
+            Some(count) => {
+                KeyAction::PutItem { value: value(given, fields)?, attempts: json("attempts", count)? }
+            }
+            None => KeyAction::Put { value: value(given, fields)?, lease: None },
+        },
         ("push", _) => KeyAction::Push(value(given, fields)?),
         (_, "set") => KeyAction::Put { value: value(required_value(fields)?, fields)?, lease: None },
         (_, "push") => KeyAction::Push(value(required_value(fields)?, fields)?),

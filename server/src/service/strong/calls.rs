@@ -107,7 +107,7 @@ impl Service {
             StrongRequest::Transaction(operations) => {
                 for operation in operations {
                     check_rights(caller, operation)?;
-                    if let KeyAction::Put { value, .. } | KeyAction::Push(value) = &operation.action {
+                    if let Some(value) = operation.action.value() {
                         local::check_value(self, &value.bytes)?;
                     }
                 }
@@ -116,12 +116,13 @@ impl Service {
             StrongRequest::Grant { .. } | StrongRequest::Renew(_) | StrongRequest::Revoke(_) => {
                 caller.may(Right::Lease)?;
             }
+            StrongRequest::Raise(_) => caller.may(Right::Operate)?,
         }
         self.check_name()
     }
 
     /// Has the leader run a request whose rights are checked. Dropping the future withdraws it.
-    pub(super) async fn ask_leader(
+    pub(in crate::service) async fn ask_leader(
         &self,
         owner: Option<Owner>,
         options: StrongOptions,
@@ -169,7 +170,11 @@ fn check_rights(caller: &Caller, operation: &KeyOperation) -> Result<(), Service
             caller.may(Right::Write(bucket, &items()))?;
             caller.may(Right::Read(bucket, &items()))?;
         }
-        KeyAction::Put { .. } | KeyAction::Delete | KeyAction::Push(_) | KeyAction::Release => {
+        KeyAction::Put { .. }
+        | KeyAction::PutItem { .. }
+        | KeyAction::Delete
+        | KeyAction::Push(_)
+        | KeyAction::Release => {
             caller.may(Right::Write(bucket, key))?;
         }
     }

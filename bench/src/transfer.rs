@@ -1,0 +1,105 @@
+//! The speed and the memory of `import`, `export`, `backup` and `restore`, on one node.
+
+use anyhow::{Context as _, ensure};
+use clap::Args;
+use meridian_chaos::process::NodeProcess;
+use rand::distr::Alphanumeric;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Time between two looks at the memory of a command.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The options of `transfer`.
+#[derive(Args)]
+pub(crate) struct TransferOptions {
+    /// The binary `meridian`.
+    #[arg(long)]
+    bin: PathBuf,
+    /// Number of keys. Each has a value of 100 bytes, and needs about 1 kB in TMPDIR.
+    #[arg(long, default_value_t = 1_000_000)]
+    keys: u64,
+}
+
+/// Runs each command once, and prints a line for each.
+///
+/// # Errors
+/// A command fails, or the restored keys are not the imported ones.
+pub(crate) fn run(options: &TransferOptions) -> anyhow::Result<()> {
+    let binary = options.bin.canonicalize().with_context(|| format!("--bin {}", options.bin.display()))?;
+    let directory = tempfile::Builder::new().prefix("meridian-bench-").tempdir()?;
+    let folder = directory.path();
+    let start = |name| -> anyhow::Result<NodeProcess> {
+        let mut node = NodeProcess::prepare("n1", &folder.join(name), &folder.join("home"), &[])?;
+        node.use_binary(&binary);
+        node.restart().map(|()| node)
+    };
+    let measure = |node: &NodeProcess, words: &[&str], output: &str| -> anyhow::Result<()> {
+        let mut command = Command::new(&binary);
+        command.args(words).arg(format!("--endpoint={}", node.address())).current_dir(folder);
+        let (time, bytes) = timed(command.stdin(Stdio::null()).stdout(File::create(folder.join(output))?))?;
+        let (rate, seconds) = (options.keys as f64 / time.as_secs_f64(), time.as_secs_f64());
+        Ok(writeln!(
+            io::stdout(),
+            "{:8} {rate:8.0} keys/s {seconds:7.1} s {:5.0} MB",
+            words[0],
+            bytes as f64 / 1e6
+        )?)
+    };
+    write_records(&folder.join("records"), options.keys)?;
+    let old = start("old")?;
+    measure(&old, &["import", "b", "records", "--key=id"], "output")?;
+    fs::remove_file(folder.join("records"))?;
+    measure(&old, &["export", "b"], "imported")?;
+    measure(&old, &["backup", "--to=backup"], "output")?;
+    drop(old);
+    let new = start("new")?;
+    measure(&new, &["restore", "--from=backup"], "output")?;
+    measure(&new, &["export", "b"], "restored")?;
+    let lines = |name| File::open(folder.join(name)).map(|file| BufReader::new(file).lines());
+    let mut equal = 0;
+    for (imported, restored) in lines("imported")?.zip(lines("restored")?) {
+        equal += u64::from(imported? == restored?);
+    }
+    ensure!(equal == options.keys + 2, "only {equal} lines of the two exports are equal");
+    Ok(())
+}
+
+/// Writes records of 100 bytes, with random values and in no order.
+fn write_records(path: &Path, keys: u64) -> io::Result<()> {
+    let mut file = BufWriter::new(File::create(path)?);
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
+    for number in 0..keys {
+        let id = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let value: String = (0..68).map(|_| char::from(rng.sample(Alphanumeric))).collect();
+        writeln!(file, r#"{{"id":"{id:016x}","v":"{value}"}}"#)?;
+    }
+    file.flush()
+}
+
+/// Runs a command, which must succeed. Returns its time, and the peak of its resident bytes.
+fn timed(command: &mut Command) -> anyhow::Result<(Duration, u64)> {
+    let began = Instant::now();
+    let mut child = command.spawn()?;
+    let mut kilobytes = 0;
+    loop {
+        // A process that has ended has no such line.
+        let status =
+            fs::read_to_string(format!("/proc/{}/status", child.id())).context("this needs Linux")?;
+        let peak = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse().ok());
+        kilobytes = peak.unwrap_or(kilobytes);
+        if let Some(status) = child.try_wait()? {
+            ensure!(status.success(), "{command:?} failed: {status}");
+            return Ok((began.elapsed(), kilobytes * 1_024));
+        }
+        thread::park_timeout(SAMPLE_INTERVAL);
+    }
+}

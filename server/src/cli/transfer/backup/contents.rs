@@ -1,0 +1,87 @@
+//! The contents of a backup, as far as they fit into memory: everything but the keys.
+
+use super::part::PartItem;
+use meridian_core::name::{Bucket, Key};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+
+/// The sums of one or more parts.
+#[derive(Default)]
+pub(super) struct BackupContents {
+    pub(super) buckets: BTreeMap<Bucket, SavedBucket>,
+    pub(super) tokens: Vec<Box<RawValue>>,
+    /// The revision of the strong keys, if they were enabled.
+    pub(super) revision: Option<u64>,
+    pub(super) bytes: u64,
+    /// The bucket and the key of the last record.
+    last: Option<(Bucket, Option<Key>)>,
+}
+
+/// The sums of a bucket.
+#[derive(Default)]
+pub(super) struct SavedBucket {
+    pub(super) keys: u64,
+    pub(super) records: u64,
+    pub(super) is_strong: bool,
+    pub(super) policy: Option<Box<RawValue>>,
+    /// Number of values that no write can create, and where the first one is.
+    pub(super) unwritable: u64,
+    pub(super) first_unwritable: Option<String>,
+}
+
+impl BackupContents {
+    /// Counts the next item of a part. The sums must be of this part alone.
+    pub(super) fn count(&mut self, file: &str, item: PartItem) {
+        let last = self.last.as_mut().and_then(|(bucket, key)| Some((self.buckets.get_mut(bucket)?, key)));
+        match (item, last) {
+            (PartItem::Bucket(bucket), _) => {
+                self.buckets.entry(bucket.clone()).or_default().is_strong = self.revision.is_some();
+                self.last = Some((bucket, None));
+            }
+            (PartItem::Record(record), Some((saved, key))) => {
+                saved.keys += u64::from(key.as_ref() != Some(&record.key));
+                saved.records += 1;
+                *key = Some(record.key);
+            }
+            (PartItem::Unwritable(value), Some((saved, _))) => {
+                saved.unwritable += 1;
+                saved.first_unwritable.get_or_insert_with(|| format!("{file}: {value}"));
+            }
+            (PartItem::Record(_) | PartItem::Unwritable(_), None) => unreachable!("a key follows its bucket"),
+            (PartItem::Policy(bucket, policy), _) => {
+                self.buckets.entry(bucket).or_default().policy = Some(policy);
+            }
+            (PartItem::Token(token), _) => self.tokens.push(token),
+            (PartItem::Revision(revision), _) => self.revision = Some(revision),
+        }
+    }
+
+    /// Adds the sums of another part.
+    pub(super) fn add(&mut self, part: BackupContents) {
+        for (bucket, more) in part.buckets {
+            let saved = self.buckets.entry(bucket).or_default();
+            saved.keys += more.keys;
+            saved.records += more.records;
+            saved.is_strong |= more.is_strong;
+            saved.policy = saved.policy.take().or(more.policy);
+            saved.unwritable += more.unwritable;
+            saved.first_unwritable = saved.first_unwritable.take().or(more.first_unwritable);
+        }
+        self.tokens.extend(part.tokens);
+        self.revision = self.revision.or(part.revision);
+        self.bytes += part.bytes;
+    }
+}
+
+/// Describes the values of some buckets that no write can create, if there are any.
+pub(super) fn unwritable<'a>(
+    buckets: impl Iterator<Item = (&'a Bucket, &'a SavedBucket)> + Clone,
+) -> Option<String> {
+    let count: u64 = buckets.clone().map(|(_, saved)| saved.unwritable).sum();
+    let (bucket, first) =
+        buckets.clone().find_map(|(bucket, saved)| Some((bucket, saved.first_unwritable.as_ref()?)))?;
+    Some(format!(
+        "no write can create {count} of the values, the first in the bucket {}, {first}",
+        bucket.as_str()
+    ))
+}

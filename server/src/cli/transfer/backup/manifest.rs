@@ -1,0 +1,148 @@
+//! The two files that describe a backup: the manifest, which is written first, and the checksums,
+//! which make it complete.
+
+use super::contents::{BackupContents, unwritable};
+use super::part::checksum;
+use super::place::BackupPlace;
+use crate::cli::table::{Cell, Column, TextTable};
+use crate::cli::terminal::{Format, escape_line};
+use crate::cli::{CliError, Environment};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use time::UtcDateTime;
+
+pub(super) const MANIFEST: &str = "backup.json";
+/// The checksums, in the format of `sha256sum`.
+pub(super) const CHECKSUMS: &str = "SHA256SUMS";
+/// Version of the format.
+const BACKUP_FORMAT: u64 = 1;
+
+/// The checksum of each file, by its name.
+pub(super) type Checksums = BTreeMap<String, String>;
+
+/// The content of [`MANIFEST`].
+#[derive(Serialize, Deserialize)]
+pub(super) struct Manifest {
+    meridian_backup: u64,
+    /// The version of the command.
+    written_by: String,
+    /// The time at which the backup began, in UTC.
+    pub(super) began: String,
+    /// The level at which the parts were read.
+    pub(super) consistency: String,
+    pub(super) parts: Vec<String>,
+}
+
+impl Manifest {
+    pub(super) fn new(consistency: String, parts: Vec<String>) -> Manifest {
+        let now = UtcDateTime::now();
+        let began = format!("{}T{:02}:{:02}:{:02}Z", now.date(), now.hour(), now.minute(), now.second());
+        Manifest {
+            meridian_backup: BACKUP_FORMAT,
+            written_by: env!("CARGO_PKG_VERSION").into(),
+            began,
+            consistency,
+            parts,
+        }
+    }
+
+    /// Reads the manifest and the checksums of a complete backup.
+    pub(super) async fn read(place: &BackupPlace) -> Result<(Manifest, Checksums), String> {
+        let read = async |name, missing: &str| match place.read(name, 0).await {
+            Ok((bytes, false)) => Ok(bytes),
+            Ok(_) => Err(format!("{name} is damaged: it is too long")),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Err(format!("{name} is missing, so {missing}"))
+            }
+            Err(error) => Err(format!("cannot read {name}: {error}")),
+        };
+        let bytes = read(MANIFEST, "this is no backup").await?;
+        let sums = read(CHECKSUMS, "the backup is incomplete").await?;
+        let sums =
+            parse_checksums(&String::from_utf8_lossy(&sums)).ok_or(format!("{CHECKSUMS} is damaged"))?;
+        check_sum(&sums, MANIFEST, &checksum(&bytes))?;
+        let invalid = |error| format!("{MANIFEST} is invalid: {error}");
+        let format =
+            serde_json::from_slice::<serde_json::Value>(&bytes).map_err(invalid)?["meridian_backup"].take();
+        if format.as_u64().is_some_and(|format| format != BACKUP_FORMAT) {
+            return Err(format!("{MANIFEST} has the format {format}: use a newer `meridian`"));
+        }
+        let manifest: Manifest = serde_json::from_slice(&bytes).map_err(invalid)?;
+        manifest
+            .has_valid_parts()
+            .then_some((manifest, sums))
+            .ok_or(format!("{MANIFEST} has an invalid list of parts"))
+    }
+
+    /// True if there are parts, and their names are safe as names of files.
+    pub(super) fn has_valid_parts(&self) -> bool {
+        let is_name = |part: &String| part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+        !self.parts.is_empty() && self.parts.iter().all(is_name)
+    }
+
+    /// Prints what a backup contains.
+    pub(super) fn print(
+        &self,
+        contents: &BackupContents,
+        format: Format,
+        environment: &mut Environment<'_>,
+    ) -> Result<(), CliError> {
+        if let Some(values) = unwritable(contents.buckets.iter()) {
+            eprintln!("meridian: warning: {}. A restore needs --skip-conflicts", escape_line(&values));
+        }
+        let Manifest { began, consistency, .. } = self;
+        let BackupContents { buckets, tokens, revision, bytes, .. } = contents;
+        let keys: u64 = buckets.values().map(|saved| saved.keys).sum();
+        let policies = buckets.values().filter(|saved| saved.policy.is_some()).count();
+        let counts = buckets.iter().map(|(bucket, saved)| (bucket.as_str(), saved.keys));
+        let tokens = tokens.len();
+        let text = match format {
+            Format::Json => json!({
+                "began": began, "consistency": consistency, "keys": keys, "bytes": bytes, "policies": policies,
+                "tokens": tokens, "revision": revision, "buckets": counts.collect::<BTreeMap<_, _>>(),
+            })
+            .to_string(),
+            Format::Text(terminal) => {
+                let rows = counts.map(|(bucket, keys)| vec![Cell::new(bucket), Cell::new(&keys.to_string())]);
+                let table = TextTable::new(terminal, vec![Column::left("BUCKET"), Column::right("KEYS")]).lines(rows.collect());
+                let size = *bytes as f64 / 1e6;
+                let sums = format!("{keys} keys, {policies} policies, {tokens} tokens, {size:.1} MB");
+                table + &escape_line(&format!("complete backup of {began} at the level {consistency}: {sums}"))
+            }
+        };
+        environment.write(text + "\n").map(drop)
+    }
+}
+
+/// Returns the name of the file with a part.
+pub(super) fn file_of(part: &str) -> String {
+    format!("{part}.jsonl")
+}
+
+/// Returns the content of [`CHECKSUMS`].
+pub(super) fn format_checksums(sums: &Checksums) -> String {
+    sums.iter().map(|(file, sum)| format!("{sum}  {file}\n")).collect()
+}
+
+fn parse_checksums(text: &str) -> Option<Checksums> {
+    let entry = |line: &str| {
+        line.split_once(' ').map(|(sum, file)| (file.trim_matches([' ', '*']).into(), sum.to_lowercase()))
+    };
+    text.trim_start_matches('\u{feff}')
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .map(entry)
+        .collect()
+}
+
+/// Compares the checksum of a file with the one that was saved.
+pub(super) fn check_sum(sums: &Checksums, file: &str, found: &str) -> Result<(), String> {
+    match sums.get(file) {
+        Some(saved) if saved == found => Ok(()),
+        Some(_) => Err(format!("{file} is damaged: its checksum is not the one in {CHECKSUMS}")),
+        None => Err(format!("{CHECKSUMS} is damaged: it lacks {file}")),
+    }
+}

@@ -1,0 +1,181 @@
+//! The folder of a backup: a directory, or a prefix in an S3 bucket.
+
+use super::s3;
+use crate::cli::CliError;
+use crate::cli::args::{flag, one};
+use crate::cli::terminal::escape_line;
+use bytes::Bytes;
+use clap::{Arg, ArgAction, ArgMatches, value_parser};
+use futures_util::StreamExt as _;
+use object_store::buffered::BufWriter;
+use object_store::path::Path as ObjectPath;
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt as _};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::io::AsyncWriteExt as _;
+
+/// Number of bytes that are read at once.
+const READ_BYTES: u64 = 4 << 20;
+/// Number of bytes that are uploaded at once: the least that S3 takes. A file has at most 10,000
+/// such pieces, and a larger one is an error.
+const UPLOAD_BYTES: usize = 5 << 20;
+
+/// The folder of a backup.
+pub(super) struct BackupPlace {
+    /// The folder as the user has named it.
+    pub(super) name: String,
+    folder: Folder,
+}
+
+enum Folder {
+    Directory(PathBuf),
+    S3(Arc<dyn ObjectStore>, ObjectPath),
+}
+
+/// A file that is being written.
+pub(super) enum NewFile {
+    Local(File),
+    S3(Box<BufWriter>),
+}
+
+/// Returns the arguments that name a place. `folder` has the id `PLACE`.
+pub(super) fn arguments(folder: Arg) -> [Arg; 2] {
+    let instance = Arg::new("instance-credentials").long("instance-credentials").action(ArgAction::SetTrue);
+    [
+        folder.value_name("DIR|s3://BUCKET/FOLDER").required(true).value_parser(value_parser!(PathBuf)),
+        instance.help("Without AWS_ACCESS_KEY_ID, fetch credentials for S3 from the machine or pod"),
+    ]
+}
+
+impl BackupPlace {
+    /// Returns the place that the [`arguments`] name.
+    pub(super) fn of(matches: &ArgMatches) -> Result<BackupPlace, CliError> {
+        let path = one::<PathBuf>(matches, "PLACE").expect("it is required");
+        let name = path.to_string_lossy().into_owned();
+        let usage = |cause: String| CliError::Usage(escape_line(&format!("cannot use {name}: {cause}")));
+        let folder = match name.split_once(":/") {
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("s3") => {
+                let rest = rest.strip_prefix('/').unwrap_or_default();
+                let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+                let prefix = ObjectPath::parse(prefix).map_err(|error| usage(error.to_string()))?;
+                let store = s3::connect(bucket, flag(matches, "instance-credentials")).map_err(usage)?;
+                Folder::S3(Arc::new(store), prefix)
+            }
+            Some((scheme, rest)) if !scheme.contains('/') && rest.starts_with('/') => {
+                return Err(usage("expected a directory or s3://BUCKET/FOLDER".into()));
+            }
+            _ if name == "-" => {
+                return Err(usage("a backup is a folder, and cannot go through a pipe".into()));
+            }
+            _ => Folder::Directory(path),
+        };
+        Ok(BackupPlace { name, folder })
+    }
+
+    /// Creates the folder, or checks that it is empty.
+    pub(super) async fn prepare(&self) -> io::Result<()> {
+        let is_empty = match &self.folder {
+            Folder::Directory(path) => {
+                DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+                fs::read_dir(path)?.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found"))
+            }
+            Folder::S3(store, prefix) => store.list(Some(prefix)).next().await.transpose()?.is_none(),
+        };
+        let advice = "the folder is not empty, and a backup replaces nothing: name a new one";
+        if is_empty { Ok(()) } else { Err(io::Error::other(advice)) }
+    }
+
+    /// Begins a file, which replaces an earlier attempt.
+    pub(super) fn create(&self, name: &str) -> io::Result<NewFile> {
+        Ok(match &self.folder {
+            Folder::Directory(path) => NewFile::Local(
+                File::options().write(true).create(true).truncate(true).mode(0o600).open(path.join(name))?,
+            ),
+            Folder::S3(store, prefix) => {
+                let writer = BufWriter::with_capacity(store.clone(), prefix.clone().join(name), UPLOAD_BYTES);
+                NewFile::S3(Box::new(writer.with_max_concurrency(1)))
+            }
+        })
+    }
+
+    /// Writes a small file. It appears whole or not at all, and after all earlier files.
+    pub(super) async fn put(&self, name: &str, bytes: Vec<u8>) -> io::Result<()> {
+        match &self.folder {
+            Folder::Directory(path) => {
+                let mut file = tempfile::NamedTempFile::new_in(path)?;
+                file.write_all(&bytes)?;
+                file.as_file().sync_all()?;
+                File::open(path)?.sync_all()?;
+                file.persist(path.join(name))?;
+                File::open(path)?.sync_all()?;
+                File::open(path.join(".."))?.sync_all()
+            }
+            Folder::S3(store, prefix) => {
+                Ok(store.put(&prefix.clone().join(name), bytes.into()).await.map(drop)?)
+            }
+        }
+    }
+
+    /// Reads a piece of a file. The second result is true if more follows.
+    pub(super) async fn read(&self, name: &str, offset: u64) -> io::Result<(Bytes, bool)> {
+        match &self.folder {
+            Folder::Directory(path) => {
+                // Opening a pipe would wait for ever.
+                if !fs::metadata(path.join(name))?.is_file() {
+                    return Err(io::Error::other("not a regular file"));
+                }
+                let mut file = File::open(path.join(name))?;
+                file.seek(SeekFrom::Start(offset))?;
+                let mut bytes = Vec::new();
+                let is_full = file.take(READ_BYTES).read_to_end(&mut bytes)? as u64 == READ_BYTES;
+                Ok((bytes.into(), is_full))
+            }
+            Folder::S3(store, prefix) => {
+                let options =
+                    GetOptions { range: Some((offset..offset + READ_BYTES).into()), ..Default::default() };
+                let found = store.get_opts(&prefix.clone().join(name), options).await?;
+                let has_more = found.range.end < found.meta.size;
+                Ok((found.bytes().await?, has_more))
+            }
+        }
+    }
+
+    /// Deletes a file, if it exists.
+    pub(super) async fn delete(&self, name: &str) -> io::Result<()> {
+        let deleted = match &self.folder {
+            Folder::Directory(path) => fs::remove_file(path.join(name)),
+            Folder::S3(store, prefix) => {
+                store.delete(&prefix.clone().join(name)).await.map_err(io::Error::from)
+            }
+        };
+        deleted.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    }
+}
+
+impl NewFile {
+    pub(super) async fn write(&mut self, bytes: Bytes) -> io::Result<()> {
+        match self {
+            NewFile::Local(file) => file.write_all(&bytes),
+            NewFile::S3(writer) => writer.write_all(&bytes).await,
+        }
+    }
+
+    /// Makes the file durable.
+    pub(super) async fn finish(self) -> io::Result<()> {
+        match self {
+            NewFile::Local(file) => tokio::task::spawn_blocking(move || file.sync_all()).await?,
+            NewFile::S3(mut writer) => writer.shutdown().await,
+        }
+    }
+
+    /// Frees the pieces of an upload that will not be finished.
+    pub(super) async fn abandon(self) -> io::Result<()> {
+        match self {
+            NewFile::Local(_) => Ok(()),
+            NewFile::S3(mut writer) => Ok(writer.abort().await?),
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! `meridian backup`: fetches the parts of a backup from a cluster, and writes them as files.
+
+use super::contents::BackupContents;
+use super::manifest::{CHECKSUMS, Checksums, MANIFEST, Manifest, file_of, format_checksums};
+use super::part::{PartItem, PartParser, checksum};
+use super::place::{self, BackupPlace, NewFile};
+use super::verify;
+use crate::cli::args::{flag, one};
+use crate::cli::terminal::escape_line;
+use crate::cli::transfer::background::progress;
+use crate::cli::{CliError, Environment, connect};
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use futures_util::{StreamExt as _, stream};
+use indicatif::ProgressBar;
+use meridian_api::backup::{BACKUP, BackupParts, PART_ROOT, TOKENS_PART};
+use meridian_client::{Client, Code, Download, Method, Request};
+use std::cell::RefCell;
+use std::time::Duration;
+
+/// Number of parts that are fetched at the same time.
+const PARTS_AT_ONCE: usize = 4;
+/// Number of times that a part is begun if it breaks off. Then the backup fails.
+const ATTEMPTS_MAX: u32 = 5;
+
+/// A backup that is being written.
+struct NewBackup<'a> {
+    client: &'a Client,
+    place: &'a BackupPlace,
+    /// The query with the level.
+    level: String,
+    bar: ProgressBar,
+    /// The files that were begun.
+    files: RefCell<Vec<String>>,
+}
+
+/// Returns the command-line definition.
+pub(in crate::cli) fn command() -> Command {
+    let without_tokens = Arg::new("without-tokens").long("without-tokens").action(ArgAction::SetTrue);
+    let command = Command::new("backup")
+        .about("Saves everything that a cluster stores, while it serves")
+        .args(place::arguments(Arg::new("PLACE").long("to").help("New or empty folder for the backup")))
+        .arg(level_argument("Nodes whose writes the backup must have; all needs every data node to be up"))
+        .arg(without_tokens.help("Leave out the access tokens, which only an administrator may read"))
+        .subcommand(verify::command())
+        .subcommand_negates_reqs(true)
+        .args_conflicts_with_subcommands(true);
+    connect::with_arguments(command).after_help(
+        "Examples:\n  \
+         meridian backup --to backups/monday\n  \
+         meridian backup --to s3://shop-backups/meridian/monday\n  \
+         meridian backup verify backups/monday\n\n\
+         S3 takes AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.",
+    )
+}
+
+/// Returns the option `--consistency`.
+pub(super) fn level_argument(help: &'static str) -> Arg {
+    let level = Arg::new("consistency").long("consistency").value_name("LEVEL").help(help);
+    level.value_parser(["all", "quorum", "local"]).default_value("all")
+}
+
+/// Returns the query for `--consistency`. A node waits for a third of `--timeout`.
+pub(super) fn level_query(matches: &ArgMatches) -> String {
+    let level = one::<String>(matches, "consistency").expect("it has a default");
+    let timeout = one::<Duration>(matches, "timeout").expect("it has a default");
+    format!("?consistency={level}&timeout={}ms", (timeout / 3).as_millis().clamp(1, 60_000))
+}
+
+/// Runs the command.
+pub(in crate::cli) async fn run(
+    matches: &ArgMatches,
+    mut environment: Environment<'_>,
+) -> Result<(), CliError> {
+    if let Some(matches) = matches.subcommand_matches("verify") {
+        return verify::run(matches, environment).await;
+    }
+    let place = BackupPlace::of(matches)?;
+    let list = connect::client(matches, &environment)?.send(Request::new(Method::GET, BACKUP)).await?;
+    let BackupParts { mut parts, .. } =
+        serde_json::from_slice(&list.body).map_err(|_| CliError::unexpected_response())?;
+    parts.retain(|part| part != TOKENS_PART || !flag(matches, "without-tokens"));
+    let manifest = Manifest::new(one(matches, "consistency").expect("it has a default"), parts);
+    if !manifest.has_valid_parts() {
+        return Err(CliError::unexpected_response());
+    }
+    let failed =
+        |cause: String| CliError::Failed(escape_line(&format!("cannot back up to {}: {cause}", place.name)));
+    place.prepare().await.map_err(|error| failed(error.to_string()))?;
+    // A node may restart meanwhile.
+    let client = &connect::patient_client(matches, &environment)?;
+    let (level, bar) = (level_query(matches), progress("saved", None));
+    let backup = NewBackup { client, place: &place, level, bar, files: RefCell::default() };
+    match backup.write(&manifest).await {
+        Ok(contents) => {
+            drop(backup);
+            manifest.print(&contents, environment.format(matches), &mut environment)
+        }
+        Err(cause) => Err(failed(match backup.remove().await {
+            Ok(()) => cause,
+            Err(error) => format!("{cause}. The incomplete files cannot be deleted: {error}"),
+        })),
+    }
+}
+
+impl NewBackup<'_> {
+    async fn write(&self, manifest: &Manifest) -> Result<BackupContents, String> {
+        let described = serde_json::to_vec_pretty(manifest).expect("a manifest is plain data");
+        let mut sums = Checksums::from([(MANIFEST.into(), checksum(&described))]);
+        self.put(MANIFEST, described).await?;
+        let mut contents = BackupContents::default();
+        let mut saved =
+            stream::iter(&manifest.parts).map(|part| self.save(part)).buffer_unordered(PARTS_AT_ONCE);
+        while let Some((file, sum, part)) = saved.next().await.transpose()? {
+            sums.insert(file, sum);
+            contents.add(part);
+        }
+        self.put(CHECKSUMS, format_checksums(&sums).into()).await.map(|()| contents)
+    }
+
+    async fn put(&self, file: &str, bytes: Vec<u8>) -> Result<(), String> {
+        self.place.put(file, bytes).await.map_err(|error| format!("cannot write {file}: {error}"))?;
+        self.files.borrow_mut().push(file.into());
+        Ok(())
+    }
+
+    /// Saves a part. Returns the name of its file, its checksum and its sums.
+    async fn save(&self, part: &str) -> Result<(String, String, BackupContents), String> {
+        let file = file_of(part);
+        let unwritten = |error| format!("cannot write {file}: {error}");
+        let mut attempt = 1;
+        loop {
+            let download = self.begin(part).await?;
+            let mut output = self.place.create(&file).map_err(unwritten)?;
+            self.files.borrow_mut().push(file.clone());
+            let cause = match self.copy(&file, download, &mut output).await.map_err(unwritten)? {
+                Ok((sum, contents)) => {
+                    output.finish().await.map_err(unwritten)?;
+                    return Ok((file, sum, contents));
+                }
+                Err(cause) => cause,
+            };
+            output.abandon().await.map_err(unwritten)?;
+            if attempt == ATTEMPTS_MAX {
+                return Err(format!("cannot read the part {part}: {cause}"));
+            }
+            tokio::time::sleep(Duration::from_millis(250 << attempt)).await;
+            attempt += 1;
+        }
+    }
+
+    async fn begin(&self, part: &str) -> Result<Download, String> {
+        let request = Request::new(Method::GET, format!("{PART_ROOT}{part}{}", self.level));
+        self.client.download(request).await.map_err(|error| {
+            let advice = match error.code() {
+                Some(Code::Unauthorized | Code::Forbidden) if part == TOKENS_PART => {
+                    ". The cluster has access tokens: give --token-file with that of an administrator, or --without-tokens"
+                }
+                Some(Code::LevelUnreachable | Code::NoMajority) => {
+                    ". With --consistency quorum or local, the backup may lack the last writes of the nodes that are away"
+                }
+                _ => "",
+            };
+            format!("{error}{advice}")
+        })
+    }
+
+    /// Writes a part while it checks its lines. The inner error is of the node or the connection.
+    async fn copy(
+        &self,
+        file: &str,
+        mut download: Download,
+        output: &mut NewFile,
+    ) -> std::io::Result<Result<(String, BackupContents), String>> {
+        let (mut parser, mut contents) = (PartParser::new(), BackupContents::default());
+        loop {
+            let bytes = match download.next().await {
+                Ok(Some(bytes)) => bytes,
+                Ok(None) => return Ok(parser.finish().map(|sum| (sum, contents))),
+                Err(error) => return Ok(Err(error.to_string())),
+            };
+            parser.push(&bytes);
+            contents.bytes += bytes.len() as u64;
+            if let Err(cause) = self.count(file, &mut parser, &mut contents) {
+                return Ok(Err(cause));
+            }
+            output.write(bytes).await?;
+        }
+    }
+
+    fn count(
+        &self,
+        file: &str,
+        parser: &mut PartParser,
+        contents: &mut BackupContents,
+    ) -> Result<(), String> {
+        while let Some(item) = parser.next_item()? {
+            self.bar.inc(u64::from(matches!(item, PartItem::Record(_))));
+            contents.count(file, item);
+        }
+        Ok(())
+    }
+
+    /// Deletes the files of a backup that has failed, so that the command can be repeated.
+    async fn remove(self) -> std::io::Result<()> {
+        for file in self.files.into_inner().iter().rev() {
+            self.place.delete(file).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,124 @@
+//! The JSON lines of exports and backups. `docs/data.md` and `docs/backup.md` describe them.
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use meridian_api::kv::{from_key64, key64};
+use meridian_api::value::Embedded;
+use meridian_core::cell::VALUE_BYTES_MAX;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
+use std::ops::Not;
+
+/// A line of an export or of a backup. Fields that do not apply are left out.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct ExportLine {
+    /// The version of the format, in the first line.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) meridian_export: Option<u64>,
+    /// The number of records, in the last line.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) complete: Option<u64>,
+    /// In a backup, the reason why a node ends a part early.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) error: Option<String>,
+    /// In a backup, the bucket of the lines that follow, or of `policy`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) bucket: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) policy: Option<Box<RawValue>>,
+    /// In a backup, an access token as it is stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) token: Option<Box<RawValue>>,
+    /// In a backup, the revision of the strong keys that follow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) revision: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) key64: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) path: Vec<String>,
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    pub(crate) kind: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "given")]
+    pub(crate) value: Option<Box<RawValue>>,
+    /// The bytes of a value that `value` cannot show exactly, if they are UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) text: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) content_type: Option<String>,
+    /// Seconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) expires_at: Option<u64>,
+    /// In a backup, milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) expires_at_ms: Option<u64>,
+    /// True for a further type of a key or field that has several.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) conflict: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) leased: bool,
+    /// True for an item of a queue.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) item: bool,
+    /// In a backup, the number of times that the item was taken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) attempts: Option<u64>,
+}
+
+impl ExportLine {
+    pub(crate) fn of_key(key: &[u8]) -> ExportLine {
+        let text = str::from_utf8(key).ok().map(String::from);
+        ExportLine { key64: text.is_none().then(|| key64(key)), key: text, ..ExportLine::default() }
+    }
+
+    /// True if the line has a field that only backups have.
+    pub(crate) fn is_of_backup(&self) -> bool {
+        self.error.is_some()
+            || self.bucket.is_some()
+            || self.policy.as_ref().or(self.token.as_ref()).is_some()
+            || self.revision.or(self.expires_at_ms).or(self.attempts).is_some()
+    }
+
+    pub(crate) fn key_bytes(&self) -> Result<Vec<u8>, String> {
+        match (&self.key, &self.key64) {
+            (Some(text), None) => Ok(text.clone().into_bytes()),
+            (None, Some(text)) => from_key64(text).ok_or_else(|| "`key64` is not base64url".into()),
+            _ => Err("expected either `key` or `key64`".into()),
+        }
+    }
+
+    /// Returns the line with these bytes, in the most readable form that keeps all of them.
+    pub(crate) fn with_bytes(mut self, content_type: &str, bytes: &[u8]) -> ExportLine {
+        self.content_type = self.path.is_empty().then(|| content_type.into());
+        let escapes = || bytes.iter().filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\')).count();
+        match Embedded::of(Some(content_type), bytes) {
+            Embedded::Json(json) if json.get().len() == bytes.len() && !json.get().contains(['\n', '\r']) => {
+                self.value = Some(json.to_owned());
+            }
+            Embedded::Bytes { base64 } => self.base64 = Some(base64),
+            _ if bytes.len() + 5 * escapes() > VALUE_BYTES_MAX => {
+                self.base64 = Some(BASE64_STANDARD.encode(bytes));
+            }
+            Embedded::Text(text) if !is_json(content_type) => self.value = Some(raw(&text)),
+            _ => self.text = Some(String::from_utf8_lossy(bytes).into_owned()),
+        }
+        self
+    }
+}
+
+pub(crate) fn raw(value: &(impl Serialize + ?Sized)) -> Box<RawValue> {
+    to_raw_value(value).expect("plain data can be written")
+}
+
+pub(crate) fn is_json(content_type: &str) -> bool {
+    matches!(Embedded::of(Some(content_type), b"0"), Embedded::Json(_))
+}
+
+/// Deserializes a field that may be missing. The JSON `null` is a value.
+pub(crate) fn given<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Deserialize::deserialize(from).map(Some)
+}

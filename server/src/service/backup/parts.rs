@@ -1,0 +1,258 @@
+//! The parts of a backup: their rights, the node that reads each, and the writes that it waits for.
+
+use super::lines::produce;
+use crate::auth::Caller;
+use crate::line::ExportLine;
+use crate::peers::PeerStatus;
+use crate::service::error::ServiceError;
+use crate::service::frames::PeerCall;
+use crate::service::remote::call_frame;
+use crate::service::reply::Feed;
+use crate::service::request::{CallOptions, ShardCall, check_reads_all};
+use crate::service::routing::{Candidates, Route};
+use crate::service::state::Service;
+use crate::service::strong::StrongOptions;
+use crate::service::watch::while_allowed;
+use crate::service::{levels, local};
+use futures_util::FutureExt as _;
+use futures_util::future::try_join_all;
+use meridian_api::backup::{BackupParts, POLICIES_PART, SHARD_PART, STRONG_PART, TOKENS_PART};
+use meridian_api::error::Code;
+use meridian_core::dump::TakeValue;
+use meridian_core::id::{NodeId, ShardId};
+use meridian_core::listing::{Entry, ListedKey, ListedValue, Query};
+use meridian_core::name::Bucket;
+use meridian_core::node::Condition;
+use meridian_core::policy::Policy;
+use meridian_core::strong::{Revision, StrongRequest};
+use std::ops::ControlFlow;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// Time between two checks that this node's copy of the strong keys has a revision.
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A part of a backup.
+#[derive(Clone, Copy)]
+pub(crate) enum BackupPart {
+    Policies,
+    Tokens,
+    Strong,
+    Shard(ShardId),
+}
+
+impl BackupPart {
+    fn name(self) -> String {
+        match self {
+            BackupPart::Policies => POLICIES_PART.into(),
+            BackupPart::Tokens => TOKENS_PART.into(),
+            BackupPart::Strong => STRONG_PART.into(),
+            BackupPart::Shard(shard) => format!("{SHARD_PART}{:03}", shard.0),
+        }
+    }
+}
+
+impl Service {
+    /// Returns the names of all parts.
+    pub(crate) fn backup_parts(&self, caller: &Caller) -> Result<BackupParts, ServiceError> {
+        check_reads_all(caller)?;
+        self.check_ready()?;
+        let strong = self.check_strong_enabled();
+        let has_strong = strong.is_ok() && self.node.membership().has_store();
+        strong.or_else(|error| if error.problem.code == Code::NotAvailable { Ok(()) } else { Err(error) })?;
+        let mut list = BackupParts::default();
+        let parts = self.all_parts().filter(|part| has_strong || !matches!(part, BackupPart::Strong));
+        list.parts = parts.map(BackupPart::name).collect();
+        Ok(list)
+    }
+
+    /// Returns the part with a name.
+    pub(crate) fn backup_part(&self, name: &str) -> Option<BackupPart> {
+        self.all_parts().find(|part| part.name() == name)
+    }
+
+    fn all_parts(&self) -> impl Iterator<Item = BackupPart> {
+        let shards = self.shards.shards().filter(|shard| *shard != self.shards.system());
+        [BackupPart::Tokens, BackupPart::Policies, BackupPart::Strong]
+            .into_iter()
+            .chain(shards.map(BackupPart::Shard))
+    }
+
+    /// Returns the lines of a part. They have every write that a read at the level would see.
+    pub(crate) async fn backup(
+        &self,
+        caller: &Caller,
+        options: CallOptions,
+        part: BackupPart,
+    ) -> Result<Feed, ServiceError> {
+        check_reads_all(caller)?;
+        let permit = self.admit_watcher()?;
+        let feed = match part {
+            BackupPart::Shard(shard) => self.backup_shard(caller, options, shard).await?,
+            BackupPart::Strong => self.backup_strong(options).await?,
+            BackupPart::Policies => {
+                self.fetch_system_shard(&options).await?;
+                self.backup_policies()?
+            }
+            BackupPart::Tokens => {
+                self.fetch_system_shard(&options).await?;
+                let mut tokens = self.access.stored(caller)?.into_iter();
+                produce(self, move |lines| {
+                    let _gone = tokens
+                        .try_for_each(|it| lines.line(&ExportLine { token: Some(it), ..Default::default() }));
+                    Ok(())
+                })?
+            }
+        };
+        Ok(while_allowed(feed, self.access.clone(), caller.clone(), permit))
+    }
+
+    pub(in crate::service) async fn backup_shard(
+        &self,
+        caller: &Caller,
+        options: CallOptions,
+        shard: ShardId,
+    ) -> Result<Feed, ServiceError> {
+        if !self.shards.contains(shard) || shard == self.shards.system() {
+            return Err(ServiceError::not_served());
+        }
+        if let Route::Forward(nodes) = self.route(caller, &options, &ShardCall(shard)).await? {
+            return self.forward_part(&options, nodes, PeerCall::BackupShard(shard)).await;
+        }
+        levels::before_read(self, shard, &options.consistency).await?;
+        let (published, now) = (self.node.published(), self.node.cluster_time());
+        // A node deletes its copy only after it has stopped serving it.
+        if !self.serves(shard) {
+            return Err(ServiceError::not_served());
+        }
+        let node = self.node.clone();
+        produce(self, move |lines| {
+            let take: TakeValue<'_> = &mut |value| lines.value(value);
+            // The snapshot is the earlier one. This reports a damaged row to the node.
+            node.read_published(|_| published.dump(now, shard, take)).map_err(local::failed)
+        })
+    }
+
+    async fn backup_strong(&self, options: CallOptions) -> Result<Feed, ServiceError> {
+        self.check_strong_enabled()?;
+        let mut current = 0;
+        if options.consistency.level.is_some() {
+            let asking = StrongOptions { timeout: options.consistency.timeout, ..StrongOptions::default() };
+            let answer = self.ask_leader(None, asking, StrongRequest::Transaction(Vec::new())).await?;
+            answer.result?;
+            current = answer.revision.expect("a majority has confirmed the reply");
+        }
+        match self.backup_copy(&options, current).await {
+            Err(error) if error.problem.status >= 500 && !self.data_nodes().is_empty() => {
+                let nodes = Candidates::of_read(self.data_nodes());
+                self.forward_part(&options, nodes, PeerCall::BackupStrong(current)).await
+            }
+            feed => feed,
+        }
+    }
+
+    /// Returns the lines of this node's copy of the strong keys, as soon as it has a revision.
+    pub(in crate::service) async fn backup_copy(
+        &self,
+        options: &CallOptions,
+        current: Revision,
+    ) -> Result<Feed, ServiceError> {
+        let deadline = Instant::now() + options.consistency.timeout;
+        let (published, revision) = loop {
+            let published = self.node.published();
+            match self.read_copy(&published, |copy| Ok(copy.revision()))? {
+                revision if revision >= current => break (published, revision),
+                _ if Instant::now() < deadline => sleep(CHECK_INTERVAL).await,
+                _ => return Err(still_fetching("the strong keys")),
+            }
+        };
+        let service = self.clone();
+        produce(self, move |lines| {
+            let _gone = lines.line(&ExportLine { revision: Some(revision), ..ExportLine::default() });
+            service.read_copy(&published, |copy| {
+                let mut read = Ok(());
+                copy.export(&mut |exported| match exported {
+                    Ok((bucket, key, entry)) => lines.entry(&bucket, &key, &entry),
+                    Err(damage) => {
+                        read = Err(damage);
+                        ControlFlow::Break(())
+                    }
+                })?;
+                read
+            })
+        })
+    }
+
+    fn backup_policies(&self) -> Result<Feed, ServiceError> {
+        let (node, shards) = (self.node.clone(), [self.shards.system()].into());
+        produce(self, move |lines| {
+            let mut query = Query { values: true, limit: 1_000, ..Query::default() };
+            let mut flow = ControlFlow::Continue(());
+            let read = node.read_published(|published| {
+                loop {
+                    let mut take = |entry| {
+                        if let Entry::Key(ListedKey { key, value: ListedValue::Value(value), .. }) = entry {
+                            flow = lines.policy(&key, &Policy::of(&value));
+                        }
+                        flow
+                    };
+                    query.after = published.list(
+                        node.cluster_time(),
+                        &Bucket::policies(),
+                        &query,
+                        Some(&shards),
+                        &mut take,
+                    )?;
+                    if query.after.is_none() || flow.is_break() {
+                        return Ok(());
+                    }
+                }
+            });
+            read.map_err(local::failed)
+        })
+    }
+
+    /// Waits until this node has the policies and tokens that the connected members have. Gateways
+    /// hold them too, and may be away for good. So a level asks for no more than that.
+    async fn fetch_system_shard(&self, options: &CallOptions) -> Result<(), ServiceError> {
+        self.check_ready()?;
+        if self.node.membership().is_removed(self.peers.own()) {
+            return Err(ServiceError::new(
+                Code::NotReady,
+                "this node was removed from the cluster: use another node",
+            ));
+        }
+        let (system, consistency) = (self.shards.system(), &options.consistency);
+        let fetch = |node| async move {
+            let replicas = self.peers.vectors(node, consistency.timeout).await;
+            let wanted = replicas.ok().and_then(|replicas| Some(replicas.last()?.vector.clone()));
+            let wanted = wanted.ok_or_else(|| still_fetching("policies and tokens"))?;
+            let waited = levels::wait(self, system, Condition::Arrived(wanted), consistency).await?;
+            if waited.copies >= waited.wanted { Ok(()) } else { Err(still_fetching("policies and tokens")) }
+        };
+        let connected =
+            self.peers.view().into_iter().filter(|it| matches!(it.status, PeerStatus::Connected { .. }));
+        let is_asked =
+            |node: &NodeId| consistency.level.is_some() && !self.node.membership().is_removed(*node);
+        let asked = connected.map(|peer| peer.member.node()).filter(is_asked);
+        try_join_all(asked.map(fetch)).await.map(drop)
+    }
+
+    async fn forward_part(
+        &self,
+        options: &CallOptions,
+        nodes: Candidates,
+        call: PeerCall,
+    ) -> Result<Feed, ServiceError> {
+        self.check_switched("a backup of keys that this node does not hold")?;
+        let frame = call_frame(options, &call);
+        self.forward(options, nodes, &|attempt| attempt.watch(&frame).boxed(), |_| true).await.result
+    }
+}
+
+fn still_fetching(what: &str) -> ServiceError {
+    ServiceError::new(
+        Code::NotReady,
+        format!("this node is still fetching {what}: try again, or use another node"),
+    )
+}

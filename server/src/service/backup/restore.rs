@@ -1,0 +1,74 @@
+//! The calls that a restore needs beside ordinary writes.
+
+use crate::auth::audit::Act;
+use crate::auth::{Caller, Right};
+use crate::node::clock;
+use crate::service::error::ServiceError;
+use crate::service::frames::PeerCall;
+use crate::service::levels;
+use crate::service::remote::{Attempt, call_frame};
+use crate::service::reply::{Reached, Served};
+use crate::service::request::{CallOptions, SettleCall};
+use crate::service::routing::{AskHere, AskPeer, Route};
+use crate::service::state::Service;
+use crate::service::strong::StrongOptions;
+use futures_util::FutureExt as _;
+use futures_util::future::try_join_all;
+use meridian_core::strong::{Revision, StrongRequest};
+
+impl Service {
+    /// Lets a holder of each shard fetch what the holders of a level have, and waits until as many
+    /// have that. Returns false if they are reachable, and the time is up.
+    pub(crate) async fn settle(&self, caller: &Caller, options: CallOptions) -> Result<bool, ServiceError> {
+        if let Route::Here = self.route(caller, &options, &SettleCall).await? {
+            return self.settle_here(options).await;
+        }
+        self.check_switched("a restore through a node that does not hold all keys")?;
+        let settle_here = |shards| self.settle_here(options.part(shards));
+        let here: &AskHere<'_, _> = &|shards| settle_here(shards).map(|it| Ok(Served::new(it, None))).boxed();
+        let peer: &AskPeer<'_, _> = &|attempt, shards| {
+            let frame = call_frame(&options.part(shards), &PeerCall::Settle);
+            // The call waits twice.
+            let attempt = Attempt { work_time: options.consistency.timeout, ..attempt };
+            async move { attempt.ask(&frame).await }.boxed()
+        };
+        let parts = self.ask_all(&options, self.all_shards(), true, here, peer).await.parts;
+        parts.into_iter().try_fold(true, |is_settled, (_, part)| Ok(part.result? && is_settled))
+    }
+
+    async fn settle_here(
+        &self,
+        CallOptions { consistency, shards, .. }: CallOptions,
+    ) -> Result<bool, ServiceError> {
+        let mut shards = shards.unwrap_or_else(|| self.all_shards());
+        shards.remove(&self.shards.system());
+        let settle = |shard| async move {
+            levels::check_reachable(self, shard, &consistency)?;
+            let has_fetched = levels::before_read(self, shard, &consistency).await.is_ok();
+            let is_copied = |reached| !matches!(reached, Reached::Unconfirmed { .. });
+            Ok::<_, ServiceError>(
+                has_fetched && is_copied(levels::after_write(self, shard, &consistency).await),
+            )
+        };
+        Ok(!try_join_all(shards.into_iter().map(settle)).await?.contains(&false))
+    }
+
+    /// Lets the revisions of the strong keys go on above all that the cluster of a backup has
+    /// issued. `saved` is the revision in the backup. Returns the new one.
+    pub(crate) async fn raise_revision(
+        &self,
+        caller: &Caller,
+        options: StrongOptions,
+        saved: Revision,
+    ) -> Result<Revision, ServiceError> {
+        caller.may(Right::Operate)?;
+        self.check_strong_enabled()?;
+        let subject = saved.to_string();
+        let act = Act::begin(caller, "raise revision", &subject);
+        let answer =
+            self.ask_leader(None, options, StrongRequest::raise_above(saved, clock::wall_ms())).await?;
+        act.end(answer.result.as_ref().err());
+        answer.result?;
+        Ok(answer.revision.expect("a majority has confirmed the reply"))
+    }
+}

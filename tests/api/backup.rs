@@ -1,0 +1,208 @@
+//! `meridian backup` and `meridian restore` between single nodes.
+
+use crate::cli::{meridian, prints, text};
+use crate::transfer::{RECORDS, framed, import, summary};
+use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use serde_json::{Value, json};
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Output;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+fn start(scratch: &Scratch, name: &str, shards: &str) -> NodeProcess {
+    let directory = scratch.path().join(name);
+    fs::create_dir(&directory).expect("it is new");
+    NodeProcess::start(&directory, &["--shards", shards]).expect("it starts")
+}
+
+fn folder(scratch: &Scratch, name: &str) -> String {
+    scratch.path().join(name).to_str().expect("UTF-8").into()
+}
+
+fn send(node: &NodeProcess, method: &str, path: &str, body: &str) -> meridian_tests::http::Answer {
+    node.request(method, path, &[], body.as_bytes()).expect("the node answers")
+}
+
+fn enable_strong(node: &NodeProcess) {
+    let enable = || node.administer("strong/enable").expect("the node answers");
+    wait_until(PATIENCE, || enable().status == 200, || enable().text());
+}
+
+#[track_caller]
+fn refused(output: Output, expected: &str) {
+    let error = text(&output.stderr);
+    assert!(!output.status.success() && error.contains(expected), "expected `{expected}`: {error}");
+}
+
+#[test]
+fn every_type_expiry_and_policy_comes_back_also_beside_live_data_and_when_repeated() {
+    let scratch = Scratch::new("backup-types");
+    let (old, new) = (start(&scratch, "old", "8"), start(&scratch, "new", "2"));
+    let members: Vec<String> = (0..2_600).map(|number| format!("{number:05}")).collect();
+    let large = members
+        .chunks(1_000)
+        .map(|part| format!("{{\"key\":\"0\",\"type\":\"set\",\"value\":{}}}\n", json!(part)));
+    let file = framed(&(large.collect::<String>() + RECORDS));
+    summary(import(&old, &scratch, "b", &file, &[]));
+    let policy = r#"{"defaults":{"put":"multi"},"ttl":"1h"}"#;
+    for (path, body) in
+        [("buckets/b", policy), ("buckets/bare", "{}"), ("kv/e/long?ttl=1h", "1"), ("kv/e/short?ttl=3s", "1")]
+    {
+        assert_eq!(send(&old, "PUT", &format!("/v1/{path}"), body).status, 204);
+    }
+    let backup = folder(&scratch, "backup");
+    let saved = summary(meridian(Some(&old), &["backup", "--to", &backup]));
+    assert_eq!((&saved["buckets"]["b"], &saved["policies"]), (&json!(14), &json!(2)), "{saved}");
+    assert_eq!(summary(meridian(None, &["backup", "verify", &backup])), saved);
+    assert_eq!(fs::metadata(format!("{backup}/tokens.jsonl")).unwrap().permissions().mode() & 0o077, 0);
+    refused(meridian(Some(&old), &["backup", "--to", &backup]), "the folder is not empty");
+    let sums =
+        std::process::Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&backup).output();
+    assert!(sums.unwrap().status.success());
+
+    wait_until(PATIENCE, || old.get("/v1/kv/e/short").unwrap().status == 404, || "it has not expired".into());
+    let restored = summary(meridian(Some(&new), &["restore", "--from", &backup]));
+    assert_eq!(restored["restored"], 15, "{restored}");
+    assert_eq!(prints(&new, &["export", "b"]), file);
+    refused(
+        meridian(Some(&new), &["restore", "--from", &backup]),
+        "with the same names in b, e. Nobody can be asked",
+    );
+    summary(meridian(Some(&new), &["restore", "--from", &backup, "--yes"]));
+    assert_eq!(prints(&new, &["export", "b"]), file);
+    assert_eq!(new.get("/v1/buckets").unwrap().json(), old.get("/v1/buckets").unwrap().json());
+    let left_ms =
+        |node: &NodeProcess| node.get("/v1/kv/e").unwrap().json()["keys"][0]["expires_in"].as_u64().unwrap();
+    assert!(left_ms(&old).abs_diff(left_ms(&new)) < 2_500, "the key expires when it would have");
+    assert_eq!(new.get("/v1/kv/e/short").unwrap().status, 404);
+
+    prints(&old, &["del", "b", "--all", "--yes"]);
+    summary(meridian(Some(&old), &["restore", "--from", &backup, "--bucket", "b", "--into", "b-before"]));
+    assert_eq!((prints(&old, &["export", "b-before"]), prints(&old, &["export", "b"])), (file, framed("")));
+    refused(meridian(Some(&old), &["restore", "--from", &backup, "--bucket", "c"]), "it has no bucket `c`");
+    refused(
+        meridian(Some(&old), &["import", "b", &format!("{backup}/policies.jsonl")]),
+        "use `meridian restore`",
+    );
+}
+
+#[test]
+fn a_damaged_or_incomplete_backup_is_refused_by_name_before_anything_is_written() {
+    let scratch = Scratch::new("backup-damage");
+    let (old, new) = (start(&scratch, "old", "2"), start(&scratch, "new", "2"));
+    (0..20).for_each(|key| assert_eq!(send(&old, "PUT", &format!("/v1/kv/b/{key}"), "value").status, 204));
+    let backup = folder(&scratch, "backup");
+    summary(meridian(Some(&old), &["backup", "--to", &backup]));
+    type Damage = fn(String) -> Option<String>;
+    let cases: [(&str, Damage, &str); 9] = [
+        ("shard-001.jsonl", |_| None, "shard-001.jsonl is missing"),
+        (
+            "shard-001.jsonl",
+            |it| Some(it.replacen(":\"value\"", ":\"valve\"", 1)),
+            "shard-001.jsonl is damaged: its checksum",
+        ),
+        (
+            "shard-001.jsonl",
+            |it| Some(it[..it.len() - 20].into()),
+            "shard-001.jsonl is damaged: it breaks off",
+        ),
+        ("shard-001.jsonl", |it| Some(it.repeat(2)), "it follows the last line"),
+        ("policies.jsonl", |_| Some(String::new()), "policies.jsonl is damaged"),
+        ("backup.json", |it| Some(it.replace("\"shard-000\",", "")), "backup.json is damaged"),
+        ("backup.json", |_| None, "backup.json is missing"),
+        ("SHA256SUMS", |_| None, "SHA256SUMS is missing, so the backup is incomplete"),
+        ("SHA256SUMS", |it| Some(it.replace("shard-001", "shard-009")), "it lacks shard-001.jsonl"),
+    ];
+    for (file, damage, expected) in cases {
+        let path = format!("{backup}/{file}");
+        let whole = fs::read_to_string(&path).unwrap();
+        damage(whole.clone()).map_or_else(|| fs::remove_file(&path), |text| fs::write(&path, text)).unwrap();
+        refused(meridian(None, &["backup", "verify", &backup]), expected);
+        refused(meridian(Some(&new), &["restore", "--from", &backup]), expected);
+        fs::write(&path, whole).unwrap();
+    }
+    assert_eq!(new.get("/v1/kv").unwrap().json()["buckets"], json!([]));
+    assert_eq!(summary(meridian(Some(&new), &["restore", "--from", &backup]))["restored"], 20);
+}
+
+#[test]
+fn fencing_tokens_keep_rising_queues_keep_their_order_and_locks_are_free() {
+    let scratch = Scratch::new("backup-strong");
+    let (old, new) = (start(&scratch, "old", "2"), start(&scratch, "new", "2"));
+    enable_strong(&old);
+    let lease =
+        |node| send(node, "POST", "/v1/leases?timeout=30s", r#"{"ttl":"1h"}"#).json()["lease"].clone();
+    let lock = |node| -> u64 {
+        let path = format!("/v1/kv/strong.a/lock?lease={}", lease(node));
+        send(node, "PUT", &path, "me").header("etag").unwrap().trim_matches('"').parse().unwrap()
+    };
+    let take =
+        |node| send(node, "POST", &format!("/v1/kv/strong.a/q?lease={}", lease(node)), r#"{"op":"take"}"#);
+    let push =
+        |node, job| send(node, "POST", "/v1/kv/strong.a/q", &json!({"op": "push", "value": job}).to_string());
+    lock(&old);
+    send(&old, "PUT", "/v1/kv/strong.a/mode", "fast");
+    let names = ["first", "second"].map(|job| push(&old, job).json()["key"].clone());
+    assert_eq!(take(&old).json()["value"], "first");
+    let backup = folder(&scratch, "backup");
+    summary(meridian(Some(&old), &["backup", "--to", &backup]));
+    let last_token = (0..50).map(|_| lock(&old)).max().unwrap();
+
+    let restore =
+        |options: &[&str]| meridian(Some(&new), &[&["restore", "--from", &backup], options].concat());
+    refused(restore(&[]), "enable-strong");
+    enable_strong(&new);
+    refused(restore(&["--bucket", "strong.a", "--into", "a"]), "has strong keys");
+    for _ in 0..2 {
+        let done = summary(restore(&["--yes"]));
+        assert_eq!((&done["restored"], &done["skipped_leased"]), (&json!(3), &json!(1)), "{done}");
+    }
+    assert_eq!(new.get("/v1/kv/strong.a/mode").unwrap().text(), "fast");
+    assert_eq!(new.get("/v1/kv/strong.a/lock").unwrap().status, 404);
+    assert!(lock(&new) > last_token);
+    push(&new, "third");
+    let taken = [(); 3].map(|()| take(&new).json());
+    let field = |name: &str| Value::from_iter(taken.iter().map(|job| job[name].clone()));
+    assert_eq!((field("value"), field("attempts")), (json!(["first", "second", "third"]), json!([2, 1, 1])));
+    assert_eq!([&taken[0]["key"], &taken[1]["key"]], names.each_ref());
+    assert_eq!(take(&new).status, 204);
+    assert_eq!(send(&new, "POST", &format!("/v1/restore/revision?above={}", u64::MAX), "").status, 400);
+}
+
+#[test]
+fn access_tokens_return_only_on_request_and_not_after_their_revocation_here() {
+    let scratch = Scratch::new("backup-tokens");
+    let (old, new) = (start(&scratch, "old", "2"), start(&scratch, "new", "2"));
+    let administer = |node: &NodeProcess, words: &[&str]| {
+        let token = node.data().join("admin.token");
+        meridian(Some(node), &[words, &["--token-file", token.to_str().unwrap()]].concat())
+    };
+    let create =
+        || summary(administer(&old, &["token", "create", "shop", "--allow", "read", "--bucket", "b"]));
+    let revoked = create();
+    summary(administer(&old, &["token", "revoke", "shop"]));
+    let shop = create();
+    let status = |token: &Value| {
+        let bearer = format!("Bearer {}", token["token"].as_str().unwrap());
+        new.request("GET", "/v1/kv/b", &[("authorization", &bearer)], b"").unwrap().status
+    };
+    let backup = folder(&scratch, "backup");
+    refused(meridian(Some(&old), &["backup", "--to", &backup]), "or --without-tokens");
+    assert_eq!(summary(administer(&old, &["backup", "--to", &backup]))["tokens"], 1);
+    assert!(!fs::read_to_string(format!("{backup}/tokens.jsonl")).unwrap().contains("mdn_"));
+
+    assert_eq!(summary(meridian(Some(&new), &["restore", "--from", &backup]))["skipped_tokens"], 1);
+    assert_eq!(status(&shop), 401);
+    let words = ["restore", "--from", &backup, "--with-tokens"];
+    refused(meridian(Some(&new), &words), "Nothing was written");
+    for _ in 0..2 {
+        let restored = administer(&new, &words);
+        assert!(text(&restored.stderr).contains("even if they were revoked after"));
+        assert_eq!((&summary(restored)["tokens"], status(&shop), status(&revoked)), (&json!(1), 200, 401));
+    }
+    summary(administer(&new, &["token", "revoke", "shop"]));
+    assert!(text(&administer(&new, &words).stderr).contains("its name was revoked in this cluster"));
+    assert_eq!(status(&shop), 401);
+}
