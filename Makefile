@@ -75,6 +75,7 @@ OPENAPI_SEED ?= 1
 OPENAPI_EXAMPLES ?= 100
 OPENAPI_PHASES ?= examples,coverage,fuzzing,stateful
 openapi-test: .setup .python-tools ## checks the answers to many generated requests against /openapi.json
+	@echo "Schemathesis runs for a few minutes, and prints its report at the end."
 	OPENAPI_SEED=$(OPENAPI_SEED) OPENAPI_EXAMPLES=$(OPENAPI_EXAMPLES) OPENAPI_PHASES=$(OPENAPI_PHASES) \
 		cargo test --release --workspace --features meridian/ceiling --config tests/profile.toml --test api -- openapi:: --nocapture
 

@@ -58,13 +58,18 @@ fn the_answers_of_a_cluster_that_splits_and_loses_nodes_are_in_the_document() {
 }
 
 #[test]
-fn the_document_needs_no_token_and_has_the_parameters_that_each_route_takes() {
+fn the_document_needs_no_token_and_has_the_methods_and_parameters_that_each_route_takes() {
     let scratch = Scratch::new("openapi-parameters");
     let node = NodeProcess::start(scratch.path(), &["--require-token"]).unwrap();
     let session = Session::default();
     session.run(&node, "200 POST /v1/cluster/strong/enable");
     let document = node.get("/openapi.json").unwrap().json();
     for (path, methods) in document["paths"].as_object().unwrap() {
+        let key64 = if methods.to_string().contains("/key64") { "?key64=YQ" } else { "" };
+        let refused = session.until(&node, 405, &format!("OPTIONS {}{key64}", path.replace(['{', '}'], "")));
+        let allowed = refused.header("allow").unwrap().to_lowercase();
+        let described = methods.as_object().unwrap().keys().map(String::as_str);
+        assert_eq!(described.collect::<BTreeSet<_>>(), allowed.split(", ").collect(), "{path}");
         for (method, operation) in methods.as_object().unwrap().iter().filter(|(method, _)| *method != "head")
         {
             let resolve = |used: &Value| document.pointer(&used["$ref"].as_str().unwrap()[1..]).unwrap();
@@ -99,6 +104,7 @@ fn split(session: &Session, cluster: &Cluster) {
         session.run(node, &format!(r#"200 POST /v1/kv/users/fields {{"op":"{operation}","path":["a"]}}"#));
         session.run(node, &format!("204 PUT /v1/kv/users/siblings?type=multi {operation}"));
     }
+    session.run(third, "200 GET /v1/dev/links");
     session.run(first, "200 GET /v1/inspect/users/both");
     session.run(third, r#"204 PUT /v1/dev/links {"cut":[]}"#);
     cluster.wait_converged(Duration::from_secs(60)).expect("the replicas agree");

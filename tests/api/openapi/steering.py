@@ -48,6 +48,7 @@ def before_call(context, case, kwargs):
 def filter_failure(context, failure, case, response):
     """A node does not parse a value or its content type, so it rightly returns malformed ones."""
     is_malformed = isinstance(failure, MalformedJson | MalformedMediaType)
+    is_malformed |= "Malformed media type" in failure.message
     return not (is_malformed and checks.is_stored(response))
 
 

@@ -85,12 +85,21 @@ pub(super) fn node() -> Vec<ApiOperation> {
             .about("The node must run with `--faults`. Otherwise the answer is 404.")
             .answers_json(200, "The links that this node has cut.", "CutLinks")
             .fails(&[PathNotFound]),
-        ApiOperation::new("put /v1/dev/links", "cutLinks", "Cut network links, in tests")
-            .about("The node must run with `--faults`. Otherwise the answer is 404.")
+        links("get /v1/dev/links", "getLinks", "List the links that are cut, in tests").answers_json(
+            200,
+            "The links.",
+            "CutLinks",
+        ),
+        links("put /v1/dev/links", "cutLinks", "Cut network links, in tests")
             .reads_json("Links", json!({"cut": []}))
-            .answers(204, "Done.", Value::Null)
-            .fails(&[PathNotFound]),
+            .answers(204, "Done.", Value::Null),
     ]
+}
+
+fn links(line: &'static str, id: &str, summary: &str) -> ApiOperation {
+    ApiOperation::new(line, id, summary)
+        .about("The node must run with `--faults`. Otherwise the answer is 404.")
+        .fails(&[PathNotFound])
 }
 
 fn admin(line: &'static str, id: &str, summary: &str) -> ApiOperation {

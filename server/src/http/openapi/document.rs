@@ -13,8 +13,6 @@ const DESCRIPTION: &str = "A multi-master key-value store. Any node takes any re
     error codes to answers.";
 const TOKEN: &str = "An access token. A node with `--require-token` needs one for all operations that name this \
     scheme. Other nodes need one only for administration.";
-/// The variants of `Resource` that are no part of the API.
-const NOT_API: [&str; 1] = ["Unknown"];
 
 fn document() -> Value {
     let groups = [
@@ -37,8 +35,6 @@ fn document() -> Value {
             *place = operation.into_json(tag);
         }
     }
-    let mut responses = operation::error_responses();
-    responses.remove("405");
     json!({
         "openapi": "3.1.0",
         "info": {"title": "Meridian", "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION},
@@ -50,7 +46,7 @@ fn document() -> Value {
             "schemas": schemas::all(),
             "parameters": fields::parameters(),
             "headers": fields::headers(),
-            "responses": responses,
+            "responses": operation::error_responses(),
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer", "description": TOKEN}},
         },
     })
@@ -84,21 +80,19 @@ fn every_route_is_described() {
     let resources: Vec<String> = paths.iter().map(|path| format!("{:?}", resource(path))).collect();
     assert!(!resources.contains(&"Unknown".into()), "a path does not exist: {paths:?} are {resources:?}");
     let source = include_str!("../route.rs");
-    let variants =
-        source.split_once("enum Resource").unwrap().1.lines().skip(1).take_while(|line| *line != "}");
-    let mut is_api = true;
-    for line in variants.collect::<Vec<_>>().into_iter().rev().map(str::trim) {
+    let lines = source.split_once("enum Resource").unwrap().1.lines().skip(1).take_while(|line| *line != "}");
+    for line in lines.map(str::trim).filter(|line| *line != "Unknown,") {
         if let Some(comment) = line.strip_prefix("///") {
             // A variant with several paths names them in its comment.
-            for path in comment.split('`').filter(|part| is_api && part.starts_with('/')) {
-                let path = path.replace('…', "");
-                assert!(paths.contains(&&path), "{path} is missing: add it in src/http/openapi");
+            for path in comment.split('`').filter(|part| part.starts_with('/')) {
+                assert!(paths.contains(&&path.replace('…', "")), "add {path} in src/http/openapi");
             }
         } else {
             let name = |variant: &str| variant.split(['(', ',']).next().map(str::to_owned);
-            is_api = !NOT_API.iter().any(|other| name(other) == name(line));
-            let is_described = resources.iter().any(|resource| name(resource) == name(line));
-            assert!(is_described || !is_api, "{line} is missing: add it in src/http/openapi");
+            assert!(
+                resources.iter().any(|found| name(found) == name(line)),
+                "add {line} in src/http/openapi"
+            );
         }
     }
 }
@@ -113,8 +107,7 @@ fn every_error_code_is_the_answer_of_some_operation() {
         answers.flatten().filter_map(|(_, answer)| answer["description"].as_str().or_else(|| shared(answer)));
     let listed: Vec<Code> = texts.flat_map(|text| text.split(", ")).filter_map(Code::of).collect();
     let missing: Vec<&Code> = Code::ALL.iter().filter(|code| !listed.contains(code)).collect();
-    // The description of the document names it: by definition no operation has this answer.
-    assert_eq!(missing, [&Code::MethodNotAllowed], "add the codes to their routes in src/http/openapi");
+    assert!(missing.is_empty(), "add {missing:?} to their routes in src/http/openapi");
 }
 
 #[test]

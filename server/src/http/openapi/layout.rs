@@ -26,7 +26,7 @@ pub(super) fn text(value: &Value, depth: usize) -> String {
         let entry = label + &text(entry, depth + 1);
         match lines.last_mut() {
             Some(last) if can_share && is_small && last.len() + entry.len() < WIDTH => {
-                *last += &format!(", {entry}")
+                *last += &format!(", {entry}");
             }
             _ => lines.push(" ".repeat(depth + 1) + &entry),
         }

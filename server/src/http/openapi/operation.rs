@@ -111,6 +111,10 @@ impl ApiOperation {
         other.path = self.path.strip_suffix("/{key}").expect("the path ends with a key");
         other.parameters.retain(|name| *name != "key");
         other.id += "64";
+        if self.method != "get" {
+            // Without `key64` the path is that of a listing.
+            other.errors.push(MethodNotAllowed);
+        }
         other
     }
 
