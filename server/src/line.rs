@@ -11,6 +11,7 @@ use std::ops::Not;
 
 /// A line of an export or of a backup. Fields that do not apply are left out.
 #[derive(Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BackupLine"))]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ExportLine {
     /// The version of the format, in the first line.

@@ -26,6 +26,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 /// The SHA-256 hash of a secret. A secret has 256 random bits, so a slow hash would add nothing.
 /// The time of a comparison of hashes says nothing about the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(description = "The SHA-256 hash of the secret."))]
 pub(super) struct SecretHash(pub(super) [u8; 32]);
 
 impl SecretHash {
@@ -45,6 +46,7 @@ pub(super) fn draw_secret() -> Result<String, Denial> {
 
 /// A token as it is stored, in JSON. The stored fields never change.
 #[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "StoredToken"))]
 #[serde(deny_unknown_fields)]
 pub struct Grant {
     pub(super) name: String,

@@ -15,4 +15,6 @@ mod backup;
 pub use access::Access;
 pub use caller::{Caller, Right};
 pub use denial::Denial;
+#[cfg(test)]
+pub(crate) use grant::Grant;
 pub use grant::{SECRET_PREFIX, check_name, check_new};

@@ -33,7 +33,7 @@ def described(case, response):
 
 @schemathesis.check
 def details_are_described(ctx, response, case):
-    """Checks the code of an error, the names of the headers, and the form of a key's value."""
+    """Checks the code of an error, the names of the headers, and the form of values and lines."""
     answer = described(case, response)
     is_error = response.status_code >= 400
     is_head = response.request.method == "HEAD"
@@ -45,6 +45,11 @@ def details_are_described(ctx, response, case):
     if is_error:
         code = response.json()["code"]
         assert code in answer["description"].split(", "), f"code that is not described: {code}"
+    elif "application/jsonl" in answer.get("content", {}):
+        schema = answer["content"]["application/jsonl"]["schema"]
+        line_schema = jsonschema_rs.validator_for(schema | {"components": document["components"]})
+        for line in response.content.splitlines():
+            assert line_schema.is_valid(json.loads(line)), f"line that is not described: {line}"
     elif response.status_code == 200 and not is_head and not is_stored(response):
         name = answer["content"].get("application/json", {}).get("schema", {}).get("$ref", "")
         if name.endswith(("/ReadResult", "/UpdateResult")):

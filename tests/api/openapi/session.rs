@@ -35,7 +35,7 @@ impl Session {
         for line in lines.trim().lines().map(str::trim).filter(|line| !line.starts_with('#')) {
             let (status, request) = line.split_once(' ').expect("a space");
             self.until(node, status.parse().expect("a status"), request);
-            if let Some(target) = request.strip_prefix("GET ").filter(|target| !is_watch(target)) {
+            if let Some(target) = request.strip_prefix("GET ").filter(|target| !is_stream(target)) {
                 self.until(node, status.parse().expect("a status"), &format!("HEAD {target}"));
             }
         }
@@ -62,12 +62,13 @@ impl Session {
             format!("{method} {target} HTTP/1.1\r\n{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         let mut client = node.client().expect("the node listens");
         client.send(text.as_bytes()).expect("the node reads");
-        let mut answer = client.answer(method == "HEAD" || is_watch(target)).expect("the node answers");
-        if is_watch(target) && answer.status == 200 {
-            client.read_until("data: {}\n\n").expect("the node sends it");
+        let mut answer = client.answer(method == "HEAD" || is_stream(target)).expect("the node answers");
+        if is_stream(target) && answer.status == 200 {
+            let end = if target.starts_with("/v1/watch/") { "data: {}\n\n" } else { "\r\n0\r\n" };
+            client.read_until(end).expect("the node sends it");
             // Each chunk follows a line with its length.
             answer.body = client.unread().split("\r\n").skip(1).step_by(2).collect::<String>().into();
-        } else if is_watch(target) {
+        } else if is_stream(target) {
             // An error ends with the field `retryable`.
             client.read_until("e}").expect("the node sends it");
             answer.body = client.unread().into();
@@ -86,6 +87,6 @@ pub(super) fn token(node: &NodeProcess) -> String {
     fs::read_to_string(node.data().join("admin.token")).expect("the node has a token").trim().into()
 }
 
-fn is_watch(target: &str) -> bool {
-    target.starts_with("/v1/watch/") && !target.contains("/ticket")
+fn is_stream(target: &str) -> bool {
+    target.starts_with("/v1/watch/") && !target.contains("/ticket") || target.starts_with("/v1/backup/")
 }

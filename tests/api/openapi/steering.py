@@ -60,7 +60,7 @@ def aim(case, bucket, key, parameter):
     case.path_parameters = {
         name: known.get(name, value) for name, value in case.path_parameters.items()
     }
-    kept = {parameter, "key64", "Authorization", "Content-Type"}
+    kept = {parameter, "key64", "above", "Authorization", "Content-Type"}
     case.query = NEEDED.get(case.path, {}) | {
         name: value for name, value in case.query.items() if name in kept
     }

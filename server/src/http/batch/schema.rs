@@ -13,7 +13,9 @@ pub(in crate::http) fn all() -> Value {
         "get": yes, "path": named("Pointer"), "contains": named("Name"), "member_prefix": text,
         "limit": named("Limit"), "cursor": text,
     });
-    let put = json!({"put": named("Value"), "content_type": named("ContentType")});
+    let attempts = json!({"type": "integer", "format": "int64", "minimum": 0});
+    let attempts = described(attempts, "Stores a strong key as an item of a queue, as a restore does.");
+    let put = json!({"put": named("Value"), "content_type": named("ContentType"), "attempts": attempts});
     let push = json!({"push": named("Value"), "content_type": named("ContentType")});
     let update = json!({
         "op": words(&[operations::schema::names(), &["push"]].concat()), "path": named("FieldPath"),

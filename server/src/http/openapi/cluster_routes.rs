@@ -1,6 +1,7 @@
-//! The operations for operators: tokens, the cluster, and the state of one node.
+//! The operations for operators: tokens, the cluster, backups, and the state of one node.
 
 use super::operation::ApiOperation;
+use super::shapes::named;
 use meridian_api::error::Code::*;
 use serde_json::{Value, json};
 
@@ -54,6 +55,38 @@ pub(super) fn cluster() -> Vec<ApiOperation> {
         plan("post /v1/cluster/plan", "showPlan", "Show how the shards would be placed"),
         plan("post /v1/cluster/plan/commit", "commitPlan", "Move the shards").takes("if_epoch"),
         change("post /v1/cluster/plan/cancel", "cancelPlan", "Stop moving the shards"),
+    ]
+}
+
+/// Returns the operations that `meridian backup` and `meridian restore` use.
+pub(super) fn backups() -> Vec<ApiOperation> {
+    let token = json!({
+        "name": "archive", "hash": vec![0; 32], "revocations": 0,
+        "rights": {"allow": ["read"], "buckets": ["users"], "prefix": ""},
+    });
+    vec![
+        ApiOperation::new("get /v1/backup", "listBackupParts", "List the parts of a backup")
+            .answers_json(200, "The parts.", "BackupParts"),
+        ApiOperation::new("get /v1/backup/{part}", "getBackupPart", "Read a part of a backup")
+            .takes("consistency timeout")
+            .answers(
+                200,
+                "JSON Lines. The schema describes one line. The part is whole only if the last line has `complete`.",
+                json!({"application/jsonl": {"schema": named("BackupLine")}}),
+            )
+            .fails(&[PathNotFound, LevelUnreachable, Quarantined, NoMajority, OutcomeUnknown]),
+        ApiOperation::new("post /v1/restore/settle", "settle", "Let the holders of each shard exchange their data")
+            .takes("consistency timeout")
+            .answers_json(200, "The result.", "Settled")
+            .fails(&[LevelUnreachable, Quarantined, OutcomeUnknown]),
+        ApiOperation::new("post /v1/restore/revision", "raiseRevision", "Raise the revision above those of a backup")
+            .takes("above timeout")
+            .answers_json(200, "The new revision of the strong keys.", "Raised")
+            .fails(&[NoMajority, OutcomeUnknown, DiskFull]),
+        admin("post /v1/restore/token", "restoreToken", "Bring back an access token of a backup")
+            .reads_json("StoredToken", token)
+            .answers_json(200, "The token is restored or skipped.", "RestoredToken")
+            .fails(&[TokenConflict, Quarantined, OriginsFull, OutcomeUnknown, DiskFull]),
     ]
 }
 

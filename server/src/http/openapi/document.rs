@@ -22,6 +22,7 @@ fn document() -> Value {
         ("leases", "Leases for strong keys.", key_routes::leases()),
         ("tokens", "Access tokens.", cluster_routes::tokens()),
         ("cluster", "The members, and the placement of data.", cluster_routes::cluster()),
+        ("backups", "Backup and restore.", cluster_routes::backups()),
         ("node", "The node that answers.", cluster_routes::node()),
     ];
     let mut tags = Vec::new();

@@ -22,17 +22,24 @@ pub(super) fn parameters() -> Map<String, Value> {
             let name = id.split('.').next();
             let mut parameter =
                 json!({"name": name, "in": place, "schema": schema, "description": description});
-            if place == "path" || id == "key64" {
+            if place == "path" || matches!(id, "key64" | "above") {
                 parameter["required"] = true.into();
             }
             all.insert(id.into(), parameter);
         }
     }
-    let examples =
-        [("bucket", "users"), ("key", "42"), ("key64", "NDI"), ("name.token", "shop"), ("name.member", "n1")];
+    let examples = [
+        ("bucket", "users"),
+        ("key", "42"),
+        ("key64", "NDI"),
+        ("part", "policies"),
+        ("name.token", "shop"),
+        ("name.member", "n1"),
+    ];
     for (id, example) in examples {
         all[id]["example"] = example.into();
     }
+    all["above"]["example"] = 21.into();
     all
 }
 
@@ -90,6 +97,7 @@ fn in_path() -> Vec<FieldRow> {
         ("bucket", named("Bucket"), "The bucket."),
         ("key", named("Name"), "The key. It may contain `/`. With a segment `.` or `..`, use `key64`."),
         ("id", named("Lease"), "The lease."),
+        ("part", matching("^(tokens|policies|strong|shard-[0-9]{3,5})$"), "The name of the part."),
         ("name.token", matching("^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"), "The name of the token."),
         ("name.member", json!({"type": "string", "minLength": 1}), "The name of the node."),
     ]
@@ -168,6 +176,7 @@ fn of_cluster() -> Vec<FieldRow> {
             "Copies of each shard: `2`, or `eu=3,us=2`.",
         ),
         ("weights", matching("^[^=,]+=[0-9]+(,[^=,]+=[0-9]+)*$"), "The shares of nodes, like `n1=2,n3=0`."),
+        ("above", named("Revision"), "The revision of the strong keys in the backup."),
         ("if_epoch", count(0), "The `epoch` of a plan. The commit fails if the cluster has changed since."),
     ]
 }

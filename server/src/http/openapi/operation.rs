@@ -42,7 +42,7 @@ impl ApiOperation {
     pub(super) fn new(line: &'static str, id: &str, summary: &str) -> Self {
         let (method, path) = line.split_once(' ').expect("a method and a path");
         let parameters =
-            ["bucket", "key", "id"].into_iter().filter(|name| path.contains(&format!("{{{name}}}")));
+            ["bucket", "key", "id", "part"].into_iter().filter(|name| path.contains(&format!("{{{name}}}")));
         let mut errors = ALWAYS.to_vec();
         if path.contains("{bucket}") {
             errors.extend([BucketInvalid, KeyInvalid]);
@@ -120,7 +120,9 @@ impl ApiOperation {
 
     /// Returns the HEAD of a GET; `None` for other methods and for streams.
     pub(super) fn head(&self) -> Option<Self> {
-        let is_stream = self.fields["responses"]["200"]["content"].get("text/event-stream").is_some();
+        let content = &self.fields["responses"]["200"]["content"];
+        let is_stream =
+            ["text/event-stream", "application/jsonl"].iter().any(|name| content.get(name).is_some());
         if self.method != "get" || is_stream {
             return None;
         }

@@ -1,7 +1,9 @@
 //! The schemas of the document: those derived from the types of the bodies, and the written ones.
 
 use super::shapes::{described, named, object, words};
+use crate::auth::Grant;
 use crate::http::{batch, buckets, cluster, inspect, kv, operations, strong};
+use crate::line::ExportLine;
 use crate::service::admin::{PlanReply, StatusReply};
 use crate::service::request::LIMIT_MAX;
 use meridian_api::listing::{KeyEntry, KeyPage};
@@ -29,6 +31,10 @@ pub(super) fn all() -> Map<String, Value> {
 
 fn answers() -> Value {
     let mut types = generator(settings().for_serialize().with_transform(RecursiveTransform(omit_nulls)));
+    types.subschema_for::<api::backup::BackupParts>();
+    types.subschema_for::<api::backup::Raised>();
+    types.subschema_for::<api::backup::RestoredToken>();
+    types.subschema_for::<api::backup::Settled>();
     types.subschema_for::<api::batch::BatchResults>();
     types.subschema_for::<api::cluster::Convergence>();
     types.subschema_for::<api::cluster::MembersChange>();
@@ -51,6 +57,7 @@ fn answers() -> Value {
     types.subschema_for::<inspect::InspectView<'_>>();
     types.subschema_for::<kv::read::CollectionPage<'_>>();
     types.subschema_for::<kv::write::ChangesView>();
+    types.subschema_for::<ExportLine>();
     types.subschema_for::<PlanReply>();
     types.subschema_for::<StatusReply>();
     types.take_definitions(true).into()
@@ -60,6 +67,7 @@ fn requests() -> Value {
     let mut types = generator(settings().for_deserialize());
     types.subschema_for::<token::NewToken>();
     types.subschema_for::<cluster::Links>();
+    types.subschema_for::<Grant>();
     let mut schemas = types.take_definitions(true);
     schemas.insert("NewLease".into(), strong::leases::schema());
     schemas.into()
