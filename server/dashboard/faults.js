@@ -2,7 +2,7 @@
 
 import { caught, get, pauseAfter, send } from "./api.js";
 import { redraw, repeat } from "./dom.js";
-import { status } from "./status.js";
+import { present, status } from "./status.js";
 
 const PATH = "v1/dev/links";
 const POLL_MS = 1000;
@@ -50,11 +50,21 @@ export function isCut(one, other) {
 }
 
 /**
- * Returns true if a node runs, and a link of it is cut.
+ * Returns the links between a member and all others.
+ * @param {string} name
+ */
+export function linksOf(name) {
+  const members = status.cluster ? present(status.cluster) : [];
+  return members.filter((member) => member.name !== name).map((member) => [name, member.name]);
+}
+
+/**
+ * Returns true if a member has links, and all of them are cut.
  * @param {string} name
  */
 export function isCutOff(name) {
-  return faults.cuts.has(name) && cutLinks().some((link) => link.includes(name));
+  const links = linksOf(name);
+  return links.length > 0 && links.every(([one, other]) => isCut(one, other));
 }
 
 /** Returns each link that is cut, once. */

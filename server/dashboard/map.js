@@ -26,9 +26,10 @@ let chosen = "";
  * @returns {import("./status.js").Condition}
  */
 export function nodeCondition(member) {
-  return !status.error && !member.status && isCutOff(member.name)
-    ? { tone: "warn", text: "cut off" }
-    : condition(member);
+  if (status.error || !faults.cuts.has(member.name)) return condition(member);
+  if (isCutOff(member.name)) return { tone: "warn", text: "cut off" };
+  const isBeyondCut = !member.status && isCut(member.name, status.cluster?.node ?? "");
+  return isBeyondCut ? { tone: "idle", text: "beyond a cut" } : condition(member);
 }
 
 /** @param {import("./status.js").Cluster} cluster */

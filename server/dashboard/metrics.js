@@ -42,8 +42,8 @@ function parse(text) {
 }
 
 /**
- * Computes what happened between two scrapes. The page's own polling is in none of the figures: it
- * reads no key, and sends only GET.
+ * Computes what happened between two scrapes. The page's own polling counts only if it fails with
+ * a 5xx: it sends only GET, and none to `/v1/kv`.
  * @param {Scrape} before
  * @param {Scrape} after
  * @returns {Point}

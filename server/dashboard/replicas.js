@@ -3,8 +3,8 @@
 
 import { caught, get, pauseAfter, send } from "./api.js";
 import { failure, h, redraw, repeat, submitted } from "./dom.js";
-import { cutLinks, faults, isCut, setLinks } from "./faults.js";
-import { present, status } from "./status.js";
+import { faults, isCut, isCutOff, linksOf, setLinks } from "./faults.js";
+import { status } from "./status.js";
 import { contentView, typesOf } from "./values.js";
 
 /** @typedef {import("./values.js").Replica} Replica */
@@ -160,14 +160,12 @@ function replicaView(key, name, type) {
 
 /** @param {string} name */
 function cutButton(name) {
-  const others = (status.cluster ? present(status.cluster) : []).filter((member) => member.name !== name);
-  const links = others.map((member) => [name, member.name]);
-  const isAlone = others.every((member) => isCut(name, member.name));
+  const links = linksOf(name);
+  const isAlone = isCutOff(name);
   const text = isAlone ? "Reconnect" : "Cut off";
-  const onclick = () =>
-    setLinks(isAlone ? cutLinks().filter((link) => link.includes(name)) : links, !isAlone);
+  const onclick = () => setLinks(links, !isAlone);
   return (
-    others.length > 0 &&
+    links.length > 0 &&
     h("button", { class: isAlone && "primary", onclick, "aria-label": `${text} ${name}` }, text)
   );
 }

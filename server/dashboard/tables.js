@@ -17,7 +17,7 @@ export function nodesView(cluster) {
       member.role,
       member.name === cluster.coordinator ? "coordinator" : member.voter && "voter",
     ];
-    const lagMs = longestLag([member]);
+    const lagMs = status.error ? NaN : longestLag([member]);
     return [
       h("b", {}, member.name),
       h("span.dot", { class: tone }, text),
