@@ -98,7 +98,6 @@ fn split(session: &Session, cluster: &Cluster) {
     let [first, _, third] = &cluster.nodes[..] else { unreachable!() };
     session.run(first, r#"202 POST /v1/kv/users/counter?consistency=all&timeout=0 {"op":"increment"}"#);
     session.run(third, r#"204 PUT /v1/dev/links {"cut":["n3"]}"#);
-    session.run(third, "200 GET /v1/dev/links");
     for (node, operation) in [(first, "increment"), (third, "enable")] {
         session.run(node, &format!(r#"200 POST /v1/kv/users/both {{"op":"{operation}"}}"#));
         session.run(node, &format!(r#"200 POST /v1/kv/users/fields {{"op":"{operation}","path":["a"]}}"#));

@@ -114,10 +114,6 @@ pub(super) fn node() -> Vec<ApiOperation> {
             .open()
             .answers(200, "The document.", document)
             .fails(&[EncodingUnsupported]),
-        ApiOperation::new("get /v1/dev/links", "listCutLinks", "List the cut network links, in tests")
-            .about("The node must run with `--faults`. Otherwise the answer is 404.")
-            .answers_json(200, "The links that this node has cut.", "CutLinks")
-            .fails(&[PathNotFound]),
         links("get /v1/dev/links", "getLinks", "List the links that are cut, in tests").answers_json(
             200,
             "The links.",

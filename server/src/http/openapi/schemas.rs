@@ -53,7 +53,6 @@ fn answers() -> Value {
     types.subschema_for::<KeyPage<KeyEntry<'_, Value>>>();
     types.subschema_for::<buckets::PolicyPage<'_>>();
     types.subschema_for::<cluster::CutLinks>();
-    types.subschema_for::<cluster::CutLinks>();
     types.subschema_for::<inspect::InspectView<'_>>();
     types.subschema_for::<kv::read::CollectionPage<'_>>();
     types.subschema_for::<kv::write::ChangesView>();
