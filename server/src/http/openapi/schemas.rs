@@ -178,6 +178,9 @@ fn omit_nulls(schema: &mut Schema) {
 
 /// Writes a schema in the forms that generators of clients know.
 fn simplify(schema: &mut Schema) {
+    if schema.as_bool() == Some(true) {
+        *schema = Schema::default();
+    }
     let Some(schema) = schema.as_object_mut() else { return };
     match schema.get("format").and_then(Value::as_str) {
         Some("int128") => drop(schema.remove("format")),
