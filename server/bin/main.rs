@@ -1,9 +1,10 @@
 //! The binary `meridian`: runs one command and returns its exit code.
 
 use clap::ArgMatches;
-use meridian_server::cli::{self, Environment, Terminal};
+use meridian_cli::cli::{self, Environment, Terminal};
+use meridian_cli::dev;
 use meridian_server::config::{self, ConfigError, Settings};
-use meridian_server::{dev, run};
+use meridian_server::run;
 use std::env;
 use std::fmt;
 use std::io::{self, Write};

@@ -25,7 +25,7 @@ pub mod peers;
 
 // -- clients --------------------------------------------------------------------------------------
 pub mod token;
-mod line;
+pub mod line;
 pub mod auth;
 pub mod net;
 pub mod service;
@@ -35,8 +35,6 @@ pub mod http;
 pub mod config;
 pub mod bootstrap;
 pub mod run;
-pub mod dev;
-pub mod cli;
 
 // -- all decoders ---------------------------------------------------------------------------------
 #[cfg(any(test, fuzzing))]

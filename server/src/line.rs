@@ -13,78 +13,89 @@ use std::ops::Not;
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BackupLine"))]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct ExportLine {
+pub struct ExportLine {
     /// The version of the format, in the first line.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) meridian_export: Option<u64>,
+    pub meridian_export: Option<u64>,
     /// The number of records, in the last line.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) complete: Option<u64>,
+    pub complete: Option<u64>,
     /// In a backup, the reason why a node ends a part early.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) error: Option<String>,
+    pub error: Option<String>,
     /// In a backup, the bucket of the lines that follow, or of `policy`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) bucket: Option<String>,
+    pub bucket: Option<String>,
+    /// In a backup, the policy of `bucket`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) policy: Option<Box<RawValue>>,
+    pub policy: Option<Box<RawValue>>,
     /// In a backup, an access token as it is stored.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) token: Option<Box<RawValue>>,
+    pub token: Option<Box<RawValue>>,
     /// In a backup, the revision of the strong keys that follow.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) revision: Option<u64>,
+    pub revision: Option<u64>,
+    /// The key, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) key: Option<String>,
+    pub key: Option<String>,
+    /// The key in base64url otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) key64: Option<String>,
+    pub key64: Option<String>,
+    /// The names of a field in a map.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) path: Vec<String>,
+    pub path: Vec<String>,
+    /// The type of the key or field.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
-    pub(crate) kind: Option<String>,
+    pub kind: Option<String>,
+    /// The value as JSON.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "given")]
-    pub(crate) value: Option<Box<RawValue>>,
+    pub value: Option<Box<RawValue>>,
     /// The bytes of a value that `value` cannot show exactly, if they are UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) text: Option<String>,
+    pub text: Option<String>,
+    /// The bytes of a value that is not text.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) base64: Option<String>,
+    pub base64: Option<String>,
+    /// The content type of a register or `multi`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) content_type: Option<String>,
+    pub content_type: Option<String>,
     /// Seconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) expires_at: Option<u64>,
+    pub expires_at: Option<u64>,
     /// In a backup, milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) expires_at_ms: Option<u64>,
+    pub expires_at_ms: Option<u64>,
     /// True for a further type of a key or field that has several.
     #[serde(skip_serializing_if = "Not::not")]
-    pub(crate) conflict: bool,
+    pub conflict: bool,
+    /// True for a strong key with a lease.
     #[serde(skip_serializing_if = "Not::not")]
-    pub(crate) leased: bool,
+    pub leased: bool,
     /// True for an item of a queue.
     #[serde(skip_serializing_if = "Not::not")]
-    pub(crate) item: bool,
+    pub item: bool,
     /// In a backup, the number of times that the item was taken.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) attempts: Option<u64>,
+    pub attempts: Option<u64>,
 }
 
 impl ExportLine {
-    pub(crate) fn of_key(key: &[u8]) -> ExportLine {
+    /// Creates a line with a key.
+    pub fn of_key(key: &[u8]) -> ExportLine {
         let text = str::from_utf8(key).ok().map(String::from);
         ExportLine { key64: text.is_none().then(|| key64(key)), key: text, ..ExportLine::default() }
     }
 
     /// True if the line has a field that only backups have.
-    pub(crate) fn is_of_backup(&self) -> bool {
+    pub fn is_of_backup(&self) -> bool {
         self.error.is_some()
             || self.bucket.is_some()
             || self.policy.as_ref().or(self.token.as_ref()).is_some()
             || self.revision.or(self.expires_at_ms).or(self.attempts).is_some()
     }
 
-    pub(crate) fn key_bytes(&self) -> Result<Vec<u8>, String> {
+    /// Returns the key, or the reason why the line has none.
+    pub fn key_bytes(&self) -> Result<Vec<u8>, String> {
         match (&self.key, &self.key64) {
             (Some(text), None) => Ok(text.clone().into_bytes()),
             (None, Some(text)) => from_key64(text).ok_or_else(|| "`key64` is not base64url".into()),
@@ -93,7 +104,7 @@ impl ExportLine {
     }
 
     /// Returns the line with these bytes, in the most readable form that keeps all of them.
-    pub(crate) fn with_bytes(mut self, content_type: &str, bytes: &[u8]) -> ExportLine {
+    pub fn with_bytes(mut self, content_type: &str, bytes: &[u8]) -> ExportLine {
         self.content_type = self.path.is_empty().then(|| content_type.into());
         let escapes = || bytes.iter().filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\')).count();
         match Embedded::of(Some(content_type), bytes) {
@@ -111,15 +122,17 @@ impl ExportLine {
     }
 }
 
-pub(crate) fn raw(value: &(impl Serialize + ?Sized)) -> Box<RawValue> {
+/// Returns a value as JSON.
+pub fn raw(value: &(impl Serialize + ?Sized)) -> Box<RawValue> {
     to_raw_value(value).expect("plain data can be written")
 }
 
-pub(crate) fn is_json(content_type: &str) -> bool {
+/// True if a content type is one of JSON.
+pub fn is_json(content_type: &str) -> bool {
     matches!(Embedded::of(Some(content_type), b"0"), Embedded::Json(_))
 }
 
 /// Deserializes a field that may be missing. The JSON `null` is a value.
-pub(crate) fn given<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
+pub fn given<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Deserialize::deserialize(from).map(Some)
 }

@@ -47,7 +47,8 @@ const NOWHERE: [&str; 7] = [
 /// Words that say nothing at the beginning of a doc comment.
 const POOR_OPENINGS: [&str; 7] = ["What", "Whether", "Who", "How", "Of", "Where", "That"];
 /// Directories that hold one crate each.
-const CRATES: [&str; 8] = [
+const CRATES: [&str; 9] = [
+    "server/cli/src",
     "server/core/src",
     "server/src",
     "client/src",
@@ -74,7 +75,7 @@ fn a_module_of_core_uses_only_modules_above_it() {
 #[test]
 fn no_files_import_each_other_in_a_circle() {
     let mut circles = Vec::new();
-    for under in ["server/core/src", "server/src", "client/src", "client/api/src"] {
+    for under in ["server/cli/src", "server/core/src", "server/src", "client/src", "client/api/src"] {
         let mut imports = imports::imports(&|file| fs::read_to_string(root().join(under).join(file)).ok());
         assert!(imports.values().flatten().count() > 1, "the imports of {under} were found");
         // Core spreads the methods of `Node`, `Replica` and others over the files of a folder.

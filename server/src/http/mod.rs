@@ -51,5 +51,5 @@ pub use app::{App, Limits};
 pub use connection::PROTOCOLS;
 #[cfg(any(test, fuzzing))]
 pub(crate) use decoders::DECODERS;
-pub(crate) use names::pointer;
+pub use names::pointer;
 pub use serve::serve;

@@ -86,7 +86,7 @@ pub(super) fn key_type(name: &str) -> Result<Type, ApiError> {
 ///
 /// # Errors
 /// Says why it is not a valid path.
-pub(crate) fn pointer(text: &str) -> Result<Path, String> {
+pub fn pointer(text: &str) -> Result<Path, String> {
     if text.is_empty() {
         return Ok(Path::default());
     }

@@ -1,6 +1,6 @@
 //! The files that an import reads, and those that it refuses.
 
-use super::format::RecordValue;
+use super::format::{Record, RecordValue};
 use super::import::Import;
 use super::repeats::Repeats;
 use super::source::ImportFile;
@@ -117,7 +117,7 @@ fn a_line_keeps_every_byte_of_a_value() {
         for value in [&b"null"[..], b"\"a\"", b" 1\n", b"[\n]", b"{", b"", b"\xff", br#"{"base64":"AA=="}"#] {
             let line = ExportLine { kind: Some("register".into()), ..ExportLine::of_key(b"k") };
             let text = serde_json::to_string(&line.with_bytes(content_type, value)).expect("plain data");
-            let record = serde_json::from_str::<ExportLine>(&text).expect("a line").into_record(1);
+            let record = Record::of_line(serde_json::from_str(&text).expect("a line"), 1);
             let content = record.expect("a record").content;
             assert!(matches!(content, RecordValue::Bytes { bytes, .. } if bytes == value), "{text}");
             assert!(!text.contains('\n'), "{text}");

@@ -47,26 +47,27 @@ pub(super) enum RecordValue {
     EmptyMap,
 }
 
-impl ExportLine {
-    /// Checks the line, and returns its record.
-    pub(super) fn into_record(mut self, line: u64) -> Result<Record, String> {
-        let key = Key::new(&self.key_bytes()?).map_err(|error| error.to_string())?;
-        let fields: Result<Vec<_>, _> = self.path.iter().map(|name| Field::new(name)).collect();
+impl Record {
+    /// Checks a line of an export or a backup, and returns its record.
+    pub(super) fn of_line(mut given: ExportLine, line: u64) -> Result<Record, String> {
+        let key = Key::new(&given.key_bytes()?).map_err(|error| error.to_string())?;
+        let fields: Result<Vec<_>, _> = given.path.iter().map(|name| Field::new(name)).collect();
         fields.and_then(Path::new).map_err(|error| format!("invalid `path`: {error}"))?;
-        let name = self.kind.take().ok_or("`type` is missing")?;
+        let name = given.kind.take().ok_or("`type` is missing")?;
         let kind = Type::named(&name).ok_or_else(|| format!("unknown type `{name}`"))?;
         let content = match kind {
-            Type::Register | Type::Multi => self.take_bytes()?,
-            _ if self.text.is_some() || self.base64.is_some() || self.content_type.is_some() => {
+            Type::Register | Type::Multi => take_bytes(&mut given)?,
+            _ if given.text.is_some() || given.base64.is_some() || given.content_type.is_some() => {
                 return Err(format!("a {name} has no `text`, `base64` or `content_type`"));
             }
-            _ => typed_value(kind, self.value.as_deref().ok_or("`value` is missing")?.get())?,
+            _ => typed_value(kind, given.value.as_deref().ok_or("`value` is missing")?.get())?,
         };
-        if self.expires_at.is_some_and(|time| time > now_ms() / 1_000 + 36_500 * 86_400) {
+        if given.expires_at.is_some_and(|time| time > now_ms() / 1_000 + 36_500 * 86_400) {
             return Err("`expires_at` is over 100 years ahead: expected seconds since 1970".into());
         }
-        let expires_at_ms = self.expires_at_ms.or(self.expires_at.map(|time| time * 1_000));
-        let ExportLine { path, conflict: is_conflict, leased: is_leased, item: is_item, attempts, .. } = self;
+        let expires_at_ms = given.expires_at_ms.or(given.expires_at.map(|time| time * 1_000));
+        let ExportLine { path, conflict: is_conflict, leased: is_leased, item: is_item, attempts, .. } =
+            given;
         Ok(Record {
             line,
             key,
@@ -81,25 +82,6 @@ impl ExportLine {
         })
     }
 
-    fn take_bytes(&mut self) -> Result<RecordValue, String> {
-        let content_type = self.content_type.take().unwrap_or_else(|| JSON.into());
-        ContentType::new(&content_type).map_err(|error| error.to_string())?;
-        let bytes = match (self.value.take(), self.text.take(), self.base64.take()) {
-            (Some(value), None, None) => {
-                bytes_of(&content_type, &value).ok_or("`value` must be a string for this content type")?
-            }
-            (None, Some(text), None) => text.into_bytes(),
-            (None, None, Some(text)) => BASE64_STANDARD.decode(text).map_err(|_| "`base64` is invalid")?,
-            _ => return Err("expected one of `value`, `text` and `base64`".into()),
-        };
-        if !self.path.is_empty() && (content_type != JSON || in_batch(JSON, &bytes).is_none()) {
-            return Err("the value of a field must be JSON".into());
-        }
-        sized(content_type, bytes)
-    }
-}
-
-impl Record {
     /// Creates the record for a JSON value of the user's file.
     pub(super) fn of_json(line: u64, key: &str, bytes: Vec<u8>) -> Result<Record, String> {
         Ok(Record {
@@ -160,6 +142,23 @@ pub(super) fn parts(mut members: &[String]) -> impl Iterator<Item = &[String]> {
 /// Returns the milliseconds since 1970.
 pub(super) fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}
+
+fn take_bytes(line: &mut ExportLine) -> Result<RecordValue, String> {
+    let content_type = line.content_type.take().unwrap_or_else(|| JSON.into());
+    ContentType::new(&content_type).map_err(|error| error.to_string())?;
+    let bytes = match (line.value.take(), line.text.take(), line.base64.take()) {
+        (Some(value), None, None) => {
+            bytes_of(&content_type, &value).ok_or("`value` must be a string for this content type")?
+        }
+        (None, Some(text), None) => text.into_bytes(),
+        (None, None, Some(text)) => BASE64_STANDARD.decode(text).map_err(|_| "`base64` is invalid")?,
+        _ => return Err("expected one of `value`, `text` and `base64`".into()),
+    };
+    if !line.path.is_empty() && (content_type != JSON || in_batch(JSON, &bytes).is_none()) {
+        return Err("the value of a field must be JSON".into());
+    }
+    sized(content_type, bytes)
 }
 
 fn sized(content_type: String, bytes: Vec<u8>) -> Result<RecordValue, String> {

@@ -136,7 +136,7 @@ impl ExportRecords<'_> {
         match (parsed.meridian_export, parsed.complete) {
             (None, None) => {
                 self.count += 1;
-                return parsed.into_record(line).map(Some);
+                return Record::of_line(parsed, line).map(Some);
             }
             (Some(_), _) if self.is_open => return Err("the export before this line is incomplete".into()),
             (Some(FORMAT_VERSION), _) => self.is_open = true,

@@ -114,7 +114,7 @@ impl PartParser {
 }
 
 fn writable(line: ExportLine, number: u64) -> Result<Record, String> {
-    match line.into_record(number)? {
+    match Record::of_line(line, number)? {
         Record { is_conflict: true, .. } => Err("a further type of a key or field that has several".into()),
         Record { attempts: Some(_), content: RecordValue::Bytes { content_type, bytes }, .. }
             if in_batch(&content_type, &bytes).is_none() =>

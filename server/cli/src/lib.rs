@@ -1,0 +1,8 @@
+//! The commands of `meridian` that are clients of a node, or that start a cluster on this machine.
+//!
+//! They are a crate of their own because no node runs them. So they can be optimized for size.
+
+use meridian_server::{auth, config, disk, http, identity, line};
+
+pub mod dev;
+pub mod cli;
