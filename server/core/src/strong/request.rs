@@ -11,7 +11,7 @@ pub const LEASE_TTL_MS: RangeInclusive<u64> = 1_000..=3_600_000;
 
 /// The highest revision from which a restore goes on. It leaves half of the numbers below 2⁵³.
 const RESTORED_REVISION_MAX: Revision = 1 << 52;
-/// The rise of the revision at a restore if the wall time would be less.
+/// The rise of the revision at a restore if the wall time would be no rise.
 const RESTORE_JUMP: u64 = 1 << 32;
 
 /// The number of a change of the store. Each request that changes something gets the next one.
@@ -301,7 +301,9 @@ impl StrongRequest {
     /// revision `saved`. That store may have issued any number of fencing tokens afterwards, but
     /// fewer than one a microsecond. So they are below the wall time in microseconds.
     pub fn raise_above(saved: Revision, wall_ms: u64) -> StrongRequest {
-        StrongRequest::Raise(wall_ms.saturating_mul(1_000).max(saved.saturating_add(RESTORE_JUMP)))
+        let wall_us = wall_ms.saturating_mul(1_000);
+        // A revision ahead of the clock would break this rule for the next restore.
+        StrongRequest::Raise(if wall_us > saved { wall_us } else { saved.saturating_add(RESTORE_JUMP) })
     }
 
     pub(super) fn check_raise(revision: Revision) -> Result<(), StrongError> {
