@@ -173,7 +173,7 @@ fn unpacked(directory: &Path) -> PathBuf {
     let pack = Path::new(env!("CARGO_MANIFEST_DIR")).join("../server/dist/pack");
     let packed = Command::new(pack).arg(binary()).arg(directory).output().expect("the script runs");
     assert!(packed.status.success(), "{}", String::from_utf8_lossy(&packed.stderr));
-    let archive = PathBuf::from(String::from_utf8_lossy(&packed.stdout).trim());
+    let archive = PathBuf::from(String::from_utf8_lossy(&packed.stdout).lines().next().expect("a path"));
     let tar = Command::new("tar").arg("-xzf").arg(&archive).current_dir(directory).status();
     assert!(tar.expect("tar runs").success());
     let binary = archive.with_extension("").with_extension("").join("meridian");

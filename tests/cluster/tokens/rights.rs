@@ -17,6 +17,7 @@ const HIDDEN: [&str; 5] = ["users/41/hidden", "users/42", "users/420hidden", "us
 const MATRIX: &str = r#"
 Health | all | 200 | GET /healthz
 Ready | all | 200 | GET /readyz
+OpenApi | all | 200 | GET /openapi.json
 Kv | both writer | 204 | PUT /v1/kv/users/42/new 1
 Kv | both writer | 204 | PUT /v1/kv/users?key64=NDIvaw 1
 Kv | both writer | 200 | POST /v1/kv/users/42/count {"op":"increment"}

@@ -254,7 +254,9 @@ impl Simulation {
             _ if only_reads => clients[client].draw_plain(rng, index, true),
             // A restore skips revisions, and brings an item back.
             0 if index.is_multiple_of(8) => {
-                StrongRequest::Raise(ledgers.values().next_back().map_or(0, |ledger| ledger.last()) + 5)
+                // A ledger has a line for each revision. So no skip reaches those of a recovery.
+                let lasts = ledgers.values().map(|ledger| ledger.last()).filter(|last| *last < 1 << 20);
+                StrongRequest::Raise(lasts.max().unwrap_or(0) + 5)
             }
             1 if index.is_multiple_of(8) => StrongRequest::Transaction(vec![operation(
                 key("q/0000000000000000"),
