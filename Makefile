@@ -162,7 +162,7 @@ SUITE = cp -f "$(TARGET_DIRECTORY)/release/meridian" "$(TARGET_DIRECTORY)/meridi
 	cargo test --release --workspace --config tests/profile.toml --test
 
 .PHONY: backup-test
-backup-test: export MERIDIAN_BACKUP_KEYS = $(KEYS)
+backup-test: export BACKUP_KEYS = $(KEYS)
 backup-test: build ## backs KEYS keys up from five nodes under load, and restores them into one and three
 	$(SUITE) cluster -- --nocapture backup::
 
@@ -170,7 +170,7 @@ backup-test: build ## backs KEYS keys up from five nodes under load, and restore
 SEAWEED_DIRECTORY = $(abspath $(TARGET_DIRECTORY))/seaweedfs
 WEED ?= $(SEAWEED_DIRECTORY)/bin/weed
 .PHONY: s3-test
-s3-test: export MERIDIAN_WEED = $(WEED)
+s3-test: export WEED := $(WEED)
 s3-test: $(WEED) build ## backs up to SeaweedFS on this machine, and restores from it
 	$(SUITE) s3
 

@@ -89,6 +89,41 @@ fn every_type_expiry_and_policy_comes_back_also_beside_live_data_and_when_repeat
 }
 
 #[test]
+fn a_map_with_more_counters_than_a_delete_resets_is_replaced_and_deleted() {
+    let scratch = Scratch::new("backup-counters");
+    let node = start(&scratch, "node", "2");
+    let counter =
+        |path: Value| format!("{}\n", json!({"key": "m", "path": path, "type": "counter", "value": 2}));
+    let nested = (0..10_100).map(|at| counter(json!(["deep", format!("{at:05}")])));
+    let map: String = nested.chain([counter(json!(["flat"]))]).collect();
+    let other = "{\"key\":\"m2\",\"type\":\"flag\",\"value\":true}\n";
+    summary(import(&node, &scratch, "b", &(map.clone() + other), &[]));
+    let (before, backup) = (prints(&node, &["export", "b"]), folder(&scratch, "backup"));
+    summary(meridian(Some(&node), &["backup", "--to", &backup]));
+    summary(meridian(Some(&node), &["restore", "--from", &backup, "--yes", "--timeout=60s"]));
+    assert!(prints(&node, &["export", "b"]) == before);
+    assert_eq!(send(&node, "DELETE", "/v1/kv/b/m", "").status, 413);
+    assert_eq!(send(&node, "POST", "/v1/delete/b?key64=bQ", "").json()["keys"], 1);
+    assert_eq!(prints(&node, &["export", "b"]), framed(other));
+}
+
+#[test]
+fn an_interrupted_backup_leaves_no_files() {
+    let scratch = Scratch::new("backup-interrupted");
+    let (node, backup) = (start(&scratch, "node", "1024"), folder(&scratch, "backup"));
+    let mut command = std::process::Command::new(meridian_tests::process::binary());
+    command.args(["backup", "--to", &backup, "--timeout=60s", "--endpoint", &node.address().to_string()]);
+    let running = command.stderr(std::process::Stdio::piped()).spawn().unwrap();
+    let files = || fs::read_dir(&backup).map_or(0, Iterator::count);
+    wait_until(PATIENCE, || files() > 3, || node.log());
+    node.freeze().unwrap();
+    let process = rustix::process::Pid::from_child(&running);
+    rustix::process::kill_process(process, rustix::process::Signal::INT).unwrap();
+    refused(running.wait_with_output().unwrap(), "interrupted. No files were kept");
+    assert_eq!(files(), 0);
+}
+
+#[test]
 fn a_damaged_or_incomplete_backup_is_refused_by_name_before_anything_is_written() {
     let scratch = Scratch::new("backup-damage");
     let (old, new) = (start(&scratch, "old", "2"), start(&scratch, "new", "2"));
@@ -123,6 +158,7 @@ fn a_damaged_or_incomplete_backup_is_refused_by_name_before_anything_is_written(
         refused(meridian(Some(&new), &["restore", "--from", &backup]), expected);
         fs::write(&path, whole).unwrap();
     }
+    refused(meridian(None, &["backup", "verify", &folder(&scratch, "other")]), "the folder does not exist");
     assert_eq!(new.get("/v1/kv").unwrap().json()["buckets"], json!([]));
     assert_eq!(summary(meridian(Some(&new), &["restore", "--from", &backup]))["restored"], 20);
 }
@@ -168,6 +204,14 @@ fn fencing_tokens_keep_rising_queues_keep_their_order_and_locks_are_free() {
     assert_eq!((field("value"), field("attempts")), (json!(["first", "second", "third"]), json!([2, 1, 1])));
     assert_eq!([&taken[0]["key"], &taken[1]["key"]], names.each_ref());
     assert_eq!(take(&new).status, 204);
+
+    // The next generation: the source restores its own backup, and issues tokens after that.
+    let second = folder(&scratch, "second");
+    summary(meridian(Some(&new), &["backup", "--to", &second]));
+    summary(meridian(Some(&new), &["restore", "--from", &second, "--bucket=strong.a", "--into=strong.b"]));
+    let last_token = (0..50).map(|_| lock(&new)).max().unwrap();
+    summary(meridian(Some(&old), &["restore", "--from", &second, "--yes"]));
+    assert!(lock(&old) > last_token);
     assert_eq!(send(&new, "POST", &format!("/v1/restore/revision?above={}", u64::MAX), "").status, 400);
 }
 

@@ -73,7 +73,7 @@ fn load(node: &NodeProcess, acknowledged: &AtomicU64, is_done: &AtomicBool) {
 #[test]
 fn a_backup_of_spread_data_under_load_has_all_acknowledged_writes_and_whole_batches() {
     let scratch = Scratch::new("backup-spread");
-    let keys = std::env::var("MERIDIAN_BACKUP_KEYS").map_or(5_000, |keys| keys.parse().unwrap());
+    let keys = std::env::var("BACKUP_KEYS").map_or(5_000, |keys| keys.parse().unwrap());
     let old = start(&scratch, "old", 5, if keys > 100_000 { &[] } else { &["--shards=16"] });
     old.wait_voters(5, 0, PATIENCE).unwrap();
     let plan = || old.nodes[0].administer("plan/commit?copies=3").unwrap();
@@ -144,7 +144,7 @@ fn a_cut_makes_no_backup_look_complete_and_a_killed_restore_counts_nothing_twice
     cluster.request(1, "POST", "/v1/kv/c/key", r#"{"op":"add","members":["m"]}"#).unwrap();
     let backup = path(&scratch, "backup");
     let error = run(first, &["backup", "--to", &backup, "--timeout", "1s"]).unwrap_err();
-    assert!(error.contains("--consistency quorum or local"), "{error}");
+    assert!(error.contains("With a lower --consistency"), "{error}");
     assert_eq!(fs::read_dir(&backup).unwrap().count(), 0);
     let alone = run(first, &["backup", "--to", &path(&scratch, "alone"), "--consistency", "local"]).unwrap();
     assert!(alone.contains(r#""consistency":"local""#), "{alone}");

@@ -19,9 +19,7 @@ struct Seaweed {
 }
 
 fn weed() -> Command {
-    Command::new(
-        std::env::var_os("MERIDIAN_WEED").expect("MERIDIAN_WEED names the binary: use `make s3-test`"),
-    )
+    Command::new(std::env::var_os("WEED").expect("WEED names the binary: use `make s3-test`"))
 }
 
 impl Seaweed {
@@ -99,6 +97,9 @@ fn a_backup_in_s3_is_verified_and_restored() {
     assert!(s3.run("wrong", &backup).unwrap_err().contains("SignatureDoesNotMatch"));
     assert!(s3.run("dummy-secret\n", &backup).unwrap_err().contains("a line end"));
     let run = |words: &[&str]| s3.run("dummy-secret", words);
+    for words in [&["backup", "verify", "s3://other/x"][..], &["backup", "--to=s3://other/x", &endpoint]] {
+        assert!(run(words).unwrap_err().contains("S3 answers NoSuchBucket"), "{:?}", run(words));
+    }
     let saved = run(&backup).unwrap();
     assert!(saved.contains(r#""keys":200"#), "{saved}");
     assert_eq!(run(&["backup", "verify", place]).unwrap(), saved);

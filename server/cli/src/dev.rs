@@ -9,10 +9,11 @@ pub mod demo;
 mod nodes;
 
 use crate::config;
+use crate::signals::until_signal;
 use anyhow::Context as _;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use meridian_api::input;
-use nodes::{LocalCluster, LocalNode, Ports, name, until_signal};
+use nodes::{LocalCluster, LocalNode, Ports, name};
 use serde::Serialize;
 use std::env;
 use std::fs;

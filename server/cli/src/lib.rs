@@ -4,5 +4,6 @@
 
 use meridian_server::{auth, config, disk, http, identity, line};
 
+mod signals;
 pub mod dev;
 pub mod cli;

@@ -15,12 +15,13 @@ use hyper::body::Incoming;
 use hyper::{Method, StatusCode};
 use meridian_api::contents::{BucketPage, BucketSize, DeletionStep};
 use meridian_api::error::Code;
+use meridian_api::kv::from_key64;
 use meridian_core::listing::Position;
 use meridian_core::name::Bucket;
 
 /// The parameters of a deletion.
-const DELETION: [&str; 8] =
-    ["prefix", "prefix64", "all", "dry_run", "limit", "cursor", "consistency", "timeout"];
+const DELETION: [&str; 9] =
+    ["prefix", "prefix64", "key64", "all", "dry_run", "limit", "cursor", "consistency", "timeout"];
 /// Maximum bytes of a body that is read in order to refuse it. A longer one is 413.
 const BODY_BYTES_MAX: usize = 4 << 10;
 
@@ -71,7 +72,13 @@ pub(super) async fn delete(
     let mut parameters = exchange.parameters(&DELETION)?;
     let options = consistency::options(exchange, consistency::take(&mut parameters)?)?;
     let bucket = names::bucket(bucket)?;
+    let key = parameters.text("key64")?.map(|key| from_key64(&key).filter(|key| !key.is_empty()));
+    let is_one_key = key.is_some();
     let prefix = match (parameters.text_or_base64("prefix", "prefix64")?, parameters.flag("all")?) {
+        (None, false) if is_one_key => {
+            key.flatten().ok_or_else(|| invalid("`key64` must be a key in base64url"))?
+        }
+        _ if is_one_key => return Err(invalid("`key64` takes the place of `prefix` and `all=true`")),
         (Some(prefix), false) if !prefix.is_empty() => prefix,
         (None, true) => Vec::new(),
         (Some(_), true) => return Err(invalid("use `prefix` or `all=true`, not both")),
@@ -91,7 +98,7 @@ pub(super) async fn delete(
     let open = |cursor: Vec<u8>| service.tokens.open_hidden(&bucket, &scope, &cursor).map(Position);
     let after = parameters.cursor().map(open).transpose()?;
     let limit = parameters.limit()?.unwrap_or(LIMIT_MAX);
-    let call = DeletionCall { bucket: bucket.clone(), prefix, after, limit, is_dry_run };
+    let call = DeletionCall { bucket: bucket.clone(), prefix, is_one_key, after, limit, is_dry_run };
     let served = service.delete_prefix(caller, options, call).await?;
     Ok(consistency::render(served, |DeletionReply { keys, unconfirmed, next }| {
         let mut step = DeletionStep::default();

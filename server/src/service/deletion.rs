@@ -2,7 +2,8 @@
 //! with ordinary calls. Nodes keep nothing between steps, so any step can be repeated at any node.
 
 use super::error::ServiceError;
-use super::reply::{OperationReply, Reached, Served};
+use super::large_map::{LargeMap, is_too_large};
+use super::reply::{OperationReply, Reached, Served, WriteReply};
 use super::request::{BatchCall, CallOptions, ListCall, ShardSet, WantsValue, WriteCall};
 use super::sessions;
 use super::state::Service;
@@ -14,6 +15,7 @@ use meridian_api::error::{Code, Outcome};
 use meridian_core::listing::{Entry, Position, Query};
 use meridian_core::name::{Bucket, Key};
 use meridian_core::node::{Operation, Request};
+use meridian_core::path::Path;
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::strong::{KeyAction, KeyOperation, Precondition, StrongReply, StrongRequest};
 
@@ -28,6 +30,8 @@ const CHECKED: &Caller = &Caller::Administrator;
 pub(crate) struct DeletionCall {
     pub(crate) bucket: Bucket,
     pub(crate) prefix: Vec<u8>,
+    /// True if only the key that equals the prefix is meant.
+    pub(crate) is_one_key: bool,
     /// The end of the previous step.
     pub(crate) after: Option<Position>,
     /// Maximum number of keys.
@@ -53,14 +57,15 @@ impl Service {
         mut options: CallOptions,
         call: DeletionCall,
     ) -> Result<Served<DeletionReply>, ServiceError> {
-        let DeletionCall { bucket, prefix, after, limit, is_dry_run } = call;
+        let DeletionCall { bucket, prefix, is_one_key, after, limit, is_dry_run } = call;
         caller.may(Right::Write(&bucket, &prefix))?;
         if is_dry_run {
             // The counts of longer and longer prefixes spell out the keys.
             caller.may(Right::Read(&bucket, &prefix))?;
         }
         self.check_switched("deleting a prefix")?;
-        let query = Query { prefix, after, limit, ..Query::default() };
+        let end = is_one_key.then(|| [&prefix[..], &[0]].concat());
+        let query = Query { prefix, end, after, limit, ..Query::default() };
         if self.is_strong(bucket.as_str().as_bytes())? {
             let strong = StrongOptions { timeout: options.consistency.timeout, ..StrongOptions::default() };
             let reply = self.delete_strong(strong, bucket, query, is_dry_run).await;
@@ -96,25 +101,55 @@ impl Service {
         keys: Vec<Key>,
     ) -> Result<Served<usize>, ServiceError> {
         let operation = || Operation::Write(WriteRequest::of(Write::Delete));
-        let request = |key| Request { bucket: bucket.clone(), key, operation: operation() };
-        let call = BatchCall { operations: keys.into_iter().map(request).collect(), is_atomic: false };
+        let request =
+            |key: &Key| Request { bucket: bucket.clone(), key: key.clone(), operation: operation() };
+        let call = BatchCall { operations: keys.iter().map(request).collect(), is_atomic: false };
         let result =
             |reply| if let OperationReply::Failed(error) = reply { Err(error) } else { Ok(Reached::Local) };
-        let served = self.batch(CHECKED, options, call).await?;
+        let served = self.batch(CHECKED, options.clone(), call).await?;
+        let is_large =
+            |reply: &OperationReply| matches!(reply, OperationReply::Failed(error) if is_too_large(error));
+        if served.result.as_ref().is_ok_and(|replies| replies.iter().any(is_large)) {
+            return Ok(self.delete_each(&options, bucket, keys).await);
+        }
         Ok(served.and_then(|replies| count_unconfirmed(replies.into_iter().map(result).collect())))
     }
 
     /// Deletes keys at a level. Returns the number of unconfirmed ones.
     async fn delete_each(&self, options: &CallOptions, bucket: &Bucket, keys: Vec<Key>) -> Served<usize> {
         let delete = |key| async move {
-            let request = WriteRequest::of(Write::Delete);
-            let call = WriteCall { bucket: bucket.clone(), key, request, wants_value: WantsValue::Never };
-            (ShardSet::new(), self.write(CHECKED, options.clone(), call).await.unwrap_or_else(Served::from))
+            (ShardSet::new(), self.delete_key(options, bucket, &key).await.unwrap_or_else(Served::from))
         };
         let parts = join_all(keys.into_iter().map(delete)).await;
         let session = sessions::merged(self, options, &parts);
         let results = parts.into_iter().map(|(_, part)| part.result.map(|reply| reply.reached));
         Served::new(count_unconfirmed(results.collect()), Some(session))
+    }
+
+    /// Deletes a key. A map that is too large for one write is emptied first.
+    async fn delete_key(
+        &self,
+        options: &CallOptions,
+        bucket: &Bucket,
+        key: &Key,
+    ) -> Result<Served<WriteReply>, ServiceError> {
+        let delete = |options| {
+            let request = WriteRequest::of(Write::Delete);
+            let call = WriteCall {
+                bucket: bucket.clone(),
+                key: key.clone(),
+                request,
+                wants_value: WantsValue::Never,
+            };
+            self.write(CHECKED, options, call)
+        };
+        let served = delete(options.clone()).await?;
+        if !served.result.as_ref().is_err_and(is_too_large) {
+            return Ok(served);
+        }
+        let mut map = LargeMap { service: self, options: options.clone(), bucket, key };
+        Box::pin(map.empty(&Path::default())).await.map_err(partly_applied)?;
+        delete(map.options).await.map_err(partly_applied)
     }
 
     /// Deletes or counts a page of strong keys. The deletion is one transaction.
@@ -147,6 +182,11 @@ impl Service {
         }
         Ok(DeletionReply { keys, unconfirmed: 0, next: page.next })
     }
+}
+
+fn partly_applied(mut error: ServiceError) -> ServiceError {
+    error.problem.outcome = Outcome::Unknown;
+    error
 }
 
 /// Returns the number of deletions that have not reached their level, or the first error.

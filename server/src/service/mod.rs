@@ -36,6 +36,7 @@ mod watcher;
 mod watch;
 pub(crate) mod strong;
 mod buckets;
+mod large_map;
 pub(crate) mod deletion;
 pub(crate) mod backup;
 pub(crate) mod admin;

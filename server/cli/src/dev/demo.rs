@@ -1,6 +1,7 @@
 //! `meridian demo`: three nodes accept writes while one of them is cut off, and agree afterwards.
 
-use super::nodes::{LocalCluster, LocalNode, Ports, until_signal};
+use super::nodes::{LocalCluster, LocalNode, Ports};
+use crate::signals::until_signal;
 use anyhow::{bail, ensure};
 use clap::Command;
 use meridian_client::{Client, Code, Method, Request};

@@ -12,7 +12,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
 /// Regions of the first nodes. Further ones are numbered.
@@ -53,19 +52,6 @@ pub(super) struct LocalCluster {
     nodes: Vec<LocalNode>,
     /// The process of each node, until it has exited.
     children: Vec<Option<Child>>,
-}
-
-/// Runs `work` until it ends, or until SIGTERM or SIGINT. Returns `None` on a signal.
-pub(super) async fn until_signal<T>(
-    work: impl Future<Output = anyhow::Result<T>>,
-) -> anyhow::Result<Option<T>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    tokio::select! {
-        ended = work => ended.map(Some),
-        _ = terminate.recv() => Ok(None),
-        _ = interrupt.recv() => Ok(None),
-    }
 }
 
 impl LocalCluster {

@@ -145,6 +145,7 @@ fn of_ranges() -> Vec<FieldRow> {
     vec![
         ("prefix", text(), "Only keys that begin with this."),
         ("prefix64", named("Base64Url"), "In place of `prefix`, for any bytes."),
+        ("key64.only", named("Base64Url"), "In place of `prefix`, this key alone."),
         ("start", text(), "Only keys from this one on."),
         ("start64", named("Base64Url"), "In place of `start`, for any bytes."),
         ("end", filled.clone(), "Only keys before this one."),

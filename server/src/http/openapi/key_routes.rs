@@ -122,8 +122,8 @@ pub(super) fn buckets() -> Vec<ApiOperation> {
             .answers_json(200, "A page. Read on until there is no `next`.", "KeyPage")
             .fails(&[DATA, LEVEL].concat()),
         ApiOperation::new("post /v1/delete/{bucket}", "deletePrefix", "Delete or count the next keys with a prefix")
-            .about("The request needs `prefix`, `prefix64` or `all=true`. Go on until there is no `next`.")
-            .takes("prefix prefix64 all.keys dry_run limit.step cursor consistency timeout Meridian-Session")
+            .about("The request needs `prefix`, `prefix64`, `key64` or `all=true`. Go on until there is no `next`.")
+            .takes("prefix prefix64 key64.only all.keys dry_run limit.step cursor consistency timeout Meridian-Session")
             .with_headers(PAGE_HEADERS)
             .answers_json(200, "The step is done.", "DeletionStep")
             .answers_json(202, "Some deletes are applied, and not confirmed in time.", "DeletionStep")

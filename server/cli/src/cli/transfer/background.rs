@@ -1,6 +1,7 @@
 //! The thread for requests, and the display of progress.
 
 use crate::cli::CliError;
+use crate::signals::until_signal;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use std::thread;
 use tokio::runtime::{Builder, Handle};
@@ -37,6 +38,15 @@ impl Background {
 /// Waits for the result of a task.
 pub(super) async fn joined<T>(task: Spawned<T>) -> Result<T, CliError> {
     task.await.map_err(|error| CliError::Failed(format!("a request was aborted: {error}")))?
+}
+
+/// Runs `work`, and fails at SIGINT or SIGTERM. From then on these signals do not end the process.
+pub(super) async fn unless_interrupted<T>(
+    work: impl Future<Output = Result<T, CliError>>,
+) -> Result<T, CliError> {
+    let ended = until_signal(async { Ok(work.await) }).await;
+    let ended = ended.map_err(|error| CliError::Failed(format!("cannot handle signals: {error}")))?;
+    ended.unwrap_or_else(|| Err(CliError::Failed("interrupted".into())))
 }
 
 /// Returns a display on standard error, which shows nothing unless that is a terminal.

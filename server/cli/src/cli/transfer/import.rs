@@ -1,6 +1,6 @@
 //! `meridian import`: checks a whole file, and then writes its records as keys.
 
-use super::background::progress;
+use super::background::{progress, unless_interrupted};
 use super::format::Record;
 use super::repeats::Repeats;
 use super::source::{ImportFile, Records};
@@ -90,7 +90,7 @@ pub(in crate::cli) async fn run(
     let total = import.check().map_err(refused)?;
     let timeout = one::<Duration>(matches, "timeout").expect("it has a default");
     let writer = KeyWriter::open(client, bucket, timeout, import.field.is_none()).await?;
-    let summary = import.write(writer, total).await.map_err(|error| {
+    let summary = unless_interrupted(import.write(writer, total)).await.map_err(|error| {
         let name = escape_line(&name);
         CliError::Failed(format!("the import of {name} is incomplete, and can be repeated: {error}"))
     })?;

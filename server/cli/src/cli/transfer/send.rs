@@ -6,11 +6,12 @@
 use super::format::now_ms;
 use crate::cli::CliError;
 use crate::cli::error::for_command_line;
+use crate::line::ExportLine;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use meridian_api::batch::{BATCH, BatchResults, OperationResult};
 use meridian_api::header;
-use meridian_api::kv::key64;
+use meridian_api::kv::{deletion_path, key64};
 use meridian_api::strong::is_strong;
 use meridian_client::{Answer, Client, Code, Method, Request};
 use meridian_core::name::Bucket;
@@ -23,6 +24,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 const PUTS_MAX: usize = 8;
 /// Errors of a PUT that meets a key of another type.
 const OTHER_TYPE: [Code; 3] = [Code::WrongType, Code::TypeConflict, Code::ContextRequired];
+
+/// The field of an operation that deletes its key.
+pub(super) const DELETE: &str = r#""delete":true"#;
 
 /// The batches of a load, in their order.
 #[derive(Clone, Copy)]
@@ -111,7 +115,35 @@ impl BatchSender {
     /// Sends operations that must all succeed.
     async fn apply(&self, operations: &[LoadOperation]) -> Result<(), CliError> {
         let results = self.batch(operations).await?;
-        operations.iter().zip(&results).try_for_each(|(operation, result)| self.check(operation, result))
+        for (operation, result) in operations.iter().zip(&results) {
+            if operation.fields == DELETE && result.code == Some(Code::TooManyOperations.to_string()) {
+                self.delete_large(operation).await?;
+            } else {
+                self.check(operation, result)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the DELETE of an operation's key by itself.
+    pub(super) async fn delete(self, operation: LoadOperation, request: Request) -> Result<Answer, CliError> {
+        match self.client.send(request.clone()).await {
+            Err(error) if error.code() == Some(Code::TooManyOperations) => {
+                self.delete_large(&operation).await?;
+                self.single(operation.line, request).await
+            }
+            answer => {
+                answer.map_err(|error| self.failed(&format!("line {}", operation.line), &error.to_string()))
+            }
+        }
+    }
+
+    /// Deletes a map with more counters than a DELETE can remove.
+    async fn delete_large(&self, operation: &LoadOperation) -> Result<(), CliError> {
+        let name: ExportLine = serde_json::from_str(&format!("{{{}}}", operation.name)).expect("it is JSON");
+        let key = key64(&name.key_bytes().map_err(CliError::Failed)?);
+        let path = format!("{}?key64={key}", deletion_path(&name.bucket.unwrap_or_default()));
+        self.clone().single(operation.line, Request::new(Method::POST, path).repeatable(true)).await.map(drop)
     }
 
     /// Returns the result of each operation. All attempts have the same idempotency key.
@@ -149,7 +181,7 @@ impl BatchSender {
         }
         let code = result.code.as_deref().unwrap_or("no code");
         let cause = result.detail.as_ref().map_or(code.into(), |detail| format!("{detail} ({code})"));
-        Err(self.failed(&format!("line {}", operation.line), &cause))
+        Err(self.failed(&format!("line {}", operation.line), &format!("{cause}, for {}", operation.name)))
     }
 
     fn failed(&self, place: &str, cause: &str) -> CliError {
@@ -159,12 +191,7 @@ impl BatchSender {
 
 impl LoadOperation {
     fn delete(&self) -> LoadOperation {
-        LoadOperation {
-            line: self.line,
-            name: self.name.clone(),
-            fields: r#""delete":true"#.into(),
-            replaces: false,
-        }
+        LoadOperation { line: self.line, name: self.name.clone(), fields: DELETE.into(), replaces: false }
     }
 }
 

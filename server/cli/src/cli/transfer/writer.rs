@@ -5,7 +5,7 @@
 
 use super::background::{Background, Spawned, joined};
 use super::format::{JSON, Record, RecordValue, in_batch, now_ms, parts};
-use super::send::{BatchSender, Load, LoadOperation, LoadStage};
+use super::send::{BatchSender, DELETE, Load, LoadOperation, LoadStage};
 use crate::cli::CliError;
 use crate::line::raw;
 use meridian_api::header;
@@ -114,7 +114,7 @@ impl KeyWriter {
         if has_sibling && self.context.is_none() {
             self.context = Some(self.context_before(record, begins_key).await?);
         } else if begins_key && !is_register {
-            self.add(LoadStage::Delete, record, r#""delete":true"#, 1).await?;
+            self.add(LoadStage::Delete, record, DELETE, 1).await?;
         }
         self.add_value(record).await?;
         if !has_sibling {
@@ -245,13 +245,16 @@ impl KeyWriter {
     /// Returns a context that covers none of the coming siblings. Deletes a key that begins.
     async fn context_before(&mut self, record: &Record, begins_key: bool) -> Result<String, CliError> {
         let path = self.path_of(record);
-        let request = if begins_key {
-            Request::new(Method::DELETE, path).repeatable(false)
+        let task = if begins_key {
+            let request = Request::new(Method::DELETE, path).repeatable(false);
+            self.background.spawn(self.sender.clone().delete(self.queued(record, DELETE), request))
         } else {
             self.finish().await?;
-            Request::new(Method::HEAD, with_parameter(&path, "limit", "1") + "&skip_large=true")
+            let request =
+                Request::new(Method::HEAD, with_parameter(&path, "limit", "1") + "&skip_large=true");
+            self.background.spawn(self.sender.clone().single(record.line, request))
         };
-        let answer = joined(self.background.spawn(self.sender.clone().single(record.line, request))).await?;
+        let answer = joined(task).await?;
         answer.header(header::CONTEXT).map(String::from).ok_or_else(CliError::unexpected_response)
     }
 

@@ -131,6 +131,6 @@ impl RestoreSummary {
         let skipped = skipped.iter().filter(|(count, _)| *count > 0);
         let mut lines: String = skipped.map(|(count, what)| format!("\nskipped {what}: {count}")).collect();
         lines.extend(self.revision.map(|revision| format!("\nfencing tokens go on above {revision}")));
-        format!("restored {restored} keys, {policies} policies and {tokens} tokens{lines}")
+        format!("restored keys: {restored}, policies: {policies}, tokens: {tokens}{lines}")
     }
 }

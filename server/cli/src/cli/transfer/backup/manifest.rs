@@ -3,14 +3,13 @@
 
 use super::contents::{BackupContents, unwritable};
 use super::part::checksum;
-use super::place::BackupPlace;
+use super::place::{BackupPlace, is_missing, reason};
 use crate::cli::table::{Cell, Column, TextTable};
 use crate::cli::terminal::{Format, escape_line};
 use crate::cli::{CliError, Environment};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use time::UtcDateTime;
 
 pub(super) const MANIFEST: &str = "backup.json";
@@ -53,11 +52,10 @@ impl Manifest {
         let read = async |name, missing: &str| match place.read(name, 0).await {
             Ok((bytes, false)) => Ok(bytes),
             Ok(_) => Err(format!("{name} is damaged: it is too long")),
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                Err(format!("{name} is missing, so {missing}"))
-            }
-            Err(error) => Err(format!("cannot read {name}: {error}")),
+            Err(error) if is_missing(&error) => Err(format!("{name} is missing, so {missing}")),
+            Err(error) => Err(format!("cannot read {name}: {}", reason(&error))),
         };
+        place.check()?;
         let bytes = read(MANIFEST, "this is no backup").await?;
         let sums = read(CHECKSUMS, "the backup is incomplete").await?;
         let sums =
@@ -108,7 +106,7 @@ impl Manifest {
                 let rows = counts.map(|(bucket, keys)| vec![Cell::new(bucket), Cell::new(&keys.to_string())]);
                 let table = TextTable::new(terminal, vec![Column::left("BUCKET"), Column::right("KEYS")]).lines(rows.collect());
                 let size = *bytes as f64 / 1e6;
-                let sums = format!("{keys} keys, {policies} policies, {tokens} tokens, {size:.1} MB");
+                let sums = format!("{size:.1} MB, keys: {keys}, policies: {policies}, tokens: {tokens}");
                 table + &escape_line(&format!("complete backup of {began} at the level {consistency}: {sums}"))
             }
         };

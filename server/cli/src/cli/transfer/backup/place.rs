@@ -23,6 +23,8 @@ const READ_BYTES: u64 = 4 << 20;
 /// such pieces, and a larger one is an error.
 const UPLOAD_BYTES: usize = 5 << 20;
 
+const NOT_A_FOLDER: &str = "this is a file, and a backup is a folder";
+
 /// The folder of a backup.
 pub(super) struct BackupPlace {
     /// The folder as the user has named it.
@@ -48,6 +50,21 @@ pub(super) fn arguments(folder: Arg) -> [Arg; 2] {
         folder.value_name("DIR|s3://BUCKET/FOLDER").required(true).value_parser(value_parser!(PathBuf)),
         instance.help("Without AWS_ACCESS_KEY_ID, fetch credentials for S3 from the machine or pod"),
     ]
+}
+
+/// Describes an error. Of an answer of S3 it keeps the code and the message.
+pub(super) fn reason(error: &io::Error) -> String {
+    let text = error.to_string();
+    let element = |name| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    match (element("Code"), element("Message")) {
+        (Some(code), message) => format!("S3 answers {code}: {}", message.unwrap_or("no message")),
+        _ => text,
+    }
+}
+
+/// True if a file is missing, and not its S3 bucket.
+pub(super) fn is_missing(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::NotFound && !reason(error).contains("NoSuchBucket")
 }
 
 impl BackupPlace {
@@ -79,13 +96,28 @@ impl BackupPlace {
     pub(super) async fn prepare(&self) -> io::Result<()> {
         let is_empty = match &self.folder {
             Folder::Directory(path) => {
+                if path.is_file() {
+                    return Err(io::Error::other(NOT_A_FOLDER));
+                }
                 DirBuilder::new().recursive(true).mode(0o700).create(path)?;
                 fs::read_dir(path)?.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found"))
             }
             Folder::S3(store, prefix) => store.list(Some(prefix)).next().await.transpose()?.is_none(),
         };
-        let advice = "the folder is not empty, and a backup replaces nothing: name a new one";
+        let advice = "the folder is not empty, and a backup replaces nothing: name a new one. \
+                      `meridian backup verify` tells if it holds a complete backup";
         if is_empty { Ok(()) } else { Err(io::Error::other(advice)) }
+    }
+
+    /// Checks that a directory exists. A prefix in S3 always does.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let Folder::Directory(path) = &self.folder else { return Ok(()) };
+        match fs::metadata(path) {
+            Ok(found) if found.is_dir() => Ok(()),
+            Ok(_) => Err(NOT_A_FOLDER.into()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err("the folder does not exist".into()),
+            Err(error) => Err(error.to_string()),
+        }
     }
 
     /// Begins a file, which replaces an earlier attempt.

@@ -10,6 +10,7 @@ use super::save::{level_argument, level_query};
 use super::verify::VerifiedBackup;
 use crate::cli::args::{bucket, flag, one};
 use crate::cli::terminal::{Format, escape_line};
+use crate::cli::transfer::background::unless_interrupted;
 use crate::cli::{CliError, Environment, connect};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use meridian_api::backup::{RAISE, RESTORE_TOKEN, Raised, RestoredToken, SETTLE, Settled, TOKENS_PART};
@@ -86,9 +87,9 @@ pub(in crate::cli) async fn run(
     }
     restore.settle().await.map_err(|error| refused(error.to_string()))?;
     // The writer's client runs on another thread, and waits for a node that restarts.
-    let summary = restore.write(connect::patient_client(matches, &environment)?).await.map_err(|error| {
+    let summary = unless_interrupted(restore.write(connect::patient_client(matches, &environment)?)).await.map_err(|error| {
         CliError::Failed(format!(
-            "the restore of {name} is incomplete, and can be repeated with --yes: {error}"
+            "the restore of {name} is incomplete: {error}. Keys may be missing until you repeat it with --yes"
         ))
     })?;
     let text = match environment.format(matches) {
@@ -135,7 +136,13 @@ impl Restore<'_> {
     /// Checks that the cluster can take the backup. Returns the first buckets that have keys.
     async fn check_cluster(&self) -> Result<Vec<String>, CliError> {
         if self.revision().is_some() {
-            self.client.bucket("strong.restore").keys().page_size(1).next().await?;
+            let listed = self.client.bucket("strong.restore").keys().page_size(1).next().await;
+            listed.map_err(|error| match error.code() {
+                Some(Code::NotAvailable) => CliError::Failed(
+                    "its cluster had strong keys: run `meridian cluster enable-strong` first".into(),
+                ),
+                _ => error.into(),
+            })?;
         }
         if self.has_tokens() {
             self.client.send(Request::new(Method::GET, TOKENS)).await?;
@@ -209,7 +216,7 @@ impl Restore<'_> {
         while began.elapsed() < SETTLE_TIME_MAX {
             let answer = self.client.send(request.clone()).await.map_err(|error| match error.code() {
                 Some(Code::LevelUnreachable) => CliError::Failed(format!(
-                    "{}. With --consistency quorum or local, a counter may add what only an absent node has",
+                    "{}. With a lower --consistency, a counter may add what only an absent node has",
                     CliError::from(error)
                 )),
                 _ => error.into(),

@@ -3,11 +3,11 @@
 use super::contents::BackupContents;
 use super::manifest::{CHECKSUMS, Checksums, MANIFEST, Manifest, file_of, format_checksums};
 use super::part::{PartItem, PartParser, checksum};
-use super::place::{self, BackupPlace, NewFile};
+use super::place::{self, BackupPlace, NewFile, reason};
 use super::verify;
 use crate::cli::args::{flag, one};
 use crate::cli::terminal::escape_line;
-use crate::cli::transfer::background::progress;
+use crate::cli::transfer::background::{progress, unless_interrupted};
 use crate::cli::{CliError, Environment, connect};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use futures_util::{StreamExt as _, stream};
@@ -85,19 +85,20 @@ pub(in crate::cli) async fn run(
     }
     let failed =
         |cause: String| CliError::Failed(escape_line(&format!("cannot back up to {}: {cause}", place.name)));
-    place.prepare().await.map_err(|error| failed(error.to_string()))?;
+    place.prepare().await.map_err(|error| failed(reason(&error)))?;
     // A node may restart meanwhile.
     let client = &connect::patient_client(matches, &environment)?;
     let (level, bar) = (level_query(matches), progress("saved", None));
     let backup = NewBackup { client, place: &place, level, bar, files: RefCell::default() };
-    match backup.write(&manifest).await {
+    let written = unless_interrupted(async { backup.write(&manifest).await.map_err(CliError::Failed) }).await;
+    match written.map_err(|error| error.to_string()) {
         Ok(contents) => {
             drop(backup);
             manifest.print(&contents, environment.format(matches), &mut environment)
         }
         Err(cause) => Err(failed(match backup.remove().await {
-            Ok(()) => cause,
-            Err(error) => format!("{cause}. The incomplete files cannot be deleted: {error}"),
+            Ok(()) => format!("{cause}. No files were kept"),
+            Err(error) => format!("{cause}. The incomplete files cannot be deleted: {}", reason(&error)),
         })),
     }
 }
@@ -118,15 +119,14 @@ impl NewBackup<'_> {
     }
 
     async fn put(&self, file: &str, bytes: Vec<u8>) -> Result<(), String> {
-        self.place.put(file, bytes).await.map_err(|error| format!("cannot write {file}: {error}"))?;
         self.files.borrow_mut().push(file.into());
-        Ok(())
+        self.place.put(file, bytes).await.map_err(|error| format!("cannot write {file}: {}", reason(&error)))
     }
 
     /// Saves a part. Returns the name of its file, its checksum and its sums.
     async fn save(&self, part: &str) -> Result<(String, String, BackupContents), String> {
         let file = file_of(part);
-        let unwritten = |error| format!("cannot write {file}: {error}");
+        let unwritten = |error| format!("cannot write {file}: {}", reason(&error));
         let mut attempt = 1;
         loop {
             let download = self.begin(part).await?;
@@ -156,7 +156,7 @@ impl NewBackup<'_> {
                     ". The cluster has access tokens: give --token-file with that of an administrator, or --without-tokens"
                 }
                 Some(Code::LevelUnreachable | Code::NoMajority) => {
-                    ". With --consistency quorum or local, the backup may lack the last writes of the nodes that are away"
+                    ". With a lower --consistency, the backup may lack the last writes of the nodes that are away"
                 }
                 _ => "",
             };

@@ -37,8 +37,8 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     let place = BackupPlace::of(matches)?;
     let name = place.name.clone();
     let backup = VerifiedBackup::read(place).await;
-    let backup = backup
-        .map_err(|cause| CliError::Failed(escape_line(&format!("{name} cannot be restored: {cause}"))))?;
+    let backup =
+        backup.map_err(|cause| CliError::Failed(escape_line(&format!("cannot verify {name}: {cause}"))))?;
     backup.manifest.print(&backup.contents, environment.format(matches), &mut environment)
 }
 
@@ -89,7 +89,7 @@ impl VerifiedBackup {
             let (bytes, has_more) =
                 self.place.read(file, offset).await.map_err(|error| match error.kind() {
                     ErrorKind::NotFound => format!("{file} is missing"),
-                    _ => format!("cannot read {file}: {error}"),
+                    _ => format!("cannot read {file}: {}", place::reason(&error)),
                 })?;
             offset += bytes.len() as u64;
             parser.push(&bytes);
