@@ -108,6 +108,7 @@ fn every_type_is_the_same_after_import_and_export_also_when_repeated() {
     let refused = import(&node, &scratch, "c", "id;n\n1;a\n1;b\n", &["--key", "id"]);
     assert!(text(&refused.stderr).contains("line 3: the key `1` is repeated from line 2"));
     assert_eq!((refused.status.code(), prints(&node, &["export", "c"])), (Some(1), framed("")));
+    prints(&node, &["put", "c/01", "old", "--type", "multi"]);
     let done = import(&node, &scratch, "c", "id;n\n01;a\nTotal;1\n", &["--key", "id"]);
     assert!(done.status.success() && text(&done.stderr).contains("line 3 looks like a total"));
     assert_eq!(prints(&node, &["get", "c/01"]), r#"{"id":"01","n":"a"}"#);

@@ -56,6 +56,8 @@ pub(super) struct LoadOperation {
     pub(super) fields: String,
     /// True for a PUT without a DELETE before it.
     pub(super) replaces: bool,
+    /// True for the PUT of a register, which needs no idempotency key.
+    pub(super) is_repeatable: bool,
 }
 
 /// The client and the bucket of an import.
@@ -146,7 +148,8 @@ impl BatchSender {
         self.clone().single(operation.line, Request::new(Method::POST, path).repeatable(true)).await.map(drop)
     }
 
-    /// Returns the result of each operation. All attempts have the same idempotency key.
+    /// Returns the result of each operation. All attempts have the same idempotency key, if the
+    /// batch needs one. It costs the nodes a row for each operation.
     async fn batch(&self, operations: &[LoadOperation]) -> Result<Vec<OperationResult>, CliError> {
         let (Some(first), Some(last)) = (operations.first(), operations.last()) else {
             return Ok(Vec::new());
@@ -156,8 +159,12 @@ impl BatchSender {
         let ops = operations.iter().map(json).collect::<Vec<_>>().join(",");
         let body = Bytes::from(format!(r#"{{"atomic":{},"ops":[{ops}]}}"#, is_strong(bucket)));
         drop(ops);
-        let request =
-            Request::new(Method::POST, BATCH).header(header::IDEMPOTENCY_KEY, idempotency_key()?).body(body);
+        let request = Request::new(Method::POST, BATCH).body(body);
+        let request = if operations.iter().all(|operation| operation.is_repeatable) {
+            request.repeatable(true)
+        } else {
+            request.header(header::IDEMPOTENCY_KEY, idempotency_key()?)
+        };
         let began = Instant::now();
         loop {
             let answer = self.client.send(request.clone()).await;
@@ -191,7 +198,13 @@ impl BatchSender {
 
 impl LoadOperation {
     fn delete(&self) -> LoadOperation {
-        LoadOperation { line: self.line, name: self.name.clone(), fields: DELETE.into(), replaces: false }
+        LoadOperation {
+            line: self.line,
+            name: self.name.clone(),
+            fields: DELETE.into(),
+            replaces: false,
+            is_repeatable: false,
+        }
     }
 }
 

@@ -32,9 +32,11 @@ pub(super) struct KeyWriter {
     background: Background,
     sender: BatchSender,
     /// True if the bucket's policy could give a key another type or time than its record has.
-    overrides_policy: bool,
-    /// The same for each bucket so far; `None` if the policy decides.
-    policies: Option<BTreeMap<Bucket, bool>>,
+    has_policy: bool,
+    /// The same for each bucket so far.
+    policies: BTreeMap<Bucket, bool>,
+    /// True if the records decide on type and expiry, and not the policy.
+    is_exact: bool,
     load: Load,
     in_flight: VecDeque<Spawned<()>>,
     /// True if the next operation must follow those before it.
@@ -46,7 +48,7 @@ pub(super) struct KeyWriter {
 }
 
 impl KeyWriter {
-    /// Creates a writer. If `is_exact`, the records decide on type and expiry, and not the policy.
+    /// Creates a writer.
     pub(super) async fn open(
         client: Client,
         bucket: Bucket,
@@ -56,8 +58,9 @@ impl KeyWriter {
         let mut writer = KeyWriter {
             background: Background::start()?,
             sender: BatchSender { client, bucket: bucket.clone(), timeout, file: String::new() },
-            overrides_policy: false,
-            policies: is_exact.then(BTreeMap::new),
+            has_policy: false,
+            policies: BTreeMap::new(),
+            is_exact,
             load: Load::default(),
             in_flight: VecDeque::new(),
             is_key_open: false,
@@ -72,15 +75,11 @@ impl KeyWriter {
         if is_strong(bucket.as_str()) != is_strong(self.sender.bucket.as_str()) {
             self.flush().await?;
         }
-        self.overrides_policy = false;
-        if let Some(policies) = self.policies.as_mut().filter(|_| !is_strong(bucket.as_str())) {
-            if !policies.contains_key(&bucket) {
-                let asked =
-                    self.background.spawn(may_have_policy(self.sender.client.clone(), bucket.clone()));
-                policies.insert(bucket.clone(), joined(asked).await?);
-            }
-            self.overrides_policy = policies[&bucket];
+        if !is_strong(bucket.as_str()) && !self.policies.contains_key(&bucket) {
+            let asked = self.background.spawn(may_have_policy(self.sender.client.clone(), bucket.clone()));
+            self.policies.insert(bucket.clone(), joined(asked).await?);
         }
+        self.has_policy = self.policies.get(&bucket) == Some(&true);
         self.sender.bucket = bucket;
         Ok(())
     }
@@ -120,7 +119,7 @@ impl KeyWriter {
         if !has_sibling {
             self.context = None;
         }
-        if self.overrides_policy && more.is_none() && record.expires_at_ms.is_none() {
+        if self.is_exact && self.has_policy && more.is_none() && record.expires_at_ms.is_none() {
             self.add(LoadStage::Finish, record, r#""op":"persist""#, 1).await?;
         }
         Ok(())
@@ -230,9 +229,9 @@ impl KeyWriter {
     fn parameters(&self, record: &Record) -> Vec<(&'static str, String)> {
         let mut parameters = Vec::new();
         match record.kind {
-            None if !is_strong(self.sender.bucket.as_str()) => parameters.push(("overwrite", "true".into())),
+            None if self.has_policy => parameters.push(("overwrite", "true".into())),
             // Without a type, the PUT of a register fails for a key that has several.
-            Some(Type::Register) if !self.overrides_policy => {}
+            Some(Type::Register) if !self.has_policy => {}
             Some(kind) if record.path.is_empty() => parameters.push(("type", kind.as_str().into())),
             _ => {}
         }
@@ -293,7 +292,8 @@ impl KeyWriter {
             Err(_) => format!(r#""bucket":"{bucket}","key64":"{}""#, key64(key)),
         };
         let replaces = record.path.is_empty() && matches!(record.kind, None | Some(Type::Register));
-        LoadOperation { line: record.line, name, fields: fields.into(), replaces }
+        let is_repeatable = replaces && !self.has_policy && !is_strong(bucket);
+        LoadOperation { line: record.line, name, fields: fields.into(), replaces, is_repeatable }
     }
 
     /// Counts an operation, in a new load if this one is full.
