@@ -14,7 +14,7 @@ fn the_dashboard_works_in_a_browser() -> Result<()> {
         .arg(binary())
         .arg(browser::command(scratch.path()).get_program())
         .arg(scratch.path())
-        .arg(free_base(12_000).to_string())
+        .arg(free_base(13_000).to_string())
         .output()
         .context("cannot run node: `make test` provides it")?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
