@@ -2,7 +2,7 @@
 //!
 //! Each type has a file with a function that reads its value from cells, and one that turns
 //! operations into the effects of a delta. Nothing here changes a row: [`crate::replica`] does that
-//! for all types. `docs/consistency.md` explains the rules of each type with examples.
+//! for all types. `docs/types.md` explains the rules of each type with examples.
 
 pub mod counter;
 pub(crate) mod expiry;

@@ -6,7 +6,7 @@
 //! - `deleted`: a removed item never shows, and `expire` does not make a deleted key exist.
 //! - `time`: a write sets the time that it names, or leaves the time as it is.
 //!
-//! The exceptions are those of `docs/consistency.md`.
+//! The exceptions are those of `docs/types.md`.
 
 use super::items::{Bits, Intent, bits, numbers};
 use super::ledger::{KeyLedger, LedgerEntry, Moment, NEVER, Showing, listed};
