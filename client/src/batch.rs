@@ -1,6 +1,8 @@
 //! Batches: several calls in one request.
 
-use crate::call::{Call, Decoder};
+use crate::call::{
+    Call, Decoder, Level, REGION_QUORUM, Replicated, answer_error, copies, with_level_timeout,
+};
 use crate::dispatch::Dispatcher;
 use crate::error::{Error, Kind, total};
 use crate::request::{Answer, Method, Request};
@@ -46,6 +48,14 @@ pub struct Batch {
     error: Option<Error>,
     is_atomic: bool,
     timeout: Duration,
+}
+
+/// An atomic batch with a [level](Batch::at), which is sent when it is awaited.
+#[must_use = "a batch is sent when it is awaited"]
+#[derive(Debug)]
+pub struct LevelBatch {
+    batch: Batch,
+    level: &'static str,
 }
 
 /// A call in a batch. [`BatchResults::get`] returns its result.
@@ -108,7 +118,18 @@ impl Batch {
         Batch { timeout, ..self }
     }
 
-    async fn send(self) -> Result<BatchResults, Error> {
+    /// Sets the consistency level of an [atomic](Batch::atomic) batch, after its calls are added:
+    /// see [`Call::at`]. Nodes refuse a level above `Local` for other batches.
+    pub fn at(self, level: Level) -> LevelBatch {
+        LevelBatch { batch: self, level: level.as_str() }
+    }
+
+    /// Like [`at`](Batch::at), for the level [`region_quorum`](Call::at_region_quorum).
+    pub fn at_region_quorum(self) -> LevelBatch {
+        LevelBatch { batch: self, level: REGION_QUORUM }
+    }
+
+    async fn send(self, level: Option<&str>) -> Result<Replicated<BatchResults>, Error> {
         let Batch { dispatcher, requests, operations, error, is_atomic, timeout } = self;
         if let Some(error) = error {
             return Err(error);
@@ -117,14 +138,20 @@ impl Batch {
         let body = body.expect("the operations are JSON");
         let request = Request::new(Method::POST, BATCH).header("content-type", "application/json").body(body);
         let request = request.repeatable(requests.iter().all(|request| request.is_repeatable));
-        let answer: Answer = dispatcher.send(&request, timeout).await?;
+        let request = match level {
+            Some(level) => with_level_timeout(request.parameter("consistency", level), timeout),
+            None => request,
+        };
+        let mut answer: Answer = dispatcher.send(&request, timeout).await?;
+        let counted = if level.is_some() { copies(&mut answer) } else { Ok((1, 0)) };
+        let (copies, missing) = counted.map_err(|kind| answer_error(&request, kind))?;
         let results = serde_json::from_slice(&answer.body).map(|ResultsJson { results }| results);
         let results = results.ok().filter(|results| results.len() == requests.len());
         let results = results.ok_or_else(|| {
             let kind = Kind::InvalidAnswer("invalid results (is this a Meridian node?)".into());
             Error::new(request.name(), kind, Outcome::Applied, Vec::new())
         })?;
-        Ok(BatchResults { requests, results, answer })
+        Ok(Replicated { value: BatchResults { requests, results, answer }, copies, missing, staleness: None })
     }
 }
 
@@ -133,7 +160,16 @@ impl IntoFuture for Batch {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.send())
+        Box::pin(async { Ok(self.send(None).await?.value) })
+    }
+}
+
+impl IntoFuture for LevelBatch {
+    type Output = Result<Replicated<BatchResults>, Error>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.batch.send(Some(self.level)))
     }
 }
 

@@ -116,7 +116,10 @@ impl TryFrom<ChangedJson> for Changed {
     }
 }
 
-/// The number of nodes that take part in a call.
+/// The value of the parameter `consistency` for [`Call::at_region_quorum`].
+pub(crate) const REGION_QUORUM: &str = "region_quorum";
+
+/// The number of nodes that take part in a call. [`Call::at_region_quorum`] sets a further level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
     /// One node. Works on every node that runs.
@@ -188,7 +191,20 @@ impl<T> Call<T> {
     /// A read at `Quorum` includes every write that was confirmed at `Quorum` before. A write that
     /// is applied but not confirmed in time is a success with [missing](Replicated::missing) nodes.
     pub fn at(self, level: Level) -> LevelCall<T> {
-        let request = self.request.map(|request| request.parameter("consistency", level.as_str()));
+        self.at_named(level.as_str())
+    }
+
+    /// Like [`at`](Call::at), for the level `region_quorum`: more than half of the key's holders in
+    /// the region of the node that the client asks. No other region takes part.
+    ///
+    /// A read includes every write that was confirmed at this level in the same region. The client
+    /// tries its other endpoints if one fails, so give it only those of one region.
+    pub fn at_region_quorum(self) -> LevelCall<T> {
+        self.at_named(REGION_QUORUM)
+    }
+
+    fn at_named(self, level: &str) -> LevelCall<T> {
+        let request = self.request.map(|request| request.parameter("consistency", level));
         LevelCall(Call { request, ..self })
     }
 
@@ -236,15 +252,18 @@ impl<T: Send + 'static> IntoFuture for Call<T> {
     }
 }
 
+/// Shortens the node's wait for a level, so that its answer comes before the call ends.
+pub(crate) fn with_level_timeout(request: Request, timeout: Duration) -> Request {
+    match timeout / 2 {
+        half if half < LEVEL_WAIT_MAX => request.parameter("timeout", &format!("{}ms", half.as_millis())),
+        _ => request,
+    }
+}
+
 impl<T> LevelCall<T> {
     async fn send(self) -> Result<Replicated<T>, Error> {
         let Call { dispatcher, request, timeout, decoder } = self.0;
-        let request = request?;
-        // The node waits up to 1 s for the level. Its answer must come before the call ends.
-        let request = match timeout / 2 {
-            half if half < LEVEL_WAIT_MAX => request.parameter("timeout", &format!("{}ms", half.as_millis())),
-            _ => request,
-        };
+        let request = with_level_timeout(request?, timeout);
         let mut answer = Reader::new(&dispatcher, Some(timeout)).send(&request).await;
         let staleness = match &answer {
             Ok(answer) => answer.header(header::STALENESS).and_then(milliseconds),
@@ -282,6 +301,11 @@ impl<T> Change<T> {
     /// Sets the consistency level: see [`Call::at`].
     pub fn at(self, level: Level) -> LevelCall<T> {
         self.0.at(level)
+    }
+
+    /// Sets the level `region_quorum`: see [`Call::at_region_quorum`].
+    pub fn at_region_quorum(self) -> LevelCall<T> {
+        self.0.at_region_quorum()
     }
 
     /// Limits the write to what a read has seen: it does not replace or remove later writes of
@@ -345,7 +369,7 @@ pub(crate) fn answer_error(request: &Request, kind: Kind) -> Error {
 }
 
 /// Returns how many nodes have confirmed a call with a level, and how many are missing.
-fn copies(answer: &mut Answer) -> Result<(usize, usize), Kind> {
+pub(crate) fn copies(answer: &mut Answer) -> Result<(usize, usize), Kind> {
     let Some(Unconfirmed { acks, wanted, .. }) = answer.take_unconfirmed() else {
         let header = required_header(answer, header::CONSISTENCY)?;
         let acks = acks(header).ok_or_else(|| invalid(&format!("invalid header {header:?}")))?;

@@ -1,6 +1,6 @@
 //! The list of the buckets that hold keys, and the deletion of a prefix.
 
-use crate::call::{Call, LEVEL_WAIT_MAX, Level};
+use crate::call::{Call, LEVEL_WAIT_MAX, Level, REGION_QUORUM};
 use crate::dispatch::Dispatcher;
 use crate::error::Error;
 use crate::list::Pages;
@@ -35,7 +35,8 @@ pub struct Deletion {
     bucket: String,
     /// The prefix; `None` for all keys.
     prefix: Option<Vec<u8>>,
-    level: Level,
+    /// The name of the level; `None` for `local`.
+    level: Option<&'static str>,
     is_dry_run: bool,
     cursor: Option<String>,
     has_ended: bool,
@@ -72,7 +73,7 @@ impl Deletion {
             dispatcher: dispatcher.clone(),
             bucket: bucket.into(),
             prefix,
-            level: Level::Local,
+            level: None,
             is_dry_run: false,
             cursor: None,
             has_ended: false,
@@ -87,7 +88,12 @@ impl Deletion {
 
     /// Sets the level at which the keys are listed and deleted. Strong keys meet every level.
     pub fn at(self, level: Level) -> Deletion {
-        Deletion { level, ..self }
+        Deletion { level: (level != Level::Local).then(|| level.as_str()), ..self }
+    }
+
+    /// Like [`at`](Deletion::at), for the level [`region_quorum`](Call::at_region_quorum).
+    pub fn at_region_quorum(self) -> Deletion {
+        Deletion { level: Some(REGION_QUORUM), ..self }
     }
 
     /// Deletes up to 1,000 keys. Returns the total so far, or `None` if no step is left.
@@ -121,7 +127,7 @@ impl Deletion {
         let wait = self.dispatcher.settings().timeout / 4;
         let parameters = [
             ("dry_run", self.is_dry_run.then(|| "true".into())),
-            ("consistency", (self.level != Level::Local).then(|| self.level.as_str().into())),
+            ("consistency", self.level.map(String::from)),
             ("timeout", (wait < LEVEL_WAIT_MAX).then(|| format!("{}ms", wait.as_millis()))),
             ("cursor", self.cursor.clone()),
         ];

@@ -60,7 +60,7 @@ pub mod strong;
 mod client;
 mod deprecated;
 
-pub use batch::{Batch, BatchCall, BatchResults};
+pub use batch::{Batch, BatchCall, BatchResults, LevelBatch};
 pub use bucket::{Bucket, Key};
 pub use call::{Call, Change, Changed, Context, Level, LevelCall, Replicated, Seen};
 pub use client::{Builder, Client};

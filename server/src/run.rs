@@ -311,9 +311,8 @@ impl Supervisor {
             cors_origins: config.http_cors_origins.clone(),
             fault_nodes: config.faults.then(|| config.fault_nodes.iter().cloned().collect()),
         };
-        let served_by = format!("{};{}", config.name, config.region);
         let path = std::path::absolute(&config.data_dir)?;
-        let state = State::new(config.role == Role::Gateway, path, served_by);
+        let state = State::new(config.role == Role::Gateway, path, &config.name, &config.region);
         let hashes_tags = node.published().replicas.count().hashes_tags();
         let tokens = if hashes_tags { Tokens::new(secret) } else { Tokens::new(secret).with_old_contexts() };
         let access =

@@ -20,6 +20,7 @@ mod health;
 mod histories;
 mod infrastructure;
 mod large_set;
+mod levels;
 mod linearizable;
 mod members;
 mod monitoring;

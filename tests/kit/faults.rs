@@ -20,12 +20,13 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 57] = [
+pub const FAULTS: [(&str, Fault); 58] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
     ("majority-too-small", Fault::Engine(Bug::MajorityTooSmall)),
     ("one-copy-is-enough", Fault::Engine(Bug::OneCopyIsEnough)),
+    ("region-minority", Fault::Engine(Bug::RegionMinority)),
     ("session-behind", Fault::Engine(Bug::SessionBehind)),
     ("session-lost-early", Fault::Engine(Bug::SessionLostEarly)),
     ("empty-replica-counts", Fault::Engine(Bug::EmptyReplicaCounts)),
@@ -128,6 +129,7 @@ impl Fault {
                     Bug::AgeFromArrival
                         | Bug::MajorityTooSmall
                         | Bug::OneCopyIsEnough
+                        | Bug::RegionMinority
                         | Bug::OldAnswerCounts
                         | Bug::SessionBehind
                         | Bug::SessionLostEarly

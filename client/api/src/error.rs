@@ -104,6 +104,8 @@ codes! {
     TypeConflict = "type_conflict", 409, "Key has several types";
     /// No node has everything that the session has seen.
     SessionLost = "session_lost", 409, "Session lost";
+    /// No node in the region holds the key, so the level `region_quorum` does not work there.
+    NotInRegion = "not_in_region", 409, "No holder in this region";
     /// The members cannot be changed in this way now.
     MembersConflict = "members_conflict", 409, "Members cannot be changed like this";
     /// An access token has this name already, or there are too many.

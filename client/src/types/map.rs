@@ -171,6 +171,11 @@ impl Changes {
         self.call().at(level)
     }
 
+    /// Sets the level `region_quorum`: see [`Call::at_region_quorum`].
+    pub fn at_region_quorum(self) -> LevelCall<Changed> {
+        self.call().at_region_quorum()
+    }
+
     fn put(mut self, path: impl Into<Path>, value: &impl Serialize, mut operation: Value) -> Changes {
         match serde_json::to_value(value) {
             Ok(value) => operation["value"] = value,

@@ -25,6 +25,8 @@ pub enum Bug {
     /// Levels and moves: one copy is enough for a write with the level `quorum`, and for a former
     /// holder that deletes its own.
     OneCopyIsEnough,
+    /// Levels: half of the holders in a region, rounded down, are enough for `region_quorum`.
+    RegionMinority,
     /// Sessions: a node answers before it has what the session has seen.
     SessionBehind,
     /// Sessions: what a session has seen counts as lost while another node still has it.

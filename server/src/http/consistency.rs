@@ -29,10 +29,13 @@ pub(super) fn take(parameters: &mut Parameters) -> Result<Consistency, ApiError>
     }
     let level = match parameters.text("consistency")?.as_deref().map(input::word).as_deref() {
         None | Some("local") => None,
+        Some("region_quorum") => Some(Level::RegionQuorum),
         Some("quorum") => Some(Level::Quorum),
         Some("all") => Some(Level::All),
         Some(other) => {
-            return Err(invalid(format!("unknown consistency level `{other}`: use local, quorum or all")));
+            return Err(invalid(format!(
+                "unknown consistency level `{other}`: use local, region_quorum, quorum or all"
+            )));
         }
     };
     let timeout = parameters.duration("timeout", Some(Duration::from_secs(1)))?.unwrap_or(TIMEOUT);
@@ -51,9 +54,24 @@ pub(super) fn take(parameters: &mut Parameters) -> Result<Consistency, ApiError>
 pub(super) fn take_local(parameters: &mut Parameters) -> Result<Consistency, ApiError> {
     let consistency = take(parameters)?;
     if !consistency.is_local() {
-        let detail =
-            "only requests for a single key have a consistency level or a maximum age: use a session";
+        let detail = "only requests for a single key and atomic batches have a consistency level, and only reads of a \
+             single key have a maximum age: use a session";
         return Err(ApiError::new(Code::NotAvailable, detail));
+    }
+    Ok(consistency)
+}
+
+/// Like [`take`], for an atomic batch.
+///
+/// # Errors
+/// Also 400 for a maximum age.
+pub(super) fn take_level(parameters: &mut Parameters) -> Result<Consistency, ApiError> {
+    let consistency = take(parameters)?;
+    if consistency.staleness_max.is_some() {
+        return Err(ApiError::new(
+            Code::NotAvailable,
+            "a batch has no maximum age: use a level or a session",
+        ));
     }
     Ok(consistency)
 }
@@ -109,7 +127,7 @@ pub(super) fn set_level(answer: &mut Answer, reached: Reached) {
     let level = match reached {
         Reached::Local | Reached::Unconfirmed { .. } => HeaderValue::from_static("local"),
         Reached::Level { level, acks } => {
-            let level = if level == Level::All { "all" } else { "quorum" };
+            let level = level.as_str();
             HeaderValue::try_from(format!("{level}; acks={acks}")).expect("it is printable ASCII")
         }
     };

@@ -194,12 +194,16 @@ impl Membership {
     }
 
     /// Returns the number of nodes that a level needs for a shard, and how many of them answer this
-    /// node, itself included. While the shard moves, the part counts that lacks more.
-    pub fn reachable(&self, own: NodeId, shard: ShardId, level: Level, now_ms: u64) -> Waited {
+    /// node, itself included. While the shard moves, the part counts that lacks more. `region` is
+    /// that of this node.
+    pub fn reachable(&self, own: NodeId, region: &str, shard: ShardId, level: Level, now_ms: u64) -> Waited {
         let (map, freshness) = (self.map.load(), self.freshness.load());
+        let counts = |node: &NodeId| {
+            level != Level::RegionQuorum || map.as_ref().is_some_and(|map| map.is_in_region(*node, region))
+        };
         let count = |nodes: &mut dyn Iterator<Item = NodeId>| {
             let (mut copies, mut all) = (0, 0);
-            for node in nodes {
+            for node in nodes.filter(counts) {
                 copies += usize::from(node == own || freshness.is_reachable(node, now_ms));
                 all += 1;
             }
@@ -208,7 +212,9 @@ impl Membership {
         let Some(holders) = map.as_ref().and_then(|map| map.holders(shard)) else {
             return count(&mut freshness.peers.keys().copied().chain([own]));
         };
-        Waited::least(holders.electorates().map(|nodes| count(&mut nodes.iter().copied())))
+        // A shard may be leaving the region.
+        let electorates = holders.electorates().filter(|nodes| nodes.iter().any(counts));
+        Waited::least(electorates.map(|nodes| count(&mut nodes.iter().copied())))
     }
 
     /// Returns the estimated time until this node has the writes that it lacks. `None` if it lacks

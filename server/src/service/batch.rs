@@ -3,15 +3,18 @@
 //! All writes are sent to the node before the first reply is awaited, so that they share its turns
 //! and syncs. An atomic batch is one request to the node. If several nodes hold the keys, each gets
 //! only its own operations.
+//!
+//! An atomic batch may have a level. It waits before its reads as a read does, and after its writes
+//! as a write does.
 
 use super::error::ServiceError;
 use super::frames::PeerCall;
 use super::remote::call_frame;
-use super::reply::{Found, OperationReply, Served, value_bytes};
-use super::request::{BatchCall, CallOptions, ReadCall, ShardSet};
+use super::reply::{BatchReply, Found, OperationReply, Reached, Served, value_bytes};
+use super::request::{BatchCall, CallOptions, Consistency, ReadCall, ShardSet};
 use super::routing::{AskHere, AskPeer, PartAnswers, Route};
 use super::state::Service;
-use super::{local, sessions};
+use super::{levels, local, sessions};
 use crate::auth::Caller;
 use crate::net::budget::Share;
 use crate::node::published::Published;
@@ -22,13 +25,11 @@ use meridian_core::node::{AtomicBatch, BatchError, Operation, Reply, Request};
 use meridian_core::replica::read::ReadResult;
 use meridian_core::types::Failure;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 /// Maximum bytes of the values that a batch reads. The read that exceeds it is still answered, and
 /// further ones are refused.
 const VALUES_BYTES_MAX: usize = 4 << 20;
-
-/// The replies to the operations of a batch, in their order.
-type BatchReply = Vec<OperationReply>;
 
 impl Service {
     /// Answers a batch. The refusal of an operation refuses all of an atomic batch.
@@ -38,14 +39,17 @@ impl Service {
         options: CallOptions,
         call: BatchCall,
     ) -> Result<Served<BatchReply>, ServiceError> {
+        if options.consistency.level.is_some() {
+            self.check_switched("a batch with a consistency level")?;
+        }
         match self.route(caller, &options, &call).await? {
             Route::Here => self.batch_here(options, call).await,
             Route::Divided => Ok(self.batch_divided(&options, &call.operations).await),
             Route::Forward(nodes) => {
                 let count = call.operations.len();
-                let is_complete = |replies: &BatchReply| !replies.iter().any(has_failed);
+                let is_complete = |reply: &BatchReply| !reply.operations.iter().any(has_failed);
                 let served = self.forward_call(&options, nodes, PeerCall::Batch(call), is_complete).await;
-                Ok(served.and_then(|replies| check_count(replies, count)))
+                Ok(served.and_then(|reply| check_count(reply, count)))
             }
         }
     }
@@ -69,13 +73,14 @@ impl Service {
         let mut replies = BTreeMap::new();
         for (part, served) in parts {
             let positions = positions(&part).into_iter();
-            match served.result.and_then(|replies| check_count(replies, positions.len())) {
-                Ok(part) => replies.extend(positions.zip(part)),
+            match served.result.and_then(|reply| check_count(reply, positions.len())) {
+                Ok(part) => replies.extend(positions.zip(part.operations)),
                 Err(error) => replies.extend(positions.map(|at| (at, OperationReply::Failed(error.clone())))),
             }
         }
         assert_eq!(replies.len(), operations.len(), "each operation has one reply");
-        Served::new(Ok(replies.into_values().collect()), Some(session))
+        let operations = replies.into_values().collect();
+        Served::new(Ok(BatchReply { operations, reached: Reached::Local }), Some(session))
     }
 
     async fn batch_here(
@@ -85,6 +90,7 @@ impl Service {
     ) -> Result<Served<BatchReply>, ServiceError> {
         let BatchCall { operations, is_atomic } = call;
         let shards: ShardSet = operations.iter().map(|op| self.shard_of(&op.bucket, &op.key)).collect();
+        let began = Instant::now();
         // An atomic batch for several shards is refused below, and need not wait for them.
         if let Some(session) = options.session.as_ref().filter(|_| !is_atomic || shards.len() == 1) {
             sessions::catch_up_all(self, session, &shards, &options.consistency).await?;
@@ -96,9 +102,13 @@ impl Service {
             }
         }
         let mut run = BatchRun { service: self, share: Share::default(), bytes: 0 };
-        let replies = if is_atomic { run.together(operations).await? } else { run.each(operations).await };
+        let reply = if is_atomic {
+            run.together(operations, options.consistency, began).await?
+        } else {
+            BatchReply { operations: run.each(operations).await, reached: Reached::Local }
+        };
         let session = sessions::after_all(self, options.session, &shards);
-        Ok(Served { share: run.share, ..Served::new(Ok(replies), Some(session)) })
+        Ok(Served { share: run.share, ..Served::new(Ok(reply), Some(session)) })
     }
 }
 
@@ -107,8 +117,8 @@ fn has_failed(reply: &OperationReply) -> bool {
 }
 
 /// Checks that another node has answered each operation.
-fn check_count(replies: BatchReply, count: usize) -> Result<BatchReply, ServiceError> {
-    if replies.len() == count { Ok(replies) } else { Err(ServiceError::unanswered(false)) }
+fn check_count(reply: BatchReply, count: usize) -> Result<BatchReply, ServiceError> {
+    if reply.operations.len() == count { Ok(reply) } else { Err(ServiceError::unanswered(false)) }
 }
 
 /// A batch on this node, with the memory of the values that it has read.
@@ -123,7 +133,7 @@ impl BatchRun<'_> {
     ///
     /// Reads see one published state of the node. A read of a key that the batch has written before
     /// waits for the writes, and sees the state after them.
-    async fn each(&mut self, operations: Vec<Request>) -> BatchReply {
+    async fn each(&mut self, operations: Vec<Request>) -> Vec<OperationReply> {
         let service = self.service;
         let mut replies = Vec::with_capacity(operations.len());
         let mut writes = Vec::new();
@@ -155,13 +165,23 @@ impl BatchRun<'_> {
         replies.into_iter().map(|(_, reply)| reply).collect()
     }
 
-    /// Answers an atomic batch.
-    async fn together(&mut self, operations: Vec<Request>) -> Result<BatchReply, ServiceError> {
+    /// Answers an atomic batch at its level. The time for that counts from `began`.
+    async fn together(
+        &mut self,
+        operations: Vec<Request>,
+        consistency: Consistency,
+        began: Instant,
+    ) -> Result<BatchReply, ServiceError> {
         let mut reads = Vec::new();
         for (position, request) in operations.iter().enumerate() {
             reads.push(self.check(request).map_err(|error| error.at_operation(position))?);
         }
         let shards = self.service.shards;
+        // A batch without operations has no shard, and needs no other node.
+        let shard = operations.first().map(|first| self.service.shard_of(&first.bucket, &first.key));
+        let shard = shard.filter(|_| consistency.level.is_some());
+        let read_shard = shard.filter(|_| reads.iter().any(Option::is_some));
+        let written_shard = shard.filter(|_| reads.iter().any(Option::is_none));
         let batch = AtomicBatch::new(shards, operations).map_err(|(position, error)| {
             let error = match error {
                 BatchError::SpansShards if !shards.hashes_tags() => ServiceError::new(
@@ -174,6 +194,14 @@ impl BatchRun<'_> {
             };
             error.at_operation(position)
         })?;
+        let left =
+            || Consistency { timeout: consistency.timeout.saturating_sub(began.elapsed()), ..consistency };
+        let mut reached = Reached::Local;
+        if let Some(shard) = read_shard {
+            (reached, _) = levels::before_read(self.service, shard, &left()).await?;
+        } else if let Some(shard) = written_shard {
+            levels::check_reachable(self.service, shard, &consistency)?;
+        }
         let answered = match local::answered(self.service.node.batch(batch)).await? {
             Reply::Batch(replies) => replies,
             Reply::BatchRefused { position, refusal } => {
@@ -190,7 +218,10 @@ impl BatchRun<'_> {
                 (_, reply) => write_reply(reply),
             });
         }
-        Ok(replies)
+        if let Some(shard) = written_shard {
+            reached = levels::after_write(self.service, shard, &left()).await;
+        }
+        Ok(BatchReply { operations: replies, reached })
     }
 
     /// Checks an operation. Returns the call for a read, and `None` for a write.

@@ -4,8 +4,8 @@ use super::error::ServiceError;
 use super::frames::PeerCall;
 use super::remote::call_frame;
 use super::reply::{
-    BucketsReply, ChangedKey, CountedBucket, FeedEvent, Found, ListReply, OperationReply, Precision, Reached,
-    ReadReply, Served, WriteReply,
+    BatchReply, BucketsReply, ChangedKey, CountedBucket, FeedEvent, Found, ListReply, OperationReply,
+    Precision, Reached, ReadReply, Served, WriteReply,
 };
 use super::request::{
     BatchCall, BucketsCall, CallOptions, ListCall, ReadCall, Since, StaleCall, StrongWatchCall, WatchCall,
@@ -48,7 +48,7 @@ fn survives<T: Wire>(bytes: &[u8]) -> bool {
 fn answer(bytes: &[u8]) -> bool {
     survives::<Served<ReadReply>>(bytes)
         | survives::<Served<WriteReply>>(bytes)
-        | survives::<Served<Vec<OperationReply>>>(bytes)
+        | survives::<Served<BatchReply>>(bytes)
         | survives::<Served<ListReply>>(bytes)
         | survives::<Served<StrongAnswer>>(bytes)
         | survives::<Served<BucketsReply>>(bytes)
@@ -151,7 +151,13 @@ fn answers() -> Vec<Vec<u8>> {
             is_repeated: true,
             reached,
         }),
-        served(vec![OperationReply::Written(written), OperationReply::Failed(ServiceError::stopping())]),
+        served(BatchReply {
+            operations: vec![
+                OperationReply::Written(written),
+                OperationReply::Failed(ServiceError::stopping()),
+            ],
+            reached,
+        }),
         served(ListReply { entries, next: Some(Position(b"q".into())), staleness_ms: Some(3) }),
         served(BucketsReply { last: Some(counted.bucket.clone()), buckets: vec![counted] }),
         encode(&FeedEvent::Changes(vec![ChangedKey { key, node: Some("n1".into()), hlc: Some(Hlc(5)) }])),

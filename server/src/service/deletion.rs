@@ -106,7 +106,7 @@ impl Service {
         let call = BatchCall { operations: keys.iter().map(request).collect(), is_atomic: false };
         let result =
             |reply| if let OperationReply::Failed(error) = reply { Err(error) } else { Ok(Reached::Local) };
-        let served = self.batch(CHECKED, options.clone(), call).await?;
+        let served = self.batch(CHECKED, options.clone(), call).await?.and_then(|reply| Ok(reply.operations));
         let is_large =
             |reply: &OperationReply| matches!(reply, OperationReply::Failed(error) if is_too_large(error));
         if served.result.as_ref().is_ok_and(|replies| replies.iter().any(is_large)) {

@@ -5,8 +5,8 @@
 
 use super::error::ServiceError;
 use super::reply::{
-    BucketsReply, ChangedKey, CountedBucket, FeedEvent, Found, ListReply, OperationReply, Precision, Reached,
-    ReadReply, Served, WriteReply,
+    BatchReply, BucketsReply, ChangedKey, CountedBucket, FeedEvent, Found, ListReply, OperationReply,
+    Precision, Reached, ReadReply, Served, WriteReply,
 };
 use super::request::{
     BatchCall, BucketsCall, CallOptions, Consistency, LIMIT_MAX, ListCall, ReadCall, ShardSet, Since,
@@ -86,7 +86,7 @@ wire_enums! {
     }
     StaleCall { 1 Get(bucket, key, precondition), 2 List(call) }
     Precondition { 1 None, 2 Revision(revision), 3 Exists, 4 Absent }
-    Level { 1 Quorum, 2 All }
+    Level { 1 Quorum, 2 All, 3 RegionQuorum }
     WantsValue { 1 Never, 2 OfRegister, 3 Always }
     Since { 1 Now, 2 Start, 3 Cursor(cursor) }
     Operation { 1 Read(request), 2 Write(request) }
@@ -160,6 +160,7 @@ impl<T: Wire> Wire for Served<T> {
 wire_structs! {
     ReadReply { found, reached, staleness_ms };
     WriteReply { written, value, context, expires_in_ms, is_repeated, reached };
+    BatchReply { operations, reached };
     ListReply { entries, next, staleness_ms };
     BucketsReply { buckets, last };
     CountedBucket { bucket, keys, bytes, precision };

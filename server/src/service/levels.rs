@@ -11,8 +11,10 @@ use super::request::{Consistency, ShardSet};
 use super::state::Service;
 use crate::node::clock;
 use meridian_api::error::Code;
+use meridian_core::coordinator::{ClusterMap, Role};
 use meridian_core::id::ShardId;
 use meridian_core::node::{Condition, Level, Wait, Waited};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -55,8 +57,7 @@ pub(super) async fn before_read(
                       again later";
         ServiceError::new(Code::TooStale, detail)
     };
-    let waited = reachable(service, shard, level);
-    if waited.copies < waited.wanted {
+    if let Some(waited) = unreachable(service, shard, level) {
         return Err(refused(waited));
     }
     let waited = wait(service, shard, Condition::Newest(level), consistency).await?;
@@ -81,13 +82,26 @@ pub(super) fn check_reachable(
     consistency: &Consistency,
 ) -> Result<(), ServiceError> {
     let Some(level) = consistency.level else { return Ok(()) };
+    unreachable(service, shard, level).map_or(Ok(()), |waited| Err(unreached(level, waited)))
+}
+
+/// Returns the value of [`reachable`] if there are too few nodes. A node that has just started
+/// expects to reach its own region in a moment.
+fn unreachable(service: &Service, shard: ShardId, level: Level) -> Option<Waited> {
     let waited = reachable(service, shard, level);
-    if waited.copies >= waited.wanted { Ok(()) } else { Err(unreached(level, waited)) }
+    let is_connecting = level == Level::RegionQuorum && service.state.has_just_started();
+    (waited.copies < waited.wanted && !is_connecting).then_some(waited)
 }
 
 /// Returns the number of nodes that can be reached, and the number that a level needs.
 fn reachable(service: &Service, shard: ShardId, level: Level) -> Waited {
-    service.node.membership().reachable(service.peers.own(), shard, level, clock::mono_ms())
+    service.node.membership().reachable(
+        service.peers.own(),
+        &service.state.region,
+        shard,
+        level,
+        clock::mono_ms(),
+    )
 }
 
 /// Waits until enough nodes have a write that was applied here. If that takes too long, the write
@@ -124,8 +138,34 @@ pub(super) async fn wait(
     waited.ok().flatten().ok_or_else(refused)
 }
 
+/// Refuses a call at `region_quorum` for shards that no member in this node's region holds.
+///
+/// # Errors
+/// 409, and 400 before the version switch.
+pub(super) fn check_region(
+    service: &Service,
+    mut shards: impl Iterator<Item = ShardId>,
+) -> Result<(), ServiceError> {
+    service.check_switched("the level `region_quorum`")?;
+    let region = &service.state.region;
+    // A gateway that has not met its cluster knows no data node.
+    let has_data = |map: &Arc<ClusterMap>| map.members.values().any(|member| member.role == Role::Data);
+    let map = service.node.membership().map().filter(has_data).ok_or_else(ServiceError::no_data_node)?;
+    let in_region = || map.members.keys().filter(|node| map.is_in_region(**node, region));
+    if shards.all(|shard| in_region().any(|node| map.serves(*node, shard, service.shards))) {
+        return Ok(());
+    }
+    // A node that still fills may not be in the map yet.
+    service.check_filled()?;
+    let detail = format!(
+        "the level `region_quorum` needs a holder in the region `{region}`, and the data has none there: use a \
+         node of another region or another level, or place a copy in this region"
+    );
+    Err(ServiceError::new(Code::NotInRegion, detail))
+}
+
 fn unreached(level: Level, Waited { copies, wanted, .. }: Waited) -> ServiceError {
-    let level = if level == Level::All { "all" } else { "quorum" };
+    let level = level.as_str();
     let detail = format!(
         "the level `{level}` needs {wanted} nodes, and {copies} can be reached: try again later, use a node that \
          reaches more of them, or use the level `local`"

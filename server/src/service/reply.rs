@@ -93,6 +93,13 @@ pub(crate) struct WriteReply {
     pub(crate) reached: Reached,
 }
 
+/// The reply to a batch.
+pub(crate) struct BatchReply {
+    /// The replies to the operations, in their order.
+    pub(crate) operations: Vec<OperationReply>,
+    pub(crate) reached: Reached,
+}
+
 /// The reply to an operation of a batch.
 pub(crate) enum OperationReply {
     Read(Found),

@@ -63,6 +63,11 @@ impl Default for Consistency {
 }
 
 impl Consistency {
+    /// True if only nodes in the region of this node may take part in the call.
+    pub(super) fn is_regional(&self) -> bool {
+        self.level == Some(Level::RegionQuorum)
+    }
+
     /// True if the call needs no other node.
     pub(crate) fn is_local(&self) -> bool {
         self.level.is_none() && self.staleness_max.is_none()

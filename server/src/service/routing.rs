@@ -6,12 +6,14 @@
 //!   leaves the same result.
 //! - A call for many keys is divided. Each of several nodes answers it for some of the shards, and
 //!   this node merges the replies.
+//! - A call at the level `region_quorum` goes only to nodes in the region of this node.
 //!
 //! Until an operator places the shards, every data node serves all of them. Then a gateway passes
 //! calls on as they are, and a data node answers them itself.
 
 use super::error::ServiceError;
 use super::frames::PeerCall;
+use super::levels;
 use super::remote::{Attempt, call_frame};
 use super::reply::Served;
 use super::request::{CallOptions, Needs, ServiceCall, ShardSet};
@@ -88,27 +90,36 @@ impl Service {
         {
             return Err(ServiceError::not_served());
         }
+        if options.consistency.is_regional() {
+            levels::check_region(self, self.needed_shards(options, call).into_iter())?;
+        }
         let has_placement = self.node.membership().has_placement();
         let nodes = match call.needs() {
             Needs::Key { bucket, key, can_be_kept } if has_placement => {
-                self.other_holders(self.shard_of(bucket, key), can_be_kept).await
+                let can_be_kept = can_be_kept && !options.consistency.is_regional();
+                self.other_holders(options, self.shard_of(bucket, key), can_be_kept).await
             }
             Needs::OneShard([first, others @ ..]) if has_placement => {
                 let shard = self.shard_of(&first.bucket, &first.key);
                 // Otherwise no node can answer, and this one says why.
                 let is_one = others.iter().all(|other| self.shard_of(&other.bucket, &other.key) == shard);
-                if is_one { self.other_holders(shard, false).await } else { None }
+                if is_one { self.other_holders(options, shard, false).await } else { None }
             }
-            Needs::Shard(shard) if has_placement => self.other_holders(shard, false).await,
+            Needs::Shard(shard) if has_placement => self.other_holders(options, shard, false).await,
             Needs::Shards if has_placement && options.shards.is_none() => {
                 return self.check_filled().map(|()| Route::Divided);
             }
-            _ => self.forwards().then(|| self.data_nodes()),
+            _ => self.forwards().then(|| self.candidates(options)),
         };
         match nodes {
             None => self.check_filled().map(|()| Route::Here),
             // One of the two nodes has an old cluster map.
             Some(_) if matches!(caller, Caller::Peer) => Err(ServiceError::not_served()),
+            Some(nodes) if nodes.is_empty() && options.consistency.is_regional() => {
+                let detail = "the level `region_quorum` needs holders in this region, and none can be reached: try \
+                              again later, or use another level";
+                Err(ServiceError::new(Code::LevelUnreachable, detail))
+            }
             Some(nodes) => Ok(Route::Forward(Candidates {
                 nodes,
                 is_read: C::IS_READ,
@@ -117,13 +128,42 @@ impl Service {
         }
     }
 
+    /// Returns the shards that a call needs.
+    fn needed_shards(&self, options: &CallOptions, call: &impl ServiceCall) -> ShardSet {
+        match call.needs() {
+            Needs::Key { bucket, key, .. } => [self.shard_of(bucket, key)].into(),
+            Needs::OneShard(requests) => {
+                requests.iter().map(|it| self.shard_of(&it.bucket, &it.key)).collect()
+            }
+            Needs::Shard(shard) => [shard].into(),
+            Needs::Shards => options.shards.clone().unwrap_or_else(|| self.all_shards()),
+            Needs::System => ShardSet::new(),
+        }
+    }
+
+    /// Returns the data nodes that the level of a call allows, in the order in which to ask them.
+    fn candidates(&self, options: &CallOptions) -> Vec<DataNode> {
+        let mut nodes = self.data_nodes();
+        if options.consistency.is_regional() {
+            let map = self.node.membership().map();
+            nodes
+                .retain(|node| map.as_ref().is_some_and(|map| map.is_in_region(node.id, &self.state.region)));
+        }
+        nodes
+    }
+
     /// Returns the nodes that answer a call for a shard; `None` if this node does.
-    async fn other_holders(&self, shard: ShardId, can_be_kept: bool) -> Option<Vec<DataNode>> {
+    async fn other_holders(
+        &self,
+        options: &CallOptions,
+        shard: ShardId,
+        can_be_kept: bool,
+    ) -> Option<Vec<DataNode>> {
         if self.serves(shard) {
             return None;
         }
         loop {
-            let mut nodes = self.data_nodes();
+            let mut nodes = self.candidates(options);
             nodes.retain(|node| self.node.membership().serves(node.id, shard));
             if nodes.is_empty() && self.state.has_just_started() {
                 sleep(CONNECTION_CHECK_INTERVAL).await;
@@ -195,7 +235,7 @@ impl Service {
         let mut refusal = ServiceError::new(Code::NotReady, detail);
         for round in 1..=ROUNDS {
             let has_alternative = is_read && round < ROUNDS;
-            let divided = self.divide(&mut wanted, asks_here);
+            let divided = self.divide(options, &mut wanted, asks_here);
             let mut asked = Vec::new();
             for (node, shards) in divided.clone() {
                 asked.push(match node {
@@ -237,12 +277,17 @@ impl Service {
 
     /// Assigns shards to nodes: as many as possible to this node, and then to the next ones in
     /// order. Those that nobody serves stay in `wanted`.
-    fn divide(&self, wanted: &mut ShardSet, asks_here: bool) -> Vec<(Option<DataNode>, ShardSet)> {
+    fn divide(
+        &self,
+        options: &CallOptions,
+        wanted: &mut ShardSet,
+        asks_here: bool,
+    ) -> Vec<(Option<DataNode>, ShardSet)> {
         let mut take = |serves: &dyn Fn(ShardId) -> bool| {
             wanted.extract_if(.., |shard| serves(*shard)).collect::<ShardSet>()
         };
         let mut divided = vec![(None, take(&|shard| asks_here && self.serves(shard)))];
-        for node in self.data_nodes() {
+        for node in self.candidates(options) {
             divided.push((Some(node), take(&|shard| self.node.membership().serves(node.id, shard))));
         }
         divided.retain(|(_, shards)| !shards.is_empty());

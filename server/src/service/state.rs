@@ -218,15 +218,17 @@ pub struct State {
     pub(crate) data_dir: PathBuf,
     /// Name and region of the node: `node;region`.
     pub(crate) served_by: String,
+    pub(super) region: String,
     started: Instant,
     stopping: watch::Sender<bool>,
 }
 
 impl State {
     /// Creates the state of a node that has just started. A gateway forwards requests for keys.
-    pub fn new(is_gateway: bool, data_dir: PathBuf, served_by: String) -> State {
+    pub fn new(is_gateway: bool, data_dir: PathBuf, name: &str, region: &str) -> State {
+        let served_by = format!("{name};{region}");
         let (stopping, _) = watch::channel(false);
-        State { is_gateway, data_dir, served_by, started: Instant::now(), stopping }
+        State { is_gateway, data_dir, served_by, region: region.into(), started: Instant::now(), stopping }
     }
 
     /// True if the node holds no keys, and forwards requests for them.

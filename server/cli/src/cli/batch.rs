@@ -1,9 +1,10 @@
 //! `meridian batch`: sends a batch of operations from standard input, and prints the results.
 
 use super::terminal::{Format, escape_line, on_one_line};
-use super::{CliError, Environment, connect};
+use super::{CliError, Environment, connect, key};
 use clap::{ArgMatches, Command};
 use meridian_api::batch::{BATCH, BatchResults};
+use meridian_api::level::Unconfirmed;
 use meridian_api::strong::TransactionResults;
 use meridian_client::{Method, Request};
 use serde::Serialize;
@@ -16,8 +17,9 @@ pub(super) fn command() -> Command {
             "Examples:\n  \
              meridian batch < operations.json\n  \
              echo '{\"ops\":[{\"bucket\":\"users\",\"key\":\"42\",\"delete\":true}]}' | meridian batch\n\n\
-             With \"atomic\":true, all operations apply or none.",
-        );
+             With \"atomic\":true, all operations apply or none, and the batch can have a level.",
+        )
+        .arg(key::consistency());
     connect::with_arguments(command)
 }
 
@@ -28,7 +30,13 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     let read = environment.input.read_to_end(&mut body);
     read.map_err(|error| CliError::Failed(format!("cannot read standard input: {error}")))?;
     let client = connect::client(matches, &environment)?;
-    let answer = client.send(Request::new(Method::POST, BATCH).body(body)).await?;
+    let level = matches.get_one::<String>("consistency");
+    let path = level.map_or_else(|| BATCH.into(), |level| format!("{BATCH}?consistency={level}"));
+    let mut answer = client.send(Request::new(Method::POST, path).body(body)).await?;
+    if let Some(Unconfirmed { acks, wanted, .. }) = answer.take_unconfirmed() {
+        let message = "applied, but the level is not reached yet";
+        eprintln!("{message}: {acks} of {wanted} nodes have the batch, and the others get it later");
+    }
     let (results, failed) = results(&answer.body)?;
     let format = environment.format(matches);
     for result in &results {

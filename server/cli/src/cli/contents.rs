@@ -68,14 +68,15 @@ pub(super) fn deletes_many(matches: &ArgMatches) -> bool {
 pub(super) async fn delete(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
     let (bucket, prefix) = selection(matches)?;
     let client = connect::client(matches, &environment)?;
-    let level = match one::<String>(matches, "consistency").as_deref() {
-        Some("quorum") => Level::Quorum,
-        Some("all") => Level::All,
-        _ => Level::Local,
+    let at_level = |deletion: Deletion| match one::<String>(matches, "consistency").as_deref() {
+        Some("region_quorum") => deletion.at_region_quorum(),
+        Some("quorum") => deletion.at(Level::Quorum),
+        Some("all") => deletion.at(Level::All),
+        _ => deletion,
     };
     let keys = client.bucket(bucket.as_str());
     let deletion =
-        || prefix.clone().map_or_else(|| keys.delete_all(), |prefix| keys.delete_prefix(prefix)).at(level);
+        || at_level(prefix.clone().map_or_else(|| keys.delete_all(), |prefix| keys.delete_prefix(prefix)));
     let described = |count: u64| {
         let start = prefix.as_ref().map(|prefix| format!(" with the prefix `{}`", escape_bytes(prefix)));
         let noun = if count == 1 { "key" } else { "keys" };

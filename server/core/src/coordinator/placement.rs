@@ -42,6 +42,11 @@ impl ClusterMap {
         }
     }
 
+    /// True if a node is a member that lies in a region.
+    pub fn is_in_region(&self, node: NodeId, region: &str) -> bool {
+        self.members.get(&node).is_some_and(|member| member.site.region == region)
+    }
+
     /// True if a data node holds every shard.
     pub(super) fn places_all_on(&self, node: NodeId) -> bool {
         let mut placed = self.placement.iter().flat_map(|placement| &placement.shards);

@@ -26,6 +26,13 @@ pub enum Condition {
     Arrived(VersionVector),
 }
 
+impl Condition {
+    /// True if only the holders in the node's own region count.
+    pub(super) fn is_regional(&self) -> bool {
+        matches!(self, Condition::Copied(_, Level::RegionQuorum) | Condition::Newest(Level::RegionQuorum))
+    }
+}
+
 /// The result of a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Waited {

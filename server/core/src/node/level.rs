@@ -7,13 +7,24 @@ pub enum Level {
     Quorum,
     /// All holders.
     All,
+    /// More than half of the holders in the region of the node that waits.
+    RegionQuorum,
 }
 
 impl Level {
-    /// Returns how many of the holders are needed.
+    /// Returns the name of the level in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Level::Quorum => "quorum",
+            Level::All => "all",
+            Level::RegionQuorum => "region_quorum",
+        }
+    }
+
+    /// Returns how many of the holders that the level counts are needed.
     pub fn of(self, holders: usize) -> usize {
         match self {
-            Level::Quorum => holders / 2 + 1,
+            Level::Quorum | Level::RegionQuorum => holders / 2 + 1,
             Level::All => holders,
         }
     }

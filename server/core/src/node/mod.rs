@@ -27,6 +27,7 @@ mod shard;
 mod pulls;
 mod polls;
 mod waits;
+mod region;
 mod cluster;
 mod strong;
 mod members;

@@ -16,6 +16,8 @@
 //! - After a recovery with an old map, a new copy may be the only one that the map lists. It also
 //!   counts when it has what all other nodes had.
 //!
+//! [`region`](super::region) adds a rule for the level `region_quorum`.
+//!
 //! While a shard moves, a level needs its part of the holders and its part of the next ones. A
 //! former holder waits too, before it deletes its copy ([`moves`](super::moves)), and so does a
 //! purge ([`expire`](super::expire)).
@@ -82,6 +84,8 @@ struct OpenWait {
     first_poll: u64,
     /// The other holders that have answered, or that have what a write waits for.
     holders: BTreeSet<NodeId>,
+    /// Those of them whose disks were intact when they answered.
+    intact: BTreeSet<NodeId>,
     /// Everything that these holders have.
     joined: VersionVector,
 }
@@ -122,15 +126,15 @@ impl Node {
     /// Forgets the answers of the holders of a shard, because it has other holders now.
     pub(super) fn forget_answers(&mut self, shard: ShardId) {
         for (_, open) in self.waits.open.range_mut(Waiter::all(shard)) {
-            (open.holders, open.joined) = (BTreeSet::new(), VersionVector::default());
+            (open.holders, open.intact, open.joined) = Default::default();
         }
     }
 
     fn begin_wait(&mut self, now_ms: u64, waiter: Waiter, wait: Wait) {
         let shard = wait.shard;
         let first_poll = self.poll_shard(now_ms, shard);
-        let (holders, joined) = (BTreeSet::new(), VersionVector::default());
-        self.waits.open.insert((shard, waiter), OpenWait { wait, first_poll, holders, joined });
+        let (holders, intact, joined) = Default::default();
+        self.waits.open.insert((shard, waiter), OpenWait { wait, first_poll, holders, intact, joined });
         self.end_waits(shard, None);
     }
 
@@ -155,6 +159,11 @@ impl Node {
         id.number
     }
 
+    /// True while a wait for a shard needs holders of other regions.
+    pub(super) fn waits_for_other_regions(&self, shard: ShardId) -> bool {
+        self.waits.open.range(Waiter::all(shard)).any(|(_, open)| !open.wait.until.is_regional())
+    }
+
     /// Ends the waits for the shards that have changed in this turn, and sends the poll. To be
     /// called when the turn's deltas are sent, so that a peer has them when it is polled.
     pub(super) fn end_turn_of_waits(&mut self) {
@@ -165,8 +174,10 @@ impl Node {
         let Some((id, shards)) = self.waits.poll.take() else { return };
         let mut by_peer: BTreeMap<NodeId, Vec<ShardId>> = BTreeMap::new();
         for shard in shards {
+            let asks_all = self.waits_for_other_regions(shard);
             self.connected_holders(shard)
                 .into_iter()
+                .filter(|peer| asks_all || self.counts_in_region(*peer))
                 .for_each(|peer| by_peer.entry(peer).or_default().push(shard));
         }
         for (to, shards) in by_peer {
@@ -179,6 +190,8 @@ impl Node {
     /// once.
     pub(super) fn hear_replicas(&mut self, now: Now, from: NodeId, id: PollId, replicas: Vec<ReplicaReport>) {
         let planted = self.config.planted;
+        let is_in_region = self.counts_in_region(from);
+        let is_intact = self.is_peer_intact(from);
         for ReplicaReport { shard, vector, holders_since, .. } in replicas {
             // Both nodes must know the same holders.
             if holders_since != self.holders_since(shard) || !self.peer_holds(from, shard) {
@@ -189,6 +202,7 @@ impl Node {
                 |open: &OpenWait| id.number >= open.first_poll || planted.has(Bug::OldAnswerCounts);
             for ((_, waiter), open) in open.filter(|(_, open)| is_asked(open)) {
                 let counts = match &open.wait.until {
+                    until if until.is_regional() && !is_in_region => false,
                     Condition::Copied(wanted, _) => vector.includes(wanted),
                     // A node that lags would never catch up with a holder's later answers.
                     Condition::Newest(_) if *waiter == Waiter::Purge => !open.holders.contains(&from),
@@ -196,6 +210,7 @@ impl Node {
                 };
                 if counts {
                     open.holders.insert(from);
+                    open.intact.extend(is_intact.then_some(from));
                     open.joined.join(&vector);
                 }
             }
@@ -251,7 +266,12 @@ impl Node {
                 waited
             }
             Condition::Newest(level) => {
-                let mut waited = self.count(*shard, holders, self.is_complete(*shard), *level);
+                let mut waited = match level {
+                    Level::RegionQuorum => self.count_read_in_region(open),
+                    Level::Quorum | Level::All => {
+                        self.count(*shard, holders, self.is_complete(*shard), *level)
+                    }
+                };
                 if self.config.planted.has(Bug::MajorityTooSmall) {
                     waited.wanted = (waited.wanted - 1).max(1);
                 }
@@ -304,9 +324,31 @@ impl Node {
         let count = |electorate: BTreeSet<NodeId>| {
             let copies =
                 electorate.iter().filter(|node| agreed.contains(node) || own == Some(**node)).count();
-            Waited { copies, wanted: level.of(electorate.len()), is_lost: false }
+            let has_bug = level == Level::RegionQuorum && self.config.planted.has(Bug::RegionMinority);
+            let wanted = level.of(electorate.len()) - usize::from(has_bug && electorate.len() > 1);
+            Waited { copies, wanted, is_lost: false }
         };
-        Waited::least(self.electorates(shard).into_iter().map(count))
+        let electorates = match level {
+            Level::RegionQuorum => self.electorates_in_region(shard),
+            Level::Quorum | Level::All => self.electorates(shard),
+        };
+        Waited::least(electorates.into_iter().map(count))
+    }
+
+    /// Counts the holders that have answered a read at `region_quorum`. If all holders in the region
+    /// have, it does not matter what their disks have lost.
+    fn count_read_in_region(&self, open: &OpenWait) -> Waited {
+        let OpenWait { wait: Wait { shard, .. }, holders: answered, intact, .. } = open;
+        let shard = *shard;
+        let is_own =
+            |node: &NodeId| self.is_admitted() && self.members.as_ref().is_some_and(|it| it.own == *node);
+        let mut holders = self.electorates_in_region(shard).into_iter().flatten();
+        if holders.all(|node| answered.contains(&node) || is_own(&node)) {
+            return self.count(shard, answered, true, Level::RegionQuorum);
+        }
+        let is_complete = self.is_complete_in_region(shard);
+        let waited = self.count(shard, intact, is_complete, Level::RegionQuorum);
+        if is_complete { waited } else { Waited { copies: waited.copies.min(waited.wanted - 1), ..waited } }
     }
 
     // -- complete replicas ------------------------------------------------------------------------
@@ -319,6 +361,26 @@ impl Node {
     /// True if this disk once had everything that the cluster had acknowledged.
     pub(super) fn is_intact(&self) -> bool {
         self.coordinator.as_ref().is_none_or(|coordinator| coordinator.complete_at() > 0)
+    }
+
+    /// The value of [`Node::is_intact`] in the last report of a peer.
+    pub(super) fn is_peer_intact(&self, peer: NodeId) -> bool {
+        self.polls.peers.get(&peer).is_some_and(|peer| peer.is_intact)
+    }
+
+    /// True if a replica has everything that a peer had when both knew the present holders.
+    pub(super) fn has_covered(&self, peer: NodeId, shard: ShardId) -> bool {
+        self.polls.peers.get(&peer).is_some_and(|peer| {
+            let covered_ms = peer.freshness.covered_ms_of(shard);
+            peer.epoch >= self.holders_since(shard) && covered_ms > Some(self.shards[shard].learned_ms)
+        })
+    }
+
+    /// True if a replica is complete, and also has the writes of its region.
+    pub(super) fn is_complete_in_region(&self, shard: ShardId) -> bool {
+        let planted = self.config.planted;
+        let has_bug = planted.has(Bug::EmptyReplicaCounts) || planted.has(Bug::FilledTooEarly);
+        self.is_complete(shard) && (self.has_writes_of_region(shard) || has_bug)
     }
 
     /// True if a replica counts for consistency levels.
@@ -340,9 +402,7 @@ impl Node {
         }
         let is_included =
             |peer: &PolledPeer| peer.freshness.covered_ms_of(shard) > Some(self.shards[shard].learned_ms);
-        let is_covered = |holder: &&NodeId| {
-            self.polls.peers.get(holder).is_some_and(|peer| peer.epoch >= since && is_included(peer))
-        };
+        let is_covered = |holder: &&NodeId| self.has_covered(**holder, shard);
         let holders = self.holders(shard).unwrap_or_default();
         let covered: Vec<&NodeId> = holders.iter().filter(is_covered).collect();
         let is_intact = |holder: &&&NodeId| voters.contains(holder) && self.polls.peers[**holder].is_intact;
@@ -366,7 +426,7 @@ impl Node {
         let voted: Vec<ShardId> = self.config.shards.shards().filter(votes).collect();
         let is_current = |shard: &ShardId| complete_at >= self.holders_since(*shard);
         let is_known = complete_at > 0 && voted.iter().all(is_current);
-        if !is_known && voted.iter().all(|shard| self.is_complete(*shard)) {
+        if !is_known && voted.iter().all(|shard| self.is_complete_in_region(*shard)) {
             let epoch = self.epoch();
             self.coordinate(|coordinator| coordinator.set_complete_at(epoch));
         }

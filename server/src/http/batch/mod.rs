@@ -5,7 +5,7 @@ pub(super) mod parse;
 #[cfg(test)]
 pub(super) mod schema;
 
-use super::answer::{Answer, ApiError, JSON, set_local, with_body};
+use super::answer::{Answer, ApiError, JSON, with_body};
 use super::body::{self, POST_BYTES_MAX};
 use super::exchange::Exchange;
 use super::json_value::JsonValue;
@@ -14,7 +14,7 @@ use super::{consistency, idempotency, previous, strong};
 use crate::net::budget::Share;
 use crate::service::Service;
 use crate::service::error::ServiceError;
-use crate::service::reply::{Found, OperationReply, Served};
+use crate::service::reply::{BatchReply, Found, OperationReply, Reached, Served};
 use crate::service::request::{BatchCall, CallOptions, ReadCall};
 use crate::service::routing::AskHere;
 use futures_util::FutureExt as _;
@@ -22,12 +22,14 @@ use hyper::body::Incoming;
 use hyper::{Method, StatusCode};
 use meridian_api::batch::{BatchResults, OperationResult};
 use meridian_api::error::Code;
+use meridian_api::level::Unconfirmed;
 use meridian_api::strong::BUCKET_PREFIX;
 use meridian_core::idempotency::KeyedRequest;
 use meridian_core::node::{Operation, Request};
 use meridian_core::replica::read::ReadResult;
 use meridian_core::types::Value;
 use parse::{Batch, BatchOperation};
+use serde_json::value::to_raw_value;
 use std::mem;
 
 /// The end of the refusal of a strong key in an ordinary batch.
@@ -58,7 +60,8 @@ pub(super) async fn respond(exchange: &Exchange<'_>, body: &mut Incoming) -> Res
             exchange.service.check_merging(BUCKET_PREFIX.as_bytes(), NOT_ATOMIC)?;
         }
     }
-    let options = consistency::options(exchange, consistency::take_local(&mut parameters)?)?;
+    let take = if batch.is_atomic { consistency::take_level } else { consistency::take_local };
+    let options = consistency::options(exchange, take(&mut parameters)?)?;
     let (places, call) = prepare(exchange, &options, batch, &body)?;
     if let Some(answer) = previous::forward(exchange, &options, &call, &body).await? {
         return Ok(answer);
@@ -69,23 +72,34 @@ pub(super) async fn respond(exchange: &Exchange<'_>, body: &mut Incoming) -> Res
         let prepared = prepared.map_err(|error| error.problem);
         async move {
             let (places, call) = prepared?;
-            results(exchange, options, places, call).await
+            Ok(results(exchange, options, places, call).await?.and_then(|(results, _)| Ok(results)))
         }
         .boxed()
     };
     let filled = |place: &Place| if let Place::Filled(result) = place { Some(result.clone()) } else { None };
     let known = || places.iter().map(filled).collect();
     let mut served = match previous::batch(exchange, &options, &call, &body, known, here).await? {
-        Some(served) => served,
+        Some(served) => served.and_then(|results| Ok((results, Reached::Local))),
         None => results(exchange, options.clone(), places, call).await?,
     };
     let share = mem::take(&mut served.share);
-    Ok(consistency::render(served, |results| {
-        let json = serde_json::to_vec(&BatchResults { results }).expect("checked JSON can be written");
-        let mut answer = with_body(StatusCode::OK, JSON, share.hold(json.into()));
-        set_local(&mut answer);
-        Ok(answer)
-    }))
+    Ok(consistency::render(served, |(results, reached)| Ok(render(BatchResults { results }, reached, share))))
+}
+
+/// Returns the answer with the results. A batch that has not reached its level is answered like
+/// such a write.
+fn render(results: BatchResults, reached: Reached, share: Share) -> Answer {
+    let (status, json) = match reached {
+        Reached::Unconfirmed { acks, wanted } => {
+            let unconfirmed =
+                to_raw_value(&results).map(|value| Unconfirmed { acks, wanted, value: Some(value) });
+            (StatusCode::ACCEPTED, unconfirmed.and_then(|unconfirmed| serde_json::to_vec(&unconfirmed)))
+        }
+        Reached::Local | Reached::Level { .. } => (StatusCode::OK, serde_json::to_vec(&results)),
+    };
+    let mut answer = with_body(status, JSON, share.hold(json.expect("checked JSON can be written").into()));
+    consistency::set_level(&mut answer, reached);
+    answer
 }
 
 /// Returns the place of each operation of a batch, and the call for those that are not filled.
@@ -147,20 +161,20 @@ fn request(
     Ok((place, Request { bucket: kv.bucket, key: kv.key, operation }))
 }
 
-/// Calls the service, and returns the result for each place.
+/// Calls the service, and returns the result for each place, and the level that was reached.
 async fn results(
     exchange: &Exchange<'_>,
     options: CallOptions,
     places: Vec<Place>,
     call: BatchCall,
-) -> Result<Served<Vec<OperationResult>>, ServiceError> {
+) -> Result<Served<(Vec<OperationResult>, Reached)>, ServiceError> {
     let service = exchange.service;
     let mut served = service.batch(&exchange.caller, options, call).await?;
     // From here on the values count as JSON.
     served.share = Share::default();
     let mut share = Share::default();
-    let served = served.and_then(|replies| {
-        let mut replies = replies.into_iter();
+    let served = served.and_then(|BatchReply { operations, reached }| {
+        let mut replies = operations.into_iter();
         let result = |place| {
             if let Place::Filled(result) = place {
                 return result;
@@ -181,7 +195,7 @@ async fn results(
                 _ => failed(ServiceError::unanswered(false).into()),
             }
         };
-        Ok(places.into_iter().map(result).collect())
+        Ok((places.into_iter().map(result).collect(), reached))
     });
     Ok(Served { share, ..served })
 }

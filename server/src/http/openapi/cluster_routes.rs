@@ -74,11 +74,11 @@ pub(super) fn backups() -> Vec<ApiOperation> {
                 "JSON Lines. The schema describes one line. The part is whole only if the last line has `complete`.",
                 json!({"application/jsonl": {"schema": named("BackupLine")}}),
             )
-            .fails(&[PathNotFound, LevelUnreachable, Quarantined, NoMajority, OutcomeUnknown]),
+            .fails(&[PathNotFound, NotInRegion, LevelUnreachable, Quarantined, NoMajority, OutcomeUnknown]),
         ApiOperation::new("post /v1/restore/settle", "settle", "Let the holders of each shard exchange their data")
             .takes("consistency timeout")
             .answers_json(200, "The result.", "Settled")
-            .fails(&[LevelUnreachable, Quarantined, OutcomeUnknown]),
+            .fails(&[NotInRegion, LevelUnreachable, Quarantined, OutcomeUnknown]),
         ApiOperation::new("post /v1/restore/revision", "raiseRevision", "Raise the revision above those of a backup")
             .takes("above timeout")
             .answers_json(200, "The new revision of the strong keys.", "Raised")

@@ -53,7 +53,7 @@ pub(super) fn headers() -> Map<String, Value> {
         ),
         (
             "Meridian-Consistency",
-            matching("^(local|strong|(quorum|all); acks=[0-9]+)$"),
+            matching("^(local|strong|(region_quorum|quorum|all); acks=[0-9]+)$"),
             "The level that was reached.",
         ),
         (
@@ -109,7 +109,7 @@ fn of_keys() -> Vec<FieldRow> {
         ("type", named("KeyType"), "The type of a new key, or the one to use of a key that has several."),
         (
             "consistency",
-            words(&["local", "quorum", "all"]),
+            words(&["local", "region_quorum", "quorum", "all"]),
             "The level: `local` by default. Strong keys meet each.",
         ),
         ("consistency.local", words(&["local"]), "Requests for several merging keys have only this level."),

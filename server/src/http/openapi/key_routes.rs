@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 /// The errors of every request for stored data, which may go to another node.
 const DATA: &[Code] = &[UriTooLong, Quarantined, OutcomeUnknown];
 /// The errors of a request with a session, and with a level or a majority.
-const LEVEL: &[Code] = &[BadToken, SessionLost, LevelUnreachable, SessionAhead, NoMajority];
+const LEVEL: &[Code] = &[BadToken, SessionLost, NotInRegion, LevelUnreachable, SessionAhead, NoMajority];
 /// The errors of a request that names one key.
 const KEY: &[Code] = &[KeyEmpty, TypeConflict, ConditionFailed, KeyTooLong, WrongType];
 /// The errors of a request that stores something.
@@ -92,11 +92,12 @@ fn batch() -> ApiOperation {
     ]);
     let results = any_of(&["TransactionResults", "BatchResults"]);
     ApiOperation::new("post /v1/batch", "batch", "Run up to 1,000 operations")
-        .about("Each operation succeeds or fails by itself, unless the batch is atomic. An atomic batch of strong keys is a transaction.")
-        .takes("consistency.local timeout max_staleness Meridian-Session Idempotency-Key")
+        .about("Each operation succeeds or fails by itself, unless the batch is atomic. Only an atomic batch has a level above `local`. An atomic batch of strong keys is a transaction.")
+        .takes("consistency timeout max_staleness Meridian-Session Idempotency-Key")
         .reads_json("Batch", json!({"ops": ops}))
         .with_headers(BATCH_HEADERS)
         .answers(200, "The result of each operation.", json!({"application/json": {"schema": results}}))
+        .answers_json(202, "The batch is applied, and too few nodes have confirmed it in time.", "Unconfirmed")
         .fails(&[DATA, LEVEL, KEY, STORE, RETRY, VALUE, OPERATION].concat())
         .fails(&[BucketInvalid, PageRequired, SpansShards])
 }

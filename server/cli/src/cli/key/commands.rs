@@ -247,11 +247,13 @@ fn whole_key(name: &'static str, about: &'static str) -> Command {
     connect::with_arguments(Command::new(name).about(about).args([key(), kind.help(help), consistency()]))
 }
 
-fn consistency() -> Arg {
+/// Returns the option `--consistency`.
+pub(in crate::cli) fn consistency() -> Arg {
     let help = "How many nodes must have a write, or are asked before a read [default: local]";
     let level = Arg::new("consistency").long("consistency").value_name("LEVEL").help(help);
     level.ignore_case(true).value_parser(
-        PossibleValuesParser::new(["local", "quorum", "all"]).try_map(|text| args::keyword(&text)),
+        PossibleValuesParser::new(["local", "region_quorum", "quorum", "all"])
+            .try_map(|text| args::keyword(&text)),
     )
 }
 

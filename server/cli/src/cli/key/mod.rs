@@ -4,7 +4,7 @@ mod answer;
 mod commands;
 mod request;
 
-pub(super) use commands::commands;
+pub(super) use commands::{commands, consistency};
 pub(super) use request::value;
 
 use super::args::flag;

@@ -56,7 +56,7 @@ pub(in crate::cli) fn command() -> Command {
 /// Returns the option `--consistency`.
 pub(super) fn level_argument(help: &'static str) -> Arg {
     let level = Arg::new("consistency").long("consistency").value_name("LEVEL").help(help);
-    level.value_parser(["all", "quorum", "local"]).default_value("all")
+    level.value_parser(["all", "quorum", "region_quorum", "local"]).default_value("all")
 }
 
 /// Returns the query for `--consistency`. A node waits for a third of `--timeout`.
