@@ -212,8 +212,9 @@ fn the_samples_have_every_message() {
             StrongContent::Verdicts { .. } => 16,
         },
         Message::Version(_) => 10,
+        Message::Relay { .. } => 17,
     };
-    check_all(&samples::messages(), message, 17);
+    check_all(&samples::messages(), message, 18);
 }
 
 #[test]

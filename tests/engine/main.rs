@@ -9,6 +9,7 @@ mod messages;
 mod node;
 mod policies;
 mod pulls;
+mod regions;
 mod repair;
 mod retries;
 mod scripts;

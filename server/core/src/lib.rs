@@ -55,6 +55,7 @@ pub mod strong;
 
 // -- the node -------------------------------------------------------------------------------------
 pub mod message;
+pub mod report_stream;
 pub mod node;
 
 // -- data of an earlier release -------------------------------------------------------------------

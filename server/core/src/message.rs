@@ -3,7 +3,7 @@
 //!
 //! | tag | message | meaning | answer |
 //! |---|---|---|---|
-//! | 1 | `Fresh` | deltas of a shard that the sender has just made | none; a `Pull` if earlier deltas are missing |
+//! | 1 | `Fresh` | deltas of a shard that the sender has just made, or passes on | none; a `Pull` if earlier deltas are missing |
 //! | 2 | `Pull` | the deltas of a shard that the sender has applied | `Missing`, always |
 //! | 3 | `Missing` | deltas that the other lacks, as many as fit, and if there are more, in the log or not | a `Pull` if there are more in the log; a repair if they are not |
 //! | 4 | `Poll` | asks which replicas have changed since an earlier report, or for some replicas | `Report`, always |
@@ -13,6 +13,7 @@
 //! | 8 | `Coordinator` | the cluster map, a proposal to change it, or a message between voters | see the module `coordinator` |
 //! | 9 | `Version` | the version of the sender's data, and whether it agrees to the switch | none |
 //! | 10 | `Strong` | calls for the leader and its answers, committed rounds, or the state of a copy | see the module `strong` |
+//! | 11 | `Relay` | a `Fresh` for all holders in the receiver's region | none; a `Fresh` to the others |
 
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::coordinator::CoordinatorMessage;
@@ -31,8 +32,16 @@ use alloc::vec::Vec;
 /// A message between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// Deltas that the sender has just made.
+    /// Deltas that the sender has just made, or passes on from another region.
     Fresh {
+        /// The shard.
+        shard: ShardId,
+        /// The deltas, in the order in which they were made.
+        deltas: Vec<Arc<Delta>>,
+    },
+    /// Deltas that the sender has just made, for all holders in the receiver's region. Only a
+    /// cluster that has switched its version sends it.
+    Relay {
         /// The shard.
         shard: ShardId,
         /// The deltas, in the order in which they were made.
@@ -147,8 +156,8 @@ pub struct ReplicaReport {
     pub shard: ShardId,
     /// The version vector; empty if the replica is out of service.
     pub vector: VersionVector,
-    /// The short root of the Merkle tree; `None` if it is unknown, or the replica is out of
-    /// service.
+    /// The short root of the Merkle tree; `None` if it is unknown or left out, or the replica is
+    /// out of service.
     pub root: Option<u64>,
     /// The epoch since which levels count the same holders of the shard, as far as the sender
     /// knows.
@@ -172,6 +181,7 @@ impl Message {
     pub fn shard(&self) -> Option<ShardId> {
         match self {
             Message::Fresh { shard, .. }
+            | Message::Relay { shard, .. }
             | Message::Pull { shard, .. }
             | Message::Missing { shard, .. }
             | Message::Ask { shard, .. }
@@ -200,6 +210,7 @@ const ANSWER: u8 = 7;
 const COORDINATOR: u8 = 8;
 const VERSION: u8 = 9;
 const STRONG: u8 = 10;
+const RELAY: u8 = 11;
 /// Minimum number of bytes of an encoded [`ReplicaReport`].
 const REPLICA_REPORT_BYTES_MIN: usize = 4;
 
@@ -216,8 +227,8 @@ impl Encode for ShardId {
 impl Encode for Message {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Message::Fresh { shard, deltas } => {
-                out.push(FRESH);
+            Message::Fresh { shard, deltas } | Message::Relay { shard, deltas } => {
+                out.push(if matches!(self, Message::Fresh { .. }) { FRESH } else { RELAY });
                 shard.encode(out);
                 encode_deltas(deltas, out);
             }
@@ -289,6 +300,7 @@ impl Encode for Message {
         let shard = ShardId::decode(input)?;
         Ok(match tag {
             FRESH => Message::Fresh { shard, deltas: decode_deltas(input)? },
+            RELAY => Message::Relay { shard, deltas: decode_deltas(input)? },
             PULL => Message::Pull {
                 shard,
                 number: input.varint()?,

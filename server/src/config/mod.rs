@@ -64,6 +64,8 @@ pub struct Config {
     pub join: Vec<String>,
     /// Congestion control for sending to peers.
     pub congestion_control: CongestionControl,
+    /// True if data for other regions is compressed.
+    pub compress_between_regions: bool,
     /// Role of this node: with `--gateway` it holds no data.
     pub role: Role,
     /// Directory with the node's certificate. Without it, one of the development authority is used.
@@ -254,6 +256,7 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         advertise: maybe(given, "advertise", parse::host_and_port)?,
         join: option(given, "join").parse(parse::host_and_port)?,
         congestion_control: one(given, "congestion-control", CongestionControl::of_name)?,
+        compress_between_regions: one(given, "compress-between-regions", parse::parsed)?,
         role: if one(given, "gateway", parse::parsed)? { Role::Gateway } else { Role::Data },
         tls_dir: maybe(given, "tls-dir", parse::directory)?,
         holds_version: one(given, "hold-version", parse::parsed)?,

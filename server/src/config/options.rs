@@ -122,6 +122,8 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "Congestion control for sending to other nodes: bbr, or cubic, which slows down at each lost packet",
         "bbr or cubic",
     ),
+    OptionSpec::new("compress-between-regions", "BOOL", Kind::Switch, Some("true"))
+        .describe("Compress the data that this node replicates to other regions", "true or false"),
     OptionSpec::new("gateway", "BOOL", Kind::Switch, Some("false"))
         .describe("Hold no data, and forward requests to the nodes that do; needs --join", "true or false"),
     OptionSpec::new("tls-dir", "DIR", Kind::Text, None).describe(

@@ -1,15 +1,12 @@
-//! Messages that wait to be sent: two bounded queues for each connected peer. The committer adds a
-//! message when its content is durable. The peer's connection takes it out.
-//!
-//! The messages of the coordinator and of strong keys have a queue of their own, so that no
-//! election or round waits for data.
+//! Messages that wait to be sent: a bounded queue for each [`Lane`] of each connected peer. The
+//! committer adds a message when its content is durable. The peer's connection takes it out.
 //!
 //! Nothing waits for a slow peer. A message that does not fit is dropped and counted. The peer
 //! detects the gap with the next delta or report, and pulls what it lacks.
 
 use meridian_core::coordinator::CoordinatorMessage;
 use meridian_core::id::NodeId;
-use meridian_core::message::{Message, ReplicaReport};
+use meridian_core::message::{Message, PollScope, ReplicaReport};
 use meridian_core::strong::StrongMessage;
 use meridian_core::version_vector::VersionVector;
 use metrics::Counter;
@@ -18,8 +15,8 @@ use std::mem;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 
-/// Maximum bytes of memory for the messages to one peer. Beyond it messages are dropped, but an
-/// empty queue takes a message of any size.
+/// Maximum bytes of memory for the messages in one queue. Beyond it messages are dropped, but
+/// an empty queue takes a message of any size.
 pub const QUEUE_BYTES_MAX: usize = 32 << 20;
 
 /// The queues of all connected peers.
@@ -28,14 +25,22 @@ pub struct Outbox {
     dropped: Counter,
 }
 
+/// A class of messages that keep their order. On a full link, each lane goes before the later ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    /// Elections, cluster maps and rounds of strong keys.
+    Coordinator,
+    /// Regular polls, reports and pulls.
+    Polls,
+    /// New deltas, and the polls of requests, which ask whether these have arrived.
+    Fresh,
+    /// Answers to pulls, repairs, and copies of the strong keys.
+    Bulk,
+}
+
 /// The queues of one peer.
 #[derive(Default)]
-pub struct Queues {
-    /// Messages of the coordinator.
-    pub coordinator: Queue,
-    /// All other messages.
-    pub data: Queue,
-}
+pub struct Queues([Queue; Lane::ALL.len()]);
 
 /// Messages in order.
 #[derive(Default)]
@@ -48,6 +53,30 @@ pub struct Queue {
 struct Waiting {
     messages: VecDeque<Message>,
     bytes: usize,
+    has_dropped: bool,
+}
+
+impl Lane {
+    /// All lanes.
+    pub const ALL: [Lane; 4] = [Lane::Coordinator, Lane::Polls, Lane::Fresh, Lane::Bulk];
+
+    fn of(message: &Message) -> Lane {
+        match message {
+            Message::Strong(message) if message.is_bulk() => Lane::Bulk,
+            Message::Coordinator(_) | Message::Version(_) | Message::Strong(_) => Lane::Coordinator,
+            Message::Fresh { .. } | Message::Relay { .. } => Lane::Fresh,
+            Message::Poll { scope: PollScope::Shards(_), .. } => Lane::Fresh,
+            Message::Poll { .. } | Message::Report(_) | Message::Pull { .. } => Lane::Polls,
+            Message::Missing { .. } | Message::Ask { .. } | Message::Answer { .. } => Lane::Bulk,
+        }
+    }
+}
+
+impl Queues {
+    /// Returns the queue of a lane.
+    pub fn of(&self, lane: Lane) -> &Queue {
+        &self.0[lane as usize]
+    }
 }
 
 impl Outbox {
@@ -76,13 +105,7 @@ impl Outbox {
     pub fn send(&self, messages: impl IntoIterator<Item = (NodeId, Message)>) {
         let queues = lock(&self.queues);
         for (to, message) in messages {
-            let is_data = match &message {
-                Message::Coordinator(_) | Message::Version(_) => false,
-                Message::Strong(message) => message.is_bulk(),
-                _ => true,
-            };
-            let queue =
-                queues.get(&to).map(|queues| if is_data { &queues.data } else { &queues.coordinator });
+            let queue = queues.get(&to).map(|queues| queues.of(Lane::of(&message)));
             match queue.map(|queue| queue.push(message)) {
                 Some(true) | None => {}
                 Some(false) => self.dropped.increment(1),
@@ -92,7 +115,8 @@ impl Outbox {
 
     /// Returns the bytes of memory of the messages to a peer.
     pub fn bytes(&self, peer: NodeId) -> usize {
-        lock(&self.queues).get(&peer).map_or(0, |queues| lock(&queues.data.waiting).bytes)
+        let queues = lock(&self.queues);
+        queues.get(&peer).map_or(0, |queues| queues.0.iter().map(|queue| lock(&queue.waiting).bytes).sum())
     }
 }
 
@@ -102,6 +126,7 @@ impl Queue {
         let bytes = footprint(&message);
         let mut waiting = lock(&self.waiting);
         if !waiting.messages.is_empty() && waiting.bytes + bytes > QUEUE_BYTES_MAX {
+            waiting.has_dropped = true;
             return false;
         }
         waiting.bytes += bytes;
@@ -110,6 +135,11 @@ impl Queue {
             self.not_empty.notify_one();
         }
         true
+    }
+
+    /// Returns true if a message was dropped since the last call.
+    pub fn take_has_dropped(&self) -> bool {
+        mem::take(&mut lock(&self.waiting).has_dropped)
     }
 
     /// Waits until the queue is not empty, and takes all messages.
@@ -131,7 +161,9 @@ impl Queue {
 /// Returns the approximate memory of a message, in bytes.
 fn footprint(message: &Message) -> usize {
     let deltas = match message {
-        Message::Fresh { deltas, .. } | Message::Missing { deltas, .. } => deltas.as_slice(),
+        Message::Fresh { deltas, .. } | Message::Relay { deltas, .. } | Message::Missing { deltas, .. } => {
+            deltas.as_slice()
+        }
         Message::Pull { have, .. } => return size_of::<Message>() + vector_bytes(have),
         Message::Poll { .. } | Message::Version(_) => return size_of::<Message>(),
         Message::Report(report) => {
@@ -178,7 +210,8 @@ mod tests {
         assert_eq!(outbox.bytes(peer), 0, "nothing is queued for an unconnected peer");
         let fits = QUEUE_BYTES_MAX / footprint(&message());
         outbox.send((0..fits + 10).map(|_| (peer, message())));
-        assert_eq!(lock(&queues.data.waiting).messages.len(), fits);
+        assert_eq!(lock(&queues.of(Lane::Polls).waiting).messages.len(), fits);
+        assert_eq!([0, 1].map(|_| queues.of(Lane::Polls).take_has_dropped()), [true, false]);
         outbox.close(peer, &Arc::new(Queues::default()));
         assert!(outbox.bytes(peer) > 0, "the end of another connection does not close this queue");
         outbox.close(peer, &queues);

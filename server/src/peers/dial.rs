@@ -2,6 +2,7 @@
 
 use super::addresses::Target;
 use super::hello::{CloseReason, Greeting, HELLO_BYTES_MAX};
+use super::messages::SendTerms;
 use super::table::Link;
 use super::{PeersState, frame, link, trust};
 use meridian_core::id::NodeId;
@@ -227,7 +228,8 @@ impl PeersState {
         dialled_by: NodeId,
     ) -> Result<(), HandshakeError> {
         let Greeting { member, run, build, notice } = greeting;
-        let protocol = build.protocol;
+        let compresses = self.compresses && member.region != self.region;
+        let terms = SendTerms { protocol: build.protocol, compresses };
         let peer = member.node();
         let name = member.name.clone();
         let (guard, peer_is_up) = oneshot::channel();
@@ -255,7 +257,7 @@ impl PeersState {
         let is_switched = move || node.membership().version().is_switched();
         let bundles = self.endpoint.bundles.clone();
         tokio::spawn(trust::supervise(connection.clone(), peer, name.clone(), bundles, is_switched));
-        tokio::spawn(link::serve(self.clone(), peer, name, protocol, connection, queues, peer_is_up));
+        tokio::spawn(link::serve(self.clone(), peer, name, terms, connection, queues, peer_is_up));
         Ok(())
     }
 

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | unidirectional | 1 | the core's messages, each in a frame, until the connection ends |
 //! | unidirectional | 2 | the member list, as JSON in one frame |
+//! | unidirectional | 3 | like 1, but compressed (`messages`) |
 //! | bidirectional | 1 | a request for the version vectors; the answer is one frame |
 //! | bidirectional | 2 | a request to inspect a key (`inspect`); a frame for request and answer |
 //! | bidirectional | 3 | an HTTP request that the peer forwards, and the answer, as over TCP |
@@ -11,20 +12,18 @@
 //! | bidirectional | 5 | a call of the service that the peer forwards, and the answer, in frames |
 //! | bidirectional | 16 | a request for the newest certificate (`trust`); the answer is one frame |
 //!
-//! The coordinator's messages have a stream of their own, which goes before the others.
-//!
 //! A stream of an unknown kind is refused, and the connection goes on.
 
 use super::call::{CallStream, Forwarding};
 use super::frame::{self, FRAME_BYTES_MAX};
-use super::hello::{CloseReason, PROTOCOL_PREVIOUS, protocol_min};
+use super::hello::CloseReason;
+use super::messages::{self, SendTerms};
 use super::{Member, PeersState, inspect, status, trust};
-use crate::node::outbox::Queues;
+use crate::node::outbox::{Lane, Queues};
 use crate::node::published::{ReplicaSummary, ReplicaTable};
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use meridian_core::codec::Encode as _;
 use meridian_core::id::NodeId;
-use meridian_core::message::Message;
 use meridian_core::node::Input;
 use meridian_core::version_vector::VersionVector;
 use quinn::{Connection, RecvStream, SendStream};
@@ -33,15 +32,12 @@ use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-const MESSAGES: u8 = 1;
 const MEMBERS: u8 = 2;
 const VECTORS: u8 = 1;
 const HTTP: u8 = 3;
 const CALL: u8 = 5;
 /// Maximum bytes of a member list. A longer one ends the connection.
 const MEMBERS_BYTES_MAX: usize = 256 << 10;
-/// Approximate bytes of frames that are written together.
-const WRITE_BYTES: usize = 64 << 10;
 /// Flag before a version vector: the replica is out of service.
 const OUT_OF_SERVICE: u8 = 1;
 /// Flag before a version vector: the root of the Merkle tree follows.
@@ -56,14 +52,15 @@ pub(super) async fn serve(
     shared: Arc<PeersState>,
     peer: NodeId,
     name: String,
-    protocol: u16,
+    terms: SendTerms,
     connection: Connection,
     queues: Arc<Queues>,
     peer_is_up: oneshot::Receiver<()>,
 ) {
     let mut tasks = JoinSet::new();
-    tasks.spawn(write_messages(shared.clone(), connection.clone(), protocol, queues.clone(), false));
-    tasks.spawn(write_messages(shared.clone(), connection.clone(), protocol, queues.clone(), true));
+    for lane in Lane::ALL {
+        tasks.spawn(messages::write(shared.clone(), connection.clone(), terms, queues.clone(), lane));
+    }
     let reader = read_streams(shared.clone(), peer, connection.clone());
     tasks.spawn(async move {
         let _dropped = peer_is_up.await;
@@ -94,54 +91,6 @@ pub(super) async fn serve(
 
 // -- messages -------------------------------------------------------------------------------------
 
-/// Sends the messages of the coordinator, or all others.
-async fn write_messages(
-    shared: Arc<PeersState>,
-    connection: Connection,
-    protocol: u16,
-    queues: Arc<Queues>,
-    of_coordinator: bool,
-) -> anyhow::Result<()> {
-    let queue = if of_coordinator { &queues.coordinator } else { &queues.data };
-    let mut stream = connection.open_uni().await?;
-    stream.set_priority(i32::from(of_coordinator))?;
-    let mut out = vec![MESSAGES];
-    loop {
-        let mut messages = queue.take().await;
-        // The version changes before a message with new encodings is queued.
-        if protocol < protocol_min(shared.node.membership().version()) {
-            let reason = CloseReason::NoCommonVersion;
-            connection.close(reason.code(), reason.text().as_bytes());
-            bail!(reason.text());
-        }
-        if protocol == PROTOCOL_PREVIOUS {
-            messages.retain(|message| !matches!(message, Message::Version(_)));
-        }
-        for message in messages {
-            let bytes = message.to_bytes();
-            if message.is_repair() {
-                shared.metrics.repair_bytes_sent.increment(bytes.len() as u64);
-            }
-            if bytes.len() <= FRAME_BYTES_MAX {
-                frame::put(&mut out, &bytes);
-            } else {
-                shared.metrics.peer_messages_dropped.increment(1);
-            }
-            if out.len() >= WRITE_BYTES {
-                write(&shared, &mut stream, &mut out).await?;
-            }
-        }
-        write(&shared, &mut stream, &mut out).await?;
-    }
-}
-
-async fn write(shared: &PeersState, stream: &mut SendStream, out: &mut Vec<u8>) -> anyhow::Result<()> {
-    stream.write_all(out).await?;
-    shared.metrics.peer_bytes_sent.increment(out.len() as u64);
-    out.clear();
-    Ok(())
-}
-
 async fn read_streams(shared: Arc<PeersState>, peer: NodeId, connection: Connection) -> anyhow::Result<()> {
     let mut readers = JoinSet::new();
     loop {
@@ -158,7 +107,7 @@ async fn read_streams(shared: Arc<PeersState>, peer: NodeId, connection: Connect
 
 async fn read_stream(shared: Arc<PeersState>, peer: NodeId, mut stream: RecvStream) -> anyhow::Result<()> {
     match first_byte(&mut stream).await? {
-        MESSAGES => read_messages(&shared, peer, &mut stream).await,
+        kind @ (messages::PLAIN | messages::COMPRESSED) => messages::read(&shared, peer, kind, stream).await,
         MEMBERS => {
             let bytes = frame::read(&mut stream, MEMBERS_BYTES_MAX).await?;
             let members: Vec<Member> = serde_json::from_slice(&bytes).context("invalid member list")?;
@@ -175,24 +124,6 @@ async fn read_stream(shared: Arc<PeersState>, peer: NodeId, mut stream: RecvStre
 fn refuse_stream(kind: u8, stream: &mut RecvStream) {
     tracing::warn!(kind, "refused a stream of an unknown kind: the peer may run a later release");
     let _ended = stream.stop(CloseReason::Invalid.code());
-}
-
-/// Reads messages, and passes them to the driver. Waits while the messages of all peers take too
-/// much memory.
-async fn read_messages(shared: &PeersState, peer: NodeId, stream: &mut RecvStream) -> anyhow::Result<()> {
-    while let Some(length) = frame::read_length(stream, FRAME_BYTES_MAX).await? {
-        let permits = u32::try_from(length.max(1)).expect("a frame's length has four bytes");
-        let memory = shared.memory.clone().acquire_many_owned(permits).await;
-        let memory = memory.expect("the semaphore is never closed");
-        let bytes = frame::read_body(stream, length).await?;
-        shared.metrics.peer_bytes_received.increment(length as u64);
-        let message = Message::from_bytes(&bytes).context("invalid message")?;
-        if message.is_repair() {
-            shared.metrics.repair_bytes_received.increment(length as u64);
-        }
-        shared.node.send(Input::Message { from: peer, message }, Some(memory)).await;
-    }
-    Ok(())
 }
 
 async fn first_byte(stream: &mut RecvStream) -> anyhow::Result<u8> {

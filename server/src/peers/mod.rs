@@ -18,6 +18,8 @@
 mod addresses;
 mod call;
 mod claim;
+mod compression;
+mod config;
 mod congestion;
 #[cfg(any(test, fuzzing))]
 mod decoders;
@@ -29,6 +31,7 @@ mod hello;
 mod inspect;
 mod link;
 mod members;
+mod messages;
 mod outdated;
 mod roster;
 mod search;
@@ -39,6 +42,7 @@ mod trust;
 
 pub use call::{CallStream, ForwardedCall, Forwarding};
 pub use claim::NameClaim;
+pub use config::PeerConfig;
 pub use congestion::CongestionControl;
 #[cfg(any(test, fuzzing))]
 pub(crate) use decoders::DECODERS;
@@ -50,7 +54,6 @@ pub use status::{StatusDetails, StatusReport, StrongDetails, milliseconds};
 pub use table::{DataNode, PeerStatus, PeerView};
 
 use crate::disk::data_dir::DataDir;
-use crate::identity::Bundle;
 use crate::metrics::Metrics;
 use crate::node::clock;
 use crate::node::driver::may_be_run_of;
@@ -61,10 +64,9 @@ use endpoint::HANDSHAKES_MAX;
 use faults::Cuts;
 use hello::{CloseReason, Handshake};
 use members::Members;
-use meridian_api::cluster::Role;
-use meridian_core::id::{Dot, NodeId, OriginId};
+use meridian_core::id::{Dot, NodeId};
 use meridian_core::inspect::Inspection;
-use meridian_core::name::{Bucket, Key, ShardCount};
+use meridian_core::name::{Bucket, Key};
 use meridian_core::node::Input;
 use quinn::{Connection, PathStats};
 use ring::rand::{SecureRandom, SystemRandom};
@@ -72,7 +74,6 @@ use state::PeersState;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
@@ -90,35 +91,6 @@ const TICK: Duration = Duration::from_millis(100);
 const RECEIVED_BYTES_MAX: usize = 32 << 20;
 /// Maximum time to tell the peers that the node stops. Those that do not get it notice the silence.
 const STOP_TIME_MAX: Duration = Duration::from_millis(500);
-
-/// The configuration of this node among its peers.
-pub struct PeerConfig {
-    /// Identity of the node. Its certificates may change.
-    pub bundle: watch::Receiver<Arc<Bundle>>,
-    /// Region of the node.
-    pub region: String,
-    /// Role of the node.
-    pub role: Role,
-    /// Address for peers: host and port.
-    pub advertise: String,
-    /// Addresses of nodes to join: host and port.
-    pub join: Vec<String>,
-    /// Number of shards.
-    pub shards: ShardCount,
-    /// Origin of this run.
-    pub run: OriginId,
-    /// True if links can be cut.
-    pub faults: bool,
-    /// A directory that takes the place of the name servers, in tests.
-    pub fault_names: Option<PathBuf>,
-    /// Congestion control for sending.
-    pub congestion_control: CongestionControl,
-    /// True if the node lost data with a damaged database, and has not recovered it yet. Until then
-    /// its peers must not copy from it.
-    pub is_incomplete: bool,
-    /// Receives the calls that peers forward.
-    pub calls: mpsc::UnboundedSender<ForwardedCall>,
-}
 
 /// A handle of the peers, for any number of threads.
 #[derive(Clone)]
@@ -182,6 +154,8 @@ pub fn start(
     let (inputs, queue) = mpsc::unbounded_channel();
     let shared = Arc::new(PeersState {
         own,
+        region: config.region,
+        compresses: config.compresses,
         handshake,
         join: config.join,
         fault_names: config.fault_names,

@@ -20,6 +20,9 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 /// State that all tasks of the peers' thread share.
 pub(super) struct PeersState {
     pub(super) own: NodeId,
+    pub(super) region: String,
+    /// True if messages to other regions are compressed.
+    pub(super) compresses: bool,
     pub(super) handshake: Handshake,
     pub(super) join: Vec<String>,
     pub(super) fault_names: Option<PathBuf>,

@@ -71,6 +71,7 @@ pub(super) fn peer_config(
         faults: config.faults,
         fault_names: config.fault_names.clone(),
         congestion_control: config.congestion_control,
+        compresses: config.compress_between_regions,
         is_incomplete,
         calls,
     }

@@ -5,6 +5,8 @@ use super::{Target, samples, strong};
 use meridian_core::codec::Encode as _;
 use meridian_core::delta::FOOTPRINT_PER_BYTE_MAX;
 use meridian_core::message::Message;
+use meridian_core::report_stream::ReportStream;
+use std::sync::LazyLock;
 
 const FRESH: u8 = 1;
 const PULL: u8 = 2;
@@ -16,13 +18,16 @@ const ANSWER: u8 = 7;
 const COORDINATOR: u8 = 8;
 const VERSION: u8 = 9;
 const STRONG: u8 = 10;
+const RELAY: u8 = 11;
 
 /// Memory for deltas, which are read, written and read again.
 const DELTAS: u64 = 3 * FOOTPRINT_PER_BYTE_MAX as u64;
 const LISTS: u64 = 64;
 
-pub(super) const TARGETS: [Target; 10] = [
+pub(super) const TARGETS: [Target; 12] = [
     Target { name: "message-fresh", check: check::<FRESH>, seeds: seeds::<FRESH>, memory_per_byte: DELTAS },
+    Target { name: "message-relay", check: check::<RELAY>, seeds: seeds::<RELAY>, memory_per_byte: DELTAS },
+    Target { name: "report-stream", check: report_stream, seeds: short_reports, memory_per_byte: DELTAS },
     Target { name: "message-pull", check: check::<PULL>, seeds: seeds::<PULL>, memory_per_byte: LISTS },
     Target {
         name: "message-missing",
@@ -58,6 +63,7 @@ pub(super) const TARGETS: [Target; 10] = [
 pub fn target_of(message: &Message) -> &'static str {
     match message {
         Message::Fresh { .. } => "message-fresh",
+        Message::Relay { .. } => "message-relay",
         Message::Pull { .. } => "message-pull",
         Message::Missing { .. } => "message-missing",
         Message::Poll { .. } => "message-poll",
@@ -75,7 +81,7 @@ fn check<const TAG: u8>(rest: &[u8]) -> bool {
     let Some(message) = whole::<Message>(&bytes) else { return false };
     let written = message.to_bytes();
     match &message {
-        Message::Fresh { deltas, .. } | Message::Missing { deltas, .. } => {
+        Message::Fresh { deltas, .. } | Message::Relay { deltas, .. } | Message::Missing { deltas, .. } => {
             let memory: usize = deltas.iter().map(|delta| delta.footprint()).sum();
             assert!(memory <= bytes.len() * FOOTPRINT_PER_BYTE_MAX + 512, "{memory} of {}", bytes.len());
             assert_eq!(Message::from_bytes(&written), Ok(message), "the message is read back");
@@ -83,6 +89,32 @@ fn check<const TAG: u8>(rest: &[u8]) -> bool {
         _ => assert_eq!(written, bytes, "{message:?} has a second encoding"),
     }
     true
+}
+
+fn reports() -> impl Iterator<Item = Message> {
+    static REPORTS: LazyLock<Vec<Message>> = LazyLock::new(|| {
+        samples::messages().into_iter().filter(|message| matches!(message, Message::Report(_))).collect()
+    });
+    REPORTS.iter().cloned()
+}
+
+/// Returns one end of a stream that has carried the samples of reports.
+fn used_stream() -> ReportStream {
+    let mut stream = ReportStream::default();
+    reports().for_each(|report| drop(stream.encode(report)));
+    stream
+}
+
+/// A message that follows earlier reports is valid by itself too, and is sent on unchanged.
+fn report_stream(bytes: &[u8]) -> bool {
+    let Ok(message) = used_stream().decode(bytes) else { return false };
+    assert_eq!(Message::from_bytes(&message.to_bytes()).as_ref(), Ok(&message));
+    assert_eq!(used_stream().decode(&used_stream().encode(message.clone())), Ok(message));
+    true
+}
+
+fn short_reports() -> Vec<Vec<u8>> {
+    reports().map(|report| used_stream().encode(report)).collect()
 }
 
 fn seeds<const TAG: u8>() -> Vec<Vec<u8>> {

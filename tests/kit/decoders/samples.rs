@@ -332,6 +332,7 @@ pub fn messages() -> Vec<Message> {
     let mut messages = Vec::new();
     for deltas in streams() {
         messages.push(Message::Fresh { shard, deltas: deltas.clone() });
+        messages.push(Message::Relay { shard, deltas: deltas.clone() });
         messages.extend(rests.map(|rest| Message::Missing {
             shard,
             number: 1,

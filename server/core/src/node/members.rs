@@ -6,6 +6,7 @@ use super::{Node, Role};
 use crate::coordinator::{ClusterMap, Holders, Placement};
 use crate::id::{NodeId, ShardId};
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 /// The members of a cluster.
@@ -15,6 +16,8 @@ pub struct Members {
     pub own: NodeId,
     /// The other members.
     pub others: BTreeMap<NodeId, Role>,
+    /// The regions of the members, this node included.
+    pub regions: BTreeMap<NodeId, String>,
     /// The epoch since which the same data nodes are members.
     pub since: u64,
     /// The holders of the shards; `None` if every data node holds every shard.
@@ -34,6 +37,7 @@ impl Members {
         Members {
             own,
             others: others.map(|(node, member)| (*node, member.role)).collect(),
+            regions: map.members.iter().map(|(node, member)| (*node, member.site.region.clone())).collect(),
             since: map.members_since,
             placement: map.placement.clone(),
         }
@@ -118,6 +122,19 @@ impl Node {
     pub(super) fn role_of(&self, peer: NodeId) -> Role {
         let role = self.members.as_ref().and_then(|members| members.others.get(&peer));
         role.copied().unwrap_or_default()
+    }
+
+    /// Returns the region of a member, if this node is a member in another one.
+    pub(super) fn other_region(&self, peer: NodeId) -> Option<&str> {
+        let Members { own, regions, .. } = self.members.as_ref()?;
+        let (ours, theirs) = (regions.get(own)?, regions.get(&peer)?);
+        (ours != theirs).then_some(theirs)
+    }
+
+    /// True if a node and this one are members in the same region.
+    pub(super) fn is_in_own_region(&self, peer: NodeId) -> bool {
+        let Some(Members { own, regions, .. }) = &self.members else { return false };
+        regions.get(own).is_some_and(|ours| regions.get(&peer) == Some(ours))
     }
 
     /// The value of [`Members::awaits`].

@@ -82,12 +82,29 @@ impl Node {
         from: NodeId,
         message: Message,
     ) -> Result<(), StorageError> {
+        if let Message::Relay { shard, deltas } = &message {
+            self.pass_on(from, *shard, deltas);
+        }
         let Some(shard) = message.shard().filter(|shard| self.has_copy(*shard)) else { return Ok(()) };
         if self.is_removed(from) && self.config.planted.has(Bug::RemovedIgnored) {
             return Ok(());
         }
         self.on_shard(shard, |node| match message {
-            Message::Fresh { deltas, .. } => node.fresh(step, from, shard, deltas),
+            Message::Fresh { deltas, .. } => {
+                if let Some(has) = node.fresh(step, from, shard, deltas)? {
+                    node.pull_gap(step.now, from, shard, has);
+                }
+                Ok(())
+            }
+            Message::Relay { deltas, .. } => {
+                // Earlier deltas of the author's region are probably on their way through another
+                // relay. A pull at once would fetch them a second time.
+                let has = node.fresh(step, from, shard, deltas)?;
+                if let Some(has) = has.filter(|has| node.shards[shard].replica.lacks(has)) {
+                    node.pull_reported(step.now, from, shard, has, false);
+                }
+                Ok(())
+            }
             Message::Pull { number, bytes_max, have, .. } => {
                 let bytes_max = node.config.pull_bytes_max.min(bytes_max as usize);
                 node.answer_pull(step.disk, from, shard, number, bytes_max, have)
@@ -111,25 +128,25 @@ impl Node {
         self.repairs_due(step)
     }
 
-    /// Takes deltas that a peer has just made. Earlier ones may be missing: they are pulled. So are
-    /// these if there is no room.
+    /// Takes deltas that were just made. Returns the version vector of their author, unless nothing
+    /// can be pulled. Earlier deltas may be missing, and so are these if there is no room.
     fn fresh(
         &mut self,
         step: Step<'_>,
         from: NodeId,
         shard: ShardId,
         mut deltas: Vec<Arc<Delta>>,
-    ) -> Result<(), StorageError> {
-        let Some(last) = deltas.last() else { return Ok(()) };
+    ) -> Result<Option<VersionVector>, StorageError> {
+        let Some(last) = deltas.last() else { return Ok(None) };
         if self.shards[shard].replica.is_out_of_service() {
-            return Ok(());
+            return Ok(None);
         }
+        self.answer_early_polls(step.now, from, shard, last.dot.origin);
         let mut has = last.past();
         has.raise(last.dot);
         self.drop_unfit(shard, &mut deltas);
         self.take_in(step, from, shard, deltas)?;
-        self.pull_gap(step.now, from, shard, has);
-        Ok(())
+        Ok(Some(has))
     }
 
     /// Takes the answer to a pull. An answer that cannot be used counts as none.

@@ -40,6 +40,7 @@ mod upkeep;
 mod expire;
 mod repairs;
 mod sources;
+mod relay;
 mod messages;
 mod receipts;
 mod version;
@@ -74,6 +75,7 @@ pub use operation::{Operation, Reply, Request};
 use polls::Polls;
 use pulls::Pulls;
 use receipts::KeyWindow;
+use relay::EarlyPolls;
 use repairs::Repairs;
 use requests::DefaultTtls;
 pub use seam::{Figures, Input, Now, OpenError, Output, Turn};
@@ -109,6 +111,7 @@ pub struct Node {
     members: Option<Members>,
     pulls: Pulls,
     polls: Polls,
+    early_polls: EarlyPolls,
     waits: Waits,
     /// The time of the last step, in milliseconds.
     stepped_ms: u64,
@@ -176,6 +179,7 @@ impl Node {
             members: None,
             pulls: Pulls::default(),
             polls: Polls::default(),
+            early_polls: EarlyPolls::default(),
             waits: Waits::default(),
             stepped_ms: 0,
             repairs: Repairs::default(),
@@ -279,7 +283,10 @@ impl Node {
             Message::Strong(message) => {
                 self.on_strong(step, |strong, step| strong.message(step, from, *message))?;
             }
-            Message::Poll { id, scope } => self.polled(step.now, from, id, scope),
+            Message::Poll { id, scope } => {
+                self.keep_early_poll(step.now, from, id, &scope);
+                self.polled(step.now, from, id, scope);
+            }
             Message::Report(report) => self.reported(step, from, report)?,
             Message::Version(notice) => self.hear_version(from, notice),
             message => self.message(step, from, message)?,
@@ -294,6 +301,7 @@ impl Node {
         self.tell_strong(step, |strong, _| strong.tick(now.mono_ms))?;
         self.switch_due(now);
         self.poll_due(now)?;
+        self.forget_early_polls(now);
         self.waits_due(now);
         self.pull_due(now);
         self.repairs_due(step)?;
@@ -305,12 +313,7 @@ impl Node {
     /// outputs.
     pub fn end_turn(&mut self) -> Turn {
         assert!(self.turn.batch.is_kept(), "a step has left half of its changes in the batch");
-        for (shard, deltas) in core::mem::take(&mut self.fresh) {
-            for to in self.connected_holders(shard) {
-                let message = Message::Fresh { shard, deltas: deltas.clone() };
-                self.turn.outputs.push(Output::Send { to, message });
-            }
-        }
+        self.send_fresh();
         self.end_strong();
         self.end_coordination();
         self.end_polls();

@@ -5,6 +5,8 @@
 //!   changes that the node knows of already, so the next one makes up for a lost poll or report.
 //! - A `Report` has the states of the replicas that have changed. It is made at the end of the
 //!   turn, so everything that it says is durable when it leaves.
+//! - Reports to other regions have the roots of replicas only once in [`ROOTS_MS`], because roots
+//!   cannot be compressed.
 //! - The node compares a reported state with its own, and pulls or repairs what it lacks. It does
 //!   so again when its own replica has changed.
 //!
@@ -26,6 +28,8 @@ use alloc::vec::Vec;
 
 /// Number of peers that are polled once in `poll_ms`. With more of them each is polled less often.
 const PEERS_AT_FULL_RATE: u64 = 16;
+/// Interval at which the roots of changed replicas are reported to other regions, in milliseconds.
+const ROOTS_MS: u64 = 5_000;
 
 /// The polls that this node sends and answers.
 #[derive(Clone, Debug)]
@@ -38,6 +42,10 @@ pub(super) struct Polls {
     changes: u64,
     /// `changes` when the changed replicas were last compared with those of the peers.
     reviewed: u64,
+    /// `changes` when the roots were last due. A peer that knows fewer changes gets roots.
+    rooted: u64,
+    /// The time at which they are due again, in milliseconds.
+    roots_due_ms: u64,
     /// The polls of peers in this turn, with the wall time of their arrival.
     to_answer: Vec<(NodeId, PollId, PollScope, u64)>,
     pub(super) peers: BTreeMap<NodeId, PolledPeer>,
@@ -54,6 +62,8 @@ impl Default for Polls {
             due_ms: 0,
             changes: 1,
             reviewed: 0,
+            rooted: 1,
+            roots_due_ms: 0,
             to_answer: Vec::new(),
             peers: BTreeMap::new(),
             unconfirmed: 0,
@@ -102,6 +112,7 @@ impl Node {
         let peers: Vec<NodeId> = self.pulls.peers().collect();
         let rate = (peers.len() as u64).div_ceil(PEERS_AT_FULL_RATE).max(1);
         self.polls.due_ms = now.mono_ms + self.config.poll_ms * rate;
+        self.roots_due(now);
         let reviewed = core::mem::replace(&mut self.polls.reviewed, self.polls.changes);
         for shard in self.changed_since(reviewed) {
             let Shard { replica, peers: states, .. } = &mut self.shards[shard];
@@ -120,6 +131,21 @@ impl Node {
         self.move_due(now);
         self.expire_due(now);
         Ok(())
+    }
+
+    /// When it is time, lets the replicas that have changed since the last time be reported again,
+    /// with their roots.
+    fn roots_due(&mut self, now: Now) {
+        let has_other_regions = || self.polls.peers.keys().any(|peer| self.other_region(*peer).is_some());
+        if now.mono_ms < self.polls.roots_due_ms || !has_other_regions() {
+            return;
+        }
+        self.polls.roots_due_ms = now.mono_ms + ROOTS_MS;
+        for shard in self.changed_since(self.polls.rooted) {
+            self.polls.changes += 1;
+            self.shards[shard].changed = self.polls.changes;
+        }
+        self.polls.rooted = self.polls.changes;
     }
 
     /// Asks peers which replicas have changed, unless this node was removed from the cluster: then
@@ -176,8 +202,13 @@ impl Node {
                 let is_gone = || since.is_some() && !self.shards[*shard].replica.is_leaving();
                 (self.has_copy(*shard) || is_gone()) && is_wanted()
             };
-            let replicas =
-                shards.into_iter().filter(is_reported).map(|shard| self.report(shard, to)).collect();
+            let has_roots =
+                self.other_region(to).is_none() || since.is_some_and(|since| since < self.polls.rooted);
+            let replicas = shards
+                .into_iter()
+                .filter(is_reported)
+                .map(|shard| self.report(shard, to, has_roots))
+                .collect();
             let (changes, epoch, is_intact) = (self.polls.changes, self.epoch(), self.is_intact());
             let key_times = self.key_times();
             let report = Report { id, since, changes, wall_ms, epoch, is_intact, key_times, replicas };
@@ -209,14 +240,16 @@ impl Node {
         }
     }
 
-    /// Returns the state of a replica for a peer.
-    fn report(&self, shard: ShardId, to: NodeId) -> ReplicaReport {
+    /// Returns the state of a replica for a peer. An empty one always has its root, which tells it
+    /// from one that is out of service.
+    fn report(&self, shard: ShardId, to: NodeId, has_root: bool) -> ReplicaReport {
         let replica = &self.shards[shard].replica;
         let holders_since = self.holders_since(shard);
         if replica.is_out_of_service() {
             return ReplicaReport { shard, vector: VersionVector::default(), root: None, holders_since };
         }
-        let root = replica.tree().map(|tree| merkle::short(tree.root()));
+        let tree = replica.tree().filter(|_| has_root || replica.vector().is_empty());
+        let root = tree.map(|tree| merkle::short(tree.root()));
         ReplicaReport { shard, vector: self.shards[shard].vector_for(to), root, holders_since }
     }
 

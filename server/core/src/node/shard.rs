@@ -68,7 +68,7 @@ pub(super) struct Shard {
 #[derive(Clone, Debug)]
 pub(super) struct PeerState {
     pub(super) vector: VersionVector,
-    /// The short root of the Merkle tree; `None` if the peer did not know it, or is out of service.
+    /// The short root of the Merkle tree; `None` if the peer did not tell it, or is out of service.
     pub(super) root: Option<u64>,
 }
 

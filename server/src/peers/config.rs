@@ -1,0 +1,42 @@
+//! The configuration of the connections to peers.
+
+use super::call::ForwardedCall;
+use super::congestion::CongestionControl;
+use crate::identity::Bundle;
+use meridian_api::cluster::Role;
+use meridian_core::id::OriginId;
+use meridian_core::name::ShardCount;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::{mpsc, watch};
+
+/// The configuration of this node among its peers.
+pub struct PeerConfig {
+    /// Identity of the node. Its certificates may change.
+    pub bundle: watch::Receiver<Arc<Bundle>>,
+    /// Region of the node.
+    pub region: String,
+    /// Role of the node.
+    pub role: Role,
+    /// Address for peers: host and port.
+    pub advertise: String,
+    /// Addresses of nodes to join: host and port.
+    pub join: Vec<String>,
+    /// Number of shards.
+    pub shards: ShardCount,
+    /// Origin of this run.
+    pub run: OriginId,
+    /// True if links can be cut.
+    pub faults: bool,
+    /// A directory that takes the place of the name servers, in tests.
+    pub fault_names: Option<PathBuf>,
+    /// Congestion control for sending.
+    pub congestion_control: CongestionControl,
+    /// True if messages to other regions are compressed.
+    pub compresses: bool,
+    /// True if the node lost data with a damaged database, and has not recovered it yet. Until then
+    /// its peers must not copy from it.
+    pub is_incomplete: bool,
+    /// Receives the calls that peers forward.
+    pub calls: mpsc::UnboundedSender<ForwardedCall>,
+}

@@ -1,0 +1,173 @@
+//! The streams of core's messages: one for each [`Lane`] and direction.
+//!
+//! Between regions a stream is compressed, and its reports are shortened.
+
+use super::PeersState;
+use super::compression::{Compressor, Decompressor};
+use super::frame::{self, FRAME_BYTES_MAX};
+use super::hello::{CloseReason, PROTOCOL_PREVIOUS, protocol_min};
+use crate::node::outbox::{Lane, Queues};
+use anyhow::{Context as _, bail, ensure};
+use meridian_core::codec::{DecodeError, Encode as _};
+use meridian_core::id::NodeId;
+use meridian_core::message::Message;
+use meridian_core::node::Input;
+use meridian_core::report_stream::ReportStream;
+use quinn::{Connection, RecvStream, SendStream};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::io::AsyncRead;
+
+/// The first byte of a stream of messages.
+pub(super) const PLAIN: u8 = 1;
+/// The first byte of a compressed stream of messages.
+pub(super) const COMPRESSED: u8 = 3;
+/// Approximate bytes of frames that are written together.
+const WRITE_BYTES: usize = 64 << 10;
+/// Time for which new deltas share the link with the answers to pulls, after some were dropped.
+/// Otherwise they could fill a slow link, and keep out the deltas that they depend on.
+const SHARING: Duration = Duration::from_secs(30);
+
+/// The terms on which messages are sent to a peer.
+#[derive(Clone, Copy)]
+pub(super) struct SendTerms {
+    /// The version of the connection.
+    pub(super) protocol: u16,
+    /// True if the peer is in another region, and this node compresses.
+    pub(super) compresses: bool,
+}
+
+/// The sending end of a stream.
+struct MessageWriter {
+    stream: SendStream,
+    compression: Option<(Compressor, ReportStream)>,
+    /// Frames that are not written yet.
+    frames: Vec<u8>,
+}
+
+/// Sends the messages of a lane until the connection ends.
+pub(super) async fn write(
+    shared: Arc<PeersState>,
+    connection: Connection,
+    terms: SendTerms,
+    queues: Arc<Queues>,
+    lane: Lane,
+) -> anyhow::Result<()> {
+    let queue = queues.of(lane);
+    let mut messages = queue.take().await;
+    let compresses = terms.compresses && terms.protocol != PROTOCOL_PREVIOUS && lane != Lane::Coordinator;
+    let mut writer = MessageWriter::open(&connection, lane, compresses).await?;
+    let mut dropped: Option<Instant> = None;
+    loop {
+        // The version changes before a message with new encodings is queued.
+        if terms.protocol < protocol_min(shared.node.membership().version()) {
+            let reason = CloseReason::NoCommonVersion;
+            connection.close(reason.code(), reason.text().as_bytes());
+            bail!(reason.text());
+        }
+        if terms.protocol == PROTOCOL_PREVIOUS {
+            messages.retain(|message| !matches!(message, Message::Version(_)));
+        }
+        while let Some(message) = messages.pop_front() {
+            writer.add(&shared, message)?;
+            if writer.frames.len() < WRITE_BYTES && !messages.is_empty() {
+                continue;
+            }
+            if lane == Lane::Fresh {
+                dropped = queue.take_has_dropped().then(Instant::now).or(dropped);
+                let shares = dropped.is_some_and(|dropped| dropped.elapsed() < SHARING);
+                writer.stream.set_priority(priority(if shares { Lane::Bulk } else { lane }))?;
+            }
+            writer.flush(&shared).await?;
+        }
+        messages = queue.take().await;
+    }
+}
+
+/// Returns QUIC's priority of a lane. Forwarded calls have 0.
+fn priority(lane: Lane) -> i32 {
+    match lane {
+        Lane::Coordinator => 2,
+        Lane::Polls => 1,
+        Lane::Fresh => 0,
+        Lane::Bulk => -1,
+    }
+}
+
+impl MessageWriter {
+    async fn open(connection: &Connection, lane: Lane, compresses: bool) -> anyhow::Result<MessageWriter> {
+        let mut stream = connection.open_uni().await?;
+        stream.set_priority(priority(lane))?;
+        stream.write_all(&[if compresses { COMPRESSED } else { PLAIN }]).await?;
+        let compressor = compresses.then(Compressor::new).transpose()?;
+        let compression = compressor.map(|compressor| (compressor, ReportStream::default()));
+        Ok(MessageWriter { stream, compression, frames: Vec::new() })
+    }
+
+    /// Adds the frame of a message. Drops one that is too long, unless later ones depend on it.
+    fn add(&mut self, shared: &PeersState, message: Message) -> anyhow::Result<()> {
+        let is_needed = self.compression.is_some() && matches!(message, Message::Report(_));
+        let is_repair = message.is_repair();
+        let bytes = match &mut self.compression {
+            Some((_, reports)) => reports.encode(message),
+            None => message.to_bytes(),
+        };
+        if is_repair {
+            shared.metrics.repair_bytes_sent.increment(bytes.len() as u64);
+        }
+        if bytes.len() <= FRAME_BYTES_MAX {
+            frame::put(&mut self.frames, &bytes);
+        } else {
+            ensure!(!is_needed, "report too long: {} bytes", bytes.len());
+            shared.metrics.peer_messages_dropped.increment(1);
+        }
+        Ok(())
+    }
+
+    async fn flush(&mut self, shared: &PeersState) -> anyhow::Result<()> {
+        match &mut self.compression {
+            Some((compressor, _)) => self.stream.write_all(&compressor.compress(&self.frames)?).await?,
+            None => self.stream.write_all(&self.frames).await?,
+        }
+        shared.metrics.peer_bytes_sent.increment(self.frames.len() as u64);
+        self.frames.clear();
+        Ok(())
+    }
+}
+
+/// Reads a stream of messages after its first byte, and passes them to the driver.
+pub(super) async fn read(
+    shared: &PeersState,
+    peer: NodeId,
+    kind: u8,
+    stream: RecvStream,
+) -> anyhow::Result<()> {
+    if kind == COMPRESSED {
+        let mut reports = ReportStream::default();
+        read_frames(shared, peer, &mut Decompressor::new(stream)?, &mut |bytes| reports.decode(bytes)).await
+    } else {
+        read_frames(shared, peer, &mut { stream }, &mut Message::from_bytes).await
+    }
+}
+
+/// Waits while the messages of all peers take too much memory.
+async fn read_frames(
+    shared: &PeersState,
+    peer: NodeId,
+    mut stream: &mut (dyn AsyncRead + Send + Unpin),
+    decode: &mut (dyn FnMut(&[u8]) -> Result<Message, DecodeError> + Send),
+) -> anyhow::Result<()> {
+    while let Some(length) = frame::read_length(&mut stream, FRAME_BYTES_MAX).await? {
+        let permits = u32::try_from(length.max(1)).expect("a frame's length has four bytes");
+        let memory = shared.memory.clone().acquire_many_owned(permits).await;
+        let memory = memory.expect("the semaphore is never closed");
+        let bytes = frame::read_body(&mut stream, length).await?;
+        shared.metrics.peer_bytes_received.increment(length as u64);
+        let message = decode(&bytes).context("invalid message")?;
+        if message.is_repair() {
+            shared.metrics.repair_bytes_received.increment(length as u64);
+        }
+        shared.node.send(Input::Message { from: peer, message }, Some(memory)).await;
+    }
+    Ok(())
+}

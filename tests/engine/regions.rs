@@ -1,0 +1,124 @@
+//! Two regions of three nodes: the ways that deltas and reports take.
+
+use meridian_core::codec::Encode as _;
+use meridian_core::id::RequestId;
+use meridian_core::message::Message;
+use meridian_core::node::{Condition, Config, Input, Level, Members, Output, Wait};
+use meridian_tests::lab::{Lab, SHARD, config, node_id, put};
+
+const NODES: usize = 6;
+
+fn region(at: usize) -> &'static str {
+    if at < 3 { "eu" } else { "us" }
+}
+
+fn two_regions(config: Config) -> Lab {
+    let mut lab = Lab::with(NODES, config);
+    for at in 0..NODES {
+        let others = (0..NODES).filter(|peer| *peer != at).map(node_id);
+        let regions = (0..NODES).map(|node| (node_id(node), region(node).into())).collect();
+        lab.step(at, Input::Members(Members { regions, ..Members::everywhere(node_id(at), others) }));
+    }
+    lab.purge();
+    lab
+}
+
+/// Delivers all messages, but none to the node `dead`. Returns those between the regions.
+fn crossings(lab: &mut Lab, dead: Option<usize>) -> Vec<(usize, usize, Message)> {
+    let mut crossed = Vec::new();
+    for to in (0..NODES).cycle().take(20 * NODES) {
+        let messages = lab.take_messages(to);
+        let far = messages.iter().filter(|(from, _)| region(*from) != region(to));
+        crossed.extend(far.map(|(from, bytes)| (*from, to, Message::from_bytes(bytes).expect("a message"))));
+        if dead != Some(to) {
+            lab.deliver(to, messages);
+        }
+    }
+    crossed
+}
+
+/// Returns the links between the regions that deltas have taken.
+fn links_of_deltas(crossed: Vec<(usize, usize, Message)>) -> Vec<(usize, usize)> {
+    let has_deltas = |message: &Message| {
+        matches!(message, Message::Fresh { .. } | Message::Relay { .. } | Message::Missing { .. })
+    };
+    crossed.into_iter().filter(|(.., message)| has_deltas(message)).map(|(from, to, _)| (from, to)).collect()
+}
+
+#[test]
+fn each_write_crosses_once_and_all_nodes_share_the_work() {
+    let mut lab = two_regions(config());
+    for at in 0..NODES {
+        let value = format!("of n{at}");
+        lab.write(at, "name", put(&value));
+        assert_eq!(links_of_deltas(crossings(&mut lab, None)), [(at, (at + 3) % NODES)]);
+        lab.reads("name", [value.as_str(); NODES]);
+    }
+    for _ in 0..20 {
+        lab.tick_all(100);
+        assert_eq!(links_of_deltas(crossings(&mut lab, None)), []);
+    }
+}
+
+#[test]
+fn a_write_that_overtakes_the_one_before_fetches_nothing_across() {
+    let mut lab = two_regions(config());
+    lab.write(0, "name", put("ada"));
+    lab.carry(0, 1);
+    lab.write(1, "name", put("bob"));
+    lab.carry(1, 4);
+    assert_eq!(links_of_deltas(crossings(&mut lab, None)), [(0, 3)]);
+    lab.reads("name", ["bob"; NODES]);
+}
+
+#[test]
+fn without_its_relay_a_write_arrives_within_a_second_and_later_ones_take_another() {
+    let mut lab = two_regions(config());
+    lab.write(0, "name", put("ada"));
+    for _ in 0..10 {
+        lab.tick_all(100);
+        crossings(&mut lab, Some(3));
+    }
+    lab.reads("name", ["ada", "ada", "ada", "none", "ada", "ada"]);
+    lab.step(0, Input::PeerDown(node_id(3)));
+    lab.write(0, "name", put("bob"));
+    assert_eq!(links_of_deltas(crossings(&mut lab, Some(3))), [(0, 4)]);
+    lab.reads("name", ["bob", "bob", "bob", "none", "bob", "bob"]);
+}
+
+#[test]
+fn a_request_whose_poll_overtakes_its_write_waits_for_no_further_poll() {
+    let mut lab = two_regions(config());
+    lab.write(0, "name", put("ada"));
+    let until = Condition::Copied(lab.replica(0).vector().clone(), Level::All);
+    lab.step(0, Input::Wait { id: RequestId(7), wait: Wait { shard: SHARD, until, deadline_ms: u64::MAX } });
+    lab.carry(0, 4);
+    lab.carry(0, 5);
+    crossings(&mut lab, None);
+    let is_done =
+        |(_, news): &(usize, Output)| matches!(news, Output::Waited { waited, .. } if waited.copies == NODES);
+    assert!(lab.news.iter().any(is_done), "{:?}", lab.news);
+}
+
+#[test]
+fn other_regions_get_the_root_of_a_changed_replica_within_six_seconds() {
+    let mut lab = two_regions(config());
+    lab.write(0, "name", put("ada"));
+    let mut roots = Vec::new();
+    for _ in 0..12 {
+        lab.tick_all(500);
+        for (from, to, message) in crossings(&mut lab, None) {
+            if let (0, 4, Message::Report(report)) = (from, to, message) {
+                roots.extend(report.replicas.iter().map(|replica| replica.root.is_some()));
+            }
+        }
+    }
+    assert_eq!(roots, [false, true]);
+}
+
+#[test]
+fn before_the_version_switch_every_holder_gets_the_write_from_its_author() {
+    let mut lab = two_regions(Config { holds_version: true, ..config() });
+    lab.write(0, "name", put("ada"));
+    assert_eq!(links_of_deltas(crossings(&mut lab, None)), [(0, 3), (0, 4), (0, 5)]);
+}
