@@ -182,6 +182,10 @@ $(SEAWEED_DIRECTORY)/bin/weed:
 lag: build ## measures replication over lossy and narrow links in 5 minutes
 	cargo run --release --quiet --package meridian-chaos -- lag $(ARGS)
 
+.PHONY: regions
+regions: build ## measures the bytes and the delay between three regions of three nodes, in a minute
+	cargo run --release --quiet --package meridian-chaos -- regions $(ARGS)
+
 .PHONY: failover
 failover: build ## kills, cuts off and pauses the leader of strong keys, 100 times each, in 3 minutes
 	cargo run --release --quiet --package meridian-chaos -- failover $(ARGS)

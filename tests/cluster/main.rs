@@ -28,6 +28,7 @@ mod placement;
 mod recipes;
 #[path = "../released/main.rs"]
 mod released;
+mod regions;
 mod repair;
 mod replication;
 mod resources;

@@ -229,7 +229,7 @@ fn random_value(bytes: usize) -> Vec<u8> {
     (0..bytes).map(|_| rng.random()).collect()
 }
 
-fn pause_until(due: Instant) {
+pub(crate) fn pause_until(due: Instant) {
     while let Some(left) = due.checked_duration_since(Instant::now()) {
         thread::park_timeout(left);
     }

@@ -37,6 +37,7 @@ pub mod faults;
 pub mod figures;
 mod judge;
 pub mod lag;
+pub mod regions;
 pub mod levels;
 pub mod report;
 pub mod results;

@@ -48,6 +48,8 @@ pub struct Link {
     pub is_cut: bool,
     /// Number of packets that passed.
     pub passed: u64,
+    /// Bytes of the packets that passed, with their IP and UDP headers.
+    pub bytes: u64,
     /// Number of packets that were lost.
     pub dropped: u64,
     /// Number of packets that have arrived.
@@ -102,7 +104,7 @@ struct Packet {
 impl Link {
     /// Sets all counts to zero.
     pub fn count_anew(&mut self) {
-        *self = Link { passed: 0, dropped: 0, arrived: 0, travelled: Duration::ZERO, ..*self };
+        *self = Link { passed: 0, bytes: 0, dropped: 0, arrived: 0, travelled: Duration::ZERO, ..*self };
     }
 
     /// Queues a packet. Returns the time at which it leaves the bottleneck; `None` if it is lost.
@@ -238,6 +240,7 @@ impl Traffic {
             return;
         };
         link.passed += 1;
+        link.bytes += (bytes.len() + HEADER_BYTES) as u64;
         let delay = link.delay.mul_f64(1.0 + JITTER * self.rng.random::<f64>());
         let due = link.last.map_or(leaves + delay, |last| last.max(leaves + delay));
         link.last = Some(due);

@@ -9,6 +9,7 @@ use meridian_chaos::faults::ChaosFault;
 use meridian_chaos::lag::ROUTES;
 use meridian_chaos::levels;
 use meridian_chaos::process::Scratch;
+use meridian_chaos::regions::{self, RegionsArgs};
 use meridian_chaos::report;
 use meridian_chaos::results::{Phase, Results, Summary, Verdict, duration};
 use meridian_chaos::run::{self, ChaosOptions};
@@ -43,6 +44,8 @@ enum ChaosCommand {
     Levels,
     /// Measure replication between two nodes over long, lossy and narrow links.
     Lag(LagArgs),
+    /// Measure the bytes and the delay of replication between three regions of three nodes.
+    Regions(RegionsArgs),
     /// Measure how soon strong keys work again after their leader is killed, cut off or paused.
     Failover(FailoverArgs),
 }
@@ -97,6 +100,9 @@ fn main() -> ExitCode {
         ChaosCommand::Run(args) => run_and_report(args),
         ChaosCommand::Levels => print_levels().map(|()| Verdict::Pass),
         ChaosCommand::Lag(args) => print_lag(&args).map(|()| Verdict::Pass),
+        ChaosCommand::Regions(args) => {
+            regions::print(Scratch::new("regions").path(), args).map(|()| Verdict::Pass)
+        }
         ChaosCommand::Failover(args) => print_failover(&args),
     };
     match verdict {

@@ -1,0 +1,251 @@
+//! The cost of replication between regions with several nodes each: the bytes on the links, and the
+//! time until a write is visible elsewhere.
+
+use crate::cluster::Cluster;
+use crate::lag::pause_until;
+use crate::links::Links;
+use crate::process::NodeProcess;
+use anyhow::{Result, ensure};
+use clap::Args;
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use serde_json::json;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+const NAMES: [&str; 3] = ["eu", "us", "ap"];
+/// One-way delays between the regions, in milliseconds.
+const ONE_WAY_MS: [[u64; 3]; 3] = [[0, 40, 70], [40, 0, 90], [70, 90, 0]];
+/// Number of connections that write at each node.
+const WRITERS: u32 = 2;
+/// Time between reads of a key that has not arrived.
+const POLL: Duration = Duration::from_millis(2);
+/// Maximum time for a write to arrive, and for the replicas to agree.
+const ARRIVAL_MAX: Duration = Duration::from_secs(60);
+/// Time after the load in which its reports still count.
+const AFTERMATH: Duration = Duration::from_secs(1);
+
+/// The options of `meridian-chaos regions`.
+#[derive(Args, Clone, Copy)]
+pub struct RegionsArgs {
+    /// Writes per second, at all nine nodes together.
+    #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(10..=20_000))]
+    rate: u32,
+    /// Bytes of each value; JSON documents have about as many.
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    value_bytes: u32,
+    /// Duration of each load in seconds.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=600))]
+    seconds: u32,
+    /// Seed for the values.
+    #[arg(long, default_value_t = 0)]
+    seed: u64,
+}
+
+/// The content of the values of a load.
+#[derive(Clone, Copy, Debug)]
+pub enum ValueKind {
+    /// Random bytes, which cannot be compressed.
+    Random,
+    /// Carts with random ids, prices and times.
+    Json,
+}
+
+/// A running cluster whose nodes are spread over regions.
+pub struct RegionalCluster {
+    /// The nodes, region by region.
+    pub cluster: Cluster,
+    /// The region of each node.
+    regions: Vec<usize>,
+    links: Links,
+}
+
+impl RegionalCluster {
+    /// Starts so many nodes in each region, of at most three. All nodes hold all shards.
+    ///
+    /// # Errors
+    /// If a node does not become ready.
+    pub fn start(directory: &Path, sizes: &[usize], options: &[&str]) -> Result<RegionalCluster> {
+        let regions: Vec<usize> = (0..sizes.len()).flat_map(|region| vec![region; sizes[region]]).collect();
+        let home = directory.join("home");
+        let prepare = |(at, region): (usize, &usize)| {
+            let name = format!("{}{at}", NAMES[*region]);
+            let options = [&["--region", NAMES[*region]], options].concat();
+            NodeProcess::prepare(&name, &directory.join(&name), &home, &options)
+        };
+        let mut nodes = regions.iter().enumerate().map(prepare).collect::<Result<Vec<_>>>()?;
+        let links = Links::start(nodes.iter().map(NodeProcess::peer).collect(), 0)?;
+        let addresses: Vec<SocketAddr> = (0..nodes.len()).map(|node| links.address(node)).collect();
+        for (node, address) in nodes.iter_mut().zip(&addresses) {
+            node.add_option("--advertise", &address.to_string());
+        }
+        links.change(|from, to, link| link.delay = one_way(regions[from], regions[to]));
+        let cluster = Cluster::join(nodes, &addresses)?;
+        let started = RegionalCluster { cluster, regions, links };
+        started.wait_healthy()?;
+        Ok(started)
+    }
+
+    /// Returns the bytes that have passed between regions so far, with the IP and UDP headers.
+    pub fn bytes_between_regions(&self) -> u64 {
+        let mut bytes = 0;
+        self.links.change(|from, to, link| {
+            bytes += if self.regions[from] == self.regions[to] { 0 } else { link.bytes };
+        });
+        bytes
+    }
+
+    /// Waits until the cluster is healthy. Then every node knows the regions of all members.
+    fn wait_healthy(&self) -> Result<()> {
+        let began = Instant::now();
+        for node in &self.cluster.nodes {
+            loop {
+                let seen = node.get("/v1/cluster")?;
+                if seen.json()["healthy"] == true {
+                    break;
+                }
+                ensure!(began.elapsed() < ARRIVAL_MAX, "not healthy: {}", seen.text());
+                thread::park_timeout(25 * POLL);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends one connection's share of a load. Returns the bytes of its keys and values.
+    fn write(&self, args: RegionsArgs, kind: ValueKind, writer: u32, began: Instant) -> Result<usize> {
+        let mut client = self.cluster.nodes[(writer / WRITERS) as usize].client()?;
+        let mut rng = ChaCha8Rng::seed_from_u64(args.seed << 8 | u64::from(writer));
+        let rate = f64::from(args.rate) / f64::from(WRITERS) / self.regions.len() as f64;
+        let (mut bytes, mut due_s) = (0, 0.0);
+        loop {
+            // Independent clients: the pauses are distributed exponentially.
+            due_s -= (1.0 - rng.random::<f64>()).ln() / rate;
+            if due_s >= f64::from(args.seconds) {
+                return Ok(bytes);
+            }
+            pause_until(began + Duration::from_secs_f64(due_s));
+            let key = format!("{:016x}", rng.random::<u64>());
+            let value = kind.value(args.value_bytes as usize, &mut rng);
+            let answer =
+                client.request("PUT", &format!("/v1/kv/{kind:?}/{key}").to_lowercase(), &[], &value)?;
+            ensure!(answer.status == 204, "cannot write: {}", answer.text());
+            bytes += key.len() + value.len();
+        }
+    }
+
+    /// Writes at one node, and reads at each node of the other regions in turn. Returns the bytes of
+    /// the keys, and the times from sending a write until it was read, less the one-way delay.
+    fn sample(&self, kind: ValueKind, from: usize, end: Instant) -> Result<(usize, Vec<Duration>)> {
+        let mut clients = self.cluster.nodes.iter().map(NodeProcess::client).collect::<Result<Vec<_>>>()?;
+        let others = (0..clients.len()).filter(|to| self.regions[*to] != self.regions[from]);
+        let (mut bytes, mut delays) = (0, Vec::new());
+        for (number, to) in others.cycle().enumerate().take_while(|_| Instant::now() < end) {
+            let key = format!("{kind:?}-{from}-{number}");
+            let target = format!("/v1/kv/samples/{key}");
+            let earliest = Instant::now() + one_way(self.regions[from], self.regions[to]);
+            let answer = clients[from].request("PUT", &target, &[], b"1")?;
+            ensure!(answer.status == 204, "cannot write: {}", answer.text());
+            pause_until(earliest);
+            loop {
+                match clients[to].request("HEAD", &target, &[], b"")?.status {
+                    200 => break,
+                    status => {
+                        ensure!(status == 404 && earliest.elapsed() < ARRIVAL_MAX, "{target}: {status}");
+                    }
+                }
+                thread::park_timeout(POLL);
+            }
+            delays.push(earliest.elapsed());
+            bytes += key.len() + 1;
+            pause_until(earliest + 100 * POLL);
+        }
+        Ok((bytes, delays))
+    }
+
+    /// Runs a load, and returns its line of the table.
+    fn measure(&self, args: RegionsArgs, kind: ValueKind) -> Result<String> {
+        let (before, began) = (self.bytes_between_regions(), Instant::now());
+        let end = began + Duration::from_secs(args.seconds.into());
+        let (mut written, mut delays) = (0, Vec::new());
+        thread::scope(|scope| {
+            let nodes = self.regions.len();
+            let write =
+                |writer| scope.spawn(move || Ok((self.write(args, kind, writer, began)?, Vec::new())));
+            let mut threads: Vec<_> = (0..WRITERS * nodes as u32).map(write).collect();
+            threads.extend((0..nodes).map(|from| scope.spawn(move || self.sample(kind, from, end))));
+            for thread in threads {
+                let (bytes, samples) = thread.join().expect("the thread does not panic")?;
+                written += bytes;
+                delays.extend(samples);
+            }
+            anyhow::Ok(())
+        })?;
+        let rate = f64::from(args.rate * args.seconds) / began.elapsed().as_secs_f64();
+        pause_until(Instant::now() + AFTERMATH);
+        let copies = (self.bytes_between_regions() - before) as f64 / (written * (NAMES.len() - 1)) as f64;
+        self.cluster.wait_converged(ARRIVAL_MAX)?;
+        delays.sort_unstable();
+        let [p50, p99] = [50, 99].map(|share| delays[delays.len() * share / 100].as_secs_f64() * 1e3);
+        let (kind, samples) = (format!("{kind:?}").to_lowercase(), delays.len());
+        Ok(format!("{kind:7} {rate:9.0} {copies:16.2} {p50:14.0} ms {p99:4.0} ms {samples:8}"))
+    }
+}
+
+impl ValueKind {
+    /// Returns a value of about this size.
+    pub fn value(self, bytes: usize, rng: &mut ChaCha8Rng) -> Vec<u8> {
+        match self {
+            ValueKind::Random => (0..bytes).map(|_| rng.random()).collect(),
+            ValueKind::Json => cart(bytes, rng),
+        }
+    }
+}
+
+/// Returns a cart with as many items as fit.
+fn cart(bytes: usize, rng: &mut ChaCha8Rng) -> Vec<u8> {
+    const COLORS: [&str; 6] = ["black", "white", "navy blue", "olive", "sand", "dark red"];
+    const GOODS: [&str; 8] =
+        ["shirt", "rain jacket", "socks", "backpack", "mug", "desk lamp", "cap", "scarf"];
+    let mut cart = json!({
+        "id": format!("{:032x}", rng.random::<u128>()),
+        "user": rng.random_range(0..100_000_000),
+        "currency": (["EUR", "USD", "JPY"].choose(rng)),
+    });
+    let (mut items, mut length) = (Vec::new(), cart.to_string().len());
+    while length + 100 < bytes {
+        let item = json!({
+            "sku": format!("{:012x}", rng.random::<u64>() >> 16),
+            "name": GOODS.choose(rng),
+            "color": COLORS.choose(rng),
+            "quantity": rng.random_range(1..5),
+            "price_cents": rng.random_range(100..20_000),
+            "added_ms": rng.random_range(1_790_000_000_000_u64..1_791_000_000_000),
+        });
+        length += item.to_string().len() + 1;
+        items.push(item);
+    }
+    cart["items"] = items.into();
+    cart.to_string().into_bytes()
+}
+
+/// Measures three regions of three nodes, and prints the figures.
+///
+/// # Errors
+/// If a node does not start, a request fails, or a write does not arrive.
+pub fn print(directory: &Path, args: RegionsArgs) -> Result<()> {
+    println!("Three regions of three nodes, values of {} bytes. One way: 40, 70, 90 ms.\n", args.value_bytes);
+    let cluster = RegionalCluster::start(directory, &[3, 3, 3], &[])?;
+    println!("                     bytes between   visible after one way +");
+    println!("values   writes/s regions / copies            median     p99  samples");
+    for kind in [ValueKind::Random, ValueKind::Json] {
+        println!("{}", cluster.measure(args, kind)?);
+    }
+    Ok(())
+}
+
+fn one_way(from: usize, to: usize) -> Duration {
+    Duration::from_millis(ONE_WAY_MS[from][to])
+}
