@@ -1,8 +1,17 @@
-//! Links the check of the processor, `processor.c`, into the binaries for Linux on x86-64.
+//! Links the check of the processor, `processor.c`, into the binaries for Linux on x86-64, and lets
+//! the linker fold identical functions if it can.
 
-use std::env::{self, VarError};
+use std::env;
+use std::error::Error;
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
 
-fn main() -> Result<(), VarError> {
+/// Keeps one copy of functions with the same code. LLD, gold and mold have this option; GNU ld and
+/// Apple's linker refuse it.
+const FOLD: &str = "-Wl,--icf=all";
+
+fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=processor.c");
     if env::var("CARGO_CFG_TARGET_ARCH")? == "x86_64" && env::var("CARGO_CFG_TARGET_OS")? == "linux" {
         // Nothing refers to the check, so the linker would not take it from an archive.
@@ -10,5 +19,21 @@ fn main() -> Result<(), VarError> {
             println!("cargo::rustc-link-arg-bins={}", object.display());
         }
     }
+    if linker_takes(FOLD)? {
+        println!("cargo::rustc-link-arg-bins={FOLD}");
+    }
     Ok(())
+}
+
+/// True if an empty program links with this argument, and with the linker and the flags of this
+/// build.
+fn linker_takes(argument: &str) -> Result<bool, Box<dyn Error>> {
+    let directory = PathBuf::from(env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?);
+    let source = directory.join("empty.rs");
+    fs::write(&source, "fn main() {}\n")?;
+    let mut rustc = Command::new(env::var_os("RUSTC").ok_or("RUSTC is not set")?);
+    rustc.arg(source).arg("--out-dir").arg(directory).args(["--target", &env::var("TARGET")?]);
+    rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
+    rustc.args(env::var("CARGO_ENCODED_RUSTFLAGS")?.split('\x1f').filter(|flag| !flag.is_empty()));
+    Ok(rustc.arg(format!("-Clink-arg={argument}")).output()?.status.success())
 }
