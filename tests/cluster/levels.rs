@@ -91,14 +91,13 @@ fn a_region_that_is_cut_off_answers_and_survives_a_lost_disk() {
     (3..6).for_each(|index| cluster.heal(index).unwrap());
     wait_until(PATIENCE, || get(&cluster.nodes[3]) == "second", || get(&cluster.nodes[3]));
     cluster.nodes[0].kill().unwrap();
-    let refusal = || put(near, "refused");
     let is_refused = || {
         let answer = near.get("/v1/kv/t/k?consistency=region_quorum&timeout=100ms").unwrap();
         answer.field("code") == "level_unreachable"
     };
     cluster.nodes[2].kill().unwrap();
     wait_until(PATIENCE, is_refused, || get(near));
-    assert_eq!(refusal(), "503 level_unreachable not_applied");
+    assert_eq!(put(near, "refused"), "503 level_unreachable not_applied");
     assert_eq!(near.get("/v1/kv/t/k").unwrap().text(), "second");
 }
 
@@ -131,7 +130,7 @@ fn atomic_batches_take_levels() {
     assert_eq!(send(0, "max_staleness=1s", read).field("code"), "not_available");
 
     // The node has not noticed the cut yet: it applies the batch, and waits in vain.
-    cluster.cut_off(2).unwrap();
+    cluster.request(2, "PUT", "/v1/dev/links", r#"{"cut":["n2"]}"#).unwrap();
     assert_eq!(order(&cluster.nodes[2], Some(Level::Quorum)).unwrap(), (3, 1, 1));
     cluster.wait_alone(2, PATIENCE).unwrap();
     let refused = send(2, "consistency=quorum", &read.replace("\"get\"", "\"delete\""));

@@ -36,6 +36,7 @@ fn two_cluster_hours_have_no_violation() {
         figures.repeats,
         figures.pages,
         figures.level_reads,
+        figures.region_reads,
         figures.session_reads,
         figures.first_reads,
         figures.retries,

@@ -100,7 +100,8 @@ impl Simulation {
             self.check_keyed_increments()?;
         }
         self.read_all()?;
-        checker::check(&self.history).map_err(|violation| violation.to_string())
+        checker::check(&self.history).map_err(|violation| violation.to_string())?;
+        if self.options.only_history { Ok(()) } else { self.check_cut_off_region() }
     }
 
     /// Waits until all nodes agree. With `returns`, removed nodes return before.

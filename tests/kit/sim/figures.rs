@@ -24,6 +24,8 @@ pub struct Figures {
     pub pages: u64,
     /// Reads with the level `quorum`.
     pub level_reads: u64,
+    /// Reads with the level `region_quorum` in a region with several holders.
+    pub region_reads: u64,
     /// Reads that had to include what a session had seen.
     pub session_reads: u64,
     /// Reads at the end of a bootstrap that had to show acknowledged writes.
@@ -98,6 +100,7 @@ impl Figures {
         self.repeats += other.repeats;
         self.pages += other.pages;
         self.level_reads += other.level_reads;
+        self.region_reads += other.region_reads;
         self.session_reads += other.session_reads;
         self.first_reads += other.first_reads;
         self.retries += other.retries;
@@ -155,6 +158,7 @@ impl fmt::Display for Figures {
             "{runs} runs, {hours:.2} cluster-hours: {requests} requests, {open} with unknown outcome, "
         )?;
         write!(f, "{repeats} repeated, {pages} pages, {level_reads} reads with a level, ")?;
+        write!(f, "{} in a region, ", self.region_reads)?;
         write!(f, "{session_reads} in a session, {retries} retries, ")?;
         write!(f, "{watched} watched changes, {} times healthy; ", self.healthy)?;
         write!(f, "{} reads after a bootstrap, ", self.first_reads)?;

@@ -99,8 +99,8 @@ impl Simulation {
         }
     }
 
-    /// Cuts links: around one node, between two halves, one way between two nodes, or along a
-    /// chain. A run for strong keys also cuts all links, so that recoveries compete.
+    /// Cuts links: around one node or region, between two halves, one way between two nodes, or
+    /// along a chain. A run for strong keys also cuts all links, so that recoveries compete.
     fn partition(&mut self, at: usize) {
         let nodes = self.machines.len();
         let mut all: Vec<usize> = (0..nodes).collect();
@@ -112,6 +112,7 @@ impl Simulation {
             shape if shape == 0 || self.options.strong && self.machines[at].node.leads().is_some() => {
                 (0..nodes).filter(|other| *other != at).flat_map(|other| [(at, other), (other, at)]).collect()
             }
+            1 if self.plan.regions > 1 && self.rng.faults.random_ratio(1, 3) => self.links_around_region(at),
             1 => {
                 let (one, other) = all.split_at(nodes / 2);
                 one.iter().flat_map(|a| other.iter().flat_map(|b| [(*a, *b), (*b, *a)])).collect()

@@ -9,7 +9,7 @@ use super::machine::{Machine, MachineClock, index_of, node_id};
 use super::plan::SECOND;
 use meridian_core::coordinator::{
     Ballot, BallotContent, ClusterCommand, ClusterMap, CoordinatorConfig, CoordinatorMessage, Copies,
-    Holders, Lineage, Site,
+    Holders, Lineage,
 };
 use meridian_core::id::{RequestId, ShardId};
 use meridian_core::message::Message;
@@ -31,16 +31,26 @@ pub(super) struct Decisions {
     maps: BTreeMap<(Lineage, u64), ClusterMap>,
 }
 
+impl Decisions {
+    /// Returns the committed maps of a cluster from an epoch on.
+    pub(super) fn maps_since(
+        &self,
+        lineage: Lineage,
+        epoch: u64,
+    ) -> impl Iterator<Item = &ClusterMap> + Clone {
+        self.maps.range((lineage, epoch)..=(lineage, u64::MAX)).map(|(_, map)| map)
+    }
+}
+
 /// Returns the configuration for the next run of a node.
 pub(super) fn node_config(config: &Config, at: usize, disk: u64, clock: MachineClock, now_us: u64) -> Config {
     let own = CoordinatorConfig {
         node: node_id(at),
         disk: ((at as u64) << 32) | disk,
         started_ms: clock.now(now_us).wall_ms,
-        site: Site { region: format!("r{}", at % 3), zone: String::new() },
         replace_ms: REPLACE_MS,
         gateway_grace_ms: REPLACE_MS,
-        ..CoordinatorConfig::default()
+        ..config.coordinator.clone().unwrap_or_default()
     };
     Config { coordinator: Some(own), ..config.clone() }
 }

@@ -14,6 +14,7 @@
 //! - `strong`: strong keys, leases, locks and queues, and the promises about them;
 //! - `members`: the cluster map, and an operator who changes it;
 //! - `promises`: the age of data, and reads and writes with the level `quorum`;
+//! - `regions`: reads and writes with the level `region_quorum`;
 //! - `health`: the health that nodes report;
 //! - `retries`: increments that are sent to several nodes under one idempotency key;
 //! - `inject`: the faults; `full_disk`: full disks; `damage`: damaged rows, and writes that may be
@@ -42,6 +43,7 @@ mod pages;
 mod members;
 mod machine;
 mod promises;
+mod regions;
 mod retries;
 mod sessions;
 mod shrink;
@@ -81,6 +83,7 @@ use queue::EventQueue;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use regions::RegionLevel;
 use retries::KeyedIncrements;
 use sessions::Session;
 use startup::Startup;
@@ -253,6 +256,7 @@ struct Simulation {
     is_ending: bool,
     decisions: Decisions,
     promises: Promises,
+    region_level: RegionLevel,
     past: PastStates,
     sessions: BTreeMap<ShardId, Session>,
     retries: KeyedIncrements,
@@ -304,6 +308,7 @@ impl Simulation {
             is_ending: false,
             decisions: Decisions::default(),
             promises: Promises::default(),
+            region_level: RegionLevel::default(),
             past: PastStates::default(),
             sessions: BTreeMap::new(),
             retries: KeyedIncrements::default(),

@@ -3,6 +3,7 @@
 
 use super::turns::PORTION_US;
 use crate::faults::Fault;
+use meridian_core::coordinator::{CoordinatorConfig, Site};
 use meridian_core::merkle::Seed;
 use meridian_core::name::ShardCount;
 use meridian_core::node::{Config, Role};
@@ -147,6 +148,8 @@ pub(super) struct Plan {
     pub(super) nodes: usize,
     /// Number of gateways. They are the last nodes.
     pub(super) gateways: usize,
+    /// Number of regions. The nodes take turns in them.
+    pub(super) regions: usize,
     pub(super) kinds: Vec<FaultKind>,
     /// Latency of a message, and the maximum that is added to it.
     pub(super) delay_us: u64,
@@ -194,6 +197,7 @@ impl Plan {
         let mut plan = Plan {
             nodes,
             gateways,
+            regions: 1,
             kinds,
             delay_us: one_of(&[50, 500, 5_000, 40_000, 150_000], rng),
             jitter_us: one_of(&[10, 1_000, 20_000], rng),
@@ -217,6 +221,7 @@ impl Plan {
             let within_us = one_of(&[20, 120], rng) * SECOND;
             plan.upgrades_us = (0..nodes).map(|at| (at, rng.random_range(0..within_us))).collect();
         }
+        plan.regions = one_of(&[1, 2, 2, 3, 3], rng) as usize;
         if options.strong {
             plan.request_every_us = 2 * SECOND;
             plan.fault_interval_us = plan.fault_interval_us.min(20 * SECOND);
@@ -249,10 +254,16 @@ impl Plan {
         if at < self.data_nodes() { Role::Data } else { Role::Gateway }
     }
 
+    pub(super) fn region(&self, at: usize) -> usize {
+        at % self.regions
+    }
+
     /// Returns the configuration of a node.
     pub(super) fn config(&self, at: usize) -> Config {
+        let site = Site { region: format!("r{}", self.region(at)), zone: String::new() };
         Config {
             role: self.role(at),
+            coordinator: Some(CoordinatorConfig { site, ..CoordinatorConfig::default() }),
             holds_version: self.upgrades_us.contains_key(&at),
             ..self.config.clone()
         }

@@ -72,6 +72,9 @@ impl Simulation {
         if !self.machines[at].is_up || !self.machines[at].node.is_member() {
             return;
         }
+        if self.rng.rest.random() {
+            self.wait_in_region(at, shard, dot);
+        }
         self.request_count += 1;
         let id = RequestId(self.request_count);
         let level = if self.rng.rest.random_ratio(1, 4) { Level::All } else { Level::Quorum };
@@ -87,6 +90,7 @@ impl Simulation {
 
     /// Checks the result of a wait: a read includes what a majority had before it began.
     pub(super) fn check_waited(&mut self, at: usize, id: RequestId, waited: Waited) -> Result<(), String> {
+        self.check_in_region(at, id, waited)?;
         let Some(open) = self.promises.waits.remove(&id) else {
             return self.continue_session(at, id, waited);
         };
@@ -195,6 +199,7 @@ impl Simulation {
 
     /// Forgets what a node had acknowledged, because its disk has lost some of it.
     pub(super) fn forget_promises(&mut self, at: usize) {
+        self.count_loss_in_region(at);
         self.forget_keyed_increments(at);
         self.forget_expiring_writes();
         self.sessions.clear();
