@@ -140,8 +140,8 @@ impl Simulation {
         usize::checked_sub(spare, self.region_level.losses.iter().filter(is_later).count())
     }
 
-    /// Cuts a region off from a healthy cluster, and restarts one of its nodes. Then reads and writes
-    /// at each of its holders must succeed.
+    /// Cuts a region off from a healthy cluster, and restarts one of its nodes. Then reads and
+    /// writes at each of its holders must succeed.
     pub(super) fn check_cut_off_region(&mut self) -> Result<(), String> {
         let restarted = self.rng.faults.random_range(0..self.plan.data_nodes());
         for (one, other) in self.links_around_region(restarted) {

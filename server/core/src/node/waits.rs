@@ -335,8 +335,8 @@ impl Node {
         Waited::least(electorates.into_iter().map(count))
     }
 
-    /// Counts the holders that have answered a read at `region_quorum`. If all holders in the region
-    /// have, it does not matter what their disks have lost.
+    /// Counts the holders that have answered a read at `region_quorum`. If all holders in the
+    /// region have, it does not matter what their disks have lost.
     fn count_read_in_region(&self, open: &OpenWait) -> Waited {
         let OpenWait { wait: Wait { shard, .. }, holders: answered, intact, .. } = open;
         let shard = *shard;

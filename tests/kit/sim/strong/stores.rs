@@ -9,6 +9,7 @@ use super::ledger::Ledger;
 use crate::sim::Simulation;
 use crate::sim::plan::{Plan, SECOND};
 use meridian_core::coordinator::{ClusterCommand, Lineage};
+use meridian_core::id::RequestId;
 use meridian_core::node::Input;
 use meridian_core::strong::{KeyAction, Precondition, StrongCall, StrongError, StrongRequest};
 use rand::RngExt;
@@ -25,6 +26,8 @@ const WORKS_US: u64 = 10 * SECOND;
 pub(super) struct StoreOperator {
     /// The time of the last answer that a majority has confirmed.
     pub(super) answered_us: u64,
+    /// The recoveries that were asked for after the faults. A paused node may run others then.
+    at_end: BTreeSet<RequestId>,
     /// The stores that the operator has given up.
     given_up: BTreeSet<Lineage>,
     /// The lineages that recoveries have begun, each with its wall time in microseconds.
@@ -73,12 +76,15 @@ impl Simulation {
     pub(in crate::sim) fn recover(&mut self, at: usize) {
         let id = self.next_id();
         let accepts_strong_loss = self.is_ending || self.strong.rng.random_ratio(3, 4);
+        self.strong.operator.at_end.extend(self.is_ending.then_some(id));
         self.enqueue(at, Input::Recover { id, accepts_strong_loss });
     }
 
     /// Runs an [`Input::Recover`], and checks that it has the operator's consent and was needed.
     pub(in crate::sim) fn step_recovery(&mut self, at: usize, input: Input) -> Result<(), String> {
         let has_consent = matches!(input, Input::Recover { accepts_strong_loss: true, .. });
+        let is_at_end =
+            matches!(&input, Input::Recover { id, .. } if self.strong.operator.at_end.contains(id));
         let copied = self.strong.copies[at].written.map(|(lineage, _)| lineage);
         let is_damaged = self.has_flip(at) || copied.is_some_and(|of| self.strong.operator.has_lost_rows(of));
         let machine = &mut self.machines[at];
@@ -100,7 +106,7 @@ impl Simulation {
         self.figures.strong.recoveries += u64::from(before.store.is_some());
         match before.store {
             Some(_) if !has_consent => Err(format!("stores: n{} recovers without consent", at + 1)),
-            Some(_) if self.is_ending && !has_lost && !has_rivals => {
+            Some(_) if is_at_end && !has_lost && !has_rivals => {
                 Err(format!("stores: n{} needs a recovery although no disk was lost", at + 1))
             }
             _ => Ok(()),
