@@ -32,6 +32,7 @@ mod regions;
 mod repair;
 mod replication;
 mod resources;
+mod slow_link;
 mod strong;
 mod tls;
 mod tokens;

@@ -14,7 +14,7 @@ type Change = fn(&mut HealthView<'_>);
 
 #[test]
 fn each_problem_is_named_once_by_its_cause() {
-    let cases: [(&str, Change); 19] = [
+    let cases: [(&str, Change); 23] = [
         ("", |_| {}),
         ("", |view| node(view, 1).standing = None),
         ("unreachable", |view| drop(view.nodes.remove(&NODES[1]))),
@@ -32,6 +32,16 @@ fn each_problem_is_named_once_by_its_cause() {
             (link(view, 1, 2).is_connected, link(view, 2, 1).is_connected) = (false, false);
         }),
         ("behind", |view| link(view, 1, 2).behind_ms = Some(5_001)),
+        ("", |view| node(view, 2).full_links = [(NODES[1], 100)].into()),
+        ("slow_link", |view| slow_link(view, 2, 1)),
+        ("behind", |view| {
+            link(view, 1, 2).behind_ms = Some(5_001);
+            node(view, 1).full_links = [(NODES[2], 100)].into();
+        }),
+        ("disk_full", |view| {
+            slow_link(view, 2, 1);
+            node(view, 1).is_disk_full = true;
+        }),
         ("behind behind", |view| node(view, 1).links.clear()),
         ("clock", |view| link(view, 2, 1).clock_ahead_ms = Some(3_000)),
         ("unreachable unreachable unreachable unreadable no_coordinator", |view| view.nodes.clear()),
@@ -113,6 +123,11 @@ fn view(map: &ClusterMap) -> HealthView<'_> {
     let nodes = NODES.map(|node| (node, Some(health(node)))).into();
     let shards = ShardCount::new(1).expect("a power of two");
     HealthView { map, shards, nodes, rivals: [].into(), planted: Planted::default() }
+}
+
+fn slow_link(view: &mut HealthView<'_>, from: usize, to: usize) {
+    node(view, from).full_links.insert(NODES[to], 100);
+    link(view, to, from).behind_ms = Some(5_001);
 }
 
 fn node<'a>(view: &'a mut HealthView<'_>, at: usize) -> &'a mut NodeHealth {

@@ -75,10 +75,11 @@ impl Link {
 
 /// Writes values on n1, evenly over the shards; n2 knows nothing of them. Returns the number of
 /// bytes too.
-fn written(shards: u16, values: usize, value_bytes: usize) -> (Lab, usize) {
+fn written(shards: u16, values: usize, value_bytes: usize, config: Config) -> (Lab, usize) {
     let shards = ShardCount::new(shards).expect("a power of two");
-    let pull_bytes_max = config().pull_bytes_max / SMALLER;
-    let mut lab = Lab::with(2, Config { shards, pull_bytes_max, ..config() });
+    let pull_bytes_max = config.pull_bytes_max / SMALLER;
+    let window_bytes_max = config.window_bytes_max / SMALLER;
+    let mut lab = Lab::with(2, Config { shards, pull_bytes_max, window_bytes_max, ..config });
     lab.step_ms = 0;
     for at in 0..values {
         let shard = shards.shards().nth(at % usize::from(shards.get())).expect("there are as many");
@@ -97,8 +98,8 @@ fn is_done(lab: &Lab) -> bool {
 
 /// Lets n2 catch up over a link. Returns the sent bytes and the time, both in percent of the
 /// minimum.
-fn catches_up(mbits: f64, shards: u16, values: usize, value_bytes: usize) -> (usize, usize) {
-    let (mut lab, needed) = written(shards, values, value_bytes / SMALLER);
+fn catches_up(mbits: f64, shards: u16, values: usize, value_bytes: usize, config: Config) -> (usize, usize) {
+    let (mut lab, needed) = written(shards, values, value_bytes / SMALLER, config);
     let mut link = Link::new((mbits * 125_000.0) as usize / SMALLER);
     let (begun_ms, ideal_ms) = (lab.now_ms, needed * 1000 / link.rate_bytes);
     lab.reconnect(N1, N2);
@@ -130,7 +131,34 @@ fn what_a_slow_link_carries_it_carries_once() {
         (2.0, 1, 64, 64 << 10),
         (20.0, 1, 8, 8 << 20),
     ] {
-        let (sent, took) = catches_up(mbits, shards, values, value_bytes);
+        let (sent, took) = catches_up(mbits, shards, values, value_bytes, config());
         assert!(sent <= 130 && took <= 130, "{sent} % of what must be sent, {took} % of the time");
+    }
+}
+
+#[test]
+fn what_a_repair_sends_over_a_slow_link_it_sends_about_once() {
+    let (sent, took) = catches_up(4.0, 16, 512, 64 << 10, Config { repair_empty_min: 1, ..config() });
+    assert!(sent <= 130 && took <= 130, "{sent} % of what must be sent, {took} % of the time");
+}
+
+#[test]
+fn pulls_and_repairs_fill_a_long_link_within_their_window() {
+    for repair_empty_min in [u64::MAX, 1] {
+        let shards = if repair_empty_min == 1 { 8 } else { 128 };
+        let (mut lab, needed) = written(shards, 2_048, 4_000, Config { repair_empty_min, ..config() });
+        let (mut crossings, mut bytes_most) = (0, 0);
+        lab.reconnect(N1, N2);
+        while !is_done(&lab) {
+            let [requests, answers] = [N1, N2].map(|to| lab.take_messages(to));
+            bytes_most = answers.iter().map(|(_, bytes)| bytes.len()).sum::<usize>().max(bytes_most);
+            lab.tick_all(75);
+            lab.deliver(N1, requests);
+            lab.deliver(N2, answers);
+            crossings += 1;
+            assert!(crossings < 2 * 25, "8 answers of the usual size at a time would take 60 round trips");
+        }
+        let window = lab.config.window_bytes_max;
+        assert!(needed > 7 * window && bytes_most <= window * 5 / 4, "{bytes_most} bytes were under way");
     }
 }

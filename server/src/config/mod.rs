@@ -106,10 +106,10 @@ pub struct Config {
     pub log_keep_bytes: u64,
     /// Maximum size of the log, in bytes.
     pub log_bytes_max: u64,
-    /// Average number of bytes that repairs fetch per second.
-    pub repair_bytes_per_second: u64,
-    /// Average number of bytes per second that a node fetches of shards which move to it.
-    pub move_bytes_per_second: u64,
+    /// Maximum average number of bytes that repairs fetch per second.
+    pub repair_bytes_per_second: Option<u64>,
+    /// Maximum average number of bytes per second that a node fetches of shards which move to it.
+    pub move_bytes_per_second: Option<u64>,
     /// Time in which all data is read and checked once.
     pub scrub_interval: Duration,
     /// Time for which the deletion of an expired key waits for a holder that is away.
@@ -277,8 +277,8 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         cache_bytes: one(given, "cache-bytes", parse::parsed)?,
         log_keep_bytes: one(given, "log-keep-bytes", parse::parsed)?,
         log_bytes_max: one(given, "log-bytes-max", parse::parsed)?,
-        repair_bytes_per_second: one(given, "repair-bytes-per-second", parse::bytes_min_1)?,
-        move_bytes_per_second: one(given, "move-bytes-per-second", parse::bytes_min_1)?,
+        repair_bytes_per_second: maybe(given, "repair-bytes-per-second", parse::bytes_min_1)?,
+        move_bytes_per_second: maybe(given, "move-bytes-per-second", parse::bytes_min_1)?,
         scrub_interval: one(given, "scrub-interval-hours", parse::hours)?,
         gateway_grace: one(given, "gateway-grace", parse::duration)?,
         expiry_grace: one(given, "expiry-grace", parse::duration)?,

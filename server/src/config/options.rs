@@ -184,10 +184,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "Maximum size of the change log; nodes that lack older changes are repaired",
         "a number of bytes",
     ),
-    OptionSpec::new("repair-bytes-per-second", "BYTES", Kind::Number, Some("33554432"))
-        .describe("Average rate at which repairs fetch data", "a number of bytes, at least 1"),
-    OptionSpec::new("move-bytes-per-second", "BYTES", Kind::Number, Some("4194304")).describe(
-        "Average rate at which a node fetches shards that move to it",
+    OptionSpec::new("repair-bytes-per-second", "BYTES", Kind::Number, None)
+        .describe("Maximum average rate at which repairs fetch data (default: no limit)", "a number of bytes, at least 1"),
+    OptionSpec::new("move-bytes-per-second", "BYTES", Kind::Number, None).describe(
+        "Maximum average rate at which a node fetches shards that move to it (default: no limit)",
         "a number of bytes, at least 1",
     ),
     OptionSpec::new("scrub-interval-hours", "HOURS", Kind::Number, Some("24")).describe(

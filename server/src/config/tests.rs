@@ -68,7 +68,7 @@ fn the_defaults_are_as_documented() {
     assert_eq!((config.log_keep_bytes, config.log_bytes_max), (1 << 30, 4 << 30));
     assert_eq!(
         (config.repair_bytes_per_second, config.move_bytes_per_second, config.scrub_interval),
-        (32 << 20, 4 << 20, Duration::from_secs(24 * 60 * 60))
+        (None, None, Duration::from_secs(24 * 60 * 60))
     );
     assert_eq!(
         (config.cache_bytes, config.shards, config.log.to_string().as_str()),

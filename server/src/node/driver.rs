@@ -17,6 +17,7 @@
 use crate::disk::data_dir::{DataDir, Mark};
 use crate::disk::rocks::Rocks;
 use crate::metrics::Metrics;
+use crate::node::bulk::BulkQueue;
 use crate::node::clock::{self, ClusterLead};
 use crate::node::committer::{self, Committer, Destinations, WrittenTurn};
 use crate::node::dropped;
@@ -29,7 +30,6 @@ use crate::node::turn_cache::TurnCache;
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use meridian_core::id::{NodeId, OriginId, RequestId};
-use meridian_core::message::Message;
 use meridian_core::node::{Config, Input, Node, Now, Operation, Output, Request, Room};
 use meridian_core::path::Path;
 use meridian_core::replica::write::Write;
@@ -49,8 +49,8 @@ use tokio::sync::mpsc::error::TryRecvError;
 /// one is synced. With larger turns all connections would wait at the same time, and CPU cores
 /// would be idle.
 const TURN_INPUTS_MAX: usize = 32;
-/// Maximum bytes of a turn: values of requests, messages, and answers to pulls. At the limit the
-/// turn takes no further input.
+/// Maximum bytes of a turn: values of requests, and messages. At the limit the turn takes no
+/// further input.
 const TURN_BYTES_MAX: usize = 4 << 20;
 /// Minimum time between the node's ticks, in milliseconds.
 const TICK_MS: u64 = 100;
@@ -142,6 +142,7 @@ pub fn start(
         next_background_ms: 0,
         paused_until: Instant::now(),
         last_request: None,
+        bulk: BulkQueue::default(),
         strong_calls: HashMap::new(),
         cluster_lead,
     };
@@ -218,6 +219,7 @@ struct Driver {
     paused_until: Instant,
     /// Time of the last client's request.
     last_request: Option<Instant>,
+    bulk: BulkQueue,
     /// The strong calls that the node has not answered. It limits their number.
     strong_calls: HashMap<RequestId, PendingReply<StrongAnswer>>,
     cluster_lead: Arc<ClusterLead>,
@@ -228,7 +230,8 @@ impl Driver {
         let mut waiting = Vec::new();
         while let Some(first) = self.next(&mut queue) {
             let began = Instant::now();
-            let was_idle = matches!(first, QueueItem::Wake) && !self.node.wants_round();
+            let was_idle =
+                matches!(first, QueueItem::Wake) && !self.node.wants_round() && self.next_background_ms == 0;
             let Steps { stops, is_background } = self.steps(first, &mut queue, &mut waiting)?;
             if self.node.wants_round() {
                 self.node.step(Self::now(), &self.rocks, Input::Round)?;
@@ -242,6 +245,7 @@ impl Driver {
             if was_idle && self.last_request.is_some_and(|at| at.elapsed() < CLIENTS_ACTIVE) {
                 self.paused_until = Instant::now() + PAUSE_RATIO * began.elapsed();
             }
+            self.bulk.end_turn(began);
             if (!written.is_empty() && self.written.send(written).is_err()) || stops {
                 break;
             }
@@ -249,10 +253,10 @@ impl Driver {
         Ok(())
     }
 
-    /// Returns the first item of the next turn: one from the queue, or `Wake` for a round or
-    /// background work. `None` is the end.
+    /// Returns the first item of the next turn: one from the queue, or `Wake` for a round, a bulk
+    /// message or background work. `None` is the end.
     fn next(&mut self, queue: &mut mpsc::Receiver<QueueItem>) -> Option<QueueItem> {
-        if !self.node.has_work() {
+        if !self.node.has_work() && self.bulk.is_empty() {
             return queue.blocking_recv();
         }
         if self.node.wants_round() {
@@ -262,13 +266,12 @@ impl Driver {
             match queue.try_recv() {
                 Ok(item) => return Some(item),
                 Err(TryRecvError::Disconnected) => return None,
-                Err(TryRecvError::Empty) if Instant::now() < self.paused_until => {
-                    thread::park_timeout(POLL_INTERVAL);
-                }
-                Err(TryRecvError::Empty) => {
+                Err(TryRecvError::Empty) if self.node.has_work() && Instant::now() >= self.paused_until => {
                     self.next_background_ms = 0;
                     return Some(QueueItem::Wake);
                 }
+                Err(TryRecvError::Empty) if self.bulk.is_due() => return Some(QueueItem::Wake),
+                Err(TryRecvError::Empty) => thread::park_timeout(POLL_INTERVAL),
             }
         }
     }
@@ -300,12 +303,14 @@ impl Driver {
             self.node.step(now, &disk, Input::Work)?;
         }
         let mut steps = Steps { stops: false, is_background: true };
+        steps.is_background &= !self.bulk.step_due(&mut self.node, now, &disk, self.pull_bytes_max)?;
         let mut inputs = 0;
         let mut bytes = 0;
         let mut next = first;
         loop {
-            steps.is_background &= matches!(next, QueueItem::Wake);
-            match next {
+            let item = self.bulk.defer(next, &self.node).unwrap_or(QueueItem::Wake);
+            steps.is_background &= matches!(item, QueueItem::Wake);
+            match item {
                 QueueItem::Stop => return Ok(Steps { stops: true, ..steps }),
                 QueueItem::Wake => {}
                 QueueItem::Request(pending) => {
@@ -329,11 +334,11 @@ impl Driver {
                 }
                 QueueItem::Input(input, permits) => {
                     bytes += permits.memory.map_or(0, |memory| memory.num_permits());
-                    bytes += if is_pull(&input) { self.pull_bytes_max } else { 0 };
                     self.node.step(now, &disk, *input)?;
                 }
             }
             inputs += 1;
+            self.bulk.count_others(bytes);
             if inputs == TURN_INPUTS_MAX || bytes >= TURN_BYTES_MAX {
                 return Ok(steps);
             }
@@ -398,10 +403,6 @@ impl Driver {
 fn expect_reply(waiting: &mut Vec<PendingReply>, reply: PendingReply) -> RequestId {
     waiting.push(reply);
     RequestId(waiting.len() as u64 - 1)
-}
-
-fn is_pull(input: &Input) -> bool {
-    matches!(input, Input::Message { message: Message::Pull { .. }, .. })
 }
 
 /// Returns the approximate bytes that a write adds to the database.

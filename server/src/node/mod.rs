@@ -16,4 +16,5 @@ pub mod turn_cache;
 pub mod dropped;
 pub mod handle;
 pub mod strong_call;
+mod bulk;
 pub mod driver;

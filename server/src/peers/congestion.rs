@@ -1,9 +1,12 @@
 //! Congestion control: the number of bytes that a connection may have in flight.
 //!
 //! quinn's BBR keeps its speed when packets are lost at random. But it also does so on a link that
-//! is full, and then loses half of its packets. So its window has a [`Ceiling`] here.
+//! is full, and then loses half of its packets. So its window has a [`Ceiling`] here. Its estimate
+//! of the bandwidth is erratic, so the window also has a floor: twice the [`PathEstimate`].
 //! `docs/decisions/congestion-control.md` gives the reasons.
 
+use super::path::PathEstimate;
+use super::saturation::MeteredFactory;
 use quinn::congestion::{BbrConfig, Controller, ControllerFactory, CubicConfig};
 use quinn_proto::RttEstimator;
 use std::any::Any;
@@ -38,10 +41,10 @@ impl CongestionControl {
     }
 
     pub(super) fn factory(self) -> Arc<dyn ControllerFactory + Send + Sync> {
-        match self {
+        Arc::new(MeteredFactory(match self {
             Self::Bbr => Arc::new(CappedBbrFactory),
             Self::Cubic => Arc::new(CubicConfig::default()),
-        }
+        }))
     }
 }
 
@@ -50,7 +53,7 @@ struct CappedBbrFactory;
 impl ControllerFactory for CappedBbrFactory {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
         let bbr = Arc::new(BbrConfig::default()).build(now, mtu);
-        Box::new(CappedBbr { bbr, ceiling: Ceiling::new(now) })
+        Box::new(CappedBbr { bbr, ceiling: Ceiling::new(now), path: PathEstimate::default() })
     }
 }
 
@@ -58,6 +61,7 @@ impl ControllerFactory for CappedBbrFactory {
 struct CappedBbr {
     bbr: Box<dyn Controller>,
     ceiling: Ceiling,
+    path: PathEstimate,
 }
 
 impl Controller for CappedBbr {
@@ -67,6 +71,10 @@ impl Controller for CappedBbr {
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
         self.bbr.on_ack(now, sent, bytes, app_limited, rtt);
+        if sent > self.ceiling.round_began {
+            self.path.end_round(self.ceiling.delivered, now - self.ceiling.round_began);
+        }
+        self.path.on_ack(now - sent);
         self.ceiling.on_ack(now, sent, bytes);
     }
 
@@ -86,11 +94,12 @@ impl Controller for CappedBbr {
     fn window(&self) -> u64 {
         // BBR lowers its window to probe the round trip. At the start of a load it knows no
         // bandwidth yet, and would stall the link with a window of four packets.
-        self.bbr.window().max(self.bbr.initial_window()).min(self.ceiling.bytes)
+        let floor = self.bbr.initial_window().max(2 * self.path.bytes());
+        self.bbr.window().max(floor).min(self.ceiling.bytes).min(self.path.window_max())
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
-        Box::new(CappedBbr { bbr: self.bbr.clone_box(), ceiling: self.ceiling })
+        Box::new(CappedBbr { bbr: self.bbr.clone_box(), ..*self })
     }
 
     fn initial_window(&self) -> u64 {

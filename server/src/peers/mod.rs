@@ -33,7 +33,9 @@ mod link;
 mod members;
 mod messages;
 mod outdated;
+mod path;
 mod roster;
+mod saturation;
 mod search;
 mod state;
 mod status;
@@ -206,11 +208,9 @@ impl Peers {
 
     /// Returns the members without departed gateways, and the state of the connections to them.
     pub fn view(&self) -> Vec<PeerView> {
-        let own = self.0.own;
-        let outbox = &self.0.outbox;
         let mut table = self.0.table();
         let departed = self.0.departed(&table);
-        let mut view = table.view(own, |peer| outbox.bytes(peer));
+        let mut view = table.view(self.0.own, |peer| self.0.outbox.bytes(peer));
         view.retain(|view| !departed.contains(&view.member.node()));
         view
     }

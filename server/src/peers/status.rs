@@ -3,8 +3,8 @@
 
 use super::PeersState;
 use super::claim::NameClaim;
-use super::frame;
 use super::table::{PeerStatus, PeerView};
+use super::{frame, saturation};
 use crate::node::clock;
 use anyhow::Context as _;
 use meridian_api::cluster::{Link, NodeStatus};
@@ -19,6 +19,8 @@ use std::time::Duration;
 pub(super) const REQUEST: u8 = 4;
 /// Maximum bytes of an answer. A longer one is an error.
 const STATUS_BYTES_MAX: usize = 256 << 10;
+/// Priority of the streams: before data, or a node behind a full link would seem to be down.
+const PRIORITY: i32 = 1;
 
 /// The answer of a node about its state.
 #[derive(Debug, Serialize, Deserialize)]
@@ -50,7 +52,9 @@ pub struct StatusDetails {
     pub clocks_ahead_ms: BTreeMap<String, i64>,
     /// Time until its first certificate expires, in seconds.
     pub certificate_left_s: Option<i64>,
-    /// Maximum speed at which it fetches shards that move to it.
+    /// The bytes per second that its full links deliver, by the receivers' names.
+    pub full_links: BTreeMap<String, u64>,
+    /// Maximum speed at which it fetches shards that move to it; `u64::MAX` for no limit.
     pub move_bytes_per_s: u64,
     /// Its copy of the strong keys; `None` until it knows that they are enabled.
     pub strong: Option<StrongDetails>,
@@ -87,6 +91,10 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
         let ahead_ms = freshness.peers.get(&view.member.node())?.clock_ahead_ms?;
         Some((view.member.name.clone(), ahead_ms))
     };
+    let full_link = |view: &PeerView| {
+        let connection = shared.table().connection(view.member.node())?;
+        Some((view.member.name.clone(), saturation::full_bytes_per_s(&connection)?))
+    };
     let is_refused = *shared.name_claim.borrow() == NameClaim::Refused;
     let refusal = is_refused.then(|| "another process has its name: stop one of the two".into());
     StatusDetails {
@@ -98,6 +106,7 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
         disk_wait_ms: shared.node.stalls.wait_ms(),
         clocks_ahead_ms: view.iter().filter_map(clock_ahead_ms).collect(),
         certificate_left_s: Some(shared.metrics.certificate_expiry_s() - (clock::wall_ms() / 1_000) as i64),
+        full_links: view.iter().filter_map(full_link).collect(),
         move_bytes_per_s: shared.node.move_bytes_per_s,
         strong: membership.has_store().then(|| membership.strong()).map(|state| StrongDetails {
             revision: state.revision.unwrap_or(0),
@@ -138,7 +147,7 @@ fn status(shared: &PeersState, view: &[PeerView]) -> NodeStatus {
 /// Answers a request, whose first byte has been read.
 pub(super) async fn answer(shared: &PeersState, mut send: SendStream) {
     let bytes = serde_json::to_vec(&own(shared)).expect("strings and numbers are serializable");
-    if frame::write(&mut send, &bytes).await.is_ok() {
+    if send.set_priority(PRIORITY).is_ok() && frame::write(&mut send, &bytes).await.is_ok() {
         let _cancelled = send.finish();
     }
 }
@@ -146,6 +155,7 @@ pub(super) async fn answer(shared: &PeersState, mut send: SendStream) {
 /// Asks a peer for its state.
 pub(super) async fn ask(connection: &Connection) -> anyhow::Result<StatusReport> {
     let (mut send, mut receive) = connection.open_bi().await?;
+    send.set_priority(PRIORITY)?;
     send.write_all(&[REQUEST]).await?;
     let bytes = frame::read(&mut receive, STATUS_BYTES_MAX).await?;
     serde_json::from_slice(&bytes).context("invalid status")

@@ -42,8 +42,8 @@ pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: &DiskNumber, j
         seed: bundle.cluster.digest_seed(),
         log_keep_bytes: config.log_keep_bytes.min(config.log_bytes_max),
         log_bytes_max: config.log_bytes_max,
-        repair_bytes_per_s: config.repair_bytes_per_second,
-        move_bytes_per_s: config.move_bytes_per_second,
+        repair_bytes_per_s: config.repair_bytes_per_second.unwrap_or(u64::MAX),
+        move_bytes_per_s: config.move_bytes_per_second.unwrap_or(u64::MAX),
         scrub_interval_ms: config.scrub_interval.as_millis() as u64,
         expiry_grace_ms: config.expiry_grace.as_millis() as u64,
         ..node::Config::default()

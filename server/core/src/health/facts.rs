@@ -9,6 +9,9 @@ use alloc::collections::BTreeMap;
 pub struct NodeHealth {
     /// The links to the other data nodes of its cluster map.
     pub links: BTreeMap<NodeId, LinkHealth>,
+    /// The nodes for which it has had more data than the network delivers, for some seconds, each
+    /// with the bytes that arrive in a second.
+    pub full_links: BTreeMap<NodeId, u64>,
     /// Its place in the cluster.
     pub standing: Option<Standing>,
     /// True if it is the coordinator.

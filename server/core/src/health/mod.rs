@@ -116,7 +116,9 @@ impl HealthView<'_> {
         let behind_ms = link.and_then(|link| link.behind_ms);
         let is_current =
             behind_ms.is_some_and(|ms| ms <= BEHIND_MS_MAX) || self.planted.has(Bug::LagIsHealthy);
-        (!is_current && !is_explained).then_some(LinkProblem::Behind(behind_ms))
+        let full = self.answer(other)?.full_links.get(&node);
+        let problem = full.map_or(LinkProblem::Behind(behind_ms), |rate| LinkProblem::Slow(*rate));
+        (!is_current && !is_explained).then_some(problem)
     }
 
     fn unreadable(&self) -> Option<Problem> {

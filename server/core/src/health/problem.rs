@@ -60,6 +60,9 @@ pub enum LinkProblem {
     Disconnected,
     /// The age of the writes that the node may lack, in milliseconds; `None` if it is unknown.
     Behind(Option<u64>),
+    /// The node is behind, and the link from the other node is full. It carries so many bytes in a
+    /// second.
+    Slow(u64),
     /// The lead of the other node's clock, in milliseconds.
     Clock(i64),
 }
@@ -77,7 +80,7 @@ pub enum Remedy {
 
 impl Problem {
     /// The names of all kinds of problems.
-    pub const KINDS: [&str; 21] = [
+    pub const KINDS: [&str; 22] = [
         "unreachable",
         "other_cluster",
         "not_serving",
@@ -91,6 +94,7 @@ impl Problem {
         "certificate_expired",
         "disconnected",
         "behind",
+        "slow_link",
         "clock",
         "unreadable",
         "missing_copies",
@@ -117,6 +121,7 @@ impl Problem {
             Problem::Node(_, NodeProblem::CertificateExpired) => "certificate_expired",
             Problem::Link(.., LinkProblem::Disconnected) => "disconnected",
             Problem::Link(.., LinkProblem::Behind(_)) => "behind",
+            Problem::Link(.., LinkProblem::Slow(_)) => "slow_link",
             Problem::Link(.., LinkProblem::Clock(_)) => "clock",
             Problem::Unreadable(..) => "unreadable",
             Problem::MissingCopies(..) => "missing_copies",

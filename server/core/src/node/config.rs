@@ -29,10 +29,15 @@ pub struct Config {
     /// Maximum size of the deltas parked for one shard, in bytes of memory.
     pub parked_bytes_max: usize,
     /// Maximum size of the deltas in an answer to a pull, and of the rows in an answer of a repair,
-    /// in bytes. An answer always has at least one of them, however large.
+    /// in bytes. An answer always has at least one of them, however large. On a long link the
+    /// answers of repairs grow, up to their share of `window_bytes_max`.
     pub pull_bytes_max: usize,
-    /// Maximum number of unanswered pulls to one peer, at least one. Further pulls wait.
+    /// Number of unanswered pulls to one peer, at least one, beyond which pulls wait for room in
+    /// the peer's window.
     pub pulls_open_max: usize,
+    /// Maximum size of the windows of all pulls together, and of all repairs that this node serves,
+    /// in bytes.
+    pub window_bytes_max: usize,
     /// Time after which unanswered pulls to a peer count as lost, in milliseconds. The peer is not
     /// asked for the same shards again for as long. The time doubles each time it passes, a few
     /// times over.
@@ -51,7 +56,8 @@ pub struct Config {
     pub repairs_open_max: usize,
     /// Time for which a source keeps a snapshot for a receiver that asks nothing, in milliseconds.
     pub repair_idle_ms: u64,
-    /// Maximum rate at which repairs fetch rows, in bytes per second on average.
+    /// Maximum rate at which repairs fetch rows, in bytes per second on average; `u64::MAX` for
+    /// no limit.
     pub repair_bytes_per_s: u64,
     /// The same for repairs that fill a shard which moves to this node.
     pub move_bytes_per_s: u64,
@@ -101,10 +107,10 @@ pub struct Config {
 }
 
 impl Config {
-    /// Returns the maximum size of an answer to a pull of a shard that moves here. While a node
-    /// makes a small one, its clients hardly wait.
-    pub(super) fn moved_bytes_max(&self) -> usize {
-        self.pull_bytes_max.div_ceil(4)
+    /// Returns the maximum size of an answer to a pull. It is small if the shard moves here: while
+    /// a node makes a small one, its clients hardly wait.
+    pub(super) fn pulled_bytes_max(&self, moves: bool) -> usize {
+        if moves { self.pull_bytes_max.div_ceil(4) } else { self.pull_bytes_max }
     }
 }
 
@@ -120,6 +126,7 @@ impl Default for Config {
             parked_bytes_max: PARKED_BYTES_MAX,
             pull_bytes_max: 256 << 10,
             pulls_open_max: 8,
+            window_bytes_max: 16 << 20,
             pull_retry_ms: 500,
             lacking_ms: 250,
             poll_ms: POLL_MS,
@@ -127,8 +134,8 @@ impl Default for Config {
             seed: Seed::default(),
             repairs_open_max: 8,
             repair_idle_ms: 30_000,
-            repair_bytes_per_s: 32 << 20,
-            move_bytes_per_s: 4 << 20,
+            repair_bytes_per_s: u64::MAX,
+            move_bytes_per_s: u64::MAX,
             repair_known_max: 65_536,
             repair_empty_min: 1_000,
             install_rows_max: 10_000,

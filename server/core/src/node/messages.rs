@@ -165,14 +165,7 @@ impl Node {
             return Ok(());
         }
         let before = replica.vector().clone();
-        if self.moves_here(shard) {
-            // The pull was counted as if the answer had the maximum size.
-            let (counted, bytes_per_s) = (self.config.moved_bytes_max(), self.config.move_bytes_per_s);
-            let bytes: usize = deltas.iter().map(|delta| delta.size()).sum();
-            self.repairs.refund(counted.saturating_sub(bytes) as u64, bytes_per_s);
-            // A single delta may be larger.
-            self.repairs.pay(step.now, bytes.saturating_sub(counted) as u64, bytes_per_s);
-        }
+        self.count_pulled(step.now, from, (number, shard), &deltas);
         let has_unfit = self.drop_unfit(shard, &mut deltas);
         self.shards[shard].backlog.is_stalled = has_unfit || rest == Rest::Truncated;
         self.take_in(step, from, shard, deltas)?;

@@ -24,6 +24,7 @@ mod open_repairs;
 mod level;
 mod purge_round;
 mod shard;
+mod window;
 mod pulls;
 mod polls;
 mod waits;

@@ -15,6 +15,7 @@
 use super::{Node, Now};
 use crate::coordinator::Coordinator;
 use crate::id::{OriginId, ShardId};
+use crate::message::Message;
 use crate::planted::Bug;
 use crate::replica::Draft;
 use crate::storage::{Disk, StorageError};
@@ -28,6 +29,17 @@ impl Node {
     /// everything yet.
     pub fn new_copies(&self) -> &BTreeSet<ShardId> {
         self.coordinator.as_ref().map_or(const { &BTreeSet::new() }, Coordinator::new_copies)
+    }
+
+    /// True if a message asks for data of a shard that moves, or brings such data here.
+    pub fn is_of_move(&self, message: &Message) -> bool {
+        match message {
+            Message::Pull { bytes_max, .. } => *bytes_max < self.config.pull_bytes_max as u64,
+            Message::Missing { shard, .. } | Message::Answer { shard, .. } => {
+                self.shards.get(*shard).is_some() && self.moves_here(*shard)
+            }
+            _ => false,
+        }
     }
 
     pub(super) fn is_new_copy(&self, shard: ShardId) -> bool {

@@ -14,6 +14,9 @@ pub(super) struct Repair {
     /// When the request was sent, or is to be sent.
     pub(super) asked_ms: u64,
     pub(super) is_sent: bool,
+    /// When the source last answered an earlier request of another repair. The answer to this one
+    /// waits behind those.
+    pub(super) queued_ms: u64,
     pub(super) tries: u32,
     pub(super) receiver: Receiver,
     pub(super) figures: Figures,
@@ -34,6 +37,8 @@ pub(super) struct RepairSource {
     pub(super) request: RepairRequestId,
     pub(super) source: Source,
     pub(super) asked_ms: u64,
+    /// Maximum size of the answer to the last request, in bytes.
+    pub(super) bytes_max: usize,
 }
 
 impl RepairSource {

@@ -15,6 +15,7 @@
 
 use super::freshness::{Freshness, PeerFreshness};
 use super::shard::{PeerState, Shard};
+use super::window::Window;
 use super::{Node, Now, Output, Role, Step};
 use crate::id::{NodeId, ShardId};
 use crate::idempotency::KeyTimes;
@@ -86,6 +87,17 @@ pub(super) struct PolledPeer {
     pub(super) is_intact: bool,
     pub(super) key_times: KeyTimes,
     pub(super) freshness: PeerFreshness,
+    /// The shortest time from a poll to its report on this connection, in milliseconds.
+    round_trip_ms_min: Option<u64>,
+    /// The window for the answers to the peer's repairs.
+    pub(super) served: Window,
+}
+
+impl Polls {
+    /// Returns the shortest round trip to a peer, in milliseconds; 0 before its first report.
+    pub(super) fn round_trip_ms_min(&self, peer: NodeId) -> u64 {
+        self.peers.get(&peer).and_then(|peer| peer.round_trip_ms_min).unwrap_or(0)
+    }
 }
 
 impl Node {
@@ -98,6 +110,8 @@ impl Node {
         let Polls { number, peers, .. } = &mut self.polls;
         let polled = peers.entry(peer).or_default();
         polled.first = *number + 1;
+        polled.round_trip_ms_min = None;
+        polled.served = Window::default();
         if !self.config.planted.has(Bug::MarkOutlivesRun) {
             polled.changes = 0;
         }
@@ -299,6 +313,7 @@ impl Node {
         (polled.changes, polled.epoch) = (report.changes, report.epoch);
         let round_trip_ms = now.mono_ms.saturating_sub(report.id.sent_ms);
         polled.freshness.round_trip_ms = round_trip_ms;
+        polled.round_trip_ms_min = Some(round_trip_ms.min(polled.round_trip_ms_min.unwrap_or(u64::MAX)));
         polled.freshness.clock_ahead_ms = Node::disagreement_ms(now, report.wall_ms, round_trip_ms);
         let has_bug = self.config.planted.has(Bug::AgeFromArrival);
         let asked_ms = if has_bug { now.mono_ms } else { report.id.sent_ms };

@@ -8,17 +8,18 @@
 //! - What a `Fresh` shows to be missing before it is pulled at once. So is what the first report
 //!   since the peer connected shows, because nothing of that is on its way. What a later report
 //!   shows probably is, so it is pulled only if it is still lacking after `lacking_ms`.
-//! - At most `pulls_open_max` pulls to one peer are unanswered, and a shard is asked of one peer at
-//!   a time. Further pulls wait, the longest due first, and go when an answer makes room. But if a
-//!   peer has answered nothing for longer than `pull_retry_ms`, another peer that has nothing else
-//!   to give is asked for its shards too.
+//! - `pulls_open_max` pulls to one peer may be unanswered, and on a long link as many as its
+//!   [`Window`] has room for. A shard is asked of one peer at a time. Further pulls wait, the
+//!   longest due first, and go when an answer makes room. But if a peer has answered nothing for
+//!   longer than `pull_retry_ms`, another peer that has nothing else to give is asked for its
+//!   shards too.
 //! - Peers answer in order: an answer also ends the pulls that were sent before its own. When a
 //!   peer has answered nothing for as long as its time limit, all pulls to it end. So a lost answer
 //!   takes no place for good.
 //! - The time limit of a peer is `pull_retry_ms` at first. Each time it passes, it doubles and the
-//!   window halves, up to [`SLOWDOWNS_MAX`] times: on a slow link the answers are still on their
-//!   way, and further requests only queue up behind them. Each answer in half the time, to a pull
-//!   that has not ended, takes one of these steps back.
+//!   number of pulls halves, up to [`SLOWDOWNS_MAX`] times: on a slow link the answers are still on
+//!   their way, and further requests only queue up behind them. Each answer in half the time, to a
+//!   pull that has not ended, takes one of these steps back.
 //! - A shard whose pull ended unanswered, or brought nothing, rests at this peer, so that another
 //!   peer comes first. It rests for `pull_retry_ms`, or the time limit of the peer. A late answer
 //!   that brings something ends the rest.
@@ -26,14 +27,17 @@
 //!   over time and over the peers, within `move_bytes_per_s`. The other shards come first. Of those
 //!   that move, one that was begun goes on first, so that they are completed one after the other.
 
-use super::{Node, Now, Output};
+use super::window::{Arrival, Window};
+use super::{Config, Node, Now, Output};
+use crate::delta::Delta;
 use crate::id::{NodeId, ShardId};
 use crate::message::Message;
 use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// Maximum number of times that a peer's limit doubles and its window halves: 64 times the time. An
+/// Maximum number of times that a peer's limit doubles and its pulls halve: 64 times the time. An
 /// answer may be one delta with the largest value, which a link of 2 Mbit/s carries in 34 s.
 const SLOWDOWNS_MAX: u32 = 6;
 /// Time that the pulls of shards that move here may be ahead of their limit, in milliseconds. A
@@ -61,15 +65,21 @@ struct PulledPeer {
     open: VecDeque<OpenPull>,
     /// When it last answered, or was asked with no other pull open.
     silent_since_ms: u64,
-    /// Number of times that its time limit was doubled, and its window halved.
+    /// Number of times that its time limit was doubled, and its number of pulls halved.
     slowdowns: u32,
+    window: Window,
+    /// Size of its last answer, in bytes. One delta may be larger than what a pull asks for.
+    answer_bytes: usize,
 }
 
 /// An unanswered pull. An answer to an earlier run of this node may have the same number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 struct OpenPull {
     number: u64,
     shard: ShardId,
+    /// Expected size of the answer, in bytes.
+    bytes: usize,
+    sent_ms: u64,
 }
 
 /// Priority of a due shard.
@@ -145,13 +155,12 @@ impl Pulls {
         &mut self,
         id: NodeId,
         now_ms: u64,
-        open_max: usize,
-        retry_ms: u64,
+        config: &Config,
         turn: impl Fn(ShardId) -> PullPriority,
         lacks: impl Fn(ShardId, &VersionVector) -> bool,
     ) -> Option<OpenPull> {
         loop {
-            let (due_ms, shard) = self.first_due(id, now_ms, open_max, retry_ms, &turn)?;
+            let (due_ms, shard) = self.first_due(id, now_ms, config, &turn)?;
             let Pulls { peers, asked, last_number, last_asked } = self;
             let peer = peers.get_mut(&id)?;
             peer.due.remove(&(due_ms, shard));
@@ -161,7 +170,9 @@ impl Pulls {
                     peer.silent_since_ms = now_ms;
                 }
                 (*last_number, *last_asked) = (*last_number + 1, Some(id));
-                let pull = OpenPull { number: *last_number, shard };
+                let moves = turn(shard) == PullPriority::Later;
+                let bytes = peer.answer_bytes.max(config.pulled_bytes_max(moves));
+                let pull = OpenPull { number: *last_number, shard, bytes, sent_ms: now_ms };
                 peer.open.push_back(pull);
                 asked.insert(shard, id);
                 return Some(pull);
@@ -176,14 +187,18 @@ impl Pulls {
         &self,
         peer: NodeId,
         now_ms: u64,
-        open_max: usize,
-        retry_ms: u64,
+        config: &Config,
         turn: impl Fn(ShardId) -> PullPriority,
     ) -> Option<(u64, ShardId)> {
         let peer = self.peers.get(&peer)?;
-        if peer.open.len() >= (open_max >> peer.slowdowns).max(1) {
+        let has_room = || {
+            peer.open_bytes() < peer.window.bytes()
+                && self.peers.values().map(PulledPeer::open_bytes).sum::<usize>() < config.window_bytes_max
+        };
+        if peer.open.len() >= (config.pulls_open_max >> peer.slowdowns).max(1) && !has_room() {
             return None;
         }
+        let retry_ms = config.pull_retry_ms;
         let is_slow = |of: &NodeId| self.peers.get(of).is_some_and(|peer| peer.is_silent(now_ms, retry_ms));
         let turn = &turn;
         let due = |wanted| {
@@ -196,12 +211,23 @@ impl Pulls {
         turns.into_iter().find_map(unasked).or_else(|| turns.into_iter().find_map(slow)).copied()
     }
 
+    /// Adapts the window of a peer to an answer of so many bytes.
+    fn arrived(&mut self, id: NodeId, pull: (u64, ShardId), bytes: usize, now_ms: u64, round_trip_ms: u64) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        peer.answer_bytes = bytes;
+        if let Some(open) = peer.open.iter().find(|open| open.is(pull.0, pull.1)) {
+            let took_ms = now_ms.saturating_sub(open.sent_ms);
+            let open_bytes = peer.open_bytes();
+            peer.window.adapt(Arrival { bytes: open.bytes, open_bytes, took_ms, round_trip_ms });
+        }
+    }
+
     /// Takes note of an answer. `brought` is `None` if the answer brought nothing, else it says if
     /// the answer left something out. `moves` is true if the shard moves here.
     fn answered(
         &mut self,
         id: NodeId,
-        pull: OpenPull,
+        (number, shard): (u64, ShardId),
         brought: Option<bool>,
         moves: bool,
         now_ms: u64,
@@ -210,9 +236,9 @@ impl Pulls {
         let Pulls { peers, asked, .. } = self;
         let Some(peer) = peers.get_mut(&id) else { return };
         let silent_ms = now_ms.saturating_sub(core::mem::replace(&mut peer.silent_since_ms, now_ms));
-        let Some(index) = peer.open.iter().position(|open| *open == pull) else {
-            if let Some(has_more) = brought.filter(|_| !peer.is_asked_for(pull.shard)) {
-                peer.wake(pull.shard, has_more, now_ms);
+        let Some(index) = peer.open.iter().position(|open| open.is(number, shard)) else {
+            if let Some(has_more) = brought.filter(|_| !peer.is_asked_for(shard)) {
+                peer.wake(shard, has_more, now_ms);
             }
             return;
         };
@@ -223,7 +249,7 @@ impl Pulls {
         let ended: Vec<OpenPull> = peer.open.drain(..=index).collect();
         for ended in ended {
             end(asked, ended.shard, id);
-            match brought.filter(|_| ended == pull) {
+            match brought.filter(|_| ended.number == number) {
                 Some(has_more) => {
                     let due_ms = if has_more && moves { peer.offers[&ended.shard].due_ms } else { now_ms };
                     peer.put_back(ended.shard, has_more, due_ms, false);
@@ -245,6 +271,10 @@ impl Pulls {
             peer.due.remove(&(offer.due_ms, shard));
             peer.offers.remove(&shard);
         }
+        if peer.open.is_empty() && peer.due.is_empty() {
+            // The answers may have been prompt only because they were small.
+            peer.window = Window::default();
+        }
     }
 
     /// Ends the pulls to peers that have answered nothing within their time limit.
@@ -254,6 +284,7 @@ impl Pulls {
         for (id, peer) in peers.iter_mut().filter(|(_, peer)| is_too_long(peer)) {
             let rested_ms = now_ms.saturating_add(peer.time_limit_ms(retry_ms));
             peer.slowdowns = (peer.slowdowns + 1).min(SLOWDOWNS_MAX);
+            peer.window = Window::default();
             for OpenPull { shard, .. } in core::mem::take(&mut peer.open) {
                 end(asked, shard, *id);
                 peer.put_back(shard, false, rested_ms, true);
@@ -269,7 +300,17 @@ fn end(asked: &mut BTreeMap<ShardId, NodeId>, shard: ShardId, peer: NodeId) {
     }
 }
 
+impl OpenPull {
+    fn is(&self, number: u64, shard: ShardId) -> bool {
+        self.number == number && self.shard == shard
+    }
+}
+
 impl PulledPeer {
+    fn open_bytes(&self) -> usize {
+        self.open.iter().map(|open| open.bytes).sum()
+    }
+
     /// True if a pull of the shard is unanswered.
     fn is_asked_for(&self, shard: ShardId) -> bool {
         self.open.iter().any(|open| open.shard == shard)
@@ -345,6 +386,25 @@ impl Node {
         self.shards[shard].replica.vector().is_empty() && vector.deltas() >= self.config.repair_empty_min
     }
 
+    /// Counts the deltas of an answer for the peer's window, and for the rate of moves.
+    pub(super) fn count_pulled(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        pull: (u64, ShardId),
+        deltas: &[Arc<Delta>],
+    ) {
+        let bytes: usize = deltas.iter().map(|delta| delta.size()).sum();
+        self.pulls.arrived(from, pull, bytes, now.mono_ms, self.polls.round_trip_ms_min(from));
+        if self.moves_here(pull.1) {
+            // The pull was counted as if the answer had the maximum size.
+            let (counted, bytes_per_s) = (self.config.pulled_bytes_max(true), self.config.move_bytes_per_s);
+            self.repairs.refund(counted.saturating_sub(bytes) as u64, bytes_per_s);
+            // A single delta may be larger.
+            self.repairs.pay(now, bytes.saturating_sub(counted) as u64, bytes_per_s);
+        }
+    }
+
     /// Takes note of the answer to a pull, and sends the next ones. `brought` is `None` if nothing
     /// of it was applied, else it says if the answer left something out.
     pub(super) fn pull_answered(
@@ -355,8 +415,8 @@ impl Node {
         number: u64,
         brought: Option<bool>,
     ) {
-        let (pull, moves) = (OpenPull { number, shard }, self.moves_here(shard));
-        self.pulls.answered(from, pull, brought, moves, now.mono_ms, self.config.pull_retry_ms);
+        let moves = self.moves_here(shard);
+        self.pulls.answered(from, (number, shard), brought, moves, now.mono_ms, self.config.pull_retry_ms);
         let replica = &self.shards[shard].replica;
         self.pulls.settle(from, shard, |vector| replica.lacks(vector));
         self.pull_from_all(now);
@@ -384,8 +444,6 @@ impl Node {
         let Node { pulls, repairs, shards, config, members, turn: node_turn, .. } = self;
         let lacks = |shard, vector: &VersionVector| shards[shard].replica.lacks(vector);
         let moves = |shard| members.as_ref().is_some_and(|members| members.moves_here(shard));
-        let open_max = config.pulls_open_max;
-        let retry_ms = config.pull_retry_ms;
         loop {
             let may_move = repairs.wait_ms(now) <= MOVES_AHEAD_MS;
             let turn = |shard| {
@@ -400,14 +458,12 @@ impl Node {
                     true => PullPriority::Never,
                 }
             };
-            let Some(OpenPull { number, shard }) =
-                pulls.next(peer, now.mono_ms, open_max, retry_ms, turn, lacks)
+            let Some(OpenPull { number, shard, .. }) = pulls.next(peer, now.mono_ms, config, turn, lacks)
             else {
                 return;
             };
-            let mut bytes_max = config.pull_bytes_max as u64;
+            let bytes_max = config.pulled_bytes_max(moves(shard)) as u64;
             if moves(shard) {
-                bytes_max = config.moved_bytes_max() as u64;
                 repairs.pay(now, bytes_max, config.move_bytes_per_s);
             }
             let message = Message::Pull { shard, number, bytes_max, have: shards[shard].vector_for(peer) };

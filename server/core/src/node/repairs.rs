@@ -151,6 +151,7 @@ impl Node {
             ask: RepairRequest::Open { have },
             asked_ms: now.mono_ms,
             is_sent: false,
+            queued_ms: 0,
             tries: 0,
             receiver: Receiver::new(shard),
             figures: Figures { ms: now.mono_ms, ..Figures::default() },
@@ -174,7 +175,7 @@ impl Node {
             return Ok(());
         }
         let wait_ms = if repair.is_sent { self.config.pull_retry_ms << repair.tries.min(8) } else { 0 };
-        if repair.asked_ms.saturating_add(wait_ms) > step.now.mono_ms {
+        if repair.asked_ms.max(repair.queued_ms).saturating_add(wait_ms) > step.now.mono_ms {
             return Ok(());
         }
         if repair.is_sent && repair.tries >= TRIES_MAX {
@@ -248,6 +249,8 @@ impl Node {
         let Some(received) = repair.receiver.take(answer) else { return Ok(()) };
         repair.request.snapshot = request.snapshot;
         repair.figures.requests += 1;
+        let asked_ms = repair.asked_ms;
+        self.note_queued(step.now, from, asked_ms);
         let offer = if opens { self.judge_source(shard, from) } else { Offer::Good };
         if offer != Offer::Good {
             self.abort_repair(step, shard)?;
@@ -267,6 +270,16 @@ impl Node {
             None => self.complete_repair(step, shard)?,
         }
         Ok(())
+    }
+
+    /// Gives more time to the requests to a peer that followed one which it has answered now.
+    fn note_queued(&mut self, now: Now, from: NodeId, asked_ms: u64) {
+        for shard in self.jobs.shards(Job::AwaitAnswer) {
+            let Some(repair) = &mut self.shards[shard].repair else { continue };
+            if repair.from == from && repair.is_sent && repair.asked_ms >= asked_ms {
+                repair.queued_ms = now.mono_ms;
+            }
+        }
     }
 
     /// Judges by the version vector of a source if the repair is worth it.

@@ -5,9 +5,12 @@
 //!   told to retry.
 //! - A snapshot is dropped when its receiver closes it, disconnects, asks for another one, or has
 //!   asked nothing for `repair_idle_ms`.
+//! - A repair has one answer under way. So on a long link the answers grow: the repairs of a peer
+//!   share a [`Window`](super::window::Window).
 
 use super::open_repairs::RepairSource;
 use super::shard::{Job, Shard};
+use super::window::Arrival;
 use super::{Node, Now, Output, Step};
 use crate::id::{NodeId, ShardId};
 use crate::message::{Message, RepairRequestId};
@@ -26,6 +29,7 @@ impl Node {
         request: RepairRequestId,
         ask: &RepairRequest,
     ) {
+        let bytes_max = self.answer_bytes_max(step.now, from, shard, request, ask);
         let receivers = &mut self.shards[shard].receivers;
         let Some(open) = receivers.get_mut(&from).filter(|open| open.request.repair == request.repair) else {
             match ask {
@@ -53,11 +57,39 @@ impl Node {
                 let is_read = repeats && open.is_reading();
                 open.request = request;
                 open.asked_ms = step.now.mono_ms;
+                open.bytes_max = bytes_max;
                 if !is_read && let Some(answer) = open.source.ask(ask, repeats) {
                     self.answer_repair(from, shard, request, answer);
                 }
             }
         }
+    }
+
+    /// Returns the maximum size of the answer to a request. A request for more rows shows how long
+    /// the answer before has taken.
+    fn answer_bytes_max(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        shard: ShardId,
+        request: RepairRequestId,
+        ask: &RepairRequest,
+    ) -> usize {
+        let Node { shards, jobs, polls, config, .. } = self;
+        let round_trip_ms = polls.round_trip_ms_min(from);
+        let (Some(open), Some(peer)) = (shards[shard].receivers.get(&from), polls.peers.get_mut(&from))
+        else {
+            return config.pull_bytes_max;
+        };
+        let served = || jobs.shards(Job::ServeRepair).filter_map(|shard| shards[shard].receivers.get(&from));
+        if matches!(ask, RepairRequest::More { .. }) && request.number > open.request.number {
+            let open_bytes = served().map(|open| open.bytes_max).sum();
+            let took_ms = now.mono_ms.saturating_sub(open.asked_ms);
+            peer.served.adapt(Arrival { bytes: open.bytes_max, open_bytes, took_ms, round_trip_ms });
+        }
+        let others = served().map(|open| open.bytes_max).sum::<usize>().saturating_sub(open.bytes_max);
+        let share = config.window_bytes_max / config.repairs_open_max.max(1);
+        peer.served.bytes().saturating_sub(others).min(share).max(config.pull_bytes_max)
     }
 
     fn open_source(
@@ -83,7 +115,12 @@ impl Node {
         let snapshot = self.origin.0.wrapping_add(self.repairs.snapshots);
         let request = RepairRequestId { snapshot, ..request };
         let opened = source.opened();
-        let open = RepairSource { request, source, asked_ms: step.now.mono_ms };
+        let open = RepairSource {
+            request,
+            source,
+            asked_ms: step.now.mono_ms,
+            bytes_max: self.config.pull_bytes_max,
+        };
         self.shards[shard].receivers.insert(from, open);
         self.answer_repair(from, shard, request, opened);
     }
@@ -101,13 +138,14 @@ impl Node {
     /// Reads a portion of the rows that receivers have asked for.
     pub(super) fn read_rows(&mut self, shard: ShardId) -> Result<(), StorageError> {
         let Node { shards, origins, config, .. } = self;
-        let portion = ReadOptions {
-            seed: config.seed,
-            rows_max: config.portion_rows,
-            bytes_max: config.pull_bytes_max,
-        };
         let mut answers = Vec::new();
         for (to, open) in &mut shards[shard].receivers {
+            let portion = ReadOptions {
+                seed: config.seed,
+                rows_max: config.portion_rows,
+                portion_bytes_max: config.pull_bytes_max,
+                bytes_max: open.bytes_max,
+            };
             let answer = open.source.read_on(origins, portion)?;
             answers.extend(answer.map(|answer| (*to, open.request, answer)));
         }

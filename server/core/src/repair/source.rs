@@ -50,6 +50,8 @@ struct PartialResponse {
 pub(crate) struct ReadOptions {
     pub(crate) seed: Seed,
     pub(crate) rows_max: usize,
+    /// Number of bytes of rows after which the portion ends.
+    pub(crate) portion_bytes_max: usize,
     /// Maximum number of bytes of rows in one response. At least one row is sent, whatever its
     /// size.
     pub(crate) bytes_max: usize,
@@ -121,14 +123,15 @@ impl Source {
         origins: &Origins,
         portion: ReadOptions,
     ) -> Result<Option<RepairResponse>, StorageError> {
-        let ReadOptions { seed, rows_max, bytes_max } = portion;
+        let ReadOptions { seed, rows_max, portion_bytes_max, bytes_max } = portion;
         let Some(mut partial) = self.partial.take() else { return Ok(None) };
+        let end_bytes = bytes_max.min(partial.bytes.saturating_add(portion_bytes_max));
         let mut seen = 0;
         let mut stopped = None;
         let requested = &mut self.requested;
         let PartialResponse { at, rows: sent, bytes } = &mut partial;
         rows::scan_shard(&self.rows, at.space, self.shard, &at.row, &mut |row, value| {
-            if seen >= rows_max || *bytes >= bytes_max {
+            if seen >= rows_max || *bytes >= end_bytes {
                 stopped = Some(row.to_vec());
                 return Ok(ControlFlow::Break(()));
             }

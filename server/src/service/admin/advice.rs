@@ -4,7 +4,8 @@ use super::members::STRONG_RECOVERY;
 use super::placement::{self, copies_text, shards_text};
 use super::survey::{Survey, node};
 use crate::metrics::CERTIFICATE_DAYS_WARNED;
-use meridian_api::cluster::Member;
+use crate::peers::StatusDetails;
+use meridian_api::cluster::{Member, NodeStatus};
 use meridian_core::health::{LinkProblem, NodeProblem, Problem, Remedy};
 use meridian_core::id::NodeId;
 
@@ -56,7 +57,7 @@ pub(super) fn describe(survey: &Survey, problem: &Problem) -> String {
     }
 }
 
-/// Returns the warnings about certificates that expire soon.
+/// Returns the warnings about certificates that expire soon, and about full links.
 pub(super) fn warnings(survey: &Survey) -> Vec<String> {
     let warning = |member: &Member| {
         let left_s = survey.details.get(&node(member))?.certificate_left_s?;
@@ -68,7 +69,34 @@ pub(super) fn warnings(survey: &Survey) -> Vec<String> {
         let is_soon = (0..CERTIFICATE_DAYS_WARNED * DAY_S).contains(&left_s);
         is_soon.then(|| format!("a certificate of {} expires in {left}: renew it", member.name))
     };
-    survey.members.iter().filter_map(warning).collect()
+    let links = survey.members.iter().flat_map(|member| full_links(survey, member));
+    survey.members.iter().filter_map(warning).chain(links).collect()
+}
+
+/// Returns a warning for each full link over which a member copies shards. That is no problem.
+fn full_links(survey: &Survey, to: &Member) -> Vec<String> {
+    let mut shards = survey.map.placement.iter().flat_map(|placement| &placement.shards);
+    let gets_shards = shards.any(|holders| {
+        !holders.nodes.contains(&node(to)) && holders.next.iter().any(|next| next.nodes.contains(&node(to)))
+    });
+    let is_incomplete = survey.details.get(&node(to)).is_some_and(|details| details.incomplete_shards > 0);
+    let copies = |status: &NodeStatus| !status.disk_full && (status.copying || is_incomplete || gets_shards);
+    if !to.status.as_ref().is_some_and(copies) {
+        return Vec::new();
+    }
+    let warning = |(from, details): (&NodeId, &StatusDetails)| {
+        let link = full_link(survey, *from, node(to), *details.full_links.get(&to.name)?);
+        Some(format!("{link}, which limits how fast {} copies its shards", to.name))
+    };
+    survey.details.iter().filter_map(warning).collect()
+}
+
+fn full_link(survey: &Survey, from: NodeId, to: NodeId, bytes_per_s: u64) -> String {
+    let [from, to] = [from, to].map(|node| match survey.member(node) {
+        Some(member) => format!("{} ({})", member.name, member.region),
+        None => survey.name(node),
+    });
+    format!("the link from {from} to {to} is full at {:.2} Mbit/s", bytes_per_s as f64 * 8.0 / 1e6)
 }
 
 fn recover_command(survey: &Survey) -> &'static str {
@@ -136,9 +164,9 @@ fn of_node(survey: &Survey, node: NodeId, problem: NodeProblem) -> String {
     }
 }
 
-fn of_link(survey: &Survey, node: NodeId, other: NodeId, problem: LinkProblem) -> String {
+fn of_link(survey: &Survey, node: NodeId, other_id: NodeId, problem: LinkProblem) -> String {
     let name = survey.name(node);
-    let other = survey.name(other);
+    let other = survey.name(other_id);
     match problem {
         LinkProblem::Disconnected => {
             format!("{name} and {other} cannot reach each other: check the network between them")
@@ -149,6 +177,11 @@ fn of_link(survey: &Survey, node: NodeId, other: NodeId, problem: LinkProblem) -
             let left = left_s.map(|seconds| format!(", for about {seconds} s more")).unwrap_or_default();
             format!("{name} may lack writes of {other}{since}: it is catching up{left}")
         }
+        LinkProblem::Slow(bytes_per_s) => format!(
+            "{}, so {name} lacks writes of {other}: the link is too slow; if this lasts, give it more \
+             bandwidth or write less",
+            full_link(survey, other_id, node, bytes_per_s)
+        ),
         LinkProblem::Clock(ahead_ms) => {
             let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
             let seconds = ahead_ms.unsigned_abs() as f64 / 1_000.0;

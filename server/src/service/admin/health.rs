@@ -70,8 +70,10 @@ fn health(
         };
         Some((*ids.get(link.to.as_str())?, health))
     };
+    let full_link = |(name, rate): (&String, &u64)| Some((*ids.get(name.as_str())?, *rate));
     Some(NodeHealth {
         links: status.links.iter().filter_map(link).collect(),
+        full_links: details.full_links.iter().filter_map(full_link).collect(),
         standing,
         is_coordinator: coordinates(member),
         is_refusing: status.copying || details.not_serving.is_some(),

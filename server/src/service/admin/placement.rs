@@ -16,6 +16,9 @@ use meridian_core::node::Role;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The speed of a move without a limit, for estimates: about that beside clients, or far away.
+const MOVE_BYTES_PER_S_ASSUMED: u64 = 20_000_000;
+
 /// A request for a placement. Everything that it does not name stays as it is.
 pub(crate) struct PlanRequest {
     /// The number of copies, without weights.
@@ -135,7 +138,8 @@ pub(super) fn shards_text(count: usize) -> String {
 
 /// Returns the bytes that a node fetches in a second of a move.
 fn speed(survey: &Survey, node: NodeId) -> u64 {
-    survey.details.get(&node).map_or(survey.move_bytes_per_s, |details| details.move_bytes_per_s).max(1)
+    let limit = survey.details.get(&node).map_or(survey.move_bytes_per_s, |details| details.move_bytes_per_s);
+    if limit == u64::MAX { MOVE_BYTES_PER_S_ASSUMED } else { limit.max(1) }
 }
 
 /// Returns the copies that a request asks for. What it does not name stays as it is.
