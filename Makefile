@@ -186,6 +186,10 @@ lag: build ## measures replication over lossy and narrow links in 5 minutes
 regions: build ## measures the bytes and the delay between three regions of three nodes, in a minute
 	cargo run --release --quiet --package meridian-chaos -- regions $(ARGS)
 
+.PHONY: fill
+fill: build ## measures how fast a node catches up, joins and gets shards, in 3 minutes
+	cargo run --release --quiet --package meridian-chaos -- fill $(ARGS)
+
 .PHONY: failover
 failover: build ## kills, cuts off and pauses the leader of strong keys, 100 times each, in 3 minutes
 	cargo run --release --quiet --package meridian-chaos -- failover $(ARGS)

@@ -235,6 +235,6 @@ pub(crate) fn pause_until(due: Instant) {
     }
 }
 
-fn result_of<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+pub(crate) fn result_of<T>(thread: ScopedJoinHandle<'_, T>) -> T {
     thread.join().expect("the thread does not panic")
 }

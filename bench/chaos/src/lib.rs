@@ -10,6 +10,7 @@
 //! - `timeline`: the part of the page with each second of the run;
 //! - [`levels`]: how long requests take at each consistency level;
 //! - [`lag`]: replication over long, lossy and narrow links;
+//! - [`fill`]: the rates of catching up, joining and moving;
 //! - [`failover`]: strong keys after a fault of their leader.
 //!
 //! The tests use its lower half too. Nothing here depends on the engine.
@@ -35,6 +36,7 @@ pub mod clients;
 pub mod failover;
 pub mod faults;
 pub mod figures;
+pub mod fill;
 mod judge;
 pub mod lag;
 pub mod regions;

@@ -6,6 +6,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum as _};
 use meridian_chaos::clients::RATE;
 use meridian_chaos::failover;
 use meridian_chaos::faults::ChaosFault;
+use meridian_chaos::fill::{CASES, FillOptions};
 use meridian_chaos::lag::ROUTES;
 use meridian_chaos::levels;
 use meridian_chaos::process::Scratch;
@@ -46,6 +47,8 @@ enum ChaosCommand {
     Lag(LagArgs),
     /// Measure the bytes and the delay of replication between three regions of three nodes.
     Regions(RegionsArgs),
+    /// Measure how fast a node catches up, joins and gets shards, and what clients notice.
+    Fill(FillOptions),
     /// Measure how soon strong keys work again after their leader is killed, cut off or paused.
     Failover(FailoverArgs),
 }
@@ -103,6 +106,7 @@ fn main() -> ExitCode {
         ChaosCommand::Regions(args) => {
             regions::print(Scratch::new("regions").path(), args).map(|()| Verdict::Pass)
         }
+        ChaosCommand::Fill(options) => print_fill(&options).map(|()| Verdict::Pass),
         ChaosCommand::Failover(args) => print_failover(&args),
     };
     match verdict {
@@ -159,6 +163,21 @@ fn print_levels() -> Result<()> {
             times.iter().map(|time| format!("{:7.1}", time.as_secs_f64() * 1000.0)).collect()
         };
         println!("{:6}{}{}", price.region, ms(&price.writes), ms(&price.reads));
+    }
+    Ok(())
+}
+
+fn print_fill(options: &FillOptions) -> Result<()> {
+    println!("case              MB/s   p99 in ms, before and meanwhile");
+    let is_chosen = |name| options.cases.is_empty() || options.cases.iter().any(|chosen| chosen == name);
+    for case in CASES.iter().filter(|case| is_chosen(case.name)) {
+        let figures = case.measure(options)?;
+        let latencies = figures.latencies.map(|[calm, busy]| {
+            let ms = [calm.get, busy.get, calm.put, busy.put].map(|time| time.as_secs_f64() * 1e3);
+            format!("   GET {:5.1} {:5.1}   PUT {:5.1} {:5.1}", ms[0], ms[1], ms[2], ms[3])
+        });
+        let note = if figures.is_complete { "" } else { "   (not finished: bytes of messages)" };
+        println!("{:14} {:7.1}{}{note}", case.name, figures.bytes_per_s / 1e6, latencies.unwrap_or_default());
     }
     Ok(())
 }
