@@ -1,6 +1,7 @@
 //! The text of an option with its source, and the errors that name that source.
 
 use super::clean::clean;
+use super::memory;
 use super::options::OptionSpec;
 use std::fmt;
 use std::io;
@@ -102,7 +103,10 @@ impl fmt::Display for Source {
 
 impl Given {
     pub(super) fn default_of(spec: &'static OptionSpec) -> Self {
-        let texts = spec.default.map(String::from);
+        let texts = match spec.name {
+            "cache-bytes" => Some(memory::cache_bytes().to_string()),
+            _ => spec.default.map(String::from),
+        };
         Given { spec, texts: texts.into_iter().collect(), from: Source::Default }
     }
 

@@ -11,6 +11,7 @@
 
 mod clean;
 mod given;
+mod memory;
 mod options;
 mod parse;
 mod sources;

@@ -176,8 +176,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         .describe("Maximum size of a value", "a number of bytes from 1 to 8388608"),
     OptionSpec::new("disk-reserve-bytes", "BYTES", Kind::Number, Some("268435456"))
         .describe("Free disk space below which writes are refused", "a number of bytes"),
-    OptionSpec::new("cache-bytes", "BYTES", Kind::Number, Some("67108864"))
-        .describe("Memory for caching data from the disk", "a number of bytes"),
+    OptionSpec::new("cache-bytes", "BYTES", Kind::Number, None).describe(
+        "Memory for caching data from the disk; by default 1/16 of the memory, at least 64 MiB",
+        "a number of bytes",
+    ),
     OptionSpec::new("log-keep-bytes", "BYTES", Kind::Number, Some("1073741824"))
         .describe("Size up to which the change log keeps changes that all nodes have", "a number of bytes"),
     OptionSpec::new("log-bytes-max", "BYTES", Kind::Number, Some("4294967296")).describe(

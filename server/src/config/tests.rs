@@ -72,7 +72,7 @@ fn the_defaults_are_as_documented() {
     );
     assert_eq!(
         (config.cache_bytes, config.shards, config.log.to_string().as_str()),
-        (64 << 20, ShardCount::DEFAULT, "info")
+        (memory::cache_bytes(), ShardCount::DEFAULT, "info")
     );
 }
 

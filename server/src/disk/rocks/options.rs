@@ -22,6 +22,9 @@ const VERIFY_LOGS: &str = "track_and_verify_wals=true";
 /// those positions. 10 is the length of a shard and an origin in a key. (The bindings have no
 /// setter.)
 const LOG_INSERT_HINT: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.10";
+/// Drops the blocks of deleted tables from the cache. A large cache would otherwise fill up with
+/// them, however small the data is. (The bindings have no setter.)
+const UNCACHE_DELETED: &str = "uncache_aggressiveness=10000";
 /// Text in RocksDB's message for a file that its manifest lists and that does not exist. RocksDB
 /// reports this as an I/O error, not as corruption.
 const FILE_MISSING: &str = "No such file or directory";
@@ -49,6 +52,12 @@ const SMALL_FILES_BYTES_MAX: usize = 16 << 20;
 const INFO_LOGS_MAX: usize = 4;
 /// Maximum bytes of one of RocksDB's own log files. At the limit a new file is begun.
 const INFO_LOG_BYTES_MAX: usize = 1 << 20;
+/// Bytes of a block of heads. A read of one key that misses the cache unpacks one.
+const HEAD_BLOCK_BYTES: usize = 4 << 10;
+/// Number of heads in a block that share the beginnings of their keys. A read steps through them.
+const HEAD_RESTART_ROWS: i32 = 4;
+/// Part of a memtable of heads that is a bloom filter: about 12 bits for a row of 100 bytes.
+const MEMTABLE_FILTER_RATIO: f64 = 1.0 / 128.0;
 const BLOCK_BYTES: usize = 16 << 10;
 const BLOOM_BITS: f64 = 10.0;
 
@@ -196,7 +205,14 @@ fn family_options(space: Space, sizes: Sizes, cache: &Cache) -> Options {
         blocks.set_whole_key_filtering(true);
         blocks.set_partition_filters(true);
     }
-    let mut options = Options::default();
+    let options = Options::default().get_options_from_string(UNCACHE_DELETED);
+    let mut options = options.expect("RocksDB knows its own option");
+    if space == Space::Head {
+        blocks.set_block_size(HEAD_BLOCK_BYTES);
+        blocks.set_block_restart_interval(HEAD_RESTART_ROWS);
+        options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
+        options.set_memtable_whole_key_filtering(true);
+    }
     if space == Space::Log {
         options = options.get_options_from_string(LOG_INSERT_HINT).expect("RocksDB knows its own option");
     } else {

@@ -1,0 +1,69 @@
+//! The default size of the cache, which follows from the memory that the process may use.
+
+use std::fs;
+use std::path::Path;
+
+/// The cache takes this part of the memory. The rest is for the page cache, which holds the same
+/// rows compressed, and for other nodes on the machine.
+const CACHE_PART: usize = 16;
+/// Minimum bytes of the default cache. It is also the size if the memory is unknown.
+const CACHE_BYTES_MIN: usize = 64 << 20;
+
+/// Returns the default of `--cache-bytes`.
+pub(super) fn cache_bytes() -> usize {
+    cache_bytes_of(&|path| fs::read_to_string(path).ok())
+}
+
+/// Returns that default for the files of a system. Any of them may be missing.
+fn cache_bytes_of(read: &dyn Fn(&Path) -> Option<String>) -> usize {
+    let machine = read(Path::new("/proc/meminfo")).and_then(|text| {
+        let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+        line.split_whitespace().next()?.parse::<usize>().ok()?.checked_mul(1024)
+    });
+    let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
+    let limits = groups.lines().filter_map(|line| group_limit(line, read));
+    (limits.chain(machine).min().unwrap_or(0) / CACHE_PART).max(CACHE_BYTES_MIN)
+}
+
+/// Returns the lowest limit of the control group in a line of `/proc/self/cgroup`, and of the
+/// groups above it. In a container only the topmost directory may exist.
+fn group_limit(line: &str, read: &dyn Fn(&Path) -> Option<String>) -> Option<usize> {
+    let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
+    let (root, files) = match controllers {
+        "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"][..]),
+        "memory" => ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"][..]),
+        _ => return None,
+    };
+    let directories = Path::new(group).ancestors().map(|group| Path::new(root).join(group));
+    let paths = directories.flat_map(|directory| files.iter().map(move |file| directory.join(file)));
+    // A group without a limit has the word `max`.
+    paths.filter_map(|path| read(&path)?.trim().parse().ok()).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cache_mib(files: &[(&str, &str)]) -> usize {
+        let read = |path: &Path| files.iter().find(|file| path == file.0).map(|file| file.1.into());
+        cache_bytes_of(&read) >> 20
+    }
+
+    #[test]
+    fn the_cache_follows_the_lowest_limit_of_machine_and_control_groups() {
+        let machine = ("/proc/meminfo", "MemTotal:       16777216 kB\nMemFree: 1 kB\n");
+        let version_2 = ("/proc/self/cgroup", "0::/a/b\n");
+        let version_1 = ("/proc/self/cgroup", "5:cpu:/x\n4:memory:/docker/x\n0::/\n");
+        let unlimited = ("/sys/fs/cgroup/a/b/memory.max", "max\n");
+        assert_eq!(cache_mib(&[]), 64);
+        assert_eq!(cache_mib(&[machine, version_2, unlimited]), 1024);
+        for (groups, file, limit, expected) in [
+            (version_2, "/sys/fs/cgroup/a/memory.max", "4294967296\n", 256),
+            (version_2, "/sys/fs/cgroup/a/b/memory.high", "268435456\n", 64),
+            (version_1, "/sys/fs/cgroup/memory/memory.limit_in_bytes", "2147483648\n", 128),
+            (version_1, "/sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n", 1024),
+        ] {
+            assert_eq!(cache_mib(&[machine, groups, unlimited, (file, limit)]), expected, "{file}");
+        }
+    }
+}
