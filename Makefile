@@ -194,23 +194,33 @@ fill: build ## measures how fast a node catches up, joins and gets shards, in 3 
 failover: build ## kills, cuts off and pauses the leader of strong keys, 100 times each, in 3 minutes
 	cargo run --release --quiet --package meridian-chaos -- failover $(ARGS)
 
-# ETCD=file names a ready binary. Debian's package is only unpacked: installing it would start a server.
-ETCD_DIRECTORY = $(abspath $(TARGET_DIRECTORY))/etcd
-ETCD ?= $(ETCD_DIRECTORY)/usr/bin/etcd
+# REDIS=file and ETCD=file name ready binaries. Debian's packages are only unpacked: installing them
+# would start servers. Without apt-get, the peers in the search path are measured.
+PEERS_DIRECTORY = $(abspath $(TARGET_DIRECTORY))/peers
+APT = $(shell command -v apt-get)
+REDIS ?= $(if $(APT),$(PEERS_DIRECTORY)/usr/bin/redis-server)
+ETCD ?= $(if $(APT),$(PEERS_DIRECTORY)/usr/bin/etcd)
 .PHONY: peers
 peers: RESULT = $(TARGET_DIRECTORY)/bench/peers.json
-peers: $(ETCD) build ## compares strong keys with etcd in 2 minutes, and writes the figures to RESULT=file
+peers: $(REDIS) $(ETCD) build ## compares Meridian with Redis and etcd in 6 minutes, and writes the figures to RESULT=file
 	@mkdir -p "$(dir $(RESULT))"
-	cargo run --release --quiet --package meridian-bench -- peers \
-		--bin $(TARGET_DIRECTORY)/release/meridian --etcd "$(ETCD)" \
+	cargo build --release --quiet --package meridian --features ceiling --bin meridian-ceiling
+	cargo build --release --quiet --package meridian-bench
+	LD_LIBRARY_PATH="$$(echo "$(PEERS_DIRECTORY)"/usr/lib/*-linux-*)$${LD_LIBRARY_PATH:+:$$LD_LIBRARY_PATH}" \
+		$(TARGET_DIRECTORY)/release/meridian-bench peers --bin $(TARGET_DIRECTORY)/release/meridian \
+		$(if $(REDIS),--redis "$(REDIS)") $(if $(ETCD),--etcd "$(ETCD)") \
 		--label "$$(git describe --always --dirty 2>/dev/null || echo unknown)" --json "$(RESULT)" $(ARGS)
 	@echo "All figures: $(RESULT)"
 
-$(ETCD_DIRECTORY)/usr/bin/etcd:
-	@command -v apt-get >/dev/null || { echo "The comparison needs etcd: name its binary with ETCD=file" >&2; exit 1; }
-	@mkdir -p "$(ETCD_DIRECTORY)"; cd "$(ETCD_DIRECTORY)"; sudo=(); ((EUID == 0)) || sudo=(sudo); \
-	apt-get download etcd-server &>/dev/null || { "$${sudo[@]}" apt-get update --quiet >/dev/null; apt-get download etcd-server; }; \
-	dpkg -x etcd-server_*.deb .; rm etcd-server_*.deb
+# The libraries are those that apt-get would install too.
+$(PEERS_DIRECTORY)/usr/bin/redis-server: PACKAGES = redis-server redis-tools
+$(PEERS_DIRECTORY)/usr/bin/etcd: PACKAGES = etcd-server
+$(PEERS_DIRECTORY)/usr/bin/redis-server $(PEERS_DIRECTORY)/usr/bin/etcd:
+	@mkdir -p "$@.packages"; cd "$@.packages"; sudo=(); ((EUID == 0)) || sudo=(sudo); \
+	libraries() { apt-get install --simulate --no-install-recommends $(PACKAGES) | awk '/^Inst lib/ { print $$2 }'; }; \
+	apt-get download $(PACKAGES) $$(libraries 2>/dev/null) &>/dev/null || \
+		{ "$${sudo[@]}" apt-get update --quiet >/dev/null; apt-get download $(PACKAGES) $$(libraries); }; \
+	for package in *.deb; do dpkg -x "$$package" "$(PEERS_DIRECTORY)"; done; rm -r "$@.packages"
 
 # The tests start nginx. Its package is only unpacked: installing it would start a public server.
 NGINX_DIRECTORY = $(abspath $(TARGET_DIRECTORY))/nginx

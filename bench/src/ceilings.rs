@@ -8,7 +8,7 @@
 //! of all rounds. The node and the plain HTTP server (the echo) get the same load from the same
 //! threads, one after the other.
 
-mod processes;
+pub(crate) mod processes;
 mod summary;
 
 use crate::http::Connection;

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! `ceilings` compares a node with the limits of its machine, under the same load. `peers`
-//! compares strong keys with etcd. `transfer` measures the commands that move data in and out.
+//! compares it with Redis and etcd. `transfer` measures the commands that move data in and out.
 //!
 //! The load generator often shares a machine with the nodes, so the work for each request is small.
 

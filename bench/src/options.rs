@@ -3,7 +3,7 @@
 use crate::distribution::Shape;
 use crate::transfer::TransferOptions;
 use crate::workload::Workload;
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 use serde::{Serialize, Serializer};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -75,17 +75,16 @@ Examples:
   meridian-bench ceilings --bin target/release/meridian
   meridian-bench ceilings --bin target/release/meridian --rounds 5 --duration 2s --json figures.json")]
     Ceilings(Box<CeilingOptions>),
-    /// Compares strong keys with etcd: durable writes and linearizable reads on three nodes each.
+    /// Compares Meridian with Redis, with etcd and with the limits of this machine.
     #[command(
-        mut_arg("bin", |bin| bin.help("The binary `meridian`")),
-        mut_arg("rounds", |rounds| rounds.default_value("15")),
-        mut_arg("keys", |keys| keys.default_value("10000")),
+        mut_arg("rounds", |rounds| rounds.default_value("9")),
         after_help = "\
-This command starts both clusters itself, on free loopback ports and in a temporary directory. It
-measures them in turns, and etcd both over gRPC and over its JSON gateway.
+This command starts all processes itself, on free loopback ports and in a temporary directory. It
+measures them in turns. A peer that is not installed keeps its row in the table.
 
-Example:
-  meridian-bench peers --bin target/release/meridian --etcd /usr/bin/etcd --json figures.json"
+Examples:
+  meridian-bench peers --bin target/release/meridian --json figures.json
+  meridian-bench peers --bin target/release/meridian --redis /usr/bin/valkey-server --parts one-node"
     )]
     Peers(Box<PeerOptions>),
 }
@@ -93,11 +92,32 @@ Example:
 /// The options of `peers`.
 #[derive(Args)]
 pub(crate) struct PeerOptions {
-    /// The binary `etcd`.
-    #[arg(long, value_name = "FILE", default_value = "etcd")]
-    pub(crate) etcd: PathBuf,
+    /// The binary of Redis, or of a server with the same options. The default is `redis-server`.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) redis: Option<PathBuf>,
+    /// The binary of etcd. The default is `etcd`.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) etcd: Option<PathBuf>,
+    /// Number of keys of the larger node in the part `many-keys`.
+    #[arg(long, value_name = "N", default_value_t = 5_000_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(100_000..=1_000_000_000))]
+    pub(crate) many_keys: u64,
+    /// The parts to run.
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "one-node,three-nodes,many-keys")]
+    pub(crate) parts: Vec<Part>,
     #[command(flatten)]
     pub(crate) common: CeilingOptions,
+}
+
+/// A part of `peers`.
+#[derive(Clone, Copy, ValueEnum)]
+pub(crate) enum Part {
+    /// PUT and GET, compared with Redis and the limits of the machine.
+    OneNode,
+    /// `quorum` and strong keys, compared with etcd.
+    ThreeNodes,
+    /// GET among many keys, compared with a tenth of them.
+    ManyKeys,
 }
 
 impl PeerOptions {

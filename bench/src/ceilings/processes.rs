@@ -3,11 +3,11 @@
 
 use crate::options::CeilingOptions;
 use anyhow::{Context as _, bail, ensure};
+use meridian_chaos::process::bind_unused;
 use serde::{Deserialize, Serialize};
-use std::ffi::OsStr;
 use std::io;
-use std::net::{TcpListener, TcpStream};
-use std::path::PathBuf;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -20,16 +20,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The output of `meridian-ceiling disk`.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
-pub(super) struct Disk {
-    pub(super) writes_per_second: f64,
-    pub(super) batches_per_second: f64,
-    pub(super) writes_in_a_batch: u64,
-    pub(super) fdatasync_ms: f64,
-    pub(super) fdatasync_p99_ms: f64,
+pub(crate) struct Disk {
+    pub(crate) writes_per_second: f64,
+    pub(crate) batches_per_second: f64,
+    pub(crate) writes_in_a_batch: u64,
+    pub(crate) fdatasync_ms: f64,
+    pub(crate) fdatasync_p99_ms: f64,
 }
 
 /// The running processes. They end when this is dropped.
-pub(super) struct Processes {
+pub(crate) struct Processes {
     binary: PathBuf,
     ceiling: PathBuf,
     directory: TempDir,
@@ -38,56 +38,53 @@ pub(super) struct Processes {
 }
 
 /// A process that listens. It is killed when this is dropped.
-struct Server {
+pub(crate) struct Server {
     child: Child,
+    address: SocketAddr,
     url: String,
 }
 
 impl Processes {
     /// Starts a node and a plain HTTP server, and waits until both listen.
-    pub(super) fn start(options: &CeilingOptions) -> anyhow::Result<Processes> {
+    pub(crate) fn start(options: &CeilingOptions) -> anyhow::Result<Processes> {
         let binary =
             options.bin.canonicalize().with_context(|| format!("--bin {}", options.bin.display()))?;
         let ceiling = binary.with_file_name("meridian-ceiling");
-        let parent = options.data_dir.clone().unwrap_or_else(std::env::temp_dir);
-        let directory = tempfile::Builder::new()
-            .prefix("meridian-bench-")
-            .tempdir_in(&parent)
-            .with_context(|| format!("--data-dir {}", parent.display()))?;
+        let directory = directory(options)?;
         let mut command = Command::new(&ceiling);
         command.args(["http", "--value-bytes", &options.value_bytes.to_string()]);
         let echo = Server::start(command)?;
-        let mut command = Command::new(&binary);
-        // The node creates its certificates here, not in the user's directory.
-        command.env("XDG_DATA_HOME", directory.path());
-        command.args([
-            OsStr::new("start"),
-            OsStr::new("--log"),
-            OsStr::new("warn"),
-            OsStr::new("--data-dir"),
-        ]);
-        command.arg(directory.path().join("node")).args(["--peer", "127.0.0.1:0"]);
-        let node = Server::start(command)?;
+        let node = Server::node(&binary, directory.path())?;
         Ok(Processes { binary, ceiling, directory, node, echo })
     }
 
     /// Returns the URL of the node.
-    pub(super) fn node(&self) -> &str {
+    pub(crate) fn node(&self) -> &str {
         &self.node.url
     }
 
+    /// Returns the id of the node's process.
+    pub(crate) fn node_id(&self) -> u32 {
+        self.node.child.id()
+    }
+
+    /// Returns the temporary directory.
+    pub(crate) fn directory(&self) -> &Path {
+        self.directory.path()
+    }
+
     /// Returns the URL of the plain HTTP server.
-    pub(super) fn echo(&self) -> &str {
+    pub(crate) fn echo(&self) -> &str {
         &self.echo.url
     }
 
     /// Returns the version of the node's binary.
-    pub(super) fn version(&self) -> anyhow::Result<String> {
+    pub(crate) fn version(&self) -> anyhow::Result<String> {
         Ok(String::from_utf8(output(Command::new(&self.binary).arg("--version"))?)?.trim().to_owned())
     }
 
     /// Measures the disk in a new directory beside that of the node.
-    pub(super) fn disk(&self, options: &CeilingOptions, round: u32) -> anyhow::Result<Disk> {
+    pub(crate) fn disk(&self, options: &CeilingOptions, round: u32) -> anyhow::Result<Disk> {
         let seconds = options.duration.as_secs().max(1);
         let directory = self.directory.path().join(format!("disk-{round}"));
         let mut command = Command::new(&self.ceiling);
@@ -106,7 +103,7 @@ impl Processes {
     }
 
     /// Ends the processes and removes what they wrote.
-    pub(super) fn stop(self) -> anyhow::Result<()> {
+    pub(crate) fn stop(self) -> anyhow::Result<()> {
         let Processes { directory, node, echo, .. } = self;
         drop((node, echo));
         Ok(directory.close()?)
@@ -114,12 +111,44 @@ impl Processes {
 }
 
 impl Server {
+    /// Starts a node that keeps its files in a directory.
+    pub(crate) fn node(binary: &Path, directory: &Path) -> anyhow::Result<Server> {
+        let mut command = Command::new(binary);
+        // The node creates its certificates here, not in the user's directory.
+        command.env("XDG_DATA_HOME", directory);
+        command.args(["start", "--log", "warn", "--peer", "127.0.0.1:0", "--data-dir"]);
+        command.arg(directory.join("node"));
+        Server::start(command)
+    }
+
+    /// Returns the address at which the process listens.
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Returns the address as a URL.
+    pub(crate) fn url(&self) -> &str {
+        &self.url
+    }
+
     /// Starts a command that takes `--http`, and waits until it listens there.
-    fn start(mut command: Command) -> anyhow::Result<Server> {
-        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-        command.args(["--http", &address.to_string()]).stdin(Stdio::null()).stdout(Stdio::null());
+    fn start(command: Command) -> anyhow::Result<Server> {
+        Server::start_with(command, |command, address| {
+            command.args(["--http", &address.to_string()]);
+        })
+    }
+
+    /// Starts a command to which `listen` has added a free address, and waits until it listens
+    /// there.
+    pub(crate) fn start_with(
+        mut command: Command,
+        listen: impl FnOnce(&mut Command, SocketAddr),
+    ) -> anyhow::Result<Server> {
+        let address = bind_unused(TcpListener::bind)?.local_addr()?;
+        listen(&mut command, address);
+        command.stdin(Stdio::null()).stdout(Stdio::null());
         let child = command.spawn().with_context(|| format!("cannot start {command:?}"))?;
-        let mut server = Server { child, url: format!("http://{address}") };
+        let mut server = Server { child, address, url: format!("http://{address}") };
         let began = Instant::now();
         while TcpStream::connect(address).is_err() {
             if let Some(status) = server.child.try_wait()? {
@@ -144,6 +173,13 @@ impl Drop for Server {
             eprintln!("meridian-bench: cannot end process {}: {error}", self.child.id());
         }
     }
+}
+
+/// Creates a temporary directory on the disk to measure.
+pub(crate) fn directory(options: &CeilingOptions) -> anyhow::Result<TempDir> {
+    let parent = options.data_dir.clone().unwrap_or_else(std::env::temp_dir);
+    let directory = tempfile::Builder::new().prefix("meridian-bench-").tempdir_in(&parent);
+    directory.with_context(|| format!("--data-dir {}", parent.display()))
 }
 
 /// Runs a command, which must succeed, and returns its output.

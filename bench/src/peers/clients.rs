@@ -1,5 +1,5 @@
-//! The three interfaces under load. A write must be acknowledged with a revision, and a read must
-//! return the value of its key.
+//! The interfaces of the clusters. A write must be acknowledged at its level, and a read must return
+//! the value of its key.
 //!
 //! The field numbers are those of etcd's `rpc.proto` and `kv.proto`. A `Range` is linearizable
 //! unless it sets `serializable`.
@@ -26,6 +26,9 @@ const RESPONSE_HEADER: u64 = 1;
 const RESPONSE_PAIRS: u64 = 2;
 /// `value` of `KeyValue`.
 const PAIR_VALUE: u64 = 5;
+
+/// A client that writes Meridian's merging keys at `quorum`.
+pub(super) struct Quorum(HttpClient);
 
 /// A client of Meridian's strong keys.
 pub(super) struct Strong(HttpClient);
@@ -62,6 +65,22 @@ struct JsonHeader<'a> {
 #[derive(Deserialize)]
 struct JsonPair<'a> {
     value: &'a str,
+}
+
+impl Driver for Quorum {
+    fn new(address: SocketAddr) -> Self {
+        Quorum(HttpClient::new(address))
+    }
+
+    async fn perform(
+        &mut self,
+        requests: &mut RequestGenerator,
+        operation: Operation,
+    ) -> Result<(), Failure> {
+        let target = format!("/v1/kv/bench/{}?consistency=quorum", name(operation));
+        let response = self.0.send("PUT", &target, requests.value_of(operation.key)).await?;
+        expect(response.header("meridian-consistency").is_some_and(|level| level.starts_with(b"quorum")))
+    }
 }
 
 impl Driver for Strong {

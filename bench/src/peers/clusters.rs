@@ -1,6 +1,7 @@
 //! The measured clusters: three Meridian nodes and three members of etcd, with their default
 //! settings, on the same disk. All of them listen on loopback only.
 
+use crate::ceilings::processes;
 use crate::options::CeilingOptions;
 use anyhow::{Context as _, bail, ensure};
 use meridian_chaos::cluster::Cluster;
@@ -35,14 +36,11 @@ struct EtcdMember {
 }
 
 impl Clusters {
-    /// Starts both clusters, and waits until all nodes serve.
-    pub(super) fn start(options: &CeilingOptions, etcd: &Path) -> anyhow::Result<Clusters> {
-        let parent = options.data_dir.clone().unwrap_or_else(std::env::temp_dir);
-        let directory = tempfile::Builder::new()
-            .prefix("meridian-bench-")
-            .tempdir_in(&parent)
-            .with_context(|| format!("--data-dir {}", parent.display()))?;
-        let etcd = start_etcd(etcd, directory.path()).context("cannot start etcd")?;
+    /// Starts both clusters, and waits until all nodes serve. Without a binary, etcd has no members.
+    pub(super) fn start(options: &CeilingOptions, etcd: Option<&Path>) -> anyhow::Result<Clusters> {
+        let directory = processes::directory(options)?;
+        let etcd = etcd.map(|binary| start_etcd(binary, directory.path())).transpose();
+        let etcd = etcd.context("cannot start etcd")?.unwrap_or_default();
         let meridian = start_meridian(&options.bin, directory.path()).context("cannot start Meridian")?;
         Ok(Clusters { meridian, etcd, directory })
     }
@@ -62,14 +60,6 @@ impl Clusters {
         drop((self.meridian, self.etcd));
         Ok(self.directory.close()?)
     }
-}
-
-/// Returns the first line that a program prints for `--version`.
-pub(super) fn version(program: &Path) -> anyhow::Result<String> {
-    let output = Command::new(program).arg("--version").output();
-    let output = output.with_context(|| format!("cannot run {}", program.display()))?;
-    ensure!(output.status.success(), "{} --version failed: {}", program.display(), output.status);
-    Ok(String::from_utf8(output.stdout)?.lines().next().unwrap_or_default().to_owned())
 }
 
 fn start_meridian(binary: &Path, directory: &Path) -> anyhow::Result<Cluster> {

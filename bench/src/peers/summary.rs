@@ -1,81 +1,91 @@
-//! The summary of a comparison with etcd: medians of all rounds, and ratios within each round.
+//! The summary of a race: medians of all rounds, and ratios within each round.
 
 use crate::ceilings::quantile;
 use crate::report::Row;
 use serde::Serialize;
 
-/// The results of one workload in one round.
-#[derive(Serialize)]
+/// The result of one program in one round.
+#[derive(Clone, Copy, Serialize)]
 pub(super) struct Heat {
-    pub(super) meridian: Row,
-    pub(super) etcd_grpc: Row,
-    pub(super) etcd_json: Row,
+    pub(super) per_second: f64,
+    /// `None` for a program without clients.
+    pub(super) p50_p99_ms: Option<[f64; 2]>,
 }
 
-/// The results of one workload in all rounds.
+impl From<Row> for Heat {
+    fn from(row: Row) -> Heat {
+        Heat { per_second: row.per_second, p50_p99_ms: Some([row.p50_ms, row.p99_ms]) }
+    }
+}
+
+/// The results of a race.
 #[derive(Serialize)]
 pub(super) struct Standing {
-    meridian: Medians,
-    /// The interfaces of etcd, the faster one first.
-    etcd: [Medians; 2],
-    rounds: Vec<Heat>,
+    work: String,
+    lines: Vec<Line>,
 }
 
-/// The medians of one interface.
+/// The results of one program in all rounds.
 #[derive(Serialize)]
-struct Medians {
-    name: &'static str,
-    per_second: f64,
-    p50_ms: f64,
-    p99_ms: f64,
-    /// Meridian's rate divided by this rate.
-    meridian_ratio: f64,
-    /// First and third quartile of the ratio.
-    meridian_ratio_quartiles: [f64; 2],
+struct Line {
+    name: String,
+    /// `None` if the program was not measured.
+    median: Option<Heat>,
+    /// First quartile, median and third quartile of the first program's rate divided by this one.
+    ratio: Option<[f64; 3]>,
+    rounds_per_second: Vec<f64>,
 }
 
 impl Standing {
-    /// Summarizes one or more rounds.
-    pub(super) fn of(rounds: Vec<Heat>) -> Standing {
-        let mut etcd = [
-            Medians::of("etcd, gRPC", &rounds, |heat| &heat.etcd_grpc),
-            Medians::of("etcd, JSON", &rounds, |heat| &heat.etcd_json),
-        ];
-        etcd.sort_by(|one, other| other.per_second.total_cmp(&one.per_second));
-        Standing { meridian: Medians::of("Meridian", &rounds, |heat| &heat.meridian), etcd, rounds }
+    /// Summarizes the rounds of some programs. The first one is compared with the others.
+    pub(super) fn of(work: &str, programs: Vec<(String, Vec<Heat>)>) -> Standing {
+        let first = programs[0].1.clone();
+        let line = |(index, (name, heats)): (usize, (String, Vec<Heat>))| {
+            let ratios = first.iter().zip(&heats).map(|(first, heat)| first.per_second / heat.per_second);
+            let quartiles = || [0.25, 0.5, 0.75].map(|share| quantile(ratios.clone().collect(), share));
+            Line {
+                name,
+                median: (!heats.is_empty()).then(|| median(&heats)),
+                ratio: (index > 0 && !heats.is_empty()).then(quartiles),
+                rounds_per_second: heats.iter().map(|heat| heat.per_second.round()).collect(),
+            }
+        };
+        Standing { work: work.into(), lines: programs.into_iter().enumerate().map(line).collect() }
     }
 }
 
-impl Medians {
-    fn of(name: &'static str, rounds: &[Heat], row: fn(&Heat) -> &Row) -> Medians {
-        let median = |figure: fn(&Row) -> f64| quantile(rounds.iter().map(row).map(figure).collect(), 0.5);
-        let ratios = rounds.iter().map(|heat| heat.meridian.per_second / row(heat).per_second);
-        let ratio = |share| quantile(ratios.clone().collect(), share);
-        Medians {
-            name,
-            per_second: median(|row| row.per_second),
-            p50_ms: median(|row| row.p50_ms),
-            p99_ms: median(|row| row.p99_ms),
-            meridian_ratio: ratio(0.5),
-            meridian_ratio_quartiles: [0.25, 0.75].map(ratio),
-        }
+fn median(heats: &[Heat]) -> Heat {
+    let latencies: Option<Vec<[f64; 2]>> = heats.iter().map(|heat| heat.p50_p99_ms).collect();
+    Heat {
+        per_second: quantile(heats.iter().map(|heat| heat.per_second).collect(), 0.5),
+        p50_p99_ms: latencies
+            .map(|all| [0, 1].map(|index| quantile(all.iter().map(|ms| ms[index]).collect(), 0.5))),
     }
+}
 
+impl Line {
     fn cells(&self) -> String {
-        format!("{} | {:.0} | {:.1} ms | {:.1} ms", self.name, self.per_second, self.p50_ms, self.p99_ms)
+        let Some(Heat { per_second, p50_p99_ms }) = self.median else { return "not measured | | | |".into() };
+        let latencies = match p50_p99_ms {
+            Some([p50, p99]) => format!("{p50:.1} ms | {p99:.1} ms"),
+            None => format!("{:.1} µs a write |", 1e6 / per_second),
+        };
+        let ratio = match self.ratio {
+            Some([low, median, high]) => format!(" {median:.2} | {low:.2} to {high:.2}"),
+            None => " |".into(),
+        };
+        format!("{per_second:.0} | {latencies} |{ratio}")
     }
 }
 
 /// Formats the results as a Markdown table.
-pub(super) fn table(writes: &Standing, reads: &Standing) -> String {
-    let mut text =
-        String::from("| | server | per second | p50 | p99 | Meridian ÷ etcd | half of the rounds |\n");
-    text += "|---|---|---|---|---|---|---|\n";
-    for (work, standing) in [("durable writes", writes), ("linearizable reads", reads)] {
-        text += &format!("| {work} | {} | | |\n", standing.meridian.cells());
-        for etcd in &standing.etcd {
-            let [low, high] = etcd.meridian_ratio_quartiles;
-            text += &format!("| | {} | {:.2} | {low:.2} to {high:.2} |\n", etcd.cells(), etcd.meridian_ratio);
+pub(super) fn table(standings: &[Standing]) -> String {
+    let mut text = String::from("| | | per second | p50 | p99 | first line ÷ this | half of the rounds |\n");
+    text += "|---|---|---:|---|---|---:|---|\n";
+    for Standing { work, lines } in standings {
+        for (index, line) in lines.iter().enumerate() {
+            let work = if index == 0 { format!(" {work}") } else { String::new() };
+            text += &format!("|{work} | {} | {} |\n", line.name, line.cells());
         }
     }
     text
@@ -86,15 +96,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ratios_are_taken_within_a_round_and_the_faster_interface_leads() {
-        let heat = |rates: [f64; 3]| {
-            let [meridian, etcd_grpc, etcd_json] =
-                rates.map(|per_second| Row { per_second, ..Row::default() });
-            Heat { meridian, etcd_grpc, etcd_json }
+    fn ratios_are_taken_within_a_round_and_an_absent_program_keeps_its_row() {
+        let program = |name: &str, rates: &[f64], p50_p99_ms| {
+            (name.into(), rates.iter().map(|rate| Heat { per_second: *rate, p50_p99_ms }).collect())
         };
-        let rounds = [[10.0, 2.0, 5.0], [30.0, 6.0, 60.0], [80.0, 16.0, 40.0]];
-        let [first, second] = Standing::of(rounds.map(heat).into()).etcd;
-        assert_eq!((first.name, first.per_second, first.meridian_ratio), ("etcd, JSON", 40.0, 2.0));
-        assert_eq!((second.name, second.meridian_ratio), ("etcd, gRPC", 5.0));
+        let programs = vec![
+            program("node", &[10.0, 30.0, 80.0], Some([1.0, 2.0])),
+            program("disk", &[5.0, 60.0, 40.0], None),
+            program("peer", &[], None),
+        ];
+        let table = table(&[Standing::of("PUT", programs)]);
+        let expected = [
+            "| PUT | node | 30 | 1.0 ms | 2.0 ms | | |",
+            "| | disk | 40 | 25000.0 µs a write | | 2.00 | 1.25 to 2.00 |",
+            "| | peer | not measured | | | | |",
+        ];
+        assert_eq!(table.lines().skip(2).collect::<Vec<_>>(), expected);
     }
 }

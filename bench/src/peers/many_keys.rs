@@ -1,0 +1,85 @@
+//! A node with many keys, compared with one that has a tenth of them.
+
+use super::race::{self, Entrant};
+use super::summary::Standing;
+use crate::ceilings::processes::{self, Server};
+use crate::ceilings::row_with;
+use crate::http::Connection;
+use crate::options::{CeilingOptions, RunOptions};
+use crate::workload::Workload;
+use anyhow::{Context as _, ensure};
+use meridian_api::batch::BATCH;
+use meridian_chaos::http::Client;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use serde_json::json;
+use std::thread;
+use std::time::Duration;
+
+/// Number of keys that one request writes.
+const BATCH_KEYS: u64 = 500;
+/// Number of connections that write the keys.
+const WRITERS: u64 = 2;
+/// Time of reads that fill the node's cache before it is measured, for each key.
+const WARMING_TIME: Duration = Duration::from_micros(4);
+
+/// Measures reads of random keys.
+pub(super) fn run(options: &CeilingOptions, keys: u64) -> anyhow::Result<Vec<Standing>> {
+    let directory = processes::directory(options)?;
+    let mut nodes = Vec::new();
+    let mut entrants = Vec::new();
+    for keys in [keys, keys / 10] {
+        eprintln!("Writing {keys} keys");
+        let node = Server::node(&options.bin, &directory.path().join(keys.to_string()))?;
+        // Another seed than that of the rounds, so that they read other keys.
+        let warming = RunOptions { keys, seed: !options.seed, ..options.run(node.url(), Workload::Get) };
+        fill(&node, &warming).context("cannot write the keys")?;
+        row_with::<Connection>(&RunOptions {
+            duration: WARMING_TIME * u32::try_from(keys)?,
+            ..warming.clone()
+        })?;
+        let measure = move |round: u32| {
+            let seed = options.seed.wrapping_add(round.into());
+            Ok(row_with::<Connection>(&RunOptions { seed, ..warming.clone() })?.into())
+        };
+        entrants.push(Entrant::new(&format!("{keys} keys"), Some(measure)));
+        nodes.push(node);
+    }
+    let standing = race::run("GET among many keys", options.rounds, &entrants)?;
+    drop(nodes);
+    directory.close()?;
+    Ok(vec![standing])
+}
+
+/// Writes the keys in batches, which is faster than one by one.
+fn fill(node: &Server, run: &RunOptions) -> anyhow::Result<()> {
+    let write = |writer: u64| {
+        let mut client = Client::connect(node.address())?;
+        let mut rng = ChaCha8Rng::seed_from_u64(run.seed ^ writer);
+        for first in (writer * BATCH_KEYS..run.keys).step_by((WRITERS * BATCH_KEYS) as usize) {
+            let put = |key: u64| {
+                let value: String = (0..run.value_bytes).map(|_| rng.random_range('a'..='z')).collect();
+                let bucket = &run.bucket;
+                format!(
+                    r#"{{"bucket":"{bucket}","key":"r{key:010}","put":"{value}","content_type":"text/plain"}}"#
+                )
+            };
+            let puts: Vec<String> = (first..run.keys.min(first + BATCH_KEYS)).map(put).collect();
+            let answer = client.request(
+                "POST",
+                BATCH,
+                &[],
+                format!(r#"{{"ops":[{}]}}"#, puts.join(",")).as_bytes(),
+            )?;
+            let answer: serde_json::Value = serde_json::from_slice(&answer.body)?;
+            let results = answer["results"].as_array().with_context(|| answer.to_string())?;
+            let failed = results.iter().find(|result| result["status"] != json!(204));
+            ensure!(failed.is_none(), "a write failed: {failed:?}");
+        }
+        Ok(())
+    };
+    thread::scope(|scope| {
+        let writers: Vec<_> = (0..WRITERS).map(|writer| scope.spawn(move || write(writer))).collect();
+        writers.into_iter().try_for_each(|writer| writer.join().expect("no thread panics"))
+    })
+}

@@ -1,0 +1,79 @@
+//! One node, compared with Redis and with the limits of the machine.
+
+use super::race::{self, Entrant};
+use super::redis::{self, Redis};
+use super::summary::{Heat, Standing};
+use crate::ceilings::processes::Processes;
+use crate::ceilings::row_with;
+use crate::http::Connection;
+use crate::options::{CeilingOptions, RunOptions};
+use crate::workload::Workload;
+use anyhow::{Context as _, bail};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Measures durable writes and reads.
+pub(super) fn run(options: &CeilingOptions, redis: Option<&Path>) -> anyhow::Result<Vec<Standing>> {
+    let processes = Processes::start(options)?;
+    let redis = redis.map(|binary| redis::start(binary, processes.directory())).transpose()?;
+    let on_redis = |workload| RunOptions {
+        endpoints: redis.iter().map(|redis| redis.url().into()).collect(),
+        ..options.run("", workload)
+    };
+    race::fill::<Connection>(&options.run(processes.node(), Workload::Put))?;
+    race::fill::<Redis>(&on_redis(Workload::Put))?;
+    let servers = |workload| {
+        vec![
+            Entrant::server::<Connection>("Meridian", options.run(processes.node(), workload)),
+            Entrant::server::<Redis>("Redis", on_redis(workload)),
+            Entrant::server::<Connection>("bare HTTP", options.run(processes.echo(), workload)),
+        ]
+    };
+    let disk =
+        |round| Ok(Heat { per_second: processes.disk(options, round)?.writes_per_second, p50_p99_ms: None });
+    let driver = driver_statistics(processes.node_id())?;
+    let writer =
+        driver.as_deref().map(|driver| |_| writer(options.run(processes.node(), Workload::Put), driver));
+    let mut writers = servers(Workload::Put);
+    writers.extend([Entrant::new("bare disk", Some(disk)), Entrant::new("the writing thread", writer)]);
+    let standings = vec![
+        race::run("durable PUT, one node", options.rounds, &writers)?,
+        race::run("GET, one node", options.rounds, &servers(Workload::Get))?,
+    ];
+    drop(writers);
+    drop(redis);
+    processes.stop()?;
+    Ok(standings)
+}
+
+/// Returns the file with the processor time of a node's writing thread; `None` if the system has no
+/// such files.
+fn driver_statistics(process: u32) -> anyhow::Result<Option<PathBuf>> {
+    let process = PathBuf::from(format!("/proc/{process}"));
+    if !process.join("schedstat").exists() {
+        return Ok(None);
+    }
+    for thread in fs::read_dir(process.join("task"))? {
+        let thread = thread?.path();
+        // A thread may have ended since it was listed.
+        if fs::read(thread.join("comm")).is_ok_and(|name| name == b"driver\n") {
+            return Ok(Some(thread.join("schedstat")));
+        }
+    }
+    bail!("the node has no thread `driver`")
+}
+
+/// Measures the number of writes for each second of the writing thread's processor time.
+fn writer(run: RunOptions, statistics: &Path) -> anyhow::Result<Heat> {
+    let busy = || -> anyhow::Result<Duration> {
+        let text = fs::read_to_string(statistics)?;
+        let nanoseconds = text.split(' ').next().and_then(|number| number.parse().ok());
+        nanoseconds
+            .map(Duration::from_nanos)
+            .with_context(|| format!("cannot parse {}", statistics.display()))
+    };
+    let before = busy()?;
+    let writes = row_with::<Connection>(&RunOptions { warmup: Duration::ZERO, ..run })?.count;
+    Ok(Heat { per_second: writes as f64 / (busy()? - before).as_secs_f64(), p50_p99_ms: None })
+}

@@ -1,0 +1,89 @@
+//! Redis: a process that syncs every write, and a client with one command in flight.
+
+use crate::ceilings::processes::Server;
+use crate::load::{Driver, Failure};
+use crate::plan::{Operation, RequestGenerator};
+use crate::workload::Kind;
+use std::io::{self, Write as _};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+/// Starts Redis on loopback, with its files in a directory.
+pub(super) fn start(binary: &Path, directory: &Path) -> anyhow::Result<Server> {
+    Server::start_with(Command::new(binary), |command, address| {
+        command.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);
+        command.args(["--save", "", "--appendonly", "yes", "--appendfsync", "always"]);
+        command.arg("--dir").arg(directory);
+    })
+}
+
+/// A client of Redis. A write must be acknowledged, and a read must return the value of its key.
+pub(super) struct Redis {
+    address: SocketAddr,
+    stream: Option<TcpStream>,
+    command: Vec<u8>,
+    expected: Vec<u8>,
+    received: Vec<u8>,
+}
+
+impl Driver for Redis {
+    fn new(address: SocketAddr) -> Self {
+        Redis { address, stream: None, command: Vec::new(), expected: Vec::new(), received: Vec::new() }
+    }
+
+    async fn perform(
+        &mut self,
+        requests: &mut RequestGenerator,
+        operation: Operation,
+    ) -> Result<(), Failure> {
+        self.prepare(operation, requests.value_of(operation.key)).map_err(Failure::new)?;
+        self.send().await.map_err(Failure::new)
+    }
+}
+
+impl Redis {
+    /// Builds the command of an operation, and the answer that it must get.
+    fn prepare(&mut self, Operation { kind, key }: Operation, value: &[u8]) -> io::Result<()> {
+        let Redis { command, expected, .. } = self;
+        command.clear();
+        expected.clear();
+        let with_value = if kind == Kind::Get {
+            write!(command, "*2\r\n$3\r\nGET\r\n$11\r\nr{key:010}\r\n")?;
+            expected
+        } else {
+            write!(command, "*3\r\n$3\r\nSET\r\n$11\r\nr{key:010}\r\n")?;
+            expected.extend_from_slice(b"+OK\r\n");
+            command
+        };
+        write!(with_value, "${}\r\n", value.len())?;
+        with_value.extend_from_slice(value);
+        with_value.extend_from_slice(b"\r\n");
+        Ok(())
+    }
+
+    /// Sends the command and checks the answer. After an error the connection is closed.
+    async fn send(&mut self) -> io::Result<()> {
+        let mut stream = match self.stream.take() {
+            Some(stream) => stream,
+            None => {
+                let stream = TcpStream::connect(self.address).await?;
+                stream.set_nodelay(true)?;
+                stream
+            }
+        };
+        stream.write_all(&self.command).await?;
+        self.received.clear();
+        // After a read that fills its buffer, Tokio would try another one in vain.
+        self.received.reserve(self.expected.len() + 1);
+        while self.received != self.expected {
+            if stream.read_buf(&mut self.received).await? == 0 || !self.expected.starts_with(&self.received) {
+                return Err(io::Error::other("wrong answer"));
+            }
+        }
+        self.stream = Some(stream);
+        Ok(())
+    }
+}
