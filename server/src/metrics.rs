@@ -106,7 +106,7 @@ metrics! {
         "Bytes of request and response bodies in memory";
     disk_used: Gauge = "meridian_database_disk_bytes", "Bytes of the database's files, including its log";
     memtable_bytes: Gauge = "meridian_database_memtable_bytes", "Bytes of the database's memtables";
-    cache_bytes: Gauge = "meridian_database_cache_bytes", "Bytes in the database's block cache";
+    cache_bytes: Gauge = "meridian_database_cache_bytes", "Bytes in the database's caches";
     background_errors: Gauge = "meridian_database_background_errors",
         "Flushes and compactions that failed since the start";
     write_stopped: Gauge = "meridian_database_write_stopped",

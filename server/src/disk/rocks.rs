@@ -9,10 +9,11 @@
 //!   process.
 //!
 //! This is one file because reading and writing share the handle and the errors. `options` has the
-//! options, `usage` estimates sizes, and `damaged` reads a damaged database.
+//! options, `row_cache` caches heads, `usage` estimates sizes, and `damaged` reads a damaged database.
 
 pub mod damaged;
 mod options;
+mod row_cache;
 mod usage;
 
 pub use options::{OpenError, Sizes};
@@ -30,11 +31,12 @@ use rocksdb::{
     DBRawIteratorWithThreadMode, DBRecoveryMode, ErrorKind, FlushOptions, ReadOptions,
     SnapshotWithThreadMode, WriteBatch,
 };
+use row_cache::RowCache;
 use std::fs;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use usage::UsageMeter;
 
 type RawRows<'a> = DBRawIteratorWithThreadMode<'a, Db>;
@@ -51,7 +53,7 @@ pub struct Statistics {
     pub data_bytes: u64,
     /// Bytes of the memtables.
     pub memtable_bytes: u64,
-    /// Bytes in the block cache.
+    /// Bytes in the caches of blocks and of heads.
     pub cache_bytes: u64,
     /// Number of flushes and compactions that have failed since the database was opened.
     pub background_errors: u64,
@@ -69,6 +71,11 @@ pub struct Rocks(Arc<Inner>);
 struct Inner {
     db: Db,
     cache: Cache,
+    heads: RowCache,
+    /// A lock for the time of a write, so that `heads` knows the version that the write begins.
+    writing: Mutex<()>,
+    /// Options for single reads of the latest rows, made once.
+    latest: ReadOptions,
     /// Number of reads and writes that found damage.
     corruptions: AtomicU64,
     meter: UsageMeter,
@@ -111,7 +118,7 @@ impl Rocks {
         let options = database_options(path, sizes, recovery)?;
         let db = Db::open_cf_descriptors(&options, path, families(sizes, &cache)).map_err(open_error)?;
         merge_small_files(&db)?;
-        Ok(Rocks(Arc::new(Inner::new(db, cache))))
+        Ok(Rocks(Arc::new(Inner::new(db, cache, sizes))))
     }
 
     /// Returns the [`Rocks::version`] that a database would have after opening. Changes none of its
@@ -154,8 +161,13 @@ impl Rocks {
             return Ok(());
         }
         self.0.meter.count(&self.0.db, batch);
+        let _writing = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let version = self.version() + 1;
         let mut rows = WriteBatch::default();
         for (space, key, value) in batch.iter() {
+            if space == Space::Head {
+                self.0.heads.write(key, value, version);
+            }
             match value {
                 Some(value) => rows.put_cf(self.0.family(space), key, value),
                 None => rows.delete_cf(self.0.family(space), key),
@@ -189,7 +201,7 @@ impl Rocks {
             let snapshot = inner.db.snapshot();
             let mut options = ReadOptions::default();
             options.set_snapshot(&snapshot);
-            View { snapshot, options }
+            View { version: snapshot.sequence_number(), snapshot, options }
         }))
     }
 
@@ -209,7 +221,7 @@ impl Rocks {
     /// # Errors
     /// [`StorageError::Io`].
     pub fn statistics(&self) -> Result<Statistics, StorageError> {
-        let Inner { db, cache, .. } = &*self.0;
+        let Inner { db, cache, heads, .. } = &*self.0;
         let number = |property| {
             db.property_int_value(property)
                 .map(Option::unwrap_or_default)
@@ -218,7 +230,7 @@ impl Rocks {
         let mut statistics = Statistics {
             disk_bytes: bytes_beside_tables(db.path())
                 .map_err(|error| StorageError::Io(error.to_string()))?,
-            cache_bytes: cache.get_usage() as u64,
+            cache_bytes: (cache.get_usage() + heads.bytes()) as u64,
             background_errors: number(properties::BACKGROUND_ERRORS)?,
             write_stopped: number(properties::IS_WRITE_STOPPED)? == 1,
             delayed_write_rate: number(properties::ACTUAL_DELAYED_WRITE_RATE)?,
@@ -288,7 +300,7 @@ impl Rocks {
 
 impl Read for Rocks {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.0.get(space, key, &ReadOptions::default())
+        self.0.get_cached(space, key, self.version(), &self.0.latest)
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
@@ -329,6 +341,7 @@ pub struct Snapshot(SnapshotCell);
 
 struct View<'a> {
     snapshot: SnapshotWithThreadMode<'a, Db>,
+    version: u64,
     /// Options for single reads through the snapshot, made once.
     options: ReadOptions,
 }
@@ -344,7 +357,7 @@ self_cell::self_cell! {
 impl Snapshot {
     /// Returns the [`Rocks::version`] of this view.
     pub fn version(&self) -> u64 {
-        self.0.borrow_dependent().snapshot.sequence_number()
+        self.0.borrow_dependent().version
     }
 
     /// Returns new options for a scan, which adds its bounds to them.
@@ -357,7 +370,7 @@ impl Snapshot {
 
 impl Read for Snapshot {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.0.borrow_owner().get(space, key, &self.0.borrow_dependent().options)
+        self.0.borrow_owner().get_cached(space, key, self.version(), &self.0.borrow_dependent().options)
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
@@ -378,12 +391,32 @@ impl Read for Snapshot {
 // -- reading --------------------------------------------------------------------------------------
 
 impl Inner {
-    fn new(db: Db, cache: Cache) -> Inner {
-        Inner { db, cache, corruptions: AtomicU64::new(0), meter: UsageMeter::default() }
+    fn new(db: Db, cache: Cache, sizes: Sizes) -> Inner {
+        Inner {
+            db,
+            cache,
+            heads: RowCache::new(sizes.heads_bytes()),
+            writing: Mutex::default(),
+            latest: ReadOptions::default(),
+            corruptions: AtomicU64::new(0),
+            meter: UsageMeter::default(),
+        }
     }
 
     fn family(&self, space: Space) -> &ColumnFamily {
         family(&self.db, space)
+    }
+
+    /// Reads a row with options that show `version`, or the latest rows if that is their version.
+    fn get_cached(
+        &self,
+        space: Space,
+        key: &[u8],
+        version: u64,
+        options: &ReadOptions,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        let read = || self.get(space, key, options);
+        if space == Space::Head { self.heads.get(key, version, read) } else { read() }
     }
 
     fn get(&self, space: Space, key: &[u8], options: &ReadOptions) -> Result<Option<Vec<u8>>, StorageError> {

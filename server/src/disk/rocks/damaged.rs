@@ -56,7 +56,7 @@ impl SalvageDb {
                 (open(&copy)?, copy)
             }
         };
-        Ok(SalvageDb { inner: Inner::new(db, cache), _copy: copy })
+        Ok(SalvageDb { inner: Inner::new(db, cache, sizes), _copy: copy })
     }
 }
 

@@ -42,6 +42,9 @@ const WAL_BYTES_MAX: u64 = 256 << 20;
 pub(super) const COMPACTION_BYTES_MAX: u64 = 128 << 20;
 /// Minimum bytes of the cache. RocksDB aborts with an empty one.
 const CACHE_BYTES_MIN: usize = 256 << 10;
+/// Maximum bytes of the cache of heads: about 150,000 with values of 100 bytes. Its rows are in the
+/// cache of blocks too, so it is meant only for those that are used most.
+const HEADS_BYTES_MAX: usize = 32 << 20;
 /// Number of adjacent deletions for which a table is compacted, because scans must step over them.
 const DELETIONS_ADJACENT: usize = 128;
 /// Number of table files of a space beyond which small ones are merged when the database is opened.
@@ -64,8 +67,8 @@ const BLOOM_BITS: f64 = 10.0;
 /// Memory limits of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
-    /// Maximum bytes in the cache of blocks, indexes and filters. At the limit the least recently
-    /// used entry is evicted.
+    /// Maximum bytes in the cache of blocks, indexes and filters, and in that of heads. At the limit
+    /// entries are evicted.
     pub cache_bytes: usize,
     /// Maximum bytes of all memtables together. At the limit the largest is flushed.
     pub memtables_bytes: usize,
@@ -73,7 +76,11 @@ pub struct Sizes {
 
 impl Sizes {
     pub(super) fn cache(self) -> Cache {
-        Cache::new_hyper_clock_cache(self.cache_bytes.max(CACHE_BYTES_MIN), 0)
+        Cache::new_hyper_clock_cache((self.cache_bytes - self.heads_bytes()).max(CACHE_BYTES_MIN), 0)
+    }
+
+    pub(super) fn heads_bytes(self) -> usize {
+        (self.cache_bytes / 4).min(HEADS_BYTES_MAX)
     }
 }
 
