@@ -13,6 +13,7 @@ mod large_values;
 mod openapi;
 mod readme;
 mod sdk;
+mod shortcut;
 mod strong;
 mod transfer;
 mod typed_input;

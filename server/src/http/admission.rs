@@ -6,9 +6,10 @@ use super::route::{Resource, RestoreAction};
 use super::watch;
 use crate::auth::audit::{self, AUDIT, REQUEST, loggable};
 use crate::auth::{Caller, Right};
-use hyper::Method;
 use hyper::header::{AUTHORIZATION, HeaderMap};
+use hyper::{Method, StatusCode};
 use meridian_api::error::Code;
+use std::net::SocketAddr;
 use std::time::Instant;
 
 /// The requirement of a route. The service checks each call too; the check here refuses a request
@@ -93,39 +94,59 @@ pub(super) fn admit(exchange: &mut Exchange<'_>, resource: &Resource<'_>) -> Res
     Ok(())
 }
 
-/// Returns the secret in `Authorization`. The case of the scheme does not matter (RFC 9110, 11.1).
+/// Returns the secret in `Authorization`.
 fn bearer(headers: &HeaderMap) -> Result<Option<&[u8]>, ApiError> {
-    const SCHEME: &[u8] = b"bearer ";
     let mut values = headers.get_all(AUTHORIZATION).iter();
     let Some(value) = values.next() else { return Ok(None) };
-    match value.as_bytes().split_at_checked(SCHEME.len()) {
-        Some((scheme, secret)) if scheme.eq_ignore_ascii_case(SCHEME) && values.next().is_none() => {
-            Ok(Some(secret.trim_ascii()))
-        }
-        _ => Err(ApiError::new(
-            Code::Unauthorized,
-            "invalid credentials: send one `Authorization: Bearer TOKEN`",
-        )),
-    }
+    let secret = secret(value.as_bytes()).filter(|_| values.next().is_none());
+    let detail = "invalid credentials: send one `Authorization: Bearer TOKEN`";
+    secret.map(Some).ok_or_else(|| ApiError::new(Code::Unauthorized, detail))
 }
 
-/// Adds a client's request to the request log, and to the audit log if access was refused.
+/// Returns the secret in the value of that header. The case of the scheme does not matter (RFC 9110,
+/// 11.1).
+pub(super) fn secret(value: &[u8]) -> Option<&[u8]> {
+    const SCHEME: &[u8] = b"bearer ";
+    let (scheme, secret) = value.split_at_checked(SCHEME.len())?;
+    scheme.eq_ignore_ascii_case(SCHEME).then(|| secret.trim_ascii())
+}
+
+/// Logs a request, unless a peer has sent it.
 pub(super) fn log(exchange: &Exchange<'_>, result: &Result<Answer, ApiError>, began: Instant) {
     let client = match exchange.entrance {
-        Entrance::Client(arrival) => Some(tracing::field::display(arrival.client)),
+        Entrance::Client(arrival) => Some(arrival.client),
         Entrance::AdminSocket => None,
         Entrance::Peer => return,
     };
     let Exchange { caller, parts, .. } = exchange;
-    let method = || loggable(parts.method.as_str());
-    let path = || loggable(parts.uri.path());
-    let status = result.as_ref().map_or_else(|error| error.problem.status, |answer| answer.status().as_u16());
-    if let (Err(error), 401 | 403 | 429) = (result, status)
-        && let Some(skipped) = audit::count_refusal()
-    {
-        let reason = loggable(&error.problem.detail);
-        tracing::warn!(target: AUDIT, %caller, client, method = method(), path = path(), status, reason, skipped, "refused");
+    let logged = Logged { client, caller, method: &parts.method, path: parts.uri.path() };
+    logged.log(result.as_ref().map(Answer::status), began);
+}
+
+/// A client's request, as the logs show it.
+pub(super) struct Logged<'a> {
+    /// `None` on the administration socket.
+    pub(super) client: Option<SocketAddr>,
+    pub(super) caller: &'a Caller,
+    pub(super) method: &'a Method,
+    pub(super) path: &'a str,
+}
+
+impl Logged<'_> {
+    /// Adds the request to the request log, and to the audit log if access was refused.
+    pub(super) fn log(&self, result: Result<StatusCode, &ApiError>, began: Instant) {
+        let client = self.client.map(tracing::field::display);
+        let caller = self.caller;
+        let method = || loggable(self.method.as_str());
+        let path = || loggable(self.path);
+        let status = result.map_or_else(|error| error.problem.status, |status| status.as_u16());
+        if let (Err(error), 401 | 403 | 429) = (result, status)
+            && let Some(skipped) = audit::count_refusal()
+        {
+            let reason = loggable(&error.problem.detail);
+            tracing::warn!(target: AUDIT, %caller, client, method = method(), path = path(), status, reason, skipped, "refused");
+        }
+        let micros = || began.elapsed().as_micros() as u64;
+        tracing::info!(target: REQUEST, %caller, client, method = method(), path = path(), status, micros = micros(), "answered");
     }
-    let micros = || began.elapsed().as_micros() as u64;
-    tracing::info!(target: REQUEST, %caller, client, method = method(), path = path(), status, micros = micros(), "answered");
 }

@@ -17,6 +17,8 @@ use serde::Serialize;
 use std::io;
 
 pub(super) const JSON: &str = "application/json";
+/// The `Content-Security-Policy` of stored bytes.
+pub(super) const HARMLESS_POLICY: &str = "sandbox; default-src 'none'";
 /// Without the charset, Python's `requests` decodes the events as Latin-1.
 const EVENT_STREAM: &str = "text/event-stream; charset=utf-8";
 pub(super) const CONTEXT: HeaderName = HeaderName::from_static(header::CONTEXT);
@@ -187,5 +189,5 @@ pub(super) fn set_local(answer: &mut Answer) {
 pub(super) fn set_harmless(answer: &mut Answer) {
     let headers = answer.headers_mut();
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
+    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(HARMLESS_POLICY));
 }

@@ -1,5 +1,6 @@
 //! One connection: it waits for a slot, serves requests one after the other under time limits, and
-//! ends so that the client can read its last answer. With TLS, `http2` may take over.
+//! ends so that the client can read its last answer. With TLS, `http2` may take over. The usual
+//! requests take the `shortcut`.
 //!
 //! hyper keeps buffers of some 17 KB for a connection. They are freed when the connection has been
 //! idle for a moment: an idle connection costs its socket and one small task.
@@ -9,6 +10,7 @@ use super::app::App;
 use super::exchange::Entrance;
 use super::guard::HEAD_BYTES_MAX;
 use super::idle::{self, CHECK_INTERVAL, FIRST_REQUEST_TIME, LINGER_TIME_MAX, LINGER_TIME_SHORT};
+use super::shortcut::{self, Exit};
 use super::{http2, router};
 use crate::net::{Accepted, Arrival, ClientStream, Phase, Progress, Socket, Tls};
 use bytes::Bytes;
@@ -57,9 +59,14 @@ pub(super) async fn serve(app: Arc<App>, accepted: Accepted) {
     while !stream.unread.is_empty()
         || matches!(idle::wait_for(stream.socket.readable(), &app, &mut stopped, is_new).await, Some(Ok(())))
     {
-        match Box::pin(serve_requests(&app, stream, arrival, &mut stopped)).await {
-            Some(idle) => stream = idle,
-            None => return,
+        match Box::pin(shortcut::serve(&app, &mut stream, arrival, &stopped)).await {
+            Exit::Idle => {}
+            Exit::Other => match Box::pin(serve_requests(&app, stream, arrival, &mut stopped)).await {
+                Some(idle) => stream = idle,
+                None => return,
+            },
+            Exit::Stopping => return Box::pin(close(stream.socket, None, LINGER_TIME_SHORT)).await,
+            Exit::Broken => return,
         }
         is_new = false;
     }

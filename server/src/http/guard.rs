@@ -80,7 +80,8 @@ fn hosts(parts: &Parts) -> impl Iterator<Item = Cow<'_, str>> {
     headers.chain(parts.uri.authority().map(|named| Cow::Borrowed(named.as_str())))
 }
 
-fn is_loopback(host: &str) -> bool {
+/// True if the value of a `Host` header names this machine.
+pub(super) fn is_loopback(host: &str) -> bool {
     let without_port = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
         _ => host,

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! serve -> connection, http2 -> hyper -> router
+//! connection -> shortcut: the usual requests for one key
 //! router -> kv, batch, watch, strong, buckets, cluster, inspect: parse, call the service, render
 //! ```
 //!
@@ -41,6 +42,7 @@ mod proxies;
 mod route;
 mod router;
 mod serve;
+mod shortcut;
 mod strong;
 mod tokens;
 mod backup;

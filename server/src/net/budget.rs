@@ -7,7 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Length from which an answer's body is counted. Each connection has at most one answer, so
 /// shorter ones are bounded by the limit of connections.
-const COUNTED_BYTES_MIN: usize = 16 << 10;
+pub(crate) const COUNTED_BYTES_MIN: usize = 16 << 10;
 
 /// The bytes that the bodies of requests and answers may take at the same time. A request beyond it
 /// is refused.

@@ -8,7 +8,7 @@ use crate::http::names::{pointer, pointer_name, pointer_text};
 use crate::http::parameters::{LIMIT_USUAL, Parameters, invalid};
 use crate::http::{consistency, previous};
 use crate::service::Service;
-use crate::service::reply::{Found, ReadReply};
+use crate::service::reply::{Found, ReadReply, Served};
 use crate::service::request::{CallOptions, ReadCall};
 use crate::token::Collection;
 use bytes::Bytes;
@@ -65,15 +65,26 @@ pub(super) async fn respond(
         return Ok(answer);
     }
     let served = service.read(caller, options, &call).await?;
-    Ok(consistency::render(served, |ReadReply { found, reached, staleness_ms }| {
+    Ok(answer(service, &parts.headers, &call, skips_large, served))
+}
+
+/// Returns the answer to a read that the service has served.
+pub(in crate::http) fn answer(
+    service: &Service,
+    headers: &HeaderMap,
+    call: &ReadCall,
+    skips_large: bool,
+    served: Served<ReadReply>,
+) -> Answer {
+    consistency::render(served, |ReadReply { found, reached, staleness_ms }| {
         let context = service.tokens.context(&call.bucket, &call.key, &found.read.context);
         let expires_in_ms = found.read.expires_in_ms;
-        let mut answer = found_answer(service, &parts.headers, &call, found, skips_large)?;
+        let mut answer = found_answer(service, headers, call, found, skips_large)?;
         set_context(&mut answer, context, expires_in_ms);
         consistency::set_level(&mut answer, reached);
         consistency::set_staleness(&mut answer, staleness_ms);
         Ok(answer)
-    }))
+    })
 }
 
 fn found_answer(
@@ -246,7 +257,7 @@ fn text_header(text: String) -> HeaderValue {
 
 /// Returns the entity tag of a value that consists of the writes `shown`. It is equal on replicas
 /// that agree. Types without tags have no such writes.
-fn tag(key_type: Type, shown: &[Dot]) -> Option<String> {
+pub(in crate::http) fn tag(key_type: Type, shown: &[Dot]) -> Option<String> {
     if shown.is_empty() {
         return None;
     }

@@ -11,7 +11,7 @@ use crate::http::{consistency, operations, previous};
 use crate::net::budget::Share;
 use crate::service::Service;
 use crate::service::error::ServiceError;
-use crate::service::reply::{Reached, WriteReply};
+use crate::service::reply::{Reached, Served, WriteReply};
 use crate::service::request::{CallOptions, WantsValue, WriteCall};
 use bytes::Bytes;
 use hyper::body::Incoming;
@@ -71,7 +71,17 @@ pub(super) async fn respond(
         return Ok(answer);
     }
     let served = service.write(caller, options, call).await?;
-    Ok(consistency::render(served, |reply| render(service, &kv, preference, reply)))
+    Ok(answer(service, &kv, preference, served))
+}
+
+/// Returns the answer to a write that the service has served.
+pub(in crate::http) fn answer(
+    service: &Service,
+    kv: &KvRequest,
+    preference: Option<Preference>,
+    served: Served<WriteReply>,
+) -> Answer {
+    consistency::render(served, |reply| render(service, kv, preference, reply))
 }
 
 /// Reads the body: the value of a PUT, or the operations of a POST. Returns the write and the body.
@@ -164,8 +174,12 @@ pub(in crate::http) fn guessed_type(value: &[u8]) -> ContentType {
 
 /// Returns the content type in the request's headers. Ignores the one that curl sends by itself.
 pub(in crate::http) fn declared_type(headers: &HeaderMap) -> Result<Option<ContentType>, ApiError> {
-    let Some(declared) = headers.get(CONTENT_TYPE) else { return Ok(None) };
-    let declared = String::from_utf8_lossy(declared.as_bytes());
+    named_type(headers.get(CONTENT_TYPE).map_or(&[], HeaderValue::as_bytes))
+}
+
+/// Like [`declared_type`], for the value of the header.
+pub(in crate::http) fn named_type(declared: &[u8]) -> Result<Option<ContentType>, ApiError> {
+    let declared = String::from_utf8_lossy(declared);
     if declared.is_empty() || declared.eq_ignore_ascii_case("application/x-www-form-urlencoded") {
         return Ok(None);
     }
