@@ -1,4 +1,4 @@
-//! The usual requests for a key take a shortcut around the HTTP library. Their answers are the same.
+//! The usual requests for a key take a shortcut around the HTTP library, with the same answers.
 
 use meridian_tests::http::{Answer, Client};
 use meridian_tests::process::{NodeProcess, Scratch};
@@ -29,7 +29,7 @@ fn both_ways_give_the_same_answers() {
     both("PUT", "/v1/kv/b/large", &[], &[b'x'; 100_000]);
     let [_, seen] = both("PUT", "/v1/kv/b/seen", &[], b"x");
     let (context, session) = (seen.context(), seen.header("meridian-session").unwrap());
-    let cases: [(&str, &[(&str, &str)], [u16; 2]); 14] = [
+    let cases: [(_, &[_], _); 14] = [
         ("b/plain", &[], [404, 204]),
         ("b/plain", &[("content-type", "a/b"), ("meridian-session", session)], [200, 204]),
         ("b/plain?consistency=quorum", &[], [200, 204]),
@@ -37,7 +37,7 @@ fn both_ways_give_the_same_answers() {
         ("b/a%20b/c", &[], [200, 204]),
         ("b/seen", &[("meridian-context", &context)], [200, 204]),
         ("b/large", &[], [200, 204]),
-        ("b/counter", &[], [200, 409]),
+        ("b/counter", &[], [200, 422]),
         ("b/plain", &[("meridian-context", &context)], [400, 400]),
         ("b/plain", &[("meridian-session", "?")], [400, 400]),
         ("b/plain", &[("host", "rebound.example")], [421, 421]),

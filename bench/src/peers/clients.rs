@@ -1,5 +1,5 @@
-//! The interfaces of the clusters. A write must be acknowledged at its level, and a read must return
-//! the value of its key.
+//! The interfaces of the clusters. A write must be acknowledged at its level, and a read must
+//! return the value of its key.
 //!
 //! The field numbers are those of etcd's `rpc.proto` and `kv.proto`. A `Range` is linearizable
 //! unless it sets `serializable`.

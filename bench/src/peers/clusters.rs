@@ -36,7 +36,8 @@ struct EtcdMember {
 }
 
 impl Clusters {
-    /// Starts both clusters, and waits until all nodes serve. Without a binary, etcd has no members.
+    /// Starts both clusters, and waits until all nodes serve. Without a binary, etcd has no
+    /// members.
     pub(super) fn start(options: &CeilingOptions, etcd: Option<&Path>) -> anyhow::Result<Clusters> {
         let directory = processes::directory(options)?;
         let etcd = etcd.map(|binary| start_etcd(binary, directory.path())).transpose();

@@ -9,7 +9,8 @@
 //!   process.
 //!
 //! This is one file because reading and writing share the handle and the errors. `options` has the
-//! options, `row_cache` caches heads, `usage` estimates sizes, and `damaged` reads a damaged database.
+//! options, `row_cache` caches heads, `usage` estimates sizes, and `damaged` reads a damaged
+//! database.
 
 pub mod damaged;
 mod options;

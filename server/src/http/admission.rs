@@ -103,8 +103,8 @@ fn bearer(headers: &HeaderMap) -> Result<Option<&[u8]>, ApiError> {
     secret.map(Some).ok_or_else(|| ApiError::new(Code::Unauthorized, detail))
 }
 
-/// Returns the secret in the value of that header. The case of the scheme does not matter (RFC 9110,
-/// 11.1).
+/// Returns the secret in the value of that header. The case of the scheme does not matter (RFC
+/// 9110, 11.1).
 pub(super) fn secret(value: &[u8]) -> Option<&[u8]> {
     const SCHEME: &[u8] = b"bearer ";
     let (scheme, secret) = value.split_at_checked(SCHEME.len())?;

@@ -67,8 +67,8 @@ const BLOOM_BITS: f64 = 10.0;
 /// Memory limits of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
-    /// Maximum bytes in the cache of blocks, indexes and filters, and in that of heads. At the limit
-    /// entries are evicted.
+    /// Maximum bytes in the cache of blocks, indexes and filters, and in that of heads. At the
+    /// limit entries are evicted.
     pub cache_bytes: usize,
     /// Maximum bytes of all memtables together. At the limit the largest is flushed.
     pub memtables_bytes: usize,
