@@ -11,7 +11,7 @@ use crate::metrics::Metrics;
 use crate::node::membership::Membership;
 use crate::node::outbox::Outbox;
 use crate::node::published::Published;
-use crate::node::replies::{Answered, PendingReply, ReplyRouter};
+use crate::node::replies::{Answered, PendingReply, Replies, ReplyRouter};
 use crate::node::stalls::Stalls;
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
@@ -155,31 +155,29 @@ impl Committer {
                 self.published.store(Arc::new(state));
                 self.news.send_replace(());
             }
-            let mut replies = Vec::new();
-            let mut answers = Vec::new();
-            let released =
-                batch.into_iter().try_for_each(|turn| self.release(turn, &mut replies, &mut answers));
-            self.destinations.reply_router.release(replies, answers);
+            let mut replies = Replies::default();
+            let released = batch.into_iter().try_for_each(|turn| self.release(turn, &mut replies));
+            self.destinations.reply_router.release(replies);
             released?;
         }
         Ok(())
     }
 
     /// Records the events of a synced turn, sends its messages, and collects its replies.
-    fn release(
-        &self,
-        turn: WrittenTurn,
-        replies: &mut Answered<Reply>,
-        answers: &mut Answered<StrongAnswer>,
-    ) -> anyhow::Result<()> {
+    fn release(&self, turn: WrittenTurn, replies: &mut Replies) -> anyhow::Result<()> {
         for event in turn.events {
-            self.record_event(event)?;
+            match event {
+                Output::Waited { id, waited } => {
+                    replies.waited.extend(self.membership.waits().take(id).zip(Some(waited)));
+                }
+                event => self.record_event(event)?,
+            }
         }
         if !turn.messages.is_empty() {
             self.destinations.outbox.send(turn.messages);
         }
-        replies.extend(turn.replies);
-        answers.extend(turn.answers);
+        replies.merging.extend(turn.replies);
+        replies.strong.extend(turn.answers);
         Ok(())
     }
 
@@ -248,7 +246,6 @@ impl Committer {
             }
             Output::Freshness(freshness) => self.membership.set_freshness(freshness),
             Output::Commanded { id, answer } => self.membership.commands().answer(id, answer),
-            Output::Waited { id, waited } => self.membership.waits().answer(id, waited),
             Output::StrongDamaged { error } => {
                 tracing::error!(%error, "a row of the strong keys is damaged");
                 if self.rocks.corruptions() > 0 {
@@ -259,8 +256,9 @@ impl Committer {
             }
             Output::Reply { .. }
             | Output::Send { .. }
+            | Output::Waited { .. }
             | Output::StrongAnswer { .. }
-            | Output::StrongDropped => unreachable!("the driver has separated these"),
+            | Output::StrongDropped => unreachable!("these were separated before"),
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use crate::node::bulk::BulkQueue;
 use crate::node::clock::{self, ClusterLead};
 use crate::node::committer::{self, Committer, Destinations, WrittenTurn};
 use crate::node::dropped;
-use crate::node::handle::{NodeHandle, QueueItem};
+use crate::node::handle::{CopyWait, NodeHandle, QueueItem};
 use crate::node::membership::Membership;
 use crate::node::published::{Published, ReplicaTable};
 use crate::node::replies::PendingReply;
@@ -30,7 +30,7 @@ use crate::node::turn_cache::TurnCache;
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use meridian_core::id::{NodeId, OriginId, RequestId};
-use meridian_core::node::{Config, Input, Node, Now, Operation, Output, Request, Room};
+use meridian_core::node::{Condition, Config, Input, Node, Now, Operation, Output, Request, Room, Wait};
 use meridian_core::path::Path;
 use meridian_core::replica::write::Write;
 use meridian_core::rows::FORMAT;
@@ -318,6 +318,9 @@ impl Driver {
                     let id = expect_reply(waiting, pending.reply);
                     self.last_request = Some(Instant::now());
                     self.node.step(now, &disk, Input::Request { id, request: pending.request })?;
+                    if let Some((id, wait)) = pending.copies {
+                        self.node.step(now, &disk, Input::Wait { id, wait: self.wait_for_copies(wait) })?;
+                    }
                 }
                 QueueItem::Batch(batch, reply) => {
                     bytes += batch.requests().iter().map(value_bytes).sum::<usize>();
@@ -347,6 +350,12 @@ impl Driver {
                 Err(_) => return Ok(steps),
             }
         }
+    }
+
+    /// Returns the wait for copies of everything that a replica has now.
+    fn wait_for_copies(&self, CopyWait { shard, level, deadline_ms }: CopyWait) -> Wait {
+        let replica = self.node.replica(shard).expect("a node has a replica of every shard");
+        Wait { shard, until: Condition::Copied(replica.vector().clone(), level), deadline_ms }
     }
 
     /// Ends the turn, writes its batch without a sync, and matches its replies with their requests.

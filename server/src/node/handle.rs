@@ -16,7 +16,7 @@ use meridian_core::expiry::ClusterTime;
 use meridian_core::id::{RequestId, ShardId};
 use meridian_core::inspect::{Finding, Inspection};
 use meridian_core::name::{Bucket, Key};
-use meridian_core::node::{AtomicBatch, Input, Operation, Reply, Request, Room, Wait, Waited};
+use meridian_core::node::{AtomicBatch, Input, Level, Operation, Reply, Request, Room, Wait, Waited};
 use meridian_core::replica::read::{ReadRequest, ReadResult};
 use meridian_core::storage::StorageError;
 use meridian_core::strong::{StrongAnswer, StrongCall};
@@ -36,6 +36,17 @@ const INPUTS_MAX: usize = 1024;
 pub(crate) struct PendingRequest {
     pub(crate) request: Request,
     pub(crate) reply: PendingReply,
+    /// The wait that begins with a write, and its id.
+    pub(crate) copies: Option<(RequestId, CopyWait)>,
+}
+
+/// A wait until enough holders have a write, and everything that it has seen.
+#[derive(Clone, Copy)]
+pub(crate) struct CopyWait {
+    pub(crate) shard: ShardId,
+    pub(crate) level: Level,
+    /// End of the wait, in milliseconds of the monotonic clock.
+    pub(crate) deadline_ms: u64,
 }
 
 /// An item in the driver's queue.
@@ -179,7 +190,11 @@ impl NodeHandle {
             let request = Request { bucket: bucket.clone(), key: key.clone(), operation };
             let (reply, _unused) = PendingReply::at(self.reply_queue);
             // If the queue is full, a later inspection or read reports the damage.
-            let _full = self.queue.try_send(QueueItem::Request(Box::new(PendingRequest { request, reply })));
+            let _full = self.queue.try_send(QueueItem::Request(Box::new(PendingRequest {
+                request,
+                reply,
+                copies: None,
+            })));
         }
         inspection
     }
@@ -188,7 +203,27 @@ impl NodeHandle {
     /// durable, or a [`RequestError`].
     pub fn request(&self, request: Request) -> impl Future<Output = Result<Reply, RequestError>> + use<> {
         let (reply, receiver) = PendingReply::at(self.reply_queue);
-        self.ask(QueueItem::Request(Box::new(PendingRequest { request, reply })), receiver)
+        self.ask(QueueItem::Request(Box::new(PendingRequest { request, reply, copies: None })), receiver)
+    }
+
+    /// Sends a write like [`NodeHandle::request`], and begins a wait in the same turn. The peers
+    /// then get the write together with the question whether they have it.
+    pub(crate) fn request_copied(
+        &self,
+        request: Request,
+        wait: CopyWait,
+    ) -> (impl Future<Output = Result<Reply, RequestError>> + use<>, oneshot::Receiver<Waited>) {
+        let (id, waited) = self.membership.waits().begin(self.reply_queue);
+        let (reply, receiver) = PendingReply::at(self.reply_queue);
+        let sent = self.enqueue(QueueItem::Request(Box::new(PendingRequest {
+            request,
+            reply,
+            copies: Some((id, wait)),
+        })));
+        if sent.is_err() {
+            self.membership.waits().take(id);
+        }
+        (reply_to(sent, receiver), waited)
     }
 
     /// Sends an atomic batch to the node, like [`NodeHandle::request`].
@@ -202,11 +237,7 @@ impl NodeHandle {
         item: QueueItem,
         reply: oneshot::Receiver<Reply>,
     ) -> impl Future<Output = Result<Reply, RequestError>> + use<> {
-        let sent = self.enqueue(item);
-        async move {
-            sent?;
-            reply.await.map_err(|_| RequestError::Unknown)
-        }
+        reply_to(self.enqueue(item), reply)
     }
 
     /// Queues a client's request, unless too many wait.
@@ -243,7 +274,7 @@ impl NodeHandle {
     /// # Errors
     /// The change is refused, or there is no coordinator.
     pub async fn change_members(&self, command: ClusterCommand) -> CommandAnswer {
-        let (id, answer) = self.membership.commands().begin();
+        let (id, answer) = self.membership.commands().begin(self.reply_queue);
         self.send(Input::Command { id, command }, None).await;
         answer.await.unwrap_or(Err(ClusterError::NoCoordinator))
     }
@@ -253,14 +284,14 @@ impl NodeHandle {
     /// # Errors
     /// A majority of the voters can be reached, or strong keys may be lost without consent.
     pub async fn recover_cluster(&self, accepts_strong_loss: bool) -> CommandAnswer {
-        let (id, answer) = self.membership.commands().begin();
+        let (id, answer) = self.membership.commands().begin(self.reply_queue);
         self.send(Input::Recover { id, accepts_strong_loss }, None).await;
         answer.await.unwrap_or(Err(ClusterError::NoCoordinator))
     }
 
     /// Waits for other holders of a shard. Returns `None` if the node stops first.
     pub async fn wait(&self, wait: Wait) -> Option<Waited> {
-        let (id, waited) = self.membership.waits().begin();
+        let (id, waited) = self.membership.waits().begin(self.reply_queue);
         self.send(Input::Wait { id, wait }, None).await;
         waited.await.ok()
     }
@@ -329,6 +360,14 @@ impl NodeHandle {
     }
 }
 
+async fn reply_to(
+    sent: Result<(), RequestError>,
+    reply: oneshot::Receiver<Reply>,
+) -> Result<Reply, RequestError> {
+    sent?;
+    reply.await.map_err(|_| RequestError::Unknown)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -365,7 +404,7 @@ mod tests {
         assert!(timeout(A_WHILE, handle.send(Input::Tick, None)).await.is_err(), "the next one waits");
         for _ in 0..REQUESTS_MAX {
             let (reply, _) = PendingReply::at(0);
-            let request = Box::new(PendingRequest { request: read(), reply });
+            let request = Box::new(PendingRequest { request: read(), reply, copies: None });
             assert!(handle.queue.try_send(QueueItem::Request(request)).is_ok(), "there is room for requests");
         }
         assert_eq!(handle.request(read()).await, Err(RequestError::Full));

@@ -2,6 +2,7 @@
 //! theirs, and requests that wait for them.
 
 use super::readiness::Readiness;
+use super::replies::PendingReply;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use meridian_core::coordinator::{ClusterError, ClusterMap};
 use meridian_core::health::Standing;
@@ -58,7 +59,7 @@ struct CatchUp {
 
 /// Requests without an answer.
 #[derive(Debug)]
-pub(crate) struct Answers<T>(Mutex<(u64, BTreeMap<RequestId, oneshot::Sender<T>>)>);
+pub(crate) struct Answers<T>(Mutex<(u64, BTreeMap<RequestId, PendingReply<T>>)>);
 
 impl<T> Default for Answers<T> {
     fn default() -> Self {
@@ -67,9 +68,10 @@ impl<T> Default for Answers<T> {
 }
 
 impl<T> Answers<T> {
-    /// Returns the id of a new request, and the receiver of its answer.
-    pub(crate) fn begin(&self) -> (RequestId, oneshot::Receiver<T>) {
-        let (sender, receiver) = oneshot::channel();
+    /// Returns the id of a new request, and the receiver of its answer, which may go through a
+    /// reply queue.
+    pub(crate) fn begin(&self, reply_queue: usize) -> (RequestId, oneshot::Receiver<T>) {
+        let (sender, receiver) = PendingReply::at(reply_queue);
         let mut requests = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (last, waiting) = &mut *requests;
         *last += 1;
@@ -78,11 +80,14 @@ impl<T> Answers<T> {
         (id, receiver)
     }
 
+    /// Returns the sender for the answer to a request, and forgets the request.
+    pub(crate) fn take(&self, id: RequestId) -> Option<PendingReply<T>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).1.remove(&id)
+    }
+
     pub(crate) fn answer(&self, id: RequestId, answer: T) {
-        let mut requests = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(sender) = requests.1.remove(&id) {
-            // The client may have gone.
-            let _gone = sender.send(answer);
+        if let Some(pending) = self.take(id) {
+            pending.send(answer);
         }
     }
 }

@@ -4,11 +4,12 @@
 //! call. So all replies for one runtime that become durable together are sent in one message. The
 //! runtime then passes them to the waiting requests.
 
-use meridian_core::node::Reply;
+use meridian_core::node::{Reply, Waited};
 use meridian_core::strong::StrongAnswer;
 use tokio::sync::{mpsc, oneshot};
 
 /// The sender for the reply of one request.
+#[derive(Debug)]
 pub struct PendingReply<T = Reply> {
     /// Number of the [`ReplyQueue`] that the request's runtime serves.
     queue: usize,
@@ -21,16 +22,26 @@ impl<T> PendingReply<T> {
         let (sender, reply) = oneshot::channel();
         (PendingReply { queue, sender }, reply)
     }
+
+    /// Passes the reply to its request from this thread.
+    pub fn send(self, reply: T) {
+        // The client may have disconnected. Its write is applied nevertheless.
+        let _gone = self.sender.send(reply);
+    }
 }
 
 /// Replies of one kind, each with its request.
 pub type Answered<T> = Vec<(PendingReply<T>, T)>;
 
-/// The replies for one queue.
+/// Replies of all kinds.
 #[derive(Default)]
-struct Replies {
-    merging: Answered<Reply>,
-    strong: Answered<StrongAnswer>,
+pub struct Replies {
+    /// Replies about merging keys.
+    pub merging: Answered<Reply>,
+    /// Answers to strong calls.
+    pub strong: Answered<StrongAnswer>,
+    /// Ends of waits for other holders.
+    pub waited: Answered<Waited>,
 }
 
 /// The sending side of all reply queues.
@@ -52,12 +63,13 @@ impl ReplyRouter {
 
     /// Sends replies to their queues. The queues are unbounded, but the number of requests under
     /// way is limited.
-    pub fn release(&self, merging: Answered<Reply>, strong: Answered<StrongAnswer>) {
+    pub fn release(&self, Replies { merging, strong, waited }: Replies) {
         let mut sorted: Vec<Replies> = self.0.iter().map(|_| Replies::default()).collect();
         merging.into_iter().for_each(|reply| sorted[reply.0.queue].merging.push(reply));
         strong.into_iter().for_each(|reply| sorted[reply.0.queue].strong.push(reply));
+        waited.into_iter().for_each(|reply| sorted[reply.0.queue].waited.push(reply));
         for (queue, replies) in self.0.iter().zip(sorted) {
-            if !(replies.merging.is_empty() && replies.strong.is_empty()) {
+            if !(replies.merging.is_empty() && replies.strong.is_empty() && replies.waited.is_empty()) {
                 // If the runtime has ended, no request waits any more.
                 let _ended = queue.send(replies);
             }
@@ -76,15 +88,13 @@ impl ReplyQueue {
         while let Some(replies) = self.replies.recv().await {
             deliver(replies.merging);
             deliver(replies.strong);
+            deliver(replies.waited);
         }
     }
 }
 
 fn deliver<T>(replies: Answered<T>) {
-    for (pending, reply) in replies {
-        // The client may have disconnected. Its write is applied nevertheless.
-        let _gone = pending.sender.send(reply);
-    }
+    replies.into_iter().for_each(|(pending, reply)| pending.send(reply));
 }
 
 #[cfg(test)]
@@ -98,7 +108,10 @@ mod tests {
         let replies =
             [Refusal::Quarantined, Refusal::OriginsFull, Refusal::ContextRequired].map(Reply::Refused);
         let (pending, receivers): (Vec<_>, Vec<_>) = [1, 0, 1].map(PendingReply::at).into_iter().unzip();
-        router.release(pending.into_iter().zip(replies.clone()).collect(), Vec::new());
+        router.release(Replies {
+            merging: pending.into_iter().zip(replies.clone()).collect(),
+            ..Replies::default()
+        });
         for (queue, expected) in queues.iter_mut().zip([1, 2]) {
             let replies = queue.replies.try_recv().expect("each queue has replies");
             assert_eq!(replies.merging.len(), expected);
@@ -118,7 +131,10 @@ mod tests {
         let (router, queues) = ReplyRouter::new(1);
         let (pending, reply) = PendingReply::at(0);
         drop(queues);
-        router.release(vec![(pending, Reply::Refused(Refusal::Quarantined))], Vec::new());
+        router.release(Replies {
+            merging: vec![(pending, Reply::Refused(Refusal::Quarantined))],
+            ..Replies::default()
+        });
         assert!(reply.await.is_err(), "the runtime has ended");
         let (pending, reply) = PendingReply::<Reply>::at(0);
         drop(pending);

@@ -9,17 +9,18 @@ use meridian_core::storage::{Disk, DiskSnapshot, Read, Space, StorageError, Visi
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-/// Maximum number of cached rows. Further rows are read again each time.
+/// Maximum number of cached rows of a space. Further rows are read again each time.
 const ROWS_MAX: usize = 4096;
 /// Maximum bytes of a cached value. A longer one is read again each time.
 const VALUE_BYTES_MAX: usize = 4096;
 
-type RowKey = (Space, Vec<u8>);
+/// The rows of one space by their keys; `None` if there is no such row.
+type Rows = HashMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// The database during one turn.
 pub struct TurnCache<'a> {
     disk: &'a Rocks,
-    rows: RefCell<HashMap<RowKey, Option<Vec<u8>>>>,
+    rows: RefCell<[Rows; Space::ALL.len()]>,
 }
 
 impl<'a> TurnCache<'a> {
@@ -37,14 +38,13 @@ impl Disk for TurnCache<'_> {
 
 impl Read for TurnCache<'_> {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let row = (space, key.to_vec());
-        if let Some(cached) = self.rows.borrow().get(&row) {
+        let rows = &mut self.rows.borrow_mut()[space as usize - 1];
+        if let Some(cached) = rows.get(key) {
             return Ok(cached.clone());
         }
         let value = self.disk.get(space, key)?;
-        let mut rows = self.rows.borrow_mut();
         if rows.len() < ROWS_MAX && value.as_ref().is_none_or(|value| value.len() <= VALUE_BYTES_MAX) {
-            rows.insert(row, value.clone());
+            rows.insert(key.to_vec(), value.clone());
         }
         Ok(value)
     }

@@ -8,6 +8,8 @@ use super::routing::Route;
 use super::state::Service;
 use super::{levels, local, sessions};
 use crate::auth::Caller;
+use crate::node::clock;
+use crate::node::handle::CopyWait;
 use crate::node::published::SessionToken;
 use meridian_core::id::ShardId;
 use meridian_core::name::{Bucket, Key};
@@ -69,10 +71,7 @@ impl Service {
         let is_served = self.serves(shard);
         let consistency =
             if is_served { sessions::catch_up(self, &options, shard).await? } else { options.consistency };
-        let mut result = self.write_here(shard, &consistency, call).await;
-        if is_served && let Ok(reply) = &mut result {
-            reply.reached = levels::after_write(self, shard, &consistency).await;
-        }
+        let result = self.write_here(shard, is_served, &consistency, call).await;
         Ok(Served::new(result, Some(sessions::after(self, options.session, shard))))
     }
 
@@ -103,10 +102,11 @@ impl Service {
         Ok(ReadReply { found: Found { read, lacks_field }, reached, staleness_ms })
     }
 
-    /// Applies a write. The reply has no confirmation of a holder yet.
+    /// Applies a write, and waits for its level if this node serves the shard.
     async fn write_here(
         &self,
         shard: ShardId,
+        is_served: bool,
         consistency: &Consistency,
         call: WriteCall,
     ) -> Result<WriteReply, ServiceError> {
@@ -121,21 +121,37 @@ impl Service {
             key: key.clone(),
             request: ReadRequest::whole(request.named),
         });
-        let reply =
-            match local::send(self, Request { bucket, key, operation: Operation::Write(request) }).await? {
-                Reply::Written { written, context, expires_in_ms, is_repeated } => {
-                    let reached = Reached::Unconfirmed { acks: 0, wanted: 1 };
-                    WriteReply { written, value: None, context, expires_in_ms, is_repeated, reached }
-                }
-                Reply::Refused(refusal) => return Err(refusal.into()),
-                other => unreachable!("a write is not answered by {other:?}"),
-            };
+        let request = Request { bucket, key, operation: Operation::Write(request) };
+        let (reply, mut waited) = match consistency.level.filter(|_| is_served) {
+            None => (local::send(self, request).await?, None),
+            Some(level) => {
+                let deadline_ms = clock::mono_ms() + consistency.timeout.as_millis() as u64;
+                let (reply, waited) =
+                    self.node.request_copied(request, CopyWait { shard, level, deadline_ms });
+                (local::answered(reply).await?, Some(waited))
+            }
+        };
+        let mut reply = match reply {
+            Reply::Written { written, context, expires_in_ms, is_repeated } => {
+                let reached = Reached::Unconfirmed { acks: 0, wanted: 1 };
+                WriteReply { written, value: None, context, expires_in_ms, is_repeated, reached }
+            }
+            Reply::Refused(refusal) => return Err(refusal.into()),
+            other => unreachable!("a write is not answered by {other:?}"),
+        };
         if let Some(read) = &read
             && (wants_value == WantsValue::Always || matches!(reply.written, Written::Put(_)))
             && let Ok(ReadResult { value: value @ Some(_), context, expires_in_ms, .. }) =
                 local::read(self, read).await
         {
-            return Ok(WriteReply { value, context, expires_in_ms, ..reply });
+            reply = WriteReply { value, context, expires_in_ms, ..reply };
+            // The value may show later writes, which that wait does not cover.
+            waited = None;
+        }
+        if let Some(waited) = waited {
+            reply.reached = levels::after_copied_write(self, shard, consistency, waited).await;
+        } else if is_served {
+            reply.reached = levels::after_write(self, shard, consistency).await;
         }
         Ok(reply)
     }

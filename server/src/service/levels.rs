@@ -16,7 +16,8 @@ use meridian_core::id::ShardId;
 use meridian_core::node::{Condition, Level, Wait, Waited};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
 
 /// Time after which a sync of the disk is taken to hang.
 const DISK_TIME_MAX: Duration = Duration::from_secs(5);
@@ -117,6 +118,31 @@ pub(super) async fn after_write(service: &Service, shard: ShardId, consistency: 
             let (acks, wanted) = waited.map_or((1, 0), |waited| (waited.copies, waited.wanted));
             Reached::Unconfirmed { acks, wanted: wanted.max(reachable(service, shard, level).wanted) }
         }
+    }
+}
+
+/// Like [`after_write`], for a write whose wait has begun with it. The time that the own disk has
+/// taken does not count, so a second wait may follow.
+pub(super) async fn after_copied_write(
+    service: &Service,
+    shard: ShardId,
+    consistency: &Consistency,
+    waited: oneshot::Receiver<Waited>,
+) -> Reached {
+    let Some(level) = consistency.level else { return Reached::Local };
+    let began = Instant::now();
+    let Ok(Ok(waited)) = timeout(consistency.timeout + DISK_TIME_MAX, waited).await else {
+        return Reached::Unconfirmed { acks: 1, wanted: reachable(service, shard, level).wanted };
+    };
+    if waited.copies >= waited.wanted {
+        return Reached::Level { level, acks: waited.copies };
+    }
+    let rest = Consistency { timeout: consistency.timeout.saturating_sub(began.elapsed()), ..*consistency };
+    match after_write(service, shard, &rest).await {
+        Reached::Unconfirmed { acks, wanted } => {
+            Reached::Unconfirmed { acks: acks.max(waited.copies), wanted }
+        }
+        reached => reached,
     }
 }
 

@@ -96,19 +96,20 @@ async fn arrive(
 
 /// Returns the session after a call. It includes everything that this node has of the shard.
 pub(super) fn after(service: &Service, session: Option<Session>, shard: ShardId) -> Arc<SessionToken> {
-    let published = service.node.published();
-    let token = |mut session: Session| {
-        see(service, &mut session, &published, shard);
-        SessionToken::shared(session)
-    };
-    match session {
-        Some(session) => token(session),
-        None => published
-            .replicas
-            .first_token(shard)
-            .get_or_init(|| token(Session::new(cluster(service))))
-            .clone(),
-    }
+    service.node.with_published(|published| {
+        let token = |mut session: Session| {
+            see(service, &mut session, published, shard);
+            SessionToken::shared(session)
+        };
+        match session {
+            Some(session) => token(session),
+            None => published
+                .replicas
+                .first_token(shard)
+                .get_or_init(|| token(Session::new(cluster(service))))
+                .clone(),
+        }
+    })
 }
 
 /// Like [`after`], for a reply that shows several shards.
