@@ -9,7 +9,10 @@ const DETOUR: (&str, &str) = ("via", "1.1 test");
 /// Returns an answer without the values that depend on the time, or on `varying` ones.
 fn comparable(answer: &Answer, varying: &[&str]) -> (u16, Vec<(String, String)>, String) {
     let value = |(name, value): &(String, String)| {
-        let varies = ["date", "meridian-expires-in"].iter().chain(varying).any(|varying| varying == name);
+        let varies = ["date", "meridian-expires-in", "meridian-staleness"]
+            .iter()
+            .chain(varying)
+            .any(|varying| varying == name);
         (name.clone(), if varies { String::new() } else { value.clone() })
     };
     (answer.status, answer.headers.iter().map(value).collect(), answer.text())
