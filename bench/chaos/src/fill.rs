@@ -78,7 +78,7 @@ pub struct FillOptions {
     #[arg(long)]
     bin: Option<PathBuf>,
     /// Size of the keys and values, in MB.
-    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u16).range(1..=10_000))]
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     megabytes: u16,
     /// Round trip of the long link, in ms.
     #[arg(long, default_value_t = 150, value_parser = clap::value_parser!(u64).range(1..=1_000))]

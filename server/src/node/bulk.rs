@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 /// Pause after a turn for a move, as a multiple of the turn's time. Moves then take a fifth of the
 /// driver's time.
 const PAUSE_RATIO: u32 = 4;
-/// Maximum pause. The peer must not take the silence for a loss.
-const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// Maximum pause. A turn may be long for other reasons, and the move must still get on.
+const PAUSE_MAX: Duration = Duration::from_millis(25);
 /// Time after a write during which clients count as active.
 const CLIENTS_ACTIVE: Duration = Duration::from_millis(100);
 /// Bytes that a turn may take from here for each byte of other inputs in the turn before.
