@@ -202,7 +202,7 @@ REDIS ?= $(if $(APT),$(PEERS_DIRECTORY)/usr/bin/redis-server)
 ETCD ?= $(if $(APT),$(PEERS_DIRECTORY)/usr/bin/etcd)
 .PHONY: peers
 peers: RESULT = $(TARGET_DIRECTORY)/bench/peers.json
-peers: $(REDIS) $(ETCD) build ## compares Meridian with Redis and etcd in 6 minutes, and writes the figures to RESULT=file
+peers: $(REDIS) $(ETCD) build ## compares Meridian with Redis and etcd in 7 minutes, and writes the figures to RESULT=file
 	@mkdir -p "$(dir $(RESULT))"
 	cargo build --release --quiet --package meridian --features ceiling --bin meridian-ceiling
 	cargo build --release --quiet --package meridian-bench
