@@ -134,7 +134,7 @@ chaos: .setup ## breaks a cluster in three regions for a minute, and checks that
 	@echo "Building Meridian and the benchmark. The first build takes about 9 minutes on two cores."
 	cargo build --release --package meridian --bin meridian
 	cargo build --release --package meridian-chaos
-	$(TARGET_DIRECTORY)/release/meridian-chaos run --out "$(TARGET_DIRECTORY)/chaos" $(ARGS)
+	$(TARGET_DIRECTORY)/release/meridian-chaos run --out "$(TARGET_DIRECTORY)/chaos" $(if $(wildcard $(ETCD)),--etcd "$(ETCD)") $(ARGS)
 
 fuzz: .setup ## fuzzes all decoders with RUNS inputs each, or one with TARGET=name
 	@echo "Building the fuzzer. The first build takes about 5 minutes on two cores."
@@ -221,6 +221,14 @@ $(PEERS_DIRECTORY)/usr/bin/redis-server $(PEERS_DIRECTORY)/usr/bin/etcd:
 	apt-get download $(PACKAGES) $$(libraries 2>/dev/null) &>/dev/null || \
 		{ "$${sudo[@]}" apt-get update --quiet >/dev/null; apt-get download $(PACKAGES) $$(libraries); }; \
 	for package in *.deb; do dpkg -x "$$package" "$(PEERS_DIRECTORY)"; done; rm -r "$@.packages"
+
+TABLE_FAULTS = cut-off,alone,node-cut-off,killed,hangs,disk-lost,loss,slow,narrow,expiry,join,removal
+.PHONY: table
+table: $(ETCD) build ## measures each level and etcd under faults in 6 minutes, for docs/consistency.md
+	cargo build --release --quiet --package meridian-chaos
+	$(TARGET_DIRECTORY)/release/meridian-chaos run --out "$(TARGET_DIRECTORY)/table" --etcd "$(ETCD)" \
+		--profile nine --seed 7 --seconds 22 --faults $(TABLE_FAULTS)
+	$(TARGET_DIRECTORY)/release/meridian-chaos publish "$(TARGET_DIRECTORY)/table/results.json"
 
 # The tests start nginx. Its package is only unpacked: installing it would start a public server.
 NGINX_DIRECTORY = $(abspath $(TARGET_DIRECTORY))/nginx

@@ -2,11 +2,13 @@
 
 use clap::ValueEnum as _;
 use meridian_chaos::checker;
+use meridian_chaos::columns::Column;
 use meridian_chaos::faults::ChaosFault;
-use meridian_chaos::process::Scratch;
+use meridian_chaos::process::{Scratch, binary};
 use meridian_chaos::report;
 use meridian_chaos::results::{Results, Verdict};
 use meridian_chaos::run::{self, ChaosOptions};
+use meridian_chaos::sites::Profile;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
@@ -54,17 +56,29 @@ onload = () => {
 };
 </script>"#;
 
+/// The faults for which this test has no time. `make table` injects them, among nine nodes.
+const IN_THE_TABLE: [ChaosFault; 5] =
+    [ChaosFault::NodeCutOff, ChaosFault::Narrow, ChaosFault::Expiry, ChaosFault::Join, ChaosFault::Removal];
+
 #[test]
-fn all_faults_lose_nothing() {
+fn faults_lose_nothing_and_each_level_keeps_its_promise() {
     let scratch = Scratch::new("chaos");
+    let faults = ChaosFault::value_variants().iter().copied();
+    let faults: Vec<ChaosFault> = faults.filter(|fault| !IN_THE_TABLE.contains(fault)).collect();
+    let names: Vec<String> = faults.iter().map(ToString::to_string).collect();
     let options = ChaosOptions {
         seed: 7,
-        faults: ChaosFault::value_variants().to_vec(),
+        faults,
         hold: Duration::from_secs(6),
-        command: "make chaos ARGS=\"--seed 7 --seconds 6 --all\"".into(),
+        command: format!("make chaos ARGS=\"--seed 7 --faults {}\"", names.join(",")),
+        profile: Profile::Small,
+        binary: binary().into(),
+        etcd: None,
     };
     let (results, _) = run::run(scratch.path(), &options, |_, _| {}).expect("all phases can be played");
     assert_eq!(results.verdict, Verdict::Pass, "{}: {:#?}", results.command, results.reasons);
+    let absent = results.columns.iter().filter(|figures| figures.absent.is_some());
+    assert_eq!(absent.map(|figures| figures.column).collect::<Vec<_>>(), [Column::Etcd]);
 }
 
 #[test]
@@ -122,7 +136,15 @@ fn sample() -> Results {
     };
     let names = checker::CHECKERS.iter().map(|(name, _)| *name);
     let violation = |name| (name == "lost").then(|| "a_long_key".repeat(50));
+    let column = |column: Column| {
+        let absent = (column == Column::Etcd).then_some("no program");
+        json!({
+            "column": column, "absent": absent, "cells": if absent.is_some() { &[] } else { &cells[..] },
+            "asked": 5400, "entries": 900, "lost": 0, "promises": { "kept": violation("lost"), "written": null },
+        })
+    };
     serde_json::from_value(json!({
+        "columns": Column::ALL.map(column),
         "schema": 1, "verdict": "fail", "reasons": ["a_long_key".repeat(50)], "seed": 7,
         "command": "meridian-chaos run --seed 7", "version": "meridian 0.1.0",
         "machine": { "cores": 2, "system": "Linux 6.1", "wakeup_late_p99_ms": 2.5 },

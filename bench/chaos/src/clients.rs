@@ -4,8 +4,8 @@
 //! cannot hide how many requests it delays.
 //!
 //! Most requests come from the [workload](crate::workload). In addition, each client writes a
-//! number to the *beat* of its region ten times a second and reads the beats of the others. They
-//! show how old the data of another region is.
+//! number to the *beat* of its region with every tenth request, and reads the beats of the others.
+//! They show how old the data of another region is.
 
 use crate::history::{Asked, End, Fact, History, Kind, Op};
 use crate::workload::{Drawn, Workload, http};
@@ -19,10 +19,10 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// Number of requests per second in each region.
+/// Usual number of requests per second in each region.
 pub const RATE: u32 = 100;
 /// Timeout of a request.
-const TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of keys of each type.
 const KEYS: usize = 12;
 /// The bucket of all keys.
@@ -30,7 +30,7 @@ const BUCKET: &str = "chaos";
 /// Prefix of the keys of beats.
 const BEAT: &str = "beat/";
 /// Time in µs in which a write reaches other nodes.
-const REPLICATION_US_MAX: u64 = 2_000_000;
+pub(crate) const REPLICATION_US_MAX: u64 = 2_000_000;
 /// Maximum time in µs between two records that shards are moving.
 const MOVING_US_MAX: u64 = 5_000_000;
 /// One in this many requests writes the beat; two others read the beats of other regions.
@@ -66,11 +66,11 @@ pub struct Log {
 }
 
 impl Clients {
-    /// Starts one client for each of these nodes.
+    /// Starts one client for each of these nodes, with `rate` requests per second.
     ///
     /// # Errors
     /// If the runtime cannot be started.
-    pub fn start(urls: &[String], seed: u64) -> Result<Clients> {
+    pub fn start(urls: &[String], rate: u32, seed: u64) -> Result<Clients> {
         let connect =
             |url: &String| Client::builder().timeout(TIMEOUT).rounds_max(1).calls_max(10_000).connect([url]);
         let endpoints = urls.iter().map(connect).collect::<Result<Vec<_>, _>>()?;
@@ -83,13 +83,18 @@ impl Clients {
         let is_over = Arc::new(AtomicBool::new(false));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (shared, ends) = (ledger.clone(), is_over.clone());
-        let running = thread::spawn(move || runtime.block_on(run(shared, ends)));
+        let running = thread::spawn(move || runtime.block_on(run(shared, rate, ends)));
         Ok(Clients { ledger, is_over, running })
     }
 
     /// Reads the requests so far. The clients wait meanwhile.
     pub fn with_log<T>(&self, read: impl FnOnce(&Log) -> T) -> T {
         read(&self.ledger.state().log)
+    }
+
+    /// Returns the time of the start.
+    pub fn began(&self) -> Instant {
+        self.ledger.began
     }
 
     /// Returns the time since the start in µs.
@@ -139,17 +144,17 @@ impl Clients {
 }
 
 /// Sends the requests of all regions when they are due.
-async fn run(ledger: Arc<Ledger>, is_over: Arc<AtomicBool>) {
+async fn run(ledger: Arc<Ledger>, rate: u32, is_over: Arc<AtomicBool>) {
     let regions = ledger.endpoints.len();
     let mut requests = JoinSet::new();
-    let mut due = tokio::time::interval_at(ledger.began.into(), Duration::from_secs(1) / RATE);
+    let mut due = tokio::time::interval_at(ledger.began.into(), Duration::from_secs(1) / rate);
     for number in 0.. {
         let due_at = due.tick().await.into_std();
         if is_over.load(Ordering::Relaxed) {
             break;
         }
         for region in 0..regions {
-            let drawn = ledger.draw(region, number);
+            let drawn = ledger.draw(region, number, rate);
             requests.spawn(ledger.clone().send(region, drawn, due_at));
         }
         while requests.try_join_next().is_some() {}
@@ -166,12 +171,13 @@ impl Ledger {
         self.began.elapsed().as_micros() as u64
     }
 
-    fn draw(&self, region: usize, number: u32) -> Drawn<String> {
+    fn draw(&self, region: usize, number: u32, rate: u32) -> Drawn<String> {
         let regions = self.endpoints.len();
+        let after_ms = |ms: u32| (ms * rate).div_ceil(1000);
         match number % BEAT_EVERY {
             0 => beat(region, Asked::Put((number / BEAT_EVERY).to_string())),
-            4 => beat((region + 1) % regions, Asked::Read),
-            8 => beat((region + regions - 1) % regions, Asked::Read),
+            step if step == after_ms(40) => beat((region + 1) % regions, Asked::Read),
+            step if step == after_ms(80) => beat((region + regions - 1) % regions, Asked::Read),
             _ => {
                 let State { workload, rng, .. } = &mut *self.state();
                 workload.draw(rng, KEYS, region)

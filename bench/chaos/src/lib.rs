@@ -2,6 +2,11 @@
 //!
 //! - [`run`]: the phases of a run;
 //! - [`clients`]: the clients, and what they were answered;
+//! - [`sites`]: the nodes in their regions;
+//! - [`columns`], [`probes`] and [`promises`]: the consistency levels, their clients and rules;
+//! - `etcd`: the cluster for comparison;
+//! - [`table`]: the levels side by side, as text, in the report and in the docs;
+//! - [`compare`]: two versions under the same faults;
 //! - [`faults`]: the faults, each with the evidence that it was there;
 //! - [`figures`]: availability, latency and staleness from the requests;
 //! - `judge`: the verdict;
@@ -33,6 +38,9 @@ pub mod cluster;
 pub mod strong;
 
 pub mod clients;
+pub mod columns;
+pub mod compare;
+mod etcd;
 pub mod failover;
 pub mod faults;
 pub mod figures;
@@ -41,7 +49,11 @@ mod judge;
 pub mod lag;
 pub mod regions;
 pub mod levels;
+pub mod probes;
+pub mod promises;
 pub mod report;
 pub mod results;
 pub mod run;
+pub mod sites;
+pub mod table;
 mod timeline;

@@ -1,22 +1,24 @@
 //! `meridian-chaos`: starts a cluster in three regions, breaks it in many ways, and says what
 //! survived.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Args, Parser, Subcommand, ValueEnum as _};
-use meridian_chaos::clients::RATE;
+use meridian_chaos::compare;
 use meridian_chaos::failover;
 use meridian_chaos::faults::ChaosFault;
 use meridian_chaos::fill::{CASES, FillOptions};
 use meridian_chaos::lag::ROUTES;
 use meridian_chaos::levels;
-use meridian_chaos::process::Scratch;
+use meridian_chaos::process::{Scratch, binary};
 use meridian_chaos::regions::{self, RegionsArgs};
 use meridian_chaos::report;
 use meridian_chaos::results::{Phase, Results, Summary, Verdict, duration};
-use meridian_chaos::run::{self, ChaosOptions};
+use meridian_chaos::run::{self, ChaosOptions, Histories};
+use meridian_chaos::sites::Profile;
+use meridian_chaos::table;
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
@@ -30,7 +32,9 @@ use std::time::{Duration, SystemTime};
 Examples:
   meridian-chaos run
   meridian-chaos run --seed 42 --all
-  meridian-chaos run --faults cut-off,killed --seconds 30"
+  meridian-chaos run --faults cut-off,killed --seconds 30
+  meridian-chaos run --profile nine --etcd /usr/bin/etcd
+  meridian-chaos compare --bin ./old --bin ./new"
 )]
 struct ChaosCli {
     #[command(subcommand)]
@@ -40,7 +44,11 @@ struct ChaosCli {
 #[derive(Subcommand)]
 enum ChaosCommand {
     /// Run the benchmark.
-    Run(ChaosArgs),
+    Run(RunArgs),
+    /// Run the benchmark with two versions in turns, and say what has changed.
+    Compare(CompareArgs),
+    /// Write the table and the plot of a run into the docs.
+    Publish(PublishArgs),
     /// Measure how long requests take at each consistency level.
     Levels,
     /// Measure replication between two nodes over long, lossy and narrow links.
@@ -80,6 +88,36 @@ struct LagArgs {
 }
 
 #[derive(Args)]
+struct RunArgs {
+    #[command(flatten)]
+    chaos: ChaosArgs,
+    /// Program of etcd. Without it, the column of etcd is empty.
+    #[arg(long)]
+    etcd: Option<PathBuf>,
+}
+
+#[derive(Args)]
+struct CompareArgs {
+    #[command(flatten)]
+    chaos: ChaosArgs,
+    /// Program of a version. Give it twice, the old one first.
+    #[arg(long, required = true)]
+    bin: Vec<PathBuf>,
+    /// Number of runs of each version.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=100))]
+    rounds: u16,
+}
+
+#[derive(Args)]
+struct PublishArgs {
+    /// The `results.json` of a run that has passed.
+    results: PathBuf,
+    /// Root of the repository.
+    #[arg(long, default_value = ".")]
+    root: PathBuf,
+}
+
+#[derive(Args)]
 struct ChaosArgs {
     /// Seed for the order of the faults and the regions that they hit (default: a new one).
     #[arg(long)]
@@ -93,6 +131,9 @@ struct ChaosArgs {
     /// Duration of each fault in seconds.
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
+    /// Size of the cluster and of its load.
+    #[arg(long, value_enum, default_value_t)]
+    profile: Profile,
     /// Directory for the report and the results (default: `chaos-SEED`).
     #[arg(long)]
     out: Option<PathBuf>,
@@ -100,7 +141,9 @@ struct ChaosArgs {
 
 fn main() -> ExitCode {
     let verdict = match ChaosCli::parse().command {
-        ChaosCommand::Run(args) => run_and_report(args),
+        ChaosCommand::Run(args) => run_and_report(&args),
+        ChaosCommand::Compare(args) => print_comparison(&args),
+        ChaosCommand::Publish(args) => table::publish(&args.results, &args.root).map(|()| Verdict::Pass),
         ChaosCommand::Levels => print_levels().map(|()| Verdict::Pass),
         ChaosCommand::Lag(args) => print_lag(&args).map(|()| Verdict::Pass),
         ChaosCommand::Regions(args) => {
@@ -120,38 +163,91 @@ fn main() -> ExitCode {
     }
 }
 
-fn run_and_report(args: ChaosArgs) -> Result<Verdict> {
-    let seed = args.seed.unwrap_or_else(new_seed);
-    let faults = if args.all { ChaosFault::value_variants().to_vec() } else { args.faults };
-    let mut command = format!("make chaos ARGS=\"--seed {seed} --seconds {}", args.seconds);
-    if args.all {
-        command += " --all";
-    } else if faults != ChaosFault::FIRST {
-        let names: Vec<String> = faults.iter().map(ToString::to_string).collect();
-        command += &format!(" --faults {}", names.join(","));
+impl ChaosArgs {
+    /// Returns the options of a run, and the directory for its results.
+    fn options(&self, binary: &Path, etcd: Option<PathBuf>) -> (ChaosOptions, PathBuf) {
+        let seed = self.seed.unwrap_or_else(new_seed);
+        let faults = if self.all { ChaosFault::value_variants().to_vec() } else { self.faults.clone() };
+        let mut command = format!("make chaos ARGS=\"--seed {seed} --seconds {}", self.seconds);
+        if self.all {
+            command += " --all";
+        } else if faults != ChaosFault::FIRST {
+            let names: Vec<String> = faults.iter().map(ToString::to_string).collect();
+            command += &format!(" --faults {}", names.join(","));
+        }
+        if self.profile != Profile::Small {
+            command += &format!(" --profile {:?}", self.profile).to_lowercase();
+        }
+        command += "\"";
+        let hold = Duration::from_secs(self.seconds);
+        let options =
+            ChaosOptions { seed, faults, hold, command, profile: self.profile, binary: binary.into(), etcd };
+        (options, self.out.clone().unwrap_or_else(|| format!("chaos-{seed}").into()))
     }
-    command += "\"";
-    let options = ChaosOptions { seed, faults, hold: Duration::from_secs(args.seconds), command };
+}
+
+fn run_and_report(args: &RunArgs) -> Result<Verdict> {
+    let (options, directory) = args.chaos.options(binary(), args.etcd.clone());
+    fs::create_dir_all(&directory)?;
     let scratch = Scratch::new("chaos");
-    println!("Starting one node in each of three regions. This takes about {} s.", options.expected_s());
-    let (results, log) = run::run(scratch.path(), &options, |results, phase| {
+    println!(
+        "Starting {} nodes in three regions. This takes about {} s.",
+        options.profile.nodes(),
+        options.expected_s()
+    );
+    let (results, histories) = run::run(scratch.path(), &options, |results, phase| {
         if phase == 0 {
             print_head(results);
         }
         print_phase(results, phase);
     })?;
-    let directory = args.out.unwrap_or_else(|| format!("chaos-{seed}").into());
-    fs::create_dir_all(&directory)?;
-    fs::write(directory.join("results.json"), serde_json::to_vec_pretty(&results)?)?;
-    let mut lines = BufWriter::new(File::create(directory.join("history.jsonl"))?);
-    log.history.write(&mut lines)?;
-    lines.flush()?;
-    let page = directory.join("report.html");
-    fs::write(&page, report::html(&results))?;
+    let page = save(&directory, &results, &histories)?;
+    print!("\n{}", table::text(&results));
     print_verdict(&results);
     println!("Report: {}", page.display());
     println!("Again:  {}", results.command);
     Ok(results.verdict)
+}
+
+/// Writes the files of a run. Returns the path of the report.
+fn save(directory: &Path, results: &Results, histories: &Histories) -> Result<PathBuf> {
+    fs::create_dir_all(directory)?;
+    fs::write(directory.join("results.json"), serde_json::to_vec_pretty(results)?)?;
+    let mut lines = BufWriter::new(File::create(directory.join("history.jsonl"))?);
+    histories.types.history.write(&mut lines)?;
+    lines.flush()?;
+    let mut lines = BufWriter::new(File::create(directory.join("levels.jsonl"))?);
+    histories.columns.write(&mut lines)?;
+    lines.flush()?;
+    let page = directory.join("report.html");
+    fs::write(&page, report::html(results))?;
+    Ok(page)
+}
+
+/// Runs two versions in turns. Returns the worst verdict of the new one.
+fn print_comparison(args: &CompareArgs) -> Result<Verdict> {
+    ensure!(args.bin.len() == 2, "give --bin twice: the old version, then the new one");
+    for binary in &args.bin {
+        ensure!(binary.is_file(), "cannot find {}", binary.display());
+    }
+    let (options, directory) = args.chaos.options(&args.bin[0], None);
+    println!("Running each version {} times, for about {} s each.", args.rounds, options.expected_s());
+    let mut rounds = Vec::new();
+    for round in 1..=args.rounds {
+        let play = |name: &str, binary: &PathBuf| -> Result<Results> {
+            let scratch = Scratch::new("chaos");
+            let options = ChaosOptions { binary: std::path::absolute(binary)?, ..options.clone() };
+            let (results, histories) = run::run(scratch.path(), &options, |_, _| {})?;
+            let page = save(&directory.join(format!("{name}-{round}")), &results, &histories)?;
+            println!("{name} {round}: {:?}, {}", results.verdict, page.display());
+            Ok(results)
+        };
+        rounds.push([play("old", &args.bin[0])?, play("new", &args.bin[1])?]);
+    }
+    let changes = compare::changes(&rounds);
+    println!("\nChanges from the old version to the new one: {}", changes.len());
+    changes.iter().for_each(|change| println!("  {change}"));
+    Ok(rounds.iter().map(|[_, new]| new.verdict).max().unwrap_or(Verdict::Unknown))
 }
 
 fn print_levels() -> Result<()> {
@@ -203,25 +299,27 @@ fn new_seed() -> u64 {
 fn print_head(results: &Results) {
     let trips: Vec<String> = results.round_trips.iter().map(|trip| trip.ms.to_string()).collect();
     println!(
-        "{} regions, round trips {} ms, {} requests/s, level {}\n",
+        "{} regions, round trips {} ms, {} requests/s with all types at the level {}\n",
         results.regions.len(),
         trips.join(", "),
-        RATE as usize * results.regions.len(),
+        results.profile.rate() as usize * results.regions.len(),
         results.levels.join(", ")
     );
-    println!("                          answered in the region            elsewhere   regions agree");
-    println!("fault                     writes   reads  write p99  age p99  answered    again after");
+    println!("                            answered in the region            elsewhere   regions agree");
+    println!("fault                       writes   reads  write p99  age p99  answered    again after");
 }
 
 /// Prints the line of a phase.
 fn print_phase(results: &Results, phase: usize) {
-    let share = |summary: Option<Summary>| summary.map_or_else(|| "-".into(), |summary| summary.percent());
+    let share = |summary: Option<Summary>| {
+        summary.map_or_else(|| "-".into(), |summary| summary.percent(results.asked_min()))
+    };
     let time = |ms: Option<f64>| ms.map_or_else(|| "-".into(), duration);
     let [writes, reads] = [true, false].map(|writes| results.hit(phase, "local", writes));
     let elsewhere = [true, false].map(|writes| results.elsewhere(phase, "local", writes));
     let Phase { name, agree_after_ms, .. } = &results.phases[phase];
     println!(
-        "{name:24} {:>7} {:>7} {:>10} {:>8} {:>9} {:>14}",
+        "{name:26} {:>7} {:>7} {:>10} {:>8} {:>9} {:>14}",
         share(writes),
         share(reads),
         time(writes.and_then(|summary| summary.p99_ms)),

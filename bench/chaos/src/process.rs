@@ -96,6 +96,12 @@ pub fn wait_until(time_max: Duration, mut is_so: impl FnMut() -> bool, seen: imp
     }
 }
 
+/// Returns true if a process is suspended.
+pub(crate) fn is_suspended(child: &Child) -> Result<bool> {
+    let state = Command::new("ps").args(["-o", "stat=", "-p", &child.id().to_string()]).output()?;
+    Ok(state.stdout.trim_ascii().starts_with(b"T"))
+}
+
 /// A node process.
 pub struct NodeProcess {
     name: String,
@@ -348,9 +354,7 @@ impl NodeProcess {
     /// # Errors
     /// If the node is not running.
     pub fn is_frozen(&self) -> Result<bool> {
-        let id = self.child.as_ref().context("the node is not running")?.id();
-        let state = Command::new("ps").args(["-o", "stat=", "-p", &id.to_string()]).output()?;
-        Ok(state.stdout.trim_ascii().starts_with(b"T"))
+        is_suspended(self.child.as_ref().context("the node is not running")?)
     }
 
     fn signal(&self, name: &str) -> Result<()> {

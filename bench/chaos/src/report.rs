@@ -1,7 +1,7 @@
 //! The report about a run: one web page without scripts, and without any other file.
 
-use super::results::{ASKED_MIN, Cell, Phase, Results, Summary, duration};
-use super::timeline;
+use super::results::{Cell, Phase, Results, Summary, duration};
+use super::{table, timeline};
 
 const STYLE: &str = include_str!("report.css");
 
@@ -33,12 +33,13 @@ pub fn html(results: &Results) -> String {
 <style>
 {STYLE}</style>
 <main>
-{head}{levels}{seconds}{guarantees}{limits}</main>
+{head}{columns}{levels}{seconds}{guarantees}{limits}</main>
 </html>
 "#,
         verdict = results.verdict,
         seed = results.seed,
         head = head(results),
+        columns = table::html(results),
         levels = levels.collect::<String>(),
         seconds = timeline::section(results),
         guarantees = guarantees(results),
@@ -52,7 +53,7 @@ pub(super) fn escape(text: &str) -> String {
 }
 
 /// Returns a number with a comma before each group of three digits.
-fn grouped(number: u64) -> String {
+pub(super) fn grouped(number: u64) -> String {
     if number < 1000 {
         number.to_string()
     } else {
@@ -105,7 +106,7 @@ fn faults(results: &Results, level: &str) -> String {
     format!(
         r#"<section>
 <h2>Effect of each fault</h2>
-<p>Every client used only the node of its own region, at the consistency level <code>{level}</code>. Open a row for
+<p>These clients used all data types, and only one node of their own region, at the level <code>{level}</code>. Open a row for
 the figures of each region.{busy}
 <table class="faults">
 <thead><tr><th rowspan="2">Fault<th colspan="2">Affected regions<th colspan="2">Other regions<th rowspan="2">All regions<br>agree after
@@ -131,6 +132,7 @@ fn fault(results: &Results, level: &str, index: usize, phase: &Phase) -> String 
         None if index == 0 => "no fault, for comparison".to_owned(),
         None => "<b>not proven: no evidence that the fault was there</b>".to_owned(),
     };
+    let share = |label, summary| share(label, summary, results.asked_min());
     let shares = [
         share("Writes", results.hit(index, level, true)),
         share("Reads", results.hit(index, level, false)),
@@ -156,10 +158,10 @@ fn fault(results: &Results, level: &str, index: usize, phase: &Phase) -> String 
 
 /// Returns a table cell with the share of answered requests, also as a pie, and the time that 99 %
 /// of them took. For reads the time is the age of the data.
-fn share(label: &str, summary: Option<Summary>) -> String {
+fn share(label: &str, summary: Option<Summary>, asked_min: u64) -> String {
     let Some(summary) = summary else { return "<td class=\"none\">–".to_owned() };
-    let percent = summary.percent();
-    if summary.asked < ASKED_MIN {
+    let percent = summary.percent(asked_min);
+    if summary.asked < asked_min {
         return format!("<td data-label=\"{label}\">{percent}");
     }
     let age = summary.age_p99_ms.map(|age| duration(age) + " old");
@@ -171,7 +173,7 @@ fn share(label: &str, summary: Option<Summary>) -> String {
 }
 
 /// Returns the row of one region and operation.
-fn details(cell: &Cell) -> String {
+pub(super) fn details(cell: &Cell) -> String {
     let code = |(code, count): (&String, &u64)| format!("{} <code>{}</code> ", grouped(*count), escape(code));
     let refused: String = cell.refused.iter().map(code).collect();
     let time = |ms: Option<f64>| ms.map_or("–".to_owned(), duration);

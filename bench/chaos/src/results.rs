@@ -1,6 +1,9 @@
 //! The results of a run, as `results.json` has them.
 
+use super::clients::RATE;
+use super::columns::Column;
 use super::faults::ChaosFault;
+use super::sites::Profile;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -8,6 +11,8 @@ use std::collections::BTreeMap;
 pub const SCHEMA: u32 = 1;
 /// Number of requests below which a cell proves nothing.
 pub const ASKED_MIN: u64 = 200;
+/// The same for a cell of a column, whose clients send fewer requests.
+pub const PROBES_MIN: u64 = 12;
 
 /// The results of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -24,18 +29,27 @@ pub struct Results {
     pub command: String,
     /// The output of `meridian --version`.
     pub version: String,
+    /// The first line of `etcd --version`, if etcd took part.
+    #[serde(default)]
+    pub etcd_version: Option<String>,
     /// The machine of the run.
     pub machine: Host,
-    /// The names of the regions. Each has one node and one client for each consistency level.
+    /// The size of the cluster and of its load.
+    #[serde(default)]
+    pub profile: Profile,
+    /// The names of the regions.
     pub regions: Vec<String>,
     /// The round-trip times between the regions.
     pub round_trips: Vec<RoundTrip>,
-    /// The consistency levels that the nodes accept.
+    /// The consistency levels of `cells`.
     pub levels: Vec<String>,
     /// The phases of the run in order. The first one has no fault.
     pub phases: Vec<Phase>,
-    /// The requests of each phase, level, region and operation.
+    /// The requests with all data types, by phase, level, region and operation.
     pub cells: Vec<Cell>,
+    /// The consistency levels and etcd, which all get the same requests.
+    #[serde(default)]
+    pub columns: Vec<ColumnResults>,
     /// The requests of each second and region.
     pub timeline: Vec<Second>,
     /// The violation that each checker found; `None` if it found none.
@@ -45,7 +59,13 @@ pub struct Results {
 impl Results {
     /// Returns the number of requests of the whole run.
     pub fn asked(&self) -> u64 {
-        self.timeline.iter().map(|second| second.ok + second.refused + second.unknown).sum()
+        let seconds = self.timeline.iter().map(|second| second.ok + second.refused + second.unknown);
+        seconds.chain(self.columns.iter().map(|column| column.asked)).sum()
+    }
+
+    /// Returns [`ASKED_MIN`] for the rate of this run.
+    pub fn asked_min(&self) -> u64 {
+        ASKED_MIN * u64::from(self.profile.rate()) / u64::from(RATE)
     }
 
     /// Summarises the requests of a phase in the region that its fault hits, or in all regions if
@@ -66,6 +86,33 @@ impl Results {
         let same = |cell: &&Cell| cell.phase == phase && cell.level == level && cell.writes == writes;
         let cells = self.cells.iter().filter(same).filter(|cell| is_hit(cell) == hit);
         cells.map(Summary::from).reduce(Summary::merge)
+    }
+}
+
+/// The results of a consistency level, or of etcd.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ColumnResults {
+    /// The level, or etcd.
+    pub column: Column,
+    /// The reason why the column was not measured; `None` if it was.
+    pub absent: Option<String>,
+    /// The requests of each phase, region and operation. A phase whose fault cannot be applied to
+    /// the column has none.
+    pub cells: Vec<Cell>,
+    /// Number of requests of the whole run.
+    pub asked: u64,
+    /// Number of keys whose only write was acknowledged.
+    pub entries: u64,
+    /// Number of these keys that a node lacks at the end, whether or not the level allows it.
+    pub lost: u64,
+    /// The violation of each promise; `None` if it was kept.
+    pub promises: BTreeMap<String, Option<String>>,
+}
+
+impl ColumnResults {
+    /// Returns the cells of a phase.
+    pub fn of(&self, phase: usize) -> impl Iterator<Item = &Cell> + Clone {
+        self.cells.iter().filter(move |cell| cell.phase == phase)
     }
 }
 
@@ -141,6 +188,15 @@ pub struct Phase {
     /// The nodes that called the cluster healthy, although the fault had silenced others for long.
     #[serde(default)]
     pub false_health: Vec<String>,
+    /// The evidence that the fault hit etcd too.
+    #[serde(default)]
+    pub etcd_proof: Option<String>,
+    /// The region of the leader of the strong keys before the fault, and of the leader of etcd.
+    #[serde(default)]
+    pub leader: Option<String>,
+    /// The columns that did not work again in time after the fault.
+    #[serde(default)]
+    pub stalled: Vec<Column>,
 }
 
 /// The requests of one phase, level, region and operation.
@@ -191,7 +247,7 @@ impl From<&Cell> for Summary {
 }
 
 impl Summary {
-    fn merge(self, other: Self) -> Self {
+    pub(crate) fn merge(self, other: Self) -> Self {
         let highest = |a: Option<f64>, b: Option<f64>| a.into_iter().chain(b).reduce(f64::max);
         Self {
             asked: self.asked + other.asked,
@@ -206,10 +262,10 @@ impl Summary {
         self.ok as f64 / self.asked.max(1) as f64
     }
 
-    /// Returns the share as text, like `50 %`; `too few` with fewer than [`ASKED_MIN`] requests.
+    /// Returns the share as text, like `50 %`; `too few` with fewer than `asked_min` requests.
     /// Rounds down, so `100 %` means all.
-    pub fn percent(&self) -> String {
-        if self.asked < ASKED_MIN {
+    pub fn percent(&self, asked_min: u64) -> String {
+        if self.asked < asked_min {
             return "too few".to_owned();
         }
         match self.ok * 1000 / self.asked {

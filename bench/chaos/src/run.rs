@@ -1,18 +1,27 @@
 //! A run of the benchmark: a cluster in three regions, its clients, and one fault after the other.
 
+mod keys;
+
+pub(super) use crate::sites::{REGIONS, start_cluster};
+
 use super::clients::{Clients, Log};
+use super::columns::Column;
+use super::etcd::Etcd;
 use super::faults::ChaosFault;
 use super::figures::LogFigures;
 use super::judge::judge;
-use super::results::{Host, Phase, Results, RoundTrip, SCHEMA, Verdict};
+use super::probes::{self, ProbeLog, Probes, Targets};
+use super::results::{ColumnResults, Host, Phase, Results, RoundTrip, SCHEMA, Verdict};
+use super::sites::{self, DELAYS_MS, Layout, Profile, Spare};
 use crate::cluster::Cluster;
 use crate::links::{Link, Links};
-use crate::process::{NodeProcess, binary};
+use crate::process::NodeProcess;
 use anyhow::{Context as _, Result, ensure};
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use std::net::SocketAddr;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -20,10 +29,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// The regions.
-pub(super) const REGIONS: [&str; 3] = ["eu", "us", "ap"];
-/// The delays between the regions, one way, in ms.
-const DELAYS_MS: [(usize, usize, u64); 3] = [(0, 1, 40), (0, 2, 70), (1, 2, 90)];
 /// Time without a fault after each fault.
 const RECOVERY: Duration = Duration::from_secs(1);
 /// Maximum time after a fault until all regions agree.
@@ -34,6 +39,8 @@ const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(60);
 const MOVE_TIME_MAX: Duration = Duration::from_secs(120);
 /// Time after which a silent node makes the cluster unhealthy.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// Number of connections that the clients may need while nodes hang.
+const FILES: u64 = 10_240;
 /// Interval at which a thread wakes up, to notice a busy machine.
 const WAKEUP: Duration = Duration::from_millis(10);
 
@@ -48,22 +55,50 @@ pub struct ChaosOptions {
     pub hold: Duration,
     /// The command that repeats the run.
     pub command: String,
+    /// The size of the cluster and of its load.
+    pub profile: Profile,
+    /// The program of the nodes.
+    pub binary: PathBuf,
+    /// The program of etcd, if it takes part.
+    pub etcd: Option<PathBuf>,
+}
+
+/// All requests of a run.
+pub struct Histories {
+    /// The requests with all data types.
+    pub types: Log,
+    /// The requests of the columns.
+    pub columns: ProbeLog,
 }
 
 impl ChaosOptions {
     /// Returns the expected duration of the run in seconds.
     pub fn expected_s(&self) -> u64 {
-        (self.faults.len() as u64 + 1) * (self.hold + RECOVERY).as_secs() + 5
+        (self.faults.len() as u64 + 1) * (self.hold + RECOVERY).as_secs() + 15
     }
 }
 
 /// A running benchmark.
 pub(super) struct Run {
     pub(super) cluster: Cluster,
-    pub(super) links: Links,
+    pub(super) links: Arc<Links>,
+    pub(super) etcd: Option<Etcd>,
+    /// The evidence that the current fault has hit etcd.
+    pub(super) etcd_proof: Option<String>,
+    /// The nodes that have not joined yet.
+    pub(super) spares: Vec<Spare>,
+    /// True once shards were placed. From then on a new node holds none by itself.
+    pub(super) is_spread: bool,
     /// The directory of all nodes.
     pub(super) directory: PathBuf,
     clients: Clients,
+    probes: Probes,
+    /// The columns that are measured.
+    columns: Vec<Column>,
+    /// The keys that faults have left in buckets of their own.
+    expected: BTreeMap<String, BTreeSet<String>>,
+    /// The differences between such keys and those that nodes have listed.
+    wrong_keys: Vec<String>,
     /// Duration of each fault.
     hold: Duration,
     /// The start and the end of the current phase, in µs.
@@ -80,13 +115,13 @@ pub fn run(
     directory: &Path,
     options: &ChaosOptions,
     mut report: impl FnMut(&Results, usize),
-) -> Result<(Results, Log)> {
+) -> Result<(Results, Histories)> {
     let lateness = Lateness::start();
     let mut rng = ChaCha8Rng::seed_from_u64(options.seed);
     let mut faults = options.faults.clone();
     faults.shuffle(&mut rng);
     let mut results = begin(options)?;
-    let mut run = Run::start(directory, options)?;
+    let mut run = Run::start(directory, options, &mut results)?;
     for fault in std::iter::once(None).chain(faults.into_iter().map(Some)) {
         let phase = run.play(fault, rng.random_range(0..REGIONS.len()))?;
         let cells = run
@@ -96,22 +131,31 @@ pub fn run(
         results.phases.push(phase);
         report(&results, results.phases.len() - 1);
     }
-    let Run { cluster, clients, links, .. } = run;
-    let ledger = clients.stop()?;
-    let converged = cluster.wait_converged(CONVERGENCE_TIME_MAX);
-    let log = ledger.finish()?;
-    drop(links);
     results.machine.wakeup_late_p99_ms = lateness.stop()?;
-    results.timeline = LogFigures::new(&log, &results.regions).timeline();
-    judge(&mut results, &log.history, converged.err());
-    Ok((results, log))
+    let (histories, wrong) = run.finish()?;
+    results.timeline = LogFigures::new(&histories.types, &results.regions).timeline();
+    for column in results.columns.iter_mut().filter(|column| column.absent.is_none()) {
+        let is_applied = |(_, phase): &(usize, &Phase)| {
+            column.column != Column::Etcd || phase.fault.is_none_or(ChaosFault::applies_to_etcd)
+        };
+        let phases = results.phases.iter().enumerate().filter(is_applied);
+        column.cells =
+            phases.flat_map(|(index, phase)| histories.columns.cells(column.column, index, phase)).collect();
+    }
+    judge(&mut results, &histories, wrong);
+    Ok((results, histories))
+}
+
+/// Returns the first line that a program prints.
+fn output(program: &Path, option: &str) -> Result<String> {
+    let output = Command::new(program).arg(option).output();
+    let output = output.with_context(|| format!("cannot run {}", program.display()))?;
+    ensure!(output.status.success(), "{} {option} ended with {}", program.display(), output.status);
+    Ok(String::from_utf8(output.stdout)?.lines().next().unwrap_or_default().to_owned())
 }
 
 /// Returns results without figures.
 fn begin(options: &ChaosOptions) -> Result<Results> {
-    let output = |command: &mut Command| -> Result<String> {
-        Ok(String::from_utf8(command.output()?.stdout)?.trim().to_owned())
-    };
     let round_trip = |(a, b, delay_ms): (usize, usize, u64)| RoundTrip {
         between: [REGIONS[a].into(), REGIONS[b].into()],
         ms: 2 * delay_ms,
@@ -122,10 +166,12 @@ fn begin(options: &ChaosOptions) -> Result<Results> {
         reasons: Vec::new(),
         seed: options.seed,
         command: options.command.clone(),
-        version: output(Command::new(binary()).arg("--version"))?,
+        version: output(&options.binary, "--version")?,
+        etcd_version: options.etcd.as_ref().map(|etcd| output(etcd, "--version")).transpose()?,
+        profile: options.profile,
         machine: Host {
             cores: thread::available_parallelism()?.get(),
-            system: output(Command::new("uname").arg("-sr"))?,
+            system: output(Path::new("uname"), "-sr")?,
             wakeup_late_p99_ms: 0.0,
         },
         regions: REGIONS.map(String::from).into(),
@@ -133,50 +179,103 @@ fn begin(options: &ChaosOptions) -> Result<Results> {
         levels: vec!["local".into()],
         phases: Vec::new(),
         cells: Vec::new(),
+        columns: Vec::new(),
         timeline: Vec::new(),
         checkers: Default::default(),
     })
 }
 
-/// Starts a node in each region, and the links between them.
-pub(super) fn start_cluster(directory: &Path, seed: u64) -> Result<(Cluster, Links)> {
-    let home = directory.join("home");
-    let prepare =
-        |region| NodeProcess::prepare(region, &directory.join(region), &home, &["--region", region]);
-    let mut nodes = REGIONS.into_iter().map(prepare).collect::<Result<Vec<_>>>()?;
-    let links = Links::start(nodes.iter().map(NodeProcess::peer).collect(), seed)?;
-    links.change(|from, to, link| {
-        let between = |(a, b, _): &&(usize, usize, u64)| (*a, *b) == (from.min(to), from.max(to));
-        let delay = DELAYS_MS.iter().find(between).map_or(0, |(_, _, delay_ms)| *delay_ms);
-        link.delay = Duration::from_millis(delay);
-    });
-    let addresses: Vec<SocketAddr> = (0..nodes.len()).map(|node| links.address(node)).collect();
-    for (node, address) in nodes.iter_mut().zip(&addresses) {
-        node.add_option("--advertise", &address.to_string());
+/// Returns the columns without figures. Enables strong keys.
+fn columns(cluster: &Cluster, has_etcd: bool) -> Result<Vec<ColumnResults>> {
+    let mut refused = probes::refused_levels(&cluster.nodes[0].address())?;
+    if !sites::enable_strong(cluster)? {
+        refused.insert(Column::Strong, "no strong keys".into());
     }
-    Ok((Cluster::join(nodes, &addresses)?, links))
+    let column = |column| ColumnResults {
+        column,
+        absent: match refused.get(&column) {
+            Some(code) => Some(format!("this version refuses the level ({code})")),
+            None => (column == Column::Etcd && !has_etcd).then(|| "no program was given with --etcd".into()),
+        },
+        cells: Vec::new(),
+        asked: 0,
+        entries: 0,
+        lost: 0,
+        promises: BTreeMap::new(),
+    };
+    Ok(Column::ALL.map(column).into())
+}
+
+/// Raises the limit of open files. Each request that waits needs a connection.
+fn allow_connections() -> Result<()> {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let current = current.map(|current| current.max(FILES).min(maximum.unwrap_or(u64::MAX)));
+    setrlimit(Resource::Nofile, Rlimit { current, maximum }).context("cannot raise the limit of open files")
 }
 
 impl Run {
-    /// Starts the cluster and the clients.
-    fn start(directory: &Path, options: &ChaosOptions) -> Result<Run> {
-        let (cluster, links) = start_cluster(directory, options.seed)?;
+    /// Starts the clusters and the clients, and waits until all columns work.
+    fn start(directory: &Path, options: &ChaosOptions, results: &mut Results) -> Result<Run> {
+        allow_connections()?;
+        let spares = options.faults.iter().filter(|fault| fault.needs_spare()).count();
+        let layout = Layout { profile: options.profile, spares, binary: &options.binary };
+        let (cluster, links, spares) = sites::start(directory, options.seed, &layout)?;
+        let links = Arc::new(links);
+        let etcd =
+            options.etcd.as_ref().map(|etcd| Etcd::start(etcd, directory, links.clone())).transpose()?;
+        results.columns = columns(&cluster, etcd.is_some())?;
+        sites::check_holders(&cluster, options.profile.nodes_per_region())?;
+        let measured = results.columns.iter().filter(|column| column.absent.is_none());
+        let columns: Vec<Column> = measured.map(|column| column.column).collect();
+        let targets = Targets {
+            profile: options.profile,
+            columns: columns.clone(),
+            nodes: cluster.nodes.iter().map(NodeProcess::address).collect(),
+            etcd: etcd.iter().flat_map(|etcd| &etcd.members).map(|member| member.address).collect(),
+        };
         let urls: Vec<String> =
-            cluster.nodes.iter().map(|node| format!("http://{}", node.address())).collect();
-        let clients = Clients::start(&urls, options.seed)?;
-        Ok(Run {
+            targets.nodes[..REGIONS.len()].iter().map(|node| format!("http://{node}")).collect();
+        let clients = Clients::start(&urls, options.profile.rate(), options.seed)?;
+        let run = Run {
             cluster,
             links,
+            etcd,
+            etcd_proof: None,
+            spares,
+            is_spread: false,
             directory: directory.into(),
+            probes: Probes::start(targets, clients.began(), options.seed)?,
             clients,
+            columns,
+            expected: BTreeMap::new(),
+            wrong_keys: Vec::new(),
             hold: options.hold,
             window: (0, 0),
             false_health: Vec::new(),
-        })
+        };
+        run.wait_until("not all levels work", |run| Ok(run.stalled(0).is_empty()))?;
+        Ok(run)
     }
 
-    /// Plays a phase, and waits until all regions agree.
+    /// Stops the clients, and reads everything. Returns also what is wrong at the end.
+    fn finish(self) -> Result<(Histories, Vec<String>)> {
+        let Run { cluster, clients, probes, expected, wrong_keys: mut wrong, .. } = self;
+        let ledger = clients.stop()?;
+        let columns = probes.finish(|| {
+            let apart = cluster.wait_converged(CONVERGENCE_TIME_MAX).err();
+            wrong.extend(apart.map(|error| format!("the regions do not agree at the end: {error:#}")));
+        })?;
+        let types = ledger.finish()?;
+        wrong.extend(keys::differences(&cluster, &expected)?);
+        Ok((Histories { types, columns }, wrong))
+    }
+
+    /// Plays a phase, and waits until all regions agree and all columns work.
     fn play(&mut self, fault: Option<ChaosFault>, target: usize) -> Result<Phase> {
+        let leader = sites::leader(&self.cluster)?;
+        if let (Some(etcd), Some(leader)) = (&self.etcd, leader) {
+            etcd.lead_from(leader)?;
+        }
         self.begin();
         let proof = match fault {
             Some(fault) => fault.play(self, target).with_context(|| fault.describe(REGIONS[target]))?,
@@ -188,9 +287,11 @@ impl Run {
         self.pause(RECOVERY);
         let began = Instant::now();
         let mut agreed_at = self.agreed_at();
-        while agreed_at.is_none() && began.elapsed() < AGREEMENT_TIME_MAX {
+        while (agreed_at.is_none() || !self.stalled(self.window.1).is_empty())
+            && began.elapsed() < AGREEMENT_TIME_MAX
+        {
             self.pause(Duration::from_millis(100));
-            agreed_at = self.agreed_at();
+            agreed_at = agreed_at.or_else(|| self.agreed_at());
         }
         let (from, to) = self.window;
         Ok(Phase {
@@ -202,7 +303,31 @@ impl Run {
             proof,
             agree_after_ms: agreed_at.map(|at| (at - to) / 1000),
             false_health: std::mem::take(&mut self.false_health),
+            etcd_proof: self.etcd_proof.take(),
+            leader: leader.map(|region| REGIONS[region].into()),
+            stalled: self.stalled(to),
         })
+    }
+
+    /// Returns the columns that have not worked in every region since a time.
+    fn stalled(&self, since: u64) -> Vec<Column> {
+        let columns = self.columns.iter().copied();
+        self.probes.with_log(|log| columns.filter(|column| !log.works(*column, since)).collect())
+    }
+
+    /// Waits until a condition is true. Fails with this text if that takes too long.
+    pub(super) fn wait_until(&self, failure: &str, is_so: impl Fn(&Run) -> Result<bool>) -> Result<()> {
+        let began = Instant::now();
+        while !is_so(self)? {
+            ensure!(began.elapsed() < CONVERGENCE_TIME_MAX, "{failure} after {CONVERGENCE_TIME_MAX:?}");
+            self.pause(Duration::from_millis(100));
+        }
+        Ok(())
+    }
+
+    /// Returns the time since the start in µs.
+    pub(super) fn now_us(&self) -> u64 {
+        self.clients.now_us()
     }
 
     fn agreed_at(&self) -> Option<u64> {
@@ -213,6 +338,7 @@ impl Run {
     /// Begins the phase now. Faults that need preparations call it again.
     pub(super) fn begin(&mut self) {
         self.window.0 = self.clients.now_us();
+        self.etcd.iter().for_each(|etcd| _ = etcd.take_carried());
     }
 
     /// Waits for the duration of a fault, and ends the phase.
@@ -238,9 +364,10 @@ impl Run {
     /// Like [`Run::hold`]. Calls `change` at the start of each step, with its number.
     pub(super) fn hold_in_steps(&mut self, step: Duration, mut change: impl FnMut(&mut Run, u32)) {
         let steps = self.hold.div_duration_f64(step).ceil() as u32;
+        let began = Instant::now();
         for number in 0..steps {
             change(self, number);
-            self.pause(step);
+            self.pause((step * (number + 1)).saturating_sub(began.elapsed()));
         }
         self.window.1 = self.clients.now_us();
     }
@@ -256,6 +383,7 @@ impl Run {
     /// Records that a node has lost its disk now, or got an older one.
     pub(super) fn record_replaced(&self, node: usize) {
         self.clients.record_replaced(node as u32 + 1);
+        self.probes.record_replaced(node);
     }
 
     /// Records that nodes may answer from copies of other nodes from now on.
@@ -264,7 +392,8 @@ impl Run {
     }
 
     /// Moves the shards until each has this many copies.
-    pub(super) fn place(&self, copies: usize) -> Result<()> {
+    pub(super) fn place(&mut self, copies: usize) -> Result<()> {
+        self.is_spread = true;
         let began = Instant::now();
         let mut epoch = None;
         // A node that was just started may not know the coordinator.

@@ -1,0 +1,72 @@
+//! The keys that a fault writes into a bucket of its own, and that every node must list.
+
+use super::Run;
+use crate::cluster::Cluster;
+use anyhow::{Context as _, Result};
+use std::collections::{BTreeMap, BTreeSet};
+
+impl Run {
+    /// Records that at the end every node must list exactly these keys in a bucket.
+    pub(crate) fn expect_keys(&mut self, bucket: &str, keys: BTreeSet<String>) {
+        self.expected.insert(bucket.into(), keys);
+    }
+
+    /// Records a violation if keys that were listed at some place are not the expected ones.
+    pub(crate) fn compare_keys(&mut self, place: &str, listed: &BTreeSet<String>, keys: &BTreeSet<String>) {
+        self.wrong_keys.extend(difference(place, listed, keys));
+    }
+
+    /// Lists the keys of a bucket at a node.
+    pub(crate) fn keys(&self, node: usize, bucket: &str) -> Result<BTreeSet<String>> {
+        list(&self.cluster, node, bucket)
+    }
+}
+
+/// Returns a sentence for each node and bucket whose keys are not the expected ones.
+pub(super) fn differences(
+    cluster: &Cluster,
+    expected: &BTreeMap<String, BTreeSet<String>>,
+) -> Result<Vec<String>> {
+    let mut wrong = Vec::new();
+    for (bucket, keys) in expected {
+        for (index, node) in cluster.nodes.iter().enumerate() {
+            let place = format!("{bucket} at {} in the end", node.name());
+            wrong.extend(difference(&place, &list(cluster, index, bucket)?, keys));
+        }
+    }
+    Ok(wrong)
+}
+
+fn difference(place: &str, listed: &BTreeSet<String>, keys: &BTreeSet<String>) -> Option<String> {
+    let example = listed.symmetric_difference(keys).next()?;
+    let (missing, more) = (keys.difference(listed).count(), listed.difference(keys).count());
+    Some(format!("{place}: {missing} keys are missing and {more} must not exist, like {example:?}"))
+}
+
+fn list(cluster: &Cluster, node: usize, bucket: &str) -> Result<BTreeSet<String>> {
+    let first = format!("/v1/kv/{bucket}?limit=1000");
+    let mut keys = BTreeSet::new();
+    let mut next = Some(first.clone());
+    while let Some(path) = next {
+        let page = cluster.request(node, "GET", &path, "")?.json();
+        for entry in page["keys"].as_array().context("a page has no keys")? {
+            keys.insert(entry["key"].as_str().context("an entry has no key")?.into());
+        }
+        next = page["next"].as_str().map(|cursor| format!("{first}&cursor={cursor}"));
+    }
+    Ok(keys)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checker::tests::names;
+
+    #[test]
+    fn a_missing_key_and_one_that_came_back_are_noticed() {
+        let found = |listed| difference("here", &names(listed), &names(&["a"]));
+        assert_eq!(found(&["a"]), None);
+        assert!(found(&[]).is_some_and(|text| text.contains("1 keys are missing and 0")));
+        assert!(found(&["a", "b"]).is_some_and(|text| text.contains("0 keys are missing and 1")));
+    }
+}
