@@ -122,3 +122,57 @@ fn before_the_version_switch_every_holder_gets_the_write_from_its_author() {
     lab.write(0, "name", put("ada"));
     assert_eq!(links_of_deltas(crossings(&mut lab, None)), [(0, 3), (0, 4), (0, 5)]);
 }
+
+/// Writes twenty values in eu that do not reach these nodes, and then connects them anew.
+fn miss_writes(lab: &mut Lab, away: &[usize]) {
+    for number in 0..20 {
+        lab.write(0, "name", put(&number.to_string()));
+    }
+    for to in (0..NODES).cycle().take(2 * NODES) {
+        let messages = lab.take_messages(to);
+        if !away.contains(&to) {
+            lab.deliver(to, messages);
+        }
+    }
+    for at in away {
+        (0..NODES).filter(|peer| peer != at).for_each(|peer| lab.reconnect(*at, peer));
+    }
+}
+
+/// Lets time pass. Returns the nodes that have got deltas from the other region.
+fn catch_up(lab: &mut Lab, ms: u64, dead: Option<usize>) -> Vec<usize> {
+    let mut links = links_of_deltas(crossings(lab, dead));
+    for _ in 0..ms / 100 {
+        lab.tick_all(100);
+        links.extend(links_of_deltas(crossings(lab, dead)));
+    }
+    links.into_iter().map(|(_, to)| to).collect()
+}
+
+#[test]
+fn what_a_region_has_missed_crosses_once() {
+    let mut lab = two_regions(config());
+    miss_writes(&mut lab, &[3, 4, 5]);
+    assert_eq!(catch_up(&mut lab, 1_000, None), [3]);
+    lab.reads("name", ["19"; NODES]);
+}
+
+#[test]
+fn a_node_catches_up_by_itself_if_its_neighbour_does_not() {
+    let mut lab = two_regions(config());
+    miss_writes(&mut lab, &[3, 4, 5]);
+    catch_up(&mut lab, 2_000, Some(3));
+    lab.reads("name", ["19", "19", "19", "none", "19", "19"]);
+}
+
+#[test]
+fn a_request_does_not_wait_for_the_neighbour_that_catches_up() {
+    let mut lab = two_regions(config());
+    miss_writes(&mut lab, &[3, 4, 5]);
+    crossings(&mut lab, Some(3));
+    assert_eq!(lab.read(4, "name", None), "none");
+    let until = Condition::Newest(Level::Quorum);
+    lab.step(4, Input::Wait { id: RequestId(7), wait: Wait { shard: SHARD, until, deadline_ms: u64::MAX } });
+    crossings(&mut lab, Some(3));
+    assert_eq!(lab.read(4, "name", None), "19");
+}

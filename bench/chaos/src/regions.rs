@@ -136,8 +136,8 @@ impl RegionalCluster {
         }
     }
 
-    /// Writes at one node, and reads at each node of the other regions in turn. Returns the bytes of
-    /// the keys, and the times from sending a write until it was read, less the one-way delay.
+    /// Writes at one node, and reads at each node of the other regions in turn. Returns the bytes
+    /// written, and the times from sending a write until it was read, less the one-way delay.
     fn sample(&self, kind: ValueKind, from: usize, end: Instant) -> Result<(usize, Vec<Duration>)> {
         let mut clients = self.cluster.nodes.iter().map(NodeProcess::client).collect::<Result<Vec<_>>>()?;
         let others = (0..clients.len()).filter(|to| self.regions[*to] != self.regions[from]);

@@ -20,8 +20,8 @@ use alloc::vec::Vec;
 
 /// The first byte of a shortened report. No message begins with it.
 const SHORT_REPORT: u8 = 0x85;
-/// Maximum number of listed origins that one end of a stream remembers, in all shards: 1 MiB. Further
-/// replicas are sent in full.
+/// Maximum number of listed origins that one end of a stream remembers, in all shards: 1 MiB.
+/// Further replicas are sent in full.
 const ORIGINS_KEPT_MAX: usize = 1 << 16;
 
 /// One end of a stream of messages. Both ends must see the same messages in the same order.

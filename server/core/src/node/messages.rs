@@ -170,6 +170,9 @@ impl Node {
         self.shards[shard].backlog.is_stalled = has_unfit || rest == Rest::Truncated;
         self.take_in(step, from, shard, deltas)?;
         let has_progress = *self.shards[shard].replica.vector() != before;
+        if has_progress {
+            self.note_caught_up(step.now, from, shard);
+        }
         if rest == Rest::Truncated {
             self.want_repair(step.now, shard, from);
         }

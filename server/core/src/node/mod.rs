@@ -25,6 +25,7 @@ mod level;
 mod purge_round;
 mod shard;
 mod window;
+mod catch_up;
 mod pulls;
 mod polls;
 mod waits;
@@ -66,6 +67,7 @@ use alloc::vec::Vec;
 pub use crate::coordinator::Role;
 pub use crate::room::Room;
 pub use batch::{AtomicBatch, BatchError};
+use catch_up::CatchUp;
 use cluster_time::ClusterClock;
 pub use condition::{Condition, Wait, Waited};
 pub use config::Config;
@@ -110,6 +112,7 @@ pub struct Node {
     versions: Versions,
     /// The members of the cluster; `None` until they are known.
     members: Option<Members>,
+    catch_up: CatchUp,
     pulls: Pulls,
     polls: Polls,
     early_polls: EarlyPolls,
@@ -178,6 +181,7 @@ impl Node {
             key_window: KeyWindow::new(rows::get_floor(disk)?),
             versions,
             members: None,
+            catch_up: CatchUp::default(),
             pulls: Pulls::default(),
             polls: Polls::default(),
             early_polls: EarlyPolls::default(),
@@ -304,6 +308,7 @@ impl Node {
         self.poll_due(now)?;
         self.forget_early_polls(now);
         self.waits_due(now);
+        self.forget_caught_up();
         self.pull_due(now);
         self.repairs_due(step)?;
         self.scrub_due(now);

@@ -358,6 +358,7 @@ impl Node {
             return Ok(());
         }
         let compared = self.compare(peer, shard, &vector, root);
+        self.assign_catch_up(now, peer, shard);
         self.pull_reported(now, peer, shard, vector, is_first);
         self.rest_if_long(now, shard);
         compared

@@ -441,7 +441,9 @@ impl Node {
     /// Asks a peer for what is due, as far as the disk has room.
     fn pull_from(&mut self, now: Now, peer: NodeId) {
         let room = self.room;
-        let Node { pulls, repairs, shards, config, members, turn: node_turn, .. } = self;
+        let is_far = self.other_region(peer).is_some();
+        let Node { pulls, repairs, shards, config, members, catch_up, waits, turn: node_turn, .. } = self;
+        let is_left = |shard| is_far && catch_up.is_left(now, shard) && !waits.has_requests(shard);
         let lacks = |shard, vector: &VersionVector| shards[shard].replica.lacks(vector);
         let moves = |shard| members.as_ref().is_some_and(|members| members.moves_here(shard));
         loop {
@@ -450,7 +452,7 @@ impl Node {
                 let replica = &shards[shard].replica;
                 let room = room.for_shard(shard == config.shards.system(), moves(shard));
                 match moves(shard) {
-                    _ if !shards[shard].may_pull(room) => PullPriority::Never,
+                    _ if !shards[shard].may_pull(room) || is_left(shard) => PullPriority::Never,
                     // During a repair, pulled deltas would only wait.
                     _ if replica.is_frozen() || replica.is_out_of_service() => PullPriority::Never,
                     false => PullPriority::First,

@@ -11,8 +11,8 @@
 //!   work is spread, and acknowledgements travel in the packets of the other direction.
 //! - A relay passes deltas on whether it can apply them or not. Nothing depends on it: the others
 //!   poll the author as always, and pull what has not arrived.
-//! - A request's poll takes the direct way, and may overtake its delta. So a holder answers the poll
-//!   again when deltas of the polling run are passed on to it.
+//! - A request's poll takes the direct way, and may overtake its delta. So a holder answers the
+//!   poll again when deltas of the polling run are passed on to it.
 //! - A cluster relays only after the version switch.
 
 use super::{Node, Now, Output, Role};

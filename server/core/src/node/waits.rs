@@ -90,6 +90,13 @@ struct OpenWait {
     joined: VersionVector,
 }
 
+impl Waits {
+    /// True if a request waits for a shard.
+    pub(super) fn has_requests(&self, shard: ShardId) -> bool {
+        self.open.range(Waiter::requests(shard)).next().is_some()
+    }
+}
+
 impl Node {
     /// Begins the wait of a request.
     pub(super) fn wait(&mut self, now: Now, id: RequestId, wait: Wait) {
@@ -144,7 +151,7 @@ impl Node {
         for shard in shards {
             self.end_waits(shard, Some(now.mono_ms));
             // Nobody waits for a former holder or a purge.
-            if self.waits.open.range(Waiter::requests(shard)).next().is_some() {
+            if self.waits.has_requests(shard) {
                 self.poll_shard(now.mono_ms, shard);
             }
         }
