@@ -101,11 +101,11 @@ fn a_request_whose_poll_overtakes_its_write_waits_for_no_further_poll() {
 }
 
 #[test]
-fn other_regions_get_the_root_of_a_changed_replica_within_six_seconds() {
+fn other_regions_get_the_root_of_a_changed_replica_within_eleven_seconds() {
     let mut lab = two_regions(config());
     lab.write(0, "name", put("ada"));
     let mut roots = Vec::new();
-    for _ in 0..12 {
+    for _ in 0..22 {
         lab.tick_all(500);
         for (from, to, message) in crossings(&mut lab, None) {
             if let (0, 4, Message::Report(report)) = (from, to, message) {

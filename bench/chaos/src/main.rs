@@ -147,7 +147,7 @@ fn main() -> ExitCode {
         ChaosCommand::Levels => print_levels().map(|()| Verdict::Pass),
         ChaosCommand::Lag(args) => print_lag(&args).map(|()| Verdict::Pass),
         ChaosCommand::Regions(args) => {
-            regions::print(Scratch::new("regions").path(), args).map(|()| Verdict::Pass)
+            regions::print(Scratch::new("regions").path(), &args).map(|()| Verdict::Pass)
         }
         ChaosCommand::Fill(options) => print_fill(&options).map(|()| Verdict::Pass),
         ChaosCommand::Failover(args) => print_failover(&args),

@@ -29,11 +29,11 @@ const ARRIVAL_MAX: Duration = Duration::from_secs(60);
 const AFTERMATH: Duration = Duration::from_secs(1);
 
 /// The options of `meridian-chaos regions`.
-#[derive(Args, Clone, Copy)]
+#[derive(Args)]
 pub struct RegionsArgs {
-    /// Writes per second, at all nine nodes together.
-    #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(10..=20_000))]
-    rate: u32,
+    /// Writes per second at all nine nodes together, separated by commas.
+    #[arg(long, value_delimiter = ',', default_value = "200,1000", value_parser = clap::value_parser!(u32).range(10..=20_000))]
+    rates: Vec<u32>,
     /// Bytes of each value; JSON documents have about as many.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     value_bytes: u32,
@@ -42,6 +42,17 @@ pub struct RegionsArgs {
     seconds: u32,
     /// Seed for the values.
     #[arg(long, default_value_t = 0)]
+    seed: u32,
+}
+
+/// One load.
+#[derive(Clone, Copy)]
+struct RegionLoad {
+    rate: u32,
+    kind: ValueKind,
+    value_bytes: usize,
+    seconds: u32,
+    /// The seed of its keys and values. Each load has another one.
     seed: u64,
 }
 
@@ -115,22 +126,21 @@ impl RegionalCluster {
     }
 
     /// Sends one connection's share of a load. Returns the bytes of its keys and values.
-    fn write(&self, args: RegionsArgs, kind: ValueKind, writer: u32, began: Instant) -> Result<usize> {
+    fn write(&self, load: RegionLoad, writer: u32, began: Instant) -> Result<usize> {
         let mut client = self.cluster.nodes[(writer / WRITERS) as usize].client()?;
-        let mut rng = ChaCha8Rng::seed_from_u64(args.seed << 8 | u64::from(writer));
-        let rate = f64::from(args.rate) / f64::from(WRITERS) / self.regions.len() as f64;
+        let mut rng = ChaCha8Rng::seed_from_u64(load.seed << 8 | u64::from(writer));
+        let rate = f64::from(load.rate) / f64::from(WRITERS) / self.regions.len() as f64;
         let (mut bytes, mut due_s) = (0, 0.0);
         loop {
             // Independent clients: the pauses are distributed exponentially.
             due_s -= (1.0 - rng.random::<f64>()).ln() / rate;
-            if due_s >= f64::from(args.seconds) {
+            if due_s >= f64::from(load.seconds) {
                 return Ok(bytes);
             }
             pause_until(began + Duration::from_secs_f64(due_s));
             let key = format!("{:016x}", rng.random::<u64>());
-            let value = kind.value(args.value_bytes as usize, &mut rng);
-            let answer =
-                client.request("PUT", &format!("/v1/kv/{kind:?}/{key}").to_lowercase(), &[], &value)?;
+            let value = load.kind.value(load.value_bytes, &mut rng);
+            let answer = client.request("PUT", &format!("/v1/kv/values/{key}"), &[], &value)?;
             ensure!(answer.status == 204, "cannot write: {}", answer.text());
             bytes += key.len() + value.len();
         }
@@ -138,12 +148,12 @@ impl RegionalCluster {
 
     /// Writes at one node, and reads at each node of the other regions in turn. Returns the bytes
     /// written, and the times from sending a write until it was read, less the one-way delay.
-    fn sample(&self, kind: ValueKind, from: usize, end: Instant) -> Result<(usize, Vec<Duration>)> {
+    fn sample(&self, seed: u64, from: usize, end: Instant) -> Result<(usize, Vec<Duration>)> {
         let mut clients = self.cluster.nodes.iter().map(NodeProcess::client).collect::<Result<Vec<_>>>()?;
         let others = (0..clients.len()).filter(|to| self.regions[*to] != self.regions[from]);
         let (mut bytes, mut delays) = (0, Vec::new());
         for (number, to) in others.cycle().enumerate().take_while(|_| Instant::now() < end) {
-            let key = format!("{kind:?}-{from}-{number}");
+            let key = format!("{seed}-{from}-{number}");
             let target = format!("/v1/kv/samples/{key}");
             let earliest = Instant::now() + one_way(self.regions[from], self.regions[to]);
             let answer = clients[from].request("PUT", &target, &[], b"1")?;
@@ -166,16 +176,15 @@ impl RegionalCluster {
     }
 
     /// Runs a load, and returns its line of the table.
-    fn measure(&self, args: RegionsArgs, kind: ValueKind) -> Result<String> {
+    fn measure(&self, load: RegionLoad) -> Result<String> {
         let (before, began) = (self.bytes_between_regions(), Instant::now());
-        let end = began + Duration::from_secs(args.seconds.into());
+        let end = began + Duration::from_secs(load.seconds.into());
         let (mut written, mut delays) = (0, Vec::new());
         thread::scope(|scope| {
             let nodes = self.regions.len();
-            let write =
-                |writer| scope.spawn(move || Ok((self.write(args, kind, writer, began)?, Vec::new())));
+            let write = |writer| scope.spawn(move || Ok((self.write(load, writer, began)?, Vec::new())));
             let mut threads: Vec<_> = (0..WRITERS * nodes as u32).map(write).collect();
-            threads.extend((0..nodes).map(|from| scope.spawn(move || self.sample(kind, from, end))));
+            threads.extend((0..nodes).map(|from| scope.spawn(move || self.sample(load.seed, from, end))));
             for thread in threads {
                 let (bytes, samples) = thread.join().expect("the thread does not panic")?;
                 written += bytes;
@@ -183,13 +192,13 @@ impl RegionalCluster {
             }
             anyhow::Ok(())
         })?;
-        let rate = f64::from(args.rate * args.seconds) / began.elapsed().as_secs_f64();
+        let rate = f64::from(load.rate * load.seconds) / began.elapsed().as_secs_f64();
         pause_until(Instant::now() + AFTERMATH);
         let copies = (self.bytes_between_regions() - before) as f64 / (written * (NAMES.len() - 1)) as f64;
         self.cluster.wait_converged(ARRIVAL_MAX)?;
         delays.sort_unstable();
         let [p50, p99] = [50, 99].map(|share| delays[delays.len() * share / 100].as_secs_f64() * 1e3);
-        let (kind, samples) = (format!("{kind:?}").to_lowercase(), delays.len());
+        let (kind, samples) = (format!("{:?}", load.kind).to_lowercase(), delays.len());
         Ok(format!("{kind:7} {rate:9.0} {copies:16.2} {p50:14.0} ms {p99:4.0} ms {samples:8}"))
     }
 }
@@ -235,13 +244,20 @@ fn cart(bytes: usize, rng: &mut ChaCha8Rng) -> Vec<u8> {
 ///
 /// # Errors
 /// If a node does not start, a request fails, or a write does not arrive.
-pub fn print(directory: &Path, args: RegionsArgs) -> Result<()> {
+pub fn print(directory: &Path, args: &RegionsArgs) -> Result<()> {
     println!("Three regions of three nodes, values of {} bytes. One way: 40, 70, 90 ms.\n", args.value_bytes);
     let cluster = RegionalCluster::start(directory, &[3, 3, 3], &[])?;
+    let (value_bytes, seed) = (args.value_bytes as usize, u64::from(args.seed) << 16);
+    // A node's first write to a shard lengthens the reports once. That is not measured.
+    let mut load = RegionLoad { rate: 1_000, kind: ValueKind::Random, value_bytes: 1, seconds: 10, seed };
+    cluster.measure(load)?;
     println!("                     bytes between   visible after one way +");
     println!("values   writes/s regions / copies            median     p99  samples");
-    for kind in [ValueKind::Random, ValueKind::Json] {
-        println!("{}", cluster.measure(args, kind)?);
+    for &rate in &args.rates {
+        for kind in [ValueKind::Random, ValueKind::Json] {
+            load = RegionLoad { rate, kind, value_bytes, seconds: args.seconds, seed: load.seed + 1 };
+            println!("{}", cluster.measure(load)?);
+        }
     }
     Ok(())
 }

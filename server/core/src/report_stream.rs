@@ -6,7 +6,8 @@
 //!
 //! ```text
 //! frame   = 0x85 · the report, with the replicas that are sent in full · count · growths
-//! growth  = 2 × gap to the shard before + 1 if a root follows · root · increment of each origin
+//! growth  = 2 × gap to the shard before + 1 if a root follows · root · steps · 0
+//! step    = (increment − 1) × number of origins + position of the origin, counted from 1
 //! ```
 //!
 //! A replica is sent as a growth if it lists the same origins as in its last report, with the same
@@ -23,11 +24,13 @@ const SHORT_REPORT: u8 = 0x85;
 /// Maximum number of listed origins that one end of a stream remembers, in all shards: 1 MiB.
 /// Further replicas are sent in full.
 const ORIGINS_KEPT_MAX: usize = 1 << 16;
+/// Maximum increment in a growth, so that a step fits into 64 bits.
+const INCREMENT_MAX: u64 = 1 << 32;
 
 /// One end of a stream of messages. Both ends must see the same messages in the same order.
 #[derive(Debug, Default)]
 pub struct ReportStream {
-    /// The last report of each replica.
+    /// The last report of each replica that is not empty.
     last: BTreeMap<ShardId, ReplicaReport>,
     /// Number of origins in `last`.
     origins: usize,
@@ -48,9 +51,11 @@ impl ReportStream {
             assert!(shard >= next, "the shards of a report do not ascend");
             codec::put_varint(&mut growths, 2 * (shard - next) + u64::from(replica.root.is_some()));
             growths.extend(replica.root.iter().flat_map(|root| root.to_be_bytes()));
-            for (now, before) in replica.vector.listed().zip(last.vector.listed()) {
-                codec::put_varint(&mut growths, now.seq - before.seq);
+            let origins = last.vector.len() as u64;
+            for (position, increment) in (1..).zip(increments(replica, last)).filter(|(_, by)| *by > 0) {
+                codec::put_varint(&mut growths, (increment - 1) * origins + position);
             }
+            growths.push(0);
             (count, next) = (count + 1, shard + 1);
         }
         self.remember(&replicas);
@@ -89,8 +94,11 @@ impl ReportStream {
         let last = shard.and_then(|shard| self.last.get(&ShardId(shard))).ok_or(DecodeError::Number)?;
         let root = if head % 2 == 1 { Some(input.u64()?) } else { None };
         let mut vector = last.vector.clone();
-        for before in last.vector.listed() {
-            let seq = before.seq.checked_add(input.varint()?).ok_or(DecodeError::Number)?;
+        let listed: Vec<Dot> = last.vector.listed().collect();
+        let origins = listed.len() as u64;
+        while let Some(step) = input.varint()?.checked_sub(1) {
+            let before = listed[(step % origins) as usize];
+            let seq = before.seq.checked_add(step / origins + 1).ok_or(DecodeError::Number)?;
             vector.raise(Dot::new(before.origin, seq));
         }
         Ok(ReplicaReport { vector, root, ..*last })
@@ -112,6 +120,11 @@ fn has_grown(replica: &ReplicaReport, last: &ReplicaReport) -> bool {
     replica.holders_since == last.holders_since
         && replica.vector.len() == last.vector.len()
         && replica.vector.has_grown_from(&last.vector)
+        && increments(replica, last).all(|increment| increment <= INCREMENT_MAX)
+}
+
+fn increments(replica: &ReplicaReport, last: &ReplicaReport) -> impl Iterator<Item = u64> {
+    replica.vector.listed().zip(last.vector.listed()).map(|(now, before)| now.seq - before.seq)
 }
 
 #[cfg(test)]
@@ -167,13 +180,18 @@ mod tests {
     }
 
     #[test]
-    fn a_growth_takes_a_byte_for_each_origin_and_needs_the_report_before() {
-        let at =
-            |seq| report((0..100).map(|shard| replica(shard, (1..10).map(|origin| (origin, seq)))).collect());
+    fn a_write_adds_three_bytes_to_a_report_which_needs_the_report_before() {
+        let at = |seq| {
+            report(
+                (0..100)
+                    .map(|shard| replica(shard, (1..9).map(|origin| (origin, 500)).chain([(9, seq)])))
+                    .collect(),
+            )
+        };
         let mut sender = ReportStream::default();
         assert!(sender.encode(at(1_000)).len() > 9_000);
-        let growth = sender.encode(at(1_100));
-        assert_eq!(growth.len(), sender.encode(report(Vec::new())).len() + 100 * (1 + 9));
+        let growth = sender.encode(at(1_001));
+        assert_eq!(growth.len(), sender.encode(report(Vec::new())).len() + 100 * 3);
         assert_eq!(ReportStream::default().decode(&growth), Err(DecodeError::Number));
     }
 }

@@ -30,7 +30,7 @@ use alloc::vec::Vec;
 /// Number of peers that are polled once in `poll_ms`. With more of them each is polled less often.
 const PEERS_AT_FULL_RATE: u64 = 16;
 /// Interval at which the roots of changed replicas are reported to other regions, in milliseconds.
-const ROOTS_MS: u64 = 5_000;
+const ROOTS_MS: u64 = 10_000;
 
 /// The polls that this node sends and answers.
 #[derive(Clone, Debug)]
