@@ -13,8 +13,10 @@
 //! - [`results`]: all results, as `results.json` has them;
 //! - [`report`]: the results as a web page;
 //! - `timeline`: the part of the page with each second of the run;
+//! - `markup`: pieces of HTML for these;
 //! - [`levels`]: how long requests take at each consistency level;
 //! - [`lag`]: replication over long, lossy and narrow links;
+//! - [`regions`]: the traffic and the delay between regions of several nodes;
 //! - [`fill`]: the rates of catching up, joining and moving;
 //! - [`failover`]: strong keys after a fault of their leader.
 //!
@@ -47,10 +49,11 @@ pub mod figures;
 pub mod fill;
 mod judge;
 pub mod lag;
-pub mod regions;
 pub mod levels;
 pub mod probes;
 pub mod promises;
+mod markup;
+pub mod regions;
 pub mod report;
 pub mod results;
 pub mod run;

@@ -6,8 +6,8 @@ mod plot;
 pub use docs::publish;
 
 use crate::columns::Column;
+use crate::markup::{details, escape, grouped};
 use crate::promises::Promise;
-use crate::report::{details, escape, grouped};
 use crate::results::{Cell, ColumnResults, PROBES_MIN, Phase, Results, Summary, duration};
 
 /// A table with a column for each level.

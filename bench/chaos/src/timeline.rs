@@ -1,6 +1,6 @@
 //! The run second by second, as a drawing: the requests of each region, and the age of reads.
 
-use super::report::escape;
+use super::markup::escape;
 use super::results::{Phase, Results, Second, duration};
 
 /// The left and right end of the time axis. The drawing is 1000 units wide.

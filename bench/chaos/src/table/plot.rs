@@ -2,7 +2,7 @@
 
 use super::{summary, time};
 use crate::faults::ChaosFault;
-use crate::report::escape;
+use crate::markup::escape;
 use crate::results::{ColumnResults, PROBES_MIN, Results};
 
 /// The left edge of the first panel, the distance between two panels, and the longest bar.
