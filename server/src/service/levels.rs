@@ -50,20 +50,20 @@ pub(super) async fn before_read(
     };
     let level = if is_new_enough { consistency.level } else { Some(Level::All) };
     let Some(level) = level else { return Ok((Reached::Local, staleness_ms)) };
-    let refused = |waited| {
+    let refused = |unreached| {
         if is_new_enough {
-            return unreached(level, waited);
+            return unreached;
         }
         let detail = "not all nodes have answered, so newer writes may exist: read without `max_staleness`, or try \
                       again later";
         ServiceError::new(Code::TooStale, detail)
     };
     if let Some(waited) = unreachable(service, shard, level) {
-        return Err(refused(waited));
+        return Err(refused(unreached(level, waited)));
     }
     let waited = wait(service, shard, Condition::Newest(level), consistency).await?;
     if waited.copies < waited.wanted {
-        return Err(refused(waited));
+        return Err(refused(unanswered(level, waited)));
     }
     // All nodes have answered after `now_ms`.
     let since_ms = clock::mono_ms().saturating_sub(now_ms);
@@ -138,6 +138,9 @@ pub(super) async fn after_copied_write(
         return Reached::Level { level, acks: waited.copies };
     }
     let rest = Consistency { timeout: consistency.timeout.saturating_sub(began.elapsed()), ..*consistency };
+    if rest.timeout.is_zero() {
+        return Reached::Unconfirmed { acks: waited.copies.max(1), wanted: waited.wanted };
+    }
     match after_write(service, shard, &rest).await {
         Reached::Unconfirmed { acks, wanted } => {
             Reached::Unconfirmed { acks: acks.max(waited.copies), wanted }
@@ -188,6 +191,15 @@ pub(super) fn check_region(
          node of another region or another level, or place a copy in this region"
     );
     Err(ServiceError::new(Code::NotInRegion, detail))
+}
+
+fn unanswered(level: Level, Waited { copies, wanted, .. }: Waited) -> ServiceError {
+    let level = level.as_str();
+    let detail = format!(
+        "the level `{level}` needs {wanted} nodes, and {copies} have answered in time with a complete copy (a new \
+         disk must first catch up): try again later, use another node, or use the level `local`"
+    );
+    ServiceError::new(Code::LevelUnreachable, detail)
 }
 
 fn unreached(level: Level, Waited { copies, wanted, .. }: Waited) -> ServiceError {
