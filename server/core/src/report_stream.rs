@@ -14,7 +14,7 @@
 //! anchor and holders. Other messages keep their encoding.
 
 use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::id::{Dot, ShardId};
+use crate::id::{Dot, SEQ_MAX, ShardId};
 use crate::message::{Message, ReplicaReport, Report};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -98,8 +98,8 @@ impl ReportStream {
         let origins = listed.len() as u64;
         while let Some(step) = input.varint()?.checked_sub(1) {
             let before = listed[(step % origins) as usize];
-            let seq = before.seq.checked_add(step / origins + 1).ok_or(DecodeError::Number)?;
-            vector.raise(Dot::new(before.origin, seq));
+            let seq = before.seq.checked_add(step / origins + 1).filter(|seq| *seq <= SEQ_MAX);
+            vector.raise(Dot::new(before.origin, seq.ok_or(DecodeError::Number)?));
         }
         Ok(ReplicaReport { vector, root, ..*last })
     }
@@ -164,7 +164,7 @@ mod tests {
         fn reports_arrive_as_they_were_sent_whether_replicas_grow_or_not(
             reports in vec(btree_map(
                 prop_oneof![0..3u16, Just(u16::MAX)],
-                (btree_map(1..3u64, prop_oneof![1..4u64, Just(u64::MAX)], 0..3), any::<Option<u64>>(), 0..2u64),
+                (btree_map(1..3u64, prop_oneof![1..4u64, Just(SEQ_MAX)], 0..3), any::<Option<u64>>(), 0..2u64),
                 0..4,
             ), 1..30),
         ) {
