@@ -342,3 +342,20 @@ fn pulls_in(messages: &[(usize, Vec<u8>)]) -> usize {
     let is_pull = |bytes: &[u8]| matches!(Message::from_bytes(bytes), Ok(Message::Pull { .. }));
     messages.iter().filter(|(_, bytes)| is_pull(bytes)).count()
 }
+
+#[test]
+fn catching_up_keeps_within_a_configured_rate() {
+    let mut nodes = Lab::with(2, Config { repair_bytes_per_s: 10_000, pull_bytes_max: 2_000, ..config() });
+    for number in 0..50 {
+        nodes.write(0, &format!("key-{number}"), put(&"x".repeat(1_000)));
+    }
+    nodes.take_messages(1);
+    nodes.reconnect(0, 1);
+    let began_ms = nodes.now_ms;
+    while nodes.vector(1) != nodes.vector(0) && nodes.now_ms < began_ms + 20_000 {
+        nodes.tick_all(100);
+        nodes.exchange();
+    }
+    let took_ms = nodes.now_ms - began_ms;
+    assert!((4_500..6_500).contains(&took_ms), "{took_ms} ms for 50 kB at 10 kB/s");
+}

@@ -187,7 +187,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "a number of bytes",
     ),
     OptionSpec::new("repair-bytes-per-second", "BYTES", Kind::Number, None)
-        .describe("Maximum average rate at which repairs fetch data (default: no limit)", "a number of bytes, at least 1"),
+        .describe("Maximum average rate at which a node catches up, joins and is repaired (default: no limit)", "a number of bytes, at least 1"),
     OptionSpec::new("move-bytes-per-second", "BYTES", Kind::Number, None).describe(
         "Maximum average rate at which a node fetches shards that move to it (default: no limit)",
         "a number of bytes, at least 1",

@@ -56,10 +56,10 @@ pub struct Config {
     pub repairs_open_max: usize,
     /// Time for which a source keeps a snapshot for a receiver that asks nothing, in milliseconds.
     pub repair_idle_ms: u64,
-    /// Maximum rate at which repairs fetch rows, in bytes per second on average; `u64::MAX` for
-    /// no limit.
+    /// Maximum rate at which repairs and pulls fetch data, in bytes per second on average;
+    /// `u64::MAX` for no limit.
     pub repair_bytes_per_s: u64,
-    /// The same for repairs that fill a shard which moves to this node.
+    /// The same for shards that move to this node.
     pub move_bytes_per_s: u64,
     /// Maximum number of own rows that a receiver names in one request, 8 bytes each. The source
     /// answers which of them differ. Rows of further leaves are named in later requests.
@@ -107,6 +107,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// Returns the limit of the rate for a shard that moves here, or for another one.
+    pub(super) fn bytes_per_s(&self, moves: bool) -> u64 {
+        if moves { self.move_bytes_per_s } else { self.repair_bytes_per_s }
+    }
+
     /// Returns the maximum size of an answer to a pull. It is small if the shard moves here: while
     /// a node makes a small one, its clients hardly wait.
     pub(super) fn pulled_bytes_max(&self, moves: bool) -> usize {

@@ -26,6 +26,8 @@
 //! - Shards that move here must not slow clients down. So their pulls are small, and spread evenly
 //!   over time and over the peers, within `move_bytes_per_s`. The other shards come first. Of those
 //!   that move, one that was begun goes on first, so that they are completed one after the other.
+//! - Other pulls keep within `repair_bytes_per_s`, except for the system shard and for shards that
+//!   requests wait for.
 
 use super::window::{Arrival, Window};
 use super::{Config, Node, Now, Output};
@@ -386,7 +388,7 @@ impl Node {
         self.shards[shard].replica.vector().is_empty() && vector.deltas() >= self.config.repair_empty_min
     }
 
-    /// Counts the deltas of an answer for the peer's window, and for the rate of moves.
+    /// Counts the deltas of an answer for the peer's window, and for the limit of the rate.
     pub(super) fn count_pulled(
         &mut self,
         now: Now,
@@ -396,13 +398,12 @@ impl Node {
     ) {
         let bytes: usize = deltas.iter().map(|delta| delta.size()).sum();
         self.pulls.arrived(from, pull, bytes, now.mono_ms, self.polls.round_trip_ms_min(from));
-        if self.moves_here(pull.1) {
-            // The pull was counted as if the answer had the maximum size.
-            let (counted, bytes_per_s) = (self.config.pulled_bytes_max(true), self.config.move_bytes_per_s);
-            self.repairs.refund(counted.saturating_sub(bytes) as u64, bytes_per_s);
-            // A single delta may be larger.
-            self.repairs.pay(now, bytes.saturating_sub(counted) as u64, bytes_per_s);
-        }
+        let moves = self.moves_here(pull.1);
+        // The pull was counted as if the answer had the maximum size.
+        let (counted, bytes_per_s) = (self.config.pulled_bytes_max(moves), self.config.bytes_per_s(moves));
+        self.repairs.refund(counted.saturating_sub(bytes) as u64, bytes_per_s);
+        // A single delta may be larger.
+        self.repairs.pay(now, bytes.saturating_sub(counted) as u64, bytes_per_s);
     }
 
     /// Takes note of the answer to a pull, and sends the next ones. `brought` is `None` if nothing
@@ -448,6 +449,9 @@ impl Node {
         let moves = |shard| members.as_ref().is_some_and(|members| members.moves_here(shard));
         loop {
             let may_move = repairs.wait_ms(now) <= MOVES_AHEAD_MS;
+            let is_limited =
+                config.repair_bytes_per_s != u64::MAX && repairs.wait_ms(now) > 2 * MOVES_AHEAD_MS;
+            let is_urgent = |shard| shard == config.shards.system() || waits.has_requests(shard);
             let turn = |shard| {
                 let replica = &shards[shard].replica;
                 let room = room.for_shard(shard == config.shards.system(), moves(shard));
@@ -455,6 +459,7 @@ impl Node {
                     _ if !shards[shard].may_pull(room) || is_left(shard) => PullPriority::Never,
                     // During a repair, pulled deltas would only wait.
                     _ if replica.is_frozen() || replica.is_out_of_service() => PullPriority::Never,
+                    false if is_limited && !is_urgent(shard) => PullPriority::Never,
                     false => PullPriority::First,
                     true if may_move => PullPriority::Later,
                     true => PullPriority::Never,
@@ -465,9 +470,7 @@ impl Node {
                 return;
             };
             let bytes_max = config.pulled_bytes_max(moves(shard)) as u64;
-            if moves(shard) {
-                repairs.pay(now, bytes_max, config.move_bytes_per_s);
-            }
+            repairs.pay(now, bytes_max, config.bytes_per_s(moves(shard)));
             let message = Message::Pull { shard, number, bytes_max, have: shards[shard].vector_for(peer) };
             node_turn.outputs.push(Output::Send { to: peer, message });
         }

@@ -326,7 +326,7 @@ impl Node {
             }
         }
         let moves = self.moves_here(shard);
-        let bytes_per_s = if moves { self.config.move_bytes_per_s } else { self.config.repair_bytes_per_s };
+        let bytes_per_s = self.config.bytes_per_s(moves);
         let Node { repairs, shards, turn, config, .. } = self;
         let state = &mut shards[shard];
         let Some(repair) = &mut state.repair else { return Ok(false) };
