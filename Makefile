@@ -183,7 +183,7 @@ lag: build ## measures replication over lossy and narrow links in 5 minutes
 	cargo run --release --quiet --package meridian-chaos -- lag $(ARGS)
 
 .PHONY: regions
-regions: build ## measures the bytes and the delay between three regions of three nodes, in 2 minutes
+regions: build ## measures the bytes and the delay between three regions of three nodes, in 3 minutes
 	cargo run --release --quiet --package meridian-chaos -- regions $(ARGS)
 
 .PHONY: fill

@@ -31,8 +31,9 @@ const AFTERMATH: Duration = Duration::from_secs(1);
 /// The options of `meridian-chaos regions`.
 #[derive(Args)]
 pub struct RegionsArgs {
-    /// Writes per second at all nine nodes together, separated by commas.
-    #[arg(long, value_delimiter = ',', default_value = "200,1000", value_parser = clap::value_parser!(u32).range(10..=20_000))]
+    /// Writes per second at all nine nodes together, separated by commas. The timed writes are
+    /// added to them.
+    #[arg(long, value_delimiter = ',', default_value = "200,500,1000", value_parser = clap::value_parser!(u32).range(10..=20_000))]
     rates: Vec<u32>,
     /// Bytes of each value; JSON documents have about as many.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
@@ -148,15 +149,17 @@ impl RegionalCluster {
 
     /// Writes at one node, and reads at each node of the other regions in turn. Returns the bytes
     /// written, and the times from sending a write until it was read, less the one-way delay.
-    fn sample(&self, seed: u64, from: usize, end: Instant) -> Result<(usize, Vec<Duration>)> {
+    fn sample(&self, load: RegionLoad, from: usize, end: Instant) -> Result<(usize, Vec<Duration>)> {
         let mut clients = self.cluster.nodes.iter().map(NodeProcess::client).collect::<Result<Vec<_>>>()?;
         let others = (0..clients.len()).filter(|to| self.regions[*to] != self.regions[from]);
         let (mut bytes, mut delays) = (0, Vec::new());
-        for (number, to) in others.cycle().enumerate().take_while(|_| Instant::now() < end) {
-            let key = format!("{seed}-{from}-{number}");
+        let mut rng = ChaCha8Rng::seed_from_u64(!(load.seed << 8 | from as u64));
+        for to in others.cycle().take_while(|_| Instant::now() < end) {
+            let key = format!("{:016x}", rng.random::<u64>());
+            let value = load.kind.value(load.value_bytes, &mut rng);
             let target = format!("/v1/kv/samples/{key}");
             let earliest = Instant::now() + one_way(self.regions[from], self.regions[to]);
-            let answer = clients[from].request("PUT", &target, &[], b"1")?;
+            let answer = clients[from].request("PUT", &target, &[], &value)?;
             ensure!(answer.status == 204, "cannot write: {}", answer.text());
             pause_until(earliest);
             loop {
@@ -169,7 +172,7 @@ impl RegionalCluster {
                 thread::park_timeout(POLL);
             }
             delays.push(earliest.elapsed());
-            bytes += key.len() + 1;
+            bytes += key.len() + value.len();
             pause_until(earliest + 100 * POLL);
         }
         Ok((bytes, delays))
@@ -184,7 +187,7 @@ impl RegionalCluster {
             let nodes = self.regions.len();
             let write = |writer| scope.spawn(move || Ok((self.write(load, writer, began)?, Vec::new())));
             let mut threads: Vec<_> = (0..WRITERS * nodes as u32).map(write).collect();
-            threads.extend((0..nodes).map(|from| scope.spawn(move || self.sample(load.seed, from, end))));
+            threads.extend((0..nodes).map(|from| scope.spawn(move || self.sample(load, from, end))));
             for thread in threads {
                 let (bytes, samples) = thread.join().expect("the thread does not panic")?;
                 written += bytes;
@@ -192,7 +195,8 @@ impl RegionalCluster {
             }
             anyhow::Ok(())
         })?;
-        let rate = f64::from(load.rate * load.seconds) / began.elapsed().as_secs_f64();
+        let rate =
+            (f64::from(load.rate * load.seconds) + delays.len() as f64) / began.elapsed().as_secs_f64();
         pause_until(Instant::now() + AFTERMATH);
         let copies = (self.bytes_between_regions() - before) as f64 / (written * (NAMES.len() - 1)) as f64;
         self.cluster.wait_converged(ARRIVAL_MAX)?;
