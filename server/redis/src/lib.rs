@@ -1,0 +1,1 @@
+//! The commands of Redis on Meridian's data, without input or output.
