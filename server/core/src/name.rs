@@ -19,6 +19,9 @@ pub const MEMBER_BYTES_MAX: usize = 4096;
 /// Maximum length of a content type, in bytes. A longer one is refused.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 255;
 
+/// Number of databases of the Redis protocol. Each is a bucket.
+pub const DATABASES: u8 = 16;
+
 /// The reason why a name was refused. The message states the accepted form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
@@ -67,6 +70,19 @@ impl Bucket {
     /// Returns the system bucket of access tokens.
     pub fn tokens() -> Self {
         Bucket(TOKENS.into())
+    }
+
+    /// Returns the bucket `redis-N` of a database below [`DATABASES`].
+    pub fn of_database(number: u8) -> Self {
+        assert!(number < DATABASES, "there is no database {number}");
+        Bucket(alloc::format!("redis-{number}"))
+    }
+
+    /// Returns the number of the database, if this bucket has the name of one.
+    pub fn database(&self) -> Option<u8> {
+        let digits =
+            self.0.strip_prefix("redis-").filter(|digits| *digits == "0" || !digits.starts_with('0'))?;
+        digits.parse().ok().filter(|number| *number < DATABASES)
     }
 
     /// True for the system's own buckets. They have no policies.

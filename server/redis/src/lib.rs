@@ -1,1 +1,7 @@
-//! The commands of Redis on Meridian's data, without input or output.
+//! The commands of Redis on Meridian's data. This crate opens no socket and no file: the server
+//! lends it a snapshot or a transaction.
+//!
+//! The modules are listed in reading order: each uses only those above it.
+
+pub mod reply;
+pub mod glob;

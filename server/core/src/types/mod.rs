@@ -11,6 +11,7 @@ pub mod flag;
 pub mod hidden;
 pub mod map;
 pub mod multi;
+pub mod plain;
 mod refusal;
 pub mod register;
 pub mod set;
@@ -306,6 +307,8 @@ pub struct View<'a> {
     pub key_ref: KeyRef<'a>,
     /// True if `disk` leaves out generations that have expired.
     pub(crate) hides: bool,
+    /// True if the key follows the rules of [`plain`].
+    pub is_plain: bool,
 }
 
 impl<'a> View<'a> {
@@ -316,7 +319,12 @@ impl<'a> View<'a> {
         now: ClusterTime,
         key_ref: KeyRef<'a>,
     ) -> Self {
-        View { disk: rows, origins: rows.origins, vector, now, key_ref, hides: false }
+        View { disk: rows, origins: rows.origins, vector, now, key_ref, hides: false, is_plain: false }
+    }
+
+    /// Returns the view of a key that follows the rules of [`plain`] if `is_plain` is true.
+    pub fn plain(self, is_plain: bool) -> Self {
+        View { is_plain, ..self }
     }
 
     /// Returns a view of a field of the same key, or of the key itself.
