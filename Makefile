@@ -212,6 +212,9 @@ peers: $(REDIS) $(ETCD) build ## compares Meridian with Redis and etcd in 7 minu
 		--label "$$(git describe --always --dirty 2>/dev/null || echo unknown)" --json "$(RESULT)" $(ARGS)
 	@echo "All figures: $(RESULT)"
 
+test: $(REDIS)
+test: export REDIS := $(REDIS)
+
 # The libraries are those that apt-get would install too.
 $(PEERS_DIRECTORY)/usr/bin/redis-server: PACKAGES = redis-server redis-tools
 $(PEERS_DIRECTORY)/usr/bin/etcd: PACKAGES = etcd-server

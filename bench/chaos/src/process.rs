@@ -160,6 +160,24 @@ impl NodeProcess {
         self.options.push(format!("{name}={value}"));
     }
 
+    /// Lets the next start serve the Redis protocol on a free port.
+    ///
+    /// # Errors
+    /// If there is no free port.
+    pub fn serve_redis(&mut self) -> Result<()> {
+        self.add_option("--redis", &bind_unused(TcpListener::bind)?.local_addr()?.to_string());
+        Ok(())
+    }
+
+    /// Returns the address for the Redis protocol.
+    ///
+    /// # Panics
+    /// If [`NodeProcess::serve_redis`] was not called.
+    pub fn redis(&self) -> SocketAddr {
+        let address = self.options.iter().find_map(|option| option.strip_prefix("--redis=")?.parse().ok());
+        address.expect("the node serves the Redis protocol")
+    }
+
     /// Sets a library that the next start loads before all others.
     pub fn preload(&mut self, library: &Path) {
         self.preloaded = Some(library.into());

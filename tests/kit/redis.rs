@@ -1,0 +1,111 @@
+//! Nodes that serve the Redis protocol, and a real Redis to compare them with.
+
+use crate::cluster::Cluster;
+use crate::process::{NodeProcess, Scratch, bind_unused, wait_until};
+use crate::resp::Connection;
+use std::fs::{self, File};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+/// Maximum time for a condition.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Starts the nodes n1, n2, … with `--faults`, `--redis` and the options of each, separated by
+/// spaces. Waits until all are connected and none answers `LOADING`.
+///
+/// # Panics
+/// If a node does not start.
+pub fn start(scratch: &Scratch, options: &[&str]) -> Cluster {
+    let cluster = join(scratch, options);
+    cluster.nodes.iter().for_each(|node| drop(connect(node)));
+    cluster
+}
+
+/// Like [`start`], but the nodes may answer `LOADING`.
+///
+/// # Panics
+/// If a node does not start.
+pub fn join(scratch: &Scratch, options: &[&str]) -> Cluster {
+    let prepare = |(at, options): (usize, &&str)| {
+        let (name, home) = (format!("n{}", at + 1), scratch.path().join("home"));
+        let options: Vec<&str> = options.split_whitespace().chain(["--faults"]).collect();
+        let mut node = NodeProcess::prepare(&name, &scratch.path().join(&name), &home, &options)?;
+        node.serve_redis().map(|()| node)
+    };
+    let nodes = options.iter().enumerate().map(prepare).collect::<Result<Vec<_>, _>>().expect("free ports");
+    let addresses: Vec<SocketAddr> = nodes.iter().map(NodeProcess::peer).collect();
+    Cluster::join(nodes, &addresses).expect("the nodes start")
+}
+
+/// Connects to a node, and waits until it answers neither `LOADING` nor `TRYAGAIN`.
+///
+/// # Panics
+/// After [`PATIENCE`].
+#[track_caller]
+pub fn connect(node: &NodeProcess) -> Connection {
+    let mut connection = Connection::open(node.redis());
+    let serves = || {
+        let reply = connection.say("EXISTS ready");
+        !reply.starts_with("-LOADING") && !reply.starts_with("-TRYAGAIN")
+    };
+    wait_until(PATIENCE, serves, || format!("{} does not serve: {}", node.name(), node.log()));
+    connection
+}
+
+/// Returns a command for `redis-server`, `redis-cli` or `redis-benchmark`. The programs lie beside
+/// the file that the variable `REDIS` names, or else in the search path.
+pub fn program(name: &str) -> Command {
+    let server = PathBuf::from(std::env::var_os("REDIS").unwrap_or_default());
+    let mut command = Command::new(server.with_file_name(name));
+    // Debian's packages are only unpacked, with their libraries.
+    let unpacked = server.parent().and_then(Path::parent).map(|usr| usr.join("lib"));
+    if let Some(Ok(entries)) = unpacked.map(fs::read_dir) {
+        let paths = entries.map(|entry| entry.expect("a readable directory").path());
+        let libraries = paths.filter(|path| path.to_string_lossy().contains("-linux-"));
+        command.envs(libraries.map(|path| ("LD_LIBRARY_PATH", path)));
+    }
+    command.stdin(Stdio::null());
+    command
+}
+
+/// A real Redis on loopback that stores nothing on disk. It is killed on drop.
+pub struct RedisServer {
+    child: Child,
+    address: SocketAddr,
+}
+
+impl RedisServer {
+    /// Starts Redis on a free port.
+    ///
+    /// # Panics
+    /// If Redis is missing or does not start.
+    pub fn start(scratch: &Scratch) -> RedisServer {
+        let address = bind_unused(TcpListener::bind).and_then(|port| port.local_addr()).expect("a free port");
+        let log = scratch.path().join(format!("redis-{}.log", address.port()));
+        let child = program("redis-server")
+            .args(["--bind", "127.0.0.1", "--port", &address.port().to_string(), "--save", "", "--dir"])
+            .arg(scratch.path())
+            .stdout(File::create(&log).expect("a writable directory"))
+            .spawn()
+            .expect("the test needs redis-server: run it with make, or name the program with REDIS=file");
+        let server = RedisServer { child, address };
+        let said = || format!("Redis does not start: {:?}", fs::read_to_string(&log));
+        wait_until(PATIENCE, || TcpStream::connect(address).is_ok(), said);
+        server
+    }
+
+    /// Returns the address of the server.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
+
+impl Drop for RedisServer {
+    fn drop(&mut self) {
+        if let Err(error) = self.child.kill().and_then(|()| self.child.wait()) {
+            eprintln!("cannot kill Redis: {error}");
+        }
+    }
+}

@@ -1,0 +1,1 @@
+//! The Redis protocol, on processes of the binary that ships.
