@@ -30,6 +30,7 @@ pub mod auth;
 pub mod net;
 pub mod service;
 pub mod http;
+pub mod resp;
 
 // -- the process ----------------------------------------------------------------------------------
 pub mod config;

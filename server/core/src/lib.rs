@@ -54,6 +54,7 @@ pub mod room;
 pub mod strong;
 
 // -- the node -------------------------------------------------------------------------------------
+pub mod publication;
 pub mod message;
 pub mod report_stream;
 pub mod node;

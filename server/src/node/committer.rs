@@ -8,6 +8,7 @@
 use crate::disk::data_dir::DataDir;
 use crate::disk::rocks::Rocks;
 use crate::metrics::Metrics;
+use crate::node::channels::Channels;
 use crate::node::membership::Membership;
 use crate::node::outbox::Outbox;
 use crate::node::published::Published;
@@ -124,6 +125,8 @@ pub struct Committer {
     pub metrics: Arc<Metrics>,
     /// Destination of the cluster map, and of answers to operators.
     pub membership: Arc<Membership>,
+    /// Destination of publications.
+    pub channels: Arc<Channels>,
     /// Destinations of the other outputs.
     pub destinations: Destinations,
 }
@@ -244,6 +247,7 @@ impl Committer {
                 tracing::info!(epoch = map.epoch, members = map.members.len(), "the cluster map has changed");
                 self.membership.set_map(map);
             }
+            Output::Published(publication) => self.channels.deliver(&publication),
             Output::Freshness(freshness) => self.membership.set_freshness(freshness),
             Output::Commanded { id, answer } => self.membership.commands().answer(id, answer),
             Output::StrongDamaged { error } => {

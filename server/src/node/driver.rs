@@ -124,6 +124,7 @@ pub fn start(
         stalls: handle.stalls.clone(),
         metrics: metrics.clone(),
         membership: membership.clone(),
+        channels: handle.channels().clone(),
         destinations,
     };
     let mut driver = Driver {

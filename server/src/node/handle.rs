@@ -5,6 +5,7 @@
 //!   is applied. Beyond theirs no further messages are read from peers.
 //! - Reads of the published state do not need the driver.
 
+use crate::node::channels::Channels;
 use crate::node::clock::ClusterLead;
 use crate::node::membership::{CommandAnswer, Membership};
 use crate::node::published::Published;
@@ -93,6 +94,7 @@ pub struct NodeHandle {
     /// Tells subscribers when a newer state is published.
     pub(crate) news: watch::Sender<()>,
     membership: Arc<Membership>,
+    channels: Arc<Channels>,
     pub(crate) cluster_lead: Arc<ClusterLead>,
     /// The free space of the disk. The driver reads it in each turn.
     pub(crate) room: Arc<ArcSwap<Room>>,
@@ -122,6 +124,7 @@ impl NodeHandle {
                 published,
                 news,
                 membership,
+                channels: Arc::default(),
                 cluster_lead,
                 room,
                 data_bytes: Arc::default(),
@@ -267,6 +270,11 @@ impl NodeHandle {
     /// Returns the cluster map, as far as it is durable.
     pub fn membership(&self) -> &Arc<Membership> {
         &self.membership
+    }
+
+    /// Returns the subscriptions to channels.
+    pub fn channels(&self) -> &Arc<Channels> {
+        &self.channels
     }
 
     /// Changes the members of the cluster. Returns the epoch of a map that shows the effect.

@@ -11,6 +11,7 @@ pub mod published;
 pub mod readiness;
 pub mod replies;
 pub mod membership;
+pub mod channels;
 pub mod committer;
 pub mod turn_cache;
 pub mod dropped;

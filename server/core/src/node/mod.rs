@@ -43,6 +43,7 @@ mod expire;
 mod repairs;
 mod sources;
 mod relay;
+mod channels;
 mod messages;
 mod receipts;
 mod version;

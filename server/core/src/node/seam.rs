@@ -5,6 +5,7 @@ use crate::coordinator::{ClusterCommand, ClusterError, ClusterMap};
 use crate::delta::Delta;
 use crate::id::{Dot, NodeId, OriginId, RequestId, ShardId};
 use crate::message::Message;
+use crate::publication::Publication;
 use crate::room::Room;
 use crate::storage::{Batch, StorageError};
 use crate::strong::{StrongAnswer, StrongCall};
@@ -164,6 +165,8 @@ pub enum Output {
         /// The message.
         message: Message,
     },
+    /// A publication for the subscribers at this node.
+    Published(Publication),
     /// The result of a wait. What this node has fetched meanwhile was published with this turn or
     /// an earlier one.
     Waited {

@@ -1,0 +1,114 @@
+//! The publications that wait for one subscriber.
+
+use meridian_core::publication::Publication;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
+
+/// Maximum bytes that wait for one subscriber. Beyond it the inbox is overrun.
+const INBOX_BYTES_MAX: usize = 32 << 20;
+
+/// A publication for one subscription.
+pub struct Delivery {
+    /// The pattern of the subscription; `None` if it names the channel.
+    pub pattern: Option<Arc<[u8]>>,
+    pub(super) shared: Arc<Counted>,
+}
+
+/// A publication that counts in a total until all its subscribers have taken it.
+pub(super) struct Counted {
+    publication: Publication,
+    bytes: usize,
+    total: Arc<AtomicUsize>,
+}
+
+/// The deliveries that a subscriber has not taken, in order.
+#[derive(Default)]
+pub struct Inbox {
+    unread: Mutex<Unread>,
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct Unread {
+    deliveries: VecDeque<Delivery>,
+    bytes: usize,
+    is_overrun: bool,
+}
+
+impl Delivery {
+    /// Returns the publication.
+    pub fn publication(&self) -> &Publication {
+        &self.shared.publication
+    }
+
+    fn footprint(&self) -> usize {
+        size_of::<Delivery>() + self.publication().footprint()
+    }
+}
+
+impl Counted {
+    pub(super) fn new(publication: Publication, receivers: usize, total: Arc<AtomicUsize>) -> Counted {
+        let bytes = size_of::<Counted>() + publication.footprint() + receivers * size_of::<Delivery>();
+        total.fetch_add(bytes, Ordering::Relaxed);
+        Counted { publication, bytes, total }
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+impl Inbox {
+    /// Takes the oldest delivery, if there is one.
+    pub fn take(&self) -> Option<Delivery> {
+        let mut unread = self.lock();
+        let delivery = unread.deliveries.pop_front()?;
+        unread.bytes -= delivery.footprint();
+        if unread.deliveries.is_empty() {
+            unread.deliveries.shrink_to(16);
+        }
+        Some(delivery)
+    }
+
+    /// True if the subscriber was too far behind. It has lost its deliveries, and gets no more.
+    pub fn is_overrun(&self) -> bool {
+        self.lock().is_overrun
+    }
+
+    /// Waits until the inbox is no longer empty, or is overrun. May return early.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    pub(super) fn push(&self, delivery: Delivery) {
+        let mut unread = self.lock();
+        if unread.is_overrun {
+            return;
+        }
+        unread.bytes += delivery.footprint();
+        unread.deliveries.push_back(delivery);
+        if unread.deliveries.len() == 1 {
+            self.changed.notify_one();
+        } else if unread.bytes > INBOX_BYTES_MAX {
+            drop(unread);
+            self.overrun();
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.lock().bytes
+    }
+
+    pub(super) fn overrun(&self) {
+        *self.lock() = Unread { is_overrun: true, ..Unread::default() };
+        self.changed.notify_one();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Unread> {
+        self.unread.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

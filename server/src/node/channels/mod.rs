@@ -1,0 +1,125 @@
+//! The subscriptions to channels, at this node and at its peers.
+
+mod inbox;
+mod topics;
+
+use inbox::Counted;
+pub use inbox::{Delivery, Inbox};
+use meridian_core::id::NodeId;
+use meridian_core::publication::Publication;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use topics::Topics;
+pub use topics::{TooManyTopics, Topic};
+
+/// Maximum bytes that wait for all subscribers of a node. Beyond it the fullest inbox is overrun.
+const UNREAD_BYTES_MAX: usize = 256 << 20;
+
+/// The subscriptions that this node knows.
+#[derive(Default)]
+pub struct Channels {
+    tables: Mutex<Tables>,
+    unread_bytes: Arc<AtomicUsize>,
+}
+
+#[derive(Default)]
+struct Tables {
+    /// The subscribers at this node, by the addresses of their inboxes.
+    own: Topics<BTreeMap<usize, Arc<Inbox>>>,
+    /// The numbers of subscribers at each connected peer.
+    peers: BTreeMap<NodeId, Topics<usize>>,
+}
+
+impl Channels {
+    /// Returns the number of subscriptions that match a channel, and the peers that have some.
+    pub fn audience(&self, channel: &[u8]) -> (usize, Vec<NodeId>) {
+        let tables = self.lock();
+        let mut receivers = tables.own.matching(channel).map(|(_, inboxes)| inboxes.len()).sum();
+        let mut nodes = Vec::new();
+        for (peer, topics) in &tables.peers {
+            let count: usize = topics.matching(channel).map(|(_, count)| count).sum();
+            receivers += count;
+            nodes.extend((count > 0).then_some(*peer));
+        }
+        (receivers, nodes)
+    }
+
+    /// Returns the number of subscribers of a channel, without those of patterns.
+    pub fn subscribers(&self, channel: &[u8]) -> usize {
+        let tables = self.lock();
+        let elsewhere: usize = tables.peers.values().filter_map(|topics| topics.of_channel(channel)).sum();
+        elsewhere + tables.own.of_channel(channel).map_or(0, BTreeMap::len)
+    }
+
+    /// Returns the channels that have subscribers.
+    pub fn names(&self) -> Vec<Vec<u8>> {
+        self.distinct(false).iter().map(|name| name.to_vec()).collect()
+    }
+
+    /// Returns the number of patterns that have subscribers.
+    pub fn patterns(&self) -> usize {
+        self.distinct(true).len()
+    }
+
+    /// Adds a subscription.
+    ///
+    /// # Errors
+    /// The topic is new, and the node has too many.
+    pub fn subscribe(&self, topic: &Topic, inbox: &Arc<Inbox>) -> Result<(), TooManyTopics> {
+        self.lock().own.entry(topic)?.insert(Arc::as_ptr(inbox).addr(), inbox.clone());
+        Ok(())
+    }
+
+    /// Ends a subscription.
+    pub fn unsubscribe(&self, topic: &Topic, inbox: &Arc<Inbox>) {
+        let mut tables = self.lock();
+        let Ok(inboxes) = tables.own.entry(topic) else { return };
+        inboxes.remove(&Arc::as_ptr(inbox).addr());
+        if inboxes.is_empty() {
+            tables.own.remove(topic);
+        }
+    }
+
+    /// Puts a publication into the inboxes of its subscribers at this node.
+    pub(super) fn deliver(&self, publication: &Publication) {
+        let tables = self.lock();
+        let matching: Vec<_> = tables.own.matching(&publication.channel).collect();
+        let receivers = matching.iter().map(|(_, inboxes)| inboxes.len()).sum();
+        let shared = Arc::new(Counted::new(publication.clone(), receivers, self.unread_bytes.clone()));
+        for (pattern, inboxes) in matching {
+            for inbox in inboxes.values() {
+                inbox.push(Delivery { pattern: pattern.cloned(), shared: shared.clone() });
+            }
+        }
+        drop(shared);
+        if self.unread_bytes.load(Ordering::Relaxed) > UNREAD_BYTES_MAX {
+            self.shed(&tables);
+        }
+    }
+
+    /// Overruns the fullest inboxes until a quarter of the memory for all of them is free.
+    fn shed(&self, tables: &Tables) {
+        let topics = [false, true].into_iter().flat_map(|is_pattern| tables.own.of_kind(is_pattern).values());
+        let by_size: BTreeMap<_, _> =
+            topics.flatten().map(|(address, inbox)| ((inbox.bytes(), *address), inbox)).collect();
+        for ((bytes, _), inbox) in by_size.into_iter().rev() {
+            if bytes == 0 || self.unread_bytes.load(Ordering::Relaxed) <= UNREAD_BYTES_MAX / 4 * 3 {
+                break;
+            }
+            inbox.overrun();
+        }
+    }
+
+    fn distinct(&self, is_pattern: bool) -> BTreeSet<Arc<[u8]>> {
+        let tables = self.lock();
+        let elsewhere = tables.peers.values().flat_map(|topics| topics.of_kind(is_pattern).keys());
+        let names: Vec<_> = tables.own.of_kind(is_pattern).keys().chain(elsewhere).cloned().collect();
+        drop(tables);
+        names.into_iter().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Tables> {
+        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
