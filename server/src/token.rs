@@ -102,8 +102,8 @@ impl Tokens {
     }
 
     /// Encodes a cursor after `last`, the last member or field of a page of a collection.
-    pub fn page(&self, bucket: &Bucket, collection: &Collection<'_>, last: &str) -> String {
-        self.seal(PAGE, |bytes| bytes.extend_from_slice(last.as_bytes()), bucket, &collection.bound())
+    pub fn page(&self, bucket: &Bucket, collection: &Collection<'_>, last: &[u8]) -> String {
+        self.seal(PAGE, |bytes| bytes.extend_from_slice(last), bucket, &collection.bound())
     }
 
     /// Decodes a cursor of the same collection. Returns the last member or field of the page
@@ -116,9 +116,8 @@ impl Tokens {
         bucket: &Bucket,
         collection: &Collection<'_>,
         token: &[u8],
-    ) -> Result<String, BadToken> {
-        let payload = self.open(PAGE, token, bucket, &collection.bound()).ok_or(BadToken::Cursor)?;
-        String::from_utf8(payload).map_err(|_| BadToken::Cursor)
+    ) -> Result<Vec<u8>, BadToken> {
+        self.open(PAGE, token, bucket, &collection.bound()).ok_or(BadToken::Cursor)
     }
 
     /// Encodes a cursor in the listing of a bucket. `listing` identifies the listing's parameters.
@@ -362,7 +361,7 @@ mod decoders {
         let collection = Collection { key: &key, path: &Path::default(), prefix: "o" };
         let mut all: Vec<String> =
             contexts().iter().map(|context| tokens.context(&bucket, &key, context)).collect();
-        all.push(tokens.page(&bucket, &collection, "opera"));
+        all.push(tokens.page(&bucket, &collection, b"opera"));
         all.push(tokens.cursor(&bucket, b"l", &Position(b"k\0".to_vec())));
         all.extend(feeds().map(|cursor| tokens.feed(&selection(), &cursor)));
         all.into_iter().map(String::into_bytes).collect()
@@ -429,7 +428,7 @@ mod tests {
         let root = path(&[]);
         let tags = path(&["tags"]);
         let collection = Collection { key: &key, path: &tags, prefix: "o" };
-        let cursor = tokens.page(&bucket, &collection, "opera");
+        let cursor = tokens.page(&bucket, &collection, b"opera");
         assert_eq!(tokens.open_page(&bucket, &collection, cursor.as_bytes()), Ok("opera".into()));
         let other = names("c", "k2");
         let longer = path(&["tags", "o"]);

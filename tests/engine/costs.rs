@@ -309,10 +309,10 @@ fn a_delta_takes_at_most_36_bytes_beyond_its_names_and_value() {
 
 /// Returns the bytes of a delta that are its user's: names and values.
 fn payload_bytes(delta: &Delta) -> usize {
-    let of_path = |path: &Path| path.fields().iter().map(|field| field.as_str().len()).sum::<usize>();
+    let of_path = |path: &Path| path.fields().iter().map(|field| field.as_bytes().len()).sum::<usize>();
     let of_effect = |(path, effect): &(Path, Effect)| {
         let content = match effect {
-            Effect::Member { member, .. } => member.as_str().len(),
+            Effect::Member { member, .. } => member.as_bytes().len(),
             Effect::Head { put: Some(Sibling { head: Some(Head::Register(register)), .. }), .. } => {
                 register.value.len()
             }

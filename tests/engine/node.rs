@@ -470,7 +470,7 @@ fn a_large_map_is_read_in_pages_and_an_empty_page_tells_that_it_exists() {
         lab.ask(N1, "map", Operation::Read(request))
     };
     let Reply::Read(found) = read(1) else { panic!("the page names the field that is too large") };
-    assert_eq!((found.value, found.next.as_deref()), (Some(Value::Map(Vec::new())), Some("large")));
+    assert_eq!((found.value, found.next.as_deref()), (Some(Value::Map(Vec::new())), Some(&b"large"[..])));
     let Reply::Read(found) = read(0) else { panic!("the map has a field") };
     assert_eq!(found.value, Some(Value::Map(Vec::new())));
 }

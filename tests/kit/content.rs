@@ -111,7 +111,7 @@ impl Content {
             }
             2 | 5 => {
                 let cell = Cell::<Generation>::from_bytes(value)?;
-                let member = Member::new(std::str::from_utf8(rest)?)?;
+                let member = Member::from_bytes(rest)?;
                 self.members.insert((key, path, member), cell.siblings().iter().copied().collect());
             }
             kind => bail!("unknown kind of row {kind}"),
@@ -135,7 +135,7 @@ fn path(mut row: &[u8]) -> Result<(Path, &[u8])> {
     let mut fields = Vec::new();
     loop {
         let (name, rest) = unescape(row)?;
-        fields.push(Field::new(std::str::from_utf8(&name)?)?);
+        fields.push(Field::from_bytes(&name)?);
         let (mark, rest) = rest.split_first().context("a mark behind a field")?;
         match mark {
             1 => return Ok((Path::new(fields)?, rest)),

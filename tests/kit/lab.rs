@@ -12,7 +12,7 @@ use meridian_core::hlc::Hlc;
 use meridian_core::id::{NodeId, OriginId, RequestId, ShardId};
 use meridian_core::merkle::Tree;
 use meridian_core::message::Message;
-use meridian_core::name::{Bucket, Key, Member, ShardCount};
+use meridian_core::name::{Bucket, Key, ShardCount};
 use meridian_core::node::{
     AtomicBatch, Config, Input, Members, Node, Now, OpenError, Operation, Output, Reply, Request,
 };
@@ -458,7 +458,8 @@ pub fn in_words(value: &Value) -> String {
         Value::Register { bytes, .. } => String::from_utf8_lossy(bytes).into_owned(),
         Value::Counter(sum) => sum.to_string(),
         Value::Set(members) => {
-            let members: Vec<&str> = members.iter().map(Member::as_str).collect();
+            let members: Vec<_> =
+                members.iter().map(|member| String::from_utf8_lossy(member.as_bytes())).collect();
             format!("{{{}}}", members.join(", "))
         }
         Value::Multi(blobs) => {
@@ -470,7 +471,9 @@ pub fn in_words(value: &Value) -> String {
         Value::Map(fields) => {
             let fields: Vec<String> = fields
                 .iter()
-                .map(|(name, value)| format!("{}: {}", name.as_str(), in_words(value)))
+                .map(|(name, value)| {
+                    format!("{}: {}", String::from_utf8_lossy(name.as_bytes()), in_words(value))
+                })
                 .collect();
             format!("{{{}}}", fields.join(", "))
         }

@@ -495,15 +495,15 @@ impl KeyState {
                 Value::Set(members.into_iter().filter(|other| other == member).collect())
             }
             (Part::Page { prefix, after, limit }, Type::Set, Value::Set(members)) => {
-                let wanted = |name: &str| is_wanted(name, prefix, after.as_deref());
+                let wanted = |name: &[u8]| is_wanted(name, prefix, after.as_deref());
                 Value::Set(
-                    members.into_iter().filter(|member| wanted(member.as_str())).take(*limit).collect(),
+                    members.into_iter().filter(|member| wanted(member.as_bytes())).take(*limit).collect(),
                 )
             }
             (Part::Page { prefix, after, limit }, Type::Map, Value::Map(fields)) => {
-                let wanted = |name: &str| is_wanted(name, prefix, after.as_deref());
+                let wanted = |name: &[u8]| is_wanted(name, prefix, after.as_deref());
                 Value::Map(
-                    fields.into_iter().filter(|(field, _)| wanted(field.as_str())).take(*limit).collect(),
+                    fields.into_iter().filter(|(field, _)| wanted(field.as_bytes())).take(*limit).collect(),
                 )
             }
             _ => return Err(Refusal::WrongType { is: key_type }),
@@ -682,6 +682,6 @@ fn check_field_write(
     }
 }
 
-fn is_wanted(name: &str, prefix: &str, after: Option<&str>) -> bool {
-    name.starts_with(prefix) && after.is_none_or(|after| name > after)
+fn is_wanted(name: &[u8], prefix: &str, after: Option<&[u8]>) -> bool {
+    name.starts_with(prefix.as_bytes()) && after.is_none_or(|after| name > after)
 }

@@ -10,6 +10,7 @@ pub mod input;
 pub mod kv;
 pub mod level;
 pub mod listing;
+pub mod name;
 pub mod session;
 pub mod strong;
 pub mod token;

@@ -167,7 +167,9 @@ impl Change {
 
     /// True if nodes make such a change only after the version switch.
     pub(crate) fn needs_switch(&self) -> bool {
-        let is_new = |(_, effect): &(Path, Effect)| match effect {
+        let is_new = |(path, effect): &(Path, Effect)| match effect {
+            _ if path.needs_switch() => true,
+            Effect::Member { member, .. } => member.needs_switch(),
             Effect::Purge { .. } | Effect::TakeTime { .. } | Effect::Drop { .. } => true,
             Effect::Head { put: Some(sibling), .. } => sibling.needs_switch(),
             _ => false,
@@ -267,7 +269,9 @@ impl Effect {
                 Effect::Remove { seen } | Effect::Clear { seen } => {
                     seen.as_ref().map_or(0, |seen| vector_footprint(seen.vector()) + size_of_val(seen.dots()))
                 }
-                Effect::Member { member, kills, .. } => size_of_val(kills.as_slice()) + member.as_str().len(),
+                Effect::Member { member, kills, .. } => {
+                    size_of_val(kills.as_slice()) + member.as_bytes().len()
+                }
                 Effect::Reset { seen } => size_of_val(seen.as_slice()),
                 Effect::TakeTime { dots } | Effect::Drop { births: dots } => size_of_val(dots.as_slice()),
                 Effect::Purge { .. } | Effect::Increment { .. } => 0,

@@ -129,7 +129,7 @@ impl KeyDump<'_> {
         let mut after: Option<Member> = None;
         loop {
             let (members, more) =
-                set::members(view, "", after.as_ref().map(Member::as_str), MEMBERS_AT_ONCE)?;
+                set::members(view, &[], after.as_ref().map(Member::as_bytes), MEMBERS_AT_ONCE)?;
             after = members.last().cloned();
             self.pass(view, Value::Set(members), is_conflict)?;
             if !more {
@@ -139,7 +139,7 @@ impl KeyDump<'_> {
     }
 
     fn fields(&mut self, view: View<'_>, is_conflict: bool) -> Result<(), DumpEnd> {
-        let mut from = FieldName::first_with("");
+        let mut from = FieldName::first_with(&[]);
         let mut is_empty = true;
         while let Some(name) = rows::next_field(view.disk, view.key_ref, &from)? {
             let invalid = || {

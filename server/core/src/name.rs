@@ -14,7 +14,7 @@ use xxhash_rust::xxh3;
 pub const BUCKET_BYTES_MAX: usize = 128;
 /// Maximum length of a key, in bytes. A longer one is refused.
 pub const KEY_BYTES_MAX: usize = 4096;
-/// Maximum length of a set member, in bytes of UTF-8. A longer one is refused.
+/// Maximum length of a set member, in bytes. A longer one is refused.
 pub const MEMBER_BYTES_MAX: usize = 4096;
 /// Maximum length of a content type, in bytes. A longer one is refused.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 255;
@@ -145,12 +145,12 @@ impl Key {
     }
 }
 
-/// A member of a set: a string of 1 to 4,096 bytes. Members are sorted by their bytes.
+/// A member of a set: 0 to 4,096 arbitrary bytes. Members are sorted by their bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Member(String);
+pub struct Member(Vec<u8>);
 
 impl Member {
-    /// Validates a set member.
+    /// Validates a set member that is text.
     ///
     /// # Errors
     /// Returns [`NameError::Member`] if the member is empty or too long.
@@ -161,9 +161,35 @@ impl Member {
         }
     }
 
-    /// Returns the text.
-    pub fn as_str(&self) -> &str {
+    /// Validates a set member of any bytes.
+    ///
+    /// # Errors
+    /// Returns [`NameError::Member`] if the member is too long.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, NameError> {
+        if bytes.len() <= MEMBER_BYTES_MAX { Ok(Member(bytes.into())) } else { Err(NameError::Member) }
+    }
+
+    /// Returns the bytes.
+    pub fn as_bytes(&self) -> &[u8] {
         &self.0
+    }
+
+    /// True if nodes write such a member only after the version switch.
+    pub(crate) fn needs_switch(&self) -> bool {
+        !is_text(&self.0)
+    }
+}
+
+/// True if the name of a member or field is UTF-8 and not empty.
+pub(crate) fn is_text(name: &[u8]) -> bool {
+    !name.is_empty() && core::str::from_utf8(name).is_ok()
+}
+
+/// Writes a name with escapes: those of a string if it is UTF-8, else those of bytes.
+pub(crate) fn write_escaped(f: &mut fmt::Formatter<'_>, name: &[u8]) -> fmt::Result {
+    match core::str::from_utf8(name) {
+        Ok(text) => write!(f, "{}", text.escape_debug()),
+        Err(_) => write!(f, "{}", name.escape_ascii()),
     }
 }
 
@@ -274,7 +300,9 @@ impl fmt::Debug for Key {
 
 impl fmt::Debug for Member {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}", self.0)
+        f.write_str("\"")?;
+        write_escaped(f, &self.0)?;
+        f.write_str("\"")
     }
 }
 
@@ -307,6 +335,8 @@ mod tests {
         assert!(Key::new(&[0; 4096]).is_ok());
         assert_eq!(Key::new(&[0; 4097]), Err(NameError::KeyTooLong));
         assert_eq!(Member::new(""), Err(NameError::Member));
+        assert!(Member::from_bytes(b"").is_ok() && Member::from_bytes(&[0xff; 4096]).is_ok());
+        assert_eq!(Member::from_bytes(&[0xff; 4097]), Err(NameError::Member));
         assert!(Member::new(&"m".repeat(4096)).is_ok());
         assert_eq!(Member::new(&"m".repeat(4097)), Err(NameError::Member));
     }

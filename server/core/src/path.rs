@@ -4,8 +4,7 @@
 //! members, slots and fields.
 
 use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::name::{MEMBER_BYTES_MAX, NameError};
-use alloc::string::String;
+use crate::name::{MEMBER_BYTES_MAX, NameError, is_text, write_escaped};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
@@ -15,12 +14,12 @@ pub const DEPTH_MAX: usize = 32;
 /// Maximum number of bytes of all names in a path. A longer path is refused.
 pub const PATH_BYTES_MAX: usize = 4096;
 
-/// The name of a map's field: a string of 1 to 4,096 bytes. Fields are sorted by their bytes.
+/// The name of a map's field: 0 to 4,096 arbitrary bytes. Fields are sorted by their bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Field(String);
+pub struct Field(Vec<u8>);
 
 impl Field {
-    /// Validates a field's name.
+    /// Validates a field's name that is text.
     ///
     /// # Errors
     /// Returns [`NameError::Field`] if the name is empty or too long.
@@ -31,8 +30,16 @@ impl Field {
         }
     }
 
+    /// Validates a field's name of any bytes.
+    ///
+    /// # Errors
+    /// Returns [`NameError::Field`] if the name is too long.
+    pub fn from_bytes(name: &[u8]) -> Result<Self, NameError> {
+        if name.len() <= MEMBER_BYTES_MAX { Ok(Field(name.into())) } else { Err(NameError::Field) }
+    }
+
     /// Returns the name.
-    pub fn as_str(&self) -> &str {
+    pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 }
@@ -85,6 +92,11 @@ impl Path {
         (1..self.fields().len()).map(|depth| Path::of(&self.fields()[..depth]))
     }
 
+    /// True if nodes write such a path only after the version switch.
+    pub(crate) fn needs_switch(&self) -> bool {
+        !self.fields().iter().all(|field| is_text(&field.0))
+    }
+
     /// Estimates the heap memory of the path, in bytes.
     pub(crate) fn footprint(&self) -> usize {
         self.fields().iter().map(|field| size_of::<Field>() + field.0.len()).sum()
@@ -92,13 +104,13 @@ impl Path {
 }
 
 /// Minimum number of bytes of an encoded field.
-const FIELD_BYTES_MIN: usize = 2;
+const FIELD_BYTES_MIN: usize = 1;
 
 impl Encode for Path {
     fn encode(&self, out: &mut Vec<u8>) {
         codec::put_varint(out, self.fields().len() as u64);
         for field in self.fields() {
-            codec::put_bytes(out, field.0.as_bytes());
+            codec::put_bytes(out, &field.0);
         }
     }
 
@@ -109,7 +121,7 @@ impl Encode for Path {
         }
         let mut fields = codec::list_for(count);
         for _ in 0..count {
-            fields.push(Field::new(input.text()?).map_err(|_| DecodeError::Invalid("field"))?);
+            fields.push(Field::from_bytes(input.bytes()?).map_err(|_| DecodeError::Invalid("field"))?);
         }
         Path::new(fields).map_err(|_| DecodeError::Invalid("path: too long"))
     }
@@ -117,7 +129,9 @@ impl Encode for Path {
 
 impl fmt::Debug for Field {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}", self.0)
+        f.write_str("\"")?;
+        write_escaped(f, &self.0)?;
+        f.write_str("\"")
     }
 }
 
@@ -125,7 +139,8 @@ impl fmt::Debug for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("/")?;
         for (index, field) in self.fields().iter().enumerate() {
-            write!(f, "{}{}", if index > 0 { "/" } else { "" }, field.0.escape_debug())?;
+            f.write_str(if index > 0 { "/" } else { "" })?;
+            write_escaped(f, &field.0)?;
         }
         Ok(())
     }
@@ -161,8 +176,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn paths_are_decoded_as_they_were_encoded(names in proptest::collection::vec("\\PC{1,9}", 0..6)) {
-            let path = path(&names.iter().map(String::as_str).collect::<Vec<_>>());
+        fn paths_are_decoded_as_they_were_encoded(names in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..4), 0..6)) {
+            let path = Path::new(names.iter().map(|name| Field::from_bytes(name).unwrap()).collect()).unwrap();
             prop_assert_eq!(Path::from_bytes(&path.to_bytes()), Ok(path));
         }
     }

@@ -76,7 +76,8 @@ impl Policy {
             return Policy { ttl, ..Policy::default() };
         };
         let known = named.iter().filter_map(|(operation, value)| {
-            let (operation, _) = OPERATIONS.iter().find(|(known, _)| *known == operation.as_str())?;
+            let (operation, _) =
+                OPERATIONS.iter().find(|(known, _)| known.as_bytes() == operation.as_bytes())?;
             match value {
                 Value::Register { bytes, .. } => Some((*operation, type_of(bytes)?)),
                 _ => None,
@@ -88,7 +89,7 @@ impl Policy {
 
 fn field<'a>(map: &'a Value, wanted: &str) -> Option<&'a Value> {
     let Value::Map(fields) = map else { return None };
-    fields.iter().find(|(name, _)| name.as_str() == wanted).map(|(_, value)| value)
+    fields.iter().find(|(name, _)| name.as_bytes() == wanted.as_bytes()).map(|(_, value)| value)
 }
 
 /// Returns the type that a JSON string names.

@@ -7,6 +7,7 @@ use super::parameters::Parameters;
 use crate::service::admin::KeyInspection;
 use hyper::StatusCode;
 use meridian_api::kv::{KEY64, key64};
+use meridian_api::name::to_text;
 use meridian_api::value::Embedded;
 use meridian_core::cell::{Blob, Head, Register, RunningTotal, Type};
 use meridian_core::expiry::ClusterTime;
@@ -17,6 +18,7 @@ use meridian_core::inspect::{
 };
 use meridian_core::name::ContentType;
 use serde::Serialize;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use time::OffsetDateTime;
 
@@ -186,7 +188,7 @@ struct MarkView {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "InspectedMember"))]
 struct MemberView<'a> {
-    member: &'a str,
+    member: Cow<'a, str>,
     dots: Vec<String>,
 }
 
@@ -334,7 +336,7 @@ fn slot_view(shown: &SlotEntry) -> SlotView {
 }
 
 fn member_view(shown: &MemberEntry) -> MemberView<'_> {
-    MemberView { member: shown.member.as_str(), dots: shown.cell.dots().map(dot_text).collect() }
+    MemberView { member: to_text(shown.member.as_bytes()), dots: shown.cell.dots().map(dot_text).collect() }
 }
 
 fn dot_text(dot: Dot) -> String {

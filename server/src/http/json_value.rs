@@ -1,5 +1,6 @@
 //! Values as JSON.
 
+use meridian_api::name;
 use meridian_api::value::Embedded;
 use meridian_core::cell::Blob;
 use meridian_core::types::Value;
@@ -16,16 +17,18 @@ impl Serialize for JsonValue<'_> {
                 Embedded::of(Some(content_type.as_str()), bytes).serialize(out)
             }
             Value::Counter(sum) => out.serialize_i128(*sum),
-            Value::Set(members) => out.collect_seq(members.iter().map(|member| member.as_str())),
+            Value::Set(members) => {
+                out.collect_seq(members.iter().map(|member| name::to_text(member.as_bytes())))
+            }
             Value::Multi(blobs) => match &blobs[..] {
                 [one] => embedded(one).serialize(out),
                 several => out.collect_seq(several.iter().map(embedded)),
             },
             Value::Flag(enabled) => out.serialize_bool(*enabled),
             Value::Max(number) | Value::Min(number) => out.serialize_i64(*number),
-            Value::Map(fields) => {
-                out.collect_map(fields.iter().map(|(name, value)| (name.as_str(), JsonValue(value))))
-            }
+            Value::Map(fields) => out.collect_map(
+                fields.iter().map(|(field, value)| (name::to_text(field.as_bytes()), JsonValue(value))),
+            ),
         }
     }
 }

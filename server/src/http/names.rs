@@ -3,6 +3,7 @@
 use super::answer::ApiError;
 use meridian_api::error::Code;
 use meridian_api::input;
+use meridian_api::name::to_text;
 use meridian_core::cell::Type;
 use meridian_core::name::{Bucket, Key};
 use meridian_core::path::{Field, Path};
@@ -104,7 +105,7 @@ pub fn pointer(text: &str) -> Result<Path, String> {
 
 /// Writes a path as a JSON Pointer.
 pub(super) fn pointer_text(path: &Path) -> String {
-    path.fields().iter().map(|field| format!("/{}", pointer_name(field.as_str()))).collect()
+    path.fields().iter().map(|field| format!("/{}", pointer_name(&to_text(field.as_bytes())))).collect()
 }
 
 /// Escapes the name of a field for a JSON Pointer.
@@ -157,7 +158,10 @@ mod tests {
             ("/a~1b/~01/m~0n/ ", &["a/b", "~1", "m~n", " "]),
         ] {
             let path = pointer(text).expect(text);
-            assert!(path.fields().iter().map(Field::as_str).eq(names.iter().copied()), "{path:?}");
+            assert!(
+                path.fields().iter().map(Field::as_bytes).eq(names.iter().map(|name| name.as_bytes())),
+                "{path:?}"
+            );
             assert_eq!(pointer_text(&path), text);
         }
         assert!(pointer(&"/f".repeat(32)).is_ok());

@@ -419,7 +419,7 @@ fn expect_reply(waiting: &mut Vec<PendingReply>, reply: PendingReply) -> Request
 fn value_bytes(request: &Request) -> usize {
     // A write to a field also writes the maps on its path, each with its own path.
     fn path_bytes(path: &Path) -> usize {
-        let bytes: usize = path.fields().iter().map(|field| field.as_str().len()).sum();
+        let bytes: usize = path.fields().iter().map(|field| field.as_bytes().len()).sum();
         bytes * path.fields().len()
     }
     fn write_bytes(write: &Write) -> usize {

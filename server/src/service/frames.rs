@@ -197,8 +197,8 @@ wire_enums! {
 wire! {
     Bucket: |name, out| put_bytes(out, name.as_str().as_bytes()), |input| Bucket::stored(input.bytes.text()?).ok();
     Key: |key, out| put_bytes(out, key.as_bytes()), |input| Key::new(input.bytes.bytes()?).ok();
-    Member: |name, out| put_bytes(out, name.as_str().as_bytes()), |input| Member::new(input.bytes.text()?).ok();
-    Field: |name, out| put_bytes(out, name.as_str().as_bytes()), |input| Field::new(input.bytes.text()?).ok();
+    Member: |name, out| put_bytes(out, name.as_bytes()), |input| Member::from_bytes(input.bytes.bytes()?).ok();
+    Field: |name, out| put_bytes(out, name.as_bytes()), |input| Field::from_bytes(input.bytes.bytes()?).ok();
     Position: |position, out| position.0.put(out), |input| Some(Position(Wire::take(input)?));
     Hlc: |hlc, out| hlc.0.put(out), |input| Some(Hlc(Wire::take(input)?));
     Ttl: |ttl, out| ttl.ms().put(out), |input| Ttl::from_ms(Wire::take(input)?);

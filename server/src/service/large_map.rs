@@ -42,7 +42,7 @@ impl LargeMap<'_> {
             let mut names: Vec<Field> = fields.into_iter().map(|(name, _)| name).collect();
             // A field that is too large for a page is only named as its end.
             if names.is_empty() {
-                names.extend(page.next.as_deref().map(Field::new).transpose()?);
+                names.extend(page.next.as_deref().map(Field::from_bytes).transpose()?);
             }
             let paths = names.into_iter().map(|name| Path::new([path.fields(), &[name]].concat()));
             self.remove(&paths.collect::<Result<Vec<_>, _>>()?).await?;

@@ -213,10 +213,10 @@ pub(super) fn key_bytes(listed: &ListedKey) -> usize {
 pub(super) fn value_bytes(value: &Value) -> usize {
     match value {
         Value::Register { bytes, .. } => STRING_BYTES + bytes.len(),
-        Value::Set(members) => members.iter().map(|member| STRING_BYTES + member.as_str().len()).sum(),
+        Value::Set(members) => members.iter().map(|member| STRING_BYTES + member.as_bytes().len()).sum(),
         Value::Multi(blobs) => blobs.iter().map(|blob| STRING_BYTES + blob.value.len()).sum(),
         Value::Map(fields) => {
-            fields.iter().map(|(name, value)| STRING_BYTES + name.as_str().len() + value_bytes(value)).sum()
+            fields.iter().map(|(name, value)| STRING_BYTES + name.as_bytes().len() + value_bytes(value)).sum()
         }
         Value::Counter(_) | Value::Flag(_) | Value::Max(_) | Value::Min(_) => 1,
     }

@@ -1,6 +1,7 @@
 //! The history of one key: its writes, and the answer that each node must give.
 
 use super::writes::{self, Request};
+use meridian_api::name::to_text;
 use meridian_core::cell::{Head, Type};
 use meridian_core::context::{Context, Seen};
 use meridian_core::expiry::ClusterTime;
@@ -221,7 +222,7 @@ fn is(found: &Json, value: &Value) -> bool {
         }
         (Value::Map(fields), Json::Object(found)) => {
             let has_field = |(name, value): &(Field, Value)| {
-                found.get(name.as_str()).is_some_and(|found| is(found, value))
+                found.get(&*to_text(name.as_bytes())).is_some_and(|found| is(found, value))
             };
             found.len() == fields.len() && fields.iter().all(has_field)
         }
@@ -243,12 +244,14 @@ fn json(value: &Value) -> Json {
             if all.len() == 1 { all.remove(0) } else { Json::from(all) }
         }
         Value::Counter(sum) => Json::from(i64::try_from(*sum).expect("a small sum")),
-        Value::Set(members) => Json::from(members.iter().map(|member| member.as_str()).collect::<Vec<_>>()),
+        Value::Set(members) => {
+            Json::from(members.iter().map(|member| to_text(member.as_bytes())).collect::<Vec<_>>())
+        }
         Value::Flag(enabled) => Json::from(*enabled),
         Value::Max(number) | Value::Min(number) => Json::from(*number),
-        Value::Map(fields) => {
-            Json::Object(fields.iter().map(|(name, value)| (name.as_str().to_owned(), json(value))).collect())
-        }
+        Value::Map(fields) => Json::Object(
+            fields.iter().map(|(name, value)| (to_text(name.as_bytes()).into_owned(), json(value))).collect(),
+        ),
     }
 }
 
@@ -267,5 +270,5 @@ fn catch_up(node: &mut Model, target: &Vector, events: &BTreeMap<Dot, WriteEvent
 
 /// Returns the field names of a path.
 pub(super) fn names(path: &Path) -> Vec<&str> {
-    path.fields().iter().map(|field| field.as_str()).collect()
+    path.fields().iter().map(|field| str::from_utf8(field.as_bytes()).expect("text")).collect()
 }

@@ -102,7 +102,7 @@ fn field_write(value: u64, rng: &mut impl Rng) -> FieldWrite {
     if rng.random_ratio(1, 5) {
         return FieldWrite { path, named: None, write: Write::Delete };
     }
-    let size: usize = path.fields().iter().map(|field| field.as_str().len()).sum();
+    let size: usize = path.fields().iter().map(|field| field.as_bytes().len()).sum();
     let types = [Type::Register, Type::Counter, Type::Set, Type::Flag, Type::Max, Type::Multi];
     let key_type =
         if rng.random_ratio(1, 6) { *types.choose(rng).expect("some") } else { types[size % types.len()] };
@@ -118,8 +118,12 @@ fn field_write(value: u64, rng: &mut impl Rng) -> FieldWrite {
 
 /// Converts a write to JSON operations.
 fn operations(write: &Write, path: Option<&Path>, named: Option<Type>) -> Vec<Json> {
-    let text =
-        |members: &[Member]| members.iter().map(|member| member.as_str().to_owned()).collect::<Vec<_>>();
+    let text = |members: &[Member]| {
+        members
+            .iter()
+            .map(|member| String::from_utf8_lossy(member.as_bytes()).into_owned())
+            .collect::<Vec<_>>()
+    };
     let ops: Vec<Json> = match write {
         Write::Put { value, .. } => {
             vec![json!({ "op": "set", "value": serde_json::from_slice::<Json>(value).expect("JSON") })]

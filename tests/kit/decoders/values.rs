@@ -191,10 +191,10 @@ fn names(bytes: &[u8]) -> bool {
         assert!(!text.contains('\0'), "a zero byte ends a bucket in rows");
     }
     if let Ok(member) = Member::new(text) {
-        kept(member.as_str(), MEMBER_BYTES_MAX);
+        kept(str::from_utf8(member.as_bytes()).expect("text"), MEMBER_BYTES_MAX);
     }
     if let Ok(field) = Field::new(text) {
-        kept(field.as_str(), MEMBER_BYTES_MAX);
+        kept(str::from_utf8(field.as_bytes()).expect("text"), MEMBER_BYTES_MAX);
     }
     if let Ok(content_type) = ContentType::new(text) {
         kept(content_type.as_str(), CONTENT_TYPE_BYTES_MAX);
@@ -231,8 +231,10 @@ fn policy(bytes: &[u8]) -> bool {
     let defaults = Field::new("defaults").expect("a name");
     let policy = Policy::of(&Value::Map(vec![(defaults, Value::Map(fields.clone()))]));
     for (operation, named) in &policy.defaults {
-        let found =
-            fields.iter().find(|(name, _)| name.as_str() == *operation).expect("the operation has a field");
+        let found = fields
+            .iter()
+            .find(|(name, _)| name.as_bytes() == operation.as_bytes())
+            .expect("the operation has a field");
         let Value::Register { bytes, .. } = &found.1 else { panic!("all fields are registers") };
         assert_eq!(str::from_utf8(bytes).map(|text| text.trim_matches('"')), Ok(named.as_str()));
     }

@@ -74,7 +74,7 @@ impl<D: Disk> Schedule<D> {
             return FieldWrite { path, named: None, write: Write::Delete };
         }
         // Mostly each field has a type of its own, so that most writes fit.
-        let sum: usize = path.fields().iter().map(|field| field.as_str().len()).sum();
+        let sum: usize = path.fields().iter().map(|field| field.as_bytes().len()).sum();
         let home = Type::ALL[sum % Type::ALL.len()];
         let key_type = if self.one_in(4) { self.any_type() } else { home };
         let named = (key_type == Type::Multi || key_type == Type::Min || self.one_in(8)).then_some(key_type);

@@ -175,9 +175,9 @@ fn seen(value: Option<&Value>) -> Seen {
         None => Seen::Nothing,
         Some(Value::Register { bytes, .. }) => Seen::Values(BTreeSet::from([text(bytes)])),
         Some(Value::Multi(blobs)) => Seen::Values(blobs.iter().map(|blob| text(&blob.value)).collect()),
-        Some(Value::Set(members)) => {
-            Seen::Members(members.iter().map(|member| member.as_str().to_owned()).collect())
-        }
+        Some(Value::Set(members)) => Seen::Members(
+            members.iter().map(|member| String::from_utf8_lossy(member.as_bytes()).into()).collect(),
+        ),
         Some(Value::Flag(enabled)) => Seen::Flag(*enabled),
         Some(Value::Counter(sum)) => Seen::Number(*sum),
         Some(Value::Max(number) | Value::Min(number)) => Seen::Number(i128::from(*number)),
@@ -194,8 +194,11 @@ fn flatten(value: Option<&Value>, path: String, fields: &mut BTreeMap<String, Se
     match value {
         Some(Value::Map(below)) => {
             for (name, value) in below {
-                let path =
-                    if path.is_empty() { name.as_str().into() } else { format!("{path}/{}", name.as_str()) };
+                let path = if path.is_empty() {
+                    String::from_utf8_lossy(name.as_bytes()).into()
+                } else {
+                    format!("{path}/{}", String::from_utf8_lossy(name.as_bytes()))
+                };
                 flatten(Some(value), path, fields);
             }
         }

@@ -4,6 +4,7 @@
 use crate::http::pointer;
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Arg, ArgMatches};
+use meridian_api::name::to_text;
 use meridian_api::{input, strong, ttl};
 use meridian_core::name::{Bucket, ContentType, Key, Member};
 use std::ffi::OsString;
@@ -97,13 +98,13 @@ pub(super) fn bucket(text: &str) -> Result<Bucket, String> {
 /// Parses a JSON Pointer.
 pub(super) fn field(text: &str) -> Result<FieldArg, String> {
     let path = pointer(text)?;
-    let names = path.fields().iter().map(|field| field.as_str().to_owned()).collect();
+    let names = path.fields().iter().map(|field| to_text(field.as_bytes()).into_owned()).collect();
     Ok(FieldArg { pointer: text.to_owned(), names })
 }
 
 /// Parses a member of a set.
 pub(super) fn member(text: &str) -> Result<String, String> {
-    Member::new(text).map(|member| member.as_str().to_owned()).map_err(|error| error.to_string())
+    Member::new(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
 }
 
 /// Parses a time to live.

@@ -286,7 +286,7 @@ fn encode_effect(effect: &Effect, elsewhere: Option<&Path>, hlc: Hlc, out: &mut 
         }
         Effect::Member { member, kills, put } => {
             tag(if *put { tag::MEMBER_PUT } else { tag::MEMBER_KILL });
-            codec::put_bytes(out, member.as_str().as_bytes());
+            codec::put_bytes(out, member.as_bytes());
             codec::put_list(out, kills);
         }
         Effect::Reset { seen } => {
@@ -330,7 +330,7 @@ fn decode_effect(at: &Path, hlc: Hlc, input: &mut Reader<'_>) -> Result<(Path, E
         },
         tag::REMOVE_SEEN => Effect::Remove { seen: Some(Seen::decode(input)?) },
         kind @ (tag::MEMBER_KILL | tag::MEMBER_PUT) => {
-            let member = Member::new(input.text()?).map_err(|_| DecodeError::Invalid("member"))?;
+            let member = Member::from_bytes(input.bytes()?).map_err(|_| DecodeError::Invalid("member"))?;
             Effect::Member { member, kills: input.list(DOT_BYTES_MIN)?, put: kind == tag::MEMBER_PUT }
         }
         tag::PURGE => Effect::Purge { generations: Generation::decode_range(input)? },

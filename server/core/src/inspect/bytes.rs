@@ -23,8 +23,8 @@ const MORE: u8 = 1;
 const WHOLE: u8 = 2;
 /// Minimum number of encoded bytes of a slot, of a member, and of a field's entry.
 const SLOT_BYTES_MIN: usize = 13;
-const MEMBER_BYTES_MIN: usize = 3;
-const FIELD_BYTES_MIN: usize = 7;
+const MEMBER_BYTES_MIN: usize = 2;
+const FIELD_BYTES_MIN: usize = 5;
 /// The kinds of a field's entries.
 const SIBLING: u8 = 0;
 const SLOT: u8 = 1;
@@ -169,12 +169,12 @@ impl Encode for SlotEntry {
 
 impl Encode for MemberEntry {
     fn encode(&self, out: &mut Vec<u8>) {
-        codec::put_bytes(out, self.member.as_str().as_bytes());
+        codec::put_bytes(out, self.member.as_bytes());
         self.cell.encode(out);
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let member = Member::new(input.text()?).map_err(|_| DecodeError::Invalid("member"))?;
+        let member = Member::from_bytes(input.bytes()?).map_err(|_| DecodeError::Invalid("member"))?;
         Ok(MemberEntry { member, cell: Cell::decode(input)? })
     }
 }

@@ -229,9 +229,9 @@ fn add_members(view: View<'_>, shown: &mut KeyContent, digest: &mut Digest) -> R
             return ControlFlow::Break(());
         }
         shown.member_count += 1;
-        digest.add(member.as_str().as_bytes());
+        digest.add(member.as_bytes());
         digest.add(&cell.to_bytes());
-        let bytes = member.as_str().len() + DOT_BYTES_MAX * cell.siblings().len();
+        let bytes = member.as_bytes().len() + DOT_BYTES_MAX * cell.siblings().len();
         full |= shown.members.len() == SHOWN_MAX || bytes > room;
         if !full {
             room -= bytes;
@@ -323,7 +323,7 @@ impl Piece {
             }
             Piece::Slot(_) => PIECE_BYTES_USUAL,
             Piece::Member(MemberEntry { member, cell }) => {
-                member.as_str().len() + DOT_BYTES_MAX * cell.siblings().len()
+                member.as_bytes().len() + DOT_BYTES_MAX * cell.siblings().len()
             }
         }
     }
@@ -353,7 +353,7 @@ impl Digest {
             }
             FieldRow::Member(member, cell) => {
                 self.add(b"member");
-                self.add(member.as_str().as_bytes());
+                self.add(member.as_bytes());
                 self.add(&cell.to_bytes());
             }
         }
@@ -527,7 +527,15 @@ mod tests {
             let key = Key::new(b"k").unwrap();
             let key_ref = KeyRef::key(ShardId(0), &bucket, &key);
             let KeyRows { rows, origins, vector } = self;
-            let view = View { disk: rows, origins, vector, now: ClusterTime(0), key_ref, hides: false };
+            let view = View {
+                disk: rows,
+                origins,
+                vector,
+                now: ClusterTime(0),
+                key_ref,
+                hides: false,
+                is_plain: false,
+            };
             inspect(view, true)
         }
     }
@@ -817,8 +825,18 @@ mod tests {
         let key_ref = KeyRef::key(ShardId(0), &bucket, &key);
         let rows = NotPurged(&disk.rows);
         let KeyRows { origins, vector, .. } = &disk;
-        let found =
-            inspect(View { disk: &rows, origins, vector, now: ClusterTime(0), key_ref, hides: false }, true);
+        let found = inspect(
+            View {
+                disk: &rows,
+                origins,
+                vector,
+                now: ClusterTime(0),
+                key_ref,
+                hides: false,
+                is_plain: false,
+            },
+            true,
+        );
         assert_eq!(found, Inspection { vector: disk.vector.clone(), finding: Finding::Purging });
     }
 

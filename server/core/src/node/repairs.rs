@@ -321,7 +321,9 @@ impl Node {
                 .rows
                 .iter()
                 .map(|row| rows::RowContent::from_canonical(row.at.space, &row.at.row, &row.canonical));
-            if contents.any(|content| content.is_ok_and(|content| content.needs_switch())) {
+            let has_new_name =
+                received.rows.iter().any(|row| rows::name_needs_switch(row.at.space, &row.at.row));
+            if has_new_name || contents.any(|content| content.is_ok_and(|content| content.needs_switch())) {
                 self.switch();
             }
         }

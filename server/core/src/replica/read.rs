@@ -45,7 +45,7 @@ pub enum Part {
         /// The prefix of the members or fields.
         prefix: String,
         /// The last member or field of the previous page.
-        after: Option<String>,
+        after: Option<Vec<u8>>,
         /// Maximum number of members or fields.
         limit: usize,
     },
@@ -65,7 +65,7 @@ pub struct ReadResult {
     pub value: Option<Value>,
     /// The last member or field of this page, if there are more. With an empty page of a map, it is
     /// a field that was skipped because it is too large for a page.
-    pub next: Option<String>,
+    pub next: Option<Vec<u8>>,
     /// Other types of the field, which the value does not show.
     pub hidden: Vec<Type>,
     /// The dots of the writes that a register or multi-value register shows. They identify the
@@ -126,7 +126,7 @@ fn shown(head: &Cell<Sibling>, key_type: Type) -> Vec<Dot> {
 fn collection(view: View<'_>, key_type: Type) -> Result<Value, Failure> {
     let required = || Refusal::PageRequired { of: key_type };
     if key_type == Type::Set {
-        let (members, more) = set::members(view, "", None, MEMBERS_READ_MAX)?;
+        let (members, more) = set::members(view, &[], None, MEMBERS_READ_MAX)?;
         return if more { Err(required().into()) } else { Ok(Value::Set(members)) };
     }
     let tree = map::read(view, MAP_ROOM)?.ok_or_else(required)?;
@@ -175,14 +175,14 @@ fn read_part(view: View<'_>, part: &Part, key_type: Type, found: &mut ReadResult
             found.value = Some(Value::Set(there.into_iter().collect()));
         }
         (Part::Page { prefix, after, limit }, Type::Set) => {
-            let (members, more) = set::members(view, prefix, after.as_deref(), *limit)?;
-            found.next = members.last().filter(|_| more).map(|last| last.as_str().into());
+            let (members, more) = set::members(view, prefix.as_bytes(), after.as_deref(), *limit)?;
+            found.next = members.last().filter(|_| more).map(|last| last.as_bytes().into());
             found.value = Some(Value::Set(members));
         }
         (Part::Page { prefix, after, limit }, Type::Map) => {
-            let after = after.as_deref().and_then(|after| Field::new(after).ok());
-            let (fields, last) = map::page(view, prefix, after.as_ref(), *limit, MAP_ROOM)?;
-            found.next = last.map(|last| last.as_str().into());
+            let after = after.as_deref().and_then(|after| Field::from_bytes(after).ok());
+            let (fields, last) = map::page(view, prefix.as_bytes(), after.as_ref(), *limit, MAP_ROOM)?;
+            found.next = last.map(|last| last.as_bytes().into());
             found.value = Some(Value::Map(fields));
         }
         (_, is) => return Err(Refusal::WrongType { is }.into()),

@@ -462,8 +462,7 @@ pub(super) fn put_placeholder(batch: &mut Batch, origins: &Origins, key: KeyRef<
 }
 
 pub(super) fn member_of(row: &[u8], part: &[u8]) -> Result<Member, StorageError> {
-    let member = core::str::from_utf8(part).ok().and_then(|text| Member::new(text).ok());
-    member.ok_or_else(|| corrupt(Space::Cell, row, "invalid member in key"))
+    Member::from_bytes(part).map_err(|_| corrupt(Space::Cell, row, "invalid member in key"))
 }
 
 /// Visits the members of a set in byte order.
@@ -473,7 +472,7 @@ pub(crate) fn scan_members(
     key_ref: KeyRef<'_>,
     visit: &mut dyn FnMut(Member, Cell<Generation>) -> ControlFlow<()>,
 ) -> Result<(), StorageError> {
-    scan_members_from(disk, origins, key_ref, "", "", visit)
+    scan_members_from(disk, origins, key_ref, &[], &[], visit)
 }
 
 /// Visits the members of a set that begin with `start` and are not less than `from`, in byte order.
@@ -481,13 +480,13 @@ pub(crate) fn scan_members_from(
     disk: &dyn Read,
     origins: &Origins,
     key_ref: KeyRef<'_>,
-    start: &str,
-    from: &str,
+    start: &[u8],
+    from: &[u8],
     visit: &mut dyn FnMut(Member, Cell<Generation>) -> ControlFlow<()>,
 ) -> Result<(), StorageError> {
     let members = key_ref.members();
-    let prefix = [&members[..], start.as_bytes()].concat();
-    let from = [&members[..], from.as_bytes()].concat();
+    let prefix = [&members[..], start].concat();
+    let from = [&members[..], from].concat();
     disk.scan(Space::Cell, &prefix, &from, &mut |row, value| {
         let member = member_of(row, row.get(members.len()..).unwrap_or_default())?;
         Ok(visit(member, open_cell(origins, Space::Cell, row, value)?))

@@ -113,15 +113,15 @@ pub(crate) struct FieldName(Vec<u8>);
 
 impl FieldName {
     /// Returns the position of the first name that begins with `prefix`.
-    pub(crate) fn first_with(prefix: &str) -> FieldName {
-        let mut name = keys::escaped(prefix.as_bytes());
+    pub(crate) fn first_with(prefix: &[u8]) -> FieldName {
+        let mut name = keys::escaped(prefix);
         name.pop();
         FieldName(name)
     }
 
     /// Returns the position after a field and everything below it.
     pub(crate) fn after(field: &Field) -> FieldName {
-        let mut name = keys::escaped(field.as_str().as_bytes());
+        let mut name = keys::escaped(field.as_bytes());
         name.push(keys::PATH_ON + 1);
         FieldName(name)
     }

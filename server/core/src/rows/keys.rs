@@ -4,7 +4,7 @@
 use crate::cell::SlotId;
 use crate::id::{Dot, OriginId, ShardId};
 use crate::idempotency::{IdempotencyKey, KeyedRequest};
-use crate::name::{Bucket, Key, Member};
+use crate::name::{Bucket, Key, Member, is_text};
 use crate::path::{Field, Path, ROOT};
 use crate::storage::{Space, StorageError};
 use alloc::vec::Vec;
@@ -134,7 +134,7 @@ impl<'a> KeyRef<'a> {
     /// Returns the row of a member.
     pub(super) fn member(self, member: &Member) -> Vec<u8> {
         let mut row = self.members();
-        row.extend_from_slice(member.as_str().as_bytes());
+        row.extend_from_slice(member.as_bytes());
         row
     }
 
@@ -232,7 +232,7 @@ pub(super) fn escaped_name(rest: &[u8]) -> Option<&[u8]> {
 /// Decodes the escaped name of a field.
 pub(super) fn unescaped(name: &[u8]) -> Option<Field> {
     let (name, _) = split_escaped(name)?;
-    Field::new(core::str::from_utf8(&name).ok()?).ok()
+    Field::from_bytes(&name).ok()
 }
 
 /// Appends a path, up to the zero after its last field.
@@ -241,7 +241,7 @@ fn put_path(row: &mut Vec<u8>, path: &Path) {
         if index > 0 {
             row.push(PATH_ON);
         }
-        put_escaped(row, field.as_str().as_bytes());
+        put_escaped(row, field.as_bytes());
     }
 }
 
@@ -426,7 +426,7 @@ pub(crate) fn location(space: Space, row: &[u8]) -> Option<(ShardId, Bucket, Key
             match *kind {
                 SLOT_KIND | FIELD_SLOT_KIND if part.len() == 16 => {}
                 DOUBLE_KIND | FIELD_DOUBLE_KIND if part.len() == 20 => {}
-                MEMBER_KIND | FIELD_MEMBER_KIND => drop(Member::new(core::str::from_utf8(part).ok()?).ok()?),
+                MEMBER_KIND | FIELD_MEMBER_KIND => drop(Member::from_bytes(part).ok()?),
                 FIELD_HEAD_KIND if part.is_empty() => {}
                 _ => return None,
             }
@@ -435,6 +435,14 @@ pub(crate) fn location(space: Space, row: &[u8]) -> Option<(ShardId, Bucket, Key
         _ => return None,
     };
     Some((ShardId(u16::from_be_bytes(*shard)), bucket, Key::new(&key).ok()?, path))
+}
+
+/// True if a row has a member or field that nodes write only after the version switch.
+pub(crate) fn name_needs_switch(space: Space, row: &[u8]) -> bool {
+    let Some((shard, bucket, key, path)) = location(space, row) else { return false };
+    let members = KeyRef::key(shard, &bucket, &key).at(&path).members();
+    let member = row.strip_prefix(&members[..]).filter(|_| space == Space::Cell);
+    path.needs_switch() || member.is_some_and(|member| !is_text(member))
 }
 
 /// Returns the request that the row of an increment belongs to. It is at the end of the key.
@@ -451,7 +459,7 @@ pub(super) fn split_path(mut rest: &[u8]) -> Option<(Path, &[u8])> {
     let mut fields = Vec::new();
     loop {
         let (name, behind) = split_escaped(rest)?;
-        fields.push(Field::new(core::str::from_utf8(&name).ok()?).ok()?);
+        fields.push(Field::from_bytes(&name).ok()?);
         match behind.split_first()? {
             (&PATH_END, part) => return Some((Path::new(fields).ok()?, part)),
             (&PATH_ON, on) => rest = on,
@@ -488,21 +496,27 @@ mod tests {
         KeyRef::key(ShardId(3), bucket, key)
     }
 
+    /// Returns names of the bytes that have a meaning in rows.
+    fn name() -> impl Strategy<Value = Vec<u8>> {
+        proptest::collection::vec(proptest::sample::select(&[0, PATH_END, PATH_ON, 0xff][..]), 0..3)
+    }
+
     proptest! {
         #[test]
         fn the_rows_of_keys_do_not_mix(
             a in proptest::collection::vec(prop_oneof![Just(0u8), Just(1), Just(2), Just(0xff), any::<u8>()], 1..8),
             b in proptest::collection::vec(prop_oneof![Just(0u8), Just(1), Just(2), Just(0xff), any::<u8>()], 1..8),
-            member in "[a-z]{1,5}",
+            member in name(),
         ) {
             prop_assume!(a != b);
             let bucket = Bucket::new("b").unwrap();
             let a = Key::new(&a).unwrap();
             let b = Key::new(&b).unwrap();
-            let row = key_ref(&bucket, &a).member(&Member::new(&member).unwrap());
+            let row = key_ref(&bucket, &a).member(&Member::from_bytes(&member).unwrap());
             prop_assert!(!row.starts_with(&key_ref(&bucket, &b).members()));
             prop_assert!(!row.starts_with(&key_ref(&bucket, &b).slots()));
             prop_assert!(!is_slot(&row));
+            prop_assert_eq!(name_needs_switch(Space::Cell, &row), !is_text(&member));
             prop_assert_eq!(owner(Space::Cell, &row), Some((ShardId(3), bucket.clone(), a.clone())));
             prop_assert_eq!(owner(Space::Head, &key_ref(&bucket, &b).head().1), Some((ShardId(3), bucket.clone(), b.clone())));
             let slot = key_ref(&bucket, &a).slot(SlotId { origin: OriginId(7), birth: 1 });
@@ -511,9 +525,9 @@ mod tests {
 
         #[test]
         fn the_rows_of_fields_do_not_mix(
-            names in proptest::collection::vec("[ab\\x00]{1,3}", 1..4), other in proptest::collection::vec("[ab\\x00]{1,3}", 1..4),
+            names in proptest::collection::vec(name(), 1..4), other in proptest::collection::vec(name(), 1..4),
         ) {
-            let path = |names: &[alloc::string::String]| Path::new(names.iter().map(|name| Field::new(name).unwrap()).collect()).unwrap();
+            let path = |names: &[Vec<u8>]| Path::new(names.iter().map(|name| Field::from_bytes(name).unwrap()).collect()).unwrap();
             let other = path(&other);
             let path = path(&names);
             let bucket = Bucket::new("b").unwrap();
@@ -524,6 +538,7 @@ mod tests {
             let slot = key_ref.slot(SlotId { origin: OriginId(7), birth: 1 });
             for row in [&key_ref.head().1, &member, &slot] {
                 prop_assert_eq!(owner(Space::Cell, row), Some((ShardId(3), bucket.clone(), key.clone())));
+                prop_assert_eq!(name_needs_switch(Space::Cell, row), path.needs_switch());
                 let part = &row[key_ref.all_parts().len() + 1..];
                 prop_assert_eq!(split_path(part).map(|(path, _)| path), Some(path.clone()));
             }

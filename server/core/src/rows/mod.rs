@@ -83,7 +83,7 @@ pub(crate) use origins::scan_origins_unchecked;
 
 pub(crate) use coordinator::{get_coordinator, get_round, put_coordinator, put_round};
 pub(crate) use expiries::{first_expiry, replace_expiry, scan_expiries};
-pub(crate) use keys::{META_STRONG, META_STRONG_HEADER};
+pub(crate) use keys::{META_STRONG, META_STRONG_HEADER, name_needs_switch};
 pub(crate) use keys::{counter_of, double_of, heads, location, owner, receipt_key, shard_of, slot_of};
 pub(crate) use leftovers::{Leftover, first_leftovers, index_old_slots, is_indexed};
 pub(crate) use range_tombstones::{

@@ -82,7 +82,7 @@ impl Value {
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Value::Register { bytes, .. } => bytes.len(),
-            Value::Set(members) => members.iter().map(|member| member.as_str().len()).sum(),
+            Value::Set(members) => members.iter().map(|member| member.as_bytes().len()).sum(),
             Value::Multi(blobs) => blobs.iter().map(|blob| blob.value.len()).sum(),
             Value::Map(fields) => fields.iter().map(|(_, value)| value.bytes()).sum(),
             Value::Counter(_) | Value::Flag(_) | Value::Max(_) | Value::Min(_) => 0,

@@ -57,15 +57,15 @@ pub const COUNTED_MAX: u64 = 10_000;
 /// `after`, and whether there are more.
 pub(crate) fn members(
     view: View<'_>,
-    prefix: &str,
-    after: Option<&str>,
+    prefix: &[u8],
+    after: Option<&[u8]>,
     members_max: usize,
 ) -> Result<(Vec<Member>, bool), StorageError> {
     let mut members = Vec::new();
     let mut more = false;
     let from = after.unwrap_or_default();
     rows::scan_members_from(view.disk, view.origins, view.key_ref, prefix, from, &mut |member, _| {
-        if after == Some(member.as_str()) {
+        if after == Some(member.as_bytes()) {
             return ControlFlow::Continue(());
         }
         more = members.len() == members_max;

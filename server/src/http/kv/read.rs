@@ -17,6 +17,7 @@ use hyper::header::{ETAG, HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH};
 use meridian_api::error::Code;
 use meridian_api::header;
 use meridian_api::kv::with_parameter;
+use meridian_api::name::to_text;
 use meridian_core::cell::Type;
 use meridian_core::codec::Encode as _;
 use meridian_core::id::Dot;
@@ -168,7 +169,7 @@ pub(in crate::http) fn part_json(
     service: &Service,
     ReadCall { bucket, key, request }: &ReadCall,
     value: &Value,
-    next: Option<String>,
+    next: Option<Vec<u8>>,
     skips_large: bool,
 ) -> Result<Option<Box<RawValue>>, ApiError> {
     Ok(match (&request.part, value) {
@@ -177,6 +178,8 @@ pub(in crate::http) fn part_json(
             let collection = Collection { key, path: &request.path, prefix };
             let skipped =
                 next.as_deref().filter(|_| matches!(value, Value::Map(fields) if fields.is_empty()));
+            let skipped = skipped.map(to_text);
+            let skipped = skipped.as_deref();
             if let Some(name) = skipped.filter(|_| !skips_large) {
                 let path = format!("{}/{}", pointer_text(&request.path), pointer_name(name));
                 let query = with_parameter("", "path", &path);

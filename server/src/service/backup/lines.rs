@@ -6,9 +6,9 @@ use crate::service::reply::{Feed, FeedEvent};
 use crate::service::state::Service;
 use futures_util::{StreamExt as _, stream};
 use meridian_api::error::Code;
-use meridian_api::ttl;
+use meridian_api::{name, ttl};
 use meridian_core::dump::DumpedValue;
-use meridian_core::name::{Bucket, Key, Member};
+use meridian_core::name::{Bucket, Key};
 use meridian_core::policy::Policy;
 use meridian_core::strong::StrongEntry;
 use meridian_core::types::Value;
@@ -74,7 +74,7 @@ impl PartLines {
     ) -> ControlFlow<()> {
         self.enter(key_ref.bucket)?;
         let line = ExportLine {
-            path: key_ref.path.fields().iter().map(|field| field.as_str().into()).collect(),
+            path: key_ref.path.fields().iter().map(|field| name::to_text(field.as_bytes()).into()).collect(),
             kind: Some(value.key_type().as_str().into()),
             expires_at_ms: expiry.map(|time| time.0),
             conflict: is_conflict,
@@ -90,7 +90,9 @@ impl PartLines {
                 return lines.try_for_each(|line| self.line(&line));
             }
             Value::Counter(sum) => raw(&sum),
-            Value::Set(members) => raw(&members.iter().map(Member::as_str).collect::<Vec<_>>()),
+            Value::Set(members) => {
+                raw(&members.iter().map(|member| name::to_text(member.as_bytes())).collect::<Vec<_>>())
+            }
             Value::Flag(is_enabled) => raw(&is_enabled),
             Value::Max(number) | Value::Min(number) => raw(&number),
             Value::Map(_) => raw(&json!({})),

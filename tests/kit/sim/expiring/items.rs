@@ -236,12 +236,17 @@ impl Items {
                 (counted.clone().map(|item| 1 << (2 * item)).sum::<i128>() == *sum).then(|| bits(counted))?
             }
             Value::Set(members) => {
-                let mut names = members.iter().map(|member| named(member.as_str().as_bytes()));
+                let mut names = members.iter().map(|member| named(member.as_bytes()));
                 let shown: Bits = names.try_fold(0, |all, item| Some(all | item?))?;
                 (shown.count_ones() as usize * self.members == members.len()).then_some(shown)?
             }
             Value::Map(fields) => fields.iter().try_fold(0, |all, (name, value)| {
-                Some(all | self.shown(format!("{path}/{}", name.as_str()).trim_start_matches('/'), value)?)
+                Some(
+                    all | self.shown(
+                        format!("{path}/{}", name.as_bytes().escape_ascii()).trim_start_matches('/'),
+                        value,
+                    )?,
+                )
             })?,
         };
         (shown & !self.below(path) == 0).then_some(shown)

@@ -131,7 +131,7 @@ pub(crate) fn head_value(head: &Cell<Sibling>, key_type: Type) -> Option<Value> 
 /// reached. If the first field alone exceeds them, the page is empty and the next begins after it.
 pub(crate) fn page(
     view: View<'_>,
-    prefix: &str,
+    prefix: &[u8],
     after: Option<&Field>,
     fields_max: usize,
     room: ReadLimit,
@@ -141,7 +141,7 @@ pub(crate) fn page(
     let mut left = room;
     let mut last = None;
     while let Some(name) = rows::next_field(view.disk, view.key_ref, &from)? {
-        let field = name.field().filter(|field| field.as_str().starts_with(prefix));
+        let field = name.field().filter(|field| field.as_bytes().starts_with(prefix));
         let Some(field) = field else { break };
         if fields_max == 0 {
             // Only the existence of a field matters here, not its value.
