@@ -5,3 +5,4 @@
 
 pub mod reply;
 pub mod glob;
+pub mod lua;

@@ -1,0 +1,174 @@
+//! The Lua state of a thread, and the run of one script on it.
+
+use std::cell::Cell;
+use std::collections::HashMap;
+use std::time::Instant;
+
+use mlua::chunk::{ChunkMode, Compiler};
+use mlua::{Error, Function, Lua, LuaOptions, Result, StdLib, Table, Value, VmState};
+
+use super::json;
+use super::limits::{DEADLINE, MEMORY_BYTES_MAX, check_deadline, failure};
+use super::script::{SCRIPTS_MAX, Script, sha1_hex};
+use super::values::{list, string, to_lua, to_reply, to_words};
+use crate::reply::Reply;
+
+/// Maximum memory of a state between two scripts. A larger state is replaced, so that compiled
+/// functions and garbage take little of the next script's memory.
+const IDLE_BYTES_MAX: usize = 16 << 20;
+
+/// A function that `sandbox.luau` calls. It raises the error as a string.
+type Native = fn(&Lua, &Value) -> Result<Value>;
+
+const NATIVES: [(&str, Native); 5] = [
+    ("encode", json::encode),
+    ("decode", |lua, text| json::decode(lua, &bytes_of(text)?)),
+    ("sha1hex", |lua, text| string(lua, sha1_hex(&bytes_of(text)?).as_bytes())),
+    ("log", log),
+    // `table.freeze` refuses a table whose metatable is hidden.
+    ("freeze", |_, table| table_of(table).map(|table| table.set_readonly(true)).map(|()| Value::Nil)),
+];
+
+thread_local! {
+    static MACHINE: Cell<Option<Box<Machine>>> = const { Cell::new(None) };
+}
+
+/// Runs a script and returns its reply. `call` runs the command of a `redis.call`.
+///
+/// The script is stopped at the first call, return or turn of a loop after `deadline`.
+pub fn run(
+    script: &Script,
+    keys: &[Vec<u8>],
+    arguments: &[Vec<u8>],
+    deadline: Instant,
+    call: &mut dyn FnMut(Vec<Vec<u8>>) -> Reply,
+) -> Reply {
+    let mut machine = match MACHINE.take().map_or_else(Machine::new, Ok) {
+        Ok(machine) => machine,
+        Err(error) => return Reply::error(format!("ERR cannot start Lua: {}", message(&error))),
+    };
+    let reply = machine.function(script).and_then(|function| {
+        DEADLINE.set(Some(deadline));
+        let reply = machine.run(script, function, keys, arguments, call);
+        // The script may have caught the error of the deadline, and failed with another one.
+        let reply = reply.or_else(|error| check_deadline().and(Err(error)));
+        DEADLINE.set(None);
+        reply.map_err(|error| failed(script, &error))
+    });
+    if machine.lua.used_memory() <= IDLE_BYTES_MAX && machine.functions.len() <= SCRIPTS_MAX {
+        MACHINE.set(Some(machine));
+    }
+    reply.unwrap_or_else(|error| error)
+}
+
+struct Machine {
+    /// The globals of all scripts. They are read-only.
+    globals: Table,
+    /// The function of `sandbox.luau` that runs a script.
+    entry: Function,
+    /// The loaded scripts by their SHA-1. The text tells apart two with the same SHA-1.
+    functions: HashMap<Vec<u8>, (Script, Function)>,
+    lua: Lua,
+}
+
+impl Machine {
+    fn new() -> Result<Box<Machine>> {
+        let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH | StdLib::BIT | StdLib::DEBUG;
+        let lua = Lua::new_with(libraries, LuaOptions::new())?;
+        let natives = lua.create_table()?;
+        natives.raw_set("null", Value::NULL)?;
+        for (name, native) in NATIVES {
+            let function = lua.create_function(move |lua, argument: Value| match native(lua, &argument) {
+                Ok(value) => Ok((value, None)),
+                Err(error) => Ok((Value::Nil, Some(message(&error)))),
+            })?;
+            natives.raw_set(name, Value::Function(function))?;
+        }
+        // Without line numbers, no error points into the sandbox.
+        let sandbox =
+            Compiler::new().set_debug_level(0).compile(include_bytes!("sandbox.luau").as_slice())?;
+        let (globals, entry) = load(&lua, "=sandbox", &sandbox, lua.globals())?.call(natives)?;
+        lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+        lua.set_interrupt(|_| check_deadline().map(|()| VmState::Continue));
+        Ok(Box::new(Machine { globals, entry, functions: HashMap::new(), lua }))
+    }
+
+    fn function(&mut self, script: &Script) -> std::result::Result<Function, Reply> {
+        if let Some((known, function)) = self.functions.get(script.sha().as_bytes())
+            && known == script
+        {
+            return Ok(function.clone());
+        }
+        let function = load(&self.lua, "@user_script", script.bytecode()?, self.globals.clone())
+            .map_err(|error| failed(script, &error))?;
+        self.functions.insert(script.sha().into(), (script.clone(), function.clone()));
+        Ok(function)
+    }
+
+    fn run(
+        &self,
+        script: &Script,
+        function: Function,
+        keys: &[Vec<u8>],
+        arguments: &[Vec<u8>],
+        call: &mut dyn FnMut(Vec<Vec<u8>>) -> Reply,
+    ) -> Result<Reply> {
+        let lua = &self.lua;
+        let strings = |words: &[Vec<u8>]| list(lua, &mut words.iter().map(|word| string(lua, word)));
+        let (is_done, value, line): (bool, Value, Option<u32>) = lua.scope(|scope| {
+            let command = scope.create_function_mut(|lua, (words, count): (Table, usize)| {
+                let reply = to_words(&words, count).map_or_else(|error| error, &mut *call);
+                Ok((to_lua(lua, &reply)?, matches!(reply, Reply::Error(_))))
+            })?;
+            self.entry.call((function, command, strings(keys)?, strings(arguments)?))
+        })?;
+        if is_done {
+            return to_reply(value);
+        }
+        let text = match value {
+            Value::Error(error) => return Err(*error),
+            other => String::from_utf8_lossy(&bytes_of(&other)?).into_owned(),
+        };
+        let place = line.map(|line| format!(", on @user_script:{line}")).unwrap_or_default();
+        Ok(Reply::error(format!("{text} script: {}{place}.", script.sha())))
+    }
+}
+
+/// Loads the compiler's output. A client's bytes must never be taken for it.
+fn load(lua: &Lua, name: &str, bytecode: &[u8], globals: Table) -> Result<Function> {
+    lua.load(bytecode).set_name(name).set_mode(ChunkMode::Binary).set_environment(globals).into_function()
+}
+
+/// Logs a list of a level and a text. The text is quoted, so that it cannot forge a line.
+fn log(_: &Lua, entry: &Value) -> Result<Value> {
+    let entry = table_of(entry)?;
+    let text = bytes_of(&entry.raw_get(2_usize)?)?;
+    let text = String::from_utf8_lossy(&text);
+    match entry.raw_get(1_usize)? {
+        Value::Integer(3) => tracing::warn!("a script logs {text:?}"),
+        Value::Integer(2) => tracing::info!("a script logs {text:?}"),
+        _ => tracing::debug!("a script logs {text:?}"),
+    }
+    Ok(Value::Nil)
+}
+
+fn bytes_of(value: &Value) -> Result<mlua::BorrowedBytes> {
+    value.as_string().map(mlua::LuaString::as_bytes).ok_or_else(|| failure("a string is expected"))
+}
+
+fn table_of(value: &Value) -> Result<&Table> {
+    value.as_table().ok_or_else(|| failure("a table is expected"))
+}
+
+fn failed(script: &Script, error: &Error) -> Reply {
+    Reply::error(format!("ERR {} script: {}.", message(error), script.sha()))
+}
+
+/// Returns the cause of an error, without a traceback.
+fn message(error: &Error) -> String {
+    match error {
+        Error::CallbackError { cause, .. } => message(cause),
+        Error::RuntimeError(text) | Error::MemoryError(text) => text.clone(),
+        other => other.to_string(),
+    }
+}

@@ -1,0 +1,170 @@
+//! Tests of scripts through `run`.
+
+use std::time::{Duration, Instant};
+
+use super::script::{SCRIPTS_MAX, TEXT_BYTES_MAX};
+use super::*;
+use crate::reply::{Protocol, Reply};
+
+#[test]
+fn values_are_converted_as_in_redis() {
+    expect(&[
+        ("return {1, 2.9, -2.9, true, false, KEYS[1], ARGV[1], nil, 3}", "*7 :1 :2 :-2 :1 $-1 $1 k $1 a"),
+        ("return {{ok='A'}, {err='B c'}, {map={a=1}}, {set={a=1}}}", "*4 +A -B c *2 $1 a :1 *1 $1 a"),
+        ("return {redis.error_reply('a'), redis.error_reply('-A b')}", "*2 -ERR a -A b"),
+        ("return cjson.encode(redis.call('all'))", r#"$39 [{"ok":"OK"},5,false,["a",1],["b"],"c"]"#),
+        ("return redis.call('echo', 0.1, 1e15)", "*2 $19 0.10000000000000001 $16 1000000000000000"),
+        ("return redis.call('echo', 1e17, -1/0, -7)", "*3 $5 1e+17 $4 -inf $2 -7"),
+        ("return tostring(1/3) .. tostring(1e15) .. 10/2", "$22 0.333333333333331e+155"),
+        ("return {table.getn(ARGV), unpack({bit.bnot(0), bit.lshift(1, 33)})}", "*3 :1 :-1 :2"),
+        ("return redis.sha1hex('')", "$40 da39a3ee5e6b4b0d3255bfef95601890afd80709"),
+        ("local t = {2, 1, 3} table.sort(t) redis.log(redis.LOG_DEBUG, 'a') return t", "*3 :1 :2 :3"),
+    ]);
+}
+
+#[test]
+fn errors_name_the_script_and_the_line() {
+    expect(&[
+        ("\nredis.call('no')", "-WRONGTYPE no script: SHA, on @user_script:2."),
+        ("return redis.pcall('no')", "-WRONGTYPE no"),
+        ("return {pcall(redis.call, 'no')}", "*2 $-1 $12 WRONGTYPE no"),
+        ("#!lua flags=allow-oom\nerror('a')", "-ERR user_script:2: a script: SHA, on @user_script:2."),
+        ("error({})", "-ERR unknown error script: SHA, on @user_script:1."),
+        ("#!lua flags=a\n", "-ERR Unexpected flag in script shebang: a"),
+    ]);
+    expect_errors(&[
+        ("return a", "user_script:1: Script attempted to access nonexistent global variable 'a'"),
+        ("redis.call('echo', {})", "arguments must be strings or integers"),
+        ("return (", "ERR Error compiling script (new function): user_script:1: "),
+        ("\x06\x03\0\0\x01", "ERR Error compiling script"),
+        ("cmsgpack.pack(1)", "cmsgpack is not supported"),
+        ("redis.setresp(3)", "redis.setresp is not supported"),
+    ]);
+    assert!(Script::new(b"#!lua flags=allow-oom,no-writes\n").is_read_only());
+    assert!(!Script::new(b"#!lua\n").is_read_only());
+}
+
+#[test]
+fn json_is_that_of_cjson() {
+    expect(&[
+        (r"return cjson.encode({{}, '/\0\n', 1e15, [5]=true})", r#"$33 [{},"\/\u0000\n",1e+15,null,true]"#),
+        (r#"return cjson.decode('{"a": [1e1, "\\ud83d\\ude00\\t"]}').a"#, "*2 :10 $5 😀\t"),
+        (r"return cjson.decode(cjson.encode('\255')) == '\255'", ":1"),
+        ("return cjson.decode('[null]')[1] == cjson.null", ":1"),
+    ]);
+    expect_errors(&[
+        ("cjson.decode('[1,]')", "user_script:1: Expected value but found T_ARR_END at character 4"),
+        (r#"cjson.decode('"\\ud800"')"#, "invalid unicode escape code at character 2"),
+        ("cjson.encode({[50]=1})", "excessively sparse array"),
+        ("cjson.encode(0/0)", "must not be NaN or Inf"),
+    ]);
+}
+
+#[test]
+fn a_script_leaves_nothing_for_the_next() {
+    for table in ["_G", "redis", "cjson", "bit", "math", "table", "string", "getmetatable('')"] {
+        expect_errors(&[
+            (&format!("{table}.a = 1"), "Attempt to modify a readonly table"),
+            (&format!("rawset({table}, 'a', 1)"), "Attempt to modify a readonly table"),
+        ]);
+    }
+    for name in ["getfenv", "setfenv", "require", "os", "debug", "print", "newproxy"] {
+        expect_errors(&[(&format!("return {name}"), "nonexistent global variable")]);
+    }
+    expect(&[("KEYS[1] = 'b' return getmetatable(_G)", "$-1"), ("return KEYS", "*1 $1 k")]);
+    let after_a_seed =
+        || [eval("math.randomseed(1)", PATIENCE), eval("return math.random() * 2^53", PATIENCE)];
+    assert_ne!(after_a_seed(), after_a_seed());
+}
+
+#[test]
+fn an_endless_script_is_stopped() {
+    for text in [
+        "while true do pcall(function() while true do end end) end",
+        "local function f() while true do xpcall(f, f) end end f()",
+        "return ('a'):rep(50):find(('a?'):rep(50) .. ('a'):rep(50) .. 'b')",
+        "local t, s = {}, ('a'):rep(1e6) for i = 1, 2 do t[i] = s .. i end
+         for i = 3, 1e5 do t[i] = t[i - 2] end table.sort(t)",
+    ] {
+        assert_eq!(eval(text, TIME_MAX / 5), "-ERR the script ran longer than 250 ms script: SHA.", "{text}");
+        expect(&[("return 1", ":1")]);
+    }
+}
+
+#[test]
+fn memory_and_nesting_are_limited() {
+    let shared = "local t = {('a'):rep(1e5)} for i = 1, 60 do t = {t, t} end";
+    expect_errors(&[
+        ("return ('a'):rep(1e8)", "not enough memory"),
+        ("local t = {} for i = 1, 100 do t[i] = ('a'):rep(1e6 + i) end", "not enough memory"),
+        ("local function f() return 1 + f() end f()", "stack overflow"),
+        ("local function f() ('a'):gsub('a', f) end f()", "stack overflow"),
+        ("local t = {} t[1] = t return t", "reached lua stack limit"),
+        ("local t = {} t.a = t cjson.encode(t)", "excessive nesting"),
+        ("cjson.decode(('['):rep(1e5))", "too many nested data structures"),
+        (&format!("{shared} return t"), "the reply is larger"),
+        (&format!("{shared} cjson.encode(t)"), "the text is longer"),
+        ("local s = ('a'):rep(6e6) redis.call(s, s, s)", "the command is larger"),
+        ("('a'):rep(1e6):find(('a'):rep(1e5) .. 'b', 1, true)", "too long to search"),
+        (&" ".repeat(TEXT_BYTES_MAX + 1), "the script is longer"),
+        (&format!("return {}a{}", "(".repeat(60), (".a".repeat(500) + ")").repeat(60)), "nonexistent"),
+    ]);
+}
+
+#[test]
+fn the_cache_drops_the_oldest_script() {
+    let cache = ScriptCache::default();
+    let scripts: Vec<_> = (0..=SCRIPTS_MAX).map(|number| Script::new(&number.to_le_bytes())).collect();
+    scripts.iter().for_each(|script| cache.insert(script));
+    assert_eq!(cache.get(scripts[0].sha().as_bytes()), None);
+    assert_eq!(cache.get(scripts[1].sha().to_uppercase().as_bytes()).as_ref(), Some(&scripts[1]));
+    cache.clear();
+    assert_eq!(cache.get(scripts[1].sha().as_bytes()), None);
+}
+
+/// The time of a script that should end by itself.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn expect(cases: &[(&str, &str)]) {
+    for (text, reply) in cases {
+        assert_eq!(eval(text, PATIENCE), *reply, "{text}");
+    }
+}
+
+/// Checks a part of each error, and that another script runs after it.
+fn expect_errors(cases: &[(&str, &str)]) {
+    for (text, part) in cases {
+        let reply = eval(text, PATIENCE);
+        assert!(reply.starts_with('-') && reply.contains(part), "{text}: {reply}");
+        expect(&[("return 1", ":1")]);
+    }
+}
+
+/// Returns the reply in RESP2, on one line.
+fn eval(text: &str, time: Duration) -> String {
+    let script = Script::new(text.as_bytes());
+    let mut out = Vec::new();
+    run(&script, &[b"k".into()], &[b"a".into()], Instant::now() + time, &mut command)
+        .encode(Protocol::Resp2, &mut out);
+    String::from_utf8(out)
+        .unwrap()
+        .replace("\r\n", " ")
+        .replace(script.sha(), "SHA")
+        .trim_end_matches(' ')
+        .into()
+}
+
+fn command(words: Vec<Vec<u8>>) -> Reply {
+    match words[0].as_slice() {
+        b"echo" => Reply::Array(words.into_iter().skip(1).map(Reply::Bulk).collect()),
+        b"all" => Reply::Array(vec![
+            Reply::OK,
+            Reply::Integer(5),
+            Reply::NullArray,
+            Reply::Map(vec![(Reply::bulk("a"), Reply::Integer(1))]),
+            Reply::Set(vec![Reply::bulk("b")]),
+            Reply::Text("c".into()),
+        ]),
+        _ => Reply::error("WRONGTYPE no"),
+    }
+}
