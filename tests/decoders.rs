@@ -10,6 +10,7 @@ use meridian_core::delta::Effect;
 use meridian_core::delta_log::Rest;
 use meridian_core::inspect::{FieldEntry, Finding, Inspection, Piece};
 use meridian_core::message::Message;
+use meridian_core::publication::ChannelMessage;
 use meridian_core::repair::{Leaves, RepairRefusal, RepairRequest, RepairResponse};
 use meridian_core::storage::Space;
 use meridian_core::strong::StrongContent;
@@ -213,8 +214,13 @@ fn the_samples_have_every_message() {
         },
         Message::Version(_) => 10,
         Message::Relay { .. } => 17,
+        Message::Channel(message) => match **message {
+            ChannelMessage::Publish { .. } => 18,
+            ChannelMessage::Await { .. } => 19,
+            ChannelMessage::Applied { .. } => 20,
+        },
     };
-    check_all(&samples::messages(), message, 18);
+    check_all(&samples::messages(), message, 21);
 }
 
 #[test]

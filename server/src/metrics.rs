@@ -88,6 +88,8 @@ metrics! {
         "Bytes of messages received from peers";
     peer_messages_dropped: Counter = "meridian_peer_messages_dropped_total",
         "Messages dropped because a peer's queue was full; the peer fetches their content later";
+    publications_dropped: Counter = "meridian_publications_dropped_total",
+        "Pub/sub messages of peers dropped because too many waited for their writes";
     staleness_seconds: Gauge = "meridian_staleness_seconds",
         "Time since which this node may lack writes of another data node; +Inf if it is unknown";
     missing_deltas: Gauge = "meridian_missing_deltas",

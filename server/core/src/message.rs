@@ -14,6 +14,7 @@
 //! | 9 | `Version` | the version of the sender's data, and whether it agrees to the switch | none |
 //! | 10 | `Strong` | calls for the leader and its answers, committed rounds, or the state of a copy | see the module `strong` |
 //! | 11 | `Relay` | a `Fresh` for all holders in the receiver's region | none; a `Fresh` to the others |
+//! | 12 | `Channel` | a client's publication, or a question whether it may be delivered | see the module `publication` |
 
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::coordinator::CoordinatorMessage;
@@ -21,6 +22,7 @@ use crate::delta::{DELTA_BYTES_MIN, Delta};
 use crate::delta_log::Rest;
 use crate::id::{OriginId, ShardId};
 use crate::idempotency::KeyTimes;
+use crate::publication::ChannelMessage;
 use crate::repair::{RepairRequest, RepairResponse};
 use crate::strong::StrongMessage;
 use crate::version::VersionNotice;
@@ -102,6 +104,8 @@ pub enum Message {
     Version(VersionNotice),
     /// A message about the strong store. Only a cluster that has one sends it.
     Strong(Box<StrongMessage>),
+    /// A message about a publication. Only a cluster that has switched its version sends it.
+    Channel(Box<ChannelMessage>),
 }
 
 /// The id of a poll.
@@ -190,7 +194,8 @@ impl Message {
             | Message::Report(_)
             | Message::Coordinator(_)
             | Message::Version(_)
-            | Message::Strong(_) => None,
+            | Message::Strong(_)
+            | Message::Channel(_) => None,
         }
     }
 
@@ -211,6 +216,7 @@ const COORDINATOR: u8 = 8;
 const VERSION: u8 = 9;
 const STRONG: u8 = 10;
 const RELAY: u8 = 11;
+const CHANNEL: u8 = 12;
 /// Minimum number of bytes of an encoded [`ReplicaReport`].
 const REPLICA_REPORT_BYTES_MIN: usize = 4;
 
@@ -275,6 +281,10 @@ impl Encode for Message {
                 out.push(STRONG);
                 message.encode(out);
             }
+            Message::Channel(message) => {
+                out.push(CHANNEL);
+                message.encode(out);
+            }
             Message::Coordinator(message) => {
                 out.push(COORDINATOR);
                 message.encode(out);
@@ -291,6 +301,7 @@ impl Encode for Message {
             REPORT => return Report::decode(input).map(Message::Report),
             VERSION => return VersionNotice::decode(input).map(Message::Version),
             STRONG => return Ok(Message::Strong(Box::new(StrongMessage::decode(input)?))),
+            CHANNEL => return Ok(Message::Channel(Box::new(ChannelMessage::decode(input)?))),
             COORDINATOR => {
                 let message = CoordinatorMessage::decode(input)?;
                 return Ok(Message::Coordinator(Box::new(message)));

@@ -121,6 +121,8 @@ pub enum Bug {
     PlannedCopyCounts,
     /// Health: a copy counts however far it is behind.
     LagIsHealthy,
+    /// Channels: a publication does not wait for the writes before it.
+    EarlyPublication,
     /// Durability: a read of a damaged row answers that the key does not exist.
     AbsenceAnswered,
     /// Durability: accepts deltas of other nodes without enough free disk space.

@@ -96,7 +96,7 @@ impl Reply {
             Reply::Set(items) if is_resp3 => put_items(out, b'~', items, protocol),
             Reply::Push(items) if is_resp3 => put_items(out, b'>', items, protocol),
             Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
-                put_items(out, b'*', items, protocol)
+                put_items(out, b'*', items, protocol);
             }
             Reply::Map(pairs) => {
                 let (kind, length) = if is_resp3 { (b'%', pairs.len()) } else { (b'*', 2 * pairs.len()) };

@@ -18,6 +18,7 @@ use crate::disk::data_dir::{DataDir, Mark};
 use crate::disk::rocks::Rocks;
 use crate::metrics::Metrics;
 use crate::node::bulk::BulkQueue;
+use crate::node::channels::Channels;
 use crate::node::clock::{self, ClusterLead};
 use crate::node::committer::{self, Committer, Destinations, WrittenTurn};
 use crate::node::dropped;
@@ -132,6 +133,7 @@ pub fn start(
         stalls: handle.stalls.clone(),
         room: handle.room.clone(),
         known_room: Room::Enough,
+        channels: handle.channels().clone(),
         data_dir,
         rocks: rocks.clone(),
         replicas,
@@ -204,6 +206,7 @@ struct Driver {
     room: Arc<ArcSwap<Room>>,
     /// The value of `room` that the node knows.
     known_room: Room,
+    channels: Arc<Channels>,
     data_dir: Arc<DataDir>,
     rocks: Rocks,
     replicas: ReplicaTable,
@@ -292,12 +295,14 @@ impl Driver {
             self.known_room = room;
             self.node.step(now, &disk, Input::Room(room))?;
         }
+        self.node.set_home(self.channels.home());
         if now.mono_ms >= self.next_tick_ms {
             self.next_tick_ms = now.mono_ms + TICK_MS;
             self.node.step(now, &disk, Input::Tick)?;
             self.membership.set_standing(&self.node);
             self.metrics.log_bytes.set(self.node.log_bytes() as f64);
             self.metrics.deltas_cut.absolute(self.node.deltas_cut());
+            self.metrics.publications_dropped.absolute(self.node.publications_dropped());
         }
         if now.mono_ms >= self.next_background_ms && self.node.has_work() {
             self.next_background_ms = now.mono_ms + BACKGROUND_INTERVAL_MS;

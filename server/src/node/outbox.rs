@@ -32,7 +32,7 @@ pub enum Lane {
     Coordinator,
     /// Regular polls, reports and pulls.
     Polls,
-    /// New deltas, and the polls of requests, which ask whether these have arrived.
+    /// New deltas, publications, and the polls of requests, which ask whether deltas have arrived.
     Fresh,
     /// Answers to pulls, repairs, and copies of the strong keys.
     Bulk,
@@ -64,7 +64,7 @@ impl Lane {
         match message {
             Message::Strong(message) if message.is_bulk() => Lane::Bulk,
             Message::Coordinator(_) | Message::Version(_) | Message::Strong(_) => Lane::Coordinator,
-            Message::Fresh { .. } | Message::Relay { .. } => Lane::Fresh,
+            Message::Fresh { .. } | Message::Relay { .. } | Message::Channel(_) => Lane::Fresh,
             Message::Poll { scope: PollScope::Shards(_), .. } => Lane::Fresh,
             Message::Poll { .. } | Message::Report(_) | Message::Pull { .. } => Lane::Polls,
             Message::Missing { .. } | Message::Ask { .. } | Message::Answer { .. } => Lane::Bulk,
@@ -177,6 +177,7 @@ fn footprint(message: &Message) -> usize {
         Message::Strong(message) => {
             return size_of::<Message>() + size_of::<StrongMessage>() + message.footprint();
         }
+        Message::Channel(message) => return size_of::<Message>() + message.footprint(),
         Message::Ask { ask, .. } => return size_of::<Message>() + ask.footprint(),
         Message::Answer { answer, .. } => return size_of::<Message>() + answer.footprint(),
     };

@@ -6,9 +6,11 @@ use super::members::{MEMBERS_MAX, Member, Members};
 use super::{inspect, link};
 use crate::decoder::Decoder;
 use crate::identity::Cluster;
+use crate::node::channels::{Channels, Topic, TopicChanges};
 use crate::node::published::ReplicaSummary;
 use meridian_api::cluster::Role;
-use meridian_core::id::{Dot, OriginId};
+use meridian_core::codec::Encode as _;
+use meridian_core::id::{Dot, NodeId, OriginId};
 use meridian_core::name::{Bucket, Key};
 use meridian_core::version::{Version, VersionNotice};
 use std::pin::pin;
@@ -18,13 +20,14 @@ use uuid::Uuid;
 /// Maximum memory for a byte of JSON, because each string is allocated separately.
 const JSON: u64 = 128;
 
-pub(crate) const DECODERS: [Decoder; 5] = [
+pub(crate) const DECODERS: [Decoder; 6] = [
     // The body is read in chunks of a fixed length, and compared with a copy.
     Decoder { name: "frame", check: frames, seeds: some_frames, memory_per_byte: 16 },
     Decoder { name: "hello", check: hello, seeds: some_hellos, memory_per_byte: JSON },
     Decoder { name: "members", check: members, seeds: some_members, memory_per_byte: JSON },
     Decoder { name: "inspect-request", check: inspect_request, seeds: inspect_requests, memory_per_byte: 64 },
     Decoder { name: "vectors", check: vectors, seeds: some_vectors, memory_per_byte: 64 },
+    Decoder { name: "topics", check: topics, seeds: some_topics, memory_per_byte: 256 },
 ];
 
 fn cluster() -> Cluster {
@@ -143,4 +146,22 @@ fn some_vectors() -> Vec<Vec<u8>> {
         seeds.push(all.clone());
     }
     seeds
+}
+
+/// A peer's subscriptions count only while its stream lasts.
+fn topics(bytes: &[u8]) -> bool {
+    let Ok(changes) = TopicChanges::from_bytes(bytes) else { return false };
+    assert_eq!(changes.to_bytes(), bytes);
+    let channels = Channels::default();
+    let is_applied = channels.receiver(NodeId(2)).apply(&changes).is_ok();
+    assert_eq!(channels.audience(b"news"), (0, Vec::new()));
+    is_applied
+}
+
+fn some_topics() -> Vec<Vec<u8>> {
+    let counts = [(false, "old", 0), (false, "news", 300), (true, "n*", 1)]
+        .map(|(is_pattern, name, count)| (Topic { is_pattern, name: name.as_bytes().into() }, count));
+    [true, false]
+        .map(|is_whole| TopicChanges { version: 7, is_whole, counts: counts.to_vec() }.to_bytes())
+        .into()
 }

@@ -11,14 +11,15 @@
 //! | bidirectional | 4 | a request for the state of the node (`status`); the answer is one frame |
 //! | bidirectional | 5 | a call of the service that the peer forwards, and the answer, in frames |
 //! | bidirectional | 16 | a request for the newest certificate (`trust`); the answer is one frame |
+//! | bidirectional | 17 | the subscriptions to channels, and their confirmations (`topics`) |
 //!
 //! A stream of an unknown kind is refused, and the connection goes on.
 
 use super::call::{CallStream, Forwarding};
 use super::frame::{self, FRAME_BYTES_MAX};
-use super::hello::CloseReason;
+use super::hello::{CloseReason, PROTOCOL_PREVIOUS};
 use super::messages::{self, SendTerms};
-use super::{Member, PeersState, inspect, status, trust};
+use super::{Member, PeersState, inspect, status, topics, trust};
 use crate::node::outbox::{Lane, Queues};
 use crate::node::published::{ReplicaSummary, ReplicaTable};
 use anyhow::Context as _;
@@ -66,7 +67,10 @@ pub(super) async fn serve(
         let _dropped = peer_is_up.await;
         reader.await
     });
-    tasks.spawn(answer_requests(shared.clone(), connection.clone()));
+    tasks.spawn(answer_requests(shared.clone(), peer, connection.clone()));
+    if terms.protocol != PROTOCOL_PREVIOUS {
+        tasks.spawn(topics::tell(shared.clone(), connection.clone()));
+    }
     let reason = tokio::select! {
         error = connection.closed() => error.to_string(),
         Some(ended) = tasks.join_next() => match ended {
@@ -152,13 +156,17 @@ pub(super) async fn send_members(connection: Connection, members: Vec<Member>) {
 
 // -- requests -------------------------------------------------------------------------------------
 
-async fn answer_requests(shared: Arc<PeersState>, connection: Connection) -> anyhow::Result<()> {
+async fn answer_requests(
+    shared: Arc<PeersState>,
+    peer: NodeId,
+    connection: Connection,
+) -> anyhow::Result<()> {
     let mut answers = JoinSet::new();
     loop {
         tokio::select! {
             streams = connection.accept_bi() => {
                 let (send, receive) = streams?;
-                answers.spawn(answer_request(shared.clone(), connection.clone(), send, receive));
+                answers.spawn(answer_request(shared.clone(), peer, connection.clone(), send, receive));
             }
             Some(ended) = answers.join_next() => {
                 ended??;
@@ -169,6 +177,7 @@ async fn answer_requests(shared: Arc<PeersState>, connection: Connection) -> any
 
 async fn answer_request(
     shared: Arc<PeersState>,
+    peer: NodeId,
     connection: Connection,
     mut send: SendStream,
     mut receive: RecvStream,
@@ -193,6 +202,7 @@ async fn answer_request(
             let bundle = shared.endpoint.bundles.borrow().clone();
             trust::answer(&connection, &bundle, send).await
         }
+        topics::REQUEST => topics::hear(&shared, peer, send, receive).await,
         inspect::REQUEST => inspect::answer(shared, send, receive).await,
         status::REQUEST => {
             status::answer(&shared, send).await;

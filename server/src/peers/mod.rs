@@ -29,6 +29,7 @@ mod faults;
 pub(crate) mod frame;
 mod hello;
 mod inspect;
+mod topics;
 mod link;
 mod members;
 mod messages;

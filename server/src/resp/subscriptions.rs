@@ -44,6 +44,7 @@ impl Subscriptions {
             self.topics.insert(topic);
             replies.push(confirmation(kind, Reply::bulk(name.clone()), self.topics.len()));
         }
+        channels.confirmed().await;
         replies
     }
 

@@ -19,12 +19,19 @@ const COORDINATOR: u8 = 8;
 const VERSION: u8 = 9;
 const STRONG: u8 = 10;
 const RELAY: u8 = 11;
+const CHANNEL: u8 = 12;
 
 /// Memory for deltas, which are read, written and read again.
 const DELTAS: u64 = 3 * FOOTPRINT_PER_BYTE_MAX as u64;
 const LISTS: u64 = 64;
 
-pub(super) const TARGETS: [Target; 12] = [
+pub(super) const TARGETS: [Target; 13] = [
+    Target {
+        name: "message-channel",
+        check: check::<CHANNEL>,
+        seeds: seeds::<CHANNEL>,
+        memory_per_byte: LISTS,
+    },
     Target { name: "message-fresh", check: check::<FRESH>, seeds: seeds::<FRESH>, memory_per_byte: DELTAS },
     Target { name: "message-relay", check: check::<RELAY>, seeds: seeds::<RELAY>, memory_per_byte: DELTAS },
     Target { name: "report-stream", check: report_stream, seeds: short_reports, memory_per_byte: DELTAS },
@@ -73,6 +80,7 @@ pub fn target_of(message: &Message) -> &'static str {
         Message::Coordinator(_) => "message-coordinator",
         Message::Version(_) => "message-version",
         Message::Strong(_) => "message-strong",
+        Message::Channel(_) => "message-channel",
     }
 }
 

@@ -22,6 +22,7 @@ use meridian_core::merkle::FANOUT;
 use meridian_core::message::{Message, PollId, PollScope, RepairRequestId, ReplicaReport, Report};
 use meridian_core::name::{Bucket, ContentType, Key, Member, ShardCount};
 use meridian_core::path::{Field, Path};
+use meridian_core::publication::{ChannelMessage, Publication};
 use meridian_core::receipt::{Double, Receipt};
 use meridian_core::repair::{CanonicalRow, Leaves, RepairRefusal, RepairRequest, RepairResponse, RowKey};
 use meridian_core::storage::Space;
@@ -375,7 +376,19 @@ pub fn messages() -> Vec<Message> {
         |version| VersionNotice { version, holds: version == Version::Previous, founder: ORIGINS[0] };
     messages.extend(versions().map(notice).map(Message::Version));
     messages.extend(strong::messages().into_iter().map(|message| Message::Strong(Box::new(message))));
+    messages.extend(channel_messages().map(|message| Message::Channel(Box::new(message))));
     messages
+}
+
+fn channel_messages() -> [ChannelMessage; 3] {
+    let id = Dot::new(ORIGINS[0], 300);
+    let after = vec![(ShardId(0), id), (ShardId(300), Dot::new(ORIGINS[1], SEQ_MAX))];
+    let publication = Publication { channel: b"news".as_slice().into(), payload: [0xff; 200].into() };
+    [
+        ChannelMessage::Publish { id, previous: 7, after: after.clone(), publication },
+        ChannelMessage::Await { id, after },
+        ChannelMessage::Applied { id },
+    ]
 }
 
 /// Returns every version of a node.

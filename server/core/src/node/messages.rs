@@ -121,7 +121,8 @@ impl Node {
             | Message::Report(_)
             | Message::Coordinator(_)
             | Message::Version(_)
-            | Message::Strong(_) => {
+            | Message::Strong(_)
+            | Message::Channel(_) => {
                 unreachable!("the message has a shard")
             }
         })?;

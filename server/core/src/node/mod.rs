@@ -69,6 +69,8 @@ pub use crate::coordinator::Role;
 pub use crate::room::Room;
 pub use batch::{AtomicBatch, BatchError};
 use catch_up::CatchUp;
+use channels::Channels;
+pub use channels::HOLD_MS;
 use cluster_time::ClusterClock;
 pub use condition::{Condition, Wait, Waited};
 pub use config::Config;
@@ -118,6 +120,7 @@ pub struct Node {
     polls: Polls,
     early_polls: EarlyPolls,
     waits: Waits,
+    channels: Channels,
     /// The time of the last step, in milliseconds.
     stepped_ms: u64,
     repairs: Repairs,
@@ -187,6 +190,7 @@ impl Node {
             polls: Polls::default(),
             early_polls: EarlyPolls::default(),
             waits: Waits::default(),
+            channels: Channels::default(),
             stepped_ms: 0,
             repairs: Repairs::default(),
             deltas_cut: 0,
@@ -249,12 +253,14 @@ impl Node {
                 self.tell_strong(step, |strong, step| strong.set_connected(step, peer, true))?;
                 self.greet(peer);
                 self.end_purges_with(peer);
+                self.channels.forget(peer);
                 self.peer_up(now, peer);
             }
             Input::PeerDown(peer) => {
                 self.coordinate(|coordinator| coordinator.peer_down(peer));
                 self.tell_strong(step, |strong, step| strong.set_connected(step, peer, false))?;
                 self.pulls.down(peer);
+                self.channels.forget(peer);
                 self.versions.peer_down(peer);
                 self.end_repairs_with(step, peer)?;
             }
@@ -294,6 +300,7 @@ impl Node {
                 self.polled(step.now, from, id, scope);
             }
             Message::Report(report) => self.reported(step, from, report)?,
+            Message::Channel(message) => self.channel_message(step.now, from, *message),
             Message::Version(notice) => self.hear_version(from, notice),
             message => self.message(step, from, message)?,
         }
@@ -325,6 +332,7 @@ impl Node {
         self.end_coordination();
         self.end_polls();
         self.end_turn_of_waits();
+        self.end_channels();
         if self.applied != self.applied_written {
             rows::put_applied(&mut self.turn.batch, self.applied);
             self.turn.batch.keep();

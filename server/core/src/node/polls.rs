@@ -40,7 +40,7 @@ pub(super) struct Polls {
     /// The time of the next poll to all peers, in milliseconds.
     due_ms: u64,
     /// Number of changes of the own replicas in this run, plus one.
-    changes: u64,
+    pub(super) changes: u64,
     /// `changes` when the changed replicas were last compared with those of the peers.
     reviewed: u64,
     /// `changes` when the roots were last due. A peer that knows fewer changes gets roots.
@@ -234,7 +234,7 @@ impl Node {
     }
 
     /// Returns the shards whose replicas have changed.
-    fn changed_since(&self, changes: u64) -> Vec<ShardId> {
+    pub(super) fn changed_since(&self, changes: u64) -> Vec<ShardId> {
         self.config.shards.shards().filter(|shard| self.shards[*shard].changed > changes).collect()
     }
 

@@ -2,7 +2,12 @@
 
 mod inbox;
 mod topics;
+mod changes;
+mod exchange;
 
+use arc_swap::ArcSwapOption;
+pub use changes::TopicChanges;
+use changes::Untold;
 use inbox::Counted;
 pub use inbox::{Delivery, Inbox};
 use meridian_core::id::NodeId;
@@ -10,6 +15,7 @@ use meridian_core::publication::Publication;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::watch;
 use topics::Topics;
 pub use topics::{TooManyTopics, Topic};
 
@@ -21,14 +27,25 @@ const UNREAD_BYTES_MAX: usize = 256 << 20;
 pub struct Channels {
     tables: Mutex<Tables>,
     unread_bytes: Arc<AtomicUsize>,
+    /// Announces a change of the own subscriptions.
+    changes: watch::Sender<()>,
+    /// Announces that a peer has confirmed changes, or is gone.
+    confirmations: watch::Sender<()>,
+    home: ArcSwapOption<NodeId>,
 }
 
 #[derive(Default)]
 struct Tables {
     /// The subscribers at this node, by the addresses of their inboxes.
     own: Topics<BTreeMap<usize, Arc<Inbox>>>,
-    /// The numbers of subscribers at each connected peer.
-    peers: BTreeMap<NodeId, Topics<usize>>,
+    /// The numbers of subscribers at each connected peer, by peer and number of the receiver.
+    peers: BTreeMap<(NodeId, u64), Topics<usize>>,
+    /// Number of changes of `own`.
+    version: u64,
+    /// The changes for each connected peer, by the number of the sender.
+    untold: BTreeMap<u64, Untold>,
+    /// Number of senders and receivers so far.
+    ends: u64,
 }
 
 impl Channels {
@@ -37,7 +54,7 @@ impl Channels {
         let tables = self.lock();
         let mut receivers = tables.own.matching(channel).map(|(_, inboxes)| inboxes.len()).sum();
         let mut nodes = Vec::new();
-        for (peer, topics) in &tables.peers {
+        for ((peer, _), topics) in &tables.peers {
             let count: usize = topics.matching(channel).map(|(_, count)| count).sum();
             receivers += count;
             nodes.extend((count > 0).then_some(*peer));
@@ -67,7 +84,9 @@ impl Channels {
     /// # Errors
     /// The topic is new, and the node has too many.
     pub fn subscribe(&self, topic: &Topic, inbox: &Arc<Inbox>) -> Result<(), TooManyTopics> {
-        self.lock().own.entry(topic)?.insert(Arc::as_ptr(inbox).addr(), inbox.clone());
+        let mut tables = self.lock();
+        tables.own.entry(topic)?.insert(Arc::as_ptr(inbox).addr(), inbox.clone());
+        self.announce(tables, topic);
         Ok(())
     }
 
@@ -79,6 +98,16 @@ impl Channels {
         if inboxes.is_empty() {
             tables.own.remove(topic);
         }
+        self.announce(tables, topic);
+    }
+
+    /// Sets the node at which the subscribers read; `None` if they read here.
+    pub fn set_home(&self, home: Option<NodeId>) {
+        self.home.store(home.map(Arc::new));
+    }
+
+    pub(super) fn home(&self) -> Option<NodeId> {
+        self.home.load().as_deref().copied()
     }
 
     /// Puts a publication into the inboxes of its subscribers at this node.
@@ -100,15 +129,22 @@ impl Channels {
 
     /// Overruns the fullest inboxes until a quarter of the memory for all of them is free.
     fn shed(&self, tables: &Tables) {
-        let topics = [false, true].into_iter().flat_map(|is_pattern| tables.own.of_kind(is_pattern).values());
+        let inboxes = tables.own.all().flat_map(|(_, inboxes)| inboxes);
         let by_size: BTreeMap<_, _> =
-            topics.flatten().map(|(address, inbox)| ((inbox.bytes(), *address), inbox)).collect();
+            inboxes.map(|(address, inbox)| ((inbox.bytes(), *address), inbox)).collect();
         for ((bytes, _), inbox) in by_size.into_iter().rev() {
             if bytes == 0 || self.unread_bytes.load(Ordering::Relaxed) <= UNREAD_BYTES_MAX / 4 * 3 {
                 break;
             }
             inbox.overrun();
         }
+    }
+
+    fn announce(&self, mut tables: MutexGuard<'_, Tables>, topic: &Topic) {
+        tables.version += 1;
+        tables.untold.values_mut().for_each(|untold| untold.add(topic));
+        drop(tables);
+        self.changes.send_replace(());
     }
 
     fn distinct(&self, is_pattern: bool) -> BTreeSet<Arc<[u8]>> {

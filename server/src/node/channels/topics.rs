@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 /// Maximum bytes of the channels that have subscribers at one node, each with
 /// [`CHANNEL_OVERHEAD_BYTES`]. A further subscription is refused.
-const CHANNELS_BYTES_MAX: usize = 32 << 20;
+const CHANNELS_BYTES_MAX: usize = 16 << 20;
 /// Approximate memory of a channel besides its name, in bytes.
 const CHANNEL_OVERHEAD_BYTES: usize = 64;
 /// Maximum bytes of the patterns that have subscribers at one node. Each publication is compared
@@ -74,6 +74,13 @@ impl<T: Default> Topics<T> {
 
     pub(super) fn of_kind(&self, is_pattern: bool) -> &BTreeMap<Arc<[u8]>, T> {
         &self.kinds[usize::from(is_pattern)]
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = (Topic, &T)> {
+        [false, true].into_iter().flat_map(|is_pattern| {
+            let named = self.of_kind(is_pattern).iter();
+            named.map(move |(name, value)| (Topic { is_pattern, name: name.clone() }, value))
+        })
     }
 
     /// Returns the value of a channel, and those of the patterns that match it.
