@@ -197,9 +197,9 @@ failover: build ## kills, cuts off and pauses the leader of strong keys, 100 tim
 # REDIS=file and ETCD=file name ready binaries. Debian's packages are only unpacked: installing them
 # would start servers. Without apt-get, the peers in the search path are measured.
 PEERS_DIRECTORY = $(abspath $(TARGET_DIRECTORY))/peers
-APT = $(shell command -v apt-get)
-REDIS ?= $(if $(APT),$(PEERS_DIRECTORY)/usr/bin/redis-server)
-ETCD ?= $(if $(APT),$(PEERS_DIRECTORY)/usr/bin/etcd)
+APT_GET = $(shell command -v apt-get)
+REDIS ?= $(if $(APT_GET),$(PEERS_DIRECTORY)/usr/bin/redis-server)
+ETCD ?= $(if $(APT_GET),$(PEERS_DIRECTORY)/usr/bin/etcd)
 .PHONY: peers
 peers: RESULT = $(TARGET_DIRECTORY)/bench/peers.json
 peers: $(REDIS) $(ETCD) build ## compares Meridian with Redis and etcd in 7 minutes, and writes the figures to RESULT=file
@@ -224,6 +224,8 @@ $(PEERS_DIRECTORY)/usr/bin/redis-server $(PEERS_DIRECTORY)/usr/bin/etcd:
 	apt-get download $(PACKAGES) $$(libraries 2>/dev/null) &>/dev/null || \
 		{ "$${sudo[@]}" apt-get update --quiet >/dev/null; apt-get download $(PACKAGES) $$(libraries); }; \
 	for package in *.deb; do dpkg -x "$$package" "$(PEERS_DIRECTORY)"; done; rm -r "$@.packages"
+
+include tests/redis-clients/clients.mk
 
 TABLE_FAULTS = cut-off,alone,node-cut-off,killed,hangs,disk-lost,loss,slow,narrow,expiry,join,removal
 .PHONY: table
