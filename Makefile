@@ -156,7 +156,7 @@ transfer: build ## measures import, export, backup and restore with KEYS keys; a
 	cargo run --release --quiet --package meridian-bench -- transfer \
 		--bin $(TARGET_DIRECTORY)/release/meridian --keys $(KEYS)
 
-# The tests of these two targets are built as in `make test`.
+# The tests of these targets are built as in `make test`.
 SUITE = cp -f "$(TARGET_DIRECTORY)/release/meridian" "$(TARGET_DIRECTORY)/meridian-tested"; \
 	export MERIDIAN_BIN="$(abspath $(TARGET_DIRECTORY))/meridian-tested"; \
 	cargo test --release --workspace --config tests/profile.toml --test
@@ -200,20 +200,33 @@ PEERS_DIRECTORY = $(abspath $(TARGET_DIRECTORY))/peers
 APT_GET = $(shell command -v apt-get)
 REDIS ?= $(if $(APT_GET),$(PEERS_DIRECTORY)/usr/bin/redis-server)
 ETCD ?= $(if $(APT_GET),$(PEERS_DIRECTORY)/usr/bin/etcd)
+RUN_PEERS = mkdir -p "$(dir $(RESULT))"; \
+	cargo build --release --quiet --package meridian-bench; \
+	LD_LIBRARY_PATH="$$(echo "$(PEERS_DIRECTORY)"/usr/lib/*-linux-*)$${LD_LIBRARY_PATH:+:$$LD_LIBRARY_PATH}" \
+	$(TARGET_DIRECTORY)/release/meridian-bench peers --bin $(TARGET_DIRECTORY)/release/meridian \
+	$(if $(REDIS),--redis "$(REDIS)") \
+	--label "$$(git describe --always --dirty 2>/dev/null || echo unknown)" --json "$(RESULT)"
 .PHONY: peers
 peers: RESULT = $(TARGET_DIRECTORY)/bench/peers.json
 peers: $(REDIS) $(ETCD) build ## compares Meridian with Redis and etcd in 7 minutes, and writes the figures to RESULT=file
-	@mkdir -p "$(dir $(RESULT))"
 	cargo build --release --quiet --package meridian --features ceiling --bin meridian-ceiling
-	cargo build --release --quiet --package meridian-bench
-	LD_LIBRARY_PATH="$$(echo "$(PEERS_DIRECTORY)"/usr/lib/*-linux-*)$${LD_LIBRARY_PATH:+:$$LD_LIBRARY_PATH}" \
-		$(TARGET_DIRECTORY)/release/meridian-bench peers --bin $(TARGET_DIRECTORY)/release/meridian \
-		$(if $(REDIS),--redis "$(REDIS)") $(if $(ETCD),--etcd "$(ETCD)") \
-		--label "$$(git describe --always --dirty 2>/dev/null || echo unknown)" --json "$(RESULT)" $(ARGS)
+	$(RUN_PEERS) $(if $(ETCD),--etcd "$(ETCD)") $(ARGS)
 	@echo "All figures: $(RESULT)"
 
 test: $(REDIS)
-test: export REDIS := $(REDIS)
+test redis-test: export REDIS := $(REDIS)
+
+.PHONY: redis-test
+redis-test: export REDIS_COMMANDS = $(or $(COMMANDS),1000000)
+redis-test: export REDIS_SEED = $(or $(SEED),1)
+redis-test: $(REDIS) build ## compares the replies to a million random commands with Redis; takes COMMANDS and SEED
+	$(SUITE) redis -- --nocapture like_redis
+
+.PHONY: redis-bench
+redis-bench: RESULT = $(TARGET_DIRECTORY)/bench/redis.json
+redis-bench: $(REDIS) build ## compares the Redis port with Redis in 3 minutes, and writes the figures to RESULT=file
+	$(RUN_PEERS) --parts redis-port $(ARGS)
+	@echo "All figures: $(RESULT)"
 
 # The libraries are those that apt-get would install too.
 $(PEERS_DIRECTORY)/usr/bin/redis-server: PACKAGES = redis-server redis-tools

@@ -118,6 +118,8 @@ pub(crate) enum Part {
     ThreeNodes,
     /// GET among many keys, compared with a tenth of them.
     ManyKeys,
+    /// SET, INCR and GET over the Redis protocol, from the `redis-benchmark` beside `--redis`.
+    RedisPort,
 }
 
 impl PeerOptions {

@@ -4,6 +4,7 @@
 //!   one node:    PUT and GET of Meridian, Redis and the ceilings
 //!   three nodes: `quorum` and strong keys of Meridian, and etcd
 //!   many keys:   GET of a large node and of a small one
+//!   Redis port:  SET, INCR and GET of Meridian and Redis, from `redis-benchmark`
 //! ```
 //!
 //! Each of these parts starts and ends its own processes, of which one at a time has load. As in
@@ -19,6 +20,7 @@ mod race;
 mod one_node;
 mod three_nodes;
 mod many_keys;
+mod redis_port;
 
 use crate::machine::Machine;
 use crate::options::{CeilingOptions, Part, PeerOptions};
@@ -80,6 +82,7 @@ pub(crate) fn run(peers: PeerOptions) -> anyhow::Result<()> {
             Part::OneNode => one_node::run(&options, redis.as_ref().map(|redis| &*redis.path))?,
             Part::ThreeNodes => three_nodes::run(&options, etcd.as_ref().map(|etcd| &*etcd.path))?,
             Part::ManyKeys => many_keys::run(&options, many_keys)?,
+            Part::RedisPort => redis_port::run(&options, redis.as_ref().map(|redis| &*redis.path))?,
         });
     }
     let report = PeerReport {

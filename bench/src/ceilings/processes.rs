@@ -113,11 +113,16 @@ impl Processes {
 impl Server {
     /// Starts a node that keeps its files in a directory.
     pub(crate) fn node(binary: &Path, directory: &Path) -> anyhow::Result<Server> {
+        Server::node_with(binary, directory, &[])
+    }
+
+    /// Like [`Server::node`], with further options.
+    pub(crate) fn node_with(binary: &Path, directory: &Path, options: &[&str]) -> anyhow::Result<Server> {
         let mut command = Command::new(binary);
         // The node creates its certificates here, not in the user's directory.
         command.env("XDG_DATA_HOME", directory);
         command.args(["start", "--log", "warn", "--peer", "127.0.0.1:0", "--data-dir"]);
-        command.arg(directory.join("node"));
+        command.arg(directory.join("node")).args(options);
         Server::start(command)
     }
 
