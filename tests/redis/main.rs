@@ -1,1 +1,11 @@
 //! The Redis protocol, on processes of the binary that ships.
+
+mod access;
+mod differential;
+mod faults;
+mod homes;
+mod input;
+mod large;
+mod merging;
+mod setup;
+mod spread;

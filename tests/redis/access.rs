@@ -1,0 +1,123 @@
+//! Access tokens and TLS.
+
+use crate::setup::{expect, scan, wait_for};
+use meridian_tests::process::{NodeProcess, Scratch, bind_unused};
+use meridian_tests::redis::{self, program};
+use meridian_tests::resp::Connection;
+use serde_json::{Value, json};
+use std::net::TcpListener;
+use std::{fs, slice};
+
+fn start(scratch: &Scratch, name: &str, options: &[&str]) -> NodeProcess {
+    let (directory, home) = (scratch.path().join(name), scratch.path().join("home"));
+    let mut node = NodeProcess::prepare(name, &directory, &home, options).expect("free ports");
+    node.serve_redis().and_then(|()| node.restart()).expect("the node starts");
+    node
+}
+
+/// Sends a request with the node's `admin.token`, and returns the answer.
+fn administer(node: &NodeProcess, method: &str, target: &str, body: &str) -> Value {
+    let token = fs::read_to_string(node.data().join("admin.token")).expect("the node has written it");
+    let headers = [("authorization", &format!("Bearer {token}")[..])];
+    let answer = node.request(method, target, &headers, body.as_bytes()).expect("the node answers");
+    assert!(answer.status < 300, "{}", answer.text());
+    answer.json()
+}
+
+/// Creates a token for database 0, and returns its secret.
+fn create(node: &NodeProcess, name: &str, allow: &[&str], prefix: &str) -> String {
+    let token = json!({"name": name, "allow": allow, "buckets": ["redis-0"], "prefix": prefix});
+    administer(node, "POST", "/v1/tokens", &token.to_string())["token"].as_str().expect("a secret").into()
+}
+
+fn log_in(node: &NodeProcess, secret: &str) -> Connection {
+    let mut connection = Connection::open(node.redis());
+    wait_for(&mut connection, &format!("AUTH {secret}"), "OK");
+    wait_for(&mut connection, "EXISTS app/none", "0");
+    connection
+}
+
+/// Checks what a token for the keys `app/…` of database 0 can do.
+fn check_prefix(app: &mut Connection) {
+    expect(app, r#"SET app/k 1; EVAL return(redis.call('GET','app/k')) 0 -> "1"; PUBLISH app/c x -> 0"#);
+    let refused = "GET secret; SET secret 1; MGET app/k secret; MSET app/k 2 secret 2; DEL app/k secret; \
+        EXISTS secret; TTL secret; RENAME secret app/k; RENAME app/k secret; SUNION app/s secret; \
+        SMOVE app/s secret m; WATCH secret; FLUSHDB; FLUSHALL; PUBLISH secret x; SUBSCRIBE secret; \
+        PSUBSCRIBE *";
+    refused.split("; ").for_each(|command| expect(app, &format!("{command} -> -NOPERM…")));
+    for call in ["'GET','secret'", "'SET','secret',2", "'FLUSHDB'", "'PUBLISH','secret','x'"] {
+        let reply = app.say(&format!("EVAL return(redis.call({call})) 0"));
+        assert!(reply.starts_with("-NOPERM"), "{call}: {reply}");
+    }
+    let replies = app.pipeline(&["MULTI", "GET secret", "EXEC"]).expect("the node replies");
+    assert!(replies.iter().any(|reply| reply.to_string().contains("NOPERM")), "{replies:?}");
+    for listing in ["KEYS *", "SCAN 0 COUNT 1000", "EVAL return(redis.call('KEYS','*')) 0"] {
+        let reply = app.say(listing);
+        assert!(!reply.contains("secret"), "{listing}: {reply}");
+    }
+    expect(app, r#"KEYS app/* -> ["app/k"]; GET app/k -> "1""#);
+    assert_eq!(scan(slice::from_mut(app), "SCAN CURSOR MATCH app/*"), ["app/k"]);
+    expect(app, "SELECT 1; GET app/k -> -NOPERM…; SET app/k 1 -> -NOPERM…; KEYS app/* -> -NOPERM…; SELECT 0");
+}
+
+#[test]
+fn a_token_reaches_only_its_keys_until_it_is_revoked() {
+    let scratch = Scratch::new("redis-tokens");
+    let data = start(&scratch, "n1", &["--require-token"]);
+    let gateway =
+        start(&scratch, "g1", &["--require-token", "--gateway", &format!("--join={}", data.peer())]);
+    let mut owner = log_in(&data, &create(&data, "owner", &["read", "write"], ""));
+    expect(&mut owner, "SET secret 42");
+    let reader = create(&data, "reader", &["read"], "");
+    for node in [&data, &gateway] {
+        let secret = create(&data, "app", &["read", "write"], "app/");
+        let mut app = log_in(node, &secret);
+        check_prefix(&mut app);
+        expect(
+            &mut log_in(node, &reader),
+            r#"GET secret -> "42"; EVAL return(redis.call('GET','secret')) 0 -> "42"; DEL secret -> -NOPERM…;
+            GETEX secret EX 9 -> -NOPERM…; EVAL redis.call('INCR','secret') 0 -> -NOPERM…"#,
+        );
+        let steps = r#"GET app/k -> -NOAUTH…; HELLO 3 -> -NOAUTH…; AUTH wrong -> -WRONGPASS…;
+            HELLO 3 AUTH ada wrong -> -WRONGPASS…; EVAL return(1) 0 -> -NOAUTH…; SUBSCRIBE app/c -> -NOAUTH…;
+            HELLO 3 AUTH ada SECRET -> {…; GET app/none -> null; RESET; GET app/k -> -NOAUTH…;
+            AUTH ada SECRET -> OK; GET app/k -> "1""#;
+        expect(&mut Connection::open(node.redis()), &steps.replace("SECRET", &secret));
+
+        let mut subscriber = log_in(node, &secret);
+        expect(&mut subscriber, "SUBSCRIBE app/news");
+        assert_eq!(administer(&data, "DELETE", "/v1/tokens/app", "")["unconfirmed"], json!([]));
+        expect(&mut owner, "PUBLISH app/news later");
+        // The node may close the connections of a revoked token.
+        for reply in app.pipeline(&["SET app/k 2"]).into_iter().flatten().chain(subscriber.receive()) {
+            assert!(reply.to_string().starts_with("-NOAUTH"), "{reply}");
+        }
+        expect(&mut Connection::open(node.redis()), &format!("AUTH {secret} -> -WRONGPASS…"));
+        expect(&mut owner, r#"MGET secret app/k -> ["42", "1"]"#);
+    }
+}
+
+#[test]
+fn the_port_takes_tls_and_can_require_it() {
+    let scratch = Scratch::new("redis-tls");
+    let https = format!("--https={}", bind_unused(TcpListener::bind).unwrap().local_addr().unwrap());
+    let mut node = start(&scratch, "n1", &[&https]);
+    let port = node.redis().port().to_string();
+    let increment = || {
+        let mut cli = program("redis-cli");
+        cli.args(["-h", "127.0.0.1", "-p", &port, "--tls", "--cacert"]);
+        let output = cli.arg(scratch.path().join("home/meridian/development/ca.pem")).args(["INCR", "k"]);
+        let output = output.output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    expect(&mut redis::connect(&node), "SET k 1");
+    assert_eq!(increment(), "2\n");
+
+    node.terminate().unwrap();
+    node.add_option("--redis-require-tls", "true");
+    node.restart().unwrap();
+    let mut plain = Connection::open(node.redis());
+    let reply = plain.say("INCR k");
+    assert!(reply.starts_with('-') && reply.contains("TLS") && plain.is_closed(), "{reply}");
+    assert_eq!(increment(), "3\n");
+}

@@ -1,0 +1,191 @@
+//! Random commands on few keys.
+//!
+//! No time is near the present, so no reply depends on a race. The documented limits are kept:
+//! keys have 1 to 4,096 bytes, and no key lives for 100 years.
+
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+
+pub(super) type Words = Vec<Vec<u8>>;
+
+/// The forms of commands, separated by commas. A word in lower case is a placeholder: `x?` stands
+/// for none or one, `x*` for up to three, and `x+` for one to four. A `key` may lie on any shard,
+/// a `near` key lies on the shard of the others, and `same` is one key throughout.
+const STRINGS: &str = "GET key, SET key value, SET key number, SET key value set-option*, \
+    SET key value set-option*, SETNX key value, SETEX key seconds value, PSETEX key ms value, \
+    GETSET key value, GETDEL key, GETEX key getex-option*, MGET key+, MSET key-value+, \
+    MSETNX near-value+, APPEND key value, APPEND key number, STRLEN key, GETRANGE key number number, \
+    INCR key, INCRBY key number, DECR key, DECRBY key number";
+const ANY_TYPE: &str = "DEL key+, UNLINK key, EXISTS key+, TOUCH key+, TYPE key, RENAME near near, \
+    RENAMENX near near, EXPIRE key seconds condition*, PEXPIRE key ms condition?, \
+    EXPIREAT key at condition?, PEXPIREAT key at-ms condition?, EXPIRETIME key, PEXPIRETIME key, \
+    TTL key, PTTL key, PERSIST key";
+const HASHES: &str = "HSET key field-value+, HSET key member number, HSETNX key member value, \
+    HMSET key field-value+, HGET key member, HMGET key member+, HGETALL key, HKEYS key, HVALS key, \
+    HDEL key member+, HEXISTS key member, HLEN key, HSTRLEN key member, HINCRBY key member number, \
+    HINCRBY key member number";
+const SETS: &str = "SADD key member+, SADD near member+, SADD near member+, SREM key member+, \
+    SMEMBERS key, SISMEMBER key member, SMISMEMBER key member+, SCARD key, SMOVE near near member, \
+    SINTER near+, SUNION near+, SDIFF near+";
+/// Rarer forms of several commands. EXISTS makes Redis drop a key that DBSIZE would still count.
+/// After SPOP, SMEMBERS shows what is left, and DEL makes both sides agree again.
+const SEQUENCES: &str = "SPOP same; SMEMBERS same; DEL same, SPOP same count; SMEMBERS same; DEL same, \
+    SET same value past set-option?; EXISTS same, GETEX same past; EXISTS same, \
+    PING value?, ECHO value, NOSUCH member*";
+/// Forms that reach all shards, or another database.
+const WIDE: &str = "KEYS glob, KEYS glob, KEYS glob, DBSIZE, DBSIZE, SELECT database, SELECT database, \
+    FLUSHDB flush-option?, FLUSHALL flush-option?";
+const SCRIPTING: &str = "EVAL script 1 near value, EVAL script 1 near value, EVAL script 2 near near number, \
+    EVAL script wrong-count, EVALSHA sha 0, SCRIPT LOAD one, SCRIPT EXISTS sha+, SCRIPT FLUSH flush-option?";
+
+/// The placeholders that stand for one of several forms, separated by `|`.
+const CHOICES: [(&str, &str); 25] = [
+    ("key-value", "key value"),
+    ("near-value", "near value"),
+    ("field-value", "member value"),
+    ("set-option", "NX|XX|GET|Get|KEEPTTL|lifetime|lifetime"),
+    ("getex-option", "PERSIST|lifetime|lifetime|lifetime|KEEPTTL"),
+    ("lifetime", "EX seconds|PX ms|Ex seconds|EXAT future|PXAT future-ms|EXAT 0|PXAT -1"),
+    ("past", "EXAT 1|PXAT 1700000000000"),
+    ("condition", "NX|XX|GT|LT|Gt|LT"),
+    ("seconds", "far|far|far|far|far|far|far|0|-1|extreme|no-number"),
+    ("ms", "far-ms|far-ms|far-ms|far-ms|far-ms|far-ms|0|-1|extreme|no-number"),
+    ("at", "future|future|future|future|future|future|1|0|-1|extreme|no-number"),
+    ("at-ms", "future-ms|future-ms|future-ms|future-ms|1|-1|-9223372036854775808|no-number"),
+    ("future", "4000000000|4000000001|4100000000"),
+    ("future-ms", "4000000000000|4000000000499|4000000000500|4100000000000"),
+    ("number", "0|1|1|2|3|5|100|-1|-1|-2|-7|-100|extreme|huge|no-number"),
+    ("extreme", "9223372036854775807|-9223372036854775808"),
+    ("huge", "9223372036854775806|-9223372036854775807|4611686018427387904|9007199254740993|4294967296"),
+    ("no-number", "9223372036854775808|-9223372036854775809|1.5|1e3|+1|01|-0|-|0x10|X||blank"),
+    ("count", "0|1|2|3|100|-1|no-number"),
+    ("wrong-count", "-1|1|no-number"),
+    ("database", "0|0|0|0|0|1|1|15|16|-1|no-number"),
+    ("flush-option", "SYNC|ASYNC|Async"),
+    ("scan-option", "MATCH glob|Match glob|COUNT count|COUNT 2|TYPE type"),
+    ("type", "STRING|Hash|Set|ZSET|NOSUCH"),
+    ("channel", "A|B|AB|"),
+];
+const NEAR: [&[u8]; 6] = [b"{t}a", b"{t}[*] /%", b"{t}b", b"{t}\xff\0\r\n", b"{t}ab", b"{t}"];
+const ELSEWHERE: [&[u8]; 6] = [b"a", &[b'k'; 4096], b"b", b"\0", b"ab", b"\xc3"];
+const MEMBERS: [&[u8]; 11] =
+    [b"a", b"b", b"ab", b"", b"1", b"\0", b"a\0", b"\xff\r\n", b"a.b/c", "ü*".as_bytes(), &[b'm'; 4096]];
+const VALUES: [&[u8]; 7] = [b"a", b"hello", b"", b"\0\xfe\r\n", b"{\"a\": 1}", b"7", &[b'v'; 20_000]];
+const GLOBS: [&str; 16] =
+    ["*", "*", "*", "*", "?", "a", "b", "{t}", "[ab]", "[^a]", "[c-a]", "[a-", "[]", "\\*", "\\", "[\\]*]"];
+const ONE: &str = "return 1";
+/// The SHA-1 of [`ONE`] in both cases, and unknown ones.
+const SHAS: [&str; 4] = [
+    "e0e1f9fabfc9d4800c877a703b823ac0578ff8db",
+    "E0E1F9FABFC9D4800C877A703B823AC0578FF8DB",
+    "ffffffffffffffffffffffffffffffffffffffff",
+    "e0",
+];
+const SCRIPTS: [&str; 12] = [
+    "return {KEYS, ARGV, #ARGV[1]}",
+    "return {1, 2.9, -2.9, true, false, 'a', {{}}, nil, 3}",
+    "return {redis.status_reply('FINE'), {ok = 'A'}, {err = 'B c'}}",
+    "return redis.error_reply('MY reason')",
+    "return redis.sha1hex(ARGV[1])",
+    "return cjson.encode({cjson.decode('{\"a\":[1,2.5,null,\"/\"]}')})",
+    "return {type(redis.call('GET', KEYS[1])), redis.call('TYPE', KEYS[1]).ok}",
+    "local r = redis.pcall('HGET', KEYS[1], 'a') return type(r) == 'table' and r.err or r",
+    "redis.call('SET', KEYS[1], 5) return redis.call('INCRBY', KEYS[1], 2 * 3) / 2",
+    "redis.call('SET', KEYS[1], ARGV[1]) return redis.call('SADD', KEYS[1], 'a')",
+    "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end",
+    "return redis.call('SET', KEYS[1], {})",
+];
+
+/// The source of all random choices of a round.
+pub(super) struct Generator {
+    pub(super) rng: ChaCha8Rng,
+    /// True while all keys must lie on one shard.
+    pub(super) is_narrow: bool,
+    /// The third of the keys that the command uses. Otherwise most keys would be strings.
+    family: Option<usize>,
+    same: Vec<u8>,
+}
+
+impl Generator {
+    pub(super) fn new(seed: u64) -> Generator {
+        Generator { rng: ChaCha8Rng::seed_from_u64(seed), is_narrow: false, family: None, same: Vec::new() }
+    }
+
+    /// Returns one command or a few. Some have too few or too many arguments.
+    pub(super) fn commands(&mut self, may_script: bool) -> Vec<Words> {
+        let forms = match self.rng.random_range(0..100) {
+            0..5 => SEQUENCES,
+            5..9 if !self.is_narrow => WIDE,
+            9..13 if may_script => SCRIPTING,
+            13..40 => STRINGS,
+            40..60 => HASHES,
+            60..80 => SETS,
+            _ => ANY_TYPE,
+        };
+        let family = [STRINGS, HASHES, SETS].iter().position(|family| *family == forms);
+        self.family = family.or((forms == SEQUENCES).then_some(2)).filter(|_| self.rng.random_bool(0.9));
+        self.same = self.word("key");
+        let form = self.pick(&forms.split(", ").collect::<Vec<_>>());
+        let mut commands: Vec<Words> = form.split("; ").map(|form| self.command(form)).collect();
+        self.family = None;
+        let first = &mut commands[0];
+        match self.rng.random_range(0..60) {
+            0 => first.truncate(self.rng.random_range(1..=first.len())),
+            1 => first.push(b"{t}more".to_vec()),
+            2..8 => first[0].make_ascii_lowercase(),
+            _ => {}
+        }
+        commands
+    }
+
+    /// Returns a command of one of several forms, which are separated by `|`.
+    pub(super) fn command(&mut self, forms: &str) -> Words {
+        let mut words = Vec::new();
+        for word in self.pick(&forms.split('|').collect::<Vec<_>>()).split(' ') {
+            let times = match word.chars().last() {
+                Some('?') => 0..=1,
+                Some('*') => 0..=3,
+                Some('+') => 1..=4,
+                _ => 1..=1,
+            };
+            let name = word.trim_end_matches(['?', '*', '+']);
+            // Short lists are more likely, because options exclude each other.
+            for _ in 0..self.rng.random_range(times.clone()).min(self.rng.random_range(times) + 1) {
+                match CHOICES.iter().find(|(placeholder, _)| *placeholder == name) {
+                    Some((_, forms)) => words.extend(self.command(forms)),
+                    None => words.push(self.word(name)),
+                }
+            }
+        }
+        words
+    }
+
+    pub(super) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        *choices.choose(&mut self.rng).expect("there is a choice")
+    }
+
+    fn key(&mut self, keys: &[&[u8]]) -> Vec<u8> {
+        let third = keys.len() / 3;
+        self.pick(self.family.map_or(keys, |family| &keys[family * third..][..third])).into()
+    }
+
+    fn word(&mut self, name: &str) -> Vec<u8> {
+        match name {
+            "key" if !self.is_narrow && self.rng.random_bool(0.4) => self.key(&ELSEWHERE),
+            "key" | "near" => self.key(&NEAR),
+            "same" => self.same.clone(),
+            "member" => self.pick(&MEMBERS).into(),
+            "value" if self.rng.random_bool(0.4) => self.command("number").remove(0),
+            "value" => self.pick(&VALUES).into(),
+            "glob" => (0..self.rng.random_range(0..4)).flat_map(|_| self.pick(&GLOBS).bytes()).collect(),
+            "far" => self.rng.random_range(1_000_000..2_000_000_000_u64).to_string().into(),
+            "far-ms" => self.rng.random_range(1_000_000_000..2_000_000_000_000_u64).to_string().into(),
+            "blank" => " 1".into(),
+            "script" => self.pick(&SCRIPTS).into(),
+            "one" => ONE.into(),
+            "sha" => self.pick(&SHAS).into(),
+            literal => literal.into(),
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Seeded random commands get the same replies from Meridian as from Redis.
+//!
+//! `REDIS_COMMANDS` sets the number of commands of all three tests together, and `REDIS_SEED` the
+//! seed of their first rounds.
+
+mod commands;
+mod compare;
+mod round;
+
+use crate::setup::spread;
+use meridian_tests::process::Scratch;
+use meridian_tests::redis::{self, RedisServer};
+use meridian_tests::resp::Connection;
+use round::Round;
+use std::env;
+use std::net::SocketAddr;
+
+/// Number of failed rounds after which a test ends.
+const FAILURES_MAX: usize = 10;
+
+fn variable(name: &str, default: u64) -> u64 {
+    env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name} is no number")))
+}
+
+/// Runs rounds until they have had so many commands, and returns the differences.
+fn differences(scratch: &Scratch, tested: SocketAddr, commands: u64, is_spread: bool) -> Vec<String> {
+    let redis = RedisServer::start(scratch);
+    let (mut seed, mut count, mut failures) = (variable("REDIS_SEED", 1), 0, Vec::new());
+    while count < commands && failures.len() < FAILURES_MAX {
+        match Round::run([redis.address(), tested], seed, is_spread) {
+            Ok(compared) => count += compared as u64,
+            Err(error) => failures.push(format!("make redis-test SEED={seed} COMMANDS=1: {error:#}")),
+        }
+        seed += 1;
+    }
+    println!("{count} commands in rounds without a difference");
+    failures
+}
+
+/// Compares a server with Redis, with a share of all commands.
+fn compare(scratch: &Scratch, tested: SocketAddr, divisor: u64, is_spread: bool) {
+    let commands = variable("REDIS_COMMANDS", 40_000).div_ceil(divisor);
+    let failures = differences(scratch, tested, commands, is_spread);
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+}
+
+#[test]
+fn one_node_replies_like_redis() {
+    let scratch = Scratch::new("redis-same-node");
+    let cluster = redis::start(&scratch, &[""]);
+    compare(&scratch, cluster.nodes[0].redis(), 2, false);
+}
+
+#[test]
+fn a_gateway_replies_like_redis() {
+    let scratch = Scratch::new("redis-same-gateway");
+    let cluster = redis::start(&scratch, &["--shards=16", "--shards=16", "--shards=16 --gateway"]);
+    compare(&scratch, cluster.nodes[2].redis(), 4, false);
+}
+
+#[test]
+fn spread_data_replies_like_redis() {
+    let scratch = Scratch::new("redis-same-spread");
+    let cluster = spread(&scratch);
+    compare(&scratch, cluster.nodes[0].redis(), 4, true);
+}
+
+#[test]
+fn a_second_redis_differs_only_when_it_is_broken() {
+    let scratch = Scratch::new("redis-same-redis");
+    let second = RedisServer::start(&scratch);
+    let failures = differences(&scratch, second.address(), variable("REDIS_COMMANDS", 40_000) / 8, false);
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+    assert_eq!(Connection::open(second.address()).say("ACL SETUSER default -hstrlen"), "OK");
+    let failures = differences(&scratch, second.address(), 5_000, false);
+    assert!(failures[0].to_uppercase().contains("HSTRLEN"), "{}", failures[0]);
+}

@@ -1,0 +1,103 @@
+//! Clients of several nodes that share a home, and WAIT.
+
+use crate::setup::{connect_all, expect};
+use meridian_tests::cluster::Cluster;
+use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use meridian_tests::redis::{self, PATIENCE};
+use meridian_tests::resp::{Connection, Frame, encode_line};
+
+/// Starts two data nodes and a gateway in one region, and a data node in another.
+fn start(scratch: &Scratch, option: &str) -> Cluster {
+    let places = ["--region=eu", "--region=eu", "--region=eu --gateway", "--region=us"];
+    let options = places.map(|place| format!("{place} --shards=16 {option}"));
+    let cluster = redis::start(scratch, &options.each_ref().map(String::as_str));
+    wait_healthy(&cluster);
+    cluster
+}
+
+/// Waits until every node knows all others and their regions.
+fn wait_healthy(cluster: &Cluster) {
+    for node in &cluster.nodes {
+        let view = || node.get("/v1/cluster").expect("the node answers").json();
+        wait_until(PATIENCE, || view()["healthy"] == true, || view().to_string());
+    }
+    cluster.wait_converged(PATIENCE).expect("the nodes agree");
+}
+
+/// Checks that no connection reads a stale value, and that one of them wins each lock.
+#[track_caller]
+fn act_as_one(connections: &mut [Connection]) {
+    let count = connections.len();
+    for round in 0..100 {
+        expect(&mut connections[round % count], &format!("SET k {round}; DEL lock"));
+        for reader in 1..count {
+            expect(&mut connections[(round + reader) % count], &format!("GET k -> \"{round}\""));
+        }
+        assert_eq!(winners(connections, "lock"), 1, "in round {round}");
+    }
+}
+
+fn winners(connections: &mut [Connection], key: &str) -> usize {
+    let command = encode_line(&format!("SET {key} mine NX"));
+    connections.iter_mut().for_each(|connection| connection.send(&command).expect("the node reads"));
+    let replies = connections.iter_mut().map(|connection| connection.receive().expect("the node replies"));
+    let has_won = |reply: &Frame| match reply {
+        Frame::Status(_) => true,
+        Frame::Null(_) => false,
+        other => panic!("{other}"),
+    };
+    replies.filter(has_won).count()
+}
+
+/// Returns a connection on which a write has succeeded. An unknown outcome closes a connection.
+fn reconnect(node: &NodeProcess) -> Connection {
+    let writes = || match Connection::open(node.redis()).pipeline(&["SET probe 1"]).as_deref() {
+        Ok([Frame::Status(_)]) => true,
+        Ok([Frame::Error(text)]) if text.starts_with("TRYAGAIN") || text.starts_with("LOADING") => false,
+        Ok(other) => panic!("{other:?}"),
+        Err(_) => false,
+    };
+    wait_until(PATIENCE, writes, || node.log());
+    Connection::open(node.redis())
+}
+
+#[test]
+fn a_region_acts_as_one_redis_also_after_its_home_has_died_and_returned() {
+    let scratch = Scratch::new("redis-home-region");
+    let mut cluster = start(&scratch, "");
+    act_as_one(&mut connect_all(&cluster)[..3]);
+    // One of the two is the home.
+    for dead in [0, 1] {
+        cluster.nodes[dead].kill().unwrap();
+        act_as_one(&mut [1 - dead, 2].map(|at| reconnect(&cluster.nodes[at])));
+        expect(&mut reconnect(&cluster.nodes[2]), &format!("INCR deaths -> {}", dead + 1));
+        cluster.nodes[dead].restart().unwrap();
+        wait_healthy(&cluster);
+        act_as_one(&mut connect_all(&cluster)[..3]);
+    }
+    cluster.cut_off(3).unwrap();
+    assert_eq!(winners(&mut connect_all(&cluster), "one-in-each-region"), 2);
+}
+
+#[test]
+fn a_cluster_with_one_home_acts_as_one_redis() {
+    let scratch = Scratch::new("redis-home-cluster");
+    act_as_one(&mut connect_all(&start(&scratch, "--redis-home=cluster")));
+}
+
+#[test]
+fn a_node_that_is_its_own_home_needs_no_other_and_wait_counts_the_copies() {
+    let scratch = Scratch::new("redis-home-node");
+    let cluster = start(&scratch, "--redis-home=node");
+    let [first, second, gateway, far] = &mut connect_all(&cluster)[..] else { unreachable!() };
+    expect(gateway, "SET k 0; WAIT 2 0 -> 2");
+    expect(first, r#"GET k -> "0"; MSET k 1 a 1 b 1 c 1; WAIT 2 0 -> 2; WAIT 3 100 -> 2"#);
+    expect(far, r#"MGET k a b c -> ["1", "1", "1", "1"]"#);
+    cluster.cut_off(1).unwrap();
+    expect(first, "SET lock a NX -> OK; WAIT 1 0 -> 1; WAIT 2 100 -> 1");
+    expect(second, "SET lock b NX -> OK; INCR k -> 2; WAIT 1 100 -> 0");
+    second.send(&encode_line("WAIT 2 0")).unwrap();
+    cluster.heal(1).unwrap();
+    assert_eq!(second.receive().unwrap(), Frame::Integer(2));
+    expect(far, r#"GET k -> "2"; WAIT x 0 -> -ERR value is not an integer…; WAIT 1 -1 -> -ERR timeout…"#);
+}

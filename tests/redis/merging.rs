@@ -1,0 +1,144 @@
+//! Writes in regions that are cut off from each other, and what they merge to.
+
+use crate::setup::{connect_all, expect, wait_for};
+use meridian_tests::process::Scratch;
+use meridian_tests::redis::{self, PATIENCE};
+use meridian_tests::resp::{Connection, Frame, encode_line};
+
+/// The commands before a cut, on one side of it, later on the other side, and after it on both.
+const CASES: [[&str; 4]; 23] = [
+    // SET replaces any type and the TTL, and the last one wins.
+    [
+        "HSET s f 1; EXPIRE s 1000",
+        "SET s x; TTL s -> -1; TYPE s -> string",
+        "SET s y",
+        r#"GET s -> "y"; TTL s -> -1"#,
+    ],
+    // Increments add. SET and DEL remove those that they saw.
+    ["SET n 5", "INCR n -> 6", "INCRBY n 2 -> 7", r#"GET n -> "8""#],
+    ["HSET hn f 5", "HINCRBY hn f 1 -> 6", "HINCRBY hn f 2 -> 7", r#"HGETALL hn -> ["f", "8"]"#],
+    ["SET ns 5; INCRBY ns 10", "INCRBY ns 3 -> 18", "SET ns 100", r#"GET ns -> "103""#],
+    ["SET nd 5; INCRBY nd 10", "INCRBY nd 3 -> 18", "DEL nd -> 1", r#"GET nd -> "3""#],
+    ["SET nt 5", "INCR nt -> 6", "SET nt text", r#"GET nt -> "text""#],
+    // Conditions and counts are exact on each side, and each side may have a winner.
+    [
+        "",
+        "SET lock a NX -> OK; SET lock c NX -> nil",
+        r#"SET lock b XX -> nil; SET lock b NX GET -> nil; SETNX lock c -> 0"#,
+        r#"GET lock -> "b""#,
+    ],
+    ["SET d 1", "DEL d -> 1; SADD c m -> 1", "DEL d -> 1; SADD c m -> 1", "EXISTS d -> 0; SCARD c -> 1"],
+    // An add wins, and an empty hash or set is absent.
+    ["SADD a m n", "SREM a m; SADD a m", "SREM a m n -> 2; EXISTS a -> 0", r#"SMEMBERS a -> ["m"]"#],
+    ["SADD again m", "SADD again m -> 0", "SREM again m -> 1", r#"SMEMBERS again -> ["m"]"#],
+    ["HSET h f 1 g 1", "HSET h f x i y", "DEL h", r#"HMGET h f g i -> ["x", nil, "y"]; HLEN h -> 2"#],
+    [
+        "SADD empty-set m n; HSET empty-hash f 1 g 1",
+        "SREM empty-set m; HDEL empty-hash f",
+        "SREM empty-set n; HDEL empty-hash g",
+        "EXISTS empty-set empty-hash -> 0; TYPE empty-set -> none; TTL empty-hash -> -2; KEYS empty* -> []",
+    ],
+    // A string hides a hash, and a hash hides a set.
+    ["", "SET sh x", "HSET sh f 1", r#"TYPE sh -> string; GET sh -> "x"; HGET sh f -> -WRONGTYPE…"#],
+    ["", "HSET hs f 1", "SADD hs m", r#"TYPE hs -> hash; HGET hs f -> "1"; SCARD hs -> -WRONGTYPE…"#],
+    // EXPIRE writes only a time. The latest time wins, PERSIST over all, and DEL over EXPIRE.
+    ["SET v old", "SET v new", "EXPIRE v 1000 -> 1", r#"GET v -> "new""#],
+    ["SADD e m", "EXPIREAT e 4100000000", "EXPIREAT e 4000000000", "EXPIRETIME e -> 4100000000"],
+    ["SET p x EX 1000", "PERSIST p -> 1", "EXPIRE p 2000 -> 1", r#"TTL p -> -1; GET p -> "x""#],
+    ["HSET session f 1", "DEL session -> 1", "EXPIRE session 1000 -> 1", "EXISTS session -> 0"],
+    // The expired window starts at 0 on each side, and running windows add.
+    [
+        "INCRBY window 9; PEXPIRE window 1",
+        "INCR window -> 1; EXPIREAT window 4000000000; INCR window -> 2",
+        "INCR window -> 1; EXPIREAT window 4000000001; INCR window -> 2",
+        r#"GET window -> "4"; EXPIRETIME window -> 4000000001"#,
+    ],
+    // APPEND and RENAME merge as SET and DEL.
+    ["SET text a", "APPEND text x -> 2", "APPEND text y -> 2", r#"GET text -> "ay""#],
+    ["SET from a", "RENAME from to", "SET from b", r#"MGET from to -> ["b", "a"]"#],
+    // The effects of MULTI, scripts and MSET replicate.
+    [
+        "",
+        "MULTI; INCR m1; SADD m2 a; EXEC -> [1, 1]",
+        "EVAL return{redis.call('INCR','m1'),redis.call('SADD','m2',redis.call('GET','m1'))} 0 -> [1, 1]",
+        r#"GET m1 -> "2"; SMEMBERS m2 -> ["1", "a"]"#,
+    ],
+    ["", "MSET k1 a k2 a", "MSET k2 b k3 b", r#"MGET k1 k2 k3 -> ["a", "b", "b"]"#],
+];
+
+#[test]
+fn concurrent_commands_merge_as_documented() {
+    let scratch = Scratch::new("redis-merging");
+    let cluster = redis::start(&scratch, &["--region=eu", "--region=us"]);
+    // In database 0 the first node writes first, and in database 1 the second one.
+    let mut databases = [connect_all(&cluster), connect_all(&cluster)];
+    databases[1].reverse();
+    databases[1].iter_mut().for_each(|connection| expect(connection, "SELECT 1"));
+    let run = |databases: &mut [Vec<Connection>; 2], side: usize, column: usize| {
+        for sides in databases {
+            CASES.iter().for_each(|case| expect(&mut sides[side], case[column]));
+        }
+    };
+    run(&mut databases, 0, 0);
+    cluster.wait_converged(PATIENCE).unwrap();
+    databases.iter_mut().flatten().for_each(|connection| wait_for(connection, "EXISTS window", "0"));
+    cluster.cut_off(1).unwrap();
+    run(&mut databases, 0, 1);
+    run(&mut databases, 1, 2);
+    cluster.heal(1).unwrap();
+    cluster.wait_converged(PATIENCE).unwrap();
+    run(&mut databases, 0, 3);
+    run(&mut databases, 1, 3);
+    assert_eq!(cluster.request(1, "GET", "/v1/kv/redis-0/n", "").unwrap().text(), "8");
+
+    // The next write deletes the hidden types.
+    expect(&mut databases[0][0], "HDEL hs f -> 1; APPEND sh y -> 2");
+    for (method, target, body) in [
+        ("PUT", "multi?type=multi", "1"),
+        ("POST", "flag", r#"{"op":"enable"}"#),
+        ("POST", "max", r#"{"op":"observe","value":1}"#),
+        ("POST", "min?type=min", r#"{"op":"observe","value":1}"#),
+    ] {
+        cluster.request(0, method, &format!("/v1/kv/redis-0/{target}"), body).unwrap();
+    }
+    cluster.wait_converged(PATIENCE).unwrap();
+    expect(&mut databases[0][1], "TYPE hs -> none");
+    assert_eq!(cluster.nodes[1].get("/v1/kv/redis-0/sh?type=map").unwrap().status, 404);
+    for key in ["multi", "flag", "max", "min"] {
+        let steps =
+            "GET k -> -WRONGTYPE…; INCR k -> -WRONGTYPE…; SADD k m -> -WRONGTYPE…; SET k 1; INCR k -> 2";
+        expect(&mut databases[0][1], &steps.replace(" k", &format!(" {key}")));
+    }
+}
+
+#[test]
+fn increments_in_three_regions_with_cuts_count_exactly_once() {
+    const SHARES: [usize; 3] = [1_700, 1_700, 1_600];
+    let scratch = Scratch::new("redis-increments");
+    let cluster = redis::start(&scratch, &["--region=eu", "--region=us", "--region=ap"]);
+    let mut connections = connect_all(&cluster);
+    for half in 0..20 {
+        let alone = half / 2 % 3;
+        if half % 2 == 0 {
+            cluster.cut_off(alone).unwrap();
+        }
+        for (connection, share) in connections.iter_mut().zip(SHARES) {
+            connection.send(&encode_line("INCR visits").repeat(share)).unwrap();
+        }
+        // The cut ends while the second half of its increments runs.
+        if half % 2 == 1 {
+            cluster.heal(alone).unwrap();
+        }
+        for (connection, share) in connections.iter_mut().zip(SHARES) {
+            for reply in (0..share).map(|_| connection.receive().unwrap()) {
+                assert!(matches!(reply, Frame::Integer(1..=100_000)), "{reply}");
+            }
+        }
+        if half % 2 == 0 {
+            let seen: usize = connections[alone].ask("GET visits").text().parse().unwrap();
+            assert!(seen <= half * 5_000 + SHARES[alone], "the cut lets increments through");
+        }
+    }
+    cluster.wait_converged(PATIENCE).unwrap();
+    connections.iter_mut().for_each(|connection| expect(connection, r#"GET visits -> "100000""#));
+}
