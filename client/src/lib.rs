@@ -81,6 +81,9 @@ pub use path::Path;
 pub use policy::{Policies, Policy};
 pub use request::{Answer, Method, Request};
 pub use strong::{Job, Lease, Lock, Strong, Versioned};
+// For the command line, which also opens connections that are not HTTP. Not a part of the API.
+#[doc(hidden)]
+pub use tls::{config as tls_config, handshake_failure};
 pub use types::{Changes, Counter, Crdt, Flag, Handle, Map, Max, Min, Multi, Register, Set, Sibling, Type};
 pub use value::Value;
 pub use watch::{KeyChange, Watch, WatchEvent};

@@ -16,7 +16,7 @@ const NAME_CA_FILE: &str =
     "name the authority's certificate with --ca-file or MERIDIAN_CA_FILE (in Rust: Builder::ca_file)";
 
 /// Returns the TLS settings. Reads the roots only if an endpoint needs them.
-pub(crate) fn config(endpoints: &[Endpoint], ca_file: Option<&Path>) -> Result<ClientConfig, String> {
+pub fn config(endpoints: &[Endpoint], ca_file: Option<&Path>) -> Result<ClientConfig, String> {
     let roots = match ca_file {
         _ if !endpoints.iter().any(Endpoint::is_https) => RootCertStore::empty(),
         Some(path) => file_roots(path)
@@ -63,7 +63,7 @@ fn system_roots() -> Result<RootCertStore, String> {
 }
 
 /// Returns why a handshake failed and what to do; `None` if TLS is not the cause of the error.
-pub(crate) fn handshake_failure(mut error: &(dyn Error + 'static)) -> Option<String> {
+pub fn handshake_failure(mut error: &(dyn Error + 'static)) -> Option<String> {
     loop {
         if let Some(error) = error.downcast_ref() {
             return Some(explain(error));

@@ -78,12 +78,17 @@ fn client_with_rounds(
         None => settings,
     };
     let settings = settings.token(token(matches, environment)?.unwrap_or_default());
-    let ca_variable = environment.ca_file.as_ref().filter(|path| !path.is_empty()).map(PathBuf::from);
-    let settings = match one::<PathBuf>(matches, "ca-file").or(ca_variable) {
+    let settings = match ca_file(matches, environment) {
         Some(path) => settings.ca_file(path),
         None => settings,
     };
     Ok(settings.connect(endpoints.iter().map(Endpoint::to_string))?)
+}
+
+/// Returns the file of `--ca-file`, or else of the variable.
+pub(super) fn ca_file(matches: &ArgMatches, environment: &Environment<'_>) -> Option<PathBuf> {
+    let variable = environment.ca_file.as_ref().filter(|path| !path.is_empty()).map(PathBuf::from);
+    one::<PathBuf>(matches, "ca-file").or(variable)
 }
 
 /// Returns the access token of `--token-file`, or else of the variable; `None` if that is empty.

@@ -2,6 +2,7 @@
 
 use super::background::{progress, unless_interrupted};
 use super::format::Record;
+use super::live;
 use super::repeats::Repeats;
 use super::source::{ImportFile, Records};
 use super::writer::KeyWriter;
@@ -11,7 +12,6 @@ use crate::cli::{CliError, Environment, connect};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use meridian_api::strong::is_strong;
 use meridian_core::cell::Type;
-use meridian_core::name::Bucket;
 use serde::Serialize;
 use std::fs::File;
 use std::path::PathBuf;
@@ -40,24 +40,45 @@ struct ImportSummary {
 /// Returns the command-line definition.
 pub(in crate::cli) fn command() -> Command {
     let set = |name, help| Arg::new(name).long(name).help(help).action(ArgAction::SetTrue);
-    let file = Arg::new("FILE").required(true).value_parser(value_parser!(PathBuf));
+    let file = Arg::new("FILE").value_parser(value_parser!(PathBuf));
     let key = Arg::new("key").long("key").value_name("FIELD");
-    let command =
-        Command::new("import").about("Writes an export, or the records of a JSON or CSV file, as keys");
-    connect::with_arguments(command.args([
-        Arg::new("BUCKET").help("Name of the bucket, like users").required(true).value_parser(bucket),
-        file.help("File to read, or - for standard input"),
-        key.help("Read JSON Lines, a JSON array or CSV, and store each record under its FIELD"),
-        set("csv", "Read CSV, also if the file begins with [ or {").requires("key"),
-        set("skip-conflicts", "Import only the first type of a key or field that has several"),
-        set("push-items", "Push the items of queues, under new names [default: leave them out]"),
-    ]))
+    let to = Arg::new("to").long("to").value_name("URL");
+    let to = to.conflicts_with_all(["FILE", "key", "csv", "skip-conflicts", "push-items", "endpoint"]);
+    // A URL is parsed later, because an error here would show its password.
+    let first =
+        |text: &str| if is_url(text) { Ok(text.to_owned()) } else { bucket(text).map(|_| text.into()) };
+    let command = Command::new("import")
+        .about("Writes an export, a JSON or CSV file, or the data of a Redis server as keys")
+        .override_usage(
+            "meridian import [OPTIONS] <BUCKET> <FILE>\n       \
+             meridian import [OPTIONS] redis://SOURCE --to redis://NODE",
+        );
+    connect::with_arguments(
+        command.args([
+            Arg::new("BUCKET")
+                .help("Name of the bucket, like users, or the URL of a Redis server")
+                .required(true)
+                .value_parser(first),
+            file.help("File to read, or - for standard input"),
+            key.help("Read JSON Lines, a JSON array or CSV, and store each record under its FIELD"),
+            set("csv", "Read CSV, also if the file begins with [ or {").requires("key"),
+            set("skip-conflicts", "Import only the first type of a key or field that has several"),
+            set("push-items", "Push the items of queues, under new names [default: leave them out]"),
+            to.help("Redis port of the node that gets the keys of the Redis server"),
+            set("follow", "With --to: go on copying the keys that change, until Ctrl-C"),
+        ]),
+    )
     .after_help(
         "Examples:\n  \
          meridian import users users.jsonl\n  \
          meridian import users people.csv --key email\n  \
-         gunzip < orders.json.gz | meridian import orders - --key id\n\n\
-         The whole file is checked before anything is written. A key that exists is replaced.",
+         gunzip < orders.json.gz | meridian import orders - --key id\n  \
+         meridian import redis://old-cache:6379 --to redis://127.0.0.1:7680 --follow\n\n\
+         The whole file is checked before anything is written. A key that exists is replaced.\n\n\
+         A URL is redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS. Without a\n\
+         database, all are copied. The source's password may be in REDISCLI_AUTH, and the node's is\n\
+         its access token. Strings, hashes and sets are copied with their expiry times. Other keys\n\
+         are named, and the exit code is then 1.",
     )
 }
 
@@ -66,8 +87,19 @@ pub(in crate::cli) async fn run(
     matches: &ArgMatches,
     mut environment: Environment<'_>,
 ) -> Result<(), CliError> {
-    let bucket = one::<Bucket>(matches, "BUCKET").expect("it is required");
-    let path = one::<PathBuf>(matches, "FILE").expect("it is required");
+    let first = one::<String>(matches, "BUCKET").expect("it is required");
+    if let Some(target) = one::<String>(matches, "to") {
+        return live::run(&first, &target, matches, environment).await;
+    }
+    let path = one::<PathBuf>(matches, "FILE");
+    let is_server = |path: &PathBuf| path.starts_with("redis:") || path.starts_with("rediss:");
+    if is_url(&first) || path.as_ref().is_some_and(is_server) || flag(matches, "follow") {
+        let form = "meridian import redis://SOURCE --to redis://NODE [--follow]";
+        return Err(CliError::Usage(format!("an import from a Redis server has the form `{form}`")));
+    }
+    let path =
+        path.ok_or_else(|| CliError::Usage("name the FILE to import, or - for standard input".into()))?;
+    let bucket = bucket(&first).map_err(CliError::Usage)?;
     let client = connect::client(matches, &environment)?;
     let is_input = path.as_os_str() == "-";
     let name = if is_input { "standard input".into() } else { path.to_string_lossy() };
@@ -215,6 +247,11 @@ impl Import {
         }
         Ok(ImportSummary { skipped_conflicts: conflicts, ..summary })
     }
+}
+
+/// True if the text cannot be a bucket, and may have a password.
+fn is_url(text: &str) -> bool {
+    text.contains("://") || text.contains('@')
 }
 
 /// True if the key is what a spreadsheet calls its row of sums.

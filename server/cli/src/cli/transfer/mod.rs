@@ -2,6 +2,7 @@
 //!
 //! - `format` defines the lines of an export, and `export` writes them with the help of `walk`.
 //! - `import` reads a file twice, through `source`: first to check it, then for `writer`.
+//! - `live` imports the keys of a running Redis server.
 //! - `backup` saves a whole cluster in such lines, and restores it through `writer`.
 //! - Requests run on a thread of their own, so that a slow file or pipe cannot make them time out.
 
@@ -12,6 +13,7 @@ pub(super) mod export;
 mod format;
 pub(super) mod import;
 mod json_texts;
+mod live;
 mod repeats;
 mod send;
 mod siblings;

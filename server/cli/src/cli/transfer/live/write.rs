@@ -1,0 +1,89 @@
+//! Writing of keys to the target. Every write can be repeated.
+
+use super::link::{Link, encode, first_error, is_temporary};
+use super::read::Shape;
+use std::time::Instant;
+
+/// The commands that change one key in one step.
+pub(super) struct KeyWrite {
+    pub(super) key: Vec<u8>,
+    /// The type that is written, or `None` for a deletion.
+    pub(super) shape: Option<Shape>,
+    pub(super) commands: Vec<u8>,
+    command_count: usize,
+}
+
+impl KeyWrite {
+    pub(super) fn delete(key: &[u8]) -> KeyWrite {
+        KeyWrite::of(key, None, &[&[b"DEL", key]])
+    }
+
+    /// Replaces the key with the items if `is_first`, and else adds them.
+    pub(super) fn put(
+        key: &[u8],
+        shape: Shape,
+        items: &[Vec<u8>],
+        is_first: bool,
+        expires_at_ms: Option<i64>,
+    ) -> KeyWrite {
+        let name: &[u8] = match shape {
+            Shape::String => b"SET",
+            Shape::Hash => b"HSET",
+            Shape::Set => b"SADD",
+        };
+        let mut add = vec![name, key];
+        add.extend(items.iter().map(Vec::as_slice));
+        let time = expires_at_ms.map(|time| time.to_string().into_bytes());
+        if shape == Shape::String {
+            if let Some(time) = &time {
+                add.extend_from_slice(&[b"PXAT", time]);
+            }
+            return KeyWrite::of(key, Some(shape), &[&add]);
+        }
+        let delete = [b"DEL", key];
+        let expire = [b"PEXPIREAT", key, time.as_deref().unwrap_or_default()];
+        let mut commands: Vec<&[&[u8]]> = vec![&[b"MULTI"]];
+        commands.extend(is_first.then_some(&delete[..]));
+        commands.extend((!items.is_empty()).then_some(&add[..]));
+        commands.extend(time.is_some().then_some(&expire[..]));
+        commands.push(&[b"EXEC"]);
+        KeyWrite::of(key, Some(shape), &commands)
+    }
+
+    fn of(key: &[u8], shape: Option<Shape>, list: &[&[&[u8]]]) -> KeyWrite {
+        let mut commands = Vec::new();
+        list.iter().for_each(|words| encode(words, &mut commands));
+        KeyWrite { key: key.to_vec(), shape, commands, command_count: list.len() }
+    }
+}
+
+/// Sends writes in one pipeline, and repeats those with temporary errors until the timeout. Returns
+/// for each write the error with which the target has refused its contents, if it has.
+pub(super) fn send(target: &mut Link<'_>, writes: &[KeyWrite]) -> Result<Vec<Option<String>>, String> {
+    let mut errors: Vec<Option<String>> = vec![None; writes.len()];
+    let mut open: Vec<usize> = (0..writes.len()).collect();
+    let mut began = Instant::now();
+    loop {
+        open.iter().for_each(|place| target.unsent.extend_from_slice(&writes[*place].commands));
+        for &place in &open {
+            errors[place] = None;
+            for _ in 0..writes[place].command_count {
+                let reply = target.receive()?;
+                errors[place] = errors[place].take().or_else(|| first_error(&reply).map(String::from));
+            }
+        }
+        let sent = open.len();
+        open.retain(|place| errors[*place].as_deref().is_some_and(is_temporary));
+        if open.len() < sent {
+            began = Instant::now();
+        }
+        if open.is_empty() || !target.settings.may_retry(began) {
+            break;
+        }
+    }
+    // Other codes, like OOM and NOPERM, are no fault of the key.
+    match errors.iter().flatten().find(|error| !error.starts_with("ERR ")) {
+        Some(error) => Err(target.failed(error)),
+        None => Ok(errors),
+    }
+}
