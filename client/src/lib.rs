@@ -77,6 +77,7 @@ pub use meridian_api::cluster;
 pub use meridian_api::contents::BucketSize;
 pub use meridian_api::error::{Code, Outcome};
 pub use meridian_api::level::Unconfirmed;
+pub use meridian_api::name;
 pub use path::Path;
 pub use policy::{Policies, Policy};
 pub use request::{Answer, Method, Request};

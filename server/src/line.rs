@@ -29,6 +29,9 @@ pub struct ExportLine {
     /// In a backup, the policy of `bucket`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<Box<RawValue>>,
+    /// In a backup, true if the cluster serves Redis.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub redis: bool,
     /// In a backup, an access token as it is stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<Box<RawValue>>,
@@ -56,7 +59,7 @@ pub struct ExportLine {
     /// The bytes of a value that is not text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base64: Option<String>,
-    /// The content type of a register or `multi`.
+    /// The content type of a register or `multi`. A field with JSON has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
     /// Seconds since 1970.
@@ -89,6 +92,7 @@ impl ExportLine {
     /// True if the line has a field that only backups have.
     pub fn is_of_backup(&self) -> bool {
         self.error.is_some()
+            || self.redis
             || self.bucket.is_some()
             || self.policy.as_ref().or(self.token.as_ref()).is_some()
             || self.revision.or(self.expires_at_ms).or(self.attempts).is_some()
@@ -105,7 +109,8 @@ impl ExportLine {
 
     /// Returns the line with these bytes, in the most readable form that keeps all of them.
     pub fn with_bytes(mut self, content_type: &str, bytes: &[u8]) -> ExportLine {
-        self.content_type = self.path.is_empty().then(|| content_type.into());
+        self.content_type =
+            (self.path.is_empty() || content_type != "application/json").then(|| content_type.into());
         let escapes = || bytes.iter().filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\')).count();
         match Embedded::of(Some(content_type), bytes) {
             Embedded::Json(json) if json.get().len() == bytes.len() && !json.get().contains(['\n', '\r']) => {

@@ -135,6 +135,7 @@ fn page(snapshot: &Snapshot, node: &Node, query: &Query) -> (Cost, Operations, f
         range_tombstones: &range_tombstones,
         now: ClusterTime(0),
         shards: None,
+        is_plain: false,
     };
     let mut perf = PerfContext::default();
     perf.reset();

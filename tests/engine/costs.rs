@@ -116,6 +116,7 @@ fn a_page_of_a_listing_costs_the_same_wherever_it_begins() {
                     range_tombstones: &[lab.replica(N1).range_tombstones()],
                     now: ClusterTime(0),
                     shards: None,
+                    is_plain: false,
                 };
                 let after = Some(Position(nth("key", first).into_bytes()));
                 let query = Query { limit: PAGE, reverse, after, ..Query::default() };

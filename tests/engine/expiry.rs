@@ -136,7 +136,8 @@ fn an_expired_key_is_neither_listed_nor_inspected() {
             let range_tombstones = [replica.range_tombstones(); 2];
             let origins = node.origins();
             let (vectors, range_tombstones) = (&vectors[..1], &range_tombstones[..1]);
-            let replicas = Replicas { disk, origins, vectors, range_tombstones, now, shards: None };
+            let replicas =
+                Replicas { disk, origins, vectors, range_tombstones, now, shards: None, is_plain: false };
             let mut listed = String::new();
             let query = Query { limit: 10, values: true, ..Query::default() };
             let page = listing::page(replicas, &bucket(), &query, &mut |entry| {

@@ -10,6 +10,8 @@ pub const PART_ROOT: &str = "/v1/backup/";
 pub const SETTLE: &str = "/v1/restore/settle";
 /// Path that raises the revision of the strong keys.
 pub const RAISE: &str = "/v1/restore/revision";
+/// Path that makes the buckets `redis-N` databases of Redis.
+pub const RESTORE_REDIS: &str = "/v1/restore/redis";
 /// Path that brings an access token back.
 pub const RESTORE_TOKEN: &str = "/v1/restore/token";
 

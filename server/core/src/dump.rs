@@ -11,7 +11,7 @@ use crate::rows::{self, FieldName, KeyRef};
 use crate::storage::{Space, StorageError};
 use crate::types::counter::Slots;
 use crate::types::shown::ShownKey;
-use crate::types::{Value, View, map, set};
+use crate::types::{Value, View, map, set, single};
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -51,6 +51,7 @@ impl From<StorageError> for DumpEnd {
 pub type TakeValue<'a> = &'a mut dyn FnMut(DumpedValue<'_>) -> ControlFlow<()>;
 
 /// Passes on the values of all keys that exist at the time `now`, ordered by bucket, key and path.
+/// `has_databases` is true if the cluster has [the mark](crate::databases).
 ///
 /// # Errors
 /// Returns errors of the storage. Unlike a listing, a dump skips no key that it cannot read.
@@ -59,16 +60,18 @@ pub fn shard(
     vector: &VersionVector,
     now: ClusterTime,
     shard: ShardId,
+    has_databases: bool,
     take: TakeValue<'_>,
 ) -> Result<(), DumpEnd> {
     let mut last = None;
     while let Some(bucket) = rows::next_bucket(rows.disk, shard, last.as_ref())? {
+        let is_plain = has_databases && bucket.database().is_some();
         let mut keys = keys_after(rows, shard, &bucket, None)?;
         while let Some(last_key) = keys.last() {
             for key in &keys {
-                let (shown, head) =
-                    ShownKey::open(View::new(rows, vector, now, KeyRef::key(shard, &bucket, key)))?;
-                let types = shown.view().types(&head)?;
+                let view = View::new(rows, vector, now, KeyRef::key(shard, &bucket, key));
+                let (shown, head) = ShownKey::open(view.plain(is_plain))?;
+                let types = single::key_types(shown.view(), &head, shown.view().types(&head)?, None)?;
                 KeyDump { expiry: head.expiry(), take }.each_type(shown.view(), &head, &types, false)?;
             }
             keys = keys_after(rows, shard, &bucket, Some(last_key))?;
@@ -113,6 +116,12 @@ impl KeyDump<'_> {
         for (index, key_type) in types.iter().enumerate() {
             let is_conflict = is_in_conflict || index > 0;
             match key_type {
+                Type::Register | Type::Counter if view.is_plain => {
+                    let counted = if single::base(head).is_some() { Slots::read(view)?.value() } else { 0 };
+                    // No write can create a counter beyond 64 bits.
+                    let shown = if i64::try_from(counted).is_ok() { *key_type } else { Type::Register };
+                    self.pass(view, single::string(head, shown, counted), is_conflict)?;
+                }
                 Type::Set => self.members(view, is_conflict)?,
                 Type::Map => self.fields(view, is_conflict)?,
                 Type::Counter => self.pass(view, Value::Counter(Slots::read(view)?.value()), is_conflict)?,
@@ -151,6 +160,7 @@ impl KeyDump<'_> {
             let path = Path::new([view.key_ref.path.fields(), &[field]].concat()).map_err(|_| invalid())?;
             let head = view.at(&path).head()?;
             let types = map::types(view.at(&path), &head)?;
+            let types = if view.is_plain { single::field_types(&head, types, None) } else { types };
             is_empty &= types.is_empty();
             self.each_type(view.at(&path), &head, &types, is_conflict)?;
         }

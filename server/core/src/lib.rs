@@ -36,6 +36,7 @@ pub mod rows;
 pub mod range_tombstones;
 pub mod types;
 pub mod policy;
+pub mod databases;
 pub mod delta_log;
 pub mod replica;
 pub mod listing;

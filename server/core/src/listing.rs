@@ -26,10 +26,12 @@ use crate::range_tombstones::{LiveRows, RangeTombstones};
 use crate::replica::read::{self, ReadRequest, ReadResult};
 use crate::rows::{self, KeyRef, Origins};
 use crate::storage::{Read, Space, StorageError, prefix_end};
+use crate::types::counter::Slots;
 use crate::types::shown::ShownKey;
-use crate::types::{Failure, Refusal, Value, View, multi, register};
+use crate::types::{Failure, Refusal, Value, View, multi, register, single};
 use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeSet, VecDeque};
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
@@ -60,6 +62,8 @@ pub struct Replicas<'a> {
     pub now: ClusterTime,
     /// The shards whose keys are listed; `None` for all.
     pub shards: Option<&'a BTreeSet<ShardId>>,
+    /// True if the listed keys are [plain](crate::types::plain).
+    pub is_plain: bool,
 }
 
 impl Replicas<'_> {
@@ -154,7 +158,7 @@ pub fn page(
         let vector = replicas.vectors[usize::from(shard.0)];
         let key_ref = KeyRef::key(shard, bucket, &key);
         let rows = replicas.live_rows(shard);
-        let view = View::new(&rows, vector, replicas.now, key_ref);
+        let view = View::new(&rows, vector, replicas.now, key_ref).plain(replicas.is_plain);
         let (shown, head) = ShownKey::open(view)?;
         let types = match shown.view().types(&head) {
             // Too many rows are hidden to tell whether the key exists. It was removed completely or
@@ -174,7 +178,7 @@ pub fn page(
         let entry = match &folded {
             Some(common) => Entry::Prefix(common.clone()),
             None => {
-                let listed = show(view, types, &head, query.values)?;
+                let listed = show(&shown, types, &head, query.values)?;
                 merge.bytes += listed.register.as_ref().map_or(0, |(_, bytes)| *bytes as usize);
                 if listed.value == ListedValue::PageRequired {
                     merge.steps += STEPS_OF_A_LARGE_SET;
@@ -201,7 +205,7 @@ pub fn page(
 pub fn entry(view: View<'_>, values: bool) -> Result<ListedKey, Failure> {
     let (shown, head) = ShownKey::open(view)?;
     let types = shown.view().types(&head)?;
-    show(view, types, &head, values)
+    show(&shown, types, &head, values)
 }
 
 /// Returns the value of a register, or of a multi-value register that has only one.
@@ -219,8 +223,20 @@ fn one_value<'a>(head: &'a Cell<Sibling>, types: &[Type]) -> Option<(&'a Content
 }
 
 /// Creates the entry of a key.
-fn show(view: View<'_>, types: Vec<Type>, head: &Cell<Sibling>, values: bool) -> Result<ListedKey, Failure> {
+fn show(
+    key: &ShownKey<'_>,
+    types: Vec<Type>,
+    head: &Cell<Sibling>,
+    values: bool,
+) -> Result<ListedKey, Failure> {
+    let view = key.stored;
+    let types = single::key_types(key.view(), head, types, None)?;
+    let is_number = view.is_plain && types == [Type::Register] && single::base(head).is_some();
+    let counted = is_number.then(|| Slots::read(key.view())).transpose()?.map(|slots| slots.value());
+    let number = counted.and_then(|counted| single::sum(head, counted)).map(|sum| sum.to_string());
     let register = one_value(head, &types);
+    let register =
+        register.map(|(content_type, bytes)| (content_type, number.as_ref().map_or(bytes, String::as_bytes)));
     let value = match (&types[..], register) {
         ([_], Some((content_type, bytes))) if values => {
             ListedValue::Value(Value::Register { content_type: content_type.clone(), bytes: bytes.to_vec() })
@@ -514,6 +530,7 @@ mod tests {
                 range_tombstones,
                 now: ClusterTime(0),
                 shards: None,
+                is_plain: false,
             };
             let mut entries = Vec::new();
             let next = page(replicas, &self.bucket, query, &mut |entry| {
@@ -761,6 +778,7 @@ mod tests {
             range_tombstones: &[&none],
             now: ClusterTime(0),
             shards: None,
+            is_plain: false,
         };
         let failed = page(replicas, &bench.bucket, &query, &mut |_| ControlFlow::Continue(()));
         assert!(

@@ -60,8 +60,16 @@ pub struct Bucket(String);
 const POLICIES: &str = "_buckets";
 /// The system bucket of access tokens. It stays empty until the version switch.
 const TOKENS: &str = "_tokens";
+/// The system bucket that has a key once the cluster serves Redis. It stays empty until the version
+/// switch.
+const FEATURES: &str = "_features";
 
 impl Bucket {
+    /// Returns the system bucket of the features that a cluster has begun to use.
+    pub fn features() -> Self {
+        Bucket(FEATURES.into())
+    }
+
     /// Returns the system bucket of policies.
     pub fn policies() -> Self {
         Bucket(POLICIES.into())
@@ -95,7 +103,7 @@ impl Bucket {
     /// # Errors
     /// Returns [`NameError::Bucket`].
     pub fn stored(name: &str) -> Result<Self, NameError> {
-        if matches!(name, POLICIES | TOKENS) { Ok(Bucket(name.into())) } else { Bucket::new(name) }
+        if matches!(name, POLICIES | TOKENS | FEATURES) { Ok(Bucket(name.into())) } else { Bucket::new(name) }
     }
 
     /// Validates a user's bucket name.

@@ -5,6 +5,8 @@ use super::exchange::Exchange;
 use super::parameters::{Parameters, invalid};
 use super::route::RestoreAction;
 use super::{body, consistency};
+use crate::auth::Right;
+use crate::auth::audit::Act;
 use crate::line::ExportLine;
 use crate::service::reply::FeedEvent;
 use crate::service::request::CallOptions;
@@ -75,6 +77,15 @@ pub(super) async fn restore(
                 .raise_revision(caller, StrongOptions { timeout, ..Default::default() }, saved)
                 .await?;
             answer::json(&reply)
+        }
+        RestoreAction::Redis => {
+            exchange.parameters(&[])?;
+            caller.may(Right::Operate)?;
+            let act = Act::begin(caller, "open Redis databases", "");
+            let opened = service.open_databases().await;
+            act.end(opened.as_ref().err().map(|error| &error.problem.detail));
+            opened?;
+            answer::no_content()
         }
         RestoreAction::Token => {
             exchange.parameters(&[])?;

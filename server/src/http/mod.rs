@@ -53,5 +53,5 @@ pub use app::{App, Limits};
 pub use connection::PROTOCOLS;
 #[cfg(any(test, fuzzing))]
 pub(crate) use decoders::DECODERS;
-pub use names::pointer;
+pub use names::{field, member, pointer};
 pub use serve::serve;

@@ -3,9 +3,9 @@
 use super::answer::ApiError;
 use meridian_api::error::Code;
 use meridian_api::input;
-use meridian_api::name::to_text;
+use meridian_api::name::{from_text, to_text};
 use meridian_core::cell::Type;
-use meridian_core::name::{Bucket, Key};
+use meridian_core::name::{Bucket, Key, Member, NameError};
 use meridian_core::path::{Field, Path};
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
@@ -82,6 +82,22 @@ pub(super) fn key_type(name: &str) -> Result<Type, ApiError> {
     })
 }
 
+/// Parses the [text](meridian_api::name) of a set member.
+///
+/// # Errors
+/// The text is empty, or the member is too long.
+pub fn member(text: &str) -> Result<Member, NameError> {
+    if text.is_empty() { Err(NameError::Member) } else { Member::from_bytes(&from_text(text)) }
+}
+
+/// Parses the [text](meridian_api::name) of a field's name.
+///
+/// # Errors
+/// The text is empty, or the name is too long.
+pub fn field(text: &str) -> Result<Field, NameError> {
+    if text.is_empty() { Err(NameError::Field) } else { Field::from_bytes(&from_text(text)) }
+}
+
 /// Parses a path within a map, written as a JSON Pointer (RFC 6901): `/address/city`, with `~1` for
 /// `/` and `~0` for `~`.
 ///
@@ -92,14 +108,14 @@ pub fn pointer(text: &str) -> Result<Path, String> {
         return Ok(Path::default());
     }
     let names = text.strip_prefix('/').ok_or("a JSON Pointer must begin with `/`")?;
-    let field = |name: &str| {
+    let unescaped = |name: &str| {
         if name.split('~').skip(1).any(|rest| !rest.starts_with(['0', '1'])) {
             return Err("`~` must be followed by 0 or 1: write `~0` for `~`, and `~1` for `/`".into());
         }
         let name = name.replace("~1", "/").replace("~0", "~");
-        Field::new(&name).map_err(|error| error.to_string())
+        field(&name).map_err(|error| error.to_string())
     };
-    let fields = names.split('/').map(field).collect::<Result<_, String>>()?;
+    let fields = names.split('/').map(unescaped).collect::<Result<_, String>>()?;
     Path::new(fields).map_err(|error| error.to_string())
 }
 

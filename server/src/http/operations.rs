@@ -1,14 +1,14 @@
 //! The body of a POST: one operation, or several that are applied together.
 
 use super::answer::ApiError;
-use super::names::key_type;
+use super::names::{field, key_type, member};
 use super::parameters::{text_of, time_to_live};
 use meridian_api::error::Code;
 use meridian_api::input;
-use meridian_api::value::depth;
+use meridian_api::value::{bytes_of, depth};
 use meridian_core::expiry::Lifetime;
 use meridian_core::name::{ContentType, Member};
-use meridian_core::path::{Field, Path};
+use meridian_core::path::Path;
 use meridian_core::replica::write::{OPERATIONS_MAX, Write};
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::flag::FlagOp;
@@ -60,6 +60,8 @@ struct JsonOperation<'a> {
     leaf_type: Option<String>,
     #[serde(borrow, default, deserialize_with = "given")]
     ttl: Option<&'a RawValue>,
+    #[serde(default, deserialize_with = "given")]
+    content_type: Option<String>,
 }
 
 /// Deserializes a field that may be missing, but not `null`.
@@ -199,7 +201,7 @@ fn key_write(op: &JsonOperation<'_>) -> Result<Write, ApiError> {
 /// Converts an operation on a field of a map.
 fn field_write(op: &JsonOperation<'_>) -> Result<FieldWrite, ApiError> {
     let names = op.path.as_deref().unwrap_or_default();
-    let path = Path::new(names.iter().map(|name| Field::new(name)).collect::<Result<_, _>>()?)?;
+    let path = Path::new(names.iter().map(|name| field(name)).collect::<Result<_, _>>()?)?;
     let named = op.leaf_type.as_deref().map(key_type).transpose()?;
     if op.op == "remove" && op.members.is_none() {
         if named.is_some() {
@@ -225,6 +227,7 @@ fn check_fields(op: &JsonOperation<'_>, known: &[&str]) -> Result<(), ApiError> 
         ("members", op.members.is_some()),
         ("value", op.value.is_some()),
         ("ttl", op.ttl.is_some()),
+        ("content_type", op.content_type.is_some()),
     ];
     match given.into_iter().find(|(field, given)| *given && !known.contains(field)) {
         Some(("ttl", _)) if op.op != "persist" => {
@@ -240,7 +243,8 @@ fn write(op: &JsonOperation<'_>) -> Result<Write, ApiError> {
     let fields: &[&str] = match op.op.as_str() {
         "increment" => &["by"],
         "add" | "remove" => &["members"],
-        "observe" | "set" => &["value"],
+        "observe" => &["value"],
+        "set" => &["value", "content_type"],
         _ => &[],
     };
     check_fields(op, fields)?;
@@ -258,23 +262,27 @@ fn write(op: &JsonOperation<'_>) -> Result<Write, ApiError> {
         "disable" => Write::Flag(vec![FlagOp::Disable]),
         "observe" => Write::Observe(vec![integer("value", value()?)?]),
         "set" => {
-            let content_type = ContentType::new("application/json").expect("it is valid");
-            Write::Put { content_type, value: json_value(value()?)? }
+            let (content_type, value) = value_of(value()?, op.content_type.as_deref())?;
+            Write::Put { content_type, value }
         }
         known => unreachable!("{known} is not in the list of operations"),
     })
 }
 
-/// Returns the text of a JSON value that is to be stored. It stays as it is: numbers keep their
-/// digits.
-///
-/// # Errors
-/// 400 if it is nested too deeply.
-pub(super) fn json_value(value: &RawValue) -> Result<Vec<u8>, ApiError> {
+/// Returns the value of a `put` or `set`. It is stored as JSON, unless `content_type` is another
+/// type. Then it is a string or `{"base64":"…"}`, as [values in answers](meridian_api::value) are.
+pub(super) fn value_of(
+    value: &RawValue,
+    content_type: Option<&str>,
+) -> Result<(ContentType, Vec<u8>), ApiError> {
+    let content_type = ContentType::new(content_type.unwrap_or("application/json"))?;
     if depth(value.get()) > DEPTH_MAX {
         return Err(invalid(&format!("the value is nested too deeply: the limit is {DEPTH_MAX}")));
     }
-    Ok(value.get().into())
+    let value = bytes_of(content_type.as_str(), value).ok_or_else(|| {
+        invalid("the value must be a string or {\"base64\":\"…\"} if `content_type` is not a type of JSON")
+    })?;
+    Ok((content_type, value))
 }
 
 fn integer(field: &str, number: &RawValue) -> Result<i64, ApiError> {
@@ -293,7 +301,7 @@ fn members(op: &JsonOperation<'_>) -> Result<Vec<Member>, ApiError> {
         None | Some([]) => {
             Err(invalid(&format!("`{}` requires `members`: a list of at least one string", op.op)))
         }
-        Some(members) => Ok(members.iter().map(|text| Member::new(text)).collect::<Result<_, _>>()?),
+        Some(members) => Ok(members.iter().map(|text| member(text)).collect::<Result<_, _>>()?),
     }
 }
 

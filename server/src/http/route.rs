@@ -1,7 +1,7 @@
 //! The paths of the API.
 
 use crate::service::admin::MemberAction;
-use meridian_api::backup::{BACKUP, PART_ROOT, RAISE, RESTORE_TOKEN, SETTLE};
+use meridian_api::backup::{BACKUP, PART_ROOT, RAISE, RESTORE_REDIS, RESTORE_TOKEN, SETTLE};
 use meridian_api::batch::BATCH;
 use meridian_api::kv::{CONTENTS, DELETE_ROOT, WATCH_ROOT};
 use meridian_api::strong::{ENABLE, LEASES};
@@ -59,7 +59,7 @@ pub(super) enum Resource<'a> {
     Plan(PlanAction),
     /// `/v1/backup` and `/v1/backup/{part}`: the part as in the path.
     Backup(Option<&'a str>),
-    /// `/v1/restore/settle`, `/v1/restore/revision` and `/v1/restore/token`
+    /// `/v1/restore/settle`, `/v1/restore/revision`, `/v1/restore/redis` and `/v1/restore/token`
     Restore(RestoreAction),
     /// `/v1/dev/links`
     Links,
@@ -85,6 +85,8 @@ pub(super) enum RestoreAction {
     Settle,
     /// Raises the revision of the strong keys.
     Raise,
+    /// Makes the buckets `redis-N` databases of Redis.
+    Redis,
     /// Brings an access token back.
     Token,
 }
@@ -128,6 +130,7 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
         BACKUP => Resource::Backup(None),
         SETTLE => Resource::Restore(RestoreAction::Settle),
         RAISE => Resource::Restore(RestoreAction::Raise),
+        RESTORE_REDIS => Resource::Restore(RestoreAction::Redis),
         RESTORE_TOKEN => Resource::Restore(RestoreAction::Token),
         TOKENS => Resource::Tokens,
         "/v1/buckets" => Resource::Buckets,

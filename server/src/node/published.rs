@@ -8,6 +8,7 @@
 use crate::disk::rocks::Snapshot;
 use bytes::Bytes;
 use meridian_api::session::Session;
+use meridian_core::databases;
 use meridian_core::delta_log::Reach;
 use meridian_core::dump::{self, DumpEnd, TakeValue};
 use meridian_core::expiry::ClusterTime;
@@ -198,7 +199,10 @@ impl Published {
     ) -> Result<ReadResult, Failure> {
         let shard = self.shard_of(bucket, key);
         if self.replicas.at(shard).summary.in_service {
-            self.with_view(now, KeyRef::key(shard, bucket, key), |view| read::read(view, request))
+            let is_plain = self.is_plain(bucket)?;
+            self.with_view(now, KeyRef::key(shard, bucket, key), |view| {
+                read::read(view.plain(is_plain), request)
+            })
         } else {
             Err(Refusal::Quarantined.into())
         }
@@ -233,6 +237,7 @@ impl Published {
             range_tombstones: &range_tombstones,
             now,
             shards,
+            is_plain: self.is_plain(bucket)?,
         };
         listing::page(replicas, bucket, query, take)
     }
@@ -247,7 +252,7 @@ impl Published {
             return Err(Refusal::Quarantined.into());
         }
         let rows = LiveRows { disk: &self.snapshot, origins: &self.replicas.origins, range_tombstones };
-        match dump::shard(&rows, &summary.vector, now, shard, take) {
+        match dump::shard(&rows, &summary.vector, now, shard, self.has_databases()?, take) {
             Ok(()) | Err(DumpEnd::Stopped) => Ok(()),
             Err(DumpEnd::Storage(error)) => Err(error.into()),
         }
@@ -293,7 +298,26 @@ impl Published {
         if !self.replicas.at(shard).summary.in_service {
             return Err(Refusal::Quarantined.into());
         }
-        self.with_view(now, KeyRef::key(shard, bucket, key), |view| listing::entry(view, true))
+        let is_plain = self.is_plain(bucket)?;
+        self.with_view(now, KeyRef::key(shard, bucket, key), |view| {
+            listing::entry(view.plain(is_plain), true)
+        })
+    }
+
+    /// True if the cluster has begun to serve Redis.
+    ///
+    /// # Errors
+    /// As [`databases::is_marked`].
+    pub fn has_databases(&self) -> Result<bool, Failure> {
+        databases::is_marked(&self.snapshot, self.replicas.count.system(), self.replicas.system().in_service)
+    }
+
+    /// True if a bucket is a database of Redis, whose keys are plain.
+    ///
+    /// # Errors
+    /// As [`databases::is_marked`].
+    pub fn is_plain(&self, bucket: &Bucket) -> Result<bool, Failure> {
+        Ok(bucket.database().is_some() && self.has_databases()?)
     }
 
     /// Returns the shard of a key.

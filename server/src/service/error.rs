@@ -107,6 +107,7 @@ impl From<Refusal> for ServiceError {
             Refusal::CounterOverflow => Code::NotAnInteger,
             Refusal::PageRequired { .. } => Code::PageRequired,
             Refusal::ContextRequired | Refusal::SeveralValues => Code::ContextRequired,
+            Refusal::NameNeedsSwitch => Code::NotAvailable,
             Refusal::KeyMissing => Code::KeyNotFound,
             Refusal::Purging => Code::Overloaded,
             Refusal::Quarantined | Refusal::PolicyUnread => Code::Quarantined,

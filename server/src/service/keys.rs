@@ -113,7 +113,9 @@ impl Service {
         let WriteCall { bucket, key, request, wants_value } = call;
         levels::check_reachable(self, shard, consistency)?;
         local::check_disk(self, request.write.is_removal())?;
-        if shard != self.shards.system() {
+        if shard == self.shards.system() {
+            local::check_policy(self, &bucket, &key, &request.write)?;
+        } else {
             local::check_values(self, &request.write)?;
         }
         let read = (wants_value != WantsValue::Never).then(|| ReadCall {

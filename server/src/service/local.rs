@@ -6,9 +6,11 @@ use super::reply::entry_bytes;
 use super::request::{ListCall, ReadCall, ShardSet};
 use super::state::Service;
 use crate::node::handle::RequestError;
+use crate::node::published::Published;
 use meridian_api::error::Code;
 use meridian_core::cell::Type;
 use meridian_core::listing::{Entry, Position};
+use meridian_core::name::{Bucket, Key};
 use meridian_core::node::{Operation, Reply, Request};
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::replica::write::Write;
@@ -78,6 +80,29 @@ pub(super) fn check_disk(service: &Service, is_removal: bool) -> Result<(), Serv
         "the disk is too full even for deletes: free some space, or write to another node"
     };
     Err(ServiceError::new(Code::DiskFull, detail))
+}
+
+/// True if the cluster has begun to serve Redis, as far as this node knows.
+pub(super) fn has_databases(service: &Service) -> Result<bool, ServiceError> {
+    service.node.read_published(Published::has_databases).map_err(failed)
+}
+
+/// Refuses a policy for a database of Redis. `bucket` and `key` name a key of the system shard.
+pub(super) fn check_policy(
+    service: &Service,
+    bucket: &Bucket,
+    key: &Key,
+    write: &Write,
+) -> Result<(), ServiceError> {
+    let name = String::from_utf8_lossy(key.as_bytes());
+    let is_of_database = *bucket == Bucket::policies() && Bucket::new(&name)?.database().is_some();
+    if is_of_database && *write != Write::Delete && has_databases(service)? {
+        let detail = format!(
+            "`{name}` is a database of Redis, and takes no policy: give keys a time to live with ?ttl= or EXPIRE"
+        );
+        return Err(ServiceError::new(Code::BucketInvalid, detail));
+    }
+    Ok(())
 }
 
 /// Refuses values that are longer than the setting allows.

@@ -102,10 +102,11 @@ pub(super) fn read(
 ) -> Result<LogRead, Failure> {
     let now = service.node.cluster_time();
     let end = Instant::now() + READ_TIME_MAX;
+    let is_plain = published.is_plain(&selection.bucket)?;
     let mut bytes = 0;
     let mut report = |change: KeyChange<'_>, view: View<'_>| -> Result<ControlFlow<()>, Failure> {
         let has_room = bytes < VALUES_BYTES_MAX;
-        let mut listed = listing::entry(view, has_room)?;
+        let mut listed = listing::entry(view.plain(is_plain), has_room)?;
         if !has_room {
             listed.value = ListedValue::PageRequired;
         }

@@ -39,6 +39,7 @@ mod buckets;
 mod large_map;
 pub(crate) mod deletion;
 pub(crate) mod backup;
+mod databases;
 pub(crate) mod admin;
 pub(crate) mod peer;
 #[cfg(any(test, fuzzing))]

@@ -286,6 +286,8 @@ struct Schedule<D: Disk> {
     /// The keys, and the type that each mostly has; `None` for any type.
     keys: Vec<(Key, Option<Type>)>,
     members: Vec<Member>,
+    /// True if names may be empty or not UTF-8, which needs the version switch.
+    has_binary_names: bool,
     bucket: Bucket,
     now_ms: u64,
     step: usize,
@@ -297,7 +299,8 @@ struct Schedule<D: Disk> {
 
 /// Keys that contain the separators of rows, and prefixes of each other.
 const KEYS: [&[u8]; 4] = [b"k", b"k\0", b"k\0\xff", b"\0\x02a"];
-const MEMBERS: [&str; 4] = ["a", "ab", "\0", "z"];
+const MEMBERS: [&[u8]; 4] = [b"a", b"ab", b"\0", b"z"];
+const BINARY_MEMBERS: [&[u8]; 4] = [b"", b"a\xff", b"\0", b"\xff"];
 
 impl<D: Disk> Schedule<D> {
     fn new(seed: u64, fault: Option<Fault>, trace: bool) -> Schedule<D> {
@@ -327,6 +330,8 @@ impl<D: Disk> Schedule<D> {
             ..Config::default()
         };
         let (mix, meets_at_end) = (Mix::draw(&mut rng), rng.random());
+        let has_binary_names = !config.holds_version;
+        let names = if has_binary_names { BINARY_MEMBERS } else { MEMBERS };
         let (keys, members) = (draw_keys(&mut rng), rng.random_range(1..=MEMBERS.len()));
         let mut world = Schedule {
             mix,
@@ -342,7 +347,11 @@ impl<D: Disk> Schedule<D> {
             contexts: Vec::new(),
             requests: BTreeMap::new(),
             keys,
-            members: MEMBERS[..members].iter().map(|text| Member::new(text).expect("a member")).collect(),
+            has_binary_names,
+            members: names[..members]
+                .iter()
+                .map(|name| Member::from_bytes(name).expect("a member"))
+                .collect(),
             bucket: Bucket::new("b").expect("a bucket"),
             now_ms: 1_000_000,
             step: 0,

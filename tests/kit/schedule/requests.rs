@@ -15,7 +15,9 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 /// Field names that contain the separators of rows. They are few, so that paths collide.
-const FIELDS: [&str; 3] = ["a", "\0", "a\0\u{1}"];
+const FIELDS: [&[u8]; 3] = [b"a", b"\0", b"a\0\x01"];
+/// The same for nodes that begin after the version switch.
+const BINARY_FIELDS: [&[u8]; 3] = [b"a", b"", b"a\0\xff"];
 
 impl<D: Disk> Schedule<D> {
     /// Returns a write and the expiry time that it gives to its key.
@@ -83,7 +85,8 @@ impl<D: Disk> Schedule<D> {
 
     fn random_path(&mut self, depth_min: usize) -> Path {
         let depth = if self.one_in(10) { depth_min } else { self.rng.random_range(1..=3) };
-        let field = |rng: &mut _| Field::new(FIELDS.choose(rng).expect("some")).expect("a field");
+        let names = if self.has_binary_names { BINARY_FIELDS } else { FIELDS };
+        let field = |rng: &mut _| Field::from_bytes(names.choose(rng).expect("some")).expect("a field");
         Path::new((0..depth).map(|_| field(&mut self.rng)).collect()).expect("a short path")
     }
 

@@ -59,6 +59,7 @@ impl Simulation {
             range_tombstones: &range_tombstones,
             now: machine.node.cluster_time(machine.clock.now(self.now_us)),
             shards: None,
+            is_plain: false,
         };
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let mut entries = Vec::new();

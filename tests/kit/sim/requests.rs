@@ -151,6 +151,7 @@ fn code(refusal: &Refusal) -> &'static str {
         Refusal::TooManyOperations | Refusal::TooManyCounters => "too_many_operations",
         Refusal::KeyAhead => "idempotency_key_invalid",
         Refusal::KeyExpired => "idempotency_expired",
+        Refusal::NameNeedsSwitch => "not_available",
         Refusal::KeyReused => "idempotency_mismatch",
     }
 }

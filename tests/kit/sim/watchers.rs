@@ -202,6 +202,7 @@ fn list(machine: &Machine) -> Result<BTreeMap<Key, ListedKey>, Failure> {
         range_tombstones: &range_tombstones,
         now: ClusterTime(0),
         shards: None,
+        is_plain: false,
     };
     let mut keys = BTreeMap::new();
     let mut query = Query { values: true, limit: 100, ..Query::default() };

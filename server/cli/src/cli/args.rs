@@ -1,12 +1,12 @@
 //! Parsers for the arguments of client commands: keys, buckets, members, paths. They run before
 //! anything is sent.
 
-use crate::http::pointer;
+use crate::http::{self, pointer};
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Arg, ArgMatches};
 use meridian_api::name::to_text;
 use meridian_api::{input, strong, ttl};
-use meridian_core::name::{Bucket, ContentType, Key, Member};
+use meridian_core::name::{Bucket, ContentType, Key};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
@@ -104,7 +104,7 @@ pub(super) fn field(text: &str) -> Result<FieldArg, String> {
 
 /// Parses a member of a set.
 pub(super) fn member(text: &str) -> Result<String, String> {
-    Member::new(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
+    http::member(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
 }
 
 /// Parses a time to live.

@@ -9,7 +9,7 @@ use crate::path::{Field, Path};
 use crate::rows;
 use crate::types::counter::Slots;
 use crate::types::shown::ShownKey;
-use crate::types::{Failure, Refusal, Value, View, choose, map, multi, register, set};
+use crate::types::{Failure, Refusal, Value, View, choose, map, multi, register, set, single};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -86,7 +86,9 @@ pub fn read(view: View<'_>, request: &ReadRequest) -> Result<ReadResult, Failure
     let (key, head) = ShownKey::open(view)?;
     let view = key.view();
     let types = view.types(&head)?;
-    let slots = if types.contains(&Type::Counter) { Slots::read(view)? } else { Slots::default() };
+    let is_plain_string = view.is_plain && types.iter().copied().any(single::is_string);
+    let slots =
+        if is_plain_string || types.contains(&Type::Counter) { Slots::read(view)? } else { Slots::default() };
     let context = Context { seen: Seen::all_of(view.vector), slots: slots.seen() };
     let mut found = ReadResult {
         value: None,
@@ -103,9 +105,15 @@ pub fn read(view: View<'_>, request: &ReadRequest) -> Result<ReadResult, Failure
             Some(is) => Err(Refusal::WrongType { is: *is }.into()),
         };
     }
+    let types = single::key_types(view, &head, types, request.named)?;
     let Some(chosen) = choose(&types, request.named)? else { return Ok(found) };
     found.shown = shown(&head, chosen);
     match (&request.part, chosen) {
+        (Part::Whole, Type::Register | Type::Counter) if view.is_plain => {
+            found.value = Some(single::string(&head, chosen, slots.value()));
+            // The dot of the register does not identify a sum.
+            found.shown.retain(|_| slots.value() == 0);
+        }
         (Part::Whole, Type::Counter) => found.value = Some(Value::Counter(slots.value())),
         (Part::Whole, Type::Set | Type::Map) => found.value = Some(collection(view, chosen)?),
         (Part::Whole, other) => found.value = map::head_value(&head, other),
@@ -138,12 +146,14 @@ fn read_field(view: View<'_>, request: &ReadRequest, mut found: ReadResult) -> R
     let view = view.at(&request.path);
     if request.part == Part::Whole {
         let tree = map::read(view, MAP_ROOM)?.ok_or(Refusal::PageRequired { of: Type::Map })?;
-        let (chosen, hidden) = choose_field_type(tree.types(), request.named)?;
+        let (chosen, hidden) = choose_field_type(tree.types(request.named), request.named)?;
         found.value = chosen.and_then(|chosen| tree.value(chosen));
         found.hidden = hidden;
         return Ok(found);
     }
-    let types = map::types(view, &view.head()?)?;
+    let head = view.head()?;
+    let types = map::types(view, &head)?;
+    let types = if view.is_plain { single::field_types(&head, types, request.named) } else { types };
     let (chosen, hidden) = choose_field_type(types, request.named)?;
     found.hidden = hidden;
     if let Some(chosen) = chosen {

@@ -168,6 +168,9 @@ pub fn prepare(
         let change = Change::new(view.key_ref.bucket.clone(), view.key_ref.key.clone(), effects);
         alloc::vec![change.in_generation(life.generation)]
     };
+    if !is_switched && changes.iter().any(Change::has_binary_name) {
+        return Err(Refusal::NameNeedsSwitch.into());
+    }
     let deps = replica.vector().without(author.origin);
     let receipts = request.keyed.map(ReceiptChange::Add);
     let delta = Delta { dot: stamp.dot, deps, hlc: stamp.hlc, receipts, changes };

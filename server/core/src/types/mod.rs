@@ -16,6 +16,7 @@ mod refusal;
 pub mod register;
 pub mod set;
 pub(crate) mod shown;
+pub(crate) mod single;
 
 pub use refusal::{Failure, Refusal};
 

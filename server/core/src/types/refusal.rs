@@ -41,6 +41,9 @@ pub enum Refusal {
     /// only before the version switch.
     #[error("the key has several values: replace them with a PUT that has a context and ?ttl=")]
     SeveralValues,
+    /// A member or field is empty or not UTF-8, and peers may not know such names yet.
+    #[error("a name that is empty or not UTF-8 needs the version switch: see `meridian cluster status`")]
+    NameNeedsSwitch,
     /// The counter would overflow i64.
     #[error("the counter would overflow a 64-bit integer")]
     CounterOverflow,

@@ -6,7 +6,7 @@ pub(super) mod parse;
 pub(super) mod schema;
 
 use super::answer::{Answer, ApiError, JSON, with_body};
-use super::body::{self, POST_BYTES_MAX};
+use super::body;
 use super::exchange::Exchange;
 use super::json_value::JsonValue;
 use super::kv::{read, write};
@@ -51,7 +51,8 @@ pub(super) async fn respond(exchange: &Exchange<'_>, body: &mut Incoming) -> Res
         return Err(ApiError::method("POST"));
     }
     let mut parameters = exchange.parameters(&consistency::PARAMETERS)?;
-    let (body, _share) = body::read(exchange.app, body, POST_BYTES_MAX, Code::RequestTooLarge).await?;
+    let bytes_max = body::post_bytes_max(exchange.service.limits.value_bytes_max);
+    let (body, _share) = body::read(exchange.app, body, bytes_max, Code::RequestTooLarge).await?;
     let batch = parse::parse(&body)?;
     if !batch.strong.is_empty() && exchange.service.node.membership().has_store() {
         if batch.is_atomic {

@@ -14,16 +14,15 @@ use meridian_api::error::Code;
 use meridian_api::input;
 use meridian_api::kv::{KEY64, from_key64};
 use meridian_api::strong::is_strong;
-use meridian_api::value::bytes_of;
 use meridian_core::expiry::Lifetime;
-use meridian_core::name::{Bucket, ContentType, Key};
+use meridian_core::name::{Bucket, Key};
 use meridian_core::replica::write::Write;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 /// Fields of an operation that are the body of a POST. All others are parameters.
-const BODY_FIELDS: [&str; 6] = ["op", "ops", "by", "members", "value", "path"];
+const BODY_FIELDS: [&str; 7] = ["op", "ops", "by", "members", "value", "content_type", "path"];
 
 /// The fields of a JSON object, in their order.
 pub(in crate::http) type Fields<'a> = Vec<(String, &'a RawValue)>;
@@ -112,8 +111,9 @@ fn parse_one(bucket: Bucket, key: Key, mut fields: Fields<'_>) -> Result<BatchOp
         check_true("delete", value)?;
         (Method::DELETE, Some(Write::Delete), fields)
     } else if let Some(value) = take("put") {
-        let content_type = take("content_type").map(|named| json("content_type", named)).transpose()?;
-        let (content_type, value) = value_of(value, content_type)?;
+        let content_type: Option<String> =
+            take("content_type").map(|named| json("content_type", named)).transpose()?;
+        let (content_type, value) = operations::value_of(value, content_type.as_deref())?;
         (Method::PUT, Some(Write::Put { content_type, value }), fields)
     } else {
         let ((write, named), rest) = post(fields)?;
@@ -137,20 +137,6 @@ fn key(text: Option<&RawValue>, base64: Option<&RawValue>) -> Result<Key, ApiErr
         _ => return Err(invalid("an operation requires either `key` or `key64`")),
     };
     Ok(Key::new(&bytes)?)
-}
-
-/// Returns the value of a `put`. The value is stored as JSON, unless `content_type` is another
-/// type. Then it is a string or `{"base64":"…"}`, as [values in answers](meridian_api::value) are.
-pub(in crate::http) fn value_of(
-    value: &RawValue,
-    content_type: Option<String>,
-) -> Result<(ContentType, Vec<u8>), ApiError> {
-    let content_type = ContentType::new(content_type.as_deref().unwrap_or("application/json"))?;
-    operations::json_value(value)?;
-    let value = bytes_of(content_type.as_str(), value).ok_or_else(|| {
-        invalid("the value must be a string or {\"base64\":\"…\"} if `content_type` is not a type of JSON")
-    })?;
-    Ok((content_type, value))
 }
 
 /// Returns the write of the fields that are the body of a POST, and the other fields.

@@ -10,7 +10,7 @@ pub(in crate::http) fn all() -> Value {
     let yes = json!({"type": "boolean", "const": true});
     let text = json!({"type": "string"});
     let get = json!({
-        "get": yes, "path": named("Pointer"), "contains": named("Name"), "member_prefix": text,
+        "get": yes, "path": named("Pointer"), "contains": named("MemberName"), "member_prefix": text,
         "limit": named("Limit"), "cursor": text,
     });
     let attempts = json!({"type": "integer", "format": "int64", "minimum": 0});

@@ -4,7 +4,7 @@ use super::request::{KvRequest, SKIP_LARGE, refuse, set_context};
 use crate::http::answer::{Answer, ApiError, JSON, KEY_TYPE, not_modified, with_body};
 use crate::http::exchange::Exchange;
 use crate::http::json_value::JsonValue;
-use crate::http::names::{pointer, pointer_name, pointer_text};
+use crate::http::names::{self, pointer, pointer_name, pointer_text};
 use crate::http::parameters::{LIMIT_USUAL, Parameters, invalid};
 use crate::http::{consistency, previous};
 use crate::service::Service;
@@ -21,7 +21,7 @@ use meridian_api::name::to_text;
 use meridian_core::cell::Type;
 use meridian_core::codec::Encode as _;
 use meridian_core::id::Dot;
-use meridian_core::name::{ContentType, Member};
+use meridian_core::name::ContentType;
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::types::Value;
 use serde::Serialize;
@@ -139,7 +139,7 @@ pub(in crate::http) fn read_request(
             let detail = "`contains` asks for one member: it excludes `member_prefix`, `limit` and `cursor`";
             return Err(invalid(detail));
         }
-        let member = Member::new(&member);
+        let member = names::member(&member);
         Part::Member(member.map_err(|error| invalid(format!("invalid `contains`: {error}")))?)
     } else if is_page {
         let prefix = prefix.unwrap_or_default();

@@ -3,7 +3,7 @@
 use super::read::{raw, value_answer};
 use super::request::{KvRequest, check_overwrite, refuse, set_context};
 use crate::http::answer::{Answer, ApiError, JSON, KEY_TYPE, json, no_content, with_body};
-use crate::http::body::{self, POST_BYTES_MAX};
+use crate::http::body;
 use crate::http::exchange::Exchange;
 use crate::http::idempotency::{self, DUPLICATE};
 use crate::http::json_value::JsonValue;
@@ -101,7 +101,8 @@ async fn parse(
             (Write::Put { content_type, value: body.to_vec() }, body, share)
         }
         Method::POST => {
-            let (body, share) = body::read(app, body, POST_BYTES_MAX, Code::RequestTooLarge).await?;
+            let bytes_max = body::post_bytes_max(service.limits.value_bytes_max);
+            let (body, share) = body::read(app, body, bytes_max, Code::RequestTooLarge).await?;
             let (write, lifetime) = operations::parse(&body)?;
             check_overwrite(kv, &write)?;
             kv.set_lifetime(lifetime)?;

@@ -83,6 +83,9 @@ pub(super) fn backups() -> Vec<ApiOperation> {
             .takes("above timeout")
             .answers_json(200, "The new revision of the strong keys.", "Raised")
             .fails(&[NoMajority, OutcomeUnknown, DiskFull]),
+        ApiOperation::new("post /v1/restore/redis", "restoreRedis", "Make the buckets `redis-N` databases of Redis, for good")
+            .answers(204, "The buckets are databases.", Value::Null)
+            .fails(&[MembersConflict, Quarantined, OriginsFull, OutcomeUnknown, DiskFull]),
         admin("post /v1/restore/token", "restoreToken", "Bring back an access token of a backup")
             .reads_json("StoredToken", token)
             .answers_json(200, "The token is restored or skipped.", "RestoredToken")

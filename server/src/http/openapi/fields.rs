@@ -125,7 +125,7 @@ fn of_keys() -> Vec<FieldRow> {
         ),
         ("stale", flag(), "Reads strong keys from a node's own copy, without a majority."),
         ("path", named("Pointer"), "Reads one field of a map."),
-        ("contains", named("Name"), "Asks whether a set has this member."),
+        ("contains", named("MemberName"), "Asks whether a set has this member."),
         ("member_prefix", text(), "Reads a page of the members or fields that begin with this."),
         ("skip_large", flag(), "Skips a field that is too large for a page, and names it in `skipped`."),
         ("overwrite", flag(), "Replaces all values that the node has, whatever the context."),

@@ -80,7 +80,11 @@ fn scalars() -> Value {
         "Bucket": {"type": "string", "pattern": bucket, "description": "A bucket. Those named `strong.…` hold strong keys."},
         "Name": {
             "type": "string", "minLength": 1, "maxLength": KEY_BYTES_MAX,
-            "description": "A key, a member of a set or the name of a field. The limit counts bytes of UTF-8.",
+            "description": "A key. The limit counts bytes of UTF-8.",
+        },
+        "MemberName": {
+            "type": "string", "minLength": 1,
+            "description": "A member of a set or the name of a field: at most 4096 bytes. One that is empty or not UTF-8 is U+FFFD, `base64:` and its bytes in base64url without padding.",
         },
         "Base64Url": {"type": "string", "pattern": "^[A-Za-z0-9_-]*={0,2}$", "description": "Bytes in base64url."},
         "ContentType": {

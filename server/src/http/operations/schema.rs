@@ -13,12 +13,15 @@ pub(in crate::http) fn all() -> Value {
     let number = json!({"type": "integer", "format": "int64"});
     let members = named("Members");
     let ops = list(named("Operation"), 1, OPERATIONS_MAX);
-    let path = list(named("Name"), 0, DEPTH_MAX);
+    let path = list(named("MemberName"), 0, DEPTH_MAX);
     let push = json!({"op": words(&["push"]), "value": named("Value"), "content_type": named("ContentType")});
     json!({
-        "Members": list(named("Name"), 1, OPERATIONS_MAX),
+        "Members": list(named("MemberName"), 1, OPERATIONS_MAX),
         "FieldPath": described(path, "A field of a map, from the key down. Only `remove` takes an empty path."),
-        "Set": on_field("Sets a `register` or `multi` to JSON.", &["set"], &["value"], json!({"value": {}})),
+        "Set": on_field(
+            "Sets a `register` or `multi`: to JSON, or with `content_type` to text or bytes.",
+            &["set"], &["value"], json!({"value": {}, "content_type": named("ContentType")}),
+        ),
         "Increment": on_field("Adds to a counter: 1 by default.", &["increment"], &[], json!({"by": number})),
         "Add": on_field("Adds members to a set.", &["add"], &["members"], json!({"members": members})),
         "Remove": on_field(

@@ -123,7 +123,7 @@ fn flags_and_extrema_are_parsed() {
 #[test]
 fn an_operation_with_a_path_is_for_a_field() {
     let path = |names: &[&str]| {
-        Path::new(names.iter().map(|name| Field::new(name).expect("a name")).collect()).expect("a path")
+        Path::new(names.iter().map(|name| field(name).expect("a name")).collect()).expect("a path")
     };
     let of = |names: &[&str], named, write| FieldWrite { path: path(names), named, write };
     let parse = |body: &str| parse(body.as_bytes()).expect(body).0;

@@ -2,9 +2,10 @@
 
 use super::options::{self, no_contexts, no_expiry, only_registers};
 use crate::http::answer::ApiError;
-use crate::http::batch::parse::{Fields, check_true, invalid, json, name_of, take_field, value_of};
+use crate::http::batch::parse::{Fields, check_true, invalid, json, name_of, take_field};
 use crate::http::json_fields::JsonFields;
 use crate::http::operations;
+use crate::http::operations::value_of;
 use crate::http::parameters::{Parameters, text_of};
 use meridian_api::error::Code;
 use meridian_api::input;
@@ -111,9 +112,9 @@ fn required_value<'a>(fields: &mut Fields<'a>) -> Result<&'a RawValue, ApiError>
 
 /// Returns a value in JSON as it is stored, and takes the field `content_type`.
 fn value(given: &RawValue, fields: &mut Fields<'_>) -> Result<StrongValue, ApiError> {
-    let content_type =
+    let content_type: Option<String> =
         take_field(fields, "content_type").map(|named| json("content_type", named)).transpose()?;
-    let (content_type, bytes) = value_of(given, content_type)?;
+    let (content_type, bytes) = value_of(given, content_type.as_deref())?;
     Ok(StrongValue { content_type, bytes })
 }
 

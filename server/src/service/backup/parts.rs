@@ -189,6 +189,9 @@ impl Service {
             let mut query = Query { values: true, limit: 1_000, ..Query::default() };
             let mut flow = ControlFlow::Continue(());
             let read = node.read_published(|published| {
+                if published.has_databases()? {
+                    flow = lines.line(&ExportLine { redis: true, ..ExportLine::default() });
+                }
                 loop {
                     let mut take = |entry| {
                         if let Entry::Key(ListedKey { key, value: ListedValue::Value(value), .. }) = entry {
@@ -214,7 +217,10 @@ impl Service {
 
     /// Waits until this node has the policies and tokens that the connected members have. Gateways
     /// hold them too, and may be away for good. So a level asks for no more than that.
-    async fn fetch_system_shard(&self, options: &CallOptions) -> Result<(), ServiceError> {
+    pub(in crate::service) async fn fetch_system_shard(
+        &self,
+        options: &CallOptions,
+    ) -> Result<(), ServiceError> {
         self.check_ready()?;
         if self.node.membership().is_removed(self.peers.own()) {
             return Err(ServiceError::new(

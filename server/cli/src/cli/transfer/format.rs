@@ -1,17 +1,18 @@
 //! The records that an import or a restore makes of all its formats.
 
+use crate::http::{field, member};
 use crate::line::{ExportLine, is_json, raw};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use meridian_api::value::{DEPTH_MAX, Embedded, bytes_of, depth};
 use meridian_core::cell::{Type, VALUE_BYTES_MAX};
-use meridian_core::name::{ContentType, Key, Member};
-use meridian_core::path::{Field, Path};
+use meridian_core::name::{ContentType, Key};
+use meridian_core::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Version of the format.
 pub(super) const FORMAT_VERSION: u64 = 1;
-/// Content type of records, and of all registers in maps.
+/// Content type of records that name none.
 pub(super) const JSON: &str = "application/json";
 /// Maximum size of a record in a file: the largest value in base64 fits. A larger one is an error.
 pub(super) const RECORD_BYTES_MAX: usize = 12 << 20;
@@ -51,7 +52,7 @@ impl Record {
     /// Checks a line of an export or a backup, and returns its record.
     pub(super) fn of_line(mut given: ExportLine, line: u64) -> Result<Record, String> {
         let key = Key::new(&given.key_bytes()?).map_err(|error| error.to_string())?;
-        let fields: Result<Vec<_>, _> = given.path.iter().map(|name| Field::new(name)).collect();
+        let fields: Result<Vec<_>, _> = given.path.iter().map(|name| field(name)).collect();
         fields.and_then(Path::new).map_err(|error| format!("invalid `path`: {error}"))?;
         let name = given.kind.take().ok_or("`type` is missing")?;
         let kind = Type::named(&name).ok_or_else(|| format!("unknown type `{name}`"))?;
@@ -126,6 +127,20 @@ pub(super) fn in_batch(content_type: &str, bytes: &[u8]) -> Option<String> {
     }
 }
 
+/// Returns the fields of a `set` operation with a value that [`Record::of_line`] has checked.
+pub(super) fn set_fields(content_type: &str, bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    let named = format!(r#""op":"set","content_type":{}"#, raw(content_type));
+    if content_type == JSON {
+        format!(r#""op":"set","value":{text}"#)
+    } else if is_json(content_type) {
+        format!(r#"{named},"value":{text}"#)
+    } else {
+        // Escapes could make a string six times as long.
+        format!(r#"{named},"value":{{"base64":"{}"}}"#, BASE64_STANDARD.encode(bytes))
+    }
+}
+
 /// Divides members into parts that fit into a request.
 pub(super) fn parts(mut members: &[String]) -> impl Iterator<Item = &[String]> {
     std::iter::from_fn(move || {
@@ -155,8 +170,8 @@ fn take_bytes(line: &mut ExportLine) -> Result<RecordValue, String> {
         (None, None, Some(text)) => BASE64_STANDARD.decode(text).map_err(|_| "`base64` is invalid")?,
         _ => return Err("expected one of `value`, `text` and `base64`".into()),
     };
-    if !line.path.is_empty() && (content_type != JSON || in_batch(JSON, &bytes).is_none()) {
-        return Err("the value of a field must be JSON".into());
+    if !line.path.is_empty() && is_json(&content_type) && in_batch(&content_type, &bytes).is_none() {
+        return Err("the value of a field must be JSON, or have another `content_type`".into());
     }
     sized(content_type, bytes)
 }
@@ -174,7 +189,7 @@ fn typed_value(kind: Type, json: &str) -> Result<RecordValue, String> {
         Type::Set => {
             let members: Vec<String> =
                 serde_json::from_str(json).map_err(|_| expected("a list of strings"))?;
-            members.iter().try_for_each(|it| Member::new(it).map(drop)).map_err(|error| error.to_string())?;
+            members.iter().try_for_each(|it| member(it).map(drop)).map_err(|error| error.to_string())?;
             Ok(RecordValue::Members(members))
         }
         Type::Flag => json.parse().map(RecordValue::Flag).map_err(|_| expected("true or false")),

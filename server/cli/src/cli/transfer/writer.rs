@@ -4,7 +4,7 @@
 //! repeated import gives the same counters.
 
 use super::background::{Background, Spawned, joined};
-use super::format::{JSON, Record, RecordValue, in_batch, now_ms, parts};
+use super::format::{JSON, Record, RecordValue, in_batch, now_ms, parts, set_fields};
 use super::send::{BatchSender, DELETE, Load, LoadOperation, LoadStage};
 use crate::cli::CliError;
 use crate::line::raw;
@@ -138,9 +138,7 @@ impl KeyWriter {
             RecordValue::Bytes { content_type, bytes } if path.is_empty() => {
                 return self.put(record, content_type, bytes).await;
             }
-            RecordValue::Bytes { bytes, .. } => {
-                op(&format!(r#""op":"set","value":{}"#, String::from_utf8_lossy(bytes)))
-            }
+            RecordValue::Bytes { content_type, bytes } => op(&set_fields(content_type, bytes)),
             RecordValue::Number(by) if record.kind == Some(Type::Counter) => {
                 op(&format!(r#""op":"increment","by":{by}"#))
             }

@@ -7,7 +7,7 @@ use crate::path::{Field, Path};
 use crate::rows::{self, FieldName, FieldRow};
 use crate::storage::StorageError;
 use crate::types::counter::Slots;
-use crate::types::{Value, View, extremum, flag, multi, register};
+use crate::types::{Value, View, extremum, flag, multi, register, single};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -34,6 +34,8 @@ pub(crate) struct FieldTree {
     slots: Vec<(SlotId, Slot)>,
     members: Vec<Member>,
     fields: BTreeMap<Field, FieldTree>,
+    /// True if the field follows the rules of [`crate::types::plain`].
+    is_plain: bool,
 }
 
 /// Reads a field with everything below it, or all fields of the key. Returns `None` if that exceeds
@@ -58,6 +60,7 @@ pub(crate) fn read(view: View<'_>, room: ReadLimit) -> Result<Option<FieldTree>,
         for name in &path.fields()[depth..] {
             field = field.fields.entry(name.clone()).or_default();
         }
+        field.is_plain = view.is_plain;
         match row {
             FieldRow::Head(cell) => field.head = cell,
             // While rows are hidden, the excess is not among the rows.
@@ -79,29 +82,38 @@ pub(crate) fn head_bytes(head: &Cell<Sibling>) -> usize {
 }
 
 impl FieldTree {
-    /// Returns the types of the field, in order of precedence.
-    pub(crate) fn types(&self) -> Vec<Type> {
+    /// Returns the types of the field, in order of precedence. `named` is the one that the reader
+    /// asks for.
+    pub(crate) fn types(&self, named: Option<Type>) -> Vec<Type> {
         let mut found: Vec<Type> = self.head.heads().map(|(_, head)| head.key_type()).collect();
         found.extend((!self.slots.is_empty()).then_some(Type::Counter));
         found.extend((!self.members.is_empty()).then_some(Type::Set));
         found.extend((!self.fields.is_empty()).then_some(Type::Map));
-        in_order(&found)
+        if self.is_plain {
+            single::field_types(&self.head, in_order(&found), named)
+        } else {
+            in_order(&found)
+        }
     }
 
     /// Returns the value of the field as one of its types.
     pub(crate) fn value(&self, key_type: Type) -> Option<Value> {
+        let counted = || Slots::of_field(self.slots.clone(), true).value();
         Some(match key_type {
+            _ if self.is_plain && single::is_string(key_type) => {
+                single::string(&self.head, key_type, counted())
+            }
             Type::Map => Value::Map(
                 self.fields
                     .iter()
                     .filter_map(|(name, field)| {
-                        let first = field.types().first().copied()?;
+                        let first = field.types(None).first().copied()?;
                         Some((name.clone(), field.value(first)?))
                     })
                     .collect(),
             ),
             Type::Set => Value::Set(self.members.clone()),
-            Type::Counter => Value::Counter(Slots::of_field(self.slots.clone(), true).value()),
+            Type::Counter => Value::Counter(counted()),
             other => head_value(&self.head, other)?,
         })
     }
@@ -154,7 +166,7 @@ pub(crate) fn page(
         let Some(tree) = read(view.at(&path), left)? else {
             return Ok((fields, last.or(Some(field))));
         };
-        let Some(value) = tree.types().first().and_then(|first| tree.value(*first)) else { continue };
+        let Some(value) = tree.types(None).first().and_then(|first| tree.value(*first)) else { continue };
         if fields.len() == fields_max || room.bytes - left.bytes > PAGE_BYTES_MAX {
             return Ok((fields, last));
         }

@@ -12,6 +12,8 @@ pub(super) struct BackupContents {
     pub(super) tokens: Vec<Box<RawValue>>,
     /// The revision of the strong keys, if they were enabled.
     pub(super) revision: Option<u64>,
+    /// True if the buckets `redis-N` are databases of Redis.
+    pub(super) has_databases: bool,
     pub(super) bytes: u64,
     /// The bucket and the key of the last record.
     last: Option<(Bucket, Option<Key>)>,
@@ -51,6 +53,7 @@ impl BackupContents {
             (PartItem::Policy(bucket, policy), _) => {
                 self.buckets.entry(bucket).or_default().policy = Some(policy);
             }
+            (PartItem::Redis, _) => self.has_databases = true,
             (PartItem::Token(token), _) => self.tokens.push(token),
             (PartItem::Revision(revision), _) => self.revision = Some(revision),
         }
@@ -69,6 +72,7 @@ impl BackupContents {
         }
         self.tokens.extend(part.tokens);
         self.revision = self.revision.or(part.revision);
+        self.has_databases |= part.has_databases;
         self.bytes += part.bytes;
     }
 }

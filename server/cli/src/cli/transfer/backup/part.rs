@@ -16,6 +16,8 @@ pub(super) enum PartItem {
     Unwritable(String),
     Policy(Bucket, Box<RawValue>),
     Token(Box<RawValue>),
+    /// The mark of a cluster that serves Redis.
+    Redis,
     /// The revision of the strong keys that follow.
     Revision(u64),
 }
@@ -100,6 +102,7 @@ impl PartParser {
                 self.has_bucket = true;
                 PartItem::Bucket(bucket(&name)?)
             }
+            ExportLine { redis: true, .. } => PartItem::Redis,
             ExportLine { token: Some(token), .. } => PartItem::Token(token),
             ExportLine { revision: Some(revision), .. } => PartItem::Revision(revision),
             _ if !self.has_bucket => return Err("the key has no bucket".into()),

@@ -13,7 +13,9 @@ use crate::cli::terminal::{Format, escape_line};
 use crate::cli::transfer::background::unless_interrupted;
 use crate::cli::{CliError, Environment, connect};
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use meridian_api::backup::{RAISE, RESTORE_TOKEN, Raised, RestoredToken, SETTLE, Settled, TOKENS_PART};
+use meridian_api::backup::{
+    RAISE, RESTORE_REDIS, RESTORE_TOKEN, Raised, RestoredToken, SETTLE, Settled, TOKENS_PART,
+};
 use meridian_api::kv::policy_path;
 use meridian_api::strong::is_strong;
 use meridian_api::token::TOKENS;
@@ -86,6 +88,7 @@ pub(in crate::cli) async fn run(
         environment.confirm(&effect)?;
     }
     restore.settle().await.map_err(|error| refused(error.to_string()))?;
+    restore.open_databases().await.map_err(|error| refused(error.to_string()))?;
     // The writer's client runs on another thread, and waits for a node that restarts.
     let summary = unless_interrupted(restore.write(connect::patient_client(matches, &environment)?)).await.map_err(|error| {
         CliError::Failed(format!(
@@ -159,6 +162,16 @@ impl Restore<'_> {
         Ok(filled)
     }
 
+    /// Lets the cluster serve Redis if the backup's did, unless only other buckets are restored.
+    async fn open_databases(&self) -> Result<(), CliError> {
+        let is_needed =
+            !self.matches.contains_id("bucket") || self.targets.values().any(|it| it.database().is_some());
+        if self.backup.contents.has_databases && is_needed {
+            self.client.send(Request::new(Method::POST, RESTORE_REDIS).repeatable(true)).await?;
+        }
+        Ok(())
+    }
+
     async fn write(&self, writing: Client) -> Result<RestoreSummary, CliError> {
         let mut revision = None;
         if let Some(saved) = self.revision() {
@@ -171,10 +184,17 @@ impl Restore<'_> {
         // Keys are written faster into a bucket without a policy.
         for (bucket, target) in &self.targets {
             let Some(policy) = &self.backup.contents.buckets[bucket].policy else { continue };
-            self.client
-                .send(Request::new(Method::PUT, policy_path(target.as_str())).body(policy.to_string()))
-                .await?;
-            summary.policies += 1;
+            let request = Request::new(Method::PUT, policy_path(target.as_str())).body(policy.to_string());
+            match self.client.send(request).await {
+                Ok(_) => summary.policies += 1,
+                Err(error) if error.code() == Some(Code::BucketInvalid) && target.database().is_some() => {
+                    eprintln!(
+                        "meridian: the policy of `{}` is left out: it is a database of Redis",
+                        target.as_str()
+                    );
+                }
+                Err(error) => return Err(error.into()),
+            }
         }
         if self.has_tokens() {
             summary.tokens = self.write_tokens().await?;

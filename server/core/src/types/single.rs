@@ -1,0 +1,75 @@
+//! A [plain](super::plain) key or field as the one type and value that it shows.
+
+use super::{Value, View, plain, register};
+use crate::cell::{Cell, Sibling, Type};
+use crate::name::ContentType;
+use crate::rows;
+use crate::storage::StorageError;
+use alloc::string::ToString as _;
+use alloc::vec::Vec;
+
+/// Reduces the types of a key to the one that it shows: a string, else a map, else a set. A reader
+/// who names another stored type gets them all.
+pub(crate) fn key_types(
+    view: View<'_>,
+    head: &Cell<Sibling>,
+    types: Vec<Type>,
+    named: Option<Type>,
+) -> Result<Vec<Type>, StorageError> {
+    if !view.is_plain {
+        return Ok(types);
+    }
+    let types = field_types(head, types, named);
+    if types.len() < 2 || named.is_some() {
+        return Ok(types);
+    }
+    let parts = rows::parts(view.disk, view.key_ref)?;
+    let filled = [(Type::Map, parts.fields), (Type::Set, parts.members)];
+    let first = filled.into_iter().find(|(is, has_content)| *has_content && types.contains(is));
+    let other = || types.iter().copied().find(|is| !matches!(is, Type::Map | Type::Set));
+    Ok(alloc::vec![first.map(|(is, _)| is).or_else(other).unwrap_or(Type::Map)])
+}
+
+/// Reduces the types of a plain field or key to one, if it has a string. A number can be read as a
+/// register and as a counter.
+pub(crate) fn field_types(head: &Cell<Sibling>, types: Vec<Type>, named: Option<Type>) -> Vec<Type> {
+    let shown = match named {
+        _ if !types.iter().copied().any(is_string) => return types,
+        Some(Type::Register) => Type::Register,
+        Some(Type::Counter) if base(head).is_some() => Type::Counter,
+        Some(other) if other != Type::Counter && types.contains(&other) => return types,
+        _ if types.contains(&Type::Register) => Type::Register,
+        _ => Type::Counter,
+    };
+    alloc::vec![shown]
+}
+
+/// Returns the number of a plain key or field; `None` if its register is not an integer.
+pub(crate) fn sum(head: &Cell<Sibling>, counted: i128) -> Option<i128> {
+    base(head).map(|base| counted.saturating_add(base.into()))
+}
+
+/// Returns a plain string as a register or as a counter. `counted` is the sum of its slots.
+pub(crate) fn string(head: &Cell<Sibling>, shown: Type, counted: i128) -> Value {
+    let register = register::winner(head).map(|(_, register)| register);
+    let content_type = || {
+        let json = || ContentType::new("application/json").expect("the content type is valid");
+        register.map_or_else(json, |register| register.content_type.clone())
+    };
+    let bytes = match sum(head, counted) {
+        Some(sum) if shown == Type::Counter => return Value::Counter(sum),
+        Some(sum) => sum.to_string().into_bytes(),
+        None => register.map(|register| register.value.clone()).expect("only a register hides the slots"),
+    };
+    Value::Register { content_type: content_type(), bytes }
+}
+
+/// Returns the number to which the slots add; `None` if the register is not an integer.
+pub(crate) fn base(head: &Cell<Sibling>) -> Option<i64> {
+    register::winner(head).map_or(Some(0), |(_, register)| plain::integer(&register.value))
+}
+
+/// True for the types of which a string consists.
+pub(crate) fn is_string(key_type: Type) -> bool {
+    matches!(key_type, Type::Register | Type::Counter)
+}
