@@ -103,6 +103,12 @@ impl Path {
     }
 }
 
+impl From<Field> for Path {
+    fn from(field: Field) -> Path {
+        Path(Some(Arc::new([field])))
+    }
+}
+
 /// Minimum number of bytes of an encoded field.
 const FIELD_BYTES_MIN: usize = 1;
 

@@ -174,7 +174,7 @@ impl Node {
                     // With the same clock, all writes get the same timestamp.
                     self.clock = clock;
                     // Only a large map that has expired still needs deltas of its own.
-                    let made = self.prepare(step, key, write).map_err(failed)?;
+                    let made = self.prepare(step, key, write, false).map_err(failed)?;
                     let mut made = made.ok_or((position, Refusal::Purging.into()))?;
                     let delta = made.delta.take();
                     bytes += delta.as_ref().map_or(0, Delta::size);

@@ -20,6 +20,8 @@ pub struct Wait {
 pub enum Condition {
     /// Enough holders have everything that the vector covers on disk.
     Copied(VersionVector, Level),
+    /// This many other holders have everything that the vector covers on disk.
+    Replicated(VersionVector, usize),
     /// This node has everything that enough holders had when the wait began.
     Newest(Level),
     /// This node has everything that the vector covers.

@@ -49,6 +49,7 @@ mod receipts;
 mod version;
 mod requests;
 mod batch;
+mod transaction;
 
 use crate::coordinator::Coordinator;
 use crate::delta::{Change, Delta};
@@ -86,6 +87,7 @@ use repairs::Repairs;
 use requests::DefaultTtls;
 pub use seam::{Figures, Input, Now, OpenError, Output, Turn};
 use shard::{JobQueue, Shard, Shards};
+pub use transaction::Transaction;
 use version::Versions;
 use waits::Waits;
 

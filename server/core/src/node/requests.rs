@@ -112,19 +112,31 @@ impl Node {
         if let Some(copy) = self.receipt(step, key.shard, request.keyed)? {
             return self.repeated(step, key, request, copy);
         }
-        let mut made = match self.prepare(step, key, request)? {
+        let (made, applied) = self.apply_write(step, key, request, false)?;
+        Ok(self.written(step, key.shard, request, made, applied.as_ref()))
+    }
+
+    /// Makes the delta of a write, and applies it.
+    pub(super) fn apply_write(
+        &mut self,
+        step: Step<'_>,
+        key: KeyRef<'_>,
+        request: &WriteRequest,
+        is_plain: bool,
+    ) -> Result<(PreparedWrite, Option<AppliedWrite>), Failure> {
+        let mut made = match self.prepare(step, key, request, is_plain)? {
             Some(made) => made,
             None => {
                 let mut hidden = PurgeList::default();
                 hidden.add(key, Generation::END);
                 self.delete_listed(step, key.shard, SlotEnd::Reset, &mut hidden)?;
                 // A large map is deleted in parts.
-                self.prepare(step, key, request)?.ok_or(Refusal::Purging)?
+                self.prepare(step, key, request, is_plain)?.ok_or(Refusal::Purging)?
             }
         };
         let delta = made.delta.take();
         let applied = delta.map(|delta| self.apply_new(step, key.shard, delta)).transpose()?;
-        Ok(self.written(step, key.shard, request, made, applied.as_ref()))
+        Ok((made, applied))
     }
 
     /// Returns the delta of a request that was applied before, if the request has a key.
@@ -210,21 +222,22 @@ impl Node {
     }
 
     /// Makes the delta of a write, without applying it. Returns `None` if what the key hides must
-    /// be deleted first.
+    /// be deleted first. No policy applies to a plain key.
     pub(super) fn prepare(
         &mut self,
         step: Step<'_>,
         key: KeyRef<'_>,
         request: &WriteRequest,
+        is_plain: bool,
     ) -> Result<Option<PreparedWrite>, Failure> {
         let now = self.cluster_time(step.now);
         let is_switched = self.is_switched();
-        let default_ttl = self.default_ttl(step, key.bucket, request)?;
+        let default_ttl = if is_plain { Ok(None) } else { self.default_ttl(step, key.bucket, request)? };
         let replica = &self.shards[key.shard].replica;
         let origins = &self.origins;
         let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
         let live_rows = replica.live_rows(&rows, origins);
-        let view = View::new(&live_rows, replica.vector(), now, key);
+        let view = View::new(&live_rows, replica.vector(), now, key).plain(is_plain);
         let author = Author {
             origin: replica.author(),
             clock: &mut self.clock,
@@ -233,7 +246,8 @@ impl Node {
         };
         let policies =
             Policies { rows: &rows, origins, replica: &self.shards[self.config.shards.system()].replica };
-        let default_type = |write: &Write| policies.default_of(key.bucket, write);
+        let default_type =
+            |write: &Write| if is_plain { Ok(None) } else { policies.default_of(key.bucket, write) };
         write::prepare(replica, view, author, &default_type, default_ttl, request)
     }
 

@@ -210,7 +210,9 @@ impl Node {
             for ((_, waiter), open) in open.filter(|(_, open)| is_asked(open)) {
                 let counts = match &open.wait.until {
                     until if until.is_regional() && !is_in_region => false,
-                    Condition::Copied(wanted, _) => vector.includes(wanted),
+                    Condition::Copied(wanted, _) | Condition::Replicated(wanted, _) => {
+                        vector.includes(wanted)
+                    }
                     // A node that lags would never catch up with a holder's later answers.
                     Condition::Newest(_) if *waiter == Waiter::Purge => !open.holders.contains(&from),
                     Condition::Newest(_) | Condition::Arrived(_) => true,
@@ -271,6 +273,9 @@ impl Node {
                     waited.wanted = 1;
                 }
                 waited
+            }
+            Condition::Replicated(_, others) => {
+                Waited { copies: holders.len() + 1, wanted: others.saturating_add(1), is_lost: false }
             }
             Condition::Newest(level) => {
                 let mut waited = match level {

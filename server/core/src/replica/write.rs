@@ -18,10 +18,11 @@ use crate::types::counter::{CounterOp, Slots};
 use crate::types::expiry::Life;
 use crate::types::hidden::SlotEnd;
 use crate::types::map::ResetLimit;
+use crate::types::set::SetChange;
 use crate::types::shown::ShownKey;
 use crate::types::{
-    Failure, Refusal, Stamp, Target, View, choose, expiry, extremum, map, present, removed_heads,
-    removes_dot, set, update,
+    Failure, Refusal, Stamp, Target, View, choose, expiry, extremum, flat, map, plain, present,
+    removed_heads, removes_dot, set, update,
 };
 use alloc::vec::Vec;
 
@@ -146,6 +147,10 @@ pub fn prepare(
     let expiry = key_type.and(life.expiry);
     if let Some(key_type) = key_type.filter(|_| key.sets_expiry(request, &effects)) {
         key.put_expiry(&mut effects, write, key_type, life, stamp)?;
+    }
+    if view.is_plain && key.is_emptied(write, written)? {
+        let kills = key.target.head.dots().collect();
+        delta::merge(&mut effects, [(Path::default(), Effect::Head { kills, put: None })]);
     }
     if !shown.hidden.is_empty() {
         let Some(removals) = key.hidden_removals(write, !effects.is_empty())? else { return Ok(None) };
@@ -306,6 +311,12 @@ impl Existing<'_> {
     /// Returns the type of the key that is written or created, or `None` for a DELETE. Refuses a
     /// write that the type does not support.
     fn type_for(&self, write: &Write, policy: DefaultType<'_>) -> Result<Option<Type>, Failure> {
+        let Target { view, head, .. } = &self.target;
+        if let Some(chosen) =
+            view.is_plain.then(|| plain::type_for(write, self.named, head, &self.types)).flatten()
+        {
+            return Ok(Some(chosen));
+        }
         if *write == Write::Touch {
             return Ok(Some(choose(&self.types, self.named)?.ok_or(Refusal::KeyMissing)?));
         }
@@ -334,10 +345,53 @@ impl Existing<'_> {
             }
             (write, Some(key_type)) => {
                 let (effects, written) = update(&self.target, key_type, write, slots, stamp)?;
-                Ok((effects.into_iter().map(|effect| (Path::default(), effect)).collect(), written))
+                let mut effects = effects.into_iter().map(|effect| (Path::default(), effect)).collect();
+                if let Write::Put { value, .. } = write
+                    && self.target.view.is_plain
+                    && key_type == Type::Register
+                {
+                    delta::merge(&mut effects, self.replaced(value, slots)?);
+                }
+                Ok((effects, written))
             }
             (_, None) => Ok((self.delete(slots)?, Written::Done)),
         }
+    }
+
+    /// Returns what the PUT of a plain key removes besides registers.
+    fn replaced(&self, value: &[u8], slots: &mut Slots) -> Result<Vec<(Path, Effect)>, Failure> {
+        let Target { view, head, context, .. } = &self.target;
+        let at_root = |effect| (Path::default(), effect);
+        match self.types[..] {
+            [] => Ok(Vec::new()),
+            // Slots without a head count only beside an integer.
+            [Type::Register] if plain::base(head).or(plain::integer(value)).is_none() => Ok(Vec::new()),
+            [Type::Register] => Ok(Slots::read(*view)?.reset(*context).map(at_root).into_iter().collect()),
+            _ => {
+                let kills = removed_heads(head, *context, |other| other != Type::Register);
+                let mut effects = self.delete_content(slots, &|_| true)?;
+                effects.push(at_root(Effect::Head { kills, put: None }));
+                Ok(effects)
+            }
+        }
+    }
+
+    /// True if a write has removed all members or fields, and the key has nothing else.
+    fn is_emptied(&self, write: &Write, written: Written) -> Result<bool, StorageError> {
+        let Target { view, context, .. } = self.target;
+        if self.types.len() != 1 || self.target.head.is_empty() || context.is_some() || !write.is_removal() {
+            return Ok(false);
+        }
+        Ok(match written {
+            Written::Set(SetChange { removed: removed @ 1.., .. }) => {
+                !set::members(view, b"", None, removed as usize)?.1
+            }
+            Written::Map(removed @ 1..) if write.deletes_only_fields() => {
+                let (fields, has_more) = flat::page(view, b"", removed as usize)?;
+                fields.len() as u64 <= removed && !has_more
+            }
+            _ => false,
+        })
     }
 
     /// Returns the effect of a DELETE on the head. `takes` selects the types.
@@ -362,12 +416,23 @@ impl Existing<'_> {
         if self.named.is_some() {
             choose(&self.types, self.named)?;
         }
+        let takes = |key_type: Type| self.named.is_none_or(|named| named == key_type);
+        let mut effects = self.delete_content(slots, &takes)?;
+        effects.extend(self.delete_head(takes).map(|effect| (Path::default(), effect)));
+        delta::sort(&mut effects);
+        Ok(effects)
+    }
+
+    /// Returns the effects of a DELETE on members, slots and fields. `takes` selects the types.
+    fn delete_content(
+        &self,
+        slots: &mut Slots,
+        takes: &dyn Fn(Type) -> bool,
+    ) -> Result<Vec<(Path, Effect)>, Failure> {
         let Target { head, context, .. } = &self.target;
         // The hidden rows go too, so no scan has to skip them.
         let view = &self.shown.stored;
-        let takes = |key_type: Type| self.named.is_none_or(|named| named == key_type);
         let mut effects = Vec::new();
-        effects.extend(self.delete_head(takes).map(|effect| (Path::default(), effect)));
         // Without a head and without a placeholder, the key has no content.
         let parts = if head.is_empty() && self.types.is_empty() {
             Parts::default()
@@ -392,7 +457,6 @@ impl Existing<'_> {
         if takes(Type::Map) && parts.fields {
             effects.append(&mut map::removal(*view, *context, &mut ResetLimit::default())?);
         }
-        delta::sort(&mut effects);
         Ok(effects)
     }
 }

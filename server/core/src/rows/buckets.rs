@@ -1,7 +1,12 @@
-//! The buckets that have rows in a shard.
+//! The buckets that have rows in a shard, and the keys of one bucket.
 
+use super::cells::open_cell;
+use super::keys;
+use super::origins::Origins;
+use super::sealed::corrupt;
+use crate::cell::{Cell, Sibling};
 use crate::id::ShardId;
-use crate::name::Bucket;
+use crate::name::{Bucket, Key};
 use crate::storage::{Read, Space, StorageError};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -29,6 +34,32 @@ pub fn next_bucket(
     after: Option<&Bucket>,
 ) -> Result<Option<Bucket>, StorageError> {
     first_bucket(disk, shard, "", after)
+}
+
+/// Callback that gets a key and its head.
+pub(crate) type VisitHead<'a> =
+    &'a mut dyn FnMut(Key, Cell<Sibling>) -> Result<ControlFlow<()>, StorageError>;
+
+/// Visits the keys of a bucket that begin with `prefix` and are not less than `from`.
+pub(crate) fn scan_heads(
+    disk: &dyn Read,
+    origins: &Origins,
+    shard: ShardId,
+    bucket: &Bucket,
+    prefix: &[u8],
+    from: &[u8],
+    visit: VisitHead<'_>,
+) -> Result<(), StorageError> {
+    let heads = keys::heads(shard, bucket);
+    disk.scan(
+        Space::Head,
+        &[&heads, prefix].concat(),
+        &[&heads, from.max(prefix)].concat(),
+        &mut |row, value| {
+            let key = Key::new(&row[heads.len()..]).map_err(|_| corrupt(Space::Head, row, "invalid key"))?;
+            visit(key, open_cell(origins, Space::Head, row, value)?)
+        },
+    )
 }
 
 fn first_bucket(

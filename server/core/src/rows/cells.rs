@@ -493,6 +493,17 @@ pub(crate) fn scan_members_from(
     })
 }
 
+/// Returns the last member of a set in byte order.
+pub(crate) fn last_member(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<Option<Member>, StorageError> {
+    let members = key_ref.members();
+    let mut last = None;
+    disk.scan_back(Space::Cell, &members, None, &mut |row, _| {
+        last = Some(member_of(row, row.get(members.len()..).unwrap_or_default())?);
+        Ok(ControlFlow::Break(()))
+    })?;
+    Ok(last)
+}
+
 /// Reads a slot of a counter, if it exists.
 pub(crate) fn get_slot(
     disk: &dyn Read,

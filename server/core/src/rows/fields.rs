@@ -35,7 +35,7 @@ pub(crate) fn scan_fields(
     visit: VisitField<'_>,
 ) -> Result<(), StorageError> {
     for kind in keys::FIELD_KINDS {
-        if scan_field_kind(disk, origins, key_ref, kind, visit)?.is_break() {
+        if scan_field_kind(disk, origins, key_ref, kind, &[], visit)?.is_break() {
             break;
         }
     }
@@ -49,7 +49,21 @@ pub(crate) fn scan_field_slots(
     key_ref: KeyRef<'_>,
     visit: VisitField<'_>,
 ) -> Result<(), StorageError> {
-    scan_field_kind(disk, origins, key_ref, keys::FIELD_SLOT_KIND, visit).map(drop)
+    scan_field_kind(disk, origins, key_ref, keys::FIELD_SLOT_KIND, &[], visit).map(drop)
+}
+
+/// Visits the heads or the slots of a key's fields whose names are not less than `from`.
+pub(crate) fn scan_fields_from(
+    disk: &dyn Read,
+    origins: &Origins,
+    key: KeyRef<'_>,
+    of_slots: bool,
+    from: &[u8],
+    visit: VisitField<'_>,
+) -> Result<(), StorageError> {
+    let kind = if of_slots { keys::FIELD_SLOT_KIND } else { keys::FIELD_HEAD_KIND };
+    let from = [key.fields(kind), keys::escaped(from)].concat();
+    scan_field_kind(disk, origins, key, kind, &from, visit).map(drop)
 }
 
 fn scan_field_kind(
@@ -57,12 +71,13 @@ fn scan_field_kind(
     origins: &Origins,
     key_ref: KeyRef<'_>,
     kind: u8,
+    from: &[u8],
     visit: VisitField<'_>,
 ) -> Result<ControlFlow<()>, StorageError> {
     let below = key_ref.below(kind);
     let names = key_ref.all_parts().len() + 1;
     let mut flow = ControlFlow::Continue(());
-    disk.scan(Space::Cell, &below, &[], &mut |row, value| {
+    disk.scan(Space::Cell, &below, from, &mut |row, value| {
         let another = !key_ref.path.is_root() && row.get(below.len()) == Some(&0xff);
         if another {
             return Ok(ControlFlow::Break(()));

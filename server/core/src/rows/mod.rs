@@ -75,6 +75,7 @@ mod tally;
 mod version;
 
 pub(crate) use anchors::{delete_anchored, get_anchors, put_anchor, put_anchored};
+pub(crate) use buckets::scan_heads;
 pub use buckets::{buckets, next_bucket};
 pub use cells::VisitContent;
 pub use keys::KeyRef;
@@ -96,10 +97,10 @@ pub(crate) use version::{get_version, put_version};
 
 pub(crate) use cells::{
     CellWriter, HeadRow, Parts, RowContent, any_beside, canonical, canonical_form, get_content, get_head,
-    get_member, get_slot, head_row, parts, scan_canonical, scan_members, scan_members_from, scan_shard,
-    slots, written,
+    get_member, get_slot, head_row, last_member, parts, scan_canonical, scan_members, scan_members_from,
+    scan_shard, slots, written,
 };
-pub(crate) use fields::{FieldName, FieldRow, next_field, scan_field_slots, scan_fields};
+pub(crate) use fields::{FieldName, FieldRow, next_field, scan_field_slots, scan_fields, scan_fields_from};
 pub(crate) use log::{
     LogRange, damaged_delta, delete_delta, delete_log_range, first_delta, get_applied, get_delta, get_format,
     has_delta, is_empty, log_row_bytes, put_applied, put_delta, put_format, put_log_range, scan_deltas,

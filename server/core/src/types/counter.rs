@@ -136,7 +136,7 @@ impl Slots {
 
     /// Drops the spent slots of a write's origin. Returns `None` if there are none, and before the
     /// version switch.
-    fn drop_spent(&mut self, stamp: Stamp) -> Option<Effect> {
+    pub(super) fn drop_spent(&mut self, stamp: Stamp) -> Option<Effect> {
         stamp.generation?;
         let spent = self.slots.extract_if(.., |(id, slot)| id.origin == stamp.dot.origin && slot.is_spent());
         let births: Vec<Dot> = spent.map(|(id, _)| id.first_dot()).collect();
@@ -144,7 +144,7 @@ impl Slots {
     }
 
     /// Adds an increment to the latest slot that its origin has in its generation, or to a new one.
-    fn increment(&mut self, stamp: Stamp, amount: i128) -> Result<Effect, Refusal> {
+    pub(super) fn increment(&mut self, stamp: Stamp, amount: i128) -> Result<Effect, Refusal> {
         let Dot { origin, seq } = stamp.dot;
         let generation = stamp.generation.unwrap_or_default();
         let own =
@@ -181,7 +181,7 @@ pub(crate) fn update(
 ) -> Result<(Vec<Effect>, i128), Refusal> {
     let is_reset = |op: &CounterOp| *op == CounterOp::Reset;
     let since_reset = ops.iter().rposition(is_reset).map_or(0, |index| index + 1);
-    let amount: i128 = ops[since_reset..].iter().map(|op| amount_of(*op)).sum();
+    let amount: i128 = ops[since_reset..].iter().map(|op| op.amount()).sum();
     let before = slots.value();
     let mut effects = Vec::new();
     if ops.iter().any(is_reset) {
@@ -203,9 +203,12 @@ pub(crate) fn update(
     Ok((effects, after))
 }
 
-fn amount_of(op: CounterOp) -> i128 {
-    match op {
-        CounterOp::Increment(by) => by.into(),
-        CounterOp::Reset => 0,
+impl CounterOp {
+    /// Returns the number that the operation adds.
+    pub(super) fn amount(self) -> i128 {
+        match self {
+            CounterOp::Increment(by) => by.into(),
+            CounterOp::Reset => 0,
+        }
     }
 }

@@ -8,6 +8,7 @@ pub mod counter;
 pub(crate) mod expiry;
 pub mod extremum;
 pub mod flag;
+pub mod flat;
 pub mod hidden;
 pub mod map;
 pub mod multi;
@@ -160,6 +161,12 @@ impl Write {
         }
     }
 
+    /// True if the write deletes fields of the key's own map, and does nothing else.
+    pub(crate) fn deletes_only_fields(&self) -> bool {
+        let deletes_field = |op: &FieldWrite| op.write == Write::Delete && op.path.fields().len() == 1;
+        matches!(self, Write::Map(ops) if ops.iter().all(deletes_field))
+    }
+
     /// True if the type supports this operation. All types support DELETE and an expiry time.
     pub fn fits(&self, key_type: Type) -> bool {
         match self {
@@ -257,7 +264,11 @@ pub(crate) fn update(
             (alloc::vec![put], Written::Put(key_type))
         }
         Write::Counter(ops) => {
-            let (effects, value) = counter::update(head, slots, *context, ops, stamp)?;
+            let (effects, value) = if view.is_plain {
+                plain::count(target, slots, ops, stamp)?
+            } else {
+                counter::update(head, slots, *context, ops, stamp)?
+            };
             (effects, Written::Counter(value))
         }
         Write::Set(ops) => {

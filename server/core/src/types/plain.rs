@@ -4,6 +4,17 @@
 //! - **A number is its register plus its counter.** An increment leaves an integer register in
 //!   place and adds to the slots. A PUT resets the slots that it has seen. Any other register hides
 //!   them. Fields of a map work alike.
+//! - The removal of the last member or field deletes the key.
+//!
+//! An increment must not convert the register: two nodes would both add it to their slots.
+
+use super::counter::{CounterOp, Slots};
+use super::{Refusal, Stamp, Target, Write, register, removed_heads};
+use crate::cell::{Cell, Head, Sibling, Type};
+use crate::delta::Effect;
+use crate::storage::StorageError;
+use alloc::string::ToString as _;
+use alloc::vec::Vec;
 
 /// Parses a number in the one form in which it is printed: no `+`, spaces or leading zeros.
 pub fn integer(bytes: &[u8]) -> Option<i64> {
@@ -11,4 +22,80 @@ pub fn integer(bytes: &[u8]) -> Option<i64> {
         return None;
     }
     core::str::from_utf8(bytes).ok()?.parse().ok()
+}
+
+/// Returns the number to which the slots add: 0 without a register, and `None` if the register is
+/// not an integer.
+pub(crate) fn base(head: &Cell<Sibling>) -> Option<i64> {
+    register::winner(head).map_or(Some(0), |(_, register)| integer(&register.value))
+}
+
+/// Returns the register or the number of a key or field; `None` if it has neither.
+pub(crate) fn string(
+    head: &Cell<Sibling>,
+    slots: impl FnOnce() -> Result<Slots, StorageError>,
+) -> Result<Option<Vec<u8>>, StorageError> {
+    let Some(base) = base(head) else {
+        return Ok(register::winner(head).map(|(_, register)| register.value.clone()));
+    };
+    let slots = slots()?;
+    let exists = head.heads().any(|(_, head)| is_string(head.key_type())) || !slots.seen().is_empty();
+    Ok(exists.then(|| slots.value().saturating_add(base.into()).to_string().into_bytes()))
+}
+
+/// True for the types of which a string consists.
+pub(crate) fn is_string(key_type: Type) -> bool {
+    matches!(key_type, Type::Register | Type::Counter)
+}
+
+/// Returns the type of a write to a key or field with these types, if the rules above decide it.
+pub(crate) fn type_for(
+    write: &Write,
+    named: Option<Type>,
+    head: &Cell<Sibling>,
+    types: &[Type],
+) -> Option<Type> {
+    let is_number = || types.iter().copied().all(is_string) && base(head).is_some();
+    let chosen = match write {
+        Write::Put { .. } => Type::Register,
+        Write::Counter(_) if is_number() => Type::Counter,
+        Write::Touch => *types.first()?,
+        _ => return None,
+    };
+    named.is_none_or(|named| named == chosen).then_some(chosen)
+}
+
+/// Turns the operations on a number into effects, and returns the new number. A reset removes the
+/// register too.
+pub(super) fn count(
+    Target { head, context, .. }: &Target<'_>,
+    slots: &mut Slots,
+    ops: &[CounterOp],
+    stamp: Stamp,
+) -> Result<(Vec<Effect>, i128), Refusal> {
+    let last_reset = ops.iter().rposition(|op| *op == CounterOp::Reset);
+    let mut base = base(head).unwrap_or_default();
+    let mut kills = Vec::new();
+    let mut effects = Vec::new();
+    if last_reset.is_some() {
+        kills = removed_heads(head, *context, |key_type| key_type == Type::Register);
+        base = register::winner(head).filter(|(dot, _)| !kills.contains(dot)).map_or(0, |_| base);
+        effects.extend(slots.reset(*context));
+    }
+    let increments = &ops[last_reset.map_or(0, |index| index + 1)..];
+    let before = slots.value().saturating_add(base.into());
+    let amount: i128 = increments.iter().map(|op| op.amount()).sum();
+    let after = before.saturating_add(amount);
+    if i64::try_from(after).is_err() && after.unsigned_abs() > before.unsigned_abs() {
+        return Err(Refusal::CounterOverflow);
+    }
+    if !increments.is_empty() {
+        effects.extend(slots.drop_spent(stamp));
+        effects.push(slots.increment(stamp, amount)?);
+    }
+    let lacks_head = !head.heads().any(|(_, head)| *head == Head::Counter);
+    if !kills.is_empty() || lacks_head && !effects.is_empty() {
+        effects.insert(0, Effect::Head { kills, put: lacks_head.then(|| Head::Counter.into()) });
+    }
+    Ok((effects, after))
 }

@@ -23,10 +23,14 @@ pub(crate) struct ShownKey<'a> {
 impl<'a> ShownKey<'a> {
     /// Reads the head of a key. Returns the key, and the siblings that it shows.
     pub(crate) fn open(stored: View<'a>) -> Result<(ShownKey<'a>, Cell<Sibling>), StorageError> {
-        let mut head = stored.head()?;
+        Ok(ShownKey::with_head(stored, stored.head()?))
+    }
+
+    /// Like [`ShownKey::open`], with a head that was read already.
+    pub(crate) fn with_head(stored: View<'a>, mut head: Cell<Sibling>) -> (ShownKey<'a>, Cell<Sibling>) {
         let floor = head.floor(stored.now);
         let hidden = head.take(|_, sibling| sibling.generation < floor);
-        Ok((ShownKey { stored, floor, hidden }, head))
+        (ShownKey { stored, floor, hidden }, head)
     }
 
     /// Returns the view of the rows that are not hidden.

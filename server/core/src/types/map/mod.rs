@@ -16,7 +16,7 @@ pub(crate) use read::{ReadLimit, head_bytes, head_value, page, read};
 
 use super::counter::{CounterOp, Slots};
 use super::{
-    Failure, Refusal, Stamp, Target, View, Write, content_types, head_if_missing, partial_context,
+    Failure, Refusal, Stamp, Target, View, Write, content_types, head_if_missing, partial_context, plain,
     removes_dot, update,
 };
 use crate::cell::{Cell, Head, Sibling, Slot, SlotId, Type};
@@ -227,10 +227,16 @@ impl FieldEffects<'_> {
         }
         let mut head = view.head()?;
         let types = if removed { Vec::new() } else { types(view, &head)? };
-        if removed {
+        let plain_type =
+            plain::type_for(&planned.write, planned.named, &head, &types).filter(|_| view.is_plain);
+        let replaces = plain_type == Some(Type::Register) && types.iter().any(|is| *is != Type::Register);
+        if replaces {
+            self.effects.append(&mut removal(view, context, &mut self.resets)?);
+        }
+        if removed || replaces {
             head = Cell::default();
         }
-        let key_type = planned_type(&types, planned)?;
+        let key_type = plain_type.map_or_else(|| planned_type(&types, planned), Ok)?;
         let mut missing = Vec::new();
         for map in path.ancestors() {
             if !self.is_map(&map)? {

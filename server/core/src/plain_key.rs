@@ -1,0 +1,241 @@
+//! Reading a [plain](crate::types::plain) key as one string, hash or set.
+//!
+//! Concurrent writes may give a key several types. It shows a string before a hash, and a hash
+//! before a set. An empty hash or set is absent.
+
+use crate::cell::{Cell, Sibling, Type};
+use crate::codec::{self, DecodeError, Encode, Reader};
+use crate::delta::{Change, Effect};
+use crate::expiry::ClusterTime;
+use crate::feed::{FeedPosition, FeedSource};
+use crate::name::{Bucket, Key, Member};
+use crate::path::Field;
+use crate::rows::{self, KeyRef};
+use crate::storage::StorageError;
+use crate::types::counter::Slots;
+use crate::types::flat::{self, FieldValue, FlatPage};
+use crate::types::shown::ShownKey;
+use crate::types::{View, plain};
+use crate::version_vector::VersionVector;
+use alloc::vec::Vec;
+use core::ops::ControlFlow;
+
+/// Maximum number of changes that are searched for one of a key. Beyond it, the key counts as
+/// changed.
+const SEARCHED_CHANGES_MAX: usize = 100_000;
+
+/// The type that a plain key shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PlainType {
+    /// A register or a number.
+    String,
+    /// A map with a field.
+    Hash,
+    /// A set with a member.
+    Set,
+    /// Another type.
+    Other(Type),
+}
+
+/// A plain key at one moment.
+pub struct PlainKey<'a> {
+    shown: ShownKey<'a>,
+    head: Cell<Sibling>,
+    /// The types that are stored, ascending.
+    types: Vec<Type>,
+    plain_type: Option<PlainType>,
+}
+
+/// A function that is told about keys. A key may be absent: it has expired, or is empty.
+pub type VisitKey<'a> = &'a mut dyn FnMut(&Key, Option<PlainType>) -> ControlFlow<()>;
+
+impl<'a> PlainKey<'a> {
+    /// Opens a key.
+    ///
+    /// # Errors
+    /// Returns errors of the storage, as all reads here do.
+    pub fn open(source: FeedSource<'a>, bucket: &'a Bucket, key: &'a Key) -> Result<Self, StorageError> {
+        let view = view_of(source, bucket, key);
+        PlainKey::with_head(view, view.head()?)
+    }
+
+    /// Visits the keys of a bucket in one shard that begin with `prefix` and are not less than
+    /// `from`, in byte order.
+    pub fn scan(
+        source: FeedSource<'_>,
+        bucket: &Bucket,
+        prefix: &[u8],
+        from: &[u8],
+        visit: VisitKey<'_>,
+    ) -> Result<(), StorageError> {
+        rows::scan_heads(
+            source.rows,
+            source.rows.origins,
+            source.shard,
+            bucket,
+            prefix,
+            from,
+            &mut |key, head| {
+                match PlainKey::with_head(view_of(source, bucket, &key), head) {
+                    // As in a listing, a key that hides too many rows was removed.
+                    Err(StorageError::NotPurged) => Ok(visit(&key, None)),
+                    opened => Ok(visit(&key, opened?.plain_type)),
+                }
+            },
+        )
+    }
+
+    fn with_head(view: View<'a>, head: Cell<Sibling>) -> Result<Self, StorageError> {
+        let (shown, head) = ShownKey::with_head(view, head);
+        let types = shown.view().types(&head)?;
+        let mut key = PlainKey { shown, head, types, plain_type: None };
+        key.plain_type = if key.types.iter().copied().any(plain::is_string) {
+            Some(PlainType::String)
+        } else if key.types.contains(&Type::Map) && !key.fields(b"", 1)?.0.is_empty() {
+            Some(PlainType::Hash)
+        } else if key.types.contains(&Type::Set) && !key.members(b"", 1)?.is_empty() {
+            Some(PlainType::Set)
+        } else {
+            key.types
+                .iter()
+                .find(|other| !matches!(other, Type::Map | Type::Set))
+                .copied()
+                .map(PlainType::Other)
+        };
+        Ok(key)
+    }
+
+    /// Returns the type that the key shows; `None` if it is absent.
+    pub fn plain_type(&self) -> Option<PlainType> {
+        self.plain_type
+    }
+
+    /// Returns the types that the key stores and does not show. The next write must delete them.
+    pub fn surplus(&self) -> Vec<Type> {
+        let is_shown = |stored: Type| match self.plain_type {
+            Some(PlainType::String) => plain::is_string(stored),
+            Some(PlainType::Hash) => stored == Type::Map,
+            Some(PlainType::Set) => stored == Type::Set,
+            Some(PlainType::Other(_)) => true,
+            None => false,
+        };
+        self.types.iter().copied().filter(|stored| !is_shown(*stored)).collect()
+    }
+
+    /// Returns the time at which the key expires; `None` if it does not, or is absent.
+    pub fn expiry(&self) -> Option<ClusterTime> {
+        self.plain_type.and(self.head.expiry())
+    }
+
+    /// Returns the string; `None` if the key shows none.
+    pub fn string(&self) -> Result<Option<Vec<u8>>, StorageError> {
+        if self.plain_type != Some(PlainType::String) {
+            return Ok(None);
+        }
+        plain::string(&self.head, || Slots::read(self.shown.view()))
+    }
+
+    /// Returns the value of a field; `None` if it does not exist.
+    pub fn field(&self, field: &Field) -> Result<Option<FieldValue>, StorageError> {
+        flat::field(self.shown.view(), field)
+    }
+
+    /// Returns a page of at most `limit` fields that are not less than `from`.
+    pub fn fields(&self, from: &[u8], limit: usize) -> Result<FlatPage, StorageError> {
+        flat::page(self.shown.view(), from, limit)
+    }
+
+    /// True if the set has a member.
+    pub fn has_member(&self, member: &Member) -> Result<bool, StorageError> {
+        let view = self.shown.view();
+        Ok(!rows::get_member(view.disk, view.origins, view.key_ref, member)?.is_empty())
+    }
+
+    /// Returns the first `limit` members that are not less than `from`.
+    pub fn members(&self, from: &[u8], limit: usize) -> Result<Vec<Member>, StorageError> {
+        let view = self.shown.view();
+        let mut members = Vec::new();
+        rows::scan_members_from(view.disk, view.origins, view.key_ref, b"", from, &mut |member, _| {
+            members.push(member);
+            if members.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        Ok(members)
+    }
+
+    /// Returns the last member in byte order.
+    pub fn last_member(&self) -> Result<Option<Member>, StorageError> {
+        let view = self.shown.view();
+        rows::last_member(view.disk, view.key_ref)
+    }
+
+    /// Returns a mark by which later changes of the key can be found.
+    pub fn mark(&self) -> KeyMark {
+        KeyMark {
+            vector: self.shown.stored.vector.clone(),
+            exists: self.plain_type.is_some(),
+            expiry: self.expiry(),
+        }
+    }
+
+    /// True if the key was written or has expired since a mark, or if this replica cannot tell.
+    pub fn has_changed(&self, source: FeedSource<'_>, mark: &KeyMark) -> Result<bool, StorageError> {
+        let mut vector = mark.vector.clone();
+        let has_all =
+            source.reach.vector.look_up_anchor(&mut vector) && source.reach.vector.includes(&vector);
+        if !has_all || (mark.exists, mark.expiry) != (self.plain_type.is_some(), self.expiry()) {
+            return Ok(true);
+        }
+        let KeyRef { bucket, key, .. } = self.shown.stored.key_ref;
+        let mut searched = 0;
+        let is_unchanged =
+            FeedPosition::at(&vector, source.frontier).visit_all(source, &mut |_, change| {
+                searched += 1;
+                let is_hit =
+                    change.key == *key && change.bucket == *bucket && is_noticed(change, mark.exists);
+                if is_hit || searched > SEARCHED_CHANGES_MAX {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
+            })?;
+        Ok(!is_unchanged)
+    }
+}
+
+fn view_of<'a>(source: FeedSource<'a>, bucket: &'a Bucket, key: &'a Key) -> View<'a> {
+    View::new(source.rows, source.reach.vector, source.now, KeyRef::key(source.shard, bucket, key))
+        .plain(true)
+}
+
+/// False for the purge of an absent key, and for adding members that the set has already.
+fn is_noticed(change: &Change, existed: bool) -> bool {
+    let effects = || change.effects.iter().map(|(_, effect)| effect);
+    let is_added_again =
+        |effect: &Effect| matches!(effect, Effect::Member { put: true, kills, .. } if !kills.is_empty());
+    let is_of_head = |effect: &Effect| matches!(effect, Effect::Head { .. } | Effect::TakeTime { .. });
+    let only_adds_again =
+        effects().any(is_added_again) && effects().all(|it| is_added_again(it) || is_of_head(it));
+    if existed { !only_adds_again } else { effects().any(Effect::adds) }
+}
+
+/// The state of a key and of its replica at one moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyMark {
+    vector: VersionVector,
+    exists: bool,
+    expiry: Option<ClusterTime>,
+}
+
+impl Encode for KeyMark {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.vector.encode(out);
+        out.push(self.exists.into());
+        codec::put_option(out, self.expiry, |out, expiry| codec::put_varint(out, expiry.0));
+    }
+
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let vector = VersionVector::decode(input)?;
+        let exists = input.flag()?;
+        Ok(KeyMark { vector, exists, expiry: input.option(|input| input.varint().map(ClusterTime))? })
+    }
+}
