@@ -6,3 +6,14 @@
 pub mod reply;
 pub mod glob;
 pub mod lua;
+pub mod codec;
+pub mod error;
+pub mod terms;
+pub mod store;
+mod call;
+mod commands;
+pub mod table;
+pub mod unsupported;
+pub mod command;
+pub mod job;
+pub mod division;

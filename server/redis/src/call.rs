@@ -1,0 +1,186 @@
+//! The access of a command to the data. It counts the work against the limits.
+//!
+//! A command checks all its arguments and reserves its rows before the first write, because no
+//! write is undone.
+
+use crate::error::Error;
+use crate::store::{Audience, Store, Writer};
+use crate::terms::Terms;
+use meridian_core::cell::Type;
+use meridian_core::expiry::{ClusterTime, Lifetime};
+use meridian_core::feed::FeedSource;
+use meridian_core::id::ShardId;
+use meridian_core::name::{Bucket, DATABASES, Key};
+use meridian_core::plain_key::{PlainKey, PlainType};
+use meridian_core::replica::write::{Write, WriteRequest, Written};
+use meridian_core::rows::KeyRef;
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+use std::time::Instant;
+
+/// Maximum number of rows that a command, MULTI or script touches in a transaction.
+pub(crate) const ROWS_MAX: usize = 100_000;
+/// Maximum number of bytes that it reads and writes. A snapshot has this limit too.
+pub(crate) const BYTES_MAX: usize = 64 << 20;
+
+static BUCKETS: LazyLock<Vec<Bucket>> = LazyLock::new(|| (0..DATABASES).map(Bucket::of_database).collect());
+
+/// A key that the client may use.
+#[derive(Clone)]
+pub(crate) struct Name {
+    pub(crate) key: Key,
+    pub(crate) shard: ShardId,
+}
+
+/// The work that may still be done.
+#[derive(Clone, Copy)]
+pub(crate) struct Budget {
+    pub(crate) rows: usize,
+    pub(crate) bytes: usize,
+    /// True after a command has failed at a limit.
+    pub(crate) is_exceeded: bool,
+}
+
+impl Budget {
+    pub(crate) fn new(rows: usize, bytes: usize) -> Budget {
+        Budget { rows, bytes, is_exceeded: false }
+    }
+
+    /// Counts work, unless it exceeds a limit.
+    pub(crate) fn spend(&mut self, rows: usize, bytes: usize) -> Result<(), Error> {
+        self.is_exceeded |= rows > self.rows || bytes > self.bytes;
+        self.rows = self.rows.checked_sub(rows).ok_or(Error::of(
+            "ERR too many rows: a write, MULTI or script may touch 100000 keys, members and fields",
+        ))?;
+        self.bytes = self.bytes.checked_sub(bytes).ok_or(Error::of(
+            "ERR too much data: a command, MULTI or script may read and write 64 MiB, use SCAN, HSCAN or SSCAN",
+        ))?;
+        Ok(())
+    }
+}
+
+/// The state of a command, or of all commands of a MULTI or script.
+pub(crate) struct Call<'a> {
+    pub(crate) store: &'a mut dyn Store,
+    pub(crate) audience: &'a dyn Audience,
+    pub(crate) terms: &'a Terms,
+    /// The shards for which this node answers if the data is spread; otherwise `None`.
+    pub(crate) shards: Option<&'a BTreeSet<ShardId>>,
+    pub(crate) database: u8,
+    pub(crate) budget: Budget,
+    /// The end of the time for scripts, once one has begun.
+    pub(crate) deadline: Option<Instant>,
+    /// True after the first write.
+    pub(crate) has_written: bool,
+    /// The shards that the job has written.
+    pub(crate) written: &'a mut Vec<ShardId>,
+}
+
+impl Call<'_> {
+    pub(crate) fn bucket(&self) -> &'static Bucket {
+        bucket(self.database)
+    }
+
+    pub(crate) fn now(&self) -> ClusterTime {
+        self.store.now()
+    }
+
+    /// Checks that the client may read a key, for a write that shows the old value.
+    pub(crate) fn may_read(&self, name: &Name) -> Result<(), Error> {
+        self.terms.check(self.database, name.key.as_bytes(), false)
+    }
+
+    /// Reads a replica.
+    pub(crate) fn read_shard<T>(
+        &mut self,
+        shard: ShardId,
+        read: impl FnOnce(FeedSource<'_>, &mut Budget) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        self.budget.spend(1, 0)?;
+        let mut read = Some(read);
+        let mut result = None;
+        self.store.read(shard, &mut |source| {
+            match read.take().expect("a store reads once")(source, &mut self.budget) {
+                Err(Error::Storage(error)) => return Err(error),
+                other => result = Some(other),
+            }
+            Ok(())
+        })?;
+        result.expect("the store has read")
+    }
+
+    /// Reads a key of any type.
+    pub(crate) fn read<T>(
+        &mut self,
+        name: &Name,
+        read: impl FnOnce(&PlainKey<'_>, &mut Budget) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let bucket = self.bucket();
+        self.read_shard(name.shard, |source, budget| {
+            read(&PlainKey::open(source, bucket, &name.key)?, budget)
+        })
+    }
+
+    /// Reads a key of one type. Returns `None` if it is absent.
+    pub(crate) fn read_as<T>(
+        &mut self,
+        name: &Name,
+        wanted: PlainType,
+        read: impl FnOnce(&PlainKey<'_>, &mut Budget) -> Result<T, Error>,
+    ) -> Result<Option<T>, Error> {
+        self.read(name, |key, budget| is_of(key, wanted)?.then(|| read(key, budget)).transpose())
+    }
+
+    /// Like [`Call::read_as`], before a write. Deletes the types that the key does not show.
+    pub(crate) fn prepare<T>(
+        &mut self,
+        name: &Name,
+        wanted: PlainType,
+        read: impl FnOnce(&PlainKey<'_>, &mut Budget) -> Result<T, Error>,
+    ) -> Result<Option<T>, Error> {
+        let (found, surplus) = self.read(name, |key, budget| {
+            Ok((is_of(key, wanted)?.then(|| read(key, budget)).transpose()?, key.surplus()))
+        })?;
+        for stored in surplus {
+            self.write(name, Write::Delete, Some(stored), Lifetime::Usual)?;
+        }
+        Ok(found)
+    }
+
+    /// Returns true if a key exists.
+    pub(crate) fn exists(&mut self, name: &Name) -> Result<bool, Error> {
+        self.read(name, |key, _| Ok(key.plain_type().is_some()))
+    }
+
+    /// Writes a key. The caller has counted the work.
+    pub(crate) fn write(
+        &mut self,
+        name: &Name,
+        write: Write,
+        named: Option<Type>,
+        lifetime: Lifetime,
+    ) -> Result<Written, Error> {
+        let key = KeyRef::key(name.shard, self.bucket(), &name.key);
+        let written =
+            self.writer().write(key, &WriteRequest { named, lifetime, ..WriteRequest::of(write) })?;
+        self.has_written = true;
+        if !self.written.contains(&name.shard) {
+            self.written.push(name.shard);
+        }
+        Ok(written)
+    }
+
+    pub(crate) fn writer(&mut self) -> &mut dyn Writer {
+        self.store.writer().expect("a command that writes runs in a transaction")
+    }
+}
+
+/// Returns the bucket of a database.
+pub(crate) fn bucket(database: u8) -> &'static Bucket {
+    &BUCKETS[usize::from(database)]
+}
+
+/// Returns true if a key has a type, and false if it is absent.
+fn is_of(key: &PlainKey<'_>, wanted: PlainType) -> Result<bool, Error> {
+    key.plain_type().map_or(Ok(false), |is| if is == wanted { Ok(true) } else { Err(Error::WRONG_TYPE) })
+}

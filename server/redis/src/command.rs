@@ -1,0 +1,185 @@
+//! One command: its checks, and its run.
+
+use crate::call::{self, Call, Name};
+use crate::codec::Words;
+use crate::commands::arguments::integer;
+use crate::error::Error;
+use crate::lua::{self, Script};
+use crate::reply::Reply;
+use crate::table::{self, Action, Keys, Runner, Spec};
+use crate::terms::Terms;
+use crate::unsupported;
+use meridian_core::id::ShardId;
+use meridian_core::name::{DATABASES, Key, MEMBER_BYTES_MAX, ShardCount};
+use std::time::Instant;
+
+/// The error for keys of several shards, where one node must decide.
+pub(crate) const CROSS_SLOT: Error = Error::of(
+    "CROSSSLOT Keys in request don't hash to the same slot: the data is spread, give the keys a common {tag}",
+);
+
+/// A known command with a valid number of words.
+#[derive(Clone, Debug)]
+pub struct Command {
+    spec: &'static Spec,
+    database: u8,
+    words: Words,
+}
+
+impl Command {
+    /// Looks a command up.
+    ///
+    /// # Errors
+    /// The command is unknown or unsupported, or has a wrong number of words.
+    pub fn new(database: u8, words: Words) -> Result<Command, Error> {
+        let name = words.first().filter(|_| database < DATABASES).ok_or(Error::SYNTAX)?;
+        let unknown = || unsupported::refusal(name).unwrap_or_else(|| unsupported::unknown(&words));
+        let spec = table::find(name).ok_or_else(unknown)?;
+        if spec.takes(words.len()) {
+            Ok(Command { spec, database, words })
+        } else {
+            Err(Error::arity(spec.name))
+        }
+    }
+
+    /// Returns the entry in the table.
+    pub fn spec(&self) -> &'static Spec {
+        self.spec
+    }
+
+    /// Returns the number of the database.
+    pub fn database(&self) -> u8 {
+        self.database
+    }
+
+    /// Returns the name and the arguments.
+    pub fn words(&self) -> &[Vec<u8>] {
+        &self.words
+    }
+
+    /// Returns the name and the arguments.
+    pub fn into_words(self) -> Words {
+        self.words
+    }
+
+    /// Returns the keys among the arguments.
+    pub fn keys(&self) -> impl Iterator<Item = &Vec<u8>> + Clone {
+        let (keys, step) = match self.spec.keys {
+            Keys::None | Keys::Database | Keys::Cursor => (&[][..], 1),
+            Keys::One => (&self.words[1..2], 1),
+            Keys::Two => (&self.words[1..3], 1),
+            Keys::All => (&self.words[1..], 1),
+            Keys::Pairs => (&self.words[1..], 2),
+            Keys::Counted => (self.script_keys().unwrap_or_default(), 1),
+        };
+        keys.iter().step_by(step)
+    }
+
+    /// Returns the keys that EVAL or EVALSHA declares.
+    ///
+    /// # Errors
+    /// Their number is invalid.
+    pub fn script_keys(&self) -> Result<&[Vec<u8>], Error> {
+        let count = usize::try_from(integer(&self.words[2])?);
+        let count = count.map_err(|_| Error::of("ERR Number of keys can't be negative"))?;
+        self.words[3..]
+            .get(..count)
+            .ok_or(Error::of("ERR Number of keys can't be greater than number of args"))
+    }
+
+    /// Checks rights and limits as far as the words show them. A MULTI with a command that fails
+    /// this check does nothing.
+    ///
+    /// # Errors
+    /// The reason why the command would fail.
+    pub fn check(&self, terms: &Terms, shards: ShardCount) -> Result<(), Error> {
+        if let Action::Write(_) = self.spec.action {
+            let longest = self.words.iter().map(Vec::len).max().filter(|bytes| *bytes > MEMBER_BYTES_MAX);
+            terms.check_value(longest.unwrap_or(0))?;
+        }
+        self.names(terms, shards).map(drop)
+    }
+
+    /// Returns the keys, if they are valid and the client may use them. The accesses of a script
+    /// are checked when it makes them.
+    pub(crate) fn names(&self, terms: &Terms, shards: ShardCount) -> Result<Vec<Name>, Error> {
+        let is_script = self.spec.keys == Keys::Counted;
+        let name = |word: &Vec<u8>| {
+            let key = Key::new(word)?;
+            if !is_script {
+                terms.check(self.database, word, self.spec.writes())?;
+            }
+            Ok(Name { shard: shards.shard_of(call::bucket(self.database), &key), key })
+        };
+        // A script may declare the empty key without using it.
+        self.keys().filter(|word| !is_script || !word.is_empty()).map(name).collect()
+    }
+
+    /// Returns the keys, if their shards are served and the disk has room for the command.
+    pub(crate) fn admit(&self, call: &mut Call<'_>) -> Result<Vec<Name>, Error> {
+        let names = self.names(call.terms, call.store.shards())?;
+        names.iter().try_for_each(|name| call.store.check(name.shard))?;
+        let is_removal = matches!(self.spec.action, Action::Remove(_));
+        // A script that has begun to write goes on.
+        if (is_removal || matches!(self.spec.action, Action::Write(_)))
+            && !call.has_written
+            && !call.writer().room().takes_write(is_removal)
+        {
+            return Err(Error::of("OOM command not allowed while the disk is nearly full: delete keys"));
+        }
+        Ok(names)
+    }
+
+    /// Runs the command.
+    pub(crate) fn run(&self, call: &mut Call<'_>) -> Result<Reply, Error> {
+        let names = self.admit(call)?;
+        call.database = self.database;
+        match self.spec.action {
+            Action::Read(Runner(run))
+            | Action::Write(Runner(run))
+            | Action::Remove(Runner(run))
+            | Action::Publish(Runner(run)) => run(call, &names, &self.words),
+            Action::Script => self.run_script(call, names.first().map(|name| name.shard)),
+            Action::Connection => Err(format!("ERR '{}' needs a client's connection", self.spec.name).into()),
+        }
+    }
+
+    fn run_script(&self, call: &mut Call<'_>, shard: Option<ShardId>) -> Result<Reply, Error> {
+        let keys = self.script_keys()?;
+        let deadline = *call.deadline.get_or_insert_with(|| Instant::now() + lua::TIME_MAX);
+        let mut run = |words| from_script(call, self.database, shard, words).unwrap_or_else(Reply::from);
+        let reply =
+            lua::run(&Script::new(&self.words[1]), keys, &self.words[3 + keys.len()..], deadline, &mut run);
+        Ok(reply)
+    }
+}
+
+/// Runs a command of a script. With spread data, the script has only the shard of its keys.
+fn from_script(
+    call: &mut Call<'_>,
+    database: u8,
+    shard: Option<ShardId>,
+    words: Words,
+) -> Result<Reply, Error> {
+    let name = words.first().map(Vec::as_slice).unwrap_or_default();
+    let unknown =
+        || unsupported::refusal(name).unwrap_or(Error::of("ERR Unknown Redis command called from script"));
+    let spec = table::find(name).ok_or_else(unknown)?;
+    if !spec.takes(words.len()) {
+        return Err(Error::of("ERR Wrong number of args calling Redis command from script"));
+    } else if spec.name == "select" {
+        return Err(Error::of("ERR SELECT is not supported in a script"));
+    } else if matches!(spec.action, Action::Script | Action::Connection) || spec.name == "watch" {
+        return Err(Error::of("ERR This Redis command is not allowed from script"));
+    }
+    let command = Command { spec, database, words };
+    if call.shards.is_some() {
+        let names = command.names(call.terms, call.store.shards())?;
+        if matches!(spec.keys, Keys::Database | Keys::Cursor)
+            || names.iter().any(|name| Some(name.shard) != shard)
+        {
+            return Err(CROSS_SLOT);
+        }
+    }
+    command.run(call)
+}

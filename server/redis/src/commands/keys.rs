@@ -1,0 +1,145 @@
+//! The commands on keys of any type.
+
+use super::arguments::{self, TimeForm, integer, is, until};
+use super::values;
+use crate::call::{Call, Name};
+use crate::error::{Error, quoted};
+use crate::reply::Reply;
+use meridian_core::codec::Encode as _;
+use meridian_core::expiry::{ClusterTime, Lifetime};
+use meridian_core::name::Member;
+use meridian_core::path::Field;
+use meridian_core::plain_key::PlainType;
+use meridian_core::replica::write::Write;
+use meridian_core::types::set::SetOp;
+
+type Outcome = Result<Reply, Error>;
+
+/// Returns the name of a type. A type that Redis lacks has its own name.
+pub(crate) fn type_name(plain_type: PlainType) -> &'static str {
+    match plain_type {
+        PlainType::String => "string",
+        PlainType::Hash => "hash",
+        PlainType::Set => "set",
+        PlainType::Other(other) => other.as_str(),
+    }
+}
+
+/// Returns the expiry time of a key that exists.
+fn expiry(call: &mut Call<'_>, name: &Name) -> Result<Option<Option<ClusterTime>>, Error> {
+    call.read(name, |key, _| Ok(key.plain_type().map(|_| key.expiry())))
+}
+
+/// Returns the form of time that the name of a command implies.
+fn time_form(words: &[Vec<u8>]) -> TimeForm {
+    let name = arguments::name(words);
+    let unit_ms = if name.starts_with('p') { 1 } else { 1_000 };
+    TimeForm { unit_ms, is_absolute: name.ends_with("at") || name.ends_with("time") }
+}
+
+pub(crate) fn del(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
+    // The deletions must not stop halfway.
+    call.budget.spend(keys.len(), 0)?;
+    call.budget.rows += keys.len();
+    let mut deleted = 0;
+    for name in keys {
+        deleted += usize::from(call.exists(name)?);
+        values::delete(call, name)?;
+    }
+    Ok(Reply::count(deleted))
+}
+
+pub(crate) fn exists(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
+    keys.iter().map(|name| call.exists(name).map(usize::from)).sum::<Result<_, _>>().map(Reply::count)
+}
+
+pub(crate) fn key_type(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
+    call.read(&keys[0], |key, _| Ok(Reply::status(key.plain_type().map_or("none", type_name))))
+}
+
+/// Returns a mark for each key. The connection keeps the marks for EXEC.
+pub(crate) fn watch(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
+    let marks = keys.iter().map(|name| call.read(name, |key, _| Ok(Reply::Bulk(key.mark().to_bytes()))));
+    marks.collect::<Result<_, _>>().map(Reply::Array)
+}
+
+/// Runs TTL, PTTL, EXPIRETIME and PEXPIRETIME.
+pub(crate) fn ttl(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    let TimeForm { unit_ms, is_absolute } = time_form(words);
+    let base_ms = if is_absolute { 0 } else { call.now().0 };
+    Ok(Reply::Integer(match expiry(call, &keys[0])? {
+        None => -2,
+        Some(None) => -1,
+        Some(Some(time)) => (time.0.saturating_sub(base_ms).cast_signed() + unit_ms / 2) / unit_ms,
+    }))
+}
+
+/// Runs EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT.
+pub(crate) fn expire(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    const OPTIONS: [&str; 4] = ["nx", "xx", "gt", "lt"];
+    if let Some(other) = words[3..].iter().find(|word| !OPTIONS.iter().any(|option| is(word, option))) {
+        return Err(format!("ERR Unsupported option {}", quoted(other)).into());
+    }
+    let [nx, xx, gt, lt] = OPTIONS.map(|option| words[3..].iter().any(|word| is(word, option)));
+    if nx && (xx || gt || lt) {
+        return Err(Error::of("ERR NX and XX, GT or LT options at the same time are not compatible"));
+    } else if gt && lt {
+        return Err(Error::of("ERR GT and LT options at the same time are not compatible"));
+    }
+    let time_ms = time_form(words).time_ms(integer(&words[2])?, call.now(), words)?;
+    let Some(present) = expiry(call, &keys[0])? else { return Ok(false.into()) };
+    let is_refused = match present.map(|present| present.0.cast_signed()) {
+        None => xx || gt,
+        Some(present_ms) => nx || gt && time_ms <= present_ms || lt && time_ms >= present_ms,
+    };
+    match until(time_ms, call.now()) {
+        _ if is_refused => {}
+        Some(lifetime) => drop(call.write(&keys[0], Write::Touch, None, lifetime)?),
+        None => values::delete(call, &keys[0])?,
+    }
+    Ok((!is_refused).into())
+}
+
+pub(crate) fn persist(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
+    let expires = expiry(call, &keys[0])?.flatten().is_some();
+    if expires {
+        call.write(&keys[0], Write::Touch, None, Lifetime::Unlimited)?;
+    }
+    Ok(expires.into())
+}
+
+/// The whole value of a key.
+enum Content {
+    String(Vec<u8>),
+    Hash(Vec<(Field, Vec<u8>)>),
+    Set(Vec<Member>),
+}
+
+/// Runs RENAME and RENAMENX.
+pub(crate) fn rename(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    let [source, target] = keys else { unreachable!("RENAME has two keys") };
+    let spares_target = is(&words[0], "renamenx");
+    let reply = |is_renamed: bool| Ok(if spares_target { is_renamed.into() } else { Reply::OK });
+    call.may_read(source)?;
+    let expiry = expiry(call, source)?.ok_or(Error::of("ERR no such key"))?;
+    if source.key == target.key || spares_target && call.exists(target)? {
+        return reply(false);
+    }
+    let content = call.read(source, |key, budget| match key.plain_type() {
+        Some(PlainType::Hash) => values::fields(key, budget).map(Content::Hash),
+        Some(PlainType::Set) => values::members(key, budget).map(Content::Set),
+        _ => values::string(key, budget)?.map(Content::String).ok_or(Error::WRONG_TYPE),
+    })?;
+    let lifetime =
+        expiry.and_then(|time| until(time.0.cast_signed(), call.now())).unwrap_or(Lifetime::Unlimited);
+    if !matches!(content, Content::String(_)) {
+        values::delete(call, target)?;
+    }
+    match content {
+        Content::String(value) => values::set(call, target, &value, lifetime)?,
+        Content::Hash(fields) => values::set_fields(call, target, &fields, lifetime)?,
+        Content::Set(members) => drop(values::change_members(call, target, &members, SetOp::Add, lifetime)?),
+    }
+    values::delete(call, source)?;
+    reply(true)
+}

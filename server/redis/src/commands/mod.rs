@@ -1,0 +1,11 @@
+//! The commands on data. Each gets its keys, and all its words with the name first.
+
+pub(crate) mod arguments;
+pub(crate) mod values;
+pub(crate) mod strings;
+pub(crate) mod hashes;
+pub(crate) mod sets;
+pub(crate) mod keys;
+mod cursors;
+pub(crate) mod scans;
+pub(crate) mod others;

@@ -1,0 +1,219 @@
+//! Reading and writing values of any size. Large ones are read in pages and written in parts, so
+//! that the limits of core's reads and writes do not show.
+
+use crate::call::{Budget, Call, Name};
+use crate::error::Error;
+use meridian_core::cell::Type;
+use meridian_core::expiry::Lifetime;
+use meridian_core::name::{ContentType, Member};
+use meridian_core::path::Field;
+use meridian_core::plain_key::PlainKey;
+use meridian_core::replica::write::{Write, Written};
+use meridian_core::types::Refusal;
+use meridian_core::types::flat::FieldValue;
+use meridian_core::types::map::FieldWrite;
+use meridian_core::types::set::{SetChange, SetOp};
+use std::sync::LazyLock;
+
+/// Number of members or fields that are read or written at once.
+const PART: usize = 250;
+/// Bytes that a member or field counts besides its content.
+const ITEM_BYTES: usize = 8;
+
+static TEXT: LazyLock<ContentType> = LazyLock::new(|| content_type("text/plain; charset=utf-8"));
+static BINARY: LazyLock<ContentType> = LazyLock::new(|| content_type("application/octet-stream"));
+
+fn content_type(text: &str) -> ContentType {
+    ContentType::new(text).expect("the content type is valid")
+}
+
+/// Returns the write of a string, with a content type for readers over HTTP.
+fn put(value: &[u8]) -> Write {
+    let content_type = if str::from_utf8(value).is_ok() { &TEXT } else { &BINARY };
+    Write::Put { content_type: ContentType::clone(content_type), value: value.to_vec() }
+}
+
+/// Returns the first name after a name.
+pub(crate) fn after(name: &[u8]) -> Vec<u8> {
+    [name, &[0]].concat()
+}
+
+// -- reading --------------------------------------------------------------------------------------
+
+/// Returns the string of a key; `None` if it has none.
+pub(crate) fn string(key: &PlainKey<'_>, budget: &mut Budget) -> Result<Option<Vec<u8>>, Error> {
+    let string = key.string()?;
+    budget.spend(0, string.as_ref().map_or(0, Vec::len))?;
+    Ok(string)
+}
+
+/// Returns the string of a field.
+pub(crate) fn field_string(value: FieldValue, budget: &mut Budget) -> Result<Vec<u8>, Error> {
+    let FieldValue::String(string) = value else { return Err(Error::WRONG_TYPE) };
+    budget.spend(0, string.len())?;
+    Ok(string)
+}
+
+/// Counts the name of a member, field or key that is returned.
+pub(crate) fn keep(name: &[u8], budget: &mut Budget) -> Result<Vec<u8>, Error> {
+    budget.spend(0, ITEM_BYTES + name.len())?;
+    Ok(name.to_vec())
+}
+
+/// Visits the members of a set that are not less than `from`, while `visit` returns true.
+pub(crate) fn visit_members(
+    key: &PlainKey<'_>,
+    mut from: Vec<u8>,
+    budget: &mut Budget,
+    visit: &mut dyn FnMut(Member, &mut Budget) -> Result<bool, Error>,
+) -> Result<(), Error> {
+    loop {
+        let page = key.members(&from, PART)?;
+        budget.spend(page.len(), 0)?;
+        let next = page.get(PART - 1).map(|last| after(last.as_bytes()));
+        for member in page {
+            if !visit(member, budget)? {
+                return Ok(());
+            }
+        }
+        let Some(next) = next else { return Ok(()) };
+        from = next;
+    }
+}
+
+/// Visits the fields of a hash, like [`visit_members`].
+pub(crate) fn visit_fields(
+    key: &PlainKey<'_>,
+    mut from: Vec<u8>,
+    budget: &mut Budget,
+    visit: &mut dyn FnMut(Field, FieldValue, &mut Budget) -> Result<bool, Error>,
+) -> Result<(), Error> {
+    loop {
+        let (page, has_more) = key.fields(&from, PART)?;
+        budget.spend(page.len(), 0)?;
+        let next = page.last().filter(|_| has_more).map(|(last, _)| after(last.as_bytes()));
+        for (field, value) in page {
+            if !visit(field, value, budget)? {
+                return Ok(());
+            }
+        }
+        let Some(next) = next else { return Ok(()) };
+        from = next;
+    }
+}
+
+/// Returns all members of a set.
+pub(crate) fn members(key: &PlainKey<'_>, budget: &mut Budget) -> Result<Vec<Member>, Error> {
+    let mut members = Vec::new();
+    visit_members(key, Vec::new(), budget, &mut |member, budget| {
+        budget.spend(0, ITEM_BYTES + member.as_bytes().len())?;
+        members.push(member);
+        Ok(true)
+    })?;
+    Ok(members)
+}
+
+/// Returns all fields of a hash.
+pub(crate) fn fields(key: &PlainKey<'_>, budget: &mut Budget) -> Result<Vec<(Field, Vec<u8>)>, Error> {
+    let mut fields = Vec::new();
+    visit_fields(key, Vec::new(), budget, &mut |field, value, budget| {
+        budget.spend(0, 2 * ITEM_BYTES + field.as_bytes().len())?;
+        fields.push((field, field_string(value, budget)?));
+        Ok(true)
+    })?;
+    Ok(fields)
+}
+
+// -- writing --------------------------------------------------------------------------------------
+
+/// Replaces a key of any type by a string.
+pub(crate) fn set(call: &mut Call<'_>, name: &Name, value: &[u8], lifetime: Lifetime) -> Result<(), Error> {
+    replace(call, name, &|| put(value), lifetime)
+}
+
+/// Deletes a key, also one that is absent at this node: it may only have expired here.
+pub(crate) fn delete(call: &mut Call<'_>, name: &Name) -> Result<(), Error> {
+    replace(call, name, &|| Write::Delete, Lifetime::Usual)
+}
+
+fn replace(
+    call: &mut Call<'_>,
+    name: &Name,
+    write: &dyn Fn() -> Write,
+    lifetime: Lifetime,
+) -> Result<(), Error> {
+    let mut from = Vec::new();
+    loop {
+        match call.write(name, write(), None, lifetime) {
+            Err(Error::Refused(Refusal::TooManyCounters)) => {}
+            written => return written.map(drop),
+        }
+        // One write resets only so many counters. No limit stops a deletion halfway.
+        let budget = std::mem::replace(&mut call.budget, Budget::new(usize::MAX, usize::MAX));
+        let mut fields = Vec::new();
+        let visited = call.read(name, |key, budget| {
+            visit_fields(key, from, budget, &mut |field, _, _| {
+                fields.push(field);
+                Ok(fields.len() < meridian_core::types::map::RESETS_MAX)
+            })
+        });
+        call.budget = budget;
+        visited?;
+        from = after(fields.last().ok_or(Refusal::TooManyCounters)?.as_bytes());
+        remove_fields(call, name, &fields)?;
+    }
+}
+
+/// Adds members to a set, or removes them. Returns the number of those that it lacked, or had.
+pub(crate) fn change_members(
+    call: &mut Call<'_>,
+    name: &Name,
+    members: &[Member],
+    change: fn(Vec<Member>) -> SetOp,
+    lifetime: Lifetime,
+) -> Result<usize, Error> {
+    let mut changed = 0;
+    for part in members.chunks(PART) {
+        let written = call.write(name, Write::Set(vec![change(part.to_vec())]), None, lifetime)?;
+        let Written::Set(SetChange { added, removed, .. }) = written else {
+            unreachable!("{written:?} is of no set")
+        };
+        changed += added + removed;
+    }
+    Ok(changed as usize)
+}
+
+/// Sets fields of a hash.
+pub(crate) fn set_fields<V: AsRef<[u8]>>(
+    call: &mut Call<'_>,
+    name: &Name,
+    fields: &[(Field, V)],
+    lifetime: Lifetime,
+) -> Result<(), Error> {
+    let mut ops = Vec::new();
+    let mut bytes = 0;
+    for (index, (field, value)) in fields.iter().enumerate() {
+        ops.push(FieldWrite { path: field.clone().into(), named: None, write: put(value.as_ref()) });
+        bytes += value.as_ref().len();
+        // A delta must fit into a message.
+        if ops.len() == PART || bytes >= 1 << 20 || index + 1 == fields.len() {
+            call.write(name, Write::Map(std::mem::take(&mut ops)), None, lifetime)?;
+            bytes = 0;
+        }
+    }
+    Ok(())
+}
+
+/// Removes fields of a hash. Returns the number of those that it had.
+pub(crate) fn remove_fields(call: &mut Call<'_>, name: &Name, fields: &[Field]) -> Result<usize, Error> {
+    let mut removed = 0;
+    for part in fields.chunks(PART) {
+        let removal =
+            |field: &Field| FieldWrite { path: field.clone().into(), named: None, write: Write::Delete };
+        let write = Write::Map(part.iter().map(removal).collect());
+        let written = call.write(name, write, Some(Type::Map), Lifetime::Usual)?;
+        let Written::Map(changed) = written else { unreachable!("{written:?} is of no map") };
+        removed += changed;
+    }
+    Ok(removed as usize)
+}

@@ -1,0 +1,94 @@
+//! The errors of commands. Where Redis has the same error, the text is that of Redis.
+
+use crate::reply::Reply;
+use meridian_core::name::NameError;
+use meridian_core::storage::StorageError;
+use meridian_core::types::Refusal;
+use std::borrow::Cow;
+
+/// Maximum number of bytes of a client's text in an error.
+const QUOTED_BYTES_MAX: usize = 128;
+
+/// The reason why a command has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Error {
+    /// An error for the client. It begins with a code, like `ERR`.
+    Text(Cow<'static, str>),
+    /// The node has refused a read or a write.
+    Refused(Refusal),
+    /// A row cannot be read. The store turns this into a refusal.
+    Storage(StorageError),
+}
+
+impl Error {
+    /// The error for unknown or contradictory options.
+    pub const SYNTAX: Error = Error::of("ERR syntax error");
+    /// The error for an argument or a value that must be an integer.
+    pub const NOT_INTEGER: Error = Error::of("ERR value is not an integer or out of range");
+    /// The error for a key of another type.
+    pub const WRONG_TYPE: Error =
+        Error::of("WRONGTYPE Operation against a key holding the wrong kind of value");
+
+    /// Creates an error with a fixed text.
+    pub const fn of(text: &'static str) -> Error {
+        Error::Text(Cow::Borrowed(text))
+    }
+
+    /// Creates the error for a wrong number of arguments.
+    pub fn arity(name: &str) -> Error {
+        format!("ERR wrong number of arguments for '{name}' command").into()
+    }
+}
+
+/// Returns the beginning of a client's text, for an error.
+pub fn quoted(word: &[u8]) -> Cow<'_, str> {
+    let text = word.split(|byte| *byte == 0).next().unwrap_or_default();
+    String::from_utf8_lossy(&text[..text.len().min(QUOTED_BYTES_MAX)])
+}
+
+impl From<String> for Error {
+    fn from(text: String) -> Error {
+        Error::Text(text.into())
+    }
+}
+
+impl From<Refusal> for Error {
+    fn from(refusal: Refusal) -> Error {
+        Error::Refused(refusal)
+    }
+}
+
+impl From<StorageError> for Error {
+    fn from(error: StorageError) -> Error {
+        Error::Storage(error)
+    }
+}
+
+impl From<NameError> for Error {
+    fn from(error: NameError) -> Error {
+        Error::of(match error {
+            NameError::KeyEmpty => "ERR the empty key is not supported",
+            NameError::KeyTooLong => "ERR key too long: the limit is 4096 bytes",
+            _ => "ERR member or field too long: the limit is 4096 bytes",
+        })
+    }
+}
+
+impl From<Error> for Reply {
+    fn from(error: Error) -> Reply {
+        match error {
+            Error::Text(text) => Reply::error(text),
+            Error::Refused(Refusal::CounterOverflow) => {
+                Reply::error("ERR increment or decrement would overflow")
+            }
+            Error::Refused(Refusal::WrongType { .. } | Refusal::TypeConflict { .. }) => {
+                Error::WRONG_TYPE.into()
+            }
+            Error::Refused(refusal @ (Refusal::Moved | Refusal::Purging | Refusal::Quarantined)) => {
+                Reply::error(format!("TRYAGAIN {refusal}"))
+            }
+            Error::Refused(refusal) => Reply::error(format!("ERR {refusal}")),
+            Error::Storage(error) => Reply::error(format!("ERR {error}")),
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Jobs: the commands that a client has sent together. A job travels whole to the node that runs
+//! it, so every decision is made beside the data.
+//!
+//! A job runs in steps. Reads take a snapshot. From a write on, commands share a transaction and
+//! its sync. A read of many rows ends the step, and runs again on a snapshot, on another thread.
+
+use crate::call::{self, BYTES_MAX, Budget, Call, ROWS_MAX};
+use crate::codec;
+use crate::command::Command;
+use crate::commands::scans::Flush;
+use crate::error::Error;
+use crate::reply::Reply;
+use crate::store::{Audience, Store};
+use crate::table::Keys;
+use crate::terms::Terms;
+use meridian_core::id::ShardId;
+use meridian_core::name::Key;
+use meridian_core::plain_key::{KeyMark, PlainKey};
+use meridian_core::types::Refusal;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Number of rows after which a step ends, and beyond which a read counts as long.
+const STEP_ROWS_MAX: usize = 1_000;
+/// Number of bytes of requests after which a step ends.
+const STEP_BYTES_MAX: usize = 1 << 20;
+/// Time of a script after which a step ends.
+const STEP_SCRIPT_TIME_MAX: Duration = Duration::from_millis(2);
+/// Number of bytes of replies after which a run ends. The client gets them before the job goes on.
+const REPLY_BYTES_MAX: usize = 4 << 20;
+
+/// Commands of one client, in their order.
+#[derive(Clone, Debug)]
+pub struct Job {
+    /// The commands that have not run.
+    pub units: VecDeque<Unit>,
+    /// The client's rights.
+    pub terms: Arc<Terms>,
+    /// The shards for which the node answers if the data is spread; otherwise `None`.
+    pub shards: Option<BTreeSet<ShardId>>,
+}
+
+/// Commands that are isolated and durable together, and have one reply.
+#[derive(Clone, Debug)]
+pub enum Unit {
+    /// One command.
+    Command(Command),
+    /// The commands of a MULTI. None runs if one of the watched keys has changed.
+    Multi(Vec<Command>, Vec<Watched>),
+}
+
+/// A key that WATCH has named.
+#[derive(Clone, Debug)]
+pub struct Watched {
+    /// The number of the database.
+    pub database: u8,
+    /// The key.
+    pub key: Key,
+    /// The state of the key at that time.
+    pub mark: KeyMark,
+}
+
+impl Unit {
+    /// Returns the commands.
+    pub fn commands(&self) -> &[Command] {
+        match self {
+            Unit::Command(command) => std::slice::from_ref(command),
+            Unit::Multi(commands, _) => commands,
+        }
+    }
+
+    /// True if the unit runs only in a transaction.
+    pub fn writes(&self) -> bool {
+        self.commands().iter().any(|command| command.spec().writes())
+    }
+
+    /// Returns the size of the requests.
+    pub fn size(&self) -> usize {
+        self.commands().iter().map(|command| codec::size(command.words())).sum()
+    }
+
+    fn run(&self, call: &mut Call<'_>) -> Result<Reply, Error> {
+        let (commands, watched) = match self {
+            Unit::Command(command) => return command.run(call),
+            Unit::Multi(commands, watched) => (commands, watched),
+        };
+        commands.iter().try_for_each(|command| command.admit(call).map(drop))?;
+        for Watched { database, key, mark } in watched {
+            let bucket = call::bucket(*database);
+            let shard = call.store.shards().shard_of(bucket, key);
+            if call.read_shard(shard, |source, _| {
+                Ok(PlainKey::open(source, bucket, key)?.has_changed(source, mark)?)
+            })? {
+                return Ok(Reply::NullArray);
+            }
+        }
+        Ok(Reply::Array(
+            commands.iter().map(|command| command.run(call).unwrap_or_else(Reply::from)).collect(),
+        ))
+    }
+}
+
+/// The next step of a run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// A step on a snapshot.
+    Read,
+    /// A step on a snapshot that may take long.
+    LongRead,
+    /// A step in a transaction.
+    Write,
+    /// The job is done, or the client must take the replies first.
+    End,
+    /// The node cannot run the next unit now. Nothing of the unit is applied.
+    Refused(Refusal),
+}
+
+/// A job at the node that runs it.
+pub struct Run {
+    /// The rest of the job.
+    pub job: Job,
+    /// The replies to the units that have run.
+    pub replies: Vec<Reply>,
+    /// The shards that they have written.
+    pub written: Vec<ShardId>,
+    reply_bytes: usize,
+    /// The state of the first unit, if it is a FLUSHDB or FLUSHALL under way.
+    flush: Option<Flush>,
+    /// The next step, if the last one has decided it.
+    decided: Option<Next>,
+}
+
+impl Run {
+    /// Begins a job.
+    pub fn new(job: Job) -> Run {
+        Run { job, replies: Vec::new(), written: Vec::new(), reply_bytes: 0, flush: None, decided: None }
+    }
+
+    /// Returns the next step.
+    pub fn next(&self) -> Next {
+        match self.job.units.front().filter(|_| self.reply_bytes < REPLY_BYTES_MAX) {
+            None => Next::End,
+            Some(unit) => {
+                self.decided.clone().unwrap_or(if unit.writes() { Next::Write } else { Next::Read })
+            }
+        }
+    }
+
+    /// Does the next step, on the kind of store that [`Run::next`] names. Returns the size of the
+    /// requests that it has run.
+    pub fn step(&mut self, store: &mut dyn Store, audience: &dyn Audience) -> usize {
+        let mut is_long = self.decided.take() == Some(Next::LongRead);
+        let is_transaction = store.writer().is_some();
+        let mut rows = 0;
+        let mut bytes = 0;
+        while rows < STEP_ROWS_MAX && bytes < STEP_BYTES_MAX && self.reply_bytes < REPLY_BYTES_MAX {
+            let Run { job: Job { units, terms, shards }, written, flush, .. } = self;
+            let Some(unit) = units.front().filter(|unit| is_transaction || !unit.writes()) else { break };
+            let is_short_read = !unit.writes() && !is_long;
+            let rows_max = if is_long {
+                usize::MAX
+            } else if is_short_read {
+                STEP_ROWS_MAX
+            } else {
+                ROWS_MAX
+            };
+            let budget = Budget::new(rows_max, BYTES_MAX);
+            let shards = shards.as_ref();
+            let mut call = Call {
+                store,
+                audience,
+                terms,
+                shards,
+                database: 0,
+                budget,
+                deadline: None,
+                has_written: false,
+                written,
+            };
+            let outcome = run_unit(unit, flush, &mut call);
+            // A write costs about as much as a few reads.
+            rows += (rows_max - call.budget.rows).saturating_add(if call.has_written { 3 } else { 1 });
+            bytes += unit.size();
+            let has_slow_script = call
+                .deadline
+                .is_some_and(|end| Instant::now() + crate::lua::TIME_MAX > end + STEP_SCRIPT_TIME_MAX);
+            match outcome {
+                _ if is_short_read && call.budget.is_exceeded => self.decided = Some(Next::LongRead),
+                Err(Error::Refused(refusal @ (Refusal::Moved | Refusal::Quarantined | Refusal::Purging)))
+                    if !call.has_written =>
+                {
+                    self.decided = Some(Next::Refused(refusal));
+                }
+                Ok(None) => break,
+                Ok(Some(reply)) => self.finish(reply),
+                Err(error) => self.finish(error.into()),
+            }
+            if self.decided.is_some() || has_slow_script {
+                break;
+            }
+            is_long = false;
+        }
+        bytes
+    }
+
+    fn finish(&mut self, reply: Reply) {
+        self.job.units.pop_front();
+        self.flush = None;
+        self.reply_bytes += reply.footprint();
+        self.replies.push(reply);
+    }
+}
+
+/// Runs a unit. Returns `None` after a step of a flush that has more to delete.
+fn run_unit(unit: &Unit, flush: &mut Option<Flush>, call: &mut Call<'_>) -> Result<Option<Reply>, Error> {
+    match unit {
+        Unit::Command(command) if command.spec().keys == Keys::Database && command.spec().writes() => {
+            command.admit(call)?;
+            call.database = command.database();
+            let flush = match flush {
+                Some(begun) => begun,
+                None => flush.insert(Flush::begin(call, command.words())?),
+            };
+            Ok(flush.step(call)?.then_some(Reply::OK))
+        }
+        unit => unit.run(call).map(Some),
+    }
+}

@@ -1,0 +1,95 @@
+//! The data and the channels on which commands run.
+
+use meridian_core::expiry::ClusterTime;
+use meridian_core::feed::FeedSource;
+use meridian_core::id::{NodeId, ShardId};
+use meridian_core::name::ShardCount;
+use meridian_core::node::{Room, Transaction};
+use meridian_core::replica::write::{WriteRequest, Written};
+use meridian_core::rows::KeyRef;
+use meridian_core::storage::StorageError;
+use meridian_core::types::Refusal;
+
+/// A function that reads a replica.
+pub type ReadReplica<'a> = &'a mut dyn FnMut(FeedSource<'_>) -> Result<(), StorageError>;
+
+/// A snapshot or a transaction. The functions are those of [`Transaction`].
+pub trait Store {
+    /// Returns the cluster time, which stands still.
+    fn now(&self) -> ClusterTime;
+
+    /// Returns the number of shards.
+    fn shards(&self) -> ShardCount;
+
+    /// Checks that a shard is served.
+    fn check(&self, shard: ShardId) -> Result<(), Refusal>;
+
+    /// Reads a replica.
+    fn read(&mut self, shard: ShardId, read: ReadReplica<'_>) -> Result<(), Refusal>;
+
+    /// Returns the writing side; `None` for a snapshot.
+    fn writer(&mut self) -> Option<&mut dyn Writer>;
+}
+
+/// The writing side of a transaction.
+pub trait Writer {
+    /// Returns the free space of the disk.
+    fn room(&self) -> Room;
+
+    /// Writes a key.
+    fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal>;
+
+    /// Sends a message to the subscribers at this node and at some others.
+    fn publish(&mut self, channel: Vec<u8>, payload: Vec<u8>, to: Vec<NodeId>);
+}
+
+/// The subscriptions at all connected nodes.
+pub trait Audience {
+    /// Returns the number of receivers of a message, and the other nodes that have some.
+    fn audience(&self, channel: &[u8]) -> (usize, Vec<NodeId>);
+
+    /// Returns the number of subscribers of a channel, without those of patterns.
+    fn subscribers(&self, channel: &[u8]) -> usize;
+
+    /// Returns the channels that have subscribers.
+    fn names(&self) -> Vec<Vec<u8>>;
+
+    /// Returns the number of patterns that have subscribers.
+    fn patterns(&self) -> usize;
+}
+
+impl Store for Transaction<'_> {
+    fn now(&self) -> ClusterTime {
+        self.now()
+    }
+
+    fn shards(&self) -> ShardCount {
+        self.shards()
+    }
+
+    fn check(&self, shard: ShardId) -> Result<(), Refusal> {
+        self.check(shard)
+    }
+
+    fn read(&mut self, shard: ShardId, read: ReadReplica<'_>) -> Result<(), Refusal> {
+        self.read(shard, read)
+    }
+
+    fn writer(&mut self) -> Option<&mut dyn Writer> {
+        Some(self)
+    }
+}
+
+impl Writer for Transaction<'_> {
+    fn room(&self) -> Room {
+        self.room()
+    }
+
+    fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal> {
+        self.write(key, request)
+    }
+
+    fn publish(&mut self, channel: Vec<u8>, payload: Vec<u8>, to: Vec<NodeId>) {
+        self.publish(channel, payload, to);
+    }
+}

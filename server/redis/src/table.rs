@@ -1,0 +1,245 @@
+//! The table of commands. It decides how a command is checked, routed and run, and the list in
+//! `docs/redis.md` is made from it.
+
+use crate::call::{Call, Name};
+use crate::commands::{hashes, keys, others, scans, sets, strings};
+use crate::error::Error;
+use crate::reply::Reply;
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+/// Maximum length of the name of a command.
+const NAME_BYTES_MAX: usize = 16;
+
+/// A function that runs a command, with its keys and its words.
+pub(crate) type RunCommand = fn(&mut Call<'_>, &[Name], &[Vec<u8>]) -> Result<Reply, Error>;
+
+/// A command of the table.
+#[derive(Debug)]
+pub struct Spec {
+    /// The name, in lower case.
+    pub name: &'static str,
+    /// The number of words with the name, or the negated minimum.
+    pub arity: i8,
+    /// The keys.
+    pub keys: Keys,
+    /// The way in which it is run.
+    pub action: Action,
+}
+
+/// The keys that a command uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keys {
+    /// No key.
+    None,
+    /// The first argument.
+    One,
+    /// The first two arguments.
+    Two,
+    /// All arguments.
+    All,
+    /// Every second argument. Each has its value after it.
+    Pairs,
+    /// As many arguments as the second one says.
+    Counted,
+    /// All keys of the database.
+    Database,
+    /// The keys at a cursor.
+    Cursor,
+}
+
+/// The way in which a command is run.
+#[derive(Clone, Copy, Debug)]
+pub enum Action {
+    /// It reads, from a snapshot or in a transaction.
+    Read(Runner),
+    /// It may add data.
+    Write(Runner),
+    /// It only removes data, so a nearly full disk takes it.
+    Remove(Runner),
+    /// It needs a transaction, and writes no key.
+    Publish(Runner),
+    /// It runs a script.
+    Script,
+    /// The client's connection answers it.
+    Connection,
+}
+
+/// The function of a command.
+#[derive(Clone, Copy, Debug)]
+pub struct Runner(pub(crate) RunCommand);
+
+const fn read(name: &'static str, arity: i8, keys: Keys, run: RunCommand) -> Spec {
+    Spec { name, arity, keys, action: Action::Read(Runner(run)) }
+}
+
+const fn write(name: &'static str, arity: i8, keys: Keys, run: RunCommand) -> Spec {
+    Spec { name, arity, keys, action: Action::Write(Runner(run)) }
+}
+
+const fn remove(name: &'static str, arity: i8, keys: Keys, run: RunCommand) -> Spec {
+    Spec { name, arity, keys, action: Action::Remove(Runner(run)) }
+}
+
+const fn connection(name: &'static str, arity: i8) -> Spec {
+    Spec { name, arity, keys: Keys::None, action: Action::Connection }
+}
+
+/// All commands, in groups with a title.
+pub static GROUPS: [(&str, &[Spec]); 8] = [
+    ("Strings", STRINGS),
+    ("Keys", KEYS),
+    ("Hashes", HASHES),
+    ("Sets", SETS),
+    ("Transactions", TRANSACTIONS),
+    ("Scripts", SCRIPTS),
+    ("Publish and subscribe", CHANNELS),
+    ("Connection and server", SERVER),
+];
+
+const STRINGS: &[Spec] = &[
+    write("append", 3, Keys::One, strings::append),
+    write("decr", 2, Keys::One, strings::decr),
+    write("decrby", 3, Keys::One, strings::decr),
+    read("get", 2, Keys::One, strings::get),
+    remove("getdel", 2, Keys::One, strings::getdel),
+    write("getex", -2, Keys::One, strings::getex),
+    read("getrange", 4, Keys::One, strings::getrange),
+    write("getset", 3, Keys::One, strings::getset),
+    write("incr", 2, Keys::One, strings::incr),
+    write("incrby", 3, Keys::One, strings::incr),
+    read("mget", -2, Keys::All, strings::mget),
+    write("mset", -3, Keys::Pairs, strings::mset),
+    write("msetnx", -3, Keys::Pairs, strings::msetnx),
+    write("psetex", 4, Keys::One, strings::setex),
+    write("set", -3, Keys::One, strings::set),
+    write("setex", 4, Keys::One, strings::setex),
+    write("setnx", 3, Keys::One, strings::msetnx),
+    read("strlen", 2, Keys::One, strings::strlen),
+];
+
+const KEYS: &[Spec] = &[
+    read("dbsize", 1, Keys::Database, scans::dbsize),
+    remove("del", -2, Keys::All, keys::del),
+    read("exists", -2, Keys::All, keys::exists),
+    write("expire", -3, Keys::One, keys::expire),
+    write("expireat", -3, Keys::One, keys::expire),
+    read("expiretime", 2, Keys::One, keys::ttl),
+    remove("flushall", -1, Keys::Database, scans::flush),
+    remove("flushdb", -1, Keys::Database, scans::flush),
+    read("keys", 2, Keys::Database, scans::keys),
+    write("persist", 2, Keys::One, keys::persist),
+    write("pexpire", -3, Keys::One, keys::expire),
+    write("pexpireat", -3, Keys::One, keys::expire),
+    read("pexpiretime", 2, Keys::One, keys::ttl),
+    read("pttl", 2, Keys::One, keys::ttl),
+    write("rename", 3, Keys::Two, keys::rename),
+    write("renamenx", 3, Keys::Two, keys::rename),
+    read("scan", -2, Keys::Cursor, scans::scan),
+    read("touch", -2, Keys::All, keys::exists),
+    read("ttl", 2, Keys::One, keys::ttl),
+    read("type", 2, Keys::One, keys::key_type),
+    remove("unlink", -2, Keys::All, keys::del),
+];
+
+const HASHES: &[Spec] = &[
+    remove("hdel", -3, Keys::One, hashes::hdel),
+    read("hexists", 3, Keys::One, hashes::hexists),
+    read("hget", 3, Keys::One, hashes::hget),
+    read("hgetall", 2, Keys::One, hashes::hgetall),
+    write("hincrby", 4, Keys::One, hashes::hincrby),
+    read("hkeys", 2, Keys::One, hashes::hkeys),
+    read("hlen", 2, Keys::One, hashes::hlen),
+    read("hmget", -3, Keys::One, hashes::hmget),
+    write("hmset", -4, Keys::One, hashes::hset),
+    read("hscan", -3, Keys::One, scans::scan_key),
+    write("hset", -4, Keys::One, hashes::hset),
+    write("hsetnx", 4, Keys::One, hashes::hset),
+    read("hstrlen", 3, Keys::One, hashes::hstrlen),
+    read("hvals", 2, Keys::One, hashes::hvals),
+];
+
+const SETS: &[Spec] = &[
+    write("sadd", -3, Keys::One, sets::sadd),
+    read("scard", 2, Keys::One, sets::scard),
+    read("sdiff", -2, Keys::All, sets::sinter),
+    read("sinter", -2, Keys::All, sets::sinter),
+    read("sismember", 3, Keys::One, sets::sismember),
+    read("smembers", 2, Keys::One, sets::smembers),
+    read("smismember", -3, Keys::One, sets::smismember),
+    write("smove", 4, Keys::Two, sets::smove),
+    remove("spop", -2, Keys::One, sets::spop),
+    remove("srem", -3, Keys::One, sets::sadd),
+    read("sscan", -3, Keys::One, scans::scan_key),
+    read("sunion", -2, Keys::All, sets::sunion),
+];
+
+const TRANSACTIONS: &[Spec] = &[
+    connection("discard", 1),
+    connection("exec", 1),
+    connection("multi", 1),
+    connection("unwatch", 1),
+    read("watch", -2, Keys::All, keys::watch),
+];
+
+const SCRIPTS: &[Spec] = &[
+    Spec { name: "eval", arity: -3, keys: Keys::Counted, action: Action::Script },
+    // The connection turns it into EVAL.
+    Spec { name: "evalsha", arity: -3, keys: Keys::Counted, action: Action::Connection },
+    connection("script", -2),
+];
+
+const CHANNELS: &[Spec] = &[
+    connection("psubscribe", -2),
+    Spec { name: "publish", arity: 3, keys: Keys::None, action: Action::Publish(Runner(others::publish)) },
+    read("pubsub", -2, Keys::None, others::pubsub),
+    connection("punsubscribe", -1),
+    connection("subscribe", -2),
+    connection("unsubscribe", -1),
+];
+
+const SERVER: &[Spec] = &[
+    connection("auth", -2),
+    connection("client", -2),
+    connection("cluster", -2),
+    connection("command", -1),
+    connection("config", -2),
+    read("echo", 2, Keys::None, others::ping),
+    connection("hello", -1),
+    connection("info", -1),
+    read("ping", -1, Keys::None, others::ping),
+    connection("quit", -1),
+    connection("reset", 1),
+    connection("select", 2),
+    read("time", 1, Keys::None, others::time),
+    connection("wait", 3),
+];
+
+/// Returns all commands.
+pub fn all() -> impl Iterator<Item = &'static Spec> {
+    GROUPS.iter().flat_map(|(_, specs)| *specs)
+}
+
+/// Returns the command with a name, in any case.
+pub fn find(name: &[u8]) -> Option<&'static Spec> {
+    static BY_NAME: LazyLock<HashMap<&[u8], &Spec>> =
+        LazyLock::new(|| all().map(|spec| (spec.name.as_bytes(), spec)).collect());
+    let mut buffer = [0; NAME_BYTES_MAX];
+    let lower = buffer.get_mut(..name.len())?;
+    lower.copy_from_slice(name);
+    lower.make_ascii_lowercase();
+    BY_NAME.get(&*lower).copied()
+}
+
+impl Spec {
+    /// True if the command takes this many words.
+    pub fn takes(&self, words: usize) -> bool {
+        let arity = usize::from(self.arity.unsigned_abs());
+        words == arity || self.arity < 0 && words > arity
+    }
+
+    /// True if the command runs only in a transaction.
+    pub fn writes(&self) -> bool {
+        !matches!(self.action, Action::Read(_) | Action::Connection)
+    }
+}

@@ -1,0 +1,69 @@
+//! The commands of Redis that Meridian refuses, with the reasons.
+
+use crate::error::{Error, quoted};
+use std::fmt::Write as _;
+
+/// Maximum number of bytes of the arguments in the error for an unknown command.
+const ARGUMENTS_BYTES_MAX: usize = 128;
+
+/// The reasons, each with the names of its commands.
+pub const REASONS: [(&str, &str); 9] = [
+    (
+        "lists are not supported, because two regions could pop the same item",
+        "blmove blmpop blpop brpop brpoplpush lindex linsert llen lmove lmpop lpop lpos lpush lpushx lrange \
+         lrem lset ltrim rpop rpoplpush rpush rpushx",
+    ),
+    (
+        "streams are not supported, because two regions could take the same entry",
+        "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid \
+         xtrim",
+    ),
+    (
+        "sorted sets are not supported",
+        "bzmpop bzpopmax bzpopmin geoadd geodist geohash geopos georadius georadiusbymember geosearch \
+         geosearchstore zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard zinterstore zlexcount \
+         zmpop zmscore zpopmax zpopmin zrandmember zrange zrangebylex zrangebyscore zrangestore zrank zrem \
+         zremrangebylex zremrangebyrank zremrangebyscore zrevrange zrevrangebylex zrevrangebyscore zrevrank \
+         zscan zscore zunion zunionstore",
+    ),
+    ("floating-point increments are not supported", "hincrbyfloat incrbyfloat"),
+    (
+        "bitmaps and HyperLogLogs are not supported",
+        "bitcount bitfield bitfield_ro bitop bitpos getbit pfadd pfcount pfmerge setbit",
+    ),
+    (
+        "functions and read-only scripts are not supported: use EVAL",
+        "eval_ro evalsha_ro fcall fcall_ro function",
+    ),
+    ("shard channels are not supported: use PUBLISH and SUBSCRIBE", "spublish ssubscribe sunsubscribe"),
+    (
+        "administration is not supported on this port: use the command `meridian`",
+        "acl asking bgrewriteaof bgsave debug dump failover lastsave latency memory migrate module monitor \
+         object psync readonly readwrite replconf replicaof restore role save shutdown slaveof slowlog swapdb \
+         sync waitaof",
+    ),
+    (
+        "it is not supported by Meridian",
+        "copy hrandfield lcs move randomkey sdiffstore setrange sintercard sinterstore sort sort_ro srandmember \
+         substr sunionstore",
+    ),
+];
+
+/// Returns the error for a command of Redis that Meridian lacks.
+pub(crate) fn refusal(name: &[u8]) -> Option<Error> {
+    let is_named = |other: &&str| name.eq_ignore_ascii_case(other.as_bytes());
+    REASONS.iter().find_map(|(reason, names)| {
+        let name = names.split(' ').find(is_named)?;
+        Some(format!("ERR unsupported command '{name}': {reason}").into())
+    })
+}
+
+/// Returns the error for a command that Redis lacks too.
+pub(crate) fn unknown(words: &[Vec<u8>]) -> Error {
+    let mut arguments = String::new();
+    for word in &words[1..] {
+        let Some(room @ 1..) = ARGUMENTS_BYTES_MAX.checked_sub(arguments.len()) else { break };
+        write!(arguments, "'{}' ", quoted(&word[..word.len().min(room)])).expect("a string takes any text");
+    }
+    format!("ERR unknown command '{}', with args beginning with: {arguments}", quoted(&words[0])).into()
+}
