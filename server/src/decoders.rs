@@ -1,11 +1,12 @@
 //! All decoders of the server, with their checks, for tests and fuzzers. They read frames, hellos
-//! and requests of peers, tokens, requests of HTTP clients, and files in the data directory. The
+//! and requests of peers, tokens, requests of clients, and files in the data directory. The
 //! decoders of the core are in the test kit.
 
 use crate::decoder::Decoder;
 use crate::disk::data_dir;
 use crate::http;
 use crate::peers;
+use crate::resp;
 use crate::service;
 use crate::token;
 
@@ -16,6 +17,7 @@ pub fn all() -> Vec<Decoder> {
         &token::DECODERS,
         &service::decoders::DECODERS,
         &http::DECODERS,
+        &resp::decoders::DECODERS,
         &data_dir::DECODERS,
     ]
     .concat()

@@ -69,6 +69,9 @@ metrics! {
         "HTTP connections refused at the limit";
     forwarded: Counter = "meridian_http_forwarded_total",
         "Requests that this gateway forwarded to a data node";
+    redis_connections: Gauge = "meridian_redis_connections", "Open connections of Redis clients";
+    redis_commands: Counter = "meridian_redis_commands_total",
+        "Redis commands on data that this node has answered; a MULTI counts as one";
     turns: Counter = "meridian_turns_total", "Turns of the driver with at least one request";
     turn_requests: Histogram = "meridian_turn_requests", "Requests in a turn of the driver";
     sync_seconds: Histogram = "meridian_sync_seconds", "Seconds for a sync of the write-ahead log";

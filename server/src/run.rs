@@ -5,6 +5,7 @@ mod leave;
 mod log;
 mod parts;
 mod migration;
+mod redis;
 mod room;
 
 use crate::auth::Access;
@@ -75,6 +76,7 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let certificates = Certificates::read(config)?;
     let ports = bind_ports(config, certificates.https.clone())?;
+    let redis = redis::bind(config, certificates.https.clone())?;
     let (socket, peer_address) = peers::bind(config.peer)?;
     let bundles = certificates.bundle.subscribe();
     let bundle = bundles.borrow().clone();
@@ -121,7 +123,7 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     let mut signals = runtime.block_on(async { signals() })?;
     let start_http = |app: &_| {
         log_addresses(config, &ports, peer_address);
-        http::serve(ports, &config.data_dir, forwarded, app, reply_queues)
+        http::serve(ports, &config.data_dir, forwarded, app, reply_queues, redis::serve(config, redis, app))
     };
     let outcome =
         runtime.block_on(supervisor.serve(config, start_http, damaged_dbs, joins, &mut signals, &ended));
@@ -312,7 +314,8 @@ impl Supervisor {
             fault_nodes: config.faults.then(|| config.fault_nodes.iter().cloned().collect()),
         };
         let path = std::path::absolute(&config.data_dir)?;
-        let state = State::new(config.role == Role::Gateway, path, &config.name, &config.region);
+        let state =
+            State::new(config.role == Role::Gateway, path, &config.name, &config.region, config.redis_home);
         let hashes_tags = node.published().replicas.count().hashes_tags();
         let tokens = if hashes_tags { Tokens::new(secret) } else { Tokens::new(secret).with_old_contexts() };
         let access =

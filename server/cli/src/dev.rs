@@ -27,6 +27,8 @@ use tokio::time::interval;
 const NODES_MAX: u16 = PEER_PORT_OFFSET;
 /// Distance from a node's HTTP port to its peer port.
 const PEER_PORT_OFFSET: u16 = 100;
+/// Distance from a node's HTTP port to its Redis port.
+const REDIS_PORT_OFFSET: u16 = 200;
 /// HTTP port of the first node, unless it is in use.
 const HTTP_BASE_DEFAULT: u16 = 7480;
 /// Highest port that `--http-base` accepts.
@@ -143,7 +145,8 @@ fn announce(cluster: &LocalCluster) -> anyhow::Result<()> {
     fs::rename(&new, &file)?;
     let mut out = io::stdout().lock();
     for node in nodes {
-        writeln!(out, "{:4} {:4} {}  peers at {}", node.id, node.region, node.http, node.peer)?;
+        let redis = node.redis.map(|address| format!("  redis://{address}")).unwrap_or_default();
+        writeln!(out, "{:4} {:4} {}  peers at {}{redis}", node.id, node.region, node.http, node.peer)?;
     }
     writeln!(out, "{}", file.display())?;
     writeln!(out, "dashboard: {}/", nodes[0].http)?;
@@ -168,6 +171,7 @@ fn inherited_options() -> anyhow::Result<Vec<String>> {
         "region",
         "data-dir",
         "http",
+        "redis",
         "peer",
         "advertise",
         "join",
@@ -185,7 +189,9 @@ fn holds_version(option: &str) -> bool {
 }
 
 fn ports_from(base: u16, count: u16) -> Vec<Ports> {
-    (base..base + count).map(|http| Ports { http, peer: http + PEER_PORT_OFFSET }).collect()
+    (base..base + count)
+        .map(|http| Ports { http, peer: http + PEER_PORT_OFFSET, redis: Some(http + REDIS_PORT_OFFSET) })
+        .collect()
 }
 
 /// Returns the default ports, or the next ones that are free.
@@ -204,7 +210,10 @@ fn default_ports(count: u16) -> anyhow::Result<Vec<Ports>> {
 
 impl Ports {
     fn are_free(&self) -> bool {
-        TcpListener::bind((Ipv4Addr::LOCALHOST, self.http)).is_ok()
+        self.redis
+            .into_iter()
+            .chain([self.http])
+            .all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok())
             && UdpSocket::bind((Ipv4Addr::LOCALHOST, self.peer)).is_ok()
     }
 }

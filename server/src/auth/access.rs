@@ -125,6 +125,14 @@ impl Access {
         if let Caller::Token(grant) = caller { self.find(grant.hash).map(drop) } else { Ok(()) }
     }
 
+    /// Like [`Access::recheck`], and counts a request for the token's rate.
+    ///
+    /// # Errors
+    /// As [`Access::authenticate`].
+    pub fn readmit(&self, caller: &Caller) -> Result<(), Denial> {
+        if let Caller::Token(grant) = caller { self.admit(grant.hash).map(drop) } else { Ok(()) }
+    }
+
     /// Waits until [`Access::recheck`] fails.
     pub async fn ended(&self, caller: &Caller) -> Denial {
         if !matches!(caller, Caller::Token(_)) {

@@ -72,6 +72,11 @@ impl Caller {
         Ok((is_limited.then(|| named.collect()), rights.prefix.clone().into_bytes()))
     }
 
+    /// Returns the prefix of the keys that the caller may use.
+    pub fn prefix(&self) -> &[u8] {
+        if let Caller::Token(grant) = self { grant.rights.prefix.as_bytes() } else { &[] }
+    }
+
     /// Returns the number under which the caller owns leases; `None` if it may use all leases.
     pub fn lease_owner(&self) -> Option<u64> {
         match self {

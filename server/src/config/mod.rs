@@ -22,6 +22,7 @@ pub use parse::{VALUE_BYTES_LIMIT, label};
 pub use sources::{of_environment, unknown_variables};
 
 use crate::peers::CongestionControl;
+use crate::service::HomeScope;
 use clap::{Arg, ArgMatches, Command};
 use given::Given;
 use meridian_api::cluster::Role;
@@ -57,6 +58,12 @@ pub struct Config {
     pub https_cert: Option<PathBuf>,
     /// File with the key of `https_cert`. Both are set, or neither.
     pub https_key: Option<PathBuf>,
+    /// Address for Redis clients, under the same condition as `http`.
+    pub redis: Option<SocketAddr>,
+    /// The nodes whose Redis commands run on one node.
+    pub redis_home: HomeScope,
+    /// Refuses Redis clients without TLS. Only set with `https`.
+    pub redis_requires_tls: bool,
     /// Address for peers: loopback, unless `tls_dir` is set.
     pub peer: SocketAddr,
     /// Address at which peers reach this node, if it is not `peer`.
@@ -253,6 +260,9 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         https: maybe(given, "https", parse::parsed)?,
         https_cert: maybe(given, "https-cert", parse::directory)?,
         https_key: maybe(given, "https-key", parse::directory)?,
+        redis: maybe(given, "redis", parse::parsed)?,
+        redis_home: one(given, "redis-home", parse::home_scope)?,
+        redis_requires_tls: one(given, "redis-require-tls", parse::parsed)?,
         peer: one(given, "peer", parse::parsed)?,
         advertise: maybe(given, "advertise", parse::host_and_port)?,
         join: option(given, "join").parse(parse::host_and_port)?,
@@ -291,6 +301,7 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
     };
     check_addresses(&config, given)?;
     check_https(&config, given)?;
+    check_redis(&config, given)?;
     if config.fault_clock_ahead.is_some() && !config.faults {
         return Err(option(given, "faults").invalid(false, "true, because --fault-clock-ahead is set"));
     }
@@ -356,6 +367,26 @@ fn check_https(config: &Config, given: &[Given]) -> Result<(), ConfigError> {
         return Err(option(given, "faults").invalid(true, "false, because --https is not a loopback address"));
     }
     Ok(())
+}
+
+/// Checks that the address for Redis clients is protected.
+fn check_redis(config: &Config, given: &[Given]) -> Result<(), ConfigError> {
+    if config.redis_requires_tls && config.https.is_none() {
+        return Err(option(given, "redis-require-tls").invalid(true, "--https to be set too"));
+    }
+    match config.redis.filter(|address| !address.ip().to_canonical().is_loopback()) {
+        Some(address) if !config.require_token && !config.allow_unauthenticated_http => {
+            Err(option(given, "redis").invalid(
+                address,
+                "a loopback address, like 127.0.0.1:6379, unless --require-token is set. With \
+                 --allow-unauthenticated-http anyone who can reach the address can read and write all data",
+            ))
+        }
+        Some(_) if config.faults => {
+            Err(option(given, "faults").invalid(true, "false, because --redis is not a loopback address"))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn one<T>(given: &[Given], name: &str, parse: impl Fn(&str) -> Option<T>) -> Result<T, ConfigError> {

@@ -106,6 +106,16 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("https-cert", "FILE", Kind::Text, None)
         .describe("Certificate chain for --https in PEM, instead of the node's certificate", "a file"),
     OptionSpec::new("https-key", "FILE", Kind::Text, None).describe("Private key of --https-cert in PEM", "a file"),
+    OptionSpec::new("redis", "ADDR", Kind::Text, None).describe(
+        "Address for Redis clients; with --https they may use TLS",
+        "an IP address and a port, like 127.0.0.1:6379 or [::1]:6379",
+    ),
+    OptionSpec::new("redis-home", "NAME", Kind::Text, Some("region")).describe(
+        "Nodes whose Redis commands run on one node: node, region or cluster",
+        "node, region or cluster",
+    ),
+    OptionSpec::new("redis-require-tls", "BOOL", Kind::Switch, Some("false"))
+        .describe("Refuse Redis clients without TLS; needs --https", "true or false"),
     OptionSpec::new("peer", "ADDR", Kind::Text, Some("127.0.0.1:7481")).describe(
         "Address for other nodes, over UDP",
         "an IP address and a port, like 127.0.0.1:7481 or [::1]:7481",
@@ -153,7 +163,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("require-token", "BOOL", Kind::Switch, Some("false"))
         .describe("Refuse clients without an access token; see `meridian token`", "true or false"),
     OptionSpec::new("allow-unauthenticated-http", "BOOL", Kind::Switch, Some("false")).describe(
-        "Allow an --http or --https address that other machines can reach, without access control",
+        "Allow an --http, --https or --redis address that other machines can reach, without access control",
         "true or false",
     ),
     OptionSpec::new("http-cors-origins", "ORIGIN", Kind::List, None).describe(
@@ -161,7 +171,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "scheme://host or scheme://host:port in lower case, without a path",
     ),
     OptionSpec::new("http-connections-max", "N", Kind::Number, Some("10000"))
-        .describe("Maximum number of HTTP connections", "a number from 1 to 1000000"),
+        .describe("Maximum number of HTTP and Redis connections", "a number from 1 to 1000000"),
     OptionSpec::new("http-bytes-in-flight-max", "BYTES", Kind::Number, Some("67108864")).describe(
         "Maximum memory for the bodies of HTTP requests and answers",
         "a number of bytes, at least 1",

@@ -1,5 +1,6 @@
 //! Parsers for the plain forms of values. They return `None` if the option does not accept one.
 
+use crate::service::HomeScope;
 use hyper::http::uri::Authority;
 use meridian_api::{input, ttl};
 use meridian_core::expiry::TTL_MS_MAX;
@@ -107,4 +108,9 @@ fn is_host_and_port(authority: &str) -> bool {
     let Ok(parsed) = authority.parse::<Authority>() else { return false };
     let without_port = parsed.host().len() == authority.len();
     !parsed.host().is_empty() && (without_port || parsed.port_u16().is_some())
+}
+
+pub(super) fn home_scope(text: &str) -> Option<HomeScope> {
+    let scopes = [("node", HomeScope::Node), ("region", HomeScope::Region), ("cluster", HomeScope::Cluster)];
+    scopes.into_iter().find(|(name, _)| text.eq_ignore_ascii_case(name)).map(|(_, scope)| scope)
 }

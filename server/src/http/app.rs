@@ -18,7 +18,7 @@ pub struct App {
     pub limits: Limits,
     /// The value of the header `Meridian-Served-By`.
     pub(super) served_by: HeaderValue,
-    pub(super) slots: Arc<Slots>,
+    pub(crate) slots: Arc<Slots>,
 }
 
 impl App {

@@ -54,4 +54,4 @@ pub use connection::PROTOCOLS;
 #[cfg(any(test, fuzzing))]
 pub(crate) use decoders::DECODERS;
 pub use names::{field, member, pointer};
-pub use serve::serve;
+pub(crate) use serve::serve;

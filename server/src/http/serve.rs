@@ -5,33 +5,36 @@ use super::{admin, connection, forwarded};
 use crate::net::{Listener, Port, Workers};
 use crate::node::replies::ReplyQueue;
 use crate::peers::ForwardedCall;
-use futures_util::future::try_join_all;
+use futures_util::future::{BoxFuture, try_join, try_join_all};
 use meridian_api::error::Code;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
 /// Serves HTTP on the ports and on the administration socket in the data directory, and the
-/// requests that peers forward, with one thread for each reply queue.
+/// requests that peers forward, with one thread for each reply queue. `others` serves the ports of
+/// other protocols on the same threads.
 ///
 /// # Errors
 /// Fails if the system starts no thread.
-pub fn serve(
+pub(crate) fn serve(
     ports: Vec<Port>,
     data_dir: &Path,
     calls: mpsc::UnboundedReceiver<ForwardedCall>,
     app: &Arc<App>,
     queues: Vec<ReplyQueue>,
+    others: impl FnOnce(Workers<Arc<App>>, watch::Receiver<bool>) -> BoxFuture<'static, anyhow::Result<()>>,
 ) -> anyhow::Result<Listener> {
     let accept = |workers: Workers<_>, stopped: watch::Receiver<bool>| {
         let administration = admin::serve(app.clone(), data_dir.to_owned(), stopped.clone());
         let clients = try_join_all(
             ports.into_iter().map(|port| port.accept(workers.clone(), stopped.clone(), connection::serve)),
         );
+        let others = others(workers.clone(), stopped.clone());
         async {
             tokio::spawn(administration);
             let peers = tokio::spawn(serve_peers(calls, workers, stopped));
-            clients.await?;
+            try_join(clients, others).await?;
             Ok(peers.await?)
         }
     };

@@ -82,7 +82,7 @@ impl Port {
         self,
         mut workers: Workers<S>,
         mut stopped: watch::Receiver<bool>,
-        serve: fn(S, Accepted) -> F,
+        serve: impl Fn(S, Accepted) -> F + Clone + Send + 'static,
     ) -> anyhow::Result<()> {
         let listener = TcpListener::from_std(self.listener)?;
         let is_loopback = self.address.ip().to_canonical().is_loopback();
@@ -100,6 +100,7 @@ impl Port {
                     let arrival = Arrival { client, is_loopback, has_certified_name: false };
                     let tls = self.tls.clone();
                     let stopped = stopped.clone();
+                    let serve = serve.clone();
                     workers.spawn(|state| async move {
                         let _permit = permit;
                         let Some(tcp) = register(tcp) else { return };

@@ -20,6 +20,7 @@ use meridian_core::id::NodeId;
 use meridian_core::message::Message;
 use meridian_core::node::{Output, Reply};
 use meridian_core::strong::StrongAnswer;
+use meridian_redis::job::Run;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -41,6 +42,8 @@ pub struct WrittenTurn {
     pub replies: Vec<(PendingReply, Reply)>,
     /// Answers to strong calls, to release after the sync.
     pub answers: Answered<StrongAnswer>,
+    /// Redis jobs that have done a step, to release after the sync.
+    pub jobs: Answered<Box<Run>>,
     /// Messages to peers, to release after the sync.
     pub messages: Vec<(NodeId, Message)>,
     /// Other outputs of the node, such as damaged rows or finished repairs.
@@ -58,6 +61,7 @@ impl WrittenTurn {
     fn has_outputs(&self) -> bool {
         !(self.replies.is_empty()
             && self.answers.is_empty()
+            && self.jobs.is_empty()
             && self.messages.is_empty()
             && self.events.is_empty())
     }
@@ -181,6 +185,7 @@ impl Committer {
         }
         replies.merging.extend(turn.replies);
         replies.strong.extend(turn.answers);
+        replies.jobs.extend(turn.jobs);
         Ok(())
     }
 

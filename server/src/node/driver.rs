@@ -25,7 +25,7 @@ use crate::node::dropped;
 use crate::node::handle::{CopyWait, NodeHandle, QueueItem};
 use crate::node::membership::Membership;
 use crate::node::published::{Published, ReplicaTable};
-use crate::node::replies::PendingReply;
+use crate::node::replies::{Answered, PendingReply};
 use crate::node::stalls::Stalls;
 use crate::node::turn_cache::TurnCache;
 use anyhow::Context as _;
@@ -37,6 +37,7 @@ use meridian_core::replica::write::Write;
 use meridian_core::rows::FORMAT;
 use meridian_core::storage::StorageError;
 use meridian_core::strong::StrongAnswer;
+use meridian_redis::job::Run;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -53,6 +54,8 @@ const TURN_INPUTS_MAX: usize = 32;
 /// Maximum bytes of a turn: values of requests, and messages. At the limit the turn takes no
 /// further input.
 const TURN_BYTES_MAX: usize = 4 << 20;
+/// Time of a Redis job's step after which the turn takes no further input.
+const LONG_STEP_TIME: Duration = Duration::from_millis(2);
 /// Minimum time between the node's ticks, in milliseconds.
 const TICK_MS: u64 = 100;
 /// Time between steps of background work while inputs wait, in milliseconds. An idle node does
@@ -147,6 +150,7 @@ pub fn start(
         last_request: None,
         bulk: BulkQueue::default(),
         strong_calls: HashMap::new(),
+        jobs: Vec::new(),
         cluster_lead,
     };
     driver.node.agree_on_time(Driver::now());
@@ -226,6 +230,8 @@ struct Driver {
     bulk: BulkQueue,
     /// The strong calls that the node has not answered. It limits their number.
     strong_calls: HashMap<RequestId, PendingReply<StrongAnswer>>,
+    /// The Redis jobs that have done a step in this turn.
+    jobs: Answered<Box<Run>>,
     cluster_lead: Arc<ClusterLead>,
 }
 
@@ -289,25 +295,9 @@ impl Driver {
         waiting: &mut Vec<PendingReply>,
     ) -> Result<Steps, StorageError> {
         let now = Self::now();
-        let disk = TurnCache::new(&self.rocks);
-        let room = **self.room.load();
-        if room != self.known_room {
-            self.known_room = room;
-            self.node.step(now, &disk, Input::Room(room))?;
-        }
-        self.node.set_home(self.channels.home());
-        if now.mono_ms >= self.next_tick_ms {
-            self.next_tick_ms = now.mono_ms + TICK_MS;
-            self.node.step(now, &disk, Input::Tick)?;
-            self.membership.set_standing(&self.node);
-            self.metrics.log_bytes.set(self.node.log_bytes() as f64);
-            self.metrics.deltas_cut.absolute(self.node.deltas_cut());
-            self.metrics.publications_dropped.absolute(self.node.publications_dropped());
-        }
-        if now.mono_ms >= self.next_background_ms && self.node.has_work() {
-            self.next_background_ms = now.mono_ms + BACKGROUND_INTERVAL_MS;
-            self.node.step(now, &disk, Input::Work)?;
-        }
+        let rocks = self.rocks.clone();
+        let disk = TurnCache::new(&rocks);
+        self.begin_turn(now, &disk)?;
         let mut steps = Steps { stops: false, is_background: true };
         steps.is_background &= !self.bulk.step_due(&mut self.node, now, &disk, self.pull_bytes_max)?;
         let mut inputs = 0;
@@ -341,6 +331,13 @@ impl Driver {
                     self.last_request = Some(Instant::now());
                     self.node.step(now, &disk, Input::Strong { id, call })?;
                 }
+                QueueItem::Job(mut run, reply) => {
+                    let began = Instant::now();
+                    self.last_request = Some(began);
+                    let ran = self.node.transaction(now, &disk, |it| run.step(it, &*self.channels))?;
+                    bytes += if began.elapsed() > LONG_STEP_TIME { TURN_BYTES_MAX } else { ran };
+                    self.jobs.push((reply, run));
+                }
                 QueueItem::Input(input, permits) => {
                     bytes += permits.memory.map_or(0, |memory| memory.num_permits());
                     self.node.step(now, &disk, *input)?;
@@ -356,6 +353,29 @@ impl Driver {
                 Err(_) => return Ok(steps),
             }
         }
+    }
+
+    /// Tells the node what has changed beside it, and lets it do what is due.
+    fn begin_turn(&mut self, now: Now, disk: &TurnCache<'_>) -> Result<(), StorageError> {
+        let room = **self.room.load();
+        if room != self.known_room {
+            self.known_room = room;
+            self.node.step(now, disk, Input::Room(room))?;
+        }
+        self.node.set_home(self.channels.home());
+        if now.mono_ms >= self.next_tick_ms {
+            self.next_tick_ms = now.mono_ms + TICK_MS;
+            self.node.step(now, disk, Input::Tick)?;
+            self.membership.set_standing(&self.node);
+            self.metrics.log_bytes.set(self.node.log_bytes() as f64);
+            self.metrics.deltas_cut.absolute(self.node.deltas_cut());
+            self.metrics.publications_dropped.absolute(self.node.publications_dropped());
+        }
+        if now.mono_ms >= self.next_background_ms && self.node.has_work() {
+            self.next_background_ms = now.mono_ms + BACKGROUND_INTERVAL_MS;
+            self.node.step(now, disk, Input::Work)?;
+        }
+        Ok(())
     }
 
     /// Returns the wait for copies of everything that a replica has now.
@@ -378,12 +398,12 @@ impl Driver {
             self.membership.readiness().set_lost_disk();
         }
         self.membership.update(&self.node);
-        if !waiting.is_empty() {
+        if let requests @ 1.. = waiting.len() + self.jobs.len() {
             self.metrics.turns.increment(1);
-            self.metrics.turn_requests.record(waiting.len() as f64);
+            self.metrics.turn_requests.record(requests as f64);
         }
         let mut waiting: Vec<Option<PendingReply>> = waiting.drain(..).map(Some).collect();
-        let mut written = WrittenTurn::default();
+        let mut written = WrittenTurn { jobs: std::mem::take(&mut self.jobs), ..WrittenTurn::default() };
         for output in turn.outputs {
             match output {
                 Output::Reply { id, reply } => {

@@ -22,6 +22,7 @@ use meridian_core::replica::read::{ReadRequest, ReadResult};
 use meridian_core::storage::StorageError;
 use meridian_core::strong::{StrongAnswer, StrongCall};
 use meridian_core::types::{Failure, Refusal};
+use meridian_redis::job::Run;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc::error::TrySendError;
@@ -58,6 +59,8 @@ pub(crate) enum QueueItem {
     Batch(Box<AtomicBatch>, PendingReply),
     /// A call for strong keys, and the sender for its answer.
     Strong(Box<(RequestId, StrongCall, PendingReply<StrongAnswer>)>),
+    /// A Redis job whose next step is a transaction, and the sender for it after the step.
+    Job(Box<Run>, PendingReply<Box<Run>>),
     /// A peer's message, or another input.
     Input(Box<Input>, InputPermits),
     /// A call to look at the clock.
@@ -88,7 +91,7 @@ pub enum RequestError {
 /// A handle of the node, for any number of threads.
 #[derive(Clone)]
 pub struct NodeHandle {
-    queue: mpsc::Sender<QueueItem>,
+    pub(super) queue: mpsc::Sender<QueueItem>,
     inputs: Arc<Semaphore>,
     published: Arc<ArcSwap<Published>>,
     /// Tells subscribers when a newer state is published.
@@ -174,7 +177,11 @@ impl NodeHandle {
         &self,
         read: impl FnOnce(&Published) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let found = read(&self.published());
+        self.report_damage(read(&self.published()))
+    }
+
+    /// Like [`NodeHandle::read_published`], with the result of a read.
+    pub(crate) fn report_damage<T>(&self, found: Result<T, Failure>) -> Result<T, Failure> {
         if let Err(Failure::Storage(StorageError::Corrupt { key, .. })) = &found
             && let Some(shard) = key.first_chunk()
         {

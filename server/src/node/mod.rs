@@ -17,5 +17,6 @@ pub mod turn_cache;
 pub mod dropped;
 pub mod handle;
 pub mod strong_call;
+mod jobs;
 mod bulk;
 pub mod driver;

@@ -144,6 +144,11 @@ impl ReplicaTable {
         self.count
     }
 
+    /// True if a replica is in service.
+    pub fn is_in_service(&self, shard: ShardId) -> bool {
+        self.at(shard).summary.in_service
+    }
+
     /// Returns the shards whose replicas are out of service.
     pub fn out_of_service(&self) -> impl Iterator<Item = ShardId> {
         let shards = self.count.shards().zip(self.summaries());

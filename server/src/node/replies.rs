@@ -6,6 +6,7 @@
 
 use meridian_core::node::{Reply, Waited};
 use meridian_core::strong::StrongAnswer;
+use meridian_redis::job::Run;
 use tokio::sync::{mpsc, oneshot};
 
 /// The sender for the reply of one request.
@@ -42,6 +43,8 @@ pub struct Replies {
     pub strong: Answered<StrongAnswer>,
     /// Ends of waits for other holders.
     pub waited: Answered<Waited>,
+    /// Redis jobs after a step.
+    pub jobs: Answered<Box<Run>>,
 }
 
 /// The sending side of all reply queues.
@@ -63,13 +66,14 @@ impl ReplyRouter {
 
     /// Sends replies to their queues. The queues are unbounded, but the number of requests under
     /// way is limited.
-    pub fn release(&self, Replies { merging, strong, waited }: Replies) {
+    pub fn release(&self, Replies { merging, strong, waited, jobs }: Replies) {
         let mut sorted: Vec<Replies> = self.0.iter().map(|_| Replies::default()).collect();
         merging.into_iter().for_each(|reply| sorted[reply.0.queue].merging.push(reply));
         strong.into_iter().for_each(|reply| sorted[reply.0.queue].strong.push(reply));
         waited.into_iter().for_each(|reply| sorted[reply.0.queue].waited.push(reply));
+        jobs.into_iter().for_each(|reply| sorted[reply.0.queue].jobs.push(reply));
         for (queue, replies) in self.0.iter().zip(sorted) {
-            if !(replies.merging.is_empty() && replies.strong.is_empty() && replies.waited.is_empty()) {
+            if replies.merging.len() + replies.strong.len() + replies.waited.len() + replies.jobs.len() > 0 {
                 // If the runtime has ended, no request waits any more.
                 let _ended = queue.send(replies);
             }
@@ -89,6 +93,7 @@ impl ReplyQueue {
             deliver(replies.merging);
             deliver(replies.strong);
             deliver(replies.waited);
+            deliver(replies.jobs);
         }
     }
 }

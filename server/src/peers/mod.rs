@@ -362,6 +362,12 @@ impl Peers {
         self.0.table().data_nodes()
     }
 
+    /// Returns the connected data nodes, each with the time of the monotonic clock at which it
+    /// connected, in milliseconds.
+    pub fn connected(&self) -> Vec<(NodeId, u64)> {
+        self.0.table().connected()
+    }
+
     /// Opens a stream for a call to a peer.
     ///
     /// # Errors

@@ -6,6 +6,7 @@ use super::addresses::{Addresses, Target};
 use super::claim::ClaimAnswers;
 use super::hello::{Build, CloseReason};
 use super::members::{Member, Members};
+use crate::node::clock;
 use meridian_api::cluster::Role;
 use meridian_core::id::{NodeId, OriginId};
 use quinn::Connection;
@@ -75,6 +76,8 @@ pub(super) struct Link {
     build: Build,
     run: OriginId,
     dialled_by: NodeId,
+    /// Time of the monotonic clock at which the peer connected, in milliseconds.
+    since_ms: u64,
     last_packet: Instant,
     datagrams: u64,
     /// Time at which the peer last failed to answer a forwarded request.
@@ -97,6 +100,7 @@ impl Link {
             build,
             run,
             dialled_by,
+            since_ms: clock::mono_ms(),
             last_packet: Instant::now(),
             datagrams: 0,
             failed: None,
@@ -190,6 +194,12 @@ impl PeerTable {
         nodes.sort_unstable_by_key(|(order, _)| *order);
         self.preferred = nodes.first().map(|(_, node)| node.id);
         nodes.into_iter().map(|(_, node)| node).collect()
+    }
+
+    /// Returns the connected data nodes, each with the time at which it connected.
+    pub(super) fn connected(&self) -> Vec<(NodeId, u64)> {
+        let of_data_nodes = self.links.iter().filter(|(_, link)| link.member.role == Role::Data);
+        of_data_nodes.map(|(node, link)| (*node, link.since_ms)).collect()
     }
 
     pub(super) fn record_failure(&mut self, peer: NodeId) {

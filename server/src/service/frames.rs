@@ -9,8 +9,8 @@ use super::reply::{
     Precision, Reached, ReadReply, Served, WriteReply,
 };
 use super::request::{
-    BatchCall, BucketsCall, CallOptions, Consistency, LIMIT_MAX, ListCall, ReadCall, ShardSet, Since,
-    StaleCall, StrongWatchCall, TIMEOUT_MAX, WantsValue, WatchCall, WriteCall,
+    BatchCall, BucketsCall, CallOptions, Consistency, LIMIT_MAX, ListCall, ReadCall, ReplicasCall, ShardSet,
+    Since, StaleCall, StrongWatchCall, TIMEOUT_MAX, WantsValue, WatchCall, WriteCall,
 };
 use super::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
 use crate::node::published::SessionToken;
@@ -36,6 +36,7 @@ use meridian_core::types::counter::CounterOp;
 use meridian_core::types::flag::FlagOp;
 use meridian_core::types::map::FieldWrite;
 use meridian_core::types::set::{SetChange, SetOp};
+use meridian_redis::job::Job;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,6 +56,8 @@ pub(super) enum PeerCall {
     /// Asks for all strong keys, at this revision or a later one.
     BackupStrong(u64),
     Settle,
+    Job(Job),
+    Replicas(ReplicasCall),
 }
 
 // -- calls ----------------------------------------------------------------------------------------
@@ -68,6 +71,7 @@ wire_structs! {
     ListCall { bucket, query };
     BucketsCall { only, prefix, after, limit } if has_valid_limit;
     WatchCall { selection, since };
+    ReplicasCall { shards, wanted, timeout };
     StrongWatchCall { selection, current, after };
     Request { bucket, key, operation };
     ReadRequest { named, path, part } if is_valid_read;
@@ -82,7 +86,7 @@ wire_enums! {
     PeerCall {
         1 Read(call), 2 Write(call), 3 Batch(call), 4 List(call), 5 Watch(call), 6 Stale(call),
         7 StrongWatch(call), 8 MisnamedBucket, 9 Buckets(call), 10 BackupShard(shard),
-        11 BackupStrong(revision), 12 Settle
+        11 BackupStrong(revision), 12 Settle, 13 Job(job), 14 Replicas(call)
     }
     StaleCall { 1 Get(bucket, key, precondition), 2 List(call) }
     Precondition { 1 None, 2 Revision(revision), 3 Exists, 4 Absent }

@@ -40,9 +40,10 @@ mod large_map;
 pub(crate) mod deletion;
 pub(crate) mod backup;
 mod databases;
+pub(crate) mod jobs;
 pub(crate) mod admin;
 pub(crate) mod peer;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod decoders;
 
-pub use state::{Service, ServiceLimits, State};
+pub use state::{HomeScope, Service, ServiceLimits, State};

@@ -74,6 +74,13 @@ async fn answer(
         PeerCall::Stale(call) => encode(service, Ok(Served::new(service.read_stale_here(call).await, None))),
         PeerCall::MisnamedBucket => encode(service, Ok(Served::new(service.misnamed_bucket().await, None))),
         PeerCall::Settle => encode(service, Ok(Served::new(service.settle(caller, options).await, None))),
+        PeerCall::Job(mut job) => {
+            encode(service, service.run_here(&mut job).await.map(|reply| Served::new(Ok(reply), None)))
+                .map_err(ServiceError::applied)
+        }
+        PeerCall::Replicas(call) => {
+            encode(service, Ok(Served::new(Ok(service.count_replicas(call).await), None)))
+        }
         PeerCall::BackupShard(shard) => {
             return service.backup_shard(caller, options, shard).await.map(opened);
         }

@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_millis(500);
 const ROUND_TRIPS_MAX: u32 = 10;
 /// Maximum time until an answer begins if the call cannot be sent to another data node. Data nodes
 /// answer within 30 s, and wait for a level for at most 60 s.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(95);
+pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(95);
 /// Time between two checks that the node of a watch still gets the changes of the others.
 const OUTDATED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

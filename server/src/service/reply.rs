@@ -7,6 +7,7 @@ use crate::token::FeedCursor;
 use futures_util::stream::BoxStream;
 use meridian_core::context::Context;
 use meridian_core::hlc::Hlc;
+use meridian_core::id::ShardId;
 use meridian_core::listing::{Entry, ListedKey, ListedValue, Position};
 use meridian_core::name::Bucket;
 use meridian_core::node::Level;
@@ -62,6 +63,14 @@ pub(crate) enum Reached {
     /// A write that is applied, and that too few holders have confirmed in time. With no
     /// confirmation at all, a node that does not hold the key keeps the write for the holders.
     Unconfirmed { acks: usize, wanted: usize },
+}
+
+/// The result of the first units of a Redis job.
+pub(crate) struct JobReply {
+    /// The reply to each of them.
+    pub(crate) replies: Vec<meridian_redis::reply::Reply>,
+    /// The shards that they have written.
+    pub(crate) written: Vec<ShardId>,
 }
 
 /// The content of a key, or of a part of it.

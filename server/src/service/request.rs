@@ -333,6 +333,14 @@ impl ServiceCall for WatchCall {
     }
 }
 
+/// A wait until other holders have shards as they are at the node that is asked.
+pub(crate) struct ReplicasCall {
+    pub(crate) shards: ShardSet,
+    /// The number of other holders that ends the wait.
+    pub(crate) wanted: usize,
+    pub(crate) timeout: Duration,
+}
+
 /// A read of a data node's own copy of the strong keys.
 #[derive(Clone)]
 pub(crate) enum StaleCall {

@@ -191,6 +191,11 @@ impl Service {
         self.shards.shard_of(bucket, key)
     }
 
+    /// Returns the number of shards.
+    pub(crate) fn shard_count(&self) -> ShardCount {
+        self.shards
+    }
+
     /// Returns all shards.
     pub(super) fn all_shards(&self) -> ShardSet {
         self.shards.shards().collect()
@@ -210,6 +215,17 @@ pub struct ServiceLimits {
     pub transfer_time_max: Duration,
 }
 
+/// The nodes that share a home: the node that runs the commands of their Redis clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HomeScope {
+    /// A node that holds the data is its own home.
+    Node,
+    /// Each region has a home.
+    Region,
+    /// All regions have one home.
+    Cluster,
+}
+
 /// State of the node.
 #[derive(Debug)]
 pub struct State {
@@ -219,16 +235,31 @@ pub struct State {
     /// Name and region of the node: `node;region`.
     pub(crate) served_by: String,
     pub(super) region: String,
+    pub(super) home_scope: HomeScope,
     started: Instant,
     stopping: watch::Sender<bool>,
 }
 
 impl State {
     /// Creates the state of a node that has just started. A gateway forwards requests for keys.
-    pub fn new(is_gateway: bool, data_dir: PathBuf, name: &str, region: &str) -> State {
+    pub fn new(
+        is_gateway: bool,
+        data_dir: PathBuf,
+        name: &str,
+        region: &str,
+        home_scope: HomeScope,
+    ) -> State {
         let served_by = format!("{name};{region}");
         let (stopping, _) = watch::channel(false);
-        State { is_gateway, data_dir, served_by, region: region.into(), started: Instant::now(), stopping }
+        State {
+            is_gateway,
+            data_dir,
+            served_by,
+            region: region.into(),
+            home_scope,
+            started: Instant::now(),
+            stopping,
+        }
     }
 
     /// True if the node holds no keys, and forwards requests for them.

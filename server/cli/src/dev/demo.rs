@@ -68,7 +68,7 @@ fn free_ports() -> io::Result<Vec<Ports>> {
         bound.push((http, peer));
     }
     let ports = |(http, peer): &(TcpListener, UdpSocket)| {
-        Ok(Ports { http: http.local_addr()?.port(), peer: peer.local_addr()?.port() })
+        Ok(Ports { http: http.local_addr()?.port(), peer: peer.local_addr()?.port(), redis: None })
     };
     bound.iter().map(ports).collect()
 }

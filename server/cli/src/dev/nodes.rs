@@ -30,6 +30,8 @@ pub(super) struct Ports {
     pub(super) http: u16,
     /// UDP port for peers.
     pub(super) peer: u16,
+    /// TCP port for Redis clients.
+    pub(super) redis: Option<u16>,
 }
 
 /// A node, as `endpoints.json` lists it.
@@ -38,6 +40,7 @@ pub(super) struct LocalNode {
     pub(super) id: String,
     pub(super) region: String,
     pub(super) http: String,
+    pub(super) redis: Option<SocketAddr>,
     pub(super) peer: SocketAddr,
     pub(super) pid: u32,
     /// Command that starts the node again.
@@ -164,6 +167,8 @@ impl LocalCluster {
         ] {
             command.extend([option.to_owned(), value]);
         }
+        let redis = ports[index].redis.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+        command.extend(redis.into_iter().flat_map(|address| ["--redis".to_owned(), address.to_string()]));
         for (_, other) in ports.iter().enumerate().filter(|(other, _)| *other != index) {
             command.extend(["--join".to_owned(), peer(other).to_string()]);
         }
@@ -177,7 +182,7 @@ impl LocalCluster {
             .spawn()?;
         let pid = child.id();
         let http = format!("http://{http}");
-        self.nodes.push(LocalNode { id, region, http, peer: peer(&ports[index]), pid, command });
+        self.nodes.push(LocalNode { id, region, http, redis, peer: peer(&ports[index]), pid, command });
         self.children.push(Some(child));
         Ok(())
     }

@@ -1,0 +1,40 @@
+//! The steps of Redis jobs that the driver runs as transactions.
+
+use super::channels::Channels;
+use super::handle::{NodeHandle, QueueItem, RequestError};
+use super::replies::PendingReply;
+use meridian_core::id::NodeId;
+use meridian_redis::job::Run;
+use meridian_redis::store::Audience;
+
+impl NodeHandle {
+    /// Lets the driver do the next step of a run, and waits until it is durable. A full queue makes
+    /// it wait too.
+    ///
+    /// # Errors
+    /// The node has stopped. The run comes back if the driver has not taken it.
+    pub(crate) async fn step_job(&self, run: Box<Run>) -> Result<Box<Run>, (RequestError, Option<Box<Run>>)> {
+        let Ok(place) = self.queue.reserve().await else { return Err((RequestError::Stopped, Some(run))) };
+        let (reply, receiver) = PendingReply::at(self.reply_queue);
+        place.send(QueueItem::Job(run, reply));
+        receiver.await.map_err(|_| (RequestError::Unknown, None))
+    }
+}
+
+impl Audience for Channels {
+    fn audience(&self, channel: &[u8]) -> (usize, Vec<NodeId>) {
+        self.audience(channel)
+    }
+
+    fn subscribers(&self, channel: &[u8]) -> usize {
+        self.subscribers(channel)
+    }
+
+    fn names(&self) -> Vec<Vec<u8>> {
+        self.names()
+    }
+
+    fn patterns(&self) -> usize {
+        self.patterns()
+    }
+}

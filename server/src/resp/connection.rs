@@ -1,0 +1,412 @@
+//! One connection: it takes the requests that have arrived, runs them as a job, and sends the
+//! replies in their order. An unknown outcome closes it. An idle one stays.
+
+use super::link::Link;
+use super::pipeline::Pipeline;
+use super::server::RedisServer;
+use super::session::{self, NO_AUTH, Session};
+use super::subscriptions::Subscriptions;
+use crate::net::{Accepted, Socket, Tls};
+use crate::service::Service;
+use crate::service::jobs::WrittenShards;
+use meridian_core::types::plain::integer;
+use meridian_redis::codec::{REQUEST_BYTES_MAX, Words};
+use meridian_redis::command::Command;
+use meridian_redis::error::Error;
+use meridian_redis::job::{Job, Run, Unit};
+use meridian_redis::reply::{Protocol, Reply};
+use meridian_redis::table::Action;
+use rustix::net::sockopt;
+use std::future::pending;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{io, mem};
+use tokio::net::TcpStream;
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// Maximum size of a request before AUTH, in bytes.
+const GREETING_BYTES_MAX: usize = 16 << 10;
+/// Bytes of unsent replies from which messages stay with the subscriptions.
+const UNSENT_MESSAGE_BYTES_MAX: usize = 64 << 10;
+/// Number of requests after which other connections get a turn.
+const REQUESTS_AT_ONCE_MAX: usize = 256;
+/// Idle time after which TCP checks that the client is still there.
+const KEEPALIVE_TIME: Duration = Duration::from_secs(300);
+/// Maximum time for the error of a connection that is refused.
+const REFUSAL_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The reason why a connection ends.
+enum End {
+    /// The client has ended, or the node stops.
+    Idle,
+    /// The replies so far are the last ones, although the client may send more.
+    Early,
+    /// Nothing more can be sent.
+    Broken,
+}
+
+impl From<io::Error> for End {
+    fn from(error: io::Error) -> End {
+        tracing::debug!(%error, "a Redis connection has failed");
+        End::Broken
+    }
+}
+
+/// Serves a connection until it ends.
+pub(crate) async fn serve(server: Arc<RedisServer>, service: Service, accepted: Accepted) {
+    let Accepted { tcp, tls, arrival, .. } = accepted;
+    if let Err(error) =
+        sockopt::set_socket_keepalive(&tcp, true).and(sockopt::set_tcp_keepidle(&tcp, KEEPALIVE_TIME))
+    {
+        tracing::debug!(%error, "cannot set SO_KEEPALIVE");
+    }
+    let permit = server.connections.try_acquire();
+    let slot = if permit.is_ok() { server.slots.take().await } else { None };
+    let greeting_end = Instant::now() + server.greeting_time_max;
+    let opened = tokio::select! {
+        opened = Box::pin(open(&server, tls.as_deref(), tcp)) => opened,
+        () = service.state.stopped() => return,
+        () = sleep_until(greeting_end), if slot.is_none() || server.requires_tls || service.access.is_required() => return,
+    };
+    let Some(socket) = opened else { return };
+    if slot.is_none() {
+        service.metrics.connections_refused.increment(1);
+        if let Ok(_lingers) = server.slots.refused.try_acquire() {
+            socket.close(b"-ERR max number of clients reached\r\n", REFUSAL_TIME_MAX).await;
+        }
+        return;
+    }
+    service.metrics.redis_connections.increment(1);
+    server.wait_until_open().await;
+    let mut connection = Connection {
+        link: Link::new(socket, &server.held_bytes),
+        session: Session::new(&server, &service, arrival.client),
+        pipeline: Pipeline::default(),
+        subscriptions: Subscriptions::default(),
+        written: WrittenShards::new(),
+    };
+    let Err(end) = connection.run(greeting_end).await;
+    service.metrics.redis_connections.decrement(1);
+    drop(connection.subscriptions);
+    match end {
+        End::Idle => connection.link.close_idle().await,
+        End::Early => connection.link.close().await,
+        End::Broken => {}
+    }
+}
+
+/// Performs the TLS handshake if the client begins one. Returns `None` if the connection has ended.
+async fn open(server: &RedisServer, tls: Option<&Tls>, tcp: TcpStream) -> Option<Socket> {
+    let Some(tls) = tls else { return Some(Socket::Plain(tcp)) };
+    tcp.peek(&mut [0]).await.ok()?;
+    let handshake = timeout(server.greeting_time_max, tls.accept(tcp)).await.ok()?;
+    match handshake.inspect_err(|error| tracing::debug!(%error, "a TLS handshake failed")).ok()? {
+        plain @ Socket::Plain(_) if server.requires_tls => {
+            plain.close(b"-ERR this port requires TLS: use rediss://\r\n", REFUSAL_TIME_MAX).await;
+            None
+        }
+        socket => Some(socket),
+    }
+}
+
+struct Connection<'a> {
+    link: Link<'a>,
+    session: Session<'a>,
+    pipeline: Pipeline,
+    subscriptions: Subscriptions,
+    written: WrittenShards,
+}
+
+impl Connection<'_> {
+    /// Serves requests. A client that needs a token must have sent it by `greeting_end`.
+    async fn run(&mut self, mut greeting_end: Instant) -> Result<std::convert::Infallible, End> {
+        let service = self.session.service;
+        let mut stopped = pin!(service.state.stopped());
+        loop {
+            let had_caller = self.session.caller.is_some();
+            self.take_requests().await?;
+            if self.link.has_ended() {
+                self.link.send_until(0).await?;
+                return Err(End::Idle);
+            } else if !self.link.count_memory(self.pipeline.held()) {
+                return Err(
+                    self.fail("TRYAGAIN the requests and replies of all clients take too much memory")
+                );
+            }
+            if self.subscriptions.count() > 0 {
+                tokio::select! {
+                    biased;
+                    () = &mut stopped => return Err(End::Idle),
+                    waited = Box::pin(self.wait_for_message()) => waited?,
+                }
+            } else if self.session.caller.is_some() {
+                tokio::select! {
+                    biased;
+                    () = &mut stopped => return Err(End::Idle),
+                    exchanged = self.link.exchange(|_| false) => exchanged?,
+                }
+            } else {
+                if had_caller {
+                    greeting_end = Instant::now() + self.session.server.greeting_time_max;
+                }
+                tokio::select! {
+                    biased;
+                    () = &mut stopped => return Err(End::Idle),
+                    () = Box::pin(sleep_until(greeting_end)) => return Err(End::Idle),
+                    exchanged = self.link.exchange(|_| false) => exchanged?,
+                }
+            }
+        }
+    }
+
+    /// Waits for bytes of the client, or for a message.
+    async fn wait_for_message(&mut self) -> Result<(), End> {
+        let Connection { link, session, subscriptions, .. } = self;
+        let has_room = link.unsent() < UNSENT_MESSAGE_BYTES_MAX;
+        let message = async {
+            if has_room {
+                return subscriptions.next().await;
+            }
+            subscriptions.overrun().await;
+            None
+        };
+        let caller = session.caller.as_ref().expect("a subscriber has a caller");
+        let checked = if has_room { session.service.access.recheck(caller) } else { Ok(()) };
+        let denial = async {
+            match checked {
+                Ok(()) => session.service.access.ended(caller).await,
+                Err(denial) => denial,
+            }
+        };
+        tokio::select! {
+            biased;
+            denial = denial => {
+                link.reply(&session::refusal(&denial, "NOAUTH").into(), session.protocol);
+                return Err(End::Early);
+            }
+            exchanged = link.exchange(|unsent| !has_room && unsent < UNSENT_MESSAGE_BYTES_MAX) => exchanged?,
+            message = message => link.reply(&message.ok_or(End::Broken)?, session.protocol),
+        }
+        Ok(())
+    }
+
+    /// Answers all requests that have arrived.
+    async fn take_requests(&mut self) -> Result<(), End> {
+        for taken in (1..=REQUESTS_AT_ONCE_MAX).cycle() {
+            let bytes_max =
+                if self.session.caller.is_some() { REQUEST_BYTES_MAX } else { GREETING_BYTES_MAX };
+            match self.link.request(bytes_max) {
+                Ok(Some(words)) => self.take(words).await?,
+                Ok(None) if self.pipeline.is_empty() => return Ok(()),
+                // More may arrive while replies are sent.
+                Ok(None) => self.finish().await?,
+                Err(error) => {
+                    self.finish().await?;
+                    return Err(self.fail(&format!("ERR Protocol error: {error}")));
+                }
+            }
+            if self.pipeline.is_full() {
+                self.finish().await?;
+                self.link.relieve().await?;
+            }
+            if taken == REQUESTS_AT_ONCE_MAX {
+                yield_now().await;
+            }
+        }
+        unreachable!("the turns never end")
+    }
+
+    fn fail(&mut self, error: &str) -> End {
+        self.link.reply(&Reply::error(error), self.session.protocol);
+        End::Early
+    }
+
+    /// Runs the commands that wait, and adds their replies to the output.
+    async fn finish(&mut self) -> Result<(), End> {
+        let service = self.session.service;
+        let mut replies = Vec::new().into_iter();
+        loop {
+            let protocol = self.session.protocol;
+            while let Some(reply) = self.pipeline.next_reply(&mut replies, &mut self.session) {
+                self.link.reply(&reply, protocol);
+            }
+            if self.pipeline.units.is_empty() {
+                return Ok(());
+            } else if self.link.unsent() > 0 {
+                self.link.relieve().await?;
+            }
+            let units = mem::take(&mut self.pipeline.units);
+            let mut job = Job { units, terms: self.session.terms.clone(), shards: None };
+            let ran = service.run_job(&mut job, &mut self.written).await.map_err(|error| {
+                tracing::debug!(
+                    error = error.problem.detail,
+                    "closing a Redis connection: the outcome is unknown"
+                );
+                End::Early
+            })?;
+            service.metrics.redis_commands.increment(ran.len() as u64);
+            self.pipeline.units = job.units;
+            replies = ran.into_iter();
+        }
+    }
+
+    /// Takes a request. A command on data only joins the pipeline.
+    async fn take(&mut self, words: Words) -> Result<(), End> {
+        let command = Command::new(self.pipeline.database(&self.session), words);
+        match command.and_then(|command| self.sort(command)) {
+            Ok(None) => {}
+            Ok(Some(command)) => {
+                self.finish().await?;
+                Box::pin(self.answer(&command)).await?;
+                if self.link.unsent() > UNSENT_MESSAGE_BYTES_MAX {
+                    self.link.relieve().await?;
+                }
+            }
+            Err(error) => self.pipeline.refuse(error),
+        }
+        Ok(())
+    }
+
+    /// Adds a command to the pipeline, or returns it if the connection answers it.
+    fn sort(&mut self, command: Command) -> Result<Option<Command>, Error> {
+        let Connection { session, pipeline, .. } = self;
+        let name = command.spec().name;
+        let is_subscription = matches!(name, "subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe");
+        let is_subscriber = self.subscriptions.count() > 0 && session.protocol == Protocol::Resp2;
+        match name {
+            "quit" | "reset" => return Ok(Some(command)),
+            "auth" | "hello" if !pipeline.is_in_multi() && !is_subscriber => return Ok(Some(command)),
+            _ if session.caller.is_none() => return Err(NO_AUTH),
+            _ if is_subscriber && !is_subscription && name != "ping" => {
+                let allowed = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
+                return Err(format!("ERR Can't execute '{name}': {allowed}").into());
+            }
+            "multi" => pipeline.multi(session.database),
+            "exec" => {
+                if let Some(Err(denial)) =
+                    session.caller.as_ref().map(|caller| session.service.access.recheck(caller))
+                {
+                    pipeline.discard();
+                    return Err(session::refusal(&denial, "NOAUTH"));
+                }
+                pipeline.exec();
+            }
+            "discard" if !pipeline.is_in_multi() => return Err(Error::of("ERR DISCARD without MULTI")),
+            "discard" | "unwatch" if pipeline.is_in_multi() == (name == "discard") => {
+                pipeline.discard();
+                pipeline.reply(Reply::OK);
+            }
+            "watch" if pipeline.is_in_multi() => {
+                pipeline.reply(Error::of("ERR WATCH inside MULTI is not allowed"));
+            }
+            "watch" => pipeline.watch(session.admit().map(|_| command)),
+            _ if pipeline.is_in_multi() && (is_subscription || matches!(name, "auth" | "hello" | "wait")) => {
+                return Err(Error::of("ERR Command not allowed inside a transaction"));
+            }
+            _ => {
+                let command = session.resolve_script(command)?;
+                let is_own = matches!(command.spec().action, Action::Connection);
+                if !is_own {
+                    session.admit()?;
+                }
+                if pipeline.is_in_multi() {
+                    command.check(&session.terms, session.service.shard_count())?;
+                    // An EVALSHA later in the MULTI needs the script now.
+                    if name == "script" && command.words()[1].eq_ignore_ascii_case(b"load") {
+                        let _reported_by_exec = session.answer(&command);
+                    }
+                    pipeline.queue(command)?;
+                } else if is_own || matches!(name, "ping" | "echo") {
+                    return Ok(Some(command));
+                } else {
+                    pipeline.push(command);
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Answers a command that the connection runs itself, after all earlier ones.
+    async fn answer(&mut self, command: &Command) -> Result<(), End> {
+        let service = self.session.service;
+        let name = command.spec().name;
+        let arguments = &command.words()[1..];
+        let replies = match name {
+            "quit" => vec![Reply::OK],
+            "reset" => {
+                self.session.reset();
+                self.pipeline.discard();
+                self.subscriptions = Subscriptions::default();
+                vec![Reply::status("RESET")]
+            }
+            "subscribe" | "psubscribe" => match self.session.admit() {
+                Ok(caller) => {
+                    self.subscriptions.subscribe(service, caller, name == "psubscribe", arguments).await
+                }
+                Err(error) => vec![error.into()],
+            },
+            "unsubscribe" | "punsubscribe" => {
+                self.subscriptions.unsubscribe(name == "punsubscribe", arguments)
+            }
+            "auth" | "hello" if self.subscriptions.count() > 0 && !arguments.is_empty() => {
+                vec![Reply::error("ERR a subscriber cannot change its token or protocol: unsubscribe first")]
+            }
+            "ping" | "echo" => vec![self.ping(command)],
+            "wait" => vec![self.wait(arguments).await?.unwrap_or_else(Reply::from)],
+            _ => vec![self.session.answer(command).unwrap_or_else(Reply::from)],
+        };
+        replies.iter().for_each(|reply| self.link.reply(reply, self.session.protocol));
+        if name == "quit" { Err(End::Early) } else { Ok(()) }
+    }
+
+    /// Answers PING and ECHO without the home.
+    fn ping(&self, command: &Command) -> Reply {
+        let Session { service, protocol, terms, .. } = &self.session;
+        if let Err(error) = service.check_ready() {
+            return Reply::error(format!("LOADING {}", error.problem.detail));
+        }
+        let mut run = Run::new(Job {
+            units: [Unit::Command(command.clone())].into(),
+            terms: terms.clone(),
+            shards: None,
+        });
+        service.read_step(&mut run);
+        let is_subscriber = self.subscriptions.count() > 0 && *protocol == Protocol::Resp2;
+        match run.replies.pop().expect("the command has a reply") {
+            Reply::Status(_) if is_subscriber => Reply::Array(vec![Reply::bulk("pong"), Reply::bulk("")]),
+            text @ Reply::Bulk(_) if is_subscriber => Reply::Array(vec![Reply::bulk("pong"), text]),
+            reply => reply,
+        }
+    }
+
+    /// Answers WAIT. It ends the connection if the client leaves or the node stops meanwhile.
+    async fn wait(&mut self, arguments: &[Vec<u8>]) -> Result<Result<Reply, Error>, End> {
+        let (wanted, timeout_ms) =
+            match (self.session.admit(), integer(&arguments[0]), integer(&arguments[1])) {
+                (Err(error), ..) => return Ok(Err(error)),
+                (_, None, _) => return Ok(Err(Error::NOT_INTEGER)),
+                (_, _, None) => return Ok(Err(Error::of("ERR timeout is not an integer or out of range"))),
+                (_, _, Some(..0)) => return Ok(Err(Error::of("ERR timeout is negative"))),
+                (_, Some(wanted), Some(timeout_ms)) => {
+                    (wanted.try_into().unwrap_or(0), timeout_ms.cast_unsigned())
+                }
+            };
+        let deadline =
+            Instant::now().checked_add(Duration::from_millis(timeout_ms)).filter(|_| timeout_ms > 0);
+        let Connection { link, session: Session { service, .. }, written, .. } = self;
+        let left = async {
+            while !link.has_ended() {
+                link.exchange(|_| false).await?;
+            }
+            // A client that has only finished sending gets the answer to a short wait.
+            if timeout_ms > 0 && timeout_ms <= 60_000 { pending().await } else { io::Result::Ok(()) }
+        };
+        tokio::select! {
+            count = service.wait_for_replicas(written, wanted, deadline) => Ok(Ok(Reply::count(count))),
+            _ = left => Err(End::Broken),
+            () = service.state.stopped() => Err(End::Idle),
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! The bytes of a connection. It reads while replies wait to be sent, because clients send a whole
+//! pipeline before they read.
+
+use crate::net::Socket;
+use meridian_redis::codec::{Parser, ProtocolError, REQUEST_BYTES_MAX, Words};
+use meridian_redis::reply::{Protocol, Reply};
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
+use tokio::time::timeout;
+
+/// Bytes that a read may bring at least. Larger buffers are freed when they are empty.
+const BUFFER_BYTES: usize = 16 << 10;
+/// Bytes of unsent replies at which no further command runs.
+const UNSENT_BYTES_MAX: usize = 64 << 20;
+/// Maximum time for which a client with that many unsent replies may read nothing. Then its
+/// connection is closed.
+const STALL_TIME_MAX: Duration = Duration::from_secs(30);
+/// Bytes that all connections may hold. Beyond it, one that grows past [`UNCOUNTED_BYTES`] is
+/// closed.
+const HELD_BYTES_MAX: usize = 512 << 20;
+/// Bytes that a connection holds without being counted.
+const UNCOUNTED_BYTES: usize = 64 << 10;
+/// Maximum time for the last replies of a connection.
+const CLOSING_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The socket of a client, with its buffers.
+pub(super) struct Link<'a> {
+    socket: Socket,
+    parser: Parser,
+    input: Vec<u8>,
+    /// Number of bytes of `input` that are parsed.
+    parsed: usize,
+    /// True once the client has sent everything.
+    has_ended: bool,
+    output: Vec<u8>,
+    /// Number of bytes of `output` that are sent.
+    sent: usize,
+    share: HeldBytes<'a>,
+}
+
+/// The part of one connection in the bytes that all hold.
+struct HeldBytes<'a> {
+    all: &'a AtomicUsize,
+    own: usize,
+}
+
+impl Drop for HeldBytes<'_> {
+    fn drop(&mut self) {
+        self.all.fetch_sub(self.own, Ordering::Relaxed);
+    }
+}
+
+impl<'a> Link<'a> {
+    pub(super) fn new(socket: Socket, held_bytes: &'a AtomicUsize) -> Self {
+        Link {
+            socket,
+            parser: Parser::default(),
+            input: Vec::new(),
+            parsed: 0,
+            has_ended: false,
+            output: Vec::new(),
+            sent: 0,
+            share: HeldBytes { all: held_bytes, own: 0 },
+        }
+    }
+
+    /// Returns the next request that has arrived whole.
+    pub(super) fn request(&mut self, bytes_max: usize) -> Result<Option<Words>, ProtocolError> {
+        let mut rest = &self.input[self.parsed..];
+        let request = self.parser.parse(&mut rest, bytes_max);
+        self.parsed = self.input.len() - rest.len();
+        request
+    }
+
+    /// Adds a reply to those that wait to be sent.
+    pub(super) fn reply(&mut self, reply: &Reply, protocol: Protocol) {
+        reply.encode(protocol, &mut self.output);
+    }
+
+    /// Returns the number of bytes that wait to be sent.
+    pub(super) fn unsent(&self) -> usize {
+        self.output.len() - self.sent
+    }
+
+    /// True once the client has sent everything.
+    pub(super) fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// Counts the memory of the connection, with `other` bytes beside the buffers. Returns false if
+    /// it has grown beyond what is free.
+    pub(super) fn count_memory(&mut self, other: usize) -> bool {
+        let held = self.input.len() + self.parser.held() + self.output.len() + other;
+        let HeldBytes { all, own } = &mut self.share;
+        let before = std::mem::replace(own, held.saturating_sub(UNCOUNTED_BYTES));
+        if *own == before {
+            return true;
+        }
+        let change = own.wrapping_sub(before);
+        all.fetch_add(change, Ordering::Relaxed).wrapping_add(change) <= HELD_BYTES_MAX || *own < before
+    }
+
+    /// Sends and receives until bytes have arrived, the client has ended, or `is_enough` accepts
+    /// the number of unsent bytes. Nothing is lost if the future is dropped.
+    pub(super) async fn exchange(&mut self, is_enough: impl Fn(usize) -> bool) -> io::Result<()> {
+        poll_fn(|cx| {
+            if let Poll::Ready(Err(error)) = self.poll_send(cx) {
+                return Poll::Ready(Err(error));
+            }
+            if is_enough(self.unsent()) { Poll::Ready(Ok(())) } else { self.poll_receive(cx) }
+        })
+        .await
+    }
+
+    /// Sends what the socket takes now, and waits while too many replies are unsent.
+    pub(super) async fn relieve(&mut self) -> io::Result<()> {
+        self.exchange(|_| true).await?;
+        if !self.count_memory(0) {
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
+        self.send_until(UNSENT_BYTES_MAX).await
+    }
+
+    /// Waits until at most `bytes_max` bytes are unsent.
+    pub(super) async fn send_until(&mut self, bytes_max: usize) -> io::Result<()> {
+        while let before = self.unsent()
+            && before > bytes_max
+        {
+            timeout(STALL_TIME_MAX, self.exchange(|unsent| unsent < before)).await??;
+        }
+        Ok(())
+    }
+
+    /// Sends the last replies, and closes the connection.
+    pub(super) async fn close(self) {
+        self.socket.close(&self.output[self.sent..], CLOSING_TIME_MAX).await;
+    }
+
+    /// Closes the connection without waiting for the client.
+    pub(super) async fn close_idle(mut self) {
+        if timeout(CLOSING_TIME_MAX, self.send_until(0)).await.is_ok() {
+            self.socket.close_idle();
+        }
+    }
+
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.unsent() > 0 {
+            if self.sent > self.unsent() {
+                self.output.drain(..self.sent);
+                self.sent = 0;
+            }
+            match ready!(Pin::new(&mut self.socket).poll_write(cx, &self.output[self.sent..]))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                bytes => self.sent += bytes,
+            }
+        }
+        self.output.clear();
+        self.output.shrink_to(BUFFER_BYTES);
+        self.sent = 0;
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+
+    /// Reads, unless the client has ended or a whole request of the largest size waits.
+    fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.has_ended || self.input.len() - self.parsed >= REQUEST_BYTES_MAX {
+            return Poll::Pending;
+        }
+        if self.parsed >= self.input.len() - self.parsed {
+            self.input.drain(..self.parsed);
+            self.input.shrink_to(4 * BUFFER_BYTES);
+            self.parsed = 0;
+        }
+        self.input.reserve(BUFFER_BYTES);
+        self.has_ended = ready!(pin!(self.socket.read_buf(&mut self.input)).poll(cx))? == 0;
+        Poll::Ready(Ok(()))
+    }
+}

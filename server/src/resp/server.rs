@@ -1,0 +1,120 @@
+//! The state that all Redis connections share.
+
+use crate::net::Slots;
+use crate::service::Service;
+use meridian_api::error::Code;
+use meridian_redis::error::Error;
+use meridian_redis::lua::ScriptCache;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{sleep, timeout};
+
+/// Time between two attempts to open the databases while the node is not ready.
+const LOADING_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Time between two attempts after the cluster has refused.
+const REFUSED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two looks at the home.
+const HOME_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Time for which the first command of a connection waits for the databases.
+const OPENING_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The Redis port of a node.
+pub(crate) struct RedisServer {
+    pub(super) port: u16,
+    pub(super) requires_tls: bool,
+    /// Maximum time for the TLS handshake, and for AUTH if the node requires a token.
+    pub(super) greeting_time_max: Duration,
+    /// The slots of all clients.
+    pub(super) slots: Arc<Slots>,
+    /// Permits for Redis connections. They are never closed to make room, so a tenth of the slots
+    /// is left to HTTP.
+    pub(super) connections: Semaphore,
+    pub(super) connections_max: usize,
+    /// Bytes of requests and replies that all connections hold.
+    pub(super) held_bytes: AtomicUsize,
+    pub(super) scripts: ScriptCache,
+    pub(super) started: Instant,
+    last_id: AtomicU64,
+    is_open: AtomicBool,
+    /// The error of commands on data; `None` once the databases are open.
+    refusal: watch::Sender<Option<Error>>,
+}
+
+impl RedisServer {
+    /// Creates the state of a port whose databases are not open yet.
+    pub(crate) fn new(
+        port: u16,
+        requires_tls: bool,
+        greeting_time_max: Duration,
+        slots: Arc<Slots>,
+        slots_max: usize,
+    ) -> RedisServer {
+        let connections_max = slots_max - slots_max / 10;
+        RedisServer {
+            port,
+            requires_tls,
+            greeting_time_max,
+            slots,
+            connections: Semaphore::new(connections_max),
+            connections_max,
+            held_bytes: AtomicUsize::new(0),
+            scripts: ScriptCache::default(),
+            started: Instant::now(),
+            last_id: AtomicU64::new(0),
+            is_open: AtomicBool::new(false),
+            refusal: watch::Sender::new(Some(Error::of("LOADING the node is starting"))),
+        }
+    }
+
+    /// Opens the databases, and then keeps the subscribers' home up to date.
+    pub(crate) async fn supervise(&self, service: &Service) -> Infallible {
+        self.open(service).await;
+        loop {
+            service.node.channels().set_home(service.home());
+            sleep(HOME_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Tries to open the databases until that succeeds.
+    async fn open(&self, service: &Service) {
+        while let Err(error) = service.open_databases().await {
+            let detail = &error.problem.detail;
+            let is_loading = matches!(error.problem.code, Code::NotAvailable) || error.problem.status >= 500;
+            let refusal = Some(format!("{} {detail}", if is_loading { "LOADING" } else { "ERR" }).into());
+            if self.refusal.send_replace(refusal.clone()) != refusal && !is_loading {
+                tracing::error!("cannot serve Redis: {detail}");
+            }
+            sleep(if is_loading { LOADING_CHECK_INTERVAL } else { REFUSED_CHECK_INTERVAL }).await;
+        }
+        self.is_open.store(true, Ordering::Relaxed);
+        self.refusal.send_replace(None);
+    }
+
+    /// Checks that the databases are open.
+    pub(super) fn check_open(&self) -> Result<(), Error> {
+        if self.is_open.load(Ordering::Relaxed) {
+            Ok(())
+        } else {
+            self.refusal.borrow().clone().map_or(Ok(()), Err)
+        }
+    }
+
+    /// Waits a moment for the databases, so that a client of a node that is just ready gets no error.
+    pub(super) async fn wait_until_open(&self) {
+        let mut refusal = self.refusal.subscribe();
+        let _still_closed = timeout(OPENING_TIME_MAX, refusal.wait_for(Option::is_none)).await.is_err();
+    }
+
+    /// Returns the number of open connections.
+    pub(super) fn connected(&self) -> usize {
+        self.connections_max - self.connections.available_permits()
+    }
+
+    /// Returns the id of a new connection.
+    pub(super) fn next_id(&self) -> i64 {
+        self.last_id.fetch_add(1, Ordering::Relaxed).cast_signed() + 1
+    }
+}

@@ -1,0 +1,109 @@
+//! The encoding of jobs and their replies between nodes.
+
+use crate::service::reply::JobReply;
+use crate::service::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
+use meridian_core::codec::{DecodeError, Encode, put_bytes};
+use meridian_core::name::DATABASES;
+use meridian_core::plain_key::KeyMark;
+use meridian_redis::command::Command;
+use meridian_redis::job::{Job, Unit, Watched};
+use meridian_redis::reply::Reply;
+use meridian_redis::terms::Terms;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Maximum depth of a reply, above that of a script's reply in a MULTI. A deeper one is refused.
+const DEPTH_MAX: usize = 160;
+
+wire_structs! {
+    Job { units, terms, shards };
+    Terms { reads, writes, prefix, value_bytes_max };
+    JobReply { replies, written };
+}
+
+wire_enums! {
+    Unit { 1 Command(command), 2 Multi(commands, watched) }
+}
+
+wire! {
+    u16: |value, out| u64::from(*value).put(out), |input| u64::take(input)?.try_into().ok();
+    Arc<Terms>: |terms, out| Terms::put(terms, out), |input| Some(Arc::new(Wire::take(input)?));
+    VecDeque<Unit>:
+        |units, out| {
+            units.len().put(out);
+            units.iter().for_each(|unit| unit.put(out));
+        },
+        |input| Some(Vec::take(input)?.into());
+    Command:
+        |command, out| {
+            out.push(command.database());
+            command.words().len().put(out);
+            command.words().iter().for_each(|word| word.put(out));
+        },
+        |input| Command::new(input.bytes.u8()?, Wire::take(input)?).ok();
+    Watched:
+        |watched, out| {
+            out.push(watched.database);
+            watched.key.put(out);
+            watched.mark.encode(out);
+        },
+        |input| {
+            let database = input.bytes.u8()?;
+            let watched = Watched { database, key: Wire::take(input)?, mark: KeyMark::decode(&mut input.bytes)? };
+            (database < DATABASES).then_some(watched)
+        };
+    Reply: |reply, out| put_reply(reply, out), |input| Some(take_reply(input, 0)?);
+}
+
+/// Appends a reply. Its tag is the marker of its type in RESP3, where that has one.
+fn put_reply(reply: &Reply, out: &mut Vec<u8>) {
+    let mut put_text = |tag, bytes: &[u8]| {
+        out.push(tag);
+        put_bytes(out, bytes);
+    };
+    match reply {
+        Reply::Status(text) => put_text(b'+', text.as_bytes()),
+        Reply::Error(text) => put_text(b'-', text.as_bytes()),
+        Reply::Text(text) => put_text(b'=', text.as_bytes()),
+        Reply::Bulk(bytes) => put_text(b'$', bytes),
+        Reply::Integer(number) => put_tagged(b':', number, out),
+        Reply::Null => out.push(b'_'),
+        Reply::NullArray => out.push(b'N'),
+        Reply::Array(items) => put_tagged(b'*', items, out),
+        Reply::Set(items) => put_tagged(b'~', items, out),
+        Reply::Push(items) => put_tagged(b'>', items, out),
+        Reply::Map(pairs) => put_tagged(b'%', pairs, out),
+    }
+}
+
+fn put_tagged(tag: u8, value: &impl Wire, out: &mut Vec<u8>) {
+    out.push(tag);
+    value.put(out);
+}
+
+fn take_reply(input: &mut WireInput<'_>, depth: usize) -> Result<Reply, DecodeError> {
+    if depth == DEPTH_MAX {
+        return Err(DecodeError::Invalid("reply: too deep"));
+    }
+    let items = |input: &mut WireInput<'_>| {
+        (0..input.bytes.count(1)?).map(|_| take_reply(input, depth + 1)).collect::<Result<Vec<_>, _>>()
+    };
+    Ok(match input.bytes.u8()? {
+        b'+' => Reply::Status(String::take(input)?.into()),
+        b'-' => Reply::Error(Wire::take(input)?),
+        b'=' => Reply::Text(Wire::take(input)?),
+        b'$' => Reply::Bulk(Wire::take(input)?),
+        b':' => Reply::Integer(Wire::take(input)?),
+        b'_' => Reply::Null,
+        b'N' => Reply::NullArray,
+        b'*' => Reply::Array(items(input)?),
+        b'~' => Reply::Set(items(input)?),
+        b'>' => Reply::Push(items(input)?),
+        b'%' => {
+            let count = input.bytes.count(2)?;
+            let pair = |_| Ok((take_reply(input, depth + 1)?, take_reply(input, depth + 1)?));
+            Reply::Map((0..count).map(pair).collect::<Result<_, _>>()?)
+        }
+        tag => return Err(DecodeError::Tag { what: "reply", tag }),
+    })
+}

@@ -1,0 +1,125 @@
+//! Running a job on this node.
+
+use crate::node::handle::RequestError;
+use crate::node::published::Published;
+use crate::service::error::ServiceError;
+use crate::service::local::{self, ANSWER_TIME_MAX};
+use crate::service::reply::JobReply;
+use crate::service::state::Service;
+use meridian_api::error::Code;
+use meridian_core::expiry::ClusterTime;
+use meridian_core::id::ShardId;
+use meridian_core::name::ShardCount;
+use meridian_core::types::{Failure, Refusal};
+use meridian_redis::job::{Job, Next, Run};
+use meridian_redis::store::{ReadReplica, Store, Writer};
+use std::mem;
+use std::sync::Arc;
+use tokio::task::{spawn_blocking, yield_now};
+use tokio::time::timeout;
+
+impl Service {
+    /// Runs units from the front of a job, at least one, and removes them from it.
+    ///
+    /// # Errors
+    /// None has run, or the outcome is unknown.
+    pub(crate) async fn run_here(&self, job: &mut Job) -> Result<JobReply, ServiceError> {
+        self.check_switched("the Redis protocol")?;
+        self.check_ready()?;
+        self.catch_up_as_home().await;
+        let rest =
+            Job { units: mem::take(&mut job.units), terms: job.terms.clone(), shards: job.shards.take() };
+        let mut run = Box::new(Run::new(rest));
+        let refusal = loop {
+            match run.next() {
+                Next::Read => {
+                    self.read_step(&mut run);
+                    if run.next() == Next::Read {
+                        yield_now().await;
+                    }
+                }
+                Next::LongRead => run = Box::pin(self.long_read_step(run)).await?,
+                Next::Write => match timeout(ANSWER_TIME_MAX, self.node.step_job(run)).await {
+                    Ok(Ok(stepped)) => run = stepped,
+                    Ok(Err((error, Some(untouched)))) => {
+                        run = untouched;
+                        break Some(error.into());
+                    }
+                    Ok(Err((_, None))) => return Err(RequestError::Unknown.into()),
+                    Err(_) => {
+                        return Err(ServiceError::new(Code::OutcomeUnknown, "the disk does not respond"));
+                    }
+                },
+                Next::End => break None,
+                Next::Refused(refusal) => break Some(refusal.into()),
+            }
+        };
+        let Run { job: rest, replies, written, .. } = *run;
+        *job = rest;
+        refusal.filter(|_| replies.is_empty()).map_or(Ok(JobReply { replies, written }), Err)
+    }
+
+    /// Does a step of a run on the newest snapshot.
+    pub(crate) fn read_step(&self, run: &mut Run) {
+        let now = self.node.cluster_time();
+        self.node.with_published(|published| {
+            run.step(&mut PublishedStore { service: self, published, now }, &**self.node.channels())
+        });
+    }
+
+    async fn long_read_step(&self, mut run: Box<Run>) -> Result<Box<Run>, ServiceError> {
+        let permit = Arc::clone(&self.listings).acquire_owned().await.expect("the semaphore is never closed");
+        let service = self.clone();
+        let stepped = spawn_blocking(move || {
+            service.read_step(&mut run);
+            drop(permit);
+            run
+        });
+        // Writes may have come before the read.
+        stepped.await.map_err(|panicked| local::internal(&panicked).applied())
+    }
+}
+
+/// A snapshot, as commands read it.
+struct PublishedStore<'a> {
+    service: &'a Service,
+    published: &'a Published,
+    now: ClusterTime,
+}
+
+impl Store for PublishedStore<'_> {
+    fn now(&self) -> ClusterTime {
+        self.now
+    }
+
+    fn shards(&self) -> ShardCount {
+        self.service.shards
+    }
+
+    fn check(&self, shard: ShardId) -> Result<(), Refusal> {
+        if !self.service.serves(shard) {
+            Err(Refusal::Moved)
+        } else if self.published.replicas.is_in_service(shard) {
+            Ok(())
+        } else {
+            Err(Refusal::Quarantined)
+        }
+    }
+
+    fn read(&mut self, shard: ShardId, read: ReadReplica<'_>) -> Result<(), Refusal> {
+        // A node gives a shard up before it deletes the rows, and the snapshot is older than this.
+        self.check(shard)?;
+        let found = self.published.with_feed(self.now, shard, read).and_then(|read| Ok(read?));
+        self.service.node.report_damage(found).map_err(|failure| match failure {
+            Failure::Refused(refusal) => refusal,
+            Failure::Storage(error) => {
+                tracing::error!(%error, "cannot read keys");
+                Refusal::Quarantined
+            }
+        })
+    }
+
+    fn writer(&mut self) -> Option<&mut dyn Writer> {
+        None
+    }
+}
