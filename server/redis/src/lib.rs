@@ -17,3 +17,5 @@ pub mod unsupported;
 pub mod command;
 pub mod job;
 pub mod division;
+#[cfg(test)]
+mod manual;
