@@ -4,6 +4,7 @@ mod access;
 mod differential;
 mod faults;
 mod homes;
+mod import;
 mod input;
 mod large;
 mod merging;
