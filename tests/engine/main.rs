@@ -2,6 +2,7 @@
 
 mod consistency;
 mod costs;
+mod databases;
 mod expiry;
 mod health;
 mod holders;

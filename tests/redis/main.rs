@@ -1,6 +1,7 @@
 //! The Redis protocol, on processes of the binary that ships.
 
 mod access;
+mod buckets;
 mod differential;
 mod faults;
 mod homes;

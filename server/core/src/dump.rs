@@ -11,7 +11,7 @@ use crate::rows::{self, FieldName, KeyRef};
 use crate::storage::{Space, StorageError};
 use crate::types::counter::Slots;
 use crate::types::shown::ShownKey;
-use crate::types::{Value, View, map, set, single};
+use crate::types::{Value, View, map, plain, set, single};
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -117,7 +117,7 @@ impl KeyDump<'_> {
             let is_conflict = is_in_conflict || index > 0;
             match key_type {
                 Type::Register | Type::Counter if view.is_plain => {
-                    let counted = if single::base(head).is_some() { Slots::read(view)?.value() } else { 0 };
+                    let counted = if plain::base(head).is_some() { Slots::read(view)?.value() } else { 0 };
                     // No write can create a counter beyond 64 bits.
                     let shown = if i64::try_from(counted).is_ok() { *key_type } else { Type::Register };
                     self.pass(view, single::string(head, shown, counted), is_conflict)?;

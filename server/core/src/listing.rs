@@ -28,7 +28,7 @@ use crate::rows::{self, KeyRef, Origins};
 use crate::storage::{Read, Space, StorageError, prefix_end};
 use crate::types::counter::Slots;
 use crate::types::shown::ShownKey;
-use crate::types::{Failure, Refusal, Value, View, multi, register, single};
+use crate::types::{Failure, Refusal, Value, View, multi, plain, register, single};
 use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::{String, ToString as _};
@@ -231,7 +231,7 @@ fn show(
 ) -> Result<ListedKey, Failure> {
     let view = key.stored;
     let types = single::key_types(key.view(), head, types, None)?;
-    let is_number = view.is_plain && types == [Type::Register] && single::base(head).is_some();
+    let is_number = view.is_plain && types == [Type::Register] && plain::base(head).is_some();
     let counted = is_number.then(|| Slots::read(key.view())).transpose()?.map(|slots| slots.value());
     let number = counted.and_then(|counted| single::sum(head, counted)).map(|sum| sum.to_string());
     let register = one_value(head, &types);

@@ -174,7 +174,8 @@ impl Node {
                     // With the same clock, all writes get the same timestamp.
                     self.clock = clock;
                     // Only a large map that has expired still needs deltas of its own.
-                    let made = self.prepare(step, key, write, false).map_err(failed)?;
+                    let is_plain = self.is_plain(step, key.bucket).map_err(failed)?;
+                    let made = self.prepare(step, key, write, is_plain).map_err(failed)?;
                     let mut made = made.ok_or((position, Refusal::Purging.into()))?;
                     let delta = made.delta.take();
                     bytes += delta.as_ref().map_or(0, Delta::size);

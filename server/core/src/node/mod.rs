@@ -61,7 +61,7 @@ use crate::replica::{Draft, Replica, ReplicaConfig, ReplicaStatus};
 use crate::rows::{self, KeyRef, Origins};
 use crate::storage::{Batch, Disk, Overlay, Read, StorageError};
 use crate::strong::Strong;
-use crate::types::View;
+use crate::types::{Failure, View};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -388,11 +388,19 @@ impl Node {
     }
 
     /// Reads a key as it is in this turn.
-    fn with_view<T>(&self, step: Step<'_>, key: KeyRef<'_>, use_view: impl FnOnce(View<'_>) -> T) -> T {
+    fn with_view<T>(
+        &self,
+        step: Step<'_>,
+        key: KeyRef<'_>,
+        use_view: impl FnOnce(View<'_>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let is_plain = self.is_plain(step, key.bucket)?;
         let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
         let now = self.cluster_time(step.now);
         let replica = &self.shards[key.shard].replica;
-        use_view(View::new(&replica.live_rows(&rows, &self.origins), replica.vector(), now, key))
+        use_view(
+            View::new(&replica.live_rows(&rows, &self.origins), replica.vector(), now, key).plain(is_plain),
+        )
     }
 
     /// Runs an action on one shard. If it finds a damaged row, the replica is quarantined.

@@ -6,6 +6,7 @@ use super::shard::Job;
 use super::{Node, Step};
 use crate::cell::Type;
 use crate::context::{Context, Seen};
+use crate::databases;
 use crate::delta::Delta;
 use crate::expiry::{ClusterTime, Generation, Lifetime, Ttl};
 use crate::id::{Dot, ShardId};
@@ -112,8 +113,19 @@ impl Node {
         if let Some(copy) = self.receipt(step, key.shard, request.keyed)? {
             return self.repeated(step, key, request, copy);
         }
-        let (made, applied) = self.apply_write(step, key, request, false)?;
+        let is_plain = self.is_plain(step, key.bucket)?;
+        let (made, applied) = self.apply_write(step, key, request, is_plain)?;
         Ok(self.written(step, key.shard, request, made, applied.as_ref()))
+    }
+
+    /// True if a bucket is a database of Redis, whose keys are plain.
+    pub(super) fn is_plain(&self, step: Step<'_>, bucket: &Bucket) -> Result<bool, Failure> {
+        if bucket.database().is_none() {
+            return Ok(false);
+        }
+        let system = self.config.shards.system();
+        let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
+        databases::is_marked(&rows, system, !self.shards[system].replica.is_out_of_service())
     }
 
     /// Makes the delta of a write, and applies it.

@@ -9,7 +9,7 @@ use crate::path::{Field, Path};
 use crate::rows;
 use crate::types::counter::Slots;
 use crate::types::shown::ShownKey;
-use crate::types::{Failure, Refusal, Value, View, choose, map, multi, register, set, single};
+use crate::types::{Failure, Refusal, Value, View, choose, map, multi, plain, register, set, single};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -86,7 +86,7 @@ pub fn read(view: View<'_>, request: &ReadRequest) -> Result<ReadResult, Failure
     let (key, head) = ShownKey::open(view)?;
     let view = key.view();
     let types = view.types(&head)?;
-    let is_plain_string = view.is_plain && types.iter().copied().any(single::is_string);
+    let is_plain_string = view.is_plain && types.iter().copied().any(plain::is_string);
     let slots =
         if is_plain_string || types.contains(&Type::Counter) { Slots::read(view)? } else { Slots::default() };
     let context = Context { seen: Seen::all_of(view.vector), slots: slots.seen() };

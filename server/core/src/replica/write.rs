@@ -22,7 +22,7 @@ use crate::types::set::SetChange;
 use crate::types::shown::ShownKey;
 use crate::types::{
     Failure, Refusal, Stamp, Target, View, choose, expiry, extremum, flat, map, plain, present,
-    removed_heads, removes_dot, set, update,
+    removed_heads, removes_dot, set, single, update,
 };
 use alloc::vec::Vec;
 
@@ -199,7 +199,7 @@ pub fn repeated(view: View<'_>, request: &WriteRequest) -> Result<PreparedWrite,
             Written::Extremum(key_type, extremum::update(&head, key_type, numbers).1)
         }
         (Write::Delete, _) | (_, None) => Written::Done,
-        (_, Some(key_type)) => present(&head, key_type, &slots),
+        (_, Some(key_type)) => present(view, &head, key_type, &slots),
     };
     Ok(PreparedWrite { delta: None, written, slots: slots.seen(), expiry: found.and(head.expiry()) })
 }
@@ -321,7 +321,8 @@ impl Existing<'_> {
             return Ok(Some(choose(&self.types, self.named)?.ok_or(Refusal::KeyMissing)?));
         }
         let Some(default) = write.default_type() else { return Ok(None) };
-        match choose(&self.types, self.named)? {
+        let shown = view.is_plain.then(|| single::key_types(*view, head, self.types.clone(), self.named));
+        match choose(shown.transpose()?.as_ref().unwrap_or(&self.types), self.named)? {
             Some(is) if write.fits(is) => Ok(Some(is)),
             Some(is) => Err(Refusal::WrongType { is }.into()),
             None if self.named.is_some() => Ok(self.named),
@@ -416,7 +417,10 @@ impl Existing<'_> {
         if self.named.is_some() {
             choose(&self.types, self.named)?;
         }
-        let takes = |key_type: Type| self.named.is_none_or(|named| named == key_type);
+        let is_part = |key_type| self.target.view.is_plain && plain::is_string(key_type);
+        let takes = |key_type| {
+            self.named.is_none_or(|named| named == key_type || is_part(named) && is_part(key_type))
+        };
         let mut effects = self.delete_content(slots, &takes)?;
         effects.extend(self.delete_head(takes).map(|effect| (Path::default(), effect)));
         delta::sort(&mut effects);

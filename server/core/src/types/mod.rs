@@ -283,15 +283,18 @@ pub(crate) fn update(
             let (effect, number) = extremum::update(head, key_type, numbers);
             (effect.into_iter().collect(), Written::Extremum(key_type, number))
         }
-        Write::Touch => (Vec::new(), present(head, key_type, slots)),
+        Write::Touch => (Vec::new(), present(*view, head, key_type, slots)),
         Write::Delete | Write::Map(_) => unreachable!("deletes and map writes are handled elsewhere"),
     })
 }
 
 /// Returns the result of a write that does not change the value.
-pub(crate) fn present(head: &Cell<Sibling>, key_type: Type, slots: &Slots) -> Written {
+pub(crate) fn present(view: View<'_>, head: &Cell<Sibling>, key_type: Type, slots: &Slots) -> Written {
     match key_type {
         Type::Register | Type::Multi => Written::Put(key_type),
+        Type::Counter if view.is_plain => {
+            single::sum(head, slots.value()).map_or(Written::Put(Type::Register), Written::Counter)
+        }
         Type::Counter => Written::Counter(slots.value()),
         Type::Set => Written::Set(SetChange::default()),
         Type::Flag => Written::Flag(flag::value(head).unwrap_or_default()),

@@ -34,9 +34,9 @@ pub(crate) fn key_types(
 /// register and as a counter.
 pub(crate) fn field_types(head: &Cell<Sibling>, types: Vec<Type>, named: Option<Type>) -> Vec<Type> {
     let shown = match named {
-        _ if !types.iter().copied().any(is_string) => return types,
+        _ if !types.iter().copied().any(plain::is_string) => return types,
         Some(Type::Register) => Type::Register,
-        Some(Type::Counter) if base(head).is_some() => Type::Counter,
+        Some(Type::Counter) if plain::base(head).is_some() => Type::Counter,
         Some(other) if other != Type::Counter && types.contains(&other) => return types,
         _ if types.contains(&Type::Register) => Type::Register,
         _ => Type::Counter,
@@ -46,7 +46,7 @@ pub(crate) fn field_types(head: &Cell<Sibling>, types: Vec<Type>, named: Option<
 
 /// Returns the number of a plain key or field; `None` if its register is not an integer.
 pub(crate) fn sum(head: &Cell<Sibling>, counted: i128) -> Option<i128> {
-    base(head).map(|base| counted.saturating_add(base.into()))
+    plain::base(head).map(|base| counted.saturating_add(base.into()))
 }
 
 /// Returns a plain string as a register or as a counter. `counted` is the sum of its slots.
@@ -62,14 +62,4 @@ pub(crate) fn string(head: &Cell<Sibling>, shown: Type, counted: i128) -> Value 
         None => register.map(|register| register.value.clone()).expect("only a register hides the slots"),
     };
     Value::Register { content_type: content_type(), bytes }
-}
-
-/// Returns the number to which the slots add; `None` if the register is not an integer.
-pub(crate) fn base(head: &Cell<Sibling>) -> Option<i64> {
-    register::winner(head).map_or(Some(0), |(_, register)| plain::integer(&register.value))
-}
-
-/// True for the types of which a string consists.
-pub(crate) fn is_string(key_type: Type) -> bool {
-    matches!(key_type, Type::Register | Type::Counter)
 }

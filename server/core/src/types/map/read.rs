@@ -7,7 +7,7 @@ use crate::path::{Field, Path};
 use crate::rows::{self, FieldName, FieldRow};
 use crate::storage::StorageError;
 use crate::types::counter::Slots;
-use crate::types::{Value, View, extremum, flag, multi, register, single};
+use crate::types::{Value, View, extremum, flag, multi, plain, register, single};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -34,7 +34,7 @@ pub(crate) struct FieldTree {
     slots: Vec<(SlotId, Slot)>,
     members: Vec<Member>,
     fields: BTreeMap<Field, FieldTree>,
-    /// True if the field follows the rules of [`crate::types::plain`].
+    /// True if the field follows the rules of [`plain`].
     is_plain: bool,
 }
 
@@ -100,7 +100,7 @@ impl FieldTree {
     pub(crate) fn value(&self, key_type: Type) -> Option<Value> {
         let counted = || Slots::of_field(self.slots.clone(), true).value();
         Some(match key_type {
-            _ if self.is_plain && single::is_string(key_type) => {
+            _ if self.is_plain && plain::is_string(key_type) => {
                 single::string(&self.head, key_type, counted())
             }
             Type::Map => Value::Map(

@@ -1,0 +1,171 @@
+//! The buckets `redis-N` over HTTP, in exports and in backups, and the moment when their rules begin.
+
+use crate::setup::{expect, wait_for};
+use meridian_tests::cluster::Cluster;
+use meridian_tests::http::Answer;
+use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
+use meridian_tests::redis::{self, PATIENCE};
+use meridian_tests::resp::{Connection, Frame};
+use serde_json::json;
+use std::fs;
+use std::process::Command;
+
+const EMPTY: &str = "\u{fffd}base64:";
+const FF: &str = "\u{fffd}base64:_w";
+
+fn send(node: &NodeProcess, method: &str, path: &str, body: &str) -> Answer {
+    node.request(method, &format!("/v1/{path}"), &[], body.as_bytes()).expect("the node answers")
+}
+
+/// Runs a command, and returns its output or its error.
+fn meridian(node: &NodeProcess, args: &[&str]) -> Result<String, String> {
+    let endpoint = format!("http://{}", node.address());
+    let output =
+        Command::new(binary()).args(args).env("MERIDIAN_ENDPOINTS", endpoint).output().expect("it runs");
+    let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
+    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}
+
+fn without_redis(scratch: &Scratch, name: &str) -> NodeProcess {
+    let directory = scratch.path().join(name);
+    fs::create_dir(&directory).expect("it is new");
+    NodeProcess::start(&directory, &["--shards", "2", "--value-bytes-max", "4000000"]).expect("it starts")
+}
+
+fn begin_redis(node: &mut NodeProcess) {
+    node.terminate().expect("it stops");
+    node.serve_redis().expect("a free port");
+    node.restart().expect("it starts");
+}
+
+fn fill(connection: &mut Connection) {
+    expect(
+        connection,
+        "SET text hello; SET number 5 EX 1000; INCRBY number 7; INCR counter; HSET hash n 5 t x; HINCRBY hash n 2;
+        HINCRBY hash c 3; SADD set a; EXPIRE set 1000",
+    );
+    connection.call(&[&b"HSET"[..], b"hash", b"", b"\xfe", b"\xff", b""]);
+    connection.call(&[&b"SADD"[..], b"set", b"", b"\xff", FF.as_bytes()]);
+}
+
+#[test]
+fn redis_and_http_see_the_same_values() {
+    let scratch = Scratch::new("redis-http");
+    let cluster = redis::start(&scratch, &["--shards=2", "--shards=2 --gateway", "--shards=2"]);
+    let (node, mut connection) = (&cluster.nodes[1], redis::connect(&cluster.nodes[0]));
+    let converge = || cluster.wait_converged(PATIENCE).unwrap();
+    converge();
+    let mut watch = node.client().unwrap();
+    watch.send(b"GET /v1/watch/redis-0?prefix=number HTTP/1.0\r\n\r\n").unwrap();
+    watch.read_until("bookmark").unwrap();
+    fill(&mut connection);
+    watch.read_until(r#""value":"12""#).unwrap();
+    converge();
+    let get = |path: &str| send(node, "GET", &format!("kv/redis-0{path}"), "");
+    for (path, body) in [
+        ("/number", "12"),
+        ("/number?type=counter", "12"),
+        ("/counter?type=register", "1"),
+        ("/hash?path=/n", "7"),
+        ("/hash?path=/%EF%BF%BDbase64:_w", ""),
+        ("/set?contains=%EF%BF%BDbase64:", "true"),
+    ] {
+        assert_eq!((get(path).status, get(path).text().trim_end()), (200, body), "{path}");
+    }
+    let hash = json!({EMPTY: {"base64": "/g=="}, "c": 3, "n": "7", "t": "x", FF: ""});
+    let set = json!([EMPTY, "a", "\u{fffd}base64:77-9YmFzZTY0Ol93", FF]);
+    let listed = get("?values=true").json();
+    let values: Vec<_> = listed["keys"].as_array().unwrap().iter().map(|key| key["value"].clone()).collect();
+    assert_eq!(json!(values), json!([1, hash, "12", set, "hello"]));
+    let first = get("/set?limit=1").json();
+    let rest = get(&format!("/set?cursor={}", first["next"].as_str().unwrap())).json();
+    assert_eq!((&first["members"], &rest["members"][0]), (&json!([EMPTY]), &json!("a")));
+    assert!(send(node, "GET", "inspect/redis-0/set", "").text().contains(FF));
+
+    let post =
+        |key, body: serde_json::Value| send(node, "POST", &format!("kv/redis-0/{key}"), &body.to_string());
+    assert_eq!(post("number", json!({"op": "increment"})).json(), 13);
+    assert_eq!(post("text", json!({"op": "increment"})).status, 422);
+    assert_eq!(post("set", json!({"op": "remove", "members": [EMPTY, FF]})).json()["removed"], 2);
+    assert_eq!(
+        post("hash", json!({"op": "set", "path": ["n"], "value": "a", "content_type": "text/plain"})).status,
+        200
+    );
+    assert_eq!(send(node, "PUT", "kv/redis-0/counter", "40").status, 204);
+    converge();
+    expect(&mut connection, r#"GET number -> "13"; SCARD set -> 2; HGET hash n -> "a"; INCR counter -> 41"#);
+    assert_eq!(send(node, "PUT", "kv/redis-0/hash", "plain").status, 204);
+    converge();
+    expect(&mut connection, r#"GET hash -> "plain""#);
+    let refused = send(node, "PUT", "buckets/redis-15", "{}");
+    assert!(refused.status == 400 && refused.text().contains("is a database of Redis"), "{}", refused.text());
+    assert_eq!(send(node, "PUT", "buckets/redis-16", "{}").status, 204);
+    assert_eq!(send(node, "GET", "buckets", "").json()["buckets"].as_array().unwrap().len(), 1);
+}
+
+/// Returns what Redis commands see of the keys of [`fill`], in a database.
+fn contents(node: &NodeProcess, database: u8) -> Vec<Frame> {
+    let mut connection = redis::connect(node);
+    expect(&mut connection, &format!("SELECT {database}; TTL text -> -1; TTL number -> 9…; TTL set -> 9…"));
+    let commands = ["DBSIZE", "MGET text number counter", "HGETALL hash", "SMEMBERS set"];
+    connection.pipeline(&commands).unwrap()
+}
+
+#[test]
+fn a_backup_and_an_export_keep_what_redis_commands_see() {
+    let scratch = Scratch::new("redis-backup");
+    let (mut old, mut new) = (without_redis(&scratch, "old"), without_redis(&scratch, "new"));
+    begin_redis(&mut old);
+    let mut connection = redis::connect(&old);
+    fill(&mut connection);
+    expect(&mut connection, "EXPIRE number 990; EXPIRE set 990");
+    assert_eq!(connection.call(&[&b"HSET"[..], b"hash", b"large", &vec![1; 3_500_000]]), Frame::Integer(1));
+    let expected = contents(&old, 0);
+    let path = |name| scratch.path().join(name).to_str().unwrap().to_owned();
+    let (backup, export) = (path("backup"), path("export"));
+    meridian(&old, &["backup", "--to", &backup]).unwrap();
+    fs::write(&export, meridian(&old, &["export", "redis-0"]).unwrap()).unwrap();
+    meridian(&old, &["import", "redis-1", &export]).unwrap();
+    assert!(contents(&old, 1) == expected);
+
+    let restore = |node: &NodeProcess| meridian(node, &["restore", "--from", &backup, "--yes"]);
+    send(&new, "PUT", "kv/redis-7/k", "v");
+    let refused = restore(&new).unwrap_err();
+    assert!(refused.contains("`redis-7` has keys") && refused.contains("Nothing was written"), "{refused}");
+    send(&new, "DELETE", "kv/redis-7/k", "");
+    restore(&new).unwrap();
+    begin_redis(&mut new);
+    assert!(contents(&new, 0) == expected);
+    expect(&mut redis::connect(&new), "INCR number -> 13; HINCRBY hash n 1 -> 8; DEL set; SET set x");
+    restore(&new).unwrap();
+    assert!(contents(&new, 0) == expected);
+}
+
+#[test]
+fn redis_waits_until_its_buckets_are_unused_and_then_needs_no_other_node() {
+    let scratch = Scratch::new("redis-unused");
+    let mut cluster = Cluster::start_with(scratch.path(), 3, &["--shards=2"]).unwrap();
+    let request = |cluster: &Cluster, method, path, body| send(&cluster.nodes[0], method, path, body).status;
+    assert_eq!(request(&cluster, "PUT", "kv/redis-2/k?consistency=all", "5"), 204);
+    assert_eq!(request(&cluster, "POST", "kv/redis-2/k", r#"{"op":"increment"}"#), 422);
+    assert_eq!(request(&cluster, "PUT", "buckets/redis-9", r#"{"ttl":"1h"}"#), 204);
+    begin_redis(&mut cluster.nodes[1]);
+    let node = &cluster.nodes[1];
+    let mut connection = Connection::open(node.redis());
+    for (cause, path) in
+        [("`redis-2` has keys", "kv/redis-2/k"), ("`redis-9` has a policy", "buckets/redis-9")]
+    {
+        wait_until(PATIENCE, || node.log().contains(cause), || node.log());
+        assert!(connection.say("GET k").starts_with('-'));
+        assert_eq!(request(&cluster, "DELETE", path, ""), 204);
+    }
+    wait_for(&mut connection, "SET k 5", "OK");
+    cluster.wait_converged(PATIENCE).unwrap();
+    assert_eq!(send(&cluster.nodes[0], "POST", "kv/redis-0/k", r#"{"op":"increment"}"#).json(), 6);
+    cluster.wait_converged(PATIENCE).unwrap();
+    for node in &mut cluster.nodes[..2] {
+        node.kill().unwrap();
+    }
+    begin_redis(&mut cluster.nodes[2]);
+    expect(&mut redis::connect(&cluster.nodes[2]), "INCR k -> 7");
+}
