@@ -147,16 +147,17 @@ impl Command {
     fn run_script(&self, call: &mut Call<'_>, shard: Option<ShardId>) -> Result<Reply, Error> {
         let keys = self.script_keys()?;
         let deadline = *call.deadline.get_or_insert_with(|| Instant::now() + lua::TIME_MAX);
-        let mut run = |words| from_script(call, self.database, shard, words).unwrap_or_else(Reply::from);
-        let reply =
-            lua::run(&Script::new(&self.words[1]), keys, &self.words[3 + keys.len()..], deadline, &mut run);
-        Ok(reply)
+        let script = Script::new(&self.words[1]);
+        let mut run =
+            |words| from_script(call, &script, self.database, shard, words).unwrap_or_else(Reply::from);
+        Ok(lua::run(&script, keys, &self.words[3 + keys.len()..], deadline, &mut run))
     }
 }
 
 /// Runs a command of a script. With spread data, the script has only the shard of its keys.
 fn from_script(
     call: &mut Call<'_>,
+    script: &Script,
     database: u8,
     shard: Option<ShardId>,
     words: Words,
@@ -171,6 +172,8 @@ fn from_script(
         return Err(Error::of("ERR SELECT is not supported in a script"));
     } else if matches!(spec.action, Action::Script | Action::Connection) || spec.name == "watch" {
         return Err(Error::of("ERR This Redis command is not allowed from script"));
+    } else if matches!(spec.action, Action::Write(_) | Action::Remove(_)) && script.is_read_only() {
+        return Err(Error::of("ERR Write commands are not allowed from read-only scripts."));
     }
     let command = Command { spec, database, words };
     if call.shards.is_some() {

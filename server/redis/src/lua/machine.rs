@@ -9,7 +9,7 @@ use mlua::{Error, Function, Lua, LuaOptions, Result, StdLib, Table, Value, VmSta
 
 use super::json;
 use super::limits::{DEADLINE, MEMORY_BYTES_MAX, check_deadline, failure};
-use super::script::{SCRIPTS_MAX, Script, sha1_hex};
+use super::script::{Script, sha1_hex};
 use super::values::{list, string, to_lua, to_reply, to_words};
 use crate::reply::Reply;
 
@@ -47,15 +47,14 @@ pub fn run(
         Ok(machine) => machine,
         Err(error) => return Reply::error(format!("ERR cannot start Lua: {}", message(&error))),
     };
+    DEADLINE.set(Some(deadline));
     let reply = machine.function(script).and_then(|function| {
-        DEADLINE.set(Some(deadline));
         let reply = machine.run(script, function, keys, arguments, call);
         // The script may have caught the error of the deadline, and failed with another one.
-        let reply = reply.or_else(|error| check_deadline().and(Err(error)));
-        DEADLINE.set(None);
-        reply.map_err(|error| failed(script, &error))
+        reply.map_err(|error| failed(script, &check_deadline().err().unwrap_or(error)))
     });
-    if machine.lua.used_memory() <= IDLE_BYTES_MAX && machine.functions.len() <= SCRIPTS_MAX {
+    DEADLINE.set(None);
+    if machine.lua.used_memory() + machine.text_bytes <= IDLE_BYTES_MAX {
         MACHINE.set(Some(machine));
     }
     reply.unwrap_or_else(|error| error)
@@ -66,8 +65,10 @@ struct Machine {
     globals: Table,
     /// The function of `sandbox.luau` that runs a script.
     entry: Function,
-    /// The loaded scripts by their SHA-1. The text tells apart two with the same SHA-1.
-    functions: HashMap<Vec<u8>, (Script, Function)>,
+    /// The loaded scripts by their text.
+    functions: HashMap<Vec<u8>, Function>,
+    /// The length of those texts.
+    text_bytes: usize,
     lua: Lua,
 }
 
@@ -90,18 +91,19 @@ impl Machine {
         let (globals, entry) = load(&lua, "=sandbox", &sandbox, lua.globals())?.call(natives)?;
         lua.set_memory_limit(MEMORY_BYTES_MAX)?;
         lua.set_interrupt(|_| check_deadline().map(|()| VmState::Continue));
-        Ok(Box::new(Machine { globals, entry, functions: HashMap::new(), lua }))
+        Ok(Box::new(Machine { globals, entry, functions: HashMap::new(), text_bytes: 0, lua }))
     }
 
     fn function(&mut self, script: &Script) -> std::result::Result<Function, Reply> {
-        if let Some((known, function)) = self.functions.get(script.sha().as_bytes())
-            && known == script
-        {
+        if let Some(function) = self.functions.get(script.text()) {
             return Ok(function.clone());
         }
+        // The scripts of a `MULTI` share a deadline, and the compiler knows none.
+        check_deadline().map_err(|error| failed(script, &error))?;
         let function = load(&self.lua, "@user_script", script.bytecode()?, self.globals.clone())
             .map_err(|error| failed(script, &error))?;
-        self.functions.insert(script.sha().into(), (script.clone(), function.clone()));
+        self.functions.insert(script.text().into(), function.clone());
+        self.text_bytes += script.text().len();
         Ok(function)
     }
 

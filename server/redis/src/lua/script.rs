@@ -26,20 +26,20 @@ pub struct Script(Arc<Source>);
 
 #[derive(Debug)]
 struct Source {
-    sha: String,
     text: Vec<u8>,
+    sha: OnceLock<String>,
     bytecode: OnceLock<Result<Vec<u8>, Reply>>,
 }
 
 impl Script {
-    /// Creates a script without compiling it.
+    /// Creates a script without compiling or hashing it.
     pub fn new(text: &[u8]) -> Script {
-        Script(Arc::new(Source { sha: sha1_hex(text), text: text.to_vec(), bytecode: OnceLock::new() }))
+        Script(Arc::new(Source { text: text.to_vec(), sha: OnceLock::new(), bytecode: OnceLock::new() }))
     }
 
     /// Returns the SHA-1 of the text, as 40 lower-case digits.
     pub fn sha(&self) -> &str {
-        &self.0.sha
+        self.0.sha.get_or_init(|| sha1_hex(self.text()))
     }
 
     /// Returns the text.
