@@ -4,6 +4,7 @@
 //! write is undone.
 
 use crate::error::Error;
+use crate::reply::Reply;
 use crate::store::{Audience, Store, Writer};
 use crate::terms::Terms;
 use meridian_core::cell::Type;
@@ -24,6 +25,9 @@ pub(crate) const ROWS_MAX: usize = 100_000;
 pub(crate) const BYTES_MAX: usize = 64 << 20;
 
 static BUCKETS: LazyLock<Vec<Bucket>> = LazyLock::new(|| (0..DATABASES).map(Bucket::of_database).collect());
+
+/// The result of a command.
+pub(crate) type Outcome = Result<Reply, Error>;
 
 /// A key that the client may use.
 #[derive(Clone)]

@@ -12,7 +12,9 @@ fn list() -> String {
         let names: Vec<_> = specs.iter().map(|spec| spec.name.to_ascii_uppercase()).collect();
         writeln!(text, "| {title} | {} |", names.join(" ")).expect("a string takes any text");
     }
-    text.push_str("\nThese commands get the error `ERR unsupported command`:\n\n| reason | commands |\n|---|---|\n");
+    text.push_str(
+        "\nThese commands get the error `ERR unsupported command`:\n\n| reason | commands |\n|---|---|\n",
+    );
     for (reason, names) in unsupported::REASONS {
         writeln!(text, "| {reason} | {} |", names.to_ascii_uppercase()).expect("a string takes any text");
     }

@@ -102,7 +102,7 @@ impl RedisServer {
         }
     }
 
-    /// Waits a moment for the databases, so that a client of a node that is just ready gets no error.
+    /// Waits a moment for the databases, so that a node that is just ready gives no error.
     pub(super) async fn wait_until_open(&self) {
         let mut refusal = self.refusal.subscribe();
         let _still_closed = timeout(OPENING_TIME_MAX, refusal.wait_for(Option::is_none)).await.is_err();

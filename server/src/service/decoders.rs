@@ -4,12 +4,12 @@ use super::error::ServiceError;
 use super::frames::PeerCall;
 use super::remote::call_frame;
 use super::reply::{
-    BatchReply, BucketsReply, ChangedKey, CountedBucket, FeedEvent, Found, ListReply, OperationReply,
-    Precision, Reached, ReadReply, Served, WriteReply,
+    BatchReply, BucketsReply, ChangedKey, CountedBucket, FeedEvent, Found, JobReply, ListReply,
+    OperationReply, Precision, Reached, ReadReply, Served, WriteReply,
 };
 use super::request::{
-    BatchCall, BucketsCall, CallOptions, ListCall, ReadCall, Since, StaleCall, StrongWatchCall, WatchCall,
-    WriteCall,
+    BatchCall, BucketsCall, CallOptions, ListCall, ReadCall, ReplicasCall, Since, StaleCall, StrongWatchCall,
+    TIMEOUT, WatchCall, WriteCall,
 };
 use super::wire::{Wire, decode, encode};
 use crate::decoder::Decoder;
@@ -17,6 +17,7 @@ use crate::node::published::SessionToken;
 use crate::token::FeedCursor;
 use meridian_api::session::Session;
 use meridian_core::cell::{Blob, Type};
+use meridian_core::codec::Encode as _;
 use meridian_core::context::Context;
 use meridian_core::feed::Selection;
 use meridian_core::hlc::Hlc;
@@ -25,6 +26,7 @@ use meridian_core::listing::{Entry, ListedKey, ListedValue, Position, Query};
 use meridian_core::name::{Bucket, ContentType, Key, Member};
 use meridian_core::node::{Level, Operation, Request};
 use meridian_core::path::Field;
+use meridian_core::plain_key::KeyMark;
 use meridian_core::policy::Policy;
 use meridian_core::replica::read::ReadResult;
 use meridian_core::replica::write::{Write, WriteRequest, Written};
@@ -32,6 +34,10 @@ use meridian_core::strong::{EntryChange, Precondition, StrongAnswer};
 use meridian_core::types::Value;
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::set::SetOp;
+use meridian_redis::command::Command;
+use meridian_redis::job::{Job, Unit, Watched};
+use meridian_redis::reply::Reply;
+use meridian_redis::terms::Terms;
 
 pub(crate) const DECODERS: [Decoder; 2] = [
     Decoder { name: "call", check: survives::<(CallOptions, PeerCall)>, seeds: calls, memory_per_byte: 256 },
@@ -52,6 +58,7 @@ fn answer(bytes: &[u8]) -> bool {
         | survives::<Served<ListReply>>(bytes)
         | survives::<Served<StrongAnswer>>(bytes)
         | survives::<Served<BucketsReply>>(bytes)
+        | survives::<Served<JobReply>>(bytes)
         | survives::<FeedEvent>(bytes)
 }
 
@@ -90,11 +97,28 @@ fn calls() -> Vec<Vec<u8>> {
         PeerCall::BackupShard(ShardId(3)),
         PeerCall::BackupStrong(7),
         PeerCall::Settle,
+        PeerCall::Job(job()),
+        PeerCall::Replicas(ReplicasCall { shards: [ShardId(3)].into(), wanted: 2, timeout: TIMEOUT }),
         PeerCall::List(ListCall { bucket, query }),
         PeerCall::Watch(WatchCall { selection, since: Since::Cursor(FeedCursor::default()) }),
     ];
     let options = CallOptions { session: Some(Session::new([1; 4])), ..CallOptions::default() };
     calls.map(|call| call_frame(&options.part([ShardId(3)].into()), &call)).into()
+}
+
+fn job() -> Job {
+    let command = Command::new(3, vec![b"set".into(), b"k".into(), b"v".into()]).expect("a command");
+    let mark = KeyMark::from_bytes(&[0, 0, 1, 1, 9]).expect("a mark");
+    let watched = Watched { database: 3, key: Key::new(b"k").expect("a key"), mark };
+    let units = [Unit::Command(command.clone()), Unit::Multi(vec![command], vec![watched])].into();
+    Job { units, terms: Terms::unlimited(1 << 20).into(), shards: Some([ShardId(3)].into()) }
+}
+
+/// Returns a reply of each kind.
+fn job_replies() -> Vec<Reply> {
+    let texts = vec![Reply::OK, Reply::error("ERR"), Reply::Text("t".into()), Reply::bulk("b")];
+    let pairs = vec![(Reply::Integer(-1), Reply::Null), (Reply::NullArray, Reply::Push(Vec::new()))];
+    vec![Reply::Array(vec![Reply::Set(texts)]), Reply::Map(pairs)]
 }
 
 /// Returns a map with a field of each type.
@@ -158,6 +182,7 @@ fn answers() -> Vec<Vec<u8>> {
             ],
             reached,
         }),
+        served(JobReply { replies: job_replies(), written: vec![ShardId(3)] }),
         served(ListReply { entries, next: Some(Position(b"q".into())), staleness_ms: Some(3) }),
         served(BucketsReply { last: Some(counted.bucket.clone()), buckets: vec![counted] }),
         encode(&FeedEvent::Changes(vec![ChangedKey { key, node: Some("n1".into()), hlc: Some(Hlc(5)) }])),

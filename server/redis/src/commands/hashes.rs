@@ -2,7 +2,7 @@
 
 use super::arguments::{self, integer, is};
 use super::values;
-use crate::call::{Budget, Call, Name};
+use crate::call::{Budget, Call, Name, Outcome};
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::expiry::Lifetime;
@@ -13,8 +13,6 @@ use meridian_core::types::counter::CounterOp;
 use meridian_core::types::map::FieldWrite;
 use meridian_core::types::{Refusal, plain};
 use std::collections::BTreeSet;
-
-type Outcome = Result<Reply, Error>;
 
 fn value(key: &PlainKey<'_>, field: &Field, budget: &mut Budget) -> Result<Option<Vec<u8>>, Error> {
     budget.spend(1, 0)?;

@@ -2,7 +2,7 @@
 
 use super::arguments::{self, TimeForm, integer, is, until};
 use super::values;
-use crate::call::{Call, Name};
+use crate::call::{Call, Name, Outcome};
 use crate::error::{Error, quoted};
 use crate::reply::Reply;
 use meridian_core::codec::Encode as _;
@@ -12,8 +12,6 @@ use meridian_core::path::Field;
 use meridian_core::plain_key::PlainType;
 use meridian_core::replica::write::Write;
 use meridian_core::types::set::SetOp;
-
-type Outcome = Result<Reply, Error>;
 
 /// Returns the name of a type. A type that Redis lacks has its own name.
 pub(crate) fn type_name(plain_type: PlainType) -> &'static str {

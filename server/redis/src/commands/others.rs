@@ -2,13 +2,11 @@
 
 use super::arguments::is;
 use super::scans::pattern;
-use crate::call::{Call, Name};
+use crate::call::{Call, Name, Outcome};
 use crate::error::{Error, quoted};
 use crate::glob;
 use crate::reply::Reply;
 use meridian_core::name::KEY_BYTES_MAX;
-
-type Outcome = Result<Reply, Error>;
 
 /// The database as whose keys channels count for rights.
 const CHANNELS: u8 = 0;

@@ -3,7 +3,7 @@
 use super::arguments::{integer, is};
 use super::cursors::Cursor;
 use super::{keys, values};
-use crate::call::{Budget, Call, Name};
+use crate::call::{Budget, Call, Name, Outcome};
 use crate::error::Error;
 use crate::glob::{self, PATTERN_BYTES_MAX};
 use crate::reply::Reply;
@@ -13,8 +13,6 @@ use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::types::flat::FieldValue;
 use std::ops::ControlFlow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-type Outcome = Result<Reply, Error>;
 
 /// Number of keys that SCAN looks at without COUNT.
 const COUNT_DEFAULT: usize = 10;

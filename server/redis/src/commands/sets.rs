@@ -2,7 +2,7 @@
 
 use super::arguments::{integer, is};
 use super::values;
-use crate::call::{Budget, Call, Name};
+use crate::call::{Budget, Call, Name, Outcome};
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::expiry::Lifetime;
@@ -11,8 +11,6 @@ use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::types::set::SetOp;
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-type Outcome = Result<Reply, Error>;
 
 /// Number of members, besides those that it pops, among which SPOP chooses. In a larger set they
 /// are neighbours at a random position.

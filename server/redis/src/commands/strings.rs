@@ -2,7 +2,7 @@
 
 use super::arguments::{self, TimeForm, integer, is};
 use super::values;
-use crate::call::{Call, Name};
+use crate::call::{Call, Name, Outcome};
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::expiry::Lifetime;
@@ -10,8 +10,6 @@ use meridian_core::plain_key::PlainType;
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::{Refusal, plain};
-
-type Outcome = Result<Reply, Error>;
 
 /// The lifetime of a write that leaves the expiry time as it is.
 const KEEP: Lifetime = Lifetime::Keep(None);

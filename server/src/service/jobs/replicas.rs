@@ -53,7 +53,7 @@ impl Service {
             let counts = counts.await;
             let lowest = counts.iter().map(|(_, count)| count.unwrap_or(0)).min().unwrap_or(0);
             if lowest >= wanted || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-                // The client has learned that these writes are in doubt. Its next WAIT is for others.
+                // The client now knows that these writes are in doubt. Its next WAIT is for others.
                 written.retain(|_, node| !counts.contains(&(*node, None)));
                 return lowest;
             }
