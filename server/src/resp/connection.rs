@@ -318,7 +318,7 @@ impl Connection<'_> {
                         let _reported_by_exec = session.answer(&command);
                     }
                     pipeline.queue(command)?;
-                } else if is_own || matches!(name, "ping" | "echo") {
+                } else if is_own || matches!(name, "ping" | "echo") && pipeline.units.is_empty() {
                     return Ok(Some(command));
                 } else {
                     pipeline.push(command);
