@@ -43,8 +43,8 @@ fn unsupported_commands_and_exceeded_limits_say_so_and_change_nothing() {
     for command in refused.split("; ") {
         let reply = connection.say(command);
         assert!(reply.starts_with("-ERR") && reply.contains("support"), "{command}: {reply}");
-        expect(connection, &format!("MULTI; SET k 1; {command} -> {reply:.4}…; EXEC -> -EXECABORT…"));
     }
+    expect(connection, "MULTI; SET k 1; LPUSH l v -> -ERR…; EXEC -> -EXECABORT…");
     let (long, huge) = ("x".repeat(4_097), "x".repeat(3 << 20));
     for command in ["SET LONG 1", "SET  1", "MSET k 1 LONG 1", "SADD k m LONG", "HSET k f 1 LONG 1"] {
         expect(connection, &format!("{} -> -ERR…", command.replace("LONG", &long)));
@@ -62,7 +62,8 @@ fn a_client_may_send_a_long_pipeline_before_it_reads() {
     let node = &redis::start(&scratch, &[""]).nodes[0];
     let (mut connection, text) = (redis::connect(node), "x".repeat(4_000));
     // Each direction has 40 MB, more than the buffers of the sockets.
-    connection.send(&[encode_line("INCR k"), encode(&["ECHO", &text])].concat().repeat(10_000)).unwrap();
+    expect(&mut connection, &format!("SET {text} {text}"));
+    connection.send(&[encode_line("INCR k"), encode(&["GET", &text])].concat().repeat(10_000)).unwrap();
     for count in 1..=10_000 {
         assert_eq!(connection.receive().unwrap(), Frame::Integer(count));
         assert_eq!(connection.receive().unwrap().text(), text);

@@ -92,6 +92,8 @@ fn concurrent_commands_merge_as_documented() {
     assert_eq!(cluster.request(1, "GET", "/v1/kv/redis-0/n", "").unwrap().text(), "8");
 
     // The next write deletes the hidden types.
+    let hidden_hash = || cluster.nodes[1].get("/v1/kv/redis-0/sh?type=map").unwrap();
+    assert_eq!(hidden_hash().status, 200);
     expect(&mut databases[0][0], "HDEL hs f -> 1; APPEND sh y -> 2");
     for (method, target, body) in [
         ("PUT", "multi?type=multi", "1"),
@@ -103,7 +105,7 @@ fn concurrent_commands_merge_as_documented() {
     }
     cluster.wait_converged(PATIENCE).unwrap();
     expect(&mut databases[0][1], "TYPE hs -> none");
-    assert_eq!(cluster.nodes[1].get("/v1/kv/redis-0/sh?type=map").unwrap().status, 404);
+    assert_eq!(hidden_hash().field("code"), "wrong_type");
     for key in ["multi", "flag", "max", "min"] {
         let steps =
             "GET k -> -WRONGTYPE…; INCR k -> -WRONGTYPE…; SADD k m -> -WRONGTYPE…; SET k 1; INCR k -> 2";

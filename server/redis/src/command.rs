@@ -148,17 +148,27 @@ impl Command {
         let keys = self.script_keys()?;
         let deadline = *call.deadline.get_or_insert_with(|| Instant::now() + lua::TIME_MAX);
         let script = Script::new(&self.words[1]);
+        let mut database = self.database;
         let mut run =
-            |words| from_script(call, &script, self.database, shard, words).unwrap_or_else(Reply::from);
+            |words| from_script(call, &script, &mut database, shard, words).unwrap_or_else(Reply::from);
         Ok(lua::run(&script, keys, &self.words[3 + keys.len()..], deadline, &mut run))
     }
+}
+
+/// Parses the number of a database.
+///
+/// # Errors
+/// The word is no number, or there is no such database.
+pub fn database(word: &[u8]) -> Result<u8, Error> {
+    let number = u8::try_from(integer(word)?).ok().filter(|number| *number < DATABASES);
+    number.ok_or(Error::of("ERR DB index is out of range"))
 }
 
 /// Runs a command of a script. With spread data, the script has only the shard of its keys.
 fn from_script(
     call: &mut Call<'_>,
     script: &Script,
-    database: u8,
+    database: &mut u8,
     shard: Option<ShardId>,
     words: Words,
 ) -> Result<Reply, Error> {
@@ -169,13 +179,14 @@ fn from_script(
     if !spec.takes(words.len()) {
         return Err(Error::of("ERR Wrong number of args calling Redis command from script"));
     } else if spec.name == "select" {
-        return Err(Error::of("ERR SELECT is not supported in a script"));
+        *database = self::database(&words[1])?;
+        return Ok(Reply::OK);
     } else if matches!(spec.action, Action::Script | Action::Connection) || spec.name == "watch" {
         return Err(Error::of("ERR This Redis command is not allowed from script"));
     } else if matches!(spec.action, Action::Write(_) | Action::Remove(_)) && script.is_read_only() {
         return Err(Error::of("ERR Write commands are not allowed from read-only scripts."));
     }
-    let command = Command { spec, database, words };
+    let command = Command { spec, database: *database, words };
     if call.shards.is_some() {
         let names = command.names(call.terms, call.store.shards())?;
         if matches!(spec.keys, Keys::Database | Keys::Cursor)

@@ -4,8 +4,11 @@
 /// steps for each byte of the text.
 pub const PATTERN_BYTES_MAX: usize = 4096;
 
-/// True if a pattern matches all of a text.
+/// True if a pattern matches all of a text. As in Redis, stars do not match the empty text.
 pub fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
+    if text.is_empty() {
+        return pattern.is_empty();
+    }
     // The pattern after the last star, and the text that this star has not taken.
     let mut star = None;
     while let [byte, text_rest @ ..] = text {

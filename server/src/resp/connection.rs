@@ -187,7 +187,13 @@ impl Connection<'_> {
                 return Err(End::Early);
             }
             exchanged = link.exchange(|unsent| !has_room && unsent < UNSENT_MESSAGE_BYTES_MAX) => exchanged?,
-            message = message => link.reply(&message.ok_or(End::Broken)?, session.protocol),
+            message = message => {
+                let message = message.ok_or(End::Broken)?;
+                // The token may have ended during the wait. The next wait reports that.
+                if session.service.access.recheck(caller).is_ok() {
+                    link.reply(&message, session.protocol);
+                }
+            }
         }
         Ok(())
     }

@@ -1,12 +1,12 @@
 //! The commands of a client that wait for their replies: those of the next job, and those of a
 //! MULTI before its EXEC.
 
-use super::session::{self, Session};
+use super::session::Session;
 use meridian_core::codec::Encode as _;
 use meridian_core::name::Key;
 use meridian_core::plain_key::KeyMark;
 use meridian_redis::codec::{self, REQUEST_BYTES_MAX};
-use meridian_redis::command::Command;
+use meridian_redis::command::{self, Command};
 use meridian_redis::error::Error;
 use meridian_redis::job::{Unit, Watched};
 use meridian_redis::reply::Reply;
@@ -163,7 +163,7 @@ impl Pipeline {
         if let Some(multi) = self.multi.as_mut().filter(|multi| !multi.has_failed) {
             multi.size += size;
             if command.spec().name == "select" {
-                multi.database = session::database(&command.words()[1]).unwrap_or(multi.database);
+                multi.database = command::database(&command.words()[1]).unwrap_or(multi.database);
             }
             if let Action::Connection = command.spec().action {
                 multi.own.push((multi.own.len() + multi.commands.len(), command));

@@ -7,7 +7,7 @@ use crate::service::Service;
 use meridian_api::error::Code;
 use meridian_core::name::{Bucket, DATABASES};
 use meridian_core::types::plain::integer;
-use meridian_redis::command::Command;
+use meridian_redis::command::{Command, database};
 use meridian_redis::error::{Error, quoted};
 use meridian_redis::lua::Script;
 use meridian_redis::reply::{Protocol, Reply};
@@ -214,15 +214,6 @@ impl<'a> Session<'a> {
             _ => Err(bad_subcommand(words, &["exists", "flush", "load"])),
         }
     }
-}
-
-/// Parses the number of a database.
-pub(super) fn database(word: &[u8]) -> Result<u8, Error> {
-    let number = integer(word).ok_or(Error::NOT_INTEGER)?;
-    u8::try_from(number)
-        .ok()
-        .filter(|number| *number < DATABASES)
-        .ok_or(Error::of("ERR DB index is out of range"))
 }
 
 fn client_name(name: &[u8]) -> Result<Vec<u8>, Error> {

@@ -55,7 +55,8 @@ pub(crate) fn pubsub(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outc
         (name, rest @ ([] | [_])) if is(name, "channels") => {
             let pattern = pattern(rest.first().map_or(b"*", Vec::as_slice))?;
             let mut names = call.audience.names();
-            names.retain(|name| name.starts_with(&call.terms.prefix) && glob::matches(pattern, name));
+            names.retain(|name| name.starts_with(&call.terms.prefix));
+            names.retain(|name| rest.is_empty() || glob::matches(pattern, name));
             Ok(Reply::Array(names.into_iter().map(Reply::Bulk).collect()))
         }
         (name, []) if is(name, "numpat") => Ok(Reply::count(call.audience.patterns())),

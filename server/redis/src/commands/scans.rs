@@ -296,7 +296,7 @@ pub(crate) fn scan_key(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) ->
                 return Ok(false);
             }
             left -= 1;
-            if glob::matches(pattern, name) {
+            if pattern == b"*" || glob::matches(pattern, name) {
                 found.push(Reply::Bulk(values::keep(name, budget)?));
                 found.extend(
                     value.map(|value| values::field_string(value, budget)).transpose()?.map(Reply::Bulk),
