@@ -122,6 +122,12 @@ impl LiveImport {
         if source.peer == target.peer || (ids[0].is_some() && ids[0] == ids[1]) {
             return Err("the source and the target are the same server".into());
         }
+        // Its INFO lists no databases, so nothing would be copied.
+        if source.info("server")?.contains("server_name:meridian") {
+            return Err(
+                source.failed(&"it is a Meridian node: name the Redis server first, and the node with --to")
+            );
+        }
         let follower = if self.follows {
             Some(Follower::subscribe(open_source()?, self.source.database)?)
         } else {
