@@ -23,14 +23,14 @@ struct ImportProcess {
 impl ImportProcess {
     fn start(scratch: &Scratch, arguments: &str) -> ImportProcess {
         let files = ["out", "err"].map(|name| scratch.path().join(name));
-        let [out, err] = files.each_ref().map(|file| File::create(file).unwrap());
+        let [out, err] = files.each_ref().map(|file| File::create(file).expect("a writable directory"));
         let mut command = Command::new(binary());
         command.env_clear().arg("import").args(arguments.split(' ')).arg("--timeout=60s");
-        ImportProcess { child: command.stdout(out).stderr(err).spawn().unwrap(), files }
+        ImportProcess { child: command.stdout(out).stderr(err).spawn().expect("it starts"), files }
     }
 
     fn said(&self) -> String {
-        fs::read_to_string(&self.files[1]).unwrap()
+        fs::read_to_string(&self.files[1]).expect("it was created")
     }
 
     fn following(self) -> ImportProcess {
@@ -41,17 +41,21 @@ impl ImportProcess {
     /// Waits for the exit code and a message, and returns the summary.
     #[track_caller]
     fn ends(&mut self, code: i32, message: &str) -> Value {
-        wait_until(PATIENCE, || self.child.try_wait().unwrap().is_some(), || "the import goes on".into());
+        wait_until(
+            PATIENCE,
+            || self.child.try_wait().expect("a child").is_some(),
+            || "the import goes on".into(),
+        );
         let said = self.said();
-        assert_eq!(self.child.wait().unwrap().code(), Some(code), "{said}");
+        assert_eq!(self.child.wait().expect("a child").code(), Some(code), "{said}");
         assert!(said.contains(message) && !said.contains("hidden") && !said.contains('\x1b'), "{said}");
-        serde_json::from_slice(&fs::read(&self.files[0]).unwrap()).unwrap_or_default()
+        serde_json::from_slice(&fs::read(&self.files[0]).expect("it was created")).unwrap_or_default()
     }
 }
 
 impl Drop for ImportProcess {
     fn drop(&mut self) {
-        self.child.kill().and_then(|()| self.child.wait()).unwrap();
+        self.child.kill().and_then(|()| self.child.wait()).expect("a child");
     }
 }
 
