@@ -22,14 +22,17 @@ fn variable(name: &str, default: u64) -> u64 {
     env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name} is no number")))
 }
 
-/// Runs rounds until they have had so many commands, and returns the differences.
+/// Runs rounds until they have had so many commands, and prints and returns the differences.
 fn differences(scratch: &Scratch, tested: SocketAddr, commands: u64, is_spread: bool) -> Vec<String> {
     let redis = RedisServer::start(scratch);
     let (mut seed, mut count, mut failures) = (variable("REDIS_SEED", 1), 0, Vec::new());
     while count < commands && failures.len() < FAILURES_MAX {
         match Round::run([redis.address(), tested], seed, is_spread) {
             Ok(compared) => count += compared as u64,
-            Err(error) => failures.push(format!("make redis-test SEED={seed} COMMANDS=1: {error:#}")),
+            Err(error) => {
+                println!("make redis-test SEED={seed} COMMANDS=1: {error:#}\n");
+                failures.push(error.to_string());
+            }
         }
         seed += 1;
     }
@@ -41,7 +44,7 @@ fn differences(scratch: &Scratch, tested: SocketAddr, commands: u64, is_spread: 
 fn compare(scratch: &Scratch, tested: SocketAddr, divisor: u64, is_spread: bool) {
     let commands = variable("REDIS_COMMANDS", 40_000).div_ceil(divisor);
     let failures = differences(scratch, tested, commands, is_spread);
-    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+    assert!(failures.is_empty(), "{} rounds differ", failures.len());
 }
 
 #[test]
@@ -70,7 +73,7 @@ fn a_second_redis_differs_only_when_it_is_broken() {
     let scratch = Scratch::new("redis-same-redis");
     let second = RedisServer::start(&scratch);
     let failures = differences(&scratch, second.address(), variable("REDIS_COMMANDS", 40_000) / 8, false);
-    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+    assert!(failures.is_empty(), "{} rounds differ", failures.len());
     assert_eq!(Connection::open(second.address()).say("ACL SETUSER default -hstrlen"), "OK");
     let failures = differences(&scratch, second.address(), 5_000, false);
     assert!(failures[0].to_uppercase().contains("HSTRLEN"), "{}", failures[0]);
