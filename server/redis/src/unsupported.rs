@@ -61,9 +61,12 @@ pub(crate) fn refusal(name: &[u8]) -> Option<Error> {
 /// Returns the error for a command that Redis lacks too.
 pub(crate) fn unknown(words: &[Vec<u8>]) -> Error {
     let mut arguments = String::new();
+    let mut bytes = 0;
     for word in &words[1..] {
-        let Some(room @ 1..) = ARGUMENTS_BYTES_MAX.checked_sub(arguments.len()) else { break };
-        write!(arguments, "'{}' ", quoted(&word[..word.len().min(room)])).expect("a string takes any text");
+        let Some(room @ 1..) = ARGUMENTS_BYTES_MAX.checked_sub(bytes) else { break };
+        let length = word.iter().take(room).take_while(|byte| **byte != 0).count();
+        write!(arguments, "'{}' ", quoted(&word[..length])).expect("a string takes any text");
+        bytes += length + "'' ".len();
     }
     format!("ERR unknown command '{}', with args beginning with: {arguments}", quoted(&words[0])).into()
 }

@@ -312,17 +312,13 @@ impl Connection<'_> {
                 return Err(Error::of("ERR Command not allowed inside a transaction"));
             }
             _ => {
-                let command = session.resolve_script(command)?;
+                let command = session.resolve_script(command, pipeline.scripts())?;
                 let is_own = matches!(command.spec().action, Action::Connection);
                 if !is_own {
                     session.admit()?;
                 }
                 if pipeline.is_in_multi() {
                     command.check(&session.terms, session.service.shard_count())?;
-                    // An EVALSHA later in the MULTI needs the script now.
-                    if name == "script" && command.words()[1].eq_ignore_ascii_case(b"load") {
-                        let _reported_by_exec = session.answer(&command);
-                    }
                     pipeline.queue(command)?;
                 } else if is_own || matches!(name, "ping" | "echo") && pipeline.units.is_empty() {
                     return Ok(Some(command));

@@ -1,7 +1,7 @@
 //! The commands of a client that wait for their replies: those of the next job, and those of a
 //! MULTI before its EXEC.
 
-use super::session::Session;
+use super::session::{QueuedScripts, Session};
 use meridian_core::codec::Encode as _;
 use meridian_core::name::Key;
 use meridian_core::plain_key::KeyMark;
@@ -40,6 +40,7 @@ struct Queued {
     own: Vec<(usize, Command)>,
     /// The database after the commands so far.
     database: u8,
+    scripts: QueuedScripts,
     size: usize,
     /// True if a command was refused. EXEC then runs none.
     has_failed: bool,
@@ -86,6 +87,11 @@ impl Pipeline {
     /// Returns the database of the next command.
     pub(super) fn database(&self, session: &Session<'_>) -> u8 {
         self.multi.as_ref().map_or(session.database, |multi| multi.database)
+    }
+
+    /// Returns the scripts of the MULTI.
+    pub(super) fn scripts(&self) -> Option<&QueuedScripts> {
+        self.multi.as_ref().map(|multi| &multi.scripts)
     }
 
     /// Returns the bytes that are held between jobs.
@@ -159,6 +165,9 @@ impl Pipeline {
         let size = codec::size(command.words());
         if self.held() + size > REQUEST_BYTES_MAX {
             return Err(Error::of("ERR MULTI too large: the limit is 16 MiB"));
+        }
+        if let Some(multi) = self.multi.as_mut().filter(|_| command.spec().name == "script") {
+            multi.scripts.note(command.words())?;
         }
         if let Some(multi) = self.multi.as_mut().filter(|multi| !multi.has_failed) {
             multi.size += size;

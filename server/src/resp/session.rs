@@ -9,7 +9,7 @@ use meridian_core::name::{Bucket, DATABASES};
 use meridian_core::types::plain::integer;
 use meridian_redis::command::{Command, database};
 use meridian_redis::error::{Error, quoted};
-use meridian_redis::lua::Script;
+use meridian_redis::lua::{Script, ScriptCache};
 use meridian_redis::reply::{Protocol, Reply};
 use meridian_redis::terms::Terms;
 use std::net::SocketAddr;
@@ -17,6 +17,8 @@ use std::sync::Arc;
 
 /// Maximum length of a client's name, in bytes. A longer one is refused.
 const NAME_BYTES_MAX: usize = 4096;
+
+const SCRIPT_SUBCOMMANDS: [&str; 3] = ["exists", "flush", "load"];
 
 /// The error for a client that must send a token first.
 pub(super) const NO_AUTH: Error = Error::of("NOAUTH Authentication required.");
@@ -92,11 +94,19 @@ impl<'a> Session<'a> {
     }
 
     /// Keeps the script of an EVAL, and turns an EVALSHA with a known script into an EVAL.
-    pub(super) fn resolve_script(&self, command: Command) -> Result<Command, Error> {
+    pub(super) fn resolve_script(
+        &self,
+        command: Command,
+        queued: Option<&QueuedScripts>,
+    ) -> Result<Command, Error> {
         let words = command.words();
+        let find = |sha| match queued {
+            Some(queued) if queued.is_flushed => queued.loaded.get(sha),
+            _ => self.server.scripts.get(sha).or_else(|| queued?.loaded.get(sha)),
+        };
         match command.spec().name {
             "eval" if command.script_keys().is_ok() => self.server.scripts.insert(&Script::new(&words[1])),
-            "evalsha" if let Some(script) = self.server.scripts.get(&words[1]) => {
+            "evalsha" if let Some(script) = find(&words[1]) => {
                 let database = command.database();
                 let mut words = command.into_words();
                 words.splice(..2, [b"eval".to_vec(), script.text().to_vec()]);
@@ -189,8 +199,6 @@ impl<'a> Session<'a> {
 
     fn script(&self, words: &[Vec<u8>]) -> Result<Reply, Error> {
         let scripts = &self.server.scripts;
-        let is_mode =
-            |word: &Vec<u8>| word.eq_ignore_ascii_case(b"sync") || word.eq_ignore_ascii_case(b"async");
         let (name, arguments) = subcommand(words);
         match (name.as_str(), arguments) {
             ("load", [text]) => {
@@ -206,14 +214,43 @@ impl<'a> Session<'a> {
             ("exists", [_, ..]) => {
                 Ok(Reply::Array(arguments.iter().map(|sha| scripts.get(sha).is_some().into()).collect()))
             }
-            ("flush", modes) if modes.len() <= 1 && modes.iter().all(is_mode) => {
+            ("flush", modes) if is_flush_mode(modes) => {
                 scripts.clear();
                 Ok(Reply::OK)
             }
             ("flush", _) => Err(Error::of("ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
-            _ => Err(bad_subcommand(words, &["exists", "flush", "load"])),
+            _ => Err(bad_subcommand(words, &SCRIPT_SUBCOMMANDS)),
         }
     }
+}
+
+/// The scripts after the SCRIPT commands of a MULTI. These run at EXEC, but an EVALSHA among them
+/// needs its text before.
+#[derive(Default)]
+pub(super) struct QueuedScripts {
+    loaded: ScriptCache,
+    is_flushed: bool,
+}
+
+impl QueuedScripts {
+    /// Notes a SCRIPT command, unless it has a wrong number of arguments.
+    pub(super) fn note(&mut self, words: &[Vec<u8>]) -> Result<(), Error> {
+        let (name, arguments) = subcommand(words);
+        match (name.as_str(), arguments) {
+            ("load", [text]) => self.loaded.insert(&Script::new(text)),
+            ("flush", modes) if is_flush_mode(modes) => {
+                *self = QueuedScripts { loaded: ScriptCache::default(), is_flushed: true };
+            }
+            ("flush", _) | ("exists", [_, ..]) => {}
+            _ => return Err(bad_subcommand(words, &SCRIPT_SUBCOMMANDS)),
+        }
+        Ok(())
+    }
+}
+
+fn is_flush_mode(words: &[Vec<u8>]) -> bool {
+    let is_mode = |word: &Vec<u8>| word.eq_ignore_ascii_case(b"sync") || word.eq_ignore_ascii_case(b"async");
+    words.len() <= 1 && words.iter().all(is_mode)
 }
 
 fn client_name(name: &[u8]) -> Result<Vec<u8>, Error> {
