@@ -82,8 +82,9 @@ const SHAS: [&str; 4] = [
     "ffffffffffffffffffffffffffffffffffffffff",
     "e0",
 ];
+/// Scripts without errors of the language itself: Luau has other texts for those.
 const SCRIPTS: [&str; 12] = [
-    "return {KEYS, ARGV, #ARGV[1]}",
+    "return {KEYS, ARGV, #(ARGV[1] or '')}",
     "return {1, 2.9, -2.9, true, false, 'a', {{}}, nil, 3}",
     "return {redis.status_reply('FINE'), {ok = 'A'}, {err = 'B c'}}",
     "return redis.error_reply('MY reason')",

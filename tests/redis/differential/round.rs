@@ -44,8 +44,8 @@ impl Round {
     fn step(&mut self) -> Result<()> {
         self.generator.is_narrow = false;
         match self.generator.rng.random_range(0..40) {
-            0..10 => self.send_some(MAIN, 1),
-            10..16 => self.send_some(MAIN, 40),
+            0..10 => self.send_some(1),
+            10..16 => self.send_some(40),
             16..22 => self.script(),
             22..28 => self.multi(),
             28..33 => self.watch(),
@@ -60,10 +60,9 @@ impl Round {
         (0..count).flat_map(|_| self.generator.commands(may_script)).collect()
     }
 
-    fn send_some(&mut self, connection: usize, count_max: usize) -> Result<()> {
+    fn send_some(&mut self, count_max: usize) -> Result<()> {
         let commands = self.some(count_max, true);
-        let replies = self.exchange(connection, &commands)?;
-        self.check(&format!("connection {connection}"), &commands, &replies)
+        self.send(MAIN, &commands)
     }
 
     /// Sends each command in a script of its own.
@@ -105,7 +104,11 @@ impl Round {
         self.generator.is_narrow = self.is_spread;
         self.plain(MAIN, &["WATCH key+"])?;
         let writer = self.generator.pick(&[OTHER, OTHER, MAIN]);
-        self.send_some(writer, 3)?;
+        let mut commands = self.some(3, true);
+        // A documented difference: SET with a time in the past leaves an absent key absent, and
+        // only Redis counts that as a change.
+        commands.retain(|command| !sets_expired_key(command));
+        self.send(writer, &commands)?;
         self.plain(MAIN, &["PING|PING|PING|WATCH key|UNWATCH"])?;
         self.multi()
     }
@@ -182,8 +185,12 @@ impl Round {
     /// Sends a command of each form, and compares the replies.
     fn plain(&mut self, connection: usize, forms: &[&str]) -> Result<()> {
         let commands: Vec<Words> = forms.iter().map(|form| self.generator.command(form)).collect();
-        let replies = self.exchange(connection, &commands)?;
-        self.check(&format!("connection {connection}"), &commands, &replies)
+        self.send(connection, &commands)
+    }
+
+    fn send(&mut self, connection: usize, commands: &[Words]) -> Result<()> {
+        let replies = self.exchange(connection, commands)?;
+        self.check(&format!("connection {connection}"), commands, &replies)
     }
 
     /// Sends a pipeline to both sides, and returns their replies.
@@ -225,6 +232,11 @@ impl Round {
             brief(&actual[at]),
         )
     }
+}
+
+fn sets_expired_key(command: &Words) -> bool {
+    let is_past = |time: &[Vec<u8>]| time == [&b"EXAT"[..], b"1"] || time == [&b"PXAT"[..], b"1700000000000"];
+    command[0].eq_ignore_ascii_case(b"SET") && command.get(3..5).is_some_and(is_past)
 }
 
 fn shown(command: &Words) -> String {
