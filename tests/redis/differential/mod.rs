@@ -50,7 +50,8 @@ fn compare(scratch: &Scratch, tested: SocketAddr, divisor: u64, is_spread: bool)
 #[test]
 fn one_node_replies_like_redis() {
     let scratch = Scratch::new("redis-same-node");
-    let cluster = redis::start(&scratch, &[""]);
+    // FLUSHALL visits each shard, and in a script it has a time limit.
+    let cluster = redis::start(&scratch, &["--shards=16"]);
     compare(&scratch, cluster.nodes[0].redis(), 2, false);
 }
 
