@@ -458,8 +458,7 @@ pub fn in_words(value: &Value) -> String {
         Value::Register { bytes, .. } => String::from_utf8_lossy(bytes).into_owned(),
         Value::Counter(sum) => sum.to_string(),
         Value::Set(members) => {
-            let members: Vec<_> =
-                members.iter().map(|member| String::from_utf8_lossy(member.as_bytes())).collect();
+            let members: Vec<_> = members.iter().map(|it| String::from_utf8_lossy(it.as_bytes())).collect();
             format!("{{{}}}", members.join(", "))
         }
         Value::Multi(blobs) => {

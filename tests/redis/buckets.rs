@@ -1,4 +1,4 @@
-//! The buckets `redis-N` over HTTP, in exports and in backups, and the moment when their rules begin.
+//! The buckets `redis-N` over HTTP, in exports and in backups, and when their rules begin.
 
 use crate::setup::{expect, wait_for};
 use meridian_tests::cluster::Cluster;
@@ -168,4 +168,31 @@ fn redis_waits_until_its_buckets_are_unused_and_then_needs_no_other_node() {
     }
     begin_redis(&mut cluster.nodes[2]);
     expect(&mut redis::connect(&cluster.nodes[2]), "INCR k -> 7");
+}
+
+#[test]
+fn a_gateway_finds_a_key_of_spread_data() {
+    let scratch = Scratch::new("redis-unused-spread");
+    let prepare = |(name, option)| {
+        let (directory, home) = (scratch.path().join(name), scratch.path().join("home"));
+        NodeProcess::prepare(name, &directory, &home, &["--shards=4", option]).unwrap()
+    };
+    let nodes =
+        [("n1", "--faults"), ("n2", "--faults"), ("n3", "--faults"), ("gateway", "--gateway")].map(prepare);
+    let addresses = nodes.each_ref().map(NodeProcess::peer);
+    let mut cluster = Cluster::join(nodes.into(), &addresses).unwrap();
+    let commit = || cluster.nodes[0].administer("plan/commit?copies=2").unwrap();
+    wait_until(PATIENCE, || commit().status == 200, || commit().text());
+    let view = || cluster.nodes[3].get("/v1/cluster").unwrap().json();
+    wait_until(PATIENCE, || view()["placement"] == "2 copies of each shard", || view().to_string());
+    assert_eq!(send(&cluster.nodes[3], "PUT", "kv/redis-15/k", "v").status, 204);
+    begin_redis(&mut cluster.nodes[3]);
+    let mut connection = Connection::open(cluster.nodes[3].redis());
+    wait_for(
+        &mut connection,
+        "GET k",
+        "-ERR cannot begin to serve Redis while the bucket `redis-15` has keys",
+    );
+    assert_eq!(send(&cluster.nodes[3], "DELETE", "kv/redis-15/k", "").status, 204);
+    wait_for(&mut connection, "SET k v", "OK");
 }

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 /// Maximum bytes of a POST's body. A longer one is refused.
 pub(super) const POST_BYTES_MAX: usize = 4 << 20;
 
-/// Returns the maximum bytes of a POST for merging keys. The longest value of a field fits in base64.
+/// Returns the maximum bytes of a POST for merging keys. Any value of a field fits in base64.
 pub(super) fn post_bytes_max(value_bytes_max: usize) -> usize {
     POST_BYTES_MAX.max(value_bytes_max + value_bytes_max / 2)
 }

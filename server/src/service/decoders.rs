@@ -63,7 +63,7 @@ fn answer(bytes: &[u8]) -> bool {
 }
 
 fn members() -> Vec<Member> {
-    vec![Member::new("m").expect("a member")]
+    [&b""[..], b"m", b"\xff"].map(|name| Member::from_bytes(name).expect("a member")).into()
 }
 
 fn calls() -> Vec<Vec<u8>> {

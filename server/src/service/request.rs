@@ -390,6 +390,8 @@ pub(super) fn check_key(
     } else if *bucket == Bucket::policies() {
         let named = Bucket::new(&String::from_utf8_lossy(key.as_bytes()))?;
         caller.may(if is_read { Right::ReadPolicy(&named) } else { Right::Operate })
+    } else if *bucket == Bucket::features() {
+        caller.may(Right::Operate)
     } else {
         caller.may(Right::Admin)
     };

@@ -61,7 +61,11 @@ pub fn paths() -> Vec<Path> {
         let fields = names.iter().map(|name| Field::new(name).expect("a valid name")).collect();
         Path::new(fields).expect("a valid path")
     };
-    vec![Path::default(), path(&["a"]), path(&["a", "b\0"]), path(&["ü", "b", "c"]), path(&["f"; 32])]
+    let mut paths =
+        vec![Path::default(), path(&["a"]), path(&["a", "b\0"]), path(&["ü", "b", "c"]), path(&["f"; 32])];
+    let binary = [&b""[..], b"\0\xff", b""].map(|name| Field::from_bytes(name).expect("a valid name"));
+    paths.push(Path::new(binary.into()).expect("a valid path"));
+    paths
 }
 
 /// Returns version vectors with none, one and several origins, and one with an anchor.
@@ -212,6 +216,11 @@ pub fn deltas() -> Vec<Delta> {
             effects().into_iter().map(|effect| delta(vec![change(b"k", vec![(path.clone(), effect)])]));
         deltas.extend(alone);
     }
+    let binary = |name| {
+        let member = Member::from_bytes(name).expect("a member");
+        (paths().swap_remove(5), Effect::Member { member, kills: Vec::new(), put: true })
+    };
+    deltas.push(delta(vec![change(b"k", vec![binary(b""), binary(b"\xff")])]));
     let pick = |place: usize| effects().swap_remove(place);
     let there = |path: usize, place: usize| (paths().swap_remove(path), pick(place));
     let several =
@@ -514,7 +523,7 @@ pub fn inspections() -> Vec<inspect::Inspection> {
     };
     let head: Vec<_> = siblings().into_iter().enumerate().map(sibling).collect();
     let slot = SlotEntry { id: SlotId { origin: ORIGINS[1], birth: 3 }, slot: slots()[2] };
-    let member = Member::new("m").expect("a member");
+    let member = Member::from_bytes(b"").expect("a member");
     let members = vec![MemberEntry { member, cell: member_cells().swap_remove(2) }];
     let field = |path: usize, piece| FieldEntry { path: paths().swap_remove(path), piece };
     let fields = vec![

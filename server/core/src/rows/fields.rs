@@ -123,7 +123,7 @@ pub(crate) fn next_field(
 }
 
 /// The escaped name of a field, or the position where a search for the next field begins.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FieldName(Vec<u8>);
 
 impl FieldName {

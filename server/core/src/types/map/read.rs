@@ -148,7 +148,8 @@ pub(crate) fn page(
     fields_max: usize,
     room: ReadLimit,
 ) -> Result<FieldPage, StorageError> {
-    let mut from = after.map_or_else(|| FieldName::first_with(prefix), FieldName::after);
+    let first = FieldName::first_with(prefix);
+    let mut from = after.map(FieldName::after).filter(|after| *after > first).unwrap_or(first);
     let mut fields = Vec::new();
     let mut left = room;
     let mut last = None;
