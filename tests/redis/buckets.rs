@@ -108,7 +108,7 @@ fn contents(node: &NodeProcess, database: u8) -> Vec<Frame> {
     let mut connection = redis::connect(node);
     expect(&mut connection, &format!("SELECT {database}; TTL text -> -1; TTL number -> 9…; TTL set -> 9…"));
     let commands = ["DBSIZE", "MGET text number counter", "HGETALL hash", "SMEMBERS set"];
-    connection.pipeline(&commands).unwrap()
+    connection.pipeline(&commands).expect("the node answers")
 }
 
 #[test]
