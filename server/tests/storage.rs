@@ -1,10 +1,12 @@
 //! The RocksDB storage, which must pass the conformance suite, and the data directory.
 
+use meridian_core::rows::split_slot;
 use meridian_core::storage::{Batch, Read, Space};
 use meridian_server::disk::data_dir::{DataDir, DataDirError, is_in_use};
 
 use meridian_server::disk::rocks::{Rocks, Snapshot};
 use meridian_tests::storage_suite::{conforms, scan};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use tempfile::TempDir;
@@ -37,6 +39,38 @@ fn get(disk: &dyn Read, key: &str) -> Option<String> {
 #[test]
 fn rocksdb_conforms() {
     conforms(&mut open(&directory())).expect("it does what every storage must do");
+}
+
+#[test]
+fn cached_slots_are_read_as_they_were_written_at_each_version() {
+    const PREFIX: &[u8] = b"\0\0b\0k\0\x01";
+    assert_eq!(split_slot(PREFIX), Some((PREFIX, &[][..])));
+    let dir = directory();
+    let rocks = open(&dir);
+    let mut rows = BTreeMap::new();
+    let mut versions = Vec::new();
+    // The list grows beyond what is cached, and shrinks again.
+    for step in 0..400_usize {
+        let mut batch = Batch::default();
+        for slot in [step * 7 % 40, step * 13 % 40] {
+            let key = [PREFIX, &[slot as u8; 16]].concat();
+            if step % 5 == 4 || step / 100 % 2 == 1 && slot % 8 > 0 {
+                batch.delete(Space::Cell, key.clone());
+                rows.remove(&key);
+            } else {
+                batch.put(Space::Cell, key.clone(), vec![step as u8; 60]);
+                rows.insert(key, vec![step as u8; 60]);
+            }
+        }
+        rocks.write_batch(&batch).unwrap();
+        versions.push((rocks.snapshot(), rows.clone()));
+        let snapshots = versions.iter().rev().take(3).map(|(snapshot, rows)| (snapshot as &dyn Read, rows));
+        for (disk, rows) in snapshots.chain([(&rocks as &dyn Read, &rows)]) {
+            assert_eq!(scan(disk, Space::Cell, PREFIX, b"", 99).unwrap(), Vec::from_iter(rows.clone()));
+            let key = [PREFIX, &[(step % 40) as u8; 16]].concat();
+            assert_eq!(disk.get(Space::Cell, &key).unwrap().as_ref(), rows.get(&key));
+        }
+    }
 }
 
 #[test]

@@ -9,17 +9,19 @@
 //!   process.
 //!
 //! This is one file because reading and writing share the handle and the errors. `options` has the
-//! options, `row_cache` caches heads, `usage` estimates sizes, and `damaged` reads a damaged
-//! database.
+//! options, `row_cache` caches heads and slots, `usage` estimates sizes, and `damaged` reads a
+//! damaged database.
 
 pub mod damaged;
 mod options;
 mod row_cache;
+mod slot_lists;
 mod usage;
 
 pub use options::{OpenError, Sizes};
 pub use usage::SpaceUsage;
 
+use meridian_core::rows::split_slot;
 use meridian_core::storage::{
     Batch, Disk, DiskSnapshot, Read, Space, Storage, StorageError, Visit, prefix_end, scan_end,
 };
@@ -32,9 +34,10 @@ use rocksdb::{
     DBRawIteratorWithThreadMode, DBRecoveryMode, ErrorKind, FlushOptions, ReadOptions,
     SnapshotWithThreadMode, WriteBatch,
 };
-use row_cache::RowCache;
+use row_cache::{ROW_BYTES_MAX, RowCache};
 use std::fs;
 use std::io;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -54,7 +57,7 @@ pub struct Statistics {
     pub data_bytes: u64,
     /// Bytes of the memtables.
     pub memtable_bytes: u64,
-    /// Bytes in the caches of blocks and of heads.
+    /// Bytes in the caches of blocks, heads and slots.
     pub cache_bytes: u64,
     /// Number of flushes and compactions that have failed since the database was opened.
     pub background_errors: u64,
@@ -73,7 +76,9 @@ struct Inner {
     db: Db,
     cache: Cache,
     heads: RowCache,
-    /// A lock for the time of a write, so that `heads` knows the version that the write begins.
+    /// The lists of slots, by their prefix.
+    slots: RowCache,
+    /// A lock for the time of a write, so that the caches know the version that the write begins.
     writing: Mutex<()>,
     /// Options for single reads of the latest rows, made once.
     latest: ReadOptions,
@@ -168,6 +173,8 @@ impl Rocks {
         for (space, key, value) in batch.iter() {
             if space == Space::Head {
                 self.0.heads.write(key, value, version);
+            } else if let Some((prefix, suffix)) = slot_row(space, key) {
+                self.0.slots.change(prefix, version, |list| Some(slot_lists::changed(list, suffix, value)));
             }
             match value {
                 Some(value) => rows.put_cf(self.0.family(space), key, value),
@@ -222,7 +229,7 @@ impl Rocks {
     /// # Errors
     /// [`StorageError::Io`].
     pub fn statistics(&self) -> Result<Statistics, StorageError> {
-        let Inner { db, cache, heads, .. } = &*self.0;
+        let Inner { db, cache, heads, slots, .. } = &*self.0;
         let number = |property| {
             db.property_int_value(property)
                 .map(Option::unwrap_or_default)
@@ -231,7 +238,7 @@ impl Rocks {
         let mut statistics = Statistics {
             disk_bytes: bytes_beside_tables(db.path())
                 .map_err(|error| StorageError::Io(error.to_string()))?,
-            cache_bytes: (cache.get_usage() + heads.bytes()) as u64,
+            cache_bytes: (cache.get_usage() + heads.bytes() + slots.bytes()) as u64,
             background_errors: number(properties::BACKGROUND_ERRORS)?,
             write_stopped: number(properties::IS_WRITE_STOPPED)? == 1,
             delayed_write_rate: number(properties::ACTUAL_DELAYED_WRITE_RATE)?,
@@ -301,11 +308,11 @@ impl Rocks {
 
 impl Read for Rocks {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.0.get_cached(space, key, self.version(), &self.0.latest)
+        self.0.get_cached(space, key, self.version(), &self.0.latest, &ReadOptions::default)
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
-        self.0.scan(space, prefix, from, ReadOptions::default(), visit)
+        self.0.scan_cached(space, prefix, from, self.version(), &ReadOptions::default, visit)
     }
 
     fn scan_back(
@@ -371,11 +378,12 @@ impl Snapshot {
 
 impl Read for Snapshot {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.0.borrow_owner().get_cached(space, key, self.version(), &self.0.borrow_dependent().options)
+        let options = &self.0.borrow_dependent().options;
+        self.0.borrow_owner().get_cached(space, key, self.version(), options, &|| self.options())
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
-        self.0.borrow_owner().scan(space, prefix, from, self.options(), visit)
+        self.0.borrow_owner().scan_cached(space, prefix, from, self.version(), &|| self.options(), visit)
     }
 
     fn scan_back(
@@ -397,6 +405,7 @@ impl Inner {
             db,
             cache,
             heads: RowCache::new(sizes.heads_bytes()),
+            slots: RowCache::new(sizes.slots_bytes()),
             writing: Mutex::default(),
             latest: ReadOptions::default(),
             corruptions: AtomicU64::new(0),
@@ -415,9 +424,61 @@ impl Inner {
         key: &[u8],
         version: u64,
         options: &ReadOptions,
+        scan_options: &dyn Fn() -> ReadOptions,
     ) -> Result<Option<Vec<u8>>, StorageError> {
+        if let Some((prefix, suffix)) = slot_row(space, key)
+            && let Some(list) = self.slot_list(prefix, version, scan_options)?
+        {
+            return Ok(slot_lists::rows(&list)
+                .find(|(other, _)| *other == suffix)
+                .map(|(_, value)| value.into()));
+        }
         let read = || self.get(space, key, options);
         if space == Space::Head { self.heads.get(key, version, read) } else { read() }
+    }
+
+    /// Scans rows, like [`Inner::get_cached`].
+    fn scan_cached(
+        &self,
+        space: Space,
+        prefix: &[u8],
+        from: &[u8],
+        version: u64,
+        options: &dyn Fn() -> ReadOptions,
+        visit: Visit<'_>,
+    ) -> Result<(), StorageError> {
+        if let Some((_, [])) = slot_row(space, prefix).filter(|_| from <= prefix)
+            && let Some(list) = self.slot_list(prefix, version, options)?
+        {
+            for (suffix, value) in slot_lists::rows(&list) {
+                if visit(&[prefix, suffix].concat(), value)?.is_break() {
+                    break;
+                }
+            }
+            return Ok(());
+        }
+        self.scan(space, prefix, from, options(), visit)
+    }
+
+    /// Returns the slots with a prefix; `None` if they are too many for the cache.
+    fn slot_list(
+        &self,
+        prefix: &[u8],
+        version: u64,
+        options: &dyn Fn() -> ReadOptions,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        self.slots.get(prefix, version, || {
+            let mut list = Vec::new();
+            self.scan(Space::Cell, prefix, &[], options(), &mut |key, value| {
+                slot_lists::push(&mut list, (&key[prefix.len()..], value));
+                Ok(if list.len() > ROW_BYTES_MAX {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                })
+            })?;
+            Ok((list.len() <= ROW_BYTES_MAX).then_some(list))
+        })
     }
 
     fn get(&self, space: Space, key: &[u8], options: &ReadOptions) -> Result<Option<Vec<u8>>, StorageError> {
@@ -507,6 +568,11 @@ impl Inner {
         self.corruptions.fetch_add(u64::from(error.kind() == ErrorKind::Corruption), Ordering::Relaxed);
         StorageError::Io(error.to_string())
     }
+}
+
+/// Divides the key of a counter's slot, as [`split_slot`] does.
+fn slot_row(space: Space, key: &[u8]) -> Option<(&[u8], &[u8])> {
+    if space == Space::Cell { split_slot(key) } else { None }
 }
 
 fn bytes_beside_tables(path: &Path) -> io::Result<u64> {

@@ -366,6 +366,17 @@ pub(crate) fn shard_of(error: &StorageError) -> Option<ShardId> {
 /// Returns the kind of a row of [`Space::Cell`](crate::storage::Space::Cell): the byte after the
 /// escaped key.
 pub(super) fn part_kind(row: &[u8]) -> Option<u8> {
+    kind_and_rest(row)?.first().copied()
+}
+
+/// Divides the row of a key's own slot into the prefix of all these slots, and the rest. The prefix
+/// itself is divided too. Returns `None` for other rows of [`Space::Cell`].
+pub fn split_slot(row: &[u8]) -> Option<(&[u8], &[u8])> {
+    let [SLOT_KIND, rest @ ..] = kind_and_rest(row)? else { return None };
+    Some(row.split_at(row.len() - rest.len()))
+}
+
+fn kind_and_rest(row: &[u8]) -> Option<&[u8]> {
     if is_receipt(row) {
         return None;
     }
@@ -374,7 +385,7 @@ pub(super) fn part_kind(row: &[u8]) -> Option<u8> {
     while let Some(index) = rest.iter().position(|byte| *byte == 0) {
         match rest.get(index + 1) {
             Some(0xff) => rest = &rest[index + 2..],
-            kind => return kind.copied(),
+            _ => return Some(&rest[index + 1..]),
         }
     }
     None

@@ -67,8 +67,8 @@ const BLOOM_BITS: f64 = 10.0;
 /// Memory limits of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
-    /// Maximum bytes in the cache of blocks, indexes and filters, and in that of heads. At the
-    /// limit entries are evicted.
+    /// Maximum bytes in the cache of blocks, indexes and filters, and in those of heads and
+    /// slots. At the limit entries are evicted.
     pub cache_bytes: usize,
     /// Maximum bytes of all memtables together. At the limit the largest is flushed.
     pub memtables_bytes: usize,
@@ -76,7 +76,12 @@ pub struct Sizes {
 
 impl Sizes {
     pub(super) fn cache(self) -> Cache {
-        Cache::new_hyper_clock_cache((self.cache_bytes - self.heads_bytes()).max(CACHE_BYTES_MIN), 0)
+        let bytes = self.cache_bytes - self.heads_bytes() - self.slots_bytes();
+        Cache::new_hyper_clock_cache(bytes.max(CACHE_BYTES_MIN), 0)
+    }
+
+    pub(super) fn slots_bytes(self) -> usize {
+        (self.cache_bytes / 8).min(HEADS_BYTES_MAX)
     }
 
     pub(super) fn heads_bytes(self) -> usize {

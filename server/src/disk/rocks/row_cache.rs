@@ -1,5 +1,5 @@
-//! A cache of the latest values of heads, in front of RocksDB. A hit takes one lookup in a hash
-//! table, instead of searches in the memtables and in the tables of each level.
+//! A cache of the latest heads, or lists of slots, in front of RocksDB. A hit takes one lookup in a
+//! hash table, instead of searches in the memtables and in the tables of each level.
 //!
 //! Readers look at different versions of the database. So each row has the version since which it
 //! has had its value, and older readers ask RocksDB. A write changes the cache before the database,
@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Number of parts of the cache, each with its own lock.
 const STRIPES: usize = 1024;
 /// Maximum bytes of a cached row. A longer one is read from RocksDB each time.
-const ROW_BYTES_MAX: usize = 2048;
+pub(super) const ROW_BYTES_MAX: usize = 2048;
 /// Approximate bytes that a row takes beside its key and value.
 const ROW_OVERHEAD_BYTES: usize = 80;
 
@@ -79,13 +79,25 @@ impl RowCache {
     /// Takes note of a write, before it is made. `version` is the first one that may show it. Only
     /// a row that is cached already gets its new value.
     pub(super) fn write(&self, key: &[u8], value: Option<&[u8]>, version: u64) {
+        self.change(key, version, |_| value);
+    }
+
+    /// Like [`RowCache::write`], with a function from the cached value to the new one.
+    pub(super) fn change<V: AsRef<[u8]>>(
+        &self,
+        key: &[u8],
+        version: u64,
+        change: impl FnOnce(&[u8]) -> Option<V>,
+    ) {
         let hash = xxh3_64(key);
         let mut stripe = self.stripe(hash);
         stripe.written = version;
-        if stripe.remove(hash)
-            && let Some(value) = value
+        if let Some(row) = stripe.remove(hash)
+            && let (cached, value) = row.bytes.split_at(row.key_bytes)
+            && cached == key
+            && let Some(value) = change(value)
         {
-            stripe.insert(hash, key, value, self.stripe_bytes_max);
+            stripe.insert(hash, key, value.as_ref(), self.stripe_bytes_max);
         }
     }
 
@@ -118,11 +130,10 @@ impl Stripe {
         self.rows.insert(hash, row);
     }
 
-    /// Removes a row. Returns false if there was none.
-    fn remove(&mut self, hash: u64) -> bool {
-        let Some(row) = self.rows.remove(&hash) else { return false };
+    fn remove(&mut self, hash: u64) -> Option<CachedRow> {
+        let row = self.rows.remove(&hash)?;
         self.bytes -= row.bytes.len() + ROW_OVERHEAD_BYTES;
-        true
+        Some(row)
     }
 }
 

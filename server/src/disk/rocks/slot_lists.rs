@@ -1,0 +1,28 @@
+//! The slots of a counter as one value, for the [cache](super::row_cache). Each read and each
+//! increment of a counter scans its slots, and a scan costs more than all the rest of them.
+//!
+//! A list has the rest of the key and the value of each row, in the order of the keys.
+
+use meridian_core::codec::{Reader, put_bytes};
+use std::iter;
+
+/// Appends a row.
+pub(super) fn push(list: &mut Vec<u8>, (suffix, value): (&[u8], &[u8])) {
+    put_bytes(list, suffix);
+    put_bytes(list, value);
+}
+
+/// Iterates over the rows.
+pub(super) fn rows(list: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let mut reader = Reader::new(list);
+    iter::from_fn(move || Some((reader.bytes().ok()?, reader.bytes().expect("a key has its value"))))
+}
+
+/// Returns a list after a row is written or deleted.
+pub(super) fn changed(list: &[u8], suffix: &[u8], value: Option<&[u8]>) -> Vec<u8> {
+    let before = rows(list).filter(|(other, _)| *other < suffix);
+    let after = rows(list).filter(|(other, _)| *other > suffix);
+    let mut changed = Vec::with_capacity(list.len());
+    before.chain(value.map(|value| (suffix, value))).chain(after).for_each(|row| push(&mut changed, row));
+    changed
+}
