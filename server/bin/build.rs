@@ -10,6 +10,8 @@ use std::process::Command;
 /// Keeps one copy of functions with the same code. LLD, gold and mold have this option; GNU ld and
 /// Apple's linker refuse it.
 const FOLD: &str = "-Wl,--icf=all";
+/// Lets a string share the end of a longer one.
+const SHARE_STRINGS: &str = "-Wl,-O2";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=processor.c");
@@ -19,8 +21,10 @@ fn main() -> Result<(), Box<dyn Error>> {
             println!("cargo::rustc-link-arg-bins={}", object.display());
         }
     }
-    if linker_takes(FOLD)? {
-        println!("cargo::rustc-link-arg-bins={FOLD}");
+    for argument in [FOLD, SHARE_STRINGS] {
+        if linker_takes(argument)? {
+            println!("cargo::rustc-link-arg-bins={argument}");
+        }
     }
     Ok(())
 }

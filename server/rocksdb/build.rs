@@ -22,8 +22,8 @@ use std::time::SystemTime;
 
 /// Number of compiler runs for speed, and for size. Fewer runs take less time and more memory: with
 /// 7 in all, up to 2.5 GB each.
-const FAST_GROUPS: usize = 4;
-const SMALL_GROUPS: usize = 3;
+const FAST_GROUPS: usize = 3;
+const SMALL_GROUPS: usize = 4;
 /// Maximum number of compilers that run at a time.
 const JOBS_MAX: usize = 4;
 /// Sources that nothing in Meridian calls, by the beginning of their path, and the exceptions. The
@@ -44,21 +44,30 @@ const UNUSED: [&str; 13] = [
     "utilities/transactions/",
 ];
 const USED: [&str; 1] = ["utilities/transactions/snapshot_checker.cc"];
-/// Sources that do no work for a single row, by the beginning of their path. They are optimized for
-/// size, which keeps the binary below 25 MB.
+/// Sources that do little or no work for a single row, by the beginning of their path. They are
+/// optimized for size, which keeps the binary below 25 MB.
 const RARELY_RUN: &str = "cache/clock_cache cache/compressed_ cache/secondary_ cache/tiered_ db/blob/ \
+    db/column_family db/compaction/compaction.cc db/compaction/compaction_job \
     db/compaction/compaction_picker db/compaction/compaction_service \
-    db/db_filesnapshot db/db_impl/compacted_ db/db_impl/db_impl_compaction_flush \
+    db/compaction/sst_ db/convenience db/db_filesnapshot db/db_impl/compacted_ \
+    db/db_impl/db_impl_compaction_flush db/db_impl/db_impl_debug \
     db/db_impl/db_impl_experimental db/db_impl/db_impl_files \
-    db/db_impl/db_impl_follower db/db_impl/db_impl_open \
-    db/db_impl/db_impl_readonly db/db_impl/db_impl_secondary db/db_info_dumper \
-    db/error_handler db/event_helpers db/external_ db/flush_job \
-    db/forward_iterator db/import_ db/internal_stats db/repair db/transaction_log \
-    db/version_builder db/version_edit db/wal_ db/wide/ env/env_chroot \
-    env/env_encryption env/file_system env/fs_on_demand env/fs_remap env/mock_env \
-    file/delete_scheduler file/sst_file_manager logging/ options/ table/adaptive/ \
-    table/block_based/block_based_table_factory table/cuckoo/ table/plain/ \
-    table/sst_file_ table/table_properties trace_replay/ utilities/";
+    db/db_impl/db_impl_follower db/db_impl/db_impl_open db/db_impl/db_impl_readonly \
+    db/db_impl/db_impl_secondary db/db_info_dumper db/error_handler db/event_helpers \
+    db/external_ db/flush_job db/forward_iterator db/import_ db/internal_stats \
+    db/log_reader db/merge_ db/multi_scan db/periodic_ db/repair db/transaction_log \
+    db/version_builder db/version_edit db/wal_ db/wide/ db/write_stall \
+    env/composite_ env/env.cc env/env_chroot env/env_encryption env/env_posix \
+    env/file_system env/fs_on_demand env/fs_remap env/mock_env env/unique_id \
+    file/delete_scheduler file/file_util file/filename file/sst_file_manager \
+    logging/ memory/jemalloc_ memory/memory_allocator memtable/hash_ \
+    memtable/vectorrep memtable/wbwi_ monitoring/histogram monitoring/persistent_ \
+    monitoring/statistics options/ table/adaptive/ \
+    table/block_based/block_based_table_factory table/block_based/multi_scan \
+    table/cuckoo/ table/external_ table/meta_blocks table/plain/ table/sst_file_ \
+    table/table_factory table/table_properties trace_replay/ util/auto_tune_ \
+    util/io_dispatcher util/rate_limiter util/ribbon_ util/simple_mixed_ \
+    util/string_util util/threadpool_ utilities/";
 /// Free memory for each compiler, in KB. With less, fewer of them run.
 const JOB_MEMORY_KB: usize = 3 << 20;
 
