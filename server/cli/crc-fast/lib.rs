@@ -1,27 +1,9 @@
-//! A replacement for the crate `crc-fast`, which links the tables of 50 checksums into the binary.
+//! The interface of `crc-fast` on the crate `crc`. The former links the tables of 50 checksums.
 //!
 //! `object_store` needs one of them, for uploads with `AWS_CHECKSUM_ALGORITHM=crc64nvme`. The
 //! section `[patch]` of the workspace gives it this crate.
 
-/// The polynomial of CRC-64/NVME, with its bits reversed.
-const POLYNOMIAL: u64 = 0x9a6c_9329_ac4b_c9b5;
-
-/// The remainder of each byte.
-const REMAINDERS: [u64; 256] = {
-    let mut remainders = [0; 256];
-    let mut byte = 0;
-    while byte < 256 {
-        let mut remainder = byte as u64;
-        let mut bit = 0;
-        while bit < 8 {
-            remainder = (remainder >> 1) ^ ((remainder & 1) * POLYNOMIAL);
-            bit += 1;
-        }
-        remainders[byte] = remainder;
-        byte += 1;
-    }
-    remainders
-};
+static NVME: crc::Crc<u64> = crc::Crc::<u64>::new(&crc::CRC_64_NVME);
 
 /// A kind of checksum.
 #[derive(Clone, Copy, Debug)]
@@ -31,25 +13,22 @@ pub enum CrcAlgorithm {
 }
 
 /// The checksum of the bytes so far.
-#[derive(Debug)]
-pub struct Digest(u64);
+pub struct Digest(crc::Digest<'static, u64>);
 
 impl Digest {
     /// Creates the checksum of no bytes.
     pub fn new(CrcAlgorithm::Crc64Nvme: CrcAlgorithm) -> Digest {
-        Digest(u64::MAX)
+        Digest(NVME.digest())
     }
 
     /// Adds bytes.
     pub fn update(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.0 = (self.0 >> 8) ^ REMAINDERS[usize::from(self.0 as u8 ^ byte)];
-        }
+        self.0.update(bytes);
     }
 
     /// Returns the checksum.
     pub fn finalize(&self) -> u64 {
-        !self.0
+        self.0.clone().finalize()
     }
 }
 
