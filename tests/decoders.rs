@@ -24,7 +24,7 @@ const MUTATIONS: u64 = 50_000;
 
 /// For each encoded type, a target that decodes it. A type that is only a part of others has the
 /// target of one of these.
-const TYPES: [(&str, &str); 72] = [
+const TYPES: [(&str, &str); 73] = [
     ("RepairResponse", "answer"),
     ("RepairRequest", "ask"),
     ("Cell<P>", "head-cell"),
@@ -92,6 +92,7 @@ const TYPES: [(&str, &str); 72] = [
     ("ForwardedCalls", "message-strong"),
     ("ForwardedCall", "message-strong"),
     ("(CallAttempt, Verdict)", "message-strong"),
+    ("ChannelMessage", "message-channel"),
     ("Proposal", "message-coordinator"),
     ("Header", "row-strong-header"),
     ("StoredAnswer", "row-strong"),

@@ -2,6 +2,7 @@
 
 mod access;
 mod buckets;
+mod channels;
 mod differential;
 mod faults;
 mod homes;

@@ -127,6 +127,7 @@ impl Connection<'_> {
         loop {
             let had_caller = self.session.caller.is_some();
             self.take_requests().await?;
+            self.subscriptions.settle().await;
             if self.link.has_ended() {
                 self.link.send_until(0).await?;
                 return Err(End::Idle);
@@ -215,13 +216,19 @@ impl Connection<'_> {
             }
             if self.pipeline.is_full() {
                 self.finish().await?;
-                self.link.relieve().await?;
+                self.relieve().await?;
             }
             if taken == REQUESTS_AT_ONCE_MAX {
                 yield_now().await;
             }
         }
         unreachable!("the turns never end")
+    }
+
+    /// Sends replies while the client takes them, once the peers know its subscriptions.
+    async fn relieve(&mut self) -> io::Result<()> {
+        self.subscriptions.settle().await;
+        self.link.relieve().await
     }
 
     fn fail(&mut self, error: &str) -> End {
@@ -241,7 +248,7 @@ impl Connection<'_> {
             if self.pipeline.units.is_empty() {
                 return Ok(());
             } else if self.link.unsent() > 0 {
-                self.link.relieve().await?;
+                self.relieve().await?;
             }
             let units = mem::take(&mut self.pipeline.units);
             let mut job = Job { units, terms: self.session.terms.clone(), shards: None };
@@ -267,7 +274,7 @@ impl Connection<'_> {
                 self.finish().await?;
                 Box::pin(self.answer(&command)).await?;
                 if self.link.unsent() > UNSENT_MESSAGE_BYTES_MAX {
-                    self.link.relieve().await?;
+                    self.relieve().await?;
                 }
             }
             Err(error) => self.pipeline.refuse(error),
@@ -340,13 +347,11 @@ impl Connection<'_> {
             "reset" => {
                 self.session.reset();
                 self.pipeline.discard();
-                self.subscriptions = Subscriptions::default();
+                self.subscriptions.reset();
                 vec![Reply::status("RESET")]
             }
             "subscribe" | "psubscribe" => match self.session.admit() {
-                Ok(caller) => {
-                    self.subscriptions.subscribe(service, caller, name == "psubscribe", arguments).await
-                }
+                Ok(caller) => self.subscriptions.subscribe(service, caller, name == "psubscribe", arguments),
                 Err(error) => vec![error.into()],
             },
             "unsubscribe" | "punsubscribe" => {

@@ -9,6 +9,7 @@ use meridian_redis::glob;
 use meridian_redis::reply::Reply;
 use std::collections::BTreeSet;
 use std::future::pending;
+use std::mem;
 use std::sync::Arc;
 
 /// The subscriptions of a connection. Dropping them ends them.
@@ -17,11 +18,13 @@ pub(super) struct Subscriptions {
     topics: BTreeSet<Topic>,
     /// Set by the first subscription.
     receiver: Option<(Arc<Channels>, Arc<Inbox>)>,
+    /// True if the peers may not know the last change.
+    has_changed: bool,
 }
 
 impl Subscriptions {
     /// Subscribes to channels or patterns. Returns a confirmation for each, or an error.
-    pub(super) async fn subscribe(
+    pub(super) fn subscribe(
         &mut self,
         service: &Service,
         caller: &Caller,
@@ -44,7 +47,9 @@ impl Subscriptions {
             self.topics.insert(topic);
             replies.push(confirmation(kind, Reply::bulk(name.clone()), self.topics.len()));
         }
-        channels.confirmed().await;
+        self.has_changed = true;
+        // The home may have changed since its last check.
+        channels.set_home(service.home());
         replies
     }
 
@@ -63,6 +68,7 @@ impl Subscriptions {
                 && let Some((channels, inbox)) = &self.receiver
             {
                 channels.unsubscribe(topic, inbox);
+                self.has_changed = true;
             }
             confirmations.push(confirmation(kind, Reply::bulk(&*topic.name), self.count()));
         }
@@ -71,6 +77,24 @@ impl Subscriptions {
         }
         let earlier: Vec<_> = std::iter::from_fn(|| self.receiver.as_ref()?.1.take()).collect();
         earlier.iter().map(message).chain(confirmations).collect()
+    }
+
+    /// Ends all subscriptions, and drops the messages that wait.
+    pub(super) fn reset(&mut self) {
+        let Some((channels, inbox)) = &mut self.receiver else { return };
+        self.has_changed |= !self.topics.is_empty();
+        mem::take(&mut self.topics).iter().for_each(|topic| channels.unsubscribe(topic, inbox));
+        *inbox = Arc::default();
+    }
+
+    /// Waits a limited time until the peers know the changes so far. The client must get no
+    /// confirmation before, and no later command may run. The changes of a pipeline share one wait.
+    pub(super) async fn settle(&mut self) {
+        if mem::take(&mut self.has_changed)
+            && let Some((channels, _)) = &self.receiver
+        {
+            Box::pin(channels.confirmed()).await;
+        }
     }
 
     /// Returns the number of channels and patterns.
@@ -102,9 +126,7 @@ impl Subscriptions {
 
 impl Drop for Subscriptions {
     fn drop(&mut self) {
-        if let Some((channels, inbox)) = &self.receiver {
-            self.topics.iter().for_each(|topic| channels.unsubscribe(topic, inbox));
-        }
+        self.reset();
     }
 }
 
@@ -113,7 +135,7 @@ fn check(caller: &Caller, is_pattern: bool, name: &[u8]) -> Result<(), Reply> {
     if name.len() > KEY_BYTES_MAX {
         return Err(Reply::error(format!("ERR a channel or pattern has at most {KEY_BYTES_MAX} bytes")));
     }
-    let bucket = Bucket::new("redis-0").expect("the name is valid");
+    let bucket = Bucket::of_database(0);
     let start = if is_pattern { glob::prefix(name) } else { name };
     caller.may(Right::Read(&bucket, start)).map_err(|denial| Reply::error(format!("NOPERM {denial}")))
 }

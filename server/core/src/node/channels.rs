@@ -29,6 +29,9 @@ pub const HOLD_MS: u64 = 1_000;
 const HELD_BYTES_MAX: usize = 64 << 20;
 /// Maximum bytes of the unanswered requests of other nodes. Further ones get no answer.
 const AWAITED_BYTES_MAX: usize = 4 << 20;
+/// Maximum number of publishing runs that are known. At the limit all are forgotten, so the next
+/// publication of each seems to follow a lost one.
+const RUNS_MAX: usize = 4096;
 
 /// The publications that this node sends and holds.
 #[derive(Clone, Debug, Default)]
@@ -40,8 +43,8 @@ pub(super) struct Channels {
     /// The publications of this turn, with the peers that have subscribers.
     outgoing: Vec<(Publication, BTreeSet<NodeId>)>,
     sent: BTreeMap<NodeId, LastSent>,
-    /// The id of the last publication from each peer.
-    received: BTreeMap<NodeId, Dot>,
+    /// The number of the last publication from each run of a peer.
+    received: BTreeMap<OriginId, u64>,
     /// The held publications of each run, in order.
     held: BTreeMap<OriginId, VecDeque<HeldPublication>>,
     held_bytes: usize,
@@ -80,10 +83,9 @@ struct HeldPublication {
 }
 
 impl Channels {
-    /// Forgets what has passed on a connection that has ended or was replaced.
+    /// Forgets what was sent on a connection that has ended or was replaced.
     pub(super) fn forget(&mut self, peer: NodeId) {
         self.sent.remove(&peer);
-        self.received.remove(&peer);
     }
 }
 
@@ -167,7 +169,7 @@ impl Node {
     fn hold_publication(&mut self, from: NodeId, previous: u64, hold: Hold, publication: Publication) {
         let Channels { home, received, held_bytes, dropped, .. } = &mut self.channels;
         let id = hold.id;
-        let last = received.get(&from).filter(|last| last.origin == id.origin).map_or(0, |last| last.seq);
+        let last = received.get(&id.origin).copied().unwrap_or(0);
         if id.seq <= last {
             return;
         }
@@ -176,7 +178,10 @@ impl Node {
             return;
         }
         *held_bytes += hold.bytes;
-        received.insert(from, id);
+        if received.len() == RUNS_MAX {
+            received.clear();
+        }
+        received.insert(id.origin, id.seq);
         let asked = home.filter(|home| *home != from && !hold.after.is_empty() && self.pulls.is_up(*home));
         if let Some(home) = asked {
             self.send_to_channels(home, ChannelMessage::Await { id, after: hold.after.clone() });

@@ -13,11 +13,11 @@ const INBOX_BYTES_MAX: usize = 32 << 20;
 pub struct Delivery {
     /// The pattern of the subscription; `None` if it names the channel.
     pub pattern: Option<Arc<[u8]>>,
-    pub(super) shared: Arc<Counted>,
+    pub(super) shared: Arc<SharedPublication>,
 }
 
 /// A publication that counts in a total until all its subscribers have taken it.
-pub(super) struct Counted {
+pub(super) struct SharedPublication {
     publication: Publication,
     bytes: usize,
     total: Arc<AtomicUsize>,
@@ -48,15 +48,20 @@ impl Delivery {
     }
 }
 
-impl Counted {
-    pub(super) fn new(publication: Publication, receivers: usize, total: Arc<AtomicUsize>) -> Counted {
-        let bytes = size_of::<Counted>() + publication.footprint() + receivers * size_of::<Delivery>();
+impl SharedPublication {
+    pub(super) fn new(
+        publication: Publication,
+        receivers: usize,
+        total: Arc<AtomicUsize>,
+    ) -> SharedPublication {
+        let bytes =
+            size_of::<SharedPublication>() + publication.footprint() + receivers * size_of::<Delivery>();
         total.fetch_add(bytes, Ordering::Relaxed);
-        Counted { publication, bytes, total }
+        SharedPublication { publication, bytes, total }
     }
 }
 
-impl Drop for Counted {
+impl Drop for SharedPublication {
     fn drop(&mut self) {
         self.total.fetch_sub(self.bytes, Ordering::Relaxed);
     }

@@ -8,7 +8,7 @@ mod exchange;
 use arc_swap::ArcSwapOption;
 pub use changes::TopicChanges;
 use changes::Untold;
-use inbox::Counted;
+use inbox::SharedPublication;
 pub use inbox::{Delivery, Inbox};
 use meridian_core::id::NodeId;
 use meridian_core::publication::Publication;
@@ -115,7 +115,8 @@ impl Channels {
         let tables = self.lock();
         let matching: Vec<_> = tables.own.matching(&publication.channel).collect();
         let receivers = matching.iter().map(|(_, inboxes)| inboxes.len()).sum();
-        let shared = Arc::new(Counted::new(publication.clone(), receivers, self.unread_bytes.clone()));
+        let shared =
+            Arc::new(SharedPublication::new(publication.clone(), receivers, self.unread_bytes.clone()));
         for (pattern, inboxes) in matching {
             for inbox in inboxes.values() {
                 inbox.push(Delivery { pattern: pattern.cloned(), shared: shared.clone() });

@@ -1,0 +1,89 @@
+//! Publish and subscribe across nodes.
+
+use crate::setup::{connect_all, expect, wait_for};
+use meridian_tests::process::Scratch;
+use meridian_tests::redis::{self, PATIENCE};
+use meridian_tests::resp::Connection;
+use std::time::{Duration, Instant};
+
+/// Time after which a message no longer waits for its write.
+const HELD: Duration = Duration::from_secs(1);
+
+#[track_caller]
+fn expect_message(subscriber: &mut Connection, payload: &str) {
+    let message = subscriber.receive().expect("a message");
+    assert_eq!(message.items().last().expect("a payload").text(), payload, "{message}");
+}
+
+#[test]
+fn a_message_reaches_every_node_once_and_after_its_write() {
+    let scratch = Scratch::new("redis-channels");
+    let places = ["--region=eu", "--region=us", "--region=us", "--region=us --gateway"];
+    // Each data node is its own home. So one of those in `us` gets the writes through a relay.
+    let options = places.map(|place| format!("{place} --shards=16 --redis-home=node"));
+    let mut cluster = redis::start(&scratch, &options.each_ref().map(String::as_str));
+    cluster.wait_voters(3, 4, PATIENCE).expect("a coordinator");
+    let (mut readers, mut subscribers) = (connect_all(&cluster), connect_all(&cluster));
+    let mut publisher = redis::connect(&cluster.nodes[0]);
+    for (before, subscriber) in subscribers.iter_mut().enumerate() {
+        expect(subscriber, r#"SUBSCRIBE news -> ["subscribe", "news", 1]"#);
+        wait_for(&mut publisher, "PUBSUB NUMSUB news", &format!(r#"["news", {}]"#, before + 1));
+    }
+    let mut judged = 0;
+    for round in 0..100 {
+        let began = Instant::now();
+        let commands = [format!("SET k{round} {round}"), format!("PUBLISH news {round}")];
+        let replies = publisher.pipeline(&commands).expect("the node replies");
+        assert_eq!(replies[1].to_string(), "4");
+        // Each round begins with another node, which has no time to catch up.
+        for at in (round..round + 4).map(|at| at % 4) {
+            expect_message(&mut subscribers[at], &round.to_string());
+            if began.elapsed() < HELD {
+                expect(&mut readers[at], &format!(r#"GET k{round} -> "{round}""#));
+                judged += 1;
+            }
+        }
+    }
+    assert!(judged > 300, "only {judged} of 400 messages did not wait for the whole time");
+
+    cluster.cut_off(1).unwrap();
+    wait_for(&mut publisher, "PUBSUB NUMSUB news", r#"["news", 3]"#);
+    expect(&mut publisher, "PUBLISH news missed -> 3");
+    cluster.nodes[2].kill().unwrap();
+    cluster.nodes[2].restart().unwrap();
+    cluster.heal(1).unwrap();
+    let mut returned = redis::connect(&cluster.nodes[2]);
+    expect(&mut returned, r#"PSUBSCRIBE n*s -> ["psubscribe", "n*s", 1]"#);
+    wait_for(&mut publisher, "PUBSUB NUMPAT", "1");
+    wait_for(&mut publisher, "PUBSUB NUMSUB news", r#"["news", 3]"#);
+    expect(&mut publisher, "PUBLISH news again -> 4");
+    expect_message(&mut subscribers[1], "again");
+    expect_message(&mut returned, "again");
+    drop(subscribers);
+    wait_for(&mut publisher, "PUBSUB CHANNELS", "[]");
+}
+
+#[test]
+fn a_confirmed_subscription_counts_at_other_nodes_and_a_slow_subscriber_is_closed() {
+    let scratch = Scratch::new("redis-subscribers");
+    let cluster = redis::start(&scratch, &["--shards=16", "--shards=16 --gateway", "--shards=16"]);
+    let mut publisher = redis::connect(&cluster.nodes[0]);
+    let [mut fast, mut slow] = [(); 2].map(|()| redis::connect(&cluster.nodes[1]));
+    for round in 0..20 {
+        expect(&mut fast, &format!("SUBSCRIBE c{round}"));
+        expect(&mut publisher, &format!("PUBLISH c{round} first -> 1"));
+        expect_message(&mut fast, "first");
+        expect(&mut fast, &format!(r#"UNSUBSCRIBE -> ["unsubscribe", "c{round}", 0]"#));
+        expect(&mut publisher, &format!("PUBLISH c{round} second -> 0"));
+    }
+    expect(&mut fast, "SUBSCRIBE large");
+    expect(&mut slow, "SUBSCRIBE large");
+    let payload = "x".repeat(1 << 20);
+    for _ in 0..48 {
+        publisher.call(&["PUBLISH", "large", &payload]);
+        expect_message(&mut fast, &payload);
+    }
+    wait_for(&mut publisher, "PUBSUB NUMSUB large", r#"["large", 1]"#);
+    let received = std::iter::from_fn(|| slow.receive().ok()).count();
+    assert!(received < 16 && slow.is_closed(), "{received} messages");
+}
