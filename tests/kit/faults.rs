@@ -20,7 +20,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 58] = [
+pub const FAULTS: [(&str, Fault); 60] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -76,6 +76,8 @@ pub const FAULTS: [(&str, Fault); 58] = [
     ("merge-by-rank", Fault::Engine(Bug::MergeByRank)),
     ("recovery-adds-constant", Fault::Engine(Bug::RecoveryAddsConstant)),
     ("recoveries-counted", Fault::Engine(Bug::RecoveriesCounted)),
+    ("register-converted", Fault::Engine(Bug::RegisterConverted)),
+    ("early-publication", Fault::Engine(Bug::EarlyPublication)),
     ("sync-skipped", Fault::SyncSkipped),
     ("sync-error-ignored", Fault::SyncErrorIgnored),
     ("feed-skips-repair", Fault::FeedSkipsRepair),
@@ -107,6 +109,11 @@ impl Fault {
                     | Bug::RecoveriesCounted
             )
         )
+    }
+
+    /// Returns true if only clients of Redis show the bug.
+    pub fn is_redis(self) -> bool {
+        matches!(self, Fault::Engine(Bug::RegisterConverted | Bug::EarlyPublication))
     }
 
     /// Returns true if the simulator notices the bug. The others need a write in the moment in
@@ -152,7 +159,7 @@ impl Fault {
                         | Bug::FilledTooEarly
                 )
         );
-        !is_other && !self.is_strong()
+        !is_other && !self.is_strong() && !self.is_redis()
     }
 }
 

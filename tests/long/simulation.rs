@@ -74,7 +74,7 @@ fn planted_bugs_are_noticed() {
     for (name, bug) in FAULTS.into_iter().filter(|(_, bug)| bug.is_for_simulator() && !bug.is_strong()) {
         // Few runs have the moment in which a missing copy shows.
         let hours = if bug == Fault::Engine(Bug::FilledTooEarly) { 0.03 } else { 0.01 };
-        let options = Options { hours, bug: Some(bug), ..Options::default() };
+        let options = Options { hours, bug: Some(bug), redis: bug.is_redis(), ..Options::default() };
         let (_, failures) = run_all(SEEDS_MAX, &options);
         let first = failures.iter().map(|failure| failure.seed).min();
         println!("{name:26} noticed with seed {first:?}");
@@ -94,6 +94,16 @@ fn runs_that_are_spent_on_strong_keys_have_no_violation() {
         panic!("{failure}");
     }
     assert!(figures.strong.counts().iter().all(|(count, _)| *count > 0), "too few events: {figures}");
+}
+
+#[test]
+fn runs_with_clients_of_redis_have_no_violation() {
+    let (figures, failures) = run_all(30, &Options { hours: 0.01, redis: true, ..Options::default() });
+    println!("{figures}");
+    if let Some(failure) = failures.first() {
+        panic!("{failure}");
+    }
+    assert!(figures.redis_merges > 1_000 && figures.redis_messages > 1_000, "too few events: {figures}");
 }
 
 /// The planted bugs of the strong store, each with the faults that show it soon.

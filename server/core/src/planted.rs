@@ -121,6 +121,8 @@ pub enum Bug {
     PlannedCopyCounts,
     /// Health: a copy counts however far it is behind.
     LagIsHealthy,
+    /// Plain keys: an increment replaces an integer register by a counter with its value.
+    RegisterConverted,
     /// Channels: a publication does not wait for the writes before it.
     EarlyPublication,
     /// Durability: a read of a damaged row answers that the key does not exist.

@@ -118,11 +118,14 @@ struct RunArgs {
     /// Spend the run on strong keys: many requests for them, few others, and many faults.
     #[arg(long)]
     strong: bool,
+    /// Add clients that run commands of Redis and publish messages.
+    #[arg(long)]
+    redis: bool,
 }
 
 impl RunArgs {
     fn options(self, trace: bool) -> Options {
-        let RunArgs { hours, without, nodes_max, bug, only_history, strong } = self;
+        let RunArgs { hours, without, nodes_max, bug, only_history, strong, redis } = self;
         Options {
             hours,
             without,
@@ -131,6 +134,7 @@ impl RunArgs {
             bug,
             only_history,
             strong,
+            redis,
             trace,
         }
     }

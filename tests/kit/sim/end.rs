@@ -98,6 +98,7 @@ impl Simulation {
             self.check_expiring_keys()?;
             self.check_watchers()?;
             self.check_keyed_increments()?;
+            self.check_redis_keys()?;
         }
         self.read_all()?;
         checker::check(&self.history).map_err(|violation| violation.to_string())?;

@@ -5,6 +5,7 @@ use super::expiring::Judged;
 use super::plan::{Options, SECOND};
 use super::strong::StrongFigures;
 use meridian_core::cell::Type;
+use std::any::Any;
 use std::fmt;
 
 /// Statistics of one or more runs.
@@ -40,6 +41,10 @@ pub struct Figures {
     pub judged: [Judged; Type::ALL.len()],
     /// Requests for strong keys.
     pub strong: StrongFigures,
+    /// Reads of Redis keys whose result depended on concurrent writes.
+    pub redis_merges: u64,
+    /// Checks that a delivered message had not overtaken its write.
+    pub redis_messages: u64,
     /// Nodes that were restarted to allow the version switch.
     pub upgrades: u64,
     /// Acknowledged writes that were lost without a violation, for each [`Cause`] in order.
@@ -108,6 +113,8 @@ impl Figures {
         self.healthy += other.healthy;
         self.judged.iter_mut().zip(other.judged).for_each(|(sum, more)| sum.add(more));
         self.strong.add(other.strong);
+        self.redis_merges += other.redis_merges;
+        self.redis_messages += other.redis_messages;
         self.upgrades += other.upgrades;
         self.excused.iter_mut().zip(other.excused).for_each(|(sum, more)| *sum += more);
         self.replaced += other.replaced;
@@ -166,6 +173,7 @@ impl fmt::Display for Figures {
         self.judged.iter().for_each(|of_type| judged.add(*of_type));
         write!(f, "{judged}; {} nodes upgraded; ", self.upgrades)?;
         write!(f, "strong keys: {}; ", self.strong)?;
+        write!(f, "Redis: {} merged reads, {} messages; ", self.redis_merges, self.redis_messages)?;
         write!(f, "{messages} messages, {dropped} lost; {faults} faults, {replaced} disks replaced; ")?;
         write!(f, "{full} crashes by full disks, {refused} writes refused by nearly full disks; ")?;
         write!(
@@ -204,7 +212,16 @@ impl fmt::Display for Failure {
         if options.strong {
             write!(f, " --strong")?;
         }
+        if options.redis {
+            write!(f, " --redis")?;
+        }
         options.without.iter().try_for_each(|kind| write!(f, " --without {kind}"))?;
         options.bug.iter().try_for_each(|bug| write!(f, " --bug {bug}"))
     }
+}
+
+/// Returns the message of a panic.
+pub(super) fn panic_message(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<&str>().map(|text| (*text).to_string());
+    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default()
 }

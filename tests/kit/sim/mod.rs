@@ -12,6 +12,7 @@
 //!   listings;
 //! - `expiring`: keys that expire, and the promises about them;
 //! - `strong`: strong keys, leases, locks and queues, and the promises about them;
+//! - `redis`: commands and messages of Redis, and the promises about them;
 //! - `members`: the cluster map, and an operator who changes it;
 //! - `promises`: the age of data, and reads and writes with the level `quorum`;
 //! - `regions`: reads and writes with the level `region_quorum`;
@@ -43,6 +44,7 @@ mod pages;
 mod members;
 mod machine;
 mod promises;
+mod redis;
 mod regions;
 mod retries;
 mod sessions;
@@ -64,6 +66,7 @@ use crate::seeds;
 use crate::workload::{Drawn, Workload};
 use event_keys::{EventKey, EventKeys};
 use expiring::ExpiringKeys;
+use figures::panic_message;
 use health::PastStates;
 use inject::FaultEnd;
 use machine::Machine;
@@ -83,11 +86,11 @@ use queue::EventQueue;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use redis::RedisClients;
 use regions::RegionLevel;
 use retries::KeyedIncrements;
 use sessions::Session;
 use startup::Startup;
-use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::DefaultHasher;
 use std::ops::{ControlFlow, Range};
@@ -166,12 +169,6 @@ pub fn run_many(
     (figures, failures)
 }
 
-/// Returns the message of a panic.
-fn panic_message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(|text| (*text).to_string());
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default()
-}
-
 /// An event in the queue.
 enum Event {
     /// A node receives a tick.
@@ -208,6 +205,7 @@ struct RngStreams {
     watchers: ChaCha8Rng,
     retries: ChaCha8Rng,
     expiring: ChaCha8Rng,
+    redis: ChaCha8Rng,
     rest: ChaCha8Rng,
 }
 
@@ -243,6 +241,7 @@ struct Simulation {
     history: History,
     expiring: ExpiringKeys,
     strong: StrongKeys,
+    redis: RedisClients,
     /// Acknowledged writes by the delta that they depend on. Used to find the writes that a
     /// destroyed disk has lost.
     writes_by_delta: BTreeMap<(ShardId, OriginId), BTreeMap<Seq, Vec<u64>>>,
@@ -285,6 +284,7 @@ impl Simulation {
                 watchers: rng(4),
                 retries: rng(5),
                 expiring: rng(6),
+                redis: rng(8),
                 rest,
             },
             now_us: 0,
@@ -301,6 +301,7 @@ impl Simulation {
             history: History::default(),
             expiring: ExpiringKeys::default(),
             strong,
+            redis: RedisClients::default(),
             writes_by_delta: BTreeMap::new(),
             excused: BTreeMap::new(),
             dots: BTreeSet::new(),

@@ -122,6 +122,8 @@ pub struct Options {
     pub only_history: bool,
     /// Spends the run on strong keys: many requests for them, few others, and many faults.
     pub strong: bool,
+    /// Adds clients of Redis.
+    pub redis: bool,
     /// Prints all events.
     pub trace: bool,
 }
@@ -136,6 +138,7 @@ impl Default for Options {
             bug: None,
             only_history: false,
             strong: false,
+            redis: false,
             trace: false,
         }
     }

@@ -58,6 +58,7 @@ impl Simulation {
         let damaged_shards = self.machines[at].damaged_shards();
         let inputs = self.machines[at].next_inputs();
         let has_tick = inputs.iter().any(|input| matches!(input, Input::Tick));
+        self.follow_listener(at);
         for input in inputs {
             let asked = match &input {
                 Input::Request { id, request } => {
@@ -82,6 +83,7 @@ impl Simulation {
         if self.machines[at].node.wants_round() {
             self.machines[at].step(now_us, Input::Round)?;
         }
+        self.use_redis(at, has_tick)?;
         let visit = self.visit(at, has_tick)?;
         self.follow_startup(at);
         let at_once = self.rng.rest.random();
@@ -199,6 +201,7 @@ impl Simulation {
             match output {
                 Output::Reply { id, reply } => self.answer(at, id, &reply)?,
                 Output::Send { to, message } => self.send(at, index_of(to), &message),
+                Output::Published(publication) => self.check_publication(at, &publication)?,
                 Output::Waited { id, waited } if !self.options.only_history => {
                     self.check_waited(at, id, waited)?;
                 }
@@ -299,6 +302,7 @@ impl Simulation {
         self.trace(|_| format!("n{} and n{} are connected: {reach}", one + 1, other + 1));
         for (at, peer) in [(one, other), (other, one)] {
             let peer = node_id(peer);
+            self.relink_listener(at);
             self.enqueue(at, if reach { Input::PeerUp(peer) } else { Input::PeerDown(peer) });
         }
     }
@@ -335,6 +339,7 @@ impl Simulation {
                 | Output::Send { .. }
                 | Output::RepairAborted { .. }
                 | Output::Map(_)
+                | Output::Published(_)
                 | Output::Freshness(_)
                 | Output::Waited { .. }
                 | Output::StrongAnswer { .. }

@@ -137,6 +137,8 @@ pub fn prepare(
     let target = Target { view: shown.view(), head, context: context.as_ref(), overwrites: *overwrites };
     let types = target.view.types(&target.head)?;
     let key = Existing { shown: &shown, target, types, named: *named, is_switched, planted };
+    let converted = planted.has(Bug::RegisterConverted).then(|| key.converted(write)).flatten();
+    let write = converted.as_ref().unwrap_or(write);
     let key_type = key.type_for(write, policy)?;
     let life = key.life(request, default_ttl)?;
     let generation = is_switched.then_some(life.generation);
@@ -357,6 +359,14 @@ impl Existing<'_> {
             }
             (_, None) => Ok((self.delete(slots)?, Written::Done)),
         }
+    }
+
+    /// Returns an increment as [`Bug::RegisterConverted`] makes it.
+    fn converted(&self, write: &Write) -> Option<Write> {
+        let Write::Counter(ops) = write else { return None };
+        let base = plain::base(&self.target.head).filter(|_| self.types == [Type::Register])?;
+        let ops = [&[CounterOp::Reset, CounterOp::Increment(base)], &ops[..]].concat();
+        self.target.view.is_plain.then_some(Write::Counter(ops))
     }
 
     /// Returns what the PUT of a plain key removes besides registers.

@@ -1,0 +1,195 @@
+//! The writes to one key, and the replies that users are promised after some of them.
+//!
+//! - A write replaces only writes that its node had applied. So adds and increments win over
+//!   concurrent removals.
+//! - SET and DEL replace everything. Any write replaces those of other types.
+//! - A number is one of the concurrent values that were set, plus all remaining increments.
+//! - A key with several types shows a string before a hash, and a hash before a set.
+
+use meridian_core::id::Dot;
+use meridian_core::version_vector::VersionVector;
+use meridian_redis::reply::Reply;
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+use rand_chacha::ChaCha8Rng;
+use std::collections::BTreeSet;
+
+/// Number of writes to a key, after which clients turn to another one.
+const WRITES_MAX: usize = 24;
+
+/// The types, in the order in which a key shows them. A hash has one field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Shape {
+    String,
+    Hash,
+    Set,
+}
+
+/// A command that writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Edit {
+    /// SET or HSET.
+    Put(Shape, i64),
+    /// INCRBY or HINCRBY.
+    Increment(Shape, i64),
+    /// HDEL.
+    DeleteField,
+    /// SADD.
+    Add(u8),
+    /// SREM.
+    Remove(u8),
+    /// DEL.
+    Delete,
+}
+
+/// A command that has made deltas.
+#[derive(Debug)]
+struct Applied {
+    edit: Edit,
+    /// The first and the last delta.
+    dots: [Dot; 2],
+    /// The earlier writes that its node had applied, one bit for each.
+    seen: u32,
+}
+
+/// The writes to a key.
+#[derive(Debug)]
+pub(super) struct Edits {
+    /// The type that clients write; `None` if they write all.
+    shape: Option<Shape>,
+    writes: Vec<Applied>,
+}
+
+impl Shape {
+    pub(super) const ALL: [Shape; 3] = [Shape::String, Shape::Hash, Shape::Set];
+
+    /// Returns the command that reads a key of this type.
+    pub(super) fn read(self, key: &str) -> String {
+        match self {
+            Shape::String => format!("GET {key}"),
+            Shape::Hash => format!("HGET {key} field"),
+            Shape::Set => format!("SMEMBERS {key}"),
+        }
+    }
+}
+
+impl Edit {
+    pub(super) fn command(self, key: &str) -> String {
+        match self {
+            Edit::Put(Shape::String, value) => format!("SET {key} {value}"),
+            Edit::Put(_, value) => format!("HSET {key} field {value}"),
+            Edit::Increment(Shape::String, amount) => format!("INCRBY {key} {amount}"),
+            Edit::Increment(_, amount) => format!("HINCRBY {key} field {amount}"),
+            Edit::DeleteField => format!("HDEL {key} field"),
+            Edit::Add(member) => format!("SADD {key} {member}"),
+            Edit::Remove(member) => format!("SREM {key} {member}"),
+            Edit::Delete => format!("DEL {key}"),
+        }
+    }
+
+    fn shape(self) -> Option<Shape> {
+        match self {
+            Edit::Put(shape, _) | Edit::Increment(shape, _) => Some(shape),
+            Edit::DeleteField => Some(Shape::Hash),
+            Edit::Add(_) | Edit::Remove(_) => Some(Shape::Set),
+            Edit::Delete => None,
+        }
+    }
+
+    fn replaces(self, earlier: Edit) -> bool {
+        self.shape() != earlier.shape()
+            || match self {
+                Edit::Put(..) | Edit::DeleteField | Edit::Delete => true,
+                Edit::Remove(member) => earlier == Edit::Add(member),
+                Edit::Increment(..) | Edit::Add(_) => false,
+            }
+    }
+}
+
+impl Edits {
+    pub(super) fn new(rng: &mut ChaCha8Rng) -> Edits {
+        Edits { shape: Shape::ALL.get(rng.random_range(0..5)).copied(), writes: Vec::new() }
+    }
+
+    pub(super) fn takes_writes(&self) -> bool {
+        self.writes.len() < WRITES_MAX
+    }
+
+    pub(super) fn draw(&self, rng: &mut ChaCha8Rng) -> Edit {
+        let shape = self.shape.unwrap_or(*Shape::ALL.choose(rng).expect("not empty"));
+        match (shape, rng.random_range(0..10)) {
+            (_, 0) => Edit::Delete,
+            (Shape::Set, 1..=4) => Edit::Remove(rng.random_range(0..3)),
+            (Shape::Set, _) => Edit::Add(rng.random_range(0..3)),
+            (Shape::Hash, 1) => Edit::DeleteField,
+            (_, 1..=4) => Edit::Put(shape, rng.random_range(1..1_000) * 1_000_000),
+            _ => Edit::Increment(shape, rng.random_range(1..10_000)),
+        }
+    }
+
+    /// Adds a write whose node had applied the writes `seen`.
+    pub(super) fn record(&mut self, edit: Edit, dots: [Dot; 2], seen: u32) {
+        self.writes.push(Applied { edit, dots, seen });
+    }
+
+    /// Returns the writes that a replica has applied; `None` if it has a part of one.
+    pub(super) fn applied(&self, vector: &VersionVector) -> Option<u32> {
+        self.writes.iter().enumerate().try_fold(0, |applied, (index, write)| {
+            let [has_first, has_last] = write.dots.map(|dot| vector.covers(dot));
+            (has_first == has_last).then_some(applied | u32::from(has_last) << index)
+        })
+    }
+
+    /// Checks the replies to the reads of all types at a node that has applied some writes. Returns
+    /// true if the result depends on concurrent writes.
+    pub(super) fn judge(&self, applied: u32, replies: &[Reply]) -> Result<bool, String> {
+        let writes = || self.writes.iter().enumerate().filter(|(index, _)| applied >> index & 1 == 1);
+        let is_replaced = |index: usize, edit| {
+            writes().any(|(_, later)| later.seen >> index & 1 == 1 && later.edit.replaces(edit))
+        };
+        let remaining = writes().filter(|(index, write)| !is_replaced(*index, write.edit));
+        let remaining: Vec<_> = remaining
+            .filter(|(_, write)| matches!(write.edit, Edit::Put(..) | Edit::Increment(..) | Edit::Add(_)))
+            .collect();
+        let edits: Vec<Edit> = remaining.iter().map(|(_, write)| write.edit).collect();
+        let shown = edits.iter().filter_map(|edit| edit.shape()).min();
+        for (shape, reply) in Shape::ALL.into_iter().zip(replies) {
+            let is_right = match reply {
+                Reply::Error(error) => error.starts_with("WRONGTYPE") && shown.is_some_and(|is| is != shape),
+                reply => shown.is_none_or(|is| is == shape) && allowed(shape, &edits).contains(reply),
+            };
+            if !is_right {
+                let history: Vec<_> =
+                    writes().map(|(index, write)| (index, write.edit, write.seen)).collect();
+                return Err(format!("the replies are {replies:?}, but {edits:?} remain of {history:?}"));
+            }
+        }
+        let is_concurrent = |(index, write): &(usize, &Applied)| {
+            writes().any(|(other, of)| other != *index && (write.seen >> other | of.seen >> index) & 1 == 0)
+        };
+        Ok(remaining.iter().any(is_concurrent))
+    }
+}
+
+/// Returns the replies that the read of a type may give after the remaining writes.
+fn allowed(shape: Shape, edits: &[Edit]) -> Vec<Reply> {
+    let mut values = Vec::new();
+    let mut sum = None;
+    let mut members = BTreeSet::new();
+    for edit in edits.iter().filter(|edit| edit.shape() == Some(shape)) {
+        match edit {
+            Edit::Put(_, value) => values.push(*value),
+            Edit::Increment(_, amount) => *sum.get_or_insert(0) += amount,
+            Edit::Add(member) => drop(members.insert(*member)),
+            Edit::DeleteField | Edit::Remove(_) | Edit::Delete => {}
+        }
+    }
+    let text = |number: i64| Reply::bulk(number.to_string());
+    if shape == Shape::Set {
+        vec![Reply::Set(members.into_iter().map(i64::from).map(text).collect())]
+    } else if values.is_empty() {
+        vec![sum.map_or(Reply::Null, text)]
+    } else {
+        values.into_iter().map(|value| text(value + sum.unwrap_or(0))).collect()
+    }
+}

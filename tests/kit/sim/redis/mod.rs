@@ -1,0 +1,162 @@
+//! Clients of Redis, in runs with the option `redis`. They run commands at any node, as if each
+//! node were a home. `ledger` judges their reads, and `publications` their messages.
+
+mod ledger;
+mod publications;
+
+use super::Simulation;
+use super::machine::{Machine, node_id};
+use ledger::{Edits, Shape};
+use meridian_core::id::{Dot, NodeId, ShardId};
+use meridian_core::name::{Bucket, Key};
+use meridian_redis::command::Command;
+use meridian_redis::job::{Job, Next, Run, Unit};
+use meridian_redis::reply::Reply;
+use meridian_redis::store::Audience;
+use meridian_redis::terms::Terms;
+use publications::{Announcements, LastWrite};
+use rand::RngExt;
+use std::sync::Arc;
+
+/// Number of keys that clients write at a time.
+const KEYS: usize = 3;
+
+/// The keys and the messages of all clients.
+#[derive(Default)]
+pub(super) struct RedisClients {
+    /// The writes to each key. Its name is the index.
+    keys: Vec<Edits>,
+    /// The keys that clients write now.
+    written: [Option<usize>; KEYS],
+    announcements: Announcements,
+}
+
+impl Simulation {
+    /// Adds the commands of a client to some turns. Nodes tick together, so their writes are often
+    /// concurrent.
+    pub(super) fn use_redis(&mut self, at: usize, has_tick: bool) -> Result<(), String> {
+        self.follow_listener(at);
+        let Machine { node, .. } = &self.machines[at];
+        let serves = at < self.plan.data_nodes() && node.is_member() && !node.is_returning();
+        if !self.options.redis || !has_tick || !serves || self.is_ending || self.rng.redis.random() {
+            return Ok(());
+        }
+        let RedisClients { keys, written, .. } = &mut self.redis;
+        let rng = &mut self.rng.redis;
+        let place = &mut written[rng.random_range(0..KEYS)];
+        place.take_if(|key| !keys[*key].takes_writes());
+        let key = *place.get_or_insert_with(|| {
+            keys.push(Edits::new(rng));
+            keys.len() - 1
+        });
+        let earlier = rng.random_range(key.saturating_sub(4 * KEYS)..=key);
+        self.read_redis_key(at, earlier)?;
+        if self.rng.redis.random_ratio(2, 3) && !self.machines[at].is_nearly_full() {
+            self.write_redis_key(at, key)?;
+            self.read_redis_key(at, key)?;
+        }
+        if self.rng.redis.random() {
+            self.announce(at)?;
+        }
+        Ok(())
+    }
+
+    /// Checks at the end that all nodes give the same replies.
+    pub(super) fn check_redis_keys(&mut self) -> Result<(), String> {
+        for key in 0..self.redis.keys.len() {
+            let mut first = None;
+            for at in 0..self.plan.data_nodes() {
+                let replies = self.read_redis_key(at, key)?;
+                if replies.is_none() || *first.get_or_insert_with(|| replies.clone()) != replies {
+                    return Err(format!(
+                        "n{} reads the Redis key {key} as {replies:?}, n1 as {first:?}",
+                        at + 1
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn write_redis_key(&mut self, at: usize, key: usize) -> Result<(), String> {
+        let shard = self.shard_of_redis_key(key);
+        let Some(seen) = self.applied_edits(at, key) else { return Ok(()) };
+        let edit = self.redis.keys[key].draw(&mut self.rng.redis);
+        let author = self.author(at, shard);
+        let before = self.made(at, shard, author);
+        self.run_redis(at, &edit.command(&key.to_string()))?;
+        let made = self.made(at, shard, author);
+        if made > before {
+            let dot = Dot::new(author, made);
+            self.redis.keys[key].record(edit, [Dot::new(author, before + 1), dot], seen);
+            let run = self.machines[at].node.origin();
+            self.note_write(LastWrite { node: at, run, shard, dot, at_us: self.now_us });
+        }
+        Ok(())
+    }
+
+    /// Reads a key as each type, and judges the replies. Returns `None` if the node cannot show it.
+    fn read_redis_key(&mut self, at: usize, key: usize) -> Result<Option<Vec<Reply>>, String> {
+        let commands = Shape::ALL.map(|shape| shape.read(&key.to_string()));
+        let replies: Vec<_> =
+            commands.iter().map(|line| self.run_redis(at, line)).collect::<Result<_, _>>()?;
+        let Some(applied) = self.applied_edits(at, key) else { return Ok(None) };
+        let judged = self.redis.keys[key].judge(applied, &replies);
+        let is_merged = judged.map_err(|why| format!("n{}, Redis key {key}: {why}", at + 1))?;
+        self.figures.redis_merges += u64::from(is_merged);
+        Ok(Some(replies))
+    }
+
+    /// Returns the writes to a key that a node shows; `None` if it shows none, or a part of one.
+    fn applied_edits(&self, at: usize, key: usize) -> Option<u32> {
+        let shard = self.shard_of_redis_key(key);
+        let machine = &self.machines[at];
+        let replica =
+            machine.node.replica(shard).filter(|_| machine.can_show(shard) && machine.node.is_switched());
+        self.redis.keys[key].applied(replica?.vector())
+    }
+
+    fn shard_of_redis_key(&self, key: usize) -> ShardId {
+        let key = Key::new(key.to_string().as_bytes()).expect("a valid key");
+        self.plan.config.shards.shard_of(&Bucket::of_database(0), &key)
+    }
+
+    /// Runs a command in the turn of a node.
+    fn run_redis(&mut self, at: usize, line: &str) -> Result<Reply, String> {
+        let words = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
+        let units = [Unit::Command(Command::new(0, words).expect("a valid command"))].into();
+        let mut run = Run::new(Job { units, terms: Arc::new(Terms::unlimited(1 << 20)), shards: None });
+        let audience =
+            Everybody((0..self.machines.len()).filter(|other| *other != at).map(node_id).collect());
+        let Machine { node, disk, clock, .. } = &mut self.machines[at];
+        let ran =
+            node.transaction(clock.now(self.now_us), disk, |transaction| run.step(transaction, &audience));
+        ran.map_err(|error| format!("the node reports an error of a healthy disk: {error}"))?;
+        self.trace(|_| format!("n{}: {line}: {:?}", at + 1, run.replies));
+        match run.next() {
+            Next::Refused(refusal) => Ok(Reply::error(format!("TRYAGAIN {refusal}"))),
+            next => run.replies.pop().ok_or_else(|| format!("{line} has no reply: {next:?}")),
+        }
+    }
+}
+
+/// One subscriber of every channel at this node, and one at each of these others.
+struct Everybody(Vec<NodeId>);
+
+impl Audience for Everybody {
+    fn audience(&self, channel: &[u8]) -> (usize, Vec<NodeId>) {
+        (self.subscribers(channel), self.0.clone())
+    }
+
+    fn subscribers(&self, _: &[u8]) -> usize {
+        self.0.len() + 1
+    }
+
+    fn names(&self) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
+
+    fn patterns(&self) -> usize {
+        0
+    }
+}
