@@ -32,9 +32,10 @@ pub(super) fn bad_subcommand(words: &[Vec<u8>], supported: &[&str]) -> Error {
 pub(super) fn info(server: &RedisServer, service: &Service, sections: &[Vec<u8>]) -> Reply {
     let server_lines = format!(
         "redis_version:{VERSION}\r\nredis_mode:standalone\r\nserver_name:meridian\r\nmeridian_version:{}\r\n\
-         meridian_node:{}\r\nprocess_id:{}\r\ntcp_port:{}\r\nuptime_in_seconds:{}",
+         meridian_node:{}\r\nmeridian_home:{}\r\nprocess_id:{}\r\ntcp_port:{}\r\nuptime_in_seconds:{}",
         env!("CARGO_PKG_VERSION"),
         service.state.served_by,
+        service.home_name(),
         std::process::id(),
         server.port,
         server.started.elapsed().as_secs()

@@ -111,17 +111,18 @@ impl Service {
     pub(super) async fn ask_home<T: Wire>(&self, home: NodeId, frame: &[u8]) -> Result<T, ServiceError> {
         let opened = timeout(ANSWER_TIME_MAX, self.peers.open_call(home, Forwarding::Frames)).await;
         let mut stream = opened.ok().and_then(Result::ok).ok_or_else(ServiceError::no_data_node)?;
+        let mut is_sent = false;
         let exchange = async {
-            write_frame(&mut stream, frame).await.ok()?;
+            // A node that refuses a long call answers before it has read it.
+            is_sent = write_frame(&mut stream, frame).await.is_ok();
             let length = stream.read_u32().await.ok()?;
             read_frame::<Served<T>>(self, &mut stream, length).await
         };
-        timeout(ANSWER_TIME_MAX, exchange)
-            .await
-            .ok()
-            .flatten()
-            .ok_or_else(|| ServiceError::unanswered(false))?
-            .result
+        match timeout(ANSWER_TIME_MAX, exchange).await.ok().flatten() {
+            Some(served) => served.result,
+            None if is_sent => Err(ServiceError::unanswered(false)),
+            None => Err(ServiceError::no_data_node()),
+        }
     }
 
     /// Runs all of a job, with one part for the shards of each set of holders.

@@ -21,6 +21,12 @@ impl Service {
         self.homes(None).first().copied().filter(|home| *home != self.peers.own())
     }
 
+    /// Returns the name of the node that runs all jobs; an empty one if there is none.
+    pub(crate) fn home_name(&self) -> String {
+        let home = self.homes(None).first().copied();
+        self.peers.names(|view| Some(view.member.node()) == home)
+    }
+
     /// Returns the connected nodes that hold a shard, or all shards, in the order in which to ask
     /// them. Without a shard it returns none if jobs must be divided.
     pub(super) fn homes(&self, shard: Option<ShardId>) -> Vec<NodeId> {
