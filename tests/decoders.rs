@@ -24,7 +24,7 @@ const MUTATIONS: u64 = 50_000;
 
 /// For each encoded type, a target that decodes it. A type that is only a part of others has the
 /// target of one of these.
-const TYPES: [(&str, &str); 73] = [
+const TYPES: [(&str, &str); 74] = [
     ("RepairResponse", "answer"),
     ("RepairRequest", "ask"),
     ("Cell<P>", "head-cell"),
@@ -42,6 +42,7 @@ const TYPES: [(&str, &str); 73] = [
     ("VoterState", "voter-state"),
     ("ContentType", "content-type"),
     ("Context", "context"),
+    ("KeyMark", "key-mark"),
     ("Delta", "delta"),
     ("Dot", "small-values"),
     ("Double", "double"),

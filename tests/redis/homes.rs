@@ -1,6 +1,6 @@
 //! Clients of several nodes that share a home, and WAIT.
 
-use crate::setup::{connect_all, expect};
+use crate::setup::{connect_all, expect, wait_for};
 use meridian_tests::cluster::Cluster;
 use meridian_tests::process::{NodeProcess, Scratch, wait_until};
 use meridian_tests::redis::{self, PATIENCE};
@@ -100,4 +100,48 @@ fn a_node_that_is_its_own_home_needs_no_other_and_wait_counts_the_copies() {
     cluster.heal(1).unwrap();
     assert_eq!(second.receive().unwrap(), Frame::Integer(2));
     expect(far, r#"GET k -> "2"; WAIT x 0 -> -ERR value is not an integer…; WAIT 1 -1 -> -ERR timeout…"#);
+}
+
+/// Returns the position of a node's home.
+fn home(connection: &mut Connection) -> usize {
+    let info = connection.say("INFO server");
+    let (_, name) = info.split_once("meridian_home:n").expect("INFO names the home");
+    name[..1].parse::<usize>().expect("a digit") - 1
+}
+
+fn cut(cluster: &Cluster, node: usize, from: &[usize]) {
+    let names: Vec<&str> = from.iter().map(|other| cluster.nodes[*other].name()).collect();
+    cluster.request(node, "PUT", "/v1/dev/links", &format!(r#"{{"cut":{names:?}}}"#)).expect("the node cuts");
+}
+
+#[test]
+fn a_gateway_leaves_a_home_that_is_cut_off_and_wait_confirms_no_write_that_died_with_its_home() {
+    let scratch = Scratch::new("redis-home-cut-off");
+    let mut cluster =
+        redis::start(&scratch, &["--shards=1", "--shards=1", "--shards=1", "--shards=1 --gateway"]);
+    wait_healthy(&cluster);
+    let mut connections = connect_all(&cluster);
+    let first = home(&mut connections[3]);
+    let [second, third] = [1, 2].map(|step| (first + step) % 3);
+    expect(&mut connections[3], "SET k old; WAIT 2 0 -> 2");
+
+    cut(&cluster, first, &[second, third]);
+    let has_moved = |connections: &mut [Connection]| {
+        [second, third].iter().all(|at| home(&mut connections[*at]) != first)
+    };
+    wait_until(PATIENCE, || has_moved(&mut connections), String::new);
+    expect(&mut connections[second], "SET k new");
+    wait_for(&mut connections[3], "GET k", r#""new""#);
+
+    // With all data nodes alone, the first one takes the gateway's writes.
+    cut(&cluster, second, &[third]);
+    wait_for(&mut connections[3], "GET k", r#""old""#);
+    expect(&mut connections[3], "SET only 1; WAIT 1 100 -> 0");
+    cluster.nodes[first].kill().unwrap();
+    cluster.heal(second).unwrap();
+    wait_until(PATIENCE, || home(&mut connections[3]) != first, String::new);
+    expect(&mut reconnect(&cluster.nodes[3]), "SET other 1; WAIT 1 0 -> 1");
+    expect(&mut connections[3], "GET only -> nil; SET later 1; WAIT 1 500 -> 0");
+    cluster.nodes[first].restart().unwrap();
+    expect(&mut connections[3], r#"WAIT 2 0 -> 2; GET only -> "1""#);
 }

@@ -10,7 +10,7 @@ use crate::terms::Terms;
 use meridian_core::cell::Type;
 use meridian_core::expiry::{ClusterTime, Lifetime};
 use meridian_core::feed::FeedSource;
-use meridian_core::id::ShardId;
+use meridian_core::id::{Dot, ShardId};
 use meridian_core::name::{Bucket, DATABASES, Key};
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::{Write, WriteRequest, Written};
@@ -76,8 +76,8 @@ pub(crate) struct Call<'a> {
     pub(crate) deadline: Option<Instant>,
     /// True after the first write.
     pub(crate) has_written: bool,
-    /// The shards that the job has written.
-    pub(crate) written: &'a mut Vec<ShardId>,
+    /// The deltas that the job has made.
+    pub(crate) written: &'a mut Vec<(ShardId, Dot)>,
 }
 
 impl Call<'_> {
@@ -168,9 +168,8 @@ impl Call<'_> {
         let written =
             self.writer().write(key, &WriteRequest { named, lifetime, ..WriteRequest::of(write) })?;
         self.has_written = true;
-        if !self.written.contains(&name.shard) {
-            self.written.push(name.shard);
-        }
+        let last = self.writer().last_dot(name.shard);
+        self.written.extend(last.map(|dot| (name.shard, dot)));
         Ok(written)
     }
 

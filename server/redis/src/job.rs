@@ -13,11 +13,11 @@ use crate::reply::Reply;
 use crate::store::{Audience, Store};
 use crate::table::Keys;
 use crate::terms::Terms;
-use meridian_core::id::ShardId;
+use meridian_core::id::{Dot, ShardId};
 use meridian_core::name::Key;
 use meridian_core::plain_key::{KeyMark, PlainKey};
 use meridian_core::types::Refusal;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -29,6 +29,9 @@ const STEP_BYTES_MAX: usize = 1 << 20;
 const STEP_SCRIPT_TIME_MAX: Duration = Duration::from_millis(2);
 /// Number of bytes of replies after which a run ends. The client gets them before the job goes on.
 const REPLY_BYTES_MAX: usize = 4 << 20;
+
+/// Number of noted deltas beyond which only the last one of each shard is kept.
+const WRITTEN_MAX: usize = 1_024;
 
 /// Commands of one client, in their order.
 #[derive(Clone, Debug)]
@@ -122,8 +125,8 @@ pub struct Run {
     pub job: Job,
     /// The replies to the units that have run.
     pub replies: Vec<Reply>,
-    /// The shards that they have written.
-    pub written: Vec<ShardId>,
+    /// The deltas that they have made, in their order.
+    pub written: Vec<(ShardId, Dot)>,
     reply_bytes: usize,
     /// The state of the first unit, if it is a FLUSHDB or FLUSHALL under way.
     flush: Option<Flush>,
@@ -200,6 +203,9 @@ impl Run {
                 break;
             }
             is_long = false;
+        }
+        if self.written.len() > WRITTEN_MAX {
+            self.written = Vec::from_iter(self.written.drain(..).collect::<BTreeMap<_, _>>());
         }
         bytes
     }

@@ -2,7 +2,7 @@
 
 use meridian_core::expiry::ClusterTime;
 use meridian_core::feed::FeedSource;
-use meridian_core::id::{NodeId, ShardId};
+use meridian_core::id::{Dot, NodeId, ShardId};
 use meridian_core::name::ShardCount;
 use meridian_core::node::{Room, Transaction};
 use meridian_core::replica::write::{WriteRequest, Written};
@@ -38,6 +38,9 @@ pub trait Writer {
 
     /// Writes a key.
     fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal>;
+
+    /// Returns the last delta that this node has made in a shard.
+    fn last_dot(&self, shard: ShardId) -> Option<Dot>;
 
     /// Sends a message to the subscribers at this node and at some others.
     fn publish(&mut self, channel: Vec<u8>, payload: Vec<u8>, to: Vec<NodeId>);
@@ -87,6 +90,10 @@ impl Writer for Transaction<'_> {
 
     fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal> {
         self.write(key, request)
+    }
+
+    fn last_dot(&self, shard: ShardId) -> Option<Dot> {
+        self.last_dot(shard)
     }
 
     fn publish(&mut self, channel: Vec<u8>, payload: Vec<u8>, to: Vec<NodeId>) {

@@ -54,7 +54,7 @@ pub use hello::Build;
 pub use link::Vectors;
 pub use members::{Member, core_role};
 pub use status::{StatusDetails, StatusReport, StrongDetails, milliseconds};
-pub use table::{DataNode, PeerStatus, PeerView};
+pub use table::{ConnectedNode, DataNode, PeerStatus, PeerView};
 
 use crate::disk::data_dir::DataDir;
 use crate::metrics::Metrics;
@@ -362,9 +362,8 @@ impl Peers {
         self.0.table().data_nodes()
     }
 
-    /// Returns the connected data nodes, each with the time of the monotonic clock at which it
-    /// connected, in milliseconds.
-    pub fn connected(&self) -> Vec<(NodeId, u64)> {
+    /// Returns the connected data nodes, in no order. This is cheaper than [`Peers::data_nodes`].
+    pub fn connected(&self) -> Vec<ConnectedNode> {
         self.0.table().connected()
     }
 

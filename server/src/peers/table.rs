@@ -68,6 +68,17 @@ pub struct DataNode {
     pub round_trip: Duration,
 }
 
+/// A connected data node, as the choice of a home needs it.
+#[derive(Clone, Copy, Debug)]
+pub struct ConnectedNode {
+    /// Id of the node.
+    pub id: NodeId,
+    /// Time of the monotonic clock at which it connected, in milliseconds.
+    pub since_ms: u64,
+    /// True if it has sent nothing for so long that its connection is about to end.
+    pub is_silent: bool,
+}
+
 /// The connection to a peer.
 pub(super) struct Link {
     pub(super) connection: Connection,
@@ -196,10 +207,15 @@ impl PeerTable {
         nodes.into_iter().map(|(_, node)| node).collect()
     }
 
-    /// Returns the connected data nodes, each with the time at which it connected.
-    pub(super) fn connected(&self) -> Vec<(NodeId, u64)> {
+    /// Returns the connected data nodes, without asking their connections for statistics.
+    pub(super) fn connected(&self) -> Vec<ConnectedNode> {
         let of_data_nodes = self.links.iter().filter(|(_, link)| link.member.role == Role::Data);
-        of_data_nodes.map(|(node, link)| (*node, link.since_ms)).collect()
+        let connected = |(id, link): (&NodeId, &Link)| ConnectedNode {
+            id: *id,
+            since_ms: link.since_ms,
+            is_silent: link.last_packet.elapsed() >= ALIVE,
+        };
+        of_data_nodes.map(connected).collect()
     }
 
     pub(super) fn record_failure(&mut self, peer: NodeId) {

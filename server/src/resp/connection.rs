@@ -1,7 +1,7 @@
 //! One connection: it takes the requests that have arrived, runs them as a job, and sends the
 //! replies in their order. An unknown outcome closes it. An idle one stays.
 
-use super::link::Link;
+use super::link::ClientLink;
 use super::pipeline::Pipeline;
 use super::server::RedisServer;
 use super::session::{self, NO_AUTH, Session};
@@ -81,7 +81,7 @@ pub(crate) async fn serve(server: Arc<RedisServer>, service: Service, accepted: 
     service.metrics.redis_connections.increment(1);
     server.wait_until_open().await;
     let mut connection = Connection {
-        link: Link::new(socket, &server.held_bytes),
+        link: ClientLink::new(socket, &server.held_bytes),
         session: Session::new(&server, &service, arrival.client),
         pipeline: Pipeline::default(),
         subscriptions: Subscriptions::default(),
@@ -112,7 +112,7 @@ async fn open(server: &RedisServer, tls: Option<&Tls>, tcp: TcpStream) -> Option
 }
 
 struct Connection<'a> {
-    link: Link<'a>,
+    link: ClientLink<'a>,
     session: Session<'a>,
     pipeline: Pipeline,
     subscriptions: Subscriptions,

@@ -29,7 +29,7 @@ const UNCOUNTED_BYTES: usize = 64 << 10;
 const CLOSING_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The socket of a client, with its buffers.
-pub(super) struct Link<'a> {
+pub(super) struct ClientLink<'a> {
     socket: Socket,
     parser: Parser,
     input: Vec<u8>,
@@ -55,9 +55,9 @@ impl Drop for HeldBytes<'_> {
     }
 }
 
-impl<'a> Link<'a> {
+impl<'a> ClientLink<'a> {
     pub(super) fn new(socket: Socket, held_bytes: &'a AtomicUsize) -> Self {
-        Link {
+        ClientLink {
             socket,
             parser: Parser::default(),
             input: Vec::new(),

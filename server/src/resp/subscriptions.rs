@@ -2,7 +2,7 @@
 //! messages that follow.
 
 use crate::auth::{Caller, Right};
-use crate::node::channels::{Channels, Delivery, Inbox, Topic};
+use crate::node::channels::{Channels, Delivery, SubscriberInbox, Topic};
 use crate::service::Service;
 use meridian_core::name::{Bucket, KEY_BYTES_MAX};
 use meridian_redis::glob;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 pub(super) struct Subscriptions {
     topics: BTreeSet<Topic>,
     /// Set by the first subscription.
-    receiver: Option<(Arc<Channels>, Arc<Inbox>)>,
+    receiver: Option<(Arc<Channels>, Arc<SubscriberInbox>)>,
     /// True if the peers may not know the last change.
     has_changed: bool,
 }

@@ -8,8 +8,8 @@ use super::reply::{
     OperationReply, Precision, Reached, ReadReply, Served, WriteReply,
 };
 use super::request::{
-    BatchCall, BucketsCall, CallOptions, ListCall, ReadCall, ReplicasCall, Since, StaleCall, StrongWatchCall,
-    TIMEOUT, WatchCall, WriteCall,
+    BatchCall, BucketsCall, CallOptions, JobCall, ListCall, ReadCall, ReplicasCall, Since, StaleCall,
+    StrongWatchCall, TIMEOUT, WatchCall, WriteCall,
 };
 use super::wire::{Wire, decode, encode};
 use crate::decoder::Decoder;
@@ -21,7 +21,7 @@ use meridian_core::codec::Encode as _;
 use meridian_core::context::Context;
 use meridian_core::feed::Selection;
 use meridian_core::hlc::Hlc;
-use meridian_core::id::{Dot, OriginId, ShardId};
+use meridian_core::id::{Dot, NodeId, OriginId, ShardId};
 use meridian_core::listing::{Entry, ListedKey, ListedValue, Position, Query};
 use meridian_core::name::{Bucket, ContentType, Key, Member};
 use meridian_core::node::{Level, Operation, Request};
@@ -97,8 +97,12 @@ fn calls() -> Vec<Vec<u8>> {
         PeerCall::BackupShard(ShardId(3)),
         PeerCall::BackupStrong(7),
         PeerCall::Settle,
-        PeerCall::Job(job()),
-        PeerCall::Replicas(ReplicasCall { shards: [ShardId(3)].into(), wanted: 2, timeout: TIMEOUT }),
+        PeerCall::Job(JobCall { job: job(), rivals: vec![NodeId(7)] }),
+        PeerCall::Replicas(ReplicasCall {
+            shards: vec![(ShardId(3), vec![Dot::new(OriginId(7), 1)])],
+            wanted: 2,
+            timeout: TIMEOUT,
+        }),
         PeerCall::List(ListCall { bucket, query }),
         PeerCall::Watch(WatchCall { selection, since: Since::Cursor(FeedCursor::default()) }),
     ];
@@ -182,7 +186,7 @@ fn answers() -> Vec<Vec<u8>> {
             ],
             reached,
         }),
-        served(JobReply { replies: job_replies(), written: vec![ShardId(3)] }),
+        served(JobReply { replies: job_replies(), written: vec![(ShardId(3), Dot::new(OriginId(7), 1))] }),
         served(ListReply { entries, next: Some(Position(b"q".into())), staleness_ms: Some(3) }),
         served(BucketsReply { last: Some(counted.bucket.clone()), buckets: vec![counted] }),
         encode(&FeedEvent::Changes(vec![ChangedKey { key, node: Some("n1".into()), hlc: Some(Hlc(5)) }])),

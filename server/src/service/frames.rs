@@ -9,8 +9,8 @@ use super::reply::{
     Precision, Reached, ReadReply, Served, WriteReply,
 };
 use super::request::{
-    BatchCall, BucketsCall, CallOptions, Consistency, LIMIT_MAX, ListCall, ReadCall, ReplicasCall, ShardSet,
-    Since, StaleCall, StrongWatchCall, TIMEOUT_MAX, WantsValue, WatchCall, WriteCall,
+    BatchCall, BucketsCall, CallOptions, Consistency, JobCall, LIMIT_MAX, ListCall, ReadCall, ReplicasCall,
+    ShardSet, Since, StaleCall, StrongWatchCall, TIMEOUT_MAX, WantsValue, WatchCall, WriteCall,
 };
 use super::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
 use crate::node::published::SessionToken;
@@ -22,7 +22,7 @@ use meridian_core::context::Context;
 use meridian_core::expiry::{Lifetime, Ttl};
 use meridian_core::feed::Selection;
 use meridian_core::hlc::Hlc;
-use meridian_core::id::{Dot, ShardId};
+use meridian_core::id::{Dot, NodeId, ShardId};
 use meridian_core::idempotency::KeyedRequest;
 use meridian_core::listing::{Entry, ListedKey, ListedValue, Position, Query};
 use meridian_core::name::{Bucket, ContentType, Key, Member};
@@ -36,7 +36,6 @@ use meridian_core::types::counter::CounterOp;
 use meridian_core::types::flag::FlagOp;
 use meridian_core::types::map::FieldWrite;
 use meridian_core::types::set::{SetChange, SetOp};
-use meridian_redis::job::Job;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,7 +55,7 @@ pub(super) enum PeerCall {
     /// Asks for all strong keys, at this revision or a later one.
     BackupStrong(u64),
     Settle,
-    Job(Job),
+    Job(JobCall),
     Replicas(ReplicasCall),
 }
 
@@ -71,6 +70,7 @@ wire_structs! {
     ListCall { bucket, query };
     BucketsCall { only, prefix, after, limit } if has_valid_limit;
     WatchCall { selection, since };
+    JobCall { job, rivals };
     ReplicasCall { shards, wanted, timeout };
     StrongWatchCall { selection, current, after };
     Request { bucket, key, operation };
@@ -86,7 +86,7 @@ wire_enums! {
     PeerCall {
         1 Read(call), 2 Write(call), 3 Batch(call), 4 List(call), 5 Watch(call), 6 Stale(call),
         7 StrongWatch(call), 8 MisnamedBucket, 9 Buckets(call), 10 BackupShard(shard),
-        11 BackupStrong(revision), 12 Settle, 13 Job(job), 14 Replicas(call)
+        11 BackupStrong(revision), 12 Settle, 13 Job(call), 14 Replicas(call)
     }
     StaleCall { 1 Get(bucket, key, precondition), 2 List(call) }
     Precondition { 1 None, 2 Revision(revision), 3 Exists, 4 Absent }
@@ -204,6 +204,7 @@ wire! {
     Member: |name, out| put_bytes(out, name.as_bytes()), |input| Member::from_bytes(input.bytes.bytes()?).ok();
     Field: |name, out| put_bytes(out, name.as_bytes()), |input| Field::from_bytes(input.bytes.bytes()?).ok();
     Position: |position, out| position.0.put(out), |input| Some(Position(Wire::take(input)?));
+    NodeId: |node, out| out.extend(node.0.to_be_bytes()), |input| Some(NodeId(u128::from_be_bytes(input.bytes.array()?)));
     Hlc: |hlc, out| hlc.0.put(out), |input| Some(Hlc(Wire::take(input)?));
     Ttl: |ttl, out| ttl.ms().put(out), |input| Ttl::from_ms(Wire::take(input)?);
     Duration:

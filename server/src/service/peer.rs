@@ -74,8 +74,8 @@ async fn answer(
         PeerCall::Stale(call) => encode(service, Ok(Served::new(service.read_stale_here(call).await, None))),
         PeerCall::MisnamedBucket => encode(service, Ok(Served::new(service.misnamed_bucket().await, None))),
         PeerCall::Settle => encode(service, Ok(Served::new(service.settle(caller, options).await, None))),
-        PeerCall::Job(mut job) => {
-            encode(service, service.run_here(&mut job).await.map(|reply| Served::new(Ok(reply), None)))
+        PeerCall::Job(call) => {
+            encode(service, service.run_for_peer(call).await.map(|reply| Served::new(Ok(reply), None)))
                 .map_err(ServiceError::applied)
         }
         PeerCall::Replicas(call) => {

@@ -7,7 +7,7 @@ use crate::token::FeedCursor;
 use futures_util::stream::BoxStream;
 use meridian_core::context::Context;
 use meridian_core::hlc::Hlc;
-use meridian_core::id::ShardId;
+use meridian_core::id::{Dot, ShardId};
 use meridian_core::listing::{Entry, ListedKey, ListedValue, Position};
 use meridian_core::name::Bucket;
 use meridian_core::node::Level;
@@ -69,8 +69,8 @@ pub(crate) enum Reached {
 pub(crate) struct JobReply {
     /// The reply to each of them.
     pub(crate) replies: Vec<meridian_redis::reply::Reply>,
-    /// The shards that they have written.
-    pub(crate) written: Vec<ShardId>,
+    /// The deltas that they have made.
+    pub(crate) written: Vec<(ShardId, Dot)>,
 }
 
 /// The content of a key, or of a part of it.

@@ -7,7 +7,7 @@ use meridian_api::error::Code;
 use meridian_api::session::Session;
 use meridian_core::cell::Type;
 use meridian_core::feed::Selection;
-use meridian_core::id::ShardId;
+use meridian_core::id::{Dot, NodeId, ShardId};
 use meridian_core::listing::Query;
 use meridian_core::name::{Bucket, Key};
 use meridian_core::node::{Level, Operation, Request};
@@ -15,6 +15,7 @@ use meridian_core::policy::{self, Policy};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::strong::{Precondition, Revision};
+use meridian_redis::job::Job;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -333,10 +334,18 @@ impl ServiceCall for WatchCall {
     }
 }
 
-/// A wait until other holders have shards as they are at the node that is asked.
+/// A Redis job for a home.
+pub(crate) struct JobCall {
+    pub(crate) job: Job,
+    /// The other possible homes that the sender reaches. A node that reaches none of them is cut
+    /// off, and refuses the job.
+    pub(crate) rivals: Vec<NodeId>,
+}
+
+/// A wait until enough holders have some deltas.
 pub(crate) struct ReplicasCall {
-    pub(crate) shards: ShardSet,
-    /// The number of other holders that ends the wait.
+    pub(crate) shards: Vec<(ShardId, Vec<Dot>)>,
+    /// The number of holders, besides the first one, that ends the wait.
     pub(crate) wanted: usize,
     pub(crate) timeout: Duration,
 }

@@ -17,6 +17,7 @@ use meridian_core::name::{
     Member,
 };
 use meridian_core::path::{Field, Path};
+use meridian_core::plain_key::KeyMark;
 use meridian_core::policy::{OPERATIONS, Policy};
 use meridian_core::receipt::{Double, Receipt};
 use meridian_core::repair::{CanonicalRow, RepairRequest, RepairResponse, RowKey};
@@ -28,11 +29,12 @@ use std::fmt::Debug;
 const LISTS: u64 = 64;
 const DELTAS: u64 = FOOTPRINT_PER_BYTE_MAX as u64;
 
-pub(super) const TARGETS: [Target; 22] = [
+pub(super) const TARGETS: [Target; 23] = [
     target("delta", canonical::<Delta>, || bytes_of(samples::deltas()), DELTAS),
     target("version-vector", canonical::<VersionVector>, || bytes_of(samples::vectors()), LISTS),
     target("seen", canonical::<Seen>, || bytes_of(samples::seen()), LISTS),
     target("context", canonical::<Context>, || bytes_of(samples::contexts()), LISTS),
+    target("key-mark", canonical::<KeyMark>, key_marks, LISTS),
     target("path", canonical::<Path>, || bytes_of(samples::paths()), LISTS),
     target("content-type", canonical::<ContentType>, || bytes_of(samples::content_types()), LISTS),
     target("head", canonical::<Sibling>, || bytes_of(samples::siblings()), LISTS),
@@ -244,4 +246,9 @@ fn policy(bytes: &[u8]) -> bool {
 
 fn some_policies() -> Vec<Vec<u8>> {
     vec![b"\"multi\"\n\"counter\"\n\"set\"".to_vec(), b"\"register\"\n\n\n\n\n\"flag\"\n\n\"min\"".to_vec()]
+}
+
+/// Returns marks of a key that exists and expires.
+fn key_marks() -> Vec<Vec<u8>> {
+    bytes_of(samples::vectors()).into_iter().map(|vector| [&vector[..], &[1, 1, 9]].concat()).collect()
 }

@@ -20,7 +20,7 @@ pub struct Wait {
 pub enum Condition {
     /// Enough holders have everything that the vector covers on disk.
     Copied(VersionVector, Level),
-    /// This many other holders have everything that the vector covers on disk.
+    /// More than this many holders have everything that the vector covers on disk.
     Replicated(VersionVector, usize),
     /// This node has everything that enough holders had when the wait began.
     Newest(Level),

@@ -9,7 +9,7 @@ use super::seam::Now;
 use super::{Node, Room, Step};
 use crate::expiry::ClusterTime;
 use crate::feed::FeedSource;
-use crate::id::{NodeId, ShardId};
+use crate::id::{Dot, NodeId, ShardId};
 use crate::name::ShardCount;
 use crate::replica::write::{WriteRequest, Written};
 use crate::rows::KeyRef;
@@ -101,6 +101,13 @@ impl Transaction<'_> {
         assert!(request.keyed.is_none(), "a transaction has no idempotency keys");
         let applied = self.node.apply_write(self.step, key, request, true);
         applied.map(|(made, _)| made.written).map_err(|failure| self.refuse(key.shard, failure))
+    }
+
+    /// Returns the last delta that this node has made in a shard.
+    pub fn last_dot(&self, shard: ShardId) -> Option<Dot> {
+        let replica = &self.node.shards[shard].replica;
+        let seq = replica.vector().at(replica.author());
+        (seq > 0).then(|| Dot::new(replica.author(), seq))
     }
 
     /// Publishes a message, which follows the writes so far.

@@ -274,8 +274,9 @@ impl Node {
                 }
                 waited
             }
-            Condition::Replicated(_, others) => {
-                Waited { copies: holders.len() + 1, wanted: others.saturating_add(1), is_lost: false }
+            Condition::Replicated(vector, others) => {
+                let copies = holders.len() + usize::from(has(vector));
+                Waited { copies, wanted: others.saturating_add(1), is_lost: false }
             }
             Condition::Newest(level) => {
                 let mut waited = match level {

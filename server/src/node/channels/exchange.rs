@@ -39,8 +39,7 @@ impl Channels {
         TopicReceiver { channels: self, key: (peer, tables.ends) }
     }
 
-    /// Waits until all connected peers know the present subscriptions, but at most
-    /// [`CONFIRMATION_TIME_MAX`].
+    /// Waits until all connected peers know the present subscriptions, but at most a second.
     pub async fn confirmed(&self) {
         let version = self.lock().version;
         let mut confirmations = self.confirmations.subscribe();

@@ -25,7 +25,7 @@ pub(super) struct SharedPublication {
 
 /// The deliveries that a subscriber has not taken, in order.
 #[derive(Default)]
-pub struct Inbox {
+pub struct SubscriberInbox {
     unread: Mutex<Unread>,
     changed: Notify,
 }
@@ -67,7 +67,7 @@ impl Drop for SharedPublication {
     }
 }
 
-impl Inbox {
+impl SubscriberInbox {
     /// Takes the oldest delivery, if there is one.
     pub fn take(&self) -> Option<Delivery> {
         let mut unread = self.lock();

@@ -9,7 +9,7 @@ use arc_swap::ArcSwapOption;
 pub use changes::TopicChanges;
 use changes::Untold;
 use inbox::SharedPublication;
-pub use inbox::{Delivery, Inbox};
+pub use inbox::{Delivery, SubscriberInbox};
 use meridian_core::id::NodeId;
 use meridian_core::publication::Publication;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,7 +37,7 @@ pub struct Channels {
 #[derive(Default)]
 struct Tables {
     /// The subscribers at this node, by the addresses of their inboxes.
-    own: Topics<BTreeMap<usize, Arc<Inbox>>>,
+    own: Topics<BTreeMap<usize, Arc<SubscriberInbox>>>,
     /// The numbers of subscribers at each connected peer, by peer and number of the receiver.
     peers: BTreeMap<(NodeId, u64), Topics<usize>>,
     /// Number of changes of `own`.
@@ -83,7 +83,7 @@ impl Channels {
     ///
     /// # Errors
     /// The topic is new, and the node has too many.
-    pub fn subscribe(&self, topic: &Topic, inbox: &Arc<Inbox>) -> Result<(), TooManyTopics> {
+    pub fn subscribe(&self, topic: &Topic, inbox: &Arc<SubscriberInbox>) -> Result<(), TooManyTopics> {
         let mut tables = self.lock();
         tables.own.entry(topic)?.insert(Arc::as_ptr(inbox).addr(), inbox.clone());
         self.announce(tables, topic);
@@ -91,7 +91,7 @@ impl Channels {
     }
 
     /// Ends a subscription.
-    pub fn unsubscribe(&self, topic: &Topic, inbox: &Arc<Inbox>) {
+    pub fn unsubscribe(&self, topic: &Topic, inbox: &Arc<SubscriberInbox>) {
         let mut tables = self.lock();
         let Ok(inboxes) = tables.own.entry(topic) else { return };
         inboxes.remove(&Arc::as_ptr(inbox).addr());

@@ -5,12 +5,12 @@ use crate::service::error::ServiceError;
 use crate::service::frames::PeerCall;
 use crate::service::remote::{ANSWER_TIME_MAX, call_frame, read_frame, write_frame};
 use crate::service::reply::{JobReply, Served};
-use crate::service::request::CallOptions;
+use crate::service::request::{CallOptions, JobCall};
 use crate::service::state::Service;
 use crate::service::wire::Wire;
 use futures_util::future::try_join_all;
 use meridian_api::error::{Code, Outcome};
-use meridian_core::id::{NodeId, ShardId};
+use meridian_core::id::{NodeId, OriginId, Seq, ShardId};
 use meridian_redis::division::Divider;
 use meridian_redis::job::{Job, Unit};
 use meridian_redis::reply::Reply;
@@ -26,8 +26,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 /// Maximum bytes of the replies to a part of a divided job. Beyond it the connection is closed.
 const PART_REPLY_BYTES_MAX: usize = 64 << 20;
 
-/// The shards that a client has written, each with the node that took the last write.
-pub(crate) type WrittenShards = BTreeMap<ShardId, NodeId>;
+/// The last delta of a client's writes in each shard, of each origin.
+pub(crate) type WrittenShards = BTreeMap<(ShardId, OriginId), Seq>;
 
 impl Service {
     /// Runs units from the front of a job, at least one, and removes them from it. Returns their
@@ -57,15 +57,17 @@ impl Service {
         let mut deadline = None;
         loop {
             let mut refusal = None;
-            for home in homes {
+            for home in homes.iter().copied() {
                 let ran = if home == self.peers.own() {
                     self.run_here(job).await
                 } else {
-                    Box::pin(self.run_at(home, job)).await
+                    // If all homes are cut off from each other, the first one must do.
+                    let rivals = if deadline.is_none() { self.rivals(home, &homes) } else { Vec::new() };
+                    Box::pin(self.run_at(home, rivals, job)).await
                 };
                 match ran {
                     Ok(JobReply { replies, written: shards }) => {
-                        written.extend(shards.into_iter().map(|shard| (shard, home)));
+                        written.extend(shards.into_iter().map(|(shard, dot)| ((shard, dot.origin), dot.seq)));
                         return Ok(replies);
                     }
                     Err(error) if error.problem.outcome != Outcome::NotApplied => return Err(error),
@@ -87,11 +89,17 @@ impl Service {
     }
 
     /// Runs units of a job at another node, like [`Service::run_here`].
-    async fn run_at(&self, home: NodeId, job: &mut Job) -> Result<JobReply, ServiceError> {
-        let call = PeerCall::Job(Job { units: mem::take(&mut job.units), ..job.clone() });
+    async fn run_at(
+        &self,
+        home: NodeId,
+        rivals: Vec<NodeId>,
+        job: &mut Job,
+    ) -> Result<JobReply, ServiceError> {
+        let call =
+            PeerCall::Job(JobCall { job: Job { units: mem::take(&mut job.units), ..job.clone() }, rivals });
         let frame = call_frame(&CallOptions::default(), &call);
         if let PeerCall::Job(sent) = call {
-            job.units = sent.units;
+            job.units = sent.job.units;
         }
         let answer = self.ask_home::<JobReply>(home, &frame).await;
         let reply = answer.map_err(|error| match error.problem.outcome {

@@ -5,6 +5,7 @@ use crate::node::published::Published;
 use crate::service::error::ServiceError;
 use crate::service::local::{self, ANSWER_TIME_MAX};
 use crate::service::reply::JobReply;
+use crate::service::request::JobCall;
 use crate::service::state::Service;
 use meridian_api::error::Code;
 use meridian_core::expiry::ClusterTime;
@@ -19,11 +20,20 @@ use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::timeout;
 
 impl Service {
+    /// Runs the job of another node, like [`Service::run_here`], unless this node is cut off.
+    pub(in crate::service) async fn run_for_peer(&self, call: JobCall) -> Result<JobReply, ServiceError> {
+        let JobCall { mut job, rivals } = call;
+        if !rivals.is_empty() && !self.peers.connected().iter().any(|peer| rivals.contains(&peer.id)) {
+            return Err(ServiceError::new(Code::NotReady, "the home is cut off from the other data nodes"));
+        }
+        self.run_here(&mut job).await
+    }
+
     /// Runs units from the front of a job, at least one, and removes them from it.
     ///
     /// # Errors
     /// None has run, or the outcome is unknown.
-    pub(crate) async fn run_here(&self, job: &mut Job) -> Result<JobReply, ServiceError> {
+    pub(super) async fn run_here(&self, job: &mut Job) -> Result<JobReply, ServiceError> {
         self.check_switched("the Redis protocol")?;
         self.check_ready()?;
         self.catch_up_as_home().await;

@@ -2,6 +2,7 @@
 //! alike.
 
 use crate::node::clock;
+use crate::peers::ConnectedNode;
 use crate::service::state::{HomeScope, Service};
 use meridian_core::coordinator::ClusterMap;
 use meridian_core::id::{NodeId, ShardId};
@@ -33,7 +34,7 @@ impl Service {
         let Some(map) = self.node.membership().map() else { return Vec::new() };
         let own = self.peers.own();
         let scope = self.state.home_scope;
-        let mut nodes: Vec<NodeId> = self.peers.connected().into_iter().map(|(node, _)| node).collect();
+        let mut nodes: Vec<NodeId> = self.peers.connected().into_iter().map(|node| node.id).collect();
         nodes.retain(|node| map.members.contains_key(node));
         nodes.extend((!self.forwards()).then_some(own));
         let is_near = |node: &NodeId| *node == own || map.is_in_region(*node, &self.state.region);
@@ -65,6 +66,21 @@ impl Service {
         nodes
     }
 
+    /// Returns those of `homes` that answer this node, and would take the place of `home`.
+    pub(super) fn rivals(&self, home: NodeId, homes: &[NodeId]) -> Vec<NodeId> {
+        let Some(map) = self.node.membership().map() else { return Vec::new() };
+        let region = |node| map.members.get(&node).map(|member| &member.site.region);
+        let is_rival = |node: NodeId| {
+            node != home && (self.state.home_scope == HomeScope::Cluster || region(node) == region(home))
+        };
+        // The home reaches this node.
+        if homes.contains(&self.peers.own()) && is_rival(self.peers.own()) {
+            return Vec::new();
+        }
+        let answering = self.peers.connected().into_iter().filter(|node| !node.is_silent).map(|node| node.id);
+        answering.filter(|node| homes.contains(node) && is_rival(*node)).collect()
+    }
+
     /// Returns the holders of each shard but the system shard; nothing until the shards are placed.
     pub(super) fn holders<'a>(
         &self,
@@ -88,7 +104,7 @@ impl Service {
 
     fn lacks_writes_of_new_peer(&self) -> bool {
         let membership = self.node.membership();
-        self.peers.connected().into_iter().any(|(peer, since_ms)| {
+        self.peers.connected().into_iter().any(|ConnectedNode { id: peer, since_ms, .. }| {
             let now_ms = clock::mono_ms();
             let may_be_home = || {
                 self.state.home_scope == HomeScope::Cluster

@@ -4,10 +4,10 @@ use super::away::WrittenShards;
 use crate::node::clock;
 use crate::service::frames::PeerCall;
 use crate::service::remote::call_frame;
-use crate::service::request::{CallOptions, ReplicasCall, ShardSet};
+use crate::service::request::{CallOptions, ReplicasCall};
 use crate::service::state::Service;
 use futures_util::future::join_all;
-use meridian_core::id::{NodeId, ShardId};
+use meridian_core::id::{Dot, NodeId, ShardId};
 use meridian_core::node::{Condition, Wait};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,56 +19,59 @@ const ROUND_TIME_MAX: Duration = Duration::from_secs(5);
 const ROUND_TIME_MIN: Duration = Duration::from_millis(20);
 
 impl Service {
-    /// Waits until `wanted` other holders have each written shard as it is now, or until the
-    /// deadline. Returns the lowest number of such holders.
+    /// Waits until `wanted` holders besides the first one have a client's writes, or until the
+    /// deadline. Returns the lowest number of such holders among the shards.
     pub(crate) async fn wait_for_replicas(
         &self,
-        written: &mut WrittenShards,
+        written: &WrittenShards,
         wanted: usize,
         deadline: Option<Instant>,
     ) -> usize {
+        let mut shards: BTreeMap<ShardId, Vec<Dot>> = BTreeMap::new();
+        for ((shard, origin), seq) in written {
+            shards.entry(*shard).or_default().push(Dot::new(*origin, *seq));
+        }
+        if shards.is_empty() {
+            shards.insert(ShardId(0), Vec::new());
+        }
         loop {
             let began = Instant::now();
             let timeout = deadline.map_or(ROUND_TIME_MAX, |deadline| ROUND_TIME_MAX.min(deadline - began));
-            let mut by_node: BTreeMap<NodeId, ShardSet> = BTreeMap::new();
-            for (shard, node) in &*written {
-                by_node.entry(*node).or_default().insert(*shard);
+            let mut by_home: BTreeMap<Option<NodeId>, Vec<_>> = BTreeMap::new();
+            for (shard, dots) in &shards {
+                by_home
+                    .entry(self.homes(Some(*shard)).first().copied())
+                    .or_default()
+                    .push((*shard, dots.clone()));
             }
-            if by_node.is_empty() {
-                by_node.extend(self.homes(Some(ShardId(0))).first().map(|home| (*home, [ShardId(0)].into())));
-            }
-            let counts = join_all(by_node.into_iter().map(async |(node, shards)| {
+            let counts = by_home.into_iter().map(async |(home, shards)| {
                 let call = ReplicasCall { shards, wanted, timeout };
-                if node == self.peers.own() {
-                    (node, Some(self.count_replicas(call).await))
-                } else {
-                    (
-                        node,
-                        self.ask_home(node, &call_frame(&CallOptions::default(), &PeerCall::Replicas(call)))
-                            .await
-                            .ok(),
-                    )
+                match home {
+                    None => 0,
+                    Some(home) if home == self.peers.own() => self.count_replicas(call).await,
+                    Some(home) => {
+                        let frame = call_frame(&CallOptions::default(), &PeerCall::Replicas(call));
+                        // A home that does not answer confirms nothing.
+                        self.ask_home(home, &frame).await.unwrap_or(0)
+                    }
                 }
-            }));
-            let counts = counts.await;
-            let lowest = counts.iter().map(|(_, count)| count.unwrap_or(0)).min().unwrap_or(0);
+            });
+            let lowest = join_all(counts).await.into_iter().min().unwrap_or(0);
             if lowest >= wanted || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-                // The client now knows that these writes are in doubt. Its next WAIT is for others.
-                written.retain(|_, node| !counts.contains(&(*node, None)));
                 return lowest;
             }
             sleep_until(began + ROUND_TIME_MIN).await;
         }
     }
 
-    /// Does a round of a wait for the shards of this node.
+    /// Does a round of a wait for shards of this node.
     pub(in crate::service) async fn count_replicas(&self, call: ReplicasCall) -> usize {
         let deadline_ms = clock::mono_ms() + call.timeout.min(ROUND_TIME_MAX).as_millis() as u64;
-        let replicas = self.node.published().replicas.clone();
-        let waits = call.shards.into_iter().filter(|shard| self.shards.contains(*shard)).map(|shard| {
-            let until = Condition::Replicated(replicas.vector(shard).clone(), call.wanted);
-            self.node.wait(Wait { shard, until, deadline_ms })
-        });
+        let waits =
+            call.shards.into_iter().filter(|(shard, _)| self.shards.contains(*shard)).map(|(shard, dots)| {
+                let until = Condition::Replicated(dots.into_iter().collect(), call.wanted);
+                self.node.wait(Wait { shard, until, deadline_ms })
+            });
         let copies = join_all(waits).await.into_iter().map(|waited| waited.map_or(0, |waited| waited.copies));
         copies.min().unwrap_or(0).saturating_sub(1)
     }

@@ -77,6 +77,11 @@ impl<'a> Link<'a> {
         link.queue(&[b"PING"]);
         let hint = if url.has_tls { "" } else { ", and use rediss:// if it needs TLS" };
         let pong = link.receive().map_err(|error| format!("{error}: check the port{hint}"))?;
+        if let Reply::Error(error) = &pong
+            && error.contains("requires TLS")
+        {
+            return Err(link.failed(&"it requires TLS: use rediss://"));
+        }
         let login = match (&url.user[..], &url.password[..]) {
             ([], []) if matches!(pong, Reply::Error(error) if error.starts_with("NOAUTH")) => {
                 let advice = if role == "target" { "MERIDIAN_TOKEN" } else { "REDISCLI_AUTH" };
