@@ -62,7 +62,7 @@ pub struct Replicas<'a> {
     pub now: ClusterTime,
     /// The shards whose keys are listed; `None` for all.
     pub shards: Option<&'a BTreeSet<ShardId>>,
-    /// True if the listed keys are [plain](crate::types::plain).
+    /// True if the listed keys are [`plain`].
     pub is_plain: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Reading a [plain](crate::types::plain) key as one string, hash or set.
+//! Reading a [`plain`] key as one string, hash or set.
 //!
 //! Concurrent writes may give a key several types. It shows a string before a hash, and a hash
 //! before a set. An empty hash or set is absent.
