@@ -14,7 +14,9 @@ const TIME_MAX: Duration = Duration::from_secs(30);
 /// pass different values of `first`, below the ports of `bind_unused`.
 pub(crate) fn free_base(first: u16) -> u16 {
     let is_free = |base: u16| {
-        let tcp = (base..base + 3).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
+        let tcp = (base..base + 3)
+            .chain(base + 200..base + 203)
+            .all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
         tcp && (base + 100..base + 103).all(|port| UdpSocket::bind(("127.0.0.1", port)).is_ok())
     };
     let first = first + (std::process::id() % 2_000) as u16;
@@ -106,6 +108,10 @@ fn a_cluster_lists_its_nodes_and_stops_all_of_them() {
         assert_eq!(field(index, "id"), format!("n{}", index + 1));
         assert_eq!(field(index, "http"), format!("http://127.0.0.1:{}", base + index as u16));
         assert_eq!(field(index, "peer"), format!("127.0.0.1:{}", base + 100 + index as u16));
+        assert_eq!(field(index, "redis"), format!("127.0.0.1:{}", base + 200 + index as u16));
+        let mut redis =
+            meridian_tests::resp::Connection::open(field(index, "redis").parse().expect("an address"));
+        wait_until(TIME_MAX, || redis.say("SET k 1") == "OK", || "the port does not serve".into());
         assert!(is_ready(&field(index, "http")));
         let mut client =
             Client::connect(field(index, "http")["http://".len()..].parse().expect("an address"));

@@ -88,10 +88,11 @@ pub fn run(matches: &ArgMatches) -> anyhow::Result<()> {
     let mut options = inherited_options()?;
     let mut cluster = LocalCluster::new(data_dir, count)?;
     remove_endpoints(cluster.data_dir())?;
-    let ports = match matches.get_one::<u16>("http-base") {
+    let mut ports = match matches.get_one::<u16>("http-base") {
         Some(base) => ports_from(*base, count),
         None => default_ports(count)?,
     };
+    ports.iter_mut().for_each(Ports::add_redis);
     if matches.get_flag("faults") {
         let nodes = ports.iter().enumerate().map(|(index, ports)| format!("{}={}", name(index), ports.http));
         options.extend(["--faults".into(), format!("--fault-nodes={}", nodes.collect::<Vec<_>>().join(","))]);
@@ -189,9 +190,7 @@ fn holds_version(option: &str) -> bool {
 }
 
 fn ports_from(base: u16, count: u16) -> Vec<Ports> {
-    (base..base + count)
-        .map(|http| Ports { http, peer: http + PEER_PORT_OFFSET, redis: Some(http + REDIS_PORT_OFFSET) })
-        .collect()
+    (base..base + count).map(|http| Ports { http, peer: http + PEER_PORT_OFFSET, redis: None }).collect()
 }
 
 /// Returns the default ports, or the next ones that are free.
@@ -209,11 +208,17 @@ fn default_ports(count: u16) -> anyhow::Result<Vec<Ports>> {
 }
 
 impl Ports {
+    /// Adds the Redis port, unless it is in use: a cluster for HTTP must start all the same.
+    fn add_redis(&mut self) {
+        let port = self.http + REDIS_PORT_OFFSET;
+        match TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
+            Ok(_) => self.redis = Some(port),
+            Err(error) => eprintln!("meridian dev: no Redis clients at port {port}: {error}"),
+        }
+    }
+
     fn are_free(&self) -> bool {
-        self.redis
-            .into_iter()
-            .chain([self.http])
-            .all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok())
+        TcpListener::bind((Ipv4Addr::LOCALHOST, self.http)).is_ok()
             && UdpSocket::bind((Ipv4Addr::LOCALHOST, self.peer)).is_ok()
     }
 }
