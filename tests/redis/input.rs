@@ -90,3 +90,21 @@ fn redis_cli_and_redis_benchmark_work() {
     let count: u64 = run("redis-cli", "GET counter:__rand_int__").trim().parse().unwrap();
     assert!(count >= 400, "{count}");
 }
+
+#[test]
+fn the_commands_in_the_readme_print_what_it_shows() {
+    let scratch = Scratch::new("redis-readme");
+    let cluster = redis::start(&scratch, &["--region=eu", "--region=us"]);
+    let block = include_str!("../../README.md").split("```").find(|block| block.contains("$ redis-cli"));
+    let steps: Vec<&str> = block.unwrap().split("$ redis-cli -p 768").skip(1).collect();
+    assert_eq!(steps.len(), 3);
+    for step in steps {
+        let (line, printed) = step.split_once('\n').unwrap();
+        let (node, words) = line.split_once(' ').unwrap();
+        let port = cluster.nodes[node.parse::<usize>().unwrap()].redis().port().to_string();
+        let options = ["--no-raw", "-h", "127.0.0.1", "-p", &port];
+        let output = program("redis-cli").args(options).args(words.split(' ')).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), printed, "{line}");
+        cluster.wait_converged(redis::PATIENCE).unwrap();
+    }
+}
