@@ -8,42 +8,35 @@
 //!   which quarantines the replica. Every other failure is [`StorageError::Io`], which stops the
 //!   process.
 //!
-//! This is one file because reading and writing share the handle and the errors. `options` has the
-//! options, `row_cache` caches heads and slots, `usage` estimates sizes, and `damaged` reads a
-//! damaged database.
+//! `options` has the options, `reading` reads rows, `row_cache` caches heads and slots, `usage`
+//! estimates sizes, and `damaged` reads a damaged database.
 
 pub mod damaged;
 mod options;
 mod row_cache;
 mod slot_lists;
+mod reading;
 mod usage;
 
 pub use options::{OpenError, Sizes};
 pub use usage::SpaceUsage;
 
-use meridian_core::rows::split_slot;
-use meridian_core::storage::{
-    Batch, Disk, DiskSnapshot, Read, Space, Storage, StorageError, Visit, prefix_end, scan_end,
-};
+use meridian_core::storage::{Batch, Disk, DiskSnapshot, Read, Space, Storage, StorageError, Visit};
 use options::{
     Db, MEMTABLES_BYTES, STRICT, database_options, families, family, has_file, merge_small_files, open_error,
 };
 use rocksdb::properties;
 use rocksdb::{
-    BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions,
-    DBRawIteratorWithThreadMode, DBRecoveryMode, ErrorKind, FlushOptions, ReadOptions,
-    SnapshotWithThreadMode, WriteBatch,
+    BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DBRecoveryMode,
+    ErrorKind, FlushOptions, ReadOptions, SnapshotWithThreadMode, WriteBatch,
 };
-use row_cache::{ROW_BYTES_MAX, RowCache};
+use row_cache::RowCache;
 use std::fs;
 use std::io;
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use usage::UsageMeter;
-
-type RawRows<'a> = DBRawIteratorWithThreadMode<'a, Db>;
 
 /// Description of a row that RocksDB cannot read.
 const CORRUPTION: &str = "the database reports corruption";
@@ -173,7 +166,7 @@ impl Rocks {
         for (space, key, value) in batch.iter() {
             if space == Space::Head {
                 self.0.heads.write(key, value, version);
-            } else if let Some((prefix, suffix)) = slot_row(space, key) {
+            } else if let Some((prefix, suffix)) = slot_lists::slot_row(space, key) {
                 self.0.slots.change(prefix, version, |list| Some(slot_lists::changed(list, suffix, value)));
             }
             match value {
@@ -397,7 +390,7 @@ impl Read for Snapshot {
     }
 }
 
-// -- reading --------------------------------------------------------------------------------------
+// -- the handle -----------------------------------------------------------------------------------
 
 impl Inner {
     fn new(db: Db, cache: Cache, sizes: Sizes) -> Inner {
@@ -417,140 +410,6 @@ impl Inner {
         family(&self.db, space)
     }
 
-    /// Reads a row with options that show `version`, or the latest rows if that is their version.
-    fn get_cached(
-        &self,
-        space: Space,
-        key: &[u8],
-        version: u64,
-        options: &ReadOptions,
-        scan_options: &dyn Fn() -> ReadOptions,
-    ) -> Result<Option<Vec<u8>>, StorageError> {
-        if let Some((prefix, suffix)) = slot_row(space, key)
-            && let Some(list) = self.slot_list(prefix, version, scan_options)?
-        {
-            return Ok(slot_lists::rows(&list)
-                .find(|(other, _)| *other == suffix)
-                .map(|(_, value)| value.into()));
-        }
-        let read = || self.get(space, key, options);
-        if space == Space::Head { self.heads.get(key, version, read) } else { read() }
-    }
-
-    /// Scans rows, like [`Inner::get_cached`].
-    fn scan_cached(
-        &self,
-        space: Space,
-        prefix: &[u8],
-        from: &[u8],
-        version: u64,
-        options: &dyn Fn() -> ReadOptions,
-        visit: Visit<'_>,
-    ) -> Result<(), StorageError> {
-        if let Some((_, [])) = slot_row(space, prefix).filter(|_| from <= prefix)
-            && let Some(list) = self.slot_list(prefix, version, options)?
-        {
-            for (suffix, value) in slot_lists::rows(&list) {
-                if visit(&[prefix, suffix].concat(), value)?.is_break() {
-                    break;
-                }
-            }
-            return Ok(());
-        }
-        self.scan(space, prefix, from, options(), visit)
-    }
-
-    /// Returns the slots with a prefix; `None` if they are too many for the cache.
-    fn slot_list(
-        &self,
-        prefix: &[u8],
-        version: u64,
-        options: &dyn Fn() -> ReadOptions,
-    ) -> Result<Option<Vec<u8>>, StorageError> {
-        self.slots.get(prefix, version, || {
-            let mut list = Vec::new();
-            self.scan(Space::Cell, prefix, &[], options(), &mut |key, value| {
-                slot_lists::push(&mut list, (&key[prefix.len()..], value));
-                Ok(if list.len() > ROW_BYTES_MAX {
-                    ControlFlow::Break(())
-                } else {
-                    ControlFlow::Continue(())
-                })
-            })?;
-            Ok((list.len() <= ROW_BYTES_MAX).then_some(list))
-        })
-    }
-
-    fn get(&self, space: Space, key: &[u8], options: &ReadOptions) -> Result<Option<Vec<u8>>, StorageError> {
-        self.db
-            .get_cf_opt(self.family(space), key, options)
-            .map_err(|error| self.read_error(space, key, &error))
-    }
-
-    fn scan(
-        &self,
-        space: Space,
-        prefix: &[u8],
-        from: &[u8],
-        mut options: ReadOptions,
-        visit: Visit<'_>,
-    ) -> Result<(), StorageError> {
-        if let Some(end) = prefix_end(prefix) {
-            options.set_iterate_upper_bound(end);
-        }
-        let first = prefix.max(from);
-        let mut rows = self.db.raw_iterator_cf_opt(self.family(space), options);
-        rows.seek(first);
-        // A prefix of only 0xff bytes has no upper bound: `walk` stops at the first other key.
-        self.walk(rows, RawRows::next, space, prefix, first, visit)
-    }
-
-    fn scan_back(
-        &self,
-        space: Space,
-        prefix: &[u8],
-        before: Option<&[u8]>,
-        mut options: ReadOptions,
-        visit: Visit<'_>,
-    ) -> Result<(), StorageError> {
-        let end = scan_end(prefix, before);
-        if end.as_deref().is_some_and(|end| end <= prefix) {
-            return Ok(());
-        }
-        options.set_iterate_lower_bound(prefix);
-        if let Some(end) = end {
-            options.set_iterate_upper_bound(end);
-        }
-        let mut rows = self.db.raw_iterator_cf_opt(self.family(space), options);
-        rows.seek_to_last();
-        self.walk(rows, RawRows::prev, space, prefix, prefix, visit)
-    }
-
-    /// Visits the rows with a prefix, beginning at the iterator's position. If not even the first
-    /// row can be read, the error names `first`.
-    fn walk<'a>(
-        &'a self,
-        mut rows: RawRows<'a>,
-        step: fn(&mut RawRows<'a>),
-        space: Space,
-        prefix: &[u8],
-        first: &[u8],
-        visit: Visit<'_>,
-    ) -> Result<(), StorageError> {
-        let mut last: Option<Vec<u8>> = None;
-        while let Some((key, value)) = rows.item() {
-            if !key.starts_with(prefix) || visit(key, value)?.is_break() {
-                return Ok(());
-            }
-            let seen = last.get_or_insert_default();
-            seen.clear();
-            seen.extend_from_slice(key);
-            step(&mut rows);
-        }
-        // An iterator also ends at an error.
-        rows.status().map_err(|error| self.read_error(space, last.as_deref().unwrap_or(first), &error))
-    }
-
     /// Converts the error of a read. `key` is the key that was read; for a scan, the last readable
     /// key, which is next to the damage.
     fn read_error(&self, space: Space, key: &[u8], error: &rocksdb::Error) -> StorageError {
@@ -568,11 +427,6 @@ impl Inner {
         self.corruptions.fetch_add(u64::from(error.kind() == ErrorKind::Corruption), Ordering::Relaxed);
         StorageError::Io(error.to_string())
     }
-}
-
-/// Divides the key of a counter's slot, as [`split_slot`] does.
-fn slot_row(space: Space, key: &[u8]) -> Option<(&[u8], &[u8])> {
-    if space == Space::Cell { split_slot(key) } else { None }
 }
 
 fn bytes_beside_tables(path: &Path) -> io::Result<u64> {

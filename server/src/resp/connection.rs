@@ -1,13 +1,12 @@
 //! One connection: it takes the requests that have arrived, runs them as a job, and sends the
 //! replies in their order. An unknown outcome closes it. An idle one stays.
 
+use super::dispatch::dispatch;
 use super::link::ClientLink;
 use super::pipeline::Pipeline;
-use super::server::RedisServer;
-use super::session::{self, NO_AUTH, Session};
+use super::session::{self, Session};
 use super::subscriptions::Subscriptions;
-use crate::net::{Accepted, Socket, Tls};
-use crate::service::Service;
+use crate::net::Socket;
 use crate::service::jobs::WrittenShards;
 use meridian_core::types::plain::integer;
 use meridian_redis::codec::{REQUEST_BYTES_MAX, Words};
@@ -15,16 +14,12 @@ use meridian_redis::command::Command;
 use meridian_redis::error::Error;
 use meridian_redis::job::{Job, Run, Unit};
 use meridian_redis::reply::{Protocol, Reply};
-use meridian_redis::table::Action;
-use rustix::net::sockopt;
 use std::future::pending;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 use std::{io, mem};
-use tokio::net::TcpStream;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
 /// Maximum size of a request before AUTH, in bytes.
 const GREETING_BYTES_MAX: usize = 16 << 10;
@@ -32,10 +27,6 @@ const GREETING_BYTES_MAX: usize = 16 << 10;
 const UNSENT_MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// Number of requests after which other connections get a turn.
 const REQUESTS_AT_ONCE_MAX: usize = 256;
-/// Idle time after which TCP checks that the client is still there.
-const KEEPALIVE_TIME: Duration = Duration::from_secs(300);
-/// Maximum time for the error of a connection that is refused.
-const REFUSAL_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The reason why a connection ends.
 enum End {
@@ -54,60 +45,22 @@ impl From<io::Error> for End {
     }
 }
 
-/// Serves a connection until it ends.
-pub(crate) async fn serve(server: Arc<RedisServer>, service: Service, accepted: Accepted) {
-    let Accepted { tcp, tls, arrival, .. } = accepted;
-    if let Err(error) =
-        sockopt::set_socket_keepalive(&tcp, true).and(sockopt::set_tcp_keepidle(&tcp, KEEPALIVE_TIME))
-    {
-        tracing::debug!(%error, "cannot set SO_KEEPALIVE");
-    }
-    let permit = server.connections.try_acquire();
-    let slot = if permit.is_ok() { server.slots.take().await } else { None };
-    let greeting_end = Instant::now() + server.greeting_time_max;
-    let opened = tokio::select! {
-        opened = Box::pin(open(&server, tls.as_deref(), tcp)) => opened,
-        () = service.state.stopped() => return,
-        () = sleep_until(greeting_end), if slot.is_none() || server.requires_tls || service.access.is_required() => return,
-    };
-    let Some(socket) = opened else { return };
-    if slot.is_none() {
-        service.metrics.connections_refused.increment(1);
-        if let Ok(_lingers) = server.slots.refused.try_acquire() {
-            socket.close(b"-ERR max number of clients reached\r\n", REFUSAL_TIME_MAX).await;
-        }
-        return;
-    }
-    service.metrics.redis_connections.increment(1);
-    server.wait_until_open().await;
+/// Serves a client until its connection ends. One that needs a token must send it by
+/// `greeting_end`.
+pub(super) async fn serve(socket: Socket, session: Session<'_>, greeting_end: Instant) {
     let mut connection = Connection {
-        link: ClientLink::new(socket, &server.held_bytes),
-        session: Session::new(&server, &service, arrival.client),
+        link: ClientLink::new(socket, &session.server.held_bytes),
+        session,
         pipeline: Pipeline::default(),
         subscriptions: Subscriptions::default(),
         written: WrittenShards::new(),
     };
     let Err(end) = connection.run(greeting_end).await;
-    service.metrics.redis_connections.decrement(1);
     drop(connection.subscriptions);
     match end {
         End::Idle => connection.link.close_idle().await,
         End::Early => connection.link.close().await,
         End::Broken => {}
-    }
-}
-
-/// Performs the TLS handshake if the client begins one. Returns `None` if the connection has ended.
-async fn open(server: &RedisServer, tls: Option<&Tls>, tcp: TcpStream) -> Option<Socket> {
-    let Some(tls) = tls else { return Some(Socket::Plain(tcp)) };
-    tcp.peek(&mut [0]).await.ok()?;
-    let handshake = timeout(server.greeting_time_max, tls.accept(tcp)).await.ok()?;
-    match handshake.inspect_err(|error| tracing::debug!(%error, "a TLS handshake failed")).ok()? {
-        plain @ Socket::Plain(_) if server.requires_tls => {
-            plain.close(b"-ERR this port requires TLS: use rediss://\r\n", REFUSAL_TIME_MAX).await;
-            None
-        }
-        socket => Some(socket),
     }
 }
 
@@ -120,7 +73,6 @@ struct Connection<'a> {
 }
 
 impl Connection<'_> {
-    /// Serves requests. A client that needs a token must have sent it by `greeting_end`.
     async fn run(&mut self, mut greeting_end: Instant) -> Result<std::convert::Infallible, End> {
         let service = self.session.service;
         let mut stopped = pin!(service.state.stopped());
@@ -268,7 +220,10 @@ impl Connection<'_> {
     /// Takes a request. A command on data only joins the pipeline.
     async fn take(&mut self, words: Words) -> Result<(), End> {
         let command = Command::new(self.pipeline.database(&self.session), words);
-        match command.and_then(|command| self.sort(command)) {
+        let has_subscriptions = self.subscriptions.count() > 0;
+        match command
+            .and_then(|command| dispatch(command, &self.session, &mut self.pipeline, has_subscriptions))
+        {
             Ok(None) => {}
             Ok(Some(command)) => {
                 self.finish().await?;
@@ -280,61 +235,6 @@ impl Connection<'_> {
             Err(error) => self.pipeline.refuse(error),
         }
         Ok(())
-    }
-
-    /// Adds a command to the pipeline, or returns it if the connection answers it.
-    fn sort(&mut self, command: Command) -> Result<Option<Command>, Error> {
-        let Connection { session, pipeline, .. } = self;
-        let name = command.spec().name;
-        let is_subscription = matches!(name, "subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe");
-        let is_subscriber = self.subscriptions.count() > 0 && session.protocol == Protocol::Resp2;
-        match name {
-            "quit" | "reset" => return Ok(Some(command)),
-            "auth" | "hello" if !pipeline.is_in_multi() && !is_subscriber => return Ok(Some(command)),
-            _ if session.caller.is_none() => return Err(NO_AUTH),
-            _ if is_subscriber && !is_subscription && name != "ping" => {
-                let allowed = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
-                return Err(format!("ERR Can't execute '{name}': {allowed}").into());
-            }
-            "multi" => pipeline.multi(session.database),
-            "exec" => {
-                if let Some(Err(denial)) =
-                    session.caller.as_ref().map(|caller| session.service.access.recheck(caller))
-                {
-                    pipeline.discard();
-                    return Err(session::refusal(&denial, "NOAUTH"));
-                }
-                pipeline.exec();
-            }
-            "discard" if !pipeline.is_in_multi() => return Err(Error::of("ERR DISCARD without MULTI")),
-            "discard" | "unwatch" if pipeline.is_in_multi() == (name == "discard") => {
-                pipeline.discard();
-                pipeline.reply(Reply::OK);
-            }
-            "watch" if pipeline.is_in_multi() => {
-                pipeline.reply(Error::of("ERR WATCH inside MULTI is not allowed"));
-            }
-            "watch" => pipeline.watch(session.admit().map(|_| command)),
-            _ if pipeline.is_in_multi() && (is_subscription || matches!(name, "auth" | "hello" | "wait")) => {
-                return Err(Error::of("ERR Command not allowed inside a transaction"));
-            }
-            _ => {
-                let command = session.resolve_script(command, pipeline.scripts())?;
-                let is_own = matches!(command.spec().action, Action::Connection);
-                if !is_own {
-                    session.admit()?;
-                }
-                if pipeline.is_in_multi() {
-                    command.check(&session.terms, session.service.shard_count())?;
-                    pipeline.queue(command)?;
-                } else if is_own || matches!(name, "ping" | "echo") && pipeline.units.is_empty() {
-                    return Ok(Some(command));
-                } else {
-                    pipeline.push(command);
-                }
-            }
-        }
-        Ok(None)
     }
 
     /// Answers a command that the connection runs itself, after all earlier ones.

@@ -2,7 +2,8 @@
 //! Commands on data are collected into jobs, which the service runs.
 //!
 //! ```text
-//! link (bytes) --> connection --> session (MULTI, SELECT, …) --> pipeline --> service
+//! accept --> connection (link: bytes) --> dispatch --> pipeline --> service
+//!                                                 \-> session (SELECT, AUTH, …)
 //! ```
 //!
 //! The modules are listed in reading order: each uses only those above it.
@@ -13,9 +14,11 @@ mod subscriptions;
 mod about;
 mod session;
 mod pipeline;
+mod dispatch;
 mod connection;
+mod accept;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod decoders;
 
-pub(crate) use connection::serve;
+pub(crate) use accept::serve;
 pub(crate) use server::RedisServer;

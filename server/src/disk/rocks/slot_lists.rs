@@ -4,6 +4,8 @@
 //! A list has the rest of the key and the value of each row, in the order of the keys.
 
 use meridian_core::codec::{Reader, put_bytes};
+use meridian_core::rows::split_slot;
+use meridian_core::storage::Space;
 use std::iter;
 
 /// Appends a row.
@@ -25,4 +27,9 @@ pub(super) fn changed(list: &[u8], suffix: &[u8], value: Option<&[u8]>) -> Vec<u
     let mut changed = Vec::with_capacity(list.len());
     before.chain(value.map(|value| (suffix, value))).chain(after).for_each(|row| push(&mut changed, row));
     changed
+}
+
+/// Divides the key of a counter's slot, as [`split_slot`] does.
+pub(super) fn slot_row(space: Space, key: &[u8]) -> Option<(&[u8], &[u8])> {
+    if space == Space::Cell { split_slot(key) } else { None }
 }
