@@ -54,7 +54,7 @@ struct Applied {
 
 /// The writes to a key.
 #[derive(Debug)]
-pub(super) struct Edits {
+pub(super) struct RedisEdits {
     /// The type that clients write; `None` if they write all.
     shape: Option<Shape>,
     writes: Vec<Applied>,
@@ -106,9 +106,9 @@ impl Edit {
     }
 }
 
-impl Edits {
-    pub(super) fn new(rng: &mut ChaCha8Rng) -> Edits {
-        Edits { shape: Shape::ALL.get(rng.random_range(0..5)).copied(), writes: Vec::new() }
+impl RedisEdits {
+    pub(super) fn new(rng: &mut ChaCha8Rng) -> RedisEdits {
+        RedisEdits { shape: Shape::ALL.get(rng.random_range(0..5)).copied(), writes: Vec::new() }
     }
 
     pub(super) fn takes_writes(&self) -> bool {

@@ -6,7 +6,7 @@ mod publications;
 
 use super::Simulation;
 use super::machine::{Machine, node_id};
-use ledger::{Edits, Shape};
+use ledger::{RedisEdits, Shape};
 use meridian_core::id::{Dot, NodeId, ShardId};
 use meridian_core::name::{Bucket, Key};
 use meridian_redis::command::Command;
@@ -25,7 +25,7 @@ const KEYS: usize = 3;
 #[derive(Default)]
 pub(super) struct RedisClients {
     /// The writes to each key. Its name is the index.
-    keys: Vec<Edits>,
+    keys: Vec<RedisEdits>,
     /// The keys that clients write now.
     written: [Option<usize>; KEYS],
     announcements: Announcements,
@@ -46,7 +46,7 @@ impl Simulation {
         let place = &mut written[rng.random_range(0..KEYS)];
         place.take_if(|key| !keys[*key].takes_writes());
         let key = *place.get_or_insert_with(|| {
-            keys.push(Edits::new(rng));
+            keys.push(RedisEdits::new(rng));
             keys.len() - 1
         });
         let earlier = rng.random_range(key.saturating_sub(4 * KEYS)..=key);
