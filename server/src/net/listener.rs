@@ -127,6 +127,12 @@ pub(crate) struct Workers<S> {
 }
 
 impl<S: Clone> Workers<S> {
+    /// Leaves out one thread, unless it is the only one.
+    pub(crate) fn all_but_one(mut self) -> Self {
+        self.threads.truncate(self.threads.len().max(2) - 1);
+        Workers { next: 0, ..self }
+    }
+
     /// Runs a task on the next thread, with the state of that thread.
     pub(crate) fn spawn<F: Future<Output = ()> + Send + 'static>(&mut self, task: impl FnOnce(S) -> F) {
         let (state, tasks) = &self.threads[self.next];

@@ -1,4 +1,5 @@
-//! The Redis port of a running node. Its connections share the threads and the slots of HTTP.
+//! The Redis port of a running node. Its connections share the slots of HTTP, and all its threads
+//! but one: a command takes so little time that a core is better left to the driver.
 
 use crate::config::Config;
 use crate::http::App;
@@ -38,7 +39,7 @@ pub(super) fn serve(
             let serve =
                 move |app: Arc<App>, accepted| resp::serve(shared.clone(), app.service.clone(), accepted);
             tokio::select! {
-                accepted = port.accept(workers, stopped, serve) => accepted,
+                accepted = port.accept(workers.all_but_one(), stopped, serve) => accepted,
                 never = server.supervise(&service) => match never {},
             }
         }
