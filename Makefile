@@ -102,7 +102,7 @@ fix: .setup ## formats the code and applies the fixes of the lints
 	cargo clippy --release --workspace --features meridian/ceiling --all-targets --fix --allow-dirty --allow-staged
 
 demo: .setup ## starts three nodes, cuts one off, reconnects it, and shows that all agree
-	@echo "Building Meridian. The first build takes about 7 minutes on two cores."
+	@echo "Building Meridian. The first build takes about 9 minutes on two cores."
 	cargo build --release --package meridian --bin meridian
 	$(TARGET_DIRECTORY)/release/meridian demo
 
@@ -131,7 +131,7 @@ expiry-test: build ## lets COUNTERS counters expire on three nodes, and counts t
 	cargo run --release --quiet --package meridian-server --example expired_counters -- $(COUNTERS)
 
 chaos: .setup ## breaks a cluster in three regions for a minute, and checks that nothing is lost
-	@echo "Building Meridian and the benchmark. The first build takes about 9 minutes on two cores."
+	@echo "Building Meridian and the benchmark. The first build takes about 11 minutes on two cores."
 	cargo build --release --package meridian --bin meridian
 	cargo build --release --package meridian-chaos
 	$(TARGET_DIRECTORY)/release/meridian-chaos run --out "$(TARGET_DIRECTORY)/chaos" $(if $(wildcard $(ETCD)),--etcd "$(ETCD)") $(ARGS)
