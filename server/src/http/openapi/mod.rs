@@ -23,18 +23,9 @@ mod document;
 use super::answer::{Answer, ApiError, JSON, with_body};
 use super::exchange::Exchange;
 use hyper::StatusCode;
-use std::sync::LazyLock;
-
-/// The text of `openapi.json`, which `build.rs` has compressed.
-static DOCUMENT: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let mut text = Vec::with_capacity(const { include_bytes!("openapi.json").len() });
-    let compressed = include_bytes!(concat!(env!("OUT_DIR"), "/openapi.json.zst"));
-    zstd_safe::decompress(&mut text, compressed).expect("build.rs has compressed this text");
-    text
-});
 
 /// Answers with the document.
 pub(super) fn respond(exchange: &Exchange<'_>) -> Result<Answer, ApiError> {
     exchange.check_plain_get()?;
-    Ok(with_body(StatusCode::OK, JSON, DOCUMENT.as_slice()))
+    Ok(with_body(StatusCode::OK, JSON, include_str!("openapi.json")))
 }
