@@ -44,12 +44,7 @@ DIST ?= $(TARGET_DIRECTORY)/dist
 # Parts of `make install-test`. Without `git`, MERIDIAN_BIN=file names the binary for `packages`.
 PARTS ?= git packages crates
 
-# The release from which `make upgrade-test` upgrades. PREVIOUS_BIN=file names a ready binary of it.
-PREVIOUS = 3b63dc9
-PREVIOUS_DIRECTORY = $(TARGET_DIRECTORY)/release-$(PREVIOUS)
-PREVIOUS_BIN ?= $(PREVIOUS_DIRECTORY)/target/release/meridian
-
-.PHONY: help build test upgrade-test model mutants fix demo dev dist sim chaos fuzz bench
+.PHONY: help build test model mutants fix demo dev dist sim chaos fuzz bench
 
 help: ## lists the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  make \1\t/' | expand -t 20
@@ -79,17 +74,7 @@ openapi-test: .setup .python-tools ## checks the answers to many generated reque
 	OPENAPI_SEED=$(OPENAPI_SEED) OPENAPI_EXAMPLES=$(OPENAPI_EXAMPLES) OPENAPI_PHASES=$(OPENAPI_PHASES) \
 		cargo test --release --workspace --features meridian/ceiling --config tests/profile.toml --test api -- openapi:: --nocapture
 
-upgrade-test: .setup $(PREVIOUS_BIN) ## upgrades a cluster of the previous release under load
-	MERIDIAN_PREVIOUS_BIN="$(abspath $(PREVIOUS_BIN))" \
-		cargo test --release --package meridian-suites --test upgrade -- --nocapture --test-threads 1
-
-# With today's build script of RocksDB, the compiled library comes from the cache.
-$(PREVIOUS_DIRECTORY)/target/release/meridian: | .setup
-	@git cat-file -e $(PREVIOUS) || { echo "The history lacks $(PREVIOUS): run git fetch --unshallow, or set PREVIOUS_BIN" >&2; exit 1; }
-	mkdir -p "$(PREVIOUS_DIRECTORY)"
-	git archive $(PREVIOUS) | tar -x -C "$(PREVIOUS_DIRECTORY)"
-	cp server/rocksdb/build.rs "$(PREVIOUS_DIRECTORY)/server/rocksdb/"
-	cd "$(PREVIOUS_DIRECTORY)" && cargo build --release --locked --target-dir target --package meridian --bin meridian
+include tests/releases.mk
 
 model: .setup ## runs the model fuzzer on SEEDS=first..end
 	cargo run --release --quiet -p meridian-tests --bin meridian-model -- run --seeds $(SEEDS)

@@ -128,7 +128,7 @@ impl PeerOptions {
         if !(1..=PEER_VALUE_BYTES_MAX).contains(&self.common.value_bytes) {
             return Err(format!("--value-bytes must be from 1 to {PEER_VALUE_BYTES_MAX}"));
         }
-        let endpoints = vec![String::new(); meridian_chaos::strong::NODES];
+        let endpoints = vec![String::new(); meridian_harness::strong::NODES];
         RunOptions { endpoints, ..self.common.run("", Workload::Put) }.check()
     }
 }

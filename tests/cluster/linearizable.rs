@@ -8,9 +8,9 @@ mod clients;
 
 use clients::{KEYS, Recorder};
 use history::{Action, Call, Outcome};
-use meridian_chaos::cluster::Cluster;
-use meridian_chaos::process::{NodeProcess, Scratch, wait_until};
-use meridian_chaos::strong::{self, LeaderFault, NODES};
+use meridian_harness::cluster::Cluster;
+use meridian_harness::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::strong::{self, LeaderFault, NODES};
 use porcupine_rs::CheckResult;
 use std::thread::{self, Scope};
 use std::time::Duration;

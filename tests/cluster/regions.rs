@@ -1,7 +1,7 @@
 //! Replication into a region with several nodes.
 
-use meridian_chaos::process::{NodeProcess, Scratch, wait_until};
 use meridian_chaos::regions::{RegionalCluster, ValueKind};
+use meridian_harness::process::{NodeProcess, Scratch, wait_until};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;

@@ -19,7 +19,7 @@
 //! - [`transcript`]: requests that all nodes must answer alike;
 //! - [`faults`]: the planted bugs that the tests must notice.
 //!
-//! Node processes, histories and their checkers come from [`meridian_chaos`].
+//! Node processes, histories and their checkers come from [`meridian_harness`].
 
 pub mod storage_suite;
 pub mod writes;
@@ -40,4 +40,4 @@ pub mod redis;
 pub mod browser;
 pub mod transcript;
 
-pub use meridian_chaos::{checker, cluster, history, http, links, process, workload};
+pub use meridian_harness::{checker, cluster, history, http, links, process, workload};

@@ -1,14 +1,14 @@
 //! Tests of the chaos benchmark.
 
 use clap::ValueEnum as _;
-use meridian_chaos::checker;
 use meridian_chaos::columns::Column;
 use meridian_chaos::faults::ChaosFault;
-use meridian_chaos::process::{Scratch, binary};
 use meridian_chaos::report;
 use meridian_chaos::results::{Results, Verdict};
 use meridian_chaos::run::{self, ChaosOptions};
 use meridian_chaos::sites::Profile;
+use meridian_harness::checker;
+use meridian_harness::process::{Scratch, binary};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;

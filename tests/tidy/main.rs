@@ -47,7 +47,7 @@ const NOWHERE: [&str; 7] = [
 /// Words that say nothing at the beginning of a doc comment.
 const POOR_OPENINGS: [&str; 7] = ["What", "Whether", "Who", "How", "Of", "Where", "That"];
 /// Directories that hold one crate each.
-const CRATES: [&str; 9] = [
+const CRATES: [&str; 10] = [
     "server/cli/src",
     "server/core/src",
     "server/src",
@@ -55,6 +55,7 @@ const CRATES: [&str; 9] = [
     "client/api/src",
     "bench/src",
     "bench/chaos/src",
+    "bench/harness/src",
     "tests/kit",
     "tests/fuzz",
 ];

@@ -3,14 +3,14 @@
 //! Requests are due at fixed times, whether or not earlier ones were answered. So a node that hangs
 //! cannot hide how many requests it delays.
 //!
-//! Most requests come from the [workload](crate::workload). In addition, each client writes a
+//! Most requests come from the [workload](meridian_harness::workload). In addition, each client writes a
 //! number to the *beat* of its region with every tenth request, and reads the beats of the others.
 //! They show how old the data of another region is.
 
-use crate::history::{Asked, End, Fact, History, Kind, Op};
-use crate::workload::{Drawn, Workload, http};
 use anyhow::{Context as _, Result};
 use meridian_client::Client;
+use meridian_harness::history::{Asked, End, Fact, History, Kind, Op};
+use meridian_harness::workload::{Drawn, Workload, http};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -4,12 +4,12 @@ mod proxy;
 
 pub(crate) use proxy::Carried;
 
-use crate::links::Links;
 use crate::probes::connect;
-use crate::process::bind_unused;
 use crate::sites::REGIONS;
 use anyhow::{Context as _, Result, ensure};
 use meridian_client::{Method, Request};
+use meridian_harness::links::Links;
+use meridian_harness::process::bind_unused;
 use proxy::PeerProxy;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value as Json, json};
@@ -127,7 +127,7 @@ impl Member {
 
     /// Returns true if the process is suspended.
     pub(crate) fn is_frozen(&self) -> Result<bool> {
-        crate::process::is_suspended(self.child.as_ref().context("etcd is not running")?)
+        meridian_harness::process::is_suspended(self.child.as_ref().context("etcd is not running")?)
     }
 
     fn maintain(&self, call: &str, body: &Json) -> Result<Json> {

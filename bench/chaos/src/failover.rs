@@ -4,11 +4,11 @@
 //! Requests start at fixed intervals, whether or not earlier ones were answered, and have the
 //! default `timeout`. So a request that waits for the old leader does not hide the new one.
 
-use crate::cluster::Cluster;
 use crate::figures::percentile_ms;
-use crate::http::Client;
-use crate::strong::{self, LeaderFault, NODES};
 use anyhow::{Context, Result, ensure};
+use meridian_harness::cluster::Cluster;
+use meridian_harness::http::Client;
+use meridian_harness::strong::{self, LeaderFault, NODES};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;

@@ -2,7 +2,7 @@
 
 use super::clients::{Log, beat_region};
 use super::results::{Cell, Phase, Second};
-use crate::history::{Asked, End, Op, Ret, Seen};
+use meridian_harness::history::{Asked, End, Op, Ret, Seen};
 use std::collections::BTreeMap;
 
 /// The beats of one region: the values that its client has written, with the times of the answers.

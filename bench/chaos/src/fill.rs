@@ -1,12 +1,12 @@
 //! The rate at which a node catches up, joins, or gets shards that move to it, and the latency of
 //! clients meanwhile.
 
-use crate::cluster::Cluster;
-use crate::http::Client;
 use crate::lag::{pause_until, result_of};
-use crate::links::{Bottleneck, Links};
-use crate::process::{NodeProcess, Scratch};
 use anyhow::{Result, ensure};
+use meridian_harness::cluster::Cluster;
+use meridian_harness::http::Client;
+use meridian_harness::links::{Bottleneck, Links};
+use meridian_harness::process::{NodeProcess, Scratch};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::net::SocketAddr;

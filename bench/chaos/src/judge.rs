@@ -6,8 +6,8 @@ use super::probes::{Action, ProbeEnd, ProbeLog};
 use super::promises::{self, Promise};
 use super::results::{Cell, PROBES_MIN, Phase, Results, Verdict};
 use super::run::Histories;
-use crate::checker::{self, changes};
 use crate::clients::TIMEOUT;
+use meridian_harness::checker::{self, changes};
 
 /// Checks the histories, and sets the verdict and its reasons. `wrong` has the violations that the
 /// run has found itself.

@@ -1,10 +1,10 @@
 //! Replication between two nodes over long, lossy and narrow links: the lag under a steady load,
 //! and the rate at which a new node fetches data.
 
-use crate::cluster::Cluster;
-use crate::links::{Bottleneck, Links};
-use crate::process::{NodeProcess, Scratch};
 use anyhow::{Result, ensure};
+use meridian_harness::cluster::Cluster;
+use meridian_harness::links::{Bottleneck, Links};
+use meridian_harness::process::{NodeProcess, Scratch};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::net::SocketAddr;

@@ -1,8 +1,8 @@
 //! The price of consistency: how long requests take at each level, in each region.
 
 use super::run::{REGIONS, start_cluster};
-use crate::process::NodeProcess;
 use anyhow::{Result, ensure};
+use meridian_harness::process::NodeProcess;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};

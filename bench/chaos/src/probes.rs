@@ -80,7 +80,7 @@ pub(crate) fn connect(address: &SocketAddr) -> Result<Client> {
 
 /// Returns the levels that a node refuses as unknown, each with the error code.
 pub(crate) fn refused_levels(node: &SocketAddr) -> Result<BTreeMap<Column, String>> {
-    let mut client = crate::http::Client::connect(*node)?;
+    let mut client = meridian_harness::http::Client::connect(*node)?;
     let mut refused = BTreeMap::new();
     for column in [Column::RegionQuorum, Column::Quorum, Column::All] {
         let answer = client.request("GET", &wire::path(column, "known"), &[], b"")?;

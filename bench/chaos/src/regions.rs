@@ -1,12 +1,12 @@
 //! The cost of replication between regions with several nodes each: the bytes on the links, and the
 //! time until a write is visible elsewhere.
 
-use crate::cluster::Cluster;
 use crate::lag::pause_until;
-use crate::links::Links;
-use crate::process::NodeProcess;
 use anyhow::{Result, ensure};
 use clap::Args;
+use meridian_harness::cluster::Cluster;
+use meridian_harness::links::Links;
+use meridian_harness::process::NodeProcess;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

@@ -3,11 +3,11 @@
 //! Node `i` is in region `i % 3`, so the first three nodes are one of each region.
 
 use crate::clients::RATE;
-use crate::cluster::Cluster;
-use crate::links::Links;
-use crate::process::{NodeProcess, binary};
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
+use meridian_harness::cluster::Cluster;
+use meridian_harness::links::Links;
+use meridian_harness::process::{NodeProcess, binary};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::Path;

@@ -3,7 +3,7 @@
 
 use crate::options::CeilingOptions;
 use anyhow::{Context as _, bail, ensure};
-use meridian_chaos::process::bind_unused;
+use meridian_harness::process::bind_unused;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};

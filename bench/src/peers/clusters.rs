@@ -4,10 +4,10 @@
 use crate::ceilings::processes;
 use crate::options::CeilingOptions;
 use anyhow::{Context as _, bail, ensure};
-use meridian_chaos::cluster::Cluster;
-use meridian_chaos::http::Client;
-use meridian_chaos::process::{NodeProcess, bind_unused};
-use meridian_chaos::strong::{self, NODES};
+use meridian_harness::cluster::Cluster;
+use meridian_harness::http::Client;
+use meridian_harness::process::{NodeProcess, bind_unused};
+use meridian_harness::strong::{self, NODES};
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};

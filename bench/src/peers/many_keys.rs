@@ -9,7 +9,7 @@ use crate::options::{CeilingOptions, RunOptions};
 use crate::workload::Workload;
 use anyhow::{Context as _, ensure};
 use meridian_api::batch::BATCH;
-use meridian_chaos::http::Client;
+use meridian_harness::http::Client;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::json;

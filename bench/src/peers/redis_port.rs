@@ -6,7 +6,7 @@ use super::summary::{Heat, Standing};
 use crate::ceilings::processes::{self, Server};
 use crate::options::CeilingOptions;
 use anyhow::{Context as _, ensure};
-use meridian_chaos::process::bind_unused;
+use meridian_harness::process::bind_unused;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! Clients that read, put, swap and delete a few strong keys, and record each request.
 
 use super::history::{Action, Call, Outcome};
-use meridian_chaos::http::{Answer, Client};
+use meridian_harness::http::{Answer, Client};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::net::SocketAddr;

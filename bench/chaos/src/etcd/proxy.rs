@@ -6,9 +6,9 @@
 //!
 //! A cut holds the bytes until it ends, as TCP would. The proxy cannot lose single packets.
 
-use crate::links::{JITTER, Links};
-use crate::process::bind_unused;
 use anyhow::Result;
+use meridian_harness::links::{JITTER, Links};
+use meridian_harness::process::bind_unused;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::io;

@@ -1,10 +1,10 @@
 //! Faults that bring their own data: more than the links carry, and many keys that expire.
 
 use super::{change_links, is_between, is_far};
-use crate::links::Bottleneck;
 use crate::run::Run;
 use crate::sites::REGIONS;
 use anyhow::{Result, ensure};
+use meridian_harness::links::Bottleneck;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value as Json, json};

@@ -2,13 +2,13 @@
 
 use super::{Action, ProbeCall, ProbeEnd};
 use crate::columns::Column;
-use crate::history::End;
-use crate::workload::http::failure;
 use anyhow::{Context as _, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use meridian_api::header;
 use meridian_api::session::Session;
 use meridian_client::{Client, Code, Method, Request};
+use meridian_harness::history::End;
+use meridian_harness::workload::http::failure;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
 //! The keys that a fault writes into a bucket of its own, and that every node must list.
 
 use super::Run;
-use crate::cluster::Cluster;
 use anyhow::{Context as _, Result};
+use meridian_harness::cluster::Cluster;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Run {
@@ -60,7 +60,7 @@ fn list(cluster: &Cluster, node: usize, bucket: &str) -> Result<BTreeSet<String>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checker::tests::names;
+    use meridian_harness::checker::tests::names;
 
     #[test]
     fn a_missing_key_and_one_that_came_back_are_noticed() {

@@ -97,7 +97,7 @@ pub fn wait_until(time_max: Duration, mut is_so: impl FnMut() -> bool, seen: imp
 }
 
 /// Returns true if a process is suspended.
-pub(crate) fn is_suspended(child: &Child) -> Result<bool> {
+pub fn is_suspended(child: &Child) -> Result<bool> {
     let state = Command::new("ps").args(["-o", "stat=", "-p", &child.id().to_string()]).output()?;
     Ok(state.stdout.trim_ascii().starts_with(b"T"))
 }

@@ -104,7 +104,7 @@ pub fn end(drawn: &Drawn<String>, result: Result<Answer, Error>) -> (End, Option
 
 /// Returns the end of a failed request. The code of an invalid answer violates the rule of
 /// [`outcome`](crate::checker::outcome).
-pub(crate) fn failure(error: &Error) -> End {
+pub fn failure(error: &Error) -> End {
     let is_late = || error.attempts().iter().any(|attempt| attempt.reason.ends_with("in time"));
     let code = match error.kind() {
         ErrorKind::Unreachable | ErrorKind::Busy => return End::Fail { code: "unreachable".into() },

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 /// Interval at which idle threads check for the end.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Random part of the delay.
-pub(crate) const JITTER: f64 = 0.05;
+pub const JITTER: f64 = 0.05;
 /// Size of the largest UDP packet.
 const PACKET_BYTES_MAX: usize = 65_536;
 /// Bytes of the IP and UDP headers of a packet.
