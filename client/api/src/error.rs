@@ -77,7 +77,7 @@ codes! {
     /// The collection has more members than one answer can have.
     PageRequired = "page_required", 400, "Collection too large for one answer";
     /// Conditions need a bucket with strong consistency.
-    ConditionNeedsStrong = "condition_needs_strong", 400, "Conditional writes are not supported";
+    ConditionNeedsStrong = "condition_needs_strong", 400, "Condition needs a strong key";
     /// The `Idempotency-Key` does not say when the request was made, or names a later time.
     IdempotencyKeyInvalid = "idempotency_key_invalid", 400, "Invalid idempotency key";
     /// The request has no valid access token.

@@ -7,7 +7,7 @@ use core::fmt;
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u128);
 
-/// One run of one node: 64 random bits that the shell draws at every start and never uses again.
+/// One run of one node: 16 bits of the node's id, and 48 random bits that are new at every start.
 ///
 /// Therefore no dot is issued twice, even after a lost log tail, a wiped disk, a restored backup or
 /// a cloned image.
