@@ -1,5 +1,5 @@
-//! The examples of `docs/types.md`, run on real nodes. There is one test for each, and the
-//! page names it.
+//! The examples of `docs/replication.md` and `docs/types.md`, run on real nodes. There is one test
+//! for each, and the page names it.
 //!
 //! Each call corresponds to a row of the page's tables. Values are compared as text, written as in
 //! the page: the text of a register, the number of a counter, the members of a set in braces, `on`
@@ -1389,7 +1389,7 @@ fn the_page_names_every_test_of_this_file_and_no_other() {
         .filter_map(|rest| rest.split('(').next())
         .filter(|name| !name.starts_with("the_page_"))
         .collect();
-    let page = include_str!("../../docs/types.md");
+    let page = concat!(include_str!("../../docs/replication.md"), include_str!("../../docs/types.md"));
     let named: Vec<&str> = page.split("Test: `").skip(1).filter_map(|rest| rest.split('`').next()).collect();
     assert!(here.len() > 30, "the tests of this file were not found");
     assert_eq!(here, named, "the page has the tests in the same order");
