@@ -13,8 +13,7 @@
 //! - [`storage_suite`]: the conformance tests for storages;
 //! - [`decoders`]: the decoders of core, as targets for fuzzing;
 //! - [`mod@bench`]: one node process with a connection, for tests of single requests;
-//! - [`resp`]: a client of the Redis protocol;
-//! - [`redis`]: nodes that serve that protocol, and a real Redis;
+//! - [`redis`]: nodes that serve the Redis protocol, and a real Redis;
 //! - [`browser`]: Chromium without a window;
 //! - [`transcript`]: requests that all nodes must answer alike;
 //! - [`faults`]: the planted bugs that the tests must notice.
@@ -35,9 +34,8 @@ pub mod sim;
 pub mod decoders;
 pub mod released;
 pub mod bench;
-pub mod resp;
 pub mod redis;
 pub mod browser;
 pub mod transcript;
 
-pub use meridian_harness::{checker, cluster, history, http, links, process, workload};
+pub use meridian_harness::{checker, cluster, history, http, links, process, resp, workload};

@@ -12,7 +12,10 @@ pub mod history;
 pub mod checker;
 pub mod workload;
 pub mod http;
-pub mod process;
+pub mod resp;
+pub mod node;
 pub mod links;
 pub mod cluster;
 pub mod strong;
+
+pub use node as process;
