@@ -176,21 +176,21 @@ fn a_policy_is_replicated_and_concurrent_declarations_are_merged() {
         answer.header("meridian-type").expect("it has a type").to_string()
     };
     declare(0, r#"{"defaults":{"put":"multi"}}"#);
-    cluster.wait_converged(PATIENCE).expect("they agree");
+    cluster.wait_converged().expect("they agree");
     for index in 0..3 {
         assert_eq!(policy(index)["defaults"], json!({"put": "multi"}));
         assert_eq!(put(index, &format!("first{index}")), "multi");
     }
 
     cluster.cut_off(0).expect("it is cut off");
-    cluster.wait_alone(0, PATIENCE).expect("it is alone");
+    cluster.wait_alone(0).expect("it is alone");
     declare(0, r#"{"defaults":{"observe":"min"}}"#);
     declare(1, r#"{"defaults":{"put":"multi","enable":"flag"}}"#);
     assert_eq!(put(0, "alone"), "register", "what it declared says nothing of put");
     assert_eq!(put(1, "together"), "multi");
 
     cluster.heal(0).expect("it is healed");
-    cluster.wait_converged(PATIENCE).expect("they agree");
+    cluster.wait_converged().expect("they agree");
     for index in 0..3 {
         let merged = json!({"enable": "flag", "observe": "min", "put": "multi"});
         assert_eq!(policy(index)["defaults"], merged, "each has replaced what it had seen, and nothing else");
@@ -199,7 +199,7 @@ fn a_policy_is_replicated_and_concurrent_declarations_are_merged() {
         assert_eq!(listed, json!({"buckets": [{"bucket": "b", "defaults": merged}]}));
     }
     cluster.request(2, "DELETE", "/v1/buckets/b", "").expect("it is deleted");
-    cluster.wait_converged(PATIENCE).expect("they agree");
+    cluster.wait_converged().expect("they agree");
     assert_eq!(policy(0), json!({"bucket": "b", "declared": false, "defaults": {}}));
     assert_eq!(put(0, "after"), "register");
     let kept = cluster.nodes[1].get("/v1/kv/b/last0").expect("it answers");

@@ -263,7 +263,7 @@ fn replicas_differ_during_a_partition_and_agree_after_it() {
     };
     put(0, "before");
     set(0, "add", "jazz");
-    cluster.wait_converged(PATIENCE).expect("they agree");
+    cluster.wait_converged().expect("they agree");
     for index in 0..3 {
         let seen = eventually(&cluster, index, "b/k", |seen| seen["agree"] == true);
         assert_eq!((&seen["asked"], &seen["unreachable"]), (&json!(3), &json!([])));
@@ -275,7 +275,7 @@ fn replicas_differ_during_a_partition_and_agree_after_it() {
     }
 
     cluster.cut_off(0).expect("it is cut off");
-    cluster.wait_alone(0, PATIENCE).expect("it is alone");
+    cluster.wait_alone(0).expect("it is alone");
     put(0, "alone");
     put(1, "together");
     let field = |index, path: &[&str], value: &str| {
@@ -293,7 +293,7 @@ fn replicas_differ_during_a_partition_and_agree_after_it() {
     assert_eq!((&together["agree"], &together["unreachable"]), (&json!(false), &json!(["n1"])));
 
     cluster.heal(0).expect("it is healed");
-    cluster.wait_converged(PATIENCE).expect("they agree");
+    cluster.wait_converged().expect("they agree");
     let seen = eventually(&cluster, 1, "b/k", |seen| seen["agree"] == true);
     let siblings = seen["replicas"][0]["head"].as_array().expect("a list");
     assert_eq!(siblings.len(), 2, "both writes are kept, for neither had seen the other: {seen:#}");
@@ -314,7 +314,7 @@ fn dots_that_were_not_applied_differ_from_dots_that_were_removed() {
     let scratch = Scratch::new("inspect-lacking");
     let cluster = Cluster::start(scratch.path(), 3).expect("it starts");
     cluster.request(0, "PUT", "/v1/kv/b/k", "0").expect("it is written");
-    cluster.wait_converged(PATIENCE).expect("they agree");
+    cluster.wait_converged().expect("they agree");
     // n1 and n2 are cut off from each other. n2 gets the writes of n1 from n3, later than n3.
     let cut =
         cluster.nodes[0].request("PUT", "/v1/dev/links", &[], b"{\"cut\":[\"n2\"]}").expect("it answers");

@@ -4,7 +4,6 @@ use meridian_tests::bench::{Bench, spoiled};
 use meridian_tests::cluster::Cluster;
 use meridian_tests::process::Scratch;
 use serde_json::{Value, json};
-use std::time::Duration;
 
 fn list(bench: &Bench, target: &str) -> Value {
     let answer = bench.done("GET", target, "");
@@ -245,16 +244,15 @@ fn a_cursor_is_valid_for_one_listing_only() {
 fn a_cursor_is_valid_on_every_node_and_a_type_conflict_is_one_entry() {
     let scratch = Scratch::new("listing-cluster");
     let cluster = Cluster::start(scratch.path(), 2).expect("they start");
-    let patience = Duration::from_secs(10);
     cluster.cut_off(0).expect("links are cut");
     for node in [0, 1] {
-        cluster.wait_alone(node, patience).expect("they part");
+        cluster.wait_alone(node).expect("they part");
     }
     cluster.request(0, "PUT", "/v1/kv/b/both", "v").expect("it is written");
     cluster.request(1, "POST", "/v1/kv/b/both", r#"{"op":"add","members":["m"]}"#).expect("it is written");
     cluster.request(1, "PUT", "/v1/kv/b/more", "v").expect("it is written");
     cluster.heal(0).expect("links are healed");
-    cluster.wait_converged(patience).expect("they agree");
+    cluster.wait_converged().expect("they agree");
     let page = |node: usize, target: &str| -> Value {
         cluster.request(node, "GET", target, "").expect("it is listed").json()
     };

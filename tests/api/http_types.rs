@@ -463,9 +463,9 @@ fn concurrent_writes_of_several_types_are_kept_and_named() {
         cluster.request(index, method, target, body).expect("it is written");
     };
     write(0, "POST", map, r#"{"path":["before"],"op":"enable"}"#);
-    cluster.wait_converged(PATIENCE).expect("they agree");
+    cluster.wait_converged().expect("they agree");
     cluster.cut_off(0).expect("it is cut off");
-    cluster.wait_alone(0, PATIENCE).expect("it is alone");
+    cluster.wait_alone(0).expect("it is alone");
     for (index, op, city) in
         [(0, r#"{"path":["v"],"op":"increment"}"#, "a"), (1, r#"{"path":["v"],"op":"enable"}"#, "b")]
     {
@@ -476,7 +476,7 @@ fn concurrent_writes_of_several_types_are_kept_and_named() {
     write(0, "PUT", key, "v");
     write(1, "POST", key, r#"{"op":"add","members":["m"]}"#);
     cluster.heal(0).expect("it is healed");
-    cluster.wait_converged(PATIENCE).expect("they agree");
+    cluster.wait_converged().expect("they agree");
 
     let mut tags = Vec::new();
     for index in 0..3 {

@@ -68,7 +68,7 @@ fn the_commands_in_the_readme_print_what_it_shows() {
         let (line, printed) = step.split_once('\n').expect("a line");
         assert_eq!(curl(&cluster, line), printed.trim_end_matches('\n'), "{line}");
         // A reader types more slowly than the nodes replicate.
-        cluster.wait_converged(Duration::from_secs(10)).expect("they agree");
+        cluster.wait_converged().expect("they agree");
     }
 }
 
@@ -124,7 +124,7 @@ fn follow_recipe(title: &str) {
     let mut cluster = Cluster::start(scratch.path(), 3).expect("it starts");
     if section.contains("strong.") {
         assert!(section.contains("**It does not protect from**"), "it names its limits");
-        cluster.wait_voters(3, 0, PATIENCE).expect("all nodes vote");
+        cluster.wait_voters(3, 0).expect("all nodes vote");
         let enable = || cluster.nodes[0].administer("strong/enable").expect("it answers");
         wait_until(PATIENCE, || enable().status == 200, || enable().text());
     } else {
@@ -160,7 +160,7 @@ fn follow_recipe(title: &str) {
             }
         }
         if !is_cut {
-            cluster.wait_converged(PATIENCE).expect("they agree");
+            cluster.wait_converged().expect("they agree");
         }
     }
 }

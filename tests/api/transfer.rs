@@ -130,14 +130,14 @@ fn conflicts_leases_and_items_are_exported_and_imported_only_on_request() {
         |index, method, path: &str, body| cluster.request(index, method, path, body).expect("it succeeds");
     cluster.cut_off(0).expect("links are cut");
     for (index, op) in [r#""op":"increment""#, r#""op":"add","members":["m"]"#].into_iter().enumerate() {
-        cluster.wait_alone(index, PATIENCE).expect("they part");
+        cluster.wait_alone(index).expect("they part");
         cluster.request(index, "POST", "/v1/kv/b/key", &format!("{{{op}}}")).expect("it is written");
         cluster
             .request(index, "POST", "/v1/kv/b/map", &format!(r#"{{"path":["f"],{op}}}"#))
             .expect("it is written");
     }
     cluster.heal(0).expect("links are healed");
-    cluster.wait_converged(PATIENCE).expect("they agree");
+    cluster.wait_converged().expect("they agree");
     let exported = prints(node, &["export", "b"]);
     assert_eq!(
         [r#""value":1"#, r#""value":["m"]"#, r#""conflict":true"#].map(|it| exported.matches(it).count()),

@@ -75,7 +75,7 @@ fn a_backup_of_spread_data_under_load_has_all_acknowledged_writes_and_whole_batc
     let scratch = Scratch::new("backup-spread");
     let keys = std::env::var("BACKUP_KEYS").map_or(5_000, |keys| keys.parse().unwrap());
     let old = start(&scratch, "old", 5, if keys > 100_000 { &[] } else { &["--shards=16"] });
-    old.wait_voters(5, 0, PATIENCE).unwrap();
+    old.wait_voters(5, 0).unwrap();
     let plan = || old.nodes[0].administer("plan/commit?copies=3").unwrap();
     wait_until(PATIENCE, || plan().status == 200, || plan().text());
     for node in &old.nodes {
@@ -134,10 +134,10 @@ fn a_cut_makes_no_backup_look_complete_and_a_killed_restore_counts_nothing_twice
     let cluster = start(&scratch, "nodes", 2, &["--shards=16"]);
     let [first, second] = &cluster.nodes[..] else { panic!("two nodes") };
     let export = fill(&scratch, first, 6_000, |key| format!(r#""type":"counter","value":{key}"#));
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     let part = || {
         cluster.cut_off(0).unwrap();
-        (0..2).try_for_each(|index| cluster.wait_alone(index, PATIENCE).map(|_| ())).unwrap();
+        (0..2).try_for_each(|index| cluster.wait_alone(index)).unwrap();
     };
     part();
     cluster.request(0, "POST", "/v1/kv/c/key", r#"{"op":"increment"}"#).unwrap();

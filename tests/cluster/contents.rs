@@ -13,7 +13,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 fn start(scratch: &Scratch) -> (Cluster, NodeProcess) {
     let cluster = Cluster::start_with(scratch.path(), 3, &["--shards=16"]).expect("three nodes");
     let first = &cluster.nodes[0];
-    cluster.wait_voters(3, 0, PATIENCE).expect("three voters");
+    cluster.wait_voters(3, 0).expect("three voters");
     for command in ["strong/enable", "plan/commit?copies=2"] {
         let send = || first.administer(command).expect("the node answers");
         wait_until(PATIENCE, || send().status == 200, || send().text());

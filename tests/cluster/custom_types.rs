@@ -40,7 +40,7 @@ async fn edits_that_are_made_offline_or_during_a_cut_are_merged() -> Result<()> 
     buckets[0].crdt("mixed").merge(&before).await?;
     buckets[1].multi("mixed").put("not a list").await?;
     cluster.heal(1)?;
-    cluster.wait_converged(TIME_MAX)?;
+    cluster.wait_converged()?;
 
     for bucket in &buckets {
         let list = bucket.crdt::<ShoppingList>("list").get().await?.unwrap();

@@ -38,7 +38,7 @@ fn write_content(cluster: &Cluster) -> ExpectedValues {
         content.insert(counter, (key + 1).to_string());
         content.insert(set, format!("[\"{key}\",\"a\"]"));
     }
-    cluster.wait_converged(PATIENCE).expect("the nodes converge");
+    cluster.wait_converged().expect("the nodes converge");
     content
 }
 
@@ -123,7 +123,7 @@ fn read_until_repaired(node: &NodeProcess, content: &ExpectedValues) {
 }
 
 fn check_all_nodes(cluster: &Cluster, content: &ExpectedValues) {
-    cluster.wait_converged(PATIENCE).expect("the nodes converge");
+    cluster.wait_converged().expect("the nodes converge");
     for node in &cluster.nodes {
         for (path, expected) in content {
             assert!(reads_correctly(node, path, expected), "{} does not serve {path}", node.name());
@@ -248,9 +248,9 @@ fn deltas_that_no_peer_has_are_recovered() {
     // After the restart, the earlier data is in tables, and new data is in the write-ahead log.
     cluster.nodes[N3].terminate().unwrap();
     cluster.nodes[N3].restart().unwrap();
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     cluster.cut_off(N3).unwrap();
-    cluster.wait_alone(N3, PATIENCE).unwrap();
+    cluster.wait_alone(N3).unwrap();
     let own = KEYS;
     for key in 0..own {
         let path = format!("/v1/kv/damage/own-{key}");

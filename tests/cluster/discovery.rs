@@ -78,7 +78,7 @@ fn nodes_follow_a_name_that_changes_and_outlast_a_mute_name_server() {
 }
 
 #[test]
-fn a_copy_of_a_running_node_acknowledges_no_write() {
+fn timed_a_copy_of_a_running_node_acknowledges_no_write() {
     let scratch = Scratch::alone("clone");
     let mut cluster = Cluster::start_with(scratch.path(), 2, &["--shards=4"]).unwrap();
     cluster.request(1, "PUT", "/v1/kv/t/k", "original").unwrap();
@@ -89,7 +89,7 @@ fn a_copy_of_a_running_node_acknowledges_no_write() {
         Command::new("cp").arg("-a").args([cluster.nodes[1].data(), copy.data()]).status().unwrap().success()
     );
     cluster.nodes[1].restart().unwrap();
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
 
     copy.spawn().unwrap();
     // The first request waits at the port until the node serves.

@@ -15,7 +15,7 @@ const HEALTHY: &str = "\"healthy\":true";
 fn start(scratch: &Scratch, count: usize) -> Cluster {
     let options = ["--shards=8", "--bootstrap-timeout-ms=100"];
     let cluster = Cluster::start_with(scratch.path(), count, &options).expect("a cluster");
-    cluster.wait_voters(if count < 3 { 1 } else { 3 }, count as u64, PATIENCE).expect("all voters");
+    cluster.wait_voters(if count < 3 { 1 } else { 3 }, count as u64).expect("all voters");
     wait_for(&cluster.nodes[0], "/v1/cluster", HEALTHY);
     cluster
 }
@@ -132,7 +132,7 @@ fn the_documented_restore_of_all_nodes_gives_a_healthy_cluster() {
     let scratch = Scratch::new("disks-restored");
     let mut cluster = start(&scratch, 3);
     cluster.request(0, "PUT", KEY, "before").unwrap();
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     restart_all(&mut cluster, |data| copy(data, &data.with_extension("backup")));
     wait_for(&cluster.nodes[0], "/v1/cluster", HEALTHY);
     // The second time, the backup is copied over the files beside the database.

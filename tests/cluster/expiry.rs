@@ -177,7 +177,7 @@ fn wait_for_status(node: &NodeProcess, is_so: impl Fn(&Json) -> bool) {
 
 fn wait_until_healthy(cluster: &Cluster) {
     cluster.nodes.iter().for_each(|node| wait_for_status(node, |status| status["healthy"] == true));
-    cluster.wait_converged(PATIENCE).expect("the nodes converge");
+    cluster.wait_converged().expect("the nodes converge");
 }
 
 /// Lets keys outlive their first time while a node is cut off. Other clients use the node `via`.

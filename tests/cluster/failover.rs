@@ -163,7 +163,7 @@ fn repeatable_calls_succeed_while_nodes_are_killed_and_frozen() {
     }
     tally.stop.store(true, Ordering::Relaxed);
     let done = worker.join().expect("the tasks end");
-    cluster.wait_converged(TIME_MAX).expect("all replicas are equal");
+    cluster.wait_converged().expect("all replicas are equal");
     check(&cluster, &done, &tally);
     let began = Instant::now();
     while !watched.knows(&done) {

@@ -116,7 +116,7 @@ fn a_gateway_answers_while_the_data_nodes_are_killed_in_turn() {
         killer.join().unwrap();
         counts
     });
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     let counter: u64 = cluster.request(3, "GET", "/v1/kv/t/counter", "").unwrap().text().parse().unwrap();
     let Counts { requests, acknowledged, unknown, members } = counts;
     println!(
@@ -133,7 +133,7 @@ fn a_gateway_answers_while_the_data_nodes_are_killed_in_turn() {
     let put = cluster.request(3, "PUT", "/v1/kv/t/mark", MARK).unwrap();
     let served_by = put.header("meridian-served-by").unwrap();
     assert!(served_by.starts_with('n'), "a data node answers, not {served_by}");
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     let listed = cluster.request(3, "GET", "/v1/kv/t?values=true", "").unwrap().text();
     assert!(listed.contains(MARK), "{listed}");
     assert!(has_mark(&cluster.nodes[0].data()) && !has_mark(&cluster.nodes[3].data()));

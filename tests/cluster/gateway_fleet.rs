@@ -32,7 +32,7 @@ fn wait_for_members(at: &NodeProcess, names: &[&str]) {
 
 #[test]
 fn gateways_that_stop_leave_and_can_return() {
-    let scratch = Scratch::alone("gateways-stop");
+    let scratch = Scratch::new("gateways-stop");
     let n1 = NodeProcess::start(scratch.path(), &["--shards=4", "--gateway-grace=1h"]).unwrap();
     let count: usize = std::env::var("MERIDIAN_GATEWAYS").map_or(3, |count| count.parse().unwrap());
     for number in 1..=count {
@@ -74,11 +74,11 @@ fn a_gateway_that_dies_is_dropped_and_can_return() {
     g1.restart().unwrap();
     wait_until(PATIENCE, || epoch() == "4", epoch);
     wait_for_members(&n1, &["g1", "n1"]);
-    Cluster { nodes: vec![n1, g1] }.wait_converged(PATIENCE).unwrap();
+    Cluster::of(vec![n1, g1]).wait_converged().unwrap();
 }
 
 #[test]
-fn a_gateway_turns_away_from_a_data_node_that_is_cut_off() {
+fn timed_a_gateway_turns_away_from_a_data_node_that_is_cut_off() {
     let scratch = Scratch::alone("gateway-cut");
     let cluster = Cluster::start_with(scratch.path(), 3, &["--shards=4"]).unwrap();
     let g1 = join(&scratch, "g1", &cluster.nodes[0]);

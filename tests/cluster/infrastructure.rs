@@ -85,7 +85,7 @@ fn nginx_passes_long_sessions_and_watches_with_its_defaults_and_as_documented() 
         cluster.request(at, "POST", "/v1/batch", &json!({"ops": ops}).to_string()).map(drop)
     })?;
     (0..5).try_for_each(|at| cluster.heal(at))?;
-    cluster.wait_converged(PATIENCE)?;
+    cluster.wait_converged()?;
     let whole = node.get("/v1/kv/b")?.header("meridian-session").context("no session")?.to_owned();
     assert!(whole.len() > 4_000, "{} characters", whole.len());
 

@@ -42,7 +42,7 @@ const INTERVAL: Duration = Duration::from_millis(4);
 const PATIENCE: Duration = Duration::from_secs(120);
 
 #[test]
-fn large_sets_are_as_fast_as_small_ones_and_do_not_delay_other_clients() {
+fn timed_large_sets_are_as_fast_as_small_ones_and_do_not_delay_other_clients() {
     let scratch = Scratch::alone("large-set");
     let node = NodeProcess::start(scratch.path(), &[]).expect("a node");
     let address = node.address();

@@ -62,7 +62,7 @@ fn block_on<T>(call: impl IntoFuture<Output = T>) -> T {
 
 #[test]
 fn a_region_that_is_cut_off_answers_and_survives_a_lost_disk() {
-    let scratch = Scratch::alone("levels-region");
+    let scratch = Scratch::new("levels-region");
     // The three nodes in `eu` are no majority of the holders.
     let (mut cluster, gateways) = start(&scratch, &["eu", "eu", "eu", "us", "us", "sa"], &["eu", "ap"]);
     let [near, far] = &gateways[..] else { unreachable!() };
@@ -103,7 +103,7 @@ fn a_region_that_is_cut_off_answers_and_survives_a_lost_disk() {
 
 #[test]
 fn atomic_batches_take_levels() {
-    let scratch = Scratch::alone("levels-batch");
+    let scratch = Scratch::new("levels-batch");
     let (cluster, gateways) = start(&scratch, &["eu", "eu", "us"], &["us"]);
     // Returns the counter, and the numbers of copies that are there and that are missing.
     let order = |node: &NodeProcess, level: Option<Level>| {
@@ -132,7 +132,7 @@ fn atomic_batches_take_levels() {
     // The node has not noticed the cut yet: it applies the batch, and waits in vain.
     cluster.request(2, "PUT", "/v1/dev/links", r#"{"cut":["n2"]}"#).unwrap();
     assert_eq!(order(&cluster.nodes[2], Some(Level::Quorum)).unwrap(), (3, 1, 1));
-    cluster.wait_alone(2, PATIENCE).unwrap();
+    cluster.wait_alone(2).unwrap();
     let refused = send(2, "consistency=quorum", &read.replace("\"get\"", "\"delete\""));
     assert_eq!(
         (refused.field("code"), refused.field("outcome")),

@@ -47,14 +47,14 @@ fn wait_for(node: &NodeProcess, path: &str, expected: &str) {
 }
 
 #[test]
-fn a_removed_node_hands_over_what_only_it_had() {
+fn timed_a_removed_node_hands_over_what_only_it_had() {
     let scratch = Scratch::alone("members-removed");
     let mut cluster = Cluster::start_with(scratch.path(), 3, &["--log-keep-bytes=0"]).unwrap();
     wait_for_one_cluster(&cluster.nodes[0], 3);
     cluster.request(0, "PUT", "/v1/kv/t/deleted", "old").unwrap();
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     cluster.cut_off(2).unwrap();
-    cluster.wait_alone(2, PATIENCE).unwrap();
+    cluster.wait_alone(2).unwrap();
     cluster.request(0, "DELETE", "/v1/kv/t/deleted", "").unwrap();
     cluster.request(0, "PUT", "/v1/kv/t/kept", "for n3").unwrap();
     for number in 0..OWN_WRITES {
@@ -103,12 +103,12 @@ fn a_removed_node_hands_over_what_only_it_had() {
     assert!(answer.text() == "only here" && !served_by.starts_with("n3"), "{served_by}: {}", answer.text());
 
     assert_eq!(command(&cluster.nodes[0], "members/n3/add").status, 200);
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     assert_eq!(cluster.nodes[2].get("/v1/kv/t/deleted").unwrap().status, 404);
 }
 
 #[test]
-fn either_of_two_sites_can_be_lost() {
+fn timed_either_of_two_sites_can_be_lost() {
     let scratch = Scratch::alone("members-sites");
     let mut cluster = Cluster::start(scratch.path(), 2).unwrap();
     wait_for_one_cluster(&cluster.nodes[0], 2);
@@ -139,7 +139,7 @@ fn either_of_two_sites_can_be_lost() {
     cluster.nodes[lost].restart().unwrap();
     wait_for(&cluster.nodes[lost], "/v1/kv/t/k", "from the other site");
     assert_eq!(command(&cluster.nodes[left], &format!("members/{name}/add")).status, 200);
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
 
     // The only voter can leave while it runs: the other member becomes one first.
     let remove = format!("members/{}/remove", cluster.nodes[left].name());
@@ -213,7 +213,7 @@ fn kill_leaders(cluster: &mut Cluster, load: &Load, kills: usize) -> Vec<Duratio
 }
 
 #[test]
-fn no_request_fails_while_leaders_are_killed_and_voters_are_lost() {
+fn timed_no_request_fails_while_leaders_are_killed_and_voters_are_lost() {
     let scratch = Scratch::alone("members-leaders");
     let mut cluster = Cluster::start(scratch.path(), 5).unwrap();
     wait_for_one_cluster(&cluster.nodes[0], 5);

@@ -127,7 +127,7 @@ fn every_node_answers_every_request() {
     cluster.nodes[4].kill().unwrap();
     fs::remove_dir_all(cluster.nodes[4].data()).unwrap();
     cluster.nodes[4].restart().unwrap();
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     let cancelled = command(&cluster.nodes[4], "plan/cancel");
     assert!(cancelled.text().contains("stay where they are"), "{}", cancelled.text());
 
@@ -171,7 +171,7 @@ fn a_node_that_reaches_no_holder_keeps_writes_until_it_does() {
     for node in &mut cluster.nodes[1..] {
         node.kill().unwrap();
     }
-    cluster.wait_alone(0, PATIENCE).unwrap();
+    cluster.wait_alone(0).unwrap();
     let paths: Vec<String> = (0..100).map(|number| format!("/v1/kv/t/k{number}")).collect();
     let mut kept = 0;
     for (number, path) in paths.iter().enumerate() {
@@ -224,7 +224,7 @@ fn the_data_of_lost_holders_is_lost_and_all_else_goes_on() {
     for path in &paths {
         assert_eq!(cluster.request(1, "PUT", path, "there").unwrap().status, 204);
     }
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     let holders = view(&cluster.nodes[0])["holders"][0]["nodes"].as_array().unwrap().clone();
     let (lost, left): (Vec<usize>, Vec<usize>) =
         (0..REGIONS.len()).partition(|at| holders.contains(&cluster.nodes[*at].name().into()));
@@ -342,7 +342,7 @@ fn nothing_is_lost_while_shards_move_and_nodes_are_killed() {
     }
     is_over.store(true, Ordering::Relaxed);
     let written: Vec<Written> = clients.into_iter().map(|client| client.join().unwrap()).collect();
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     let placed = view(&cluster.nodes[4]);
     let mut holders = placed["holders"].as_array().unwrap().iter();
     let has_copies = |shard: &Json| shard["nodes"].as_array().is_some_and(|nodes| nodes.len() == 3);

@@ -40,7 +40,7 @@ fn a_write_crosses_once_and_compressed_and_arrives_although_its_relay_dies() {
         let alive = regions.cluster.nodes.iter().enumerate().filter(|(at, _)| *at != dead);
         replicate(&alive.map(|(_, node)| node).collect::<Vec<_>>(), &format!("without-{dead}"), b"ada");
         regions.cluster.nodes[dead].restart().unwrap();
-        regions.cluster.wait_converged(Duration::from_secs(30)).unwrap();
+        regions.cluster.wait_converged().unwrap();
     }
 }
 

@@ -91,7 +91,7 @@ fn write_before(cluster: &Cluster) -> Vec<String> {
         paths.extend([path("register", key), path("set", key), path("counter", key)]);
     }
     paths.extend((0..20).map(|key| path("live", key)));
-    cluster.wait_converged(PATIENCE).expect("the cluster works");
+    cluster.wait_converged().expect("the cluster works");
     paths
 }
 
@@ -127,7 +127,7 @@ fn change_while_away(cluster: &Cluster) {
 
 /// Checks that all nodes return the same values, and that deleted data is still deleted.
 fn check(cluster: &Cluster, paths: &[String]) {
-    cluster.wait_converged(PATIENCE).expect("the cluster works");
+    cluster.wait_converged().expect("the cluster works");
     let expected = read_all(&cluster.nodes[N1], paths);
     for node in &cluster.nodes[1..] {
         assert_eq!(read_all(node, paths), expected, "{} returns other values", node.name());
@@ -229,7 +229,7 @@ fn a_repair_of_few_rows_in_a_million_transfers_few_bytes() {
         let members: Vec<String> = (0..MEMBERS).map(|member| format!("\"member {member}\"")).collect();
         cluster.request(number % 2, "POST", &set(number), &add(&members)).unwrap();
     }
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     let n = (SETS * (MEMBERS + 1)) as f64;
     for (round, differing) in [1, 100, 10_000].into_iter().enumerate() {
         cluster.nodes[N2].terminate().unwrap();
@@ -245,7 +245,7 @@ fn a_repair_of_few_rows_in_a_million_transfers_few_bytes() {
         // The node has stored its Merkle trees. Counting the rows would take seconds.
         let said = cluster.request(N2, "GET", "/v1/cluster/convergence?all=true", "").unwrap().text();
         assert!(said.contains("\"root\":\"") && !said.contains("\"root\":null"), "{said:.2000}");
-        cluster.wait_converged(PATIENCE).unwrap();
+        cluster.wait_converged().unwrap();
         let n2 = &cluster.nodes[N2];
         let count = |name: &str| n2.metric(name).expect("the metric exists");
         let all = count("meridian_repair_bytes_sent_total") + count("meridian_repair_bytes_received_total");

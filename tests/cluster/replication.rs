@@ -28,7 +28,7 @@ fn reads(cluster: &Cluster, path: &str) -> Vec<String> {
 
 #[test]
 fn a_request_that_is_sent_to_disconnected_nodes_counts_once() {
-    let scratch = Scratch::alone("cluster-retries");
+    let scratch = Scratch::new("cluster-retries");
     let cluster = Cluster::start(scratch.path(), 3).unwrap();
     let seconds = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970").as_secs();
     let send = |index: usize, path: &str, body: &str| {
@@ -42,7 +42,7 @@ fn a_request_that_is_sent_to_disconnected_nodes_counts_once() {
     let batch =
         r#"{"ops":[{"bucket":"t","key":"a","op":"increment"},{"bucket":"t","key":"b","op":"increment"}]}"#;
     cluster.cut_off(0).unwrap();
-    cluster.wait_alone(0, PATIENCE).unwrap();
+    cluster.wait_alone(0).unwrap();
     for index in 0..2 {
         assert_eq!(send(index, "/v1/kv/t/visits", increment), (200, "5".into(), false));
         assert_eq!(send(index, "/v1/kv/t/visits", increment), (200, "5".into(), true));
@@ -51,7 +51,7 @@ fn a_request_that_is_sent_to_disconnected_nodes_counts_once() {
     assert_eq!(send(0, "/v1/kv/t/visits", r#"{"op":"increment"}"#).0, 422, "the key names another request");
     assert_eq!(send(0, "/v1/kv/t/visits?initial_ttl=1m", increment).0, 422);
     cluster.heal(0).unwrap();
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     for (path, value) in [("/v1/kv/t/visits", "5"), ("/v1/kv/t/a", "1"), ("/v1/kv/t/b", "1")] {
         assert_eq!(reads(&cluster, path), [value; 3], "{path}");
     }
@@ -59,7 +59,7 @@ fn a_request_that_is_sent_to_disconnected_nodes_counts_once() {
 }
 
 #[test]
-fn a_level_is_reached_on_the_side_of_the_majority() {
+fn timed_a_level_is_reached_on_the_side_of_the_majority() {
     let scratch = Scratch::alone("cluster-levels");
     let cluster = Cluster::start(scratch.path(), 3).unwrap();
     let send = |index: usize, method: &str, level: &str| {
@@ -84,7 +84,7 @@ fn a_level_is_reached_on_the_side_of_the_majority() {
     let increment = async { client.bucket("t").counter("visits").increment(5).at(Level::Quorum).await };
     let increment = runtime.block_on(increment).unwrap();
     assert_eq!(increment, Replicated { value: 5, copies: 1, missing: 1, staleness: None });
-    cluster.wait_alone(0, PATIENCE).unwrap();
+    cluster.wait_alone(0).unwrap();
     for index in 0..3 {
         assert_eq!(send(index, "PUT", "local"), (204, Some("local".into())));
         assert_eq!(send(index, "GET", "local"), (200, Some("local".into())));
@@ -117,7 +117,7 @@ fn a_level_is_reached_on_the_side_of_the_majority() {
     cluster.heal(0).unwrap();
     assert_eq!(read("/v1/kv/t/seen?timeout=20s", &session), (200, "by the client".into()));
     assert!(read("/v1/kv/t", &session).1.contains("seen"));
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     assert_eq!(reads(&cluster, "/v1/kv/t/visits"), ["5"; 3]);
     let mut lost: Session = session.parse().unwrap();
     (0..256).for_each(|shard| lost.set(shard, [DeltaName { origin: 7, seq: 1 }]));
@@ -127,7 +127,7 @@ fn a_level_is_reached_on_the_side_of_the_majority() {
 
 #[test]
 fn a_node_that_restarts_alone_does_not_know_the_age_of_its_data() {
-    let scratch = Scratch::alone("cluster-age");
+    let scratch = Scratch::new("cluster-age");
     let mut cluster = Cluster::start(scratch.path(), 2).unwrap();
     let put = || cluster.nodes[0].request("PUT", "/v1/kv/t/k?consistency=all", &[], b"v").unwrap();
     // Each node begins with a cluster of its own.
@@ -136,7 +136,7 @@ fn a_node_that_restarts_alone_does_not_know_the_age_of_its_data() {
     // The name of the node itself cuts all its links.
     let cut = cluster.nodes[0].request("PUT", "/v1/dev/links", &[], br#"{"cut":["n1"]}"#).unwrap();
     assert_eq!(cut.status, 204, "{}", cut.text());
-    cluster.wait_alone(0, PATIENCE).unwrap();
+    cluster.wait_alone(0).unwrap();
     for node in &mut cluster.nodes {
         node.kill().unwrap();
     }
@@ -146,7 +146,7 @@ fn a_node_that_restarts_alone_does_not_know_the_age_of_its_data() {
 }
 
 #[test]
-fn disconnected_nodes_accept_writes_and_converge_after_the_heal() {
+fn timed_disconnected_nodes_accept_writes_and_converge_after_the_heal() {
     let scratch = Scratch::alone("cluster-cut");
     let cluster = Cluster::start(scratch.path(), 3).unwrap();
     let increment = |index: usize, by: i64| {
@@ -161,9 +161,9 @@ fn disconnected_nodes_accept_writes_and_converge_after_the_heal() {
     increment(0, 1);
     members(0, "add", "before");
     cluster.request(1, "PUT", "/v1/kv/t/register", "before").unwrap();
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     cluster.cut_off(0).unwrap();
-    cluster.wait_alone(0, PATIENCE).unwrap();
+    cluster.wait_alone(0).unwrap();
     // Both sides accept writes.
     for index in 0..3 {
         increment(index, 10_i64.pow(index as u32 + 1));
@@ -192,7 +192,7 @@ fn disconnected_nodes_accept_writes_and_converge_after_the_heal() {
         seen.text()
     );
     cluster.heal(0).unwrap();
-    let took = cluster.wait_converged(CONVERGENCE_TIME_MAX).unwrap();
+    let took = cluster.wait_converged_within(CONVERGENCE_TIME_MAX).unwrap();
     println!("converged {took:?} after the heal");
     for node in &cluster.nodes {
         let seen = || node.get("/v1/cluster").unwrap();
@@ -268,7 +268,7 @@ fn write(address: SocketAddr, writer: usize, stop: Arc<AtomicBool>) -> JoinHandl
 
 #[test]
 fn killing_each_node_in_turn_loses_no_acknowledged_write() {
-    let scratch = Scratch::alone("cluster-kill");
+    let scratch = Scratch::new("cluster-kill");
     let mut cluster = Cluster::start(scratch.path(), 3).unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let addresses: Vec<SocketAddr> = cluster.nodes.iter().map(NodeProcess::address).collect();
@@ -283,7 +283,7 @@ fn killing_each_node_in_turn_loses_no_acknowledged_write() {
     stop.store(true, Ordering::Relaxed);
     let known: Vec<WriterAnswers> = writers.into_iter().map(|writer| writer.join().unwrap()).collect();
     // The other nodes must reconnect to the last killed node first.
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     for node in &cluster.nodes {
         let log = node.log();
         assert!(
@@ -315,12 +315,12 @@ fn killing_each_node_in_turn_loses_no_acknowledged_write() {
 
 #[test]
 fn a_node_with_an_empty_disk_is_ready_after_it_has_copied_all_data() {
-    let scratch = Scratch::alone("cluster-wipe");
+    let scratch = Scratch::new("cluster-wipe");
     let mut cluster = Cluster::start(scratch.path(), 3).unwrap();
     for key in 0..300 {
         cluster.request(key % 3, "PUT", &format!("/v1/kv/wipe/{key}"), &format!("value {key}")).unwrap();
     }
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     cluster.nodes[2].kill().unwrap();
     std::fs::remove_dir_all(cluster.nodes[2].data()).unwrap();
     cluster.request(0, "PUT", "/v1/kv/wipe/while", "away").unwrap();
@@ -333,7 +333,7 @@ fn a_node_with_an_empty_disk_is_ready_after_it_has_copied_all_data() {
             format!("value {key}")
         );
     }
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     assert_eq!(reads(&cluster, "/v1/kv/wipe/while"), ["away"; 3]);
 
     // A node that was killed while it copied has this file, and goes on before it answers.
@@ -366,19 +366,19 @@ fn a_node_with_an_empty_disk_is_ready_after_it_has_copied_all_data() {
 }
 
 #[test]
-fn a_node_with_a_nearly_full_disk_postpones_the_writes_of_peers() {
+fn timed_a_node_with_a_nearly_full_disk_postpones_the_writes_of_peers() {
     /// Free bytes above the reserve. The test then uses twice as many. Other processes do not write
     /// that much meanwhile.
     const MARGIN: u64 = 256 << 20;
     let scratch = Scratch::alone("cluster-full");
     let mut cluster = Cluster::start(scratch.path(), 3).unwrap();
     cluster.request(0, "PUT", "/v1/kv/full/before", "written").unwrap();
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     let free = cluster.nodes[2].metric("meridian_disk_free_bytes").unwrap();
     cluster.nodes[2].terminate().unwrap();
     cluster.nodes[2].add_option("--disk-reserve-bytes", &free.saturating_sub(MARGIN).to_string());
     cluster.nodes[2].restart().unwrap();
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     let full = &cluster.nodes[2];
     let is_full = || full.metric("meridian_disk_full").unwrap() == 1;
     assert!(!is_full(), "the disk has space: {}", full.log());
@@ -405,7 +405,7 @@ fn a_node_with_a_nearly_full_disk_postpones_the_writes_of_peers() {
     drop(filler);
     std::fs::remove_file(scratch.path().join("filler")).unwrap();
     wait_until(PATIENCE, || !is_full(), || full.log());
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     for key in 0..300 {
         assert_eq!(full.get(&format!("/v1/kv/full/{key}")).unwrap().text(), format!("value {key}"));
     }
@@ -415,7 +415,7 @@ fn a_node_with_a_nearly_full_disk_postpones_the_writes_of_peers() {
 
 #[test]
 fn an_empty_node_is_not_ready_before_it_reaches_a_peer() {
-    let scratch = Scratch::alone("cluster-wait");
+    let scratch = Scratch::new("cluster-wait");
     let home = scratch.path().join("home");
     let mut first = NodeProcess::prepare("n1", &scratch.path().join("n1"), &home, &[]).unwrap();
     let mut second = NodeProcess::prepare("n2", &scratch.path().join("n2"), &home, &[]).unwrap();
@@ -443,7 +443,7 @@ fn an_empty_node_is_not_ready_before_it_reaches_a_peer() {
 
 #[test]
 fn a_second_process_with_the_same_name_exits_with_an_error() {
-    let scratch = Scratch::alone("cluster-twin");
+    let scratch = Scratch::new("cluster-twin");
     let mut cluster = Cluster::start(scratch.path(), 2).unwrap();
     let home = scratch.path().join("home");
     let mut twin = NodeProcess::prepare("n2", &scratch.path().join("twin"), &home, &[]).unwrap();
@@ -451,13 +451,13 @@ fn a_second_process_with_the_same_name_exits_with_an_error() {
     let (status, said) = twin.refuses_to_start().unwrap();
     assert_eq!(status.code(), Some(1), "{said}");
     assert!(said.contains("another process with the name \"n2\""), "{said}");
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     assert_eq!(cluster.nodes[1].terminate().unwrap().code(), Some(0));
 }
 
 #[test]
 fn foreign_nodes_and_invalid_packets_are_refused() {
-    let scratch = Scratch::alone("cluster-strangers");
+    let scratch = Scratch::new("cluster-strangers");
     let cluster = Cluster::start(scratch.path(), 2).unwrap();
     // The node has a certificate of another cluster.
     let mut foreign =
@@ -483,13 +483,13 @@ fn foreign_nodes_and_invalid_packets_are_refused() {
         "the node is connected to no peer of its cluster"
     );
     cluster.request(0, "PUT", "/v1/kv/b/k", "still here").unwrap();
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     assert_eq!(reads(&cluster, "/v1/kv/b/k"), ["still here"; 2]);
 }
 
 #[test]
 fn nodes_with_certificates_of_one_authority_form_a_cluster() {
-    let scratch = Scratch::alone("cluster-tls");
+    let scratch = Scratch::new("cluster-tls");
     let authority = scratch.path().join("authority");
     let tls = |arguments: &[&str]| {
         let ran =
@@ -511,9 +511,9 @@ fn nodes_with_certificates_of_one_authority_form_a_cluster() {
         node.restart().unwrap();
         nodes.push(node);
     }
-    let mut cluster = Cluster { nodes };
+    let mut cluster = Cluster::of(nodes);
     cluster.request(0, "PUT", "/v1/kv/b/k", "v").unwrap();
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     assert_eq!(reads(&cluster, "/v1/kv/b/k"), ["v"; 2]);
     // The data still belongs to the cluster.
     cluster.nodes[0].terminate().unwrap();

@@ -52,14 +52,14 @@ fn deletes_free_tables_and_logs_while_all_nodes_are_full() {
     let scratch = Scratch::new("all-full");
     let mut cluster = Cluster::start(scratch.path(), 2).unwrap();
     write_keys(&cluster.nodes[0], "PUT", 20, &noise());
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     for node in &mut cluster.nodes {
         node.terminate().unwrap();
         node.add_option("--disk-reserve-bytes", "9000000000000000000");
         node.restart().unwrap();
     }
     write_keys(&cluster.nodes[0], "DELETE", 20, b"");
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     cluster.nodes.iter().for_each(|node| wait_until_smaller(node, 8_000_000));
 }
 

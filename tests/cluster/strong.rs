@@ -15,7 +15,7 @@ const RECOVER: &str = "recover?accept_strong_loss=true";
 
 fn start(scratch: &Scratch, count: usize) -> Cluster {
     let cluster = Cluster::start_with(scratch.path(), count, &["--shards=4"]).expect("a cluster");
-    cluster.wait_voters(count, count as u64, PATIENCE).expect("all voters");
+    cluster.wait_voters(count, count as u64).expect("all voters");
     wait_for(200, || cluster.nodes[0].administer("strong/enable"));
     cluster
 }

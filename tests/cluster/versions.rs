@@ -57,7 +57,7 @@ fn a_new_cluster_is_switched_and_tells_similar_keys_apart() {
     for (key, expected) in keys.iter().zip(1..) {
         assert_eq!(count(&cluster.nodes[0], key), [expected; 2], "{key}");
     }
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     for node in &cluster.nodes {
         assert_eq!(format_file(node), "2");
         keys.iter().for_each(|key| assert_eq!(count(node, key), [4; 2], "{key} again"));
@@ -70,8 +70,8 @@ fn a_cluster_switches_when_no_node_holds_the_version() {
     let mut cluster = Cluster::start_with(scratch.path(), 3, &[HOLD]).unwrap();
     let key = format!("{}-7000-8000-000000005000", key_time());
     assert_eq!(count(&cluster.nodes[0], &key), [1; 2]);
-    cluster.wait_converged(PATIENCE).unwrap();
-    let mut epoch = cluster.wait_voters(3, 0, PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
+    let mut epoch = cluster.wait_voters(3, 0).unwrap();
     for at in [1, 2] {
         let node = &mut cluster.nodes[at];
         node.kill().unwrap();
@@ -83,7 +83,7 @@ fn a_cluster_switches_when_no_node_holds_the_version() {
         node.remove_option(HOLD);
         node.restart().unwrap();
         // The coordinator survives the loss of one voter's disk at a time.
-        epoch = cluster.wait_voters(3, epoch + 1, PATIENCE).unwrap();
+        epoch = cluster.wait_voters(3, epoch + 1).unwrap();
     }
     let endpoint = format!("--endpoint=http://{}", cluster.nodes[0].address());
     for node in &cluster.nodes {
@@ -125,8 +125,8 @@ fn two_clusters_of_different_versions_stay_apart_until_both_have_switched() {
     old.kill().unwrap();
     old.remove_option(HOLD);
     old.restart().unwrap();
-    let cluster = Cluster { nodes: vec![old, new] };
-    cluster.wait_converged(PATIENCE).unwrap();
+    let cluster = Cluster::of(vec![old, new]);
+    cluster.wait_converged().unwrap();
     assert_eq!(cluster.request(0, "GET", "/v1/kv/t/new", "").unwrap().text(), "v");
     assert_eq!(cluster.request(1, "GET", "/v1/kv/t/old", "").unwrap().text(), "v");
 }

@@ -53,7 +53,7 @@ fn redis_and_http_see_the_same_values() {
     let scratch = Scratch::new("redis-http");
     let cluster = redis::start(&scratch, &["--shards=2", "--shards=2 --gateway", "--shards=2"]);
     let (node, mut connection) = (&cluster.nodes[1], redis::connect(&cluster.nodes[0]));
-    let converge = || cluster.wait_converged(PATIENCE).unwrap();
+    let converge = || cluster.wait_converged().unwrap();
     converge();
     let mut watch = node.client().unwrap();
     watch.send(b"GET /v1/watch/redis-0?prefix=number HTTP/1.0\r\n\r\n").unwrap();
@@ -160,9 +160,9 @@ fn redis_waits_until_its_buckets_are_unused_and_then_needs_no_other_node() {
         assert_eq!(request(&cluster, "DELETE", path, ""), 204);
     }
     wait_for(&mut connection, "SET k 5", "OK");
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     assert_eq!(send(&cluster.nodes[0], "POST", "kv/redis-0/k", r#"{"op":"increment"}"#).json(), 6);
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     for node in &mut cluster.nodes[..2] {
         node.kill().unwrap();
     }

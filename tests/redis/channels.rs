@@ -2,7 +2,7 @@
 
 use crate::setup::{connect_all, expect, wait_for};
 use meridian_tests::process::Scratch;
-use meridian_tests::redis::{self, PATIENCE};
+use meridian_tests::redis;
 use meridian_tests::resp::Connection;
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,7 @@ fn a_message_reaches_every_node_once_and_after_its_write() {
     // Each data node is its own home. So one of those in `us` gets the writes through a relay.
     let options = places.map(|place| format!("{place} --shards=16 --redis-home=node"));
     let mut cluster = redis::start(&scratch, &options.each_ref().map(String::as_str));
-    cluster.wait_voters(3, 4, PATIENCE).expect("a coordinator");
+    cluster.wait_voters(3, 4).expect("a coordinator");
     let (mut readers, mut subscribers) = (connect_all(&cluster), connect_all(&cluster));
     let mut publisher = redis::connect(&cluster.nodes[0]);
     for (before, subscriber) in subscribers.iter_mut().enumerate() {

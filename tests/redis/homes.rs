@@ -21,7 +21,7 @@ fn wait_healthy(cluster: &Cluster) {
         let view = || node.get("/v1/cluster").expect("the node answers").json();
         wait_until(PATIENCE, || view()["healthy"] == true, || view().to_string());
     }
-    cluster.wait_converged(PATIENCE).expect("the nodes agree");
+    cluster.wait_converged().expect("the nodes agree");
 }
 
 /// Checks that no connection reads a stale value, and that one of them wins each lock.

@@ -105,6 +105,6 @@ fn the_commands_in_the_readme_print_what_it_shows() {
         let options = ["--no-raw", "-h", "127.0.0.1", "-p", &port];
         let output = program("redis-cli").args(options).args(words.split(' ')).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stdout), printed, "{line}");
-        cluster.wait_converged(redis::PATIENCE).unwrap();
+        cluster.wait_converged().unwrap();
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::setup::{connect_all, expect, numbered, scan};
 use meridian_tests::process::Scratch;
-use meridian_tests::redis::{self, PATIENCE};
+use meridian_tests::redis;
 use meridian_tests::resp::Frame;
 
 const COUNT: usize = 10_500;
@@ -17,7 +17,7 @@ fn large_sets_and_hashes_are_written_read_renamed_and_deleted() {
     let increments: Vec<String> = names.split(' ').map(|name| format!("HINCRBY counters {name} 7")).collect();
     assert!(writer.pipeline(&increments).unwrap().iter().all(|reply| *reply == Frame::Integer(7)));
     expect(writer, "RENAME set s; RENAME hash h; RENAME counters c; EXISTS set hash counters -> 0");
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
 
     let mut sorted: Vec<&str> = names.split(' ').collect();
     sorted.sort_unstable();
@@ -33,7 +33,7 @@ fn large_sets_and_hashes_are_written_read_renamed_and_deleted() {
     expect(writer, &format!("SREM s {some} -> 1500; HDEL h {some} -> 1500; SCARD s -> 9000; HLEN h -> 9000"));
     assert_eq!(writer.ask("SPOP s 1500").items().len(), 1_500);
     expect(writer, "SCARD s -> 7500; SET h text; DEL s c -> 2; HINCRBY c m1 1 -> 1; SADD s m1 -> 1");
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     for connection in &mut connections {
         expect(connection, r#"GET h -> "text"; HGETALL c -> ["m1", "1"]; SMEMBERS s -> ["m1"]; DBSIZE -> 3"#);
     }

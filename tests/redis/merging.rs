@@ -2,7 +2,7 @@
 
 use crate::setup::{connect_all, expect, wait_for};
 use meridian_tests::process::Scratch;
-use meridian_tests::redis::{self, PATIENCE};
+use meridian_tests::redis;
 use meridian_tests::resp::{Connection, Frame, encode_line};
 
 /// The commands before a cut, on one side of it, later on the other side, and after it on both.
@@ -80,13 +80,13 @@ fn concurrent_commands_merge_as_documented() {
         }
     };
     run(&mut databases, 0, 0);
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     databases.iter_mut().flatten().for_each(|connection| wait_for(connection, "EXISTS window", "0"));
     cluster.cut_off(1).unwrap();
     run(&mut databases, 0, 1);
     run(&mut databases, 1, 2);
     cluster.heal(1).unwrap();
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     run(&mut databases, 0, 3);
     run(&mut databases, 1, 3);
     assert_eq!(cluster.request(1, "GET", "/v1/kv/redis-0/n", "").unwrap().text(), "8");
@@ -103,7 +103,7 @@ fn concurrent_commands_merge_as_documented() {
     ] {
         cluster.request(0, method, &format!("/v1/kv/redis-0/{target}"), body).unwrap();
     }
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     expect(&mut databases[0][1], "TYPE hs -> none");
     assert_eq!(hidden_hash().field("code"), "wrong_type");
     for key in ["multi", "flag", "max", "min"] {
@@ -141,6 +141,6 @@ fn increments_in_three_regions_with_cuts_count_exactly_once() {
             assert!(seen <= half * 5_000 + SHARES[alone], "the cut lets increments through");
         }
     }
-    cluster.wait_converged(PATIENCE).unwrap();
+    cluster.wait_converged().unwrap();
     connections.iter_mut().for_each(|connection| expect(connection, r#"GET visits -> "100000""#));
 }

@@ -8,7 +8,7 @@ use meridian_tests::resp::{Connection, Frame};
 /// Starts four nodes, of which two hold each of 16 shards.
 pub(crate) fn spread(scratch: &Scratch) -> Cluster {
     let cluster = redis::start(scratch, &["--shards=16"; 4]);
-    cluster.wait_voters(3, 4, PATIENCE).expect("a coordinator");
+    cluster.wait_voters(3, 4).expect("a coordinator");
     let commit = || cluster.nodes[0].administer("plan/commit?copies=2").expect("the node answers");
     wait_until(PATIENCE, || commit().status == 200, || commit().text());
     for node in &cluster.nodes {

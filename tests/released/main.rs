@@ -139,7 +139,10 @@ fn damaged_wiped_and_new_nodes_hash_no_tags_either() -> Result<()> {
             cluster.request(node, "POST", &format!("{TAGGED}?consistency=all&timeout=15s"), INCREMENT)?;
         assert_eq!(counted.text(), count.to_string());
         assert_eq!(cluster.request(node, "GET", "/v1/kv/strong.accounts/ada", "")?.text(), "7");
-        assert_eq!(cluster.request(node, "GET", "/v1/buckets/drafts", "")?.field("put"), "multi");
+        assert_eq!(
+            cluster.request(node, "GET", "/v1/buckets/drafts", "")?.json()["defaults"]["put"],
+            "multi"
+        );
     }
 
     let mut other = released::node("n5", scratch.path())?;
@@ -162,8 +165,8 @@ fn start(mut nodes: Vec<NodeProcess>) -> Result<Cluster> {
         wait_until(TIME_MAX, is_connected, || node.log());
     }
     nodes.iter_mut().try_for_each(NodeProcess::wait_ready)?;
-    let cluster = Cluster { nodes };
-    cluster.wait_converged(TIME_MAX)?;
+    let cluster = Cluster::of(nodes);
+    cluster.wait_converged()?;
     Ok(cluster)
 }
 
@@ -206,7 +209,7 @@ fn replay(release: &str, cluster: &Cluster) -> Result<()> {
             let got = (got.status, got.header("meridian-expires-in").is_some(), &text);
             assert_eq!(got, (status, expires, &answer), "{method} {path} at {}", node.name());
         }
-        cluster.wait_converged(TIME_MAX)?;
+        cluster.wait_converged()?;
     }
     // The order of siblings depends on random origins, so this answer is not recorded.
     assert_eq!(cluster.request(0, "GET", "/v1/kv/all/multi", "")?.header("meridian-siblings"), Some("2"));

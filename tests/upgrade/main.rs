@@ -62,7 +62,7 @@ fn a_cluster_is_upgraded_under_load() -> Result<()> {
     refuse_old_binary(&mut cluster.nodes[1])?;
     load.goes_on("n2 has refused the old binary");
     let rounds = load.stop();
-    cluster.wait_converged(PATIENCE)?;
+    cluster.wait_converged()?;
     for node in &cluster.nodes {
         load::check(node, &rounds);
         retry(node, &key)?;
@@ -79,8 +79,8 @@ fn empty_nodes_take_the_old_version_and_old_nodes_are_refused_after_the_switch()
     let mut cluster = start(&scratch, &NAMES[..3])?;
     cluster.request(0, "POST", "/v1/kv/t/k", r#"{"op":"increment"}"#)?;
     for at in [1, 2] {
-        let epoch = cluster.wait_voters(3, 0, PATIENCE)?;
-        cluster.wait_converged(PATIENCE)?;
+        let epoch = cluster.wait_voters(3, 0)?;
+        cluster.wait_converged()?;
         let node = &mut cluster.nodes[at];
         node.terminate()?;
         if at == 1 {
@@ -91,18 +91,18 @@ fn empty_nodes_take_the_old_version_and_old_nodes_are_refused_after_the_switch()
         node.use_binary(new);
         node.restart()?;
         cluster.request(at, "POST", "/v1/kv/t/k?ttl=1h", r#"{"op":"increment"}"#)?;
-        cluster.wait_voters(3, epoch + 1, PATIENCE)?;
+        cluster.wait_voters(3, epoch + 1)?;
         restart(&mut cluster.nodes[at], old)?;
         wait_for(&cluster, at, "/healthy", &json!(true));
     }
-    cluster.wait_converged(PATIENCE)?;
+    cluster.wait_converged()?;
     restart(&mut cluster.nodes[0], new)?;
     restart(&mut cluster.nodes[1], new)?;
     command(&cluster.nodes[0], "members/n3/remove");
     (0..2).for_each(|at| wait_for(&cluster, at, "/version/switched", &json!(true)));
     let removed = &cluster.nodes[2];
     wait_until(PATIENCE, || removed.log().contains("refused this node: no common version"), || removed.log());
-    cluster.wait_alone(2, PATIENCE)?;
+    cluster.wait_alone(2)?;
     restart(&mut cluster.nodes[2], new)?;
     wait_for(&cluster, 2, "/version/switched", &json!(true));
     for at in 0..3 {
@@ -123,7 +123,7 @@ fn start(scratch: &Scratch, names: &[&str]) -> Result<Cluster> {
     }
     let addresses: Vec<_> = nodes.iter().take(GATEWAY).map(NodeProcess::peer).collect();
     let cluster = Cluster::join(nodes, &addresses)?;
-    cluster.wait_voters(addresses.len(), 0, PATIENCE)?;
+    cluster.wait_voters(addresses.len(), 0)?;
     Ok(cluster)
 }
 

@@ -199,7 +199,7 @@ impl RegionalCluster {
             (f64::from(load.rate * load.seconds) + delays.len() as f64) / began.elapsed().as_secs_f64();
         pause_until(Instant::now() + AFTERMATH);
         let copies = (self.bytes_between_regions() - before) as f64 / (written * (NAMES.len() - 1)) as f64;
-        self.cluster.wait_converged(ARRIVAL_MAX)?;
+        self.cluster.wait_converged_within(ARRIVAL_MAX)?;
         delays.sort_unstable();
         let [p50, p99] = [50, 99].map(|share| delays[delays.len() * share / 100].as_secs_f64() * 1e3);
         let (kind, samples) = (format!("{:?}", load.kind).to_lowercase(), delays.len());

@@ -262,7 +262,7 @@ impl Run {
         let Run { cluster, clients, probes, expected, wrong_keys: mut wrong, .. } = self;
         let ledger = clients.stop()?;
         let columns = probes.finish(|| {
-            let apart = cluster.wait_converged(CONVERGENCE_TIME_MAX).err();
+            let apart = cluster.wait_converged_within(CONVERGENCE_TIME_MAX).err();
             wrong.extend(apart.map(|error| format!("the regions do not agree at the end: {error:#}")));
         })?;
         let types = ledger.finish()?;

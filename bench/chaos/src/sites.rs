@@ -140,7 +140,7 @@ pub(crate) fn enable_strong(cluster: &Cluster) -> Result<bool> {
     if cluster.request(0, "GET", "/v1/cluster", "")?.json().get("strong").is_none() {
         return Ok(false);
     }
-    cluster.wait_voters(cluster.nodes.len().min(VOTERS_MAX), 0, START_TIME_MAX)?;
+    cluster.wait_voters(cluster.nodes.len().min(VOTERS_MAX), 0)?;
     administer(&cluster.nodes[0], "strong/enable")?;
     Ok(true)
 }

@@ -1,14 +1,15 @@
 //! A small HTTP/1.1 client over a TCP socket. Tests need it to send invalid requests, which HTTP
 //! libraries refuse.
 
+use crate::wait::PATIENCE;
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-/// Timeout of an answer.
-const TIME_MAX: Duration = Duration::from_secs(20);
+/// Maximum number of headers in an answer. One with more is invalid.
+const HEADERS_MAX: usize = 100;
 
 /// An HTTP response.
 #[derive(Clone, Debug, Default)]
@@ -48,13 +49,14 @@ impl Answer {
         self.header("meridian-context").expect("the answer has a context").to_string()
     }
 
-    /// Returns the value of a field of a JSON body, if it is a string, a number or a word. Returns
-    /// an empty string if there is no such field.
+    /// Returns a field at the top of a JSON body: a string without quotes, and any other value as
+    /// JSON. Returns an empty string if there is no such field.
     pub fn field(&self, name: &str) -> String {
-        let text = self.text();
-        let Some(rest) = text.split(&format!("\"{name}\":")).nth(1) else { return String::new() };
-        let end = rest.find([',', '}']).unwrap_or(rest.len());
-        rest[..end].trim_matches('"').to_string()
+        match serde_json::from_slice::<Value>(&self.body).unwrap_or_default().get(name) {
+            Some(Value::String(text)) => text.clone(),
+            Some(other) => other.to_string(),
+            None => String::new(),
+        }
     }
 }
 
@@ -70,9 +72,9 @@ impl Client {
     /// # Errors
     /// If no process listens there.
     pub fn connect(address: SocketAddr) -> Result<Client> {
-        let stream = TcpStream::connect_timeout(&address, TIME_MAX).context("connecting")?;
-        stream.set_read_timeout(Some(TIME_MAX))?;
-        stream.set_write_timeout(Some(TIME_MAX))?;
+        let stream = TcpStream::connect_timeout(&address, PATIENCE).context("connecting")?;
+        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_write_timeout(Some(PATIENCE))?;
         stream.set_nodelay(true)?;
         Ok(Client { stream, unread: Vec::new() })
     }
@@ -116,18 +118,13 @@ impl Client {
     /// # Errors
     /// If the connection breaks, or the answer is invalid.
     pub fn answer(&mut self, to_head: bool) -> Result<Answer> {
-        let end = loop {
-            match self.unread.windows(4).position(|four| four == b"\r\n\r\n") {
-                Some(end) => break end,
-                None => {
-                    ensure!(self.read_more()? > 0, "the connection was closed within the head of the answer");
-                }
+        let mut answer = loop {
+            if let Some((answer, bytes)) = parse_head(&self.unread)? {
+                self.unread.drain(..bytes);
+                break answer;
             }
+            ensure!(self.read_more()? > 0, "the connection was closed within the head of the answer");
         };
-        let rest = self.unread.split_off(end + 4);
-        let head =
-            String::from_utf8(std::mem::replace(&mut self.unread, rest)).context("the head is text")?;
-        let mut answer = parse(&head)?;
         let bodiless = to_head || matches!(answer.status, 100 | 204 | 304);
         if !bodiless {
             let bytes = answer.header("content-length").context("an answer has a length")?.parse()?;
@@ -147,7 +144,7 @@ impl Client {
     pub fn read_until(&mut self, text: &str) -> Result<()> {
         let began = Instant::now();
         while !self.unread.windows(text.len()).any(|bytes| bytes == text.as_bytes()) {
-            ensure!(began.elapsed() < TIME_MAX, "{text:?} does not come");
+            ensure!(began.elapsed() < PATIENCE, "{text:?} does not come");
             ensure!(self.read_more()? > 0, "the connection was closed before {text:?}");
         }
         Ok(())
@@ -178,15 +175,17 @@ impl Client {
     }
 }
 
-fn parse(head: &str) -> Result<Answer> {
-    let mut lines = head.split("\r\n");
-    let first = lines.next().unwrap_or_default();
-    let status = first.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3));
-    let status = status.with_context(|| format!("invalid status line: {first:?}"))?.parse()?;
-    let header = |line: &str| {
-        let (name, value) = line.split_once(':').with_context(|| format!("invalid header: {line:?}"))?;
-        Ok((name.to_ascii_lowercase(), value.trim().to_string()))
+/// Returns an answer without its body, and the length of its head; `None` if that is incomplete.
+fn parse_head(bytes: &[u8]) -> Result<Option<(Answer, usize)>> {
+    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut head = httparse::Response::new(&mut headers);
+    let httparse::Status::Complete(length) = head.parse(bytes).context("invalid head")? else {
+        return Ok(None);
     };
-    let headers = lines.filter(|line| !line.is_empty()).map(header).collect::<Result<_>>()?;
-    Ok(Answer { status, headers, body: Vec::new() })
+    let status = head.code.filter(|_| head.version == Some(1)).context("the answer is not HTTP/1.1")?;
+    let header = |header: &httparse::Header<'_>| {
+        Ok((header.name.to_ascii_lowercase(), str::from_utf8(header.value)?.to_owned()))
+    };
+    let headers = head.headers.iter().map(header).collect::<Result<_>>()?;
+    Ok(Some((Answer { status, headers, body: Vec::new() }, length)))
 }

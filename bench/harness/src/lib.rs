@@ -1,21 +1,38 @@
 //! The harness of the tests and benchmarks. Nothing here depends on the engine.
 //!
+//! - [`Scratch`]: the directory of a test, and its claim on the machine;
+//! - [`Program`] and [`Process`]: any program, run to its end or in the background;
+//! - [`NodeProcess`] and [`Cluster`]: the released binary, as one process or several;
+//! - [`wait_until`], [`eventually`] and [`Deadline`]: waits, which all end after [`PATIENCE`];
+//! - [`ports`]: loopback ports that no other test uses;
+//! - [`http`] and [`resp`]: blocking clients;
+//! - [`links`]: delay, loss and cuts between nodes;
+//! - [`strong`]: a cluster with strong keys, and the faults of its leader;
 //! - [`history`]: the requests of clients and their results, also as JSON lines;
 //! - [`checker`]: the rules that every history must satisfy;
-//! - [`workload`]: random requests of clients, for simulated and for real nodes;
-//! - [`http`], [`process`] and [`cluster`]: the released binary, as one process or several;
-//! - [`links`]: delay, loss and cuts between such processes;
-//! - [`strong`]: a cluster with strong keys, and the faults of its leader.
+//! - [`workload`]: random requests of clients, for simulated and for real nodes.
+//!
+//! `wait_until`, `wait_within` and the methods `wait_for…` are assertions of tests: they panic. All
+//! other waits return an error.
 
-mod scratch;
 pub mod history;
 pub mod checker;
 pub mod workload;
+mod wait;
+pub mod ports;
+pub mod process;
+mod program;
+mod scratch;
 pub mod http;
 pub mod resp;
-pub mod node;
+mod node;
 pub mod links;
 pub mod cluster;
 pub mod strong;
 
-pub use node as process;
+pub use cluster::{Cluster, ClusterBuilder};
+pub use node::NodeProcess;
+pub use process::{Output, Process, Signal, raise_file_limit};
+pub use program::{Program, binary};
+pub use scratch::{Scratch, copy_directory};
+pub use wait::{Deadline, PATIENCE, eventually, wait_until, wait_within};

@@ -5,6 +5,7 @@
 //! address, needs no privileges, and is not changed for the test. Packets of one link keep their
 //! order.
 
+use crate::ports;
 use anyhow::Result;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -128,7 +129,7 @@ impl Links {
     pub fn start(nodes: Vec<SocketAddr>, seed: u64) -> Result<Links> {
         let mut sockets = Vec::new();
         for _ in &nodes {
-            let socket = crate::process::bind_unused(UdpSocket::bind)?;
+            let socket = UdpSocket::bind(ports::unused()?)?;
             socket.set_read_timeout(Some(PAUSE))?;
             rustix::net::sockopt::set_socket_recv_buffer_size(&socket, SOCKET_BUFFER_BYTES)?;
             sockets.push(socket);

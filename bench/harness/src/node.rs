@@ -1,126 +1,38 @@
 //! A node as a process: the released binary, with its own directory and ports.
 
 use crate::http::{Answer, Client};
-use anyhow::{Context, Result, bail, ensure};
-use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io::{self, Read};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use crate::ports;
+use crate::process::{Process, Signal};
+use crate::program::{Program, binary};
+use crate::resp::Connection;
+use crate::wait::{Deadline, eventually, wait_until};
+use anyhow::{Context, Result, ensure};
+use serde_json::Value as Json;
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::process::ExitStatus;
 
-pub use crate::scratch::Scratch;
-
-/// Maximum time for a start or a stop.
-const TIME_MAX: Duration = Duration::from_secs(30);
-/// Interval between checks.
-const PAUSE: Duration = Duration::from_millis(5);
-
-/// Returns the path of the server binary: the one beside this program. For a test program the
-/// binary is built first, without the test crates.
-///
-/// # Panics
-/// If the build fails.
-pub fn binary() -> &'static Path {
-    static BINARY: OnceLock<PathBuf> = OnceLock::new();
-    BINARY.get_or_init(|| match std::env::var_os("MERIDIAN_BIN") {
-        Some(binary) => binary.into(),
-        None => sibling().unwrap_or_else(|| build().expect("the server builds")),
-    })
-}
-
-fn sibling() -> Option<PathBuf> {
-    let binary = std::env::current_exe().ok()?.with_file_name("meridian");
-    binary.is_file().then_some(binary)
-}
-
-fn build() -> Result<PathBuf> {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let mut build = Command::new(cargo);
-    build.current_dir(root);
-    build.args(["build", "--release", "--quiet", "--package", "meridian", "--bin", "meridian"]);
-    // Cargo sets these variables for tests. Build scripts watch them, so it would compile most
-    // crates again.
-    let is_for_tests = |name: &str| {
-        ["CARGO_MANIFEST_", "CARGO_PKG_", "ROCKSDB_LIB_DIR"].iter().any(|prefix| name.starts_with(prefix))
-    };
-    for (name, _) in std::env::vars().filter(|(name, _)| is_for_tests(name)) {
-        build.env_remove(name);
-    }
-    let built = build.status()?;
-    ensure!(built.success(), "cargo build ended with {built}");
-    // This test program is in `release/deps` of the target directory.
-    let own = std::env::current_exe()?;
-    let release = own.parent().and_then(Path::parent).context("the target directory")?;
-    Ok(release.join("meridian"))
-}
-
-/// Binds a loopback port that this test program has not used yet. The port of a stopped node stays
-/// reserved for its restart: it lies below those that the kernel gives to outgoing connections.
-///
-/// # Errors
-/// If no port is free.
-pub fn bind_unused<T>(bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
-    const FIRST: u32 = 16_384;
-    const COUNT: u32 = 16_384;
-    static GIVEN: AtomicU32 = AtomicU32::new(0);
-    // Test programs that run at the same time begin far apart.
-    let start = std::process::id().wrapping_mul(10_007) % COUNT;
-    for _ in 0..COUNT {
-        let port = FIRST + (start + GIVEN.fetch_add(1, Ordering::Relaxed)) % COUNT;
-        match bind((Ipv4Addr::LOCALHOST, port as u16).into()) {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
-            bound => return bound,
-        }
-    }
-    Err(io::ErrorKind::AddrInUse.into())
-}
-
-/// Waits until a condition is true.
-///
-/// # Panics
-/// After `time_max`, with the text of `seen`.
-#[track_caller]
-pub fn wait_until(time_max: Duration, mut is_so: impl FnMut() -> bool, seen: impl FnOnce() -> String) {
-    let began = Instant::now();
-    while !is_so() {
-        if began.elapsed() > time_max {
-            panic!("not after {time_max:?}: {}", seen());
-        }
-        thread::park_timeout(PAUSE);
-    }
-}
-
-/// Returns true if a process is suspended.
-pub fn is_suspended(child: &Child) -> Result<bool> {
-    let state = Command::new("ps").args(["-o", "stat=", "-p", &child.id().to_string()]).output()?;
-    Ok(state.stdout.trim_ascii().starts_with(b"T"))
-}
-
-/// A node process.
+/// A node, running or not. It is killed on drop. Changes of its settings apply to its next start.
 pub struct NodeProcess {
     name: String,
-    child: Option<Child>,
+    process: Option<Process>,
     address: SocketAddr,
     peer: SocketAddr,
     directory: PathBuf,
-    /// The home directory of the user. Nodes with the same home directory can form a cluster.
-    home: PathBuf,
-    /// A library that the process loads before all others.
-    preloaded: Option<PathBuf>,
     options: Vec<String>,
+    variables: Vec<(String, OsString)>,
     /// The program, if it is not [`binary`].
     binary: Option<PathBuf>,
 }
 
+// -- settings ------------------------------------------------------------------------------------
+
 impl NodeProcess {
-    /// Starts a node of a new cluster, and waits until it is ready. Its data is in `data` and its
-    /// log in `log`, both in `directory`.
+    /// Starts the only node of a new cluster, and waits until it is ready. Its data is in `data`
+    /// and its log in `log`, both in `directory`. [`Cluster::build`](crate::Cluster::build) makes
+    /// all other nodes.
     ///
     /// # Errors
     /// If the node does not become ready. The error contains its log.
@@ -130,43 +42,86 @@ impl NodeProcess {
         Ok(node)
     }
 
-    /// Returns a node that is not started yet, on free ports.
+    /// Returns a node that is not started yet. Nodes with the same `home` can form a cluster.
     ///
     /// # Errors
     /// If there is no free port, or the directory cannot be created.
     pub fn prepare(name: &str, directory: &Path, home: &Path, options: &[&str]) -> Result<NodeProcess> {
         fs::create_dir_all(directory)?;
-        let address = bind_unused(TcpListener::bind)?.local_addr()?;
-        let peer = bind_unused(UdpSocket::bind)?.local_addr()?;
-        let options = options.iter().map(ToString::to_string).collect();
-        let name = name.into();
-        let directory = directory.into();
-        let home = home.into();
         Ok(NodeProcess {
-            name,
-            child: None,
-            address,
-            peer,
-            directory,
-            home,
-            preloaded: None,
-            options,
+            name: name.into(),
+            process: None,
+            address: ports::unused()?,
+            peer: ports::unused()?,
+            directory: directory.into(),
+            options: options.iter().map(ToString::to_string).collect(),
+            variables: vec![("XDG_DATA_HOME".into(), home.into())],
             binary: None,
         })
     }
 
-    /// Adds an option for the next start.
+    /// Adds an option.
     pub fn add_option(&mut self, name: &str, value: &str) {
         self.options.push(format!("{name}={value}"));
     }
 
-    /// Lets the next start serve the Redis protocol on a free port.
+    /// Removes an option.
+    pub fn remove_option(&mut self, name: &str) {
+        self.options.retain(|option| option.split('=').next() != Some(name));
+    }
+
+    /// Lets the node join another one.
+    pub fn join(&mut self, other: &NodeProcess) {
+        self.add_option("--join", &other.advertised().to_string());
+    }
+
+    /// Lets the node serve the Redis protocol on a free port.
     ///
     /// # Errors
     /// If there is no free port.
     pub fn serve_redis(&mut self) -> Result<()> {
-        self.add_option("--redis", &bind_unused(TcpListener::bind)?.local_addr()?.to_string());
+        self.add_option("--redis", &ports::unused()?.to_string());
         Ok(())
+    }
+
+    /// Sets an environment variable.
+    pub fn set_env(&mut self, name: &str, value: impl AsRef<OsStr>) {
+        self.variables.push((name.into(), value.as_ref().into()));
+    }
+
+    /// Sets a library that the node loads before all others.
+    pub fn preload(&mut self, library: &Path) {
+        self.set_env("LD_PRELOAD", library);
+    }
+
+    /// Sets the program.
+    pub fn use_binary(&mut self, binary: &Path) {
+        self.binary = Some(binary.into());
+    }
+
+    /// Returns the name of the node.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the address for HTTP.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Returns the address for HTTP as a URL.
+    pub fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
+    /// Returns the address at which the node listens for peers.
+    pub fn peer(&self) -> SocketAddr {
+        self.peer
+    }
+
+    /// Returns the address at which peers reach the node: that of its proxy, if it has links.
+    pub fn advertised(&self) -> SocketAddr {
+        self.option("--advertise").and_then(|address| address.parse().ok()).unwrap_or(self.peer)
     }
 
     /// Returns the address for the Redis protocol.
@@ -174,52 +129,37 @@ impl NodeProcess {
     /// # Panics
     /// If [`NodeProcess::serve_redis`] was not called.
     pub fn redis(&self) -> SocketAddr {
-        let address = self.options.iter().find_map(|option| option.strip_prefix("--redis=")?.parse().ok());
-        address.expect("the node serves the Redis protocol")
+        self.option("--redis").and_then(|address| address.parse().ok()).expect("the node serves Redis")
     }
 
-    /// Sets a library that the next start loads before all others.
-    pub fn preload(&mut self, library: &Path) {
-        self.preloaded = Some(library.into());
+    /// Returns the data directory.
+    pub fn data(&self) -> PathBuf {
+        self.directory.join("data")
     }
 
-    /// Removes an option for the next start.
-    pub fn remove_option(&mut self, name: &str) {
-        self.options.retain(|option| option.split('=').next() != Some(name));
+    /// Returns true if the node is a gateway.
+    pub fn is_gateway(&self) -> bool {
+        self.option("--gateway") == Some("true")
     }
 
-    /// Sets the program for the next start.
-    pub fn use_binary(&mut self, binary: &Path) {
-        self.binary = Some(binary.into());
+    /// Returns the value of an option of the form `NAME=VALUE`, or `true` for `NAME` by itself.
+    fn option(&self, name: &str) -> Option<&str> {
+        let mut options =
+            self.options.iter().map(|option| option.split_once('=').unwrap_or((option, "true")));
+        options.find(|(known, _)| *known == name).map(|(_, value)| value)
     }
+}
 
-    /// Starts the stopped node again with the same command, and waits until it is ready.
+// -- the process ---------------------------------------------------------------------------------
+
+impl NodeProcess {
+    /// Starts the stopped node, and waits until it is ready.
     ///
     /// # Errors
-    /// Those of [`NodeProcess::start`].
+    /// Those of [`NodeProcess::spawn`] and [`NodeProcess::wait_ready`].
     pub fn restart(&mut self) -> Result<()> {
         self.spawn()?;
         self.wait_ready()
-    }
-
-    /// Waits until the node is ready.
-    ///
-    /// # Errors
-    /// If the node does not become ready. The error contains its log.
-    pub fn wait_ready(&mut self) -> Result<()> {
-        let began = Instant::now();
-        loop {
-            if self.get("/readyz").is_ok_and(|answer| answer.status == 200) {
-                return Ok(());
-            }
-            let ended = self.child.as_mut().context("the node was started")?.try_wait()?;
-            if let Some(status) = ended {
-                self.child = None;
-                bail!("the node exited with {status}: {}", self.log());
-            }
-            ensure!(began.elapsed() < TIME_MAX, "the node does not become ready: {}", self.log());
-            thread::park_timeout(PAUSE);
-        }
     }
 
     /// Starts the stopped node without waiting.
@@ -227,21 +167,27 @@ impl NodeProcess {
     /// # Errors
     /// If the node is running, or the process cannot be started.
     pub fn spawn(&mut self) -> Result<()> {
-        ensure!(self.child.is_none(), "the node is running");
-        let log = File::create(self.directory.join("log"))?;
-        let child = Command::new(self.binary.as_deref().unwrap_or_else(|| binary()))
-            .env("XDG_DATA_HOME", &self.home)
+        ensure!(self.process.is_none(), "{} is running", self.name);
+        let program = Program::new(self.binary.as_deref().unwrap_or_else(|| binary()))
             .args(["start", "--name", &self.name])
             .args(["--http", &self.address.to_string(), "--peer", &self.peer.to_string()])
             .arg("--data-dir")
             .arg(self.data())
             .args(&self.options)
-            .envs(self.preloaded.iter().map(|library| ("LD_PRELOAD", library)))
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()?;
-        self.child = Some(child);
+            .envs(self.variables.iter().cloned())
+            .log(self.directory.join("log"));
+        self.process = Some(program.start()?);
+        Ok(())
+    }
+
+    /// Waits until the node is ready.
+    ///
+    /// # Errors
+    /// If the node does not become ready. It is stopped then, and the error contains its log.
+    pub fn wait_ready(&mut self) -> Result<()> {
+        let mut process = self.take_process()?;
+        process.wait_ready(|| self.get("/readyz").is_ok_and(|answer| answer.status == 200))?;
+        self.process = Some(process);
         Ok(())
     }
 
@@ -251,43 +197,105 @@ impl NodeProcess {
     /// If the node keeps running.
     pub fn refuses_to_start(&mut self) -> Result<(ExitStatus, String)> {
         self.spawn()?;
-        let status = self.wait()?;
-        Ok((status, self.log()))
+        Ok((self.take_process()?.wait()?, self.log()))
     }
 
-    /// Returns the name of the node.
-    pub fn name(&self) -> &str {
-        &self.name
+    /// Kills the process, as a crash would. Returns its exit status.
+    ///
+    /// # Errors
+    /// If the node is not running.
+    pub fn kill(&mut self) -> Result<ExitStatus> {
+        self.take_process()?.kill()
     }
 
-    /// Returns the address for peers.
-    pub fn peer(&self) -> SocketAddr {
-        self.peer
+    /// Stops the node with SIGTERM, and waits until it exits. Returns its exit status.
+    ///
+    /// # Errors
+    /// If the node is not running, or does not exit.
+    pub fn terminate(&mut self) -> Result<ExitStatus> {
+        let mut process = self.take_process()?;
+        process.signal(Signal::TERM)?;
+        process.wait()
     }
 
-    /// Returns the address for HTTP.
-    pub fn address(&self) -> SocketAddr {
-        self.address
+    /// Suspends the process. Its connections stay open without answers until
+    /// [`NodeProcess::go_on`].
+    ///
+    /// # Errors
+    /// If the node is not running.
+    pub fn freeze(&self) -> Result<()> {
+        let process = self.process()?;
+        process.signal(Signal::STOP)?;
+        let deadline = Deadline::default();
+        while !process.is_suspended()? {
+            deadline.pause().with_context(|| format!("{} is not suspended", self.name))?;
+        }
+        Ok(())
     }
 
-    /// Returns the data directory.
-    pub fn data(&self) -> PathBuf {
-        self.directory.join("data")
+    /// Resumes a process after [`NodeProcess::freeze`].
+    ///
+    /// # Errors
+    /// If the node is not running.
+    pub fn go_on(&self) -> Result<()> {
+        self.process()?.signal(Signal::CONT)
     }
 
-    /// Returns the output on standard error.
+    /// Returns true if the process is suspended.
+    ///
+    /// # Errors
+    /// If the node is not running.
+    pub fn is_frozen(&self) -> Result<bool> {
+        self.process()?.is_suspended()
+    }
+
+    /// Returns the process.
+    ///
+    /// # Errors
+    /// If the node is not running.
+    pub fn process(&self) -> Result<&Process> {
+        self.process.as_ref().with_context(|| format!("{} is not running", self.name))
+    }
+
+    /// Returns the output since the last start.
     pub fn log(&self) -> String {
-        let mut text = String::new();
-        let read = File::open(self.directory.join("log")).and_then(|mut file| file.read_to_string(&mut text));
-        read.map_or_else(|error| format!("(no log: {error})"), |_| text)
+        fs::read_to_string(self.directory.join("log")).unwrap_or_else(|error| format!("(no log: {error})"))
     }
 
+    fn take_process(&mut self) -> Result<Process> {
+        self.process.take().with_context(|| format!("{} is not running", self.name))
+    }
+}
+
+// -- requests ------------------------------------------------------------------------------------
+
+impl NodeProcess {
     /// Connects to the node.
     ///
     /// # Errors
     /// If the node does not listen.
     pub fn client(&self) -> Result<Client> {
         Client::connect(self.address)
+    }
+
+    /// Connects to the Redis port, and waits until it answers neither `LOADING` nor `TRYAGAIN`.
+    ///
+    /// # Panics
+    /// If the node does not listen, or does not begin to serve.
+    #[track_caller]
+    pub fn redis_client(&self) -> Connection {
+        let mut connection = Connection::open(self.redis());
+        let serves = || {
+            let reply = connection.say("EXISTS ready");
+            !reply.starts_with("-LOADING") && !reply.starts_with("-TRYAGAIN")
+        };
+        wait_until(serves, || format!("{} does not serve Redis: {}", self.name, self.log()));
+        connection
+    }
+
+    /// Returns the command line of the binary with these arguments, and this node as its endpoint.
+    pub fn cli(&self, arguments: &[&str]) -> Program {
+        Program::meridian().env("MERIDIAN_ENDPOINTS", self.url()).args(arguments)
     }
 
     /// Sends a request on a new connection.
@@ -312,98 +320,144 @@ impl NodeProcess {
         self.request("GET", target, &[], b"")
     }
 
-    /// Sends an operator's command: a POST below `/v1/cluster/`, with the token of the node.
+    /// Returns the content of the node's `admin.token`.
     ///
     /// # Errors
-    /// Those of [`Client::request`], or if the token cannot be read.
-    pub fn administer(&self, command: &str) -> Result<Answer> {
-        let token = format!("Bearer {}", fs::read_to_string(self.data().join("admin.token"))?);
-        self.request("POST", &format!("/v1/cluster/{command}"), &[("authorization", &token)], b"")
+    /// If the node has never run.
+    pub fn admin_token(&self) -> Result<String> {
+        Ok(fs::read_to_string(self.data().join("admin.token"))
+            .context("cannot read admin.token")?
+            .trim()
+            .into())
     }
 
-    /// Returns the value of a metric without labels.
+    /// Sends a request with the node's `admin.token`.
+    ///
+    /// # Errors
+    /// Those of [`Client::request`] and [`NodeProcess::admin_token`].
+    pub fn request_as_admin(&self, method: &str, target: &str, body: &str) -> Result<Answer> {
+        let token = format!("Bearer {}", self.admin_token()?);
+        self.request(method, target, &[("authorization", &token)], body.as_bytes())
+    }
+
+    /// Sends an operator's command once: a POST below `/v1/cluster/`.
+    ///
+    /// # Errors
+    /// Those of [`NodeProcess::request_as_admin`].
+    pub fn administer(&self, command: &str) -> Result<Answer> {
+        self.request_as_admin("POST", &format!("/v1/cluster/{command}"), "")
+    }
+
+    /// Sends an operator's command until it succeeds: there may be no coordinator for a moment.
+    ///
+    /// # Errors
+    /// If the node does not answer, or keeps refusing.
+    pub fn command(&self, command: &str) -> Result<Answer> {
+        let deadline = Deadline::default();
+        loop {
+            let answer = self.administer(command)?;
+            if answer.status == 200 {
+                return Ok(answer);
+            }
+            deadline
+                .pause()
+                .with_context(|| format!("{} refuses {command}: {}", self.name, answer.text()))?;
+        }
+    }
+
+    /// Returns the answer to `GET /v1/cluster`.
+    ///
+    /// # Errors
+    /// If the node does not answer, or refuses.
+    pub fn status(&self) -> Result<Json> {
+        let answer = self.monitor("/v1/cluster")?;
+        ensure!(answer.status == 200, "{} has no status: {}", self.name, answer.text());
+        Ok(answer.json())
+    }
+
+    /// Returns the value of a metric. The name includes its labels.
     ///
     /// # Errors
     /// Those of [`Client::request`], or if the metric does not exist.
     pub fn metric(&self, name: &str) -> Result<u64> {
-        let page = self.get("/metrics")?.text();
+        let page = self.monitor("/metrics")?.text();
         let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
         value.with_context(|| format!("no {name} in {page}"))
     }
 
-    /// Kills the process, as a crash would. Returns its exit status.
-    ///
-    /// # Errors
-    /// If the node is not running.
-    pub fn kill(&mut self) -> Result<ExitStatus> {
-        let mut child = self.child.take().context("the node is not running")?;
-        child.kill()?;
-        Ok(child.wait()?)
-    }
-
-    /// Stops the node with SIGTERM, and waits until it exits. Returns its exit status.
-    ///
-    /// # Errors
-    /// If the node does not exit in time.
-    pub fn terminate(&mut self) -> Result<ExitStatus> {
-        self.signal("-TERM")?;
-        self.wait()
-    }
-
-    /// Suspends the process. Its connections stay open without answers until
-    /// [`NodeProcess::go_on`].
-    ///
-    /// # Errors
-    /// If the node is not running.
-    pub fn freeze(&self) -> Result<()> {
-        self.signal("-STOP")
-    }
-
-    /// Resumes a process after [`NodeProcess::freeze`].
-    ///
-    /// # Errors
-    /// If the node is not running.
-    pub fn go_on(&self) -> Result<()> {
-        self.signal("-CONT")
-    }
-
-    /// Returns true if the process is suspended.
-    ///
-    /// # Errors
-    /// If the node is not running.
-    pub fn is_frozen(&self) -> Result<bool> {
-        is_suspended(self.child.as_ref().context("the node is not running")?)
-    }
-
-    fn signal(&self, name: &str) -> Result<()> {
-        let id = self.child.as_ref().context("the node is not running")?.id();
-        let told = Command::new("kill").args([name, &id.to_string()]).status()?;
-        ensure!(told.success(), "kill ended with {told}");
-        Ok(())
-    }
-
-    fn wait(&mut self) -> Result<ExitStatus> {
-        let mut child = self.child.take().context("the node is not running")?;
-        let began = Instant::now();
-        loop {
-            if let Some(status) = child.try_wait()? {
-                return Ok(status);
-            }
-            if began.elapsed() > TIME_MAX {
-                child.kill()?;
-                bail!("the node does not exit: {}", self.log());
-            }
-            thread::park_timeout(PAUSE);
+    /// Sends a GET, with a token if the node requires one.
+    pub(crate) fn monitor(&self, target: &str) -> Result<Answer> {
+        match self.option("--require-token") {
+            Some("true") => self.request_as_admin("GET", target, ""),
+            _ => self.get(target),
         }
     }
 }
 
-impl Drop for NodeProcess {
-    fn drop(&mut self) {
-        if self.child.is_some()
-            && let Err(error) = self.kill()
-        {
-            eprintln!("cannot kill a node: {error:#}");
-        }
+// -- waits. The node need not listen yet ---------------------------------------------------------
+
+impl NodeProcess {
+    /// Waits until the node says that the cluster is healthy.
+    ///
+    /// # Errors
+    /// After [`PATIENCE`](crate::PATIENCE), with the last status.
+    pub fn wait_healthy(&self) -> Result<()> {
+        self.wait_status(|status| status["healthy"] == true).map(drop)
     }
+
+    /// Waits until the node is connected to exactly this number of others.
+    ///
+    /// # Errors
+    /// After [`PATIENCE`](crate::PATIENCE), with the last status.
+    pub fn wait_connected(&self, count: usize) -> Result<()> {
+        self.wait_status(|status| members(status).filter(|it| it["state"] == "connected").count() == count)
+            .map(drop)
+    }
+
+    /// Waits until the status fulfills a condition, and returns it.
+    ///
+    /// # Errors
+    /// After [`PATIENCE`](crate::PATIENCE), with the last status.
+    pub fn wait_status(&self, mut is_so: impl FnMut(&Json) -> bool) -> Result<Json> {
+        eventually(|| {
+            let status = self.status()?;
+            ensure!(is_so(&status), "the status of {} is {status}", self.name);
+            Ok(status)
+        })
+    }
+
+    /// Waits until the answer to a GET contains a text.
+    ///
+    /// # Panics
+    /// After [`PATIENCE`](crate::PATIENCE).
+    #[track_caller]
+    pub fn wait_for(&self, target: &str, text: &str) {
+        let seen = || self.monitor(target).map(|answer| answer.text());
+        let failure = || format!("no {text} in {target} at {}: {:?}\n{}", self.name, seen(), self.log());
+        wait_until(|| seen().is_ok_and(|seen| seen.contains(text)), failure);
+    }
+
+    /// Waits until the log contains a text.
+    ///
+    /// # Panics
+    /// After [`PATIENCE`](crate::PATIENCE).
+    #[track_caller]
+    pub fn wait_for_log(&self, text: &str) {
+        wait_until(|| self.log().contains(text), || format!("no {text:?} in {}", self.log()));
+    }
+
+    /// Waits until the value of a metric fulfills a condition.
+    ///
+    /// # Panics
+    /// After [`PATIENCE`](crate::PATIENCE).
+    #[track_caller]
+    pub fn wait_for_metric(&self, name: &str, is_so: impl Fn(u64) -> bool) {
+        let failure = || format!("{name} at {} is {:?}\n{}", self.name, self.metric(name), self.log());
+        wait_until(|| self.metric(name).is_ok_and(&is_so), failure);
+    }
+}
+
+/// Returns the members in a status.
+pub(crate) fn members(status: &Json) -> impl Iterator<Item = &Json> {
+    status["members"].as_array().into_iter().flatten()
 }

@@ -1,13 +1,10 @@
 //! A blocking client of RESP2 and RESP3. It shares no code with the server.
 
+use crate::wait::PATIENCE;
 use anyhow::{Context as _, Result, bail, ensure};
 use std::fmt;
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
-
-/// Maximum time for one read or write.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A reply with its type on the wire. It is displayed like `OK`, `-ERR why`, `5`, `"bytes"`, `nil`,
 /// `[1, 2]`, `{"field": "value"}`, `~["member"]` and `>["message", …]`.
@@ -111,10 +108,10 @@ impl Connection {
     /// If no process listens there.
     #[track_caller]
     pub fn open(address: SocketAddr) -> Connection {
-        let stream = TcpStream::connect_timeout(&address, TIMEOUT).expect("the server listens");
+        let stream = TcpStream::connect_timeout(&address, PATIENCE).expect("the server listens");
         stream.set_nodelay(true).expect("a TCP socket");
-        stream.set_write_timeout(Some(TIMEOUT)).expect("a timeout above zero");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout above zero");
+        stream.set_write_timeout(Some(PATIENCE)).expect("a timeout above zero");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout above zero");
         Connection(BufReader::new(stream))
     }
 

@@ -1,68 +1,89 @@
 //! The temporary directory of a test, which is also its claim on the machine.
 
-use std::fs;
+use crate::program::Program;
+use anyhow::Result;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::sync::{Condvar, Mutex};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::{env, thread};
 
-/// The directories of this process. An `RwLock` would block a test that makes its second directory
-/// while another test waits to be alone.
-struct Claims {
-    made: u64,
-    held: usize,
-    is_exclusive: bool,
-}
-
-static CLAIMS: Mutex<Claims> = Mutex::new(Claims { made: 0, held: 0, is_exclusive: false });
-static RELEASED: Condvar = Condvar::new();
-const UNPOISONED: &str = "no thread panics while it holds the claims";
+/// The beginning of the name of each test that needs the machine for itself.
+const TIMED: &str = "timed_";
 
 /// A temporary directory. It is deleted on drop.
-pub struct Scratch(PathBuf);
+///
+/// Each one locks the same file, so the claim holds across programs. A request for the exclusive
+/// lock holds up no request for a shared one, so a test may make several directories.
+pub struct Scratch {
+    path: PathBuf,
+    _claim: File,
+}
 
 impl Scratch {
     /// Creates an empty directory, named after the test. Waits while another test is alone.
     ///
     /// # Panics
-    /// If the directory cannot be created.
+    /// If the directory cannot be created, or the name of the test begins with `timed_`.
+    #[track_caller]
     pub fn new(name: &str) -> Scratch {
-        Scratch::claim(name, false)
+        assert!(!is_timed(), "a test whose name begins with `{TIMED}` must use `Scratch::alone`");
+        Scratch::claim(name, File::lock_shared)
     }
 
-    /// Like [`Scratch::new`], for a test that measures short times or free disk space. No other
-    /// directory of this process exists at the same time, so the test must not make a second one.
+    /// Like [`Scratch::new`], for a test that asserts a short time or free disk space. No other
+    /// directory exists at the same time, so the test must not make a second one.
     ///
     /// # Panics
-    /// If the directory cannot be created.
+    /// If the directory cannot be created, or the name of the test does not begin with `timed_`.
+    #[track_caller]
     pub fn alone(name: &str) -> Scratch {
-        Scratch::claim(name, true)
-    }
-
-    fn claim(name: &str, is_exclusive: bool) -> Scratch {
-        let is_taken = |claims: &mut Claims| claims.held > 0 && (is_exclusive || claims.is_exclusive);
-        let mut claims = RELEASED.wait_while(CLAIMS.lock().expect(UNPOISONED), is_taken).expect(UNPOISONED);
-        *claims = Claims { made: claims.made + 1, held: claims.held + 1, is_exclusive };
-        let name = format!("meridian-{name}-{}-{}", std::process::id(), claims.made);
-        drop(claims);
-        let scratch = Scratch(std::env::temp_dir().join(name));
-        if scratch.0.exists() {
-            fs::remove_dir_all(&scratch.0).expect("the old directory can be deleted");
-        }
-        fs::create_dir_all(&scratch.0).expect("the directory can be created");
-        scratch
+        assert!(is_timed(), "the name of a test that is alone must begin with `{TIMED}`");
+        Scratch::claim(name, File::lock)
     }
 
     /// Returns the path.
     pub fn path(&self) -> &Path {
-        &self.0
+        &self.path
+    }
+
+    fn claim(name: &str, lock: fn(&File) -> std::io::Result<()>) -> Scratch {
+        static MADE: AtomicU64 = AtomicU64::new(0);
+        let user = rustix::process::geteuid().as_raw();
+        let claim = File::options()
+            .append(true)
+            .create(true)
+            .open(env::temp_dir().join(format!("meridian-{user}.lock")));
+        let claim = claim.and_then(|file| lock(&file).map(|()| file)).expect("the file can be locked");
+        let name = format!("meridian-{name}-{}-{}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed));
+        let path = env::temp_dir().join(name);
+        if path.exists() {
+            fs::remove_dir_all(&path).expect("the old directory can be deleted");
+        }
+        fs::create_dir_all(&path).expect("the directory can be created");
+        Scratch { path, _claim: claim }
     }
 }
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir_all(&self.0) {
-            eprintln!("cannot delete {}: {error}", self.0.display());
+        if let Err(error) = fs::remove_dir_all(&self.path) {
+            eprintln!("cannot delete {}: {error}", self.path.display());
         }
-        CLAIMS.lock().expect(UNPOISONED).held -= 1;
-        RELEASED.notify_all();
     }
+}
+
+/// Copies the content of a directory into another one, which may exist, as `cp -a` does.
+///
+/// # Errors
+/// If a file cannot be read or written.
+pub fn copy_directory(from: &Path, to: &Path) -> Result<()> {
+    Program::new("cp").arg("-a").arg(from.join(".")).arg(to).run().map(drop)
+}
+
+/// The thread of a test has the test's name, with its modules.
+fn is_timed() -> bool {
+    thread::current()
+        .name()
+        .and_then(|name| name.rsplit("::").next())
+        .is_some_and(|name| name.starts_with(TIMED))
 }

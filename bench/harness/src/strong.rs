@@ -1,17 +1,12 @@
 //! Three nodes with strong keys, and the faults of their leader.
 
 use crate::cluster::Cluster;
+use crate::wait::eventually;
 use anyhow::{Context, Result, ensure};
 use std::path::Path;
-use std::thread;
-use std::time::{Duration, Instant};
 
 /// Number of nodes. All of them vote.
 pub const NODES: usize = 3;
-/// Maximum time until a cluster without faults serves strong keys.
-const TIME_MAX: Duration = Duration::from_secs(60);
-/// Interval between checks.
-const PAUSE: Duration = Duration::from_millis(50);
 
 /// A fault of the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,14 +72,7 @@ pub fn start(directory: &Path) -> Result<Cluster> {
 /// # Errors
 /// If the cluster refuses, or does not serve strong keys in time.
 pub fn enable(cluster: &Cluster) -> Result<()> {
-    cluster.wait_voters(NODES, 0, TIME_MAX)?;
-    // A new cluster refuses until it has a leader that knows the versions of all members.
-    let answer = retry(|| {
-        let answer = cluster.nodes[0].administer("strong/enable")?;
-        ensure!(!matches!(answer.status, 409 | 503 | 504), "cannot enable strong keys: {}", answer.text());
-        Ok(answer)
-    })?;
-    ensure!(answer.status == 200, "cannot enable strong keys: {}", answer.text());
+    cluster.enable_strong()?;
     wait_leader(cluster).map(drop)
 }
 
@@ -93,7 +81,7 @@ pub fn enable(cluster: &Cluster) -> Result<()> {
 /// # Errors
 /// If that takes too long, with the last reason.
 pub fn wait_leader(cluster: &Cluster) -> Result<usize> {
-    retry(|| {
+    eventually(|| {
         let mut leaders = Vec::new();
         for index in 0..NODES {
             cluster.request(index, "PUT", "/v1/kv/strong.chaos/ready", "yes")?;
@@ -107,14 +95,4 @@ pub fn wait_leader(cluster: &Cluster) -> Result<usize> {
         let leader = cluster.nodes.iter().position(|node| is_leader(node.name()));
         leader.with_context(|| format!("the nodes name these leaders: {leaders:?}"))
     })
-}
-
-fn retry<T>(attempt: impl Fn() -> Result<T>) -> Result<T> {
-    let began = Instant::now();
-    loop {
-        match attempt() {
-            Err(_) if began.elapsed() < TIME_MAX => thread::park_timeout(PAUSE),
-            ended => return ended.with_context(|| format!("not ready after {TIME_MAX:?}")),
-        }
-    }
 }

@@ -41,7 +41,7 @@ fn generated_requests_get_no_server_error_and_no_answer_outside_the_document() {
 fn the_answers_of_a_cluster_that_splits_and_loses_nodes_are_in_the_document() {
     let scratch = Scratch::new("openapi-recorded");
     let mut cluster = Cluster::start_with(scratch.path(), 3, &["--shards", "4"]).unwrap();
-    cluster.wait_voters(3, 0, Duration::from_secs(60)).unwrap();
+    cluster.wait_voters(3, 0).unwrap();
     let session = Session::default();
     let (lease, reader) = session.seed(&cluster.nodes[0], &["users"]);
     session.run(
@@ -106,7 +106,7 @@ fn split(session: &Session, cluster: &Cluster) {
     session.run(third, "200 GET /v1/dev/links");
     session.run(first, "200 GET /v1/inspect/users/both");
     session.run(third, r#"204 PUT /v1/dev/links {"cut":[]}"#);
-    cluster.wait_converged(Duration::from_secs(60)).expect("the replicas agree");
+    cluster.wait_converged().expect("the replicas agree");
     let reads = r#"
         409 GET /v1/kv/users/both
         200 GET /v1/kv/users/siblings

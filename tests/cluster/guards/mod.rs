@@ -13,7 +13,7 @@ const TIME_MAX: Duration = Duration::from_secs(30);
 /// Starts nodes that all vote, and enables strong keys.
 fn start(scratch: &Scratch, count: usize) -> Cluster {
     let cluster = Cluster::start(scratch.path(), count).expect("it starts");
-    cluster.wait_voters(count, 0, TIME_MAX).expect("all nodes vote");
+    cluster.wait_voters(count, 0).expect("all nodes vote");
     let enable = || cluster.nodes[0].administer("strong/enable").expect("it answers");
     wait_until(TIME_MAX, || enable().status == 200, || enable().text());
     cluster

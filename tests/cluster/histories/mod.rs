@@ -98,7 +98,7 @@ impl<'a> Episode<'a> {
             self.cluster.heal(node).expect("the node is reconnected");
         }
         self.settle_all(PHASES);
-        self.cluster.wait_converged(SETTLE_TIME_MAX).expect("all replicas are equal in the end");
+        self.cluster.wait_converged().expect("all replicas are equal in the end");
     }
 
     /// Cuts off or reconnects one or two nodes.

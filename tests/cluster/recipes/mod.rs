@@ -48,7 +48,7 @@ impl Drop for Check {
 fn the_recipes_in_python_and_javascript_work_through_a_cut_and_the_death_of_a_node() -> Result<()> {
     let scratch = Scratch::new("recipes");
     let mut cluster = Cluster::start(scratch.path(), 3)?;
-    cluster.wait_voters(3, 0, PATIENCE)?;
+    cluster.wait_voters(3, 0)?;
     let enable = || cluster.nodes[0].administer("strong/enable").expect("it answers");
     wait_until(PATIENCE, || enable().status == 200, || enable().text());
     for node in &cluster.nodes {

@@ -46,7 +46,7 @@ fn certificates_and_the_authority_change_under_load_and_no_request_fails() {
     gateway.restart().unwrap();
     cluster.nodes.push(gateway);
     let [n1, n2, n3, gateway] = &cluster.nodes[..] else { panic!("four nodes") };
-    cluster.wait_converged(TIME_MAX).unwrap();
+    cluster.wait_converged().unwrap();
     // Each call makes a handshake and ten writes. curl repeats none.
     let increment = |version: &str, port: u16| {
         let urls = format!(" https://localhost:{port}/v1/kv/load/count").repeat(10);
@@ -66,7 +66,7 @@ fn certificates_and_the_authority_change_under_load_and_no_request_fails() {
             writes += 20;
         }
     });
-    cluster.wait_converged(TIME_MAX).unwrap();
+    cluster.wait_converged().unwrap();
     assert_eq!(n1.get("/v1/kv/load/count").unwrap().text().trim(), writes.to_string());
     assert!(!gateway.log().contains("no longer trusted"), "{}", gateway.log());
 
@@ -75,7 +75,7 @@ fn certificates_and_the_authority_change_under_load_and_no_request_fails() {
     operator.run("cp n3-first/* n3-tls/; cat authority/ca.pem >>n3-tls/ca.pem");
     cluster.nodes[2].restart().unwrap();
     wait_for_log(&cluster.nodes[2], "UnknownIssuer");
-    cluster.wait_alone(2, TIME_MAX).unwrap();
+    cluster.wait_alone(2).unwrap();
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn a_revoked_node_is_shut_out_until_it_has_a_new_certificate() {
     operator.fails("meridian tls revoke --cert authority/ca.pem --dir authority", "has not issued");
     operator.reload(n1, snippet("tls revoke"));
     operator.reload(n2, "cp authority/crl.pem n2-tls/");
-    cluster.wait_alone(2, TIME_MAX).unwrap();
+    cluster.wait_alone(2).unwrap();
     let verify = "openssl verify -x509_strict -crl_check -CRLfile authority/crl.pem -CAfile authority/ca.pem";
     operator.run(&format!("{verify} n2-tls/node.pem"));
     operator.fails(&format!("{verify} n3-tls/node.pem"), "certificate revoked");
@@ -101,7 +101,7 @@ fn a_revoked_node_is_shut_out_until_it_has_a_new_certificate() {
     assert_eq!(n3.get("/v1/kv/b/later").unwrap().status, 404);
 
     operator.reload(n3, &snippet("n1-new").replace("n1", "n3"));
-    cluster.wait_converged(TIME_MAX).unwrap();
+    cluster.wait_converged().unwrap();
     assert_eq!(n3.get("/v1/kv/b/later").unwrap().text(), "secret");
 
     // A node that is renewed first stays connected. The earlier entries stay in the list.

@@ -16,7 +16,7 @@ fn wait_for(node: &NodeProcess, secret: &str, status: u16) {
 }
 
 #[test]
-fn revocation_and_expiry_end_requests_and_watches_on_all_nodes_within_a_second() {
+fn timed_revocation_and_expiry_end_requests_and_watches_on_all_nodes_within_a_second() {
     let scratch = Scratch::alone("token-ends");
     let nodes = cluster(&scratch);
     let watch = |secret: &str, request: &str| {
