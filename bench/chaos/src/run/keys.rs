@@ -60,7 +60,10 @@ fn list(cluster: &Cluster, node: usize, bucket: &str) -> Result<BTreeSet<String>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_harness::checker::tests::names;
+
+    fn names(names: &[&str]) -> BTreeSet<String> {
+        names.iter().map(ToString::to_string).collect()
+    }
 
     #[test]
     fn a_missing_key_and_one_that_came_back_are_noticed() {
