@@ -4,10 +4,6 @@ use meridian_tests::bench::Bench;
 use meridian_tests::cluster::Cluster;
 use meridian_tests::process::Scratch;
 use serde_json::{Value, json};
-use std::time::Duration;
-
-/// Maximum time to wait for a condition.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 fn declare(bench: &Bench, bucket: &str, policy: &str) {
     let answer = bench.done("PUT", &format!("/v1/buckets/{bucket}"), policy);

@@ -8,10 +8,6 @@ use meridian_tests::cluster::Cluster;
 use meridian_tests::http::Answer;
 use meridian_tests::process::Scratch;
 use serde_json::{Value, json};
-use std::time::Duration;
-
-/// Maximum time to wait for a condition.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 #[test]
 fn a_flag_is_on_or_off() {

@@ -10,9 +10,6 @@ use meridian_client::{Client, Kind};
 use meridian_tests::cluster::Cluster;
 use meridian_tests::process::Scratch;
 use offline::ShoppingList;
-use std::time::Duration;
-
-const TIME_MAX: Duration = Duration::from_secs(30);
 
 #[tokio::test]
 async fn edits_that_are_made_offline_or_during_a_cut_are_merged() -> Result<()> {

@@ -1,7 +1,7 @@
 //! A running program: its output, its signals and its end.
 
 use crate::wait::{Deadline, PATIENCE};
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail};
 use rustix::process::{self as system, Pid, Resource, Rlimit, WaitId, WaitIdOptions};
 use std::fs;
 use std::io::{self, Read, Write as _};
@@ -122,9 +122,9 @@ impl Process {
     /// Sends a signal.
     ///
     /// # Errors
-    /// If the process has exited.
+    /// If the exit status was collected: the id may belong to another process by now.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        ensure!(!self.is_in_state(WaitIdOptions::EXITED)?, "{} has exited: {}", self.name, self.log());
+        self.is_in_state(WaitIdOptions::EXITED)?;
         Ok(system::kill_process(Pid::from_child(&self.child), signal)?)
     }
 
@@ -149,7 +149,6 @@ impl Process {
     /// # Errors
     /// If the system refuses.
     pub fn kill(&mut self) -> Result<ExitStatus> {
-        // The id of a process whose status was collected may belong to another one by now.
         if self.is_group && self.is_in_state(WaitIdOptions::EXITED).is_ok() {
             system::kill_process_group(Pid::from_child(&self.child), Signal::KILL)?;
         }
