@@ -61,7 +61,10 @@ test: .setup .nginx tools ## runs everything that CI runs: formatting, lints, do
 
 include tests/tools.mk
 
-.PHONY: openapi openapi-test
+.PHONY: docs openapi openapi-test
+docs: .setup ## writes the generated parts of docs/options.md, docs/cli.md and docs/redis.md
+	WRITE_DOCS=1 cargo test --release --workspace --config tests/profile.toml --quiet --lib -- manual::
+
 openapi: .setup ## writes /openapi.json anew from the types and routes of the API
 	WRITE_OPENAPI=1 cargo test --release --workspace --config tests/profile.toml --quiet --lib -- http::openapi
 

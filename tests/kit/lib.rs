@@ -16,6 +16,7 @@
 //! - [`redis`]: nodes that serve the Redis protocol, and a real Redis;
 //! - [`browser`]: Chromium without a window;
 //! - [`transcript`]: requests that all nodes must answer alike;
+//! - [`manual`]: the generated parts of the pages in `docs`;
 //! - [`faults`]: the planted bugs that the tests must notice.
 //!
 //! Node processes, histories and their checkers come from [`meridian_harness`].
@@ -37,5 +38,6 @@ pub mod bench;
 pub mod redis;
 pub mod browser;
 pub mod transcript;
+pub mod manual;
 
 pub use meridian_harness::{checker, cluster, history, http, links, process, resp, workload};

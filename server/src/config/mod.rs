@@ -406,4 +406,6 @@ fn option<'a>(given: &'a [Given], name: &str) -> &'a Given {
 }
 
 #[cfg(test)]
+mod manual;
+#[cfg(test)]
 mod tests;

@@ -94,11 +94,13 @@ const MILLISECONDS: &str = "milliseconds from 1 to 3600000, or a time like 30s";
 /// All options of a node, in the order of the help.
 pub(super) const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("data-dir", "DIR", Kind::Text, None)
-        .describe("Directory for the node's data; created if it does not exist", "a directory"),
+        .describe("Directory for the node's data (required); created if it does not exist", "a directory"),
     OptionSpec::new("name", "NAME", Kind::Text, Some("n1"))
         .describe("Name of this node, unique in the cluster", LABEL),
-    OptionSpec::new("region", "REGION", Kind::Text, Some("local")).describe("Region of this node", LABEL),
-    OptionSpec::new("zone", "ZONE", Kind::Text, None).describe("Zone of this node within its region", LABEL),
+    OptionSpec::new("region", "REGION", Kind::Text, Some("local"))
+        .describe("Region of this node; copies and voters are placed in different regions if possible", LABEL),
+    OptionSpec::new("zone", "ZONE", Kind::Text, None)
+        .describe("Zone of this node; within a region, copies and voters are placed in different zones if possible", LABEL),
     OptionSpec::new("http", "ADDR", Kind::Text, Some("127.0.0.1:7480"))
         .describe("Address for HTTP clients", "an IP address and a port, like 127.0.0.1:7480 or [::1]:7480"),
     OptionSpec::new("https", "ADDR", Kind::Text, None)
@@ -111,7 +113,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "an IP address and a port, like 127.0.0.1:6379 or [::1]:6379",
     ),
     OptionSpec::new("redis-home", "NAME", Kind::Text, Some("region")).describe(
-        "Nodes whose Redis commands run on one node: node, region or cluster",
+        "Where Redis commands run: at this node (node), at one node per region (region), or at one node for all (cluster)",
         "node, region or cluster",
     ),
     OptionSpec::new("redis-require-tls", "BOOL", Kind::Switch, Some("false"))
@@ -149,7 +151,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "true or false",
     ),
     OptionSpec::new("fault-names", "DIR", Kind::Text, None).describe(
-        "Use this in place of DNS, for tests: a file for each host lists IP:PORT; needs --faults",
+        "Directory that replaces DNS, for tests: a file for each host lists IP:PORT; needs --faults",
         "the path of a directory",
     ),
     OptionSpec::new("fault-nodes", "NAME=PORT", Kind::List, None).describe(
@@ -173,13 +175,13 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("http-connections-max", "N", Kind::Number, Some("10000"))
         .describe("Maximum number of HTTP and Redis connections", "a number from 1 to 1000000"),
     OptionSpec::new("http-bytes-in-flight-max", "BYTES", Kind::Number, Some("67108864")).describe(
-        "Maximum memory for the bodies of HTTP requests and answers",
+        "Maximum memory for the bodies of HTTP requests and responses",
         "a number of bytes, at least 1",
     ),
     OptionSpec::new("http-header-timeout-ms", "MS", Kind::Number, Some("10000"))
-        .describe("Time to receive the head of an HTTP request", MILLISECONDS),
+        .describe("Maximum time to receive the headers of an HTTP request", MILLISECONDS),
     OptionSpec::new("http-body-timeout-ms", "MS", Kind::Number, Some("30000"))
-        .describe("Time to receive the body of an HTTP request", MILLISECONDS),
+        .describe("Maximum time to receive the body of an HTTP request", MILLISECONDS),
     OptionSpec::new("http-idle-timeout-ms", "MS", Kind::Number, Some("75000"))
         .describe("Time after which an idle HTTP connection is closed", MILLISECONDS),
     OptionSpec::new("value-bytes-max", "BYTES", Kind::Number, Some("1048576"))

@@ -26,7 +26,7 @@ pub(super) fn command() -> Command {
         Arg::new("NAME").required(true).num_args(1..).value_parser(parse).help("Names of the nodes")
     };
     let remove = Command::new("remove")
-        .about("Removes a node that is gone for good, or that shall leave")
+        .about("Removes a node that is gone for good, or that is to leave the cluster")
         .arg(name())
         .after_help("Example:\n  meridian cluster remove n3");
     let add = Command::new("add").about("Lets a removed node join again").arg(name());

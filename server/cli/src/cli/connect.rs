@@ -40,7 +40,7 @@ pub(super) fn with_arguments(command: Command) -> Command {
         file("token-file").help("File with the access token [env: MERIDIAN_TOKEN=SECRET]"),
         file("ca-file").help(ca_help),
         timeout.default_value("10s").help("Maximum time for a request, including retries"),
-        json.help("Print JSON, also on a terminal"),
+        json.help("Print JSON, even on a terminal"),
     ];
     // After the command's own options.
     command.args(arguments.map(|argument| argument.display_order(100)))

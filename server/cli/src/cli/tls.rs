@@ -25,7 +25,7 @@ pub(super) fn command() -> Command {
                 .long("out")
                 .value_name("DIR")
                 .value_parser(value_parser!(PathBuf))
-                .help("Directory to create for the node [default: DIR/NAME]"),
+                .help("Directory to create for the node [default: NAME below --dir]"),
         )
         .arg(
             Arg::new("host")
@@ -34,7 +34,7 @@ pub(super) fn command() -> Command {
                 .action(ArgAction::Append)
                 .value_delimiter(',')
                 .value_parser(host)
-                .help("Host by which HTTPS clients reach the node, beside loopback; repeat it for several"),
+                .help("Host by which HTTPS clients reach the node, besides loopback; repeat it for several"),
         )
         .arg(
             Arg::new("days")

@@ -46,7 +46,7 @@ fn put() -> Command {
                 .required_unless_present("file"),
             file.value_parser(value_parser!(PathBuf)).conflicts_with("VALUE"),
             content_type.help(content_type_help),
-            overwrite.help("Replace all values of a `multi`, also those that no --context covers").conflicts_with("path"),
+            overwrite.help("Replace all values of a `multi`, including those that no --context covers").conflicts_with("path"),
             context(),
             ttl(),
             initial_ttl(),
@@ -73,7 +73,7 @@ fn get() -> Command {
     let stale = Arg::new("stale").long("stale").action(ArgAction::SetTrue);
     verb("get", "Prints the value of a key")
         .arg(stale.help("Read a strong key from the node's own copy, which needs no majority and may be old"))
-        .arg(raw.help("Print the exact bytes also on a terminal, with control characters"))
+        .arg(raw.help("Print the exact bytes even on a terminal, including control characters"))
         .arg(contains.help("Print true if a set has MEMBER, and false otherwise"))
         .arg(staleness.help("Maximum age of what is printed, like 500ms; newer data is fetched if needed"))
         .after_help(
@@ -249,7 +249,8 @@ fn whole_key(name: &'static str, about: &'static str) -> Command {
 
 /// Returns the option `--consistency`.
 pub(in crate::cli) fn consistency() -> Arg {
-    let help = "How many nodes must have a write, or are asked before a read [default: local]";
+    let help =
+        "Consistency level: the nodes that must have a write, or are asked before a read [default: local]";
     let level = Arg::new("consistency").long("consistency").value_name("LEVEL").help(help);
     level.ignore_case(true).value_parser(
         PossibleValuesParser::new(["local", "region_quorum", "quorum", "all"])
@@ -263,7 +264,7 @@ fn ttl() -> Arg {
 }
 
 fn initial_ttl() -> Arg {
-    let help = "Like --ttl if this write creates the key; otherwise the key keeps its time";
+    let help = "Like --ttl if this write creates the key; otherwise the key keeps its TTL";
     let initial = Arg::new("initial_ttl").long("initial-ttl").value_name("TTL").help(help);
     initial.value_parser(time_to_live).conflicts_with("ttl")
 }

@@ -4,6 +4,7 @@ mod errors;
 mod fields;
 mod keys;
 mod list;
+mod manual;
 mod token_file;
 mod usage;
 

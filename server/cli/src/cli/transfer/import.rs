@@ -61,7 +61,7 @@ pub(in crate::cli) fn command() -> Command {
                 .value_parser(first),
             file.help("File to read, or - for standard input"),
             key.help("Read JSON Lines, a JSON array or CSV, and store each record under its FIELD"),
-            set("csv", "Read CSV, also if the file begins with [ or {").requires("key"),
+            set("csv", "Read CSV, even if the file begins with [ or {").requires("key"),
             set("skip-conflicts", "Import only the first type of a key or field that has several"),
             set("push-items", "Push the items of queues, under new names [default: leave them out]"),
             to.help("Redis port of the node that gets the keys of the Redis server"),

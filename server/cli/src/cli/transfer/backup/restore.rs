@@ -48,7 +48,7 @@ pub(in crate::cli) fn command() -> Command {
             name("into", "Give the bucket this name").requires("bucket"),
             set(
                 "with-tokens",
-                "Restore the access tokens too, also those that were revoked after the backup",
+                "Restore the access tokens too, including those that were revoked after the backup",
             ),
             set("skip-conflicts", "Restore only the first type of a key or field that has several"),
             set("yes", "Do not ask before keys are replaced").short('y'),

@@ -24,7 +24,7 @@ pub(super) struct VerifiedBackup {
 /// Returns the command-line definition.
 pub(super) fn command() -> Command {
     let json =
-        Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON, also on a terminal");
+        Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON, even on a terminal");
     Command::new("verify")
         .about("Checks that a backup is complete and undamaged, and shows what it holds")
         .args(place::arguments(Arg::new("PLACE").help("Folder of the backup")))
