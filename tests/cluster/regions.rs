@@ -1,6 +1,6 @@
 //! Replication into a region with several nodes.
 
-use meridian_chaos::regions::{RegionalCluster, ValueKind};
+use meridian_chaos::measure::regions::{RegionalCluster, ValueKind};
 use meridian_harness::process::{NodeProcess, Scratch, wait_until};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;

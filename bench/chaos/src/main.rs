@@ -4,12 +4,12 @@
 use anyhow::{Result, ensure};
 use clap::{Args, Parser, Subcommand, ValueEnum as _};
 use meridian_chaos::compare;
-use meridian_chaos::failover;
 use meridian_chaos::faults::ChaosFault;
-use meridian_chaos::fill::{CASES, FillOptions};
-use meridian_chaos::lag::ROUTES;
-use meridian_chaos::levels;
-use meridian_chaos::regions::{self, RegionsArgs};
+use meridian_chaos::measure::failover;
+use meridian_chaos::measure::fill::{CASES, FillOptions};
+use meridian_chaos::measure::lag::ROUTES;
+use meridian_chaos::measure::levels;
+use meridian_chaos::measure::regions::{self, RegionsArgs};
 use meridian_chaos::report;
 use meridian_chaos::results::{Phase, Results, Summary, Verdict, duration};
 use meridian_chaos::run::{self, ChaosOptions, Histories};

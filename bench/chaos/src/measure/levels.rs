@@ -1,6 +1,6 @@
 //! The price of consistency: how long requests take at each level, in each region.
 
-use super::run::{REGIONS, start_cluster};
+use crate::sites::{REGIONS, start_cluster};
 use anyhow::{Result, ensure};
 use meridian_harness::process::NodeProcess;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! The rate at which a node catches up, joins, or gets shards that move to it, and the latency of
 //! clients meanwhile.
 
-use crate::lag::{pause_until, result_of};
+use crate::threads::{pause_until, result_of};
 use anyhow::{Result, ensure};
 use meridian_harness::cluster::Cluster;
 use meridian_harness::http::Client;

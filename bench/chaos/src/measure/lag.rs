@@ -1,6 +1,7 @@
 //! Replication between two nodes over long, lossy and narrow links: the lag under a steady load,
 //! and the rate at which a new node fetches data.
 
+use crate::threads::{pause_until, result_of};
 use anyhow::{Result, ensure};
 use meridian_harness::cluster::Cluster;
 use meridian_harness::links::{Bottleneck, Links};
@@ -9,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::net::SocketAddr;
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::thread::{self, ScopedJoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
 /// Duration of the load, and maximum duration of a copy.
@@ -227,14 +228,4 @@ fn lost(near: &NodeProcess) -> Result<f64> {
 fn random_value(bytes: usize) -> Vec<u8> {
     let mut rng = ChaCha8Rng::seed_from_u64(0);
     (0..bytes).map(|_| rng.random()).collect()
-}
-
-pub(crate) fn pause_until(due: Instant) {
-    while let Some(left) = due.checked_duration_since(Instant::now()) {
-        thread::park_timeout(left);
-    }
-}
-
-pub(crate) fn result_of<T>(thread: ScopedJoinHandle<'_, T>) -> T {
-    thread.join().expect("the thread does not panic")
 }

@@ -1,7 +1,7 @@
 //! The cost of replication between regions with several nodes each: the bytes on the links, and the
 //! time until a write is visible elsewhere.
 
-use crate::lag::pause_until;
+use crate::threads::pause_until;
 use anyhow::{Result, ensure};
 use clap::Args;
 use meridian_harness::cluster::Cluster;

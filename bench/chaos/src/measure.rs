@@ -1,0 +1,13 @@
+//! The measurements beside the chaos run. Each starts its own nodes, and has a subcommand.
+//!
+//! - [`levels`]: how long requests take at each consistency level;
+//! - [`lag`]: replication over long, lossy and narrow links;
+//! - [`regions`]: the traffic and the delay between regions of several nodes;
+//! - [`fill`]: the rates of catching up, joining and moving;
+//! - [`failover`]: strong keys after a fault of their leader.
+
+pub mod failover;
+pub mod fill;
+pub mod lag;
+pub mod levels;
+pub mod regions;
