@@ -1,4 +1,4 @@
-//! LogFigures from the requests of a run.
+//! Availability, latency and staleness, from the requests of a run.
 
 use super::clients::{Log, beat_region};
 use super::results::{Cell, Phase, Second};

@@ -5,9 +5,16 @@ use super::faults::ChaosFault;
 use super::probes::{Action, ProbeEnd, ProbeLog};
 use super::promises::{self, Promise};
 use super::results::{Cell, PROBES_MIN, Phase, Results, Verdict};
-use super::run::Histories;
-use crate::clients::TIMEOUT;
+use crate::clients::{Log, TIMEOUT};
 use meridian_harness::checker::{self, changes};
+
+/// All requests of a run.
+pub struct Histories {
+    /// The requests with all data types.
+    pub types: Log,
+    /// The requests of the columns.
+    pub columns: ProbeLog,
+}
 
 /// Checks the histories, and sets the verdict and its reasons. `wrong` has the violations that the
 /// run has found itself.

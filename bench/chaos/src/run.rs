@@ -1,111 +1,29 @@
 //! A run of the benchmark: a cluster in three regions, its clients, and one fault after the other.
 
+mod inject;
 mod keys;
+mod lateness;
+mod options;
+mod state;
 
-pub(super) use crate::sites::{REGIONS, start_cluster};
+pub use crate::judge::Histories;
+pub use options::ChaosOptions;
 
-use super::clients::{Clients, Log};
 use super::columns::Column;
-use super::etcd::Etcd;
 use super::faults::ChaosFault;
 use super::figures::LogFigures;
 use super::judge::judge;
-use super::probes::{self, ProbeLog, Probes, Targets};
-use super::results::{ColumnResults, Host, Phase, Results, RoundTrip, SCHEMA, Verdict};
-use super::sites::{self, DELAYS_MS, Layout, Profile, Spare};
+use super::results::{Host, Phase, Results, RoundTrip, SCHEMA, Verdict};
+use super::sites::{DELAYS_MS, REGIONS};
 use anyhow::{Context as _, Result, ensure};
-use meridian_harness::cluster::Cluster;
-use meridian_harness::links::{Link, Links};
-use meridian_harness::process::NodeProcess;
+use lateness::Lateness;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use state::Run;
+use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
-
-/// Time without a fault after each fault.
-const RECOVERY: Duration = Duration::from_secs(1);
-/// Maximum time after a fault until all regions agree.
-const AGREEMENT_TIME_MAX: Duration = Duration::from_secs(30);
-/// Maximum time until all replicas are equal at the end.
-const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(60);
-/// Maximum time until all shards have moved.
-const MOVE_TIME_MAX: Duration = Duration::from_secs(120);
-/// Time after which a silent node makes the cluster unhealthy.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Number of connections that the clients may need while nodes hang.
-const FILES: u64 = 10_240;
-/// Interval at which a thread wakes up, to notice a busy machine.
-const WAKEUP: Duration = Duration::from_millis(10);
-
-/// The options of a run.
-#[derive(Clone, Debug)]
-pub struct ChaosOptions {
-    /// The seed. It decides the order of the faults, and the regions that they hit.
-    pub seed: u64,
-    /// The faults.
-    pub faults: Vec<ChaosFault>,
-    /// Duration of each fault.
-    pub hold: Duration,
-    /// The command that repeats the run.
-    pub command: String,
-    /// The size of the cluster and of its load.
-    pub profile: Profile,
-    /// The program of the nodes.
-    pub binary: PathBuf,
-    /// The program of etcd, if it takes part.
-    pub etcd: Option<PathBuf>,
-}
-
-/// All requests of a run.
-pub struct Histories {
-    /// The requests with all data types.
-    pub types: Log,
-    /// The requests of the columns.
-    pub columns: ProbeLog,
-}
-
-impl ChaosOptions {
-    /// Returns the expected duration of the run in seconds.
-    pub fn expected_s(&self) -> u64 {
-        (self.faults.len() as u64 + 1) * (self.hold + RECOVERY).as_secs() + 15
-    }
-}
-
-/// A running benchmark.
-pub(super) struct Run {
-    pub(super) cluster: Cluster,
-    pub(super) links: Arc<Links>,
-    pub(super) etcd: Option<Etcd>,
-    /// The evidence that the current fault has hit etcd.
-    pub(super) etcd_proof: Option<String>,
-    /// The nodes that have not joined yet.
-    pub(super) spares: Vec<Spare>,
-    /// True once shards were placed. From then on a new node holds none by itself.
-    pub(super) is_spread: bool,
-    /// The directory of all nodes.
-    pub(super) directory: PathBuf,
-    clients: Clients,
-    probes: Probes,
-    /// The columns that are measured.
-    columns: Vec<Column>,
-    /// The keys that faults have left in buckets of their own.
-    expected: BTreeMap<String, BTreeSet<String>>,
-    /// The differences between such keys and those that nodes have listed.
-    wrong_keys: Vec<String>,
-    /// Duration of each fault.
-    hold: Duration,
-    /// The start and the end of the current phase, in µs.
-    window: (u64, u64),
-    /// The nodes that called the cluster healthy while others were silent.
-    false_health: Vec<String>,
-}
+use std::thread;
 
 /// Runs the benchmark in an empty directory. Calls `report` after each phase, with its index.
 ///
@@ -123,7 +41,7 @@ pub fn run(
     let mut results = begin(options)?;
     let mut run = Run::start(directory, options, &mut results)?;
     for fault in std::iter::once(None).chain(faults.into_iter().map(Some)) {
-        let phase = run.play(fault, rng.random_range(0..REGIONS.len()))?;
+        let phase = run.play(fault, rng.random_range(0..REGIONS.len()), inject::play)?;
         let cells = run
             .clients
             .with_log(|log| LogFigures::new(log, &results.regions).cells(results.phases.len(), &phase));
@@ -183,283 +101,4 @@ fn begin(options: &ChaosOptions) -> Result<Results> {
         timeline: Vec::new(),
         checkers: Default::default(),
     })
-}
-
-/// Returns the columns without figures. Enables strong keys.
-fn columns(cluster: &Cluster, has_etcd: bool) -> Result<Vec<ColumnResults>> {
-    let mut refused = probes::refused_levels(&cluster.nodes[0].address())?;
-    if !sites::enable_strong(cluster)? {
-        refused.insert(Column::Strong, "no strong keys".into());
-    }
-    let column = |column| ColumnResults {
-        column,
-        absent: match refused.get(&column) {
-            Some(code) => Some(format!("this version refuses the level ({code})")),
-            None => (column == Column::Etcd && !has_etcd).then(|| "no program was given with --etcd".into()),
-        },
-        cells: Vec::new(),
-        asked: 0,
-        entries: 0,
-        lost: 0,
-        promises: BTreeMap::new(),
-    };
-    Ok(Column::ALL.map(column).into())
-}
-
-/// Raises the limit of open files. Each request that waits needs a connection.
-fn allow_connections() -> Result<()> {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let current = current.map(|current| current.max(FILES).min(maximum.unwrap_or(u64::MAX)));
-    setrlimit(Resource::Nofile, Rlimit { current, maximum }).context("cannot raise the limit of open files")
-}
-
-impl Run {
-    /// Starts the clusters and the clients, and waits until all columns work.
-    fn start(directory: &Path, options: &ChaosOptions, results: &mut Results) -> Result<Run> {
-        allow_connections()?;
-        let spares = options.faults.iter().filter(|fault| fault.needs_spare()).count();
-        let layout = Layout { profile: options.profile, spares, binary: &options.binary };
-        let (cluster, links, spares) = sites::start(directory, options.seed, &layout)?;
-        let links = Arc::new(links);
-        let etcd =
-            options.etcd.as_ref().map(|etcd| Etcd::start(etcd, directory, links.clone())).transpose()?;
-        results.columns = columns(&cluster, etcd.is_some())?;
-        sites::check_holders(&cluster, options.profile.nodes_per_region())?;
-        let measured = results.columns.iter().filter(|column| column.absent.is_none());
-        let columns: Vec<Column> = measured.map(|column| column.column).collect();
-        let targets = Targets {
-            profile: options.profile,
-            columns: columns.clone(),
-            nodes: cluster.nodes.iter().map(NodeProcess::address).collect(),
-            etcd: etcd.iter().flat_map(|etcd| &etcd.members).map(|member| member.address).collect(),
-        };
-        let urls: Vec<String> =
-            targets.nodes[..REGIONS.len()].iter().map(|node| format!("http://{node}")).collect();
-        let clients = Clients::start(&urls, options.profile.rate(), options.seed)?;
-        let run = Run {
-            cluster,
-            links,
-            etcd,
-            etcd_proof: None,
-            spares,
-            is_spread: false,
-            directory: directory.into(),
-            probes: Probes::start(targets, clients.began(), options.seed)?,
-            clients,
-            columns,
-            expected: BTreeMap::new(),
-            wrong_keys: Vec::new(),
-            hold: options.hold,
-            window: (0, 0),
-            false_health: Vec::new(),
-        };
-        run.wait_until("not all levels work", |run| Ok(run.stalled(0).is_empty()))?;
-        Ok(run)
-    }
-
-    /// Stops the clients, and reads everything. Returns also what is wrong at the end.
-    fn finish(self) -> Result<(Histories, Vec<String>)> {
-        let Run { cluster, clients, probes, expected, wrong_keys: mut wrong, .. } = self;
-        let ledger = clients.stop()?;
-        let columns = probes.finish(|| {
-            let apart = cluster.wait_converged_within(CONVERGENCE_TIME_MAX).err();
-            wrong.extend(apart.map(|error| format!("the regions do not agree at the end: {error:#}")));
-        })?;
-        let types = ledger.finish()?;
-        wrong.extend(keys::differences(&cluster, &expected)?);
-        Ok((Histories { types, columns }, wrong))
-    }
-
-    /// Plays a phase, and waits until all regions agree and all columns work.
-    fn play(&mut self, fault: Option<ChaosFault>, target: usize) -> Result<Phase> {
-        let leader = sites::leader(&self.cluster)?;
-        if let (Some(etcd), Some(leader)) = (&self.etcd, leader) {
-            etcd.lead_from(leader)?;
-        }
-        self.begin();
-        let proof = match fault {
-            Some(fault) => fault.play(self, target).with_context(|| fault.describe(REGIONS[target]))?,
-            None => {
-                self.hold();
-                None
-            }
-        };
-        self.pause(RECOVERY);
-        let began = Instant::now();
-        let mut agreed_at = self.agreed_at();
-        while (agreed_at.is_none() || !self.stalled(self.window.1).is_empty())
-            && began.elapsed() < AGREEMENT_TIME_MAX
-        {
-            self.pause(Duration::from_millis(100));
-            agreed_at = agreed_at.or_else(|| self.agreed_at());
-        }
-        let (from, to) = self.window;
-        Ok(Phase {
-            fault,
-            name: fault.map_or_else(|| "healthy".into(), |fault| fault.describe(REGIONS[target])),
-            region: fault.filter(|fault| fault.has_target()).map(|_| REGIONS[target].into()),
-            from_ms: from / 1000,
-            to_ms: to / 1000,
-            proof,
-            agree_after_ms: agreed_at.map(|at| (at - to) / 1000),
-            false_health: std::mem::take(&mut self.false_health),
-            etcd_proof: self.etcd_proof.take(),
-            leader: leader.map(|region| REGIONS[region].into()),
-            stalled: self.stalled(to),
-        })
-    }
-
-    /// Returns the columns that have not worked in every region since a time.
-    fn stalled(&self, since: u64) -> Vec<Column> {
-        let columns = self.columns.iter().copied();
-        self.probes.with_log(|log| columns.filter(|column| !log.works(*column, since)).collect())
-    }
-
-    /// Waits until a condition is true. Fails with this text if that takes too long.
-    pub(super) fn wait_until(&self, failure: &str, is_so: impl Fn(&Run) -> Result<bool>) -> Result<()> {
-        let began = Instant::now();
-        while !is_so(self)? {
-            ensure!(began.elapsed() < CONVERGENCE_TIME_MAX, "{failure} after {CONVERGENCE_TIME_MAX:?}");
-            self.pause(Duration::from_millis(100));
-        }
-        Ok(())
-    }
-
-    /// Returns the time since the start in µs.
-    pub(super) fn now_us(&self) -> u64 {
-        self.clients.now_us()
-    }
-
-    fn agreed_at(&self) -> Option<u64> {
-        let regions = REGIONS.map(String::from);
-        self.clients.with_log(|log| LogFigures::new(log, &regions).agreed_at(self.window.1))
-    }
-
-    /// Begins the phase now. Faults that need preparations call it again.
-    pub(super) fn begin(&mut self) {
-        self.window.0 = self.clients.now_us();
-        self.etcd.iter().for_each(|etcd| _ = etcd.take_carried());
-    }
-
-    /// Waits for the duration of a fault, and ends the phase.
-    pub(super) fn hold(&mut self) {
-        self.hold_in_steps(self.hold, |_, _| {});
-    }
-
-    /// Like [`Run::hold`], while some nodes are silent. Finds the others that call the cluster
-    /// healthy at the end.
-    pub(super) fn hold_silence(&mut self) {
-        self.hold();
-        if self.hold <= SILENCE_MAX {
-            return;
-        }
-        let is_healthy = |node: &&NodeProcess| {
-            !node.is_frozen().unwrap_or(true)
-                && node.get("/v1/cluster").is_ok_and(|view| view.field("healthy") != "false")
-        };
-        self.false_health =
-            self.cluster.nodes.iter().filter(is_healthy).map(|node| node.name().into()).collect();
-    }
-
-    /// Like [`Run::hold`]. Calls `change` at the start of each step, with its number.
-    pub(super) fn hold_in_steps(&mut self, step: Duration, mut change: impl FnMut(&mut Run, u32)) {
-        let steps = self.hold.div_duration_f64(step).ceil() as u32;
-        let began = Instant::now();
-        for number in 0..steps {
-            change(self, number);
-            self.pause((step * (number + 1)).saturating_sub(began.elapsed()));
-        }
-        self.window.1 = self.clients.now_us();
-    }
-
-    /// Waits while the clients go on.
-    pub(super) fn pause(&self, time: Duration) {
-        let until = Instant::now() + time;
-        while let Some(rest) = until.checked_duration_since(Instant::now()).filter(|rest| !rest.is_zero()) {
-            thread::park_timeout(rest);
-        }
-    }
-
-    /// Records that a node has lost its disk now, or got an older one.
-    pub(super) fn record_replaced(&self, node: usize) {
-        self.clients.record_replaced(node as u32 + 1);
-        self.probes.record_replaced(node);
-    }
-
-    /// Records that nodes may answer from copies of other nodes from now on.
-    pub(super) fn record_moved(&self) {
-        self.clients.record_moved();
-    }
-
-    /// Moves the shards until each has this many copies.
-    pub(super) fn place(&mut self, copies: usize) -> Result<()> {
-        self.is_spread = true;
-        let began = Instant::now();
-        let mut epoch = None;
-        // A node that was just started may not know the coordinator.
-        for node in self.cluster.nodes.iter().cycle() {
-            self.record_moved();
-            self.pause(Duration::from_millis(100));
-            ensure!(
-                began.elapsed() < MOVE_TIME_MAX,
-                "the shards do not move: {}",
-                node.get("/v1/cluster")?.text()
-            );
-            let Some(epoch) = epoch else {
-                let answer = node.administer(&format!("plan/commit?copies={copies}"))?;
-                epoch = answer.json()["epoch"].as_u64();
-                continue;
-            };
-            let view = node.get("/v1/cluster")?.json();
-            if view["epoch"].as_u64() >= Some(epoch) && view["moving"] == 0 {
-                break;
-            }
-        }
-        // What nodes have acknowledged last reaches the new holders.
-        self.pause(RECOVERY);
-        self.record_moved();
-        Ok(())
-    }
-
-    /// Returns how many packets passed and how many were dropped on some of the links.
-    pub(super) fn packets(&self, is_meant: impl Fn(usize, usize) -> bool) -> (u64, u64) {
-        let mut packets = (0, 0);
-        self.links.change(|from, to, Link { passed, dropped, .. }| {
-            if is_meant(from, to) {
-                packets = (packets.0 + *passed, packets.1 + *dropped);
-            }
-        });
-        packets
-    }
-}
-
-/// A thread that measures how late it wakes up.
-struct Lateness {
-    is_over: Arc<AtomicBool>,
-    measuring: JoinHandle<Vec<Duration>>,
-}
-
-impl Lateness {
-    fn start() -> Lateness {
-        let is_over = Arc::new(AtomicBool::new(false));
-        let ends = is_over.clone();
-        let measuring = thread::spawn(move || {
-            let mut late = Vec::new();
-            while !ends.load(Ordering::Relaxed) {
-                let began = Instant::now();
-                thread::park_timeout(WAKEUP);
-                late.push(began.elapsed().saturating_sub(WAKEUP));
-            }
-            late
-        });
-        Lateness { is_over, measuring }
-    }
-
-    /// Returns the 99th percentile in ms.
-    fn stop(self) -> Result<f64> {
-        self.is_over.store(true, Ordering::Relaxed);
-        let mut late = self.measuring.join().ok().context("the measuring thread panicked")?;
-        late.sort_unstable();
-        Ok(late[late.len() * 99 / 100].as_secs_f64() * 1e3)
-    }
 }

@@ -1,40 +1,38 @@
 //! The keys that a fault writes into a bucket of its own, and that every node must list.
 
-use super::Run;
 use anyhow::{Context as _, Result};
 use meridian_harness::cluster::Cluster;
 use std::collections::{BTreeMap, BTreeSet};
 
-impl Run {
+/// The keys that the faults of a run have left.
+#[derive(Default)]
+pub(super) struct ExpectedKeys {
+    buckets: BTreeMap<String, BTreeSet<String>>,
+    /// The differences between such keys and those that nodes have listed.
+    wrong: Vec<String>,
+}
+
+impl ExpectedKeys {
     /// Records that at the end every node must list exactly these keys in a bucket.
-    pub(crate) fn expect_keys(&mut self, bucket: &str, keys: BTreeSet<String>) {
-        self.expected.insert(bucket.into(), keys);
+    pub(super) fn expect(&mut self, bucket: &str, keys: BTreeSet<String>) {
+        self.buckets.insert(bucket.into(), keys);
     }
 
     /// Records a violation if keys that were listed at some place are not the expected ones.
-    pub(crate) fn compare_keys(&mut self, place: &str, listed: &BTreeSet<String>, keys: &BTreeSet<String>) {
-        self.wrong_keys.extend(difference(place, listed, keys));
+    pub(super) fn compare(&mut self, place: &str, listed: &BTreeSet<String>, keys: &BTreeSet<String>) {
+        self.wrong.extend(difference(place, listed, keys));
     }
 
-    /// Lists the keys of a bucket at a node.
-    pub(crate) fn keys(&self, node: usize, bucket: &str) -> Result<BTreeSet<String>> {
-        list(&self.cluster, node, bucket)
-    }
-}
-
-/// Returns a sentence for each node and bucket whose keys are not the expected ones.
-pub(super) fn differences(
-    cluster: &Cluster,
-    expected: &BTreeMap<String, BTreeSet<String>>,
-) -> Result<Vec<String>> {
-    let mut wrong = Vec::new();
-    for (bucket, keys) in expected {
-        for (index, node) in cluster.nodes.iter().enumerate() {
-            let place = format!("{bucket} at {} in the end", node.name());
-            wrong.extend(difference(&place, &list(cluster, index, bucket)?, keys));
+    /// Lists all buckets at all nodes. Returns a sentence for each violation of the run.
+    pub(super) fn finish(mut self, cluster: &Cluster) -> Result<Vec<String>> {
+        for (bucket, keys) in &self.buckets {
+            for (index, node) in cluster.nodes.iter().enumerate() {
+                let place = format!("{bucket} at {} in the end", node.name());
+                self.wrong.extend(difference(&place, &list(cluster, index, bucket)?, keys));
+            }
         }
+        Ok(self.wrong)
     }
-    Ok(wrong)
 }
 
 fn difference(place: &str, listed: &BTreeSet<String>, keys: &BTreeSet<String>) -> Option<String> {
@@ -43,7 +41,8 @@ fn difference(place: &str, listed: &BTreeSet<String>, keys: &BTreeSet<String>) -
     Some(format!("{place}: {missing} keys are missing and {more} must not exist, like {example:?}"))
 }
 
-fn list(cluster: &Cluster, node: usize, bucket: &str) -> Result<BTreeSet<String>> {
+/// Lists the keys of a bucket at a node.
+pub(super) fn list(cluster: &Cluster, node: usize, bucket: &str) -> Result<BTreeSet<String>> {
     let first = format!("/v1/kv/{bucket}?limit=1000");
     let mut keys = BTreeSet::new();
     let mut next = Some(first.clone());

@@ -1,6 +1,7 @@
 //! The table and the plot of `docs/consistency.md`, from the results of the published run.
 
-use super::{Grid, grids, head, notes, plot};
+use super::grid::{Grid, grids, head, notes};
+use super::plot;
 use crate::probes::PROBE_RATE;
 use crate::results::{Results, Verdict, duration};
 use anyhow::{Context as _, Result, ensure};

@@ -1,6 +1,6 @@
 //! The trade-off as a drawing: what a write costs, and what a region gets while it is cut off.
 
-use super::{summary, time};
+use super::grid::{summary, time};
 use crate::faults::ChaosFault;
 use crate::markup::escape;
 use crate::results::{ColumnResults, PROBES_MIN, Results};

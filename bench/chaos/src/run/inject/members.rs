@@ -1,6 +1,6 @@
 //! Changes of the members: a node joins, and a node is removed.
 
-use crate::run::Run;
+use crate::run::state::Run;
 use crate::sites::{self, REGIONS, Spare};
 use anyhow::{Context as _, Result};
 use serde_json::Value as Json;
@@ -34,7 +34,7 @@ pub(super) fn removal(run: &mut Run, region: usize) -> Result<Option<String>> {
     for key in &keys {
         run.cluster.request(run.cluster.nodes.len() - 1, "PUT", &format!("/v1/kv/{name}/{key}"), "last")?;
     }
-    run.expect_keys(&name, keys);
+    run.keys.expect(&name, keys);
     run.begin();
     sites::administer(&run.cluster.nodes[0], &format!("members/{name}/remove"))?;
     run.hold();

@@ -1,7 +1,8 @@
 //! Faults that bring their own data: more than the links carry, and many keys that expire.
 
-use super::{change_links, is_between, is_far};
-use crate::run::Run;
+use super::links::{change_links, is_between, is_far};
+use crate::run::keys;
+use crate::run::state::Run;
 use crate::sites::REGIONS;
 use anyhow::{Result, ensure};
 use meridian_harness::links::Bottleneck;
@@ -45,7 +46,7 @@ pub(super) fn narrow(run: &mut Run, target: usize) -> Result<Option<String>> {
             queued = queued.max((link.travelled / link.arrived as u32).saturating_sub(link.delay));
         }
     });
-    run.expect_keys(&bucket, written.into_iter().collect::<Result<_>>()?);
+    run.keys.expect(&bucket, written.into_iter().collect::<Result<_>>()?);
     let dropped = run.packets(is_far).1;
     let proof = format!("packets waited {} ms at the fullest link, {dropped} dropped", queued.as_millis());
     Ok((queued > NARROW.queue / 10).then_some(proof))
@@ -63,24 +64,24 @@ pub(super) fn expiry(run: &mut Run, target: usize) -> Result<Option<String>> {
     let mut lived = 0;
     while lived < EXPIRING && Instant::now() < expired_at {
         run.pause(Duration::from_millis(100));
-        lived = run.keys(target, &bucket)?.len();
+        lived = keys::list(&run.cluster, target, &bucket)?.len();
     }
     run.begin();
     change_links(run, |from, to, link| link.is_cut = is_between(target, from, to));
     let persisted = batches(run, target, &bucket, &kept, &json!({ "op": "persist" }));
     run.hold();
     run.pause(expired_at.saturating_duration_since(Instant::now()));
-    let left = [run.keys(target, &bucket)?, run.keys(other, &bucket)?];
+    let left = [keys::list(&run.cluster, target, &bucket)?, keys::list(&run.cluster, other, &bucket)?];
     let (passed, dropped) = run.packets(|from, to| is_between(target, from, to));
     run.links.change(|_, _, link| link.is_cut = false);
     persisted?;
-    run.compare_keys(
+    run.keys.compare(
         &format!("{bucket} in the region that is cut off"),
         &left[0],
         &kept.iter().cloned().collect(),
     );
-    run.compare_keys(&format!("{bucket} in another region"), &left[1], &Default::default());
-    run.expect_keys(&bucket, kept.into_iter().collect());
+    run.keys.compare(&format!("{bucket} in another region"), &left[1], &Default::default());
+    run.keys.expect(&bucket, kept.into_iter().collect());
     let proof = format!("{lived} keys were listed, then {}; {dropped} packets dropped", left[1].len());
     Ok((lived == EXPIRING && passed == 0 && dropped > 0).then_some(proof))
 }

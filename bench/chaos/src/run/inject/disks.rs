@@ -1,0 +1,82 @@
+//! Faults of a node's disk: it is full, lost, or set back.
+
+use crate::run::state::Run;
+use anyhow::{Result, ensure};
+use rustix::fs::{FallocateFlags, fallocate};
+use std::fs::{self, File};
+use std::path::Path;
+use std::time::Duration;
+
+/// Free disk space above a node's reserve before the disk becomes nearly full, and the space that
+/// is missing then. Other programs may use or free some of it.
+const FREE_BYTES: u64 = 600 << 20;
+const MISSING_BYTES: u64 = 400 << 20;
+/// Time that a node runs after its backup.
+const BACKUP_AGE: Duration = Duration::from_secs(4);
+
+/// Restarts a node with little free space above its reserve, and takes that space with a file.
+pub(super) fn disk_full(run: &mut Run, target: usize) -> Result<Option<String>> {
+    let file = run.directory.join("filling");
+    let node = &mut run.cluster.nodes[target];
+    let free = node.metric("meridian_disk_free_bytes")?;
+    ensure!(node.terminate()?.success(), "{} does not stop: {}", node.name(), node.log());
+    let reserve = free.saturating_sub(FREE_BYTES);
+    node.add_option("--disk-reserve-bytes", &reserve.to_string());
+    node.restart()?;
+    let bytes = node.metric("meridian_disk_free_bytes")?.saturating_sub(reserve) + MISSING_BYTES;
+    fallocate(File::create(&file)?, FallocateFlags::empty(), 0, bytes)?;
+    run.begin();
+    run.hold();
+    let is_full = run.cluster.nodes[target].metric("meridian_disk_full")? == 1;
+    fs::remove_file(&file)?;
+    Ok(is_full.then(|| "the node reported a full disk".into()))
+}
+
+/// Restarts a node without its data.
+pub(super) fn disk_lost(run: &mut Run, target: usize) -> Result<Option<String>> {
+    let node = &mut run.cluster.nodes[target];
+    node.kill()?;
+    fs::remove_dir_all(node.data())?;
+    node.spawn()?;
+    run.record_replaced(target);
+    run.hold();
+    let node = &mut run.cluster.nodes[target];
+    node.wait_ready()?;
+    let is_filled = node.log().contains("the node has all data of its peers");
+    Ok(is_filled.then(|| "the node copied all data from others".into()))
+}
+
+/// Copies a node's data, lets the node run on, and puts the copy back.
+pub(super) fn old_backup(run: &mut Run, target: usize) -> Result<Option<String>> {
+    let copy = run.directory.join("backup");
+    let node = &mut run.cluster.nodes[target];
+    node.kill()?;
+    copy_directory(&node.data(), &copy)?;
+    node.restart()?;
+    run.pause(BACKUP_AGE);
+    run.begin();
+    let node = &mut run.cluster.nodes[target];
+    node.kill()?;
+    fs::remove_dir_all(node.data())?;
+    let age = fs::metadata(&copy)?.modified()?.elapsed()?;
+    fs::rename(&copy, node.data())?;
+    node.spawn()?;
+    run.record_replaced(target);
+    run.hold();
+    run.cluster.nodes[target].wait_ready()?;
+    Ok((age >= BACKUP_AGE).then(|| format!("the backup was {:.1} s old", age.as_secs_f64())))
+}
+
+fn copy_directory(from: &Path, to: &Path) -> Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let target = to.join(entry.file_name());
+        if entry.file_type()?.is_dir() {
+            copy_directory(&entry.path(), &target)?;
+        } else if entry.file_type()?.is_file() {
+            fs::copy(entry.path(), target)?;
+        }
+    }
+    Ok(())
+}
