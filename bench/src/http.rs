@@ -3,7 +3,9 @@
 //! It supports only responses with a status, a length and a body. Nodes send neither chunked bodies
 //! nor interim responses.
 
+use httparse::{Header, ParserConfig, Status};
 use std::io;
+use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -12,6 +14,8 @@ use tokio::net::TcpStream;
 const BUFFER_BYTES: usize = 16 << 10;
 /// Maximum size of a response's head.
 const HEAD_BYTES_MAX: usize = 64 << 10;
+/// Maximum number of headers. A response with more is invalid.
+const HEADERS_MAX: usize = 64;
 /// Maximum size of a response's body.
 const BODY_BYTES_MAX: usize = 64 << 20;
 
@@ -31,23 +35,25 @@ pub(crate) struct Head {
 /// # Errors
 /// The response is invalid or not supported.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head>, &'static str> {
-    let Some(end) = memchr::memmem::find(bytes, b"\r\n\r\n") else {
+    let mut headers = [MaybeUninit::uninit(); HEADERS_MAX];
+    let Some((response, head_bytes)) = split(bytes, &mut headers)? else {
         return if bytes.len() > HEAD_BYTES_MAX {
             Err("the head of the response is too long")
         } else {
             Ok(None)
         };
     };
-    let status = bytes.strip_prefix(b"HTTP/1.1 ").and_then(|rest| number(rest.get(..3)?));
-    let Some(status @ 200..600) = status else { return Err("not an HTTP/1.1 response") };
-    let mut head = Head { status: status as u16, bytes: end + 4, body_bytes: 0, closes: false };
-    for (name, value) in fields(&bytes[..end]) {
-        if name.eq_ignore_ascii_case(b"content-length") {
+    let (Some(1), Some(status @ 200..600)) = (response.version, response.code) else {
+        return Err("not an HTTP/1.1 response");
+    };
+    let mut head = Head { status, bytes: head_bytes, body_bytes: 0, closes: false };
+    for &Header { name, value } in &*response.headers {
+        if name.eq_ignore_ascii_case("content-length") {
             let length = number(value).filter(|bytes| *bytes <= BODY_BYTES_MAX);
             head.body_bytes = length.ok_or("invalid or too large content-length")?;
-        } else if name.eq_ignore_ascii_case(b"connection") {
+        } else if name.eq_ignore_ascii_case("connection") {
             head.closes = value.eq_ignore_ascii_case(b"close");
-        } else if name.eq_ignore_ascii_case(b"transfer-encoding") {
+        } else if name.eq_ignore_ascii_case("transfer-encoding") {
             return Err("unsupported transfer-encoding");
         }
     }
@@ -57,17 +63,17 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Head>, &'static str> {
     Ok(Some(head))
 }
 
-/// Returns the names and values of the headers.
-fn fields(head: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    let first = memchr::memchr(b'\n', head).map_or(head.len(), |end| end + 1);
-    let mut rest = &head[first..];
-    std::iter::from_fn(move || {
-        let end = memchr::memchr(b'\n', rest).unwrap_or(rest.len());
-        let (line, after) = rest.split_at(end);
-        rest = after.get(1..).unwrap_or_default();
-        let colon = memchr::memchr(b':', line)?;
-        Some((&line[..colon], line[colon + 1..].trim_ascii()))
-    })
+/// Returns the parts of a head and its size; `None` if it is incomplete.
+fn split<'h, 'b>(
+    bytes: &'b [u8],
+    headers: &'h mut [MaybeUninit<Header<'b>>],
+) -> Result<Option<(httparse::Response<'h, 'b>, usize)>, &'static str> {
+    let mut response = httparse::Response::new(&mut []);
+    match ParserConfig::default().parse_response_with_uninit_headers(&mut response, bytes, headers) {
+        Ok(Status::Complete(size)) => Ok(Some((response, size))),
+        Ok(Status::Partial) => Ok(None),
+        Err(_) => Err("invalid head of a response"),
+    }
 }
 
 fn number(digits: &[u8]) -> Option<usize> {
@@ -90,8 +96,9 @@ impl Response<'_> {
 
     /// Returns the value of a header.
     pub(crate) fn header(&self, name: &str) -> Option<&[u8]> {
-        let mut fields = fields(self.head);
-        fields.find(|(known, _)| known.eq_ignore_ascii_case(name.as_bytes())).map(|(_, value)| value)
+        let mut headers = [MaybeUninit::uninit(); HEADERS_MAX];
+        let (response, _) = split(self.head, &mut headers).ok()??;
+        Some(response.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name))?.value)
     }
 }
 
@@ -256,7 +263,7 @@ mod tests {
             b"HTTP/1.1 200 OK\r\ncontent-length: -1\r\n\r\n",
             b"HTTP/1.1 200 OK\r\ncontent-length: 99999999999\r\n\r\n",
             b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n",
-            &[b'x'; HEAD_BYTES_MAX + 1],
+            &[b"HTTP/1.1 200 ", &[b'x'; HEAD_BYTES_MAX][..]].concat(),
         ];
         for bytes in bad {
             assert!(parse(bytes).is_err(), "{:?}", String::from_utf8_lossy(&bytes[..bytes.len().min(60)]));

@@ -4,6 +4,7 @@ use crate::distribution::Shape;
 use crate::transfer::TransferOptions;
 use crate::workload::Workload;
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use meridian_api::input;
 use serde::{Serialize, Serializer};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -298,10 +299,8 @@ impl RunOptions {
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    let units = [("ms", 0.001), ("s", 1.0), ("m", 60.0)];
-    let number = units.iter().find_map(|(unit, seconds)| Some((text.strip_suffix(unit)?, seconds)));
-    number
-        .and_then(|(number, seconds)| Duration::try_from_secs_f64(number.parse::<f64>().ok()? * seconds).ok())
+    input::duration(text, None)
+        .ok()
         .filter(|duration| *duration <= Duration::from_secs(86_400))
         .ok_or_else(|| "expected a duration like 10s, 500ms or 2m, up to a day".into())
 }
@@ -333,7 +332,7 @@ mod tests {
         assert_eq!(duration("10s"), Ok(Duration::from_secs(10)));
         assert_eq!(duration("250ms"), Ok(Duration::from_millis(250)));
         assert_eq!(duration("1.5m"), Ok(Duration::from_secs(90)));
-        for bad in ["10", "s", "-1s", "NaNs", "infs", "9999m", "1h"] {
+        for bad in ["10", "s", "-1s", "NaNs", "infs", "9999m", "25h"] {
             assert!(duration(bad).is_err(), "{bad}");
         }
         assert_eq!((rate("5000/s"), rate("0.5")), (Ok(5000.0), Ok(0.5)));
