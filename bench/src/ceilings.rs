@@ -8,26 +8,24 @@
 //! of all rounds. The node and the plain HTTP server (the echo) get the same load from the same
 //! threads, one after the other.
 
-pub(crate) mod processes;
 mod summary;
 
 use crate::http::Connection;
-use crate::load::{self, Driver};
+use crate::load;
 use crate::machine::Machine;
 use crate::options::{CeilingOptions, RunOptions};
 use crate::plan::Plan;
+use crate::race::row_with;
+use crate::race::servers::{Disk, Processes};
 use crate::report::Row;
 use crate::workload::Workload;
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressStyle};
-use processes::{Disk, Processes};
 use serde::Serialize;
 use std::fs;
 use std::io::{self, Write as _};
 use std::time::{SystemTime, UNIX_EPOCH};
 use summary::Summary;
-
-pub(crate) use summary::quantile;
 
 /// Version of the JSON. It increases when a field is removed or changes its meaning.
 const SCHEMA: u32 = 1;
@@ -109,16 +107,4 @@ fn round(options: &CeilingOptions, processes: &Processes, number: u32) -> anyhow
         node_add: measure(node, Workload::Add)?,
         disk: processes.disk(options, number)?,
     })
-}
-
-/// Measures one workload. No request may fail.
-pub(crate) fn row_with<D: Driver>(options: &RunOptions) -> anyhow::Result<Row> {
-    let measured =
-        load::measure_with::<D>(&Plan::new(options), options, &load::resolve(&options.endpoints)?)?;
-    let records = &measured.records;
-    let seconds = measured.seconds;
-    let endpoint = options.endpoints.join(", ");
-    ensure!(records.errors() == 0, "requests to {endpoint} failed: {:?}", records.errors_by_code());
-    let (kind, record) = records.kinds().next().with_context(|| format!("no answer from {endpoint}"))?;
-    Ok(Row::new(kind, record, seconds))
 }

@@ -23,6 +23,7 @@ mod pace;
 mod load;
 mod machine;
 mod report;
+mod race;
 mod ceilings;
 mod peers;
 mod watch;

@@ -15,8 +15,6 @@ mod grpc;
 mod clients;
 mod redis;
 mod clusters;
-mod summary;
-mod race;
 mod one_node;
 mod three_nodes;
 mod many_keys;
@@ -24,6 +22,7 @@ mod redis_port;
 
 use crate::machine::Machine;
 use crate::options::{CeilingOptions, Part, PeerOptions};
+use crate::race::summary::{self, Standing};
 use anyhow::{Context as _, ensure};
 use serde::Serialize;
 use std::fs;
@@ -31,7 +30,6 @@ use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
-use summary::Standing;
 
 /// Version of the JSON. It increases when a field is removed or changes its meaning.
 const SCHEMA: u32 = 2;

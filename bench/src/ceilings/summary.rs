@@ -1,6 +1,7 @@
 //! The summary of a comparison: medians of all rounds, and the distance to the goals.
 
 use super::Round;
+use crate::race::summary::quantile;
 use serde::Serialize;
 use std::fmt::Write as _;
 
@@ -135,20 +136,10 @@ fn put_bar(echo_per_second: f64, fdatasync_ms: f64, connections: usize) -> f64 {
     (PUT_BAR * echo_per_second).min(syncs_alone)
 }
 
-/// Returns a quantile, interpolated between the two nearest numbers. There must be at least one
-/// number.
-pub(crate) fn quantile(mut numbers: Vec<f64>, share: f64) -> f64 {
-    numbers.sort_unstable_by(f64::total_cmp);
-    let position = share * (numbers.len() - 1) as f64;
-    let below = numbers[position.floor() as usize];
-    let above = numbers[position.ceil() as usize];
-    below + (above - below) * position.fract()
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::processes::Disk;
     use super::*;
+    use crate::race::servers::Disk;
     use crate::report::Row;
 
     fn round(echo: f64, node: f64) -> Round {
@@ -169,16 +160,6 @@ mod tests {
             node_add: row(node),
             disk,
         }
-    }
-
-    #[test]
-    fn quantiles_are_interpolated() {
-        assert_eq!(quantile(vec![9.0, 1.0, 5.0], 0.5), 5.0);
-        assert_eq!(quantile(vec![4.0, 1.0, 2.0, 9.0], 0.5), 3.0);
-        assert_eq!(quantile(vec![4.0, 1.0, 2.0, 9.0, 5.0], 0.25), 2.0);
-        assert_eq!(quantile(vec![4.0, 1.0, 2.0, 9.0, 5.0], 0.75), 5.0);
-        assert_eq!(quantile(vec![1.0, 2.0, 4.0, 9.0], 0.25), 1.75);
-        assert_eq!(quantile(vec![7.0], 0.75), 7.0);
     }
 
     #[test]

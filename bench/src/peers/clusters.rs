@@ -1,8 +1,8 @@
 //! The measured clusters: three Meridian nodes and three members of etcd, with their default
 //! settings, on the same disk. All of them listen on loopback only.
 
-use crate::ceilings::processes;
 use crate::options::CeilingOptions;
+use crate::race::servers;
 use anyhow::{Context as _, bail, ensure};
 use meridian_harness::cluster::Cluster;
 use meridian_harness::http::Client;
@@ -39,7 +39,7 @@ impl Clusters {
     /// Starts both clusters, and waits until all nodes serve. Without a binary, etcd has no
     /// members.
     pub(super) fn start(options: &CeilingOptions, etcd: Option<&Path>) -> anyhow::Result<Clusters> {
-        let directory = processes::directory(options)?;
+        let directory = servers::directory(options)?;
         let etcd = etcd.map(|binary| start_etcd(binary, directory.path())).transpose();
         let etcd = etcd.context("cannot start etcd")?.unwrap_or_default();
         let meridian = start_meridian(&options.bin, directory.path()).context("cannot start Meridian")?;

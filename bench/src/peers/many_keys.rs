@@ -1,11 +1,11 @@
 //! A node with many keys, compared with one that has a tenth of them.
 
-use super::race::{self, Entrant};
-use super::summary::Standing;
-use crate::ceilings::processes::{self, Server};
-use crate::ceilings::row_with;
 use crate::http::Connection;
 use crate::options::{CeilingOptions, RunOptions};
+use crate::race::row_with;
+use crate::race::servers::{self, Server};
+use crate::race::summary::Standing;
+use crate::race::{self, Entrant};
 use crate::workload::Workload;
 use anyhow::{Context as _, ensure};
 use meridian_api::batch::BATCH;
@@ -25,7 +25,7 @@ const WARMING_TIME: Duration = Duration::from_micros(4);
 
 /// Measures reads of random keys.
 pub(super) fn run(options: &CeilingOptions, keys: u64) -> anyhow::Result<Vec<Standing>> {
-    let directory = processes::directory(options)?;
+    let directory = servers::directory(options)?;
     let mut nodes = Vec::new();
     let mut entrants = Vec::new();
     for keys in [keys, keys / 10] {

@@ -1,12 +1,12 @@
 //! One node, compared with Redis and with the limits of the machine.
 
-use super::race::{self, Entrant};
 use super::redis::{self, Redis};
-use super::summary::{Heat, Standing};
-use crate::ceilings::processes::Processes;
-use crate::ceilings::row_with;
 use crate::http::Connection;
 use crate::options::{CeilingOptions, RunOptions};
+use crate::race::row_with;
+use crate::race::servers::Processes;
+use crate::race::summary::{Heat, Standing};
+use crate::race::{self, Entrant};
 use crate::workload::Workload;
 use anyhow::{Context as _, bail};
 use std::fs;

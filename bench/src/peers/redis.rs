@@ -1,8 +1,8 @@
 //! Redis: a process that syncs every write, and a client with one command in flight.
 
-use crate::ceilings::processes::Server;
 use crate::load::{Driver, Failure};
 use crate::plan::{Operation, RequestGenerator};
+use crate::race::servers::Server;
 use crate::workload::Kind;
 use std::io::{self, Write as _};
 use std::net::SocketAddr;

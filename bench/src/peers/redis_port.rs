@@ -1,10 +1,10 @@
 //! The Redis port of one node, compared with Redis under the load of `redis-benchmark`.
 
-use super::race::{self, Entrant};
 use super::redis;
-use super::summary::{Heat, Standing};
-use crate::ceilings::processes::{self, Server};
 use crate::options::CeilingOptions;
+use crate::race::servers::{self, Server};
+use crate::race::summary::{Heat, Standing};
+use crate::race::{self, Entrant};
 use anyhow::{Context as _, ensure};
 use meridian_harness::process::bind_unused;
 use std::net::{SocketAddr, TcpListener};
@@ -37,7 +37,7 @@ struct CommandLoad<'a> {
 pub(super) fn run(options: &CeilingOptions, redis: Option<&Path>) -> anyhow::Result<Vec<Standing>> {
     let binary = redis.context("cannot find Redis: name it with --redis")?;
     let program = binary.with_file_name("redis-benchmark");
-    let directory = processes::directory(options)?;
+    let directory = servers::directory(options)?;
     let port = bind_unused(TcpListener::bind)?.local_addr()?;
     let node = Server::node_with(&options.bin, directory.path(), &["--redis", &port.to_string()])?;
     let redis = redis::start(binary, directory.path())?;

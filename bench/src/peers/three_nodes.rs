@@ -2,9 +2,9 @@
 
 use super::clients::{EtcdGrpc, EtcdJson, Quorum, Strong};
 use super::clusters::Clusters;
-use super::race::{self, Entrant};
-use super::summary::Standing;
 use crate::options::{CeilingOptions, RunOptions};
+use crate::race::summary::Standing;
+use crate::race::{self, Entrant};
 use crate::workload::Workload;
 use std::path::Path;
 

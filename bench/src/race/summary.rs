@@ -1,15 +1,14 @@
 //! The summary of a race: medians of all rounds, and ratios within each round.
 
-use crate::ceilings::quantile;
 use crate::report::Row;
 use serde::Serialize;
 
 /// The result of one program in one round.
 #[derive(Clone, Copy, Serialize)]
-pub(super) struct Heat {
-    pub(super) per_second: f64,
+pub(crate) struct Heat {
+    pub(crate) per_second: f64,
     /// `None` for a program without clients.
-    pub(super) p50_p99_ms: Option<[f64; 2]>,
+    pub(crate) p50_p99_ms: Option<[f64; 2]>,
 }
 
 impl From<Row> for Heat {
@@ -20,7 +19,7 @@ impl From<Row> for Heat {
 
 /// The results of a race.
 #[derive(Serialize)]
-pub(super) struct Standing {
+pub(crate) struct Standing {
     work: String,
     lines: Vec<Line>,
 }
@@ -38,7 +37,7 @@ struct Line {
 
 impl Standing {
     /// Summarizes the rounds of some programs. The first one is compared with the others.
-    pub(super) fn of(work: &str, programs: Vec<(String, Vec<Heat>)>) -> Standing {
+    pub(crate) fn of(work: &str, programs: Vec<(String, Vec<Heat>)>) -> Standing {
         let first = programs[0].1.clone();
         let line = |(index, (name, heats)): (usize, (String, Vec<Heat>))| {
             let ratios = first.iter().zip(&heats).map(|(first, heat)| first.per_second / heat.per_second);
@@ -63,6 +62,16 @@ fn median(heats: &[Heat]) -> Heat {
     }
 }
 
+/// Returns a quantile, interpolated between the two nearest numbers. There must be at least one
+/// number.
+pub(crate) fn quantile(mut numbers: Vec<f64>, share: f64) -> f64 {
+    numbers.sort_unstable_by(f64::total_cmp);
+    let position = share * (numbers.len() - 1) as f64;
+    let below = numbers[position.floor() as usize];
+    let above = numbers[position.ceil() as usize];
+    below + (above - below) * position.fract()
+}
+
 impl Line {
     fn cells(&self) -> String {
         let Some(Heat { per_second, p50_p99_ms }) = self.median else { return "not measured | | | |".into() };
@@ -79,7 +88,7 @@ impl Line {
 }
 
 /// Formats the results as a Markdown table.
-pub(super) fn table(standings: &[Standing]) -> String {
+pub(crate) fn table(standings: &[Standing]) -> String {
     let mut text = String::from("| | | per second | p50 | p99 | first line ÷ this | half of the rounds |\n");
     text += "|---|---|---:|---|---|---:|---|\n";
     for Standing { work, lines } in standings {
@@ -94,6 +103,16 @@ pub(super) fn table(standings: &[Standing]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quantiles_are_interpolated() {
+        assert_eq!(quantile(vec![9.0, 1.0, 5.0], 0.5), 5.0);
+        assert_eq!(quantile(vec![4.0, 1.0, 2.0, 9.0], 0.5), 3.0);
+        assert_eq!(quantile(vec![4.0, 1.0, 2.0, 9.0, 5.0], 0.25), 2.0);
+        assert_eq!(quantile(vec![4.0, 1.0, 2.0, 9.0, 5.0], 0.75), 5.0);
+        assert_eq!(quantile(vec![1.0, 2.0, 4.0, 9.0], 0.25), 1.75);
+        assert_eq!(quantile(vec![7.0], 0.75), 7.0);
+    }
 
     #[test]
     fn ratios_are_taken_within_a_round_and_an_absent_program_keeps_its_row() {
