@@ -1,13 +1,15 @@
 //! Nodes that serve the Redis protocol, and a real Redis to compare them with.
 
 use crate::cluster::Cluster;
-use crate::process::{NodeProcess, Scratch, bind_unused, wait_until};
+use crate::process::{NodeProcess, Scratch, wait_until};
 use crate::resp::Connection;
-use std::fs::{self, File};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
+
+pub use meridian_harness::redis_server::RedisServer;
 
 /// Maximum time for a condition.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -68,44 +70,4 @@ pub fn program(name: &str) -> Command {
     }
     command.stdin(Stdio::null());
     command
-}
-
-/// A real Redis on loopback that stores nothing on disk. It is killed on drop.
-pub struct RedisServer {
-    child: Child,
-    address: SocketAddr,
-}
-
-impl RedisServer {
-    /// Starts Redis on a free port.
-    ///
-    /// # Panics
-    /// If Redis is missing or does not start.
-    pub fn start(scratch: &Scratch) -> RedisServer {
-        let address = bind_unused(TcpListener::bind).and_then(|port| port.local_addr()).expect("a free port");
-        let log = scratch.path().join(format!("redis-{}.log", address.port()));
-        let child = program("redis-server")
-            .args(["--bind", "127.0.0.1", "--port", &address.port().to_string(), "--save", "", "--dir"])
-            .arg(scratch.path())
-            .stdout(File::create(&log).expect("a writable directory"))
-            .spawn()
-            .expect("the test needs redis-server: run it with make, or name the program with REDIS=file");
-        let server = RedisServer { child, address };
-        let said = || format!("Redis does not start: {:?}", fs::read_to_string(&log));
-        wait_until(PATIENCE, || TcpStream::connect(address).is_ok(), said);
-        server
-    }
-
-    /// Returns the address of the server.
-    pub fn address(&self) -> SocketAddr {
-        self.address
-    }
-}
-
-impl Drop for RedisServer {
-    fn drop(&mut self) {
-        if let Err(error) = self.child.kill().and_then(|()| self.child.wait()) {
-            eprintln!("cannot kill Redis: {error}");
-        }
-    }
 }

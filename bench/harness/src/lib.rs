@@ -8,6 +8,7 @@
 //! - [`http`] and [`resp`]: blocking clients;
 //! - [`links`]: delay, loss and cuts between nodes;
 //! - [`strong`]: a cluster with strong keys, and the faults of its leader;
+//! - [`redis_server`]: a real Redis, to compare with;
 //! - [`history`]: the requests of clients and their results, also as JSON lines;
 //! - [`checker`]: the rules that every history must satisfy;
 //! - [`workload`]: random requests of clients, for simulated and for real nodes.
@@ -29,6 +30,7 @@ mod node;
 pub mod links;
 pub mod cluster;
 pub mod strong;
+pub mod redis_server;
 
 pub use cluster::{Cluster, ClusterBuilder};
 pub use node::NodeProcess;
