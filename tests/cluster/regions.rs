@@ -1,10 +1,9 @@
 //! Replication into a region with several nodes.
 
 use meridian_chaos::measure::regions::{RegionalCluster, ValueKind};
-use meridian_harness::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::{NodeProcess, Scratch, wait_until};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
-use std::time::Duration;
 
 /// Writes at the first node, and waits until the others have the value.
 fn replicate(nodes: &[&NodeProcess], key: &str, value: &[u8]) {
@@ -12,7 +11,7 @@ fn replicate(nodes: &[&NodeProcess], key: &str, value: &[u8]) {
     assert_eq!(nodes[0].request("PUT", &target, &[], value).expect("an answer").status, 204);
     for node in nodes {
         let has_it = || node.get(&target).is_ok_and(|answer| answer.body == value);
-        wait_until(Duration::from_secs(30), has_it, || format!("{} lacks {key}", node.name()));
+        wait_until(has_it, || format!("{} lacks {key}", node.name()));
     }
 }
 

@@ -8,7 +8,7 @@ use meridian_chaos::results::{Results, Verdict};
 use meridian_chaos::run::{self, ChaosOptions};
 use meridian_chaos::sites::Profile;
 use meridian_harness::checker;
-use meridian_harness::process::{Scratch, binary};
+use meridian_harness::{Scratch, binary};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;

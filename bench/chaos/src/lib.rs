@@ -4,7 +4,6 @@
 //! - [`clients`]: the clients, and what they were answered;
 //! - [`sites`]: the nodes in their regions;
 //! - [`columns`], [`probes`] and [`promises`]: the consistency levels, their clients and rules;
-//! - `etcd`: the cluster for comparison;
 //! - [`table`]: the levels side by side, as text, in the report and in the docs;
 //! - [`compare`]: two versions under the same faults;
 //! - [`faults`]: the kinds of faults;
@@ -15,12 +14,11 @@
 //! - `timeline`: the part of the page with each second of the run;
 //! - `markup`: pieces of HTML for these;
 //! - [`measure`]: latency, lag, traffic, filling and failover, each by itself;
-//! - `threads`: pauses and results of client threads.
+//! - `threads`: pauses, polls and results of client threads.
 
 pub mod clients;
 pub mod columns;
 pub mod compare;
-mod etcd;
 pub mod faults;
 pub mod figures;
 mod judge;

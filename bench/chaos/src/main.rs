@@ -15,7 +15,7 @@ use meridian_chaos::results::{Phase, Results, Summary, Verdict, duration};
 use meridian_chaos::run::{self, ChaosOptions, Histories};
 use meridian_chaos::sites::Profile;
 use meridian_chaos::table;
-use meridian_harness::process::{Scratch, binary};
+use meridian_harness::{Scratch, binary};
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};

@@ -11,3 +11,4 @@ pub mod fill;
 pub mod lag;
 pub mod levels;
 pub mod regions;
+mod requests;

@@ -73,7 +73,7 @@ struct ProbeState {
 }
 
 /// Returns a client that sends each request once, as it is.
-pub(crate) fn connect(address: &SocketAddr) -> Result<Client> {
+fn connect(address: &SocketAddr) -> Result<Client> {
     let builder = Client::builder().timeout(TIMEOUT).rounds_max(1).calls_max(CALLS_MAX);
     Ok(builder.session(false).idempotency_keys(false).connect([format!("http://{address}")])?)
 }

@@ -15,14 +15,14 @@ use super::figures::LogFigures;
 use super::judge::judge;
 use super::results::{Host, Phase, Results, RoundTrip, SCHEMA, Verdict};
 use super::sites::{DELAYS_MS, REGIONS};
-use anyhow::{Context as _, Result, ensure};
+use anyhow::Result;
 use lateness::Lateness;
+use meridian_harness::Program;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use state::Run;
 use std::path::Path;
-use std::process::Command;
 use std::thread;
 
 /// Runs the benchmark in an empty directory. Calls `report` after each phase, with its index.
@@ -66,10 +66,7 @@ pub fn run(
 
 /// Returns the first line that a program prints.
 fn output(program: &Path, option: &str) -> Result<String> {
-    let output = Command::new(program).arg(option).output();
-    let output = output.with_context(|| format!("cannot run {}", program.display()))?;
-    ensure!(output.status.success(), "{} {option} ended with {}", program.display(), output.status);
-    Ok(String::from_utf8(output.stdout)?.lines().next().unwrap_or_default().to_owned())
+    Ok(Program::new(program).arg(option).run()?.lines().next().unwrap_or_default().to_owned())
 }
 
 /// Returns results without figures.

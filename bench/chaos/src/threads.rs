@@ -1,13 +1,30 @@
-//! Pauses and results of the threads that send requests.
+//! Pauses, polls and results of the threads that send requests.
 
+use anyhow::Result;
 use std::thread::{self, ScopedJoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Blocks until a time.
 pub(crate) fn pause_until(due: Instant) {
     while let Some(left) = due.checked_duration_since(Instant::now()) {
         thread::park_timeout(left);
     }
+}
+
+/// Checks a condition at a fixed interval, which is the resolution of a measurement and limits the
+/// load that the checks add. Returns false if the end comes first.
+pub(crate) fn poll(
+    interval: Duration,
+    end: Instant,
+    mut is_so: impl FnMut() -> Result<bool>,
+) -> Result<bool> {
+    while !is_so()? {
+        if Instant::now() >= end {
+            return Ok(false);
+        }
+        thread::park_timeout(interval);
+    }
+    Ok(true)
 }
 
 /// Waits for a thread, and returns its result.

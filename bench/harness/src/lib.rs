@@ -9,6 +9,7 @@
 //! - [`links`]: delay, loss and cuts between nodes;
 //! - [`strong`]: a cluster with strong keys, and the faults of its leader;
 //! - [`redis_server`]: a real Redis, to compare with;
+//! - [`etcd`]: three members of etcd, to compare with;
 //! - [`history`]: the requests of clients and their results, also as JSON lines;
 //! - [`checker`]: the rules that every history must satisfy;
 //! - [`workload`]: random requests of clients, for simulated and for real nodes.
@@ -31,6 +32,7 @@ pub mod links;
 pub mod cluster;
 pub mod strong;
 pub mod redis_server;
+pub mod etcd;
 
 pub use cluster::{Cluster, ClusterBuilder};
 pub use node::NodeProcess;

@@ -5,8 +5,9 @@
 //! default `timeout`. So a request that waits for the old leader does not hide the new one.
 
 use crate::figures::percentile_ms;
+use crate::threads::result_of;
 use anyhow::{Context, Result, ensure};
-use meridian_harness::cluster::Cluster;
+use meridian_harness::Cluster;
 use meridian_harness::http::Client;
 use meridian_harness::strong::{self, LeaderFault, NODES};
 use std::collections::BTreeMap;
@@ -130,7 +131,7 @@ fn fail_over(cluster: &mut Cluster, fault: LeaderFault) -> Result<Failover> {
     let (outage, probes) = thread::scope(|scope| {
         let outage = scope.spawn(|| first_write(majority, before));
         let probes = if fault == LeaderFault::Cut { probe(minority) } else { Vec::new() };
-        (outage.join().expect("no client panics"), probes)
+        (result_of(outage), probes)
     });
     fault.end(cluster, leader)?;
     Ok(Failover { fault, outage: outage?, probes })
@@ -166,7 +167,7 @@ fn probe(node: SocketAddr) -> Vec<Probe> {
             }));
             thread::park_timeout(PROBE_INTERVAL);
         }
-        requests.into_iter().map(|request| request.join().expect("no client panics")).collect()
+        requests.into_iter().map(result_of).collect()
     })
 }
 
@@ -182,7 +183,7 @@ fn in_parallel<T: Send, U: Send>(
 ) -> Result<Vec<U>> {
     thread::scope(|scope| {
         let threads: Vec<_> = items.into_iter().map(|item| scope.spawn(|| work(item))).collect();
-        threads.into_iter().map(|thread| thread.join().expect("no thread panics")).collect()
+        threads.into_iter().map(result_of).collect()
     })
 }
 

@@ -1,14 +1,15 @@
 //! The rate at which a node catches up, joins, or gets shards that move to it, and the latency of
 //! clients meanwhile.
 
-use crate::threads::{pause_until, result_of};
+use super::requests::{has_key, is_ready};
+use crate::threads::{pause_until, poll, result_of};
 use anyhow::{Result, ensure};
-use meridian_harness::cluster::Cluster;
 use meridian_harness::http::Client;
-use meridian_harness::links::{Bottleneck, Links};
-use meridian_harness::process::{NodeProcess, Scratch};
+use meridian_harness::links::Bottleneck;
+use meridian_harness::{Cluster, NodeProcess, Scratch, binary};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use serde_json::Value as Json;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,8 +28,6 @@ const REQUESTS_PER_S: u32 = 600;
 const CALM_TIME: Duration = Duration::from_secs(2);
 /// Maximum time of a transfer. Then its rate is estimated from the bytes of messages.
 const TIME_MAX: Duration = Duration::from_secs(15);
-/// Maximum time for a change of the cluster that is not measured.
-const PATIENCE: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(50);
 
 const JOIN: FillCase =
@@ -118,11 +117,11 @@ impl FillCase {
     /// If a node does not start, or a request fails.
     pub fn measure(&self, options: &FillOptions) -> Result<FillFigures> {
         let scratch = Scratch::new("fill");
-        let ([source, mut receiver], links) = self.start(&scratch, options)?;
+        let mut cluster = self.start(&scratch, options)?;
         let keys = usize::from(options.megabytes) * 1_000_000 / (KEY_BYTES + VALUE_BYTES);
-        load(&source, keys)?;
+        load(&cluster.nodes[0], keys)?;
         // A node that joins or gets shards serves none of them yet.
-        let served = if self.kind == FillKind::CatchUp { receiver.address() } else { source.address() };
+        let served = cluster.nodes[usize::from(self.kind == FillKind::CatchUp)].address();
         let calm = self.with_clients(served, || {
             pause_until(Instant::now() + CALM_TIME);
             Ok(())
@@ -130,61 +129,56 @@ impl FillCase {
         let ((took, is_complete), busy) = self.with_clients(served, || {
             let began = Instant::now();
             match self.kind {
-                FillKind::CatchUp => links.change(|_, _, link| link.is_cut = false),
-                FillKind::Join => receiver.spawn()?,
-                FillKind::Move => place(&source, "copies=2&weights=receiver=1")?,
+                FillKind::CatchUp => cluster.links().change(|_, _, link| link.is_cut = false),
+                FillKind::Join => cluster.nodes[1].spawn()?,
+                FillKind::Move => drop(cluster.nodes[0].command("plan/commit?copies=2&weights=receiver=1")?),
             }
-            let is_complete = wait(TIME_MAX, || self.is_done(&receiver, began))?;
+            let is_complete = poll(POLL, began + TIME_MAX, || self.is_done(&cluster.nodes[1], began))?;
             Ok((began.elapsed(), is_complete))
         })?;
+        let receiver = &cluster.nodes[1];
         let bytes = if is_complete {
             (keys * (KEY_BYTES + VALUE_BYTES)) as u64
         } else {
             receiver.metric("meridian_peer_bytes_received_total")?
         };
         if is_complete {
-            check(&receiver, keys)?;
+            check(receiver, keys)?;
         }
         let latencies = calm.1.zip(busy).map(Into::into);
         Ok(FillFigures { bytes_per_s: bytes as f64 / took.as_secs_f64(), is_complete, latencies })
     }
 
     /// Returns the source and the receiver, which gets none of the source's writes for now.
-    fn start(&self, scratch: &Scratch, options: &FillOptions) -> Result<([NodeProcess; 2], Links)> {
-        let home = scratch.path().join("home");
-        let shards = format!("--shards={}", self.shards);
-        let prepare = |name| NodeProcess::prepare(name, &scratch.path().join(name), &home, &[&shards]);
-        let mut nodes = [prepare("source")?, prepare("receiver")?];
-        let direct = nodes.each_ref().map(NodeProcess::peer);
-        let links = Links::start(direct.into(), 0)?;
-        let queue = Duration::from_millis(20);
-        links.change(|_, _, link| {
-            link.delay = Duration::from_millis(options.round_trip_ms) / 2;
-            link.loss = f64::from(options.loss_per_mille) / 1_000.0;
-            link.bottleneck = options.mbits.map(|mbits| Bottleneck { bits_per_s: mbits * 1_000_000, queue });
-        });
-        let addresses = if self.is_far { [links.address(0), links.address(1)] } else { direct };
-        for (node, address) in nodes.iter_mut().zip(addresses) {
-            node.add_option("--advertise", &address.to_string());
-            options.bin.iter().for_each(|binary| node.use_binary(binary));
+    fn start(&self, scratch: &Scratch, options: &FillOptions) -> Result<Cluster> {
+        let builder = Cluster::build(scratch.path()).node("source", &[]).node("receiver", &[]);
+        let builder = builder.options(&[&format!("--shards={}", self.shards)]);
+        let builder = builder.binary(options.bin.as_deref().unwrap_or_else(|| binary()));
+        let mut cluster = if self.is_far { builder.links(0) } else { builder }.prepare()?;
+        if self.is_far {
+            let queue = Duration::from_millis(20);
+            cluster.links().change(|_, _, link| {
+                link.delay = Duration::from_millis(options.round_trip_ms) / 2;
+                link.loss = f64::from(options.loss_per_mille) / 1_000.0;
+                link.bottleneck =
+                    options.mbits.map(|mbits| Bottleneck { bits_per_s: mbits * 1_000_000, queue });
+            });
         }
         if self.kind == FillKind::Join {
-            nodes[0].restart()?;
-            nodes[1].add_option("--join", &addresses[0].to_string());
-            return Ok((nodes, links));
+            let [source, receiver] = cluster.nodes.get_disjoint_mut([0, 1])?;
+            source.restart()?;
+            receiver.join(source);
+            return Ok(cluster);
         }
-        let cluster = Cluster::join(nodes.into(), &addresses)?;
-        let source = &cluster.nodes[0];
-        let is_healthy = || Ok(source.get("/v1/cluster")?.json()["healthy"] == true);
-        ensure!(wait(PATIENCE, is_healthy)?, "the cluster does not become healthy");
+        cluster.start_nodes()?;
+        cluster.nodes[0].wait_healthy()?;
         if self.kind == FillKind::Move {
-            place(source, "copies=1&weights=receiver=0")?;
-            ensure!(wait(PATIENCE, || holds(&cluster.nodes[1], 0))?, "the receiver keeps its shards");
+            cluster.nodes[0].command("plan/commit?copies=1&weights=receiver=0")?;
+            cluster.nodes[1].wait_status(|status| holds(status, 0))?;
         } else {
-            links.change(|_, _, link| link.is_cut = true);
+            cluster.links().change(|_, _, link| link.is_cut = true);
         }
-        let Ok(nodes) = cluster.nodes.try_into() else { unreachable!("the cluster has two nodes") };
-        Ok((nodes, links))
+        Ok(cluster)
     }
 
     fn is_done(&self, receiver: &NodeProcess, began: Instant) -> Result<bool> {
@@ -196,8 +190,8 @@ impl FillCase {
                 let behind_s = page.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok());
                 Ok(behind_s.is_some_and(|behind_s| behind_s < since_s))
             }
-            FillKind::Join => Ok(receiver.get("/readyz").is_ok_and(|answer| answer.status == 200)),
-            FillKind::Move => holds(receiver, self.shards.into()),
+            FillKind::Join => Ok(is_ready(receiver)),
+            FillKind::Move => Ok(holds(&receiver.status()?, self.shards.into())),
         }
     }
 
@@ -282,33 +276,14 @@ fn load(node: &NodeProcess, keys: usize) -> Result<()> {
 fn check(node: &NodeProcess, keys: usize) -> Result<()> {
     let mut client = node.client()?;
     for key in keys.saturating_sub(500)..keys {
-        let status = client.request("HEAD", &format!("/v1/kv/fill/{key:0KEY_BYTES$}"), &[], b"")?.status;
-        ensure!(status == 200, "the receiver lacks key {key}: status {status}");
+        let target = format!("/v1/kv/fill/{key:0KEY_BYTES$}");
+        ensure!(has_key(&mut client, &target)?, "the receiver lacks key {key}");
     }
     Ok(())
 }
 
-fn place(node: &NodeProcess, parameters: &str) -> Result<()> {
-    let answer = node.administer(&format!("plan/commit?{parameters}"))?;
-    ensure!(answer.status == 200, "cannot place the shards: {}", answer.text());
-    Ok(())
-}
-
-/// True if the receiver holds so many shards, and none moves.
-fn holds(receiver: &NodeProcess, shards: u64) -> Result<bool> {
-    let status = receiver.get("/v1/cluster")?.json();
+/// True if a node's status says that it holds so many shards, and that none moves.
+fn holds(status: &Json, shards: u64) -> bool {
     let mut members = status["members"].as_array().into_iter().flatten();
-    Ok(status["moving"] == 0 && members.any(|member| member["state"] == "self" && member["shards"] == shards))
-}
-
-/// Waits for a condition. Returns false if the time is over first.
-fn wait(time_max: Duration, mut is_so: impl FnMut() -> Result<bool>) -> Result<bool> {
-    let began = Instant::now();
-    while !is_so()? {
-        if began.elapsed() > time_max {
-            return Ok(false);
-        }
-        thread::park_timeout(POLL);
-    }
-    Ok(true)
+    status["moving"] == 0 && members.any(|member| member["state"] == "self" && member["shards"] == shards)
 }

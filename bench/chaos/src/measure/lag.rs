@@ -1,14 +1,13 @@
 //! Replication between two nodes over long, lossy and narrow links: the lag under a steady load,
 //! and the rate at which a new node fetches data.
 
-use crate::threads::{pause_until, result_of};
+use super::requests::{has_key, is_ready, put};
+use crate::threads::{pause_until, poll, result_of};
 use anyhow::{Result, ensure};
-use meridian_harness::cluster::Cluster;
-use meridian_harness::links::{Bottleneck, Links};
-use meridian_harness::process::{NodeProcess, Scratch};
+use meridian_harness::links::Bottleneck;
+use meridian_harness::{Cluster, NodeProcess, Scratch};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use std::net::SocketAddr;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -78,13 +77,6 @@ pub struct Transfer {
     pub lost: f64,
 }
 
-/// Two nodes that are not started yet.
-struct NodePair {
-    nodes: [NodeProcess; 2],
-    addresses: [SocketAddr; 2],
-    _links: Links,
-}
-
 impl Route {
     /// Writes to one node at a fixed rate, and reads at the other one.
     ///
@@ -92,8 +84,8 @@ impl Route {
     /// If a node does not start, or a request fails.
     pub fn lag(&self, congestion_control: &str, seed: u64) -> Result<LagFigures> {
         let scratch = Scratch::new("lag");
-        let pair = self.prepare(&scratch, congestion_control, seed)?;
-        let cluster = Cluster::join(pair.nodes.into(), &pair.addresses)?;
+        let mut cluster = self.prepare(&scratch, congestion_control, seed)?;
+        cluster.start_nodes()?;
         let near = &cluster.nodes[0];
         let far = &cluster.nodes[1];
         let began = Instant::now();
@@ -120,42 +112,36 @@ impl Route {
     /// If a node does not start, or a request fails.
     pub fn transfer(&self, congestion_control: &str, seed: u64) -> Result<Transfer> {
         let scratch = Scratch::new("transfer");
-        let pair = self.prepare(&scratch, congestion_control, seed)?;
-        let [mut near, mut far] = pair.nodes;
+        let mut cluster = self.prepare(&scratch, congestion_control, seed)?;
+        let [near, far] = cluster.nodes.get_disjoint_mut([0, 1])?;
         near.restart()?;
         let mut client = near.client()?;
         let value = random_value(COPIED_VALUE_BYTES);
         for number in 0..COPIED_VALUES {
-            let answer = client.request("PUT", &format!("/v1/kv/lag/{number}"), &[], &value)?;
-            ensure!(answer.status == 204, "cannot write: {}", answer.text());
+            put(&mut client, &format!("/v1/kv/lag/{number}"), &value)?;
         }
-        far.add_option("--join", &pair.addresses[0].to_string());
+        far.join(near);
         far.spawn()?;
         let began = Instant::now();
-        while began.elapsed() < LOAD_TIME && !far.get("/readyz").is_ok_and(|answer| answer.status == 200) {
-            thread::park_timeout(10 * POLL);
-        }
+        poll(10 * POLL, began + LOAD_TIME, || Ok(is_ready(far)))?;
         let bytes = far.metric("meridian_peer_bytes_received_total")?;
-        Ok(Transfer { bytes_per_s: bytes as f64 / began.elapsed().as_secs_f64(), lost: lost(&near)? })
+        Ok(Transfer { bytes_per_s: bytes as f64 / began.elapsed().as_secs_f64(), lost: lost(near)? })
     }
 
-    fn prepare(&self, scratch: &Scratch, congestion_control: &str, seed: u64) -> Result<NodePair> {
-        let home = scratch.path().join("home");
-        let options = ["--congestion-control", congestion_control];
-        let prepare = |name| NodeProcess::prepare(name, &scratch.path().join(name), &home, &options);
-        let mut nodes = [prepare("near")?, prepare("far")?];
-        let direct = nodes.each_ref().map(NodeProcess::peer);
-        let links = Links::start(direct.into(), seed)?;
-        links.change(|_, _, link| {
+    /// Returns the two nodes, which are not started yet.
+    fn prepare(&self, scratch: &Scratch, congestion_control: &str, seed: u64) -> Result<Cluster> {
+        let builder = Cluster::build(scratch.path()).node("near", &[]).node("far", &[]);
+        let builder = builder.options(&["--congestion-control", congestion_control]);
+        if self.round_trip_ms == 0 {
+            return builder.prepare();
+        }
+        let cluster = builder.links(seed).prepare()?;
+        cluster.links().change(|_, _, link| {
             link.delay = Duration::from_millis(self.round_trip_ms) / 2;
             link.loss = self.loss;
             link.bottleneck = self.bottleneck;
         });
-        let addresses = if self.round_trip_ms == 0 { direct } else { [links.address(0), links.address(1)] };
-        for (node, address) in nodes.iter_mut().zip(addresses) {
-            node.add_option("--advertise", &address.to_string());
-        }
-        Ok(NodePair { nodes, addresses, _links: links })
+        Ok(cluster)
     }
 
     fn writes(&self) -> u32 {
@@ -176,8 +162,7 @@ impl Route {
             pause_until(began + LOAD_TIME * number / self.writes());
             let key = format!("/v1/kv/lag/{number}");
             let sent = Instant::now();
-            let answer = client.request("PUT", &key, &[], &value)?;
-            ensure!(answer.status == 204, "cannot write: {}", answer.text());
+            put(&mut client, &key, &value)?;
             if let Some(samples) = &samples {
                 samples.send((key, sent))?;
             }
@@ -192,15 +177,7 @@ fn read(node: &NodeProcess, samples: Receiver<(String, Instant)>) -> Result<(Dur
     let mut lags = Vec::new();
     let mut is_complete = true;
     for (key, sent) in samples {
-        while is_complete {
-            let status = client.request("HEAD", &key, &[], b"")?.status;
-            if status == 200 {
-                break;
-            }
-            ensure!(status == 404, "cannot read {key}: status {status}");
-            is_complete = sent.elapsed() < LAG_MAX;
-            thread::park_timeout(POLL);
-        }
+        is_complete = is_complete && poll(POLL, sent + LAG_MAX, || has_key(&mut client, &key))?;
         lags.push(sent.elapsed());
     }
     ensure!(!lags.is_empty(), "no write was answered");

@@ -1,8 +1,9 @@
 //! The price of consistency: how long requests take at each level, in each region.
 
-use crate::sites::{REGIONS, start_cluster};
+use crate::sites::{self, Profile, REGIONS};
+use crate::threads::result_of;
 use anyhow::{Result, ensure};
-use meridian_harness::process::NodeProcess;
+use meridian_harness::{Cluster, NodeProcess};
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -28,12 +29,12 @@ pub struct Price {
 /// # Errors
 /// If a node does not start, or a request fails.
 pub fn measure(directory: &Path) -> Result<Vec<Price>> {
-    let (cluster, _links) = start_cluster(directory, 0)?;
+    let (cluster, _) = sites::start(Cluster::build(directory), 0, Profile::Small, 0)?;
     thread::scope(|scope| {
         let regions = REGIONS.into_iter().zip(&cluster.nodes);
         let threads: Vec<_> =
             regions.map(|(region, node)| scope.spawn(move || price(region, node))).collect();
-        threads.into_iter().map(|thread| thread.join().expect("the thread does not panic")).collect()
+        threads.into_iter().map(result_of).collect()
     })
 }
 

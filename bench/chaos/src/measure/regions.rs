@@ -1,30 +1,24 @@
 //! The cost of replication between regions with several nodes each: the bytes on the links, and the
 //! time until a write is visible elsewhere.
 
-use crate::threads::pause_until;
+use super::requests::{has_key, put};
+use crate::sites::{self, REGIONS};
+use crate::threads::{pause_until, poll, result_of};
 use anyhow::{Result, ensure};
 use clap::Args;
-use meridian_harness::cluster::Cluster;
-use meridian_harness::links::Links;
-use meridian_harness::process::NodeProcess;
+use meridian_harness::{Cluster, NodeProcess, PATIENCE};
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::json;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-const NAMES: [&str; 3] = ["eu", "us", "ap"];
-/// One-way delays between the regions, in milliseconds.
-const ONE_WAY_MS: [[u64; 3]; 3] = [[0, 40, 70], [40, 0, 90], [70, 90, 0]];
 /// Number of connections that write at each node.
 const WRITERS: u32 = 2;
 /// Time between reads of a key that has not arrived.
 const POLL: Duration = Duration::from_millis(2);
-/// Maximum time for a write to arrive, and for the replicas to agree.
-const ARRIVAL_MAX: Duration = Duration::from_secs(60);
 /// Time after the load in which its reports still count.
 const AFTERMATH: Duration = Duration::from_secs(1);
 
@@ -72,7 +66,6 @@ pub struct RegionalCluster {
     pub cluster: Cluster,
     /// The region of each node.
     regions: Vec<usize>,
-    links: Links,
 }
 
 impl RegionalCluster {
@@ -82,48 +75,22 @@ impl RegionalCluster {
     /// If a node does not become ready.
     pub fn start(directory: &Path, sizes: &[usize], options: &[&str]) -> Result<RegionalCluster> {
         let regions: Vec<usize> = (0..sizes.len()).flat_map(|region| vec![region; sizes[region]]).collect();
-        let home = directory.join("home");
-        let prepare = |(at, region): (usize, &usize)| {
-            let name = format!("{}{at}", NAMES[*region]);
-            let options = [&["--region", NAMES[*region]], options].concat();
-            NodeProcess::prepare(&name, &directory.join(&name), &home, &options)
-        };
-        let mut nodes = regions.iter().enumerate().map(prepare).collect::<Result<Vec<_>>>()?;
-        let links = Links::start(nodes.iter().map(NodeProcess::peer).collect(), 0)?;
-        let addresses: Vec<SocketAddr> = (0..nodes.len()).map(|node| links.address(node)).collect();
-        for (node, address) in nodes.iter_mut().zip(&addresses) {
-            node.add_option("--advertise", &address.to_string());
-        }
-        links.change(|from, to, link| link.delay = one_way(regions[from], regions[to]));
-        let cluster = Cluster::join(nodes, &addresses)?;
-        let started = RegionalCluster { cluster, regions, links };
-        started.wait_healthy()?;
-        Ok(started)
+        let names: Vec<&str> = regions.iter().map(|region| REGIONS[*region]).collect();
+        let mut cluster = Cluster::build(directory).regions(&names).options(options).links(0).prepare()?;
+        sites::set_delays(&cluster, |node| regions[node]);
+        cluster.start_nodes()?;
+        // Then every node knows the regions of all members.
+        cluster.wait_healthy()?;
+        Ok(RegionalCluster { cluster, regions })
     }
 
     /// Returns the bytes that have passed between regions so far, with the IP and UDP headers.
     pub fn bytes_between_regions(&self) -> u64 {
         let mut bytes = 0;
-        self.links.change(|from, to, link| {
+        self.cluster.links().change(|from, to, link| {
             bytes += if self.regions[from] == self.regions[to] { 0 } else { link.bytes };
         });
         bytes
-    }
-
-    /// Waits until the cluster is healthy. Then every node knows the regions of all members.
-    fn wait_healthy(&self) -> Result<()> {
-        let began = Instant::now();
-        for node in &self.cluster.nodes {
-            loop {
-                let seen = node.get("/v1/cluster")?;
-                if seen.json()["healthy"] == true {
-                    break;
-                }
-                ensure!(began.elapsed() < ARRIVAL_MAX, "not healthy: {}", seen.text());
-                thread::park_timeout(25 * POLL);
-            }
-        }
-        Ok(())
     }
 
     /// Sends one connection's share of a load. Returns the bytes of its keys and values.
@@ -141,8 +108,7 @@ impl RegionalCluster {
             pause_until(began + Duration::from_secs_f64(due_s));
             let key = format!("{:016x}", rng.random::<u64>());
             let value = load.kind.value(load.value_bytes, &mut rng);
-            let answer = client.request("PUT", &format!("/v1/kv/values/{key}"), &[], &value)?;
-            ensure!(answer.status == 204, "cannot write: {}", answer.text());
+            put(&mut client, &format!("/v1/kv/values/{key}"), &value)?;
             bytes += key.len() + value.len();
         }
     }
@@ -158,19 +124,11 @@ impl RegionalCluster {
             let key = format!("{:016x}", rng.random::<u64>());
             let value = load.kind.value(load.value_bytes, &mut rng);
             let target = format!("/v1/kv/samples/{key}");
-            let earliest = Instant::now() + one_way(self.regions[from], self.regions[to]);
-            let answer = clients[from].request("PUT", &target, &[], &value)?;
-            ensure!(answer.status == 204, "cannot write: {}", answer.text());
+            let earliest = Instant::now() + sites::delay(self.regions[from], self.regions[to]);
+            put(&mut clients[from], &target, &value)?;
             pause_until(earliest);
-            loop {
-                match clients[to].request("HEAD", &target, &[], b"")?.status {
-                    200 => break,
-                    status => {
-                        ensure!(status == 404 && earliest.elapsed() < ARRIVAL_MAX, "{target}: {status}");
-                    }
-                }
-                thread::park_timeout(POLL);
-            }
+            let has_arrived = poll(POLL, earliest + PATIENCE, || has_key(&mut clients[to], &target))?;
+            ensure!(has_arrived, "{target} does not arrive");
             delays.push(earliest.elapsed());
             bytes += key.len() + value.len();
             pause_until(earliest + 100 * POLL);
@@ -189,7 +147,7 @@ impl RegionalCluster {
             let mut threads: Vec<_> = (0..WRITERS * nodes as u32).map(write).collect();
             threads.extend((0..nodes).map(|from| scope.spawn(move || self.sample(load, from, end))));
             for thread in threads {
-                let (bytes, samples) = thread.join().expect("the thread does not panic")?;
+                let (bytes, samples) = result_of(thread)?;
                 written += bytes;
                 delays.extend(samples);
             }
@@ -198,8 +156,8 @@ impl RegionalCluster {
         let rate =
             (f64::from(load.rate * load.seconds) + delays.len() as f64) / began.elapsed().as_secs_f64();
         pause_until(Instant::now() + AFTERMATH);
-        let copies = (self.bytes_between_regions() - before) as f64 / (written * (NAMES.len() - 1)) as f64;
-        self.cluster.wait_converged_within(ARRIVAL_MAX)?;
+        let copies = (self.bytes_between_regions() - before) as f64 / (written * (REGIONS.len() - 1)) as f64;
+        self.cluster.wait_converged()?;
         delays.sort_unstable();
         let [p50, p99] = [50, 99].map(|share| delays[delays.len() * share / 100].as_secs_f64() * 1e3);
         let (kind, samples) = (format!("{:?}", load.kind).to_lowercase(), delays.len());
@@ -264,8 +222,4 @@ pub fn print(directory: &Path, args: &RegionsArgs) -> Result<()> {
         }
     }
     Ok(())
-}
-
-fn one_way(from: usize, to: usize) -> Duration {
-    Duration::from_millis(ONE_WAY_MS[from][to])
 }

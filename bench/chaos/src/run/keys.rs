@@ -1,7 +1,7 @@
 //! The keys that a fault writes into a bucket of its own, and that every node must list.
 
 use anyhow::{Context as _, Result};
-use meridian_harness::cluster::Cluster;
+use meridian_harness::Cluster;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The keys that the faults of a run have left.

@@ -4,39 +4,33 @@ use super::keys::ExpectedKeys;
 use super::options::{ChaosOptions, RECOVERY};
 use crate::clients::Clients;
 use crate::columns::Column;
-use crate::etcd::Etcd;
 use crate::faults::ChaosFault;
 use crate::figures::LogFigures;
 use crate::judge::Histories;
 use crate::probes::{self, Probes, Targets};
 use crate::results::{ColumnResults, Phase, Results};
-use crate::sites::{self, Layout, REGIONS, Spare};
-use crate::threads::pause_until;
+use crate::sites::{self, REGIONS, Spare};
+use crate::threads::{pause_until, poll};
 use anyhow::{Context as _, Result, ensure};
-use meridian_harness::cluster::Cluster;
-use meridian_harness::links::{Link, Links};
-use meridian_harness::process::NodeProcess;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use meridian_harness::etcd::Etcd;
+use meridian_harness::links::Link;
+use meridian_harness::{Cluster, NodeProcess, PATIENCE, raise_file_limit};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Maximum time after a fault until all regions agree.
 const AGREEMENT_TIME_MAX: Duration = Duration::from_secs(30);
 /// Maximum time until all replicas are equal at the end.
 const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(60);
-/// Maximum time until all shards have moved.
-const MOVE_TIME_MAX: Duration = Duration::from_secs(120);
 /// Time after which a silent node makes the cluster unhealthy.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Number of connections that the clients may need while nodes hang.
-const FILES: u64 = 10_240;
+/// Interval between two checks. The clients wait while their logs are read.
+const POLL: Duration = Duration::from_millis(100);
 
 /// A running benchmark.
 pub(super) struct Run {
     pub(super) cluster: Cluster,
-    pub(super) links: Arc<Links>,
     pub(super) etcd: Option<Etcd>,
     /// The evidence that the current fault has hit etcd.
     pub(super) etcd_proof: Option<String>,
@@ -63,13 +57,13 @@ pub(super) struct Run {
 impl Run {
     /// Starts the clusters and the clients, and waits until all columns work.
     pub(super) fn start(directory: &Path, options: &ChaosOptions, results: &mut Results) -> Result<Run> {
-        allow_connections()?;
+        // Each request that waits for a node needs a connection.
+        raise_file_limit().context("cannot raise the limit of open files")?;
         let spares = options.faults.iter().filter(|fault| fault.needs_spare()).count();
-        let layout = Layout { profile: options.profile, spares, binary: &options.binary };
-        let (cluster, links, spares) = sites::start(directory, options.seed, &layout)?;
-        let links = Arc::new(links);
-        let etcd =
-            options.etcd.as_ref().map(|etcd| Etcd::start(etcd, directory, links.clone())).transpose()?;
+        let builder = Cluster::build(directory).binary(&options.binary);
+        let (cluster, spares) = sites::start(builder, options.seed, options.profile, spares)?;
+        let start_etcd = |etcd| Etcd::start(etcd, directory, Some(cluster.links().clone()));
+        let etcd = options.etcd.as_deref().map(start_etcd).transpose()?;
         results.columns = columns(&cluster, etcd.is_some())?;
         sites::check_holders(&cluster, options.profile.nodes_per_region())?;
         let measured = results.columns.iter().filter(|column| column.absent.is_none());
@@ -78,14 +72,12 @@ impl Run {
             profile: options.profile,
             columns: columns.clone(),
             nodes: cluster.nodes.iter().map(NodeProcess::address).collect(),
-            etcd: etcd.iter().flat_map(|etcd| &etcd.members).map(|member| member.address).collect(),
+            etcd: etcd.iter().flat_map(Etcd::addresses).collect(),
         };
-        let urls: Vec<String> =
-            targets.nodes[..REGIONS.len()].iter().map(|node| format!("http://{node}")).collect();
+        let urls: Vec<String> = cluster.nodes[..REGIONS.len()].iter().map(NodeProcess::url).collect();
         let clients = Clients::start(&urls, options.profile.rate(), options.seed)?;
         let run = Run {
             cluster,
-            links,
             etcd,
             etcd_proof: None,
             spares,
@@ -138,14 +130,12 @@ impl Run {
             }
         };
         self.pause(RECOVERY);
-        let began = Instant::now();
-        let mut agreed_at = self.agreed_at();
-        while (agreed_at.is_none() || !self.stalled(self.window.1).is_empty())
-            && began.elapsed() < AGREEMENT_TIME_MAX
-        {
-            self.pause(Duration::from_millis(100));
+        let mut agreed_at = None;
+        // The judge finds what is missing after this time.
+        poll(POLL, Instant::now() + AGREEMENT_TIME_MAX, || {
             agreed_at = agreed_at.or_else(|| self.agreed_at());
-        }
+            Ok(agreed_at.is_some() && self.stalled(self.window.1).is_empty())
+        })?;
         let (from, to) = self.window;
         Ok(Phase {
             fault,
@@ -170,11 +160,8 @@ impl Run {
 
     /// Waits until a condition is true. Fails with this text if that takes too long.
     pub(super) fn wait_until(&self, failure: &str, is_so: impl Fn(&Run) -> Result<bool>) -> Result<()> {
-        let began = Instant::now();
-        while !is_so(self)? {
-            ensure!(began.elapsed() < CONVERGENCE_TIME_MAX, "{failure} after {CONVERGENCE_TIME_MAX:?}");
-            self.pause(Duration::from_millis(100));
-        }
+        let has_come = poll(POLL, Instant::now() + CONVERGENCE_TIME_MAX, || is_so(self))?;
+        ensure!(has_come, "{failure} after {CONVERGENCE_TIME_MAX:?}");
         Ok(())
     }
 
@@ -208,7 +195,7 @@ impl Run {
         }
         let is_healthy = |node: &&NodeProcess| {
             !node.is_frozen().unwrap_or(true)
-                && node.get("/v1/cluster").is_ok_and(|view| view.field("healthy") != "false")
+                && node.get("/v1/cluster").is_ok_and(|view| view.json()["healthy"] != false)
         };
         self.false_health =
             self.cluster.nodes.iter().filter(is_healthy).map(|node| node.name().into()).collect();
@@ -244,27 +231,20 @@ impl Run {
     /// Moves the shards until each has this many copies.
     pub(super) fn place(&mut self, copies: usize) -> Result<()> {
         self.is_spread = true;
-        let began = Instant::now();
         let mut epoch = None;
         // A node that was just started may not know the coordinator.
-        for node in self.cluster.nodes.iter().cycle() {
+        let mut nodes = self.cluster.nodes.iter().cycle();
+        let have_moved = poll(POLL, Instant::now() + PATIENCE, || {
+            let node = nodes.next().context("no nodes")?;
             self.record_moved();
-            self.pause(Duration::from_millis(100));
-            ensure!(
-                began.elapsed() < MOVE_TIME_MAX,
-                "the shards do not move: {}",
-                node.get("/v1/cluster")?.text()
-            );
-            let Some(epoch) = epoch else {
-                let answer = node.administer(&format!("plan/commit?copies={copies}"))?;
-                epoch = answer.json()["epoch"].as_u64();
-                continue;
-            };
-            let view = node.get("/v1/cluster")?.json();
-            if view["epoch"].as_u64() >= Some(epoch) && view["moving"] == 0 {
-                break;
+            if epoch.is_none() {
+                epoch = node.administer(&format!("plan/commit?copies={copies}"))?.json()["epoch"].as_u64();
+                return Ok(false);
             }
-        }
+            let status = node.status()?;
+            Ok(status["epoch"].as_u64() >= epoch && status["moving"] == 0)
+        })?;
+        ensure!(have_moved, "the shards do not move: {}", self.cluster.nodes[0].status()?);
         // What nodes have acknowledged last reaches the new holders.
         self.pause(RECOVERY);
         self.record_moved();
@@ -274,7 +254,7 @@ impl Run {
     /// Returns how many packets passed and how many were dropped on some of the links.
     pub(super) fn packets(&self, is_meant: impl Fn(usize, usize) -> bool) -> (u64, u64) {
         let mut packets = (0, 0);
-        self.links.change(|from, to, Link { passed, dropped, .. }| {
+        self.cluster.links().change(|from, to, Link { passed, dropped, .. }| {
             if is_meant(from, to) {
                 packets = (packets.0 + *passed, packets.1 + *dropped);
             }
@@ -286,7 +266,9 @@ impl Run {
 /// Returns the columns without figures. Enables strong keys.
 fn columns(cluster: &Cluster, has_etcd: bool) -> Result<Vec<ColumnResults>> {
     let mut refused = probes::refused_levels(&cluster.nodes[0].address())?;
-    if !sites::enable_strong(cluster)? {
+    if cluster.nodes[0].status()?.get("strong").is_some() {
+        cluster.enable_strong()?;
+    } else {
         refused.insert(Column::Strong, "no strong keys".into());
     }
     let column = |column| ColumnResults {
@@ -302,11 +284,4 @@ fn columns(cluster: &Cluster, has_etcd: bool) -> Result<Vec<ColumnResults>> {
         promises: BTreeMap::new(),
     };
     Ok(Column::ALL.map(column).into())
-}
-
-/// Raises the limit of open files. Each request that waits needs a connection.
-fn allow_connections() -> Result<()> {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let current = current.map(|current| current.max(FILES).min(maximum.unwrap_or(u64::MAX)));
-    setrlimit(Resource::Nofile, Rlimit { current, maximum }).context("cannot raise the limit of open files")
 }

@@ -2,10 +2,10 @@
 
 use crate::run::state::Run;
 use anyhow::{Result, ensure};
+use meridian_harness::copy_directory;
 use rustix::fs::{FallocateFlags, fallocate};
 use std::fs::{self, File};
-use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Free disk space above a node's reserve before the disk becomes nearly full, and the space that
 /// is missing then. Other programs may use or free some of it.
@@ -52,31 +52,18 @@ pub(super) fn old_backup(run: &mut Run, target: usize) -> Result<Option<String>>
     let node = &mut run.cluster.nodes[target];
     node.kill()?;
     copy_directory(&node.data(), &copy)?;
+    let copied = Instant::now();
     node.restart()?;
     run.pause(BACKUP_AGE);
     run.begin();
     let node = &mut run.cluster.nodes[target];
     node.kill()?;
     fs::remove_dir_all(node.data())?;
-    let age = fs::metadata(&copy)?.modified()?.elapsed()?;
+    let age = copied.elapsed();
     fs::rename(&copy, node.data())?;
     node.spawn()?;
     run.record_replaced(target);
     run.hold();
     run.cluster.nodes[target].wait_ready()?;
     Ok((age >= BACKUP_AGE).then(|| format!("the backup was {:.1} s old", age.as_secs_f64())))
-}
-
-fn copy_directory(from: &Path, to: &Path) -> Result<()> {
-    fs::create_dir(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let target = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            copy_directory(&entry.path(), &target)?;
-        } else if entry.file_type()?.is_file() {
-            fs::copy(entry.path(), target)?;
-        }
-    }
-    Ok(())
 }

@@ -1,9 +1,9 @@
 //! Faults of the links: cuts, loss and delay.
 
-use crate::etcd::{Carried, Etcd};
 use crate::run::state::Run;
 use crate::sites::{self, region_of};
 use anyhow::Result;
+use meridian_harness::etcd::{Carried, Etcd};
 use meridian_harness::links::Link;
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ fn stopped(carried: Carried) -> Option<String> {
 
 /// Changes all links at once, and counts their packets from now on.
 pub(super) fn change_links(run: &Run, mut change: impl FnMut(usize, usize, &mut Link)) {
-    run.links.change(|from, to, link| {
+    run.cluster.links().change(|from, to, link| {
         link.count_anew();
         change(from, to, link);
     });
@@ -42,7 +42,7 @@ pub(super) fn cut(run: &mut Run, is_cut: impl Fn(usize, usize) -> bool) -> Resul
     change_links(run, |from, to, link| link.is_cut = is_cut(from, to));
     run.hold_silence();
     let (passed, dropped) = run.packets(&is_cut);
-    run.links.change(|_, _, link| link.is_cut = false);
+    run.cluster.links().change(|_, _, link| link.is_cut = false);
     Ok((passed == 0 && dropped > 0).then(|| format!("{dropped} packets dropped, none passed")))
 }
 
@@ -62,7 +62,7 @@ pub(super) fn flapping(run: &mut Run, target: usize) -> Result<Option<String>> {
         flaps += u32::from(run.packets(is_hit).1 > 0);
         change_links(run, |from, to, link| link.is_cut = is_hit(from, to) && step % 2 == 0);
     });
-    run.links.change(|_, _, link| link.is_cut = false);
+    run.cluster.links().change(|_, _, link| link.is_cut = false);
     prove_for_etcd(run, stopped);
     Ok((flaps > 1).then(|| format!("packets dropped in {flaps} intervals")))
 }
@@ -72,7 +72,7 @@ pub(super) fn loss(run: &mut Run) -> Result<Option<String>> {
     change_links(run, |from, to, link| link.loss = if is_far(from, to) { 0.2 } else { 0.0 });
     run.hold();
     let (passed, dropped) = run.packets(is_far);
-    run.links.change(|_, _, link| link.loss = 0.0);
+    run.cluster.links().change(|_, _, link| link.loss = 0.0);
     let packets = passed + dropped;
     let share = dropped as f64 / packets.max(1) as f64;
     Ok((0.15..0.25).contains(&share).then(|| format!("{:.0} % of {packets} packets dropped", share * 100.0)))
@@ -93,7 +93,7 @@ pub(super) fn slow(run: &mut Run) -> Result<Option<String>> {
     let mut is_slow = true;
     let mut packets = 0;
     let members = run.cluster.nodes.len();
-    run.links.change(|from, to, link| {
+    run.cluster.links().change(|from, to, link| {
         if is_far(from, to) && from.max(to) < members {
             // The first packets were on their way before.
             is_slow &= link.arrived > 0 && link.travelled > link.delay.mul_f64(0.8) * link.arrived as u32;
@@ -117,7 +117,7 @@ pub(super) fn few_copies(run: &mut Run, target: usize) -> Result<Option<String>>
         let answer = run.cluster.request(target, "POST", &path, r#"{"op":"increment"}"#)?;
         kept += u32::from(answer.status == 202);
     }
-    run.links.change(|_, _, link| link.is_cut = false);
+    run.cluster.links().change(|_, _, link| link.is_cut = false);
     run.place(run.cluster.nodes.len())?;
     Ok((kept > 0).then(|| format!("the node kept {kept} of {WRITES} writes for the other regions")))
 }

@@ -4,6 +4,7 @@ use super::links::{change_links, is_between, is_far};
 use crate::run::keys;
 use crate::run::state::Run;
 use crate::sites::REGIONS;
+use crate::threads::poll;
 use anyhow::{Result, ensure};
 use meridian_harness::links::Bottleneck;
 use rand::{Rng as _, SeedableRng as _};
@@ -41,7 +42,7 @@ pub(super) fn narrow(run: &mut Run, target: usize) -> Result<Option<String>> {
         }));
     });
     let mut queued = Duration::ZERO;
-    run.links.change(|_, _, link| {
+    run.cluster.links().change(|_, _, link| {
         if link.bottleneck.take().is_some() && link.arrived > 0 {
             queued = queued.max((link.travelled / link.arrived as u32).saturating_sub(link.delay));
         }
@@ -62,10 +63,10 @@ pub(super) fn expiry(run: &mut Run, target: usize) -> Result<Option<String>> {
     batches(run, other, &bucket, &keys, &json!({ "put": 1, "ttl": format!("{}s", LIFE.as_secs()) }))?;
     let expired_at = Instant::now() + LIFE;
     let mut lived = 0;
-    while lived < EXPIRING && Instant::now() < expired_at {
-        run.pause(Duration::from_millis(100));
+    poll(Duration::from_millis(100), expired_at, || {
         lived = keys::list(&run.cluster, target, &bucket)?.len();
-    }
+        Ok(lived >= EXPIRING)
+    })?;
     run.begin();
     change_links(run, |from, to, link| link.is_cut = is_between(target, from, to));
     let persisted = batches(run, target, &bucket, &kept, &json!({ "op": "persist" }));
@@ -73,7 +74,7 @@ pub(super) fn expiry(run: &mut Run, target: usize) -> Result<Option<String>> {
     run.pause(expired_at.saturating_duration_since(Instant::now()));
     let left = [keys::list(&run.cluster, target, &bucket)?, keys::list(&run.cluster, other, &bucket)?];
     let (passed, dropped) = run.packets(|from, to| is_between(target, from, to));
-    run.links.change(|_, _, link| link.is_cut = false);
+    run.cluster.links().change(|_, _, link| link.is_cut = false);
     persisted?;
     run.keys.compare(
         &format!("{bucket} in the region that is cut off"),

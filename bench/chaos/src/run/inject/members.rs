@@ -20,7 +20,7 @@ pub(super) fn join(run: &mut Run, region: usize) -> Result<Option<String>> {
     let keys = run.cluster.request(run.cluster.nodes.len() - 1, "GET", "/v1/kv/chaos", "")?.json();
     let has_data = keys["keys"].as_array().is_some_and(|keys| !keys.is_empty());
     let shards = shards_of(run, &name)?;
-    sites::administer(&run.cluster.nodes[0], &format!("members/{name}/remove"))?;
+    run.cluster.nodes[0].command(&format!("members/{name}/remove"))?;
     stop_spare(run, &name)?;
     Ok((has_data && shards > 0).then(|| format!("the others list {name} with {shards} shards")))
 }
@@ -36,7 +36,7 @@ pub(super) fn removal(run: &mut Run, region: usize) -> Result<Option<String>> {
     }
     run.keys.expect(&name, keys);
     run.begin();
-    sites::administer(&run.cluster.nodes[0], &format!("members/{name}/remove"))?;
+    run.cluster.nodes[0].command(&format!("members/{name}/remove"))?;
     run.hold();
     let after = shards_of(run, &name)?;
     stop_spare(run, &name)?;
@@ -47,10 +47,9 @@ pub(super) fn removal(run: &mut Run, region: usize) -> Result<Option<String>> {
 /// Starts a new node in a region, as the last one of the cluster. Returns its name.
 fn start_spare(run: &mut Run, region: usize) -> Result<String> {
     let Spare { mut node, number } = run.spares.pop().context("no node is left to join")?;
-    let region_of = |node| if node == number { region } else { sites::region_of(node) };
-    run.links.change(|from, to, link| link.delay = sites::delay(region_of(from), region_of(to)));
+    sites::set_delays(&run.cluster, |node| if node == number { region } else { sites::region_of(node) });
     node.add_option("--region", REGIONS[region]);
-    node.add_option("--join", &run.links.address(region).to_string());
+    node.join(&run.cluster.nodes[region]);
     node.spawn()?;
     let name = node.name().into();
     run.cluster.nodes.push(node);
@@ -90,7 +89,7 @@ fn shards_of(run: &Run, name: &str) -> Result<u64> {
 
 /// Returns what a node says about a member; `null` if it does not list it.
 fn member(run: &Run, node: usize, name: &str) -> Result<Json> {
-    let view = run.cluster.request(node, "GET", "/v1/cluster", "")?.json();
+    let view = run.cluster.nodes[node].status()?;
     let mut members = view["members"].as_array().into_iter().flatten();
     Ok(members.find(|member| member["name"] == name).cloned().unwrap_or_default())
 }

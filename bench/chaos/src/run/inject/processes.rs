@@ -3,7 +3,7 @@
 use crate::run::state::Run;
 use crate::sites::region_of;
 use anyhow::Result;
-use rustix::process::Signal;
+use meridian_harness::Signal;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 
@@ -25,7 +25,7 @@ pub(super) fn killed(run: &mut Run, regions: &[usize]) -> Result<Option<String>>
     let ended = targets.iter().map(|node| run.cluster.nodes[*node].kill()).collect::<Result<_>>()?;
     if let Some(etcd) = &mut run.etcd {
         run.etcd_proof =
-            proof(regions.iter().map(|region| etcd.members[*region].kill()).collect::<Result<_>>()?);
+            proof(regions.iter().map(|region| etcd.members[*region].process.kill()).collect::<Result<_>>()?);
     }
     run.begin();
     run.hold_silence();
@@ -50,7 +50,7 @@ pub(super) fn hangs(run: &mut Run, region: usize) -> Result<Option<String>> {
     let proof = |count| format!("{} suspended by signal STOP", processes(count));
     let targets = nodes_of(run, &[region]);
     targets.iter().try_for_each(|node| run.cluster.nodes[*node].freeze())?;
-    run.etcd.iter().try_for_each(|etcd| etcd.members[region].signal(Signal::STOP))?;
+    run.etcd.iter().try_for_each(|etcd| etcd.members[region].process.signal(Signal::STOP))?;
     run.begin();
     run.hold_silence();
     let mut is_frozen = true;
@@ -59,8 +59,8 @@ pub(super) fn hangs(run: &mut Run, region: usize) -> Result<Option<String>> {
         run.cluster.nodes[*node].go_on()?;
     }
     if let Some(etcd) = &run.etcd {
-        run.etcd_proof = etcd.members[region].is_frozen()?.then(|| proof(1));
-        etcd.members[region].signal(Signal::CONT)?;
+        run.etcd_proof = etcd.members[region].process.is_suspended()?.then(|| proof(1));
+        etcd.members[region].process.signal(Signal::CONT)?;
     }
     Ok(is_frozen.then(|| proof(targets.len())))
 }

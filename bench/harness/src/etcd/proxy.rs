@@ -6,9 +6,9 @@
 //!
 //! A cut holds the bytes until it ends, as TCP would. The proxy cannot lose single packets.
 
+use crate::links::{JITTER, Links};
+use crate::ports;
 use anyhow::Result;
-use meridian_harness::links::{JITTER, Links};
-use meridian_harness::process::bind_unused;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::io;
@@ -37,15 +37,15 @@ pub(super) struct PeerProxy {
 
 /// The traffic between the members, in reads from a connection.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Carried {
+pub struct Carried {
     /// Number of times that a cut has stopped a connection.
-    pub(crate) stopped: u64,
+    pub stopped: u64,
     /// Number of reads that were delivered.
-    pub(crate) delivered: u64,
+    pub delivered: u64,
     /// Total time that these have taken.
-    pub(crate) travelled: Duration,
+    pub travelled: Duration,
     /// Total delay of their links at the time of the delivery.
-    pub(crate) delays: Duration,
+    pub delays: Duration,
 }
 
 struct Switch {
@@ -59,8 +59,8 @@ impl PeerProxy {
     /// Starts a proxy for each of these members.
     pub(super) fn start(members: &[SocketAddr], links: Arc<Links>) -> Result<PeerProxy> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let bind = |_| bind_unused(std::net::TcpListener::bind);
-        let listeners = members.iter().map(bind).collect::<io::Result<Vec<_>>>()?;
+        let bind = |_| Ok(std::net::TcpListener::bind(ports::unused()?)?);
+        let listeners = members.iter().map(bind).collect::<Result<Vec<_>>>()?;
         let addresses =
             listeners.iter().map(|listener| listener.local_addr()).collect::<io::Result<Vec<_>>>()?;
         let headers = addresses.iter().map(|address| format!("x-peerurls: http://{address}\r")).collect();
