@@ -1,110 +1,100 @@
-//! A comparison of a node with the limits of its machine.
-//!
-//! ```text
-//!   round 1: echo GET, node GET, echo PUT, node PUT, increment, add, disk    round 2: the same ...
-//! ```
-//!
-//! The speed of a machine varies, so only the ratios within a round count, and of those the median
-//! of all rounds. The node and the plain HTTP server (the echo) get the same load from the same
-//! threads, one after the other.
-
-mod summary;
+//! A comparison of a node with the limits of its machine: a plain HTTP server, and a plain writer
+//! on the disk.
 
 use crate::http::Connection;
-use crate::load;
-use crate::machine::Machine;
-use crate::options::{CeilingOptions, RunOptions};
-use crate::plan::Plan;
-use crate::race::row_with;
-use crate::race::servers::{Disk, Processes};
-use crate::report::Row;
-use crate::workload::Workload;
-use anyhow::Context as _;
-use indicatif::{ProgressBar, ProgressStyle};
-use serde::Serialize;
-use std::fs;
-use std::io::{self, Write as _};
-use std::time::{SystemTime, UNIX_EPOCH};
-use summary::Summary;
+use crate::options::CeilingOptions;
+use crate::race::report::RaceReport;
+use crate::race::servers::{self, BareHttp, Disk};
+use crate::race::summary::{Heat, Standing, quantile};
+use crate::race::{self, Entrant};
+use crate::workload::Workload::{Add, Get, Increment, Put};
+use std::cell::RefCell;
+use std::path::Path;
 
-/// Version of the JSON. It increases when a field is removed or changes its meaning.
-const SCHEMA: u32 = 1;
+/// Minimum share of the GET rate of bare HTTP that a node must reach.
+const GET_BAR: f64 = 0.5;
+/// Share of the GET rate of bare HTTP that is the goal.
+const GET_GOAL: f64 = 0.85;
+/// Minimum share of the PUT rate of bare HTTP for durable PUTs.
+const PUT_BAR: f64 = 0.25;
+/// Share of the PUT rate of bare HTTP that is the goal.
+const PUT_GOAL: f64 = 0.6;
+/// Share of the node's PUT rate that is the goal for other writes.
+const WRITE_GOAL: f64 = 0.8;
 
-/// The results as JSON.
-#[derive(Serialize)]
-struct Comparison {
-    schema: u32,
-    label: Option<String>,
-    started_unix_ms: u64,
-    machine: Machine,
-    /// The version of the node.
-    version: String,
-    options: CeilingOptions,
-    summary: Summary,
-    rounds: Vec<Round>,
-}
-
-/// The results of one round.
-#[derive(Serialize)]
-struct Round {
-    echo_get: Row,
-    node_get: Row,
-    echo_put: Row,
-    node_put: Row,
-    node_increment: Row,
-    node_add: Row,
-    disk: Disk,
-}
-
-/// Runs all rounds and reports the results.
+/// Runs all races and reports the results.
 ///
 /// # Errors
 /// A process does not start, or an operation fails.
-pub(crate) fn run(options: CeilingOptions) -> anyhow::Result<()> {
-    let started = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
-    let processes = Processes::start(&options)?;
-    let node = options.run(processes.node(), Workload::Get);
-    load::keys(&Plan::new(&node), &node, &load::resolve(&node.endpoints)?)?;
-    let style = ProgressStyle::with_template("round {pos} of {len}, {eta} left")
-        .expect("the template is well formed");
-    let bar = ProgressBar::new(options.rounds.into()).with_style(style);
-    let mut rounds = Vec::new();
-    for number in 0..options.rounds {
-        rounds.push(round(&options, &processes, number)?);
-        bar.inc(1);
-    }
-    bar.finish_and_clear();
-    let version = processes.version()?;
-    processes.stop()?;
-    let summary = Summary::of(&rounds, options.connections);
-    io::stdout().write_all(summary.table().as_bytes())?;
-    let Some(path) = options.json.clone() else { return Ok(()) };
-    let label = options.label.clone();
-    let comparison = Comparison {
-        schema: SCHEMA,
-        label,
-        started_unix_ms: started,
-        machine: Machine::here(),
-        version,
-        options,
-        summary,
-        rounds,
-    };
-    let text = serde_json::to_string_pretty(&comparison)? + "\n";
-    fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
+pub(crate) fn run(options: &CeilingOptions) -> anyhow::Result<()> {
+    let mut report = RaceReport::begin(options)?;
+    let syncs_ms = RefCell::new(Vec::new());
+    report.race(|directory| races(options, directory, &syncs_ms))?;
+    let syncs_ms = syncs_ms.into_inner();
+    let writes = &report.standings[1];
+    let bars =
+        writes.rates(1).iter().zip(&syncs_ms).map(|(bare, ms)| put_bar(*bare, *ms, options.connections));
+    let reached = writes.rates(0).iter().zip(bars.clone()).map(|(node, bar)| node / bar);
+    let [reached, bar, sync_ms] =
+        [reached.collect(), bars.collect(), syncs_ms.clone()].map(|all| quantile(all, 0.5));
+    report.detail("fdatasync_ms", sync_ms);
+    report.detail("put_bar_per_second", bar);
+    report.detail("put_of_bar", reached);
+    report.finish(&format!(
+        "GET: the minimum is {GET_BAR} of bare HTTP, and the goal {GET_GOAL}.\n\
+         PUT: the minimum is {PUT_BAR} of bare HTTP, or less if the disk syncs slowly, and the goal {PUT_GOAL}.\n\
+         With an fdatasync of {sync_ms:.3} ms, the minimum is {bar:.0}/s. The node reaches {reached:.2} of it.\n\
+         Other writes: the goal is {WRITE_GOAL} of PUT, which is a ratio of at most {:.2} in the table.\n",
+        1.0 / WRITE_GOAL
+    ))
 }
 
-fn round(options: &CeilingOptions, processes: &Processes, number: u32) -> anyhow::Result<Round> {
-    let measure = |endpoint: &str, workload| row_with::<Connection>(&options.run(endpoint, workload));
-    let echo = processes.echo();
-    let node = processes.node();
-    Ok(Round {
-        echo_get: measure(echo, Workload::Get)?,
-        node_get: measure(node, Workload::Get)?,
-        echo_put: measure(echo, Workload::Put)?,
-        node_put: measure(node, Workload::Put)?,
-        node_increment: measure(node, Workload::Increment)?,
-        node_add: measure(node, Workload::Add)?,
-        disk: processes.disk(options, number)?,
-    })
+/// Measures reads, then writes. Records the time of a sync in each round.
+fn races(
+    options: &CeilingOptions,
+    directory: &Path,
+    syncs_ms: &RefCell<Vec<f64>>,
+) -> anyhow::Result<Vec<Standing>> {
+    let process = servers::node(&options.bin, directory)?;
+    let server = BareHttp::start(options)?;
+    race::fill::<Connection>(&options.run(&[process.address()], Put))?;
+    let node =
+        |name, workload| Entrant::server::<Connection>(name, options.run(&[process.address()], workload));
+    let bare =
+        |workload| Entrant::server::<Connection>("bare HTTP", options.run(&[server.address], workload));
+    let disk = |_| {
+        let disk = Disk::measure(options, directory)?;
+        syncs_ms.borrow_mut().push(disk.fdatasync_ms);
+        Ok(Heat::from(disk))
+    };
+    let writes = [
+        node("Meridian", Put),
+        bare(Put),
+        Entrant::new("bare disk", Some(disk)),
+        node("Meridian, increment", Increment),
+        node("Meridian, add to a set", Add),
+    ];
+    Ok(vec![
+        race::run("GET", options.rounds, &[node("Meridian", Get), bare(Get)])?,
+        race::run("durable PUT", options.rounds, &writes)?,
+    ])
+}
+
+/// Returns the minimum PUT rate: a quarter of the rate of bare HTTP, or 0.6 of the rate at which
+/// all connections can write if each round of them waits for 1.5 syncs, whichever is less.
+fn put_bar(bare_per_second: f64, fdatasync_ms: f64, connections: usize) -> f64 {
+    let syncs_alone = 0.6 * connections as f64 / (1.5 * fdatasync_ms / 1000.0);
+    (PUT_BAR * bare_per_second).min(syncs_alone)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_minimum_for_put_depends_on_bare_http_and_the_disk() {
+        assert_eq!(put_bar(100_000.0, 0.2, 64), 25_000.0, "with a fast disk bare HTTP decides");
+        let slow = put_bar(100_000.0, 4.0, 64);
+        assert!((slow - 6_400.0).abs() < 1e-6, "a slow disk decides: {slow}");
+    }
 }

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! `ceilings` compares a node with the limits of its machine, under the same load. `peers`
-//! compares it with Redis and etcd. `transfer` measures the commands that move data in and out.
+//! compares it with Redis and etcd, and `baseline` with another binary of Meridian. All three are
+//! lists of races. `transfer` measures the commands that move data in and out.
 //!
 //! The load generator often shares a machine with the nodes, so the work for each request is small.
 
@@ -26,6 +27,7 @@ mod report;
 mod race;
 mod ceilings;
 mod peers;
+mod baseline;
 mod watch;
 
 use clap::Parser;
@@ -46,8 +48,11 @@ fn main() -> ExitCode {
         Command::Run(options) => exit(options.check().map(|()| run(*options))),
         Command::Watch(options) => exit(Ok(watch::run(&options).map(|()| true))),
         Command::Transfer(options) => exit(Ok(transfer::run(&options).map(|()| true))),
-        Command::Ceilings(options) => exit(options.check().map(|()| ceilings::run(*options).map(|()| true))),
-        Command::Peers(options) => exit(options.check().map(|()| peers::run(*options).map(|()| true))),
+        Command::Ceilings(options) => exit(options.check().map(|()| ceilings::run(&options).map(|()| true))),
+        Command::Peers(options) => exit(options.check().map(|()| peers::run(&options).map(|()| true))),
+        Command::Baseline(options) => {
+            exit(options.common.check_for_cluster().map(|()| baseline::run(&options).map(|()| true)))
+        }
     }
 }
 

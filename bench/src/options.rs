@@ -6,6 +6,7 @@ use crate::workload::Workload;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use meridian_api::input;
 use serde::{Serialize, Serializer};
+use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,6 +20,8 @@ const MEMBER_BYTES_MIN: usize = 16;
 /// Maximum size of a value for `peers`. etcd sends longer JSON answers in chunks, which the load
 /// generator does not read.
 const PEER_VALUE_BYTES_MAX: usize = 1024;
+/// Maximum number of keys of a race of clusters. It keeps the time to write and check them short.
+const CLUSTER_KEYS_MAX: u64 = 10_000;
 /// Maximum rate of an open loop. Beyond it, the load generator itself is the limit.
 const RATE_MAX: f64 = 10_000_000.0;
 
@@ -88,6 +91,28 @@ Examples:
   meridian-bench peers --bin target/release/meridian --redis /usr/bin/valkey-server --parts one-node"
     )]
     Peers(Box<PeerOptions>),
+    /// Compares two binaries of Meridian in GET, PUT, `quorum` PUT and SET at the Redis port.
+    #[command(
+        mut_arg("rounds", |rounds| rounds.default_value("28")),
+        mut_arg("bin", |bin| bin.help("The new binary `meridian`")),
+        after_help = "\
+This command starts all nodes itself, and measures them in turns. A round takes ten times
+--duration. The same binary on both sides shows the noise of the machine.
+
+Example:
+  meridian-bench baseline --bin target/release/meridian --old /usr/bin/meridian"
+    )]
+    Baseline(Box<BaselineOptions>),
+}
+
+/// The options of `baseline`.
+#[derive(Args)]
+pub(crate) struct BaselineOptions {
+    /// The binary to compare with, like that of the last release.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) old: PathBuf,
+    #[command(flatten)]
+    pub(crate) common: CeilingOptions,
 }
 
 /// The options of `peers`.
@@ -129,12 +154,11 @@ impl PeerOptions {
         if !(1..=PEER_VALUE_BYTES_MAX).contains(&self.common.value_bytes) {
             return Err(format!("--value-bytes must be from 1 to {PEER_VALUE_BYTES_MAX}"));
         }
-        let endpoints = vec![String::new(); meridian_harness::strong::NODES];
-        RunOptions { endpoints, ..self.common.run("", Workload::Put) }.check()
+        self.common.check_for_cluster()
     }
 }
 
-/// The options of `ceilings`.
+/// The options of `ceilings`, which all races have.
 #[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct CeilingOptions {
     /// The binary `meridian`. `meridian-ceiling` must be in the same directory.
@@ -178,9 +202,9 @@ pub(crate) struct CeilingOptions {
 
 impl CeilingOptions {
     /// Returns the options of one measurement.
-    pub(crate) fn run(&self, endpoint: &str, workload: Workload) -> RunOptions {
+    pub(crate) fn run(&self, servers: &[SocketAddr], workload: Workload) -> RunOptions {
         RunOptions {
-            endpoints: vec![endpoint.into()],
+            endpoints: servers.iter().map(|address| format!("http://{address}")).collect(),
             connections: self.connections,
             duration: self.duration,
             warmup: self.duration / 4,
@@ -199,9 +223,20 @@ impl CeilingOptions {
         }
     }
 
+    /// Like [`CeilingOptions::run`], with at most [`CLUSTER_KEYS_MAX`] keys.
+    pub(crate) fn run_on_cluster(&self, servers: &[SocketAddr], workload: Workload) -> RunOptions {
+        RunOptions { keys: self.keys.min(CLUSTER_KEYS_MAX), ..self.run(servers, workload) }
+    }
+
     /// Checks the combination of options.
     pub(crate) fn check(&self) -> Result<(), String> {
-        self.run("", Workload::Add).check()
+        self.run(&[], Workload::Add).check()
+    }
+
+    /// Checks the combination of options for PUTs at three nodes.
+    pub(crate) fn check_for_cluster(&self) -> Result<(), String> {
+        let endpoints = vec![String::new(); meridian_harness::strong::NODES];
+        RunOptions { endpoints, ..self.run(&[], Workload::Put) }.check()
     }
 }
 

@@ -1,7 +1,15 @@
 //! Races: several programs do the same work in turns, round after round.
+//!
+//! The speed of a machine varies, so only the ratios within a round count, and of those the median
+//! of all rounds. All servers get the same load from the same threads, one after the other.
 
-pub(crate) mod servers;
+mod protobuf;
+mod grpc;
+pub(crate) mod clients;
+pub(crate) mod redis;
 pub(crate) mod summary;
+pub(crate) mod servers;
+pub(crate) mod report;
 
 use crate::load::{self, Driver};
 use crate::options::RunOptions;

@@ -1,15 +1,15 @@
 //! The speed and the memory of `import`, `export`, `backup` and `restore`, on one node.
 
+use crate::race::servers;
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use meridian_harness::process::NodeProcess;
+use meridian_harness::{NodeProcess, Program};
 use rand::distr::Alphanumeric;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -35,15 +35,12 @@ pub(crate) fn run(options: &TransferOptions) -> anyhow::Result<()> {
     let binary = options.bin.canonicalize().with_context(|| format!("--bin {}", options.bin.display()))?;
     let directory = tempfile::Builder::new().prefix("meridian-bench-").tempdir()?;
     let folder = directory.path();
-    let start = |name| -> anyhow::Result<NodeProcess> {
-        let mut node = NodeProcess::prepare("n1", &folder.join(name), &folder.join("home"), &[])?;
-        node.use_binary(&binary);
-        node.restart().map(|()| node)
-    };
+    let start = |name| servers::node(&binary, &folder.join(name));
     let measure = |node: &NodeProcess, words: &[&str], output: &str| -> anyhow::Result<()> {
-        let mut command = Command::new(&binary);
-        command.args(words).arg(format!("--endpoint={}", node.address())).current_dir(folder);
-        let (time, bytes) = timed(command.stdin(Stdio::null()).stdout(File::create(folder.join(output))?))?;
+        // The shell sends only the standard output to the file, and becomes the command.
+        let program = Program::new("sh").args(["-c", r#"exec "$@" >"$0""#, output]).arg(&binary).args(words);
+        let (time, bytes) =
+            timed(&program.arg(format!("--endpoint={}", node.address())).current_dir(folder))?;
         let (rate, seconds) = (options.keys as f64 / time.as_secs_f64(), time.as_secs_f64());
         Ok(writeln!(
             io::stdout(),
@@ -84,20 +81,20 @@ fn write_records(path: &Path, keys: u64) -> io::Result<()> {
 }
 
 /// Runs a command, which must succeed. Returns its time, and the peak of its resident bytes.
-fn timed(command: &mut Command) -> anyhow::Result<(Duration, u64)> {
+fn timed(program: &Program) -> anyhow::Result<(Duration, u64)> {
     let began = Instant::now();
-    let mut child = command.spawn()?;
+    let mut process = program.start()?;
     let mut kilobytes = 0;
     loop {
         // A process that has ended has no such line.
         let status =
-            fs::read_to_string(format!("/proc/{}/status", child.id())).context("this needs Linux")?;
+            fs::read_to_string(format!("/proc/{}/status", process.id())).context("this needs Linux")?;
         let peak = status
             .lines()
             .find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse().ok());
         kilobytes = peak.unwrap_or(kilobytes);
-        if let Some(status) = child.try_wait()? {
-            ensure!(status.success(), "{command:?} failed: {status}");
+        if let Some(status) = process.exit_status()? {
+            ensure!(status.success(), "{program:?} ended with {status}: {}", process.log());
             return Ok((began.elapsed(), kilobytes * 1_024));
         }
         thread::park_timeout(SAMPLE_INTERVAL);

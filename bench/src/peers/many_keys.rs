@@ -3,16 +3,17 @@
 use crate::http::Connection;
 use crate::options::{CeilingOptions, RunOptions};
 use crate::race::row_with;
-use crate::race::servers::{self, Server};
+use crate::race::servers;
 use crate::race::summary::Standing;
 use crate::race::{self, Entrant};
 use crate::workload::Workload;
 use anyhow::{Context as _, ensure};
 use meridian_api::batch::BATCH;
-use meridian_harness::http::Client;
+use meridian_harness::NodeProcess;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::json;
+use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
@@ -24,15 +25,15 @@ const WRITERS: u64 = 2;
 const WARMING_TIME: Duration = Duration::from_micros(4);
 
 /// Measures reads of random keys.
-pub(super) fn run(options: &CeilingOptions, keys: u64) -> anyhow::Result<Vec<Standing>> {
-    let directory = servers::directory(options)?;
+pub(super) fn run(options: &CeilingOptions, directory: &Path, keys: u64) -> anyhow::Result<Vec<Standing>> {
     let mut nodes = Vec::new();
     let mut entrants = Vec::new();
     for keys in [keys, keys / 10] {
         eprintln!("Writing {keys} keys");
-        let node = Server::node(&options.bin, &directory.path().join(keys.to_string()))?;
+        let node = servers::node(&options.bin, &directory.join(keys.to_string()))?;
         // Another seed than that of the rounds, so that they read other keys.
-        let warming = RunOptions { keys, seed: !options.seed, ..options.run(node.url(), Workload::Get) };
+        let warming =
+            RunOptions { keys, seed: !options.seed, ..options.run(&[node.address()], Workload::Get) };
         fill(&node, &warming).context("cannot write the keys")?;
         row_with::<Connection>(&RunOptions {
             duration: WARMING_TIME * u32::try_from(keys)?,
@@ -45,16 +46,13 @@ pub(super) fn run(options: &CeilingOptions, keys: u64) -> anyhow::Result<Vec<Sta
         entrants.push(Entrant::new(&format!("{keys} keys"), Some(measure)));
         nodes.push(node);
     }
-    let standing = race::run("GET among many keys", options.rounds, &entrants)?;
-    drop(nodes);
-    directory.close()?;
-    Ok(vec![standing])
+    Ok(vec![race::run("GET among many keys", options.rounds, &entrants)?])
 }
 
 /// Writes the keys in batches, which is faster than one by one.
-fn fill(node: &Server, run: &RunOptions) -> anyhow::Result<()> {
+fn fill(node: &NodeProcess, run: &RunOptions) -> anyhow::Result<()> {
     let write = |writer: u64| {
-        let mut client = Client::connect(node.address())?;
+        let mut client = node.client()?;
         let mut rng = ChaCha8Rng::seed_from_u64(run.seed ^ writer);
         for first in (writer * BATCH_KEYS..run.keys).step_by((WRITERS * BATCH_KEYS) as usize) {
             let put = |key: u64| {

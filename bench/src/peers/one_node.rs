@@ -1,50 +1,47 @@
 //! One node, compared with Redis and with the limits of the machine.
 
-use super::redis::{self, Redis};
 use crate::http::Connection;
 use crate::options::{CeilingOptions, RunOptions};
-use crate::race::row_with;
-use crate::race::servers::Processes;
+use crate::race::redis::Redis;
+use crate::race::servers::{self, BareHttp, Disk};
 use crate::race::summary::{Heat, Standing};
-use crate::race::{self, Entrant};
-use crate::workload::Workload;
+use crate::race::{self, Entrant, row_with};
+use crate::workload::Workload::{Get, Put};
 use anyhow::{Context as _, bail};
+use meridian_harness::redis_server::RedisServer;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Measures durable writes and reads.
-pub(super) fn run(options: &CeilingOptions, redis: Option<&Path>) -> anyhow::Result<Vec<Standing>> {
-    let processes = Processes::start(options)?;
-    let redis = redis.map(|binary| redis::start(binary, processes.directory())).transpose()?;
-    let on_redis = |workload| RunOptions {
-        endpoints: redis.iter().map(|redis| redis.url().into()).collect(),
-        ..options.run("", workload)
-    };
-    race::fill::<Connection>(&options.run(processes.node(), Workload::Put))?;
-    race::fill::<Redis>(&on_redis(Workload::Put))?;
+pub(super) fn run(
+    options: &CeilingOptions,
+    directory: &Path,
+    redis: Option<&Path>,
+) -> anyhow::Result<Vec<Standing>> {
+    let node = servers::node(&options.bin, directory)?;
+    let bare = BareHttp::start(options)?;
+    let redis = redis.map(|binary| servers::redis(binary, directory)).transpose()?;
+    let on_node = |workload| options.run(&[node.address()], workload);
+    let on_redis = |workload| options.run(redis.as_ref().map(RedisServer::address).as_slice(), workload);
+    race::fill::<Connection>(&on_node(Put))?;
+    race::fill::<Redis>(&on_redis(Put))?;
     let servers = |workload| {
         vec![
-            Entrant::server::<Connection>("Meridian", options.run(processes.node(), workload)),
+            Entrant::server::<Connection>("Meridian", on_node(workload)),
             Entrant::server::<Redis>("Redis", on_redis(workload)),
-            Entrant::server::<Connection>("bare HTTP", options.run(processes.echo(), workload)),
+            Entrant::server::<Connection>("bare HTTP", options.run(&[bare.address], workload)),
         ]
     };
-    let disk =
-        |round| Ok(Heat { per_second: processes.disk(options, round)?.writes_per_second, p50_p99_ms: None });
-    let driver = driver_statistics(processes.node_id())?;
-    let writer =
-        driver.as_deref().map(|driver| |_| writer(options.run(processes.node(), Workload::Put), driver));
-    let mut writers = servers(Workload::Put);
+    let disk = |_| Disk::measure(options, directory).map(Heat::from);
+    let driver = driver_statistics(node.process()?.id())?;
+    let writer = driver.as_deref().map(|driver| |_| writer(on_node(Put), driver));
+    let mut writers = servers(Put);
     writers.extend([Entrant::new("bare disk", Some(disk)), Entrant::new("the writing thread", writer)]);
-    let standings = vec![
+    Ok(vec![
         race::run("durable PUT, one node", options.rounds, &writers)?,
-        race::run("GET, one node", options.rounds, &servers(Workload::Get))?,
-    ];
-    drop(writers);
-    drop(redis);
-    processes.stop()?;
-    Ok(standings)
+        race::run("GET, one node", options.rounds, &servers(Get))?,
+    ])
 }
 
 /// Returns the file with the processor time of a node's writing thread; `None` if the system has no

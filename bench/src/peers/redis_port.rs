@@ -1,22 +1,14 @@
 //! The Redis port of one node, compared with Redis under the load of `redis-benchmark`.
 
-use super::redis;
 use crate::options::CeilingOptions;
-use crate::race::servers::{self, Server};
+use crate::race::servers;
 use crate::race::summary::{Heat, Standing};
 use crate::race::{self, Entrant};
-use anyhow::{Context as _, ensure};
-use meridian_harness::process::bind_unused;
-use std::net::{SocketAddr, TcpListener};
+use anyhow::Context as _;
+use meridian_harness::redis_server::unpacked;
+use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
-use std::thread;
-use std::time::{Duration, Instant};
 
-/// Maximum time until a server accepts writes.
-const START_TIME_MAX: Duration = Duration::from_secs(30);
-/// Interval between two checks.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of commands in a pipeline.
 const PIPELINE: u64 = 16;
 /// Number of random writes for each key before the races. They miss one key in 3,000.
@@ -34,17 +26,18 @@ struct CommandLoad<'a> {
 }
 
 /// Measures SET, INCR and GET, without and with pipelines.
-pub(super) fn run(options: &CeilingOptions, redis: Option<&Path>) -> anyhow::Result<Vec<Standing>> {
+pub(super) fn run(
+    options: &CeilingOptions,
+    directory: &Path,
+    redis: Option<&Path>,
+) -> anyhow::Result<Vec<Standing>> {
     let binary = redis.context("cannot find Redis: name it with --redis")?;
+    let node = servers::redis_node(&options.bin, directory)?;
+    let redis = servers::redis(binary, directory)?;
+    let servers = [("Meridian", node.redis()), ("Redis", redis.address())];
     let program = binary.with_file_name("redis-benchmark");
-    let directory = servers::directory(options)?;
-    let port = bind_unused(TcpListener::bind)?.local_addr()?;
-    let node = Server::node_with(&options.bin, directory.path(), &["--redis", &port.to_string()])?;
-    let redis = redis::start(binary, directory.path())?;
-    let servers = [("Meridian", port), ("Redis", redis.address())];
     let fill = CommandLoad { program: &program, options, command: "SET", pipeline: PIPELINE };
     for (_, address) in servers {
-        fill.wait_served(address)?;
         fill.measure(address, FILL_FACTOR * options.keys)?;
         CommandLoad { command: "INCR", ..fill }.measure(address, FILL_FACTOR * options.keys)?;
     }
@@ -57,8 +50,6 @@ pub(super) fn run(options: &CeilingOptions, redis: Option<&Path>) -> anyhow::Res
             standings.push(race::run(&format!("{command}{suffix}"), options.rounds, &entrants)?);
         }
     }
-    drop((node, redis));
-    directory.close()?;
     Ok(standings)
 }
 
@@ -73,32 +64,16 @@ impl<'a> CommandLoad<'a> {
         Ok(Entrant::new(name, Some(move |_| self.measure(address, requests))))
     }
 
-    fn wait_served(self, address: SocketAddr) -> anyhow::Result<()> {
-        let began = Instant::now();
-        while let Err(error) = self.measure(address, 1) {
-            ensure!(began.elapsed() < START_TIME_MAX, "{error:#}");
-            thread::park_timeout(POLL_INTERVAL);
-        }
-        Ok(())
-    }
-
     /// Sends so many requests. The program fails at the first error reply.
     fn measure(self, address: SocketAddr, requests: u64) -> anyhow::Result<Heat> {
-        let mut command = Command::new(self.program);
-        command.args(["--csv", "-h", &address.ip().to_string(), "-t", self.command]);
-        for (option, number) in [
-            ("-p", address.port().into()),
-            ("-c", self.options.connections as u64),
-            ("-r", self.options.keys),
-            ("-d", self.options.value_bytes as u64),
-            ("-P", self.pipeline),
-            ("-n", requests),
-        ] {
-            command.args([option, &number.to_string()]);
-        }
-        let output = command.output().with_context(|| format!("cannot run {}", self.program.display()))?;
-        ensure!(output.status.success(), "{command:?} failed: {}", String::from_utf8_lossy(&output.stderr));
-        heat(&String::from_utf8(output.stdout)?)
+        let CeilingOptions { connections, keys, value_bytes, .. } = self.options;
+        let program = unpacked(self.program)
+            .words(&format!("--csv -h {} -p {} -t {}", address.ip(), address.port(), self.command))
+            .words(&format!(
+                "-c {connections} -r {keys} -d {value_bytes} -P {} -n {requests}",
+                self.pipeline
+            ));
+        heat(&program.run()?)
     }
 }
 

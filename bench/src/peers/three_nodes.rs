@@ -1,23 +1,29 @@
 //! Three nodes, compared with three members of etcd.
 
-use super::clients::{EtcdGrpc, EtcdJson, Quorum, Strong};
-use super::clusters::Clusters;
-use crate::options::{CeilingOptions, RunOptions};
+use crate::options::CeilingOptions;
+use crate::race::clients::{EtcdGrpc, EtcdJson, Quorum, Strong};
 use crate::race::summary::Standing;
-use crate::race::{self, Entrant};
+use crate::race::{self, Entrant, servers};
 use crate::workload::Workload;
+use anyhow::Context as _;
+use meridian_harness::etcd::Etcd;
+use meridian_harness::strong;
 use std::path::Path;
 
-/// Maximum number of keys. It keeps the time to write and check them short.
-const KEYS_MAX: u64 = 10_000;
-
-/// Measures writes at `quorum`, and writes and reads of strong keys.
-pub(super) fn run(options: &CeilingOptions, etcd: Option<&Path>) -> anyhow::Result<Vec<Standing>> {
-    let clusters = Clusters::start(options, etcd)?;
-    let keys = options.keys.min(KEYS_MAX);
-    let on_meridian =
-        |workload| RunOptions { endpoints: clusters.meridian(), keys, ..options.run("", workload) };
-    let on_etcd = |workload| RunOptions { endpoints: clusters.etcd(), ..on_meridian(workload) };
+/// Measures writes at `quorum`, and writes and reads of strong keys. Both clusters have their
+/// default settings.
+pub(super) fn run(
+    options: &CeilingOptions,
+    directory: &Path,
+    etcd: Option<&Path>,
+) -> anyhow::Result<Vec<Standing>> {
+    let etcd =
+        etcd.map(|binary| Etcd::start(binary, directory, None)).transpose().context("cannot start etcd")?;
+    let members = etcd.as_ref().map(Etcd::addresses).unwrap_or_default();
+    let cluster = servers::cluster(&options.bin, directory)?;
+    strong::enable(&cluster)?;
+    let on_meridian = |workload| options.run_on_cluster(&servers::addresses(&cluster), workload);
+    let on_etcd = |workload| options.run_on_cluster(&members, workload);
     race::fill::<Strong>(&on_meridian(Workload::Put))?;
     race::fill::<EtcdGrpc>(&on_etcd(Workload::Put))?;
     let against_etcd = |work, meridian, workload| {
@@ -27,11 +33,9 @@ pub(super) fn run(options: &CeilingOptions, etcd: Option<&Path>) -> anyhow::Resu
     };
     let quorum = Entrant::server::<Quorum>("Meridian", on_meridian(Workload::Put));
     let strong = |workload| Entrant::server::<Strong>("Meridian", on_meridian(workload));
-    let standings = vec![
+    Ok(vec![
         against_etcd("`quorum` PUT, three nodes", quorum, Workload::Put)?,
         against_etcd("strong PUT, three nodes", strong(Workload::Put), Workload::Put)?,
         against_etcd("strong GET, three nodes", strong(Workload::Get), Workload::Get)?,
-    ];
-    clusters.stop()?;
-    Ok(standings)
+    ])
 }

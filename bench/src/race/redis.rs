@@ -1,27 +1,15 @@
-//! Redis: a process that syncs every write, and a client with one command in flight.
+//! A client of the Redis protocol, with one command in flight.
 
 use crate::load::{Driver, Failure};
 use crate::plan::{Operation, RequestGenerator};
-use crate::race::servers::Server;
 use crate::workload::Kind;
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
-use std::path::Path;
-use std::process::Command;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// Starts Redis on loopback, with its files in a directory.
-pub(super) fn start(binary: &Path, directory: &Path) -> anyhow::Result<Server> {
-    Server::start_with(Command::new(binary), |command, address| {
-        command.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);
-        command.args(["--save", "", "--appendonly", "yes", "--appendfsync", "always"]);
-        command.arg("--dir").arg(directory);
-    })
-}
-
 /// A client of Redis. A write must be acknowledged, and a read must return the value of its key.
-pub(super) struct Redis {
+pub(crate) struct Redis {
     address: SocketAddr,
     stream: Option<TcpStream>,
     command: Vec<u8>,

@@ -28,16 +28,16 @@ const RESPONSE_PAIRS: u64 = 2;
 const PAIR_VALUE: u64 = 5;
 
 /// A client that writes Meridian's merging keys at `quorum`.
-pub(super) struct Quorum(HttpClient);
+pub(crate) struct Quorum(HttpClient);
 
 /// A client of Meridian's strong keys.
-pub(super) struct Strong(HttpClient);
+pub(crate) struct Strong(HttpClient);
 
 /// A client of etcd's JSON gateway.
-pub(super) struct EtcdJson(HttpClient);
+pub(crate) struct EtcdJson(HttpClient);
 
 /// A client of etcd's native interface.
-pub(super) struct EtcdGrpc {
+pub(crate) struct EtcdGrpc {
     channel: Channel,
     put: Uri,
     range: Uri,

@@ -1,0 +1,62 @@
+//! A comparison of two binaries of Meridian, to see what a change costs.
+
+use crate::http::Connection;
+use crate::load::Driver;
+use crate::options::{BaselineOptions, RunOptions};
+use crate::race::clients::Quorum;
+use crate::race::redis::Redis;
+use crate::race::report::RaceReport;
+use crate::race::summary::Standing;
+use crate::race::{self, Entrant, servers};
+use crate::workload::Workload::{Get, Put};
+use std::path::Path;
+
+/// Runs all races and reports the results. Each race has new nodes.
+///
+/// # Errors
+/// A process does not start, an operation fails, or an answer is wrong.
+pub(crate) fn run(both: &BaselineOptions) -> anyhow::Result<()> {
+    let options = &both.common;
+    let mut report = RaceReport::begin(options)?;
+    let old = servers::version(&both.old)?;
+    for (work, workload) in [("GET", Get), ("durable PUT", Put)] {
+        report.race(|directory| {
+            pair::<Connection, _>(both, work, directory, |binary, directory| {
+                let node = servers::node(binary, directory)?;
+                Ok((options.run(&[node.address()], workload), node))
+            })
+        })?;
+    }
+    report.race(|directory| {
+        pair::<Quorum, _>(both, "`quorum` PUT, three nodes", directory, |binary, directory| {
+            let cluster = servers::cluster(binary, directory)?;
+            Ok((options.run_on_cluster(&servers::addresses(&cluster), Put), cluster))
+        })
+    })?;
+    report.race(|directory| {
+        pair::<Redis, _>(both, "SET at the Redis port", directory, |binary, directory| {
+            let node = servers::redis_node(binary, directory)?;
+            Ok((options.run(&[node.redis()], Put), node))
+        })
+    })?;
+    report.detail("old_version", &*old);
+    report.finish(&format!("The old binary is {old}. A ratio below 1 means that the new one is slower.\n"))
+}
+
+/// Races the two binaries. `start` returns the load for a binary, and its running processes.
+fn pair<D: Driver, P>(
+    both: &BaselineOptions,
+    work: &str,
+    directory: &Path,
+    start: impl Fn(&Path, &Path) -> anyhow::Result<(RunOptions, P)>,
+) -> anyhow::Result<Vec<Standing>> {
+    let mut entrants = Vec::new();
+    let mut running = Vec::new();
+    for (name, binary) in [("new", &both.common.bin), ("old", &both.old)] {
+        let (load, processes) = start(binary, &directory.join(name))?;
+        race::fill::<D>(&load)?;
+        entrants.push(Entrant::server::<D>(name, load));
+        running.push(processes);
+    }
+    Ok(vec![race::run(work, both.common.rounds, &entrants)?])
+}
