@@ -7,10 +7,11 @@ use rustix::fs::{FallocateFlags, fallocate};
 use std::fs::{self, File};
 use std::time::{Duration, Instant};
 
-/// Free disk space above a node's reserve before the disk becomes nearly full, and the space that
-/// is missing then. Other programs may use or free some of it.
-const FREE_BYTES: u64 = 600 << 20;
-const MISSING_BYTES: u64 = 400 << 20;
+/// Limits of the margin, which is an eighth of the free disk space. A node has this margin above
+/// its reserve before and after the fault, and lacks as much during it. Other programs may use or
+/// free less than that.
+const MARGIN_BYTES_MIN: u64 = 500 << 20;
+const MARGIN_BYTES_MAX: u64 = 8 << 30;
 /// Time that a node runs after its backup.
 const BACKUP_AGE: Duration = Duration::from_secs(4);
 
@@ -20,10 +21,11 @@ pub(super) fn disk_full(run: &mut Run, target: usize) -> Result<Option<String>> 
     let node = &mut run.cluster.nodes[target];
     let free = node.metric("meridian_disk_free_bytes")?;
     ensure!(node.terminate()?.success(), "{} does not stop: {}", node.name(), node.log());
-    let reserve = free.saturating_sub(FREE_BYTES);
+    let margin = (free / 8).clamp(MARGIN_BYTES_MIN, MARGIN_BYTES_MAX);
+    let reserve = free.saturating_sub(margin);
     node.add_option("--disk-reserve-bytes", &reserve.to_string());
     node.restart()?;
-    let bytes = node.metric("meridian_disk_free_bytes")?.saturating_sub(reserve) + MISSING_BYTES;
+    let bytes = node.metric("meridian_disk_free_bytes")?.saturating_sub(reserve) + margin;
     fallocate(File::create(&file)?, FallocateFlags::empty(), 0, bytes)?;
     run.begin();
     run.hold();
