@@ -1,7 +1,6 @@
 //! The command line.
 
 use crate::distribution::Shape;
-use crate::transfer::TransferOptions;
 use crate::workload::Workload;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use meridian_api::input;
@@ -45,6 +44,17 @@ pub(crate) struct WatchOptions {
     /// Number of writes.
     #[arg(long, default_value = "20")]
     pub(crate) rounds: NonZeroUsize,
+}
+
+/// The options of `transfer`.
+#[derive(Args)]
+pub(crate) struct TransferOptions {
+    /// The binary `meridian`.
+    #[arg(long)]
+    pub(crate) bin: PathBuf,
+    /// Number of keys. Each has a value of 100 bytes, and needs about 1 kB in TMPDIR.
+    #[arg(long, default_value_t = 1_000_000)]
+    pub(crate) keys: u64,
 }
 
 /// The commands.

@@ -1,31 +1,20 @@
 //! The speed and the memory of `import`, `export`, `backup` and `restore`, on one node.
 
+use crate::options::TransferOptions;
 use crate::race::servers;
 use anyhow::{Context as _, ensure};
-use clap::Args;
 use meridian_harness::{NodeProcess, Program};
 use rand::distr::Alphanumeric;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
 /// Time between two looks at the memory of a command.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
-
-/// The options of `transfer`.
-#[derive(Args)]
-pub(crate) struct TransferOptions {
-    /// The binary `meridian`.
-    #[arg(long)]
-    bin: PathBuf,
-    /// Number of keys. Each has a value of 100 bytes, and needs about 1 kB in TMPDIR.
-    #[arg(long, default_value_t = 1_000_000)]
-    keys: u64,
-}
 
 /// Runs each command once, and prints a line for each.
 ///

@@ -3,9 +3,9 @@
 //! Requests are due at fixed times, whether or not earlier ones were answered. So a node that hangs
 //! cannot hide how many requests it delays.
 //!
-//! Most requests come from the [workload](meridian_harness::workload). In addition, each client writes a
-//! number to the *beat* of its region with every tenth request, and reads the beats of the others.
-//! They show how old the data of another region is.
+//! Most requests come from the [workload](meridian_harness::workload). In addition, each client
+//! writes a number to the *beat* of its region with every tenth request, and reads the beats of the
+//! others. They show how old the data of another region is.
 
 use anyhow::{Context as _, Result};
 use meridian_client::Client;
