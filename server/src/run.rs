@@ -81,6 +81,7 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     let bundles = certificates.bundle.subscribe();
     let bundle = bundles.borrow().clone();
     let mut data_dir = DataDir::open(&config.data_dir, &config.name)?;
+    migration::check_hold(config.holds_version, &data_dir)?;
     migration::migrate_files(&data_dir)?;
     check_role(config, &data_dir)?;
     data_dir.enter(bundle.cluster.id)?;
@@ -106,6 +107,7 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     let outbox = Arc::new(Outbox::new(metrics.peer_messages_dropped.clone()));
     let (reply_router, reply_queues) = ReplyRouter::new(runtime_count());
     let destinations = Destinations { outbox: outbox.clone(), reply_router };
+    data_dir.raise_format(node.versions().own().format_written())?;
     disk.begin()?;
     let (node, threads) =
         driver::start(&core, node, &rocks, data_dir.clone(), metrics.clone(), destinations, on_end.clone())?;

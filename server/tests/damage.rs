@@ -13,6 +13,7 @@ use meridian_core::replica::read::ReadRequest;
 use meridian_core::salvage::Survey;
 use meridian_core::storage::{Batch, Read, Space, StorageError};
 use meridian_core::types::Refusal;
+use meridian_core::version::FORMAT;
 use meridian_core::version_vector::VersionVector;
 use meridian_server::disk::data_dir::{DataDir, DataDirError};
 use meridian_server::disk::rocks::Rocks;
@@ -707,18 +708,21 @@ fn renumber(data: &DataDir, stored: &mut u64, steps: usize) -> bool {
 
 #[test]
 fn the_disk_number_survives_crashes_and_the_switch_but_not_a_backup() {
-    for starts in [&[][..], &[1, 2, 1, 3, 2, 2, 3]] {
+    for starts in [&[1][..], &[1, 2, 1, 3, 2, 2, 3]] {
         let [dir, backup] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let data = DataDir::open(dir.path(), "n1").unwrap();
-        let first = data.disk_number().unwrap().current;
+        // In format 8, the database has the number of the file `NODE`.
+        fs::write(dir.path().join("FORMAT"), "1").unwrap();
+        let [first] = data.disk_number().unwrap().earlier[..] else { panic!("one number") };
         let mut stored = first;
-        assert!(renumber(&data, &mut stored, 3) && stored == first, "the previous release needs this number");
         copy_files(dir.path(), backup.path());
-        data.raise_format().unwrap();
+        data.raise_format(FORMAT).unwrap();
         assert!(starts.iter().all(|steps| renumber(&data, &mut stored, *steps)));
         copy_files(backup.path(), dir.path());
         stored = first;
-        assert!(!renumber(&data, &mut stored, 1) && !renumber(&data, &mut stored, 3));
+        assert!(!renumber(&data, &mut stored, 1));
+        data.raise_format(FORMAT).unwrap();
+        assert!(!renumber(&data, &mut stored, 3));
         assert!(renumber(&data, &mut stored, 3));
     }
 }

@@ -45,7 +45,7 @@ fn migrated(mut disk: MemStorage, config: &Config) -> Result<MemStorage, OpenErr
 fn a_migration_goes_on_after_a_crash_at_any_row() -> anyhow::Result<()> {
     for node in ["n2", "n3"] {
         let whole = migrated(old_rows(node)?, &Config { portion_rows: 1, ..config() })?;
-        assert!(Node::open(config(), &whole, OriginId(1))?.is_switched());
+        assert!(Node::open(config(), &whole, OriginId(1))?.versions().own().is_switched());
         assert!(whole.unsynced() > 20, "each row is a batch");
         for kept in 0..whole.unsynced() {
             let mut disk = whole.clone();

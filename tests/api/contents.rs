@@ -84,12 +84,3 @@ fn a_prefix_is_deleted_with_every_type_and_an_empty_bucket_is_not_listed() {
     assert_eq!(prints(&node, &["del", "b", "--all", "--yes"]), r#"{"bucket":"b","deleted":2}"#);
     assert_eq!(prints(&node, &["ls"]), "");
 }
-
-#[test]
-fn both_are_refused_before_the_version_switch() {
-    let scratch = Scratch::new("contents-held");
-    let node = NodeProcess::start(scratch.path(), &["--hold-version"]).expect("it starts");
-    for answer in [send(&node, "GET", "/v1/kv", ""), send(&node, "POST", "/v1/delete/b?all=true", "")] {
-        assert!(answer.status == 400 && answer.text().contains("needs the version switch"), "{answer:?}");
-    }
-}

@@ -10,25 +10,15 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
 fn forwarded_calls_have_the_same_answers() -> anyhow::Result<()> {
-    compare(&[], true)
-}
-
-#[test]
-fn forwarded_http_has_the_same_answers_before_the_version_switch() -> anyhow::Result<()> {
-    compare(&["--hold-version"], false)
-}
-
-fn compare(options: &[&str], is_switched: bool) -> anyhow::Result<()> {
     let scratch = Scratch::new("forwarding");
     let prepare = |name: &str, role: &[&str]| {
-        let options = [options, role, &["--shards=16"]].concat();
+        let options = [role, &["--shards=16"]].concat();
         NodeProcess::prepare(name, &scratch.path().join(name), &scratch.path().join("home"), &options)
     };
     let nodes = vec![prepare("n1", &[])?, prepare("n2", &[])?, prepare("g1", &["--gateway"])?];
     let addresses = [nodes[0].peer(), nodes[1].peer()];
     let nodes = Cluster::join(nodes, &addresses)?.nodes;
     let status = |node: &NodeProcess| node.get("/v1/cluster").expect("the node answers").json();
-    assert_eq!(status(&nodes[2])["version"]["switched"], is_switched);
     let expected = transcript::of(&nodes[0], "direct")?;
     transcript::check(&nodes[2], "forwarded", &expected);
 

@@ -59,7 +59,7 @@ fn a_new_cluster_is_switched_and_tells_similar_keys_apart() {
     }
     cluster.wait_converged().unwrap();
     for node in &cluster.nodes {
-        assert_eq!(format_file(node), "2");
+        assert_eq!(format_file(node), "3");
         keys.iter().for_each(|key| assert_eq!(count(node, key), [4; 2], "{key} again"));
     }
 }
@@ -88,19 +88,19 @@ fn a_cluster_switches_when_no_node_holds_the_version() {
     let endpoint = format!("--endpoint=http://{}", cluster.nodes[0].address());
     for node in &cluster.nodes {
         wait_for(node, "waits_for", &json!(["n1"]));
-        assert_eq!(format_file(node), "1", "an empty database takes the version of its cluster");
+        assert_eq!(format_file(node), "2", "an empty database takes the version of its cluster");
     }
     let status = Command::new(binary()).args(["cluster", "status", "--json", &endpoint]).output().unwrap();
     let status: Json = serde_json::from_slice(&status.stdout).unwrap();
-    let build = concat!(env!("CARGO_PKG_VERSION"), "+format.9");
-    assert_eq!(status["version"]["nodes"]["n2"], json!({"build": build, "protocol": 3}));
+    let build = concat!(env!("CARGO_PKG_VERSION"), "+format.10");
+    assert_eq!(status["version"]["nodes"]["n2"], json!({"build": build, "protocol": 4}));
 
     cluster.nodes[0].kill().unwrap();
     cluster.nodes[0].remove_option(HOLD);
     cluster.nodes[0].restart().unwrap();
     for node in &cluster.nodes {
-        wait_for(node, "format", &json!(9));
-        assert_eq!(format_file(node), "2");
+        wait_for(node, "format", &json!(10));
+        assert_eq!(format_file(node), "3");
         assert_eq!(count(node, &key), [1; 2], "a retry across the switch counts once");
     }
 }
@@ -121,7 +121,7 @@ fn two_clusters_of_different_versions_stay_apart_until_both_have_switched() {
     old.restart().unwrap();
     wait_until(PATIENCE, || old.log().contains("different data formats"), || old.log());
     assert_eq!(old.get("/v1/kv/t/new").unwrap().status, 404);
-    assert_eq!([&old, &new].map(format_file), ["1", "2"]);
+    assert_eq!([&old, &new].map(format_file), ["2", "3"]);
     old.kill().unwrap();
     old.remove_option(HOLD);
     old.restart().unwrap();

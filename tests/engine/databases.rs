@@ -6,7 +6,7 @@ use meridian_core::id::{RequestId, ShardId};
 use meridian_core::idempotency::IdempotencyKey;
 use meridian_core::listing::{self, ListedValue};
 use meridian_core::name::{Bucket, Key, Member};
-use meridian_core::node::{Config, Input, Operation, Reply, Request};
+use meridian_core::node::{Input, Operation, Reply, Request};
 use meridian_core::path::Field;
 use meridian_core::policy::{self, Policy};
 use meridian_core::range_tombstones::LiveRows;
@@ -17,7 +17,7 @@ use meridian_core::types::map::FieldWrite;
 use meridian_core::types::set::SetOp;
 use meridian_core::types::{Refusal, Value, View};
 use meridian_core::{databases, dump};
-use meridian_tests::lab::{Lab, add, config, field, in_words, increment, key, keyed, path, put, write_of};
+use meridian_tests::lab::{Lab, add, field, in_words, increment, key, keyed, path, put, write_of};
 use std::ops::ControlFlow;
 
 const SHARD: ShardId = ShardId(0);
@@ -196,20 +196,5 @@ fn pages_continue_after_names_that_are_not_text() {
             after = page.next;
         }
         assert_eq!(after, None);
-    }
-}
-
-#[test]
-fn names_that_are_not_text_wait_for_the_version_switch() {
-    for named in named_writes() {
-        let mut lab = Lab::with(2, Config { holds_version: true, ..config() });
-        let refused = ask(&mut lab, 0, write_of(named.clone(), None, None));
-        assert_eq!(refused, Reply::Refused(Refusal::NameNeedsSwitch));
-        lab.config.holds_version = false;
-        lab.stop_and_start(0);
-        write(&mut lab, 0, named);
-        assert!(!lab.members[1].node.is_switched());
-        lab.exchange_all();
-        assert!(lab.members[1].node.is_switched() && lab.content(0) == lab.content(1));
     }
 }

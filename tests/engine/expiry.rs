@@ -234,20 +234,19 @@ fn a_large_map_is_purged_in_parts_beside_its_next_life() {
 }
 
 #[test]
-fn spent_slots_of_the_previous_format_go_after_the_switch() {
-    let mut nodes = members(1, Config { holds_version: true, portion_rows: 2, ..config() });
+fn spent_slots_of_format_8_are_found_and_purged() {
+    let mut nodes = members(1, Config { portion_rows: 2, ..config() });
     for name in ["a", "b", "c", "d", "e"] {
         nodes.write(0, name, increment(1));
         nodes.write(0, name, Write::Delete);
     }
-    nodes.purge();
     assert_eq!(nodes.content(0).len(), 5);
-    // The previous release keeps no index of them.
+    // Format 8 has no index of them, and no mark that the index is complete.
     let index = |nodes: &Lab| nodes.rows(0, Space::Meta).into_iter().filter(|(row, _)| row[0] == 0x0d);
     let mut batch = Batch::default();
     index(&nodes).for_each(|(row, _)| batch.delete(Space::Meta, row));
+    batch.delete(Space::Meta, vec![0x0e, 0, 0]);
     nodes.members[0].disk.write(&batch).expect("the disk works");
-    nodes.config.holds_version = false;
     nodes.stop_and_start(0);
     nodes.name_members();
     nodes.purge();

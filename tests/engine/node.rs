@@ -15,11 +15,11 @@ use meridian_core::path::Path;
 use meridian_core::range_tombstones::RANGE_TOMBSTONES_MAX;
 use meridian_core::replica::read::{Part, ReadRequest};
 use meridian_core::replica::write::Write;
-use meridian_core::rows::{FORMAT, FORMAT_PREVIOUS};
 use meridian_core::storage::{Batch, Disk, DiskSnapshot, Read, Space, Storage, StorageError, Visit};
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::register::SIBLINGS_MAX;
 use meridian_core::types::{Refusal, Value};
+use meridian_core::version::{FORMAT, FORMAT_OLDEST};
 use meridian_core::version_vector::{ORIGINS_MAX, VersionVector};
 use meridian_tests::lab::{
     Lab, SHARD, add, bucket, clear, config, field, increment, key, node_id, put, reset, write_of,
@@ -47,7 +47,7 @@ fn a_disk_that_lacks_a_part_of_the_data_is_refused() {
         ),
         (
             "an older format",
-            |lab| put_meta(lab, 1, &[FORMAT_PREVIOUS as u8 - 1, 1]),
+            |lab| put_meta(lab, 1, &[FORMAT_OLDEST as u8 - 1, 1]),
             |error| matches!(error, OpenError::FormatUnknown { .. }),
         ),
         (
@@ -104,9 +104,14 @@ fn delete_delta(lab: &mut Lab, seq: u64) {
 
 /// Replaces the value of a row of the space `Meta`, with a valid checksum.
 fn put_meta(lab: &mut Lab, row: u8, body: &[u8]) {
+    lab.members[N1].disk.damage(Space::Meta, &[row], |value| *value = sealed_meta(row, body));
+}
+
+/// Returns the value of a row of `Meta`, with its checksum.
+pub(crate) fn sealed_meta(row: u8, body: &[u8]) -> Vec<u8> {
     let seed = xxhash_rust::xxh3::xxh3_64_with_seed(&[row], Space::Meta as u64);
     let sum = xxhash_rust::xxh3::xxh3_64_with_seed(body, seed) as u32;
-    lab.members[N1].disk.damage(Space::Meta, &[row], |value| *value = [body, &sum.to_be_bytes()].concat());
+    [body, &sum.to_be_bytes()].concat()
 }
 
 // -- turns ---------------------------------------------------------------------------------------

@@ -116,13 +116,6 @@ fn other_regions_get_the_root_of_a_changed_replica_within_eleven_seconds() {
     assert_eq!(roots, [false, true]);
 }
 
-#[test]
-fn before_the_version_switch_every_holder_gets_the_write_from_its_author() {
-    let mut lab = two_regions(Config { holds_version: true, ..config() });
-    lab.write(0, "name", put("ada"));
-    assert_eq!(links_of_deltas(crossings(&mut lab, None)), [(0, 3), (0, 4), (0, 5)]);
-}
-
 /// Writes twenty values in eu that do not reach these nodes, and then connects them anew.
 fn miss_writes(lab: &mut Lab, away: &[usize]) {
     for number in 0..20 {

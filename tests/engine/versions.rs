@@ -1,14 +1,16 @@
 //! The decision about the switch, with nodes in memory.
 
+use crate::node::sealed_meta;
+use meridian_core::codec::Encode as _;
 use meridian_core::coordinator::CoordinatorConfig;
-use meridian_core::id::{OriginId, RequestId};
+use meridian_core::id::{NodeId, OriginId, RequestId};
 use meridian_core::name::{Bucket, Key};
 use meridian_core::node::{Config, Input, Node, Now, Output, Request, Role};
-use meridian_core::storage::{MemStorage, Storage as _};
-use meridian_core::version::Version;
+use meridian_core::storage::{Batch, MemStorage, Space, Storage as _};
+use meridian_core::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
 use meridian_tests::lab::{config, node_id, put};
 use meridian_tests::writes::write_of;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -37,8 +39,24 @@ impl Nodes {
         let (bucket, key) = (Bucket::new("b").expect("a bucket"), Key::new(b"k").expect("a key"));
         let request = Request { bucket, key, operation: write_of(put("v"), None, None) };
         nodes.give([(0, Input::Request { id: RequestId(1), request })]);
-        assert_eq!(nodes.settle(), Version::Previous);
+        let version = nodes.settle();
+        assert!(version.format == FORMAT_PREVIOUS && version.keys.hashes(0), "{version:?}");
         nodes
+    }
+
+    /// Returns three stopped nodes with data of format 8.
+    fn of_format_8() -> Nodes {
+        let mut nodes = Nodes::held();
+        (0..3).for_each(|at| nodes.stop(at));
+        let mut batch = Batch::default();
+        batch.put(Space::Meta, vec![1], sealed_meta(1, &[FORMAT_OLDEST as u8, 1]));
+        batch.delete(Space::Meta, vec![0x10]);
+        nodes.disks[..3].iter_mut().for_each(|disk| disk.write(&batch).expect("the disk works"));
+        nodes
+    }
+
+    fn waits_for(&self, at: usize) -> BTreeSet<NodeId> {
+        self.running[&at].versions().waits_for(self.running[&at].map())
     }
 
     fn start(&mut self, at: usize, config: Config) {
@@ -86,7 +104,7 @@ impl Nodes {
             self.now_ms += 100;
             self.give_all(&Input::Tick);
         }
-        let versions: Vec<_> = self.running.values().map(|node| node.version_notice().version).collect();
+        let versions: Vec<_> = self.running.values().map(|node| node.versions().own()).collect();
         assert!(versions.iter().all(|version| *version == versions[0]), "{versions:?}");
         versions[0]
     }
@@ -97,19 +115,48 @@ fn the_switch_waits_for_absent_members_and_for_gateways() {
     let mut nodes = Nodes::held();
     nodes.start(3, Config { role: Role::Gateway, ..holding() });
     (0..3).for_each(|at| nodes.start(at, config()));
-    assert_eq!(nodes.settle(), Version::Previous);
-    assert_eq!(nodes.running[&0].switch_waits_for(), [node_id(3)].into());
+    assert_eq!(nodes.settle().format, FORMAT_PREVIOUS);
+    assert_eq!(nodes.waits_for(0), [node_id(3)].into());
     nodes.stop(2);
     nodes.start(3, Config { role: Role::Gateway, ..config() });
-    assert_eq!(nodes.settle(), Version::Previous, "a node that agreed may return with the old binary");
-    assert_eq!(nodes.running[&0].switch_waits_for(), [node_id(2)].into());
+    assert_eq!(nodes.settle().format, FORMAT_PREVIOUS, "a node that agreed may return with the old binary");
+    assert_eq!(nodes.waits_for(0), [node_id(2)].into());
     nodes.loses_messages = true;
     nodes.start(2, config());
     nodes.loses_messages = false;
     let version = nodes.settle();
-    assert!(nodes.running.values().all(Node::is_switched_everywhere));
-    assert!(!version.hashes_key(nodes.now_ms + HOUR_MS), "such a key may have been used already");
-    assert!(version.hashes_key(nodes.now_ms + HOUR_MS + 60_000));
+    assert!(version.format == FORMAT && version.keys.hashes(0), "{version:?}");
+}
+
+#[test]
+fn nodes_of_format_8_hash_no_key_until_all_of_them_have_started() {
+    let mut nodes = Nodes::of_format_8();
+    let backup = nodes.disks[0].clone();
+    (0..2).for_each(|at| nodes.start(at, config()));
+    // An empty node that joins nobody hashes all keys, until it meets them.
+    nodes.start(3, holding());
+    nodes.now_ms += 3 * HOUR_MS;
+    let version = nodes.settle();
+    assert!(version.format == FORMAT_PREVIOUS && !version.keys.hashes(u64::MAX - 1), "{version:?}");
+    nodes.start(2, config());
+    let version = nodes.settle();
+    assert_eq!(version.format, FORMAT_PREVIOUS, "the rule for keys does not wait for the switch");
+    assert!(!version.keys.hashes(nodes.now_ms + HOUR_MS), "such a key may have been used already");
+    assert!(version.keys.hashes(nodes.now_ms + HOUR_MS + 60_000));
+    nodes.disks[0] = backup;
+    nodes.start(0, config());
+    assert_eq!(nodes.settle(), version, "a backup takes the rule of its cluster");
+    nodes.start(3, config());
+    assert_eq!(nodes.settle(), Version { format: FORMAT, ..version });
+}
+
+#[test]
+fn the_previous_release_gets_the_notices_that_it_would_send() {
+    let version = Version { format: FORMAT_PREVIOUS, keys: KeyRule { founded_ms: 5, hashed_from_ms: 6 } };
+    let notice = VersionNotice { version, format_max: FORMAT, founder: OriginId(7) };
+    let bytes = notice.for_previous_release().map(|notice| notice.to_bytes());
+    assert_eq!(bytes, Some(vec![3, 5, 6, 0, 0, 0, 0, 0, 0, 0, 0, 0]));
+    assert_eq!(VersionNotice { version: Version::of(FORMAT), ..notice }.for_previous_release(), None);
 }
 
 #[test]
@@ -128,7 +175,7 @@ fn a_backup_and_an_empty_disk_get_the_decision_of_their_cluster() {
     nodes.disks[0] = backup;
     nodes.loses_messages = true;
     nodes.start(0, holding());
-    assert!(!nodes.running[&1].is_switched_everywhere());
+    assert_eq!(nodes.running[&0].versions().own().format, FORMAT_PREVIOUS);
     nodes.loses_messages = false;
     assert_eq!(nodes.settle(), version);
     (0..3).for_each(|at| nodes.stop(at));
@@ -143,8 +190,8 @@ fn empty_nodes_that_meet_each_other_first_wait_for_their_cluster() {
     nodes.disks[1..].fill(MemStorage::default());
     nodes.start(3, Config { role: Role::Gateway, ..config() });
     (1..3).for_each(|at| nodes.start(at, joining()));
-    assert_eq!(nodes.settle(), Version::Open);
+    assert_eq!(nodes.settle(), Version::OPEN);
     nodes.start(0, holding());
     nodes.give_all(&Input::Joined);
-    assert_eq!(nodes.settle(), Version::Previous);
+    assert_eq!(nodes.settle().format, FORMAT_PREVIOUS);
 }

@@ -14,7 +14,7 @@ pub mod path_state;
 
 use meridian_core::cell::{Head, Type};
 use meridian_core::context::Context;
-use meridian_core::expiry::{ClusterTime, Generation, Lifetime};
+use meridian_core::expiry::{ClusterTime, Generation};
 use meridian_core::id::{Dot, OriginId, Seq};
 use meridian_core::name::{Key, Member};
 use meridian_core::path::{Path, ROOT};
@@ -232,23 +232,11 @@ impl Model {
         self.keys.get(key).cloned().unwrap_or_default()
     }
 
-    /// Returns true if a key has expired.
-    pub fn is_expired(&self, key: &Key, now: ClusterTime) -> bool {
-        self.entry(key).own().expiry().is_some_and(|expiry| expiry <= now)
-    }
-
     /// Returns this state without what has expired. Every read must answer from it.
     #[must_use]
     pub fn at(&self, now: ClusterTime) -> Model {
         let keys = self.keys.iter().map(|(key, entry)| (key.clone(), entry.shown(now)));
         Model { vector: self.vector.clone(), keys: keys.collect() }
-    }
-
-    /// Returns the event by which `origin` deletes an expired key before the version switch.
-    pub fn deletion(&self, origin: OriginId, key: &Key) -> WriteEvent {
-        let mut event = WriteEvent::new(Dot::new(origin, at(&self.vector, origin) + 1), &self.vector, key);
-        self.entry(key).delete_all(&mut event);
-        event
     }
 
     /// Returns true if a key exists.
@@ -291,15 +279,13 @@ impl Model {
         Ok((Some(entry.part(&request.path, chosen, &request.part)?), hidden))
     }
 
-    /// Returns the event that a write by `origin` makes, and the answer. Before the version
-    /// switch, an expired key must have been deleted.
+    /// Returns the event that a write by `origin` makes, and the answer.
     pub fn mint(
         &self,
         origin: OriginId,
         key: &Key,
         request: &WriteRequest,
         now: ClusterTime,
-        is_switched: bool,
     ) -> Result<(Option<WriteEvent>, Written), Refusal> {
         let WriteRequest { write, named, context, overwrites, .. } = request;
         let stored = self.entry(key);
@@ -317,12 +303,7 @@ impl Model {
             }
             Write::Touch => {
                 let key_type = entry.choose(*named)?.ok_or(Refusal::KeyMissing)?;
-                let changes_nothing =
-                    request.lifetime == Lifetime::Unlimited && entry.own().expiry().is_none();
-                match entry.own().present(key_type) {
-                    Err(Refusal::SeveralValues) if changes_nothing || is_switched => Written::Put(key_type),
-                    present => present?.1,
-                }
+                entry.own().present(key_type)
             }
             Write::Map(ops) => {
                 entry.type_for(*named, write)?;
@@ -336,12 +317,8 @@ impl Model {
             }
         };
         event.changes.retain(|_, change| !change.is_empty());
-        if is_switched {
-            stored.add_life(&mut event, request, &author, now);
-        } else if *write != Write::Delete {
-            entry.set_expiry(&mut event, request, now)?;
-        }
-        entry.choose_slots(&mut event, is_switched);
+        stored.add_life(&mut event, request, &author, now);
+        entry.choose_slots(&mut event);
         Ok(((!event.changes_nothing()).then_some(event), written))
     }
 }
@@ -378,41 +355,6 @@ impl Author {
 }
 
 impl KeyState {
-    /// Adds the new expiry time to a write before the version switch. Every write to a key that
-    /// expires puts its head again.
-    fn set_expiry(
-        &self,
-        event: &mut WriteEvent,
-        request: &WriteRequest,
-        now: ClusterTime,
-    ) -> Result<(), Refusal> {
-        let exists = !self.types().is_empty();
-        let before = self.own().expiry();
-        let expiry = self.expiry_after(request, exists, now);
-        if event.changes_nothing()
-            && (matches!(request.lifetime, Lifetime::Usual | Lifetime::Keep(_)) || !exists)
-        {
-            return Ok(());
-        }
-        let puts_head = event.changes.get(&ROOT).is_some_and(|own| own.head_put.is_some());
-        if !puts_head && expiry.or(before).is_none() {
-            return Ok(());
-        }
-        let own = event.changes.entry(Path::default()).or_default();
-        if !puts_head {
-            let key_type = match request.write {
-                Write::Touch => self.choose(request.named)?.expect("the key exists"),
-                _ => self.type_for(request.named, &request.write)?,
-            };
-            own.head_kills = self
-                .own()
-                .seen_heads(&SeenEvents::all_of(&self.own().everything()), |other| other == key_type);
-            own.head_put = Some(self.own().present(key_type)?.0);
-        }
-        own.expiry = expiry;
-        Ok(())
-    }
-
     fn put(&mut self, event: &WriteEvent) {
         self.generations.insert(event.dot, event.generation);
         for (path, change) in &event.changes {

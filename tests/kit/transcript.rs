@@ -87,10 +87,6 @@ pub fn of(node: &NodeProcess, bucket: &str) -> Result<Vec<String>> {
     ] {
         transcript.send("POST", "/v1/batch", &batch.to_string())?;
     }
-    // With a session, 3b63dc9 first waits for shards that it does not hold, and answers 503.
-    if node.get("/v1/cluster")?.json().get("version").is_none() {
-        transcript.session = None;
-    }
     transcript.send(
         "POST",
         "/v1/batch",

@@ -1,6 +1,6 @@
 //! One node that is killed, runs endless scripts, or cannot write.
 
-use crate::setup::{expect, numbered, wait_for};
+use crate::setup::{expect, numbered};
 use meridian_tests::process::{Scratch, wait_until};
 use meridian_tests::redis::{self, PATIENCE};
 use meridian_tests::resp::{Connection, Frame, encode};
@@ -109,22 +109,4 @@ fn a_full_disk_refuses_writes_and_serves_reads() {
     let replies = connection.pipeline(&["MULTI", "INCR k", "EXEC"]).unwrap();
     assert!(replies.iter().any(|reply| reply.to_string().contains("OOM")), "{replies:?}");
     expect(&mut connection, r#"GET k -> "1""#);
-}
-
-#[test]
-fn the_port_answers_loading_until_the_version_switch() {
-    let scratch = Scratch::new("redis-loading");
-    let mut cluster = redis::join(&scratch, &["--hold-version"; 2]);
-    let mut connections = Vec::new();
-    for node in &mut cluster.nodes {
-        for connection in connections.iter_mut().chain([&mut Connection::open(node.redis())]) {
-            expect(connection, "SET k 1 -> -LOADING…; GET k -> -LOADING…; EVAL return(1) 0 -> -LOADING…");
-        }
-        node.terminate().unwrap();
-        node.remove_option("--hold-version");
-        node.restart().unwrap();
-        connections.push(Connection::open(node.redis()));
-    }
-    wait_for(&mut connections[0], "GET k", "nil");
-    wait_for(&mut connections[1], "SET k 1", "OK");
 }

@@ -48,7 +48,7 @@ async fn a_cluster_of_3b63dc9_answers_as_before() -> Result<()> {
     wait_until(TIME_MAX, recovers, || node.log());
     wait_healthy(&cluster);
     for node in &cluster.nodes {
-        let is_switched = || fs::read(node.data().join("FORMAT")).is_ok_and(|format| format != b"1");
+        let is_switched = || fs::read(node.data().join("FORMAT")).is_ok_and(|format| format == b"3");
         wait_until(TIME_MAX, is_switched, || node.log());
     }
 

@@ -12,7 +12,6 @@ use crate::config;
 use crate::signals::until_signal;
 use anyhow::Context as _;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use meridian_api::input;
 use nodes::{LocalCluster, LocalNode, Ports, name};
 use serde::Serialize;
 use std::env;
@@ -109,8 +108,7 @@ pub fn run(matches: &ArgMatches) -> anyhow::Result<()> {
 
 /// Starts the nodes, announces them, and reports those that exit. Returns only on an error.
 async fn serve(cluster: &mut LocalCluster, ports: &[Ports], options: &[String]) -> anyhow::Result<()> {
-    // Strong keys need the version switch.
-    let enables_strong = cluster.is_new() && !options.iter().any(|option| holds_version(option));
+    let enables_strong = cluster.is_new();
     cluster.start(ports, options, None).await?;
     if enables_strong {
         cluster.enable_strong().await?;
@@ -183,10 +181,6 @@ fn inherited_options() -> anyhow::Result<Vec<String>> {
     let given = config::of_environment(env::vars_os())?;
     let inherited = given.into_iter().filter(|(flag, _)| !own.contains(flag));
     Ok(inherited.map(|(flag, text)| format!("--{flag}={text}")).collect())
-}
-
-fn holds_version(option: &str) -> bool {
-    option.strip_prefix("--hold-version=").is_some_and(|value| input::boolean(value).unwrap_or(false))
 }
 
 fn ports_from(base: u16, count: u16) -> Vec<Ports> {

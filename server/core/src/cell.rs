@@ -200,11 +200,6 @@ impl Sibling {
         self.head.as_ref()?.bytes()
     }
 
-    /// True if nodes write such a sibling only after the version switch.
-    pub(crate) fn needs_switch(&self) -> bool {
-        self.head.is_none() || self.generation != Generation::FIRST || self.expiry == Some(ClusterTime::TAKEN)
-    }
-
     /// Encodes the type, the expiry time, and `generation` unless it is the first one.
     pub(crate) fn encode_type(&self, generation: Generation, out: &mut Vec<u8>) {
         let expires = if self.expiry.is_some() { EXPIRES } else { 0 };

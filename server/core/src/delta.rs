@@ -165,23 +165,6 @@ impl Change {
         effects().any(removes) && !effects().any(adds_content)
     }
 
-    /// True if nodes make such a change only after the version switch.
-    pub(crate) fn needs_switch(&self) -> bool {
-        let is_new = |(_, effect): &(Path, Effect)| match effect {
-            Effect::Purge { .. } | Effect::TakeTime { .. } | Effect::Drop { .. } => true,
-            Effect::Head { put: Some(sibling), .. } => sibling.needs_switch(),
-            _ => false,
-        };
-        self.generation != Generation::FIRST || self.effects.iter().any(is_new) || self.has_binary_name()
-    }
-
-    /// True if a member or field is empty or not UTF-8.
-    pub(crate) fn has_binary_name(&self) -> bool {
-        self.effects.iter().any(|(path, effect)| {
-            path.needs_switch() || matches!(effect, Effect::Member { member, .. } if member.needs_switch())
-        })
-    }
-
     /// Returns the sort key of a change.
     fn name(&self) -> (&Bucket, &Key) {
         (&self.bucket, &self.key)

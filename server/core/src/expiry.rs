@@ -13,7 +13,7 @@ pub struct ClusterTime(pub u64);
 pub struct Generation(pub u64);
 
 impl Generation {
-    /// The generation of everything that was written before the version switch.
+    /// The generation of everything that was written in format 8 or earlier.
     pub const FIRST: Generation = Generation(0);
     /// The bound above all generations.
     pub const END: Generation = Generation(1 << 48);

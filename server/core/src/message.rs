@@ -11,7 +11,7 @@
 //! | 6 | `Ask` | a receiver's request in a repair | `Answer`; none to `Close` |
 //! | 7 | `Answer` | a source's answer in a repair | the next `Ask` |
 //! | 8 | `Coordinator` | the cluster map, a proposal to change it, or a message between voters | see the module `coordinator` |
-//! | 9 | `Version` | the version of the sender's data, and whether it agrees to the switch | none |
+//! | 9 | `Version` | the version of the sender's data, and the format to which it agrees | none |
 //! | 10 | `Strong` | calls for the leader and its answers, committed rounds, or the state of a copy | see the module `strong` |
 //! | 11 | `Relay` | a `Fresh` for all holders in the receiver's region | none; a `Fresh` to the others |
 //! | 12 | `Channel` | a client's publication, or a question whether it may be delivered | see the module `publication` |
@@ -41,8 +41,7 @@ pub enum Message {
         /// The deltas, in the order in which they were made.
         deltas: Vec<Arc<Delta>>,
     },
-    /// Deltas that the sender has just made, for all holders in the receiver's region. Only a
-    /// cluster that has switched its version sends it.
+    /// Deltas that the sender has just made, for all holders in the receiver's region.
     Relay {
         /// The shard.
         shard: ShardId,
@@ -100,11 +99,11 @@ pub enum Message {
     },
     /// A message of the coordinator. It belongs to no shard.
     Coordinator(Box<CoordinatorMessage>),
-    /// The version of the sender. A peer of the previous release must not get it.
+    /// The version of the sender.
     Version(VersionNotice),
     /// A message about the strong store. Only a cluster that has one sends it.
     Strong(Box<StrongMessage>),
-    /// A message about a publication. Only a cluster that has switched its version sends it.
+    /// A message about a publication.
     Channel(Box<ChannelMessage>),
 }
 

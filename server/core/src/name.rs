@@ -58,10 +58,9 @@ pub struct Bucket(String);
 /// The system bucket that stores each bucket's policy under the bucket's name. Users cannot name
 /// it.
 const POLICIES: &str = "_buckets";
-/// The system bucket of access tokens. It stays empty until the version switch.
+/// The system bucket of access tokens.
 const TOKENS: &str = "_tokens";
-/// The system bucket that has a key once the cluster serves Redis. It stays empty until the version
-/// switch.
+/// The system bucket that has a key once the cluster serves Redis.
 const FEATURES: &str = "_features";
 
 impl Bucket {
@@ -181,16 +180,6 @@ impl Member {
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
-
-    /// True if nodes write such a member only after the version switch.
-    pub(crate) fn needs_switch(&self) -> bool {
-        !is_text(&self.0)
-    }
-}
-
-/// True if the name of a member or field is UTF-8 and not empty.
-pub(crate) fn is_text(name: &[u8]) -> bool {
-    !name.is_empty() && core::str::from_utf8(name).is_ok()
 }
 
 /// Writes a name with escapes: those of a string if it is UTF-8, else those of bytes.

@@ -4,7 +4,7 @@
 //! members, slots and fields.
 
 use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::name::{MEMBER_BYTES_MAX, NameError, is_text, write_escaped};
+use crate::name::{MEMBER_BYTES_MAX, NameError, write_escaped};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
@@ -90,11 +90,6 @@ impl Path {
     /// Returns the paths of all maps that contain this field, outermost first.
     pub fn ancestors(&self) -> impl Iterator<Item = Path> + '_ {
         (1..self.fields().len()).map(|depth| Path::of(&self.fields()[..depth]))
-    }
-
-    /// True if nodes write such a path only after the version switch.
-    pub(crate) fn needs_switch(&self) -> bool {
-        !self.fields().iter().all(|field| is_text(&field.0))
     }
 
     /// Estimates the heap memory of the path, in bytes.

@@ -7,44 +7,74 @@ use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::id::OriginId;
 use alloc::vec::Vec;
 
-/// The decision that a cluster uses the new version. Of two decisions, every node keeps the
+/// The newest data format. A node writes it after the switch.
+pub const FORMAT: u64 = 10;
+/// The data format of the previous release. A node writes it until the switch.
+pub const FORMAT_PREVIOUS: u64 = 9;
+/// The oldest data format that opens without a migration. Its rows are valid in
+/// [`FORMAT_PREVIOUS`], which a node has from then on.
+pub const FORMAT_OLDEST: u64 = 8;
+
+/// The decision which idempotency keys have hashed names. Of two rules, every node keeps the
 /// smaller one: that of the older cluster, and then the earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Switch {
+pub struct KeyRule {
     /// The time at which the deciding cluster was founded, in milliseconds since 1970.
     pub founded_ms: u64,
     /// Idempotency keys of this time and later have hashed names, in milliseconds since 1970.
+    /// Earlier ones have the names of format 8.
     pub hashed_from_ms: u64,
 }
 
-impl Switch {
-    /// The decision for data that never had the previous version.
-    pub const FROM_START: Switch = Switch { founded_ms: 0, hashed_from_ms: 0 };
-    /// The placeholder on a node that has got data of the new version before the decision.
-    pub const UNHEARD: Switch = Switch { founded_ms: u64::MAX, hashed_from_ms: u64::MAX };
-}
+impl KeyRule {
+    /// The rule for data that never had format 8.
+    pub const FROM_START: KeyRule = KeyRule { founded_ms: 0, hashed_from_ms: 0 };
+    /// The placeholder on a node that has heard no rule.
+    pub const UNHEARD: KeyRule = KeyRule::undecided(u64::MAX);
 
-/// The version of a node's data.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Version {
-    /// The node has no data, and has met no node with a version. It takes its cluster's.
-    Open,
-    /// The version of the previous release.
-    #[default]
-    Previous,
-    /// The new version, for good.
-    Switched(Switch),
-}
+    /// Returns the rule of a cluster that has yet to decide: no key has a hashed name.
+    pub(crate) const fn undecided(founded_ms: u64) -> KeyRule {
+        KeyRule { founded_ms, hashed_from_ms: u64::MAX }
+    }
 
-impl Version {
-    /// True for the new version.
-    pub fn is_switched(self) -> bool {
-        matches!(self, Version::Switched(_))
+    /// True if a cluster has chosen the time.
+    pub(crate) fn is_decided(self) -> bool {
+        self.hashed_from_ms != u64::MAX
     }
 
     /// True if an idempotency key of this time has a hashed name.
-    pub fn hashes_key(self, time_ms: u64) -> bool {
-        matches!(self, Version::Switched(switch) if time_ms >= switch.hashed_from_ms)
+    pub fn hashes(self, time_ms: u64) -> bool {
+        time_ms >= self.hashed_from_ms
+    }
+}
+
+/// The version of a node's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Version {
+    /// The data format; 0 in [`Version::OPEN`].
+    pub format: u64,
+    /// The rule for the names of idempotency keys.
+    pub keys: KeyRule,
+}
+
+impl Version {
+    /// The version of a node that has no data, and has met no node with a version. It takes its
+    /// cluster's.
+    pub const OPEN: Version = Version::of(0);
+
+    /// Returns the version of a node that has heard no rule for keys.
+    pub const fn of(format: u64) -> Version {
+        Version { format, keys: KeyRule::UNHEARD }
+    }
+
+    /// Returns the format that the node writes.
+    pub fn format_written(self) -> u64 {
+        self.format.max(FORMAT_PREVIOUS)
+    }
+
+    /// True if the node may write and send what the previous release cannot read.
+    pub fn is_switched(self) -> bool {
+        self.format == FORMAT
     }
 }
 
@@ -53,67 +83,73 @@ impl Version {
 pub struct VersionNotice {
     /// The version of the sender's data.
     pub version: Version,
-    /// True if the sender does not agree to a switch.
-    pub holds: bool,
+    /// The newest format to which the sender agrees.
+    pub format_max: u64,
     /// The run that founded the sender's cluster.
     pub founder: OriginId,
 }
 
 impl VersionNotice {
-    /// The notice that stands for a node of the previous release, which sends none.
-    pub const PREVIOUS_RELEASE: VersionNotice =
-        VersionNotice { version: Version::Previous, holds: true, founder: OriginId(0) };
+    /// Returns the notice for a node of the previous release; `None` after the switch.
+    ///
+    /// It names no founder. So such a node refuses the sender while it holds format 8, instead of
+    /// following it to format 9. After its own switch it ignores the founder.
+    pub fn for_previous_release(self) -> Option<VersionNotice> {
+        let notice = VersionNotice { format_max: FORMAT_PREVIOUS, founder: OriginId(0), ..self };
+        (!self.version.is_switched()).then_some(notice)
+    }
 
     /// True if the sender must take no data from a peer, because the peer has switched with another
     /// cluster. Members of the sender's cluster may be unable to read that data.
     pub fn refuses(self, peer: VersionNotice) -> bool {
-        self.version == Version::Previous && peer.version.is_switched() && peer.founder != self.founder
+        self.version.format == FORMAT_PREVIOUS && peer.version.is_switched() && peer.founder != self.founder
     }
 }
 
-const OPEN: u8 = 1;
-const PREVIOUS: u8 = 2;
-const SWITCHED: u8 = 3;
+/// The byte for each format of a version. From format 10 on it is the number itself.
+const FORMATS: [(u64, u8); 4] = [(0, 1), (8, 2), (9, 3), (10, 10)];
+/// The byte for each format to which a node may agree.
+const FORMATS_MAX: [(u64, u8); 3] = [(8, 1), (9, 0), (10, 10)];
 
 impl Encode for Version {
     fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Version::Open => out.push(OPEN),
-            Version::Previous => out.push(PREVIOUS),
-            Version::Switched(switch) => {
-                out.push(SWITCHED);
-                codec::put_varint(out, switch.founded_ms);
-                codec::put_varint(out, switch.hashed_from_ms);
-            }
+        put_format(out, &FORMATS, self.format);
+        if self.format > FORMAT_OLDEST {
+            codec::put_varint(out, self.keys.founded_ms);
+            codec::put_varint(out, self.keys.hashed_from_ms);
         }
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        match input.u8()? {
-            OPEN => Ok(Version::Open),
-            PREVIOUS => Ok(Version::Previous),
-            SWITCHED => {
-                Ok(Version::Switched(Switch { founded_ms: input.varint()?, hashed_from_ms: input.varint()? }))
-            }
-            tag => Err(DecodeError::Tag { what: "version", tag }),
+        let mut version = Version::of(take_format(input, &FORMATS)?);
+        if version.format > FORMAT_OLDEST {
+            version.keys = KeyRule { founded_ms: input.varint()?, hashed_from_ms: input.varint()? };
         }
+        Ok(version)
     }
 }
 
 impl Encode for VersionNotice {
     fn encode(&self, out: &mut Vec<u8>) {
         self.version.encode(out);
-        out.push(u8::from(self.holds));
+        put_format(out, &FORMATS_MAX, self.format_max);
         out.extend_from_slice(&self.founder.0.to_be_bytes());
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let version = Version::decode(input)?;
-        let holds = match input.u8()? {
-            0 => false,
-            1 => true,
-            tag => return Err(DecodeError::Tag { what: "hold", tag }),
-        };
-        Ok(VersionNotice { version, holds, founder: OriginId(input.u64()?) })
+        let format_max = take_format(input, &FORMATS_MAX)?;
+        Ok(VersionNotice { version, format_max, founder: OriginId(input.u64()?) })
     }
+}
+
+fn put_format(out: &mut Vec<u8>, table: &[(u64, u8)], format: u64) {
+    let (_, tag) = table.iter().find(|(known, _)| *known == format).expect("each format has a byte");
+    out.push(*tag);
+}
+
+fn take_format(input: &mut Reader<'_>, table: &[(u64, u8)]) -> Result<u64, DecodeError> {
+    let tag = input.u8()?;
+    let found = table.iter().find(|(_, known)| *known == tag);
+    found.map(|(format, _)| *format).ok_or(DecodeError::Tag { what: "format", tag })
 }

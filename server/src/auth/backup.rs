@@ -40,7 +40,6 @@ impl Access {
         let revocations =
             u32::try_from(grant.revocations).map_err(|_| invalid("invalid `revocations`".into()))?;
         let store = async {
-            self.check_switched()?;
             let _changing = self.changing.lock().await;
             self.recheck(caller)?;
             let (now, tokens) = (self.node.cluster_time(), self.table()?.clone());

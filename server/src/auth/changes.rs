@@ -32,7 +32,7 @@ impl Access {
     /// Creates a token, and waits until the connected members know it.
     ///
     /// # Errors
-    /// 400 for invalid rights and before the version switch, and 409 if the name is in use or
+    /// 400 for invalid rights, and 409 if the name is in use or
     /// there are too many tokens.
     pub async fn create(&self, caller: &Caller, new: &NewToken) -> Result<CreatedToken, Denial> {
         caller.may(Right::Admin)?;
@@ -41,7 +41,6 @@ impl Access {
         created.token = draw_secret()?;
         let subject = serde_json::to_string(new).expect("a token is plain data");
         let store = async {
-            self.check_switched()?;
             let _changing = self.changing.lock().await;
             // A request that was sent slowly must not outlive its token.
             self.recheck(caller)?;
@@ -83,7 +82,6 @@ impl Access {
         caller.may(Right::Admin)?;
         check_name(name)?;
         let revoke = async {
-            self.check_switched()?;
             let _changing = self.changing.lock().await;
             self.recheck(caller)?;
             let tokens = Arc::clone(&*self.table()?);
@@ -100,18 +98,6 @@ impl Access {
         revoked.name = name.into();
         revoked.unconfirmed = self.unconfirmed().await;
         Ok(revoked)
-    }
-
-    /// Refuses a change that the previous release could not read.
-    pub(super) fn check_switched(&self) -> Result<(), Denial> {
-        // A node that still fills does not know the version of its cluster.
-        self.table()?;
-        if self.node.membership().version().is_switched() {
-            return Ok(());
-        }
-        let detail = "tokens need the version switch: upgrade all members, and start them without \
-                      --hold-version. `meridian cluster status` names the members that the switch waits for";
-        Err(Denial::new(Code::NotAvailable, detail))
     }
 
     /// Checks that a token can be created. Returns the deletions of ended tokens that go with it.

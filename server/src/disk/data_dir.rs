@@ -38,6 +38,7 @@ pub(crate) use synced::DECODERS;
 use crate::disk::rocks::Rocks;
 use error::{at, unreadable};
 use files::{exists, make_directory, read, read_text, sync_directory, write_new};
+use meridian_core::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use rustix::process::{FlockType, Pid, fcntl_getlk};
 use serde::Serialize;
@@ -51,10 +52,9 @@ use uuid::Uuid;
 
 /// File with the administration token.
 pub const ADMIN_TOKEN: &str = "admin.token";
-/// Number of the directory layout after the version switch. The previous release refuses it.
-const FORMAT: u32 = 2;
-/// Number of the directory layout until the version switch.
-const FORMAT_PREVIOUS: u32 = 1;
+/// Difference between a data format and the number in the file `FORMAT`. Layout 1 has format 8 or
+/// an earlier one. A release refuses a layout whose format it does not know.
+const LAYOUT_OFFSET: u64 = 7;
 const UNTAGGED: &str = "UNTAGGED";
 /// Names that may exist in a directory without a `FORMAT`: files of another or an interrupted first
 /// start, and directories that some file systems create.
@@ -107,7 +107,7 @@ impl DataDir {
         let lock = lock(path)?;
         if new && !exists(&path.join("FORMAT"))? {
             write_new(path, "NODE", name.as_bytes(), 0o644)?;
-            write_new(path, "FORMAT", FORMAT_PREVIOUS.to_string().as_bytes(), 0o644)?;
+            write_new(path, "FORMAT", layout(FORMAT_PREVIOUS).to_string().as_bytes(), 0o644)?;
         }
         check_format(path)?;
         check_name(path, name)?;
@@ -192,17 +192,24 @@ impl DataDir {
         damaged_db::list(&self.path)
     }
 
-    /// Makes earlier releases refuse the directory. Must be called before the first write that they
-    /// cannot read. A second call changes nothing.
+    /// Returns the newest data format that the directory may contain.
     ///
     /// # Errors
     /// The disk failed.
-    pub fn raise_format(&self) -> Result<(), DataDirError> {
-        if check_format(&self.path)? == FORMAT {
+    pub fn format(&self) -> Result<u64, DataDirError> {
+        Ok(u64::from(check_format(&self.path)?) + LAYOUT_OFFSET)
+    }
+
+    /// Makes the releases that do not know a data format refuse the directory. Must be called
+    /// before the first write in that format. An older format changes nothing.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn raise_format(&self, format: u64) -> Result<(), DataDirError> {
+        if self.format()? >= format {
             return Ok(());
         }
-        write_new(&self.path, "FORMAT", FORMAT.to_string().as_bytes(), 0o644)?;
-        disk_number::note_switch(&self.path)
+        write_new(&self.path, "FORMAT", layout(format).to_string().as_bytes(), 0o644)
     }
 
     /// Binds the directory to a cluster, unless it belongs to one already.
@@ -308,7 +315,7 @@ impl DataDir {
     /// # Errors
     /// The disk failed, or the system has no random bytes.
     pub fn disk_number(&self) -> Result<DiskNumber, DataDirError> {
-        DiskNumber::read(&self.path, check_format(&self.path)? == FORMAT)
+        DiskNumber::read(&self.path, self.format()? == FORMAT_OLDEST)
     }
 
     /// Returns the stored member list, which is empty at the first start.
@@ -414,11 +421,17 @@ fn lock(path: &Path) -> Result<File, DataDirError> {
 fn check_format(path: &Path) -> Result<u32, DataDirError> {
     let text = read_text(path, "FORMAT")?;
     let found: u32 = text.parse().map_err(|_| unreadable(path, "FORMAT", "not a number"))?;
+    let known = layout(FORMAT);
     match found {
-        FORMAT_PREVIOUS | FORMAT => Ok(found),
-        _ if found > FORMAT => Err(DataDirError::TooNew { path: path.to_owned(), found, known: FORMAT }),
-        _ => Err(unreadable(path, "FORMAT", "no version has used this number")),
+        0 => Err(unreadable(path, "FORMAT", "no version has used this number")),
+        _ if found > known => Err(DataDirError::TooNew { path: path.to_owned(), found, known }),
+        _ => Ok(found),
     }
+}
+
+/// Returns the number in the file `FORMAT` for a data format.
+fn layout(format: u64) -> u32 {
+    u32::try_from(format - LAYOUT_OFFSET).expect("formats are small numbers")
 }
 
 fn check_name(path: &Path, asked: &str) -> Result<(), DataDirError> {

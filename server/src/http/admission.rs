@@ -111,12 +111,11 @@ pub(super) fn secret(value: &[u8]) -> Option<&[u8]> {
     scheme.eq_ignore_ascii_case(SCHEME).then(|| secret.trim_ascii())
 }
 
-/// Logs a request, unless a peer has sent it.
+/// Logs a request.
 pub(super) fn log(exchange: &Exchange<'_>, result: &Result<Answer, ApiError>, began: Instant) {
     let client = match exchange.entrance {
         Entrance::Client(arrival) => Some(arrival.client),
         Entrance::AdminSocket => None,
-        Entrance::Peer => return,
     };
     let Exchange { caller, parts, .. } = exchange;
     let logged = Logged { client, caller, method: &parts.method, path: parts.uri.path() };

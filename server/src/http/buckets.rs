@@ -8,10 +8,9 @@ use super::answer::{self, Answer, ApiError, no_content, set_local};
 use super::exchange::Exchange;
 use super::json_fields::JsonFields;
 use super::parameters::{LIMIT_USUAL, text_of, time_to_live};
-use super::{body, names, previous};
+use super::{body, names};
 use crate::auth::audit::Act;
 use crate::service::request::{CallOptions, ListCall, ReadCall, WriteCall};
-use bytes::Bytes;
 use hyper::Method;
 use hyper::body::Incoming;
 use meridian_api::error::Code;
@@ -74,9 +73,9 @@ pub(super) async fn respond(
         Method::PUT => {
             service.expect_write(caller, &Bucket::policies(), &policy::key_of(&bucket), false)?;
             let (body, _share) = body::read(app, body, POLICY_BYTES_MAX, Code::RequestTooLarge).await?;
-            change(exchange, &bucket, Some(&parse(&body)?), &body).await?
+            change(exchange, &bucket, Some(&parse(&body)?)).await?
         }
-        Method::DELETE => change(exchange, &bucket, None, &Bytes::new()).await?,
+        Method::DELETE => change(exchange, &bucket, None).await?,
         _ => read(exchange, &bucket).await?,
     };
     set_local(&mut answer);
@@ -88,7 +87,6 @@ async fn change(
     exchange: &Exchange<'_>,
     bucket: &Bucket,
     policy: Option<&Policy>,
-    body: &Bytes,
 ) -> Result<Answer, ApiError> {
     let view = policy.map(|policy| policy_view(bucket.as_str(), None, policy));
     let (action, subject) = match view {
@@ -96,30 +94,17 @@ async fn change(
         None => ("delete policy", bucket.as_str().into()),
     };
     let act = Act::begin(&exchange.caller, action, &subject);
-    let result = write(exchange, WriteCall::policy(bucket, policy), body).await;
-    match &result {
-        // The answer may be another node's.
-        Ok(answer) => act.end(Some(answer.status()).filter(|status| !status.is_success())),
-        Err(error) => act.end(Some(&error.problem.detail)),
-    }
-    result
-}
-
-async fn write(exchange: &Exchange<'_>, call: WriteCall, body: &Bytes) -> Result<Answer, ApiError> {
-    let options = CallOptions::default();
-    if let Some(answer) = previous::forward(exchange, &options, &call, body).await? {
-        return Ok(answer);
-    }
-    exchange.service.write(&exchange.caller, options, call).await?.result?;
+    let call = WriteCall::policy(bucket, policy);
+    let served = exchange.service.write(&exchange.caller, CallOptions::default(), call).await;
+    let result = served.and_then(|served| served.result);
+    act.end(result.as_ref().err().map(|error| &error.problem.detail));
+    result?;
     Ok(no_content())
 }
 
 async fn read(exchange: &Exchange<'_>, bucket: &Bucket) -> Result<Answer, ApiError> {
     let options = CallOptions::default();
     let call = ReadCall::policy(bucket);
-    if let Some(answer) = previous::forward(exchange, &options, &call, &Bytes::new()).await? {
-        return Ok(answer);
-    }
     let found = exchange.service.read(&exchange.caller, options, &call).await?.result?.found.read.value;
     let policy = found.as_ref().map(Policy::of).unwrap_or_default();
     Ok(answer::json(&policy_view(bucket.as_str(), Some(found.is_some()), &policy)))
@@ -148,9 +133,6 @@ pub(super) async fn list(exchange: &Exchange<'_>) -> Result<Answer, ApiError> {
     }
     let options = CallOptions::default();
     let call = ListCall { bucket: Bucket::policies(), query };
-    if let Some(answer) = previous::forward(exchange, &options, &call, &Bytes::new()).await? {
-        return Ok(answer);
-    }
     let page = service.list(caller, options, &call).await?.result?;
     let found: Vec<(String, Policy)> = page.entries.iter().filter_map(named_policy).collect();
     let buckets = found.iter().map(|(bucket, policy)| policy_view(bucket, None, policy)).collect();

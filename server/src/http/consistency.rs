@@ -78,11 +78,7 @@ pub(super) fn take_level(parameters: &mut Parameters) -> Result<Consistency, Api
 
 /// Returns the options of a request with a session.
 pub(super) fn options(exchange: &Exchange<'_>, consistency: Consistency) -> Result<CallOptions, ApiError> {
-    Ok(CallOptions {
-        consistency,
-        session: session(&exchange.parts.headers)?,
-        shards: exchange.shards.clone(),
-    })
+    Ok(CallOptions { consistency, session: session(&exchange.parts.headers)?, shards: None })
 }
 
 /// Reads the session token in some headers.

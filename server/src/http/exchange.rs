@@ -6,7 +6,6 @@ use super::parameters::Parameters;
 use crate::auth::Caller;
 use crate::net::Arrival;
 use crate::service::Service;
-use crate::service::request::ShardSet;
 use hyper::Method;
 use hyper::http::request::Parts;
 
@@ -17,8 +16,6 @@ pub(super) enum Entrance {
     Client(Arrival),
     /// The administration socket.
     AdminSocket,
-    /// A stream of another node.
-    Peer,
 }
 
 impl Entrance {
@@ -41,24 +38,17 @@ pub(super) struct Exchange<'a> {
     pub(super) parts: &'a Parts,
     pub(super) entrance: Entrance,
     pub(super) caller: Caller,
-    /// The shards for which a peer asks; `None` for all.
-    pub(super) shards: Option<ShardSet>,
-    /// True if the version switch was made before the request came. Until then other nodes may
-    /// understand only HTTP.
-    pub(super) is_switched: bool,
 }
 
 impl<'a> Exchange<'a> {
     /// Begins an exchange. A client is anonymous until its token is checked.
-    pub(super) fn new(app: &'a App, parts: &'a Parts, entrance: Entrance, shards: Option<ShardSet>) -> Self {
+    pub(super) fn new(app: &'a App, parts: &'a Parts, entrance: Entrance) -> Self {
         let service = &app.service;
         let caller = match entrance {
-            Entrance::Peer => Caller::Peer,
             Entrance::AdminSocket => Caller::Administrator,
             Entrance::Client(_) => Caller::Anonymous,
         };
-        let is_switched = service.node.membership().version().is_switched();
-        Exchange { app, service, parts, entrance, caller, shards, is_switched }
+        Exchange { app, service, parts, entrance, caller }
     }
 
     /// Parses the query, which may have the parameters `known`.

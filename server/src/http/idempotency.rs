@@ -1,8 +1,8 @@
 //! The header `Idempotency-Key`: a client may send a write with a key several times, to any nodes.
 //!
-//! A key's *name* is a hash of the whole key, and of the position in a batch. The previous release
-//! took the low half of a UUID and added the position. Receipts store the names, and all nodes must
-//! name a request alike. So the time in the key selects the rule, as decided at the version switch.
+//! A key's *name* is a hash of the whole key, and of the position in a batch. Format 8 took the
+//! low half of a UUID and added the position. Receipts store the names, and all nodes must name a
+//! request alike. So the time in the key selects the name, by the cluster's [`KeyRule`].
 
 use super::answer::ApiError;
 use super::parameters;
@@ -11,7 +11,7 @@ use hyper::http::request::Parts;
 use meridian_api::error::Code;
 use meridian_api::header;
 use meridian_core::idempotency::{IdempotencyKey, KeyedRequest};
-use meridian_core::version::Version;
+use meridian_core::version::KeyRule;
 use uuid::Uuid;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
@@ -27,16 +27,16 @@ const WRONG_UNIT_FROM_MS: u64 = 100_000_000_000_000;
 ///
 /// # Errors
 /// 400 if the key does not contain the time at which it was made.
-pub(super) fn keyed(version: Version, parts: &Parts, body: &[u8]) -> Result<Option<KeyedRequest>, ApiError> {
-    Ok(key(version, parts)?.map(|key| KeyedRequest { key, body: hash(parts, body) }))
+pub(super) fn keyed(rule: KeyRule, parts: &Parts, body: &[u8]) -> Result<Option<KeyedRequest>, ApiError> {
+    Ok(key(rule, parts)?.map(|key| KeyedRequest { key, body: hash(parts, body) }))
 }
 
 /// Like [`keyed`], without the hash of the request.
-pub(super) fn key(version: Version, parts: &Parts) -> Result<Option<IdempotencyKey>, ApiError> {
+pub(super) fn key(rule: KeyRule, parts: &Parts) -> Result<Option<IdempotencyKey>, ApiError> {
     let mut keys = parts.headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(key) = keys.next() else { return Ok(None) };
     let text = key.to_str().ok().filter(|_| keys.next().is_none());
-    let key = text.and_then(|text| parse(version, text)).ok_or_else(|| {
+    let key = text.and_then(|text| parse(rule, text)).ok_or_else(|| {
         let detail = "the header Idempotency-Key must be given once, as a UUIDv7 or as SECONDS:NAME, with the \
                       seconds from 1970 to the first attempt and 1 to 200 printable characters. A random \
                       UUID needs the time before it, like `$(date +%s):$(uuidgen)`";
@@ -51,9 +51,9 @@ pub(super) fn key(version: Version, parts: &Parts) -> Result<Option<IdempotencyK
 }
 
 /// Returns the name of an operation in a batch with a key.
-pub(super) fn at_operation(version: Version, batch: KeyedRequest, position: usize) -> KeyedRequest {
+pub(super) fn at_operation(rule: KeyRule, batch: KeyedRequest, position: usize) -> KeyedRequest {
     let IdempotencyKey { time_ms, name } = batch.key;
-    let name = if version.hashes_key(time_ms) && position > 0 {
+    let name = if rule.hashes(time_ms) && position > 0 {
         xxh3_64(&(u128::from(name) << 64 | position as u128).to_be_bytes())
     } else {
         name.wrapping_add(position as u64)
@@ -61,12 +61,12 @@ pub(super) fn at_operation(version: Version, batch: KeyedRequest, position: usiz
     KeyedRequest { key: IdempotencyKey { time_ms, name }, ..batch }
 }
 
-fn parse(version: Version, text: &str) -> Option<IdempotencyKey> {
+fn parse(rule: KeyRule, text: &str) -> Option<IdempotencyKey> {
     let bare = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
     if let Ok(uuid) = Uuid::try_parse(bare) {
         // The first 48 bits are the time in milliseconds.
         let time_ms = (uuid.as_u128() >> 80) as u64;
-        let name = if version.hashes_key(time_ms) { xxh3_64(uuid.as_bytes()) } else { uuid.as_u128() as u64 };
+        let name = if rule.hashes(time_ms) { xxh3_64(uuid.as_bytes()) } else { uuid.as_u128() as u64 };
         return (uuid.get_version_num() == 7).then_some(IdempotencyKey { time_ms, name });
     }
     let (seconds, name) = bare.split_once(':')?;
@@ -101,15 +101,14 @@ fn hash(parts: &Parts, body: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::version::Switch;
     use std::collections::BTreeSet;
 
-    const NEW: Version = Version::Switched(Switch::FROM_START);
+    const NEW: KeyRule = KeyRule::FROM_START;
 
     /// Returns the name of a key, and those of the first two operations of a batch with it.
-    fn names(version: Version, text: &str) -> [u64; 3] {
-        let keyed = KeyedRequest { key: parse(version, text).unwrap(), body: 0 };
-        [keyed, at_operation(version, keyed, 0), at_operation(version, keyed, 1)].map(|keyed| keyed.key.name)
+    fn names(rule: KeyRule, text: &str) -> [u64; 3] {
+        let keyed = KeyedRequest { key: parse(rule, text).unwrap(), body: 0 };
+        [keyed, at_operation(rule, keyed, 0), at_operation(rule, keyed, 1)].map(|keyed| keyed.key.name)
     }
 
     #[test]
@@ -120,12 +119,12 @@ mod tests {
     }
 
     #[test]
-    fn keys_from_before_the_switch_keep_their_names() {
+    fn keys_of_format_8_keep_their_names() {
         let key = "0198c7f2-9c00-7000-8000-0123456789ab";
-        let from = |hashed_from_ms| Version::Switched(Switch { founded_ms: 0, hashed_from_ms });
+        let from = |hashed_from_ms| KeyRule { founded_ms: 0, hashed_from_ms };
         let low = 0x8000_0123_4567_89ab;
-        for version in [Version::Previous, Version::Switched(Switch::UNHEARD), from(0x0198_c7f2_9c01)] {
-            assert_eq!(names(version, key), [low, low, low + 1]);
+        for rule in [KeyRule::UNHEARD, from(0x0198_c7f2_9c01)] {
+            assert_eq!(names(rule, key), [low, low, low + 1]);
         }
         let hashed = names(from(0x0198_c7f2_9c00), key);
         assert_eq!(hashed, names(NEW, key));

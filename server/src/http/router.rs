@@ -7,7 +7,7 @@ use super::exchange::{Entrance, Exchange};
 use super::route::{self, Resource};
 use super::{
     admission, backup, batch, body, buckets, cluster, contents, dashboard, guard, inspect, kv, openapi,
-    previous, proxies, strong, tokens, watch,
+    proxies, strong, tokens, watch,
 };
 use crate::service::Service;
 use hyper::body::{Body as _, Incoming};
@@ -29,14 +29,11 @@ const ACCESS_CONTROL_REQUEST_METHOD: HeaderName = HeaderName::from_static("acces
 const TEXT: &str = "text/plain; charset=utf-8";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Answers a request, which comes from a client or was forwarded by a peer.
+/// Answers a request.
 pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entrance) -> Answer {
     let began = Instant::now();
-    let (mut parts, mut body) = request.into_parts();
-    // From a client it is an unknown header, which is refused.
-    let shards =
-        if matches!(entrance, Entrance::Peer) { previous::take_shards(&mut parts.headers) } else { None };
-    let mut exchange = Exchange::new(app, &parts, entrance, shards);
+    let (parts, mut body) = request.into_parts();
+    let mut exchange = Exchange::new(app, &parts, entrance);
     let (result, is_shared) = match check_head(app, &parts, entrance) {
         Ok(()) if dashboard::has(parts.uri.path()) => (dashboard::respond(&exchange), false),
         Ok(()) => (respond(&mut exchange, &mut body).await, true),
@@ -82,16 +79,14 @@ pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entr
 
 fn check_head(app: &App, parts: &Parts, entrance: Entrance) -> Result<(), ApiError> {
     guard::check_size(parts)?;
-    if !matches!(entrance, Entrance::Peer) {
-        // A page that rebinds its name to this machine has no token.
-        let is_guarded = entrance.needs_loopback_host() && !app.service.access.is_required();
-        if is_guarded {
-            guard::check_host(parts)?;
-        }
-        // Browsers send `Origin` for a module, also behind a proxy that changes `Host`.
-        if !dashboard::has(parts.uri.path()) {
-            guard::check_origin(parts, entrance, |origin| app.limits.lists_origin(origin))?;
-        }
+    // A page that rebinds its name to this machine has no token.
+    let is_guarded = entrance.needs_loopback_host() && !app.service.access.is_required();
+    if is_guarded {
+        guard::check_host(parts)?;
+    }
+    // Browsers send `Origin` for a module, also behind a proxy that changes `Host`.
+    if !dashboard::has(parts.uri.path()) {
+        guard::check_origin(parts, entrance, |origin| app.limits.lists_origin(origin))?;
     }
     Ok(())
 }

@@ -1,10 +1,12 @@
 //! The sources of requests: the ports, the administration socket, and the peers.
 
 use super::app::App;
-use super::{admin, connection, forwarded};
+use super::{admin, connection};
 use crate::net::{Listener, Port, Workers};
 use crate::node::replies::ReplyQueue;
-use crate::peers::ForwardedCall;
+use crate::peers::CallStream;
+use crate::service::error::ServiceError;
+use crate::service::peer;
 use futures_util::future::{BoxFuture, try_join, try_join_all};
 use meridian_api::error::Code;
 use std::path::Path;
@@ -20,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 pub(crate) fn serve(
     ports: Vec<Port>,
     data_dir: &Path,
-    calls: mpsc::UnboundedReceiver<ForwardedCall>,
+    calls: mpsc::UnboundedReceiver<CallStream>,
     app: &Arc<App>,
     queues: Vec<ReplyQueue>,
     others: impl FnOnce(Workers<Arc<App>>, watch::Receiver<bool>) -> BoxFuture<'static, anyhow::Result<()>>,
@@ -44,18 +46,28 @@ pub(crate) fn serve(
 /// Serves forwarded requests until the node stops. Then refuses them, so that the peers use other
 /// nodes, until the connections to the peers are closed.
 async fn serve_peers(
-    mut calls: mpsc::UnboundedReceiver<ForwardedCall>,
+    mut calls: mpsc::UnboundedReceiver<CallStream>,
     mut workers: Workers<Arc<App>>,
     mut stopped: watch::Receiver<bool>,
 ) {
     loop {
         tokio::select! {
-            Some(call) = calls.recv() => workers.spawn(|app| forwarded::serve(app, call)),
+            Some(call) = calls.recv() => workers.spawn(|app| serve_call(app, call)),
             _ = stopped.changed() => break,
         }
     }
     drop(workers);
     while let Some(call) = calls.recv().await {
-        tokio::spawn(forwarded::refuse(call, Code::NotReady, "the node is stopping: use another node"));
+        let error = ServiceError::new(Code::NotReady, "the node is stopping: use another node");
+        tokio::spawn(peer::refuse(call, error));
     }
+}
+
+/// Answers a call that a peer forwards. It takes a slot, as a connection does.
+async fn serve_call(app: Arc<App>, call: CallStream) {
+    let Some(_slot) = app.slots.take().await else {
+        let error = ServiceError::new(Code::Overloaded, "too many requests are open: use another node");
+        return peer::refuse(call, error).await;
+    };
+    Box::pin(peer::serve(&app.service, call)).await;
 }

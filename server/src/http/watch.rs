@@ -4,7 +4,7 @@ use super::answer::{self, Answer, ApiError};
 use super::exchange::{Entrance, Exchange};
 use super::kv::list::key_entry;
 use super::parameters::{self, Parameters};
-use super::{inspect, names, previous};
+use super::{inspect, names};
 use crate::auth::Caller;
 use crate::net::backlog::{Evicted, PIECE_BYTES, Unsent};
 use crate::node::dropped;
@@ -14,7 +14,7 @@ use crate::service::request::{CallOptions, Since, WatchCall};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::Method;
-use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
+use hyper::header::ACCEPT;
 use meridian_api::error::Code;
 use meridian_api::kv::WATCH_ROOT;
 use meridian_api::listing::KeyEntry;
@@ -31,23 +31,14 @@ const LAST_EVENT_ID: &str = "last-event-id";
 /// taken the last ones.
 pub(super) async fn respond(exchange: &Exchange<'_>, bucket: &str) -> Result<Answer, ApiError> {
     let call = parse(exchange, bucket)?;
-    let options = CallOptions { shards: exchange.shards.clone(), ..CallOptions::default() };
-    let feed = match previous::watch(exchange, &options, &call).await? {
-        Some(feed) => feed,
-        None => exchange.service.watch(&exchange.caller, options, &call).await?,
-    };
+    let feed = exchange.service.watch(&exchange.caller, CallOptions::default(), &call).await?;
     Ok(stream_answer(exchange, call.selection, feed))
 }
 
 /// Answers with the events of a feed.
 pub(super) fn stream_answer(exchange: &Exchange<'_>, selection: Selection, feed: Feed) -> Answer {
     let text = EventText { service: exchange.service.clone(), selection, feed, unsent: None };
-    let mut answer = answer::events(stream::try_unfold(text, EventText::next).map_err(io::Error::other));
-    if matches!(exchange.entrance, Entrance::Peer) {
-        // The previous release relays only this exact type as a stream.
-        answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-    }
-    answer
+    answer::events(stream::try_unfold(text, EventText::next).map_err(io::Error::other))
 }
 
 /// Answers an error. `EventSource` gives up for good at any status but 200. So it gets an error

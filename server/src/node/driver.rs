@@ -34,7 +34,6 @@ use meridian_core::id::{NodeId, OriginId, RequestId};
 use meridian_core::node::{Condition, Config, Input, Node, Now, Operation, Output, Request, Room, Wait};
 use meridian_core::path::Path;
 use meridian_core::replica::write::Write;
-use meridian_core::rows::FORMAT;
 use meridian_core::storage::StorageError;
 use meridian_core::strong::StrongAnswer;
 use meridian_redis::job::Run;
@@ -88,7 +87,8 @@ impl Threads {
     }
 }
 
-/// Starts the threads of an opened node. `on_end` is called when one of them ends.
+/// Starts the threads of an opened node, whose format the data directory must have. `on_end` is
+/// called when one of them ends.
 ///
 /// # Errors
 /// The disk failed, or a thread cannot be started.
@@ -102,9 +102,6 @@ pub fn start(
     on_end: impl Fn() + Clone + Send + 'static,
 ) -> anyhow::Result<(NodeHandle, Threads)> {
     let first = node.end_turn();
-    if node.is_switched() {
-        data_dir.raise_format()?;
-    }
     rocks.write_batch(&first.batch)?;
     rocks.sync_wal()?;
     data_dir.record_synced(rocks.version()).context("cannot write the file SYNCED")?;
@@ -387,10 +384,11 @@ impl Driver {
     /// Ends the turn, writes its batch without a sync, and matches its replies with their requests.
     fn write(&mut self, waiting: &mut Vec<PendingReply>) -> anyhow::Result<WrittenTurn> {
         let turn = self.node.end_turn();
-        if self.node.is_switched() && !self.membership.version().is_switched() {
-            self.data_dir.raise_format()?;
+        let format = self.node.versions().own().format_written();
+        if format > self.membership.version().format_written() {
+            self.data_dir.raise_format(format)?;
             tracing::info!(
-                "switched to data format {FORMAT}: earlier releases refuse this directory from now on"
+                "switched to data format {format}: earlier releases refuse this directory from now on"
             );
         }
         if self.node.has_lost_disk() && !self.membership.readiness().has_lost_disk() {

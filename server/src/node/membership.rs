@@ -258,15 +258,17 @@ impl Membership {
 
     /// Takes what the node knows about the coordinator, other clusters and versions.
     pub(crate) fn update(&self, node: &Node) {
-        if self.notice.load().as_deref() != Some(&node.version_notice()) {
-            self.notice.store(Some(Arc::new(node.version_notice())));
+        let versions = node.versions();
+        let notice = versions.notice(node.map());
+        if self.notice.load().as_deref() != Some(&notice) {
+            self.notice.store(Some(Arc::new(notice)));
         }
-        let waits_for = if node.is_switched() { BTreeSet::new() } else { node.switch_waits_for() };
+        let waits_for = versions.waits_for(node.map());
         if **self.switch_waits_for.load() != waits_for {
             self.switch_waits_for.store(Arc::new(waits_for));
         }
-        if *self.is_joining.borrow() != node.is_joining() {
-            self.is_joining.send_replace(node.is_joining());
+        if *self.is_joining.borrow() != versions.is_joining() {
+            self.is_joining.send_replace(versions.is_joining());
         }
         if self.coordinator() != node.leader() {
             self.coordinator.store(node.leader().map(Arc::new));

@@ -1,6 +1,6 @@
 //! The configuration of the connections to peers.
 
-use super::call::ForwardedCall;
+use super::call::CallStream;
 use super::congestion::CongestionControl;
 use crate::identity::Bundle;
 use meridian_api::cluster::Role;
@@ -38,5 +38,5 @@ pub struct PeerConfig {
     /// its peers must not copy from it.
     pub is_incomplete: bool,
     /// Receives the calls that peers forward.
-    pub calls: mpsc::UnboundedSender<ForwardedCall>,
+    pub calls: mpsc::UnboundedSender<CallStream>,
 }

@@ -12,7 +12,7 @@ use meridian_api::cluster::Role;
 use meridian_core::codec::Encode as _;
 use meridian_core::id::{Dot, NodeId, OriginId};
 use meridian_core::name::{Bucket, Key};
-use meridian_core::version::{Version, VersionNotice};
+use meridian_core::version::{FORMAT, Version, VersionNotice};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use uuid::Uuid;
@@ -81,15 +81,14 @@ fn some_frames() -> Vec<Vec<u8>> {
 /// A hello is accepted only from its sender, and in the same cluster.
 fn hello(bytes: &[u8]) -> bool {
     let peer = member("n2", 1).node();
-    let Ok(Greeting { member, .. }) = handshake().check(peer, bytes, Version::Previous) else { return false };
+    let Ok(Greeting { member, .. }) = handshake().check(peer, bytes, Version::OPEN) else { return false };
     assert!(member.node() == peer && member.name == "n2" && member.is_valid(&cluster()));
     true
 }
 
 fn some_hellos() -> Vec<Vec<u8>> {
-    [1, u64::MAX]
-        .map(|version| handshake().hello(&member("n2", version), VersionNotice::PREVIOUS_RELEASE))
-        .into()
+    let notice = VersionNotice { version: Version::OPEN, format_max: FORMAT, founder: OriginId(3) };
+    [1, u64::MAX].map(|version| handshake().hello(&member("n2", version), notice)).into()
 }
 
 /// A member list stays within its limit and has only valid members. A node's own entry always wins.

@@ -253,10 +253,8 @@ impl PeersState {
         self.publish_claim();
         let members = self.shared_members(&self.table());
         tokio::spawn(link::send_members(connection.clone(), members));
-        let node = self.node.clone();
-        let is_switched = move || node.membership().version().is_switched();
         let bundles = self.endpoint.bundles.clone();
-        tokio::spawn(trust::supervise(connection.clone(), peer, name.clone(), bundles, is_switched));
+        tokio::spawn(trust::supervise(connection.clone(), peer, name.clone(), bundles));
         tokio::spawn(link::serve(self.clone(), peer, name, terms, connection, queues, peer_is_up));
         Ok(())
     }

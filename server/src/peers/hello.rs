@@ -7,16 +7,15 @@ use crate::identity::Cluster;
 use meridian_core::codec::Encode as _;
 use meridian_core::id::{NodeId, OriginId};
 use meridian_core::name::ShardCount;
-use meridian_core::rows::FORMAT;
-use meridian_core::version::{Version, VersionNotice};
+use meridian_core::version::{FORMAT, FORMAT_OLDEST, Version, VersionNotice};
 use quinn::VarInt;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
 /// The newest version of the protocol.
-const PROTOCOL: u16 = 3;
+const PROTOCOL: u16 = 4;
 /// The protocol of the previous release. A node supports it until the version switch.
-pub(super) const PROTOCOL_PREVIOUS: u16 = 2;
+pub(super) const PROTOCOL_PREVIOUS: u16 = 3;
 /// Maximum bytes of a hello. A longer one ends the connection.
 pub(super) const HELLO_BYTES_MAX: usize = 16 << 10;
 
@@ -36,10 +35,12 @@ pub(super) struct Hello {
     run: String,
     /// Entry of the sender in the member list.
     pub(super) member: Member,
-    /// Name of the sender's build. Protocol 2 has none.
+    /// Name of the sender's build.
     build: Option<String>,
-    /// The sender's encoded [`VersionNotice`]. Protocol 2 has none.
+    /// The sender's encoded [`VersionNotice`] for protocol 3, if it supports that.
     notice: Option<Vec<u8>>,
+    /// The same for later protocols.
+    version: Option<Vec<u8>>,
 }
 
 /// The content of a valid hello.
@@ -54,7 +55,7 @@ pub(super) struct Greeting {
 /// The program that a node runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Build {
-    /// Its version, with the newest data format that it reads. The previous release tells none.
+    /// Its version, with the newest data format that it reads.
     pub name: Option<String>,
     /// The newest version of the protocol that it has in common with this node.
     pub protocol: u16,
@@ -128,7 +129,11 @@ impl CloseReason {
             CloseReason::Replaced => "replaced by another connection",
             CloseReason::NameInUse => "another process with this node's name is connected",
             CloseReason::OtherSecret => "different cluster secrets",
-            CloseReason::NoCommonVersion => "no common version of the protocol: upgrade the older node",
+            CloseReason::NoCommonVersion => {
+                "no common version of the protocol: upgrade the older node. Nodes of data format 8 or earlier \
+                 cannot run beside this release: stop them all and upgrade them, or first let the release 49ff53d \
+                 switch them to format 9"
+            }
             CloseReason::OtherIdentity => "the certificate belongs to another node",
             CloseReason::Untrusted => "the certificate is revoked or no longer trusted",
             CloseReason::OtherShards => "different numbers of shards",
@@ -161,7 +166,8 @@ impl Handshake {
             run: format!("{:x}", self.run.0),
             member: own.clone(),
             build: Build::own().name,
-            notice: Some(notice.to_bytes()),
+            notice: notice.for_previous_release().map(|notice| notice.to_bytes()),
+            version: Some(notice.to_bytes()),
         };
         serde_json::to_vec(&hello).expect("strings and numbers are serializable")
     }
@@ -191,11 +197,12 @@ impl Handshake {
             return Err(CloseReason::OtherHash);
         }
         let run = u64::from_str_radix(&hello.run, 16).map_err(|_| CloseReason::Invalid)?;
-        let notice = if protocol == PROTOCOL_PREVIOUS {
-            VersionNotice::PREVIOUS_RELEASE
-        } else {
-            VersionNotice::from_bytes(&hello.notice.unwrap_or_default()).map_err(|_| CloseReason::Invalid)?
-        };
+        let notice = if protocol == PROTOCOL_PREVIOUS { hello.notice } else { hello.version };
+        let notice =
+            VersionNotice::from_bytes(&notice.unwrap_or_default()).map_err(|_| CloseReason::Invalid)?;
+        if notice.version.format == FORMAT_OLDEST {
+            return Err(CloseReason::NoCommonVersion);
+        }
         let build = Build { name: hello.build, protocol };
         Ok(Greeting { member: hello.member, run: OriginId(run), build, notice })
     }
@@ -212,14 +219,14 @@ impl Handshake {
 mod tests {
     use super::*;
     use meridian_api::cluster::Role;
-    use meridian_core::version::Switch;
+    use meridian_core::version::FORMAT_PREVIOUS;
     use uuid::Uuid;
 
-    const BEFORE: Version = Version::Previous;
-    const AFTER: Version = Version::Switched(Switch::FROM_START);
+    const BEFORE: Version = Version::of(FORMAT_PREVIOUS);
+    const AFTER: Version = Version::of(FORMAT);
 
     fn notice(version: Version) -> VersionNotice {
-        VersionNotice { version, holds: false, founder: OriginId(3) }
+        VersionNotice { version, format_max: FORMAT, founder: OriginId(3) }
     }
 
     fn handshake(secret: u8) -> Handshake {
@@ -249,26 +256,27 @@ mod tests {
     }
 
     #[test]
-    fn protocol_2_is_supported_until_the_switch() {
+    fn protocol_3_is_supported_until_the_switch() {
         let ours = handshake(1);
         let n1 = member(&ours, "n1");
         let hello = |version| String::from_utf8(ours.hello(&n1, notice(version))).unwrap();
-        assert!(hello(BEFORE).contains("[2,3]") && hello(AFTER).contains("[3,3]"));
+        assert!(hello(BEFORE).contains("[3,4]") && hello(AFTER).contains("[4,4]"));
         let agreed = |hello: &str, own| {
             let greeting = ours.check(n1.node(), hello.as_bytes(), own)?;
             Ok((greeting.build.protocol, greeting.notice))
         };
-        let with = |versions| hello(BEFORE).replace("[2,3]", versions);
-        let previous = with("[2,2]").split_once(",\"build\"").unwrap().0.to_owned() + "}";
-        assert_eq!(agreed(&previous, BEFORE), Ok((2, VersionNotice::PREVIOUS_RELEASE)));
-        assert_eq!(agreed(&previous, AFTER), Err(CloseReason::NoCommonVersion));
-        assert_eq!(agreed(&previous.replace("[2,2]", "[2,3]"), BEFORE), Err(CloseReason::Invalid));
-        assert_eq!(agreed(&hello(BEFORE), AFTER), Ok((3, notice(BEFORE))));
-        assert_eq!(agreed(&hello(AFTER), BEFORE), Ok((3, notice(AFTER))));
-        for versions in ["[1,1]", "[4,5]", "[3,2]"] {
+        let with = |versions| hello(BEFORE).replace("[3,4]", versions);
+        let previous = notice(BEFORE).for_previous_release().unwrap();
+        assert_eq!(agreed(&with("[3,3]"), BEFORE), Ok((3, previous)));
+        assert_eq!(agreed(&with("[3,3]"), AFTER), Err(CloseReason::NoCommonVersion));
+        let held = hello(Version::of(FORMAT_OLDEST)).replace("[3,4]", "[2,3]");
+        assert_eq!(agreed(&held, BEFORE), Err(CloseReason::NoCommonVersion));
+        assert_eq!(agreed(&hello(BEFORE), AFTER), Ok((4, notice(BEFORE))));
+        assert_eq!(agreed(&hello(AFTER), BEFORE), Ok((4, notice(AFTER))));
+        for versions in ["[2,2]", "[5,6]", "[4,3]"] {
             assert_eq!(agreed(&with(versions), BEFORE), Err(CloseReason::NoCommonVersion));
         }
-        let later = with("[3,4]").replacen('{', "{\"more\":1,", 1);
-        assert_eq!(agreed(&later, AFTER), Ok((3, notice(BEFORE))), "fields of a later version are ignored");
+        let later = with("[4,5]").replacen('{', "{\"more\":1,", 1);
+        assert_eq!(agreed(&later, AFTER), Ok((4, notice(BEFORE))), "fields of a later version are ignored");
     }
 }

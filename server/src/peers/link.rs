@@ -7,7 +7,6 @@
 //! | unidirectional | 3 | like 1, but compressed (`messages`) |
 //! | bidirectional | 1 | a request for the version vectors; the answer is one frame |
 //! | bidirectional | 2 | a request to inspect a key (`inspect`); a frame for request and answer |
-//! | bidirectional | 3 | an HTTP request that the peer forwards, and the answer, as over TCP |
 //! | bidirectional | 4 | a request for the state of the node (`status`); the answer is one frame |
 //! | bidirectional | 5 | a call of the service that the peer forwards, and the answer, in frames |
 //! | bidirectional | 16 | a request for the newest certificate (`trust`); the answer is one frame |
@@ -15,9 +14,9 @@
 //!
 //! A stream of an unknown kind is refused, and the connection goes on.
 
-use super::call::{CallStream, Forwarding};
+use super::call::CallStream;
 use super::frame::{self, FRAME_BYTES_MAX};
-use super::hello::{CloseReason, PROTOCOL_PREVIOUS};
+use super::hello::CloseReason;
 use super::messages::{self, SendTerms};
 use super::{Member, PeersState, inspect, status, topics, trust};
 use crate::node::outbox::{Lane, Queues};
@@ -35,7 +34,6 @@ use tokio::task::JoinSet;
 
 const MEMBERS: u8 = 2;
 const VECTORS: u8 = 1;
-const HTTP: u8 = 3;
 const CALL: u8 = 5;
 /// Maximum bytes of a member list. A longer one ends the connection.
 const MEMBERS_BYTES_MAX: usize = 256 << 10;
@@ -68,9 +66,7 @@ pub(super) async fn serve(
         reader.await
     });
     tasks.spawn(answer_requests(shared.clone(), peer, connection.clone()));
-    if terms.protocol != PROTOCOL_PREVIOUS {
-        tasks.spawn(topics::tell(shared.clone(), connection.clone()));
-    }
+    tasks.spawn(topics::tell(shared.clone(), connection.clone()));
     let reason = tokio::select! {
         error = connection.closed() => error.to_string(),
         Some(ended) = tasks.join_next() => match ended {
@@ -208,10 +204,9 @@ async fn answer_request(
             status::answer(&shared, send).await;
             Ok(())
         }
-        HTTP | CALL => {
-            let forwarding = if kind == CALL { Forwarding::Frames } else { Forwarding::Http };
+        CALL => {
             // The receiver lives as long as the process.
-            let _ended = shared.calls.send((forwarding, tokio::io::join(receive, send)));
+            let _ended = shared.calls.send(tokio::io::join(receive, send));
             Ok(())
         }
         kind => {
@@ -231,9 +226,9 @@ pub(super) async fn ask_vectors(connection: &Connection) -> anyhow::Result<Vecto
 }
 
 /// Opens a stream for a call to a peer.
-pub(super) async fn open_call(connection: &Connection, forwarding: Forwarding) -> anyhow::Result<CallStream> {
+pub(super) async fn open_call(connection: &Connection) -> anyhow::Result<CallStream> {
     let (mut send, receive) = connection.open_bi().await?;
-    send.write_all(&[if forwarding == Forwarding::Frames { CALL } else { HTTP }]).await?;
+    send.write_all(&[CALL]).await?;
     Ok(tokio::io::join(receive, send))
 }
 

@@ -13,6 +13,7 @@ use meridian_core::id::NodeId;
 use meridian_core::message::Message;
 use meridian_core::node::Input;
 use meridian_core::report_stream::ReportStream;
+use meridian_core::version::FORMAT_OLDEST;
 use quinn::{Connection, RecvStream, SendStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -55,7 +56,7 @@ pub(super) async fn write(
 ) -> anyhow::Result<()> {
     let queue = queues.of(lane);
     let mut messages = queue.take().await;
-    let compresses = terms.compresses && terms.protocol != PROTOCOL_PREVIOUS && lane != Lane::Coordinator;
+    let compresses = terms.compresses && lane != Lane::Coordinator;
     let mut writer = MessageWriter::open(&connection, lane, compresses).await?;
     let mut dropped: Option<Instant> = None;
     loop {
@@ -65,10 +66,12 @@ pub(super) async fn write(
             connection.close(reason.code(), reason.text().as_bytes());
             bail!(reason.text());
         }
-        if terms.protocol == PROTOCOL_PREVIOUS {
-            messages.retain(|message| !matches!(message, Message::Version(_)));
-        }
-        while let Some(message) = messages.pop_front() {
+        while let Some(mut message) = messages.pop_front() {
+            if let Message::Version(notice) = &mut message
+                && terms.protocol == PROTOCOL_PREVIOUS
+            {
+                *notice = notice.for_previous_release().expect("the switch ends the connection");
+            }
             writer.add(&shared, message)?;
             if writer.frames.len() < WRITE_BYTES && !messages.is_empty() {
                 continue;
@@ -164,6 +167,10 @@ async fn read_frames(
         let bytes = frame::read_body(&mut stream, length).await?;
         shared.metrics.peer_bytes_received.increment(length as u64);
         let message = decode(&bytes).context("invalid message")?;
+        // An empty node of the previous release may take format 8 from another peer.
+        if matches!(message, Message::Version(notice) if notice.version.format == FORMAT_OLDEST) {
+            bail!(CloseReason::NoCommonVersion.text());
+        }
         if message.is_repair() {
             shared.metrics.repair_bytes_received.increment(length as u64);
         }

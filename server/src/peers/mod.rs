@@ -43,7 +43,7 @@ mod status;
 mod table;
 mod trust;
 
-pub use call::{CallStream, ForwardedCall, Forwarding};
+pub use call::CallStream;
 pub use claim::NameClaim;
 pub use config::PeerConfig;
 pub use congestion::CongestionControl;
@@ -371,13 +371,9 @@ impl Peers {
     ///
     /// # Errors
     /// The peer is not connected. Nothing was sent then.
-    pub async fn open_call(&self, peer: NodeId, forwarding: Forwarding) -> Result<CallStream, String> {
-        let is_previous = |build: Build| build.protocol == hello::PROTOCOL_PREVIOUS;
-        if forwarding == Forwarding::Frames && self.build(peer).is_some_and(is_previous) {
-            return Err("the peer runs the previous release".into());
-        }
+    pub async fn open_call(&self, peer: NodeId) -> Result<CallStream, String> {
         let connection = self.0.table().connection(peer).ok_or("not connected")?;
-        link::open_call(&connection, forwarding).await.map_err(|error| error.to_string())
+        link::open_call(&connection).await.map_err(|error| error.to_string())
     }
 
     /// Records that a data node has failed to answer a forwarded request. For a while it comes

@@ -12,10 +12,10 @@ use meridian_core::id::NodeId;
 use std::collections::BTreeSet;
 
 impl PeersState {
-    /// Returns the gateways that have departed. None does before the version switch.
+    /// Returns the gateways that have departed.
     pub(super) fn departed(&self, table: &PeerTable) -> BTreeSet<NodeId> {
         let membership = self.node.membership();
-        let Some(map) = membership.map().filter(|_| membership.version().is_switched()) else {
+        let Some(map) = membership.map() else {
             return BTreeSet::new();
         };
         let is_in_map = |node: &NodeId| map.members.contains_key(node) || map.removed.contains_key(node);

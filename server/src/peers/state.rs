@@ -1,6 +1,6 @@
 //! The state that the tasks of the peers' thread share.
 
-use super::call::ForwardedCall;
+use super::call::CallStream;
 use super::claim::NameClaim;
 use super::endpoint::PeerEndpoint;
 use super::faults::Cuts;
@@ -43,7 +43,7 @@ pub(super) struct PeersState {
     pub(super) is_incomplete: AtomicBool,
     pub(super) is_filling: AtomicBool,
     pub(super) has_met_untagged: AtomicBool,
-    pub(super) calls: mpsc::UnboundedSender<ForwardedCall>,
+    pub(super) calls: mpsc::UnboundedSender<CallStream>,
     pub(super) on_conflict: Box<dyn Fn() + Send + Sync>,
 }
 

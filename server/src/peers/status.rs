@@ -28,8 +28,8 @@ pub struct StatusReport {
     /// The part that clients see.
     #[serde(flatten)]
     pub status: NodeStatus,
-    /// Further facts. The previous release sends none, and ignores them.
-    pub details: Option<StatusDetails>,
+    /// Further facts.
+    pub details: StatusDetails,
 }
 
 /// The facts about a node that clients see only as problems and estimates.
@@ -80,7 +80,7 @@ pub fn milliseconds(time: Duration) -> f64 {
 /// Returns the state of this node.
 pub(super) fn own(shared: &PeersState) -> StatusReport {
     let view = shared.table().view(shared.own, |_| 0);
-    StatusReport { details: Some(details(shared, &view)), status: status(shared, &view) }
+    StatusReport { details: details(shared, &view), status: status(shared, &view) }
 }
 
 fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {

@@ -1,7 +1,7 @@
 //! The streams on which nodes tell each other their subscriptions to channels.
 //!
-//! A node opens the stream with its first subscription, so only after the version switch. It sends
-//! a frame with [`TopicChanges`] after each change, and the peer confirms the version in 8 bytes.
+//! A node opens the stream with its first subscription. It sends a frame with [`TopicChanges`]
+//! after each change, and the peer confirms the version in 8 bytes.
 
 use super::PeersState;
 use super::frame::{self, FRAME_BYTES_MAX};

@@ -33,21 +33,18 @@ pub(super) fn chain_of(connection: &Connection) -> Chain {
     chain.map(|chain| *chain).unwrap_or_default()
 }
 
-/// Closes a connection as soon as its peer has no trusted certificate. Asks for a proof only if
-/// `may_ask` returns true.
+/// Closes a connection as soon as its peer has no trusted certificate.
 pub(super) async fn supervise(
     connection: Connection,
     peer: NodeId,
     name: String,
     mut bundles: watch::Receiver<Arc<Bundle>>,
-    may_ask: impl Fn() -> bool,
 ) {
     let mut chain = chain_of(&connection);
     let error = loop {
         let bundle = bundles.borrow_and_update().clone();
         match bundle.verify(&chain) {
             Ok(_) => {}
-            Err(error) if !may_ask() => break error,
             Err(error) => match timeout(PROOF_TIME_MAX, ask(&connection, peer, &bundle)).await {
                 Ok(Ok(new)) => {
                     tracing::info!(peer = name, "the peer has proved that it has a new certificate");

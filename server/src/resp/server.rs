@@ -2,7 +2,6 @@
 
 use crate::net::Slots;
 use crate::service::Service;
-use meridian_api::error::Code;
 use meridian_redis::error::Error;
 use meridian_redis::lua::ScriptCache;
 use std::convert::Infallible;
@@ -82,7 +81,7 @@ impl RedisServer {
     async fn open(&self, service: &Service) {
         while let Err(error) = service.open_databases().await {
             let detail = &error.problem.detail;
-            let is_loading = matches!(error.problem.code, Code::NotAvailable) || error.problem.status >= 500;
+            let is_loading = error.problem.status >= 500;
             let refusal = Some(format!("{} {detail}", if is_loading { "LOADING" } else { "ERR" }).into());
             if self.refusal.send_replace(refusal.clone()) != refusal && !is_loading {
                 tracing::error!("cannot serve Redis: {detail}");

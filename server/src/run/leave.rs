@@ -18,7 +18,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// shard, which may hold the only record of a revoked token.
 pub(super) async fn leave(service: &Service) {
     let (membership, node) = (service.node.membership(), service.peers.own());
-    if !service.state.is_gateway() || !membership.version().is_switched() || membership.is_removed(node) {
+    if !service.state.is_gateway() || membership.is_removed(node) {
         return;
     }
     let data_nodes = service.peers.data_nodes().into_iter();

@@ -1,4 +1,4 @@
-//! The start on a data directory of the release 87152d8. Core decides how its rows are migrated.
+//! The start on a data directory of format 4 or 8. Core decides how its rows are migrated.
 
 use crate::disk::data_dir::{DataDir, DataDirError};
 use crate::disk::rocks::Rocks;
@@ -7,13 +7,30 @@ use meridian_core::coordinator::Site;
 use meridian_core::id::OriginId;
 use meridian_core::migration::Migration;
 use meridian_core::node::Config;
+use meridian_core::version::{FORMAT, FORMAT_PREVIOUS};
 use std::time::{Duration, Instant};
 
 /// Time between two lines in the log while a migration runs.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Recognises such a directory by its member list, because its database may be unreadable. Records
-/// that the cluster hashes no tags, and gives the members their role. The old binary ignores both.
+/// Refuses `--hold-version` if the binary that wrote the directory could not be put back.
+///
+/// # Errors
+/// Also if the disk failed.
+pub(super) fn check_hold(holds_version: bool, data_dir: &DataDir) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !holds_version || data_dir.format()? >= FORMAT_PREVIOUS,
+        "cannot hold the version: {} has data format 8 or earlier, to which there is no way back. Nothing was \
+         changed. Finish the switch to format 9 with the release 49ff53d first; or stop all nodes, back up their \
+         directories, and start them without --hold-version",
+        data_dir.path().display()
+    );
+    Ok(())
+}
+
+/// Recognises a directory of format 4 by its member list, because its database may be unreadable.
+/// Records that the cluster hashes no tags, and gives the members their role. The old binary
+/// ignores both.
 ///
 /// # Errors
 /// The member list is invalid, or the disk failed.
@@ -49,14 +66,9 @@ pub(super) fn migrate_rows(
     if migration.next_batch(rocks)?.is_none() {
         return Ok(());
     }
-    anyhow::ensure!(
-        !config.holds_version,
-        "cannot hold the version: data of format 4 is migrated to the new format at once. Back up the \
-         directory, and start without --hold-version"
-    );
     tracing::warn!("migrating the data from format 4: the old binary cannot open it afterwards");
     data_dir.mark_untagged()?;
-    data_dir.raise_format()?;
+    data_dir.raise_format(FORMAT)?;
     let began = Instant::now();
     let mut logged = began;
     let mut rows = 0;

@@ -6,7 +6,7 @@ use crate::identity::Bundle;
 use crate::net::{Port, Tls};
 use crate::node::clock;
 use crate::node::handle::NodeHandle;
-use crate::peers::{self, ForwardedCall};
+use crate::peers::{self, CallStream};
 use crate::service::ServiceLimits;
 use meridian_api::cluster::Role;
 use meridian_core::bootstrap;
@@ -58,7 +58,7 @@ pub(super) fn peer_config(
     run: OriginId,
     peer: SocketAddr,
     is_incomplete: bool,
-    calls: mpsc::UnboundedSender<ForwardedCall>,
+    calls: mpsc::UnboundedSender<CallStream>,
 ) -> peers::PeerConfig {
     peers::PeerConfig {
         bundle,

@@ -39,9 +39,6 @@ impl Service {
         options: CallOptions,
         call: BatchCall,
     ) -> Result<Served<BatchReply>, ServiceError> {
-        if options.consistency.level.is_some() {
-            self.check_switched("a batch with a consistency level")?;
-        }
         match self.route(caller, &options, &call).await? {
             Route::Here => self.batch_here(options, call).await,
             Route::Divided => Ok(self.batch_divided(&options, &call.operations).await),

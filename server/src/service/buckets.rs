@@ -25,7 +25,6 @@ impl Service {
         limit: usize,
     ) -> Result<Served<BucketsReply>, ServiceError> {
         let (only, prefix) = caller.readable()?;
-        self.check_switched("the list of buckets")?;
         self.count_buckets(caller, options, &BucketsCall { only, prefix, after, limit }).await
     }
 

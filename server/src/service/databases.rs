@@ -18,10 +18,9 @@ impl Service {
     /// first time needs other nodes: a majority of the holders of each shard.
     ///
     /// # Errors
-    /// [`Code::MembersConflict`] if one of the buckets has keys or a policy, [`Code::NotAvailable`]
-    /// before the version switch, and errors that may pass, like [`Code::NotReady`].
+    /// [`Code::MembersConflict`] if one of the buckets has keys or a policy, and errors that may
+    /// pass, like [`Code::NotReady`].
     pub(crate) async fn open_databases(&self) -> Result<(), ServiceError> {
-        self.check_switched("the Redis protocol")?;
         if local::has_databases(self)? {
             return Ok(());
         }

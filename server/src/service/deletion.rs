@@ -63,7 +63,6 @@ impl Service {
             // The counts of longer and longer prefixes spell out the keys.
             caller.may(Right::Read(&bucket, &prefix))?;
         }
-        self.check_switched("deleting a prefix")?;
         let end = is_one_key.then(|| [&prefix[..], &[0]].concat());
         let query = Query { prefix, end, after, limit, ..Query::default() };
         if self.is_strong(bucket.as_str().as_bytes())? {

@@ -170,12 +170,11 @@ pub(super) async fn wait(
 /// Refuses a call at `region_quorum` for shards that no member in this node's region holds.
 ///
 /// # Errors
-/// 409, and 400 before the version switch.
+/// 409.
 pub(super) fn check_region(
     service: &Service,
     mut shards: impl Iterator<Item = ShardId>,
 ) -> Result<(), ServiceError> {
-    service.check_switched("the level `region_quorum`")?;
     let region = &service.state.region;
     // A gateway that has not met its cluster knows no data node.
     let has_data = |map: &Arc<ClusterMap>| map.members.values().any(|member| member.role == Role::Data);

@@ -32,23 +32,20 @@ impl Service {
             Route::Forward(nodes) => {
                 Ok(self.forward_call(&options, nodes, PeerCall::List(call.clone()), |_| true).await)
             }
-            Route::Divided => {
-                let peer: &AskPeer<'_, _> = &|attempt, shards| {
-                    let frame = call_frame(&options.part(shards), &PeerCall::List(call.clone()));
-                    async move { attempt.ask(&frame).await }.boxed()
-                };
-                self.list_divided(&options, call, peer).await
-            }
+            Route::Divided => self.list_divided(&options, call).await,
         }
     }
 
     /// Answers a call whose route is [`Route::Divided`].
-    pub(crate) async fn list_divided<'a>(
+    async fn list_divided<'a>(
         &'a self,
         options: &'a CallOptions,
         call: &'a ListCall,
-        peer: &AskPeer<'a, ListReply>,
     ) -> Result<Served<ListReply>, ServiceError> {
+        let peer: &AskPeer<'a, _> = &|attempt, shards| {
+            let frame = call_frame(&options.part(shards), &PeerCall::List(call.clone()));
+            async move { attempt.ask(&frame).await }.boxed()
+        };
         let began_ms = clock::mono_ms();
         let here: &AskHere<'a, _> = &|shards| self.list_here(options.part(shards), call).boxed();
         let PartAnswers { parts, session } = self.ask_all(options, self.all_shards(), true, here, peer).await;

@@ -9,7 +9,7 @@ use super::request::CallOptions;
 use super::state::Service;
 use super::wire::{self, Wire};
 use crate::net::budget::Share;
-use crate::peers::{CallStream, DataNode, Forwarding, frame};
+use crate::peers::{CallStream, DataNode, frame};
 use futures_util::StreamExt as _;
 use std::io;
 use std::pin::pin;
@@ -36,7 +36,7 @@ pub(crate) struct Attempt<'a> {
     pub(super) options: &'a CallOptions,
     pub(super) node: DataNode,
     /// True if the call changes nothing.
-    pub(crate) is_read: bool,
+    pub(super) is_read: bool,
     /// True if another node can be asked after this one may have applied the call.
     pub(super) has_alternative: bool,
     /// Time that the node may need for a long call. It is added to [`PATIENCE`].
@@ -83,7 +83,7 @@ impl Attempt<'_> {
 
     /// Ends a feed when its node gets cut off from the others, and so would stay silent. A node
     /// that is cut off already was chosen because no other one holds the keys.
-    pub(crate) fn while_current(self, feed: Feed) -> Feed {
+    fn while_current(self, feed: Feed) -> Feed {
         let (peers, node) = (self.service.peers.clone(), self.node.id);
         let mut was_outdated = peers.is_outdated(node);
         let outdated = async move {
@@ -100,7 +100,7 @@ impl Attempt<'_> {
     }
 
     async fn exchange<T: Wire>(self, frame: &[u8]) -> Result<(Served<T>, CallStream), ServiceError> {
-        let mut stream = self.open(Forwarding::Frames).await?;
+        let mut stream = self.open().await?;
         let length = self.answer(async {
             write_frame(&mut stream, frame).await?;
             stream.read_u32().await
@@ -112,16 +112,13 @@ impl Attempt<'_> {
     }
 
     /// Opens the stream. If that fails, nothing was sent.
-    pub(crate) async fn open(self, forwarding: Forwarding) -> Result<CallStream, ServiceError> {
-        let opened = timeout(self.patience(), self.service.peers.open_call(self.node.id, forwarding)).await;
+    async fn open(self) -> Result<CallStream, ServiceError> {
+        let opened = timeout(self.patience(), self.service.peers.open_call(self.node.id)).await;
         opened.ok().and_then(Result::ok).ok_or_else(ServiceError::no_data_node)
     }
 
     /// Waits for the beginning of the answer. Gives up early if there is an alternative.
-    pub(crate) async fn answer<T, E>(
-        self,
-        answer: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, ServiceError> {
+    async fn answer<T, E>(self, answer: impl Future<Output = Result<T, E>>) -> Result<T, ServiceError> {
         let mut answer = pin!(answer);
         let mut answered = timeout(self.patience(), answer.as_mut()).await;
         if answered.is_err() && !self.has_alternative {
@@ -133,7 +130,7 @@ impl Attempt<'_> {
     }
 
     /// Takes memory for the answer.
-    pub(crate) fn share(self, bytes: usize) -> Result<Share, ServiceError> {
+    fn share(self, bytes: usize) -> Result<Share, ServiceError> {
         let share = self.service.budget.take_for_answer(bytes).map_err(ServiceError::from);
         share.map_err(|error| if self.is_read { error } else { error.applied() })
     }

@@ -120,20 +120,6 @@ impl Service {
         }
     }
 
-    /// Refuses a feature while peers may be of the previous release, which lacks its calls.
-    pub(super) fn check_switched(&self, feature: &str) -> Result<(), ServiceError> {
-        if self.node.membership().version().is_switched() {
-            return Ok(());
-        }
-        // A node that still fills does not know the version of its cluster.
-        self.check_ready()?;
-        let detail = format!(
-            "{feature} needs the version switch: upgrade all members, and start them without \
-             --hold-version. `meridian cluster status` names the members that the switch waits for"
-        );
-        Err(ServiceError::new(Code::NotAvailable, detail))
-    }
-
     /// Refuses calls while peers refuse this process: its writes would never reach them.
     pub(super) fn check_name(&self) -> Result<(), ServiceError> {
         if self.peers.name_claim() == NameClaim::Refused {

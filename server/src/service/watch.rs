@@ -54,23 +54,20 @@ impl Service {
                     self.forward(&options, nodes, &|attempt| attempt.watch(&frame).boxed(), |_| true).await;
                 Ok(self.merge_feeds(vec![served.result?]))
             }
-            Route::Divided => {
-                let peer: &AskPeer<'_, _> = &|attempt, shards| {
-                    let frame = call_frame(&options.part(shards), &PeerCall::Watch(call.clone()));
-                    async move { attempt.watch(&frame).await }.boxed()
-                };
-                self.watch_divided(&options, call, peer).await
-            }
+            Route::Divided => self.watch_divided(&options, call).await,
         }
     }
 
     /// Answers a call whose route is [`Route::Divided`].
-    pub(crate) async fn watch_divided<'a>(
+    async fn watch_divided<'a>(
         &'a self,
         options: &'a CallOptions,
         call: &'a WatchCall,
-        peer: &AskPeer<'a, Feed>,
     ) -> Result<Feed, ServiceError> {
+        let peer: &AskPeer<'a, _> = &|attempt, shards| {
+            let frame = call_frame(&options.part(shards), &PeerCall::Watch(call.clone()));
+            async move { attempt.watch(&frame).await }.boxed()
+        };
         let detach = |feed| pipe::detach(self.backlog.clone(), feed);
         let here: &AskHere<'a, _> = &move |shards| {
             watcher::open(self, call, shards).map(move |feed| Ok(Served::new(feed.map(detach), None))).boxed()
@@ -81,7 +78,7 @@ impl Service {
 
     /// Merges the feeds of nodes that together serve all shards. The result ends with the first of
     /// them, or when this node stops.
-    pub(crate) fn merge_feeds(&self, feeds: Vec<Feed>) -> Feed {
+    pub(super) fn merge_feeds(&self, feeds: Vec<Feed>) -> Feed {
         let cursors = vec![None; feeds.len()];
         let numbered = feeds.into_iter().enumerate().map(|(index, feed)| {
             let detail = "a node that reports some of the changes does not answer: resume the stream";

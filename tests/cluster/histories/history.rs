@@ -112,7 +112,7 @@ impl History {
             answer.text()
         ));
         let origin = OriginId(node as u64 + 1);
-        let minted = self.nodes[node].mint(origin, &self.key(), &request.write, ClusterTime(0), true);
+        let minted = self.nodes[node].mint(origin, &self.key(), &request.write, ClusterTime(0));
         match minted {
             Ok((event, _)) if (200..300).contains(&answer.status) => {
                 if let Some(mut event) = event {

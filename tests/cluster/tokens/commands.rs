@@ -115,13 +115,6 @@ fn a_preflight_needs_no_token_and_a_page_can_read_a_refusal() {
 }
 
 #[test]
-fn tokens_wait_for_the_version_switch() {
-    let scratch = Scratch::new("token-switch");
-    let node = NodeProcess::start(scratch.path(), &["--hold-version", "--shards=4"]).unwrap();
-    assert!(run(&node, "", "token create app --allow read").unwrap_err().contains("version switch"));
-}
-
-#[test]
 fn at_the_limit_expired_tokens_make_room_and_valid_ones_do_not() {
     let scratch = Scratch::new("token-limit");
     let node = NodeProcess::start(scratch.path(), &["--shards=4"]).unwrap();

@@ -26,7 +26,7 @@ use meridian_core::publication::{ChannelMessage, Publication};
 use meridian_core::receipt::{Double, Receipt};
 use meridian_core::repair::{CanonicalRow, Leaves, RepairRefusal, RepairRequest, RepairResponse, RowKey};
 use meridian_core::storage::Space;
-use meridian_core::version::{Switch, Version, VersionNotice};
+use meridian_core::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
 use meridian_core::version_vector::{AnchorRecord, VersionVector};
 use std::sync::Arc;
 
@@ -381,9 +381,10 @@ pub fn messages() -> Vec<Message> {
     messages.extend(answers().into_iter().map(|answer| Message::Answer { shard, id: request_id(), answer }));
     messages
         .extend(coordinator_messages().into_iter().map(|message| Message::Coordinator(Box::new(message))));
-    let notice =
-        |version| VersionNotice { version, holds: version == Version::Previous, founder: ORIGINS[0] };
-    messages.extend(versions().map(notice).map(Message::Version));
+    for format_max in [FORMAT_OLDEST, FORMAT_PREVIOUS, FORMAT] {
+        let notice = |version| VersionNotice { version, format_max, founder: ORIGINS[0] };
+        messages.extend(versions().map(notice).map(Message::Version));
+    }
     messages.extend(strong::messages().into_iter().map(|message| Message::Strong(Box::new(message))));
     messages.extend(channel_messages().map(|message| Message::Channel(Box::new(message))));
     messages
@@ -401,8 +402,9 @@ fn channel_messages() -> [ChannelMessage; 3] {
 }
 
 /// Returns every version of a node.
-pub fn versions() -> [Version; 3] {
-    [Version::Open, Version::Previous, Version::Switched(Switch { founded_ms: 7, hashed_from_ms: 1 << 41 })]
+pub fn versions() -> [Version; 4] {
+    let decided = |format| Version { format, keys: KeyRule { founded_ms: 7, hashed_from_ms: 1 << 41 } };
+    [Version::OPEN, Version::of(FORMAT_OLDEST), decided(FORMAT_PREVIOUS), decided(FORMAT)]
 }
 
 fn voter_id() -> VoterId {

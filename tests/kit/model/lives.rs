@@ -262,13 +262,13 @@ impl KeyState {
         }
     }
 
-    /// Chooses the slot of each increment. After the version switch, spent ones are dropped.
-    pub(super) fn choose_slots(&self, event: &mut WriteEvent, is_switched: bool) {
+    /// Chooses the slot of each increment. Spent ones are dropped.
+    pub(super) fn choose_slots(&self, event: &mut WriteEvent) {
         for (path, change) in event.changes.iter_mut().filter(|(_, change)| change.amount.is_some()) {
             let mut state = self.state(path);
             state.take(change);
             for slot in state.slots.iter().filter(|slot| slot.origin == event.dot.origin) {
-                if is_switched && !state.last_alive().contains_key(slot) {
+                if !state.last_alive().contains_key(slot) {
                     change.dropped.insert(*slot);
                 } else if self.generations[slot] == event.generation {
                     change.continued = Some(*slot);

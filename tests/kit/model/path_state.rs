@@ -182,23 +182,16 @@ impl PathState {
         self.increments.values().map(|(_, by)| by).sum()
     }
 
-    /// Returns the head that a change of the expiry time puts again, and the answer to it.
-    pub fn present(&self, key_type: Type) -> Result<(Head, Written), Refusal> {
-        Ok(match (key_type, self.head_value(key_type)) {
-            (Type::Counter, _) => (Head::Counter, Written::Counter(self.sum())),
-            (Type::Set, _) => (Head::Set, Written::Set(SetChange::default())),
-            (Type::Register, _) => {
-                (Head::Register(self.winner().expect("a register has a sibling")), Written::Put(key_type))
-            }
-            (_, Some(Value::Multi(blobs))) => match &blobs[..] {
-                [blob] => (Head::Multi(blob.clone()), Written::Put(key_type)),
-                _ => return Err(Refusal::SeveralValues),
-            },
-            (_, Some(Value::Flag(enabled))) => (Head::Flag(enabled), Written::Flag(enabled)),
-            (_, Some(Value::Max(number))) => (Head::Max(number), Written::Extremum(key_type, number)),
-            (_, Some(Value::Min(number))) => (Head::Min(number), Written::Extremum(key_type, number)),
-            _ => (Head::Map, Written::Map(0)),
-        })
+    /// Returns the answer to a change of the expiry time.
+    pub fn present(&self, key_type: Type) -> Written {
+        match (key_type, self.head_value(key_type)) {
+            (Type::Counter, _) => Written::Counter(self.sum()),
+            (Type::Set, _) => Written::Set(SetChange::default()),
+            (Type::Register | Type::Multi, _) => Written::Put(key_type),
+            (_, Some(Value::Flag(enabled))) => Written::Flag(enabled),
+            (_, Some(Value::Max(number) | Value::Min(number))) => Written::Extremum(key_type, number),
+            _ => Written::Map(0),
+        }
     }
 
     /// Returns `head` if the path has no head of this type yet.

@@ -286,7 +286,7 @@ struct Schedule<D: Disk> {
     /// The keys, and the type that each mostly has; `None` for any type.
     keys: Vec<(Key, Option<Type>)>,
     members: Vec<Member>,
-    /// True if names may be empty or not UTF-8, which needs the version switch.
+    /// True if names may be empty or not UTF-8.
     has_binary_names: bool,
     bucket: Bucket,
     now_ms: u64,
@@ -324,13 +324,12 @@ impl<D: Disk> Schedule<D> {
             origins_listed: *[1, 3, 64].choose(&mut rng).expect("not empty"),
             anchor_age_ms: 0,
             expiry_grace_ms: *[0, 86_400_000].choose(&mut rng).expect("not empty"),
-            holds_version: rng.random_ratio(1, 4),
             seed: Seed(0x5eed),
             planted: fault.map(Fault::planted).unwrap_or_default(),
             ..Config::default()
         };
         let (mix, meets_at_end) = (Mix::draw(&mut rng), rng.random());
-        let has_binary_names = !config.holds_version;
+        let has_binary_names = rng.random_ratio(3, 4);
         let names = if has_binary_names { BINARY_MEMBERS } else { MEMBERS };
         let (keys, members) = (draw_keys(&mut rng), rng.random_range(1..=MEMBERS.len()));
         let mut world = Schedule {

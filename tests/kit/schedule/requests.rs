@@ -16,7 +16,7 @@ use rand::seq::IndexedRandom;
 
 /// Field names that contain the separators of rows. They are few, so that paths collide.
 const FIELDS: [&[u8]; 3] = [b"a", b"\0", b"a\0\x01"];
-/// The same for nodes that begin after the version switch.
+/// The same, with names that are empty or not UTF-8.
 const BINARY_FIELDS: [&[u8]; 3] = [b"a", b"", b"a\0\xff"];
 
 impl<D: Disk> Schedule<D> {

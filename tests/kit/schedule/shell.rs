@@ -198,7 +198,6 @@ impl<D: Disk> Schedule<D> {
 
     /// Starts a node on its disk.
     fn restart(&mut self, machine: usize) -> Result<(), String> {
-        self.config.holds_version &= !self.one_in(3);
         let fresh = self.draw_origin();
         let TestMachine { node, disk, unsynced, .. } = &mut self.machines[machine];
         unsynced.clear();

@@ -26,8 +26,6 @@ struct Wanted {
     reply: Result<Written, Refusal>,
     /// The event that the write makes.
     event: Option<Dot>,
-    /// The event that deletes the key before the write, if it has expired.
-    deletion: Option<Dot>,
     /// The head's siblings before the write.
     siblings: Vec<Dot>,
     /// The expected context of the answer.
@@ -153,9 +151,6 @@ impl<D: Disk> Schedule<D> {
         let has_moved = has_moved || !self.machines[machine].node.serves(ShardId(0));
         let vector = self.vector(machine);
         for (reply, wanted) in replies.into_iter().zip(wanted) {
-            if let Some(dot) = wanted.deletion.filter(|dot| !model::covers(&vector, *dot)) {
-                self.events.remove(&dot);
-            }
             let minted = wanted.event.as_ref().is_none_or(|dot| model::covers(&vector, *dot));
             if !minted {
                 self.events.remove(&wanted.event.expect("what is not there was named"));
@@ -203,26 +198,13 @@ impl<D: Disk> Schedule<D> {
         };
         let origin = self.machines[machine].node.replica(ShardId(0)).expect("the only shard").author();
         let now = self.cluster_time(machine);
-        // A write that does not fit its own type is refused before the key is read.
-        let is_read = !quarantined && request.named.is_none_or(|named| request.write.fits(named));
-        let is_switched = self.machines[machine].node.is_switched();
-        let deletes = is_read && !is_switched && request.write != Write::Touch;
-        let deletion = (deletes && scratch.is_expired(&key, now)).then(|| {
-            let deletion = scratch.deletion(origin, &key);
-            scratch.apply(&deletion);
-            self.events.insert(deletion.dot, deletion.clone());
-            deletion.dot
-        });
         let before = scratch.at(now);
         let counts = before.counts(&key) || matches!(request.write, Write::Counter(_));
         // A new expiry time keeps the timestamp.
         let puts = request.write != Write::Touch;
         let siblings = before.entry(&key).own().head.into_keys().filter(|_| puts).collect();
-        let expected = if quarantined {
-            Err(Refusal::Quarantined)
-        } else {
-            scratch.mint(origin, &key, &request, now, is_switched)
-        };
+        let expected =
+            if quarantined { Err(Refusal::Quarantined) } else { scratch.mint(origin, &key, &request, now) };
         let past = scratch.vector.clone();
         let event = expected.as_ref().ok().and_then(|(event, _)| event.clone());
         self.trace(|| format!("n{}: {key:?} {request:?} -> {event:?}", machine + 1));
@@ -252,7 +234,6 @@ impl<D: Disk> Schedule<D> {
             seen,
             event: event.map(|event| event.dot),
             siblings,
-            deletion,
             reply: expected.map(|(_, written)| written),
             key: key.clone(),
         };

@@ -93,6 +93,7 @@ impl Simulation {
             return Err(format!("nodes diverged after they had converged: {}", self.status()));
         }
         if !self.options.only_history {
+            self.check_versions()?;
             self.check_bootstraps()?;
             self.compare_contents()?;
             self.check_expiring_keys()?;

@@ -153,6 +153,13 @@ impl Simulation {
         self.crash(at)
     }
 
+    /// Checks that all nodes have switched, and name idempotency keys alike.
+    pub(super) fn check_versions(&self) -> Result<(), String> {
+        let versions: Vec<_> = self.machines.iter().map(|machine| machine.node.versions().own()).collect();
+        let agree = versions.iter().all(|version| version.is_switched() && *version == versions[0]);
+        agree.then_some(()).ok_or_else(|| format!("versions: the nodes have {versions:?}"))
+    }
+
     fn end_process(&mut self, at: usize, kept: usize) -> Result<(), String> {
         let origin = OriginId(self.rng.faults.random());
         self.observe_crash(at, kept)?;

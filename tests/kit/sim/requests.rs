@@ -137,7 +137,7 @@ fn code(refusal: &Refusal) -> &'static str {
         Refusal::Quarantined | Refusal::PolicyUnread => "quarantined",
         Refusal::Moved => "not_ready",
         Refusal::Purging => "overloaded",
-        Refusal::ContextRequired | Refusal::SeveralValues => "context_required",
+        Refusal::ContextRequired => "context_required",
         Refusal::KeyMissing => "key_not_found",
         Refusal::TooManySiblings => "context_too_old",
         Refusal::PageRequired { .. } => "page_required",
@@ -151,7 +151,6 @@ fn code(refusal: &Refusal) -> &'static str {
         Refusal::TooManyOperations | Refusal::TooManyCounters => "too_many_operations",
         Refusal::KeyAhead => "idempotency_key_invalid",
         Refusal::KeyExpired => "idempotency_expired",
-        Refusal::NameNeedsSwitch => "not_available",
         Refusal::KeyReused => "idempotency_mismatch",
     }
 }

@@ -9,7 +9,7 @@ use clap::{Arg, ArgAction, Command};
 use meridian_client::cluster::{Cluster, Member, NodeStatus, Role};
 use serde::Deserialize;
 
-/// The warnings of a status or a plan. The previous release has none.
+/// The warnings of a status or a plan. Nodes of 3b63dc9 have none.
 #[derive(Deserialize)]
 pub(super) struct Warnings {
     #[serde(default)]
@@ -23,7 +23,7 @@ impl Warnings {
     }
 }
 
-/// The strong keys in a status. The previous release has none.
+/// The strong keys in a status. Nodes of 3b63dc9 have none.
 #[derive(Deserialize)]
 pub(super) struct StrongField {
     strong: Option<Strong>,

@@ -4,7 +4,7 @@ use meridian_api::cluster::{ClusterVersion, NodeBuild};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// The part of `/v1/cluster` about versions. The previous release has none.
+/// The part of `/v1/cluster` about versions. Nodes of 3b63dc9 have none.
 #[derive(Default, Deserialize)]
 pub(super) struct VersionField {
     version: Option<ClusterVersion>,
@@ -15,8 +15,7 @@ pub(super) fn describe(field: &VersionField) -> String {
     let Some(version) = &field.version else { return String::new() };
     let mut text = format!("version: data format {}", version.format);
     if !version.switched {
-        let names =
-            version.waits_for.iter().map(|name| format!("{name} ({})", reason(version.nodes.get(name))));
+        let names = version.waits_for.iter().map(|name| format!("{name} ({})", reason(version, name)));
         let names = names.collect::<Vec<_>>().join(", ");
         text += "; the switch waits for ";
         text += if names.is_empty() { "a coordinator that reaches all members" } else { &names };
@@ -26,17 +25,18 @@ pub(super) fn describe(field: &VersionField) -> String {
         builds.entry((node.protocol, node.build.as_deref())).or_default().push(name);
     }
     for ((protocol, build), names) in builds {
-        let build = build.unwrap_or("of the previous release");
+        let build = build.unwrap_or("unknown");
         text += &format!("\nbuild {build}, protocol {protocol}: {}", names.join(", "));
     }
     text + "\n"
 }
 
 /// Returns the reason why the switch waits for a node.
-fn reason(node: Option<&NodeBuild>) -> &'static str {
-    match node {
+fn reason(version: &ClusterVersion, name: &str) -> &'static str {
+    let is_behind = |node: &NodeBuild| version.nodes.values().any(|other| other.protocol > node.protocol);
+    match version.nodes.get(name) {
         None => "not connected",
-        Some(NodeBuild { build: None, .. }) => "not upgraded",
+        Some(node) if is_behind(node) => "not upgraded",
         Some(_) => "--hold-version",
     }
 }
@@ -48,13 +48,13 @@ mod tests {
     #[test]
     fn the_status_says_why_the_switch_waits_for_each_member() {
         let text = |json| describe(&serde_json::from_str(json).unwrap());
-        let mixed = r#"{"version":{"format":8,"switched":false,"waits_for":["n1","n2","n3"],"nodes":{
-            "n1":{"build":"b","protocol":3},"n2":{"build":null,"protocol":2},"n4":{"build":"b","protocol":3}}}}"#;
+        let mixed = r#"{"version":{"format":9,"switched":false,"waits_for":["n1","n2","n3"],"nodes":{
+            "n1":{"build":"b","protocol":4},"n2":{"build":"a","protocol":3},"n4":{"build":"b","protocol":4}}}}"#;
         assert_eq!(
             text(mixed),
-            "version: data format 8; the switch waits for n1 (--hold-version), n2 (not upgraded), n3 (not connected)\n\
-             build of the previous release, protocol 2: n2\nbuild b, protocol 3: n1, n4\n"
+            "version: data format 9; the switch waits for n1 (--hold-version), n2 (not upgraded), n3 (not connected)\n\
+             build a, protocol 3: n2\nbuild b, protocol 4: n1, n4\n"
         );
-        assert_eq!(text("{}"), "", "the answer of the previous release");
+        assert_eq!(text("{}"), "", "the answer of 3b63dc9");
     }
 }

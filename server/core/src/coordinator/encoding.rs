@@ -155,7 +155,7 @@ impl Encode for ClusterMap {
     }
 }
 
-/// Writes the stores of a map. One without any has the bytes of the previous release.
+/// Writes the stores of a map. One without any has the bytes of format 8.
 fn put_stores(out: &mut Vec<u8>, map: &ClusterMap) {
     if map.store.is_some() || !map.replaces.is_empty() {
         out.extend(codec::MARK);

@@ -1,8 +1,7 @@
 //! Gateways come and go. One that stops asks to leave, and the leader drops one that stays away.
 //!
 //! Neither is a removal: the map keeps no trace, the rank of the cluster stays, and a gateway that
-//! runs asks for its admission again. So a late `Leave` does no harm. All this waits for
-//! the version switch, because an absent gateway may still run the previous release.
+//! runs asks for its admission again. So a late `Leave` does no harm.
 
 use super::map::ClusterMap;
 use super::member::Role;

@@ -166,7 +166,6 @@ impl Coordinator {
     /// Begins a command of an operator.
     pub(crate) fn command(&mut self, now_ms: u64, id: RequestId, command: ClusterCommand) {
         if let ClusterCommand::Leave { node } = command {
-            assert!(self.is_switched, "the previous release cannot read this command");
             assert_eq!((node, self.role), (self.config.node, Role::Gateway), "a gateway asks for itself");
             self.is_leaving = true;
         }
@@ -179,11 +178,10 @@ impl Coordinator {
         self.answer_commands(now_ms);
     }
 
-    /// True if there is a store already, or all members are connected and can read its messages.
+    /// True if there is a store already, or all members are connected.
     fn can_enable_store(&self) -> bool {
         let is_connected = |node: &NodeId| *node == self.config.node || self.peers.contains_key(node);
-        self.durable.map.store.is_some()
-            || self.is_switched && self.durable.map.members.keys().all(is_connected)
+        self.durable.map.store.is_some() || self.durable.map.members.keys().all(is_connected)
     }
 
     /// Answers the commands whose effect, or the reason against them, shows in the map.

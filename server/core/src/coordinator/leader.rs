@@ -208,13 +208,12 @@ impl Coordinator {
             let is_present = |node: NodeId| {
                 !is_leaving(node) && is_here(node, map.members[&node].voter_id, self.config.replace_ms)
             };
-            let change = voters::next_change(map, is_present, is_connected, !self.is_switched);
+            let change = voters::next_change(map, is_present, is_connected);
             next = change.map(|(node, is_voter)| map.with_voter(node, is_voter)).filter(can_decide);
             // The only voter leaves when the next map has another one.
             later.extend(leaving.filter(|_| next.is_some()));
         }
         if next.is_none()
-            && self.is_switched
             && let Some(node) = leadership.absent_gateways.overdue(now_ms, self.config.gateway_grace_ms)
         {
             let after = map.after(&ClusterCommand::Leave { node });

@@ -179,10 +179,10 @@ pub enum ClusterError {
     /// A majority of the voters can be reached, and there is no other cluster.
     #[error("a majority of the voters is connected, or was a few seconds ago: a recovery is not needed")]
     NotLost,
-    /// A member is not connected, or the cluster has not made the version switch.
+    /// A member is not connected.
     #[error(
-        "strong keys can be enabled only while every member is connected and runs this version: `meridian \
-         cluster status` names the members that are missing"
+        "strong keys can be enabled only while every member is connected: `meridian cluster status` names \
+         the members that are missing"
     )]
     MemberAway,
     /// A gateway is a voter, and cannot keep a copy of the store.

@@ -175,8 +175,7 @@ impl Encode for Proposal {
     }
 }
 
-/// Writes a number that is 0 in a cluster without a store. It takes no bytes then, as the previous
-/// release expects.
+/// Writes a number that is 0 in a cluster without a store. It takes no bytes then.
 fn put_marked(out: &mut Vec<u8>, number: u64) {
     if number > 0 {
         out.extend(codec::MARK);

@@ -116,8 +116,6 @@ pub(crate) struct Coordinator {
     /// True once this run has come to a cluster that lists the node with another disk.
     has_lost_disk: bool,
     office: Office,
-    /// True after the version switch.
-    is_switched: bool,
     /// True once this gateway has asked to leave. It then asks for no admission.
     is_leaving: bool,
     /// The leader of the term, if this voter has heard it.
@@ -249,7 +247,6 @@ impl Coordinator {
             committed: None,
             has_lost_disk: false,
             office: Office::Follower,
-            is_switched: false,
             is_leaving: false,
             leader: None,
             waits_since_ms: 0,
@@ -322,11 +319,6 @@ impl Coordinator {
     /// Takes the shards that move to this node and are complete here now.
     pub(crate) fn set_filled(&mut self, shards: BTreeSet<ShardId>) {
         self.filled = (shards, self.durable.map.epoch);
-    }
-
-    /// Takes note whether the node has made the version switch.
-    pub(crate) fn set_switched(&mut self, is_switched: bool) {
-        self.is_switched = is_switched;
     }
 
     /// Takes the measured round-trip time to a peer. The known time rises only in small steps, so

@@ -1,7 +1,7 @@
 //! The choice of the voters: one for one or two members, three from three on, and five from five
 //! on. They are in distinct regions, and then in distinct zones, as far as possible.
 //!
-//! After the version switch a gateway votes only until a data node can take its place.
+//! A gateway votes only until a data node can take its place.
 
 use super::map::ClusterMap;
 use super::member::{ClusterMember, Role};
@@ -20,16 +20,15 @@ pub(super) fn next_change(
     map: &ClusterMap,
     is_present: impl Fn(NodeId) -> bool,
     is_connected: impl Fn(NodeId) -> bool,
-    gateways_vote: bool,
 ) -> Option<(NodeId, bool)> {
     let count = map.voters().count();
     let has_too_many = count > wanted_count(map);
     let is_present = |node| is_present(node) && (!has_too_many || is_connected(node));
-    let is_barred = |node: NodeId| !gateways_vote && map.members[&node].role == Role::Gateway;
-    let best = best_voters(map, &is_present, &is_barred);
+    let best = best_voters(map, &is_present);
     let is_voter = |node: &NodeId| map.members[node].is_voter;
     let missing: Vec<&NodeId> = best.iter().filter(|node| !is_voter(node) && is_present(**node)).collect();
-    let is_handover = best.len() == 1 || map.voters().all(|(node, _)| is_barred(node));
+    let is_handover =
+        best.len() == 1 || map.voters().all(|(node, _)| map.members[&node].role == Role::Gateway);
     let is_safe = is_handover || count + missing.len() > 2;
     if let Some(missing) = missing.first().filter(|_| count <= best.len() && is_safe) {
         return Some((**missing, true));
@@ -46,13 +45,9 @@ fn wanted_count(map: &ClusterMap) -> usize {
     }
 }
 
-/// Returns the members that should be voters. Present nodes come first, then data nodes, then those
+/// Returns the members that should be voters. Data nodes come first, then present nodes, then those
 /// that share their region and zone with the fewest others, and then those that are voters already.
-fn best_voters(
-    map: &ClusterMap,
-    is_present: &impl Fn(NodeId) -> bool,
-    is_barred: &impl Fn(NodeId) -> bool,
-) -> Vec<NodeId> {
+fn best_voters(map: &ClusterMap, is_present: &impl Fn(NodeId) -> bool) -> Vec<NodeId> {
     let mut best: Vec<(NodeId, &ClusterMember)> = Vec::new();
     let count = wanted_count(map);
     while best.len() < count {
@@ -61,7 +56,7 @@ fn best_voters(
                 best.iter().filter(|(_, chosen)| chosen.site.region == member.site.region).count();
             let in_zone = best.iter().filter(|(_, chosen)| chosen.site == member.site).count();
             let is_gateway = member.role == Role::Gateway;
-            (is_barred(node), !is_present(node), is_gateway, in_region, in_zone, !member.is_voter, node)
+            (is_gateway, !is_present(node), in_region, in_zone, !member.is_voter, node)
         };
         let others = map.members.iter().filter(|(node, _)| best.iter().all(|(chosen, _)| chosen != *node));
         let Some((node, member)) = others.min_by_key(|(node, member)| rank(**node, member)) else { break };

@@ -4,7 +4,7 @@ use crate::id::NodeId;
 use alloc::collections::BTreeMap;
 
 /// The state of a node, as the node itself sees it. The default of a field is no problem, and
-/// stands in for a fact that the previous release does not report.
+/// stands in for a fact that a node does not report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeHealth {
     /// The links to the other data nodes of its cluster map.

@@ -19,8 +19,9 @@ use crate::codec::Encode as _;
 use crate::coordinator::{ClusterMember, Coordinator, Role, Site, VoterId, VoterState};
 use crate::id::{NodeId, OriginId};
 use crate::node::{Config, OpenError};
-use crate::rows::{self, FORMAT, ScanLimit};
+use crate::rows::{self, ScanLimit};
 use crate::storage::{Batch, Overlay, Read, Space, StorageError};
+use crate::version::FORMAT;
 use alloc::vec::Vec;
 
 pub use salvaged::AnyFormat;

@@ -6,17 +6,14 @@
 use super::operation::{Operation, Reply, Request};
 use super::{Node, Step};
 use crate::delta::Delta;
-use crate::expiry::Generation;
 use crate::id::{Dot, ShardId};
 use crate::idempotency::KeyedRequest;
 use crate::name::ShardCount;
 use crate::planted::{Bug, Planted};
-use crate::replica::expire::PurgeList;
 use crate::replica::read::{self, ReadResult};
-use crate::replica::write::{PreparedWrite, Write, WriteRequest};
+use crate::replica::write::{PreparedWrite, WriteRequest};
 use crate::rows::KeyRef;
 use crate::storage::StorageError;
-use crate::types::hidden::SlotEnd;
 use crate::types::{Failure, Refusal};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -132,22 +129,6 @@ impl Node {
         replies.map(|(at, request)| reply(request).map_err(|failure| (at, failure))).collect()
     }
 
-    /// Deletes the keys of a batch that have expired, so that the writes begin anew. After the
-    /// version switch they begin generations instead.
-    fn delete_expired_of(&mut self, step: Step<'_>, batch: &AtomicBatch) -> Result<(), Failure> {
-        let mut written = PurgeList::default();
-        for Request { bucket, key, operation } in batch.requests.iter().filter(|_| !self.is_switched()) {
-            if matches!(operation, Operation::Write(request) if request.write != Write::Touch) {
-                written.add(KeyRef::key(batch.shard, bucket, key), Generation::END);
-            }
-        }
-        if written.is_empty() {
-            Ok(())
-        } else {
-            self.delete_listed(step, batch.shard, SlotEnd::Reset, &mut written)
-        }
-    }
-
     /// Prepares all requests, and then applies their changes. Returns the position of the request
     /// that failed, and changes nothing then.
     fn try_batch(&mut self, step: Step<'_>, batch: &AtomicBatch) -> Result<Vec<Reply>, (usize, Failure)> {
@@ -155,7 +136,6 @@ impl Node {
         if let Some(copy) = self.receipt(step, *shard, batch.keyed()).map_err(|failure| (0, failure))? {
             return self.repeated_batch(step, batch, copy);
         }
-        self.delete_expired_of(step, batch).map_err(|failure| (0, failure))?;
         let clock = self.clock;
         let mut bytes = 0;
         let mut prepared = Vec::with_capacity(requests.len());

@@ -95,7 +95,7 @@ impl Node {
     pub fn publish(&mut self, now: Now, channel: Vec<u8>, payload: Vec<u8>, to: Vec<NodeId>) {
         self.stepped_ms = now.mono_ms;
         let publication = Publication { channel: channel.into(), payload: payload.into() };
-        let is_reachable = |peer: &NodeId| self.is_switched() && self.pulls.is_up(*peer);
+        let is_reachable = |peer: &NodeId| self.pulls.is_up(*peer);
         let to = to.into_iter().filter(is_reachable).collect();
         self.channels.outgoing.push((publication, to));
     }

@@ -62,10 +62,8 @@ impl Node {
     /// Runs an action of the coordinator, if the node has one. A new map counts at once: a later
     /// input of this turn may ask who holds a shard.
     pub(super) fn coordinate(&mut self, act: impl FnOnce(&mut Coordinator)) {
-        let is_switched = self.is_switched();
         let before = self.map_version();
         let Some(coordinator) = &mut self.coordinator else { return };
-        coordinator.set_switched(is_switched);
         act(coordinator);
         if self.map_version() != before {
             self.use_map();

@@ -67,8 +67,7 @@ impl Node {
         }
         let takes_leftovers = since_ms.is_some_and(|since_ms| {
             now.mono_ms.saturating_sub(since_ms) >= COLLECT_MS.saturating_add(wait_ms)
-        }) && self.is_switched_everywhere()
-            && self.other_data_nodes(shard).all(|node| self.pulls.is_up(node));
+        }) && self.other_data_nodes(shard).all(|node| self.pulls.is_up(node));
         let is_due = (has_expired || takes_leftovers) && self.can_ask(shard, Level::All);
         is_due.then(|| PurgeRound::new(Level::All, time, takes_leftovers))
     }
@@ -246,7 +245,7 @@ impl Node {
         shard: ShardId,
         round: &mut PurgeRound,
     ) -> Result<(), Failure> {
-        let drops = self.is_switched() && !self.config.planted.has(Bug::SlotNotDropped);
+        let drops = !self.config.planted.has(Bug::SlotNotDropped);
         self.delete_listed(step, shard, if drops { SlotEnd::Drop } else { SlotEnd::Reset }, &mut round.list)?;
         if round.list.is_empty() {
             round.phase = PurgePhase::Listing;
@@ -263,16 +262,10 @@ impl Node {
         list: &mut PurgeList,
     ) -> Result<(), Failure> {
         let now = self.cluster_time(step.now);
-        let is_switched = self.is_switched();
         let replica = &self.shards[shard].replica;
         let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
         let rows = replica.live_rows(&rows, &self.origins);
-        let author = Author {
-            origin: replica.author(),
-            clock: &mut self.clock,
-            wall_ms: step.now.wall_ms,
-            is_switched,
-        };
+        let author = Author { origin: replica.author(), clock: &mut self.clock, wall_ms: step.now.wall_ms };
         if let Some(delta) = expire::deletion(replica, &rows, author, now, end, list)? {
             self.apply_new(step, shard, delta)?;
         }

@@ -52,7 +52,7 @@ mod batch;
 mod transaction;
 
 use crate::coordinator::Coordinator;
-use crate::delta::{Change, Delta};
+use crate::delta::Delta;
 use crate::hlc::Clock;
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::message::Message;
@@ -88,7 +88,7 @@ use requests::DefaultTtls;
 pub use seam::{Figures, Input, Now, OpenError, Output, Turn};
 use shard::{JobQueue, Shard, Shards};
 pub use transaction::Transaction;
-use version::Versions;
+pub use version::Versions;
 use waits::Waits;
 
 /// One running node.
@@ -153,7 +153,7 @@ impl Node {
     /// [`OpenError`]; the message says what to do.
     pub fn open(config: Config, disk: &dyn Read, origin: OriginId) -> Result<Node, OpenError> {
         let mut batch = Batch::default();
-        let versions = Versions::open(disk, &config, &mut batch)?;
+        let versions = Versions::open(disk, &config)?;
         let origins = Origins::load(disk)?;
         if origins.contains(origin) {
             return Err(OpenError::OriginUsed(origin));
@@ -208,7 +208,7 @@ impl Node {
             node.update_jobs(shard);
         }
         node.use_map();
-        node.begin_version();
+        node.versions.begin(node.coordinator.as_ref().map(Coordinator::map));
         Ok(node)
     }
 
@@ -253,7 +253,7 @@ impl Node {
                 self.end_repairs_with(step, peer)?;
                 self.coordinate(|coordinator| coordinator.peer_up(peer));
                 self.tell_strong(step, |strong, step| strong.set_connected(step, peer, true))?;
-                self.greet(peer);
+                self.versions.peer_up(peer);
                 self.end_purges_with(peer);
                 self.channels.forget(peer);
                 self.peer_up(now, peer);
@@ -266,7 +266,7 @@ impl Node {
                 self.versions.peer_down(peer);
                 self.end_repairs_with(step, peer)?;
             }
-            Input::Joined => self.joined(),
+            Input::Joined => self.versions.joined(self.coordinator.as_ref().map(Coordinator::map)),
             Input::Tick => self.tick(step)?,
             Input::Members(members) if self.coordinator.is_none() => self.set_members(members),
             Input::Members(_) => {}
@@ -303,7 +303,9 @@ impl Node {
             }
             Message::Report(report) => self.reported(step, from, report)?,
             Message::Channel(message) => self.channel_message(step.now, from, *message),
-            Message::Version(notice) => self.hear_version(from, notice),
+            Message::Version(notice) => {
+                self.versions.hear(self.coordinator.as_ref().map(Coordinator::map), from, notice);
+            }
             message => self.message(step, from, message)?,
         }
         Ok(())
@@ -314,7 +316,10 @@ impl Node {
         let now = step.now;
         self.decide_with(step, |coordinator| coordinator.tick(now.mono_ms))?;
         self.tell_strong(step, |strong, _| strong.tick(now.mono_ms))?;
-        self.switch_due(now);
+        self.versions.tick(self.coordinator.as_ref().map(Coordinator::map), now.mono_ms);
+        if let Some(leader) = self.coordinator.as_ref().filter(|own| own.leads().is_some()) {
+            self.versions.lead(leader.map(), self.latest_key_ms(now));
+        }
         self.poll_due(now)?;
         self.forget_early_polls(now);
         self.waits_due(now);
@@ -329,6 +334,10 @@ impl Node {
     /// outputs.
     pub fn end_turn(&mut self) -> Turn {
         assert!(self.turn.batch.is_kept(), "a step has left half of its changes in the batch");
+        for to in self.versions.end_turn(self.applied > 0, &mut self.turn.batch) {
+            let message = Message::Version(self.versions.notice(self.map()));
+            self.turn.outputs.push(Output::Send { to, message });
+        }
         self.send_fresh();
         self.end_strong();
         self.end_coordination();
@@ -360,6 +369,11 @@ impl Node {
     /// Returns the origin of this run.
     pub fn origin(&self) -> OriginId {
         self.origin
+    }
+
+    /// Returns the versions of this node and of its peers.
+    pub fn versions(&self) -> &Versions {
+        &self.versions
     }
 
     /// Returns the node's clock.
@@ -448,11 +462,6 @@ impl Node {
 
     /// Applies a delta that the gate let through.
     fn apply(&mut self, step: Step<'_>, delta: &Delta, shard: ShardId) -> Result<(), StorageError> {
-        if !self.is_switched() && delta.changes.iter().any(Change::needs_switch) {
-            let is_own = delta.dot.origin == self.shards[shard].replica.author();
-            assert!(!is_own, "this node has made {delta:?} before the version switch");
-            self.switch();
-        }
         if let Some(round) = &mut self.shards[shard].purges.round {
             round.list.strike(delta);
         }

@@ -13,7 +13,6 @@
 //!   poll the author as always, and pull what has not arrived.
 //! - A request's poll takes the direct way, and may overtake its delta. So a holder answers the
 //!   poll again when deltas of the polling run are passed on to it.
-//! - A cluster relays only after the version switch.
 
 use super::{Node, Now, Output, Role};
 use crate::delta::Delta;
@@ -46,7 +45,7 @@ impl Node {
             let mut direct = Vec::new();
             let mut regions: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
             for holder in self.connected_holders(shard) {
-                match self.other_region(holder).filter(|_| self.is_switched()) {
+                match self.other_region(holder) {
                     Some(region) => regions.entry(region).or_default().push(holder),
                     None => direct.push(holder),
                 }

@@ -316,17 +316,6 @@ impl Node {
 
     /// Stages the rows of an answer. Returns false if one of them cannot be a row of this shard.
     fn stage(&mut self, step: Step<'_>, shard: ShardId, received: &Received) -> Result<bool, StorageError> {
-        if !self.is_switched() {
-            let mut contents = received
-                .rows
-                .iter()
-                .map(|row| rows::RowContent::from_canonical(row.at.space, &row.at.row, &row.canonical));
-            let has_new_name =
-                received.rows.iter().any(|row| rows::name_needs_switch(row.at.space, &row.at.row));
-            if has_new_name || contents.any(|content| content.is_ok_and(|content| content.needs_switch())) {
-                self.switch();
-            }
-        }
         let moves = self.moves_here(shard);
         let bytes_per_s = self.config.bytes_per_s(moves);
         let Node { repairs, shards, turn, config, .. } = self;

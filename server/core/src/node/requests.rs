@@ -243,19 +243,13 @@ impl Node {
         is_plain: bool,
     ) -> Result<Option<PreparedWrite>, Failure> {
         let now = self.cluster_time(step.now);
-        let is_switched = self.is_switched();
         let default_ttl = if is_plain { Ok(None) } else { self.default_ttl(step, key.bucket, request)? };
         let replica = &self.shards[key.shard].replica;
         let origins = &self.origins;
         let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
         let live_rows = replica.live_rows(&rows, origins);
         let view = View::new(&live_rows, replica.vector(), now, key).plain(is_plain);
-        let author = Author {
-            origin: replica.author(),
-            clock: &mut self.clock,
-            wall_ms: step.now.wall_ms,
-            is_switched,
-        };
+        let author = Author { origin: replica.author(), clock: &mut self.clock, wall_ms: step.now.wall_ms };
         let policies =
             Policies { rows: &rows, origins, replica: &self.shards[self.config.shards.system()].replica };
         let default_type =

@@ -63,9 +63,9 @@ impl Transaction<'_> {
     /// Checks that this node reads and writes a shard.
     ///
     /// # Errors
-    /// Returns [`Refusal::Moved`], also before the version switch, and [`Refusal::Quarantined`].
+    /// Returns [`Refusal::Moved`] and [`Refusal::Quarantined`].
     pub fn check(&self, shard: ShardId) -> Result<(), Refusal> {
-        if !self.node.serves(shard) || !self.node.is_switched() {
+        if !self.node.serves(shard) {
             Err(Refusal::Moved)
         } else if self.failure.is_some() || self.node.shards[shard].replica.is_out_of_service() {
             Err(Refusal::Quarantined)

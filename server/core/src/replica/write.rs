@@ -72,8 +72,6 @@ pub struct Author<'a> {
     pub clock: &'a mut Clock,
     /// The wall time in milliseconds since 1970.
     pub wall_ms: u64,
-    /// True after the version switch.
-    pub is_switched: bool,
 }
 
 /// The result of preparing a write.
@@ -99,8 +97,8 @@ pub type DefaultTtl = Result<Option<Ttl>, Refusal>;
 
 /// Turns a write into a delta. `policy` is called if the write creates a key and names no type.
 ///
-/// Returns `None` if deltas of their own must first delete what the key hides: before the version
-/// switch, and for a PUT or DELETE of a map with very many counters.
+/// Returns `None` if deltas of their own must first delete what the key hides: for a PUT or DELETE
+/// of a map with very many counters.
 ///
 /// # Errors
 /// Returns a [`Refusal`], and errors of the storage.
@@ -127,28 +125,26 @@ pub fn prepare(
     if is_purging && write.removes_ranges() {
         return Err(Refusal::Purging.into());
     }
-    let Author { is_switched, .. } = author;
     let planted = replica.config.planted;
     let (shown, head) = ShownKey::open(view)?;
-    let deletes_first = !is_switched || planted.has(Bug::WriteDeletesExpired);
-    if shown.is_expired() && deletes_first && *write != Write::Touch {
+    if shown.is_expired() && planted.has(Bug::WriteDeletesExpired) && *write != Write::Touch {
         return Ok(None);
     }
     let target = Target { view: shown.view(), head, context: context.as_ref(), overwrites: *overwrites };
     let types = target.view.types(&target.head)?;
-    let key = Existing { shown: &shown, target, types, named: *named, is_switched, planted };
+    let key = Existing { shown: &shown, target, types, named: *named, planted };
     let converted = planted.has(Bug::RegisterConverted).then(|| key.converted(write)).flatten();
     let write = converted.as_ref().unwrap_or(write);
     let key_type = key.type_for(write, policy)?;
     let life = key.life(request, default_ttl)?;
-    let generation = is_switched.then_some(life.generation);
+    let generation = life.generation;
     let stamp = Stamp { dot: replica.next_dot(), hlc: author.clock.stamp(author.wall_ms), generation };
     let mut slots = key.slots(key_type, write)?;
     let (mut effects, written) = key.effects(write, key_type, &mut slots, stamp)?;
     let slots = slots.seen();
     let expiry = key_type.and(life.expiry);
     if let Some(key_type) = key_type.filter(|_| key.sets_expiry(request, &effects)) {
-        key.put_expiry(&mut effects, write, key_type, life, stamp)?;
+        key.put_expiry(&mut effects, write, key_type, life, stamp);
     }
     if view.is_plain && key.is_emptied(write, written)? {
         let kills = key.target.head.dots().collect();
@@ -175,9 +171,6 @@ pub fn prepare(
         let change = Change::new(view.key_ref.bucket.clone(), view.key_ref.key.clone(), effects);
         alloc::vec![change.in_generation(life.generation)]
     };
-    if !is_switched && changes.iter().any(Change::has_binary_name) {
-        return Err(Refusal::NameNeedsSwitch.into());
-    }
     let deps = replica.vector().without(author.origin);
     let receipts = request.keyed.map(ReceiptChange::Add);
     let delta = Delta { dot: stamp.dot, deps, hlc: stamp.hlc, receipts, changes };
@@ -213,7 +206,6 @@ struct Existing<'a> {
     target: Target<'a>,
     types: Vec<Type>,
     named: Option<Type>,
-    is_switched: bool,
     planted: Planted,
 }
 
@@ -244,7 +236,7 @@ impl Existing<'_> {
     fn life(&self, request: &WriteRequest, default_ttl: DefaultTtl) -> Result<Life, Refusal> {
         let Target { head, view: View { now, .. }, .. } = &self.target;
         // Content that has outlived its head has no time that a write could keep.
-        let begins = self.types.is_empty() || self.is_switched && head.is_empty();
+        let begins = self.types.is_empty() || head.is_empty();
         let replaces = matches!(request.write, Write::Put { .. } | Write::Delete);
         let expiry = match request.lifetime {
             Lifetime::Ttl(ttl) => Some(now.after(ttl)),
@@ -266,7 +258,6 @@ impl Existing<'_> {
         let Target { head, view, .. } = &self.target;
         let hidden = &self.shown.hidden;
         match hidden.payloads().last() {
-            _ if !self.is_switched => Generation::FIRST,
             Some(expired) if self.planted.has(Bug::GenerationReused) => expired.generation,
             _ => head.next_generation(view.now).max(hidden.next_generation(view.now)),
         }
@@ -280,17 +271,16 @@ impl Existing<'_> {
         key_type: Type,
         life: Life,
         stamp: Stamp,
-    ) -> Result<(), Refusal> {
+    ) {
         let has_bug = |bug| *write == Write::Touch && self.planted.has(bug);
-        if self.is_switched && !has_bug(Bug::ExpireKeepsValue) && !has_bug(Bug::TouchWithNewStamp) {
-            life.put(effects, &self.target.head, key_type);
-            return Ok(());
-        }
-        expiry::put_with_value(effects, &self.target.head, key_type, life.expiry)?;
         if has_bug(Bug::TouchWithNewStamp) {
+            expiry::put_with_value(effects, &self.target.head, key_type, life.expiry);
             expiry::restamp(effects, stamp.hlc);
+        } else if has_bug(Bug::ExpireKeepsValue) {
+            expiry::put_with_value(effects, &self.target.head, key_type, life.expiry);
+        } else {
+            life.put(effects, &self.target.head, key_type);
         }
-        Ok(())
     }
 
     /// Returns what a write removes from the hidden rows; `None` if that does not fit into its
@@ -412,7 +402,7 @@ impl Existing<'_> {
         let left =
             || head.siblings().iter().filter(|(dot, sibling)| sibling.head.is_some() && !kills.contains(dot));
         // A value that is left may have lived on the time of one that goes.
-        let needs_time = self.is_switched && left().any(|(_, sibling)| !sibling.is_live(view.now));
+        let needs_time = left().any(|(_, sibling)| !sibling.is_live(view.now));
         let put =
             needs_time.then(|| Sibling { head: None, expiry: head.expiry(), generation: Generation::FIRST });
         if left().next().is_none() {
@@ -458,7 +448,7 @@ impl Existing<'_> {
         }
         if takes(Type::Counter) && parts.slots {
             // A slot that was hidden from the client's read goes with the sibling that hid it.
-            let expires = self.is_switched && head.payloads().any(|sibling| sibling.expiry.is_some());
+            let expires = head.payloads().any(|sibling| sibling.expiry.is_some());
             let completed = context.filter(|_| expires).map(|context| slots.complete(context));
             let context = &completed.as_ref().or(*context);
             let reset = if self.types.contains(&Type::Counter) {

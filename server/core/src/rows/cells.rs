@@ -267,16 +267,6 @@ impl RowContent {
         }
     }
 
-    /// True if nodes write such content only after the version switch.
-    pub(crate) fn needs_switch(&self) -> bool {
-        match self {
-            RowContent::Head(cell) => cell.payloads().any(Sibling::needs_switch),
-            RowContent::Member(cell) => cell.is_marked(),
-            RowContent::Slot(slot) => slot.is_some_and(|slot| slot.generation != Generation::FIRST),
-            RowContent::Receipts(_) | RowContent::Double(_) => false,
-        }
-    }
-
     /// Removes the dots of these generations that `seen` covers. Slots are kept, because a version
     /// vector cannot tell what is left of them.
     pub(crate) fn remove_seen(&mut self, seen: &Seen, generations: &Range<Generation>) {

@@ -4,7 +4,7 @@
 use crate::cell::SlotId;
 use crate::id::{Dot, OriginId, ShardId};
 use crate::idempotency::{IdempotencyKey, KeyedRequest};
-use crate::name::{Bucket, Key, Member, is_text};
+use crate::name::{Bucket, Key, Member};
 use crate::path::{Field, Path, ROOT};
 use crate::storage::{Space, StorageError};
 use alloc::vec::Vec;
@@ -448,14 +448,6 @@ pub(crate) fn location(space: Space, row: &[u8]) -> Option<(ShardId, Bucket, Key
     Some((ShardId(u16::from_be_bytes(*shard)), bucket, Key::new(&key).ok()?, path))
 }
 
-/// True if a row has a member or field that nodes write only after the version switch.
-pub(crate) fn name_needs_switch(space: Space, row: &[u8]) -> bool {
-    let Some((shard, bucket, key, path)) = location(space, row) else { return false };
-    let members = KeyRef::key(shard, &bucket, &key).at(&path).members();
-    let member = row.strip_prefix(&members[..]).filter(|_| space == Space::Cell);
-    path.needs_switch() || member.is_some_and(|member| !is_text(member))
-}
-
 /// Returns the request that the row of an increment belongs to. It is at the end of the key.
 pub(crate) fn double_of(row: &[u8]) -> Option<KeyedRequest> {
     let (_, request) = row.split_last_chunk::<20>()?;
@@ -527,7 +519,6 @@ mod tests {
             prop_assert!(!row.starts_with(&key_ref(&bucket, &b).members()));
             prop_assert!(!row.starts_with(&key_ref(&bucket, &b).slots()));
             prop_assert!(!is_slot(&row));
-            prop_assert_eq!(name_needs_switch(Space::Cell, &row), !is_text(&member));
             prop_assert_eq!(owner(Space::Cell, &row), Some((ShardId(3), bucket.clone(), a.clone())));
             prop_assert_eq!(owner(Space::Head, &key_ref(&bucket, &b).head().1), Some((ShardId(3), bucket.clone(), b.clone())));
             let slot = key_ref(&bucket, &a).slot(SlotId { origin: OriginId(7), birth: 1 });
@@ -549,7 +540,6 @@ mod tests {
             let slot = key_ref.slot(SlotId { origin: OriginId(7), birth: 1 });
             for row in [&key_ref.head().1, &member, &slot] {
                 prop_assert_eq!(owner(Space::Cell, row), Some((ShardId(3), bucket.clone(), key.clone())));
-                prop_assert_eq!(name_needs_switch(Space::Cell, row), path.needs_switch());
                 let part = &row[key_ref.all_parts().len() + 1..];
                 prop_assert_eq!(split_path(part).map(|(path, _)| path), Some(path.clone()));
             }

@@ -9,6 +9,7 @@ use crate::delta::Delta;
 use crate::id::{Dot, OriginId, Seq, ShardId};
 use crate::name::ShardCount;
 use crate::storage::{Batch, Read, Space, StorageError};
+use crate::version::FORMAT;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
@@ -177,7 +178,7 @@ pub(crate) fn get_format(disk: &dyn Read) -> Result<Option<(u64, u64)>, StorageE
     let row = [keys::META_FORMAT];
     let value = disk.get(Space::Meta, &row)?;
     let decode = |input: &mut Reader<'_>| match input.varint()? {
-        format if format > super::FORMAT => input.take(input.left()).map(|_| (format, 0)),
+        format if format > FORMAT => input.take(input.left()).map(|_| (format, 0)),
         format => Ok((format, input.varint()?)),
     };
     value.map(|value| open_row(Space::Meta, &row, &value, decode)).transpose()

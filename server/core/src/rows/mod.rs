@@ -27,7 +27,7 @@
 //! Meta   0C shard(2)                                        origin(8) of the anchor in use
 //! Meta   0D shard(2) space(1) row                           nothing: the row may be a leftover
 //! Meta   0E shard(2)                                        nothing: old spent slots are indexed
-//! Meta   10                                                 version of the node, with the switch
+//! Meta   10                                                 version of the node: format, and rule for keys
 //! Meta   11                                                 round that this voter has accepted
 //! Meta   12                                                 header of the copy of the strong store
 //! Meta   13 area(4) row                                     row of a copy of it (`strong/rows.rs`)
@@ -84,7 +84,7 @@ pub(crate) use origins::scan_origins_unchecked;
 
 pub(crate) use coordinator::{get_coordinator, get_round, put_coordinator, put_round};
 pub(crate) use expiries::{first_expiry, replace_expiry, scan_expiries};
-pub(crate) use keys::{META_STRONG, META_STRONG_HEADER, name_needs_switch};
+pub(crate) use keys::{META_STRONG, META_STRONG_HEADER};
 pub(crate) use keys::{counter_of, double_of, heads, location, owner, receipt_key, shard_of, slot_of};
 pub(crate) use leftovers::{Leftover, first_leftovers, index_old_slots, is_indexed};
 pub(crate) use range_tombstones::{
@@ -111,9 +111,3 @@ pub(crate) use repair::{
     delete_tree, first_staged, get_retained, get_status, get_tree, is_staged, log_first, put_retained,
     put_staged, put_status, put_tree, rows_first, rows_of_shard, scan_retained, staged_shards,
 };
-
-/// The version of this layout.
-pub const FORMAT: u64 = 9;
-/// The format until the version switch. Its rows are valid in [`FORMAT`] too. A node refuses data
-/// of any other format.
-pub const FORMAT_PREVIOUS: u64 = 8;

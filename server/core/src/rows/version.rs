@@ -1,4 +1,4 @@
-//! The row with the node's version. The previous release ignores it.
+//! The row with the node's version.
 
 use super::keys;
 use super::sealed::{open_row, put_row};

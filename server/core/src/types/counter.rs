@@ -6,8 +6,8 @@
 //! at the last reset. Both only grow in sequence, so merging two replicas takes the later one of
 //! each and never adds.
 //!
-//! After the version switch, an origin never continues a spent slot. So a purge can drop the slot
-//! once every holder knows that it is spent.
+//! An origin never continues a spent slot. So a purge can drop the slot once every holder
+//! knows that it is spent.
 
 use super::{Refusal, Stamp, View, head_if_missing};
 use crate::cell::{Cell, Head, RunningTotal, Sibling, Slot, SlotId, SlotSeen, TOTAL_MAX};
@@ -134,10 +134,8 @@ impl Slots {
         }
     }
 
-    /// Drops the spent slots of a write's origin. Returns `None` if there are none, and before the
-    /// version switch.
+    /// Drops the spent slots of a write's origin. Returns `None` if there are none.
     pub(super) fn drop_spent(&mut self, stamp: Stamp) -> Option<Effect> {
-        stamp.generation?;
         let spent = self.slots.extract_if(.., |(id, slot)| id.origin == stamp.dot.origin && slot.is_spent());
         let births: Vec<Dot> = spent.map(|(id, _)| id.first_dot()).collect();
         (!births.is_empty()).then_some(Effect::Drop { births })
@@ -146,7 +144,7 @@ impl Slots {
     /// Adds an increment to the latest slot that its origin has in its generation, or to a new one.
     pub(super) fn increment(&mut self, stamp: Stamp, amount: i128) -> Result<Effect, Refusal> {
         let Dot { origin, seq } = stamp.dot;
-        let generation = stamp.generation.unwrap_or_default();
+        let generation = stamp.generation;
         let own =
             self.slots.iter().rposition(|(id, slot)| id.origin == origin && slot.generation == generation);
         let index = own.unwrap_or_else(|| {

@@ -6,10 +6,8 @@
 //! - Any other write uses the newest live generation. If it adds something, it puts the sibling of
 //!   that generation again. Otherwise only its content would survive a concurrent deletion, and
 //!   stay for ever.
-//!
-//! Before the version switch there is one generation, and a new time puts the value again.
 
-use super::{Refusal, extremum, flag, multi, register, removed_heads};
+use super::{extremum, flag, multi, register, removed_heads};
 use crate::cell::{Cell, Head, Register, Sibling, Type};
 use crate::delta::{self, Effect};
 use crate::expiry::{ClusterTime, Generation};
@@ -50,7 +48,7 @@ impl Life {
                 return;
             }
             if adds {
-                value = Some(present(head, key_type).expect("only collections add without a head"));
+                value = Some(present(head, key_type));
                 kills.extend(head.siblings().iter().filter(|(_, old)| is_own_type(old)).map(|(dot, _)| *dot));
             }
         }
@@ -84,36 +82,23 @@ fn take_own(effects: &mut Vec<(Path, Effect)>) -> (Vec<Dot>, Option<Head>) {
     }
 }
 
-/// Adds an expiry time to the effects of a write before the version switch. `head` is the key's
-/// head before the write.
-///
-/// # Errors
-/// Returns [`Refusal::SeveralValues`] if only the time changes, and the key is a multi-value
-/// register with several values.
+/// Puts the value of a key again with a new expiry time, for the planted bugs.
 pub(crate) fn put_with_value(
     effects: &mut Vec<(Path, Effect)>,
     head: &Cell<Sibling>,
     key_type: Type,
     expiry: Option<ClusterTime>,
-) -> Result<(), Refusal> {
-    let put = effects.iter_mut().find_map(|(path, effect)| match effect {
-        Effect::Head { put: Some(sibling), .. } if path.is_root() => Some(sibling),
-        _ => None,
-    });
-    if let Some(sibling) = put {
-        sibling.expiry = expiry;
-    } else if expiry.is_some() || head.expiry().is_some() {
+) {
+    if expiry.is_some() || head.expiry().is_some() {
         let kills = removed_heads(head, None, |other| other == key_type);
-        let put = Some(Sibling { expiry, ..present(head, key_type)?.into() });
+        let put = Some(Sibling { expiry, ..present(head, key_type).into() });
         effects.push((Path::default(), Effect::Head { kills, put }));
-        delta::sort(effects);
     }
-    Ok(())
 }
 
 /// Returns a head with the present value. A register keeps its timestamp: with a new one an old
 /// value would win over a concurrent PUT.
-fn present(head: &Cell<Sibling>, key_type: Type) -> Result<Head, Refusal> {
+fn present(head: &Cell<Sibling>, key_type: Type) -> Head {
     let found = match key_type {
         Type::Counter => Some(Head::Counter),
         Type::Set => Some(Head::Set),
@@ -122,16 +107,9 @@ fn present(head: &Cell<Sibling>, key_type: Type) -> Result<Head, Refusal> {
         Type::Flag => flag::value(head).map(Head::Flag),
         Type::Max => extremum::value(head, key_type).map(Head::Max),
         Type::Min => extremum::value(head, key_type).map(Head::Min),
-        Type::Multi => {
-            let mut values = multi::values(head).map(|(_, blob)| blob);
-            let value = values.next().cloned().map(Head::Multi);
-            if values.next().is_some() {
-                return Err(Refusal::SeveralValues);
-            }
-            value
-        }
+        Type::Multi => multi::values(head).next().map(|(_, blob)| Head::Multi(blob.clone())),
     };
-    Ok(found.expect("the key has a head of its type"))
+    found.expect("the key has a head of its type")
 }
 
 /// Gives the register in the effects of a write this timestamp, for the planted bug.

@@ -237,8 +237,8 @@ pub(crate) struct Target<'a> {
 pub(crate) struct Stamp {
     pub(crate) dot: Dot,
     pub(crate) hlc: Hlc,
-    /// The generation of the write; `None` before the version switch.
-    pub(crate) generation: Option<Generation>,
+    /// The generation of the write.
+    pub(crate) generation: Generation,
 }
 
 /// Turns a write to a key or field of a type that supports it into effects. Writes to the fields of

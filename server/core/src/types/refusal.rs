@@ -37,13 +37,6 @@ pub enum Refusal {
     /// The key to which the write gives an expiry time does not exist.
     #[error("the key does not exist: create it with PUT or POST")]
     KeyMissing,
-    /// The write changes only the expiry time, and the key has several values. This is refused
-    /// only before the version switch.
-    #[error("the key has several values: replace them with a PUT that has a context and ?ttl=")]
-    SeveralValues,
-    /// A member or field is empty or not UTF-8, and peers may not know such names yet.
-    #[error("a name that is empty or not UTF-8 needs the version switch: see `meridian cluster status`")]
-    NameNeedsSwitch,
     /// The counter would overflow i64.
     #[error("the counter would overflow a 64-bit integer")]
     CounterOverflow,

@@ -1,8 +1,8 @@
 //! The disk number, by which the coordinator tells a data directory from a copy of it.
 //!
-//! A copy of a file has another *fingerprint*: its inode and creation time. Until the version
-//! switch, the number is the fingerprint of `NODE`, as in the previous release. But a backup that
-//! is copied over the directory leaves that unchanged. So after the switch each start:
+//! A copy of a file has another *fingerprint*: its inode and creation time. In format 8, the number
+//! is the fingerprint of `NODE`. But a backup that is copied over the directory leaves that
+//! unchanged. So each start:
 //!
 //! 1. draws a number, and creates the file `DISK-<number>` that holds its own fingerprint;
 //! 2. stores the number in the database;
@@ -30,16 +30,15 @@ pub struct DiskNumber {
     /// The numbers that the database may have from the last run; none if the directory is a copy.
     pub earlier: Vec<u64>,
     directory: PathBuf,
-    is_switched: bool,
     /// The numbers of the files that were found.
     found: Vec<u64>,
 }
 
 impl DiskNumber {
-    pub(super) fn read(directory: &Path, is_switched: bool) -> Result<DiskNumber, DataDirError> {
+    pub(super) fn read(directory: &Path, is_format_8: bool) -> Result<DiskNumber, DataDirError> {
         let found = list(directory)?;
-        // Only a backup takes a switch back.
-        let mut is_copy = !is_switched && !found.is_empty();
+        // Only a backup brings format 8 back.
+        let mut is_copy = is_format_8 && !found.is_empty();
         for name in found.iter().copied().map(file_name) {
             let expected = fingerprint(&directory.join(&name))?.to_string();
             is_copy |= read(directory, &name)?.is_none_or(|text| text.trim_ascii() != expected.as_bytes());
@@ -51,13 +50,13 @@ impl DiskNumber {
                  --accept-strong-loss if strong keys are enabled"
             );
         }
-        if is_copy && !is_switched {
+        if is_copy && is_format_8 {
             renew_node(directory)?;
         }
         let of_node = fingerprint(&directory.join("NODE"))?;
         let earlier = found.iter().copied().chain([of_node]).filter(|_| !is_copy).collect();
-        let current = if is_switched { draw(directory)? } else { of_node };
-        Ok(DiskNumber { current, earlier, directory: directory.to_owned(), is_switched, found })
+        let current = draw(directory)?;
+        Ok(DiskNumber { current, earlier, directory: directory.to_owned(), found })
     }
 
     /// Makes the current number valid. Must be called before the database stores it.
@@ -65,7 +64,7 @@ impl DiskNumber {
     /// # Errors
     /// The disk failed.
     pub fn begin(&self) -> Result<(), DataDirError> {
-        if self.is_switched { create(&self.directory, self.current) } else { Ok(()) }
+        create(&self.directory, self.current)
     }
 
     /// Makes the earlier numbers invalid. Must be called when the current one is durable in the
@@ -78,13 +77,8 @@ impl DiskNumber {
             let path = self.directory.join(file_name(number));
             fs::remove_file(&path).map_err(at(&path))?;
         }
-        if self.is_switched { renew_node(&self.directory) } else { sync_directory(&self.directory) }
+        renew_node(&self.directory)
     }
-}
-
-/// Leaves a file by which the next start notices a backup from before the version switch.
-pub(super) fn note_switch(directory: &Path) -> Result<(), DataDirError> {
-    create(directory, draw(directory)?)
 }
 
 fn list(directory: &Path) -> Result<Vec<u64>, DataDirError> {

@@ -10,14 +10,12 @@ use super::body;
 use super::exchange::Exchange;
 use super::json_value::JsonValue;
 use super::kv::{read, write};
-use super::{consistency, idempotency, previous, strong};
+use super::{consistency, idempotency, strong};
 use crate::net::budget::Share;
 use crate::service::Service;
 use crate::service::error::ServiceError;
 use crate::service::reply::{BatchReply, Found, OperationReply, Reached, Served};
 use crate::service::request::{BatchCall, CallOptions, ReadCall};
-use crate::service::routing::AskHere;
-use futures_util::FutureExt as _;
 use hyper::body::Incoming;
 use hyper::{Method, StatusCode};
 use meridian_api::batch::{BatchResults, OperationResult};
@@ -41,7 +39,7 @@ enum Place {
     Read(ReadCall),
     /// The service answers a write.
     Write,
-    /// The operation is not valid, or another node answers it.
+    /// The operation is not valid.
     Filled(OperationResult),
 }
 
@@ -63,26 +61,8 @@ pub(super) async fn respond(exchange: &Exchange<'_>, body: &mut Incoming) -> Res
     }
     let take = if batch.is_atomic { consistency::take_level } else { consistency::take_local };
     let options = consistency::options(exchange, take(&mut parameters)?)?;
-    let (places, call) = prepare(exchange, &options, batch, &body)?;
-    if let Some(answer) = previous::forward(exchange, &options, &call, &body).await? {
-        return Ok(answer);
-    }
-    let here: &AskHere<'_, _> = &|shards| {
-        let options = options.part(shards);
-        let prepared = parse::parse(&body).and_then(|batch| prepare(exchange, &options, batch, &body));
-        let prepared = prepared.map_err(|error| error.problem);
-        async move {
-            let (places, call) = prepared?;
-            Ok(results(exchange, options, places, call).await?.and_then(|(results, _)| Ok(results)))
-        }
-        .boxed()
-    };
-    let filled = |place: &Place| if let Place::Filled(result) = place { Some(result.clone()) } else { None };
-    let known = || places.iter().map(filled).collect();
-    let mut served = match previous::batch(exchange, &options, &call, &body, known, here).await? {
-        Some(served) => served.and_then(|results| Ok((results, Reached::Local))),
-        None => results(exchange, options.clone(), places, call).await?,
-    };
+    let (places, call) = prepare(exchange, batch, &body)?;
+    let mut served = results(exchange, options, places, call).await?;
     let share = mem::take(&mut served.share);
     Ok(consistency::render(served, |(results, reached)| Ok(render(BatchResults { results }, reached, share))))
 }
@@ -106,7 +86,6 @@ fn render(results: BatchResults, reached: Reached, share: Share) -> Answer {
 /// Returns the place of each operation of a batch, and the call for those that are not filled.
 fn prepare(
     exchange: &Exchange<'_>,
-    options: &CallOptions,
     batch: Batch<'_>,
     body: &[u8],
 ) -> Result<(Vec<Place>, BatchCall), ApiError> {
@@ -117,23 +96,18 @@ fn prepare(
             operations[position] = Err(error.into());
         }
     }
-    let version = service.node.membership().version();
-    let keyed = idempotency::keyed(version, exchange.parts, body)?;
-    let is_asked = |Request { bucket, key, .. }: &Request| {
-        is_atomic
-            || options.shards.as_ref().is_none_or(|asked| asked.contains(&service.shard_of(bucket, key)))
-    };
+    let rule = service.node.membership().version().keys;
+    let keyed = idempotency::keyed(rule, exchange.parts, body)?;
     let mut call = BatchCall { operations: Vec::new(), is_atomic };
     let mut places = Vec::with_capacity(operations.len());
     for (position, operation) in operations.into_iter().enumerate() {
         let keyed = keyed
-            .map(|keyed| if is_atomic { keyed } else { idempotency::at_operation(version, keyed, position) });
+            .map(|keyed| if is_atomic { keyed } else { idempotency::at_operation(rule, keyed, position) });
         places.push(match operation.and_then(|operation| request(service, operation, keyed)) {
             Err(error) if is_atomic => {
                 return Err(ServiceError::from(error.problem).at_operation(position).into());
             }
             Err(error) => Place::Filled(failed(error)),
-            Ok((_, request)) if !is_asked(&request) => Place::Filled(OperationResult::default()),
             Ok((place, request)) => {
                 call.operations.push(request);
                 place

@@ -8,10 +8,9 @@ use crate::http::answer::{Answer, ApiError, CONTEXT, JSON, set_local, with_body}
 use crate::http::exchange::Exchange;
 use crate::http::json_value::JsonValue;
 use crate::http::parameters::{LIMIT_USUAL, Parameters, invalid};
-use crate::http::{consistency, names, previous};
+use crate::http::{consistency, names};
 use crate::service::reply::ListReply;
 use crate::service::request::{Consistency, ListCall};
-use bytes::Bytes;
 use hyper::StatusCode;
 use meridian_api::error::Code;
 use meridian_api::kv::key64;
@@ -55,13 +54,7 @@ pub(super) async fn respond(exchange: &Exchange<'_>, bucket: &str) -> Result<Ans
     let range = range(&query);
     query.after = cursor.map(|cursor| service.tokens.open_cursor(&bucket, &range, &cursor)).transpose()?;
     let call = ListCall { bucket, query };
-    if let Some(answer) = previous::forward(exchange, &options, &call, &Bytes::new()).await? {
-        return Ok(answer);
-    }
-    let served = match previous::list(exchange, &options, &call, &range).await? {
-        Some(served) => served,
-        None => service.list(caller, options, &call).await?,
-    };
+    let served = service.list(caller, options, &call).await?;
     Ok(consistency::render(served, |page| {
         let staleness_ms = page.staleness_ms;
         let cursor = |next| service.tokens.cursor(&call.bucket, &range, &next);

@@ -2,16 +2,15 @@
 
 use super::request::{KvRequest, SKIP_LARGE, refuse, set_context};
 use crate::http::answer::{Answer, ApiError, JSON, KEY_TYPE, not_modified, with_body};
+use crate::http::consistency;
 use crate::http::exchange::Exchange;
 use crate::http::json_value::JsonValue;
 use crate::http::names::{self, pointer, pointer_name, pointer_text};
 use crate::http::parameters::{LIMIT_USUAL, Parameters, invalid};
-use crate::http::{consistency, previous};
 use crate::service::Service;
 use crate::service::reply::{Found, ReadReply, Served};
 use crate::service::request::{CallOptions, ReadCall};
 use crate::token::Collection;
-use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH};
 use meridian_api::error::Code;
@@ -62,9 +61,6 @@ pub(super) async fn respond(
         Ok(request) => ReadCall { bucket: kv.bucket, key: kv.key, request },
         Err(error) => return refuse(service, options, &kv, error),
     };
-    if let Some(answer) = previous::forward(exchange, &options, &call, &Bytes::new()).await? {
-        return Ok(answer);
-    }
     let served = service.read(caller, options, &call).await?;
     Ok(answer(service, &parts.headers, &call, skips_large, served))
 }

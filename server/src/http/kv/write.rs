@@ -7,7 +7,7 @@ use crate::http::body;
 use crate::http::exchange::Exchange;
 use crate::http::idempotency::{self, DUPLICATE};
 use crate::http::json_value::JsonValue;
-use crate::http::{consistency, operations, previous};
+use crate::http::{consistency, operations};
 use crate::net::budget::Share;
 use crate::service::Service;
 use crate::service::error::ServiceError;
@@ -55,7 +55,7 @@ pub(super) async fn respond(
     body: &mut Incoming,
 ) -> Result<Answer, ApiError> {
     let Exchange { service, caller, parts, .. } = exchange;
-    let (request, body, _share) = match parse(exchange, &mut kv, body).await {
+    let (request, _share) = match parse(exchange, &mut kv, body).await {
         Ok(parsed) => parsed,
         Err(error) => return refuse(service, options, &kv, error),
     };
@@ -67,9 +67,6 @@ pub(super) async fn respond(
         _ => WantsValue::Never,
     };
     let call = WriteCall { bucket: kv.bucket.clone(), key: kv.key.clone(), request, wants_value };
-    if let Some(answer) = previous::forward(exchange, &options, &call, &body).await? {
-        return Ok(answer);
-    }
     let served = service.write(caller, options, call).await?;
     Ok(answer(service, &kv, preference, served))
 }
@@ -84,12 +81,12 @@ pub(in crate::http) fn answer(
     consistency::render(served, |reply| render(service, kv, preference, reply))
 }
 
-/// Reads the body: the value of a PUT, or the operations of a POST. Returns the write and the body.
+/// Reads the body: the value of a PUT, or the operations of a POST.
 async fn parse(
     exchange: &Exchange<'_>,
     kv: &mut KvRequest,
     body: &mut Incoming,
-) -> Result<(WriteRequest, Bytes, Share), ApiError> {
+) -> Result<(WriteRequest, Share), ApiError> {
     let Exchange { app, service, caller, parts, .. } = exchange;
     service.expect_write(caller, &kv.bucket, &kv.key, parts.method != Method::PUT)?;
     let (write, body, share) = match parts.method {
@@ -110,10 +107,8 @@ async fn parse(
         }
         _ => (Write::Delete, Bytes::new(), Share::default()),
     };
-    let keyed = idempotency::keyed(service.node.membership().version(), parts, &body)?;
-    // Only forwarded HTTP needs the body beside the write.
-    let body = if exchange.is_switched { Bytes::new() } else { body };
-    Ok((kv.write_request(write, keyed), body, share))
+    let keyed = idempotency::keyed(service.node.membership().version().keys, parts, &body)?;
+    Ok((kv.write_request(write, keyed), share))
 }
 
 fn render(

@@ -57,7 +57,6 @@ impl<'a> PlainRequest<'a> {
         if Entrance::Client(arrival).needs_loopback_host()
             && !service.access.is_required()
             && !guard::is_loopback(host)
-            || !service.node.membership().version().is_switched()
             || service.is_strong(bucket.as_str().as_bytes()).unwrap_or(true)
         {
             return None;

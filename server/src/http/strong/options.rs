@@ -37,8 +37,8 @@ pub(super) fn take(exchange: &Exchange<'_>, parameters: &mut Parameters) -> Resu
     if wait > WAIT_MAX {
         return Err(invalid("`wait` must be at most 60s; a number without a unit is seconds"));
     }
-    let version = service.node.membership().version();
-    let key = if parts.method.is_safe() { None } else { idempotency::key(version, parts)? };
+    let rule = service.node.membership().version().keys;
+    let key = if parts.method.is_safe() { None } else { idempotency::key(rule, parts)? };
     Ok(StrongOptions { key, timeout: consistency.timeout, wait, is_stale })
 }
 

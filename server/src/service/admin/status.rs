@@ -11,7 +11,6 @@ use crate::service::state::Service;
 use meridian_api::cluster::{Cluster, ClusterVersion, Member, Role, ShardHolders};
 use meridian_core::health::short_shards;
 use meridian_core::id::NodeId;
-use meridian_core::rows::{FORMAT, FORMAT_PREVIOUS};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -84,8 +83,9 @@ impl Service {
 fn version(service: &Service, members: &[Member]) -> ClusterVersion {
     let mut version = ClusterVersion::default();
     let waits_for = service.node.membership().switch_waits_for();
-    version.switched = service.node.membership().version().is_switched();
-    version.format = if version.switched { FORMAT } else { FORMAT_PREVIOUS };
+    let own = service.node.membership().version();
+    version.switched = own.is_switched();
+    version.format = own.format_written();
     for member in members {
         if !version.switched && waits_for.contains(&node(member)) {
             version.waits_for.push(member.name.clone());

@@ -13,7 +13,7 @@ use crate::service::state::Service;
 use meridian_api::cluster::{Member, MembersChange};
 use meridian_api::error::Code;
 use meridian_api::strong::BUCKET_PREFIX;
-use meridian_core::coordinator::{ClusterCommand, ClusterError};
+use meridian_core::coordinator::ClusterCommand;
 use meridian_core::health::Problem;
 use meridian_core::name::Bucket;
 use serde::Serialize;
@@ -96,16 +96,10 @@ impl Service {
         let away = members.filter(|member| !survey.details.contains_key(member)).collect();
         let names = survey.names(&away);
         if !names.is_empty() {
-            let detail = format!(
-                "cannot enable strong keys while members are away or too old: start, upgrade or remove {names}"
-            );
+            let detail = format!("cannot enable strong keys while members are away: start or remove {names}");
             return Err(ServiceError::new(Code::MembersConflict, detail));
         }
-        if self.node.membership().version().is_switched() {
-            Ok(())
-        } else {
-            Err(refusal(ClusterError::MemberAway))
-        }
+        Ok(())
     }
 
     /// Refuses to hide the keys of merging buckets whose names begin with `strong.`.

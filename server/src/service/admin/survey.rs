@@ -41,7 +41,7 @@ impl Survey {
             answers.filter_map(|(member, report)| Some((member.node(), report.ok()?))).collect();
         reports.insert(service.peers.own(), service.peers.own_status());
         let details =
-            reports.iter_mut().filter_map(|(node, report)| Some((*node, report.details.take()?))).collect();
+            reports.iter_mut().map(|(node, report)| (*node, std::mem::take(&mut report.details))).collect();
         let map =
             service.node.membership().map().expect("the driver sets the map before it returns a handle");
         let rivals = service.node.membership().rivals();

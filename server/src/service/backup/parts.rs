@@ -250,7 +250,6 @@ impl Service {
         nodes: Candidates,
         call: PeerCall,
     ) -> Result<Feed, ServiceError> {
-        self.check_switched("a backup of keys that this node does not hold")?;
         let frame = call_frame(options, &call);
         self.forward(options, nodes, &|attempt| attempt.watch(&frame).boxed(), |_| true).await.result
     }

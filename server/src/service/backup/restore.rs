@@ -23,7 +23,6 @@ impl Service {
         if let Route::Here = self.route(caller, &options, &SettleCall).await? {
             return self.settle_here(options).await;
         }
-        self.check_switched("a restore through a node that does not hold all keys")?;
         let settle_here = |shards| self.settle_here(options.part(shards));
         let here: &AskHere<'_, _> = &|shards| settle_here(shards).map(|it| Ok(Served::new(it, None))).boxed();
         let peer: &AskPeer<'_, _> = &|attempt, shards| {

@@ -1,6 +1,5 @@
 //! Sending a job to its home, or its parts to theirs.
 
-use crate::peers::Forwarding;
 use crate::service::error::ServiceError;
 use crate::service::frames::PeerCall;
 use crate::service::remote::{ANSWER_TIME_MAX, call_frame, read_frame, write_frame};
@@ -117,7 +116,7 @@ impl Service {
     /// Sends a call to a node, and waits for its answer as long as they are connected. A slow home
     /// must not be passed over: two homes would give one lock to two clients.
     pub(super) async fn ask_home<T: Wire>(&self, home: NodeId, frame: &[u8]) -> Result<T, ServiceError> {
-        let opened = timeout(ANSWER_TIME_MAX, self.peers.open_call(home, Forwarding::Frames)).await;
+        let opened = timeout(ANSWER_TIME_MAX, self.peers.open_call(home)).await;
         let mut stream = opened.ok().and_then(Result::ok).ok_or_else(ServiceError::no_data_node)?;
         let mut is_sent = false;
         let exchange = async {

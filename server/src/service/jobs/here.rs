@@ -34,7 +34,6 @@ impl Service {
     /// # Errors
     /// None has run, or the outcome is unknown.
     pub(super) async fn run_here(&self, job: &mut Job) -> Result<JobReply, ServiceError> {
-        self.check_switched("the Redis protocol")?;
         self.check_ready()?;
         self.catch_up_as_home().await;
         let rest =

@@ -38,7 +38,6 @@ pub(super) struct Moment {
     pub(super) vector: VersionVector,
     /// The latest expiry time that any node may have acted on by deleting rows.
     pub(super) purged_ms: u64,
-    pub(super) is_switched: bool,
 }
 
 /// A write that a node has taken.
@@ -74,8 +73,7 @@ pub(super) struct LedgerEntry {
     pub(super) lives: BTreeSet<KeyLife>,
     /// The earliest end of the lives that were running at the node.
     pub(super) due_ms: u64,
-    /// True if the write may delete expired content without asking: before the version switch, or
-    /// beyond [`LIVES_KEPT`].
+    /// True if the write may delete expired content without asking: beyond [`LIVES_KEPT`].
     pub(super) evicts: bool,
     /// True if nodes were entitled to purge the key without hearing of this write.
     pub(super) is_late: bool,
@@ -144,7 +142,7 @@ impl KeyLedger {
 
     /// Adds a write.
     pub(super) fn record(&mut self, write: TakenWrite) {
-        let Moment { time_ms, purged_ms, is_switched, .. } = write.moment;
+        let Moment { time_ms, purged_ms, .. } = write.moment;
         let past = self.applied(&write.moment.vector);
         let seen = write.context.map_or(past, |(covered, _)| past & covered);
         let before = write.before();
@@ -158,8 +156,7 @@ impl KeyLedger {
             let prolonged = before.filter(|_| !self.items.replaces_all(write.intent));
             promise = Showing { items: write.item() | prolonged.map_or(0, |before| before.items), end_ms };
             let began_ms = running.first().filter(|_| !creates).map_or(time_ms, |life| life.began_ms);
-            // Before the version switch, nodes do not tell the lives of a key apart.
-            BTreeSet::from([KeyLife { began_ms: if is_switched { began_ms } else { 0 }, end_ms }])
+            BTreeSet::from([KeyLife { began_ms, end_ms }])
         } else {
             self.confirmed_by(&write, past, running)
         };
@@ -175,7 +172,7 @@ impl KeyLedger {
             sets_time: set_ms.is_some(),
             promise,
             due_ms,
-            evicts: is_crowded || !is_switched && before.is_none() && past != 0,
+            evicts: is_crowded,
             is_late: due_ms <= purged_ms && !lives.is_empty(),
             is_blind: write.reads.is_none() && (past != 0 || !names_time),
             lives,
@@ -288,11 +285,7 @@ impl fmt::Display for KeyLedger {
             if write.context.is_some() {
                 write!(f, ", its context also {}", listed(past & !seen))?;
             }
-            let notes = [
-                (!moment.is_switched, "before the switch"),
-                (write.is_refused, "refused"),
-                (write.dots.is_none(), "no delta"),
-            ];
+            let notes = [(write.is_refused, "refused"), (write.dots.is_none(), "no delta")];
             notes.iter().filter(|(is_so, _)| *is_so).try_for_each(|(_, note)| write!(f, ", {note}"))?;
             write.reads.iter().try_for_each(|[before, after]| write!(f, ": {before:?} -> {after:?}"))?;
         }

@@ -155,7 +155,6 @@ impl Simulation {
                 .vector()
                 .expanded(),
             purged_ms: self.expiring.latest_ms.saturating_sub(MARGIN_MS),
-            is_switched: node.is_switched(),
         }
     }
 

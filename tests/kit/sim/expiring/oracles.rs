@@ -55,9 +55,7 @@ impl KeyLedger {
     pub(super) fn judge_read(&self, moment: &Moment, read: Option<Showing>) -> Result<Judged, String> {
         let applied = self.applied(&moment.vector);
         let mut judged = Judged { reads: 1, excused: 1, ..Judged::default() };
-        if self.each(applied).all(|entry| entry.write.moment.is_switched) {
-            judged.deleted = self.judge_deleted(applied, read)?.into();
-        }
+        judged.deleted = self.judge_deleted(applied, read)?.into();
         if self.has_unknown_time(applied) {
             return Ok(judged);
         }

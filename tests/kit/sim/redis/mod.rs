@@ -111,8 +111,7 @@ impl Simulation {
     fn applied_edits(&self, at: usize, key: usize) -> Option<u32> {
         let shard = self.shard_of_redis_key(key);
         let machine = &self.machines[at];
-        let replica =
-            machine.node.replica(shard).filter(|_| machine.can_show(shard) && machine.node.is_switched());
+        let replica = machine.node.replica(shard).filter(|_| machine.can_show(shard));
         self.redis.keys[key].applied(replica?.vector())
     }
 

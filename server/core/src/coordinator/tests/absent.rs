@@ -17,14 +17,12 @@ impl World {
 }
 
 #[test]
-fn gateways_leave_after_the_switch_and_return_by_themselves() {
+fn gateways_leave_and_return_by_themselves() {
     let mut world = World::with_gateways(3, 2, 1, Planted::default());
-    world.is_switched = false;
     world.calm(10_000);
     world.disconnect(3);
     world.calm(70_000);
-    assert_eq!(world.map(0).members.len(), 5, "the switch must wait for the gateway");
-    world.is_switched = true;
+    assert_eq!(world.map(0).members.len(), 4, "the absent gateway is dropped");
     let request = world.command(4, ClusterCommand::Leave { node: id(4) });
     world.calm(2_000);
     assert!(world.answers[&request].is_ok());
@@ -42,14 +40,17 @@ fn gateways_leave_after_the_switch_and_return_by_themselves() {
 }
 
 #[test]
-fn a_gateway_gives_up_its_vote_after_the_switch() {
+fn a_gateway_gives_up_its_vote() {
     let mut world = World::with_gateways(3, 1, 2, Planted::default());
-    world.is_switched = false;
     world.calm(10_000);
     world.disconnect(2);
-    world.calm(20_000);
+    // In a map of format 8, the gateway has taken the place of the absent voter.
+    let map = world.map(0).with_voter(id(3), true).with_voter(id(2), false);
+    for Seat { coordinator, .. } in &mut world.seats {
+        coordinator.durable.map = map.clone();
+        coordinator.durable.accepted = map.clone();
+    }
     assert_eq!(world.voters(0), [0, 1, 3].map(id));
-    world.is_switched = true;
     world.calm(5_000);
     assert_eq!(world.voters(0), [0, 1].map(id));
     world.disconnect(1);

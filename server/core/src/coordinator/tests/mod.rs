@@ -33,7 +33,6 @@ struct World {
     seats: Vec<Seat>,
     /// Number of data nodes. The later seats are gateways.
     data_nodes: usize,
-    is_switched: bool,
     draws: u64,
     seed: u64,
     now_ms: u64,
@@ -70,7 +69,6 @@ impl World {
         let mut world = World {
             seats: Vec::new(),
             data_nodes,
-            is_switched: true,
             draws: 0,
             seed,
             now_ms: 0,
@@ -133,7 +131,6 @@ impl World {
     /// Runs one turn of a node, and checks its result.
     fn act(&mut self, at: usize, act: impl FnOnce(&mut Coordinator, u64)) {
         let Seat { coordinator, storage, .. } = &mut self.seats[at];
-        coordinator.set_switched(self.is_switched);
         act(coordinator, self.now_ms);
         // Each node that a shard moves to has it at once.
         let moves = |shard: &ShardId| {
