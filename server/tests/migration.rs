@@ -13,7 +13,7 @@ use std::ops::ControlFlow;
 /// Returns the rows that 87152d8 wrote for a node.
 fn old_rows(node: &str) -> anyhow::Result<MemStorage> {
     let directory = tempfile::tempdir()?;
-    released::unpack("87152d8", directory.path())?;
+    released::unpack("87152d8", "data", directory.path())?;
     let rocks = Rocks::open(&directory.path().join(node).join("data/db"), 1 << 20)?;
     let mut batch = Batch::default();
     for space in Space::ALL {

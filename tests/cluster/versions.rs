@@ -1,26 +1,14 @@
-//! The switch with real nodes, and the names of idempotency keys before and after it.
+//! The switch with real nodes, and the names of idempotency keys.
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Scratch};
 use serde_json::{Value as Json, json};
 use std::fs;
-use std::process::Command;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-/// Maximum time for a condition.
-const PATIENCE: Duration = Duration::from_secs(20);
 const HOLD: &str = "--hold-version";
 
-fn version(node: &NodeProcess) -> Json {
-    node.get("/v1/cluster").expect("the node answers").json()["version"].clone()
-}
-
 fn wait_for(node: &NodeProcess, field: &str, expected: &Json) {
-    wait_until(
-        PATIENCE,
-        || version(node)[field] == *expected,
-        || format!("{} {}", version(node), node.log()),
-    );
+    node.wait_status(|status| status["version"][field] == *expected).expect("the version changes");
 }
 
 fn format_file(node: &NodeProcess) -> String {
@@ -85,13 +73,13 @@ fn a_cluster_switches_when_no_node_holds_the_version() {
         // The coordinator survives the loss of one voter's disk at a time.
         epoch = cluster.wait_voters(3, epoch + 1).unwrap();
     }
-    let endpoint = format!("--endpoint=http://{}", cluster.nodes[0].address());
     for node in &cluster.nodes {
         wait_for(node, "waits_for", &json!(["n1"]));
         assert_eq!(format_file(node), "2", "an empty database takes the version of its cluster");
     }
-    let status = Command::new(binary()).args(["cluster", "status", "--json", &endpoint]).output().unwrap();
-    let status: Json = serde_json::from_slice(&status.stdout).unwrap();
+    let status = cluster.nodes[0].cli(&["cluster", "status", "--json"]).run().unwrap();
+    let status: Json = serde_json::from_str(&status).unwrap();
+    assert_eq!(status["version"]["format"], 9);
     let build = concat!(env!("CARGO_PKG_VERSION"), "+format.10");
     assert_eq!(status["version"]["nodes"]["n2"], json!({"build": build, "protocol": 4}));
 
@@ -108,24 +96,21 @@ fn a_cluster_switches_when_no_node_holds_the_version() {
 #[test]
 fn two_clusters_of_different_versions_stay_apart_until_both_have_switched() {
     let scratch = Scratch::new("versions-two");
-    let start = |name: &str, options: &[&str]| {
-        let (directory, home) = (scratch.path().join(name), scratch.path().join("home"));
-        let mut node = NodeProcess::prepare(name, &directory, &home, options).unwrap();
+    let mut cluster = Cluster::build(scratch.path()).node("old", &[HOLD]).node("new", &[]).prepare().unwrap();
+    for node in &mut cluster.nodes {
         node.restart().unwrap();
-        assert_eq!(node.request("PUT", &format!("/v1/kv/t/{name}"), &[], b"v").unwrap().status, 204);
-        node
-    };
-    let (mut old, new) = (start("old", &[HOLD]), start("new", &[]));
+        assert_eq!(node.request("PUT", &format!("/v1/kv/t/{}", node.name()), &[], b"v").unwrap().status, 204);
+    }
+    let [old, new] = &mut cluster.nodes[..] else { unreachable!("there are two nodes") };
     old.kill().unwrap();
-    old.add_option("--join", &new.peer().to_string());
+    old.join(new);
     old.restart().unwrap();
-    wait_until(PATIENCE, || old.log().contains("different data formats"), || old.log());
+    old.wait_for_log("different data formats");
     assert_eq!(old.get("/v1/kv/t/new").unwrap().status, 404);
-    assert_eq!([&old, &new].map(format_file), ["2", "3"]);
+    assert_eq!([&*old, &*new].map(format_file), ["2", "3"]);
     old.kill().unwrap();
     old.remove_option(HOLD);
     old.restart().unwrap();
-    let cluster = Cluster::of(vec![old, new]);
     cluster.wait_converged().unwrap();
     assert_eq!(cluster.request(0, "GET", "/v1/kv/t/new", "").unwrap().text(), "v");
     assert_eq!(cluster.request(1, "GET", "/v1/kv/t/old", "").unwrap().text(), "v");
