@@ -6,6 +6,9 @@
 mod program_87152d8;
 #[path = "3b63dc9/program.rs"]
 mod program_3b63dc9;
+#[path = "49ff53d/program.rs"]
+mod program_49ff53d;
+mod recent;
 
 use anyhow::Result;
 use meridian_harness::{Cluster, NodeProcess, Scratch, wait_until};
