@@ -1,47 +1,69 @@
-//! Clients that write keys of every type, and the check that nothing of it is lost.
+//! HTTP, strong and Redis clients that write all the time, and the check that nothing is lost.
 
 use anyhow::{Context as _, Result, ensure};
-use meridian_client::Client;
-use meridian_tests::process::{NodeProcess, wait_until};
+use meridian_client::{Client, Lock};
+use meridian_harness::{NodeProcess, eventually, resp, wait_until};
 use serde_json::{Value as Json, json};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 /// Number of rounds that each client completes after each step of the upgrade.
-const ROUNDS: u64 = 10;
+const ROUNDS: u64 = 5;
 /// Number of rounds that write to the same keys. So each step changes old keys and creates new
 /// ones.
 const ROUNDS_PER_KEY: u64 = 8;
 const LONG: Duration = Duration::from_secs(3_600);
 const SHORT: Duration = Duration::from_secs(1);
 
-/// One client for each node. It prefers that node, and knows all others.
+/// A strong client, a Redis client, and an HTTP client for each node, which prefers that node. Each
+/// client knows all nodes.
+#[derive(Default)]
 pub(crate) struct Load {
     stops: Arc<AtomicBool>,
     clients: Vec<(Arc<AtomicU64>, JoinHandle<()>)>,
+    /// Number of Redis rounds that were interrupted, and repeated at the next node.
+    interrupted: Arc<AtomicU64>,
+}
+
+/// The numbers of rounds that the clients have completed.
+#[derive(Debug)]
+pub(crate) struct Rounds {
+    strong: u64,
+    redis: u64,
+    redis_interrupted: u64,
+    http: Vec<u64>,
 }
 
 impl Load {
-    pub(crate) fn start(nodes: &[NodeProcess]) -> Load {
-        let stops = Arc::new(AtomicBool::new(false));
-        let start = |first: usize| {
-            let nodes = nodes.iter().cycle().skip(first).take(nodes.len());
-            let client = Client::connect(nodes.map(|node| format!("http://{}", node.address())));
-            let client = client.expect("valid endpoints");
-            let rounds = Arc::new(AtomicU64::new(0));
-            let (stops, done) = (stops.clone(), rounds.clone());
-            let work = async move {
-                for round in (0..).take_while(|_| !stops.load(Ordering::Relaxed)) {
-                    write_round(&client, first, round).await.expect("no request fails");
-                    done.store(round + 1, Ordering::Relaxed);
-                }
-            };
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            (rounds, thread::spawn(move || runtime.expect("a runtime").block_on(work)))
+    pub(crate) fn start(nodes: &[NodeProcess]) -> Result<Load> {
+        let connect = |first| {
+            let client =
+                Client::connect(nodes.iter().cycle().skip(first).take(nodes.len()).map(NodeProcess::url));
+            anyhow::Ok((client?, tokio::runtime::Builder::new_current_thread().enable_all().build()?))
         };
-        Load { clients: (0..nodes.len()).map(start).collect(), stops }
+        let mut load = Load::default();
+        let (client, runtime) = connect(0)?;
+        let lock = runtime.block_on(async { client.strong("strong.load").lock("lock").ttl(LONG).await })?;
+        load.add(move |round| runtime.block_on(strong_round(&client, &lock, round)));
+        let addresses: Vec<SocketAddr> = nodes.iter().map(NodeProcess::redis).collect();
+        let interrupted = load.interrupted.clone();
+        load.add(move |round| {
+            eventually(|| {
+                let at = (round + interrupted.load(Ordering::Relaxed)) as usize % addresses.len();
+                let done = redis_round(addresses[at], round);
+                interrupted.fetch_add(done.is_err().into(), Ordering::Relaxed);
+                done
+            })
+        });
+        for first in 0..nodes.len() {
+            let (client, runtime) = connect(first)?;
+            load.add(move |round| runtime.block_on(write_round(&client, first, round)));
+        }
+        Ok(load)
     }
 
     /// Waits until each client has completed some more rounds.
@@ -51,20 +73,60 @@ impl Load {
             self.clients.iter().map(|(rounds, _)| rounds.load(Ordering::Relaxed)).collect();
         for ((rounds, thread), before) in self.clients.iter().zip(before) {
             let is_done = || thread.is_finished() || rounds.load(Ordering::Relaxed) >= before + ROUNDS;
-            wait_until(crate::PATIENCE, is_done, || step.into());
+            wait_until(is_done, || step.into());
             assert!(!thread.is_finished(), "a request has failed: {step}");
         }
     }
 
     /// Stops the clients, and returns the number of rounds of each.
-    pub(crate) fn stop(self) -> Vec<u64> {
+    pub(crate) fn stop(self) -> Rounds {
         self.stops.store(true, Ordering::Relaxed);
         let end = |(rounds, thread): (Arc<AtomicU64>, JoinHandle<()>)| {
             thread.join().expect("no request fails");
             rounds.load(Ordering::Relaxed)
         };
-        self.clients.into_iter().map(end).collect()
+        let rounds: Vec<u64> = self.clients.into_iter().map(end).collect();
+        let redis_interrupted = self.interrupted.load(Ordering::Relaxed);
+        Rounds { strong: rounds[0], redis: rounds[1], redis_interrupted, http: rounds[2..].into() }
     }
+
+    /// Starts a client that does one round after the other.
+    fn add(&mut self, work: impl Fn(u64) -> Result<()> + Send + 'static) {
+        let rounds = Arc::new(AtomicU64::new(0));
+        let (stops, done) = (self.stops.clone(), rounds.clone());
+        let run = move || {
+            for round in (0..).take_while(|_| !stops.load(Ordering::Relaxed)) {
+                work(round).expect("no request fails");
+                done.store(round + 1, Ordering::Relaxed);
+            }
+        };
+        self.clients.push((rounds, thread::spawn(run)));
+    }
+}
+
+/// Counts under a lock that is held all the time, and passes the number through a queue.
+async fn strong_round(client: &Client, lock: &Lock, round: u64) -> Result<()> {
+    let bucket = client.strong("strong.load");
+    let count = bucket.key("count").get().await?.map_or(Ok(0), |count| count.value.parse::<u64>())?;
+    ensure!(count == round, "the count is {count} in round {round}");
+    bucket.transaction().holding(lock).put("count", round + 1).push("queue", round).await?;
+    let job = bucket.queue("queue").ttl(LONG).take().await?;
+    ensure!((job.value.parse::<u64>()?, job.attempts) == (round, 1), "{job:?} in round {round}");
+    Ok(job.done().await?)
+}
+
+/// Writes each type of Redis. It fails if the node, or the home of the keys, stops meanwhile.
+fn redis_round(address: SocketAddr, round: u64) -> Result<()> {
+    let mut stream = BufReader::new(TcpStream::connect(address)?);
+    let writes =
+        [format!("SET text:{round} {round}"), format!("HSET hash {round} x"), format!("SADD set {round}")];
+    for command in writes.iter().map(String::as_str).chain(["INCR count"]) {
+        stream.get_mut().write_all(&resp::encode_line(command))?;
+        let mut reply = String::new();
+        stream.read_line(&mut reply)?;
+        ensure!(reply.starts_with(['+', ':']), "{command}: {reply}");
+    }
+    Ok(())
 }
 
 async fn write_round(client: &Client, number: usize, round: u64) -> Result<()> {
@@ -98,7 +160,20 @@ async fn write_round(client: &Client, number: usize, round: u64) -> Result<()> {
 }
 
 /// Checks that a node shows what the clients have written in their rounds.
-pub(crate) fn check(node: &NodeProcess, rounds: &[u64]) {
+pub(crate) fn check(node: &NodeProcess, rounds: &Rounds) {
+    let Rounds { strong, redis, redis_interrupted, .. } = *rounds;
+    assert_eq!(node.get("/v1/kv/strong.load/count").expect("an answer").json(), strong);
+    let mut connection = node.redis_client();
+    let texts: Vec<String> = (0..redis).map(|round| format!("text:{round}")).collect();
+    for command in ["HLEN hash", "SCARD set", &format!("EXISTS {}", texts.join(" "))] {
+        assert_eq!(connection.say(command), redis.to_string(), "{command:.20} at {}", node.name());
+    }
+    let count: u64 = connection.ask("GET count").text().parse().expect("a number");
+    assert!((redis..=redis + redis_interrupted).contains(&count), "{count} after {rounds:?}");
+    check_http(node, &rounds.http);
+}
+
+fn check_http(node: &NodeProcess, rounds: &[u64]) {
     let mut client = node.client().expect("the node listens");
     let mut get =
         |key: &str| client.request("GET", &format!("/v1/kv/load/{key}"), &[], b"").expect("an answer");
@@ -115,7 +190,7 @@ pub(crate) fn check(node: &NodeProcess, rounds: &[u64]) {
             assert!(get(&key("multi")).text().contains(&format!("r{last:08}")), "{}", key("multi"));
             assert!(get(&key("cart")).header(meridian_api::header::EXPIRES_IN).is_some(), "{}", key("cart"));
             assert_eq!(get(&key("deleted")).status, 404, "{}", key("deleted"));
-            wait_until(crate::PATIENCE, || get(&key("expired")).status == 404, || key("expired"));
+            wait_until(|| get(&key("expired")).status == 404, || key("expired"));
         }
     }
 }

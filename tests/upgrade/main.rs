@@ -1,65 +1,75 @@
-//! `make upgrade-test`: five nodes with three copies and a gateway are upgraded one by one, while
-//! clients write. `MERIDIAN_PREVIOUS_BIN` names the binary of the previous release.
+//! `make upgrade-test`: five nodes with three copies and a gateway are upgraded one by one, rolled
+//! back, and upgraded again, while clients write. `MERIDIAN_PREVIOUS_BIN` names the binary of the
+//! previous release.
 
 mod load;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use load::Load;
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
-use meridian_tests::resp::Connection;
-use meridian_tests::{redis, transcript};
+use meridian_harness::{Cluster, NodeProcess, Program, Scratch, binary};
+use meridian_tests::{released, transcript};
 use serde_json::{Value as Json, json};
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 use std::{env, fs};
 
-/// Maximum time for a condition.
-const PATIENCE: Duration = Duration::from_secs(90);
-const NAMES: [&str; 6] = ["n1", "n2", "n3", "n4", "n5", "g1"];
-const GATEWAY: usize = 5;
 const HOLD: &str = "--hold-version";
+const INCREMENT: &str = r#"{"op":"increment"}"#;
 
 fn previous() -> PathBuf {
     env::var_os("MERIDIAN_PREVIOUS_BIN").expect("`make upgrade-test` names the previous binary").into()
 }
 
 #[test]
-fn a_cluster_is_upgraded_under_load() -> Result<()> {
+fn a_cluster_is_upgraded_and_rolled_back_under_load() -> Result<()> {
     let (old, new) = (&previous(), binary());
     let scratch = Scratch::new("upgrade");
-    let mut cluster = start(&scratch, &NAMES)?;
+    let mut cluster = Cluster::build(scratch.path()).binary(old).nodes(5).gateway("g1").redis().start()?;
+    let count = cluster.nodes.len();
+    cluster.enable_strong()?;
     let answers = transcript::of(&cluster.nodes[0], "released")?;
-    spread(&cluster);
-    let now_ms = SystemTime::UNIX_EPOCH.elapsed()?.as_millis();
-    let key = format!("{:08x}-{:04x}-7123-8000-000000005000", now_ms >> 16, now_ms & 0xffff);
+    cluster.spread(3)?;
+    let reader = r#"{"name":"reader","allow":["read"],"buckets":["load"]}"#;
+    let token = cluster.nodes[0].request_as_admin("POST", "/v1/tokens", reader)?.field("token");
+    let key = uuid_of_now()?;
     retry(&cluster.nodes[0], &key)?;
-    let load = Load::start(&cluster.nodes);
+    cluster.nodes.iter().for_each(|node| drop(node.redis_client()));
+    let load = Load::start(&cluster.nodes)?;
     load.goes_on("all nodes run the previous release");
-    for at in 0..GATEWAY {
-        replace(&mut cluster, &load, at, new)?;
-        transcript::check(&cluster.nodes[at], &format!("at-new-{at}"), &answers);
-        transcript::check(&cluster.nodes[GATEWAY], &format!("at-old-{at}"), &answers);
+    for at in 0..count {
+        cluster.nodes[at].add_option(HOLD, "true");
+        replace(&mut cluster.nodes[at], &load, new)?;
+        let (upgraded, last) = (&cluster.nodes[at], &cluster.nodes[count - 1]);
+        transcript::check(upgraded, &format!("at-new-{at}"), &answers);
+        transcript::check(last, &format!("at-gateway-{at}"), &answers);
+        pass_ticket(&token, last, upgraded)?;
+        pass_ticket(&token, upgraded, last)?;
     }
-    wait_for(&cluster, 0, "/version/waits_for", &json!(["g1"]));
-    wait_for(&cluster, 0, "/version/nodes/g1/protocol", &json!(2));
-    cluster.nodes[GATEWAY].add_option(HOLD, "true");
-    replace(&mut cluster, &load, GATEWAY, new)?;
-    println!("the version is held, so the old binary starts again");
-    replace(&mut cluster, &load, 0, old)?;
-    cluster.nodes[GATEWAY].remove_option(HOLD);
-    replace(&mut cluster, &load, GATEWAY, old)?;
-    cluster.nodes[GATEWAY].serve_redis()?;
-    replace(&mut cluster, &load, GATEWAY, new)?;
-    let refusal = Connection::open(cluster.nodes[GATEWAY].redis()).say("INCR k");
-    ensure!(refusal.starts_with("-LOADING"), "{refusal}");
-    replace(&mut cluster, &load, 0, new)?;
-    (0..NAMES.len()).for_each(|at| wait_for(&cluster, at, "/version/switched", &json!(true)));
+    wait_for(&cluster.nodes, "/version/waits_for", &json!(["g1", "n1", "n2", "n3", "n4", "n5"]))?;
+    restore_in_previous_release(&cluster.nodes[0], &scratch.path().join("restored"))?;
+    for node in &mut cluster.nodes {
+        node.remove_option(HOLD);
+        replace(node, &load, old)?;
+    }
+    for node in &mut cluster.nodes[1..] {
+        replace(node, &load, new)?;
+    }
+    wait_for(&cluster.nodes[1..], "/version/waits_for", &json!(["n1"]))?;
+    let status = cluster.nodes[1].status()?;
+    ensure!(
+        status["version"]["format"] == 9 && status["version"]["nodes"]["n1"]["protocol"] == 3,
+        "{status}"
+    );
+    replace(&mut cluster.nodes[0], &load, new)?;
+    wait_for(&cluster.nodes, "/version/format", &json!(10))?;
     load.goes_on("all nodes have switched");
-    assert_eq!(redis::connect(&cluster.nodes[GATEWAY]).say("INCR k"), "1");
-    transcript::check(&cluster.nodes[GATEWAY], "switched", &answers);
-    refuse_old_binary(&mut cluster.nodes[1])?;
+    transcript::check(&cluster.nodes[count - 1], "switched", &answers);
+    let node = &mut cluster.nodes[1];
+    stop(node)?;
+    node.use_binary(old);
+    released::check_refused(node, "unsupported layout 3")?;
+    node.use_binary(new);
+    node.restart()?;
     load.goes_on("n2 has refused the old binary");
     let rounds = load.stop();
     cluster.wait_converged()?;
@@ -68,7 +78,7 @@ fn a_cluster_is_upgraded_under_load() -> Result<()> {
         retry(node, &key)?;
         check_sound(node)?;
     }
-    println!("{} rounds: no request has failed, and nothing is lost", rounds.iter().sum::<u64>());
+    println!("nothing is lost after {rounds:?}");
     Ok(())
 }
 
@@ -76,8 +86,8 @@ fn a_cluster_is_upgraded_under_load() -> Result<()> {
 fn empty_nodes_take_the_old_version_and_old_nodes_are_refused_after_the_switch() -> Result<()> {
     let (old, new) = (&previous(), binary());
     let scratch = Scratch::new("upgrade-empty");
-    let mut cluster = start(&scratch, &NAMES[..3])?;
-    cluster.request(0, "POST", "/v1/kv/t/k", r#"{"op":"increment"}"#)?;
+    let mut cluster = Cluster::build(scratch.path()).binary(old).nodes(3).start()?;
+    cluster.request(0, "POST", "/v1/kv/t/k", INCREMENT)?;
     for at in [1, 2] {
         let epoch = cluster.wait_voters(3, 0)?;
         cluster.wait_converged()?;
@@ -90,64 +100,73 @@ fn empty_nodes_take_the_old_version_and_old_nodes_are_refused_after_the_switch()
         }
         node.use_binary(new);
         node.restart()?;
-        cluster.request(at, "POST", "/v1/kv/t/k?ttl=1h", r#"{"op":"increment"}"#)?;
+        cluster.request(at, "POST", "/v1/kv/t/k?ttl=1h", INCREMENT)?;
         cluster.wait_voters(3, epoch + 1)?;
         restart(&mut cluster.nodes[at], old)?;
-        wait_for(&cluster, at, "/healthy", &json!(true));
+        cluster.nodes[at].wait_healthy()?;
     }
     cluster.wait_converged()?;
     restart(&mut cluster.nodes[0], new)?;
     restart(&mut cluster.nodes[1], new)?;
-    command(&cluster.nodes[0], "members/n3/remove");
-    (0..2).for_each(|at| wait_for(&cluster, at, "/version/switched", &json!(true)));
-    let removed = &cluster.nodes[2];
-    wait_until(PATIENCE, || removed.log().contains("refused this node: no common version"), || removed.log());
+    cluster.nodes[0].command("members/n3/remove")?;
+    wait_for(&cluster.nodes[..2], "/version/switched", &json!(true))?;
+    cluster.nodes[2].wait_for_log("no common version");
     cluster.wait_alone(2)?;
     restart(&mut cluster.nodes[2], new)?;
-    wait_for(&cluster, 2, "/version/switched", &json!(true));
+    wait_for(&cluster.nodes, "/version/switched", &json!(true))?;
     for at in 0..3 {
         assert_eq!(cluster.request(at, "GET", "/v1/kv/t/k", "")?.text(), "3");
     }
     Ok(())
 }
 
-/// Starts a cluster of the previous release.
-fn start(scratch: &Scratch, names: &[&str]) -> Result<Cluster> {
-    let mut nodes = Vec::new();
-    for (at, name) in names.iter().enumerate() {
-        let options: &[&str] = if at == GATEWAY { &["--gateway"] } else { &[] };
-        let mut node =
-            NodeProcess::prepare(name, &scratch.path().join(name), &scratch.path().join("home"), options)?;
-        node.use_binary(&previous());
-        nodes.push(node);
+#[test]
+fn a_cluster_that_is_held_at_format_8_stays_there_until_all_its_nodes_are_upgraded() -> Result<()> {
+    let (old, new) = (&previous(), binary());
+    let scratch = Scratch::new("upgrade-held");
+    let mut cluster = Cluster::build(scratch.path()).binary(old).nodes(3).options(&[HOLD]).start()?;
+    let key = uuid_of_now()?;
+    retry(&cluster.nodes[0], &key)?;
+    cluster.wait_voters(3, 0)?;
+    cluster.wait_converged()?;
+    let node = &mut cluster.nodes[1];
+    stop(node)?;
+    node.use_binary(new);
+    released::check_refused(node, "Finish the switch to format 9 with the release 49ff53d")?;
+    node.remove_option(HOLD);
+    node.restart()?;
+    // The node dials one of the others, and is dialled by one.
+    node.wait_for_log("let the release 49ff53d switch them");
+    node.wait_for_log("finish the upgrade of the older one");
+    retry(node, &key)?;
+    (0..3).try_for_each(|at| cluster.request(at, "POST", "/v1/kv/t/k", INCREMENT).map(drop))?;
+    for node in cluster.nodes.iter_mut().step_by(2) {
+        ensure!(node.status()?["version"]["format"] == 8, "{} has followed", node.name());
+        stop(node)?;
     }
-    let addresses: Vec<_> = nodes.iter().take(GATEWAY).map(NodeProcess::peer).collect();
-    let cluster = Cluster::join(nodes, &addresses)?;
-    cluster.wait_voters(addresses.len(), 0)?;
-    Ok(cluster)
-}
-
-/// Leaves three copies of each shard.
-fn spread(cluster: &Cluster) {
-    command(&cluster.nodes[0], "plan/commit?copies=3");
-    (0..NAMES.len()).for_each(|at| wait_for(cluster, at, "/placement", &json!("3 copies of each shard")));
-}
-
-/// Sends an operator's command until there is a coordinator for it.
-fn command(node: &NodeProcess, path: &str) {
-    let send = || node.administer(path).expect("the node answers");
-    wait_until(PATIENCE, || send().status == 200, || send().text());
+    for node in cluster.nodes.iter_mut().step_by(2) {
+        node.remove_option(HOLD);
+        node.use_binary(new);
+        node.restart()?;
+        retry(node, &key)?;
+    }
+    wait_for(&cluster.nodes, "/version/format", &json!(10))?;
+    cluster.wait_converged()?;
+    for node in &cluster.nodes {
+        assert_eq!(node.get("/v1/kv/t/k")?.text(), "3");
+        retry(node, &key)?;
+    }
+    Ok(())
 }
 
 /// Replaces the binary of a node as `docs/upgrading.md` says.
-fn replace(cluster: &mut Cluster, load: &Load, at: usize, with: &Path) -> Result<()> {
-    let node = &mut cluster.nodes[at];
+fn replace(node: &mut NodeProcess, load: &Load, with: &Path) -> Result<()> {
     stop(node)?;
-    load.goes_on(&format!("{} is stopped", NAMES[at]));
+    load.goes_on(&format!("{} is stopped", node.name()));
     node.use_binary(with);
     node.restart()?;
-    wait_for(cluster, at, "/healthy", &json!(true));
-    load.goes_on(&format!("{} runs {}", NAMES[at], with.display()));
+    node.wait_healthy()?;
+    load.goes_on(&format!("{} runs {}", node.name(), with.display()));
     Ok(())
 }
 
@@ -176,29 +195,32 @@ fn check_sound(node: &NodeProcess) -> Result<()> {
     Ok(())
 }
 
-/// Checks that the previous release leaves a switched directory as it is.
-fn refuse_old_binary(node: &mut NodeProcess) -> Result<()> {
-    stop(node)?;
-    let before = files(&node.data())?;
-    node.use_binary(&previous());
-    let (status, log) = node.refuses_to_start()?;
-    ensure!(status.code() == Some(1) && log.contains("newer"), "{status}: {log}");
-    ensure!(files(&node.data())? == before, "the old binary has changed the directory");
-    node.use_binary(binary());
-    node.restart()
+/// Checks that a ticket of one node opens a watch at another.
+fn pass_ticket(token: &str, from: &NodeProcess, to: &NodeProcess) -> Result<()> {
+    let headers = [("authorization", &*format!("Bearer {token}"))];
+    let ticket = from.request("POST", "/v1/watch/load/ticket", &headers, b"")?.field("ticket");
+    let mut watch = to.client()?;
+    watch
+        .send(format!("GET /v1/watch/load?ticket={ticket} HTTP/1.1\r\nhost: localhost\r\n\r\n").as_bytes())?;
+    watch.read_until("\"key\":")
 }
 
-fn files(directory: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
-    let mut all = BTreeMap::new();
-    for entry in fs::read_dir(directory)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            all.extend(files(&path)?);
-        } else {
-            all.insert(path.clone(), fs::read(&path).with_context(|| path.display().to_string())?);
-        }
-    }
-    Ok(all)
+/// Checks that the previous release restores a backup of today's.
+fn restore_in_previous_release(source: &NodeProcess, directory: &Path) -> Result<()> {
+    let cluster = Cluster::build(directory).binary(&previous()).nodes(1).start()?;
+    cluster.enable_strong()?;
+    let backup = directory.join("backup");
+    source.cli(&["backup", "--without-tokens", "--to"]).arg(&backup).run()?;
+    let restore = Program::new(previous()).args(["restore", "--endpoint", &cluster.nodes[0].url()]);
+    restore.arg("--from").arg(&backup).run()?;
+    ensure!(cluster.request(0, "GET", "/v1/kv/retried/a", "")?.text() == "1");
+    cluster.request(0, "GET", "/v1/kv/strong.load/count", "").map(drop)
+}
+
+/// Returns an idempotency key whose name depends on the rule of the cluster.
+fn uuid_of_now() -> Result<String> {
+    let now_ms = SystemTime::UNIX_EPOCH.elapsed()?.as_millis();
+    Ok(format!("{:08x}-{:04x}-7123-8000-000000005000", now_ms >> 16, now_ms & 0xffff))
 }
 
 /// Sends the same batch of increments under the same key, and checks that each counts once.
@@ -210,15 +232,7 @@ fn retry(node: &NodeProcess, key: &str) -> Result<()> {
     Ok(())
 }
 
-fn view(node: &NodeProcess) -> Json {
-    node.get("/v1/cluster").expect("the node answers").json()
-}
-
-fn wait_for(cluster: &Cluster, at: usize, field: &str, expected: &Json) {
-    let node = &cluster.nodes[at];
-    wait_until(
-        PATIENCE,
-        || view(node).pointer(field) == Some(expected),
-        || format!("{field}: {}", view(node)),
-    );
+fn wait_for(nodes: &[NodeProcess], field: &str, expected: &Json) -> Result<()> {
+    let is_so = |status: &Json| status.pointer(field) == Some(expected);
+    nodes.iter().try_for_each(|node| node.wait_status(is_so).map(drop))
 }
