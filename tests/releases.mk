@@ -1,19 +1,35 @@
 # The checks against the previous release.
 
-# The release from which `make upgrade-test` upgrades. PREVIOUS_BIN=file names a ready binary of it.
-PREVIOUS = 3b63dc9
+# The release with which `make upgrade-test` and `make semver` compare. PREVIOUS_BIN=file names a
+# ready binary of it.
+PREVIOUS = 49ff53d
 PREVIOUS_DIRECTORY = $(TARGET_DIRECTORY)/release-$(PREVIOUS)
 PREVIOUS_BIN ?= $(PREVIOUS_DIRECTORY)/target/release/meridian
 
-.PHONY: upgrade-test
+# The version must read the JSON of the compiler's rustdoc.
+SEMVER_VERSION = 0.51.0
+SEMVER = $(TOOLS)/semver-$(SEMVER_VERSION)/bin/cargo-semver-checks
+
+.PHONY: upgrade-test semver
 upgrade-test: .setup $(PREVIOUS_BIN) ## upgrades a cluster of the previous release under load
 	MERIDIAN_PREVIOUS_BIN="$(abspath $(PREVIOUS_BIN))" \
 		cargo test --release --package meridian-suites --test upgrade -- --nocapture --test-threads 1
 
-# With today's build script of RocksDB, the compiled library comes from the cache.
-$(PREVIOUS_DIRECTORY)/target/release/meridian: | .setup
-	@git cat-file -e $(PREVIOUS) || { echo "The history lacks $(PREVIOUS): run git fetch --unshallow, or set PREVIOUS_BIN" >&2; exit 1; }
+# `minor` forbids every break, whatever the crates' version says.
+semver: $(SEMVER) $(PREVIOUS_DIRECTORY)/Cargo.toml ## checks that the SDK breaks no program of the previous release
+	"$(SEMVER)" semver-checks --package meridian-api --package meridian-client \
+		--baseline-root "$(PREVIOUS_DIRECTORY)" --release-type minor
+
+# It is not optimized, because it would take far longer to compile than it runs.
+$(SEMVER):
+	CARGO_PROFILE_DEV_DEBUG=false cargo install --quiet --locked --debug --root "$(@D)/.." cargo-semver-checks@$(SEMVER_VERSION)
+
+$(PREVIOUS_DIRECTORY)/Cargo.toml:
+	@git cat-file -e $(PREVIOUS) || { echo "The history lacks $(PREVIOUS): run git fetch --unshallow" >&2; exit 1; }
 	mkdir -p "$(PREVIOUS_DIRECTORY)"
 	git archive $(PREVIOUS) | tar -x -C "$(PREVIOUS_DIRECTORY)"
+
+# With today's build script of RocksDB, the compiled library comes from the cache.
+$(PREVIOUS_DIRECTORY)/target/release/meridian: | .setup $(PREVIOUS_DIRECTORY)/Cargo.toml
 	cp server/rocksdb/build.rs "$(PREVIOUS_DIRECTORY)/server/rocksdb/"
 	cd "$(PREVIOUS_DIRECTORY)" && cargo build --release --locked --target-dir target --package meridian --bin meridian
