@@ -2,6 +2,7 @@
 
 mod containers;
 mod backup;
+mod conditions;
 mod contents;
 mod crash;
 mod custom_types;
