@@ -22,12 +22,8 @@ impl<'a> LogFigures<'a> {
     /// Collects the beats of all regions.
     pub fn new(log: &'a Log, regions: &'a [String]) -> LogFigures<'a> {
         let mut beats = vec![Beats::new(); regions.len()];
-        for op in &log.history.ops {
-            if let (Some(region), Asked::Put(value), Some((at, End::Ok { .. }))) =
-                (beat_region(&op.key), &op.asked, &op.ended)
-            {
-                beats[region].insert(value.parse().expect("a beat is a number"), *at);
-            }
+        for (region, number, at) in log.history.ops.iter().filter_map(written) {
+            beats[region].insert(number, at);
         }
         LogFigures { log, regions, beats }
     }
@@ -98,26 +94,6 @@ impl<'a> LogFigures<'a> {
         seconds.into_values().collect()
     }
 
-    /// Returns the time in µs at which every region had read what every other region had written
-    /// last before `healed`. `None` if one has not yet.
-    pub fn agreed_at(&self, healed: u64) -> Option<u64> {
-        let mut agreed = healed;
-        for (writer, beats) in self.beats.iter().enumerate() {
-            let Some((last, _)) = beats.iter().rfind(|(_, at)| **at <= healed) else { continue };
-            for reader in (0..self.regions.len()).filter(|reader| *reader != writer) {
-                let is_read = |(op, _): &(&Op, u64)| {
-                    op.began >= healed
-                        && op.node as usize == reader + 1
-                        && beat_region(&op.key) == Some(writer)
-                        && seen(op).is_some_and(|seen| seen >= *last)
-                };
-                let (first, _) = self.requests().find(is_read)?;
-                agreed = agreed.max(first.ended.as_ref()?.0);
-            }
-        }
-        Some(agreed)
-    }
-
     fn requests(&self) -> impl Iterator<Item = (&'a Op, u64)> {
         self.log.history.ops.iter().zip(self.log.due.iter().copied())
     }
@@ -130,6 +106,36 @@ impl<'a> LogFigures<'a> {
         let newer = beats.range(seen + 1..).map(|(_, at)| *at).min();
         Some(newer.map_or(0, |at| op.began.saturating_sub(at)))
     }
+}
+
+/// Returns the time in µs at which every region had read what every other region had written last
+/// before `healed`. `None` if one has not yet. Reads only the requests around that time, because
+/// the clients wait meanwhile.
+pub(crate) fn agreed_at(log: &Log, regions: usize, healed: u64) -> Option<u64> {
+    let ops = &log.history.ops;
+    let (before, after) = ops.split_at(ops.partition_point(|op| op.began < healed));
+    let mut agreed = healed;
+    for writer in 0..regions {
+        let mut beats = before.iter().rev().filter_map(written);
+        let Some((_, last, _)) = beats.find(|(region, _, at)| *region == writer && *at <= healed) else {
+            continue;
+        };
+        for reader in (0..regions).filter(|reader| *reader != writer) {
+            let is_read = |op: &&Op| {
+                op.node as usize == reader + 1
+                    && beat_region(&op.key) == Some(writer)
+                    && seen(op).is_some_and(|seen| seen >= last)
+            };
+            agreed = agreed.max(after.iter().find(is_read)?.ended.as_ref()?.0);
+        }
+    }
+    Some(agreed)
+}
+
+/// Returns the region, the number and the time of the answer, if a request has written a beat.
+fn written(op: &Op) -> Option<(usize, u64, u64)> {
+    let (Asked::Put(value), Some((at, End::Ok { .. }))) = (&op.asked, &op.ended) else { return None };
+    Some((beat_region(&op.key)?, value.parse().expect("a beat is a number"), *at))
 }
 
 fn is_answer(end: &End) -> bool {

@@ -5,7 +5,7 @@ use super::options::{ChaosOptions, RECOVERY};
 use crate::clients::Clients;
 use crate::columns::Column;
 use crate::faults::ChaosFault;
-use crate::figures::LogFigures;
+use crate::figures;
 use crate::judge::Histories;
 use crate::probes::{self, Probes, Targets};
 use crate::results::{ColumnResults, Phase, Results};
@@ -171,8 +171,7 @@ impl Run {
     }
 
     fn agreed_at(&self) -> Option<u64> {
-        let regions = REGIONS.map(String::from);
-        self.clients.with_log(|log| LogFigures::new(log, &regions).agreed_at(self.window.1))
+        self.clients.with_log(|log| figures::agreed_at(log, REGIONS.len(), self.window.1))
     }
 
     /// Begins the phase now. Faults that need preparations call it again.
