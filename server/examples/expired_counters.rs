@@ -5,9 +5,8 @@
 
 use anyhow::{Context, Result, ensure};
 use meridian_core::storage::{Read, Space};
+use meridian_harness::{Cluster, NodeProcess, Scratch};
 use meridian_server::disk::data_dir::DataDir;
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, Scratch};
 use serde_json::{Value as Json, json};
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
@@ -18,7 +17,7 @@ const BUCKET: &str = "expiring-counters";
 /// Number of increments in a request.
 const BATCH: usize = 500;
 /// Maximum time in which the purge makes no progress.
-const PATIENCE: Duration = Duration::from_secs(120);
+const STANDSTILL_MAX: Duration = Duration::from_secs(120);
 /// Interval between checks.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -64,7 +63,7 @@ fn main() -> Result<()> {
             if last.replace(rows) != Some(rows) {
                 changed = Instant::now();
             }
-            ensure!(changed.elapsed() < PATIENCE, "rows are left: expected {expected:?}");
+            ensure!(changed.elapsed() < STANDSTILL_MAX, "rows are left: expected {expected:?}");
             thread::park_timeout(15 * PAUSE);
         }
     }
@@ -101,7 +100,10 @@ fn wait_for_checksums(cluster: &Cluster, expected: &[Json]) -> Result<()> {
     let mut changed = Instant::now();
     let mut last = checksums(cluster)?;
     while last != expected {
-        ensure!(changed.elapsed() < PATIENCE, "rows are left, and nothing has changed for {PATIENCE:?}");
+        ensure!(
+            changed.elapsed() < STANDSTILL_MAX,
+            "rows are left, and nothing has changed for {STANDSTILL_MAX:?}"
+        );
         thread::park_timeout(PAUSE);
         let now = checksums(cluster)?;
         if now != last {

@@ -1,38 +1,27 @@
 //! `meridian backup` and `meridian restore` between single nodes.
 
-use crate::cli::{meridian, prints, text};
 use crate::transfer::{RECORDS, framed, import, summary};
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::http::Answer;
+use meridian_harness::{NodeProcess, Output, Program, Scratch, Signal, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::Output;
-use std::time::Duration;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 fn start(scratch: &Scratch, name: &str, shards: &str) -> NodeProcess {
-    let directory = scratch.path().join(name);
-    fs::create_dir(&directory).expect("it is new");
-    NodeProcess::start(&directory, &["--shards", shards]).expect("it starts")
+    NodeProcess::start(&scratch.path().join(name), &["--shards", shards]).expect("it starts")
 }
 
 fn folder(scratch: &Scratch, name: &str) -> String {
     scratch.path().join(name).to_str().expect("UTF-8").into()
 }
 
-fn send(node: &NodeProcess, method: &str, path: &str, body: &str) -> meridian_tests::http::Answer {
+fn send(node: &NodeProcess, method: &str, path: &str, body: &str) -> Answer {
     node.request(method, path, &[], body.as_bytes()).expect("the node answers")
-}
-
-fn enable_strong(node: &NodeProcess) {
-    let enable = || node.administer("strong/enable").expect("the node answers");
-    wait_until(PATIENCE, || enable().status == 200, || enable().text());
 }
 
 #[track_caller]
 fn refused(output: Output, expected: &str) {
-    let error = text(&output.stderr);
+    let error = &output.stderr;
     assert!(!output.status.success() && error.contains(expected), "expected `{expected}`: {error}");
 }
 
@@ -53,37 +42,40 @@ fn every_type_expiry_and_policy_comes_back_also_beside_live_data_and_when_repeat
         assert_eq!(send(&old, "PUT", &format!("/v1/{path}"), body).status, 204);
     }
     let backup = folder(&scratch, "backup");
-    let saved = summary(meridian(Some(&old), &["backup", "--to", &backup]));
+    let saved = summary(old.cli(&["backup", "--to", &backup]).output().unwrap());
     assert_eq!((&saved["buckets"]["b"], &saved["policies"]), (&json!(14), &json!(2)), "{saved}");
-    assert_eq!(summary(meridian(None, &["backup", "verify", &backup])), saved);
+    assert_eq!(summary(Program::meridian().args(["backup", "verify", &backup]).output().unwrap()), saved);
     assert_eq!(fs::metadata(format!("{backup}/tokens.jsonl")).unwrap().permissions().mode() & 0o077, 0);
-    refused(meridian(Some(&old), &["backup", "--to", &backup]), "the folder is not empty");
-    let sums =
-        std::process::Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&backup).output();
-    assert!(sums.unwrap().status.success());
+    refused(old.cli(&["backup", "--to", &backup]).output().unwrap(), "the folder is not empty");
+    Program::new("sha256sum").words("--check SHA256SUMS").current_dir(&backup).run().unwrap();
 
-    wait_until(PATIENCE, || old.get("/v1/kv/e/short").unwrap().status == 404, || "it has not expired".into());
-    let restored = summary(meridian(Some(&new), &["restore", "--from", &backup]));
+    wait_until(|| old.get("/v1/kv/e/short").unwrap().status == 404, || "it has not expired".into());
+    let restored = summary(new.cli(&["restore", "--from", &backup]).output().unwrap());
     assert_eq!(restored["restored"], 15, "{restored}");
-    assert_eq!(prints(&new, &["export", "b"]), file);
+    assert_eq!(new.prints(&["export", "b"]), file);
     refused(
-        meridian(Some(&new), &["restore", "--from", &backup]),
+        new.cli(&["restore", "--from", &backup]).output().unwrap(),
         "with the same names in b, e. Nobody can be asked",
     );
-    summary(meridian(Some(&new), &["restore", "--from", &backup, "--yes"]));
-    assert_eq!(prints(&new, &["export", "b"]), file);
+    summary(new.cli(&["restore", "--from", &backup, "--yes"]).output().unwrap());
+    assert_eq!(new.prints(&["export", "b"]), file);
     assert_eq!(new.get("/v1/buckets").unwrap().json(), old.get("/v1/buckets").unwrap().json());
     let left_ms =
         |node: &NodeProcess| node.get("/v1/kv/e").unwrap().json()["keys"][0]["expires_in"].as_u64().unwrap();
     assert!(left_ms(&old).abs_diff(left_ms(&new)) < 2_500, "the key expires when it would have");
     assert_eq!(new.get("/v1/kv/e/short").unwrap().status, 404);
 
-    prints(&old, &["del", "b", "--all", "--yes"]);
-    summary(meridian(Some(&old), &["restore", "--from", &backup, "--bucket", "b", "--into", "b-before"]));
-    assert_eq!((prints(&old, &["export", "b-before"]), prints(&old, &["export", "b"])), (file, framed("")));
-    refused(meridian(Some(&old), &["restore", "--from", &backup, "--bucket", "c"]), "it has no bucket `c`");
+    old.prints(&["del", "b", "--all", "--yes"]);
+    summary(
+        old.cli(&["restore", "--from", &backup, "--bucket", "b", "--into", "b-before"]).output().unwrap(),
+    );
+    assert_eq!((old.prints(&["export", "b-before"]), old.prints(&["export", "b"])), (file, framed("")));
     refused(
-        meridian(Some(&old), &["import", "b", &format!("{backup}/policies.jsonl")]),
+        old.cli(&["restore", "--from", &backup, "--bucket", "c"]).output().unwrap(),
+        "it has no bucket `c`",
+    );
+    refused(
+        old.cli(&["import", "b", &format!("{backup}/policies.jsonl")]).output().unwrap(),
         "use `meridian restore`",
     );
 }
@@ -98,28 +90,25 @@ fn a_map_with_more_counters_than_a_delete_resets_is_replaced_and_deleted() {
     let map: String = nested.chain([counter(json!(["flat"]))]).collect();
     let other = "{\"key\":\"m2\",\"type\":\"flag\",\"value\":true}\n";
     summary(import(&node, &scratch, "b", &(map.clone() + other), &[]));
-    let (before, backup) = (prints(&node, &["export", "b"]), folder(&scratch, "backup"));
-    summary(meridian(Some(&node), &["backup", "--to", &backup]));
-    summary(meridian(Some(&node), &["restore", "--from", &backup, "--yes", "--timeout=60s"]));
-    assert!(prints(&node, &["export", "b"]) == before);
+    let (before, backup) = (node.prints(&["export", "b"]), folder(&scratch, "backup"));
+    summary(node.cli(&["backup", "--to", &backup]).output().unwrap());
+    summary(node.cli(&["restore", "--from", &backup, "--yes", "--timeout=60s"]).output().unwrap());
+    assert!(node.prints(&["export", "b"]) == before);
     assert_eq!(send(&node, "DELETE", "/v1/kv/b/m", "").status, 413);
     assert_eq!(send(&node, "POST", "/v1/delete/b?key64=bQ", "").json()["keys"], 1);
-    assert_eq!(prints(&node, &["export", "b"]), framed(other));
+    assert_eq!(node.prints(&["export", "b"]), framed(other));
 }
 
 #[test]
 fn an_interrupted_backup_leaves_no_files() {
     let scratch = Scratch::new("backup-interrupted");
     let (node, backup) = (start(&scratch, "node", "1024"), folder(&scratch, "backup"));
-    let mut command = std::process::Command::new(meridian_tests::process::binary());
-    command.args(["backup", "--to", &backup, "--timeout=60s", "--endpoint", &node.address().to_string()]);
-    let running = command.stderr(std::process::Stdio::piped()).spawn().unwrap();
+    let running = node.cli(&["backup", "--to", &backup, "--timeout=60s"]).start().unwrap();
     let files = || fs::read_dir(&backup).map_or(0, Iterator::count);
-    wait_until(PATIENCE, || files() > 3, || node.log());
+    wait_until(|| files() > 3, || node.log());
     node.freeze().unwrap();
-    let process = rustix::process::Pid::from_child(&running);
-    rustix::process::kill_process(process, rustix::process::Signal::INT).unwrap();
-    refused(running.wait_with_output().unwrap(), "interrupted. No files were kept");
+    running.signal(Signal::INT).unwrap();
+    refused(running.finish().unwrap(), "interrupted. No files were kept");
     assert_eq!(files(), 0);
 }
 
@@ -129,7 +118,7 @@ fn a_damaged_or_incomplete_backup_is_refused_by_name_before_anything_is_written(
     let (old, new) = (start(&scratch, "old", "2"), start(&scratch, "new", "2"));
     (0..20).for_each(|key| assert_eq!(send(&old, "PUT", &format!("/v1/kv/b/{key}"), "value").status, 204));
     let backup = folder(&scratch, "backup");
-    summary(meridian(Some(&old), &["backup", "--to", &backup]));
+    summary(old.cli(&["backup", "--to", &backup]).output().unwrap());
     type Damage = fn(String) -> Option<String>;
     let cases: [(&str, Damage, &str); 9] = [
         ("shard-001.jsonl", |_| None, "shard-001.jsonl is missing"),
@@ -154,20 +143,23 @@ fn a_damaged_or_incomplete_backup_is_refused_by_name_before_anything_is_written(
         let path = format!("{backup}/{file}");
         let whole = fs::read_to_string(&path).unwrap();
         damage(whole.clone()).map_or_else(|| fs::remove_file(&path), |text| fs::write(&path, text)).unwrap();
-        refused(meridian(None, &["backup", "verify", &backup]), expected);
-        refused(meridian(Some(&new), &["restore", "--from", &backup]), expected);
+        refused(Program::meridian().args(["backup", "verify", &backup]).output().unwrap(), expected);
+        refused(new.cli(&["restore", "--from", &backup]).output().unwrap(), expected);
         fs::write(&path, whole).unwrap();
     }
-    refused(meridian(None, &["backup", "verify", &folder(&scratch, "other")]), "the folder does not exist");
+    refused(
+        Program::meridian().args(["backup", "verify", &folder(&scratch, "other")]).output().unwrap(),
+        "the folder does not exist",
+    );
     assert_eq!(new.get("/v1/kv").unwrap().json()["buckets"], json!([]));
-    assert_eq!(summary(meridian(Some(&new), &["restore", "--from", &backup]))["restored"], 20);
+    assert_eq!(summary(new.cli(&["restore", "--from", &backup]).output().unwrap())["restored"], 20);
 }
 
 #[test]
 fn fencing_tokens_keep_rising_queues_keep_their_order_and_locks_are_free() {
     let scratch = Scratch::new("backup-strong");
     let (old, new) = (start(&scratch, "old", "2"), start(&scratch, "new", "2"));
-    enable_strong(&old);
+    old.command("strong/enable").unwrap();
     let lease =
         |node| send(node, "POST", "/v1/leases?timeout=30s", r#"{"ttl":"1h"}"#).json()["lease"].clone();
     let lock = |node| -> u64 {
@@ -183,13 +175,13 @@ fn fencing_tokens_keep_rising_queues_keep_their_order_and_locks_are_free() {
     let names = ["first", "second"].map(|job| push(&old, job).json()["key"].clone());
     assert_eq!(take(&old).json()["value"], "first");
     let backup = folder(&scratch, "backup");
-    summary(meridian(Some(&old), &["backup", "--to", &backup]));
+    summary(old.cli(&["backup", "--to", &backup]).output().unwrap());
     let last_token = (0..50).map(|_| lock(&old)).max().unwrap();
 
     let restore =
-        |options: &[&str]| meridian(Some(&new), &[&["restore", "--from", &backup], options].concat());
+        |options: &[&str]| new.cli(&[&["restore", "--from", &backup], options].concat()).output().unwrap();
     refused(restore(&[]), "enable-strong");
-    enable_strong(&new);
+    new.command("strong/enable").unwrap();
     refused(restore(&["--bucket", "strong.a", "--into", "a"]), "has strong keys");
     for _ in 0..2 {
         let done = summary(restore(&["--yes"]));
@@ -207,10 +199,12 @@ fn fencing_tokens_keep_rising_queues_keep_their_order_and_locks_are_free() {
 
     // The next generation: the source restores its own backup, and issues tokens after that.
     let second = folder(&scratch, "second");
-    summary(meridian(Some(&new), &["backup", "--to", &second]));
-    summary(meridian(Some(&new), &["restore", "--from", &second, "--bucket=strong.a", "--into=strong.b"]));
+    summary(new.cli(&["backup", "--to", &second]).output().unwrap());
+    summary(
+        new.cli(&["restore", "--from", &second, "--bucket=strong.a", "--into=strong.b"]).output().unwrap(),
+    );
     let last_token = (0..50).map(|_| lock(&new)).max().unwrap();
-    summary(meridian(Some(&old), &["restore", "--from", &second, "--yes"]));
+    summary(old.cli(&["restore", "--from", &second, "--yes"]).output().unwrap());
     assert!(lock(&old) > last_token);
     assert_eq!(send(&new, "POST", &format!("/v1/restore/revision?above={}", u64::MAX), "").status, 400);
 }
@@ -221,7 +215,7 @@ fn access_tokens_return_only_on_request_and_not_after_their_revocation_here() {
     let (old, new) = (start(&scratch, "old", "2"), start(&scratch, "new", "2"));
     let administer = |node: &NodeProcess, words: &[&str]| {
         let token = node.data().join("admin.token");
-        meridian(Some(node), &[words, &["--token-file", token.to_str().unwrap()]].concat())
+        node.cli(&[words, &["--token-file", token.to_str().unwrap()]].concat()).output().unwrap()
     };
     let create =
         || summary(administer(&old, &["token", "create", "shop", "--allow", "read", "--bucket", "b"]));
@@ -233,20 +227,20 @@ fn access_tokens_return_only_on_request_and_not_after_their_revocation_here() {
         new.request("GET", "/v1/kv/b", &[("authorization", &bearer)], b"").unwrap().status
     };
     let backup = folder(&scratch, "backup");
-    refused(meridian(Some(&old), &["backup", "--to", &backup]), "or --without-tokens");
+    refused(old.cli(&["backup", "--to", &backup]).output().unwrap(), "or --without-tokens");
     assert_eq!(summary(administer(&old, &["backup", "--to", &backup]))["tokens"], 1);
     assert!(!fs::read_to_string(format!("{backup}/tokens.jsonl")).unwrap().contains("mdn_"));
 
-    assert_eq!(summary(meridian(Some(&new), &["restore", "--from", &backup]))["skipped_tokens"], 1);
+    assert_eq!(summary(new.cli(&["restore", "--from", &backup]).output().unwrap())["skipped_tokens"], 1);
     assert_eq!(status(&shop), 401);
     let words = ["restore", "--from", &backup, "--with-tokens"];
-    refused(meridian(Some(&new), &words), "Nothing was written");
+    refused(new.cli(&words).output().unwrap(), "Nothing was written");
     for _ in 0..2 {
         let restored = administer(&new, &words);
-        assert!(text(&restored.stderr).contains("even if they were revoked after"));
+        assert!(restored.stderr.contains("even if they were revoked after"));
         assert_eq!((&summary(restored)["tokens"], status(&shop), status(&revoked)), (&json!(1), 200, 401));
     }
     summary(administer(&new, &["token", "revoke", "shop"]));
-    assert!(text(&administer(&new, &words).stderr).contains("its name was revoked in this cluster"));
+    assert!(administer(&new, &words).stderr.contains("its name was revoked in this cluster"));
     assert_eq!(status(&shop), 401);
 }

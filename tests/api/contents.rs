@@ -1,10 +1,8 @@
 //! The list of buckets and the deletion of a prefix, at one node.
 
-use crate::cli::{meridian, prints, text};
-use meridian_tests::http::Answer;
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::http::Answer;
+use meridian_harness::{NodeProcess, Scratch, wait_until};
 use serde_json::{Value, json};
-use std::time::Duration;
 
 fn send(node: &NodeProcess, method: &str, path: &str, body: &str) -> Answer {
     node.request(method, path, &[], body.as_bytes()).expect("the node answers")
@@ -19,7 +17,7 @@ fn fill(node: &NodeProcess, bucket: &str, prefix: &str, count: usize) {
 }
 
 fn buckets(node: &NodeProcess) -> Vec<Value> {
-    prints(node, &["ls"]).lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+    node.prints(&["ls"]).lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
 
 #[test]
@@ -51,7 +49,7 @@ fn a_prefix_is_deleted_with_every_type_and_an_empty_bucket_is_not_listed() {
         "put expired/k 1 --ttl 1ms",
         "bucket declare declared put=multi",
     ] {
-        prints(&node, &Vec::from_iter(command.split(' ')));
+        node.prints(&Vec::from_iter(command.split(' ')));
     }
     for part in 0..11 {
         let members = Vec::from_iter((0..1_000).map(|at| format!("{part:02}{at:04}")));
@@ -59,7 +57,7 @@ fn a_prefix_is_deleted_with_every_type_and_an_empty_bucket_is_not_listed() {
         assert_eq!(send(&node, "POST", "/v1/kv/b/a/set", &add).status, 200);
     }
     fill(&node, "b", "a/k", 1_100);
-    wait_until(Duration::from_secs(10), || buckets(&node).len() == 1, || format!("{:?}", buckets(&node)));
+    wait_until(|| buckets(&node).len() == 1, || format!("{:?}", buckets(&node)));
     let all = buckets(&node).remove(0);
     assert!(all["keys"] == 1_108 && all["exact"] == true && all["bytes"].as_u64() > Some(88_000), "{all}");
 
@@ -72,15 +70,15 @@ fn a_prefix_is_deleted_with_every_type_and_an_empty_bucket_is_not_listed() {
     assert_eq!(send(&node, "POST", "/v1/delete/b?all=true", r#"{"dry_run":true}"#).status, 400);
     assert_eq!(send(&node, "GET", "/v1/delete/b?all=true", "").status, 405);
     assert_eq!(send(&node, "DELETE", "/v1/kv/b?prefix=a", "").status, 405);
-    assert_eq!(meridian(Some(&node), &["del", "b", "--all"]).status.code(), Some(2), "nobody can be asked");
-    let advice = || text(&meridian(Some(&node), &["del", "b/a/*"]).stderr);
-    prints(&node, &["put", "b/a/*", "1"]);
+    assert_eq!(node.cli(&["del", "b", "--all"]).output().unwrap().code(), Some(2), "nobody can be asked");
+    let advice = || node.cli(&["del", "b/a/*"]).output().unwrap().stderr;
+    node.prints(&["put", "b/a/*", "1"]);
     assert_eq!(advice(), "", "the key existed");
     assert!(advice().contains("`meridian del b --prefix='a/'`"));
 
-    assert_eq!(prints(&node, &["del", "b", "--prefix", "a/", "--dry-run"]), r#"{"bucket":"b","keys":1106}"#);
-    assert_eq!(prints(&node, &["del", "b", "--prefix", "a/", "--yes"]), r#"{"bucket":"b","deleted":1106}"#);
+    assert_eq!(node.prints(&["del", "b", "--prefix", "a/", "--dry-run"]), r#"{"bucket":"b","keys":1106}"#);
+    assert_eq!(node.prints(&["del", "b", "--prefix", "a/", "--yes"]), r#"{"bucket":"b","deleted":1106}"#);
     assert_eq!(buckets(&node), [json!({"bucket": "b", "keys": 2, "bytes": 5, "exact": true})]);
-    assert_eq!(prints(&node, &["del", "b", "--all", "--yes"]), r#"{"bucket":"b","deleted":2}"#);
-    assert_eq!(prints(&node, &["ls"]), "");
+    assert_eq!(node.prints(&["del", "b", "--all", "--yes"]), r#"{"bucket":"b","deleted":2}"#);
+    assert_eq!(node.prints(&["ls"]), "");
 }

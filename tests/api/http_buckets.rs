@@ -1,8 +1,7 @@
 //! `/v1/buckets` as `docs/http-api.md` describes it, on one node and on three.
 
+use meridian_harness::{Cluster, Scratch};
 use meridian_tests::bench::Bench;
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::Scratch;
 use serde_json::{Value, json};
 
 fn declare(bench: &Bench, bucket: &str, policy: &str) {

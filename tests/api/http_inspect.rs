@@ -1,15 +1,9 @@
 //! `/v1/inspect` as `docs/http-api.md` describes it, on one node and on three.
 
+use meridian_harness::http::Answer;
+use meridian_harness::{Cluster, Deadline, Scratch};
 use meridian_tests::bench::Bench;
-use meridian_tests::cluster::Cluster;
-use meridian_tests::http::Answer;
-use meridian_tests::process::Scratch;
 use serde_json::{Value, json};
-use std::thread;
-use std::time::{Duration, Instant};
-
-/// Maximum time to wait for a condition.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 fn inspect(bench: &Bench, key: &str) -> Value {
     checked_json(&bench.get(&format!("/v1/inspect/{key}")))
@@ -229,16 +223,15 @@ fn invalid_requests_are_refused() {
 // -- three nodes ----------------------------------------------------------------------------------
 
 /// Inspects a key until a condition is true. Returns the last answer.
-fn eventually(cluster: &Cluster, index: usize, key: &str, is_so: impl Fn(&Value) -> bool) -> Value {
-    let began = Instant::now();
+fn inspect_until(cluster: &Cluster, index: usize, key: &str, is_so: impl Fn(&Value) -> bool) -> Value {
+    let deadline = Deadline::default();
     loop {
         let seen =
             checked_json(&cluster.nodes[index].get(&format!("/v1/inspect/{key}")).expect("it answers"));
         if is_so(&seen) {
             return seen;
         }
-        assert!(began.elapsed() < PATIENCE, "{seen:#}");
-        thread::park_timeout(Duration::from_millis(10));
+        assert!(deadline.pause().is_ok(), "{seen:#}");
     }
 }
 
@@ -265,7 +258,7 @@ fn replicas_differ_during_a_partition_and_agree_after_it() {
     set(0, "add", "jazz");
     cluster.wait_converged().expect("they agree");
     for index in 0..3 {
-        let seen = eventually(&cluster, index, "b/k", |seen| seen["agree"] == true);
+        let seen = inspect_until(&cluster, index, "b/k", |seen| seen["agree"] == true);
         assert_eq!((&seen["asked"], &seen["unreachable"]), (&json!(3), &json!([])));
         assert_eq!(names(&seen), ["n1", "n2", "n3"]);
         assert_eq!(values(&seen), ["before"; 3]);
@@ -286,21 +279,21 @@ fn replicas_differ_during_a_partition_and_agree_after_it() {
     field(1, &["city"], "Paris");
     field(1, &["street", "name"], "Rue");
     set(1, "remove", "jazz");
-    let alone = eventually(&cluster, 0, "b/k", |seen| values(seen) == ["alone"]);
+    let alone = inspect_until(&cluster, 0, "b/k", |seen| values(seen) == ["alone"]);
     assert_eq!((&alone["agree"], &alone["asked"]), (&json!(false), &json!(3)));
     assert_eq!((&alone["unreachable"], names(&alone)), (&json!(["n2", "n3"]), vec!["n1"]));
-    let together = eventually(&cluster, 2, "b/k", |seen| values(seen) == ["together"; 2]);
+    let together = inspect_until(&cluster, 2, "b/k", |seen| values(seen) == ["together"; 2]);
     assert_eq!((&together["agree"], &together["unreachable"]), (&json!(false), &json!(["n1"])));
 
     cluster.heal(0).expect("it is healed");
     cluster.wait_converged().expect("they agree");
-    let seen = eventually(&cluster, 1, "b/k", |seen| seen["agree"] == true);
+    let seen = inspect_until(&cluster, 1, "b/k", |seen| seen["agree"] == true);
     let siblings = seen["replicas"][0]["head"].as_array().expect("a list");
     assert_eq!(siblings.len(), 2, "both writes are kept, for neither had seen the other: {seen:#}");
     assert_eq!(siblings.iter().filter(|sibling| sibling["wins"] == true).count(), 1);
-    let set = eventually(&cluster, 0, "b/set", |seen| seen["agree"] == true);
+    let set = inspect_until(&cluster, 0, "b/set", |seen| seen["agree"] == true);
     assert_eq!(set["replicas"][0]["members"], json!([]));
-    let map = eventually(&cluster, 2, "b/map", |seen| seen["agree"] == true);
+    let map = inspect_until(&cluster, 2, "b/map", |seen| seen["agree"] == true);
     for replica in map["replicas"].as_array().expect("a list") {
         let fields = replica["fields"].as_array().expect("a list").iter();
         let paths: Vec<_> = fields.clone().filter_map(|field| field["path"].as_str()).collect();
@@ -323,7 +316,7 @@ fn dots_that_were_not_applied_differ_from_dots_that_were_removed() {
         assert!(round < 20, "n3 never saw n2 behind");
         let value = round.to_string();
         cluster.request(0, "PUT", "/v1/kv/b/k", &value).expect("it is written");
-        let seen = eventually(&cluster, 2, "b/k", |seen| {
+        let seen = inspect_until(&cluster, 2, "b/k", |seen| {
             let [first, _, third] = values(seen)[..] else { return false };
             *first == value && *third == value
         });
@@ -339,7 +332,7 @@ fn dots_that_were_not_applied_differ_from_dots_that_were_removed() {
             assert_eq!(replica["killed"], json!([dot(second)]), "{seen:#}");
             assert_eq!(replica.get("lacking"), None, "{seen:#}");
         }
-        let seen = eventually(&cluster, 2, "b/k", |seen| seen["agree"] == true);
+        let seen = inspect_until(&cluster, 2, "b/k", |seen| seen["agree"] == true);
         assert_eq!(values(&seen), [&value[..]; 3]);
         return;
     }

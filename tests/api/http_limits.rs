@@ -1,16 +1,13 @@
 //! Limits of requests and connections. After each abuse the node still serves.
 
-use meridian_tests::http::Answer;
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::http::Answer;
+use meridian_harness::{NodeProcess, Scratch, wait_until, wait_within};
 use std::time::{Duration, Instant};
 
-/// Maximum time to wait for a condition.
-const PATIENCE: Duration = Duration::from_secs(10);
 const OK: (u16, &str) = (200, "ok\n");
 
 /// Runs a test with a node, and checks that the node still serves after it.
-fn with_node(name: &str, options: &[&str], test: impl FnOnce(&NodeProcess)) {
-    let scratch = Scratch::new(name);
+fn with_node(scratch: Scratch, options: &[&str], test: impl FnOnce(&NodeProcess)) {
     let node = NodeProcess::start(scratch.path(), options).expect("it starts");
     test(&node);
     let alive = node.get("/healthz").expect("it serves on");
@@ -31,7 +28,7 @@ fn send(node: &NodeProcess, bytes: &[u8]) -> Answer {
 
 #[test]
 fn garbage_is_a_bad_request() {
-    with_node("garbage", &[], |node| {
+    with_node(Scratch::new("garbage"), &[], |node| {
         for garbage in [
             &b"garbage\r\n\r\n"[..],
             b"GET / HTTP/9.9\r\n\r\n",
@@ -53,7 +50,7 @@ fn garbage_is_a_bad_request() {
 
 #[test]
 fn garbage_after_a_request_does_not_change_its_answer() {
-    with_node("pipeline", &[], |node| {
+    with_node(Scratch::new("pipeline"), &[], |node| {
         let value = b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n";
         assert_eq!(node.request("PUT", "/v1/kv/b/k", &[], value).expect("it answers").status, 204);
         let mut client = node.client().expect("it listens");
@@ -70,7 +67,7 @@ fn garbage_after_a_request_does_not_change_its_answer() {
 
 #[test]
 fn only_allowed_hosts_and_origins_are_served() {
-    with_node("guard", &["--http-cors-origins", "https://app.example"], |node| {
+    with_node(Scratch::new("guard"), &["--http-cors-origins", "https://app.example"], |node| {
         for host in ["evil.example", "127.0.0.1.evil.example", "10.0.0.1:7480"] {
             let answer = node.request("GET", "/healthz", &[("host", host)], b"").expect("it answers");
             assert_eq!((answer.status, answer.field("code").as_str()), (421, "wrong_host"), "{host}");
@@ -102,7 +99,7 @@ fn only_allowed_hosts_and_origins_are_served() {
 }
 
 #[test]
-fn slow_clients_are_disconnected() {
+fn timed_slow_clients_are_disconnected() {
     let options = [
         "--http-header-timeout-ms",
         "300",
@@ -111,7 +108,7 @@ fn slow_clients_are_disconnected() {
         "--http-idle-timeout-ms",
         "1000",
     ];
-    with_node("slow", &options, |node| {
+    with_node(Scratch::alone("slow"), &options, |node| {
         for half in [
             &b"GET /healthz HTTP/1.1\r\nHos"[..],
             b"PUT /v1/kv/b/k HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 10\r\n\r\nhalf",
@@ -128,7 +125,7 @@ fn slow_clients_are_disconnected() {
         assert_eq!(idle.request("GET", "/healthz", &[], b"").expect("it answers").status, 200);
         idle.has_ended().expect("an idle connection ends without a word");
         assert!(
-            began.elapsed() > Duration::from_millis(900),
+            (Duration::from_millis(900)..Duration::from_secs(20)).contains(&began.elapsed()),
             "it may be idle for longer than a head may take"
         );
         let mut again = node.client().expect("it listens");
@@ -143,15 +140,19 @@ fn slow_clients_are_disconnected() {
         let get = "GET /v1/kv/b/k HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n";
         deaf.send(get.repeat(20).as_bytes()).expect("it takes them");
         let is_open = || node.metric("meridian_http_connections").expect("it answers") > 0;
-        wait_until(PATIENCE, is_open, || "the connection is not counted".into());
-        wait_until(PATIENCE, || !is_open(), || "a client that does not read keeps its connection".into());
+        wait_until(is_open, || "the connection is not counted".into());
+        wait_within(
+            Duration::from_secs(10),
+            || !is_open(),
+            || "a client that does not read keeps its connection".into(),
+        );
         assert!((0..20).any(|_| deaf.answer(false).is_err()), "it was cut off");
     });
 }
 
 #[test]
 fn too_large_requests_are_refused() {
-    with_node("large", &["--value-bytes-max", "1000"], |node| {
+    with_node(Scratch::new("large"), &["--value-bytes-max", "1000"], |node| {
         let put = |bytes: usize| {
             let answer = node.request("PUT", "/v1/kv/b/k", &[], &vec![b'x'; bytes]).expect("it answers");
             (answer.status, answer.field("code"))
@@ -192,7 +193,7 @@ fn too_large_requests_are_refused() {
 
 #[test]
 fn a_refused_write_keeps_the_connection_or_announces_its_end() {
-    with_node("refused", &[], |node| {
+    with_node(Scratch::new("refused"), &[], |node| {
         let head = |bytes: usize| {
             format!("PUT /v1/kv/A!/b HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {bytes}\r\n\r\n")
         };
@@ -211,7 +212,7 @@ fn a_refused_write_keeps_the_connection_or_announces_its_end() {
 
 #[test]
 fn a_body_is_requested_only_if_it_is_accepted() {
-    with_node("expect", &["--value-bytes-max", "1000"], |node| {
+    with_node(Scratch::new("expect"), &["--value-bytes-max", "1000"], |node| {
         let head = |bytes: usize| {
             format!(
                 "PUT /v1/kv/b/k HTTP/1.1\r\nHost: 127.0.0.1\r\nExpect: 100-continue\r\nContent-Length: {bytes}\r\n\r\n"
@@ -241,7 +242,7 @@ fn connections_and_bytes_are_limited() {
         "--http-header-timeout-ms",
         "2000",
     ];
-    with_node("crowd", &options, |node| {
+    with_node(Scratch::new("crowd"), &options, |node| {
         let mut crowd = Vec::new();
         for _ in 0..5 {
             let mut client = node.client().expect("it listens");
@@ -266,7 +267,7 @@ fn connections_and_bytes_are_limited() {
         crowd[0].send(&vec![b'x'; 800_000]).expect("it takes them");
         let held = "meridian_http_bytes_in_flight 800000";
         let mut metrics = || waiting.request("GET", "/metrics", &[], b"").expect("it answers").text();
-        wait_until(PATIENCE, || metrics().contains(held), || "an unfinished body is not held".into());
+        wait_until(|| metrics().contains(held), || "an unfinished body is not held".into());
         crowd[1].send(&vec![b'y'; 600_000]).expect("it takes them");
         let refused = crowd[1].answer(false).expect("an answer");
         assert_eq!((refused.status, refused.field("code").as_str()), (503, "overloaded"), "too many bytes");
@@ -297,7 +298,7 @@ fn only_removals_are_accepted_while_the_disk_is_nearly_full() {
 
 #[test]
 fn health_and_metrics() {
-    with_node("metrics", &["--zone", "z1"], |node| {
+    with_node(Scratch::new("metrics"), &["--zone", "z1"], |node| {
         assert_eq!(node.get("/readyz").expect("it answers").text(), "ready\n");
         node.request("PUT", "/v1/kv/b/k", &[], b"v").expect("it answers");
         let metrics = node.get("/metrics").expect("it answers");

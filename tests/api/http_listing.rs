@@ -1,8 +1,7 @@
 //! `GET /v1/kv/{bucket}` as `docs/http-api.md` describes it.
 
+use meridian_harness::{Cluster, Scratch};
 use meridian_tests::bench::{Bench, spoiled};
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::Scratch;
 use serde_json::{Value, json};
 
 fn list(bench: &Bench, target: &str) -> Value {

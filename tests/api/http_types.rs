@@ -3,10 +3,9 @@
 //!
 //! This is one file because it follows one page of the documentation.
 
+use meridian_harness::http::Answer;
+use meridian_harness::{Cluster, Scratch};
 use meridian_tests::bench::Bench;
-use meridian_tests::cluster::Cluster;
-use meridian_tests::http::Answer;
-use meridian_tests::process::Scratch;
 use serde_json::{Value, json};
 
 #[test]

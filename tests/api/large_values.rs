@@ -1,8 +1,7 @@
 //! Sets and maps that are too large for one answer, read by the client and the command line.
 
-use crate::cli::prints;
 use meridian_client::{Client, Kind, Level};
-use meridian_tests::process::{NodeProcess, Scratch};
+use meridian_harness::{NodeProcess, Scratch};
 use serde_json::{Value, json};
 
 /// Writes a large set, and a map with many counters and a large set two levels down.
@@ -42,9 +41,9 @@ async fn large_sets_and_maps_are_read_whole() {
         assert!(names.len() == count && names.is_sorted_by(|one, next| one < next), "{prefix}");
     }
 
-    assert!(prints(&node, &["get", "l/set"]) == serde_json::to_string(&members).unwrap());
-    prints(&node, &["inc", "l/n"]);
-    let listed = prints(&node, &["ls", "l", "--values"]);
+    assert!(node.prints(&["get", "l/set"]) == serde_json::to_string(&members).unwrap());
+    node.prints(&["inc", "l/n"]);
+    let listed = node.prints(&["ls", "l", "--values"]);
     let values = listed.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["value"].take());
     assert!(values.eq([expected, json!(1), json!(members)]) && !listed.contains("page_required"));
 

@@ -1,17 +1,10 @@
 //! Runs the commands of README and the recipes against three nodes, and compares the output.
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{Scratch, binary, wait_until};
-use rustix::process::{Pid, Signal, kill_process};
+use meridian_harness::{Cluster, Deadline, Process, Program, Scratch, Signal, binary};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 /// HTTP addresses of the nodes that `make dev` starts.
 const ENDPOINTS: [&str; 3] = ["http://127.0.0.1:7480", "http://127.0.0.1:7481", "http://127.0.0.1:7482"];
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Time between two runs of a command that is repeated.
-const PAUSE: Duration = Duration::from_millis(50);
 
 /// Splits a command line into words. Supports single quotes without escapes.
 fn words(line: &str) -> Vec<String> {
@@ -74,7 +67,7 @@ fn the_commands_in_the_readme_print_what_it_shows() {
 
 /// The commands that a recipe has started in the background.
 #[derive(Default)]
-struct Jobs(Vec<Child>);
+struct Jobs(Vec<Process>);
 
 impl Jobs {
     /// Runs a line as a reader's shell does. Returns its output and its errors.
@@ -85,34 +78,28 @@ impl Jobs {
         if let Some((kill, number)) = line.split_once(" %").filter(|_| line.starts_with("kill ")) {
             let job = &mut self.0[number.parse::<usize>().expect("the number of a job") - 1];
             let signal = if kill == "kill -KILL" { Signal::KILL } else { Signal::TERM };
-            kill_process(Pid::from_child(job), signal).expect("the job runs");
+            job.signal(signal).expect("the job runs");
             job.wait().expect("the job ends");
             return String::new();
         }
-        let real: Vec<String> =
-            cluster.nodes.iter().map(|node| format!("http://{}", node.address())).collect();
+        let real: Vec<String> = cluster.nodes.iter().map(|node| node.url()).collect();
         let line = ENDPOINTS
             .iter()
             .zip(&real)
             .fold(line.to_owned(), |line, (shown, real)| line.replace(shown, real));
         let programs = binary().parent().expect("a directory").display();
-        let mut shell = Command::new("sh");
-        shell.env("PATH", format!("{programs}:{}", std::env::var("PATH").expect("there is a path")));
-        shell.env("MERIDIAN_ENDPOINTS", real.join(",")).current_dir(directory).stdin(Stdio::null()).arg("-c");
+        let shell = Program::new("sh")
+            .env("PATH", format!("{programs}:{}", std::env::var("PATH").expect("there is a path")))
+            .env("MERIDIAN_ENDPOINTS", real.join(","))
+            .current_dir(directory)
+            .input("")
+            .arg("-c");
         if let Some(line) = line.strip_suffix(" &") {
-            self.0.push(shell.arg(format!("exec {line}")).spawn().expect("the shell starts"));
+            self.0.push(shell.arg(format!("exec {line}")).start().expect("the shell starts"));
             return String::new();
         }
         let output = shell.arg(format!("exec 2>&1; {line}")).output().expect("the shell runs");
-        String::from_utf8_lossy(&output.stdout).trim_end().to_owned()
-    }
-}
-
-impl Drop for Jobs {
-    fn drop(&mut self) {
-        for job in &mut self.0 {
-            job.kill().and_then(|()| job.wait()).expect("the job ends");
-        }
+        output.stdout.trim_end().to_owned()
     }
 }
 
@@ -124,9 +111,7 @@ fn follow_recipe(title: &str) {
     let mut cluster = Cluster::start(scratch.path(), 3).expect("it starts");
     if section.contains("strong.") {
         assert!(section.contains("**It does not protect from**"), "it names its limits");
-        cluster.wait_voters(3, 0).expect("all nodes vote");
-        let enable = || cluster.nodes[0].administer("strong/enable").expect("it answers");
-        wait_until(PATIENCE, || enable().status == 200, || enable().text());
+        cluster.enable_strong().expect("it has strong keys");
     } else {
         assert!(
             section.contains("# Kill") && section.contains("/v1/dev/links"),
@@ -148,10 +133,9 @@ fn follow_recipe(title: &str) {
             let command = line.strip_prefix("$ ").expect("a command");
             let printed = std::iter::from_fn(|| lines.next_if(|line| !line.starts_with(['$', '#'])));
             let printed = printed.collect::<Vec<_>>().join("\n");
-            let began = Instant::now();
+            let deadline = Deadline::default();
             let mut output = jobs.run(&cluster, scratch.path(), command);
-            while repeats && output != printed && began.elapsed() < PATIENCE {
-                std::thread::park_timeout(PAUSE);
+            while repeats && output != printed && deadline.pause().is_ok() {
                 output = jobs.run(&cluster, scratch.path(), command);
             }
             assert_eq!(output, printed, "{command}");

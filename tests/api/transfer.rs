@@ -1,14 +1,9 @@
 //! `meridian export` and `meridian import` against real nodes.
 
-use crate::cli::{meridian, prints, text};
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Output, Program, Scratch, binary};
 use serde_json::{Value, json};
 use std::fs;
-use std::process::{Command, Output};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-const PATIENCE: Duration = Duration::from_secs(30);
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Records of every type, in the order and form of an export.
 pub(crate) const RECORDS: &str = r#"{"key":"a/..","type":"register","value":{"n": 1.50},"content_type":"application/json"}
@@ -46,16 +41,15 @@ pub(crate) fn import(
 ) -> Output {
     let file = scratch.path().join("input");
     fs::write(&file, content).expect("it is written");
-    meridian(
-        Some(node),
-        &[&["import", bucket, file.to_str().expect("UTF-8"), "--timeout", "60s"], options].concat(),
-    )
+    node.cli(&[&["import", bucket, file.to_str().expect("UTF-8"), "--timeout", "60s"], options].concat())
+        .output()
+        .expect("it runs")
 }
 
 #[track_caller]
 pub(crate) fn summary(output: Output) -> Value {
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    serde_json::from_slice(&output.stdout).expect("it is JSON")
+    assert!(output.status.success(), "{}", output.stderr);
+    serde_json::from_str(&output.stdout).expect("it is JSON")
 }
 
 pub(crate) fn framed(records: &str) -> String {
@@ -80,20 +74,20 @@ fn every_type_is_the_same_after_import_and_export_also_when_repeated() {
         records += &format!("{{\"key\":\"2{name}\",\"type\":\"counter\",\"value\":1}}\n");
     }
     let file = framed(&(records + RECORDS));
-    prints(&node, &["inc", "b/binary"]);
-    prints(&node, &["inc", "b/invalid"]);
-    prints(&node, &["add", "b/0", "old"]);
+    node.prints(&["inc", "b/binary"]);
+    node.prints(&["inc", "b/invalid"]);
+    node.prints(&["add", "b/0", "old"]);
     for policy in [None, Some(br#"{"ttl":"1h","defaults":{"put":"multi"}}"#)] {
         if let Some(policy) = policy {
             assert_eq!(node.request("PUT", "/v1/buckets/b", &[], policy).expect("an answer").status, 204);
         }
         assert_eq!(summary(import(&node, &scratch, "b", &file, &[]))["imported"], 1_115);
-        let exported = prints(&node, &["export", "b"]);
+        let exported = node.prints(&["export", "b"]);
         assert_eq!(exported.lines().zip(file.lines()).find(|(is, expected)| is != expected), None);
         assert_eq!(exported.len(), file.len());
     }
     assert_eq!(node.get("/v1/kv/b/binary").expect("an answer").body, b"\xff\0");
-    assert_eq!(prints(&node, &["get", "b/multi"]), r#"["a","{","a",{"base64":"/w=="}]"#);
+    assert_eq!(node.prints(&["get", "b/multi"]), r#"["a","{","a",{"base64":"/w=="}]"#);
 
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a time").as_secs();
     let expiring =
@@ -102,23 +96,19 @@ fn every_type_is_the_same_after_import_and_export_also_when_repeated() {
         summary(import(&node, &scratch, "e", &(expiring("a", now + 900) + &expiring("b", now - 1)), &[]));
     assert_eq!((&done["imported"], &done["skipped_expired"]), (&json!(1), &json!(1)));
     let line: Value =
-        serde_json::from_str(prints(&node, &["export", "e"]).lines().nth(1).expect("a key")).expect("JSON");
+        serde_json::from_str(node.prints(&["export", "e"]).lines().nth(1).expect("a key")).expect("JSON");
     assert!(line["expires_at"].as_u64().expect("a time").abs_diff(now + 900) < 30, "{line}");
 
     let refused = import(&node, &scratch, "c", "id;n\n1;a\n1;b\n", &["--key", "id"]);
-    assert!(text(&refused.stderr).contains("line 3: the key `1` is repeated from line 2"));
-    assert_eq!((refused.status.code(), prints(&node, &["export", "c"])), (Some(1), framed("")));
-    prints(&node, &["put", "c/01", "old", "--type", "multi"]);
+    assert!(refused.stderr.contains("line 3: the key `1` is repeated from line 2"));
+    assert_eq!((refused.code(), node.prints(&["export", "c"])), (Some(1), framed("")));
+    node.prints(&["put", "c/01", "old", "--type", "multi"]);
     let done = import(&node, &scratch, "c", "id;n\n01;a\nTotal;1\n", &["--key", "id"]);
-    assert!(done.status.success() && text(&done.stderr).contains("line 3 looks like a total"));
-    assert_eq!(prints(&node, &["get", "c/01"]), r#"{"id":"01","n":"a"}"#);
+    assert!(done.status.success() && done.stderr.contains("line 3 looks like a total"));
+    assert_eq!(node.prints(&["get", "c/01"]), r#"{"id":"01","n":"a"}"#);
 
-    let (reader, writer) = std::io::pipe().expect("a pipe");
-    drop(reader);
-    let mut export = Command::new(binary());
-    export.args(["export", "b", "--endpoint", &node.address().to_string()]).stdout(writer);
-    let closed = export.output().expect("it runs");
-    assert!(closed.status.code() == Some(1) && text(&closed.stderr).contains("the export is incomplete"));
+    let shell = Program::new("bash").args(["-c", r#"set -o pipefail; "$0" export b | true"#]).arg(binary());
+    shell.env("MERIDIAN_ENDPOINTS", node.url()).output().unwrap().assert_exit(1, "the export is incomplete");
 }
 
 #[test]
@@ -138,34 +128,32 @@ fn conflicts_leases_and_items_are_exported_and_imported_only_on_request() {
     }
     cluster.heal(0).expect("links are healed");
     cluster.wait_converged().expect("they agree");
-    let exported = prints(node, &["export", "b"]);
+    let exported = node.prints(&["export", "b"]);
     assert_eq!(
         [r#""value":1"#, r#""value":["m"]"#, r#""conflict":true"#].map(|it| exported.matches(it).count()),
         [2; 3]
     );
     assert!(
-        text(&import(node, &scratch, "c", &exported, &[]).stderr)
-            .contains("line 3: the key or field has several")
+        import(node, &scratch, "c", &exported, &[]).stderr.contains("line 3: the key or field has several")
     );
     assert_eq!(
         summary(import(node, &scratch, "c", &exported, &["--skip-conflicts"]))["skipped_conflicts"],
         2
     );
-    assert_eq!(prints(node, &["get", "c/map"]), r#"{"f":["m"]}"#);
+    assert_eq!(node.prints(&["get", "c/map"]), r#"{"f":["m"]}"#);
 
-    let enable = || node.administer("strong/enable").expect("the node answers");
-    wait_until(PATIENCE, || enable().status == 200, || enable().text());
+    node.command("strong/enable").expect("the cluster accepts it");
     let lease = send(0, "POST", "/v1/leases?timeout=30s", r#"{"ttl":"1h"}"#).json()["lease"].clone();
     send(0, "PUT", &format!("/v1/kv/strong.a/lock?lease={lease}"), "n1");
     send(0, "PUT", "/v1/kv/strong.a/mode", "fast");
-    prints(node, &["put", "strong.a/spaced", "1\n", "--content-type", "application/json"]);
+    node.prints(&["put", "strong.a/spaced", "1\n", "--content-type", "application/json"]);
     send(0, "POST", "/v1/kv/strong.a/queue", r#"{"op":"push","value":"job"}"#);
-    let exported = prints(node, &["export", "strong.a"]);
+    let exported = node.prints(&["export", "strong.a"]);
     let done = summary(import(node, &scratch, "strong.b", &exported, &[]));
     assert_eq!(["imported", "skipped_leased", "skipped_items"].map(|name| done[name].clone()), [2, 1, 1]);
     let plain = exported.lines().filter(|line| line.contains("\"mode\"") || line.contains(r#""text":"1\n""#));
     assert_eq!(
-        prints(node, &["export", "strong.b"]),
+        node.prints(&["export", "strong.b"]),
         framed(&plain.map(|line| line.to_owned() + "\n").collect::<String>())
     );
     summary(import(node, &scratch, "strong.b", &exported, &["--push-items"]));

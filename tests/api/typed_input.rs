@@ -1,24 +1,19 @@
 //! Input as people type it gives the result of the plain form, or a message with the cause.
 
-use crate::cli::{meridian, prints, text};
+use meridian_harness::{NodeProcess, Output, Program, Scratch};
 use meridian_tests::bench::Bench;
-use meridian_tests::process::{NodeProcess, Scratch, binary};
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
 
-fn run(directory: &Path, args: &[&str], variables: &[(&str, &str)]) -> Output {
-    fs::create_dir_all(directory).expect("the directory can be created");
-    let mut command = Command::new(binary());
-    command.env_clear().env("HOME", "/home/ada").envs(variables.iter().copied());
-    command.current_dir(directory).args(args).output().expect("it runs")
+/// Returns the binary in a directory, with no other variable than `HOME`.
+fn bare(directory: &Path) -> Program {
+    Program::meridian().env_clear().env("HOME", "/home/ada").current_dir(directory)
 }
 
 /// Returns the first word of an option's value in the output of `meridian config`.
 fn value(output: &Output, option: &str) -> String {
-    assert_eq!(text(&output.stderr), "");
-    let table = text(&output.stdout);
-    let row = table.lines().find_map(|line| line.strip_prefix(&format!("{option} ")));
+    assert_eq!(output.stderr, "");
+    let row = output.stdout.lines().find_map(|line| line.strip_prefix(&format!("{option} ")));
     row.and_then(|row| row.split_whitespace().next()).expect("the option has a row").into()
 }
 
@@ -38,16 +33,26 @@ fn options_have_the_same_forms_in_every_source() {
         ("log", "Warning, audit=INFO,", "warn,audit=info"),
         ("data-dir", "~/m", "/home/ada/m"),
     ] {
-        assert_eq!(value(&run(dir, &["config", &format!("--{option}={typed}")], &[]), option), plain);
+        assert_eq!(
+            value(&bare(dir).args(["config", &format!("--{option}={typed}")]).output().unwrap(), option),
+            plain
+        );
         let variable = format!("MERIDIAN_{}", option.to_uppercase().replace('-', "_"));
-        assert_eq!(value(&run(dir, &["config"], &[(&variable, typed)]), option), plain);
+        assert_eq!(
+            value(&bare(dir).args(["config"]).envs([(&variable, typed)]).output().unwrap(), option),
+            plain
+        );
         fs::write(dir.join("m.toml"), format!("\u{feff}{option} = {typed:?}\r\n")).unwrap();
-        assert_eq!(value(&run(dir, &["config", "--config=m.toml"], &[]), option), plain);
+        assert_eq!(value(&bare(dir).args(["config", "--config=m.toml"]).output().unwrap(), option), plain);
     }
     fs::create_dir_all(dir.join("~/m")).unwrap();
-    assert_eq!(value(&run(dir, &["config", "--data-dir=~/m"], &[]), "data-dir"), "./~/m", "old data stays");
+    assert_eq!(
+        value(&bare(dir).args(["config", "--data-dir=~/m"]).output().unwrap(), "data-dir"),
+        "./~/m",
+        "old data stays"
+    );
     let injected = [("MERIDIAN_ZONE", ""), ("MERIDIAN_PORT", "tcp://a:1"), ("MERIDIAN_SERVICE_PORT", "1")];
-    assert_eq!(value(&run(dir, &["config"], &injected), "zone"), "not");
+    assert_eq!(value(&bare(dir).args(["config"]).envs(injected).output().unwrap(), "zone"), "not");
     for (variable, typed, code, cause) in [
         ("MERIDIAN_LOG", "verbose", 2, "the levels are"),
         ("MERIDIAN_CACHE_BYTES", "1,5GB", 2, "comma"),
@@ -55,8 +60,8 @@ fn options_have_the_same_forms_in_every_source() {
         ("MERIDIAN_HTTP", ":7480", 2, "host is missing"),
         ("MERIDIAN_REQUIRE_TOKEN", "", 2, "true or false"),
     ] {
-        let output = run(dir, &["config"], &[(variable, typed)]);
-        assert!(output.status.code() == Some(code) && text(&output.stderr).contains(cause), "{output:?}");
+        let output = bare(dir).args(["config"]).envs([(variable, typed)]).output().unwrap();
+        assert!(output.code() == Some(code) && output.stderr.contains(cause), "{output:?}");
     }
 }
 
@@ -106,16 +111,22 @@ fn commands_are_read_as_they_are_meant() {
     let scratch = Scratch::new("typed-commands");
     let node = NodeProcess::start(scratch.path(), &[]).unwrap();
     let list = format!("{0}, http://{0}/,", node.address());
-    prints(&node, &["set", "b/k", "v", "--timeout=1min", "--consistency=QUORUM", "--type=Multi", "--ttl=1w"]);
-    assert_eq!(meridian(None, &["--endpoint", &list, "get", "b/k"]).stdout, b"v");
-    let got = run(scratch.path(), &["get", "b/k"], &[("MERIDIAN_ENDPOINT", &list), ("MERIDIAN_URL", "x")]);
-    assert!(got.stdout == b"v" && text(&got.stderr).contains("MERIDIAN_URL is ignored"), "{got:?}");
-    assert!(text(&meridian(Some(&node), &["put", "b/k", "w"]).stderr).ends_with("or use --overwrite"));
-    prints(&node, &["rm", "b/k"]);
-    assert!(text(&meridian(Some(&node), &["get", "b/k"]).stderr).ends_with("does not exist"));
-    prints(&node, &["bucket", "declare", "s", "ttl=30min"]);
-    assert!(prints(&node, &["--json", "bucket", "show", "s"]).contains(r#""ttl":"30m""#));
-    assert!(prints(&node, &["status"]).contains(r#""healthy""#));
-    let plan = meridian(Some(&node), &["cluster", "plan", "--copies", " Local = 1, "]);
+    node.prints(&["set", "b/k", "v", "--timeout=1min", "--consistency=QUORUM", "--type=Multi", "--ttl=1w"]);
+    assert_eq!(Program::meridian().args(["--endpoint", &list, "get", "b/k"]).output().unwrap().stdout, "v");
+    let got = bare(scratch.path())
+        .args(["get", "b/k"])
+        .envs([("MERIDIAN_ENDPOINT", &*list), ("MERIDIAN_URL", "x")])
+        .output()
+        .unwrap();
+    assert!(got.stdout == "v" && got.stderr.contains("MERIDIAN_URL is ignored"), "{got:?}");
+    assert!(
+        node.cli(&["put", "b/k", "w"]).output().unwrap().stderr.trim_end().ends_with("or use --overwrite")
+    );
+    node.prints(&["rm", "b/k"]);
+    assert!(node.cli(&["get", "b/k"]).output().unwrap().stderr.trim_end().ends_with("does not exist"));
+    node.prints(&["bucket", "declare", "s", "ttl=30min"]);
+    assert!(node.prints(&["--json", "bucket", "show", "s"]).contains(r#""ttl":"30m""#));
+    assert!(node.prints(&["status"]).contains(r#""healthy""#));
+    let plan = node.cli(&["cluster", "plan", "--copies", " Local = 1, "]).output().unwrap();
     assert!(plan.status.success(), "{plan:?}");
 }

@@ -1,38 +1,14 @@
 //! Backups of clusters under load and with cuts. `make backup-test` runs them with a million keys.
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
+use meridian_harness::{Cluster, Deadline, NodeProcess, Scratch, eventually, wait_until};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
-use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::thread;
-use std::time::Duration;
-
-/// Maximum time for a condition.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-fn command(node: &NodeProcess, words: &[&str]) -> Command {
-    let mut command = Command::new(binary());
-    command.args(words).args(["--endpoint", &node.address().to_string()]);
-    command
-}
-
-/// Runs a command. Returns its output, or its error.
-fn run(node: &NodeProcess, words: &[&str]) -> Result<String, String> {
-    let output = command(node, words).output().expect("it runs");
-    let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
-    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
-}
 
 fn path(scratch: &Scratch, name: &str) -> String {
     scratch.path().join(name).to_str().expect("UTF-8").into()
-}
-
-fn start(scratch: &Scratch, name: &str, nodes: usize, options: &[&str]) -> Cluster {
-    fs::create_dir(scratch.path().join(name)).expect("it is new");
-    Cluster::start_with(&scratch.path().join(name), nodes, options).expect("the nodes start")
 }
 
 /// Imports keys into the bucket `b`, and returns their export.
@@ -40,12 +16,12 @@ fn fill(scratch: &Scratch, node: &NodeProcess, keys: usize, fields: impl Fn(usiz
     let lines: String = (0..keys).map(|key| format!("{{\"key\":\"{key:08}\",{}}}\n", fields(key))).collect();
     let export = format!("{{\"meridian_export\":1}}\n{lines}{{\"complete\":{keys}}}\n");
     fs::write(path(scratch, "b.jsonl"), &export).expect("it is written");
-    run(node, &["import", "b", &path(scratch, "b.jsonl"), "--timeout", "60s"]).expect("it is imported");
+    node.cli(&["import", "b", &path(scratch, "b.jsonl"), "--timeout", "60s"]).run().expect("it is imported");
     export
 }
 
 fn records(node: &NodeProcess, bucket: &str) -> Vec<Value> {
-    let export = run(node, &["export", bucket]).expect("it is exported");
+    let export = node.cli(&["export", bucket]).run().expect("it is exported");
     export
         .lines()
         .map(|line| serde_json::from_str(line).expect("JSON"))
@@ -74,14 +50,10 @@ fn load(node: &NodeProcess, acknowledged: &AtomicU64, is_done: &AtomicBool) {
 fn a_backup_of_spread_data_under_load_has_all_acknowledged_writes_and_whole_batches() {
     let scratch = Scratch::new("backup-spread");
     let keys = std::env::var("BACKUP_KEYS").map_or(5_000, |keys| keys.parse().unwrap());
-    let old = start(&scratch, "old", 5, if keys > 100_000 { &[] } else { &["--shards=16"] });
+    let options: &[&str] = if keys > 100_000 { &[] } else { &["--shards=16"] };
+    let old = Cluster::start_with(&scratch.path().join("old"), 5, options).unwrap();
     old.wait_voters(5, 0).unwrap();
-    let plan = || old.nodes[0].administer("plan/commit?copies=3").unwrap();
-    wait_until(PATIENCE, || plan().status == 200, || plan().text());
-    for node in &old.nodes {
-        let placement = || node.get("/v1/cluster").unwrap().json()["placement"].to_string();
-        wait_until(PATIENCE, || placement().contains("copies") && !placement().contains("moving"), placement);
-    }
+    old.spread(3).unwrap();
     let export = fill(&scratch, &old.nodes[1], keys, |key| {
         format!(r#""type":"register","value":"{key:0100}","content_type":"text/plain""#)
     });
@@ -91,12 +63,11 @@ fn a_backup_of_spread_data_under_load_has_all_acknowledged_writes_and_whole_batc
         for (node, count) in old.nodes.iter().zip(&counts) {
             scope.spawn(|| load(node, count, &is_done));
         }
-        let began = std::time::Instant::now();
-        while counts.iter().any(|count| count.load(SeqCst) < 20) && began.elapsed() < PATIENCE {
-            thread::yield_now();
-        }
+        // A panic here would leave the writers running.
+        let deadline = Deadline::default();
+        while counts.iter().any(|count| count.load(SeqCst) < 20) && deadline.pause().is_ok() {}
         let before = counts.each_ref().map(|count| count.load(SeqCst));
-        let saved = run(&old.nodes[0], &["backup", "--to", &backup, "--timeout", "60s"]);
+        let saved = old.nodes[0].cli(&["backup", "--to", &backup, "--timeout", "60s"]).run();
         is_done.store(true, SeqCst);
         (before, saved)
     });
@@ -112,10 +83,10 @@ fn a_backup_of_spread_data_under_load_has_all_acknowledged_writes_and_whole_batc
     drop(old);
 
     for size in [1, 3] {
-        let new = start(&scratch, &format!("new-{size}"), size, &[]);
-        run(&new.nodes[0], &["restore", "--from", &backup, "--timeout", "60s"]).unwrap();
+        let new = Cluster::start(&scratch.path().join(format!("new-{size}")), size).unwrap();
+        new.nodes[0].cli(&["restore", "--from", &backup, "--timeout", "60s"]).run().unwrap();
         let last = &new.nodes[size - 1];
-        assert!(run(last, &["export", "b"]).unwrap() == export, "the keys differ on {size} nodes");
+        assert!(last.cli(&["export", "b"]).run().unwrap() == export, "the keys differ on {size} nodes");
         let live: BTreeSet<String> =
             records(last, "live").iter().map(|line| line["key"].as_str().unwrap().into()).collect();
         assert_eq!(acknowledged.difference(&live).next(), None);
@@ -131,7 +102,7 @@ fn a_backup_of_spread_data_under_load_has_all_acknowledged_writes_and_whole_batc
 #[test]
 fn a_cut_makes_no_backup_look_complete_and_a_killed_restore_counts_nothing_twice() {
     let scratch = Scratch::new("backup-cut");
-    let cluster = start(&scratch, "nodes", 2, &["--shards=16"]);
+    let cluster = Cluster::start_with(scratch.path(), 2, &["--shards=16"]).unwrap();
     let [first, second] = &cluster.nodes[..] else { panic!("two nodes") };
     let export = fill(&scratch, first, 6_000, |key| format!(r#""type":"counter","value":{key}"#));
     cluster.wait_converged().unwrap();
@@ -143,30 +114,34 @@ fn a_cut_makes_no_backup_look_complete_and_a_killed_restore_counts_nothing_twice
     cluster.request(0, "POST", "/v1/kv/c/key", r#"{"op":"increment"}"#).unwrap();
     cluster.request(1, "POST", "/v1/kv/c/key", r#"{"op":"add","members":["m"]}"#).unwrap();
     let backup = path(&scratch, "backup");
-    let error = run(first, &["backup", "--to", &backup, "--timeout", "1s"]).unwrap_err();
+    let error = first.cli(&["backup", "--to", &backup, "--timeout", "1s"]).fails().unwrap();
     assert!(error.contains("With a lower --consistency"), "{error}");
     assert_eq!(fs::read_dir(&backup).unwrap().count(), 0);
-    let alone = run(first, &["backup", "--to", &path(&scratch, "alone"), "--consistency", "local"]).unwrap();
+    let alone =
+        first.cli(&["backup", "--to", &path(&scratch, "alone"), "--consistency", "local"]).run().unwrap();
     assert!(alone.contains(r#""consistency":"local""#), "{alone}");
     cluster.heal(0).unwrap();
-    run(first, &["backup", "--to", &backup, "--timeout", "60s"]).unwrap();
+    first.cli(&["backup", "--to", &backup, "--timeout", "60s"]).run().unwrap();
     let restore = ["restore", "--from", &backup, "--bucket", "b", "--into", "again", "--yes"];
-    let error = run(first, &restore[..3]).unwrap_err();
+    let error = first.cli(&restore[..3]).fails().unwrap();
     assert!(error.contains("the bucket c, shard-0") && error.contains("--skip-conflicts"), "{error}");
-    let done = run(first, &[&restore[..4], &["c", "--into", "d", "--skip-conflicts"]].concat()).unwrap();
+    let done = first.cli(&[&restore[..4], &["c", "--into", "d", "--skip-conflicts"]].concat()).run().unwrap();
     assert!(done.contains(r#""skipped_conflicts":1"#) && records(second, "d").len() == 1, "{done}");
 
     // The first attempt reaches only one node, and the second goes through the other.
     part();
-    let mut killed =
-        command(first, &restore).args(["--consistency", "local"]).stdout(Stdio::null()).spawn().unwrap();
+    let mut killed = first.cli(&restore).words("--consistency local").start().unwrap();
     let has_keys = || first.get("/v1/kv/again?limit=1").unwrap().json()["keys"] != json!([]);
-    wait_until(PATIENCE, has_keys, || first.log());
-    killed.kill().and_then(|()| killed.wait()).unwrap();
-    assert!(run(second, &restore).unwrap_err().contains("Nothing was written"));
+    wait_until(has_keys, || first.log());
+    killed.kill().unwrap();
+    assert!(second.cli(&restore).fails().unwrap().contains("Nothing was written"));
     cluster.heal(0).unwrap();
-    wait_until(PATIENCE, || run(second, &restore).is_ok(), || run(second, &restore).unwrap_err());
+    eventually(|| second.cli(&restore).run()).unwrap();
     for node in [first, second] {
-        assert!(run(node, &["export", "again"]).unwrap() == export, "the counters differ at {}", node.name());
+        assert!(
+            node.cli(&["export", "again"]).run().unwrap() == export,
+            "the counters differ at {}",
+            node.name()
+        );
     }
 }

@@ -5,22 +5,18 @@
 //! and DNS is the directory of `--fault-names`.
 
 use anyhow::{Context as _, Result, ensure};
-use meridian_tests::process::{Scratch, binary, wait_until};
-use rustix::process::{Pid, Signal, kill_process};
+use meridian_harness::{Process, Program, Scratch, Signal, binary, eventually};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 use std::{env, thread};
 
-/// Maximum time for a condition.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Time between two runs of a program that checks a condition.
+/// Time between two writes while a hook runs.
 const PERIOD: Duration = Duration::from_millis(200);
 const DOCKERFILE: &str = include_str!("../../server/dist/Dockerfile");
 const MANIFESTS: &str = include_str!("../../server/dist/kubernetes.yaml");
@@ -36,7 +32,7 @@ fn a_container_requires_a_token_and_keeps_its_data_in_the_volume() -> Result<()>
         container.variables.insert("MERIDIAN_PEER".into(), "127.0.0.1:7481".into());
         container.start()?;
         let url = format!("http://{}:7480/readyz", container.address);
-        container.wait_for(|| curl(&[&url]));
+        container.passes(|| curl(&[&url]))?;
         Ok(container)
     };
     let url = |container: &Container| format!("http://{}:7480/v1/kv/b/k", container.address);
@@ -56,8 +52,8 @@ fn three_pods_form_a_cluster_and_lose_no_write_in_a_rolling_restart() -> Result<
     for number in 0..kubernetes.set["replicas"].as_u64().context("no replicas")? {
         kubernetes.create_pod(&format!("meridian-{number}"))?;
     }
-    kubernetes.pods.keys().for_each(|name| kubernetes.wait_ready(name));
-    kubernetes.wait_healthy();
+    kubernetes.pods.keys().try_for_each(|name| kubernetes.probe(name))?;
+    kubernetes.check_status()?;
     let exec = kubernetes.pods["meridian-0"].documented("kubectl exec meridian-0 -- ", "token create")?;
     let token = authorization(&exec)?;
     let refused = kubernetes.request("meridian-1", "/v1/kv/b/k", &[]).unwrap_err();
@@ -73,8 +69,8 @@ fn three_pods_form_a_cluster_and_lose_no_write_in_a_rolling_restart() -> Result<
     };
     for name in &names {
         let hook = words(&kubernetes.container()["lifecycle"]["preStop"]["exec"]["command"]);
-        let mut hook = kubernetes.pods[name].command(&hook).spawn()?;
-        while hook.try_wait()?.is_none() {
+        let mut hook = kubernetes.pods[name].command(&hook).start()?;
+        while hook.exit_status()?.is_none() {
             increment(&kubernetes, name)?;
             thread::park_timeout(PERIOD);
         }
@@ -82,9 +78,9 @@ fn three_pods_form_a_cluster_and_lose_no_write_in_a_rolling_restart() -> Result<
         kubernetes.pods.remove(name).context("no pod")?.stop()?;
         kubernetes.pods.keys().try_for_each(|other| increment(&kubernetes, other).map(drop))?;
         kubernetes.create_pod(name)?;
-        kubernetes.wait_ready(name);
+        kubernetes.probe(name)?;
     }
-    kubernetes.wait_healthy();
+    kubernetes.check_status()?;
     for name in &names {
         let value = kubernetes.request(name, "/v1/kv/b/k?consistency=all&timeout=20s", &["-H", &token])?;
         assert_eq!(value, count.to_string());
@@ -110,7 +106,7 @@ impl Kubernetes {
             env::var("MERIDIAN_TOOLS").unwrap_or(concat!(env!("CARGO_TARGET_TMPDIR"), "/../tools").into());
         let script = "import json, sys, yaml; print(json.dumps(list(yaml.safe_load_all(sys.argv[1]))))";
         let json =
-            output(Command::new(format!("{tools}/python/bin/python")).args(["-c", script, MANIFESTS]))?;
+            Program::new(format!("{tools}/python/bin/python")).args(["-c", script, MANIFESTS]).run()?;
         let [peers, service, budget, set]: [Value; 4] = serde_json::from_str(&json)?;
         let set = set["spec"].clone();
         for selector in [&peers["spec"]["selector"], &service["spec"]["selector"]]
@@ -129,7 +125,7 @@ impl Kubernetes {
         let block =
             PAGE.split("```").find(|block| block.contains("meridian tls init")).context("no block")?;
         let shell = ["sh", "-ec", block.trim_start_matches("sh")];
-        output(Container::new(directory, "operator")?.command(&shell).current_dir(directory))?;
+        Container::new(directory, "operator")?.command(&shell).current_dir(directory).run()?;
         fs::create_dir(directory.join("dns"))?;
         Ok(Kubernetes { directory: directory.into(), set, service, pods: BTreeMap::new() })
     }
@@ -156,7 +152,7 @@ impl Kubernetes {
         }
         for init in list(&spec["initContainers"]) {
             pod.configure(init);
-            output(&mut pod.command(&words(&init["command"])))?;
+            pod.command(&words(&init["command"])).run()?;
         }
         pod.configure(self.container());
         ensure!(
@@ -179,24 +175,25 @@ impl Kubernetes {
         Ok(())
     }
 
-    fn wait_ready(&self, name: &str) {
+    fn probe(&self, name: &str) -> Result<()> {
         let pod = &self.pods[name];
         for probe in ["startupProbe", "livenessProbe", "readinessProbe"] {
             let get = &self.container()[probe]["httpGet"];
             let port = self.port(&get["port"]);
             let url = format!("{}://{}:{port}{}", text(&get["scheme"]), pod.address, text(&get["path"]));
             // The kubelet checks no certificate.
-            pod.wait_for(|| curl(&["--insecure", &url]));
+            pod.passes(|| curl(&["--insecure", &url]))?;
         }
+        Ok(())
     }
 
-    fn wait_healthy(&self) {
+    fn check_status(&self) -> Result<()> {
         let pod = &self.pods["meridian-0"];
-        pod.wait_for(|| {
+        pod.passes(|| {
             let status = pod.documented("kubectl exec meridian-0 -- ", "cluster status --check")?;
             ensure!(status.matches("\"connected\"").count() == self.pods.len() - 1, "{status}");
             Ok(status)
-        });
+        })
     }
 
     /// Sends a request to the service for clients, which passes it to this pod.
@@ -225,7 +222,7 @@ struct Container {
     root: PathBuf,
     address: Ipv4Addr,
     variables: BTreeMap<String, String>,
-    process: Option<Child>,
+    process: Option<Process>,
 }
 
 impl Container {
@@ -266,7 +263,7 @@ impl Container {
             .fold(text.into(), |text, (name, value)| text.replace(&format!("$({name})"), value))
     }
 
-    fn command(&self, words: &[&str]) -> Command {
+    fn command(&self, words: &[&str]) -> Program {
         let root = self.root.display();
         let local = |text: &str| {
             let parts = self.expand(text);
@@ -277,53 +274,40 @@ impl Container {
             });
             parts.collect::<Vec<_>>().join(" ")
         };
-        let mut command = Command::new(words[0]);
-        command.args(words[1..].iter().map(|word| local(word))).current_dir(&self.root).env_clear();
-        command.envs(self.variables.iter().map(|(name, value)| (name, local(value))));
-        command.env("PATH", format!("{root}/bin:/usr/bin:/bin"));
-        // The default endpoint, at the container's own address.
-        command.env("MERIDIAN_ENDPOINT", format!("http://{}:7480", self.address));
-        command
+        Program::new(words[0])
+            .args(words[1..].iter().map(|word| local(word)))
+            .current_dir(&self.root)
+            .env_clear()
+            .envs(self.variables.iter().map(|(name, value)| (name, local(value))))
+            .env("PATH", format!("{root}/bin:/usr/bin:/bin"))
+            // The default endpoint, at the container's own address.
+            .env("MERIDIAN_ENDPOINT", format!("http://{}:7480", self.address))
     }
 
     fn start(&mut self) -> Result<()> {
         let parts: [Value; 2] = [instruction("ENTRYPOINT").parse()?, instruction("CMD").parse()?];
-        let mut command = self.command(&parts.iter().flat_map(words).collect::<Vec<_>>());
-        self.process = Some(command.stderr(File::create(self.root.join("log"))?).spawn()?);
+        let command = self.command(&parts.iter().flat_map(words).collect::<Vec<_>>());
+        self.process = Some(command.log(self.root.join("log")).start()?);
         Ok(())
     }
 
     /// Runs the command of the docs that follows `prefix` and contains `part`.
     fn documented(&self, prefix: &str, part: &str) -> Result<String> {
         let line = PAGE.lines().filter_map(|line| line.strip_prefix(prefix)).find(|line| line.contains(part));
-        output(&mut self.command(&line.context("the docs lack it")?.split(' ').collect::<Vec<_>>()))
+        self.command(&line.context("the docs lack it")?.split(' ').collect::<Vec<_>>()).run()
     }
 
-    fn wait_for(&self, attempt: impl Fn() -> Result<String>) {
-        let succeeds = || attempt().inspect_err(|_| thread::park_timeout(PERIOD)).is_ok();
-        let log = || fs::read_to_string(self.root.join("log")).expect("the log is text");
-        wait_until(PATIENCE, succeeds, || format!("{:?}\n{}", attempt(), log()));
+    fn passes(&self, attempt: impl Fn() -> Result<String>) -> Result<()> {
+        let process = self.process.as_ref().context("it does not run")?;
+        eventually(attempt).map(drop).with_context(|| process.log())
     }
 
     fn stop(&mut self) -> Result<()> {
         assert_eq!(instruction("STOPSIGNAL"), "SIGTERM");
         let process = self.process.as_mut().context("it does not run")?;
-        kill_process(Pid::from_child(process), Signal::TERM)?;
-        wait_until(
-            PATIENCE,
-            || process.try_wait().expect("it is a child").is_some(),
-            || "it still runs".into(),
-        );
+        process.signal(Signal::TERM)?;
         ensure!(process.wait()?.success(), "{} has failed", self.name);
         Ok(())
-    }
-}
-
-impl Drop for Container {
-    fn drop(&mut self) {
-        if let Some(process) = &mut self.process {
-            process.kill().and_then(|()| process.wait()).expect("the process ends");
-        }
     }
 }
 
@@ -339,13 +323,7 @@ fn authorization(created: &str) -> Result<String> {
 
 fn curl(arguments: &[&str]) -> Result<String> {
     let options = ["--silent", "--show-error", "--fail-with-body", "--noproxy", "*", "--max-time", "30"];
-    output(Command::new("curl").args(options).args(arguments))
-}
-
-fn output(command: &mut Command) -> Result<String> {
-    let output = command.output().with_context(|| format!("cannot run {command:?}"))?;
-    ensure!(output.status.success(), "{command:?}: {output:?}");
-    Ok(String::from_utf8(output.stdout)?)
+    Program::new("curl").args(options).args(arguments).run()
 }
 
 fn words(value: &Value) -> Vec<&str> {

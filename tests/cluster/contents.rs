@@ -1,42 +1,22 @@
 //! The list of buckets and the deletion of a prefix, with spread data and a gateway.
 
 use meridian_client::{Client, Kind, Level};
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Scratch, wait_until};
 use serde_json::json;
-use std::time::Duration;
-
-/// Maximum time for a condition.
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Starts three data nodes with two copies of each shard and strong keys, and a gateway.
-fn start(scratch: &Scratch) -> (Cluster, NodeProcess) {
-    let cluster = Cluster::start_with(scratch.path(), 3, &["--shards=16"]).expect("three nodes");
-    let first = &cluster.nodes[0];
-    cluster.wait_voters(3, 0).expect("three voters");
-    for command in ["strong/enable", "plan/commit?copies=2"] {
-        let send = || first.administer(command).expect("the node answers");
-        wait_until(PATIENCE, || send().status == 200, || send().text());
-    }
-    let options = ["--shards=16", "--gateway", &format!("--join={}", first.peer())];
-    let mut gateway =
-        NodeProcess::prepare("g", &scratch.path().join("g"), &scratch.path().join("home"), &options)
-            .expect("there are free ports");
-    gateway.restart().expect("it starts");
-    for node in cluster.nodes.iter().chain([&gateway]) {
-        let status = || node.get("/v1/cluster").expect("the node answers");
-        let is_placed = || {
-            let placement = status().json()["placement"].to_string();
-            placement.contains("copies") && !placement.contains("moving")
-        };
-        let is_connected = || status().text().matches("\"connected\"").count() == 3;
-        wait_until(PATIENCE, || is_placed() && is_connected(), || status().text());
-    }
-    (cluster, gateway)
+fn start(scratch: &Scratch) -> anyhow::Result<(Cluster, NodeProcess)> {
+    let mut cluster =
+        Cluster::build(scratch.path()).nodes(3).gateway("g").options(&["--shards=16"]).start()?;
+    cluster.enable_strong()?;
+    cluster.spread(2)?;
+    cluster.nodes.iter().try_for_each(|node| node.wait_connected(3))?;
+    let gateway = cluster.nodes.remove(3);
+    Ok((cluster, gateway))
 }
 
 /// Waits until a node lists these buckets and counts, in pages of two.
-fn wait_for(node: &NodeProcess, expected: &str) {
+fn lists(node: &NodeProcess, expected: &str) {
     let list = || {
         let (mut listed, mut cursor) = (Vec::new(), String::new());
         loop {
@@ -48,13 +28,13 @@ fn wait_for(node: &NodeProcess, expected: &str) {
             cursor = next.into();
         }
     };
-    wait_until(PATIENCE, || list() == expected, || format!("at {}: {}", node.name(), list()));
+    wait_until(|| list() == expected, || format!("at {}: {}", node.name(), list()));
 }
 
 #[tokio::test]
 async fn every_node_counts_each_key_once_and_deletes_a_prefix() {
     let scratch = Scratch::new("contents-spread");
-    let (mut cluster, gateway) = start(&scratch);
+    let (mut cluster, gateway) = start(&scratch).unwrap();
     for (bucket, prefix, count) in [
         ("a", "x/", 300),
         ("a", "y/", 40),
@@ -74,7 +54,7 @@ async fn every_node_counts_each_key_once_and_deletes_a_prefix() {
         assert_eq!(answer.status, 200, "{}", answer.text());
     }
     for node in cluster.nodes.iter().chain([&gateway]) {
-        wait_for(node, "a=345 a-b=30 c=1 strong.a=1003 strong.b=1 strong.c=2 t=3");
+        lists(node, "a=345 a-b=30 c=1 strong.a=1003 strong.b=1 strong.c=2 t=3");
     }
 
     let client = Client::connect([gateway.address().to_string()]).unwrap();
@@ -90,13 +70,13 @@ async fn every_node_counts_each_key_once_and_deletes_a_prefix() {
     client.strong("strong.a").delete_prefix("x/").await.unwrap();
     client.strong("strong.b").delete_all().await.unwrap();
     let rest = "a=5 a-b=30 strong.a=1 strong.c=2 t=3";
-    cluster.nodes.iter().for_each(|node| wait_for(node, rest));
+    cluster.nodes.iter().for_each(|node| lists(node, rest));
 
     cluster.nodes[2].kill().unwrap();
     let delete = |query: &str| gateway.request("POST", &format!("/v1/delete/a?{query}"), &[], b"").unwrap();
     let refused = delete("all=true&consistency=all");
     assert_eq!((refused.status, &*refused.field("outcome")), (503, "not_applied"), "{}", refused.text());
-    wait_for(&gateway, rest);
+    lists(&gateway, rest);
     cluster.nodes[1].kill().unwrap();
     for node in [&cluster.nodes[0], &gateway] {
         let answer = node.get("/v1/kv").unwrap();

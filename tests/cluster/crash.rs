@@ -1,8 +1,8 @@
 //! Crashes, stops and damaged files: no acknowledged write is lost, and a damaged database is not
 //! opened.
 
-use meridian_tests::http::Client;
-use meridian_tests::process::{NodeProcess, Scratch};
+use meridian_harness::http::Client;
+use meridian_harness::{Cluster, NodeProcess, PATIENCE, Scratch};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
@@ -94,14 +94,6 @@ fn known_by(writers: Vec<JoinHandle<WriterState>>) -> Vec<WriterState> {
     writers.into_iter().map(|writer| writer.join().expect("the writer does not panic")).collect()
 }
 
-/// Waits while the writers run.
-fn let_run(duration: Duration) {
-    let until = std::time::Instant::now() + duration;
-    while let Some(left) = until.checked_duration_since(std::time::Instant::now()) {
-        thread::park_timeout(left);
-    }
-}
-
 #[test]
 fn kills_under_load_lose_no_acknowledged_write() {
     let scratch = Scratch::new("kills");
@@ -110,7 +102,7 @@ fn kills_under_load_lose_no_acknowledged_write() {
     let mut known: Vec<WriterState> = (0..WRITERS).map(|_| WriterState::default()).collect();
     for round in 0..ROUNDS {
         let writers = load(&node, known);
-        let_run(Duration::from_millis(rng.random_range(20..400)));
+        thread::park_timeout(Duration::from_millis(rng.random_range(20..400)));
         node.kill().expect("the node runs");
         let after = known_by(writers);
         node.restart().unwrap_or_else(|error| panic!("round {round}: {error:#}"));
@@ -127,7 +119,9 @@ fn a_stopped_node_exits_with_success_and_loses_nothing() {
     let mut idle = node.client().expect("the node listens");
     assert_eq!(idle.request("GET", "/healthz", &[], b"").expect("the node answers").status, 200);
     let writers = load(&node, (0..WRITERS).map(|_| WriterState::default()).collect());
-    let_run(Duration::from_millis(300));
+    for writer in 0..WRITERS {
+        node.wait_for(&format!("/v1/kv/load/set-{writer}"), "\"50\"");
+    }
     let began = std::time::Instant::now();
     let status = node.terminate().expect("the process exits");
     assert!(status.success(), "{status}: {}", node.log());
@@ -144,13 +138,12 @@ fn a_stopped_node_exits_with_success_and_loses_nothing() {
 fn a_node_starts_after_it_was_killed_during_its_first_start() {
     for file in ["LOCK", "FORMAT", "db", "db/CURRENT", "SYNCED", "MEMBERS"] {
         let scratch = Scratch::new("first-start");
-        let home = scratch.path().join("home");
-        let mut node = NodeProcess::prepare("n1", scratch.path(), &home, &[]).expect("free ports");
+        let mut node = Cluster::build(scratch.path()).prepare_node("n1", &[]).expect("free ports");
         node.spawn().expect("the process starts");
         let began = std::time::Instant::now();
         // A pause would miss the moment.
         while !node.data().join(file).exists() {
-            assert!(began.elapsed() < Duration::from_secs(30), "no {file}: {}", node.log());
+            assert!(began.elapsed() < PATIENCE, "no {file}: {}", node.log());
         }
         node.kill().expect("the node runs");
         node.restart().unwrap_or_else(|error| panic!("killed after {file}: {error:#}"));

@@ -7,15 +7,14 @@ mod offline;
 use anyhow::Result;
 use meridian_client::crdts::{GSet, LWWReg};
 use meridian_client::{Client, Kind};
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::Scratch;
+use meridian_harness::{Cluster, Scratch};
 use offline::ShoppingList;
 
 #[tokio::test]
 async fn edits_that_are_made_offline_or_during_a_cut_are_merged() -> Result<()> {
     let scratch = Scratch::new("custom-types");
     let cluster = Cluster::start(scratch.path(), 2)?;
-    let connect = |index: usize| Client::connect([format!("http://{}", cluster.nodes[index].address())]);
+    let connect = |index: usize| Client::connect([cluster.nodes[index].url()]);
     let clients = [connect(0)?, connect(1)?];
     let before = offline::shop(&clients[0], &clients[1]).await?;
     assert_eq!(Vec::from_iter(before.items()), ["bread", "tea"]);

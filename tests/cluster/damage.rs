@@ -2,16 +2,13 @@
 //! recovers the deltas that only it had. Without a peer, it does not start. A damaged node never
 //! returns a wrong value, and never reports an existing key as missing.
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Scratch, wait_until};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// Maximum time for a repair, and for anything else.
-const PATIENCE: Duration = Duration::from_secs(25);
 /// Keys of each type.
 const KEYS: usize = 150;
 const N3: usize = 2;
@@ -113,13 +110,8 @@ fn lists_all(node: &NodeProcess, content: &ExpectedValues) -> bool {
 /// Reads all keys until the node has moved its damaged database aside and returns all values.
 fn read_until_repaired(node: &NodeProcess, content: &ExpectedValues) {
     let right = || content.iter().filter(|(path, expected)| reads_correctly(node, path, expected)).count();
-    let is_repaired = || {
-        let is_moved = damaged_db(node, 1).join("RECOVERED").exists();
-        right() == content.len() && is_moved
-    };
-    wait_until(PATIENCE, is_repaired, || {
-        format!("{} of {} are read: {}", right(), content.len(), node.log())
-    });
+    let is_repaired = || right() == content.len() && damaged_db(node, 1).join("RECOVERED").exists();
+    wait_until(is_repaired, || format!("{} of {} are read: {}", right(), content.len(), node.log()));
 }
 
 fn check_all_nodes(cluster: &Cluster, content: &ExpectedValues) {
@@ -154,7 +146,7 @@ fn a_flipped_bit_in_a_table_is_repaired_while_clients_read() {
     let node = &cluster.nodes[N3];
     let right = || content.iter().filter(|(path, expected)| reads_correctly(node, path, expected)).count();
     let is_found = || right() < content.len() && node.data().join("DAMAGED").exists();
-    wait_until(PATIENCE, is_found, || node.log());
+    wait_until(is_found, || node.log());
     thread::park_timeout(Duration::from_secs(1));
     assert!(node.get("/readyz").unwrap().status == 200 && !damaged_db(node, 1).exists(), "{}", node.log());
     cluster.nodes[0].restart().unwrap();
@@ -177,19 +169,14 @@ fn damage_found_by_a_listing_is_repaired() {
     cluster.nodes[N3].spawn().unwrap();
     let node = &cluster.nodes[N3];
     let is_repaired = || lists_all(node, &content) && damaged_db(node, 1).join("RECOVERED").exists();
-    wait_until(PATIENCE, is_repaired, || node.log());
+    wait_until(is_repaired, || node.log());
     check_all_nodes(&cluster, &content);
 }
 
 #[test]
 fn damage_found_by_a_compaction_is_repaired() {
     let scratch = Scratch::new("damage-compaction");
-    let mut cluster = Cluster::start(scratch.path(), 3).unwrap();
-    let mut content = write_content(&cluster);
-    cluster.nodes[N3].terminate().unwrap();
-    for table in tables(&cluster.nodes[N3], "head") {
-        flip(&table);
-    }
+    let (mut cluster, mut content) = with_damaged_heads(&scratch);
     // Each stop writes a table, and several tables trigger a compaction. A PUT of a new key reads
     // only the filter of a table of heads, not its rows.
     for round in 0.. {
@@ -293,7 +280,9 @@ fn without_a_peer_a_damaged_node_exits_and_restores_its_files() {
     let before = data(node);
     node.add_option("--bootstrap-timeout-ms", "1500");
     for _ in 0..2 {
+        let began = Instant::now();
         let (status, said) = node.refuses_to_start().unwrap();
+        assert!(began.elapsed() < Duration::from_secs(30), "the node has waited as long as by default");
         assert_eq!(status.code(), Some(1), "{said}");
         for words in ["is damaged", "checksum mismatch", "put back unchanged", "Start another node", "backup"]
         {
@@ -325,7 +314,7 @@ fn a_node_killed_before_its_rebuild_does_not_serve_incomplete_data() {
         let node = &mut cluster.nodes[N3];
         node.spawn().unwrap();
         let says_no = || node.get("/readyz").is_ok_and(|answer| answer.status == 503);
-        wait_until(PATIENCE, says_no, || node.log());
+        wait_until(says_no, || node.log());
         assert!(damaged_db(node, 1).join("FOUND").exists());
         for path in content.keys() {
             assert_eq!(node.get(path).unwrap().status, 503);
@@ -338,9 +327,7 @@ fn a_node_killed_before_its_rebuild_does_not_serve_incomplete_data() {
     }
     cluster.nodes[N3].spawn().unwrap();
     cluster.nodes[0].spawn().unwrap();
-    let node = &cluster.nodes[N3];
-    let has_met = || node.get("/v1/cluster").is_ok_and(|seen| seen.text().contains("\"connected\""));
-    wait_until(PATIENCE, has_met, || node.log());
+    cluster.nodes[N3].wait_connected(1).unwrap();
     for path in content.keys() {
         assert_eq!(cluster.nodes[N3].get(path).unwrap().status, 503);
     }

@@ -1,22 +1,16 @@
 //! Nodes find each other by names, and refuse a copy of a node that runs.
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Program, Scratch, copy_directory, wait_until};
+use serde_json::Value;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
-use std::time::Duration;
-
-/// Maximum time for a condition.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Prepares a node that joins the name `all`, and looks names up in its own directory.
 fn prepare(directory: &Path, number: usize) -> NodeProcess {
     let name = format!("n{number}");
-    let own = directory.join(&name);
-    let names = format!("--fault-names={}", own.display());
+    let names = format!("--fault-names={}", directory.join(&name).display());
     let options = ["--faults", "--shards=4", "--join=all:7481", &names];
-    NodeProcess::prepare(&name, &own, &directory.join("home"), &options).expect("free ports")
+    Cluster::build(directory).prepare_node(&name, &options).expect("free ports")
 }
 
 /// Sets the addresses that a node gets for a host.
@@ -25,16 +19,11 @@ fn set_name(at: &NodeProcess, host: &str, nodes: &[NodeProcess]) {
     fs::write(at.data().with_file_name(host), addresses.join("\n")).expect("the file is written");
 }
 
-fn wait_for_one_cluster(nodes: &[NodeProcess]) {
-    for node in nodes {
-        let status = || node.get("/v1/cluster").expect("the node answers");
-        let is_whole = || {
-            let status = status();
-            status.field("healthy") == "true"
-                && status.text().matches("\"connected\"").count() == nodes.len() - 1
-        };
-        wait_until(PATIENCE, is_whole, || status().text());
-    }
+fn form_one_cluster(nodes: &[NodeProcess]) {
+    let is_whole = |status: &Value| {
+        status["healthy"] == true && status.to_string().matches("\"connected\"").count() == nodes.len() - 1
+    };
+    nodes.iter().for_each(|node| drop(node.wait_status(is_whole).expect("the nodes meet")));
 }
 
 #[test]
@@ -45,7 +34,7 @@ fn six_nodes_behind_one_name_become_one_cluster() {
         nodes.iter().for_each(|node| set_name(node, "all", &nodes));
         nodes.iter_mut().for_each(|node| node.spawn().unwrap());
         nodes.iter_mut().for_each(|node| node.wait_ready().unwrap());
-        wait_for_one_cluster(&nodes);
+        form_one_cluster(&nodes);
     }
 }
 
@@ -56,20 +45,20 @@ fn nodes_follow_a_name_that_changes_and_outlast_a_mute_name_server() {
     for node in &mut nodes {
         set_name(node, "all", std::slice::from_ref(node));
         // A lookup of this name never ends.
-        assert!(Command::new("mkfifo").arg(node.data().with_file_name("mute")).status().unwrap().success());
+        Program::new("mkfifo").arg(node.data().with_file_name("mute")).run().unwrap();
         node.add_option("--advertise", &format!("mute:{}", node.peer().port()));
         node.spawn().unwrap();
-        wait_until(PATIENCE, || node.get("/readyz").is_ok(), || node.log());
+        wait_until(|| node.get("/readyz").is_ok(), || node.log());
     }
     set_name(&nodes[0], "all", &nodes);
-    wait_for_one_cluster(&nodes);
+    form_one_cluster(&nodes);
 
     // Only n2 can dial now, which has never got an answer with the address of n1.
     set_name(&nodes[0], "all", &nodes[..1]);
     nodes[0].terminate().unwrap();
-    wait_until(PATIENCE, || nodes[1].log().contains("the DNS lookup failed"), || nodes[1].log());
+    nodes[1].wait_for_log("the DNS lookup failed");
     nodes[0].restart().unwrap();
-    wait_for_one_cluster(&nodes);
+    form_one_cluster(&nodes);
 
     nodes[0].terminate().unwrap();
     assert!(nodes[1].terminate().unwrap().success());
@@ -82,18 +71,18 @@ fn timed_a_copy_of_a_running_node_acknowledges_no_write() {
     let scratch = Scratch::alone("clone");
     let mut cluster = Cluster::start_with(scratch.path(), 2, &["--shards=4"]).unwrap();
     cluster.request(1, "PUT", "/v1/kv/t/k", "original").unwrap();
-    let (directory, home) = (scratch.path().join("copy"), scratch.path().join("home"));
-    let mut copy = NodeProcess::prepare("n2", &directory, &home, &["--shards=4"]).unwrap();
+    let mut copy = Cluster::build(&scratch.path().join("copy"))
+        .env("XDG_DATA_HOME", scratch.path().join("home"))
+        .prepare_node("n2", &["--shards=4"])
+        .unwrap();
     cluster.nodes[1].terminate().unwrap();
-    assert!(
-        Command::new("cp").arg("-a").args([cluster.nodes[1].data(), copy.data()]).status().unwrap().success()
-    );
+    copy_directory(&cluster.nodes[1].data(), &copy.data()).unwrap();
     cluster.nodes[1].restart().unwrap();
     cluster.wait_converged().unwrap();
 
     copy.spawn().unwrap();
     // The first request waits at the port until the node serves.
-    wait_until(PATIENCE, || copy.client().is_ok(), || copy.log());
+    wait_until(|| copy.client().is_ok(), || copy.log());
     for (method, path) in [("PUT", "/v1/kv/t/k"), ("GET", "/v1/kv/t/k"), ("GET", "/readyz")] {
         let answer = copy.request(method, path, &[], b"").unwrap();
         assert!(answer.status == 503 && answer.text().contains("another process"), "{}", answer.text());

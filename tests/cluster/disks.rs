@@ -1,45 +1,18 @@
 //! Data directories that are wiped, or restored from a backup.
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Program, Scratch, copy_directory, wait_until};
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Maximum time for a condition.
-const PATIENCE: Duration = Duration::from_secs(30);
 const KEY: &str = "/v1/kv/t/k?consistency=all";
-const HEALTHY: &str = "\"healthy\":true";
 
 fn start(scratch: &Scratch, count: usize) -> Cluster {
     let options = ["--shards=8", "--bootstrap-timeout-ms=100"];
     let cluster = Cluster::start_with(scratch.path(), count, &options).expect("a cluster");
     cluster.wait_voters(if count < 3 { 1 } else { 3 }, count as u64).expect("all voters");
-    wait_for(&cluster.nodes[0], "/v1/cluster", HEALTHY);
+    cluster.nodes[0].wait_healthy().expect("a healthy cluster");
     cluster
-}
-
-fn wait_for(node: &NodeProcess, path: &str, expected: &str) {
-    let seen = || node.get(path).map_or_else(|error| error.to_string(), |answer| answer.text());
-    wait_until(PATIENCE, || seen().contains(expected), || format!("{path}: {} {}", seen(), node.log()));
-}
-
-fn wait_for_success(node: &NodeProcess, command: &str) {
-    let answer = || node.administer(command).expect("the node answers");
-    wait_until(PATIENCE, || answer().status == 200, || answer().text());
-}
-
-/// Runs `meridian cluster VERB` on a node.
-fn run(node: &NodeProcess, verb: &str) {
-    let output =
-        Command::new(binary()).args(["cluster", verb, "--yes", "--data-dir"]).arg(node.data()).output();
-    assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
-}
-
-/// Copies the content of a directory into another one, which may exist.
-fn copy(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-a").arg(from.join(".")).arg(to).status().expect("cp runs").success());
 }
 
 /// Stops all nodes, changes their directories, and starts them again.
@@ -65,9 +38,9 @@ fn two_wiped_nodes_wait_for_the_third_or_for_an_operator() {
         node.spawn().unwrap();
     }
     let [first, second, third] = &mut cluster.nodes[..] else { unreachable!() };
-    wait_for(first, "/v1/cluster", "\"epoch\":2");
-    wait_for(first, "/readyz", "`meridian cluster accept-loss` on n1");
-    wait_for(first, "/readyz", &format!("cannot reach {}", third.peer()));
+    first.wait_for("/v1/cluster", "\"epoch\":2");
+    first.wait_for("/readyz", "`meridian cluster accept-loss` on n1");
+    first.wait_for("/readyz", &format!("cannot reach {}", third.peer()));
     assert_eq!(first.request("POST", "/v1/cluster/accept-loss", &[], b"").unwrap().status, 401);
     assert_eq!(first.administer("accept-loss?dry_run=true").unwrap().status, 200);
     // A new cluster would begin after a second.
@@ -76,13 +49,13 @@ fn two_wiped_nodes_wait_for_the_third_or_for_an_operator() {
         assert_eq!([&first, &second].map(|node| node.get(KEY).unwrap().status), [503; 2]);
         began.elapsed() > Duration::from_millis(1_500)
     };
-    wait_until(PATIENCE, keeps_refusing, String::new);
+    wait_until(keeps_refusing, String::new);
     assert_eq!(first.get("/v1/cluster").unwrap().field("healthy"), "false");
 
-    run(first, "accept-loss");
-    wait_for(second, KEY, "key_not_found");
+    Program::meridian().words("cluster accept-loss --yes --data-dir").arg(first.data()).run().unwrap();
+    second.wait_for(KEY, "key_not_found");
     third.restart().unwrap();
-    cluster.nodes.iter().for_each(|node| wait_for(node, "/v1/kv/t/k", "written"));
+    cluster.nodes.iter().for_each(|node| node.wait_for("/v1/kv/t/k", "written"));
 }
 
 #[test]
@@ -94,13 +67,12 @@ fn an_empty_disk_replaces_the_only_copy_only_with_consent() {
         cluster.request(0, "PUT", path, "written").unwrap();
     }
     let [other, node] = &mut cluster.nodes[..] else { unreachable!() };
-    wait_for_success(other, "plan/commit?copies=1");
-    let placement = || other.get("/v1/cluster").unwrap().json()["placement"].to_string();
-    wait_until(PATIENCE, || placement() == "\"1 copy of each shard\"", placement);
+    other.command("plan/commit?copies=1").unwrap();
+    other.wait_status(|status| status["placement"] == "1 copy of each shard").unwrap();
     let count = |status| paths.iter().filter(|path| other.get(path).unwrap().status == status).count();
     let refuses = |node: &mut NodeProcess| {
         node.spawn().unwrap();
-        wait_for(node, "/readyz", "no node has a complete copy of 4 shards");
+        node.wait_for("/readyz", "no node has a complete copy of 4 shards");
         assert!(count(503) > 0 && count(404) == 0);
         assert_eq!(other.get("/v1/cluster").unwrap().field("healthy"), "false");
         assert!(node.log().lines().any(|line| line.contains("ERROR") && line.contains("4 shards")));
@@ -116,15 +88,15 @@ fn an_empty_disk_replaces_the_only_copy_only_with_consent() {
     node.kill().unwrap();
     refuses(node);
 
-    wait_for(other, "/v1/cluster", "`meridian cluster accept-loss` on n2");
+    other.wait_for("/v1/cluster", "`meridian cluster accept-loss` on n2");
     let metrics = || other.get("/metrics").unwrap().text();
     let is_loss = |line: &str| line.contains("kind=\"lost_shards\"") && line.ends_with(" 1");
-    wait_until(PATIENCE, || metrics().lines().any(is_loss), metrics);
-    run(node, "accept-loss");
+    wait_until(|| metrics().lines().any(is_loss), metrics);
+    Program::meridian().words("cluster accept-loss --yes --data-dir").arg(node.data()).run().unwrap();
     node.wait_ready().unwrap();
     node.kill().unwrap();
     node.restart().unwrap();
-    wait_until(PATIENCE, || count(503) == 0, || node.log());
+    wait_until(|| count(503) == 0, || node.log());
 }
 
 #[test]
@@ -133,24 +105,24 @@ fn the_documented_restore_of_all_nodes_gives_a_healthy_cluster() {
     let mut cluster = start(&scratch, 3);
     cluster.request(0, "PUT", KEY, "before").unwrap();
     cluster.wait_converged().unwrap();
-    restart_all(&mut cluster, |data| copy(data, &data.with_extension("backup")));
-    wait_for(&cluster.nodes[0], "/v1/cluster", HEALTHY);
+    restart_all(&mut cluster, |data| copy_directory(data, &data.with_extension("backup")).unwrap());
+    cluster.nodes[0].wait_healthy().unwrap();
     // The second time, the backup is copied over the files beside the database.
     for removed in ["", "db"] {
         cluster.request(0, "PUT", KEY, "after").unwrap();
         restart_all(&mut cluster, |data| {
             fs::remove_dir_all(data.join(removed)).unwrap();
-            copy(&data.with_extension("backup"), data);
+            copy_directory(&data.with_extension("backup"), data).unwrap();
         });
         let first = &cluster.nodes[0];
         assert!(first.log().contains("was restored or copied"), "{}", first.log());
-        wait_for(first, "/v1/cluster", "meridian cluster recover");
+        first.wait_for("/v1/cluster", "meridian cluster recover");
         // Without `--yes`, the command begins with this request.
-        wait_for_success(first, "recover?dry_run=true");
-        run(first, "recover");
+        first.command("recover?dry_run=true").unwrap();
+        Program::meridian().words("cluster recover --yes --data-dir").arg(first.data()).run().unwrap();
         for node in &cluster.nodes {
-            wait_for(node, "/v1/cluster", HEALTHY);
-            wait_for(node, KEY, "before");
+            node.wait_healthy().unwrap();
+            node.wait_for(KEY, "before");
         }
     }
 }

@@ -1,16 +1,11 @@
 //! Keys that expire in clusters of processes, with cuts, restarts and wrong clocks.
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::http::Answer;
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::http::Answer;
+use meridian_harness::{Cluster, NodeProcess, Scratch, wait_until};
 use serde_json::{Value as Json, json};
-use std::net::SocketAddr;
 use std::sync::Barrier;
 use std::thread;
-use std::time::Duration;
 
-/// Maximum time for a condition.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// The first life of a key. The requests that prolong it must fit into it.
 const LIFE: &str = "7s";
 /// The node that misses what the others do.
@@ -65,10 +60,6 @@ fn send(node: &NodeProcess, method: &str, path: &str, body: &str) -> Answer {
     let answer = node.request(method, path, &[], body.as_bytes()).expect("the node answers");
     assert!(answer.status < 300, "{method} {path} at {}: {}", node.name(), answer.text());
     answer
-}
-
-fn get(node: &NodeProcess, path: &str) -> Answer {
-    node.get(path).expect("the node answers")
 }
 
 /// Groups of keys in one shard. Each group has a key of each type.
@@ -131,11 +122,7 @@ impl KeyGroups {
 
     fn wait_until_expired(&self, node: &NodeProcess, group: &str) {
         let read = || self.batch(node, &[group], |_| json!({"get": true}));
-        wait_until(
-            PATIENCE,
-            || read().iter().all(|result| result["status"] == 404),
-            || json!(read()).to_string(),
-        );
+        wait_until(|| read().iter().all(|result| result["status"] == 404), || json!(read()).to_string());
     }
 
     /// Waits until none of the three holders has a row of a group.
@@ -145,7 +132,7 @@ impl KeyGroups {
         for key_type in TYPES {
             let replicas = || self.replicas(node, &format!("{group}.{key_type}"));
             let seen = || format!("{group}.{key_type}: {}", json!(replicas()));
-            wait_until(PATIENCE, || replicas().iter().filter(is_empty).count() == 3, seen);
+            wait_until(|| replicas().iter().filter(is_empty).count() == 3, seen);
         }
     }
 }
@@ -156,28 +143,6 @@ fn prolong(_key_type: &str) -> Json {
 
 fn delete(_key_type: &str) -> Json {
     json!({"delete": true})
-}
-
-/// Starts a node for each name, which `change` may prepare further. Names with a `g` are gateways.
-fn start(scratch: &Scratch, names: &[&str], change: impl FnOnce(&mut [NodeProcess])) -> Cluster {
-    let prepare = |name: &&str| {
-        let options = ["--faults", if name.starts_with('g') { "--gateway=true" } else { "--gateway=false" }];
-        NodeProcess::prepare(name, &scratch.path().join(name), &scratch.path().join("home"), &options)
-    };
-    let mut nodes: Vec<NodeProcess> = names.iter().map(|name| prepare(name).expect("a free port")).collect();
-    change(&mut nodes);
-    let addresses: Vec<SocketAddr> = nodes.iter().map(NodeProcess::peer).collect();
-    Cluster::join(nodes, &addresses).expect("the nodes start")
-}
-
-fn wait_for_status(node: &NodeProcess, is_so: impl Fn(&Json) -> bool) {
-    let status = || get(node, "/v1/cluster").json();
-    wait_until(PATIENCE, || is_so(&status()), || status().to_string());
-}
-
-fn wait_until_healthy(cluster: &Cluster) {
-    cluster.nodes.iter().for_each(|node| wait_for_status(node, |status| status["healthy"] == true));
-    cluster.wait_converged().expect("the nodes converge");
 }
 
 /// Lets keys outlive their first time while a node is cut off. Other clients use the node `via`.
@@ -204,7 +169,7 @@ fn outlive_a_cut(cluster: &Cluster, via: usize) {
     keys.expect(away, "written", Some(Content::New));
     keys.change(away, "local", &["deleted"], delete);
     cluster.heal(AWAY).expect("the node is connected again");
-    wait_until_healthy(cluster);
+    cluster.wait_healthy().and_then(|()| cluster.wait_converged()).expect("the nodes converge");
     for group in ["left", "deleted", "logout"] {
         keys.wait_until_purged(near, group);
         cluster.nodes.iter().for_each(|node| keys.expect(node, group, None));
@@ -245,7 +210,7 @@ fn log_out_while_prolonging(deleting: &NodeProcess, prolonging: &NodeProcess) {
 fn extensions_and_deletions_hold_across_a_cut() {
     let scratch = Scratch::new("expiry-cut");
     let cluster = Cluster::start(scratch.path(), 3).unwrap();
-    wait_until_healthy(&cluster);
+    cluster.wait_healthy().unwrap();
     outlive_a_cut(&cluster, 0);
     log_out_while_prolonging(&cluster.nodes[0], &cluster.nodes[1]);
 }
@@ -253,13 +218,9 @@ fn extensions_and_deletions_hold_across_a_cut() {
 #[test]
 fn extensions_and_deletions_hold_with_spread_data_and_a_gateway() {
     let scratch = Scratch::new("expiry-spread");
-    let cluster = start(&scratch, &["n1", "n2", "n3", "n4", "g1"], |_| {});
-    wait_until_healthy(&cluster);
-    let answer = cluster.nodes[0].administer("plan/commit?copies=3").unwrap();
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    for node in &cluster.nodes {
-        wait_for_status(node, |status| status["holders"].is_array() && status["moving"] == 0);
-    }
+    let cluster = Cluster::build(scratch.path()).nodes(4).gateway("g1").faults().start().unwrap();
+    cluster.wait_healthy().unwrap();
+    cluster.spread(3).unwrap();
     outlive_a_cut(&cluster, 4);
     log_out_while_prolonging(&cluster.nodes[AWAY], &cluster.nodes[4]);
 }
@@ -268,7 +229,7 @@ fn extensions_and_deletions_hold_with_spread_data_and_a_gateway() {
 fn a_node_that_restarts_neither_empties_a_key_nor_adds_to_its_next_life() {
     let scratch = Scratch::new("expiry-restart");
     let mut cluster = Cluster::start(scratch.path(), 3).unwrap();
-    wait_until_healthy(&cluster);
+    cluster.wait_healthy().unwrap();
     let keys = KeyGroups::find(&cluster.nodes[0]);
     let old = |key_type: &str| write(key_type, Content::Old, LIFE);
     keys.change(&cluster.nodes[0], "all", &["prolonged", "alone", "again", "left"], old);
@@ -285,7 +246,7 @@ fn a_node_that_restarts_neither_empties_a_key_nor_adds_to_its_next_life() {
     keys.wait_until_expired(&cluster.nodes[0], "timer");
     keys.change(&cluster.nodes[0], "quorum", &["again"], |key_type| write(key_type, Content::New, "1h"));
     cluster.nodes[AWAY].restart().unwrap();
-    wait_until_healthy(&cluster);
+    cluster.wait_healthy().and_then(|()| cluster.wait_converged()).unwrap();
     cluster.nodes.iter().for_each(|node| keys.expect(node, "again", Some(Content::New)));
     keys.wait_until_purged(&cluster.nodes[0], "left");
     for node in &cluster.nodes {
@@ -298,15 +259,20 @@ fn a_node_that_restarts_neither_empties_a_key_nor_adds_to_its_next_life() {
 #[test]
 fn keys_expire_without_an_agreed_time() {
     let scratch = Scratch::new("expiry-clocks");
-    let mut cluster =
-        start(&scratch, &["n1", "n2"], |nodes| nodes[1].add_option("--fault-clock-ahead", "5s"));
+    let mut cluster = Cluster::build(scratch.path())
+        .nodes(1)
+        .node("n2", &["--fault-clock-ahead=5s"])
+        .faults()
+        .start()
+        .unwrap();
     let names_clocks =
         |problem: &Json| ["clock", "n1", "n2"].iter().all(|word| problem.to_string().contains(word));
     let keys = KeyGroups { tag: 0 };
     for node in &cluster.nodes {
-        wait_for_status(node, |status| {
+        node.wait_status(|status| {
             status["healthy"] == false && status["problems"].as_array().unwrap().iter().any(names_clocks)
-        });
+        })
+        .unwrap();
         keys.change(node, "all", &["short"], |key_type| write(key_type, Content::Old, "1s"));
         cluster.nodes.iter().for_each(|node| keys.wait_until_expired(node, "short"));
     }

@@ -2,18 +2,17 @@
 //! errors of increments must report the correct outcome.
 
 use meridian_client::{Client, Error, Outcome, WatchEvent};
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::Scratch;
+use meridian_harness::{Cluster, Scratch, wait_until};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Number of concurrent tasks.
 const TASKS: u64 = 8;
-/// Maximum time to wait for a condition.
-const TIME_MAX: Duration = Duration::from_secs(30);
+/// Timeout of a call.
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of rounds that all tasks together complete before and after each fault.
 const ROUNDS: u64 = 400;
 
@@ -121,13 +120,10 @@ impl Watched {
     }
 }
 
-fn wait(what: &str, worker: &thread::JoinHandle<Vec<Done>>, mut is_met: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_met() {
-        assert!(!worker.is_finished(), "{what}: a task has ended");
-        assert!(began.elapsed() < TIME_MAX, "not within {TIME_MAX:?}: {what}");
-        thread::park_timeout(Duration::from_millis(5));
-    }
+/// Waits until a condition is true. The tasks must go on meanwhile.
+fn while_working(what: &str, worker: &thread::JoinHandle<Vec<Done>>, mut is_met: impl FnMut() -> bool) {
+    wait_until(|| is_met() || worker.is_finished(), || what.into());
+    assert!(!worker.is_finished(), "{what}: a task has ended");
 }
 
 #[test]
@@ -141,7 +137,7 @@ fn repeatable_calls_succeed_while_nodes_are_killed_and_frozen() {
     let watched = Watched::start(client(&cluster, 0));
     let continues = |what: &str| {
         let before = tally.rounds.load(Ordering::Relaxed);
-        wait(what, &worker, || tally.rounds.load(Ordering::Relaxed) >= before + ROUNDS);
+        while_working(what, &worker, || tally.rounds.load(Ordering::Relaxed) >= before + ROUNDS);
     };
     continues("before the first fault");
     for round in 0..3 {
@@ -152,12 +148,12 @@ fn repeatable_calls_succeed_while_nodes_are_killed_and_frozen() {
         cluster.nodes[frozen].freeze().expect("the node runs");
         continues("the next one is frozen too");
         cluster.nodes[killed].restart().expect("the node restarts");
-        wait("its client uses the killed node again", &worker, || {
+        while_working("its client uses the killed node again", &worker, || {
             clients[killed].endpoint_statuses()[0].is_healthy
         });
         continues("the killed node has recovered");
         cluster.nodes[frozen].go_on().expect("the node answers");
-        wait("all endpoints are healthy", &worker, || {
+        while_working("all endpoints are healthy", &worker, || {
             clients.iter().flat_map(Client::endpoint_statuses).all(|status| status.is_healthy)
         });
     }
@@ -165,19 +161,15 @@ fn repeatable_calls_succeed_while_nodes_are_killed_and_frozen() {
     let done = worker.join().expect("the tasks end");
     cluster.wait_converged().expect("all replicas are equal");
     check(&cluster, &done, &tally);
-    let began = Instant::now();
-    while !watched.knows(&done) {
-        assert!(began.elapsed() < TIME_MAX, "a watcher has missed changes");
-        thread::park_timeout(Duration::from_millis(5));
-    }
+    wait_until(|| watched.knows(&done), || "a watcher has missed changes".into());
 }
 
 /// Creates a client that prefers this node.
 fn client(cluster: &Cluster, first: usize) -> Client {
     let nodes = cluster.nodes.iter().cycle().skip(first).take(cluster.nodes.len());
     // If only a frozen node has what a session has seen, its calls wait until that node goes on.
-    let builder = Client::builder().timeout(TIME_MAX).attempt_timeout(Duration::from_millis(300));
-    builder.connect(nodes.map(|node| format!("http://{}", node.address()))).expect("endpoints")
+    let builder = Client::builder().timeout(TIMEOUT).attempt_timeout(Duration::from_millis(300));
+    builder.connect(nodes.map(|node| node.url())).expect("endpoints")
 }
 
 /// Checks that every node has all writes.

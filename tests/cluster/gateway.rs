@@ -1,16 +1,13 @@
 //! A gateway in front of data nodes that are killed.
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::http::{Answer, Client};
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::http::{Answer, Client};
+use meridian_harness::{Cluster, Scratch};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-/// Maximum time for a condition.
-const PATIENCE: Duration = Duration::from_secs(20);
 /// A value that is found in the files of each node that stores it.
 const MARK: &str = "kX7w-Qz4m-Tb9r-Vp2d";
 
@@ -75,8 +72,7 @@ fn kill_in_turn(cluster: &mut Cluster) {
         cluster.nodes[round % 3].kill().expect("the node is killed");
         thread::park_timeout(Duration::from_millis(300));
         cluster.nodes[round % 3].restart().expect("the node starts");
-        let members = || cluster.nodes[3].get("/v1/cluster").expect("the node answers").text();
-        wait_until(PATIENCE, || members().matches("\"connected\"").count() == 3, members);
+        cluster.nodes[3].wait_connected(3).expect("the gateway connects");
         thread::park_timeout(Duration::from_millis(300));
     }
 }
@@ -98,16 +94,10 @@ fn has_mark(directory: &Path) -> bool {
 #[test]
 fn a_gateway_answers_while_the_data_nodes_are_killed_in_turn() {
     let scratch = Scratch::new("gateway");
-    let home = scratch.path().join("home");
-    let prepare = |name: &str, options: &[&str]| {
-        NodeProcess::prepare(name, &scratch.path().join(name), &home, options).unwrap()
-    };
-    let mut gateway = prepare("gateway", &["--gateway"]);
-    let (status, said) = gateway.refuses_to_start().unwrap();
+    let mut cluster = Cluster::build(scratch.path()).nodes(3).gateway("gateway").prepare().unwrap();
+    let (status, said) = cluster.nodes[3].refuses_to_start().unwrap();
     assert!(status.code() == Some(1) && said.contains("--join"), "a gateway needs another node: {said}");
-    let nodes = vec![prepare("n1", &[]), prepare("n2", &[]), prepare("n3", &[]), gateway];
-    let addresses: Vec<SocketAddr> = nodes.iter().map(NodeProcess::peer).collect();
-    let mut cluster = Cluster::join(nodes, &addresses).unwrap();
+    cluster.start_nodes().unwrap();
     let address = cluster.nodes[3].address();
 
     let counts = thread::scope(|scope| {
@@ -142,7 +132,6 @@ fn a_gateway_answers_while_the_data_nodes_are_killed_in_turn() {
     cluster.nodes[3].kill().unwrap();
     let converged = || cluster.nodes[0].get("/v1/cluster/convergence").unwrap().field("converged");
     assert_eq!(converged(), "false");
-    let removed = || cluster.nodes[0].administer("members/gateway/remove").unwrap();
-    wait_until(PATIENCE, || removed().status == 200, || removed().text());
+    cluster.nodes[0].command("members/gateway/remove").expect("the cluster accepts it");
     assert_eq!(converged(), "true");
 }

@@ -1,33 +1,24 @@
 //! Gateways that come and go, and their choice of a data node.
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
-use std::process::Command;
-use std::time::Duration;
-
-/// Maximum time for a condition.
-const PATIENCE: Duration = Duration::from_secs(20);
+use meridian_harness::{Cluster, NodeProcess, Program, Scratch, wait_until, wait_within};
+use serde_json::Value;
+use std::time::{Duration, Instant};
 
 /// Starts a node that joins another one. Names with a `g` are gateways.
 fn join(scratch: &Scratch, name: &str, to: &NodeProcess) -> NodeProcess {
-    let (directory, home) = (scratch.path().join(name), scratch.path().join("home"));
-    let mut node = NodeProcess::prepare(name, &directory, &home, &["--shards=4"]).expect("free ports");
+    let mut node = Cluster::build(scratch.path()).prepare_node(name, &["--shards=4"]).expect("free ports");
     node.add_option("--gateway", &name.starts_with('g').to_string());
     node.add_option("--join", &format!("localhost:{}", to.peer().port()));
     node.restart().expect("the node starts");
     node
 }
 
-/// Waits until the cluster is healthy, and has these members.
-#[track_caller]
-fn wait_for_members(at: &NodeProcess, names: &[&str]) {
-    let status = || at.get("/v1/cluster").expect("the node answers").json();
-    let is_so = || {
-        let status = status();
+/// Returns the condition that the cluster is healthy, and has these members.
+fn has_members(names: &[&str]) -> impl Fn(&Value) -> bool {
+    move |status| {
         let members = status["members"].as_array().expect("a list");
         status["healthy"] == true && members.iter().map(|member| &member["name"]).eq(names)
-    };
-    wait_until(PATIENCE, is_so, || status().to_string());
+    }
 }
 
 #[test]
@@ -37,24 +28,15 @@ fn gateways_that_stop_leave_and_can_return() {
     let count: usize = std::env::var("MERIDIAN_GATEWAYS").map_or(3, |count| count.parse().unwrap());
     for number in 1..=count {
         assert!(join(&scratch, &format!("g{number}"), &n1).terminate().unwrap().success());
-        wait_for_members(&n1, &["n1"]);
+        n1.wait_status(has_members(&["n1"])).unwrap();
     }
     let (n2, _g1) = (join(&scratch, "n2", &n1), join(&scratch, "g1", &n1));
-    wait_for_members(&n1, &["g1", "n1", "n2"]);
-    wait_for_members(&n2, &["g1", "n1", "n2"]);
+    n1.wait_status(has_members(&["g1", "n1", "n2"])).unwrap();
+    n2.wait_status(has_members(&["g1", "n1", "n2"])).unwrap();
 
     // Scripts that remove their stopped gateways work too.
-    let mut remove = Command::new(binary());
-    remove.args([
-        "cluster",
-        "remove",
-        &format!("g{}", count - 1),
-        &format!("g{count}"),
-        "--yes",
-        "--data-dir",
-    ]);
-    let output = remove.arg(n1.data()).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    let remove = format!("cluster remove g{} g{count} --yes --data-dir", count - 1);
+    Program::meridian().words(&remove).arg(n1.data()).run().unwrap();
     assert_eq!(n1.get("/v1/cluster").unwrap().text().matches("\"removed\"").count(), 2);
 }
 
@@ -62,19 +44,23 @@ fn gateways_that_stop_leave_and_can_return() {
 fn a_gateway_that_dies_is_dropped_and_can_return() {
     let scratch = Scratch::new("gateway-dies");
     let options = ["--shards=4", "--gateway-grace=500ms", "--log-keep-bytes=0"];
-    let n1 = NodeProcess::start(scratch.path(), &options).unwrap();
+    let mut cluster = Cluster::build(scratch.path()).node("n1", &options).start().unwrap();
+    let n1 = &cluster.nodes[0];
     let epoch = || n1.get("/v1/cluster").unwrap().field("epoch");
-    let mut g1 = join(&scratch, "g1", &n1);
-    wait_until(PATIENCE, || epoch() == "2", epoch);
+    let mut g1 = join(&scratch, "g1", n1);
+    wait_until(|| epoch() == "2", epoch);
     g1.kill().unwrap();
-    wait_for_members(&n1, &["n1"]);
+    let killed = Instant::now();
+    n1.wait_status(has_members(&["n1"])).unwrap();
+    assert!(killed.elapsed() < Duration::from_secs(20), "the grace is a minute only by default");
     // No log is kept for the gateway now.
     let declared = n1.request("PUT", "/v1/buckets/t", &[], br#"{"ttl":"1h"}"#).unwrap();
     assert!(declared.status < 300, "{}", declared.text());
     g1.restart().unwrap();
-    wait_until(PATIENCE, || epoch() == "4", epoch);
-    wait_for_members(&n1, &["g1", "n1"]);
-    Cluster::of(vec![n1, g1]).wait_converged().unwrap();
+    wait_until(|| epoch() == "4", epoch);
+    n1.wait_status(has_members(&["g1", "n1"])).unwrap();
+    cluster.nodes.push(g1);
+    cluster.wait_converged().unwrap();
 }
 
 #[test]
@@ -82,7 +68,7 @@ fn timed_a_gateway_turns_away_from_a_data_node_that_is_cut_off() {
     let scratch = Scratch::alone("gateway-cut");
     let cluster = Cluster::start_with(scratch.path(), 3, &["--shards=4"]).unwrap();
     let g1 = join(&scratch, "g1", &cluster.nodes[0]);
-    wait_for_members(&g1, &["g1", "n1", "n2", "n3"]);
+    g1.wait_status(has_members(&["g1", "n1", "n2", "n3"])).unwrap();
     let put = g1.request("PUT", "/v1/kv/t/k?consistency=all", &[], b"old").unwrap();
     assert_eq!(put.status, 204, "{}", put.text());
     let served_by = put.header("meridian-served-by").unwrap();
@@ -93,6 +79,6 @@ fn timed_a_gateway_turns_away_from_a_data_node_that_is_cut_off() {
     cluster.cut_off(chosen).unwrap();
     cluster.request((chosen + 1) % 3, "PUT", "/v1/kv/t/k", "new").unwrap();
     let read = || g1.get("/v1/kv/t/k").unwrap().text();
-    wait_until(Duration::from_secs(10), || read() == "new", read);
+    wait_within(Duration::from_secs(10), || read() == "new", read);
     watch.read_until("resume the stream").unwrap();
 }

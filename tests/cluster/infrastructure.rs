@@ -1,52 +1,16 @@
 //! Nodes behind nginx, in a browser, in Python and under the unit for systemd.
 
 use crate::watchers::with_gateway;
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
+use meridian_harness::http::Client;
+use meridian_harness::{Cluster, NodeProcess, Process, Program, Scratch, binary, ports, wait_until};
 use meridian_tests::browser;
-use meridian_tests::cluster::Cluster;
-use meridian_tests::http::Client;
-use meridian_tests::process::{NodeProcess, Scratch, binary, bind_unused, wait_until};
-use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::json;
-use std::fs::{self, File};
-use std::net::{SocketAddr, TcpListener, UdpSocket};
-use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
-use std::process::{Child, Command};
-use std::time::Duration;
+use std::fs;
+use std::net::{SocketAddr, TcpListener};
 
-/// Maximum time for a condition.
-const PATIENCE: Duration = Duration::from_secs(60);
 const PAGE: &str = include_str!("../../docs/infrastructure.md");
 const UNIT: &str = include_str!("../../server/dist/meridian.service");
-
-/// A program that is killed with its children at the end of the test.
-struct Program {
-    child: Child,
-    log: PathBuf,
-}
-
-impl Program {
-    fn start(command: &mut Command, log: PathBuf) -> Result<Program> {
-        let file = File::create(&log)?;
-        let child = command.process_group(0).stdout(file.try_clone()?).stderr(file).spawn();
-        Ok(Program {
-            child: child.with_context(|| format!("cannot start {command:?}: `make test` provides it"))?,
-            log,
-        })
-    }
-
-    fn output(&self) -> String {
-        fs::read_to_string(&self.log).expect("the log is text")
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        kill_process_group(Pid::from_child(&self.child), Signal::KILL).expect("the group exists");
-        self.child.wait().expect("the program ends");
-    }
-}
 
 /// Returns a block of code in the docs, for this node.
 fn documented(language: &str, node: &NodeProcess) -> Result<String> {
@@ -55,8 +19,8 @@ fn documented(language: &str, node: &NodeProcess) -> Result<String> {
 }
 
 /// Starts nginx with a server that listens on `127.0.0.1:8080`. Returns its real address.
-fn nginx(scratch: &Scratch, server: &str) -> Result<(Program, SocketAddr)> {
-    let address = bind_unused(TcpListener::bind)?.local_addr()?;
+fn nginx(scratch: &Scratch, server: &str) -> Result<(Process, SocketAddr)> {
+    let address = ports::unused()?;
     let directory = scratch.path().join(address.port().to_string());
     fs::create_dir(&directory)?;
     let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
@@ -65,11 +29,9 @@ fn nginx(scratch: &Scratch, server: &str) -> Result<(Program, SocketAddr)> {
     let server = server.replace("127.0.0.1:8080", &address.to_string());
     let main = "daemon off; master_process off; pid pid; error_log stderr; events {}";
     fs::write(directory.join("nginx.conf"), format!("{main} http {{ access_log off; {paths} {server} }}"))?;
-    let mut command = Command::new("nginx");
-    let program =
-        Program::start(command.args(["-c", "nginx.conf", "-p"]).arg(&directory), directory.join("log"))?;
-    wait_until(PATIENCE, || Client::connect(address).is_ok(), || program.output());
-    Ok((program, address))
+    let mut nginx = Program::new("nginx").words("-c nginx.conf -p").arg(&directory).start()?;
+    nginx.wait_listening(address)?;
+    Ok((nginx, address))
 }
 
 #[test]
@@ -95,7 +57,7 @@ fn nginx_passes_long_sessions_and_watches_with_its_defaults_and_as_documented() 
         let (nginx, address) = nginx(&scratch, &server)?;
         let mut client = Client::connect(address)?;
         let listed = client.request("GET", "/v1/kv/b", &[], b"")?;
-        assert_eq!(listed.status, 200, "{}", nginx.output());
+        assert_eq!(listed.status, 200, "{}", nginx.log());
         let token = listed.header("meridian-session").context("no session")?;
         assert_eq!(token == whole, has_whole_tokens);
         for key in 0..30 {
@@ -128,28 +90,23 @@ fn an_event_source_goes_on_after_its_gateway_had_no_data_node() -> Result<()> {
     let scratch = Scratch::new("event-source");
     let (_nginx, site) =
         nginx(&scratch, &format!("server {{ listen 127.0.0.1:8080; root {:?}; }}", scratch.path()))?;
-    let mut cluster = with_gateway(&scratch, &["--http-cors-origins", &format!("http://{site}")])?;
+    let mut cluster = with_gateway(&scratch, &[&format!("--http-cors-origins=http://{site}")])?;
     let page = r#"<script>new EventSource("http://GATEWAY/v1/watch/b?since=start").addEventListener("change", (event) =>
         fetch("http://GATEWAY/v1/kv/seen/" + JSON.parse(event.data).key, { method: "PUT" }));</script>"#;
     fs::write(
         scratch.path().join("index.html"),
         page.replace("GATEWAY", &cluster.nodes[1].address().to_string()),
     )?;
-    let mut command = browser::command(&scratch.path().join("profile"));
-    let browser = Program::start(command.arg(format!("http://{site}/")), scratch.path().join("browser"))?;
+    let browser = browser::command(&scratch.path().join("profile")).arg(format!("http://{site}/")).start()?;
     let sees = |cluster: &Cluster, key: &str| {
         cluster.request(0, "PUT", &format!("/v1/kv/b/{key}"), "v").unwrap();
-        wait_until(
-            PATIENCE,
-            || cluster.request(0, "GET", &format!("/v1/kv/seen/{key}"), "").is_ok(),
-            || browser.output(),
-        );
+        wait_until(|| cluster.request(0, "GET", &format!("/v1/kv/seen/{key}"), "").is_ok(), || browser.log());
     };
     sees(&cluster, "before");
     cluster.nodes[0].terminate()?;
     let attempts = || cluster.nodes[1].metric("meridian_http_forwarded_total").unwrap();
     let before = attempts();
-    wait_until(PATIENCE, || attempts() >= before + 2, || "the browser has given up".into());
+    wait_until(|| attempts() >= before + 2, || "the browser has given up".into());
     assert_eq!(cluster.nodes[1].get("/v1/watch/b")?.status, 503, "other clients get the status");
     cluster.nodes[0].restart()?;
     sees(&cluster, "after");
@@ -161,18 +118,15 @@ fn requests_reads_any_text_in_a_watch() -> Result<()> {
     let scratch = Scratch::new("requests");
     let node = NodeProcess::start(scratch.path(), &[])?;
     node.request("PUT", "/v1/kv/users/a", &[], "Åse\u{85}\u{2028}\u{2029}\u{1c}\r\n".as_bytes())?;
-    let has_requests = |python: &&str| {
-        Command::new(python).args(["-c", "import requests"]).output().is_ok_and(|run| run.status.success())
-    };
+    let has_requests = |python: &&str| Program::new(python).args(["-c", "import requests"]).run().is_ok();
     let python = ["/usr/bin/python3", "python3"]
         .into_iter()
         .find(has_requests)
         .context("install `python3-requests`")?;
-    let mut command = Command::new(python);
-    command.env("no_proxy", "*").args(["-c", &documented("python", &node)?]);
-    let python = Program::start(&mut command, scratch.path().join("python"))?;
+    let python =
+        Program::new(python).env("no_proxy", "*").args(["-c", &documented("python", &node)?]).start()?;
     let expected = r#""value": "\u00c5se\u0085\u2028\u2029\u001c\r\n""#;
-    wait_until(PATIENCE, || python.output().contains(expected), || python.output());
+    python.wait_for_log(expected);
     Ok(())
 }
 
@@ -201,26 +155,27 @@ fn the_unit_is_confined_needs_no_home_and_gives_up_only_after_wrong_options() ->
     fs::write(&path, &unit)?;
     for check in [&["verify", "--recursive-errors=no"][..], &["security", "--offline=true", "--threshold=25"]]
     {
-        let output = Command::new("systemd-analyze").args(check).arg(&path).output()?;
-        ensure!(output.status.success(), "{output:?}");
+        Program::new("systemd-analyze").args(check).arg(&path).run()?;
     }
     let setting =
         |name: &str| unit.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')).unwrap();
     assert_eq!([setting("Restart"), setting("StartLimitIntervalSec")], ["always", "0"]);
-    let taken = bind_unused(TcpListener::bind)?;
-    let address = taken.local_addr()?;
-    let mut command = Command::new(binary());
-    command
+    let address = ports::unused()?;
+    let taken = TcpListener::bind(address)?;
+    let command = Program::meridian()
         .args(setting("ExecStart").split(' ').skip(1))
         .env_clear()
-        .envs(setting("Environment").split_once('='));
-    command.env("MERIDIAN_PEER", bind_unused(UdpSocket::bind)?.local_addr()?.to_string());
-    let mut exit_code = |http: &str| command.env("MERIDIAN_HTTP", http).output().unwrap().status.code();
-    assert_eq!(exit_code("no address"), setting("RestartPreventExitStatus").parse().ok());
-    assert_eq!(exit_code(&address.to_string()), Some(1), "the address may become free");
+        .envs(setting("Environment").split_once('='))
+        .env("MERIDIAN_PEER", ports::unused()?.to_string())
+        .env("MERIDIAN_HTTP", address.to_string());
+    assert_eq!(
+        command.clone().env("MERIDIAN_HTTP", "no address").output()?.code(),
+        setting("RestartPreventExitStatus").parse().ok()
+    );
+    assert_eq!(command.output()?.code(), Some(1), "the address may become free");
     drop(taken);
-    let node = Program::start(&mut command, scratch.path().join("log"))?;
+    let node = command.start()?;
     let put = || Client::connect(address)?.request("PUT", "/v1/kv/b/k", &[], b"v");
-    wait_until(PATIENCE, || put().is_ok_and(|answer| answer.status == 204), || node.output());
+    wait_until(|| put().is_ok_and(|answer| answer.status == 204), || node.log());
     Ok(())
 }

@@ -2,8 +2,8 @@
 //! small one, and deleting a large set does not delay other clients. `cargo test --release --test
 //! large_set -- --nocapture` prints the figures.
 
-use meridian_tests::http::Client;
-use meridian_tests::process::{NodeProcess, Scratch};
+use meridian_harness::http::Client;
+use meridian_harness::{NodeProcess, Scratch};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,7 +39,6 @@ const DELETE_RATIO_MAX: f64 = 5.0;
 /// Number of other clients, and the interval of their requests.
 const OTHERS: usize = 4;
 const INTERVAL: Duration = Duration::from_millis(4);
-const PATIENCE: Duration = Duration::from_secs(120);
 
 #[test]
 fn timed_large_sets_are_as_fast_as_small_ones_and_do_not_delay_other_clients() {
@@ -218,12 +217,6 @@ fn ask(address: SocketAddr, other: usize, stop: &AtomicBool) -> Vec<RequestTime>
 
 /// Waits until all removed rows are purged. Returns the time since `began`.
 fn wait_purged(node: &NodeProcess, began: Instant) -> Duration {
-    loop {
-        let said = node.metric("meridian_range_tombstones").expect("the metric exists");
-        if said == 0 {
-            return began.elapsed();
-        }
-        assert!(began.elapsed() < PATIENCE, "{said} large removals are not purged yet");
-        thread::park_timeout(Duration::from_millis(20));
-    }
+    node.wait_for_metric("meridian_range_tombstones", |count| count == 0);
+    began.elapsed()
 }

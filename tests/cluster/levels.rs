@@ -1,40 +1,27 @@
 //! The level `region_quorum` through a cut and a lost disk, and atomic batches with levels.
 
 use meridian_client::{Client, Level};
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Scratch, wait_until};
+use serde_json::Value;
 use std::fs;
-use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum time for a condition.
-const PATIENCE: Duration = Duration::from_secs(30);
 const KEY: &str = "/v1/kv/t/k?consistency=region_quorum&timeout=20s";
-
-fn prepare(scratch: &Scratch, name: &str, options: &[&str]) -> NodeProcess {
-    let options = [&["--faults", "--shards=8"], options].concat();
-    NodeProcess::prepare(name, &scratch.path().join(name), &scratch.path().join("home"), &options)
-        .expect("a port")
-}
 
 /// Starts a data node in each of the regions, and a gateway in each of `gateways`.
 fn start(scratch: &Scratch, regions: &[&str], gateways: &[&str]) -> (Cluster, Vec<NodeProcess>) {
-    let node = |(at, region)| prepare(scratch, &format!("n{at}"), &[&format!("--region={region}")]);
-    let nodes: Vec<NodeProcess> = regions.iter().enumerate().map(node).collect();
-    let addresses: Vec<SocketAddr> = nodes.iter().map(NodeProcess::peer).collect();
-    let cluster = Cluster::join(nodes, &addresses).expect("a cluster");
-    let gateway = |region: &&str| {
-        let options = ["--gateway", &format!("--region={region}"), &format!("--join={}", addresses[0])];
-        let mut gateway = prepare(scratch, &format!("gateway-{region}"), &options);
-        gateway.restart().expect("the gateway starts");
-        gateway
-    };
-    let gateways: Vec<NodeProcess> = gateways.iter().map(gateway).collect();
-    for node in cluster.nodes.iter().chain(&gateways) {
-        let view = || node.get("/v1/cluster").expect("the node answers").text();
-        let is_member = || view().matches("\"shards\":").count() >= regions.len() + gateways.len();
-        wait_until(PATIENCE, || is_member() && view().contains("\"healthy\":true"), view);
+    let data = Cluster::build(scratch.path()).regions(regions).faults().options(&["--shards=8"]);
+    let mut cluster = data.start().expect("a cluster");
+    for region in gateways {
+        let options = ["--gateway", &format!("--region={region}")];
+        cluster.add(&format!("gateway-{region}"), &options).expect("the gateway starts");
     }
+    let count = cluster.nodes.len();
+    let is_whole = |status: &Value| {
+        status["healthy"] == true && status["members"].as_array().map(Vec::len) == Some(count)
+    };
+    cluster.nodes.iter().for_each(|node| drop(node.wait_status(is_whole).expect("the nodes meet")));
+    let gateways = cluster.nodes.split_off(regions.len());
     (cluster, gateways)
 }
 
@@ -52,7 +39,7 @@ fn get(node: &NodeProcess) -> String {
 }
 
 fn client(node: &NodeProcess) -> Client {
-    Client::connect([format!("http://{}", node.address())]).expect("an address")
+    Client::connect([node.url()]).expect("an address")
 }
 
 fn block_on<T>(call: impl IntoFuture<Output = T>) -> T {
@@ -89,14 +76,14 @@ fn a_region_that_is_cut_off_answers_and_survives_a_lost_disk() {
 
     // No other region answers in the place of this one.
     (3..6).for_each(|index| cluster.heal(index).unwrap());
-    wait_until(PATIENCE, || get(&cluster.nodes[3]) == "second", || get(&cluster.nodes[3]));
+    wait_until(|| get(&cluster.nodes[3]) == "second", || get(&cluster.nodes[3]));
     cluster.nodes[0].kill().unwrap();
     let is_refused = || {
         let answer = near.get("/v1/kv/t/k?consistency=region_quorum&timeout=100ms").unwrap();
         answer.field("code") == "level_unreachable"
     };
     cluster.nodes[2].kill().unwrap();
-    wait_until(PATIENCE, is_refused, || get(near));
+    wait_until(is_refused, || get(near));
     assert_eq!(put(near, "refused"), "503 level_unreachable not_applied");
     assert_eq!(near.get("/v1/kv/t/k").unwrap().text(), "second");
 }
@@ -109,7 +96,7 @@ fn atomic_batches_take_levels() {
     let order = |node: &NodeProcess, level: Option<Level>| {
         block_on(async {
             let client = client(node);
-            let mut batch = client.batch().atomic().timeout(PATIENCE);
+            let mut batch = client.batch().atomic().timeout(Duration::from_secs(30));
             let count = batch.add(client.bucket("shop").counter("{42}/sold").increment(1));
             batch.add(client.bucket("shop").set("{42}/orders").add(["7"]));
             let done =
@@ -130,7 +117,7 @@ fn atomic_batches_take_levels() {
     assert_eq!(send(0, "max_staleness=1s", read).field("code"), "not_available");
 
     // The node has not noticed the cut yet: it applies the batch, and waits in vain.
-    cluster.request(2, "PUT", "/v1/dev/links", r#"{"cut":["n2"]}"#).unwrap();
+    cluster.request(2, "PUT", "/v1/dev/links", r#"{"cut":["n3"]}"#).unwrap();
     assert_eq!(order(&cluster.nodes[2], Some(Level::Quorum)).unwrap(), (3, 1, 1));
     cluster.wait_alone(2).unwrap();
     let refused = send(2, "consistency=quorum", &read.replace("\"get\"", "\"delete\""));

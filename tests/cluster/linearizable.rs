@@ -8,19 +8,15 @@ mod clients;
 
 use clients::{KEYS, Recorder};
 use history::{Action, Call, Outcome};
-use meridian_harness::cluster::Cluster;
-use meridian_harness::process::{NodeProcess, Scratch, wait_until};
 use meridian_harness::strong::{self, LeaderFault, NODES};
+use meridian_harness::{Cluster, NodeProcess, Scratch, wait_until};
 use porcupine_rs::CheckResult;
 use std::thread::{self, Scope};
-use std::time::Duration;
 
 const ROUNDS: u64 = 2;
 const CLIENTS_PER_NODE: usize = 2;
 /// Minimum number of successes of each kind of request, at each working node, in each phase.
 const SUCCESSES_MIN: usize = 5;
-/// Maximum time of a phase.
-const TIME_MAX: Duration = Duration::from_secs(60);
 
 #[test]
 fn strong_keys_are_linearizable_while_leaders_fail() {
@@ -102,7 +98,6 @@ fn wait_successes(recorder: &Recorder, away: Option<usize>, phase: &str) {
         Some(node) == away || counts.iter().all(|count| *count >= SUCCESSES_MIN)
     };
     wait_until(
-        TIME_MAX,
         || counts().iter().enumerate().all(is_enough),
         || format!("{phase}: reads, puts, swaps and deletes by node: {:?}", counts()),
     );

@@ -1,18 +1,15 @@
 //! Members that are lost, removed and return.
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::http::{Answer, Client};
-use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
+use meridian_harness::http::Client;
+use meridian_harness::{Cluster, ClusterBuilder, NodeProcess, Program, Scratch, wait_until};
+use serde_json::Value;
 use std::net::SocketAddr;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::{env, thread};
 
-/// Maximum time for a condition.
-const PATIENCE: Duration = Duration::from_secs(20);
 /// Number of writes that only the lost node has.
 const OWN_WRITES: usize = 1_000;
 /// Maximum time until there is a new leader.
@@ -23,34 +20,18 @@ const REFUSAL_TIME_MAX: Duration = Duration::from_secs(1);
 /// one.
 const LEADER_KILLS: usize = 4;
 
-/// Sends an operator's command to a node.
-fn command(node: &NodeProcess, path: &str) -> Answer {
-    node.administer(path).expect("the node answers")
-}
-
-/// Waits until a node knows that all nodes are in one cluster, and that it has all its voters.
-fn wait_for_one_cluster(node: &NodeProcess, members: usize) {
-    let seen = || node.get("/v1/cluster").expect("the node answers");
-    let voters = if members < 3 { 1 } else { members };
-    let is_one = || {
-        let view = seen();
-        let is_complete = view.json()["epoch"].as_u64() >= Some(members as u64);
-        let count = |text| view.text().matches(text).count();
-        is_complete && count("\"name\"") == members && count("\"voter\":true") == voters
-    };
-    wait_until(PATIENCE, is_one, || seen().text());
-}
-
-fn wait_for(node: &NodeProcess, path: &str, expected: &str) {
-    let seen = || node.get(path).expect("the node answers").text();
-    wait_until(PATIENCE, || seen().contains(expected), || format!("{path}: {} {}", seen(), node.log()));
+/// Starts nodes, and waits until the first one knows that all are in one cluster with all voters.
+fn start(builder: ClusterBuilder) -> Cluster {
+    let cluster = builder.faults().start().expect("the nodes start");
+    let count = cluster.nodes.len();
+    cluster.wait_voters(if count < 3 { 1 } else { count }, count as u64).expect("all voters");
+    cluster
 }
 
 #[test]
 fn timed_a_removed_node_hands_over_what_only_it_had() {
     let scratch = Scratch::alone("members-removed");
-    let mut cluster = Cluster::start_with(scratch.path(), 3, &["--log-keep-bytes=0"]).unwrap();
-    wait_for_one_cluster(&cluster.nodes[0], 3);
+    let mut cluster = start(Cluster::build(scratch.path()).nodes(3).options(&["--log-keep-bytes=0"]));
     cluster.request(0, "PUT", "/v1/kv/t/deleted", "old").unwrap();
     cluster.wait_converged().unwrap();
     cluster.cut_off(2).unwrap();
@@ -61,29 +42,22 @@ fn timed_a_removed_node_hands_over_what_only_it_had() {
         cluster.request(2, "PUT", &format!("/v1/kv/t/own{number}"), "only here").unwrap();
     }
     cluster.nodes[2].kill().unwrap();
-    let log_bytes = |node: &NodeProcess| node.metric("meridian_log_bytes").unwrap();
-    wait_until(PATIENCE, || log_bytes(&cluster.nodes[1]) > 0, || "no log is kept".into());
+    cluster.nodes[1].wait_for_metric("meridian_log_bytes", |bytes| bytes > 0);
 
     let refused = cluster.nodes[0].request("POST", "/v1/cluster/members/n3/remove", &[], b"").unwrap();
     assert_eq!((refused.status, &refused.field("code")[..]), (401, "unauthorized"));
-    let token =
-        format!("Bearer {}", fs::read_to_string(cluster.nodes[0].data().join("admin.token")).unwrap());
-    let (path, headers) = ("/v1/cluster/members/n3/remove", [("authorization", &token[..])]);
-    let refused = cluster.nodes[0].request("POST", path, &headers, br#"{"dry_run":true}"#).unwrap();
+    let path = "/v1/cluster/members/n3/remove";
+    let refused = cluster.nodes[0].request_as_admin("POST", path, r#"{"dry_run":true}"#).unwrap();
     assert_eq!((refused.status, &refused.field("code")[..]), (400, "body_invalid"), "it must not be ignored");
-    let planned = command(&cluster.nodes[0], "members/n3/remove?dry_run=true");
+    let planned = cluster.nodes[0].administer("members/n3/remove?dry_run=true").unwrap();
     assert!(planned.text().contains("n1, n2"), "{}", planned.text());
-    let data = cluster.nodes[0].data();
-    let mut remove = Command::new(binary());
-    remove.args(["cluster", "remove", "n3", "--yes"]).env("MERIDIAN_DATA_DIR", &data);
-    let removed = remove.output().unwrap();
-    assert!(removed.status.success(), "{removed:?}");
+    let remove = Program::meridian().words("cluster remove n3 --yes");
+    remove.env("MERIDIAN_DATA_DIR", cluster.nodes[0].data()).run().unwrap();
     let began = Instant::now();
     for node in &cluster.nodes[..2] {
-        wait_for(node, "/v1/cluster/convergence", "\"converged\":true");
-        wait_until(PATIENCE, || log_bytes(node) == 0, || format!("{} bytes", log_bytes(node)));
-        let members = || node.metric("meridian_members").unwrap();
-        wait_until(PATIENCE, || members() == 2, || format!("{} members", members()));
+        node.wait_for("/v1/cluster/convergence", "\"converged\":true");
+        node.wait_for_metric("meridian_log_bytes", |bytes| bytes == 0);
+        node.wait_for_metric("meridian_members", |members| members == 2);
     }
     println!("converged, and cut the logs, {:?} after the removal", began.elapsed());
     assert!(began.elapsed() < Duration::from_secs(10));
@@ -91,60 +65,70 @@ fn timed_a_removed_node_hands_over_what_only_it_had() {
     cluster.nodes[2].restart().unwrap();
     for node in &cluster.nodes[..2] {
         let keys = || node.get("/v1/kv/t?prefix=own&limit=1000").unwrap().text().matches("own").count();
-        wait_until(PATIENCE, || keys() == OWN_WRITES, || format!("{} keys", keys()));
+        wait_until(|| keys() == OWN_WRITES, || format!("{} keys", keys()));
         assert_eq!(node.get("/v1/kv/t/deleted").unwrap().status, 404);
     }
     // The removed node knows that the others have everything, and passes requests on.
-    let unconfirmed = || cluster.nodes[2].metric("meridian_unconfirmed_deltas").unwrap();
-    wait_until(PATIENCE, || unconfirmed() == 0, || format!("{} writes only on n3", unconfirmed()));
-    wait_for(&cluster.nodes[2], "/v1/cluster", "\"removed\"");
+    cluster.nodes[2].wait_for_metric("meridian_unconfirmed_deltas", |deltas| deltas == 0);
+    cluster.nodes[2].wait_for("/v1/cluster", "\"removed\"");
     let answer = cluster.nodes[2].get("/v1/kv/t/own0").unwrap();
     let served_by = answer.header("meridian-served-by").unwrap_or_default();
     assert!(answer.text() == "only here" && !served_by.starts_with("n3"), "{served_by}: {}", answer.text());
 
-    assert_eq!(command(&cluster.nodes[0], "members/n3/add").status, 200);
+    assert_eq!(cluster.nodes[0].administer("members/n3/add").unwrap().status, 200);
     cluster.wait_converged().unwrap();
     assert_eq!(cluster.nodes[2].get("/v1/kv/t/deleted").unwrap().status, 404);
 }
 
-#[test]
-fn timed_either_of_two_sites_can_be_lost() {
-    let scratch = Scratch::alone("members-sites");
-    let mut cluster = Cluster::start(scratch.path(), 2).unwrap();
-    wait_for_one_cluster(&cluster.nodes[0], 2);
-    let view = cluster.nodes[0].get("/v1/cluster").unwrap().json();
-    let voter = view["members"].as_array().unwrap().iter().position(|member| member["voter"] == true);
+/// Starts two nodes, and kills the only voter. Returns its position.
+fn lose_the_voter(scratch: &Scratch) -> (Cluster, usize) {
+    let mut cluster = start(Cluster::build(scratch.path()).nodes(2));
+    let view = cluster.nodes[0].status().expect("the node answers");
+    let voter = view["members"].as_array().expect("a list").iter().position(|member| member["voter"] == true);
     let lost = voter.expect("one of two members is the voter");
+    cluster.nodes[lost].kill().expect("the node runs");
+    (cluster, lost)
+}
+
+#[test]
+fn timed_a_removal_without_the_only_voter_is_refused_at_once() {
+    let scratch = Scratch::alone("members-refusal");
+    let (cluster, lost) = lose_the_voter(&scratch);
+    let began = Instant::now();
+    let refused = cluster.nodes[1 - lost]
+        .administer(&format!("members/{}/remove", cluster.nodes[lost].name()))
+        .unwrap();
+    assert!(refused.status == 409 && refused.text().contains("recover"), "{}", refused.text());
+    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
+}
+
+#[test]
+fn either_of_two_sites_can_be_lost() {
+    let scratch = Scratch::new("members-sites");
+    let (mut cluster, lost) = lose_the_voter(&scratch);
     let left = 1 - lost;
     let name = cluster.nodes[lost].name().to_owned();
-    cluster.nodes[lost].kill().unwrap();
 
     // Reads and writes need nobody's help. Membership needs one command.
     cluster.request(left, "PUT", "/v1/kv/t/k", "from the other site").unwrap();
     let remove = format!("members/{name}/remove");
-    let began = Instant::now();
-    let refused = command(&cluster.nodes[left], &remove);
-    assert!(refused.status == 409 && refused.text().contains("recover"), "{}", refused.text());
-    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
     // The loss is noticed after a few seconds.
-    let planned = || command(&cluster.nodes[left], "recover?dry_run=true").text();
-    wait_until(PATIENCE, || planned().contains(&format!("Unreachable: {name}")), planned);
-    assert_eq!(command(&cluster.nodes[left], &remove).status, 409, "a preview changes nothing");
-    let recover = || command(&cluster.nodes[left], "recover");
-    wait_until(PATIENCE, || recover().status == 200, || recover().text());
-    let removed = command(&cluster.nodes[left], &remove);
+    let planned = || cluster.nodes[left].administer("recover?dry_run=true").unwrap().text();
+    wait_until(|| planned().contains(&format!("Unreachable: {name}")), planned);
+    assert_eq!(cluster.nodes[left].administer(&remove).unwrap().status, 409, "a preview changes nothing");
+    cluster.nodes[left].command("recover").unwrap();
+    let removed = cluster.nodes[left].administer(&remove).unwrap();
     assert_eq!(removed.status, 200, "{}", removed.text());
-    wait_for(&cluster.nodes[left], "/v1/cluster/convergence", "\"converged\":true");
+    cluster.nodes[left].wait_for("/v1/cluster/convergence", "\"converged\":true");
 
     cluster.nodes[lost].restart().unwrap();
-    wait_for(&cluster.nodes[lost], "/v1/kv/t/k", "from the other site");
-    assert_eq!(command(&cluster.nodes[left], &format!("members/{name}/add")).status, 200);
+    cluster.nodes[lost].wait_for("/v1/kv/t/k", "from the other site");
+    assert_eq!(cluster.nodes[left].administer(&format!("members/{name}/add")).unwrap().status, 200);
     cluster.wait_converged().unwrap();
 
     // The only voter can leave while it runs: the other member becomes one first.
     let remove = format!("members/{}/remove", cluster.nodes[left].name());
-    let removed = || command(&cluster.nodes[lost], &remove);
-    wait_until(PATIENCE, || removed().status == 200, || removed().text());
+    cluster.nodes[lost].command(&remove).unwrap();
 }
 
 /// State that the clients of all nodes share.
@@ -182,16 +166,12 @@ fn send_requests(address: SocketAddr, node: usize, load: Arc<Load>) -> JoinHandl
     })
 }
 
-/// Waits until one of the nodes leads the coordinator, and returns it. Asks a running node.
-fn wait_for_leader(cluster: &Cluster, asked: usize) -> usize {
-    let mut leader = None;
-    let is_elected = || {
-        let name = cluster.nodes[asked].get("/v1/cluster").expect("the node answers").field("coordinator");
-        leader = cluster.nodes.iter().position(|node| node.name() == name);
-        leader.is_some()
-    };
-    wait_until(PATIENCE, is_elected, || "there is no leader".into());
-    leader.expect("it was found")
+/// Returns the leader of the coordinator, as soon as a running node knows one.
+fn leader(cluster: &Cluster, asked: usize) -> usize {
+    let position =
+        |status: &Value| cluster.nodes.iter().position(|node| status["coordinator"] == node.name());
+    let status = cluster.nodes[asked].wait_status(|status| position(status).is_some());
+    position(&status.expect("there is a leader")).expect("it was found")
 }
 
 /// Kills the leader again and again. Returns the times until there was a new one, in ascending
@@ -199,11 +179,11 @@ fn wait_for_leader(cluster: &Cluster, asked: usize) -> usize {
 fn kill_leaders(cluster: &mut Cluster, load: &Load, kills: usize) -> Vec<Duration> {
     let mut times = Vec::new();
     for _ in 0..kills {
-        let lost = wait_for_leader(cluster, 0);
+        let lost = leader(cluster, 0);
         load.changes[lost].fetch_add(1, Ordering::Relaxed);
         cluster.nodes[lost].kill().expect("the node is killed");
         let began = Instant::now();
-        wait_for_leader(cluster, usize::from(lost == 0));
+        leader(cluster, usize::from(lost == 0));
         times.push(began.elapsed());
         cluster.nodes[lost].restart().expect("the node starts");
         load.changes[lost].fetch_add(1, Ordering::Relaxed);
@@ -215,8 +195,7 @@ fn kill_leaders(cluster: &mut Cluster, load: &Load, kills: usize) -> Vec<Duratio
 #[test]
 fn timed_no_request_fails_while_leaders_are_killed_and_voters_are_lost() {
     let scratch = Scratch::alone("members-leaders");
-    let mut cluster = Cluster::start(scratch.path(), 5).unwrap();
-    wait_for_one_cluster(&cluster.nodes[0], 5);
+    let mut cluster = start(Cluster::build(scratch.path()).nodes(5));
     let kills = env::var("MERIDIAN_LEADER_KILLS").map_or(LEADER_KILLS, |kills| kills.parse().unwrap());
     let load = Arc::new(Load::default());
     let addresses = cluster.nodes.iter().map(NodeProcess::address).enumerate();
@@ -233,17 +212,16 @@ fn timed_no_request_fails_while_leaders_are_killed_and_voters_are_lost() {
     }
     let left = &cluster.nodes[0];
     let began = Instant::now();
-    let refused = command(left, "members/n2/remove");
+    let refused = left.administer("members/n2/remove").unwrap();
     assert_eq!((refused.status, &refused.field("code")[..]), (503, "no_coordinator"));
     assert!(began.elapsed() < REFUSAL_TIME_MAX, "{:?}", began.elapsed());
-    let recover = || command(left, "recover");
-    wait_until(PATIENCE, || recover().status == 200, || recover().text());
-    assert_eq!(recover().field("effect"), "the cluster was recovered already");
+    left.command("recover").unwrap();
+    assert_eq!(left.administer("recover").unwrap().field("effect"), "the cluster was recovered already");
     for name in ["n2", "n3", "n4", "n5"] {
-        let removed = command(left, &format!("members/{name}/remove"));
+        let removed = left.administer(&format!("members/{name}/remove")).unwrap();
         assert_eq!(removed.status, 200, "{}", removed.text());
     }
-    wait_for(left, "/v1/cluster/convergence", "\"converged\":true");
+    left.wait_for("/v1/cluster/convergence", "\"converged\":true");
     load.is_over.store(true, Ordering::Relaxed);
     let requests: Vec<usize> = clients.into_iter().map(|client| client.join().unwrap()).collect();
     println!("requests to each node: {requests:?}");
@@ -252,36 +230,29 @@ fn timed_no_request_fails_while_leaders_are_killed_and_voters_are_lost() {
 #[test]
 fn a_recovery_makes_one_cluster_of_two() {
     let scratch = Scratch::new("members-rivals");
-    let home = scratch.path().join("home");
     // A node of a cluster whose other member was removed.
-    let start = |[own, other]: [&str; 2]| {
-        let prepare =
-            |name: &str| NodeProcess::prepare(name, &scratch.path().join(name), &home, &[]).unwrap();
-        let nodes = vec![prepare(own), prepare(other)];
-        let addresses: Vec<SocketAddr> = nodes.iter().map(NodeProcess::peer).collect();
-        let mut cluster = Cluster::join(nodes, &addresses).unwrap();
-        wait_for_one_cluster(&cluster.nodes[0], 2);
-        let removed = || command(&cluster.nodes[0], &format!("members/{other}/remove"));
-        wait_until(PATIENCE, || removed().status == 200, || removed().text());
+    let survivor = |[own, other]: [&str; 2]| {
+        let mut cluster = start(Cluster::build(scratch.path()).node(own, &[]).node(other, &[]));
+        cluster.nodes[0].command(&format!("members/{other}/remove")).unwrap();
         cluster.nodes.swap_remove(0)
     };
-    let [ours, mut theirs] = [["n1", "n2"], ["n3", "n4"]].map(start);
+    let [ours, mut theirs] = [["n1", "n2"], ["n3", "n4"]].map(survivor);
     theirs.terminate().unwrap();
-    theirs.add_option("--join", &ours.peer().to_string());
+    theirs.join(&ours);
     theirs.restart().unwrap();
     for node in [&ours, &theirs] {
-        wait_for(node, "/v1/cluster", "\"other_cluster\"");
-        wait_until(PATIENCE, || node.log().contains("meridian cluster recover"), || node.log());
+        node.wait_for("/v1/cluster", "\"other_cluster\"");
+        node.wait_for_log("meridian cluster recover");
     }
-    let recovered = command(&ours, "recover");
+    let recovered = ours.administer("recover").unwrap();
     assert!(recovered.status == 200 && recovered.text().contains("n3"), "{}", recovered.text());
     let seen = || [&ours, &theirs].map(|node| node.get("/v1/cluster").unwrap());
     let is_one = || {
         let [ours, theirs] = seen();
         ours.field("epoch") == theirs.field("epoch") && !ours.text().contains("other_cluster")
     };
-    wait_until(PATIENCE, is_one, || format!("{:?}", seen().map(|answer| answer.text())));
+    wait_until(is_one, || format!("{:?}", seen().map(|answer| answer.text())));
     // Only the other cluster knew that n4 is gone.
-    assert_eq!(command(&ours, "members/n4/remove").status, 200);
-    wait_for(&theirs, "/v1/cluster/convergence", "\"converged\":true");
+    assert_eq!(ours.administer("members/n4/remove").unwrap().status, 200);
+    theirs.wait_for("/v1/cluster/convergence", "\"converged\":true");
 }

@@ -1,23 +1,19 @@
 //! Shards that only some nodes hold. Each node answers every request, and nothing is lost while
 //! shards move and nodes are killed.
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::http::{Answer, Client};
-use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
+use meridian_harness::http::Client;
+use meridian_harness::{Cluster, NodeProcess, Scratch, eventually, wait_until};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-/// Maximum time until all shards have moved.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// The regions of the nodes.
 const REGIONS: [&str; 5] = ["eu", "eu", "us", "us", "ap"];
 /// Age of the keys that clients delete. A node may have sent a PUT to a node that was killed, and
@@ -28,47 +24,18 @@ const ROUNDS: u64 = 2;
 
 /// Starts a node in each region, and spreads three copies of each shard over them.
 fn start(scratch: &Scratch) -> Cluster {
-    let home = scratch.path().join("home");
-    let prepare = |(index, region): (usize, &&str)| {
-        let name = format!("n{}", index + 1);
-        let options = ["--faults".into(), format!("--region={region}")];
-        let options: Vec<&str> = options.iter().map(String::as_str).collect();
-        NodeProcess::prepare(&name, &scratch.path().join(&name), &home, &options).expect("a free port")
-    };
-    let nodes: Vec<NodeProcess> = REGIONS.iter().enumerate().map(prepare).collect();
-    let addresses: Vec<SocketAddr> = nodes.iter().map(NodeProcess::peer).collect();
-    let cluster = Cluster::join(nodes, &addresses).expect("five nodes");
-    let is_one = || {
-        let view = view(&cluster.nodes[0]);
-        let members = view["members"].as_array().expect("a list");
-        members.len() == REGIONS.len() && members.iter().all(|member| member["shards"] == 256)
-    };
-    wait_until(PATIENCE, is_one, || view(&cluster.nodes[0]).to_string());
-    command(&cluster.nodes[0], "plan/commit?copies=3");
-    wait_until_placed(&cluster.nodes[0]);
+    let cluster = Cluster::build(scratch.path()).regions(&REGIONS).faults().start().expect("five nodes");
+    cluster.spread(3).expect("the shards move");
     cluster
 }
 
 fn view(node: &NodeProcess) -> Json {
-    node.get("/v1/cluster").expect("the node answers").json()
+    node.status().expect("the node answers")
 }
 
-/// Sends an operator's command until it succeeds: there may be no coordinator for a moment.
-fn command(node: &NodeProcess, path: &str) -> Answer {
-    let mut answer = node.administer(path).expect("the node answers");
-    let began = Instant::now();
-    while answer.status != 200 && began.elapsed() < PATIENCE {
-        thread::park_timeout(Duration::from_millis(100));
-        answer = node.administer(path).expect("the node answers");
-    }
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    answer
-}
-
-/// Waits until no shard moves.
-fn wait_until_placed(node: &NodeProcess) {
-    let placement = || view(node)["placement"].to_string();
-    wait_until(PATIENCE, || placement().contains("copies") && !placement().contains("moving"), placement);
+/// Returns true if the shards are spread, and none moves.
+fn is_placed(status: &Json) -> bool {
+    status["placement"].as_str().is_some_and(|text| text.contains("copies") && !text.contains("moving"))
 }
 
 /// Returns the keys of a bucket that a node lists, page by page.
@@ -105,7 +72,7 @@ fn every_node_answers_every_request() {
                 cluster.request(index, "GET", &format!("/v1/kv/t/{key}?consistency=quorum"), "").unwrap();
             assert_eq!(&read.text(), key);
         }
-        wait_until(PATIENCE, || listed(node, "t") == keys, || format!("{:?}", listed(node, "t")));
+        wait_until(|| listed(node, "t") == keys, || format!("{:?}", listed(node, "t")));
         let backwards =
             cluster.request(index, "GET", "/v1/kv/t?reverse=true&limit=2&prefix=k1&values=true", "").unwrap();
         let shown: Vec<_> =
@@ -128,26 +95,16 @@ fn every_node_answers_every_request() {
     fs::remove_dir_all(cluster.nodes[4].data()).unwrap();
     cluster.nodes[4].restart().unwrap();
     cluster.wait_converged().unwrap();
-    let cancelled = command(&cluster.nodes[4], "plan/cancel");
+    let cancelled = cluster.nodes[4].command("plan/cancel").unwrap();
     assert!(cancelled.text().contains("stay where they are"), "{}", cancelled.text());
 
     // The command ends when all shards have moved. There may be no coordinator for a moment.
     let commit = ["cluster", "commit", "--yes", "--copies=eu=1,us=1", "--remove=n1", "--weight=n3=3"];
-    let endpoint = format!("--endpoint=http://{}", cluster.nodes[4].address());
-    let run = || Command::new(binary()).args(commit).arg(&endpoint).output().unwrap();
-    let mut committed = run();
-    let is_done = || {
-        committed.status.success() || {
-            committed = run();
-            false
-        }
-    };
-    wait_until(PATIENCE, is_done, || "the plan is not committed".into());
-    let progress = String::from_utf8_lossy(&committed.stdout);
+    let progress = eventually(|| cluster.nodes[4].cli(&commit).run()).unwrap();
     let end: Json = serde_json::from_str(progress.lines().last().unwrap_or_default()).unwrap_or_default();
     assert!(end["shards"].is_u64() && end["moved"] == end["shards"], "{progress}");
     // A stream ends when a shard moves.
-    cluster.nodes.iter().for_each(wait_until_placed);
+    cluster.nodes.iter().for_each(|node| drop(node.wait_status(is_placed).unwrap()));
     let members = view(&cluster.nodes[4])["members"].clone();
     let shards = members.as_array().unwrap().iter().map(|member| (&member["name"], &member["shards"]));
     let expected = json!({ "n1": 0, "n2": 256, "n3": 192, "n4": 64, "n5": 0 });
@@ -192,16 +149,14 @@ fn a_node_that_reaches_no_holder_keeps_writes_until_it_does() {
     }
     assert!((30..70).contains(&kept), "the node holds half of the shards: {kept} writes were kept");
     // The client tells a write whose result is not known yet from one that has failed.
-    let endpoint = format!("--endpoint=http://{}", cluster.nodes[0].address());
     let mut increments = paths.iter().map(|path| {
         let key = path.trim_start_matches("/v1/kv/");
-        Command::new(binary()).args(["inc", key, "0", &endpoint]).output().unwrap()
+        cluster.nodes[0].cli(&["inc", key, "0"]).output().unwrap()
     });
-    let told =
-        increments.find(|output| String::from_utf8_lossy(&output.stderr).contains("get the write later"));
+    let told = increments.find(|output| output.stderr.contains("get the write later"));
     assert!(told.is_some_and(|output| output.status.success()));
     let unconfirmed = || view(&cluster.nodes[0])["members"][0]["status"]["unconfirmed"].as_u64().unwrap();
-    wait_until(PATIENCE, || unconfirmed() >= 100, || unconfirmed().to_string());
+    wait_until(|| unconfirmed() >= 100, || unconfirmed().to_string());
     for node in &mut cluster.nodes[1..] {
         node.spawn().unwrap();
     }
@@ -211,7 +166,7 @@ fn a_node_that_reaches_no_holder_keeps_writes_until_it_does() {
     for node in &cluster.nodes {
         for path in &paths {
             let read = || node.get(path).unwrap().text();
-            wait_until(PATIENCE, || read() == "7", || format!("{}: {path} is {}", node.name(), read()));
+            wait_until(|| read() == "7", || format!("{}: {path} is {}", node.name(), read()));
         }
     }
 }
@@ -233,7 +188,7 @@ fn the_data_of_lost_holders_is_lost_and_all_else_goes_on() {
         fs::remove_dir_all(cluster.nodes[*at].data()).unwrap();
     }
     let problems = || view(&cluster.nodes[left[0]])["problems"].to_string();
-    wait_until(PATIENCE, || problems().contains("shards cannot be read"), problems);
+    wait_until(|| problems().contains("shards cannot be read"), problems);
     cluster.nodes[lost[0]].spawn().unwrap();
     let left = &cluster.nodes[left[0]];
     for at in &lost[1..] {
@@ -246,12 +201,12 @@ fn the_data_of_lost_holders_is_lost_and_all_else_goes_on() {
             }
             is_removed
         };
-        wait_until(PATIENCE, is_removed, || view(left).to_string());
+        wait_until(is_removed, || view(left).to_string());
     }
-    wait_until_placed(left);
+    left.wait_status(is_placed).unwrap();
     let status = |path: &String| left.get(path).unwrap().status;
     let is_answered = || paths.iter().all(|path| [200, 404].contains(&status(path)));
-    wait_until(PATIENCE, is_answered, || view(left).to_string());
+    wait_until(is_answered, || view(left).to_string());
     let lost = paths.iter().filter(|path| status(path) == 404).count();
     assert!((5..60).contains(&lost), "{lost} of 100 keys are lost, and a quarter was expected");
 }
@@ -323,20 +278,19 @@ fn nothing_is_lost_while_shards_move_and_nodes_are_killed() {
         // n1 leaves, the others take its shards, and it returns with an empty disk.
         for path in ["members/n1/remove", "members/n1/add", "plan/commit"] {
             if path.ends_with("add") {
-                let only_there = || cluster.nodes[0].metric("meridian_unconfirmed_deltas").unwrap();
-                wait_until(PATIENCE, || only_there() == 0, || format!("{} writes only on n1", only_there()));
+                cluster.nodes[0].wait_for_metric("meridian_unconfirmed_deltas", |deltas| deltas == 0);
                 cluster.nodes[0].kill().unwrap();
                 fs::remove_dir_all(cluster.nodes[0].data()).unwrap();
                 cluster.nodes[0].restart().unwrap();
             }
-            command(&cluster.nodes[4], path);
+            cluster.nodes[4].command(path).unwrap();
             thread::park_timeout(Duration::from_millis(rng.random_range(0..1_500)));
             let killed = rng.random_range(0..REGIONS.len());
             cluster.nodes[killed].kill().unwrap();
             thread::park_timeout(Duration::from_millis(rng.random_range(0..1_500)));
             cluster.nodes[killed].restart().unwrap();
             let began = Instant::now();
-            wait_until_placed(&cluster.nodes[4]);
+            cluster.nodes[4].wait_status(is_placed).unwrap();
             println!("round {round}: {path}, n{} killed; placed after {:?}", killed + 1, began.elapsed());
         }
     }

@@ -1,16 +1,14 @@
 //! Repairs between processes, if logs no longer have the missing deltas: while clients write, and
 //! with a limit on the transferred bytes.
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::http::Answer;
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Scratch};
 use std::collections::BTreeMap;
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The number of deltas that a node has truncated since its start.
+const TRUNCATED: &str = "meridian_log_cut_deltas_total";
 const N1: usize = 0;
 const N2: usize = 1;
 const N3: usize = 2;
@@ -19,29 +17,6 @@ const N3: usize = 2;
 fn start_with_truncated_logs(scratch: &Scratch, count: usize) -> Cluster {
     let options = ["--log-keep-bytes=0", "--log-bytes-max=0"];
     Cluster::start_with(scratch.path(), count, &options).expect("the cluster works")
-}
-
-/// Returns the number of deltas that a node has truncated since its start.
-fn truncated(node: &NodeProcess) -> usize {
-    node.metric("meridian_log_cut_deltas_total").expect("the metric exists") as usize
-}
-
-/// Waits until a node's logs are empty. Returns the number of deltas that it has truncated since
-/// its start. The node publishes both figures together, once a tick.
-fn wait_all_truncated(node: &NodeProcess) -> usize {
-    let bytes = || node.metric("meridian_log_bytes").expect("the metric exists");
-    wait_until(PATIENCE, || bytes() == 0, || format!("the logs hold {} bytes", bytes()));
-    truncated(node)
-}
-
-/// Waits until a node has truncated this many deltas since its start.
-fn wait_truncated(node: &NodeProcess, deltas: usize) {
-    let truncated = || truncated(node);
-    wait_until(
-        PATIENCE,
-        || truncated() >= deltas,
-        || format!("{} of {deltas} deltas are truncated", truncated()),
-    );
 }
 
 fn path(kind: &str, key: usize) -> String {
@@ -54,9 +29,10 @@ fn add(members: &[String]) -> String {
 
 /// Reads all paths from a node; `None` for a missing key.
 fn read_all(node: &NodeProcess, paths: &[String]) -> BTreeMap<String, Option<String>> {
+    let mut client = node.client().expect("the node listens");
     let read = |path: &String| {
-        let Answer { status, .. } = node.get(path).expect("the node answers");
-        let text = node.get(path).expect("the node answers").text();
+        let answer = client.request("GET", path, &[], b"").expect("the node answers");
+        let (status, text) = (answer.status, answer.text());
         assert!(status == 200 || status == 404, "{path}: {status} {text}");
         (path.clone(), (status == 200).then_some(text))
     };
@@ -153,8 +129,7 @@ fn restart_under_load(cluster: &mut Cluster) -> usize {
     let (written, n3) = thread::scope(|scope| {
         let writer = scope.spawn(move || write_until_stopped(cluster_of_two, stop));
         n3.restart().expect("the node starts and is repaired");
-        let repairs = || n3.metric("meridian_repairs_total").expect("the metric exists");
-        wait_until(PATIENCE, || repairs() > 0, || format!("there was no repair: {}", n3.log()));
+        n3.wait_for_metric("meridian_repairs_total", |repairs| repairs > 0);
         stop.store(true, Ordering::Relaxed);
         (writer.join().expect("all writes succeed"), n3)
     });
@@ -169,7 +144,9 @@ fn a_node_is_repaired_under_load_if_the_logs_were_truncated() {
     let paths = write_before(&cluster);
     cluster.nodes[N3].kill().unwrap();
     change_while_away(&cluster);
-    cluster.nodes[..N3].iter().for_each(|node| wait_truncated(node, CHANGES));
+    cluster.nodes[..N3]
+        .iter()
+        .for_each(|node| node.wait_for_metric(TRUNCATED, |deltas| deltas as usize >= CHANGES));
     let written = restart_under_load(&mut cluster);
     check(&cluster, &paths);
     let n3 = &cluster.nodes[N3];
@@ -186,7 +163,9 @@ fn an_empty_node_is_repaired_under_load() {
     let paths = write_before(&cluster);
     cluster.nodes[N3].kill().unwrap();
     change_while_away(&cluster);
-    cluster.nodes[..N3].iter().for_each(|node| wait_truncated(node, CHANGES));
+    cluster.nodes[..N3]
+        .iter()
+        .for_each(|node| node.wait_for_metric(TRUNCATED, |deltas| deltas as usize >= CHANGES));
     fs::remove_dir_all(cluster.nodes[N3].data()).unwrap();
     let peer = cluster.nodes[N1].peer().to_string();
     cluster.nodes[N3].add_option("--join", &peer);
@@ -233,14 +212,16 @@ fn a_repair_of_few_rows_in_a_million_transfers_few_bytes() {
     let n = (SETS * (MEMBERS + 1)) as f64;
     for (round, differing) in [1, 100, 10_000].into_iter().enumerate() {
         cluster.nodes[N2].terminate().unwrap();
-        let before = wait_all_truncated(&cluster.nodes[N1]);
+        // The node publishes both figures together, once a tick.
+        cluster.nodes[N1].wait_for_metric("meridian_log_bytes", |bytes| bytes == 0);
+        let before = cluster.nodes[N1].metric(TRUNCATED).unwrap() as usize;
         let each = differing / SETS.min(differing);
         for number in 0..differing / each {
             let members: Vec<String> =
                 (0..each).map(|member| format!("\"round {round} {member}\"")).collect();
             cluster.request(N1, "POST", &set(number), &add(&members)).unwrap();
         }
-        wait_truncated(&cluster.nodes[N1], before + differing / each);
+        cluster.nodes[N1].wait_for_metric(TRUNCATED, |deltas| deltas as usize >= before + differing / each);
         cluster.nodes[N2].restart().unwrap();
         // The node has stored its Merkle trees. Counting the rows would take seconds.
         let said = cluster.request(N2, "GET", "/v1/cluster/convergence?all=true", "").unwrap().text();

@@ -4,14 +4,12 @@
 
 use meridian_api::session::{DeltaName, Session};
 use meridian_client::{Level, Replicated};
-use meridian_tests::cluster::Cluster;
-use meridian_tests::http::Client;
-use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
+use meridian_harness::http::Client;
+use meridian_harness::{Cluster, NodeProcess, Program, Scratch, ports, wait_until};
 use rustix::fs::FallocateFlags;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::net::{SocketAddr, UdpSocket};
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
@@ -19,8 +17,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Maximum time until the nodes converge after a heal.
 const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(2);
-/// Maximum time for anything else.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 fn reads(cluster: &Cluster, path: &str) -> Vec<String> {
     cluster.nodes.iter().map(|node| node.get(path).expect("the node answers").text()).collect()
@@ -71,14 +67,13 @@ fn timed_a_level_is_reached_on_the_side_of_the_majority() {
     // Each node begins with a cluster of its own.
     let all = (204, Some("all; acks=3".into()));
     let is_one = || (0..3).all(|index| send(index, "PUT", "all") == all);
-    wait_until(PATIENCE, is_one, || "the nodes are not one cluster".into());
-    let client =
-        meridian_client::Client::connect([format!("http://{}", cluster.nodes[0].address())]).unwrap();
+    wait_until(is_one, || "the nodes are not one cluster".into());
+    let client = meridian_client::Client::connect([cluster.nodes[0].url()]).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let missing = async { client.bucket("t").counter("missing").get().at(Level::All).await };
     let Replicated { value, copies, missing, staleness } = runtime.block_on(missing).unwrap();
     assert_eq!((value, copies, missing), (None, 3, 0));
-    assert!(staleness < Some(PATIENCE), "{staleness:?}");
+    assert!(staleness < Some(Duration::from_secs(20)), "{staleness:?}");
     cluster.cut_off(0).unwrap();
     // The node has not noticed the cut yet: it applies the write, and waits in vain.
     let increment = async { client.bucket("t").counter("visits").increment(5).at(Level::Quorum).await };
@@ -132,7 +127,7 @@ fn a_node_that_restarts_alone_does_not_know_the_age_of_its_data() {
     let put = || cluster.nodes[0].request("PUT", "/v1/kv/t/k?consistency=all", &[], b"v").unwrap();
     // Each node begins with a cluster of its own.
     let is_one = || put().header("meridian-consistency") == Some("all; acks=2");
-    wait_until(PATIENCE, is_one, || "the nodes are not one cluster".into());
+    wait_until(is_one, || "the nodes are not one cluster".into());
     // The name of the node itself cuts all its links.
     let cut = cluster.nodes[0].request("PUT", "/v1/dev/links", &[], br#"{"cut":["n1"]}"#).unwrap();
     assert_eq!(cut.status, 204, "{}", cut.text());
@@ -194,10 +189,7 @@ fn timed_disconnected_nodes_accept_writes_and_converge_after_the_heal() {
     cluster.heal(0).unwrap();
     let took = cluster.wait_converged_within(CONVERGENCE_TIME_MAX).unwrap();
     println!("converged {took:?} after the heal");
-    for node in &cluster.nodes {
-        let seen = || node.get("/v1/cluster").unwrap();
-        wait_until(PATIENCE, || seen().field("healthy") == "true", || seen().text());
-    }
+    cluster.wait_healthy().unwrap();
     assert_eq!(reads(&cluster, "/v1/kv/t/counter"), ["1111"; 3]);
     assert_eq!(reads(&cluster, "/v1/kv/t/set"), [r#"["at n1","at n2","at n3","before"]"#; 3], "an add wins");
     assert_eq!(reads(&cluster, "/v1/kv/t/register"), ["last"; 3], "the last write wins");
@@ -205,23 +197,23 @@ fn timed_disconnected_nodes_accept_writes_and_converge_after_the_heal() {
     assert!(
         to_n2("packets_lost_total") < to_n2("packets_sent_total") && to_n2("congestion_window_bytes") > 0
     );
-    expire_a_key(&cluster);
-    for node in &cluster.nodes {
-        let metrics = node.get("/metrics").unwrap().text();
-        assert!(metrics.contains("meridian_divergence_total 0"), "{metrics}");
-    }
+    assert!(cluster.nodes.iter().all(|node| node.metric("meridian_divergence_total").unwrap() == 0));
 }
 
-/// Checks that a key expires on all nodes, and that one of them deletes it everywhere.
-fn expire_a_key(cluster: &Cluster) {
+#[test]
+fn a_key_expires_on_all_nodes_and_one_of_them_deletes_it_everywhere() {
+    let scratch = Scratch::new("cluster-expiry");
+    let cluster = Cluster::start(scratch.path(), 3).unwrap();
+    cluster.wait_healthy().unwrap();
     cluster.request(0, "PUT", "/v1/kv/t/session?ttl=3s", "ada").expect("n1 answers");
     let is_gone = |node: &NodeProcess| node.get("/v1/kv/t/session").expect("each node answers").status == 404;
-    wait_until(PATIENCE, || !is_gone(&cluster.nodes[2]), || "the key does not arrive".into());
-    wait_until(PATIENCE, || cluster.nodes.iter().all(is_gone), || "the key does not expire".into());
+    wait_until(|| !is_gone(&cluster.nodes[2]), || "the key does not arrive".into());
+    wait_until(|| cluster.nodes.iter().all(is_gone), || "the key does not expire".into());
     let inspect = || cluster.nodes[1].get("/v1/inspect/t/session").expect("n2 answers").json();
     let is_deleted = |replica: &serde_json::Value| replica["head"].as_array().is_some_and(Vec::is_empty);
     let are_deleted = || inspect()["replicas"].as_array().expect("there are replicas").iter().all(is_deleted);
-    wait_until(PATIENCE, are_deleted, || inspect().to_string());
+    wait_until(are_deleted, || inspect().to_string());
+    assert!(cluster.nodes.iter().all(|node| node.metric("meridian_divergence_total").unwrap() == 0));
 }
 
 /// The answers that one writer got: acknowledged and unknown increments, and for each register the
@@ -274,8 +266,9 @@ fn killing_each_node_in_turn_loses_no_acknowledged_write() {
     let addresses: Vec<SocketAddr> = cluster.nodes.iter().map(NodeProcess::address).collect();
     let writers: Vec<_> = (0..6).map(|writer| write(addresses[writer % 3], writer, stop.clone())).collect();
     for round in 0..6 {
-        thread::park_timeout(Duration::from_millis(400));
         let node = &mut cluster.nodes[round % 3];
+        let counter = || node.get("/v1/kv/kill/counter").unwrap().text();
+        wait_until(|| counter().parse().is_ok_and(|count: usize| count >= 300 * (round + 1)), counter);
         node.kill().unwrap();
         thread::park_timeout(Duration::from_millis(100));
         node.restart().unwrap();
@@ -324,8 +317,7 @@ fn a_node_with_an_empty_disk_is_ready_after_it_has_copied_all_data() {
     cluster.nodes[2].kill().unwrap();
     std::fs::remove_dir_all(cluster.nodes[2].data()).unwrap();
     cluster.request(0, "PUT", "/v1/kv/wipe/while", "away").unwrap();
-    cluster.nodes[2].spawn().unwrap();
-    cluster.nodes[2].wait_ready().unwrap();
+    cluster.nodes[2].restart().unwrap();
     // A ready node has all data.
     for key in 0..300 {
         assert_eq!(
@@ -343,7 +335,7 @@ fn a_node_with_an_empty_disk_is_ready_after_it_has_copied_all_data() {
     std::fs::write(cluster.nodes[2].data().join("JOINING"), "").unwrap();
     cluster.nodes[2].spawn().unwrap();
     let status = |path| cluster.nodes[2].get(path).map_or(0, |answer| answer.status);
-    wait_until(PATIENCE, || status("/readyz") > 0, || "no answer".into());
+    wait_until(|| status("/readyz") > 0, || "no answer".into());
     assert_eq!((status("/readyz"), status("/v1/kv/wipe/0")), (503, 503));
     cluster.nodes[0].spawn().unwrap();
     cluster.nodes[2].wait_ready().unwrap();
@@ -356,8 +348,7 @@ fn a_node_with_an_empty_disk_is_ready_after_it_has_copied_all_data() {
         std::fs::remove_dir_all(node.data()).unwrap();
         node.spawn().unwrap();
     }
-    let is_connected = || cluster.nodes[2].metric("meridian_peers_connected").is_ok_and(|peers| peers == 1);
-    wait_until(PATIENCE, is_connected, || cluster.nodes[2].log());
+    cluster.nodes[2].wait_for_metric("meridian_peers_connected", |peers| peers == 1);
     thread::park_timeout(Duration::from_millis(300));
     assert_eq!(cluster.nodes[2].get("/v1/kv/wipe/0").unwrap().status, 503);
     cluster.nodes[0].spawn().unwrap();
@@ -385,9 +376,9 @@ fn timed_a_node_with_a_nearly_full_disk_postpones_the_writes_of_peers() {
 
     let filler = File::create(scratch.path().join("filler")).unwrap();
     rustix::fs::fallocate(&filler, FallocateFlags::empty(), 0, 2 * MARGIN).unwrap();
-    wait_until(PATIENCE, is_full, || full.log());
+    wait_until(is_full, || full.log());
     cluster.request(0, "DELETE", "/v1/kv/full/before", "").unwrap();
-    wait_until(PATIENCE, || full.get("/v1/kv/full/before").unwrap().status == 404, || full.log());
+    wait_until(|| full.get("/v1/kv/full/before").unwrap().status == 404, || full.log());
     for key in 0..300 {
         cluster.request(key % 2, "PUT", &format!("/v1/kv/full/{key}"), &format!("value {key}")).unwrap();
     }
@@ -404,7 +395,7 @@ fn timed_a_node_with_a_nearly_full_disk_postpones_the_writes_of_peers() {
 
     drop(filler);
     std::fs::remove_file(scratch.path().join("filler")).unwrap();
-    wait_until(PATIENCE, || !is_full(), || full.log());
+    wait_until(|| !is_full(), || full.log());
     cluster.wait_converged().unwrap();
     for key in 0..300 {
         assert_eq!(full.get(&format!("/v1/kv/full/{key}")).unwrap().text(), format!("value {key}"));
@@ -416,12 +407,11 @@ fn timed_a_node_with_a_nearly_full_disk_postpones_the_writes_of_peers() {
 #[test]
 fn an_empty_node_is_not_ready_before_it_reaches_a_peer() {
     let scratch = Scratch::new("cluster-wait");
-    let home = scratch.path().join("home");
-    let mut first = NodeProcess::prepare("n1", &scratch.path().join("n1"), &home, &[]).unwrap();
-    let mut second = NodeProcess::prepare("n2", &scratch.path().join("n2"), &home, &[]).unwrap();
-    second.add_option("--join", &first.peer().to_string());
+    let mut cluster = Cluster::build(scratch.path()).nodes(2).prepare().unwrap();
+    let [first, second] = &mut cluster.nodes[..] else { unreachable!() };
+    second.join(first);
     second.spawn().unwrap();
-    wait_until(PATIENCE, || second.get("/readyz").is_ok(), || second.log());
+    wait_until(|| second.get("/readyz").is_ok(), || second.log());
     let answer = second.get("/readyz").unwrap();
     assert_eq!((answer.status, answer.field("code")), (503, "not_ready".to_string()), "{}", answer.text());
     let refused = second.request("PUT", "/v1/kv/b/k", &[], b"v").unwrap();
@@ -445,9 +435,9 @@ fn an_empty_node_is_not_ready_before_it_reaches_a_peer() {
 fn a_second_process_with_the_same_name_exits_with_an_error() {
     let scratch = Scratch::new("cluster-twin");
     let mut cluster = Cluster::start(scratch.path(), 2).unwrap();
-    let home = scratch.path().join("home");
-    let mut twin = NodeProcess::prepare("n2", &scratch.path().join("twin"), &home, &[]).unwrap();
-    twin.add_option("--join", &cluster.nodes[0].peer().to_string());
+    let mut twin = Cluster::build(&scratch.path().join("twin")).prepare_node("n2", &[]).unwrap();
+    twin.set_env("XDG_DATA_HOME", scratch.path().join("home"));
+    twin.join(&cluster.nodes[0]);
     let (status, said) = twin.refuses_to_start().unwrap();
     assert_eq!(status.code(), Some(1), "{said}");
     assert!(said.contains("another process with the name \"n2\""), "{said}");
@@ -460,11 +450,10 @@ fn foreign_nodes_and_invalid_packets_are_refused() {
     let scratch = Scratch::new("cluster-strangers");
     let cluster = Cluster::start(scratch.path(), 2).unwrap();
     // The node has a certificate of another cluster.
-    let mut foreign =
-        NodeProcess::prepare("n3", &scratch.path().join("n3"), &scratch.path().join("other"), &[]).unwrap();
-    foreign.add_option("--join", &cluster.nodes[0].peer().to_string());
+    let mut foreign = Cluster::build(&scratch.path().join("other")).prepare_node("n3", &[]).unwrap();
+    foreign.join(&cluster.nodes[0]);
     foreign.spawn().unwrap();
-    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let socket = UdpSocket::bind(ports::unused().unwrap()).unwrap();
     for round in 0..200_u32 {
         let bytes: Vec<u8> = (0..1200_u32).map(|place| (place * 31 + round * 17) as u8).collect();
         socket.send_to(&bytes[..1 + (round as usize * 7) % 1199], cluster.nodes[0].peer()).unwrap();
@@ -473,8 +462,7 @@ fn foreign_nodes_and_invalid_packets_are_refused() {
         initial[..6].copy_from_slice(&[0xc3, 0, 0, 0, 1, 8]);
         socket.send_to(&initial, cluster.nodes[0].peer()).unwrap();
     }
-    let refused = || cluster.nodes[0].metric("meridian_peers_refused_total").is_ok_and(|count| count > 0);
-    wait_until(PATIENCE, refused, || cluster.nodes[0].get("/metrics").unwrap().text());
+    cluster.nodes[0].wait_for_metric("meridian_peers_refused_total", |count| count > 0);
     let members = cluster.nodes[0].get("/v1/cluster").unwrap().text();
     assert!(!members.contains("n3"), "{members}");
     assert_eq!(
@@ -491,35 +479,23 @@ fn foreign_nodes_and_invalid_packets_are_refused() {
 fn nodes_with_certificates_of_one_authority_form_a_cluster() {
     let scratch = Scratch::new("cluster-tls");
     let authority = scratch.path().join("authority");
-    let tls = |arguments: &[&str]| {
-        let ran =
-            Command::new(binary()).arg("tls").args(arguments).arg("--dir").arg(&authority).output().unwrap();
-        assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
-    };
-    tls(&["init"]);
-    let mut nodes: Vec<NodeProcess> = Vec::new();
-    for name in ["n1", "n2"] {
-        tls(&["issue", name]);
+    let tls = |words: &str| Program::meridian().arg("tls").words(words).arg("--dir").arg(&authority).run();
+    tls("init").unwrap();
+    let mut cluster = Cluster::build(scratch.path()).nodes(2).prepare().unwrap();
+    for node in &mut cluster.nodes {
+        tls(&format!("issue {}", node.name())).unwrap();
+        node.add_option("--tls-dir", &authority.join(node.name()).display().to_string());
         // The nodes have different home directories, so only the certificates connect them.
-        let directory = scratch.path().join(name);
-        let home = scratch.path().join(format!("home-{name}"));
-        let mut node = NodeProcess::prepare(name, &directory, &home, &[]).unwrap();
-        node.add_option("--tls-dir", &authority.join(name).display().to_string());
-        if let Some(first) = nodes.first() {
-            node.add_option("--join", &first.peer().to_string());
-        }
-        node.restart().unwrap();
-        nodes.push(node);
+        node.set_env("XDG_DATA_HOME", node.data().with_file_name("home"));
     }
-    let mut cluster = Cluster::of(nodes);
+    cluster.start_nodes().unwrap();
     cluster.request(0, "PUT", "/v1/kv/b/k", "v").unwrap();
     cluster.wait_converged().unwrap();
     assert_eq!(reads(&cluster, "/v1/kv/b/k"), ["v"; 2]);
     // The data still belongs to the cluster.
     cluster.nodes[0].terminate().unwrap();
-    let mut moved =
-        NodeProcess::prepare("n1", &scratch.path().join("n1"), &scratch.path().join("home-n1"), &[]).unwrap();
-    let (status, said) = moved.refuses_to_start().unwrap();
+    cluster.nodes[0].remove_option("--tls-dir");
+    let (status, said) = cluster.nodes[0].refuses_to_start().unwrap();
     assert_eq!(status.code(), Some(1), "{said}");
     assert!(said.contains("belongs to cluster"), "{said}");
 }

@@ -1,15 +1,10 @@
 //! Nodes that run short of disk space or of files, and the space of deleted data.
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Scratch, binary, raise_file_limit, wait_until};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
-use std::time::Duration;
-
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Returns a value of 1 MB that cannot be compressed.
 fn noise() -> Vec<u8> {
@@ -30,7 +25,7 @@ fn wait_until_smaller(node: &NodeProcess, bytes_max: u64) {
         let files = fs::read_dir(node.data().join("db")).expect("it can be listed");
         files.map(|file| file.expect("an entry").metadata().map_or(0, |file| file.len())).sum::<u64>()
     };
-    wait_until(PATIENCE, || bytes() < bytes_max, || format!("{} bytes: {}", bytes(), node.log()));
+    wait_until(|| bytes() < bytes_max, || format!("{} bytes: {}", bytes(), node.log()));
 }
 
 #[test]
@@ -65,15 +60,13 @@ fn deletes_free_tables_and_logs_while_all_nodes_are_full() {
 
 #[test]
 fn clients_cannot_take_the_files_of_the_database() {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    raise_file_limit().unwrap();
     let scratch = Scratch::new("files");
     let limited = scratch.path().join("limited");
     fs::write(&limited, format!("#!/bin/sh\nulimit -n 1024\nexec '{}' \"$@\"\n", binary().display()))
         .unwrap();
     fs::set_permissions(&limited, Permissions::from_mode(0o700)).unwrap();
-    let mut node = NodeProcess::prepare("n1", scratch.path(), &scratch.path().join("home"), &[]).unwrap();
-    node.use_binary(&limited);
+    let mut node = Cluster::build(scratch.path()).binary(&limited).prepare_node("n1", &[]).unwrap();
     node.restart().unwrap();
     // The writer is never idle, so it keeps its connection. It fills a memtable, which needs files.
     let head = b"PUT /v1/kv/b/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n";
@@ -92,7 +85,6 @@ fn clients_cannot_take_the_files_of_the_database() {
         assert_eq!(writer.answer(false).unwrap().status, 204, "{}", node.log());
     }
     drop(clients);
-    let has_refused = || node.metric("meridian_http_connections_refused_total").is_ok_and(|count| count > 0);
-    wait_until(PATIENCE, has_refused, || node.log());
+    node.wait_for_metric("meridian_http_connections_refused_total", |count| count > 0);
     assert!(!node.log().contains("Too many open files"), "{}", node.log());
 }

@@ -1,54 +1,43 @@
 //! Strong keys while nodes are cut off, wiped, lost and restored.
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::http::{Answer, Client};
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::http::{Answer, Client};
+use meridian_harness::{Cluster, NodeProcess, Scratch, copy_directory, eventually, wait_until};
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Maximum time for a condition.
-const PATIENCE: Duration = Duration::from_secs(30);
 const KEY: &str = "/v1/kv/strong.b/k";
 const RECOVER: &str = "recover?accept_strong_loss=true";
 
 fn start(scratch: &Scratch, count: usize) -> Cluster {
     let cluster = Cluster::start_with(scratch.path(), count, &["--shards=4"]).expect("a cluster");
     cluster.wait_voters(count, count as u64).expect("all voters");
-    wait_for(200, || cluster.nodes[0].administer("strong/enable"));
+    cluster.enable_strong().expect("strong keys");
     cluster
 }
 
 /// Repeats a request until it gets a status.
 #[track_caller]
-fn wait_for(status: u16, request: impl Fn() -> anyhow::Result<Answer>) -> Answer {
-    let mut found = None;
-    let has_status = || {
-        found = request().ok().filter(|answer| answer.status == status);
-        found.is_some()
+fn answered(status: u16, request: impl Fn() -> anyhow::Result<Answer>) -> Answer {
+    let attempt = || {
+        let answer = request()?;
+        anyhow::ensure!(answer.status == status, "{}", answer.text());
+        Ok(answer)
     };
-    wait_until(PATIENCE, has_status, || format!("{:?}", request().map(|answer| answer.text())));
-    found.expect("it has the status")
+    eventually(attempt).expect("it gets the status")
 }
 
 /// Writes the key as soon as the node takes writes, and returns the revision.
 #[track_caller]
 fn put(node: &NodeProcess, value: &str) -> u64 {
-    let answer = wait_for(204, || node.request("PUT", KEY, &[], value.as_bytes()));
+    let answer = answered(204, || node.request("PUT", KEY, &[], value.as_bytes()));
     answer.header("meridian-revision").and_then(|text| text.parse().ok()).expect("a revision")
-}
-
-#[track_caller]
-fn wait_for_text(node: &NodeProcess, path: &str, expected: &str) {
-    let seen = || node.get(path).map_or_else(|error| error.to_string(), |answer| answer.text());
-    wait_until(PATIENCE, || seen().contains(expected), || format!("{path}: {} {}", seen(), node.log()));
 }
 
 /// Waits until a node has saved the copy that it gave up, in which the key has this value.
 fn wait_for_dropped(node: &NodeProcess, value: &str) {
     let path = node.data().join("strong-dropped-1.jsonl");
-    wait_until(PATIENCE, || path.exists(), || node.log());
+    wait_until(|| path.exists(), || node.log());
     let line: serde_json::Value = serde_json::from_slice(&fs::read(path).expect("a file")).expect("JSON");
     assert_eq!([&line["bucket"], &line["key"], &line["value"]], ["strong.b", "k", value]);
 }
@@ -62,10 +51,10 @@ fn watch(node: &NodeProcess, since: u64) -> Client {
 }
 
 #[test]
-fn the_minority_refuses_strong_requests_and_the_majority_goes_on() {
-    let scratch = Scratch::new("strong-cut");
+fn timed_the_minority_refuses_strong_requests_and_the_majority_goes_on() {
+    let scratch = Scratch::alone("strong-cut");
     let cluster = start(&scratch, 3);
-    let leader = cluster.nodes[0].get("/v1/cluster").unwrap().json()["strong"]["leader"].take();
+    let leader = cluster.nodes[0].status().unwrap()["strong"]["leader"].take();
     let cut = cluster.nodes.iter().position(|node| leader == node.name()).unwrap();
     let [minority, majority] = [cut, (cut + 1) % 3].map(|index| &cluster.nodes[index]);
     let before = put(minority, "before");
@@ -85,9 +74,9 @@ fn the_minority_refuses_strong_requests_and_the_majority_goes_on() {
     ending.read_until("no_majority").unwrap();
     assert_eq!(minority.get("/v1/watch/strong.b").unwrap().field("code"), "no_majority");
     assert_eq!(minority.get(&format!("{KEY}?stale=true")).unwrap().text(), "before");
-    wait_for_text(minority, "/v1/cluster", "strong keys are refused");
+    minority.wait_for("/v1/cluster", "strong keys are refused");
     cluster.heal(cut).unwrap();
-    assert_eq!(wait_for(200, || minority.get(KEY)).text(), "after");
+    assert_eq!(answered(200, || minority.get(KEY)).text(), "after");
     assert!(!lasting.unread().contains("never"));
 }
 
@@ -95,16 +84,14 @@ fn the_minority_refuses_strong_requests_and_the_majority_goes_on() {
 fn a_gateway_serves_strong_keys_and_a_wiped_voter_gets_them_back() {
     let scratch = Scratch::new("strong-wiped");
     let mut cluster = start(&scratch, 3);
-    let (directory, home) = (scratch.path().join("g"), scratch.path().join("home"));
-    let mut gateway = NodeProcess::prepare("g", &directory, &home, &["--gateway", "--shards=4"]).unwrap();
-    gateway.add_option("--join", &cluster.nodes[0].peer().to_string());
-    gateway.restart().unwrap();
+    cluster.add("g", &["--gateway"]).unwrap();
+    let gateway = cluster.nodes.remove(3);
     let first = put(&gateway, "first");
     let mut watch = watch(&gateway, first - 1);
     put(&gateway, "second");
     watch.read_until("second").unwrap();
     assert!(watch.unread().contains("first"));
-    wait_for_text(&gateway, "/v1/kv/strong.b?stale=true&values=true", "second");
+    gateway.wait_for("/v1/kv/strong.b?stale=true&values=true", "second");
     let stale = gateway.get(&format!("{KEY}?stale=true")).unwrap();
     assert!(stale.header("meridian-served-by").is_some_and(|node| node.starts_with('n')), "{stale:?}");
     assert!(
@@ -114,10 +101,10 @@ fn a_gateway_serves_strong_keys_and_a_wiped_voter_gets_them_back() {
     cluster.nodes[1].kill().unwrap();
     fs::remove_dir_all(cluster.nodes[1].data()).unwrap();
     cluster.nodes[1].restart().unwrap();
-    wait_for_text(&cluster.nodes[1], "/v1/cluster", "\"healthy\":true");
+    cluster.nodes[1].wait_healthy().unwrap();
     cluster.nodes[0].kill().unwrap();
     for node in [&gateway, &cluster.nodes[1]] {
-        assert_eq!(wait_for(200, || node.get(KEY)).text(), "second");
+        assert_eq!(answered(200, || node.get(KEY)).text(), "second");
     }
 }
 
@@ -128,20 +115,20 @@ fn a_recovery_needs_consent_raises_the_tokens_and_saves_what_it_gives_up() {
     let kept = put(&cluster.nodes[0], "kept");
     cluster.cut_off(0).unwrap();
     let lost = put(&cluster.nodes[1], "lost");
-    wait_for_text(&cluster.nodes[1], &format!("{KEY}?stale=true"), "lost");
+    cluster.nodes[1].wait_for(&format!("{KEY}?stale=true"), "lost");
     let [survivor, others @ ..] = &mut cluster.nodes[..] else { unreachable!() };
     others.iter_mut().for_each(|node| assert!(!node.kill().unwrap().success()));
-    let effect = wait_for(200, || survivor.administer(&format!("{RECOVER}&dry_run=true"))).text();
+    let effect = survivor.command(&format!("{RECOVER}&dry_run=true")).unwrap().text();
     assert!(effect.contains("Writes of strong keys that this node lacks are lost"), "{effect}");
     for command in ["recover?dry_run=true", "recover"] {
         let refusal = || survivor.administer(command).unwrap().text();
-        wait_until(PATIENCE, || refusal().contains("--accept-strong-loss"), refusal);
+        wait_until(|| refusal().contains("--accept-strong-loss"), refusal);
     }
     let status = || survivor.get("/v1/cluster").unwrap().text();
-    wait_until(PATIENCE, || status().contains("at another node first"), status);
+    wait_until(|| status().contains("at another node first"), status);
     assert!(!status().contains("cluster remove") && !status().contains("recover`"), "{}", status());
-    wait_for(200, || survivor.administer(RECOVER));
-    assert_eq!(wait_for(200, || survivor.get(KEY)).text(), "kept");
+    survivor.command(RECOVER).unwrap();
+    assert_eq!(answered(200, || survivor.get(KEY)).text(), "kept");
     assert!(put(survivor, "recovered") > lost);
     assert_eq!(survivor.get(&format!("/v1/watch/strong.b?since={kept}")).unwrap().status, 410);
 
@@ -149,29 +136,28 @@ fn a_recovery_needs_consent_raises_the_tokens_and_saves_what_it_gives_up() {
     let returned = &mut cluster.nodes[1];
     returned.restart().unwrap();
     wait_for_dropped(returned, "lost");
-    assert_eq!(wait_for(200, || returned.get(KEY)).text(), "recovered");
+    assert_eq!(answered(200, || returned.get(KEY)).text(), "recovered");
 }
 
 #[test]
 fn two_clusters_with_strong_keys_stay_apart_until_one_is_recovered() {
     let scratch = Scratch::new("strong-rivals");
     let [staying, mut yielding] = ["staying", "yielding"].map(|name| {
-        let (directory, home) = (scratch.path().join(name), scratch.path().join("home"));
-        let mut node = NodeProcess::prepare(name, &directory, &home, &["--shards=4"]).unwrap();
+        let mut node = Cluster::build(scratch.path()).prepare_node(name, &["--shards=4"]).unwrap();
         node.restart().unwrap();
-        wait_for(200, || node.administer("strong/enable"));
+        node.command("strong/enable").unwrap();
         put(&node, name);
         node
     });
     yielding.terminate().unwrap();
-    yielding.add_option("--join", &staying.peer().to_string());
+    yielding.join(&staying);
     yielding.restart().unwrap();
-    wait_for_text(&staying, "/v1/cluster", "other_cluster");
-    assert_eq!(wait_for(200, || yielding.get(KEY)).text(), "yielding");
+    staying.wait_for("/v1/cluster", "other_cluster");
+    assert_eq!(answered(200, || yielding.get(KEY)).text(), "yielding");
     assert_eq!(staying.administer("recover").unwrap().status, 409);
-    assert!(wait_for(200, || staying.administer(RECOVER)).text().contains("save them to a file"));
+    assert!(staying.command(RECOVER).unwrap().text().contains("save them to a file"));
     wait_for_dropped(&yielding, "yielding");
-    assert_eq!(wait_for(200, || yielding.get(KEY)).text(), "staying");
+    assert_eq!(answered(200, || yielding.get(KEY)).text(), "staying");
 }
 
 #[test]
@@ -185,7 +171,7 @@ fn a_single_node_under_a_backup_refuses_until_it_is_recovered() {
         if to.exists() {
             fs::remove_dir_all(to.join("db")).unwrap();
         }
-        assert!(Command::new("cp").arg("-a").arg(from.join(".")).arg(to).status().unwrap().success());
+        copy_directory(from, to).unwrap();
         node.restart().unwrap();
     };
     let data = node.data();
@@ -200,6 +186,6 @@ fn a_single_node_under_a_backup_refuses_until_it_is_recovered() {
     assert_eq!(node.request("PUT", "/v1/kv/merging/k", &[], b"").unwrap().status, 204);
     assert_eq!(node.administer(&format!("{RECOVER}&dry_run=true")).unwrap().status, 200);
     assert_eq!(node.administer(RECOVER).unwrap().status, 200);
-    assert_eq!(wait_for(200, || node.get(KEY)).text(), "old");
+    assert_eq!(answered(200, || node.get(KEY)).text(), "old");
     assert!(put(node, "new") > token);
 }

@@ -1,18 +1,13 @@
 //! Many watchers, and watchers that stop reading.
 
 use anyhow::{Result, ensure};
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, Scratch};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use meridian_harness::{Cluster, NodeProcess, PATIENCE, Scratch, raise_file_limit};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::thread;
-use std::time::{Duration, Instant};
-
-/// Maximum time for a change.
-const PATIENCE: Duration = Duration::from_secs(60);
+use std::time::Instant;
 
 /// A client that reads events only when it is told to.
 struct Stream {
@@ -61,23 +56,12 @@ impl Stream {
 
 /// Starts a data node and a gateway.
 pub(crate) fn with_gateway(scratch: &Scratch, options: &[&str]) -> Result<Cluster> {
-    let prepare = |name: &str, role: &[&str]| {
-        NodeProcess::prepare(
-            name,
-            &scratch.path().join(name),
-            &scratch.path().join("home"),
-            &[options, role].concat(),
-        )
-    };
-    let nodes = vec![prepare("n1", &[])?, prepare("g1", &["--gateway"])?];
-    let address = nodes[0].peer();
-    Cluster::join(nodes, &[address])
+    Cluster::build(scratch.path()).nodes(1).gateway("g1").options(options).start()
 }
 
 #[test]
 fn a_change_reaches_5000_watchers_and_only_those_of_its_key() -> Result<()> {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;
+    raise_file_limit()?;
     let scratch = Scratch::new("watchers-many");
     let cluster = with_gateway(&scratch, &["--shards=8"])?;
     let open = |number: usize| Stream::open(&cluster.nodes[number % 2], &format!("b?prefix={}/", number % 5));

@@ -4,8 +4,8 @@
 //! of a problem, browsers must not run stored bytes as a page, and answers about keys name the
 //! node.
 
-use crate::http::{Answer, Client};
-use crate::process::{NodeProcess, Scratch};
+use meridian_harness::http::{Answer, Client};
+use meridian_harness::{NodeProcess, Scratch};
 use std::cell::RefCell;
 
 /// A node with a connection. The methods panic if an answer breaks a rule.

@@ -102,13 +102,14 @@ fn the_report_opens_in_a_browser() {
 /// Opens the page in a browser, and returns what it has measured.
 fn open(scratch: &Scratch, is_dark: bool) -> Value {
     let profile = scratch.path().join(if is_dark { "dark" } else { "light" });
-    let mut command = meridian_tests::browser::command(&profile);
-    command.arg("--dump-dom").arg(format!("--blink-settings=preferredColorScheme={}", u8::from(!is_dark)));
-    let output = command.arg(scratch.path().join("index.html")).output().expect("the browser starts");
-    let page = String::from_utf8_lossy(&output.stdout);
+    let browser = meridian_tests::browser::command(&profile)
+        .words(&format!("--dump-dom --blink-settings=preferredColorScheme={}", u8::from(!is_dark)))
+        .arg(scratch.path().join("index.html"));
+    let output = browser.output().expect("the browser starts");
+    let page = output.stdout;
     let measured = page.split_once("<body>").and_then(|(_, body)| body.split_once("</body>"));
     let measured = measured.and_then(|(measured, _)| serde_json::from_str(measured).ok());
-    measured.unwrap_or_else(|| panic!("{page}\n{}", String::from_utf8_lossy(&output.stderr)))
+    measured.unwrap_or_else(|| panic!("{page}\n{}", output.stderr))
 }
 
 /// Returns the results of a short run with two faults and a violation.

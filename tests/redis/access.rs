@@ -1,25 +1,15 @@
 //! Access tokens and TLS.
 
-use crate::setup::{expect, scan, wait_for};
-use meridian_tests::process::{NodeProcess, Scratch, bind_unused};
-use meridian_tests::redis::{self, program};
-use meridian_tests::resp::Connection;
+use crate::setup::{expect, repeat_until, scan, start};
+use meridian_harness::redis_server::program;
+use meridian_harness::resp::Connection;
+use meridian_harness::{Cluster, NodeProcess, Scratch, ports};
 use serde_json::{Value, json};
-use std::net::TcpListener;
-use std::{fs, slice};
-
-fn start(scratch: &Scratch, name: &str, options: &[&str]) -> NodeProcess {
-    let (directory, home) = (scratch.path().join(name), scratch.path().join("home"));
-    let mut node = NodeProcess::prepare(name, &directory, &home, options).expect("free ports");
-    node.serve_redis().and_then(|()| node.restart()).expect("the node starts");
-    node
-}
+use std::slice;
 
 /// Sends a request with the node's `admin.token`, and returns the answer.
 fn administer(node: &NodeProcess, method: &str, target: &str, body: &str) -> Value {
-    let token = fs::read_to_string(node.data().join("admin.token")).expect("the node has written it");
-    let headers = [("authorization", &format!("Bearer {token}")[..])];
-    let answer = node.request(method, target, &headers, body.as_bytes()).expect("the node answers");
+    let answer = node.request_as_admin(method, target, body).expect("the node answers");
     assert!(answer.status < 300, "{}", answer.text());
     answer.json()
 }
@@ -32,8 +22,8 @@ fn create(node: &NodeProcess, name: &str, allow: &[&str], prefix: &str) -> Strin
 
 fn log_in(node: &NodeProcess, secret: &str) -> Connection {
     let mut connection = Connection::open(node.redis());
-    wait_for(&mut connection, &format!("AUTH {secret}"), "OK");
-    wait_for(&mut connection, "EXISTS app/none", "0");
+    repeat_until(&mut connection, &format!("AUTH {secret}"), "OK");
+    repeat_until(&mut connection, "EXISTS app/none", "0");
     connection
 }
 
@@ -63,14 +53,13 @@ fn check_prefix(app: &mut Connection) {
 #[test]
 fn a_token_reaches_only_its_keys_until_it_is_revoked() {
     let scratch = Scratch::new("redis-tokens");
-    let data = start(&scratch, "n1", &["--require-token"]);
-    let gateway =
-        start(&scratch, "g1", &["--require-token", "--gateway", &format!("--join={}", data.peer())]);
-    let mut owner = log_in(&data, &create(&data, "owner", &["read", "write"], ""));
+    let cluster = Cluster::build(scratch.path()).nodes(1).gateway("g1").options(&["--require-token"]).redis();
+    let [data, gateway] = &cluster.start().unwrap().nodes[..] else { unreachable!() };
+    let mut owner = log_in(data, &create(data, "owner", &["read", "write"], ""));
     expect(&mut owner, "SET secret 42");
-    let reader = create(&data, "reader", &["read"], "");
-    for node in [&data, &gateway] {
-        let secret = create(&data, "app", &["read", "write"], "app/");
+    let reader = create(data, "reader", &["read"], "");
+    for node in [data, gateway] {
+        let secret = create(data, "app", &["read", "write"], "app/");
         let mut app = log_in(node, &secret);
         check_prefix(&mut app);
         expect(
@@ -86,7 +75,7 @@ fn a_token_reaches_only_its_keys_until_it_is_revoked() {
 
         let mut subscriber = log_in(node, &secret);
         expect(&mut subscriber, "SUBSCRIBE app/news");
-        assert_eq!(administer(&data, "DELETE", "/v1/tokens/app", "")["unconfirmed"], json!([]));
+        assert_eq!(administer(data, "DELETE", "/v1/tokens/app", "")["unconfirmed"], json!([]));
         expect(&mut owner, "PUBLISH app/news later");
         // The node may close the connections of a revoked token.
         for reply in app.pipeline(&["SET app/k 2"]).into_iter().flatten().chain(subscriber.receive()) {
@@ -100,18 +89,15 @@ fn a_token_reaches_only_its_keys_until_it_is_revoked() {
 #[test]
 fn the_port_takes_tls_and_can_require_it() {
     let scratch = Scratch::new("redis-tls");
-    let https = format!("--https={}", bind_unused(TcpListener::bind).unwrap().local_addr().unwrap());
-    let mut node = start(&scratch, "n1", &[&https]);
+    let https = format!("--https={}", ports::unused().unwrap());
+    let node = &mut start(&scratch, &[&https]).nodes[0];
     let port = node.redis().port().to_string();
-    let increment = || {
-        let mut cli = program("redis-cli");
-        cli.args(["-h", "127.0.0.1", "-p", &port, "--tls", "--cacert"]);
-        let output = cli.arg(scratch.path().join("home/meridian/development/ca.pem")).args(["INCR", "k"]);
-        let output = output.output().unwrap();
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
-    };
-    expect(&mut redis::connect(&node), "SET k 1");
-    assert_eq!(increment(), "2\n");
+    let increment = program("redis-cli")
+        .words(&format!("-h 127.0.0.1 -p {port} --tls --cacert"))
+        .arg(scratch.path().join("home/meridian/development/ca.pem"))
+        .words("INCR k");
+    expect(&mut node.redis_client(), "SET k 1");
+    assert_eq!(increment.run().unwrap(), "2\n");
 
     node.terminate().unwrap();
     node.add_option("--redis-require-tls", "true");
@@ -119,5 +105,5 @@ fn the_port_takes_tls_and_can_require_it() {
     let mut plain = Connection::open(node.redis());
     let reply = plain.say("INCR k");
     assert!(reply.starts_with('-') && reply.contains("TLS") && plain.is_closed(), "{reply}");
-    assert_eq!(increment(), "3\n");
+    assert_eq!(increment.run().unwrap(), "3\n");
 }

@@ -1,14 +1,11 @@
 //! The buckets `redis-N` over HTTP, in exports and in backups, and when their rules begin.
 
-use crate::setup::{expect, wait_for};
-use meridian_tests::cluster::Cluster;
-use meridian_tests::http::Answer;
-use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
-use meridian_tests::redis::{self, PATIENCE};
-use meridian_tests::resp::{Connection, Frame};
+use crate::setup::{expect, repeat_until, start};
+use meridian_harness::http::Answer;
+use meridian_harness::resp::{Connection, Frame};
+use meridian_harness::{Cluster, NodeProcess, Scratch};
 use serde_json::json;
 use std::fs;
-use std::process::Command;
 
 const EMPTY: &str = "\u{fffd}base64:";
 const FF: &str = "\u{fffd}base64:_w";
@@ -17,19 +14,9 @@ fn send(node: &NodeProcess, method: &str, path: &str, body: &str) -> Answer {
     node.request(method, &format!("/v1/{path}"), &[], body.as_bytes()).expect("the node answers")
 }
 
-/// Runs a command, and returns its output or its error.
-fn meridian(node: &NodeProcess, args: &[&str]) -> Result<String, String> {
-    let endpoint = format!("http://{}", node.address());
-    let output =
-        Command::new(binary()).args(args).env("MERIDIAN_ENDPOINTS", endpoint).output().expect("it runs");
-    let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
-    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
-}
-
 fn without_redis(scratch: &Scratch, name: &str) -> NodeProcess {
-    let directory = scratch.path().join(name);
-    fs::create_dir(&directory).expect("it is new");
-    NodeProcess::start(&directory, &["--shards", "2", "--value-bytes-max", "4000000"]).expect("it starts")
+    NodeProcess::start(&scratch.path().join(name), &["--shards", "2", "--value-bytes-max", "4000000"])
+        .expect("it starts")
 }
 
 fn begin_redis(node: &mut NodeProcess) {
@@ -51,8 +38,8 @@ fn fill(connection: &mut Connection) {
 #[test]
 fn redis_and_http_see_the_same_values() {
     let scratch = Scratch::new("redis-http");
-    let cluster = redis::start(&scratch, &["--shards=2", "--shards=2 --gateway", "--shards=2"]);
-    let (node, mut connection) = (&cluster.nodes[1], redis::connect(&cluster.nodes[0]));
+    let cluster = start(&scratch, &["--shards=2", "--shards=2 --gateway", "--shards=2"]);
+    let (node, mut connection) = (&cluster.nodes[1], cluster.nodes[0].redis_client());
     let converge = || cluster.wait_converged().unwrap();
     converge();
     let mut watch = node.client().unwrap();
@@ -105,7 +92,7 @@ fn redis_and_http_see_the_same_values() {
 
 /// Returns what Redis commands see of the keys of [`fill`], in a database.
 fn contents(node: &NodeProcess, database: u8) -> Vec<Frame> {
-    let mut connection = redis::connect(node);
+    let mut connection = node.redis_client();
     expect(&mut connection, &format!("SELECT {database}; TTL text -> -1; TTL number -> 9…; TTL set -> 9…"));
     let commands = ["DBSIZE", "MGET text number counter", "HGETALL hash", "SMEMBERS set"];
     connection.pipeline(&commands).expect("the node answers")
@@ -116,28 +103,28 @@ fn a_backup_and_an_export_keep_what_redis_commands_see() {
     let scratch = Scratch::new("redis-backup");
     let (mut old, mut new) = (without_redis(&scratch, "old"), without_redis(&scratch, "new"));
     begin_redis(&mut old);
-    let mut connection = redis::connect(&old);
+    let mut connection = old.redis_client();
     fill(&mut connection);
     expect(&mut connection, "EXPIRE number 990; EXPIRE set 990");
     assert_eq!(connection.call(&[&b"HSET"[..], b"hash", b"large", &vec![1; 3_500_000]]), Frame::Integer(1));
     let expected = contents(&old, 0);
     let path = |name| scratch.path().join(name).to_str().unwrap().to_owned();
     let (backup, export) = (path("backup"), path("export"));
-    meridian(&old, &["backup", "--to", &backup]).unwrap();
-    fs::write(&export, meridian(&old, &["export", "redis-0"]).unwrap()).unwrap();
-    meridian(&old, &["import", "redis-1", &export]).unwrap();
+    old.cli(&["backup", "--to", &backup]).run().unwrap();
+    fs::write(&export, old.cli(&["export", "redis-0"]).run().unwrap()).unwrap();
+    old.cli(&["import", "redis-1", &export]).run().unwrap();
     assert!(contents(&old, 1) == expected);
 
-    let restore = |node: &NodeProcess| meridian(node, &["restore", "--from", &backup, "--yes"]);
+    let restore = |node: &NodeProcess| node.cli(&["restore", "--from", &backup, "--yes"]);
     send(&new, "PUT", "kv/redis-7/k", "v");
-    let refused = restore(&new).unwrap_err();
+    let refused = restore(&new).fails().unwrap();
     assert!(refused.contains("`redis-7` has keys") && refused.contains("Nothing was written"), "{refused}");
     send(&new, "DELETE", "kv/redis-7/k", "");
-    restore(&new).unwrap();
+    restore(&new).run().unwrap();
     begin_redis(&mut new);
     assert!(contents(&new, 0) == expected);
-    expect(&mut redis::connect(&new), "INCR number -> 13; HINCRBY hash n 1 -> 8; DEL set; SET set x");
-    restore(&new).unwrap();
+    expect(&mut new.redis_client(), "INCR number -> 13; HINCRBY hash n 1 -> 8; DEL set; SET set x");
+    restore(&new).run().unwrap();
     assert!(contents(&new, 0) == expected);
 }
 
@@ -155,11 +142,11 @@ fn redis_waits_until_its_buckets_are_unused_and_then_needs_no_other_node() {
     for (cause, path) in
         [("`redis-2` has keys", "kv/redis-2/k"), ("`redis-9` has a policy", "buckets/redis-9")]
     {
-        wait_until(PATIENCE, || node.log().contains(cause), || node.log());
+        node.wait_for_log(cause);
         assert!(connection.say("GET k").starts_with('-'));
         assert_eq!(request(&cluster, "DELETE", path, ""), 204);
     }
-    wait_for(&mut connection, "SET k 5", "OK");
+    repeat_until(&mut connection, "SET k 5", "OK");
     cluster.wait_converged().unwrap();
     assert_eq!(send(&cluster.nodes[0], "POST", "kv/redis-0/k", r#"{"op":"increment"}"#).json(), 6);
     cluster.wait_converged().unwrap();
@@ -167,32 +154,23 @@ fn redis_waits_until_its_buckets_are_unused_and_then_needs_no_other_node() {
         node.kill().unwrap();
     }
     begin_redis(&mut cluster.nodes[2]);
-    expect(&mut redis::connect(&cluster.nodes[2]), "INCR k -> 7");
+    expect(&mut cluster.nodes[2].redis_client(), "INCR k -> 7");
 }
 
 #[test]
 fn a_gateway_finds_a_key_of_spread_data() {
     let scratch = Scratch::new("redis-unused-spread");
-    let prepare = |(name, option)| {
-        let (directory, home) = (scratch.path().join(name), scratch.path().join("home"));
-        NodeProcess::prepare(name, &directory, &home, &["--shards=4", option]).unwrap()
-    };
-    let nodes =
-        [("n1", "--faults"), ("n2", "--faults"), ("n3", "--faults"), ("gateway", "--gateway")].map(prepare);
-    let addresses = nodes.each_ref().map(NodeProcess::peer);
-    let mut cluster = Cluster::join(nodes.into(), &addresses).unwrap();
-    let commit = || cluster.nodes[0].administer("plan/commit?copies=2").unwrap();
-    wait_until(PATIENCE, || commit().status == 200, || commit().text());
-    let view = || cluster.nodes[3].get("/v1/cluster").unwrap().json();
-    wait_until(PATIENCE, || view()["placement"] == "2 copies of each shard", || view().to_string());
+    let cluster = Cluster::build(scratch.path()).nodes(3).gateway("gateway").options(&["--shards=4"]);
+    let mut cluster = cluster.start().unwrap();
+    cluster.spread(2).unwrap();
     assert_eq!(send(&cluster.nodes[3], "PUT", "kv/redis-15/k", "v").status, 204);
     begin_redis(&mut cluster.nodes[3]);
     let mut connection = Connection::open(cluster.nodes[3].redis());
-    wait_for(
+    repeat_until(
         &mut connection,
         "GET k",
         "-ERR cannot begin to serve Redis while the bucket `redis-15` has keys",
     );
     assert_eq!(send(&cluster.nodes[3], "DELETE", "kv/redis-15/k", "").status, 204);
-    wait_for(&mut connection, "SET k v", "OK");
+    repeat_until(&mut connection, "SET k v", "OK");
 }

@@ -1,9 +1,8 @@
 //! Publish and subscribe across nodes.
 
-use crate::setup::{connect_all, expect, wait_for};
-use meridian_tests::process::Scratch;
-use meridian_tests::redis;
-use meridian_tests::resp::Connection;
+use crate::setup::{connect_all, expect, repeat_until, start};
+use meridian_harness::Scratch;
+use meridian_harness::resp::Connection;
 use std::time::{Duration, Instant};
 
 /// Time after which a message no longer waits for its write.
@@ -21,13 +20,13 @@ fn a_message_reaches_every_node_once_and_after_its_write() {
     let places = ["--region=eu", "--region=us", "--region=us", "--region=us --gateway"];
     // Each data node is its own home. So one of those in `us` gets the writes through a relay.
     let options = places.map(|place| format!("{place} --shards=16 --redis-home=node"));
-    let mut cluster = redis::start(&scratch, &options.each_ref().map(String::as_str));
+    let mut cluster = start(&scratch, &options.each_ref().map(String::as_str));
     cluster.wait_voters(3, 4).expect("a coordinator");
     let (mut readers, mut subscribers) = (connect_all(&cluster), connect_all(&cluster));
-    let mut publisher = redis::connect(&cluster.nodes[0]);
+    let mut publisher = cluster.nodes[0].redis_client();
     for (before, subscriber) in subscribers.iter_mut().enumerate() {
         expect(subscriber, r#"SUBSCRIBE news -> ["subscribe", "news", 1]"#);
-        wait_for(&mut publisher, "PUBSUB NUMSUB news", &format!(r#"["news", {}]"#, before + 1));
+        repeat_until(&mut publisher, "PUBSUB NUMSUB news", &format!(r#"["news", {}]"#, before + 1));
     }
     let mut judged = 0;
     for round in 0..100 {
@@ -47,28 +46,28 @@ fn a_message_reaches_every_node_once_and_after_its_write() {
     assert!(judged > 300, "only {judged} of 400 messages did not wait for the whole time");
 
     cluster.cut_off(1).unwrap();
-    wait_for(&mut publisher, "PUBSUB NUMSUB news", r#"["news", 3]"#);
+    repeat_until(&mut publisher, "PUBSUB NUMSUB news", r#"["news", 3]"#);
     expect(&mut publisher, "PUBLISH news missed -> 3");
     cluster.nodes[2].kill().unwrap();
     cluster.nodes[2].restart().unwrap();
     cluster.heal(1).unwrap();
-    let mut returned = redis::connect(&cluster.nodes[2]);
+    let mut returned = cluster.nodes[2].redis_client();
     expect(&mut returned, r#"PSUBSCRIBE n*s -> ["psubscribe", "n*s", 1]"#);
-    wait_for(&mut publisher, "PUBSUB NUMPAT", "1");
-    wait_for(&mut publisher, "PUBSUB NUMSUB news", r#"["news", 3]"#);
+    repeat_until(&mut publisher, "PUBSUB NUMPAT", "1");
+    repeat_until(&mut publisher, "PUBSUB NUMSUB news", r#"["news", 3]"#);
     expect(&mut publisher, "PUBLISH news again -> 4");
     expect_message(&mut subscribers[1], "again");
     expect_message(&mut returned, "again");
     drop(subscribers);
-    wait_for(&mut publisher, "PUBSUB CHANNELS", "[]");
+    repeat_until(&mut publisher, "PUBSUB CHANNELS", "[]");
 }
 
 #[test]
 fn a_confirmed_subscription_counts_at_other_nodes_and_a_slow_subscriber_is_closed() {
     let scratch = Scratch::new("redis-subscribers");
-    let cluster = redis::start(&scratch, &["--shards=16", "--shards=16 --gateway", "--shards=16"]);
-    let mut publisher = redis::connect(&cluster.nodes[0]);
-    let [mut fast, mut slow] = [(); 2].map(|()| redis::connect(&cluster.nodes[1]));
+    let cluster = start(&scratch, &["--shards=16", "--shards=16 --gateway", "--shards=16"]);
+    let mut publisher = cluster.nodes[0].redis_client();
+    let [mut fast, mut slow] = [(); 2].map(|()| cluster.nodes[1].redis_client());
     for round in 0..20 {
         expect(&mut fast, &format!("SUBSCRIBE c{round}"));
         expect(&mut publisher, &format!("PUBLISH c{round} first -> 1"));
@@ -83,7 +82,7 @@ fn a_confirmed_subscription_counts_at_other_nodes_and_a_slow_subscriber_is_close
         publisher.call(&["PUBLISH", "large", &payload]);
         expect_message(&mut fast, &payload);
     }
-    wait_for(&mut publisher, "PUBSUB NUMSUB large", r#"["large", 1]"#);
+    repeat_until(&mut publisher, "PUBSUB NUMSUB large", r#"["large", 1]"#);
     let received = std::iter::from_fn(|| slow.receive().ok()).count();
     assert!(received < 16 && slow.is_closed(), "{received} messages");
 }

@@ -1,9 +1,8 @@
 //! One node that is killed, runs endless scripts, or cannot write.
 
-use crate::setup::{expect, numbered};
-use meridian_tests::process::{Scratch, wait_until};
-use meridian_tests::redis::{self, PATIENCE};
-use meridian_tests::resp::{Connection, Frame, encode};
+use crate::setup::{expect, numbered, start};
+use meridian_harness::resp::{Connection, Frame, encode};
+use meridian_harness::{Scratch, wait_until};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
@@ -32,22 +31,22 @@ fn write(mut connection: Connection, name: &str, total: &AtomicUsize) -> usize {
 #[test]
 fn after_a_kill_each_multi_is_whole_or_absent() {
     let scratch = Scratch::new("redis-kill");
-    let node = &mut redis::start(&scratch, &[""]).nodes[0];
+    let node = &mut start(&scratch, &[""]).nodes[0];
     for round in 0..5 {
         let (names, total) = ([0, 1, 2, 3].map(|writer| format!("{round}-{writer}")), &AtomicUsize::new(0));
         let acknowledged = thread::scope(|scope| {
             let writers = names.each_ref().map(|name| {
-                let connection = redis::connect(node);
+                let connection = node.redis_client();
                 scope.spawn(move || write(connection, name, total))
             });
             let is_due = || total.load(Ordering::Relaxed) >= 100 || writers.iter().all(|it| it.is_finished());
-            wait_until(PATIENCE, is_due, || node.log());
+            wait_until(is_due, || node.log());
             node.kill().unwrap();
             writers.map(|writer| writer.join().unwrap())
         });
         assert!(total.load(Ordering::Relaxed) >= 100, "the connections broke early");
         node.restart().unwrap();
-        let mut connection = redis::connect(node);
+        let mut connection = node.redis_client();
         for (name, acknowledged) in names.iter().zip(acknowledged) {
             let applied: usize = connection.say(&format!("INCRBY {name} 0")).parse().unwrap();
             assert!((acknowledged..=acknowledged + DEPTH).contains(&applied), "{applied} of {acknowledged}");
@@ -64,8 +63,8 @@ fn after_a_kill_each_multi_is_whole_or_absent() {
 fn other_clients_write_between_endless_scripts() {
     const SCRIPTS: usize = 12;
     let scratch = Scratch::new("redis-endless");
-    let node = &redis::start(&scratch, &[""]).nodes[0];
-    let (mut stuck, mut other) = (redis::connect(node), redis::connect(node));
+    let node = &start(&scratch, &[""]).nodes[0];
+    let (mut stuck, mut other) = (node.redis_client(), node.redis_client());
     let endless = "redis.call('INCR', 'begun') while true do pcall(function() while true do end end) end";
     stuck.send(&encode(&["EVAL", endless, "0"]).repeat(SCRIPTS)).unwrap();
     let mut begun = 0;
@@ -73,7 +72,7 @@ fn other_clients_write_between_endless_scripts() {
         begun = other.say("INCRBY begun 0").parse().unwrap();
         begun > 0
     };
-    wait_until(PATIENCE, has_begun, || node.log());
+    wait_until(has_begun, || node.log());
     assert!(begun < SCRIPTS, "a write has waited for the whole pipeline");
     assert_eq!(node.request("PUT", "/v1/kv/t/k", &[], b"v").unwrap().status, 204);
     for reply in (0..SCRIPTS).map(|_| stuck.receive().unwrap()) {
@@ -85,8 +84,8 @@ fn other_clients_write_between_endless_scripts() {
 #[test]
 fn a_pipeline_of_100_sets_takes_at_most_5_syncs() {
     let scratch = Scratch::new("redis-syncs");
-    let node = &redis::start(&scratch, &[""]).nodes[0];
-    let mut connection = redis::connect(node);
+    let node = &start(&scratch, &[""]).nodes[0];
+    let mut connection = node.redis_client();
     expect(&mut connection, "SET first 1");
     let syncs = || node.metric("meridian_sync_seconds_count").unwrap();
     let sets: Vec<String> = (0..100).map(|key| format!("SET {key} value")).collect();
@@ -99,12 +98,12 @@ fn a_pipeline_of_100_sets_takes_at_most_5_syncs() {
 #[test]
 fn a_full_disk_refuses_writes_and_serves_reads() {
     let scratch = Scratch::new("redis-full");
-    let node = &mut redis::start(&scratch, &[""]).nodes[0];
-    expect(&mut redis::connect(node), "SET k 1");
+    let node = &mut start(&scratch, &[""]).nodes[0];
+    expect(&mut node.redis_client(), "SET k 1");
     node.kill().unwrap();
     node.add_option("--disk-reserve-bytes", "9000000000000000000");
     node.restart().unwrap();
-    let mut connection = redis::connect(node);
+    let mut connection = node.redis_client();
     expect(&mut connection, "SET k 2 -> -OOM…; INCR k -> -OOM…; EVAL redis.call('INCR','k') 0 -> -OOM…");
     let replies = connection.pipeline(&["MULTI", "INCR k", "EXEC"]).unwrap();
     assert!(replies.iter().any(|reply| reply.to_string().contains("OOM")), "{replies:?}");

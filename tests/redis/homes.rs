@@ -1,27 +1,16 @@
 //! Clients of several nodes that share a home, and WAIT.
 
-use crate::setup::{connect_all, expect, wait_for};
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
-use meridian_tests::redis::{self, PATIENCE};
-use meridian_tests::resp::{Connection, Frame, encode_line};
+use crate::setup::{connect_all, expect, repeat_until, start};
+use meridian_harness::resp::{Connection, Frame, encode_line};
+use meridian_harness::{Cluster, NodeProcess, Scratch, wait_until};
 
 /// Starts two data nodes and a gateway in one region, and a data node in another.
-fn start(scratch: &Scratch, option: &str) -> Cluster {
+fn two_regions(scratch: &Scratch, option: &str) -> Cluster {
     let places = ["--region=eu", "--region=eu", "--region=eu --gateway", "--region=us"];
     let options = places.map(|place| format!("{place} --shards=16 {option}"));
-    let cluster = redis::start(scratch, &options.each_ref().map(String::as_str));
-    wait_healthy(&cluster);
+    let cluster = start(scratch, &options.each_ref().map(String::as_str));
+    cluster.wait_healthy().and_then(|()| cluster.wait_converged()).expect("the nodes agree");
     cluster
-}
-
-/// Waits until every node knows all others and their regions.
-fn wait_healthy(cluster: &Cluster) {
-    for node in &cluster.nodes {
-        let view = || node.get("/v1/cluster").expect("the node answers").json();
-        wait_until(PATIENCE, || view()["healthy"] == true, || view().to_string());
-    }
-    cluster.wait_converged().expect("the nodes agree");
 }
 
 /// Checks that no connection reads a stale value, and that one of them wins each lock.
@@ -57,14 +46,14 @@ fn reconnect(node: &NodeProcess) -> Connection {
         Ok(other) => panic!("{other:?}"),
         Err(_) => false,
     };
-    wait_until(PATIENCE, writes, || node.log());
+    wait_until(writes, || node.log());
     Connection::open(node.redis())
 }
 
 #[test]
 fn a_region_acts_as_one_redis_also_after_its_home_has_died_and_returned() {
     let scratch = Scratch::new("redis-home-region");
-    let mut cluster = start(&scratch, "");
+    let mut cluster = two_regions(&scratch, "");
     act_as_one(&mut connect_all(&cluster)[..3]);
     // One of the two is the home.
     for dead in [0, 1] {
@@ -72,7 +61,7 @@ fn a_region_acts_as_one_redis_also_after_its_home_has_died_and_returned() {
         act_as_one(&mut [1 - dead, 2].map(|at| reconnect(&cluster.nodes[at])));
         expect(&mut reconnect(&cluster.nodes[2]), &format!("INCR deaths -> {}", dead + 1));
         cluster.nodes[dead].restart().unwrap();
-        wait_healthy(&cluster);
+        cluster.wait_healthy().and_then(|()| cluster.wait_converged()).expect("the nodes agree");
         act_as_one(&mut connect_all(&cluster)[..3]);
     }
     cluster.cut_off(3).unwrap();
@@ -82,13 +71,13 @@ fn a_region_acts_as_one_redis_also_after_its_home_has_died_and_returned() {
 #[test]
 fn a_cluster_with_one_home_acts_as_one_redis() {
     let scratch = Scratch::new("redis-home-cluster");
-    act_as_one(&mut connect_all(&start(&scratch, "--redis-home=cluster")));
+    act_as_one(&mut connect_all(&two_regions(&scratch, "--redis-home=cluster")));
 }
 
 #[test]
 fn a_node_that_is_its_own_home_needs_no_other_and_wait_counts_the_copies() {
     let scratch = Scratch::new("redis-home-node");
-    let cluster = start(&scratch, "--redis-home=node");
+    let cluster = two_regions(&scratch, "--redis-home=node");
     let [first, second, gateway, far] = &mut connect_all(&cluster)[..] else { unreachable!() };
     expect(gateway, "SET k 0; WAIT 2 0 -> 2");
     expect(first, r#"GET k -> "0"; MSET k 1 a 1 b 1 c 1; WAIT 2 0 -> 2; WAIT 3 100 -> 2"#);
@@ -109,37 +98,31 @@ fn home(connection: &mut Connection) -> usize {
     name[..1].parse::<usize>().expect("a digit") - 1
 }
 
-fn cut(cluster: &Cluster, node: usize, from: &[usize]) {
-    let names: Vec<&str> = from.iter().map(|other| cluster.nodes[*other].name()).collect();
-    cluster.request(node, "PUT", "/v1/dev/links", &format!(r#"{{"cut":{names:?}}}"#)).expect("the node cuts");
-}
-
 #[test]
 fn a_gateway_leaves_a_home_that_is_cut_off_and_wait_confirms_no_write_that_died_with_its_home() {
     let scratch = Scratch::new("redis-home-cut-off");
-    let mut cluster =
-        redis::start(&scratch, &["--shards=1", "--shards=1", "--shards=1", "--shards=1 --gateway"]);
-    wait_healthy(&cluster);
+    let mut cluster = start(&scratch, &["--shards=1", "--shards=1", "--shards=1", "--shards=1 --gateway"]);
+    cluster.wait_healthy().and_then(|()| cluster.wait_converged()).expect("the nodes agree");
     let mut connections = connect_all(&cluster);
     let first = home(&mut connections[3]);
     let [second, third] = [1, 2].map(|step| (first + step) % 3);
     expect(&mut connections[3], "SET k old; WAIT 2 0 -> 2");
 
-    cut(&cluster, first, &[second, third]);
+    cluster.cut(first, &[second, third]).unwrap();
     let has_moved = |connections: &mut [Connection]| {
         [second, third].iter().all(|at| home(&mut connections[*at]) != first)
     };
-    wait_until(PATIENCE, || has_moved(&mut connections), String::new);
+    wait_until(|| has_moved(&mut connections), String::new);
     expect(&mut connections[second], "SET k new");
-    wait_for(&mut connections[3], "GET k", r#""new""#);
+    repeat_until(&mut connections[3], "GET k", r#""new""#);
 
     // With all data nodes alone, the first one takes the gateway's writes.
-    cut(&cluster, second, &[third]);
-    wait_for(&mut connections[3], "GET k", r#""old""#);
+    cluster.cut(second, &[third]).unwrap();
+    repeat_until(&mut connections[3], "GET k", r#""old""#);
     expect(&mut connections[3], "SET only 1; WAIT 1 100 -> 0");
     cluster.nodes[first].kill().unwrap();
     cluster.heal(second).unwrap();
-    wait_until(PATIENCE, || home(&mut connections[3]) != first, String::new);
+    wait_until(|| home(&mut connections[3]) != first, String::new);
     expect(&mut reconnect(&cluster.nodes[3]), "SET other 1; WAIT 1 0 -> 1");
     expect(&mut connections[3], "GET only -> nil; SET later 1; WAIT 1 500 -> 0");
     cluster.nodes[first].restart().unwrap();

@@ -1,14 +1,14 @@
 //! Input that is refused, long pipelines, and the tools of Redis.
 
-use crate::setup::expect;
-use meridian_tests::process::Scratch;
-use meridian_tests::redis::{self, program};
-use meridian_tests::resp::{Frame, encode, encode_line};
+use crate::setup::{expect, start};
+use meridian_harness::Scratch;
+use meridian_harness::redis_server::program;
+use meridian_harness::resp::{Frame, encode, encode_line};
 
 #[test]
 fn malformed_and_oversized_input_gets_a_protocol_error_without_waiting_for_more() {
     let scratch = Scratch::new("redis-malformed");
-    let node = &redis::start(&scratch, &[""]).nodes[0];
+    let node = &start(&scratch, &[""]).nodes[0];
     let set = "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";
     for input in [
         "SET k v\r\n",
@@ -24,20 +24,20 @@ fn malformed_and_oversized_input_gets_a_protocol_error_without_waiting_for_more(
         "*1\r\n$18446744073709551615\r\n",
         &format!("*{}", "1".repeat(1_000)),
     ] {
-        let mut connection = redis::connect(node);
+        let mut connection = node.redis_client();
         connection.send(format!("\r\nPING\r\n{input}").as_bytes()).unwrap();
         assert_eq!(connection.receive().unwrap().to_string(), "PONG", "{input:?}");
         let reply = connection.receive().unwrap().to_string();
         assert!(reply.starts_with("-ERR Protocol error") && connection.is_closed(), "{input:?}: {reply}");
     }
-    expect(&mut redis::connect(node), "DBSIZE -> 0");
+    expect(&mut node.redis_client(), "DBSIZE -> 0");
 }
 
 #[test]
 fn unsupported_commands_and_exceeded_limits_say_so_and_change_nothing() {
     let scratch = Scratch::new("redis-refused");
-    let node = &redis::start(&scratch, &[""]).nodes[0];
-    let connection = &mut redis::connect(node);
+    let node = &start(&scratch, &[""]).nodes[0];
+    let connection = &mut node.redis_client();
     let refused = "LPUSH k v; BLPOP k 0; XADD k * f v; ZADD k 1 m; BZPOPMIN k 0; INCRBYFLOAT k 1.5; \
         HINCRBYFLOAT k f 1.5; CLIENT TRACKING ON; CONFIG SET notify-keyspace-events KEA";
     for command in refused.split("; ") {
@@ -59,8 +59,8 @@ fn unsupported_commands_and_exceeded_limits_say_so_and_change_nothing() {
 #[test]
 fn a_client_may_send_a_long_pipeline_before_it_reads() {
     let scratch = Scratch::new("redis-pipeline");
-    let node = &redis::start(&scratch, &[""]).nodes[0];
-    let (mut connection, text) = (redis::connect(node), "x".repeat(4_000));
+    let node = &start(&scratch, &[""]).nodes[0];
+    let (mut connection, text) = (node.redis_client(), "x".repeat(4_000));
     // Each direction has 40 MB, more than the buffers of the sockets.
     expect(&mut connection, &format!("SET {text} {text}"));
     connection.send(&[encode_line("INCR k"), encode(&["GET", &text])].concat().repeat(10_000)).unwrap();
@@ -73,12 +73,12 @@ fn a_client_may_send_a_long_pipeline_before_it_reads() {
 #[test]
 fn redis_cli_and_redis_benchmark_work() {
     let scratch = Scratch::new("redis-tools");
-    let node = &redis::start(&scratch, &[""]).nodes[0];
+    let node = &start(&scratch, &[""]).nodes[0];
     let run = |name: &str, arguments: &str| {
         let address = ["-h", "127.0.0.1", "-p", &node.redis().port().to_string()];
         let output = program(name).args(address).args(arguments.split(' ')).output().unwrap();
         assert!(output.status.success() && output.stderr.is_empty(), "{name} {arguments}: {output:?}");
-        String::from_utf8(output.stdout).unwrap()
+        output.stdout
     };
     assert_eq!(run("redis-cli", "-n 2 HSET user name Ada"), "1\n");
     assert_eq!(run("redis-cli", "-n 2 -3 --no-raw HGETALL user"), "1# \"name\" => \"Ada\"\n");
@@ -94,7 +94,7 @@ fn redis_cli_and_redis_benchmark_work() {
 #[test]
 fn the_commands_in_the_readme_print_what_it_shows() {
     let scratch = Scratch::new("redis-readme");
-    let cluster = redis::start(&scratch, &["--region=eu", "--region=us"]);
+    let cluster = start(&scratch, &["--region=eu", "--region=us"]);
     let block = include_str!("../../README.md").split("```").find(|block| block.contains("$ redis-cli"));
     let steps: Vec<&str> = block.unwrap().split("$ redis-cli -p 768").skip(1).collect();
     assert_eq!(steps.len(), 3);
@@ -104,7 +104,7 @@ fn the_commands_in_the_readme_print_what_it_shows() {
         let port = cluster.nodes[node.parse::<usize>().unwrap()].redis().port().to_string();
         let options = ["--no-raw", "-h", "127.0.0.1", "-p", &port];
         let output = program("redis-cli").args(options).args(words.split(' ')).output().unwrap();
-        assert_eq!(String::from_utf8_lossy(&output.stdout), printed, "{line}");
+        assert_eq!(output.stdout, printed, "{line}");
         cluster.wait_converged().unwrap();
     }
 }

@@ -1,16 +1,15 @@
 //! Collections beyond core's limits of 1,000 operations and 10,000 members or counters.
 
-use crate::setup::{connect_all, expect, numbered, scan};
-use meridian_tests::process::Scratch;
-use meridian_tests::redis;
-use meridian_tests::resp::Frame;
+use crate::setup::{connect_all, expect, numbered, scan, start};
+use meridian_harness::Scratch;
+use meridian_harness::resp::Frame;
 
 const COUNT: usize = 10_500;
 
 #[test]
 fn large_sets_and_hashes_are_written_read_renamed_and_deleted() {
     let scratch = Scratch::new("redis-large");
-    let cluster = redis::start(&scratch, &["--region=eu", "--region=us"]);
+    let cluster = start(&scratch, &["--region=eu", "--region=us"]);
     let mut connections = connect_all(&cluster);
     let (names, writer) = (numbered("m#", COUNT), &mut connections[0]);
     expect(writer, &format!("SADD set {names} -> {COUNT}; HSET hash {} -> {COUNT}", numbered("m# v", COUNT)));
@@ -42,8 +41,8 @@ fn large_sets_and_hashes_are_written_read_renamed_and_deleted() {
 #[test]
 fn many_keys_are_written_counted_and_flushed() {
     let scratch = Scratch::new("redis-many");
-    let cluster = redis::start(&scratch, &[""]);
-    let connection = &mut redis::connect(&cluster.nodes[0]);
+    let cluster = start(&scratch, &[""]);
+    let connection = &mut cluster.nodes[0].redis_client();
     expect(connection, &format!("MSET {}; DBSIZE -> {COUNT}", numbered("k# v", COUNT)));
     assert_eq!(connection.ask("KEYS k*").items().len(), COUNT);
     expect(

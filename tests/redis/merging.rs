@@ -1,9 +1,8 @@
 //! Writes in regions that are cut off from each other, and what they merge to.
 
-use crate::setup::{connect_all, expect, wait_for};
-use meridian_tests::process::Scratch;
-use meridian_tests::redis;
-use meridian_tests::resp::{Connection, Frame, encode_line};
+use crate::setup::{connect_all, expect, repeat_until, start};
+use meridian_harness::Scratch;
+use meridian_harness::resp::{Connection, Frame, encode_line};
 
 /// The commands before a cut, on one side of it, later on the other side, and after it on both.
 const CASES: [[&str; 4]; 23] = [
@@ -69,7 +68,7 @@ const CASES: [[&str; 4]; 23] = [
 #[test]
 fn concurrent_commands_merge_as_documented() {
     let scratch = Scratch::new("redis-merging");
-    let cluster = redis::start(&scratch, &["--region=eu", "--region=us"]);
+    let cluster = start(&scratch, &["--region=eu", "--region=us"]);
     // In database 0 the first node writes first, and in database 1 the second one.
     let mut databases = [connect_all(&cluster), connect_all(&cluster)];
     databases[1].reverse();
@@ -81,7 +80,7 @@ fn concurrent_commands_merge_as_documented() {
     };
     run(&mut databases, 0, 0);
     cluster.wait_converged().unwrap();
-    databases.iter_mut().flatten().for_each(|connection| wait_for(connection, "EXISTS window", "0"));
+    databases.iter_mut().flatten().for_each(|connection| repeat_until(connection, "EXISTS window", "0"));
     cluster.cut_off(1).unwrap();
     run(&mut databases, 0, 1);
     run(&mut databases, 1, 2);
@@ -117,7 +116,7 @@ fn concurrent_commands_merge_as_documented() {
 fn increments_in_three_regions_with_cuts_count_exactly_once() {
     const SHARES: [usize; 3] = [1_700, 1_700, 1_600];
     let scratch = Scratch::new("redis-increments");
-    let cluster = redis::start(&scratch, &["--region=eu", "--region=us", "--region=ap"]);
+    let cluster = start(&scratch, &["--region=eu", "--region=us", "--region=ap"]);
     let mut connections = connect_all(&cluster);
     for half in 0..20 {
         let alone = half / 2 % 3;

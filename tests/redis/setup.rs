@@ -1,26 +1,30 @@
 //! Clusters and checks that several files use.
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{Scratch, wait_until};
-use meridian_tests::redis::{self, PATIENCE};
-use meridian_tests::resp::{Connection, Frame};
+use meridian_harness::resp::{Connection, Frame};
+use meridian_harness::{Cluster, ClusterBuilder, NodeProcess, Scratch, wait_until};
+
+/// Starts the nodes n1, n2, … with `--faults`, `--redis` and the options of each, separated by
+/// spaces. Waits until none answers `LOADING`.
+pub(crate) fn start(scratch: &Scratch, options: &[&str]) -> Cluster {
+    let node = |builder: ClusterBuilder, (options, number): (&&str, usize)| {
+        builder.node(&format!("n{number}"), &options.split_whitespace().collect::<Vec<_>>())
+    };
+    let builder = options.iter().zip(1..).fold(Cluster::build(scratch.path()).faults().redis(), node);
+    let cluster = builder.start().expect("the nodes start");
+    connect_all(&cluster);
+    cluster
+}
 
 /// Starts four nodes, of which two hold each of 16 shards.
 pub(crate) fn spread(scratch: &Scratch) -> Cluster {
-    let cluster = redis::start(scratch, &["--shards=16"; 4]);
-    cluster.wait_voters(3, 4).expect("a coordinator");
-    let commit = || cluster.nodes[0].administer("plan/commit?copies=2").expect("the node answers");
-    wait_until(PATIENCE, || commit().status == 200, || commit().text());
-    for node in &cluster.nodes {
-        let view = || node.get("/v1/cluster").expect("the node answers").json();
-        wait_until(PATIENCE, || view()["placement"] == "2 copies of each shard", || view().to_string());
-    }
+    let cluster = start(scratch, &["--shards=16"; 4]);
+    cluster.spread(2).expect("the shards move");
     cluster
 }
 
 /// Connects to each node.
 pub(crate) fn connect_all(cluster: &Cluster) -> Vec<Connection> {
-    cluster.nodes.iter().map(redis::connect).collect()
+    cluster.nodes.iter().map(NodeProcess::redis_client).collect()
 }
 
 /// Sends commands of the form `COMMAND -> REPLY`, separated by `;`. Sets and keys are compared in
@@ -47,8 +51,8 @@ pub(crate) fn expect(connection: &mut Connection, steps: &str) {
 
 /// Repeats a command until its reply begins with a text.
 #[track_caller]
-pub(crate) fn wait_for(connection: &mut Connection, command: &str, prefix: &str) {
-    wait_until(PATIENCE, || connection.say(command).starts_with(prefix), || format!("{command} -> {prefix}"));
+pub(crate) fn repeat_until(connection: &mut Connection, command: &str, prefix: &str) {
+    wait_until(|| connection.say(command).starts_with(prefix), || format!("{command} -> {prefix}"));
 }
 
 /// Returns the sorted items of a whole iteration. `CURSOR` in the command stands for the cursor,

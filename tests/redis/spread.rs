@@ -1,7 +1,7 @@
 //! Commands on several keys, when no node holds all shards.
 
 use crate::setup::{connect_all, expect, numbered, scan, spread};
-use meridian_tests::process::Scratch;
+use meridian_harness::Scratch;
 
 #[test]
 fn commands_are_divided_or_need_one_shard() {

@@ -298,6 +298,18 @@ impl NodeProcess {
         Program::meridian().env("MERIDIAN_ENDPOINTS", self.url()).args(arguments)
     }
 
+    /// Runs [`NodeProcess::cli`], and returns its output without the last line end.
+    ///
+    /// # Panics
+    /// If the command fails.
+    #[track_caller]
+    pub fn prints(&self, arguments: &[&str]) -> String {
+        match self.cli(arguments).run() {
+            Ok(output) => output.trim_end().into(),
+            Err(error) => panic!("{arguments:?}: {error:#}"),
+        }
+    }
+
     /// Sends a request on a new connection.
     ///
     /// # Errors

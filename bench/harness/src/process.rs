@@ -119,6 +119,15 @@ impl Process {
         self.wait_ready(|| TcpStream::connect(address).is_ok())
     }
 
+    /// Waits until [`Process::log`] contains a text.
+    ///
+    /// # Panics
+    /// After [`PATIENCE`].
+    #[track_caller]
+    pub fn wait_for_log(&self, text: &str) {
+        crate::wait::wait_until(|| self.log().contains(text), || format!("no {text:?} in {}", self.log()));
+    }
+
     /// Sends a signal.
     ///
     /// # Errors
@@ -217,6 +226,16 @@ impl Output {
     /// Returns true if the program has ended with this code, and has said a text on standard error.
     pub fn ended_with(&self, code: i32, said: &str) -> bool {
         self.code() == Some(code) && self.stderr.contains(said)
+    }
+
+    /// Checks [`Output::ended_with`], and returns the standard output.
+    ///
+    /// # Panics
+    /// If the program has ended in another way.
+    #[track_caller]
+    pub fn assert_exit(self, code: i32, said: &str) -> String {
+        assert!(self.ended_with(code, said), "expected exit code {code} and {said:?}: {self:?}");
+        self.stdout
     }
 }
 

@@ -114,6 +114,16 @@ impl Program {
         Ok(stdout)
     }
 
+    /// Runs the program to its end, which must be a failure. Returns its standard error.
+    ///
+    /// # Errors
+    /// If the program cannot be started, or succeeds.
+    pub fn fails(&self) -> Result<String> {
+        let Output { status, stdout, stderr } = self.output()?;
+        ensure!(!status.success(), "{} succeeded: {stderr}{stdout}", self.path.display());
+        Ok(stderr)
+    }
+
     /// Runs the program to its end, however long that takes, and whatever its exit status is.
     ///
     /// # Errors

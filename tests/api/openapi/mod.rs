@@ -2,14 +2,11 @@
 
 mod session;
 
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Program, Scratch, wait_until};
 use serde_json::Value;
-use session::{Session, token};
+use session::Session;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
 use std::{env, fs};
 
 /// On a node of its own, no request can lose a member or data. So these are never a success.
@@ -24,14 +21,13 @@ fn generated_requests_get_no_server_error_and_no_answer_outside_the_document() {
     let setting = |name, usual: &str| env::var(name).unwrap_or_else(|_| usual.into());
     let (seed, examples) = (setting("OPENAPI_SEED", "1"), setting("OPENAPI_EXAMPLES", "10"));
     let phases = setting("OPENAPI_PHASES", "examples,fuzzing");
-    let mut run = python(scratch.path());
-    run.args(["-m", "schemathesis.cli", "--config-file"]).arg(here().join("schemathesis.toml"));
-    run.args(["run", "openapi.json", "--url", &format!("http://{}", node.address())]);
-    run.args(["--seed", &seed, "--max-examples", &examples, "--phases", &phases]);
-    run.env("SCHEMATHESIS_HOOKS", "steering")
-        .env("LEASE", lease)
-        .env("READER", reader)
-        .env("ADMIN", token(&node));
+    let run = python(scratch.path())
+        .args(["-m", "schemathesis.cli", "--config-file"])
+        .arg(here().join("schemathesis.toml"))
+        .args(["run", "openapi.json", "--url", &node.url()])
+        .args(["--seed", &seed, "--max-examples", &examples, "--phases", &phases])
+        .env("SCHEMATHESIS_HOOKS", "steering")
+        .envs([("LEASE", lease), ("READER", reader), ("ADMIN", node.admin_token().unwrap())]);
     let replay =
         format!("make openapi-test OPENAPI_SEED={seed} OPENAPI_EXAMPLES={examples} OPENAPI_PHASES={phases}");
     assert_eq!(without_success(run, scratch.path(), &replay), REFUSED_ALONE);
@@ -52,8 +48,7 @@ fn the_answers_of_a_cluster_that_splits_and_loses_nodes_are_in_the_document() {
     split(&session, &cluster);
     lose_nodes(&session, &mut cluster);
     fs::write(scratch.path().join("record.json"), Value::from(session.record.take()).to_string()).unwrap();
-    let mut check = python(scratch.path());
-    check.arg(here().join("recorded.py"));
+    let check = python(scratch.path()).arg(here().join("recorded.py"));
     assert_eq!(without_success(check, scratch.path(), "make openapi-test"), [""; 0]);
 }
 
@@ -136,7 +131,7 @@ fn lose_nodes(session: &Session, cluster: &mut Cluster) {
     node.kill().expect("the node runs");
     fs::remove_dir_all(node.data()).expect("the directory exists");
     node.spawn().expect("the node starts");
-    wait_until(Duration::from_secs(60), || node.get("/healthz").is_ok(), || node.log());
+    wait_until(|| node.get("/healthz").is_ok(), || node.log());
     session.run(node, "503 GET /readyz\n200 POST /v1/cluster/accept-loss");
 }
 
@@ -150,23 +145,18 @@ fn here() -> PathBuf {
 }
 
 /// Returns the command for the Python that has Schemathesis.
-fn python(directory: &Path) -> Command {
+fn python(directory: &Path) -> Program {
     let tools = env::var_os("MERIDIAN_TOOLS").expect("MERIDIAN_TOOLS is set: run `make openapi-test`");
-    let mut python = Command::new(Path::new(&tools).join("python/bin/python"));
-    python
+    Program::new(Path::new(&tools).join("python/bin/python"))
         .current_dir(directory)
         .env("PYTHONPATH", here())
-        .env("PYTHONPYCACHEPREFIX", Path::new(&tools).join("pycache"));
-    python.env("NO_PROXY", "127.0.0.1");
-    python
+        .env("PYTHONPYCACHEPREFIX", Path::new(&tools).join("pycache"))
+        .env("NO_PROXY", "127.0.0.1")
 }
 
 /// Runs checks that must pass. Returns the operations that have never had a 2xx answer.
-fn without_success(mut checks: Command, directory: &Path, replay: &str) -> Vec<String> {
-    let output = checks.output().expect("Python runs");
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(output.status.success(), "{text}\nreplay: {replay}");
-    println!("{text}");
+fn without_success(checks: Program, directory: &Path, replay: &str) -> Vec<String> {
+    println!("{}", checks.run().unwrap_or_else(|error| panic!("{error:#}\nreplay: {replay}")));
     fs::read_to_string(directory.join("without-success"))
         .expect("the checks write it")
         .lines()

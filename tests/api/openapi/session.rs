@@ -1,14 +1,9 @@
 //! Requests in one line, and a record of their answers.
 
-use meridian_tests::http::Answer;
-use meridian_tests::process::{NodeProcess, wait_until};
+use meridian_harness::http::Answer;
+use meridian_harness::{NodeProcess, wait_until};
 use serde_json::{Value, json};
 use std::cell::RefCell;
-use std::fs;
-use std::time::Duration;
-
-/// Maximum time until a request gets its status.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// An administrator who sends requests of the form `METHOD TARGET [BODY][|HEADER]`.
 #[derive(Default)]
@@ -45,7 +40,7 @@ impl Session {
     pub(super) fn until(&self, node: &NodeProcess, status: u16, request: &str) -> Answer {
         let mut last = None;
         let seen = || format!("{request}: {}", self.send(node, request).text());
-        wait_until(PATIENCE, || last.insert(self.send(node, request)).status == status, seen);
+        wait_until(|| last.insert(self.send(node, request)).status == status, seen);
         last.expect("an answer")
     }
 
@@ -56,7 +51,8 @@ impl Session {
         let (target, body) = rest.split_once(' ').unwrap_or((rest, ""));
         let mut head = format!("host: localhost\r\n{header}");
         if !header.starts_with("authorization") {
-            head += &format!("\r\nauthorization: Bearer {}", token(node));
+            head +=
+                &format!("\r\nauthorization: Bearer {}", node.admin_token().expect("the node has a token"));
         }
         let text =
             format!("{method} {target} HTTP/1.1\r\n{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
@@ -80,11 +76,6 @@ impl Session {
         self.record.borrow_mut().push(entry);
         answer
     }
-}
-
-/// Returns the administrator's token of a node.
-pub(super) fn token(node: &NodeProcess) -> String {
-    fs::read_to_string(node.data().join("admin.token")).expect("the node has a token").trim().into()
 }
 
 fn is_stream(target: &str) -> bool {

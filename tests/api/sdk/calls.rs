@@ -3,7 +3,7 @@
 use meridian_client::{
     Changed, Client, Code, Context, Error, Method, Outcome, Policy, Request, Sibling, Value,
 };
-use meridian_tests::process::{NodeProcess, Scratch};
+use meridian_harness::{NodeProcess, Scratch};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 fn node(name: &str) -> (Scratch, NodeProcess, Client) {
     let scratch = Scratch::new(name);
     let node = NodeProcess::start(scratch.path(), &[]).expect("the node starts");
-    let client = Client::connect([format!("http://{}", node.address())]).expect("an endpoint");
+    let client = Client::connect([node.url()]).expect("an endpoint");
     (scratch, node, client)
 }
 
@@ -330,5 +330,5 @@ async fn policies_the_cluster_and_inspections_can_be_read() {
     assert_eq!(inspected["replicas"][0]["head"][0]["value"], "x");
     let metrics = client.send(Request::new(Method::GET, "/metrics")).await.expect("a read");
     assert!(metrics.header("content-type").is_some_and(|kind| kind.starts_with("text/plain")));
-    assert_eq!(metrics.endpoint.to_string(), format!("http://{}", node.address()));
+    assert_eq!(metrics.endpoint.to_string(), node.url());
 }

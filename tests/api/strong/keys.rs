@@ -1,11 +1,12 @@
 //! Single keys, listings, transactions and retries.
 
 use super::setup::{Store, etag, keyed, revision, transaction};
+use meridian_harness::Scratch;
 use serde_json::json;
 
 #[test]
 fn strong_requests_are_refused_until_an_administrator_enables_them() {
-    let store = Store::disabled("strong-enable", &[]);
+    let store = Store::disabled(Scratch::new("strong-enable"), &[]);
     let put = transaction(json!([{"key": "k", "put": 1, "if_none_match": "*"}]));
     let is_refused = || {
         for request in

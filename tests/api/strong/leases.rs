@@ -1,6 +1,7 @@
 //! Leases, requests that wait, and queues.
 
 use super::setup::{Store, etag, revision};
+use meridian_harness::Scratch;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -32,8 +33,8 @@ fn keys_end_with_their_lease_unless_they_were_unbound() {
 }
 
 #[test]
-fn a_waiting_put_gets_the_lock_when_the_lease_of_its_holder_runs_out() {
-    let store = Store::new("strong-wait", &[]);
+fn timed_a_waiting_put_gets_the_lock_when_the_lease_of_its_holder_runs_out() {
+    let store = Store::disabled(Scratch::alone("strong-wait"), &[]).enabled();
     let began = Instant::now();
     let lease = store.lease("2s");
     let token = etag(&store.expect(204, &format!("PUT ~/lock?lease={lease} first|if-none-match: *")));

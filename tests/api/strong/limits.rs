@@ -1,8 +1,7 @@
 //! The limits of the store. Each gives its error and changes nothing.
 
-use super::setup::{PATIENCE, Store, keyed, transaction};
-use meridian_tests::process::wait_until;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use super::setup::{Store, keyed, transaction};
+use meridian_harness::raise_file_limit;
 use serde_json::json;
 
 #[test]
@@ -17,9 +16,8 @@ fn a_full_store_takes_deletes_and_takes_and_forgets_old_history_and_answers() {
         "507 strong_full {}\n410 cursor_too_old GET /v1/watch/strong.b?since={lease}",
         put(255)
     ));
-    let status = || store.expect(200, "GET /v1/cluster").text();
-    wait_until(PATIENCE, || status().contains("take 99 % of their space"), status);
-    assert!(status().contains("\"healthy\":false"), "{}", status());
+    store.node.wait_for("/v1/cluster", "take 99 % of their space");
+    assert_eq!(store.node.status().unwrap()["healthy"], false);
     store.expect(200, &format!(r#"POST ~/q?lease={lease} {{"op":"take"}}"#));
     store.expect(204, "DELETE ~/254");
     store.expect(204, &put(255));
@@ -56,8 +54,7 @@ fn a_lease_has_a_thousand_keys_and_items() {
 
 #[test]
 fn requests_beyond_those_that_may_wait_are_refused_until_clients_leave() {
-    let files = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files }).unwrap();
+    raise_file_limit().unwrap();
     let store = Store::new("strong-waiting", &[]);
     let waiting: Vec<_> =
         (0..4096).map(|key| store.begin(&format!("PUT ~/{key}?wait=60s 1|if-match: *"))).collect();

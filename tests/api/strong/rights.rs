@@ -2,7 +2,6 @@
 
 use super::setup::{Store, keyed, transaction};
 use serde_json::{Value, json};
-use std::fs;
 
 /// Creates a token, and returns its header.
 fn token(store: &Store, admin: &str, name: &str, allow: Value, bucket: &str) -> String {
@@ -16,8 +15,7 @@ fn token(store: &Store, admin: &str, name: &str, allow: Value, bucket: &str) -> 
 #[test]
 fn a_token_reaches_only_its_own_keys_and_leases() {
     let store = Store::new("strong-rights", &[]);
-    let admin = fs::read_to_string(store.node.data().join("admin.token")).unwrap();
-    let admin = format!("|authorization: Bearer {}", admin.trim());
+    let admin = format!("|authorization: Bearer {}", store.node.admin_token().unwrap());
     let [both, other] =
         ["both", "other"].map(|name| token(&store, &admin, name, json!(["read", "write"]), "strong.b"));
     let [reader, writer] =

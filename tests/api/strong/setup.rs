@@ -1,12 +1,9 @@
 //! A node with strong keys, and requests in one line.
 
-use meridian_tests::http::{Answer, Client};
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::http::{Answer, Client};
+use meridian_harness::{NodeProcess, Scratch, wait_within};
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime};
-
-/// Maximum time for a condition.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A node. A request is `METHOD TARGET [BODY]`, with `|name: value` for each header. `~` in the
 /// target stands for `/v1/kv/strong.b`.
@@ -17,17 +14,18 @@ pub(super) struct Store {
 
 impl Store {
     /// Starts a node without enabling strong keys.
-    pub(super) fn disabled(name: &str, options: &[&str]) -> Store {
-        let scratch = Scratch::new(name);
+    pub(super) fn disabled(scratch: Scratch, options: &[&str]) -> Store {
         let node = NodeProcess::start(scratch.path(), options).expect("the node starts");
         Store { node, _scratch: scratch }
     }
 
     pub(super) fn new(name: &str, options: &[&str]) -> Store {
-        let store = Store::disabled(name, options);
-        let enable = || store.node.administer("strong/enable").expect("the node answers");
-        wait_until(PATIENCE, || enable().status == 200, || enable().text());
-        store
+        Store::disabled(Scratch::new(name), options).enabled()
+    }
+
+    pub(super) fn enabled(self) -> Store {
+        self.node.command("strong/enable").expect("the node accepts it");
+        self
     }
 
     /// Sends a request, and leaves its answer unread.
@@ -79,7 +77,8 @@ impl Store {
     /// Waits until this number of requests waits for a key or an item.
     pub(super) fn wait_for_waiting(&self, count: u64) {
         let waiting = || self.node.metric("meridian_strong_waiting").expect("the node has the metric");
-        wait_until(PATIENCE, || waiting() == count, || waiting().to_string());
+        // Requests that wait for a minute must not have ended by themselves.
+        wait_within(Duration::from_secs(30), || waiting() == count, || waiting().to_string());
     }
 
     /// Opens a watch.

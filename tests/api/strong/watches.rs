@@ -1,7 +1,8 @@
 //! Watches of strong keys.
 
-use super::setup::{PATIENCE, Store, etag, revision, transaction};
-use meridian_tests::http::Client;
+use super::setup::{Store, etag, revision, transaction};
+use meridian_harness::PATIENCE;
+use meridian_harness::http::Client;
 use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;

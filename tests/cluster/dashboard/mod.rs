@@ -1,24 +1,20 @@
 //! The dashboard in a browser, and the origins that a node takes for its own.
 
-use crate::dev::free_base;
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
+use meridian_harness::{NodeProcess, Program, Scratch, binary, ports};
 use meridian_tests::browser;
-use meridian_tests::process::{NodeProcess, Scratch, binary};
-use std::process::Command;
 
 #[test]
 fn the_dashboard_works_in_a_browser() -> Result<()> {
     let scratch = Scratch::new("dashboard");
-    let output = Command::new("node")
+    Program::new("node")
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/dashboard/drive.mjs"))
         .arg(binary())
-        .arg(browser::command(scratch.path()).get_program())
+        .arg(browser::command(scratch.path()).path())
         .arg(scratch.path())
-        .arg(free_base(13_000).to_string())
-        .output()
-        .context("cannot run node: `make test` provides it")?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
+        .arg(ports::block()?.to_string())
+        .run()
+        .map(drop)
 }
 
 #[test]

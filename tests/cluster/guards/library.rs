@@ -1,14 +1,16 @@
 //! The strong handles of the client library.
 
-use super::{TIME_MAX, endpoints, start};
+use super::{endpoints, start};
 use meridian_client::{Client, Code, Error, Strong, Value, Watch, WatchEvent};
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::Scratch;
+use meridian_harness::{Cluster, PATIENCE, Scratch};
 use std::time::Duration;
 use tokio::time::timeout;
 
+/// Timeout of a call, and time to live of a lease that must not end.
+const LONG: Duration = Duration::from_secs(30);
+
 fn app(cluster: &Cluster, nodes: &[usize]) -> Strong {
-    let client = Client::builder().timeout(TIME_MAX).connect([endpoints(cluster, nodes)]);
+    let client = Client::builder().timeout(LONG).connect([endpoints(cluster, nodes)]);
     client.expect("endpoints").strong("strong.app")
 }
 
@@ -18,7 +20,7 @@ fn assert_false<T: std::fmt::Debug>(result: Result<T, Error>) {
 }
 
 async fn soon<T>(work: impl IntoFuture<Output = T>) -> T {
-    timeout(TIME_MAX, work).await.expect("it ends in time")
+    timeout(PATIENCE, work).await.expect("it ends in time")
 }
 
 /// Returns the key and the revision of the next change, and true if the key exists.
@@ -48,7 +50,7 @@ async fn keys_and_transactions_have_conditions_and_revisions() -> Result<(), Err
     let entry = app.keys().stale().next().await?.expect("a key");
     assert_eq!((entry.revision, entry.created), (Some(second), Some(first)));
 
-    let lease = app.lease(TIME_MAX).await?;
+    let lease = app.lease(LONG).await?;
     let bytes = Value::from(vec![0xff, 0]);
     assert_false(app.transaction().put("a", 1).delete("n").if_absent().await);
     let transaction = app.transaction().get("n").if_revision(second).get("a").push("q", "item");

@@ -13,15 +13,14 @@ mod history;
 mod writes;
 
 use history::{History, Refused};
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::Scratch;
+use meridian_harness::{Cluster, Deadline, Scratch};
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const NODES: usize = 3;
 /// Number of episodes.
@@ -32,8 +31,6 @@ const HISTORIES: usize = 12;
 const PHASES: usize = 6;
 /// Maximum number of writes to one key by one partition in one phase.
 const WRITES_MAX: usize = 3;
-/// Maximum time for a partition to settle.
-const SETTLE_TIME_MAX: Duration = Duration::from_secs(30);
 /// Pause between two writes. Timestamps have milliseconds, and the later write must have the later
 /// one.
 const WRITE_PAUSE: Duration = Duration::from_millis(3);
@@ -173,7 +170,7 @@ impl<'a> Episode<'a> {
 
     /// Waits until all nodes of a partition have applied the same deltas in every shard.
     fn settle(&self, partition: &[usize]) {
-        let began = Instant::now();
+        let deadline = Deadline::default();
         let first = partition[0];
         loop {
             let answer =
@@ -184,8 +181,7 @@ impl<'a> Episode<'a> {
             if shards.iter().all(|shard| are_equal(shard, &names)) {
                 return;
             }
-            assert!(began.elapsed() < SETTLE_TIME_MAX, "seed {}: {names:?} do not settle: {view}", self.seed);
-            thread::park_timeout(Duration::from_millis(20));
+            assert!(deadline.pause().is_ok(), "seed {}: {names:?} do not settle: {view}", self.seed);
         }
     }
 

@@ -2,16 +2,10 @@
 //! cluster. `faults.yml` makes each alert fire, in a step of `tests/run`.
 
 use anyhow::{Context as _, Result, ensure};
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{Scratch, wait_until};
+use meridian_harness::{Cluster, Program, Scratch, wait_until};
 use serde_json::{Value, json};
 use std::fs;
-use std::path::Path;
-use std::process::Command;
-use std::time::Duration;
 
-/// Maximum time for a condition.
-const PATIENCE: Duration = Duration::from_secs(60);
 const ALERTS: &str = include_str!("../../../server/dist/monitoring/alerts.yml");
 const BOARD: &str = include_str!("../../../server/dist/monitoring/grafana.json");
 const FAULTS: &str = include_str!("faults.yml");
@@ -38,7 +32,7 @@ fn a_healthy_cluster_serves_all_that_alerts_and_board_name_and_fires_no_alert() 
         let is_unknown = metrics.contains(" inf\n") || metrics.contains("\nmeridian_disk_free_bytes 0\n");
         metrics.contains("\nmeridian_healthy 1\n") && !is_unknown
     };
-    wait_until(PATIENCE, is_settled, scrape);
+    wait_until(is_settled, scrape);
 
     let mut texts: Vec<String> = rules().map(String::from).collect();
     let mut queries = Vec::new();
@@ -60,7 +54,7 @@ fn a_healthy_cluster_serves_all_that_alerts_and_board_name_and_fires_no_alert() 
     }
     fs::write(scratch.path().join("alerts.yml"), ALERTS)?;
     fs::write(scratch.path().join("test.yml"), unit_test(&metrics, &queries).to_string())?;
-    promtool(scratch.path(), &["test", "rules", "test.yml"])
+    Program::new("promtool").args(["test", "rules", "test.yml"]).current_dir(scratch.path()).run().map(drop)
 }
 
 #[test]
@@ -68,7 +62,11 @@ fn the_documented_configuration_of_prometheus_is_valid() -> Result<()> {
     let scratch = Scratch::new("prometheus");
     let configuration = PAGE.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next());
     fs::write(scratch.path().join("prometheus.yml"), configuration.context("no such block")?)?;
-    promtool(scratch.path(), &["check", "config", "--syntax-only", "prometheus.yml"])
+    Program::new("promtool")
+        .args(["check", "config", "--syntax-only", "prometheus.yml"])
+        .current_dir(scratch.path())
+        .run()
+        .map(drop)
 }
 
 #[test]
@@ -76,8 +74,7 @@ fn a_request_that_waits_for_an_item_does_not_count_as_a_slow_write() -> Result<(
     let scratch = Scratch::new("waiting-write");
     let cluster = Cluster::start(scratch.path(), 1)?;
     let node = &cluster.nodes[0];
-    let enable = || node.administer("strong/enable").expect("it answers");
-    wait_until(PATIENCE, || enable().status == 200, || enable().text());
+    node.command("strong/enable").expect("the cluster accepts it");
     let lease = cluster.request(0, "POST", "/v1/leases?timeout=30s", r#"{"ttl":"1m"}"#)?.field("lease");
     for (wait, writes) in [("&wait=10ms", 0), ("", 1)] {
         let target = format!("/v1/kv/strong.a/q?timeout=30s&lease={lease}{wait}");
@@ -147,12 +144,4 @@ fn unit_test(metrics: &str, queries: &[String]) -> Value {
     let test =
         json!({"interval": "1m", "input_series": series.collect::<Vec<_>>(), "promql_expr_test": checks});
     json!({"rule_files": ["alerts.yml"], "tests": [test]})
-}
-
-fn promtool(directory: &Path, arguments: &[&str]) -> Result<()> {
-    let output = Command::new("promtool").args(arguments).current_dir(directory).output();
-    let output = output.context("cannot start promtool: `make test` provides it")?;
-    let said = [output.stdout, output.stderr].concat();
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&said));
-    Ok(())
 }

@@ -1,17 +1,15 @@
 //! Renewal, rotation and revocation in a running cluster.
 
-use super::operator::{Operator, TIME_MAX, snippet, wait_for_log};
-use meridian_tests::cluster::Cluster;
-use meridian_tests::process::{NodeProcess, wait_until};
+use super::operator::{Operator, snippet};
+use meridian_harness::{Cluster, NodeProcess, wait_until};
 use std::thread;
 
 /// Starts n1, n2 and n3. Returns their ports for HTTPS too.
 fn start(operator: &Operator) -> (Cluster, Vec<u16>) {
     operator.run("for n in n2 n3; do meridian tls issue $n --dir authority --out $n-tls; done");
-    let (nodes, ports): (Vec<_>, _) =
-        ["n1", "n2", "n3"].into_iter().map(|name| operator.node(name, &["--shards=4"])).unzip();
-    let peers: Vec<_> = nodes.iter().map(NodeProcess::peer).collect();
-    (Cluster::join(nodes, &peers).expect("the cluster starts"), ports)
+    let (mut cluster, ports) = operator.prepare(&["n1", "n2", "n3"], &["--shards=4"]);
+    cluster.start_nodes().expect("the cluster starts");
+    (cluster, ports)
 }
 
 fn rotate(operator: &Operator, nodes: &[&NodeProcess]) {
@@ -32,7 +30,7 @@ fn rotate(operator: &Operator, nodes: &[&NodeProcess]) {
     everywhere(snippet("--finish"));
     for node in nodes {
         let proofs = || node.log().matches("has a new certificate").count();
-        wait_until(TIME_MAX, || proofs() == nodes.len() - 1, || node.log());
+        wait_until(|| proofs() == nodes.len() - 1, || node.log());
     }
 }
 
@@ -74,7 +72,7 @@ fn certificates_and_the_authority_change_under_load_and_no_request_fails() {
     cluster.nodes[2].terminate().unwrap();
     operator.run("cp n3-first/* n3-tls/; cat authority/ca.pem >>n3-tls/ca.pem");
     cluster.nodes[2].restart().unwrap();
-    wait_for_log(&cluster.nodes[2], "UnknownIssuer");
+    cluster.nodes[2].wait_for_log("UnknownIssuer");
     cluster.wait_alone(2).unwrap();
 }
 
@@ -93,11 +91,11 @@ fn a_revoked_node_is_shut_out_until_it_has_a_new_certificate() {
     operator.fails(&format!("{verify} n3-tls/node.pem"), "certificate revoked");
 
     operator.run("rm n1-tls/crl.pem");
-    wait_for_log(n1, "older than the one in use");
+    n1.wait_for_log("older than the one in use");
     cluster.request(0, "PUT", "/v1/kv/b/later", "secret").unwrap();
     let refused = || n1.metric("meridian_peers_refused_total").unwrap();
     let before = refused();
-    wait_until(TIME_MAX, || refused() >= before + 2, || n1.log());
+    wait_until(|| refused() >= before + 2, || n1.log());
     assert_eq!(n3.get("/v1/kv/b/later").unwrap().status, 404);
 
     operator.reload(n3, &snippet("n1-new").replace("n1", "n3"));
@@ -107,6 +105,6 @@ fn a_revoked_node_is_shut_out_until_it_has_a_new_certificate() {
     // A node that is renewed first stays connected. The earlier entries stay in the list.
     operator.reload(n2, &format!("cp n2-tls/node.pem old.pem\n{}", snippet("n1-new").replace("n1", "n2")));
     operator.reload(n1, "meridian tls revoke --cert old.pem --dir authority; cp authority/crl.pem n1-tls/");
-    wait_for_log(n1, "has a new certificate");
-    wait_for_log(n1, "crl_entries=3");
+    n1.wait_for_log("has a new certificate");
+    n1.wait_for_log("crl_entries=3");
 }

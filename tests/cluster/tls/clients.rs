@@ -1,8 +1,8 @@
 //! Clients over HTTPS, and the limits of their connections.
 
-use super::operator::{Operator, TIME_MAX, snippet};
-use meridian_tests::http::Client;
-use meridian_tests::process::wait_until;
+use super::operator::{Operator, snippet};
+use meridian_harness::http::Client;
+use meridian_harness::wait_until;
 use std::{fs, thread};
 
 #[tokio::test]
@@ -61,7 +61,7 @@ fn play(scenario: &str, options: &[&str]) {
         format!("NODE_EXTRA_CA_CERTS=home/meridian/development/ca.pem node limits.mjs {scenario} {port}");
     thread::scope(|scope| {
         let client = scope.spawn(|| operator.run(&script));
-        wait_until(3 * TIME_MAX, || client.is_finished() || operator.path("stop").exists(), || node.log());
+        wait_until(|| client.is_finished() || operator.path("stop").exists(), || node.log());
         assert!(node.terminate().expect("the node stops").success());
     });
     let log = node.log();

@@ -1,7 +1,6 @@
 //! Certificates that other tools have made, valid and invalid.
 
-use super::operator::{Operator, wait_for_log};
-use meridian_tests::cluster::Cluster;
+use super::operator::Operator;
 
 /// Shell functions. `sign NAME ISSUER DAYS EXTENSIONS` creates `NAME.key` and the chain `NAME.pem`.
 const OPENSSL: &str = r#"
@@ -29,12 +28,11 @@ fn chains_work_for_peers_and_clients_and_only_valid_files_are_reloaded() {
         for n in 1 2 3; do mkdir v$n; sign v$n/tls middle $n subjectAltName=DNS:v$n.localhost; done
         ln -s v1 ..data; ln -s ..data/tls.pem ..data/tls.key ."
     ));
-    let (mut n1, port) = operator.node("n1", &["--shards=4"]);
+    let (mut cluster, ports) = operator.prepare(&["n1", "n2"], &["--shards=4"]);
+    let (n1, port) = (&mut cluster.nodes[0], ports[0]);
     n1.add_option("--https-cert", &operator.path("tls.pem").to_string_lossy());
     n1.add_option("--https-key", &operator.path("tls.key").to_string_lossy());
-    let (n2, _) = operator.node("n2", &["--shards=4"]);
-    let peers = [n1.peer(), n2.peer()];
-    let cluster = Cluster::join(vec![n1, n2], &peers).unwrap();
+    cluster.start_nodes().unwrap();
     let n1 = &cluster.nodes[0];
     let serves = |version: &str| {
         let host = format!("{version}.localhost:{port}");
@@ -50,7 +48,7 @@ fn chains_work_for_peers_and_clients_and_only_valid_files_are_reloaded() {
     operator.run(
         r"{ printf '\xef\xbb\xbf'; sed $'s/.*/ & \r/' v3/tls.pem; } >saved.pem; mv saved.pem v2/tls.pem",
     );
-    wait_for_log(n1, "the key does not match");
+    n1.wait_for_log("the key does not match");
     // The other files are reloaded meanwhile, which takes several polls.
     operator.reload(n1, "cat root.pem >>n1-tls/ca.pem");
     assert_eq!(serves("v2"), second);

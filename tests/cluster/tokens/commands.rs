@@ -1,21 +1,17 @@
 //! `meridian token`, and tokens on a single node.
 
-use super::setup::{PATIENCE, admin_token, create, probe, revoke, send};
-use meridian_tests::process::{NodeProcess, Scratch, binary, wait_until};
+use super::setup::{admin_token, create, probe, revoke, send};
+use meridian_harness::{NodeProcess, Program, Scratch, wait_until};
 use serde_json::{Value, json};
-use std::process::Command;
 
 /// Runs a command in the node's data directory. Returns its first line, or its error.
 fn run(node: &NodeProcess, secret: &str, line: &str) -> Result<Value, String> {
-    let mut command = Command::new(binary());
-    command.args(line.split(' ')).current_dir(node.data()).env_remove("MERIDIAN_DATA_DIR");
-    command.env("MERIDIAN_ENDPOINTS", format!("http://{}", node.address())).env("MERIDIAN_TOKEN", secret);
-    let output = command.output().expect("it runs");
+    let cli = node.cli(&[]).words(line).current_dir(node.data()).env_remove("MERIDIAN_DATA_DIR");
+    let output = cli.env("MERIDIAN_TOKEN", secret).output().expect("it runs");
     if !output.status.success() {
-        return Err(String::from_utf8_lossy(&output.stderr).into());
+        return Err(output.stderr);
     }
-    let first = output.stdout.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    Ok(serde_json::from_slice(first).expect("it prints JSON"))
+    Ok(serde_json::from_str(output.stdout.lines().next().unwrap_or_default()).expect("it prints JSON"))
 }
 
 #[test]
@@ -59,9 +55,8 @@ fn the_data_directory_gives_the_first_token_and_an_admin_token_all_others() {
     let names: Vec<&Value> =
         listed["tokens"].as_array().unwrap().iter().map(|token| &token["name"]).collect();
     assert_eq!(names, ["all", "ops", "two"]);
-    let is_stored = |text: &str| {
-        Command::new("grep").args(["-rqF", text]).arg(node.data().join("db")).status().unwrap().success()
-    };
+    let is_stored =
+        |text: &str| Program::new("grep").args(["-rqF", text]).arg(node.data().join("db")).run().is_ok();
     assert!(is_stored("token/ops/") && !is_stored(ops));
 }
 
@@ -93,7 +88,7 @@ fn a_node_that_requires_no_token_enforces_one_that_is_sent() {
     let mut answers = (0..20).map(|_| send(&node, &slow, "GET /v1/kv/users/42/k"));
     assert_eq!(answers.find(|answer| answer.status == 429).unwrap().header("retry-after"), Some("1"));
     assert_eq!(probe(&node, &app), 200);
-    wait_until(PATIENCE, || probe(&node, &slow) == 200, || "the rate stays used up".into());
+    wait_until(|| probe(&node, &slow) == 200, || "the rate stays used up".into());
 
     create(&node, "odd", json!({"prefix": "\nline\u{1b}\u{9b}"}));
     send(&node, &app, &format!("GET /v1/kv/users/%0Aline\u{9b}{app}"));

@@ -1,18 +1,15 @@
 //! The end of a token: on connected nodes, through a cut and a restart, and on nodes in trouble.
 
-use super::setup::{
-    PATIENCE, administer, cluster, create, open, prepare, probe, revoke, send, wait_connected,
-};
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use super::setup::{administer, build, cluster, create, open, probe, revoke, send, settle};
+use meridian_harness::{NodeProcess, Scratch, copy_directory, wait_until};
 use serde_json::json;
 use std::fs;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 const WATCH: &str = "GET /v1/watch/users?prefix=42/";
 
-fn wait_for(node: &NodeProcess, secret: &str, status: u16) {
-    wait_until(PATIENCE, || probe(node, secret) == status, || format!("no {status} at {}", node.name()));
+fn comes_to(node: &NodeProcess, secret: &str, status: u16) {
+    wait_until(|| probe(node, secret) == status, || format!("no {status} at {}", node.name()));
 }
 
 #[test]
@@ -57,7 +54,7 @@ fn a_revocation_wins_over_a_cut_an_old_backup_and_a_full_disk() {
     let [old, kept, spare] = ["app", "kept", "spare"].map(|name| create(&n1, name, json!({})));
     n2.terminate().unwrap();
     let backup = scratch.path().join("backup");
-    assert!(Command::new("cp").arg("-R").arg(n2.data()).arg(&backup).status().unwrap().success());
+    copy_directory(&n2.data(), &backup).unwrap();
     n2.restart().unwrap();
 
     administer(&n2, r#"PUT /v1/dev/links {"cut":["n2"]}"#);
@@ -67,11 +64,11 @@ fn a_revocation_wins_over_a_cut_an_old_backup_and_a_full_disk() {
     let concurrent = create(&n2, "app", json!({}));
     assert_eq!((probe(&n2, &old), probe(&n2, &concurrent)), (401, 200));
     administer(&n2, r#"PUT /v1/dev/links {"cut":[]}"#);
-    wait_for(&n2, &concurrent, 401);
-    wait_connected(&n2);
+    comes_to(&n2, &concurrent, 401);
+    settle(&n2);
     let renewed = create(&n2, "app", json!({}));
     for node in [&n1, &n2, &gateway] {
-        wait_for(node, &renewed, 200);
+        comes_to(node, &renewed, 200);
         assert_eq!((probe(node, &old), probe(node, &concurrent)), (401, 401));
     }
 
@@ -82,7 +79,7 @@ fn a_revocation_wins_over_a_cut_an_old_backup_and_a_full_disk() {
     n2.restart().unwrap();
     assert_eq!([&old, &concurrent, &renewed].map(|secret| probe(&n2, secret)), [401, 401, 200]);
     assert_eq!(send(&n2, &kept, "PUT /v1/kv/users/42/k 1").status, 507);
-    wait_connected(&n2);
+    settle(&n2);
     assert_eq!([revoke(&n1, "app"), revoke(&n2, "spare")], [json!([]), json!([])]);
     assert_eq!((probe(&n2, &renewed), probe(&n1, &spare)), (401, 401));
 
@@ -98,22 +95,22 @@ fn a_node_that_cannot_know_the_tokens_answers_503() {
     let [n1, n2, _gateway] = cluster(&scratch);
     let secret = create(&n1, "app", json!({}));
     administer(&n1, "POST /v1/cluster/members/n2/remove");
-    wait_for(&n2, &secret, 503);
+    comes_to(&n2, &secret, 503);
     assert_eq!(n2.get("/readyz").unwrap().status, 503);
     for (name, is_gateway) in [("g2", "true"), ("n3", "false")] {
-        let mut new = prepare(&scratch, name);
+        let mut new = build(&scratch).prepare_node(name, &[]).unwrap();
         new.add_option("--gateway", is_gateway);
-        new.add_option("--join", &n1.peer().to_string());
+        new.join(&n1);
         n1.freeze().unwrap();
         new.spawn().unwrap();
-        wait_until(PATIENCE, || new.get("/healthz").is_ok(), || new.log());
+        wait_until(|| new.get("/healthz").is_ok(), || new.log());
         assert_eq!(probe(&new, &secret), 503);
         n1.go_on().unwrap();
         let is_accepted = || match probe(&new, &secret) {
             status @ (200 | 503) => status == 200,
             status => panic!("{status} at {name}"),
         };
-        wait_until(PATIENCE, is_accepted, || new.log());
+        wait_until(is_accepted, || new.log());
     }
 }
 
@@ -122,7 +119,7 @@ fn a_revocation_that_only_a_gateway_has_outlives_its_stop() {
     let scratch = Scratch::new("token-gateway");
     let [n1, _n2, mut gateway] = cluster(&scratch);
     let secret = create(&n1, "app", json!({}));
-    wait_for(&gateway, &secret, 200);
+    comes_to(&gateway, &secret, 200);
     administer(&gateway, r#"PUT /v1/dev/links {"cut":["g"]}"#);
     assert_eq!(revoke(&gateway, "app"), json!(["n1", "n2"]));
     assert!(gateway.terminate().unwrap().success());
@@ -130,5 +127,5 @@ fn a_revocation_that_only_a_gateway_has_outlives_its_stop() {
     gateway.restart().unwrap();
     gateway.terminate().unwrap();
     assert!(gateway.log().contains("has left the cluster"), "{}", gateway.log());
-    wait_for(&n1, &secret, 401);
+    comes_to(&n1, &secret, 401);
 }

@@ -1,9 +1,7 @@
 //! Every route with every kind of token, at data nodes and at a gateway.
 
-use super::setup::{
-    PATIENCE, admin_token, administer, cluster, create, open, probe, revoke, send, wait_connected,
-};
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use super::setup::{admin_token, administer, cluster, create, open, probe, revoke, send, settle};
+use meridian_harness::{NodeProcess, Scratch};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -110,9 +108,8 @@ fn nothing_outside_a_token_is_read_written_or_named() {
         if is_spread {
             let epoch = administer(first, "POST /v1/cluster/plan/commit?copies=1").json()["epoch"].as_u64();
             for node in &nodes {
-                let knows = || administer(node, "GET /v1/cluster").json()["epoch"].as_u64() >= epoch;
-                wait_until(PATIENCE, knows, || node.log());
-                wait_connected(node);
+                node.wait_status(|status| status["epoch"].as_u64() >= epoch).unwrap();
+                settle(node);
             }
         }
         for node in &nodes {

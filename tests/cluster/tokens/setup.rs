@@ -1,37 +1,26 @@
 //! Nodes that require tokens, and requests with one.
 
-use meridian_tests::http::{Answer, Client};
-use meridian_tests::process::{NodeProcess, Scratch, wait_until};
+use meridian_harness::http::{Answer, Client};
+use meridian_harness::{Cluster, ClusterBuilder, NodeProcess, Scratch};
 use serde_json::{Value, json};
-use std::fs;
-use std::time::Duration;
-
-/// Maximum time for a condition.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Starts the data nodes n1 and n2 and the gateway g, and waits until all know each other.
 pub(super) fn cluster(scratch: &Scratch) -> [NodeProcess; 3] {
-    let mut nodes = ["n1", "n2", "g"].map(|name| prepare(scratch, name));
-    let first = nodes[0].peer().to_string();
-    nodes[1..].iter_mut().for_each(|node| node.add_option("--join", &first));
-    nodes[2].add_option("--gateway", "true");
-    nodes.iter_mut().for_each(|node| node.restart().expect("it starts"));
-    nodes.iter().for_each(wait_connected);
-    nodes
+    let cluster = build(scratch).nodes(2).gateway("g").start().expect("the nodes start");
+    cluster.nodes.iter().for_each(settle);
+    cluster.nodes.try_into().unwrap_or_else(|_| unreachable!("there are three nodes"))
 }
 
-pub(super) fn prepare(scratch: &Scratch, name: &str) -> NodeProcess {
+pub(super) fn build(scratch: &Scratch) -> ClusterBuilder {
     let options = ["--require-token", "--faults", "--shards=4", "--log-requests", "--log-format=json"];
-    NodeProcess::prepare(name, &scratch.path().join(name), &scratch.path().join("home"), &options)
-        .expect("there are free ports")
+    Cluster::build(scratch.path()).options(&options)
 }
 
 /// Waits until a node is connected to two others, and no shard moves.
-pub(super) fn wait_connected(node: &NodeProcess) {
-    let status = || administer(node, "GET /v1/cluster");
+pub(super) fn settle(node: &NodeProcess) {
     let is_settled =
-        |status: Answer| status.text().matches("\"connected\"").count() == 2 && status.field("moving") == "0";
-    wait_until(PATIENCE, || is_settled(status()), || status().text());
+        |status: &Value| status.to_string().matches("\"connected\"").count() == 2 && status["moving"] == 0;
+    node.wait_status(is_settled).expect("the node settles");
 }
 
 /// Sends a request of the form `METHOD TARGET [BODY]`. An empty secret sends no token. Of a stream
@@ -54,7 +43,7 @@ pub(super) fn send(node: &NodeProcess, secret: &str, request: &str) -> Answer {
 }
 
 pub(super) fn admin_token(node: &NodeProcess) -> String {
-    fs::read_to_string(node.data().join("admin.token")).expect("the node has written it")
+    node.admin_token().expect("the node has written it")
 }
 
 /// Sends a request that must succeed, with the node's `admin.token`.

@@ -1,7 +1,7 @@
 //! The only differences that replies may have: order, times and random picks.
 
 use super::commands::Words;
-use meridian_tests::resp::Frame;
+use meridian_harness::resp::Frame;
 
 /// Maximum difference between two times, in seconds. The servers run a command one after the other.
 const SKEW_MAX: i64 = 120;

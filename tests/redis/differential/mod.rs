@@ -7,10 +7,10 @@ mod commands;
 mod compare;
 mod round;
 
-use crate::setup::spread;
-use meridian_tests::process::Scratch;
-use meridian_tests::redis::{self, RedisServer};
-use meridian_tests::resp::Connection;
+use crate::setup::{spread, start};
+use meridian_harness::Scratch;
+use meridian_harness::redis_server::RedisServer;
+use meridian_harness::resp::Connection;
 use round::Round;
 use std::env;
 use std::net::SocketAddr;
@@ -51,14 +51,14 @@ fn compare(scratch: &Scratch, tested: SocketAddr, divisor: u64, is_spread: bool)
 fn one_node_replies_like_redis() {
     let scratch = Scratch::new("redis-same-node");
     // FLUSHALL visits each shard, and in a script it has a time limit.
-    let cluster = redis::start(&scratch, &["--shards=16"]);
+    let cluster = start(&scratch, &["--shards=16"]);
     compare(&scratch, cluster.nodes[0].redis(), 2, false);
 }
 
 #[test]
 fn a_gateway_replies_like_redis() {
     let scratch = Scratch::new("redis-same-gateway");
-    let cluster = redis::start(&scratch, &["--shards=16", "--shards=16", "--shards=16 --gateway"]);
+    let cluster = start(&scratch, &["--shards=16", "--shards=16", "--shards=16 --gateway"]);
     compare(&scratch, cluster.nodes[2].redis(), 4, false);
 }
 

@@ -3,7 +3,7 @@
 use super::commands::{Generator, Words};
 use super::compare::difference;
 use anyhow::{Context as _, Result, bail};
-use meridian_tests::resp::{Connection, Frame, encode};
+use meridian_harness::resp::{Connection, Frame, encode};
 use rand::RngExt as _;
 use std::net::SocketAddr;
 
