@@ -65,8 +65,10 @@ pub(crate) fn circles(imports: &BTreeMap<String, BTreeSet<String>>) -> BTreeSet<
 
 impl Modules {
     fn read(&mut self, at: &[String], source: Source) {
-        let stem = if at.is_empty() { "lib".into() } else { at.join("/") };
-        let files = [format!("{stem}.rs"), format!("{stem}/mod.rs")];
+        let files = match at.join("/") {
+            stem if stem.is_empty() => ["lib.rs".into(), "main.rs".into()],
+            stem => [format!("{stem}.rs"), format!("{stem}/mod.rs")],
+        };
         let found = files.iter().find_map(|file| Some((file, source(file)?)));
         let (file, text) = found.unwrap_or_else(|| panic!("there is none of {files:?}"));
         self.add(at, file, text.parse().expect("the file is Rust"), source);

@@ -4,6 +4,7 @@
 //! This is one file because the rules are short and share the code that reads files.
 
 mod imports;
+mod processes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -76,7 +77,7 @@ fn a_module_of_core_uses_only_modules_above_it() {
 #[test]
 fn no_files_import_each_other_in_a_circle() {
     let mut circles = Vec::new();
-    for under in ["server/cli/src", "server/core/src", "server/src", "client/src", "client/api/src"] {
+    for under in CRATES.into_iter().filter(|under| !under.starts_with("tests")) {
         let mut imports = imports::imports(&|file| fs::read_to_string(root().join(under).join(file)).ok());
         assert!(imports.values().flatten().count() > 1, "the imports of {under} were found");
         // Core spreads the methods of `Node`, `Replica` and others over the files of a folder.
