@@ -1,7 +1,7 @@
 //! The usual requests for a key take a shortcut around the HTTP library, with the same answers.
 
-use meridian_tests::http::{Answer, Client};
-use meridian_tests::process::{NodeProcess, Scratch};
+use meridian_harness::http::{Answer, Client};
+use meridian_harness::{NodeProcess, Scratch};
 
 /// A header that changes nothing here, and that the shortcut does not know.
 const DETOUR: (&str, &str) = ("via", "1.1 test");

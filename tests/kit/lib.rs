@@ -13,7 +13,6 @@
 //! - [`storage_suite`]: the conformance tests for storages;
 //! - [`decoders`]: the decoders of core, as targets for fuzzing;
 //! - [`mod@bench`]: one node process with a connection, for tests of single requests;
-//! - [`redis`]: nodes that serve the Redis protocol, and a real Redis;
 //! - [`browser`]: Chromium without a window;
 //! - [`transcript`]: requests that all nodes must answer alike;
 //! - [`manual`]: the generated parts of the pages in `docs`;
@@ -35,9 +34,8 @@ pub mod sim;
 pub mod decoders;
 pub mod released;
 pub mod bench;
-pub mod redis;
 pub mod browser;
 pub mod transcript;
 pub mod manual;
 
-pub use meridian_harness::{checker, cluster, history, http, links, process, resp, workload};
+pub use meridian_harness::{checker, history, workload};

@@ -1,9 +1,9 @@
 //! A fixed series of requests of every kind. The answers must be the same at every node, whichever
 //! nodes hold the keys and whichever release they run.
 
-use crate::http::{Answer, Client};
-use crate::process::NodeProcess;
 use anyhow::Result;
+use meridian_harness::NodeProcess;
+use meridian_harness::http::{Answer, Client};
 use serde_json::{Value as Json, json};
 
 /// Headers whose values are compared.

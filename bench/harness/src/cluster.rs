@@ -337,29 +337,3 @@ impl Cluster {
         self.nodes[index].wait_connected(0)
     }
 }
-
-// -- old entry points ----------------------------------------------------------------------------
-
-impl Cluster {
-    /// Returns a cluster of these nodes.
-    pub fn of(nodes: Vec<NodeProcess>) -> Cluster {
-        Cluster { nodes, links: None, builder: ClusterBuilder::default() }
-    }
-
-    /// Starts prepared nodes that reach each other at these addresses.
-    ///
-    /// # Errors
-    /// If a node does not become ready.
-    pub fn join(mut nodes: Vec<NodeProcess>, addresses: &[SocketAddr]) -> Result<Cluster> {
-        for (index, node) in nodes.iter_mut().enumerate() {
-            for (_, peer) in addresses.iter().enumerate().filter(|(other, _)| *other != index) {
-                node.add_option("--join", &peer.to_string());
-            }
-            node.spawn()?;
-        }
-        nodes.iter_mut().try_for_each(NodeProcess::wait_ready)?;
-        let cluster = Cluster::of(nodes);
-        cluster.wait_converged()?;
-        Ok(cluster)
-    }
-}

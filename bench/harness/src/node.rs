@@ -43,10 +43,12 @@ impl NodeProcess {
     }
 
     /// Returns a node that is not started yet. Nodes with the same `home` can form a cluster.
-    ///
-    /// # Errors
-    /// If there is no free port, or the directory cannot be created.
-    pub fn prepare(name: &str, directory: &Path, home: &Path, options: &[&str]) -> Result<NodeProcess> {
+    pub(crate) fn prepare(
+        name: &str,
+        directory: &Path,
+        home: &Path,
+        options: &[&str],
+    ) -> Result<NodeProcess> {
         fs::create_dir_all(directory)?;
         Ok(NodeProcess {
             name: name.into(),

@@ -1,6 +1,6 @@
 //! A running program: its output, its signals and its end.
 
-use crate::wait::{Deadline, PATIENCE};
+use crate::wait::{Deadline, PATIENCE, wait_until};
 use anyhow::{Context as _, Result, anyhow, bail};
 use rustix::process::{self as system, Pid, Resource, Rlimit, WaitId, WaitIdOptions};
 use std::fs;
@@ -125,7 +125,7 @@ impl Process {
     /// After [`PATIENCE`].
     #[track_caller]
     pub fn wait_for_log(&self, text: &str) {
-        crate::wait::wait_until(|| self.log().contains(text), || format!("no {text:?} in {}", self.log()));
+        wait_until(|| self.log().contains(text), || format!("no {text:?} in {}", self.log()));
     }
 
     /// Sends a signal.
@@ -282,23 +282,4 @@ pub fn raise_file_limit() -> Result<()> {
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
-}
-
-// -- old entry points ----------------------------------------------------------------------------
-
-pub use crate::wait::wait_within as wait_until;
-pub use crate::{NodeProcess, Scratch, binary};
-
-/// Binds [`crate::ports::unused`].
-///
-/// # Errors
-/// If no port is free.
-pub fn bind_unused<T>(bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
-    bind(crate::ports::unused().map_err(io::Error::other)?)
-}
-
-/// Returns true if a process is suspended.
-pub fn is_suspended(child: &Child) -> Result<bool> {
-    let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    Ok(system::waitid(WaitId::Pid(Pid::from_child(child)), options)?.is_some())
 }
