@@ -39,15 +39,17 @@ impl Node {
     /// Decides who pulls what a peer has reported.
     pub(super) fn assign_catch_up(&mut self, now: Now, peer: NodeId, shard: ShardId) {
         let is_new = !self.catch_up.left.contains_key(&shard);
-        if !(is_new && self.other_region(peer).is_some() && self.is_far_behind(peer, shard)) {
+        if !(is_new && self.membership.other_region(peer).is_some() && self.is_far_behind(peer, shard)) {
             return;
         }
-        let Some(own) = self.members.as_ref().map(|members| members.own) else { return };
+        let Some(own) = self.membership.members().map(|members| members.own) else { return };
         let states = &self.shards[shard].peers;
         let can_pull = |node: &NodeId| {
-            self.is_in_own_region(*node) && !states.get(node).is_some_and(PeerState::is_out_of_service)
+            self.membership.is_in_own_region(*node)
+                && !states.get(node).is_some_and(PeerState::is_out_of_service)
         };
-        let neighbours: Vec<NodeId> = self.connected_holders(shard).into_iter().filter(can_pull).collect();
+        let neighbours: Vec<NodeId> =
+            self.membership.connected_holders(shard).into_iter().filter(can_pull).collect();
         let rank = neighbours.partition_point(|node| *node < own);
         let is_own = usize::from(shard.0) % (neighbours.len() + 1) == rank;
         if !is_own || neighbours.iter().any(|node| self.is_far_behind(*node, shard)) {
@@ -57,7 +59,7 @@ impl Node {
 
     /// Takes note that a pull has brought deltas.
     pub(super) fn note_caught_up(&mut self, now: Now, from: NodeId, shard: ShardId) {
-        if self.catch_up.left.contains_key(&shard) && self.is_in_own_region(from) {
+        if self.catch_up.left.contains_key(&shard) && self.membership.is_in_own_region(from) {
             self.catch_up.brought_ms = now.mono_ms;
         }
     }
@@ -72,7 +74,7 @@ impl Node {
     /// True if a connected peer has reported many deltas that are lacking here.
     fn is_far_behind(&self, peer: NodeId, shard: ShardId) -> bool {
         let state = &self.shards[shard];
-        let reported = state.peers.get(&peer).filter(|_| self.pulls.is_up(peer));
+        let reported = state.peers.get(&peer).filter(|_| self.membership.is_connected(peer));
         reported.is_some_and(|reported| state.replica.lacking(&reported.vector) >= LACKING_MIN)
     }
 }

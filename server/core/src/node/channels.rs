@@ -95,7 +95,7 @@ impl Node {
     pub fn publish(&mut self, now: Now, channel: Vec<u8>, payload: Vec<u8>, to: Vec<NodeId>) {
         self.stepped_ms = now.mono_ms;
         let publication = Publication { channel: channel.into(), payload: payload.into() };
-        let is_reachable = |peer: &NodeId| self.pulls.is_up(*peer);
+        let is_reachable = |peer: &NodeId| self.membership.is_connected(*peer);
         let to = to.into_iter().filter(is_reachable).collect();
         self.channels.outgoing.push((publication, to));
     }
@@ -182,7 +182,8 @@ impl Node {
             received.clear();
         }
         received.insert(id.origin, id.seq);
-        let asked = home.filter(|home| *home != from && !hold.after.is_empty() && self.pulls.is_up(*home));
+        let asked = home
+            .filter(|home| *home != from && !hold.after.is_empty() && self.membership.is_connected(*home));
         if let Some(home) = asked {
             self.send_to_channels(home, ChannelMessage::Await { id, after: hold.after.clone() });
         }

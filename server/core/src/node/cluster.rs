@@ -1,7 +1,7 @@
 //! The node's side of the coordinator: the map names the members.
 
 use super::{Members, Node, Output};
-use crate::coordinator::{ClusterMap, Coordinator, Lineage};
+use crate::coordinator::{ClusterMap, Coordinator};
 use crate::id::NodeId;
 use crate::message::Message;
 use alloc::boxed::Box;
@@ -9,70 +9,54 @@ use alloc::boxed::Box;
 impl Node {
     /// Returns the newest cluster map; `None` if the shell names the members.
     pub fn map(&self) -> Option<&ClusterMap> {
-        self.coordinator.as_ref().map(Coordinator::map)
+        self.membership.map()
     }
 
     /// Returns the leader of the coordinator, if this node is a voter and has heard it.
     pub fn leader(&self) -> Option<NodeId> {
-        self.coordinator.as_ref().and_then(Coordinator::leader)
+        self.membership.coordinator().and_then(Coordinator::leader)
     }
 
     /// Returns the connected peers in other clusters that do not become one with this cluster,
     /// because operators have changed the members of both. A recovery on one side decides.
     pub fn rivals(&self) -> impl Iterator<Item = NodeId> {
-        self.coordinator.iter().flat_map(Coordinator::rivals)
+        self.membership.coordinator().into_iter().flat_map(Coordinator::rivals)
     }
 
     /// True once this run has come to a cluster that lists this data node with another disk. The
     /// shell must record that before it writes the turn's batch, and refuse clients until a
     /// [bootstrap](crate::bootstrap) has ended.
     pub fn has_lost_disk(&self) -> bool {
-        self.coordinator.as_ref().is_some_and(Coordinator::has_lost_disk)
+        self.membership.coordinator().is_some_and(Coordinator::has_lost_disk)
     }
 
     /// Returns the term in which this node leads the coordinator, if it does.
     pub fn leads(&self) -> Option<u64> {
-        self.coordinator.as_ref().and_then(Coordinator::leads)
+        self.membership.coordinator().and_then(Coordinator::leads)
     }
 
     /// False if this node was removed from its cluster. It then keeps its data and hands it over,
     /// but its shell must refuse clients. A node that waits for its admission counts as a member,
     /// because no request waits for the coordinator.
     pub fn is_member(&self) -> bool {
-        self.config.coordinator.as_ref().is_none_or(|own| !self.is_removed(own.node))
+        self.membership.is_member()
     }
 
     /// True if this node is or was removed, or comes from another cluster, and lacks something that
     /// the cluster has acknowledged meanwhile. Its shell should pass requests of clients on.
     pub fn is_returning(&self) -> bool {
-        self.coordinator.as_ref().is_some_and(Coordinator::is_returning)
-    }
-
-    /// True if the map lists this node with its disk. Until then the others do not count its
-    /// replicas, and an old disk may name holders that are none any more.
-    pub(super) fn is_admitted(&self) -> bool {
-        self.coordinator.as_ref().is_none_or(Coordinator::is_admitted)
-    }
-
-    /// True if a node was removed from the cluster.
-    pub(super) fn is_removed(&self, node: NodeId) -> bool {
-        self.map().is_some_and(|map| map.removed.contains_key(&node))
+        self.membership.coordinator().is_some_and(Coordinator::is_returning)
     }
 
     /// Runs an action of the coordinator, if the node has one. A new map counts at once: a later
     /// input of this turn may ask who holds a shard.
     pub(super) fn coordinate(&mut self, act: impl FnOnce(&mut Coordinator)) {
-        let before = self.map_version();
-        let Some(coordinator) = &mut self.coordinator else { return };
+        let before = self.membership.map_version();
+        let Some(coordinator) = self.membership.coordinator_mut() else { return };
         act(coordinator);
-        if self.map_version() != before {
+        if self.membership.map_version() != before {
             self.use_map();
         }
-    }
-
-    /// Returns a value that changes with each new map.
-    pub(super) fn map_version(&self) -> Option<(Lineage, u64)> {
-        self.map().map(|map| (map.lineage, map.epoch))
     }
 
     /// Takes the other members from the map.
@@ -84,7 +68,7 @@ impl Node {
 
     /// Adds what the coordinator has decided to the turn.
     pub(super) fn end_coordination(&mut self) {
-        let Some(coordinator) = &mut self.coordinator else { return };
+        let Some(coordinator) = self.membership.coordinator_mut() else { return };
         let effects = coordinator.end_turn(&mut self.turn.batch);
         let outputs = &mut self.turn.outputs;
         if effects.has_new_map {

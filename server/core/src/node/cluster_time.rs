@@ -100,18 +100,18 @@ impl Node {
     /// Updates the cluster time. Each step does so too.
     pub fn agree_on_time(&mut self, now: Now) {
         let own = lead(now, now.wall_ms);
-        let has_peers = self.pulls.peers().next().is_some();
-        let is_alone = self.members.as_ref().is_none_or(|members| members.others.is_empty() && !has_peers);
+        let has_peers = self.membership.connected().next().is_some();
+        let is_alone =
+            self.membership.members().is_none_or(|members| members.others.is_empty() && !has_peers);
         let clock = &mut self.cluster_clock;
         if is_alone {
             return clock.follow(TimeSource::Alone, own);
         }
         // A new node does not know the members yet.
-        let members = self.members.as_ref().filter(|members| !members.others.is_empty());
-        let majority = members.and_then(|members| {
-            let voters = members.others.iter().filter(|(_, role)| **role == Role::Data);
-            let votes = voters.map(|(peer, _)| clock.leads.get(peer).copied());
-            let votes = votes.chain((self.config.role == Role::Data).then_some(Some(own)));
+        let members = self.membership.members().filter(|members| !members.others.is_empty());
+        let majority = members.and_then(|_| {
+            let votes = self.membership.data_nodes().map(|peer| clock.leads.get(&peer).copied());
+            let votes = votes.chain((self.membership.role() == Role::Data).then_some(Some(own)));
             agreed(votes.clone().flatten().collect(), votes.count())
         });
         match majority {

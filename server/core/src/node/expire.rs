@@ -18,7 +18,7 @@ use super::cluster_time::AGREEMENT_MS;
 use super::condition::Condition;
 use super::level::Level;
 use super::purge_round::{PurgePhase, PurgeRound};
-use super::{Node, Now, Role, Step};
+use super::{Node, Now, Step};
 use crate::expiry::ClusterTime;
 use crate::id::{NodeId, ShardId};
 use crate::planted::Bug;
@@ -51,7 +51,7 @@ impl Node {
 
     /// Returns the round that is due, if it is this node's turn and enough holders can answer.
     fn next_round(&mut self, now: Now, shard: ShardId) -> Option<PurgeRound> {
-        let wait_ms = self.config.expire_wait_ms.saturating_mul(self.holders_before(shard) as u64);
+        let wait_ms = self.config.expire_wait_ms.saturating_mul(self.membership.holders_before(shard) as u64);
         let time = self.purge_time(now, shard)?.before(AGREEMENT_MS.unsigned_abs()).before(wait_ms);
         let overdue = time.before(self.config.expiry_grace_ms);
         let state = &mut self.shards[shard];
@@ -65,9 +65,10 @@ impl Node {
                 .can_ask(shard, Level::Quorum)
                 .then(|| PurgeRound::new(Level::Quorum, overdue, false));
         }
-        let takes_leftovers = since_ms.is_some_and(|since_ms| {
-            now.mono_ms.saturating_sub(since_ms) >= COLLECT_MS.saturating_add(wait_ms)
-        }) && self.other_data_nodes(shard).all(|node| self.pulls.is_up(node));
+        let collect_ms = COLLECT_MS.saturating_add(wait_ms);
+        let takes_leftovers = since_ms
+            .is_some_and(|since_ms| now.mono_ms.saturating_sub(since_ms) >= collect_ms)
+            && self.membership.other_data_nodes(shard).all(|node| self.membership.is_connected(node));
         let is_due = (has_expired || takes_leftovers) && self.can_ask(shard, Level::All);
         is_due.then(|| PurgeRound::new(Level::All, time, takes_leftovers))
     }
@@ -76,12 +77,15 @@ impl Node {
     /// the connected data nodes. `None` if one of these is unknown, or if they are no majority.
     fn purge_time(&self, now: Now, shard: ShardId) -> Option<ClusterTime> {
         self.agreed_time(now).or_else(|| {
-            let mut peers = self.connected_holders(shard);
+            let mut peers = self.membership.connected_holders(shard);
             // A round needs a majority of the holders, but these may be few, and all be wrong.
-            if self.placed(shard).is_some() {
-                peers.extend(self.other_data_nodes(shard).filter(|node| self.pulls.is_up(*node)));
-                let others = self.members.as_ref()?.others.values().filter(|role| **role == Role::Data);
-                if 2 * peers.len() < others.count() {
+            if self.membership.placed(shard).is_some() {
+                peers.extend(
+                    self.membership
+                        .other_data_nodes(shard)
+                        .filter(|node| self.membership.is_connected(*node)),
+                );
+                if 2 * peers.len() < self.membership.data_nodes().count() {
                     return None;
                 }
             }
@@ -90,34 +94,21 @@ impl Node {
         })
     }
 
-    /// Returns the number of connected holders with a lower id than this node.
-    pub(super) fn holders_before(&self, shard: ShardId) -> usize {
-        let Some(own) = self.config.coordinator.as_ref().map(|own| own.node) else { return 0 };
-        self.connected_holders(shard).into_iter().filter(|peer| *peer < own).count()
-    }
-
     /// True if this node holds a shard, and enough holders are connected for a round.
     fn can_ask(&self, shard: ShardId, level: Level) -> bool {
         let Some(holders) = self.holders(shard) else { return false };
         if !self.holds(shard) || !self.is_member() || self.shards[shard].replica.is_out_of_service() {
             return false;
         }
-        let connected = self.connected_holders(shard);
+        let connected = self.membership.connected_holders(shard);
         // A peer that is no member may belong to the cluster that this node has yet to learn of.
         let knows_holders = connected.iter().all(|peer| holders.contains(peer));
         // A former holder may have an extension that it has not handed over.
-        let is_handed_over = self.other_data_nodes(shard).all(|node| self.has_no_copy(node, shard));
+        let is_handed_over =
+            self.membership.other_data_nodes(shard).all(|node| self.has_no_copy(node, shard));
         let are_enough = self.are_enough(shard, &connected.into_iter().collect(), level);
         are_enough && knows_holders && (is_handed_over || level == Level::Quorum)
             || self.config.planted.has(Bug::PurgeWithoutAsking)
-    }
-
-    /// Iterates over the data nodes that do not hold a shard.
-    fn other_data_nodes(&self, shard: ShardId) -> impl Iterator<Item = NodeId> {
-        let others = self.members.iter().flat_map(|members| &members.others);
-        others
-            .filter(move |(node, role)| **role == Role::Data && !self.peer_holds(**node, shard))
-            .map(|(node, _)| *node)
     }
 
     /// True if a node had nothing of a shard when it reported last.
@@ -144,7 +135,7 @@ impl Node {
             self.end_purge(shard);
         } else if phase != PurgePhase::Listed {
             self.poll_shard(now.mono_ms, shard);
-        } else if !round.list.has_slots() || self.other_data_nodes(shard).all(has_reported) {
+        } else if !round.list.has_slots() || self.membership.other_data_nodes(shard).all(has_reported) {
             self.advance_purge(shard);
         }
     }
@@ -175,7 +166,7 @@ impl Node {
     /// has answered.
     pub(super) fn end_purges_with(&mut self, peer: NodeId) {
         for shard in self.config.shards.shards() {
-            if self.shards[shard].purges.round.is_some() && self.peer_holds(peer, shard) {
+            if self.shards[shard].purges.round.is_some() && self.membership.peer_holds(peer, shard) {
                 self.end_purge(shard);
             }
         }

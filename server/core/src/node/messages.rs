@@ -41,7 +41,7 @@ impl Node {
     }
 
     fn room_for(&self, shard: ShardId) -> Room {
-        self.room.for_shard(shard == self.config.shards.system(), self.moves_here(shard))
+        self.room.for_shard(shard == self.config.shards.system(), self.membership.moves_here(shard))
     }
 
     /// Drops the deltas of a peer for which there is no room. Returns true if there were any.
@@ -85,8 +85,11 @@ impl Node {
         if let Message::Relay { shard, deltas } = &message {
             self.pass_on(from, *shard, deltas);
         }
-        let Some(shard) = message.shard().filter(|shard| self.has_copy(*shard)) else { return Ok(()) };
-        if self.is_removed(from) && self.config.planted.has(Bug::RemovedIgnored) {
+        let Some(shard) = message.shard().filter(|shard| self.shards.has_copy(*shard, &self.membership))
+        else {
+            return Ok(());
+        };
+        if self.membership.is_removed(from) && self.config.planted.has(Bug::RemovedIgnored) {
             return Ok(());
         }
         self.on_shard(shard, |node| match message {

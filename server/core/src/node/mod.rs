@@ -16,6 +16,8 @@
 
 mod config;
 mod stored;
+mod members;
+mod membership;
 mod freshness;
 mod condition;
 mod operation;
@@ -32,7 +34,6 @@ mod waits;
 mod region;
 mod cluster;
 mod strong;
-mod members;
 mod moves;
 mod standing;
 mod cluster_time;
@@ -51,7 +52,6 @@ mod requests;
 mod batch;
 mod transaction;
 
-use crate::coordinator::Coordinator;
 use crate::delta::Delta;
 use crate::hlc::Clock;
 use crate::id::{NodeId, OriginId, ShardId};
@@ -78,6 +78,7 @@ pub use config::Config;
 pub use freshness::{Freshness, PeerFreshness};
 pub use level::Level;
 pub use members::Members;
+use membership::Membership;
 pub use operation::{Operation, Reply, Request};
 use polls::Polls;
 use pulls::Pulls;
@@ -106,8 +107,7 @@ pub struct Node {
     applied: u64,
     /// The same number as the disk has it.
     applied_written: u64,
-    /// The cluster map and this node's part in elections; `None` if the shell names the members.
-    coordinator: Option<Coordinator>,
+    membership: Membership,
     /// This node's part in the strong store, if it has a coordinator.
     strong: Option<Strong>,
     cluster_clock: ClusterClock,
@@ -115,8 +115,6 @@ pub struct Node {
     default_ttls: DefaultTtls,
     key_window: KeyWindow,
     versions: Versions,
-    /// The members of the cluster; `None` until they are known.
-    members: Option<Members>,
     catch_up: CatchUp,
     pulls: Pulls,
     polls: Polls,
@@ -170,6 +168,7 @@ impl Node {
         let common = ReplicaConfig { seed, removal_rows_max, origins_listed, planted };
         let open = |(shard, found)| Shard::new(Replica::open(shard, origin, common, found));
         let shards = Shards(config.shards.shards().zip(loaded).map(open).collect());
+        let membership = Membership::new(&config, coordinator);
         let mut node = Node {
             config,
             origin,
@@ -180,13 +179,12 @@ impl Node {
             jobs: JobQueue::default(),
             applied,
             applied_written,
-            coordinator,
+            membership,
             strong,
             cluster_clock: ClusterClock::default(),
             default_ttls: DefaultTtls::default(),
             key_window: KeyWindow::new(rows::get_floor(disk)?),
             versions,
-            members: None,
             catch_up: CatchUp::default(),
             pulls: Pulls::default(),
             polls: Polls::default(),
@@ -208,7 +206,7 @@ impl Node {
             node.update_jobs(shard);
         }
         node.use_map();
-        node.versions.begin(node.coordinator.as_ref().map(Coordinator::map));
+        node.versions.begin(node.membership.map());
         Ok(node)
     }
 
@@ -261,14 +259,15 @@ impl Node {
             Input::PeerDown(peer) => {
                 self.coordinate(|coordinator| coordinator.peer_down(peer));
                 self.tell_strong(step, |strong, step| strong.set_connected(step, peer, false))?;
+                self.membership.set_connected(peer, false);
                 self.pulls.down(peer);
                 self.channels.forget(peer);
                 self.versions.peer_down(peer);
                 self.end_repairs_with(step, peer)?;
             }
-            Input::Joined => self.versions.joined(self.coordinator.as_ref().map(Coordinator::map)),
+            Input::Joined => self.versions.joined(self.membership.map()),
             Input::Tick => self.tick(step)?,
-            Input::Members(members) if self.coordinator.is_none() => self.set_members(members),
+            Input::Members(members) if self.membership.coordinator().is_none() => self.set_members(members),
             Input::Members(_) => {}
             Input::Work => {
                 self.strong_work(step)?;
@@ -303,9 +302,7 @@ impl Node {
             }
             Message::Report(report) => self.reported(step, from, report)?,
             Message::Channel(message) => self.channel_message(step.now, from, *message),
-            Message::Version(notice) => {
-                self.versions.hear(self.coordinator.as_ref().map(Coordinator::map), from, notice);
-            }
+            Message::Version(notice) => self.versions.hear(self.membership.map(), from, notice),
             message => self.message(step, from, message)?,
         }
         Ok(())
@@ -316,8 +313,8 @@ impl Node {
         let now = step.now;
         self.decide_with(step, |coordinator| coordinator.tick(now.mono_ms))?;
         self.tell_strong(step, |strong, _| strong.tick(now.mono_ms))?;
-        self.versions.tick(self.coordinator.as_ref().map(Coordinator::map), now.mono_ms);
-        if let Some(leader) = self.coordinator.as_ref().filter(|own| own.leads().is_some()) {
+        self.versions.tick(self.membership.map(), now.mono_ms);
+        if let Some(leader) = self.membership.coordinator().filter(|own| own.leads().is_some()) {
             self.versions.lead(leader.map(), self.latest_key_ms(now));
         }
         self.poll_due(now)?;

@@ -13,7 +13,6 @@
 //!   of an earlier one.
 
 use super::{Node, Now};
-use crate::coordinator::Coordinator;
 use crate::id::{OriginId, ShardId};
 use crate::message::Message;
 use crate::planted::Bug;
@@ -28,7 +27,7 @@ impl Node {
     /// Returns the shards that this node has begun to hold, and of which it does not have
     /// everything yet.
     pub fn new_copies(&self) -> &BTreeSet<ShardId> {
-        self.coordinator.as_ref().map_or(const { &BTreeSet::new() }, Coordinator::new_copies)
+        self.membership.new_copies()
     }
 
     /// True if a message asks for data of a shard that moves, or brings such data here.
@@ -36,14 +35,10 @@ impl Node {
         match message {
             Message::Pull { bytes_max, .. } => *bytes_max < self.config.pull_bytes_max as u64,
             Message::Missing { shard, .. } | Message::Answer { shard, .. } => {
-                self.shards.get(*shard).is_some() && self.moves_here(*shard)
+                self.shards.get(*shard).is_some() && self.membership.moves_here(*shard)
             }
             _ => false,
         }
-    }
-
-    pub(super) fn is_new_copy(&self, shard: ShardId) -> bool {
-        self.new_copies().contains(&shard)
     }
 
     /// Tells the coordinator which of the shards that move here are complete, and asks the holders
@@ -52,7 +47,8 @@ impl Node {
         let is_over = |shard: &ShardId| !self.holds(*shard) || self.is_complete(*shard);
         let over: Vec<ShardId> = self.new_copies().iter().copied().filter(is_over).collect();
         self.coordinate(|coordinator| over.into_iter().for_each(|shard| coordinator.end_new_copy(shard)));
-        let is_filled = |shard: &ShardId| self.is_awaited(*shard) && self.is_complete_in_region(*shard);
+        let is_filled =
+            |shard: &ShardId| self.membership.is_awaited(*shard) && self.is_complete_in_region(*shard);
         let filled: BTreeSet<ShardId> = self.config.shards.shards().filter(is_filled).collect();
         self.coordinate(|coordinator| coordinator.set_filled(filled));
         let is_former = |shard: &ShardId| {
@@ -63,9 +59,9 @@ impl Node {
             // stopped.
             let is_removed = !self.is_member() && state.unconfirmed > 0;
             let is_former = !self.holds(*shard) || is_removed;
-            is_former && self.has_copy(*shard) && is_whole
+            is_former && self.shards.has_copy(*shard, &self.membership) && is_whole
         };
-        let is_known = self.members.is_some();
+        let is_known = self.membership.members().is_some();
         let former: Vec<ShardId> =
             self.config.shards.shards().filter(|shard| is_known && is_former(shard)).collect();
         former.into_iter().for_each(|shard| self.ask_holders(now, shard));

@@ -16,7 +16,7 @@
 use super::freshness::{Freshness, PeerFreshness};
 use super::shard::{PeerState, Shard};
 use super::window::Window;
-use super::{Node, Now, Output, Role, Step};
+use super::{Node, Now, Output, Step};
 use crate::id::{NodeId, ShardId};
 use crate::idempotency::KeyTimes;
 use crate::merkle::{self, Tree};
@@ -103,6 +103,7 @@ impl Polls {
 impl Node {
     /// Polls a peer that has connected. What it reported before may be of a disk that it has lost.
     pub(super) fn peer_up(&mut self, now: Now, peer: NodeId) {
+        self.membership.set_connected(peer, true);
         self.pulls.up(peer);
         for shard in &mut self.shards.0 {
             shard.peers.remove(&peer);
@@ -123,7 +124,7 @@ impl Node {
         if now.mono_ms < self.polls.due_ms {
             return Ok(());
         }
-        let peers: Vec<NodeId> = self.pulls.peers().collect();
+        let peers: Vec<NodeId> = self.membership.connected().collect();
         let rate = (peers.len() as u64).div_ceil(PEERS_AT_FULL_RATE).max(1);
         self.polls.due_ms = now.mono_ms + self.config.poll_ms * rate;
         self.roots_due(now);
@@ -150,7 +151,8 @@ impl Node {
     /// When it is time, lets the replicas that have changed since the last time be reported again,
     /// with their roots.
     fn roots_due(&mut self, now: Now) {
-        let has_other_regions = || self.polls.peers.keys().any(|peer| self.other_region(*peer).is_some());
+        let has_other_regions =
+            || self.polls.peers.keys().any(|peer| self.membership.other_region(*peer).is_some());
         if now.mono_ms < self.polls.roots_due_ms || !has_other_regions() {
             return;
         }
@@ -209,21 +211,22 @@ impl Node {
             let is_reported = |shard: &ShardId| {
                 // A faulty peer may ask for a shard that does not exist.
                 let is_wanted = || match since {
-                    Some(_) => self.role_of(to).holds(*shard, self.config.shards),
+                    Some(_) => self.membership.role_of(to).holds(*shard, self.config.shards),
                     None => self.is_complete(*shard),
                 };
                 // Purges wait for the news that a former holder has deleted its copy.
                 let is_gone = || since.is_some() && !self.shards[*shard].replica.is_leaving();
-                (self.has_copy(*shard) || is_gone()) && is_wanted()
+                (self.shards.has_copy(*shard, &self.membership) || is_gone()) && is_wanted()
             };
-            let has_roots =
-                self.other_region(to).is_none() || since.is_some_and(|since| since < self.polls.rooted);
+            let has_roots = self.membership.other_region(to).is_none()
+                || since.is_some_and(|since| since < self.polls.rooted);
             let replicas = shards
                 .into_iter()
                 .filter(is_reported)
                 .map(|shard| self.report(shard, to, has_roots))
                 .collect();
-            let (changes, epoch, is_intact) = (self.polls.changes, self.epoch(), self.is_intact());
+            let (changes, epoch, is_intact) =
+                (self.polls.changes, self.membership.epoch(), self.membership.is_intact());
             let key_times = self.key_times();
             let report = Report { id, since, changes, wall_ms, epoch, is_intact, key_times, replicas };
             self.turn.outputs.push(Output::Send { to, message: Message::Report(report) });
@@ -258,7 +261,7 @@ impl Node {
     /// from one that is out of service.
     fn report(&self, shard: ShardId, to: NodeId, has_root: bool) -> ReplicaReport {
         let replica = &self.shards[shard].replica;
-        let holders_since = self.holders_since(shard);
+        let holders_since = self.membership.holders_since(shard);
         if replica.is_out_of_service() {
             return ReplicaReport { shard, vector: VersionVector::default(), root: None, holders_since };
         }
@@ -274,10 +277,10 @@ impl Node {
         from: NodeId,
         mut report: Report,
     ) -> Result<(), StorageError> {
-        let is_ignored = self.is_removed(from) && self.config.planted.has(Bug::RemovedIgnored);
+        let is_ignored = self.membership.is_removed(from) && self.config.planted.has(Bug::RemovedIgnored);
         let Some(polled) = self.polls.peers.get_mut(&from) else { return Ok(()) };
         let is_of_connection = report.id.run == self.origin && report.id.number >= polled.first;
-        if !is_of_connection || is_ignored || !self.pulls.is_up(from) {
+        if !is_of_connection || is_ignored || !self.membership.is_connected(from) {
             return Ok(());
         }
         polled.is_intact = report.is_intact;
@@ -402,21 +405,15 @@ impl Node {
     /// Returns the age of this node's data.
     pub fn freshness(&self) -> Freshness {
         let Polls { peers, unconfirmed, .. } = &self.polls;
-        let others = self.members.iter().flat_map(|members| &members.others);
-        let data = others.filter(|(_, role)| **role == Role::Data);
         let freshness =
             |node: &NodeId| peers.get(node).map(|peer| peer.freshness.clone()).unwrap_or_default();
-        let peers = data.map(|(node, _)| (*node, freshness(node))).collect();
+        let peers = self.membership.data_nodes().map(|node| (node, freshness(&node))).collect();
         Freshness { peers, unconfirmed: *unconfirmed, is_returning: self.is_returning() }
     }
 
     /// Forgets nodes that are neither members nor connected.
     pub(super) fn forget_polled(&mut self) {
-        let Node { polls, pulls, members, .. } = self;
-        let is_known = |peer: &NodeId| {
-            pulls.is_up(*peer) || members.as_ref().is_some_and(|members| members.others.contains_key(peer))
-        };
-        polls.peers.retain(|peer, _| is_known(peer));
-        polls.has_news = true;
+        self.polls.peers.retain(|peer, _| self.membership.knows(*peer));
+        self.polls.has_news = true;
     }
 }

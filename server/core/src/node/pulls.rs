@@ -118,16 +118,6 @@ impl Pulls {
         }
     }
 
-    /// True if the peer is connected.
-    pub(super) fn is_up(&self, peer: NodeId) -> bool {
-        self.peers.contains_key(&peer)
-    }
-
-    /// Returns the connected peers, ascending.
-    pub(super) fn peers(&self) -> impl Iterator<Item = NodeId> {
-        self.peers.keys().copied()
-    }
-
     /// Keeps what a peer has of a shard, to be pulled when it is due and still lacking. If nothing
     /// of it is lacking, it is dropped.
     fn offer(&mut self, peer: NodeId, shard: ShardId, vector: VersionVector, is_lacking: bool, due_ms: u64) {
@@ -398,7 +388,7 @@ impl Node {
     ) {
         let bytes: usize = deltas.iter().map(|delta| delta.size()).sum();
         self.pulls.arrived(from, pull, bytes, now.mono_ms, self.polls.round_trip_ms_min(from));
-        let moves = self.moves_here(pull.1);
+        let moves = self.membership.moves_here(pull.1);
         // The pull was counted as if the answer had the maximum size.
         let (counted, bytes_per_s) = (self.config.pulled_bytes_max(moves), self.config.bytes_per_s(moves));
         self.repairs.refund(counted.saturating_sub(bytes) as u64, bytes_per_s);
@@ -416,7 +406,7 @@ impl Node {
         number: u64,
         brought: Option<bool>,
     ) {
-        let moves = self.moves_here(shard);
+        let moves = self.membership.moves_here(shard);
         self.pulls.answered(from, (number, shard), brought, moves, now.mono_ms, self.config.pull_retry_ms);
         let replica = &self.shards[shard].replica;
         self.pulls.settle(from, shard, |vector| replica.lacks(vector));
@@ -430,7 +420,7 @@ impl Node {
     }
 
     fn pull_from_all(&mut self, now: Now) {
-        let mut peers: Vec<NodeId> = self.pulls.peers().collect();
+        let mut peers: Vec<NodeId> = self.membership.connected().collect();
         // Each peer has its turn. The first ones could use up what moves may transfer.
         let next = peers.partition_point(|peer| Some(*peer) <= self.pulls.last_asked);
         peers.rotate_left(next);
@@ -442,11 +432,11 @@ impl Node {
     /// Asks a peer for what is due, as far as the disk has room.
     fn pull_from(&mut self, now: Now, peer: NodeId) {
         let room = self.room;
-        let is_far = self.other_region(peer).is_some();
-        let Node { pulls, repairs, shards, config, members, catch_up, waits, turn: node_turn, .. } = self;
+        let is_far = self.membership.other_region(peer).is_some();
+        let Node { pulls, repairs, shards, config, membership, catch_up, waits, turn: node_turn, .. } = self;
         let is_left = |shard| is_far && catch_up.is_left(now, shard) && !waits.has_requests(shard);
         let lacks = |shard, vector: &VersionVector| shards[shard].replica.lacks(vector);
-        let moves = |shard| members.as_ref().is_some_and(|members| members.moves_here(shard));
+        let moves = |shard| membership.moves_here(shard);
         loop {
             let may_move = repairs.wait_ms(now) <= MOVES_AHEAD_MS;
             let is_limited =

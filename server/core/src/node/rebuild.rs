@@ -43,7 +43,8 @@ impl Node {
         if self.shards[shard].rebuild_origin.is_none() {
             return;
         }
-        let peers: Vec<NodeId> = self.pulls.peers().filter(|peer| self.can_rebuild(shard, *peer)).collect();
+        let peers: Vec<NodeId> =
+            self.membership.connected().filter(|peer| self.can_rebuild(shard, *peer)).collect();
         for peer in peers {
             self.want_repair(now, shard, peer);
         }
@@ -52,7 +53,7 @@ impl Node {
     /// True if a peer has reported everything that the own log of a damaged replica lacks.
     pub(super) fn can_rebuild(&self, shard: ShardId, peer: NodeId) -> bool {
         let state = &self.shards[shard];
-        match state.peers.get(&peer).filter(|_| self.peer_holds(peer, shard)) {
+        match state.peers.get(&peer).filter(|_| self.membership.peer_holds(peer, shard)) {
             // A repair shows what an unknown anchor covers.
             Some(peer) if peer.vector.is_partly_unknown() => true,
             Some(peer) if !peer.vector.is_empty() => peer.vector.includes(state.replica.low()),
@@ -68,7 +69,7 @@ impl Node {
     pub(super) fn is_log_enough(&self, shard: ShardId) -> bool {
         let state = &self.shards[shard];
         let is_empty = |peer| state.peers.get(peer).is_some_and(|peer| peer.vector.is_empty());
-        state.replica.low().is_empty() && self.connected_holders(shard).iter().all(is_empty)
+        state.replica.low().is_empty() && self.membership.connected_holders(shard).iter().all(is_empty)
     }
 
     /// Begins to remove the rows of a damaged replica, once all rows of a peer that had applied

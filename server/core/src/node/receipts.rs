@@ -128,7 +128,7 @@ impl Node {
             return;
         }
         for shard in self.config.shards.shards() {
-            if self.holds(shard) && self.holders_before(shard) == 0 {
+            if self.holds(shard) && self.membership.holders_before(shard) == 0 {
                 self.shards[shard].forgets_to = Some(settled_ms);
                 self.update_jobs(shard);
             }
@@ -145,7 +145,7 @@ impl Node {
             times.closed_ms = times.closed_ms.min(reported.closed_ms);
             times.settled_ms = times.settled_ms.min(reported.settled_ms);
         }
-        self.members.as_ref()?;
+        self.membership.members()?;
         Some((times, now.mono_ms.saturating_sub(freshness.staleness_of_all_ms(now.mono_ms)?)))
     }
 

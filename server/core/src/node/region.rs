@@ -11,18 +11,13 @@
 //! holders from a majority of intact disks. Neither needs another region, also after a restart.
 
 use super::Node;
+use super::membership::Membership;
 use crate::coordinator::Coordinator;
 use crate::id::{NodeId, ShardId};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-impl Node {
-    /// True if a member lies in this node's region. Without a coordinator there is only one region.
-    pub(super) fn counts_in_region(&self, node: NodeId) -> bool {
-        let Some((map, own)) = self.map().zip(self.config.coordinator.as_ref()) else { return true };
-        map.is_in_region(node, &own.site.region)
-    }
-
+impl Membership {
     /// Returns the sets of nodes of which `region_quorum` needs a majority. The next holders of a
     /// shard that leaves the region do not count.
     pub(super) fn electorates_in_region(&self, shard: ShardId) -> Vec<BTreeSet<NodeId>> {
@@ -31,25 +26,28 @@ impl Node {
         electorates.pop_if(|next| next.is_empty());
         electorates
     }
+}
 
+impl Node {
     /// True if a replica has what `region_quorum` had confirmed in this region before the disk was
     /// new, and before the holders changed.
     pub(super) fn has_writes_of_region(&self, shard: ShardId) -> bool {
-        let is_voter = self.is_voter_of(shard) && !self.is_new_copy(shard);
-        let complete_at = self.coordinator.as_ref().map_or(u64::MAX, Coordinator::complete_at);
-        if is_voter && complete_at >= self.holders_since(shard) {
+        let is_voter = self.membership.is_voter_of(shard) && !self.membership.is_new_copy(shard);
+        let complete_at = self.membership.coordinator().map_or(u64::MAX, Coordinator::complete_at);
+        if is_voter && complete_at >= self.membership.holders_since(shard) {
             return true;
         }
-        let (mut voters, _) = self.voters_of(shard);
-        voters.retain(|node| self.counts_in_region(*node));
+        let (mut voters, _) = self.membership.voters_of(shard);
+        voters.retain(|node| self.membership.counts_in_region(*node));
         // With one holder the level is `local`. Of two holders, each read asks both.
         if voters.len() <= 1 + usize::from(is_voter) {
             return true;
         }
         let half = voters.len().div_ceil(2);
-        voters.retain(|node| self.members.as_ref().is_none_or(|members| members.own != *node));
+        voters.retain(|node| self.membership.members().is_none_or(|members| members.own != *node));
         let covered = || voters.iter().filter(|node| self.has_covered(**node, shard));
         let intact = covered().filter(|node| self.is_peer_intact(**node)).count();
-        intact + usize::from(is_voter && self.is_intact()) >= half || covered().count() == voters.len()
+        intact + usize::from(is_voter && self.membership.is_intact()) >= half
+            || covered().count() == voters.len()
     }
 }

@@ -44,8 +44,8 @@ impl Node {
         for (shard, deltas) in core::mem::take(&mut self.fresh) {
             let mut direct = Vec::new();
             let mut regions: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
-            for holder in self.connected_holders(shard) {
-                match self.other_region(holder) {
+            for holder in self.membership.connected_holders(shard) {
+                match self.membership.other_region(holder) {
                     Some(region) => regions.entry(region).or_default().push(holder),
                     None => direct.push(holder),
                 }
@@ -71,8 +71,8 @@ impl Node {
         if self.shards.get(shard).is_none() {
             return;
         }
-        for to in self.connected_holders(shard) {
-            if to != author && self.is_in_own_region(to) {
+        for to in self.membership.connected_holders(shard) {
+            if to != author && self.membership.is_in_own_region(to) {
                 let message = Message::Fresh { shard, deltas: deltas.to_vec() };
                 self.turn.outputs.push(Output::Send { to, message });
             }
@@ -82,7 +82,7 @@ impl Node {
     /// Keeps the poll of a request in another region, whose deltas may still be at the relay.
     pub(super) fn keep_early_poll(&mut self, now: Now, from: NodeId, id: PollId, scope: &PollScope) {
         let PollScope::Shards(shards) = scope else { return };
-        if self.other_region(from).is_some() {
+        if self.membership.other_region(from).is_some() {
             let poll = EarlyPoll { from, id, arrived_ms: now.mono_ms };
             let known = shards.iter().filter(|shard| self.shards.get(**shard).is_some());
             self.early_polls.0.extend(known.map(|shard| ((*shard, id.run), poll)));
@@ -103,8 +103,8 @@ impl Node {
 
     /// Returns the number of data nodes in this region that have a smaller id.
     fn rank_in_region(&self) -> usize {
-        let Some(members) = self.members.as_ref().filter(|_| !self.fresh.is_empty()) else { return 0 };
+        let Some(members) = self.membership.members().filter(|_| !self.fresh.is_empty()) else { return 0 };
         let before = members.others.range(..members.own);
-        before.filter(|(node, role)| **role == Role::Data && self.is_in_own_region(**node)).count()
+        before.filter(|(node, role)| **role == Role::Data && self.membership.is_in_own_region(**node)).count()
     }
 }

@@ -316,7 +316,7 @@ impl Node {
 
     /// Stages the rows of an answer. Returns false if one of them cannot be a row of this shard.
     fn stage(&mut self, step: Step<'_>, shard: ShardId, received: &Received) -> Result<bool, StorageError> {
-        let moves = self.moves_here(shard);
+        let moves = self.membership.moves_here(shard);
         let bytes_per_s = self.config.bytes_per_s(moves);
         let Node { repairs, shards, turn, config, .. } = self;
         let state = &mut shards[shard];

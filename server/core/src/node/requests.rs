@@ -86,8 +86,8 @@ impl Node {
             return false;
         };
         let is_accepted = only_adds(write) && context.is_none() && !overwrites;
-        let is_member = self.members.is_some() && self.is_member();
-        let is_alone = is_member && self.connected_holders(shard).is_empty();
+        let is_member = self.membership.members().is_some() && self.is_member();
+        let is_alone = is_member && self.membership.connected_holders(shard).is_empty();
         is_accepted && is_alone && self.config.role.holds(shard, self.config.shards)
     }
 

@@ -4,6 +4,7 @@
 //! follow from its state ([`Shard::needs`]). [`JobQueue`] lists the shards that need each job, so
 //! that finding one takes no search through all shards.
 
+use super::membership::Membership;
 use super::open_repairs::{Repair, RepairSource};
 use super::purge_round::{PurgeRound, Purges};
 use crate::id::{NodeId, OriginId, ShardId};
@@ -220,6 +221,13 @@ impl Shards {
     /// Returns a shard; `None` if the cluster has no such shard.
     pub(super) fn get(&self, shard: ShardId) -> Option<&Shard> {
         self.0.get(usize::from(shard.0))
+    }
+
+    /// True if this node has something of a shard, whether it still holds it or not.
+    pub(super) fn has_copy(&self, shard: ShardId, membership: &Membership) -> bool {
+        let Some(state) = self.get(shard) else { return false };
+        let is_used = state.replica.is_out_of_service() || !state.replica.vector().is_empty();
+        !state.replica.is_leaving() && (is_used || membership.holds(shard))
     }
 }
 

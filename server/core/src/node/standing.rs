@@ -9,14 +9,16 @@ impl Node {
     pub fn standing(&self) -> Option<Standing> {
         // An intact copy proves itself again after each step of a move. It lacks nothing meanwhile.
         let is_incomplete = |shard: &ShardId| {
-            (!self.is_intact() || self.is_new_copy(*shard) || self.shards[*shard].replica.is_leaving())
+            (!self.membership.is_intact()
+                || self.membership.is_new_copy(*shard)
+                || self.shards[*shard].replica.is_leaving())
                 && self.holds(*shard)
-                && self.is_voter_of(*shard)
+                && self.membership.is_voter_of(*shard)
                 && !self.is_complete(*shard)
         };
         Some(Standing {
             map_hash: health::map_hash(self.map()?),
-            is_admitted: self.is_admitted(),
+            is_admitted: self.membership.is_admitted(),
             incomplete_shards: self.config.shards.shards().filter(is_incomplete).count(),
         })
     }

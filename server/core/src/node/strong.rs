@@ -16,7 +16,7 @@ impl Node {
 
     /// True if the shell should give [`Input::Round`](super::Input) before it ends the turn.
     pub fn wants_round(&self) -> bool {
-        let both = self.strong.as_ref().zip(self.coordinator.as_ref());
+        let both = self.strong.as_ref().zip(self.membership.coordinator());
         both.is_some_and(|(strong, coordinator)| strong.wants_round(coordinator))
     }
 
@@ -78,7 +78,7 @@ impl Node {
         step: Step<'_>,
         act: impl FnOnce(&mut Strong, &mut StrongStep<'_>) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let before = self.map_version();
+        let before = self.membership.map_version();
         let Some((strong, mut step)) = self.strong_step(step) else { return Ok(()) };
         match act(strong, &mut step).and_then(|()| strong.cut_history(&mut step)) {
             Ok(()) => {}
@@ -87,7 +87,7 @@ impl Node {
         }
         strong.settle(&mut step);
         self.turn.batch.keep();
-        if self.map_version() != before {
+        if self.membership.map_version() != before {
             self.use_map();
         }
         Ok(())
@@ -107,7 +107,7 @@ impl Node {
     }
 
     fn strong_step<'a>(&'a mut self, step: Step<'a>) -> Option<(&'a mut Strong, StrongStep<'a>)> {
-        let (strong, coordinator) = self.strong.as_mut().zip(self.coordinator.as_mut())?;
+        let (strong, coordinator) = self.strong.as_mut().zip(self.membership.coordinator_mut())?;
         let (now_ms, disk) = (step.now.mono_ms, step.disk);
         Some((strong, StrongStep { now_ms, disk, batch: &mut self.turn.batch, coordinator }))
     }

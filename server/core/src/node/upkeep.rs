@@ -38,16 +38,15 @@ impl Node {
     pub(super) fn set_members(&mut self, members: Members) {
         let shards = self.config.shards.shards();
         let before: Vec<(bool, bool)> =
-            shards.map(|shard| (self.holds(shard), self.is_voter_of(shard))).collect();
-        let Node { shards, pulls, .. } = self;
-        for shard in &mut shards.0 {
-            shard.peers.retain(|peer, _| members.others.contains_key(peer) || pulls.is_up(*peer));
+            shards.map(|shard| (self.holds(shard), self.membership.is_voter_of(shard))).collect();
+        let knew_members = self.membership.set_members(members);
+        for shard in &mut self.shards.0 {
+            shard.peers.retain(|peer, _| self.membership.knows(*peer));
         }
-        let knew_members = self.members.replace(members).is_some();
         self.forget_polled();
         let (mut has_new_holders, mut has_new_copy) = (false, false);
         for (shard, (was_held, answered)) in self.config.shards.shards().zip(before) {
-            let (since, is_held) = (self.holders_since(shard), self.holds(shard));
+            let (since, is_held) = (self.membership.holders_since(shard), self.holds(shard));
             let is_new = is_held && !was_held;
             let state = &mut self.shards[shard];
             if is_held {

@@ -25,7 +25,7 @@
 use super::condition::{Condition, Wait, Waited};
 use super::level::Level;
 use super::polls::PolledPeer;
-use super::{Node, Now, Output, Role};
+use super::{Node, Now, Output};
 use crate::coordinator::Coordinator;
 use crate::id::{NodeId, RequestId, ShardId};
 use crate::message::{Message, PollId, PollScope, ReplicaReport};
@@ -182,9 +182,10 @@ impl Node {
         let mut by_peer: BTreeMap<NodeId, Vec<ShardId>> = BTreeMap::new();
         for shard in shards {
             let asks_all = self.waits_for_other_regions(shard);
-            self.connected_holders(shard)
+            self.membership
+                .connected_holders(shard)
                 .into_iter()
-                .filter(|peer| asks_all || self.counts_in_region(*peer))
+                .filter(|peer| asks_all || self.membership.counts_in_region(*peer))
                 .for_each(|peer| by_peer.entry(peer).or_default().push(shard));
         }
         for (to, shards) in by_peer {
@@ -197,11 +198,13 @@ impl Node {
     /// once.
     pub(super) fn hear_replicas(&mut self, now: Now, from: NodeId, id: PollId, replicas: Vec<ReplicaReport>) {
         let planted = self.config.planted;
-        let is_in_region = self.counts_in_region(from);
+        let is_in_region = self.membership.counts_in_region(from);
         let is_intact = self.is_peer_intact(from);
         for ReplicaReport { shard, vector, holders_since, .. } in replicas {
             // Both nodes must know the same holders.
-            if holders_since != self.holders_since(shard) || !self.peer_holds(from, shard) {
+            if holders_since != self.membership.holders_since(shard)
+                || !self.membership.peer_holds(from, shard)
+            {
                 continue;
             }
             let open = self.waits.open.range_mut(Waiter::all(shard));
@@ -268,7 +271,8 @@ impl Node {
         let has = |vector: &VersionVector| !replica.is_out_of_service() && replica.vector().includes(vector);
         match until {
             Condition::Copied(vector, level) => {
-                let mut waited = self.count(*shard, holders, has(vector) && self.is_admitted(), *level);
+                let mut waited =
+                    self.count(*shard, holders, has(vector) && self.membership.is_admitted(), *level);
                 if self.config.planted.has(Bug::OneCopyIsEnough) {
                     waited.wanted = 1;
                 }
@@ -302,14 +306,14 @@ impl Node {
                     self.count(*shard, holders, self.is_complete(*shard), Level::All);
                 // Soon after a shard has moved, a former holder may still have it.
                 let handed_over_ms = self.shards[*shard].learned_ms + HAND_OVER_MS;
-                let is_moving = self.placed(*shard).is_some() && self.stepped_ms < handed_over_ms;
+                let is_moving = self.membership.placed(*shard).is_some() && self.stepped_ms < handed_over_ms;
                 let mut is_known = !is_moving;
                 // So may a node that was cut off from the holders, and has kept writes for them,
                 // and one that is no member: a node with an empty disk meets its cluster again.
-                let others = || self.members.iter().flat_map(|members| &members.others);
-                is_known &= self.pulls.peers().all(|peer| others().any(|(member, _)| *member == peer));
-                for (peer, _) in others().filter(|(_, role)| **role == Role::Data) {
-                    let state = self.shards[*shard].peers.get(peer).filter(|_| self.pulls.is_up(*peer));
+                is_known &= self.membership.connected().all(|peer| self.membership.lists(peer));
+                for peer in self.membership.data_nodes() {
+                    let state =
+                        self.shards[*shard].peers.get(&peer).filter(|_| self.membership.is_connected(peer));
                     match state {
                         Some(state) if !state.is_out_of_service() && !state.vector.is_partly_unknown() => {
                             known.join(&state.vector);
@@ -333,7 +337,7 @@ impl Node {
     /// Counts the holders that have agreed, this node included if `own_agrees`. While the shard
     /// moves, the part of the holders counts that lacks more.
     fn count(&self, shard: ShardId, agreed: &BTreeSet<NodeId>, own_agrees: bool, level: Level) -> Waited {
-        let own = self.members.as_ref().map(|members| members.own).filter(|_| own_agrees);
+        let own = self.membership.members().map(|members| members.own).filter(|_| own_agrees);
         let count = |electorate: BTreeSet<NodeId>| {
             let copies =
                 electorate.iter().filter(|node| agreed.contains(node) || own == Some(**node)).count();
@@ -342,8 +346,8 @@ impl Node {
             Waited { copies, wanted, is_lost: false }
         };
         let electorates = match level {
-            Level::RegionQuorum => self.electorates_in_region(shard),
-            Level::Quorum | Level::All => self.electorates(shard),
+            Level::RegionQuorum => self.membership.electorates_in_region(shard),
+            Level::Quorum | Level::All => self.membership.electorates(shard),
         };
         Waited::least(electorates.into_iter().map(count))
     }
@@ -353,9 +357,10 @@ impl Node {
     fn count_read_in_region(&self, open: &OpenWait) -> Waited {
         let OpenWait { wait: Wait { shard, .. }, holders: answered, intact, .. } = open;
         let shard = *shard;
-        let is_own =
-            |node: &NodeId| self.is_admitted() && self.members.as_ref().is_some_and(|it| it.own == *node);
-        let mut holders = self.electorates_in_region(shard).into_iter().flatten();
+        let is_own = |node: &NodeId| {
+            self.membership.is_admitted() && self.membership.members().is_some_and(|it| it.own == *node)
+        };
+        let mut holders = self.membership.electorates_in_region(shard).into_iter().flatten();
         if holders.all(|node| answered.contains(&node) || is_own(&node)) {
             return self.count(shard, answered, true, Level::RegionQuorum);
         }
@@ -366,17 +371,7 @@ impl Node {
 
     // -- complete replicas ------------------------------------------------------------------------
 
-    /// Returns the epoch of the cluster map; 0 if the shell names the members.
-    pub(super) fn epoch(&self) -> u64 {
-        self.map().map_or(0, |map| map.epoch)
-    }
-
-    /// True if this disk once had everything that the cluster had acknowledged.
-    pub(super) fn is_intact(&self) -> bool {
-        self.coordinator.as_ref().is_none_or(|coordinator| coordinator.complete_at() > 0)
-    }
-
-    /// The value of [`Node::is_intact`] in the last report of a peer.
+    /// The value of [`is_intact`](super::Membership::is_intact) in the last report of a peer.
     pub(super) fn is_peer_intact(&self, peer: NodeId) -> bool {
         self.polls.peers.get(&peer).is_some_and(|peer| peer.is_intact)
     }
@@ -385,7 +380,8 @@ impl Node {
     pub(super) fn has_covered(&self, peer: NodeId, shard: ShardId) -> bool {
         self.polls.peers.get(&peer).is_some_and(|peer| {
             let covered_ms = peer.freshness.covered_ms_of(shard);
-            peer.epoch >= self.holders_since(shard) && covered_ms > Some(self.shards[shard].learned_ms)
+            peer.epoch >= self.membership.holders_since(shard)
+                && covered_ms > Some(self.shards[shard].learned_ms)
         })
     }
 
@@ -398,18 +394,18 @@ impl Node {
 
     /// True if a replica counts for consistency levels.
     pub(super) fn is_complete(&self, shard: ShardId) -> bool {
-        if self.shards[shard].replica.is_out_of_service() || !self.is_admitted() {
+        if self.shards[shard].replica.is_out_of_service() || !self.membership.is_admitted() {
             return false;
         }
         if !self.holds(shard) {
             return self.config.planted.has(Bug::FormerHolderConfirms);
         }
-        let (voters, half) = self.voters_of(shard);
-        let since = self.holders_since(shard);
-        let is_voter = self.is_voter_of(shard) && !self.is_new_copy(shard);
-        let complete_at = self.coordinator.as_ref().map_or(since, Coordinator::complete_at);
+        let (voters, half) = self.membership.voters_of(shard);
+        let since = self.membership.holders_since(shard);
+        let is_voter = self.membership.is_voter_of(shard) && !self.membership.is_new_copy(shard);
+        let complete_at = self.membership.coordinator().map_or(since, Coordinator::complete_at);
         let has_bug = self.config.planted.has(Bug::EmptyReplicaCounts)
-            || self.config.planted.has(Bug::FilledTooEarly) && self.is_awaited(shard);
+            || self.config.planted.has(Bug::FilledTooEarly) && self.membership.is_awaited(shard);
         if is_voter && complete_at >= since || has_bug {
             return true;
         }
@@ -421,26 +417,25 @@ impl Node {
         let is_intact = |holder: &&&NodeId| voters.contains(holder) && self.polls.peers[**holder].is_intact;
         let intact = covered.iter().filter(is_intact).count();
         // After a recovery with an old map, the other copies may be new too.
-        let is_new_voter = self.is_new_copy(shard) && self.is_voter_of(shard);
-        if !is_new_voter && intact + usize::from(is_voter && self.is_intact()) >= half {
+        let is_new_voter = self.membership.is_new_copy(shard) && self.membership.is_voter_of(shard);
+        if !is_new_voter && intact + usize::from(is_voter && self.membership.is_intact()) >= half {
             return true;
         }
         // Only former holders may have the data. Any member may be one, and so may a removed node.
         let lacks = |node: NodeId| !self.polls.peers.get(&node).is_some_and(is_included);
-        let others = self.members.iter().flat_map(|members| &members.others);
-        let mut others = others.filter(|(_, role)| **role == Role::Data).map(|(node, _)| *node);
-        covered.len() == holders.len() && !others.any(lacks) && !self.pulls.peers().any(lacks)
+        let mut others = self.membership.data_nodes();
+        covered.len() == holders.len() && !others.any(lacks) && !self.membership.connected().any(lacks)
     }
 
     /// Writes down that all replicas are complete, as soon as they are.
     pub(super) fn become_complete(&mut self) {
-        let Some(complete_at) = self.coordinator.as_ref().map(Coordinator::complete_at) else { return };
-        let votes = |shard: &ShardId| self.holds(*shard) && self.is_voter_of(*shard);
+        let Some(complete_at) = self.membership.coordinator().map(Coordinator::complete_at) else { return };
+        let votes = |shard: &ShardId| self.holds(*shard) && self.membership.is_voter_of(*shard);
         let voted: Vec<ShardId> = self.config.shards.shards().filter(votes).collect();
-        let is_current = |shard: &ShardId| complete_at >= self.holders_since(*shard);
+        let is_current = |shard: &ShardId| complete_at >= self.membership.holders_since(*shard);
         let is_known = complete_at > 0 && voted.iter().all(is_current);
         if !is_known && voted.iter().all(|shard| self.is_complete_in_region(*shard)) {
-            let epoch = self.epoch();
+            let epoch = self.membership.epoch();
             self.coordinate(|coordinator| coordinator.set_complete_at(epoch));
         }
     }
