@@ -13,10 +13,12 @@
 //! - Clients read at their node's home. So a receiver with another home also waits for that node.
 //! - A publication is held for at most [`HOLD_MS`], and then delivered in any case.
 
+use super::membership::Membership;
+use super::shard::{Shard, Shards};
 use super::{Node, Now, Output};
-use crate::id::{Dot, NodeId, OriginId};
+use crate::id::{Dot, NodeId, OriginId, ShardId};
 use crate::message::Message;
-use crate::planted::Bug;
+use crate::planted::{Bug, Planted};
 use crate::publication::{ChannelMessage, Prerequisites, Publication};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -34,8 +36,11 @@ const AWAITED_BYTES_MAX: usize = 4 << 20;
 const RUNS_MAX: usize = 4096;
 
 /// The publications that this node sends and holds.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Channels {
+    /// The origin of this run.
+    origin: OriginId,
+    planted: Planted,
     /// The node at which this node's clients read, if that is another one.
     home: Option<NodeId>,
     /// The number of this run's last publication.
@@ -83,10 +88,177 @@ struct HeldPublication {
 }
 
 impl Channels {
+    pub(super) fn new(origin: OriginId, planted: Planted) -> Channels {
+        Channels {
+            origin,
+            planted,
+            home: None,
+            number: 0,
+            outgoing: Vec::new(),
+            sent: BTreeMap::new(),
+            received: BTreeMap::new(),
+            held: BTreeMap::new(),
+            held_bytes: 0,
+            awaited: BTreeMap::new(),
+            awaited_bytes: 0,
+            dropped: 0,
+        }
+    }
+
     /// Forgets what was sent on a connection that has ended or was replaced.
     pub(super) fn forget(&mut self, peer: NodeId) {
         self.sent.remove(&peer);
     }
+
+    /// Takes a peer's message. Returns the request to the home, if a publication waits for it.
+    pub(super) fn message(
+        &mut self,
+        now_ms: u64,
+        from: NodeId,
+        message: ChannelMessage,
+        membership: &Membership,
+    ) -> Option<Output> {
+        let bytes = message.footprint();
+        let until_ms = now_ms + HOLD_MS;
+        match message {
+            ChannelMessage::Publish { id, previous, after, publication } => {
+                let home = self.home.filter(|home| *home != from && membership.is_connected(*home));
+                return self.hold(previous, Hold { id, after, until_ms, bytes }, publication, home);
+            }
+            ChannelMessage::Await { id, after } => {
+                if self.awaited_bytes + bytes <= AWAITED_BYTES_MAX {
+                    self.awaited_bytes += bytes;
+                    let hold = Hold { id, after, until_ms, bytes };
+                    self.awaited.entry((from, id.origin)).or_default().push_back(hold);
+                }
+            }
+            ChannelMessage::Applied { id } => {
+                if let Some(queue) = self.held.get_mut(&id.origin)
+                    && let Ok(index) = queue.binary_search_by_key(&id, |held| held.hold.id)
+                {
+                    queue[index].asked.take_if(|home| *home == from);
+                }
+            }
+        }
+        None
+    }
+
+    /// Keeps a publication until the end of the turn.
+    fn publish(&mut self, publication: Publication, to: BTreeSet<NodeId>) {
+        self.outgoing.push((publication, to));
+    }
+
+    /// Holds a peer's publication, unless it is a duplicate or there is no memory. Returns the
+    /// request to `home`, if the publication waits for it.
+    fn hold(
+        &mut self,
+        previous: u64,
+        hold: Hold,
+        publication: Publication,
+        home: Option<NodeId>,
+    ) -> Option<Output> {
+        let id = hold.id;
+        let last = self.received.get(&id.origin).copied().unwrap_or(0);
+        if id.seq <= last {
+            return None;
+        }
+        if self.held_bytes + hold.bytes > HELD_BYTES_MAX {
+            self.dropped += 1;
+            return None;
+        }
+        self.held_bytes += hold.bytes;
+        if self.received.len() == RUNS_MAX {
+            self.received.clear();
+        }
+        self.received.insert(id.origin, id.seq);
+        assert!(self.received.len() <= RUNS_MAX, "too many publishing runs are known");
+        let asked = home.filter(|_| !hold.after.is_empty());
+        let request = asked.map(|home| send(home, ChannelMessage::Await { id, after: hold.after.clone() }));
+        let held = HeldPublication { hold, publication, follows_gap: previous > last, asked };
+        self.held.entry(id.origin).or_default().push_back(held);
+        request
+    }
+
+    /// Sends the publications of the turn. `changes` is the number of changes of the replicas.
+    fn send_outgoing(&mut self, shards: &Shards, changes: u64, outputs: &mut Vec<Output>) {
+        for (publication, to) in mem::take(&mut self.outgoing) {
+            self.number += 1;
+            for peer in to {
+                outputs.push(self.send_publication(peer, publication.clone(), shards, changes));
+            }
+            outputs.push(Output::Published(publication));
+        }
+    }
+
+    fn send_publication(
+        &mut self,
+        to: NodeId,
+        publication: Publication,
+        shards: &Shards,
+        changes: u64,
+    ) -> Output {
+        let sent = LastSent { number: self.number, changes };
+        let last = self.sent.insert(to, sent).unwrap_or_default();
+        assert!(last.number < sent.number && last.changes <= changes, "{sent:?} follows {last:?}");
+        let mut after = Vec::new();
+        if last.changes < changes && !self.planted.has(Bug::EarlyPublication) {
+            for shard in shards.changed_since(last.changes) {
+                after.extend(shards[shard].replica.frontier().dots().iter().map(|dot| (shard, *dot)));
+            }
+        }
+        let id = Dot::new(self.origin, sent.number);
+        send(to, ChannelMessage::Publish { id, previous: last.number, after, publication })
+    }
+
+    /// Answers the requests of other nodes whose waits are over.
+    fn answer_awaited(
+        &mut self,
+        now_ms: u64,
+        lacks: impl Fn(ShardId, Dot) -> bool,
+        outputs: &mut Vec<Output>,
+    ) {
+        for ((to, _), queue) in &mut self.awaited {
+            while let Some(hold) = queue.pop_front_if(|hold| hold.is_applied(&lacks) || hold.is_over(now_ms))
+            {
+                self.awaited_bytes -= hold.bytes;
+                outputs.push(send(*to, ChannelMessage::Applied { id: hold.id }));
+            }
+        }
+        self.awaited.retain(|_, queue| !queue.is_empty());
+        assert!(!self.awaited.is_empty() || self.awaited_bytes == 0, "answered requests are still counted");
+    }
+
+    /// Delivers the held publications whose waits are over.
+    fn release_held(&mut self, now_ms: u64, lacks: impl Fn(ShardId, Dot) -> bool, outputs: &mut Vec<Output>) {
+        let may_deliver = |held: &mut HeldPublication| {
+            held.hold.is_over(now_ms)
+                || !held.follows_gap && held.asked.is_none() && held.hold.is_applied(&lacks)
+        };
+        for queue in self.held.values_mut() {
+            while let Some(held) = queue.pop_front_if(may_deliver) {
+                self.held_bytes -= held.hold.bytes;
+                outputs.push(Output::Published(held.publication));
+            }
+        }
+        self.held.retain(|_, queue| !queue.is_empty());
+        assert!(!self.held.is_empty() || self.held_bytes == 0, "delivered publications are still counted");
+    }
+}
+
+impl Hold {
+    fn is_over(&self, now_ms: u64) -> bool {
+        now_ms >= self.until_ms
+    }
+
+    /// True if no delta is lacking. Forgets those that are there.
+    fn is_applied(&mut self, lacks: impl Fn(ShardId, Dot) -> bool) -> bool {
+        while self.after.pop_if(|(shard, dot)| !lacks(*shard, *dot)).is_some() {}
+        self.after.is_empty()
+    }
+}
+
+fn send(to: NodeId, message: ChannelMessage) -> Output {
+    Output::Send { to, message: Message::Channel(Box::new(message)) }
 }
 
 impl Node {
@@ -97,7 +269,7 @@ impl Node {
         let publication = Publication { channel: channel.into(), payload: payload.into() };
         let is_reachable = |peer: &NodeId| self.membership.is_connected(*peer);
         let to = to.into_iter().filter(is_reachable).collect();
-        self.channels.outgoing.push((publication, to));
+        self.channels.publish(publication, to);
     }
 
     /// Sets the node at which the clients of this node read; `None` if they read here.
@@ -110,133 +282,20 @@ impl Node {
         self.channels.dropped
     }
 
-    /// Takes a peer's message.
-    pub(super) fn channel_message(&mut self, now: Now, from: NodeId, message: ChannelMessage) {
-        let bytes = message.footprint();
-        let until_ms = now.mono_ms + HOLD_MS;
-        match message {
-            ChannelMessage::Publish { id, previous, after, publication } => {
-                let hold = Hold { id, after, until_ms, bytes };
-                self.hold_publication(from, previous, hold, publication);
-            }
-            ChannelMessage::Await { id, after } => {
-                let Channels { awaited, awaited_bytes, .. } = &mut self.channels;
-                if *awaited_bytes + bytes <= AWAITED_BYTES_MAX {
-                    *awaited_bytes += bytes;
-                    awaited.entry((from, id.origin)).or_default().push_back(Hold {
-                        id,
-                        after,
-                        until_ms,
-                        bytes,
-                    });
-                }
-            }
-            ChannelMessage::Applied { id } => {
-                if let Some(queue) = self.channels.held.get_mut(&id.origin)
-                    && let Ok(index) = queue.binary_search_by_key(&id, |held| held.hold.id)
-                {
-                    queue[index].asked.take_if(|home| *home == from);
-                }
-            }
-        }
-    }
-
     /// Sends the publications of the turn, and ends the waits that are over. The changes of the
     /// turn must have been counted.
     pub(super) fn end_channels(&mut self) {
-        for (publication, to) in mem::take(&mut self.channels.outgoing) {
-            self.channels.number += 1;
-            to.into_iter().for_each(|peer| self.send_publication(peer, publication.clone()));
-            self.turn.outputs.push(Output::Published(publication));
-        }
-        self.answer_awaited();
-        self.release_held();
-    }
-
-    fn send_publication(&mut self, to: NodeId, publication: Publication) {
-        let sent = LastSent { number: self.channels.number, changes: self.polls.changes };
-        let last = self.channels.sent.insert(to, sent).unwrap_or_default();
-        let mut after = Vec::new();
-        if last.changes < sent.changes && !self.config.planted.has(Bug::EarlyPublication) {
-            for shard in self.changed_since(last.changes) {
-                after.extend(self.shards[shard].replica.frontier().dots().iter().map(|dot| (shard, *dot)));
-            }
-        }
-        let id = Dot::new(self.origin, sent.number);
-        self.send_to_channels(to, ChannelMessage::Publish { id, previous: last.number, after, publication });
-    }
-
-    fn hold_publication(&mut self, from: NodeId, previous: u64, hold: Hold, publication: Publication) {
-        let Channels { home, received, held_bytes, dropped, .. } = &mut self.channels;
-        let id = hold.id;
-        let last = received.get(&id.origin).copied().unwrap_or(0);
-        if id.seq <= last {
-            return;
-        }
-        if *held_bytes + hold.bytes > HELD_BYTES_MAX {
-            *dropped += 1;
-            return;
-        }
-        *held_bytes += hold.bytes;
-        if received.len() == RUNS_MAX {
-            received.clear();
-        }
-        received.insert(id.origin, id.seq);
-        let asked = home
-            .filter(|home| *home != from && !hold.after.is_empty() && self.membership.is_connected(*home));
-        if let Some(home) = asked {
-            self.send_to_channels(home, ChannelMessage::Await { id, after: hold.after.clone() });
-        }
-        let held = HeldPublication { hold, publication, follows_gap: previous > last, asked };
-        self.channels.held.entry(id.origin).or_default().push_back(held);
-    }
-
-    fn answer_awaited(&mut self) {
-        let mut awaited = mem::take(&mut self.channels.awaited);
-        for ((to, _), queue) in &mut awaited {
-            while let Some(hold) = queue.pop_front_if(|hold| self.has_applied(hold) || self.is_over(hold)) {
-                self.channels.awaited_bytes -= hold.bytes;
-                self.send_to_channels(*to, ChannelMessage::Applied { id: hold.id });
-            }
-        }
-        awaited.retain(|_, queue| !queue.is_empty());
-        self.channels.awaited = awaited;
-    }
-
-    fn release_held(&mut self) {
-        let mut queues = mem::take(&mut self.channels.held);
-        for queue in queues.values_mut() {
-            while let Some(held) = queue.pop_front_if(|held| self.may_deliver(held)) {
-                self.channels.held_bytes -= held.hold.bytes;
-                self.turn.outputs.push(Output::Published(held.publication));
-            }
-        }
-        queues.retain(|_, queue| !queue.is_empty());
-        self.channels.held = queues;
-    }
-
-    fn may_deliver(&self, held: &mut HeldPublication) -> bool {
-        self.is_over(&held.hold)
-            || !held.follows_gap && held.asked.is_none() && self.has_applied(&mut held.hold)
-    }
-
-    fn is_over(&self, hold: &Hold) -> bool {
-        self.stepped_ms >= hold.until_ms
-    }
-
-    /// True if no delta is missing in a shard that this node serves. Forgets those that are there.
-    fn has_applied(&self, hold: &mut Hold) -> bool {
-        while let Some((shard, dot)) = hold.after.last() {
-            let replica = self.replica(*shard).filter(|replica| !replica.is_out_of_service());
-            if replica.is_some_and(|replica| !replica.vector().covers(*dot) && self.serves(*shard)) {
-                return false;
-            }
-            hold.after.pop();
-        }
-        true
-    }
-
-    fn send_to_channels(&mut self, to: NodeId, message: ChannelMessage) {
-        self.turn.outputs.push(Output::Send { to, message: Message::Channel(Box::new(message)) });
+        let (now_ms, outputs) = (self.stepped_ms, &mut self.turn.outputs);
+        // Only shards that this node serves count.
+        let lacks = |shard, dot| {
+            self.shards.get(shard).is_some_and(|Shard { replica, moved_ms, .. }| {
+                !replica.is_out_of_service()
+                    && !replica.vector().covers(dot)
+                    && self.membership.serves(shard, *moved_ms, now_ms)
+            })
+        };
+        self.channels.send_outgoing(&self.shards, self.polls.changes, outputs);
+        self.channels.answer_awaited(now_ms, lacks, outputs);
+        self.channels.release_held(now_ms, lacks, outputs);
     }
 }

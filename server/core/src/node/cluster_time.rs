@@ -7,10 +7,11 @@
 //!   not appear again.
 //! - Until a majority has agreed, a node follows its own clock.
 
+use super::membership::Membership;
 use super::{Node, Now, Role};
 use crate::expiry::ClusterTime;
 use crate::id::NodeId;
-use crate::planted::Bug;
+use crate::planted::{Bug, Planted};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -26,6 +27,7 @@ pub(super) struct ClusterClock {
     lead_ms: i64,
     /// The source of the time; `None` before the first step.
     source: Option<TimeSource>,
+    planted: Planted,
 }
 
 /// The clocks that a node follows.
@@ -40,12 +42,66 @@ enum TimeSource {
 }
 
 impl ClusterClock {
+    pub(super) fn new(planted: Planted) -> ClusterClock {
+        ClusterClock { planted, ..ClusterClock::default() }
+    }
+
+    /// Returns the time by which this node reads and writes.
+    pub(super) fn time(&self, now: Now) -> ClusterTime {
+        if self.source.is_none() || self.planted.has(Bug::OwnClock) {
+            return ClusterTime(now.wall_ms);
+        }
+        ClusterTime(now.mono_ms.saturating_add_signed(self.lead_ms))
+    }
+
+    /// Returns the cluster time; `None` until a majority of the data nodes has agreed on it.
+    pub(super) fn agreed_time(&self, now: Now) -> Option<ClusterTime> {
+        let is_agreed = matches!(self.source, Some(TimeSource::Alone | TimeSource::Majority));
+        is_agreed.then(|| self.time(now))
+    }
+
+    /// Returns the time of a peer's clock; `None` until it has reported.
+    pub(super) fn time_of(&self, now: Now, peer: NodeId) -> Option<ClusterTime> {
+        Some(ClusterTime(now.mono_ms.saturating_add_signed(*self.leads.get(&peer)?)))
+    }
+
+    /// Takes note of a peer's wall clock.
+    pub(super) fn hear(&mut self, now: Now, peer: NodeId, wall_ms: u64, membership: &Membership) {
+        self.leads.insert(peer, lead(now, wall_ms));
+        self.agree(now, membership);
+    }
+
+    /// Updates the cluster time.
+    pub(super) fn agree(&mut self, now: Now, membership: &Membership) {
+        let own = lead(now, now.wall_ms);
+        let has_peers = membership.connected().next().is_some();
+        let members = membership.members();
+        if members.is_none_or(|members| members.others.is_empty() && !has_peers) {
+            return self.follow(TimeSource::Alone, own);
+        }
+        // A new node does not know the members yet.
+        let majority = members.filter(|members| !members.others.is_empty()).and_then(|_| {
+            let votes = membership.data_nodes().map(|peer| self.leads.get(&peer).copied());
+            let votes = votes.chain((membership.role() == Role::Data).then_some(Some(own)));
+            agreed(votes.clone().flatten().collect(), votes.count())
+        });
+        match majority {
+            Some(lead_ms) => self.follow(TimeSource::Majority, lead_ms),
+            None if self.source == Some(TimeSource::Majority) => {}
+            None => self.follow(TimeSource::Own, own),
+        }
+    }
+
     /// Takes over the time of a source.
     fn follow(&mut self, source: TimeSource, lead_ms: i64) {
+        let leaves_majority = self.source == Some(TimeSource::Majority) && source == TimeSource::Own;
+        assert!(!leaves_majority, "a node with peers returns from the agreed time to its own clock");
         let is_new = lead_ms > self.lead_ms || self.lead_ms.saturating_sub(lead_ms) > AGREEMENT_MS;
         if self.source.replace(source) != Some(source) || is_new {
             self.lead_ms = lead_ms;
         }
+        let ahead_ms = self.lead_ms.saturating_sub(lead_ms);
+        assert!((0..=AGREEMENT_MS).contains(&ahead_ms), "the time is {ahead_ms} ms ahead of its source");
     }
 }
 
@@ -60,16 +116,12 @@ fn agreed(mut leads: Vec<i64>, members: usize) -> Option<i64> {
 impl Node {
     /// Returns the time by which this node reads and writes.
     pub fn cluster_time(&self, now: Now) -> ClusterTime {
-        if self.cluster_clock.source.is_none() || self.config.planted.has(Bug::OwnClock) {
-            return ClusterTime(now.wall_ms);
-        }
-        ClusterTime(now.mono_ms.saturating_add_signed(self.cluster_clock.lead_ms))
+        self.cluster_clock.time(now)
     }
 
     /// Returns the cluster time; `None` until a majority of the data nodes has agreed on it.
     pub fn agreed_time(&self, now: Now) -> Option<ClusterTime> {
-        let is_agreed = matches!(self.cluster_clock.source, Some(TimeSource::Alone | TimeSource::Majority));
-        is_agreed.then(|| self.cluster_time(now))
+        self.cluster_clock.agreed_time(now)
     }
 
     /// Returns the lead of the cluster time over this node's monotonic clock, in milliseconds. It
@@ -78,48 +130,18 @@ impl Node {
         self.cluster_clock.lead_ms
     }
 
-    /// Returns the time of a peer's clock; `None` until it has reported.
-    pub(super) fn clock_of(&self, now: Now, peer: NodeId) -> Option<ClusterTime> {
-        Some(ClusterTime(now.mono_ms.saturating_add_signed(*self.cluster_clock.leads.get(&peer)?)))
-    }
-
-    /// Returns the least lead of a peer's clock over the own one, in milliseconds; `None` if the
-    /// two may agree. The peer has read its clock at some time during the round trip.
-    pub(super) fn disagreement_ms(now: Now, wall_ms: u64, round_trip_ms: u64) -> Option<i64> {
-        let least_ms = lead(now, wall_ms).saturating_sub(lead(now, now.wall_ms));
-        let ahead_ms = 0.clamp(least_ms, least_ms.saturating_add_unsigned(round_trip_ms));
-        (ahead_ms.saturating_abs() > AGREEMENT_MS).then_some(ahead_ms)
-    }
-
-    /// Takes note of a peer's wall clock.
-    pub(super) fn hear_clock(&mut self, now: Now, peer: NodeId, wall_ms: u64) {
-        self.cluster_clock.leads.insert(peer, lead(now, wall_ms));
-        self.agree_on_time(now);
-    }
-
     /// Updates the cluster time. Each step does so too.
     pub fn agree_on_time(&mut self, now: Now) {
-        let own = lead(now, now.wall_ms);
-        let has_peers = self.membership.connected().next().is_some();
-        let is_alone =
-            self.membership.members().is_none_or(|members| members.others.is_empty() && !has_peers);
-        let clock = &mut self.cluster_clock;
-        if is_alone {
-            return clock.follow(TimeSource::Alone, own);
-        }
-        // A new node does not know the members yet.
-        let members = self.membership.members().filter(|members| !members.others.is_empty());
-        let majority = members.and_then(|_| {
-            let votes = self.membership.data_nodes().map(|peer| clock.leads.get(&peer).copied());
-            let votes = votes.chain((self.membership.role() == Role::Data).then_some(Some(own)));
-            agreed(votes.clone().flatten().collect(), votes.count())
-        });
-        match majority {
-            Some(lead_ms) => clock.follow(TimeSource::Majority, lead_ms),
-            None if clock.source == Some(TimeSource::Majority) => {}
-            None => clock.follow(TimeSource::Own, own),
-        }
+        self.cluster_clock.agree(now, &self.membership);
     }
+}
+
+/// Returns the least lead of a peer's clock over the own one, in milliseconds; `None` if the
+/// two may agree. The peer has read its clock at some time during the round trip.
+pub(super) fn disagreement_ms(now: Now, wall_ms: u64, round_trip_ms: u64) -> Option<i64> {
+    let least_ms = lead(now, wall_ms).saturating_sub(lead(now, now.wall_ms));
+    let ahead_ms = 0.clamp(least_ms, least_ms.saturating_add_unsigned(round_trip_ms));
+    (ahead_ms.saturating_abs() > AGREEMENT_MS).then_some(ahead_ms)
 }
 
 /// Returns the lead of a wall clock over this node's monotonic clock.
@@ -145,10 +167,10 @@ mod tests {
     #[test]
     fn a_slow_answer_is_not_taken_for_a_wrong_clock() {
         let now = Now { mono_ms: 7, wall_ms: 100_000 };
-        assert_eq!(Node::disagreement_ms(now, 105_000, 100), Some(5_000));
-        assert_eq!(Node::disagreement_ms(now, 95_000, 100), Some(-4_900));
-        assert_eq!(Node::disagreement_ms(now, 95_000, 6_000), None);
-        assert_eq!(Node::disagreement_ms(now, 101_500, 0), None);
+        assert_eq!(disagreement_ms(now, 105_000, 100), Some(5_000));
+        assert_eq!(disagreement_ms(now, 95_000, 100), Some(-4_900));
+        assert_eq!(disagreement_ms(now, 95_000, 6_000), None);
+        assert_eq!(disagreement_ms(now, 101_500, 0), None);
     }
 
     #[test]

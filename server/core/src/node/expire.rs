@@ -15,9 +15,10 @@
 //! `expire_wait_ms` longer, and finds nothing to do if the first one works.
 
 use super::cluster_time::AGREEMENT_MS;
-use super::condition::Condition;
+use super::condition::{Condition, Wait};
 use super::level::Level;
 use super::purge_round::{PurgePhase, PurgeRound};
+use super::waits::Waiter;
 use super::{Node, Now, Step};
 use crate::expiry::ClusterTime;
 use crate::id::{NodeId, ShardId};
@@ -89,7 +90,7 @@ impl Node {
                     return None;
                 }
             }
-            let clocks = peers.into_iter().map(|peer| self.clock_of(now, peer));
+            let clocks = peers.into_iter().map(|peer| self.cluster_clock.time_of(now, peer));
             clocks.chain([Some(self.cluster_time(now))]).min()?
         })
     }
@@ -106,7 +107,7 @@ impl Node {
         // A former holder may have an extension that it has not handed over.
         let is_handed_over =
             self.membership.other_data_nodes(shard).all(|node| self.has_no_copy(node, shard));
-        let are_enough = self.are_enough(shard, &connected.into_iter().collect(), level);
+        let are_enough = self.completeness().are_enough(shard, &connected.into_iter().collect(), level);
         are_enough && knows_holders && (is_handed_over || level == Level::Quorum)
             || self.config.planted.has(Bug::PurgeWithoutAsking)
     }
@@ -156,7 +157,11 @@ impl Node {
         round.phase = phase;
         let waited_ms = self.stepped_ms.saturating_sub(round.listed_ms);
         match until {
-            Some(until) => self.begin_purge_wait(shard, until),
+            // The round has its own limit of time.
+            Some(until) => {
+                let wait = Wait { shard, until, deadline_ms: u64::MAX };
+                self.begin_wait(self.stepped_ms, Waiter::Purge, wait);
+            }
             None => state.purges.record_wait(waited_ms),
         }
         self.update_jobs(shard);
@@ -175,7 +180,7 @@ impl Node {
     /// Gives up the round that is under way, if there is one.
     pub(super) fn end_purge(&mut self, shard: ShardId) {
         self.shards[shard].purges.round = None;
-        self.forget_purge_wait(shard);
+        self.waits.forget_purge(shard);
         self.update_jobs(shard);
     }
 

@@ -30,6 +30,7 @@ mod window;
 mod catch_up;
 mod pulls;
 mod polls;
+mod completeness;
 mod waits;
 mod region;
 mod cluster;
@@ -88,6 +89,7 @@ use repairs::Repairs;
 use requests::DefaultTtls;
 pub use seam::{Figures, Input, Now, OpenError, Output, Turn};
 use shard::{JobQueue, Shard, Shards};
+use sources::Sources;
 pub use transaction::Transaction;
 pub use version::Versions;
 use waits::Waits;
@@ -124,6 +126,7 @@ pub struct Node {
     /// The time of the last step, in milliseconds.
     stepped_ms: u64,
     repairs: Repairs,
+    sources: Sources,
     /// Number of deltas cut off the logs since the start.
     deltas_cut: u64,
     /// Number of shards that were due for a scrub since the clock's beginning, at the last tick.
@@ -181,18 +184,19 @@ impl Node {
             applied_written,
             membership,
             strong,
-            cluster_clock: ClusterClock::default(),
+            cluster_clock: ClusterClock::new(planted),
             default_ttls: DefaultTtls::default(),
             key_window: KeyWindow::new(rows::get_floor(disk)?),
             versions,
             catch_up: CatchUp::default(),
             pulls: Pulls::default(),
-            polls: Polls::default(),
+            polls: Polls::new(origin),
             early_polls: EarlyPolls::default(),
             waits: Waits::default(),
-            channels: Channels::default(),
+            channels: Channels::new(origin, planted),
             stepped_ms: 0,
             repairs: Repairs::default(),
+            sources: Sources::new(origin),
             deltas_cut: 0,
             scrubs_due: None,
             room: Room::Enough,
@@ -301,7 +305,10 @@ impl Node {
                 self.polled(step.now, from, id, scope);
             }
             Message::Report(report) => self.reported(step, from, report)?,
-            Message::Channel(message) => self.channel_message(step.now, from, *message),
+            Message::Channel(message) => {
+                let request = self.channels.message(step.now.mono_ms, from, *message, &self.membership);
+                self.turn.outputs.extend(request);
+            }
             Message::Version(notice) => self.versions.hear(self.membership.map(), from, notice),
             message => self.message(step, from, message)?,
         }

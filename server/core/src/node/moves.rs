@@ -44,11 +44,12 @@ impl Node {
     /// Tells the coordinator which of the shards that move here are complete, and asks the holders
     /// of those that have moved away.
     pub(super) fn move_due(&mut self, now: Now) {
-        let is_over = |shard: &ShardId| !self.holds(*shard) || self.is_complete(*shard);
+        let is_over = |shard: &ShardId| !self.holds(*shard) || self.completeness().is_complete(*shard);
         let over: Vec<ShardId> = self.new_copies().iter().copied().filter(is_over).collect();
         self.coordinate(|coordinator| over.into_iter().for_each(|shard| coordinator.end_new_copy(shard)));
-        let is_filled =
-            |shard: &ShardId| self.membership.is_awaited(*shard) && self.is_complete_in_region(*shard);
+        let is_filled = |shard: &ShardId| {
+            self.membership.is_awaited(*shard) && self.completeness().is_complete_in_region(*shard)
+        };
         let filled: BTreeSet<ShardId> = self.config.shards.shards().filter(is_filled).collect();
         self.coordinate(|coordinator| coordinator.set_filled(filled));
         let is_former = |shard: &ShardId| {

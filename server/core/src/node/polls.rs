@@ -13,11 +13,11 @@
 //! A report also shows how old the data of this node can be ([`Freshness`]): what the peer had
 //! acknowledged before the poll was sent is either here, or known to be lacking.
 
+use super::cluster_time::disagreement_ms;
 use super::freshness::{Freshness, PeerFreshness};
 use super::shard::{PeerState, Shard};
-use super::window::Window;
 use super::{Node, Now, Output, Step};
-use crate::id::{NodeId, ShardId};
+use crate::id::{NodeId, OriginId, ShardId};
 use crate::idempotency::KeyTimes;
 use crate::merkle::{self, Tree};
 use crate::message::{Message, PollId, PollScope, ReplicaReport, Report};
@@ -35,6 +35,8 @@ const ROOTS_MS: u64 = 10_000;
 /// The polls that this node sends and answers.
 #[derive(Clone, Debug)]
 pub(super) struct Polls {
+    /// The origin of this run.
+    run: OriginId,
     /// The number of the last poll.
     number: u64,
     /// The time of the next poll to all peers, in milliseconds.
@@ -56,23 +58,6 @@ pub(super) struct Polls {
     has_news: bool,
 }
 
-impl Default for Polls {
-    fn default() -> Self {
-        Polls {
-            number: 0,
-            due_ms: 0,
-            changes: 1,
-            reviewed: 0,
-            rooted: 1,
-            roots_due_ms: 0,
-            to_answer: Vec::new(),
-            peers: BTreeMap::new(),
-            unconfirmed: 0,
-            has_news: true,
-        }
-    }
-}
-
 /// The results of the polls to a peer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PolledPeer {
@@ -89,14 +74,34 @@ pub(super) struct PolledPeer {
     pub(super) freshness: PeerFreshness,
     /// The shortest time from a poll to its report on this connection, in milliseconds.
     round_trip_ms_min: Option<u64>,
-    /// The window for the answers to the peer's repairs.
-    pub(super) served: Window,
 }
 
 impl Polls {
+    pub(super) fn new(run: OriginId) -> Polls {
+        Polls {
+            run,
+            number: 0,
+            due_ms: 0,
+            changes: 1,
+            reviewed: 0,
+            rooted: 1,
+            roots_due_ms: 0,
+            to_answer: Vec::new(),
+            peers: BTreeMap::new(),
+            unconfirmed: 0,
+            has_news: true,
+        }
+    }
+
     /// Returns the shortest round trip to a peer, in milliseconds; 0 before its first report.
     pub(super) fn round_trip_ms_min(&self, peer: NodeId) -> u64 {
         self.peers.get(&peer).and_then(|peer| peer.round_trip_ms_min).unwrap_or(0)
+    }
+
+    /// Returns the id of a new poll.
+    pub(super) fn next_id(&mut self, sent_ms: u64) -> PollId {
+        self.number += 1;
+        PollId { run: self.run, number: self.number, sent_ms }
     }
 }
 
@@ -105,6 +110,7 @@ impl Node {
     pub(super) fn peer_up(&mut self, now: Now, peer: NodeId) {
         self.membership.set_connected(peer, true);
         self.pulls.up(peer);
+        self.sources.peer_up(peer);
         for shard in &mut self.shards.0 {
             shard.peers.remove(&peer);
         }
@@ -112,7 +118,6 @@ impl Node {
         let polled = peers.entry(peer).or_default();
         polled.first = *number + 1;
         polled.round_trip_ms_min = None;
-        polled.served = Window::default();
         if !self.config.planted.has(Bug::MarkOutlivesRun) {
             polled.changes = 0;
         }
@@ -129,7 +134,7 @@ impl Node {
         self.polls.due_ms = now.mono_ms + self.config.poll_ms * rate;
         self.roots_due(now);
         let reviewed = core::mem::replace(&mut self.polls.reviewed, self.polls.changes);
-        for shard in self.changed_since(reviewed) {
+        for shard in self.shards.changed_since(reviewed) {
             let Shard { replica, peers: states, .. } = &mut self.shards[shard];
             for peer in states.values_mut() {
                 replica.anchors().look_up(&mut peer.vector);
@@ -157,7 +162,7 @@ impl Node {
             return;
         }
         self.polls.roots_due_ms = now.mono_ms + ROOTS_MS;
-        for shard in self.changed_since(self.polls.rooted) {
+        for shard in self.shards.changed_since(self.polls.rooted) {
             self.polls.changes += 1;
             self.shards[shard].changed = self.polls.changes;
         }
@@ -170,17 +175,11 @@ impl Node {
         if !self.is_member() {
             return;
         }
-        let id = self.next_poll(now.mono_ms);
+        let id = self.polls.next_id(now.mono_ms);
         for to in peers {
             let scope = PollScope::ChangedSince(self.polls.peers.get(to).map_or(0, |peer| peer.changes));
             self.turn.outputs.push(Output::Send { to: *to, message: Message::Poll { id, scope } });
         }
-    }
-
-    /// Returns the id of a new poll.
-    pub(super) fn next_poll(&mut self, sent_ms: u64) -> PollId {
-        self.polls.number += 1;
-        PollId { run: self.origin, number: self.polls.number, sent_ms }
     }
 
     /// Takes a poll. It is answered at the end of the turn.
@@ -205,14 +204,14 @@ impl Node {
         }
         for (to, id, scope, wall_ms) in core::mem::take(&mut self.polls.to_answer) {
             let (since, shards) = match scope {
-                PollScope::ChangedSince(since) => (Some(since), self.changed_since(since)),
+                PollScope::ChangedSince(since) => (Some(since), self.shards.changed_since(since)),
                 PollScope::Shards(shards) => (None, shards),
             };
             let is_reported = |shard: &ShardId| {
                 // A faulty peer may ask for a shard that does not exist.
                 let is_wanted = || match since {
                     Some(_) => self.membership.role_of(to).holds(*shard, self.config.shards),
-                    None => self.is_complete(*shard),
+                    None => self.completeness().is_complete(*shard),
                 };
                 // Purges wait for the news that a former holder has deleted its copy.
                 let is_gone = || since.is_some() && !self.shards[*shard].replica.is_leaving();
@@ -234,11 +233,6 @@ impl Node {
         if core::mem::take(&mut self.polls.has_news) {
             self.turn.outputs.push(Output::Freshness(self.freshness()));
         }
-    }
-
-    /// Returns the shards whose replicas have changed.
-    pub(super) fn changed_since(&self, changes: u64) -> Vec<ShardId> {
-        self.config.shards.shards().filter(|shard| self.shards[*shard].changed > changes).collect()
     }
 
     /// Takes note that this node may lack anything of a shard.
@@ -286,7 +280,7 @@ impl Node {
         polled.is_intact = report.is_intact;
         polled.key_times = report.key_times;
         let polled_changes = polled.changes;
-        self.hear_clock(step.now, from, report.wall_ms);
+        self.cluster_clock.hear(step.now, from, report.wall_ms, &self.membership);
         self.hear_key_times(report.key_times);
         let is_first = report.since == Some(0);
         // Another report on the same changes may have come first.
@@ -317,7 +311,7 @@ impl Node {
         let round_trip_ms = now.mono_ms.saturating_sub(report.id.sent_ms);
         polled.freshness.round_trip_ms = round_trip_ms;
         polled.round_trip_ms_min = Some(round_trip_ms.min(polled.round_trip_ms_min.unwrap_or(u64::MAX)));
-        polled.freshness.clock_ahead_ms = Node::disagreement_ms(now, report.wall_ms, round_trip_ms);
+        polled.freshness.clock_ahead_ms = disagreement_ms(now, report.wall_ms, round_trip_ms);
         let has_bug = self.config.planted.has(Bug::AgeFromArrival);
         let asked_ms = if has_bug { now.mono_ms } else { report.id.sent_ms };
         let covered_ms = polled.freshness.covered_ms.replace(asked_ms);

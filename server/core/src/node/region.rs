@@ -10,7 +10,7 @@
 //! A read takes the writes of earlier holders from its own replica, and those of the present
 //! holders from a majority of intact disks. Neither needs another region, also after a restart.
 
-use super::Node;
+use super::completeness::Completeness;
 use super::membership::Membership;
 use crate::coordinator::Coordinator;
 use crate::id::{NodeId, ShardId};
@@ -28,7 +28,7 @@ impl Membership {
     }
 }
 
-impl Node {
+impl Completeness<'_> {
     /// True if a replica has what `region_quorum` had confirmed in this region before the disk was
     /// new, and before the holders changed.
     pub(super) fn has_writes_of_region(&self, shard: ShardId) -> bool {

@@ -40,8 +40,6 @@ const BURST_MS: u64 = 250;
 pub(super) struct Repairs {
     /// Number of repairs begun as the receiver.
     begun: u64,
-    /// Number of snapshots taken as the source.
-    pub(super) snapshots: u64,
     /// The time at which the fetched bytes are within the limit again, in microseconds: many
     /// answers take less than a millisecond.
     paid_until_us: u64,

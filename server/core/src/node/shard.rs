@@ -229,6 +229,16 @@ impl Shards {
         let is_used = state.replica.is_out_of_service() || !state.replica.vector().is_empty();
         !state.replica.is_leaving() && (is_used || membership.holds(shard))
     }
+
+    /// Iterates over the shards, ascending.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (ShardId, &Shard)> {
+        self.0.iter().enumerate().map(|(number, state)| (ShardId(number as u16), state))
+    }
+
+    /// Returns the shards whose replicas have changed.
+    pub(super) fn changed_since(&self, changes: u64) -> Vec<ShardId> {
+        self.iter().filter(|(_, state)| state.changed > changes).map(|(shard, _)| shard).collect()
+    }
 }
 
 /// The shards of keys, and those of messages that were checked, exist.

@@ -14,7 +14,7 @@ impl Node {
                 || self.shards[*shard].replica.is_leaving())
                 && self.holds(*shard)
                 && self.membership.is_voter_of(*shard)
-                && !self.is_complete(*shard)
+                && !self.completeness().is_complete(*shard)
         };
         Some(Standing {
             map_hash: health::map_hash(self.map()?),

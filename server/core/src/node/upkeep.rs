@@ -10,7 +10,7 @@
 //! - A replica with a damaged row is rebuilt (`rebuild`).
 
 use super::shard::{Job, PeerState};
-use super::{Members, Node, Now, Output, Step};
+use super::{Members, Node, Now, Output, Step, sources};
 use crate::id::{NodeId, ShardId};
 use crate::merkle;
 use crate::replica::{Draft, ReplicaStatus};
@@ -44,6 +44,7 @@ impl Node {
             shard.peers.retain(|peer, _| self.membership.knows(*peer));
         }
         self.forget_polled();
+        self.sources.forget_unknown(&self.membership);
         let (mut has_new_holders, mut has_new_copy) = (false, false);
         for (shard, (was_held, answered)) in self.config.shards.shards().zip(before) {
             let (since, is_held) = (self.membership.holders_since(shard), self.holds(shard));
@@ -56,7 +57,7 @@ impl Node {
             }
             if state.holders_since != since || is_new {
                 (state.holders_since, state.learned_ms) = (since, self.stepped_ms);
-                self.forget_answers(shard);
+                self.waits.forget_answers(shard);
                 self.end_purge(shard);
                 has_new_holders = true;
             }
@@ -102,7 +103,14 @@ impl Node {
         self.on_shard(shard, |node| match job {
             Job::Install => node.install_staged(step, shard),
             Job::ListRows => node.list_rows(now, shard),
-            Job::ReadRows => node.read_rows(shard),
+            Job::ReadRows => {
+                node.turn.outputs.extend(sources::read_rows(
+                    &mut node.shards[shard],
+                    &node.origins,
+                    &node.config,
+                )?);
+                Ok(())
+            }
             Job::Empty => node.empty(disk, shard),
             Job::DropStaged => node.drop_staged(disk, shard),
             Job::CountRows => node.count_rows(disk, shard),
@@ -118,7 +126,7 @@ impl Node {
                 Ok(())
             }
             Job::ServeRepair => {
-                node.drop_idle_snapshots(now, shard);
+                sources::drop_idle(&mut node.shards[shard], now.mono_ms, node.config.repair_idle_ms);
                 Ok(())
             }
         })
