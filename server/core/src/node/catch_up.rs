@@ -6,8 +6,9 @@
 //! - It pulls from other regions when its neighbours have brought nothing for [`PATIENCE_MS`], and
 //!   whenever a request waits for the shard.
 
-use super::shard::PeerState;
-use super::{Node, Now};
+use super::Now;
+use super::membership::Membership;
+use super::shard::{PeerState, Shard, Shards};
 use crate::id::{NodeId, ShardId};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -33,48 +34,44 @@ impl CatchUp {
         let since_ms = self.left.get(&shard).map(|(_, since_ms)| self.brought_ms.max(*since_ms));
         since_ms.is_some_and(|since_ms| now.mono_ms < since_ms + PATIENCE_MS)
     }
-}
 
-impl Node {
     /// Decides who pulls what a peer has reported.
-    pub(super) fn assign_catch_up(&mut self, now: Now, peer: NodeId, shard: ShardId) {
-        let is_new = !self.catch_up.left.contains_key(&shard);
-        if !(is_new && self.membership.other_region(peer).is_some() && self.is_far_behind(peer, shard)) {
+    pub(super) fn assign(&mut self, now: Now, peer: NodeId, state: &Shard, membership: &Membership) {
+        let shard = state.replica.shard();
+        let is_new = !self.left.contains_key(&shard);
+        if !(is_new && membership.other_region(peer).is_some() && is_far_behind(state, peer, membership)) {
             return;
         }
-        let Some(own) = self.membership.members().map(|members| members.own) else { return };
-        let states = &self.shards[shard].peers;
+        let Some(own) = membership.members().map(|members| members.own) else { return };
         let can_pull = |node: &NodeId| {
-            self.membership.is_in_own_region(*node)
-                && !states.get(node).is_some_and(PeerState::is_out_of_service)
+            membership.is_in_own_region(*node)
+                && !state.peers.get(node).is_some_and(PeerState::is_out_of_service)
         };
         let neighbours: Vec<NodeId> =
-            self.membership.connected_holders(shard).into_iter().filter(can_pull).collect();
+            membership.connected_holders(shard).into_iter().filter(can_pull).collect();
         let rank = neighbours.partition_point(|node| *node < own);
         let is_own = usize::from(shard.0) % (neighbours.len() + 1) == rank;
-        if !is_own || neighbours.iter().any(|node| self.is_far_behind(*node, shard)) {
-            self.catch_up.left.insert(shard, (peer, now.mono_ms));
+        if !is_own || neighbours.iter().any(|node| is_far_behind(state, *node, membership)) {
+            assert!(!neighbours.is_empty(), "{shard:?} is left to neighbours that do not exist");
+            self.left.insert(shard, (peer, now.mono_ms));
         }
     }
 
     /// Takes note that a pull has brought deltas.
-    pub(super) fn note_caught_up(&mut self, now: Now, from: NodeId, shard: ShardId) {
-        if self.catch_up.left.contains_key(&shard) && self.membership.is_in_own_region(from) {
-            self.catch_up.brought_ms = now.mono_ms;
+    pub(super) fn note_brought(&mut self, now: Now, from: NodeId, shard: ShardId, membership: &Membership) {
+        if self.left.contains_key(&shard) && membership.is_in_own_region(from) {
+            self.brought_ms = now.mono_ms;
         }
     }
 
     /// Forgets the shards that have caught up.
-    pub(super) fn forget_caught_up(&mut self) {
-        let mut left = core::mem::take(&mut self.catch_up.left);
-        left.retain(|shard, (peer, _)| self.is_far_behind(*peer, *shard));
-        self.catch_up.left = left;
+    pub(super) fn forget_caught_up(&mut self, shards: &Shards, membership: &Membership) {
+        self.left.retain(|shard, (peer, _)| is_far_behind(&shards[*shard], *peer, membership));
     }
+}
 
-    /// True if a connected peer has reported many deltas that are lacking here.
-    fn is_far_behind(&self, peer: NodeId, shard: ShardId) -> bool {
-        let state = &self.shards[shard];
-        let reported = state.peers.get(&peer).filter(|_| self.membership.is_connected(peer));
-        reported.is_some_and(|reported| state.replica.lacking(&reported.vector) >= LACKING_MIN)
-    }
+/// True if a connected peer has reported many deltas that are lacking here.
+fn is_far_behind(state: &Shard, peer: NodeId, membership: &Membership) -> bool {
+    let reported = state.peers.get(&peer).filter(|_| membership.is_connected(peer));
+    reported.is_some_and(|reported| state.replica.lacking(&reported.vector) >= LACKING_MIN)
 }

@@ -145,7 +145,7 @@ impl Node {
     /// Takes note that a replica has lost deltas that it had acknowledged. It counts again when it
     /// has what half of the other holders had, and it may lack something that it had before.
     pub(super) fn forget_covered(&mut self, shard: ShardId) {
-        self.forget_reported(shard);
+        self.polls.forget_reported(shard);
         self.shards[shard].learned_ms = self.stepped_ms;
         self.coordinate(|coordinator| coordinator.set_complete_at(0));
     }

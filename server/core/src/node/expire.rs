@@ -14,9 +14,11 @@
 //! never for leftovers. The connected holder with the lowest id purges. Each next one waits for
 //! `expire_wait_ms` longer, and finds nothing to do if the first one works.
 
-use super::cluster_time::AGREEMENT_MS;
+use super::cluster_time::{AGREEMENT_MS, ClusterClock};
+use super::completeness::Completeness;
 use super::condition::{Condition, Wait};
 use super::level::Level;
+use super::membership::Membership;
 use super::purge_round::{PurgePhase, PurgeRound};
 use super::waits::Waiter;
 use super::{Node, Now, Step};
@@ -53,7 +55,9 @@ impl Node {
     /// Returns the round that is due, if it is this node's turn and enough holders can answer.
     fn next_round(&mut self, now: Now, shard: ShardId) -> Option<PurgeRound> {
         let wait_ms = self.config.expire_wait_ms.saturating_mul(self.membership.holders_before(shard) as u64);
-        let time = self.purge_time(now, shard)?.before(AGREEMENT_MS.unsigned_abs()).before(wait_ms);
+        let time = purge_time(now, shard, &self.cluster_clock, &self.membership)?
+            .before(AGREEMENT_MS.unsigned_abs())
+            .before(wait_ms);
         let overdue = time.before(self.config.expiry_grace_ms);
         let state = &mut self.shards[shard];
         let has_failed = core::mem::take(&mut state.purges.has_failed);
@@ -61,61 +65,16 @@ impl Node {
             state.replica.has_leftovers().then(|| *state.purges.leftovers_ms.get_or_insert(now.mono_ms));
         let is_overdue = state.replica.has_expired(overdue);
         let has_expired = state.replica.has_expired(time);
-        if is_overdue && (has_failed || !self.can_ask(shard, Level::All)) {
-            return self
-                .can_ask(shard, Level::Quorum)
+        if is_overdue && (has_failed || !can_ask(self.completeness(), shard, Level::All)) {
+            return can_ask(self.completeness(), shard, Level::Quorum)
                 .then(|| PurgeRound::new(Level::Quorum, overdue, false));
         }
         let collect_ms = COLLECT_MS.saturating_add(wait_ms);
         let takes_leftovers = since_ms
             .is_some_and(|since_ms| now.mono_ms.saturating_sub(since_ms) >= collect_ms)
             && self.membership.other_data_nodes(shard).all(|node| self.membership.is_connected(node));
-        let is_due = (has_expired || takes_leftovers) && self.can_ask(shard, Level::All);
+        let is_due = (has_expired || takes_leftovers) && can_ask(self.completeness(), shard, Level::All);
         is_due.then(|| PurgeRound::new(Level::All, time, takes_leftovers))
-    }
-
-    /// Returns the time by which this node purges: the agreed time, or else the earliest clock of
-    /// the connected data nodes. `None` if one of these is unknown, or if they are no majority.
-    fn purge_time(&self, now: Now, shard: ShardId) -> Option<ClusterTime> {
-        self.agreed_time(now).or_else(|| {
-            let mut peers = self.membership.connected_holders(shard);
-            // A round needs a majority of the holders, but these may be few, and all be wrong.
-            if self.membership.placed(shard).is_some() {
-                peers.extend(
-                    self.membership
-                        .other_data_nodes(shard)
-                        .filter(|node| self.membership.is_connected(*node)),
-                );
-                if 2 * peers.len() < self.membership.data_nodes().count() {
-                    return None;
-                }
-            }
-            let clocks = peers.into_iter().map(|peer| self.cluster_clock.time_of(now, peer));
-            clocks.chain([Some(self.cluster_time(now))]).min()?
-        })
-    }
-
-    /// True if this node holds a shard, and enough holders are connected for a round.
-    fn can_ask(&self, shard: ShardId, level: Level) -> bool {
-        let Some(holders) = self.holders(shard) else { return false };
-        if !self.holds(shard) || !self.is_member() || self.shards[shard].replica.is_out_of_service() {
-            return false;
-        }
-        let connected = self.membership.connected_holders(shard);
-        // A peer that is no member may belong to the cluster that this node has yet to learn of.
-        let knows_holders = connected.iter().all(|peer| holders.contains(peer));
-        // A former holder may have an extension that it has not handed over.
-        let is_handed_over =
-            self.membership.other_data_nodes(shard).all(|node| self.has_no_copy(node, shard));
-        let are_enough = self.completeness().are_enough(shard, &connected.into_iter().collect(), level);
-        are_enough && knows_holders && (is_handed_over || level == Level::Quorum)
-            || self.config.planted.has(Bug::PurgeWithoutAsking)
-    }
-
-    /// True if a node had nothing of a shard when it reported last.
-    fn has_no_copy(&self, node: NodeId, shard: ShardId) -> bool {
-        let reported = self.shards[shard].peers.get(&node);
-        reported.is_some_and(|state| state.vector.is_empty() && !state.is_out_of_service())
     }
 
     /// Asks the holders when the list is ready, and again while their answers are missing. Ends a
@@ -130,7 +89,8 @@ impl Node {
             self.polls.peers.get(&node).is_some_and(|peer| peer.freshness.covered_ms > Some(listed_ms))
         };
         let waited_ms = now.mono_ms.saturating_sub(listed_ms);
-        if waited_ms >= self.shards[shard].purges.patience_ms() || !self.can_ask(shard, level) {
+        if waited_ms >= self.shards[shard].purges.patience_ms() || !can_ask(self.completeness(), shard, level)
+        {
             self.shards[shard].purges.record_wait(waited_ms);
             self.shards[shard].purges.has_failed = level == Level::All;
             self.end_purge(shard);
@@ -212,7 +172,9 @@ impl Node {
         round: &mut PurgeRound,
     ) -> Result<bool, Failure> {
         // The time may have gone back since the round began.
-        let Some(time) = self.purge_time(step.now, shard) else { return Ok(false) };
+        let Some(time) = purge_time(step.now, shard, &self.cluster_clock, &self.membership) else {
+            return Ok(false);
+        };
         round.expired_at = round.expired_at.min(time.before(AGREEMENT_MS.unsigned_abs()));
         let state = &mut self.shards[shard];
         let mut draft = Draft { disk: step.disk, batch: &mut self.turn.batch, origins: &mut self.origins };
@@ -268,4 +230,43 @@ impl Node {
         self.update_jobs(shard);
         Ok(())
     }
+}
+
+/// Returns the time by which this node purges: the agreed time, or else the earliest clock of the
+/// connected data nodes. `None` if one of these is unknown, or if they are no majority.
+fn purge_time(
+    now: Now,
+    shard: ShardId,
+    clock: &ClusterClock,
+    membership: &Membership,
+) -> Option<ClusterTime> {
+    clock.agreed_time(now).or_else(|| {
+        let mut peers = membership.connected_holders(shard);
+        // A round needs a majority of the holders, but these may be few, and all be wrong.
+        if membership.placed(shard).is_some() {
+            peers.extend(membership.other_data_nodes(shard).filter(|node| membership.is_connected(*node)));
+            if 2 * peers.len() < membership.data_nodes().count() {
+                return None;
+            }
+        }
+        let clocks = peers.into_iter().map(|peer| clock.time_of(now, peer));
+        clocks.chain([Some(clock.time(now))]).min()?
+    })
+}
+
+/// True if this node holds a shard, and enough holders are connected for a round.
+fn can_ask(facts: Completeness<'_>, shard: ShardId, level: Level) -> bool {
+    let (membership, state) = (facts.membership, &facts.shards[shard]);
+    let Some(holders) = membership.holders(shard) else { return false };
+    if !membership.holds(shard) || !membership.is_member() || state.replica.is_out_of_service() {
+        return false;
+    }
+    let connected = membership.connected_holders(shard);
+    // A peer that is no member may belong to the cluster that this node has yet to learn of.
+    let knows_holders = connected.iter().all(|peer| holders.contains(peer));
+    // A former holder may have an extension that it has not handed over.
+    let is_handed_over = membership.other_data_nodes(shard).all(|node| state.is_empty_at(node));
+    let are_enough = facts.are_enough(shard, &connected.into_iter().collect(), level);
+    are_enough && knows_holders && (is_handed_over || level == Level::Quorum)
+        || facts.planted.has(Bug::PurgeWithoutAsking)
 }

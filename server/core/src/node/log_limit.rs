@@ -4,7 +4,9 @@
 //! A peer reports only deltas that it has on disk. So deltas that all holders have reported may be
 //! cut off. Writes do nothing for this: the size is checked at each poll, and after each portion.
 
-use super::{Node, Step};
+use super::membership::Membership;
+use super::shard::{Shard, Shards};
+use super::{Config, Node, Step};
 use crate::delta_log::{self, Cut};
 use crate::id::ShardId;
 use crate::replica::Draft;
@@ -31,15 +33,47 @@ struct Excess {
     acknowledged: bool,
 }
 
+impl Excess {
+    /// Returns the excess of the logs; `None` if they are within their limits.
+    fn of(shards: &Shards, room: Room, config: &Config) -> Option<Excess> {
+        let total: u64 = log_sizes(shards).map(|(_, bytes)| bytes).sum();
+        let kept = match room {
+            Room::Low | Room::Removals => config.log_keep_bytes.min(FULL_KEEP_BYTES),
+            Room::Enough | Room::None => config.log_keep_bytes,
+        };
+        if total <= kept {
+            return None;
+        }
+        // Logs beyond the maximum also lose deltas that some holder lacks, but no more than they
+        // must.
+        let acknowledged = total <= config.log_bytes_max;
+        let bytes = total - if acknowledged { kept } else { config.log_bytes_max };
+        Some(Excess { bytes, slices: (bytes * SLICES / total).max(1), acknowledged })
+    }
+
+    /// Returns the last deltas of a shard that may be cut off.
+    fn may_cut(&self, state: &Shard, membership: &Membership) -> VersionVector {
+        if self.acknowledged { state.acknowledged(membership) } else { state.replica.vector().clone() }
+    }
+}
+
+/// Iterates over the replicas in service that have a log, with its size in bytes.
+fn log_sizes(shards: &Shards) -> impl Iterator<Item = (ShardId, u64)> {
+    shards.iter().filter_map(|(shard, Shard { replica, .. })| {
+        Some((shard, replica.log_bytes().filter(|bytes| *bytes > 0 && !replica.is_out_of_service())?))
+    })
+}
+
 impl Node {
     /// Has the log with the oldest delta cut, if the logs are too long.
     pub(super) fn cut_due(&mut self) {
-        let Some(excess) = self.log_excess() else { return };
+        let Some(excess) = Excess::of(&self.shards, self.room, &self.config) else { return };
         let mut logs: Vec<_> =
-            self.log_sizes().map(|(shard, _)| (self.shards[shard].log_oldest_ms, shard)).collect();
+            log_sizes(&self.shards).map(|(shard, _)| (self.shards[shard].log_oldest_ms, shard)).collect();
         logs.sort_unstable();
         let can_cut = |shard: &ShardId| {
-            self.shards[*shard].replica.reach().firsts(&self.may_cut(*shard, &excess)).next().is_some()
+            let state = &self.shards[*shard];
+            state.replica.reach().firsts(&excess.may_cut(state, &self.membership)).next().is_some()
         };
         if let Some(shard) = logs.into_iter().map(|(_, shard)| shard).find(can_cut) {
             self.shards[shard].is_log_long = true;
@@ -50,9 +84,9 @@ impl Node {
     /// Cuts a portion off a shard's log, or finds that its deltas are younger than was known.
     pub(super) fn cut_log(&mut self, step: Step<'_>, shard: ShardId) -> Result<(), StorageError> {
         self.shards[shard].is_log_long = false;
-        let Some(excess) = self.log_excess() else { return Ok(()) };
-        let upto = self.may_cut(shard, &excess);
+        let Some(excess) = Excess::of(&self.shards, self.room, &self.config) else { return Ok(()) };
         let state = &mut self.shards[shard];
+        let upto = excess.may_cut(state, &self.membership);
         let age_ms = step.now.wall_ms.saturating_sub(state.log_oldest_ms);
         let cut = Cut {
             upto: &upto,
@@ -71,51 +105,5 @@ impl Node {
         state.log_oldest_ms = oldest_ms.unwrap_or(cut.until_ms.min(step.now.wall_ms));
         self.cut_due();
         Ok(())
-    }
-
-    /// Returns the version vector of the deltas that all holders of a shard have. It is empty while
-    /// the state of a holder is unknown.
-    pub(super) fn acknowledged(&self, shard: ShardId) -> VersionVector {
-        let Some(holders) = self.holders(shard) else { return VersionVector::default() };
-        let state = &self.shards[shard];
-        let mut all = state.replica.vector().clone();
-        for holder in holders {
-            let Some(peer) = state.peers.get(&holder) else { return VersionVector::default() };
-            all.meet(&peer.vector);
-        }
-        all
-    }
-
-    /// Returns the last deltas of a shard that may be cut off.
-    fn may_cut(&self, shard: ShardId, excess: &Excess) -> VersionVector {
-        if excess.acknowledged {
-            self.acknowledged(shard)
-        } else {
-            self.shards[shard].replica.vector().clone()
-        }
-    }
-
-    fn log_excess(&self) -> Option<Excess> {
-        let total: u64 = self.log_sizes().map(|(_, bytes)| bytes).sum();
-        let kept = match self.room {
-            Room::Low | Room::Removals => self.config.log_keep_bytes.min(FULL_KEEP_BYTES),
-            Room::Enough | Room::None => self.config.log_keep_bytes,
-        };
-        if total <= kept {
-            return None;
-        }
-        // Logs beyond the maximum also lose deltas that some holder lacks, but no more than they
-        // must.
-        let acknowledged = total <= self.config.log_bytes_max;
-        let bytes = total - if acknowledged { kept } else { self.config.log_bytes_max };
-        Some(Excess { bytes, slices: (bytes * SLICES / total).max(1), acknowledged })
-    }
-
-    /// Iterates over the replicas in service that have a log, with its size in bytes.
-    fn log_sizes(&self) -> impl Iterator<Item = (ShardId, u64)> {
-        self.config.shards.shards().filter_map(|shard| {
-            let replica = &self.shards[shard].replica;
-            Some((shard, replica.log_bytes().filter(|bytes| *bytes > 0 && !replica.is_out_of_service())?))
-        })
     }
 }

@@ -2,11 +2,11 @@
 //! answered.
 
 use super::shard::Shard;
-use super::{Node, Now, Output, Step};
+use super::{Node, Now, Output, Step, relay};
 use crate::delta::Delta;
 use crate::delta_log::{self, Rest};
 use crate::id::{NodeId, ShardId};
-use crate::message::Message;
+use crate::message::{Message, PollScope};
 use crate::planted::Bug;
 use crate::replica::Gate;
 use crate::room::{Room, keep_removals};
@@ -82,8 +82,10 @@ impl Node {
         from: NodeId,
         message: Message,
     ) -> Result<(), StorageError> {
-        if let Message::Relay { shard, deltas } = &message {
-            self.pass_on(from, *shard, deltas);
+        if let Message::Relay { shard, deltas } = &message
+            && self.config.shards.contains(*shard)
+        {
+            relay::pass_on(from, *shard, deltas, &self.membership, &mut self.turn.outputs);
         }
         let Some(shard) = message.shard().filter(|shard| self.shards.has_copy(*shard, &self.membership))
         else {
@@ -145,7 +147,9 @@ impl Node {
         if self.shards[shard].replica.is_out_of_service() {
             return Ok(None);
         }
-        self.answer_early_polls(step.now, from, shard, last.dot.origin);
+        if let Some((poller, id)) = self.early_polls.overtaker(from, shard, last.dot.origin) {
+            self.polls.polled(step.now, poller, id, PollScope::Shards([shard].into()));
+        }
         let mut has = last.past();
         has.raise(last.dot);
         self.drop_unfit(shard, &mut deltas);
@@ -175,7 +179,7 @@ impl Node {
         self.take_in(step, from, shard, deltas)?;
         let has_progress = *self.shards[shard].replica.vector() != before;
         if has_progress {
-            self.note_caught_up(step.now, from, shard);
+            self.catch_up.note_brought(step.now, from, shard, &self.membership);
         }
         if rest == Rest::Truncated {
             self.want_repair(step.now, shard, from);

@@ -13,6 +13,8 @@
 //! - An origin is used for one run. A node does not open with an origin that its disk knows.
 //! - Everything known of one shard is in its `Shard`. After each change, `Node::update_jobs`
 //!   lists the jobs that follow.
+//! - A mechanism is a struct that owns its state. It gets what it reads as arguments, like the
+//!   `Membership`, and hands back its effects. `Node` keeps the order of the steps.
 
 mod config;
 mod stored;
@@ -63,9 +65,6 @@ use crate::rows::{self, KeyRef, Origins};
 use crate::storage::{Batch, Disk, Overlay, Read, StorageError};
 use crate::strong::Strong;
 use crate::types::{Failure, View};
-use alloc::collections::BTreeMap;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 pub use crate::coordinator::Role;
 pub use crate::room::Room;
@@ -84,7 +83,7 @@ pub use operation::{Operation, Reply, Request};
 use polls::Polls;
 use pulls::Pulls;
 use receipts::KeyWindow;
-use relay::EarlyPolls;
+use relay::{EarlyPolls, FreshDeltas};
 use repairs::Repairs;
 use requests::DefaultTtls;
 pub use seam::{Figures, Input, Now, OpenError, Output, Turn};
@@ -133,8 +132,7 @@ pub struct Node {
     scrubs_due: Option<u64>,
     room: Room,
     turn: Turn,
-    /// Deltas that clients' writes made in this turn, for the peers.
-    fresh: BTreeMap<ShardId, Vec<Arc<Delta>>>,
+    fresh: FreshDeltas,
 }
 
 /// The time and the disk of the step under way.
@@ -172,6 +170,7 @@ impl Node {
         let open = |(shard, found)| Shard::new(Replica::open(shard, origin, common, found));
         let shards = Shards(config.shards.shards().zip(loaded).map(open).collect());
         let membership = Membership::new(&config, coordinator);
+        let key_window = KeyWindow::new(config.key_window_ms, rows::get_floor(disk)?);
         let mut node = Node {
             config,
             origin,
@@ -186,7 +185,7 @@ impl Node {
             strong,
             cluster_clock: ClusterClock::new(planted),
             default_ttls: DefaultTtls::default(),
-            key_window: KeyWindow::new(rows::get_floor(disk)?),
+            key_window,
             versions,
             catch_up: CatchUp::default(),
             pulls: Pulls::default(),
@@ -201,7 +200,7 @@ impl Node {
             scrubs_due: None,
             room: Room::Enough,
             turn: Turn { batch, ..Turn::default() },
-            fresh: BTreeMap::new(),
+            fresh: FreshDeltas::default(),
         };
         let [staged, retained] = rows::staged_shards(disk)?;
         for shard in node.config.shards.shards() {
@@ -301,8 +300,10 @@ impl Node {
                 self.on_strong(step, |strong, step| strong.message(step, from, *message))?;
             }
             Message::Poll { id, scope } => {
-                self.keep_early_poll(step.now, from, id, &scope);
-                self.polled(step.now, from, id, scope);
+                if self.membership.other_region(from).is_some() {
+                    self.early_polls.keep(step.now, from, id, &scope, self.config.shards);
+                }
+                self.polls.polled(step.now, from, id, scope);
             }
             Message::Report(report) => self.reported(step, from, report)?,
             Message::Channel(message) => {
@@ -322,12 +323,12 @@ impl Node {
         self.tell_strong(step, |strong, _| strong.tick(now.mono_ms))?;
         self.versions.tick(self.membership.map(), now.mono_ms);
         if let Some(leader) = self.membership.coordinator().filter(|own| own.leads().is_some()) {
-            self.versions.lead(leader.map(), self.latest_key_ms(now));
+            self.versions.lead(leader.map(), self.key_window.latest_ms(self.cluster_time(now)));
         }
         self.poll_due(now)?;
-        self.forget_early_polls(now);
+        self.early_polls.forget_old(now);
         self.waits_due(now);
-        self.forget_caught_up();
+        self.catch_up.forget_caught_up(&self.shards, &self.membership);
         self.pull_due(now);
         self.repairs_due(step)?;
         self.scrub_due(now);
@@ -342,7 +343,7 @@ impl Node {
             let message = Message::Version(self.versions.notice(self.map()));
             self.turn.outputs.push(Output::Send { to, message });
         }
-        self.send_fresh();
+        self.fresh.send(&self.membership, &mut self.turn.outputs);
         self.end_strong();
         self.end_coordination();
         self.end_polls();

@@ -76,7 +76,7 @@ impl Node {
         if has_grown || state.replica.is_out_of_service() {
             return;
         }
-        self.set_unconfirmed(shard, 0);
+        self.polls.set_unconfirmed(state, 0);
         if self.holds(shard) {
             return;
         }
@@ -99,7 +99,7 @@ impl Node {
             // The shard has returned meanwhile, and reports on it were ignored.
             self.shards[shard].learned_ms = self.stepped_ms;
             self.begin_copy(shard);
-            self.poll_soon(true);
+            self.polls.poll_soon(true);
         }
         Ok(())
     }

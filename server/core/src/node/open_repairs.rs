@@ -28,6 +28,17 @@ impl Repair {
         let id = RepairRequestId { number: self.request.number + 1, ..self.request };
         Output::Send { to: self.from, message: Message::Ask { shard, id, ask: RepairRequest::Close } }
     }
+
+    /// Counts a further try, and returns the message with the request.
+    pub(super) fn send(&mut self, now_ms: u64, shard: ShardId) -> Output {
+        self.asked_ms = now_ms;
+        self.is_sent = true;
+        self.tries += 1;
+        Output::Send {
+            to: self.from,
+            message: Message::Ask { shard, id: self.request, ask: self.ask.clone() },
+        }
+    }
 }
 
 /// A repair of a peer's replica that reads from this node.

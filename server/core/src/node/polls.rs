@@ -15,8 +15,10 @@
 
 use super::cluster_time::disagreement_ms;
 use super::freshness::{Freshness, PeerFreshness};
-use super::shard::{PeerState, Shard};
+use super::membership::Membership;
+use super::shard::{PeerState, Shard, Shards};
 use super::{Node, Now, Output, Step};
+use crate::coordinator::Coordinator;
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::idempotency::KeyTimes;
 use crate::merkle::{self, Tree};
@@ -103,6 +105,129 @@ impl Polls {
         self.number += 1;
         PollId { run: self.run, number: self.number, sent_ms }
     }
+
+    /// Takes a poll. It is answered at the end of the turn.
+    pub(super) fn polled(&mut self, now: Now, from: NodeId, id: PollId, scope: PollScope) {
+        self.to_answer.push((from, id, scope, now.wall_ms));
+    }
+
+    /// Polls all peers with the next tick. With `reports_all`, they report all their replicas: this
+    /// node now holds shards about which it has ignored them.
+    pub(super) fn poll_soon(&mut self, reports_all: bool) {
+        self.due_ms = 0;
+        if reports_all {
+            self.peers.values_mut().for_each(|polled| polled.changes = 0);
+        }
+    }
+
+    /// Takes note that this node may lack anything of a shard.
+    pub(super) fn forget_reported(&mut self, shard: ShardId) {
+        for peer in self.peers.values_mut() {
+            peer.freshness.lagging.insert(shard, None);
+        }
+    }
+
+    /// Forgets nodes that are neither members nor connected.
+    pub(super) fn forget_unknown(&mut self, membership: &Membership) {
+        self.peers.retain(|peer, _| membership.knows(*peer));
+        self.has_news = true;
+    }
+
+    /// Sets the number of deltas of a shard that no other holder has reported.
+    pub(super) fn set_unconfirmed(&mut self, state: &mut Shard, unconfirmed: u64) {
+        let before = core::mem::replace(&mut state.unconfirmed, unconfirmed);
+        self.unconfirmed = self.unconfirmed - before + unconfirmed;
+        self.has_news |= before != unconfirmed;
+    }
+
+    /// Returns the age of this node's data.
+    pub(super) fn freshness(&self, membership: &Membership) -> Freshness {
+        let freshness = |node| self.peers.get(&node).map(|peer| peer.freshness.clone()).unwrap_or_default();
+        Freshness {
+            peers: membership.data_nodes().map(|node| (node, freshness(node))).collect(),
+            unconfirmed: self.unconfirmed,
+            is_returning: membership.coordinator().is_some_and(Coordinator::is_returning),
+        }
+    }
+
+    /// Asks peers which replicas have changed, unless this node was removed from the cluster: then
+    /// it gets no data.
+    fn poll_changes(
+        &mut self,
+        now: Now,
+        peers: &[NodeId],
+        membership: &Membership,
+        outputs: &mut Vec<Output>,
+    ) {
+        if !membership.is_member() {
+            return;
+        }
+        let id = self.next_id(now.mono_ms);
+        for to in peers {
+            let scope = PollScope::ChangedSince(self.peers.get(to).map_or(0, |peer| peer.changes));
+            outputs.push(Output::Send { to: *to, message: Message::Poll { id, scope } });
+        }
+    }
+
+    /// When it is time, lets the replicas that have changed since the last time be reported again,
+    /// with their roots.
+    fn roots_due(&mut self, now: Now, shards: &mut Shards, membership: &Membership) {
+        let has_other_regions = || self.peers.keys().any(|peer| membership.other_region(*peer).is_some());
+        if now.mono_ms < self.roots_due_ms || !has_other_regions() {
+            return;
+        }
+        self.roots_due_ms = now.mono_ms + ROOTS_MS;
+        for shard in shards.changed_since(self.rooted) {
+            self.count_change(&mut shards[shard]);
+        }
+        self.rooted = self.changes;
+    }
+
+    fn count_change(&mut self, state: &mut Shard) {
+        self.changes += 1;
+        assert!(state.changed < self.changes, "a replica has a change that was not counted");
+        state.changed = self.changes;
+    }
+
+    /// Ends the lag in the shards in which this node has all that a peer has reported.
+    fn end_lags(&mut self, peer: NodeId, shards: &Shards) {
+        let Some(PolledPeer { freshness, .. }) = self.peers.get_mut(&peer) else { return };
+        freshness.lagging.retain(|shard, _| !shards[*shard].has_all_of(peer));
+        let lacking = |shard: &ShardId| {
+            let state = &shards[*shard];
+            state.peers.get(&peer).map_or(0, |peer| state.replica.lacking(&peer.vector))
+        };
+        freshness.lacking = freshness.lagging.keys().map(lacking).sum();
+        self.has_news = true;
+    }
+
+    /// Counts the deltas of a shard that no other holder has reported.
+    fn confirm(&mut self, state: &mut Shard, membership: &Membership) {
+        let holders = membership.holders(state.replica.shard()).unwrap_or_default();
+        let peers = || holders.iter().filter_map(|holder| state.peers.get(holder));
+        let nothing = VersionVector::default();
+        let first = peers().next().map_or(&nothing, |peer| &peer.vector);
+        let unconfirmed = state.replica.vector().later_than(first).map(|last| {
+            let confirmed = peers().map(|peer| peer.vector.at(last.origin)).max().unwrap_or(0);
+            last.seq.saturating_sub(confirmed)
+        });
+        let unconfirmed = unconfirmed.sum();
+        self.set_unconfirmed(state, unconfirmed);
+    }
+}
+
+/// Returns the state of a replica for a peer. An empty one always has its root, which tells it from
+/// one that is out of service.
+fn report(state: &Shard, to: NodeId, has_root: bool, membership: &Membership) -> ReplicaReport {
+    let replica = &state.replica;
+    let shard = replica.shard();
+    let holders_since = membership.holders_since(shard);
+    if replica.is_out_of_service() {
+        return ReplicaReport { shard, vector: VersionVector::default(), root: None, holders_since };
+    }
+    let tree = replica.tree().filter(|_| has_root || replica.vector().is_empty());
+    let root = tree.map(|tree| merkle::short(tree.root()));
+    ReplicaReport { shard, vector: state.vector_for(to), root, holders_since }
 }
 
 impl Node {
@@ -121,7 +246,7 @@ impl Node {
         if !self.config.planted.has(Bug::MarkOutlivesRun) {
             polled.changes = 0;
         }
-        self.poll_changes(now, &[peer]);
+        self.polls.poll_changes(now, &[peer], &self.membership, &mut self.turn.outputs);
     }
 
     /// Polls all peers when it is time, and looks again at the replicas that have changed here.
@@ -132,7 +257,7 @@ impl Node {
         let peers: Vec<NodeId> = self.membership.connected().collect();
         let rate = (peers.len() as u64).div_ceil(PEERS_AT_FULL_RATE).max(1);
         self.polls.due_ms = now.mono_ms + self.config.poll_ms * rate;
-        self.roots_due(now);
+        self.polls.roots_due(now, &mut self.shards, &self.membership);
         let reviewed = core::mem::replace(&mut self.polls.reviewed, self.polls.changes);
         for shard in self.shards.changed_since(reviewed) {
             let Shard { replica, peers: states, .. } = &mut self.shards[shard];
@@ -142,10 +267,10 @@ impl Node {
             for peer in &peers {
                 self.on_shard(shard, |node| node.review(now, *peer, shard, false))?;
             }
-            self.confirm(shard);
+            self.polls.confirm(&mut self.shards[shard], &self.membership);
             self.rest_if_long(now, shard);
         }
-        self.poll_changes(now, &peers);
+        self.polls.poll_changes(now, &peers, &self.membership, &mut self.turn.outputs);
         self.cut_due();
         self.forget_due(now);
         self.move_due(now);
@@ -153,47 +278,12 @@ impl Node {
         Ok(())
     }
 
-    /// When it is time, lets the replicas that have changed since the last time be reported again,
-    /// with their roots.
-    fn roots_due(&mut self, now: Now) {
-        let has_other_regions =
-            || self.polls.peers.keys().any(|peer| self.membership.other_region(*peer).is_some());
-        if now.mono_ms < self.polls.roots_due_ms || !has_other_regions() {
-            return;
-        }
-        self.polls.roots_due_ms = now.mono_ms + ROOTS_MS;
-        for shard in self.shards.changed_since(self.polls.rooted) {
-            self.polls.changes += 1;
-            self.shards[shard].changed = self.polls.changes;
-        }
-        self.polls.rooted = self.polls.changes;
-    }
-
-    /// Asks peers which replicas have changed, unless this node was removed from the cluster: then
-    /// it gets no data.
-    fn poll_changes(&mut self, now: Now, peers: &[NodeId]) {
-        if !self.is_member() {
-            return;
-        }
-        let id = self.polls.next_id(now.mono_ms);
-        for to in peers {
-            let scope = PollScope::ChangedSince(self.polls.peers.get(to).map_or(0, |peer| peer.changes));
-            self.turn.outputs.push(Output::Send { to: *to, message: Message::Poll { id, scope } });
-        }
-    }
-
-    /// Takes a poll. It is answered at the end of the turn.
-    pub(super) fn polled(&mut self, now: Now, from: NodeId, id: PollId, scope: PollScope) {
-        self.polls.to_answer.push((from, id, scope, now.wall_ms));
-    }
-
     /// Counts the changes of this turn, answers the polls, and tells the shell how fresh the data
     /// is.
     pub(super) fn end_polls(&mut self) {
         for shard in &self.turn.changed {
             let state = &mut self.shards[*shard];
-            self.polls.changes += 1;
-            state.changed = self.polls.changes;
+            self.polls.count_change(state);
             for (peer, polled) in &mut self.polls.peers {
                 let lagging = &mut polled.freshness.lagging;
                 if lagging.contains_key(shard) && state.has_all_of(*peer) {
@@ -222,46 +312,17 @@ impl Node {
             let replicas = shards
                 .into_iter()
                 .filter(is_reported)
-                .map(|shard| self.report(shard, to, has_roots))
+                .map(|shard| report(&self.shards[shard], to, has_roots, &self.membership))
                 .collect();
             let (changes, epoch, is_intact) =
                 (self.polls.changes, self.membership.epoch(), self.membership.is_intact());
-            let key_times = self.key_times();
+            let key_times = self.key_window.times(&self.shards);
             let report = Report { id, since, changes, wall_ms, epoch, is_intact, key_times, replicas };
             self.turn.outputs.push(Output::Send { to, message: Message::Report(report) });
         }
         if core::mem::take(&mut self.polls.has_news) {
             self.turn.outputs.push(Output::Freshness(self.freshness()));
         }
-    }
-
-    /// Takes note that this node may lack anything of a shard.
-    pub(super) fn forget_reported(&mut self, shard: ShardId) {
-        for peer in self.polls.peers.values_mut() {
-            peer.freshness.lagging.insert(shard, None);
-        }
-    }
-
-    /// Polls all peers with the next tick. With `reports_all`, they report all their replicas: this
-    /// node now holds shards about which it has ignored them.
-    pub(super) fn poll_soon(&mut self, reports_all: bool) {
-        self.polls.due_ms = 0;
-        if reports_all {
-            self.polls.peers.values_mut().for_each(|polled| polled.changes = 0);
-        }
-    }
-
-    /// Returns the state of a replica for a peer. An empty one always has its root, which tells it
-    /// from one that is out of service.
-    fn report(&self, shard: ShardId, to: NodeId, has_root: bool) -> ReplicaReport {
-        let replica = &self.shards[shard].replica;
-        let holders_since = self.membership.holders_since(shard);
-        if replica.is_out_of_service() {
-            return ReplicaReport { shard, vector: VersionVector::default(), root: None, holders_since };
-        }
-        let tree = replica.tree().filter(|_| has_root || replica.vector().is_empty());
-        let root = tree.map(|tree| merkle::short(tree.root()));
-        ReplicaReport { shard, vector: self.shards[shard].vector_for(to), root, holders_since }
     }
 
     /// Takes the answer to a poll.
@@ -281,7 +342,7 @@ impl Node {
         polled.key_times = report.key_times;
         let polled_changes = polled.changes;
         self.cluster_clock.hear(step.now, from, report.wall_ms, &self.membership);
-        self.hear_key_times(report.key_times);
+        self.key_window.hear(report.key_times, &mut self.turn.batch);
         let is_first = report.since == Some(0);
         // Another report on the same changes may have come first.
         let is_news = report.since == Some(polled_changes);
@@ -334,9 +395,9 @@ impl Node {
                 }
             }
             self.on_shard(shard, |node| node.review(now, from, shard, is_first))?;
-            self.confirm(shard);
+            self.polls.confirm(&mut self.shards[shard], &self.membership);
         }
-        self.end_lags(from);
+        self.polls.end_lags(from, &self.shards);
         self.coordinate(|coordinator| coordinator.measured(from, round_trip_ms));
         self.become_complete();
         if is_first {
@@ -355,59 +416,14 @@ impl Node {
             return Ok(());
         }
         let compared = self.compare(peer, shard, &vector, root);
-        self.assign_catch_up(now, peer, shard);
+        self.catch_up.assign(now, peer, &self.shards[shard], &self.membership);
         self.pull_reported(now, peer, shard, vector, is_first);
         self.rest_if_long(now, shard);
         compared
     }
 
-    /// Ends the lag in the shards in which this node has all that a peer has reported.
-    fn end_lags(&mut self, peer: NodeId) {
-        let Node { polls, shards, .. } = self;
-        let Some(PolledPeer { freshness, .. }) = polls.peers.get_mut(&peer) else { return };
-        freshness.lagging.retain(|shard, _| !shards[*shard].has_all_of(peer));
-        let lacking = |shard: &ShardId| {
-            let state = &shards[*shard];
-            state.peers.get(&peer).map_or(0, |peer| state.replica.lacking(&peer.vector))
-        };
-        freshness.lacking = freshness.lagging.keys().map(lacking).sum();
-        polls.has_news = true;
-    }
-
-    /// Counts the deltas of a shard that no other holder has reported.
-    fn confirm(&mut self, shard: ShardId) {
-        let holders = self.holders(shard).unwrap_or_default();
-        let state = &self.shards[shard];
-        let peers = || holders.iter().filter_map(|holder| state.peers.get(holder));
-        let nothing = VersionVector::default();
-        let first = peers().next().map_or(&nothing, |peer| &peer.vector);
-        let unconfirmed = state.replica.vector().later_than(first).map(|last| {
-            let confirmed = peers().map(|peer| peer.vector.at(last.origin)).max().unwrap_or(0);
-            last.seq.saturating_sub(confirmed)
-        });
-        let unconfirmed = unconfirmed.sum();
-        self.set_unconfirmed(shard, unconfirmed);
-    }
-
-    /// Sets the number of deltas of a shard that no other holder has reported.
-    pub(super) fn set_unconfirmed(&mut self, shard: ShardId, unconfirmed: u64) {
-        let before = core::mem::replace(&mut self.shards[shard].unconfirmed, unconfirmed);
-        self.polls.unconfirmed = self.polls.unconfirmed - before + unconfirmed;
-        self.polls.has_news |= before != unconfirmed;
-    }
-
     /// Returns the age of this node's data.
     pub fn freshness(&self) -> Freshness {
-        let Polls { peers, unconfirmed, .. } = &self.polls;
-        let freshness =
-            |node: &NodeId| peers.get(node).map(|peer| peer.freshness.clone()).unwrap_or_default();
-        let peers = self.membership.data_nodes().map(|node| (node, freshness(&node))).collect();
-        Freshness { peers, unconfirmed: *unconfirmed, is_returning: self.is_returning() }
-    }
-
-    /// Forgets nodes that are neither members nor connected.
-    pub(super) fn forget_polled(&mut self) {
-        self.polls.peers.retain(|peer, _| self.membership.knows(*peer));
-        self.polls.has_news = true;
+        self.polls.freshness(&self.membership)
     }
 }

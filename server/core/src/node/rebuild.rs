@@ -43,33 +43,11 @@ impl Node {
         if self.shards[shard].rebuild_origin.is_none() {
             return;
         }
-        let peers: Vec<NodeId> =
-            self.membership.connected().filter(|peer| self.can_rebuild(shard, *peer)).collect();
+        let can_help = |peer: &NodeId| self.shards[shard].can_rebuild_from(*peer, &self.membership);
+        let peers: Vec<NodeId> = self.membership.connected().filter(can_help).collect();
         for peer in peers {
             self.want_repair(now, shard, peer);
         }
-    }
-
-    /// True if a peer has reported everything that the own log of a damaged replica lacks.
-    pub(super) fn can_rebuild(&self, shard: ShardId, peer: NodeId) -> bool {
-        let state = &self.shards[shard];
-        match state.peers.get(&peer).filter(|_| self.membership.peer_holds(peer, shard)) {
-            // A repair shows what an unknown anchor covers.
-            Some(peer) if peer.vector.is_partly_unknown() => true,
-            Some(peer) if !peer.vector.is_empty() => peer.vector.includes(state.replica.low()),
-            // An empty replica with a root is in service: one that is out of service reports no
-            // root.
-            Some(peer) if peer.root.is_some() => self.is_log_enough(shard),
-            _ => false,
-        }
-    }
-
-    /// True if the own log of a damaged replica has all deltas that exist: it reaches back to the
-    /// first one, and all reachable holders have reported that they are empty or out of service.
-    pub(super) fn is_log_enough(&self, shard: ShardId) -> bool {
-        let state = &self.shards[shard];
-        let is_empty = |peer| state.peers.get(peer).is_some_and(|peer| peer.vector.is_empty());
-        state.replica.low().is_empty() && self.membership.connected_holders(shard).iter().all(is_empty)
     }
 
     /// Begins to remove the rows of a damaged replica, once all rows of a peer that had applied

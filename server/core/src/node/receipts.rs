@@ -13,14 +13,17 @@
 //! lost disks: a delta that only a lost disk had may have reached a node that has not reported it
 //! yet.
 
+use super::membership::Membership;
+use super::polls::Polls;
+use super::shard::{Shard, Shards};
 use super::{Node, Now, Step};
 use crate::delta::Delta;
+use crate::expiry::ClusterTime;
 use crate::id::ShardId;
 use crate::idempotency::{IdempotencyKey, KeyTimes, ReceiptChange};
 use crate::rows;
-use crate::storage::{Overlay, StorageError};
+use crate::storage::{Batch, Overlay, StorageError};
 use crate::types::Refusal;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// Maximum number of requests whose receipts one delta deletes.
@@ -29,6 +32,8 @@ const RECEIPTS_MAX: usize = 250;
 /// The age of the keys that this node accepts, and the progress of the two rounds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct KeyWindow {
+    /// Age up to which keys are accepted, in milliseconds.
+    window_ms: u64,
     /// Keys up to this time are refused, in milliseconds since 1970. It is on disk, and only grows.
     floor_ms: u64,
     closed_by_all: KeyRound,
@@ -49,6 +54,7 @@ impl KeyRound {
     fn advance(&mut self, now: Now, reported_ms: u64, covered_ms: u64) {
         if let Some((next_ms, known)) = self.next {
             if covered_ms >= known.mono_ms && reported_ms >= next_ms {
+                assert!(next_ms > self.done_ms, "a round goes back to {next_ms}");
                 self.done_ms = next_ms;
             } else if reported_ms >= next_ms {
                 return;
@@ -59,94 +65,96 @@ impl KeyRound {
 }
 
 impl KeyWindow {
-    pub(super) fn new(floor_ms: u64) -> KeyWindow {
-        KeyWindow { floor_ms, ..KeyWindow::default() }
+    pub(super) fn new(window_ms: u64, floor_ms: u64) -> KeyWindow {
+        KeyWindow { window_ms, floor_ms, ..KeyWindow::default() }
     }
-}
 
-impl Node {
     /// Refuses a key that is too old, or that was made in the future.
-    pub(super) fn check_key(&self, now: Now, key: IdempotencyKey) -> Result<(), Refusal> {
-        let window_ms = self.config.key_window_ms;
-        let time_ms = self.cluster_time(now).0;
-        if key.time_ms > self.latest_key_ms(now) {
+    pub(super) fn check(&self, time: ClusterTime, key: IdempotencyKey) -> Result<(), Refusal> {
+        if key.time_ms > self.latest_ms(time) {
             return Err(Refusal::KeyAhead);
         }
-        let floor_ms = self.key_window.floor_ms.max(time_ms.saturating_sub(window_ms));
+        let floor_ms = self.floor_ms.max(time.0.saturating_sub(self.window_ms));
         if key.time_ms > floor_ms { Ok(()) } else { Err(Refusal::KeyExpired) }
     }
 
     /// Returns the time of the latest key that this node accepts, in milliseconds since 1970.
-    pub(super) fn latest_key_ms(&self, now: Now) -> u64 {
-        self.cluster_time(now).0 + self.config.key_window_ms / 24
+    pub(super) fn latest_ms(&self, time: ClusterTime) -> u64 {
+        time.0 + self.window_ms / 24
     }
 
     /// Returns what this node says about the age of keys.
-    pub(super) fn key_times(&self) -> KeyTimes {
-        let is_sound = |shard: ShardId| {
-            let state = &self.shards[shard];
+    pub(super) fn times(&self, shards: &Shards) -> KeyTimes {
+        let is_sound = |state: &Shard| {
             !state.replica.is_out_of_service() && !state.replica.is_frozen() && !state.has_retained
         };
-        if !self.config.shards.shards().all(is_sound) {
+        if !shards.0.iter().all(is_sound) {
             return KeyTimes::default();
         }
-        let KeyWindow { floor_ms, closed_by_all, .. } = self.key_window;
         // An hour later, no delta of a lost disk is under way any more.
-        let closed_ms = floor_ms.saturating_sub(self.config.key_window_ms / 24);
-        KeyTimes { closed_ms, settled_ms: closed_by_all.done_ms }
+        let closed_ms = self.floor_ms.saturating_sub(self.window_ms / 24);
+        KeyTimes { closed_ms, settled_ms: self.closed_by_all.done_ms }
     }
 
     /// Takes what a peer says about the age of keys. A node that has lost its disk learns which
     /// keys it had closed.
-    pub(super) fn hear_key_times(&mut self, times: KeyTimes) {
-        self.raise_floor(times.settled_ms);
+    pub(super) fn hear(&mut self, times: KeyTimes, batch: &mut Batch) {
+        self.raise_floor(times.settled_ms, batch);
     }
 
-    fn raise_floor(&mut self, floor_ms: u64) {
-        if floor_ms > self.key_window.floor_ms {
-            self.key_window.floor_ms = floor_ms;
-            rows::put_floor(&mut self.turn.batch, floor_ms);
-            self.turn.batch.keep();
+    /// Closes the keys that are older than the window, once the time is agreed.
+    fn close(&mut self, agreed: Option<ClusterTime>, batch: &mut Batch) {
+        let floor_ms = agreed.map_or(0, |time| time.0.saturating_sub(self.window_ms));
+        if floor_ms >= self.floor_ms + self.window_ms / 1_000 {
+            self.raise_floor(floor_ms, batch);
         }
     }
 
+    fn raise_floor(&mut self, floor_ms: u64, batch: &mut Batch) {
+        if floor_ms > self.floor_ms {
+            self.floor_ms = floor_ms;
+            rows::put_floor(batch, floor_ms);
+            batch.keep();
+        }
+    }
+
+    /// Advances both rounds. Returns the time that all nodes have settled, if it is a new one.
+    fn advance(&mut self, now: Now, times: KeyTimes, covered_ms: u64) -> Option<u64> {
+        let before_ms = self.settled_by_all.done_ms;
+        self.closed_by_all.advance(now, times.closed_ms, covered_ms);
+        self.settled_by_all.advance(now, times.settled_ms, covered_ms);
+        Some(self.settled_by_all.done_ms).filter(|settled_ms| *settled_ms != before_ms)
+    }
+}
+
+/// Returns the lowest times that the nodes report, and the monotonic time up to which this node has
+/// everything that the others had acknowledged. `None` until all have reported.
+fn times_of_all(now: Now, own: KeyTimes, polls: &Polls, membership: &Membership) -> Option<(KeyTimes, u64)> {
+    membership.members()?;
+    let mut times = own;
+    for peer in membership.data_nodes() {
+        let reported = polls.peers.get(&peer)?.key_times;
+        times.closed_ms = times.closed_ms.min(reported.closed_ms);
+        times.settled_ms = times.settled_ms.min(reported.settled_ms);
+    }
+    let staleness_ms = polls.freshness(membership).staleness_of_all_ms(now.mono_ms)?;
+    Some((times, now.mono_ms.saturating_sub(staleness_ms)))
+}
+
+impl Node {
     /// Closes old keys, advances the rounds, and begins to delete receipts if it is this node's
     /// turn.
     pub(super) fn forget_due(&mut self, now: Now) {
-        let window_ms = self.config.key_window_ms;
-        let floor_ms = self.agreed_time(now).map_or(0, |time| time.0.saturating_sub(window_ms));
-        if floor_ms >= self.key_window.floor_ms + window_ms / 1_000 {
-            self.raise_floor(floor_ms);
-        }
-        let Some((times, covered_ms)) = self.times_of_all(now) else { return };
-        let KeyWindow { closed_by_all, settled_by_all, .. } = &mut self.key_window;
-        let settled_before_ms = settled_by_all.done_ms;
-        closed_by_all.advance(now, times.closed_ms, covered_ms);
-        settled_by_all.advance(now, times.settled_ms, covered_ms);
-        let settled_ms = settled_by_all.done_ms;
-        if settled_ms == settled_before_ms {
-            return;
-        }
+        self.key_window.close(self.agreed_time(now), &mut self.turn.batch);
+        let own = self.key_window.times(&self.shards);
+        let Some((times, covered_ms)) = times_of_all(now, own, &self.polls, &self.membership) else { return };
+        let Some(settled_ms) = self.key_window.advance(now, times, covered_ms) else { return };
         for shard in self.config.shards.shards() {
             if self.holds(shard) && self.membership.holders_before(shard) == 0 {
                 self.shards[shard].forgets_to = Some(settled_ms);
                 self.update_jobs(shard);
             }
         }
-    }
-
-    /// Returns the lowest times that the nodes report, and the monotonic time up to which this node
-    /// has everything that the others had acknowledged. `None` until all have reported.
-    fn times_of_all(&self, now: Now) -> Option<(KeyTimes, u64)> {
-        let mut times = self.key_times();
-        let freshness = self.freshness();
-        for peer in freshness.peers.keys() {
-            let reported = self.polls.peers.get(peer)?.key_times;
-            times.closed_ms = times.closed_ms.min(reported.closed_ms);
-            times.settled_ms = times.settled_ms.min(reported.settled_ms);
-        }
-        self.membership.members()?;
-        Some((times, now.mono_ms.saturating_sub(freshness.staleness_of_all_ms(now.mono_ms)?)))
     }
 
     /// Deletes the receipts of old requests, or a part of them.
@@ -167,7 +175,7 @@ impl Node {
             changes: Vec::new(),
         };
         self.apply(step, &delta, shard)?;
-        self.fresh.entry(shard).or_default().push(Arc::new(delta));
+        self.fresh.push(shard, delta);
         self.shards[shard].forgets_to = Some(time_ms).filter(|_| keys.len() == RECEIPTS_MAX);
         Ok(())
     }

@@ -14,10 +14,12 @@
 //! - A request's poll takes the direct way, and may overtake its delta. So a holder answers the
 //!   poll again when deltas of the polling run are passed on to it.
 
-use super::{Node, Now, Output, Role};
+use super::membership::Membership;
+use super::{Now, Output};
 use crate::delta::Delta;
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::message::{Message, PollId, PollScope};
+use crate::name::ShardCount;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -25,6 +27,10 @@ use alloc::vec::Vec;
 /// Time for which a request's poll is answered again, in milliseconds. The request polls again with
 /// each tick.
 const OVERTAKEN_MS: u64 = 200;
+
+/// The deltas that this node has made in this turn, for the peers.
+#[derive(Clone, Debug, Default)]
+pub(super) struct FreshDeltas(BTreeMap<ShardId, Vec<Arc<Delta>>>);
 
 /// The latest polls of requests in other regions, by shard and polling run.
 #[derive(Clone, Debug, Default)]
@@ -37,15 +43,23 @@ struct EarlyPoll {
     arrived_ms: u64,
 }
 
-impl Node {
-    /// Sends the deltas that this node has made in the turn to the connected holders.
-    pub(super) fn send_fresh(&mut self) {
-        let rank = self.rank_in_region();
-        for (shard, deltas) in core::mem::take(&mut self.fresh) {
+impl FreshDeltas {
+    /// Keeps a delta until the end of the turn.
+    pub(super) fn push(&mut self, shard: ShardId, delta: Delta) {
+        self.0.entry(shard).or_default().push(Arc::new(delta));
+    }
+
+    /// Sends the deltas to the connected holders.
+    pub(super) fn send(&mut self, membership: &Membership, outputs: &mut Vec<Output>) {
+        if self.0.is_empty() {
+            return;
+        }
+        let rank = rank_in_region(membership);
+        for (shard, deltas) in core::mem::take(&mut self.0) {
             let mut direct = Vec::new();
             let mut regions: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
-            for holder in self.membership.connected_holders(shard) {
-                match self.membership.other_region(holder) {
+            for holder in membership.connected_holders(shard) {
+                match membership.other_region(holder) {
                     Some(region) => regions.entry(region).or_default().push(holder),
                     None => direct.push(holder),
                 }
@@ -57,54 +71,60 @@ impl Node {
             }
             for to in direct {
                 let message = Message::Fresh { shard, deltas: deltas.clone() };
-                self.turn.outputs.push(Output::Send { to, message });
+                outputs.push(Output::Send { to, message });
             }
             for to in relays {
                 let message = Message::Relay { shard, deltas: deltas.clone() };
-                self.turn.outputs.push(Output::Send { to, message });
+                outputs.push(Output::Send { to, message });
             }
         }
     }
+}
 
-    /// Sends deltas from another region to the other connected holders in this one.
-    pub(super) fn pass_on(&mut self, author: NodeId, shard: ShardId, deltas: &[Arc<Delta>]) {
-        if self.shards.get(shard).is_none() {
-            return;
-        }
-        for to in self.membership.connected_holders(shard) {
-            if to != author && self.membership.is_in_own_region(to) {
-                let message = Message::Fresh { shard, deltas: deltas.to_vec() };
-                self.turn.outputs.push(Output::Send { to, message });
-            }
+/// Sends deltas from another region to the other connected holders in this one.
+pub(super) fn pass_on(
+    author: NodeId,
+    shard: ShardId,
+    deltas: &[Arc<Delta>],
+    membership: &Membership,
+    outputs: &mut Vec<Output>,
+) {
+    for to in membership.connected_holders(shard) {
+        if to != author && membership.is_in_own_region(to) {
+            let message = Message::Fresh { shard, deltas: deltas.to_vec() };
+            outputs.push(Output::Send { to, message });
         }
     }
+}
 
+/// Returns the number of data nodes in this region that have a smaller id.
+fn rank_in_region(membership: &Membership) -> usize {
+    let Some(members) = membership.members() else { return 0 };
+    let before = membership.data_nodes().take_while(|node| *node < members.own);
+    before.filter(|node| membership.is_in_own_region(*node)).count()
+}
+
+impl EarlyPolls {
     /// Keeps the poll of a request in another region, whose deltas may still be at the relay.
-    pub(super) fn keep_early_poll(&mut self, now: Now, from: NodeId, id: PollId, scope: &PollScope) {
+    pub(super) fn keep(&mut self, now: Now, from: NodeId, id: PollId, scope: &PollScope, count: ShardCount) {
         let PollScope::Shards(shards) = scope else { return };
-        if self.membership.other_region(from).is_some() {
-            let poll = EarlyPoll { from, id, arrived_ms: now.mono_ms };
-            let known = shards.iter().filter(|shard| self.shards.get(**shard).is_some());
-            self.early_polls.0.extend(known.map(|shard| ((*shard, id.run), poll)));
-        }
+        let poll = EarlyPoll { from, id, arrived_ms: now.mono_ms };
+        let known = shards.iter().filter(|shard| count.contains(**shard));
+        self.0.extend(known.map(|shard| ((*shard, id.run), poll)));
     }
 
-    /// Answers the polls again that have overtaken these deltas.
-    pub(super) fn answer_early_polls(&mut self, now: Now, from: NodeId, shard: ShardId, origin: OriginId) {
-        if let Some(poll) = self.early_polls.0.get(&(shard, origin)).filter(|poll| poll.from != from) {
-            self.polled(now, poll.from, poll.id, PollScope::Shards([shard].into()));
-        }
+    /// Returns the poll that has overtaken the deltas which `relay` has passed on, and its sender.
+    pub(super) fn overtaker(
+        &self,
+        relay: NodeId,
+        shard: ShardId,
+        origin: OriginId,
+    ) -> Option<(NodeId, PollId)> {
+        self.0.get(&(shard, origin)).filter(|poll| poll.from != relay).map(|poll| (poll.from, poll.id))
     }
 
     /// Forgets the polls whose deltas have had time to arrive.
-    pub(super) fn forget_early_polls(&mut self, now: Now) {
-        self.early_polls.0.retain(|_, poll| now.mono_ms < poll.arrived_ms + OVERTAKEN_MS);
-    }
-
-    /// Returns the number of data nodes in this region that have a smaller id.
-    fn rank_in_region(&self) -> usize {
-        let Some(members) = self.membership.members().filter(|_| !self.fresh.is_empty()) else { return 0 };
-        let before = members.others.range(..members.own);
-        before.filter(|(node, role)| **role == Role::Data && self.membership.is_in_own_region(**node)).count()
+    pub(super) fn forget_old(&mut self, now: Now) {
+        self.0.retain(|_, poll| now.mono_ms < poll.arrived_ms + OVERTAKEN_MS);
     }
 }

@@ -15,7 +15,7 @@ use super::shard::{Job, PeerState};
 use super::{Node, Now, Output, Step};
 use crate::frontier::Frontier;
 use crate::id::{Dot, NodeId, ShardId};
-use crate::message::{Message, RepairRequestId};
+use crate::message::RepairRequestId;
 use crate::planted::Bug;
 use crate::repair::{Received, Receiver, RepairRequest, RepairResponse, ReplicaSnapshot, check_row};
 use crate::replica::{Draft, ReplicaStatus};
@@ -124,7 +124,7 @@ impl Node {
         if !self.has_room_for(shard) || !is_ready || replica.is_frozen() || state.has_staged {
             return None;
         }
-        let can_help = |peer: NodeId| !rebuilds || self.can_rebuild(shard, peer);
+        let can_help = |peer: NodeId| !rebuilds || state.can_rebuild_from(peer, &self.membership);
         let due = state.sources.iter().filter(|(peer, from_ms)| **from_ms <= now.mono_ms && can_help(**peer));
         let distance_ms = |peer| self.polls.peers.get(peer).map(|peer| peer.freshness.round_trip_ms);
         due.map(|(peer, from_ms)| (distance_ms(peer), *from_ms, *peer)).min().map(|(.., peer)| peer)
@@ -143,7 +143,7 @@ impl Node {
         let have = if rebuilds { VersionVector::default() } else { state.replica.vector().clone() };
         self.repairs.begun += 1;
         let repair = self.origin.0.wrapping_add(self.repairs.begun);
-        state.repair = Some(Box::new(Repair {
+        let repair = state.repair.insert(Box::new(Repair {
             from,
             request: RepairRequestId { repair, snapshot: 0, number: 0 },
             ask: RepairRequest::Open { have },
@@ -154,21 +154,12 @@ impl Node {
             receiver: Receiver::new(shard),
             figures: Figures { ms: now.mono_ms, ..Figures::default() },
         }));
-        self.send_request(now, shard);
-    }
-
-    fn send_request(&mut self, now: Now, shard: ShardId) {
-        let Some(repair) = &mut self.shards[shard].repair else { return };
-        repair.asked_ms = now.mono_ms;
-        repair.is_sent = true;
-        repair.tries += 1;
-        let message = Message::Ask { shard, id: repair.request, ask: repair.ask.clone() };
-        self.turn.outputs.push(Output::Send { to: repair.from, message });
+        self.turn.outputs.push(repair.send(now.mono_ms, shard));
     }
 
     /// Sends a request that had to wait, and repeats one that was not answered in time.
     pub(super) fn repeat_request(&mut self, step: Step<'_>, shard: ShardId) -> Result<(), StorageError> {
-        let Some(repair) = &self.shards[shard].repair else { return Ok(()) };
+        let Some(repair) = &mut self.shards[shard].repair else { return Ok(()) };
         if repair.receiver.is_listing() || repair.receiver.is_complete() {
             return Ok(());
         }
@@ -179,7 +170,7 @@ impl Node {
         if repair.is_sent && repair.tries >= TRIES_MAX {
             return self.abort_repair(step, shard);
         }
-        self.send_request(step.now, shard);
+        self.turn.outputs.push(repair.send(step.now.mono_ms, shard));
         Ok(())
     }
 
@@ -195,7 +186,7 @@ impl Node {
             repair.asked_ms = now.mono_ms + wait_ms - BURST_MS;
             repair.is_sent = false;
         } else {
-            self.send_request(now, shard);
+            self.turn.outputs.push(repair.send(now.mono_ms, shard));
         }
     }
 
@@ -299,7 +290,7 @@ impl Node {
         let is_useful = if !replica.is_out_of_service() {
             replica.lacks(&theirs)
         } else if theirs.is_empty() {
-            self.is_log_enough(shard)
+            state.is_log_enough(&self.membership)
         } else {
             // The replica will remove its rows. Those of the source and the own log must cover all
             // that it had.

@@ -27,7 +27,6 @@ use crate::types::set::SetOp;
 use crate::types::{Failure, Refusal, View};
 use crate::version_vector::VersionVector;
 use alloc::collections::BTreeMap;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// A delta that clients' writes have made, after it was applied.
@@ -162,7 +161,7 @@ impl Node {
         keyed: Option<KeyedRequest>,
     ) -> Result<Option<Dot>, Failure> {
         let Some(KeyedRequest { key, body }) = keyed else { return Ok(None) };
-        self.check_key(step.now, key)?;
+        self.key_window.check(self.cluster_time(step.now), key)?;
         let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
         let receipts = rows::get_receipts(&rows, &self.origins, shard, key)?;
         let copy = receipts.siblings().iter().find(|(_, receipt)| receipt.body == body);
@@ -204,7 +203,7 @@ impl Node {
         if state.needs(Job::Purge) || state.needs(Job::RecoverDeltas) {
             self.update_jobs(shard);
         }
-        self.fresh.entry(shard).or_default().push(Arc::new(delta));
+        self.fresh.push(shard, delta);
         Ok(applied)
     }
 

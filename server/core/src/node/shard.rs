@@ -126,6 +126,44 @@ impl Shard {
         !self.replica.is_out_of_service() && self.peers.get(&peer).is_some_and(includes)
     }
 
+    /// True if a peer had nothing of the shard when it reported last.
+    pub(super) fn is_empty_at(&self, peer: NodeId) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| peer.vector.is_empty() && !peer.is_out_of_service())
+    }
+
+    /// Returns the version vector of the deltas that all holders have. It is empty while the state
+    /// of a holder is unknown.
+    pub(super) fn acknowledged(&self, membership: &Membership) -> VersionVector {
+        let Some(holders) = membership.holders(self.replica.shard()) else { return VersionVector::default() };
+        let mut all = self.replica.vector().clone();
+        for holder in holders {
+            let Some(peer) = self.peers.get(&holder) else { return VersionVector::default() };
+            all.meet(&peer.vector);
+        }
+        all
+    }
+
+    /// True if a peer has reported everything that the own log of a damaged replica lacks.
+    pub(super) fn can_rebuild_from(&self, peer: NodeId, membership: &Membership) -> bool {
+        match self.peers.get(&peer).filter(|_| membership.peer_holds(peer, self.replica.shard())) {
+            // A repair shows what an unknown anchor covers.
+            Some(peer) if peer.vector.is_partly_unknown() => true,
+            Some(peer) if !peer.vector.is_empty() => peer.vector.includes(self.replica.low()),
+            // An empty replica with a root is in service: one that is out of service reports no
+            // root.
+            Some(peer) if peer.root.is_some() => self.is_log_enough(membership),
+            _ => false,
+        }
+    }
+
+    /// True if the own log of a damaged replica has all deltas that exist: it reaches back to the
+    /// first one, and all reachable holders have reported that they are empty or out of service.
+    pub(super) fn is_log_enough(&self, membership: &Membership) -> bool {
+        let is_empty = |peer| self.peers.get(peer).is_some_and(|peer| peer.vector.is_empty());
+        self.replica.low().is_empty()
+            && membership.connected_holders(self.replica.shard()).iter().all(is_empty)
+    }
+
     /// True if there is room for all deltas of peers. A purge of expired keys is a removal too, and
     /// waits until the holders have each other's deltas.
     pub(super) fn takes_all(&self, room: Room) -> bool {

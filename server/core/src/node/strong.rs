@@ -37,7 +37,7 @@ impl Node {
             return Ok(());
         }
         let earliest_ms = self.cluster_time(step.now).0.saturating_sub(self.config.key_window_ms);
-        let key_times_ms = earliest_ms..=self.latest_key_ms(step.now);
+        let key_times_ms = earliest_ms..=self.key_window.latest_ms(self.cluster_time(step.now));
         self.on_strong(step, |strong, step| strong.round(step, key_times_ms))
     }
 

@@ -43,7 +43,7 @@ impl Node {
         for shard in &mut self.shards.0 {
             shard.peers.retain(|peer, _| self.membership.knows(*peer));
         }
-        self.forget_polled();
+        self.polls.forget_unknown(&self.membership);
         self.sources.forget_unknown(&self.membership);
         let (mut has_new_holders, mut has_new_copy) = (false, false);
         for (shard, (was_held, answered)) in self.config.shards.shards().zip(before) {
@@ -70,7 +70,7 @@ impl Node {
             }
         }
         if has_new_holders {
-            self.poll_soon(has_new_copy);
+            self.polls.poll_soon(has_new_copy);
         }
         // Deltas may have been kept for a member that has left.
         self.cut_due();
@@ -82,7 +82,7 @@ impl Node {
         // Without a coordinator, nobody says which copies are complete.
         self.coordinate(|coordinator| coordinator.add_new_copy(shard));
         self.shards[shard].peers.clear();
-        self.forget_reported(shard);
+        self.polls.forget_reported(shard);
         self.turn.changed.insert(shard);
     }
 
@@ -208,7 +208,7 @@ impl Node {
         let is_old = anchor.made().ms() + self.config.anchor_age_ms <= now.wall_ms;
         let is_named = replica.vector().anchor().is_some_and(|named| named.dot() == anchor.dot());
         let is_due = !is_named && (is_old || listed >= ORIGINS_MAX / 2);
-        if is_due && self.acknowledged(shard).covers(anchor.dot()) {
+        if is_due && self.shards[shard].acknowledged(&self.membership).covers(anchor.dot()) {
             self.shards[shard].replica.rest_on(&mut self.turn.batch, &anchor);
             self.turn.changed.insert(shard);
             self.update_jobs(shard);
