@@ -169,12 +169,12 @@ impl Module {
     }
 }
 
-fn is(token: &TokenTree, text: &str) -> bool {
+pub(crate) fn is(token: &TokenTree, text: &str) -> bool {
     !matches!(token, TokenTree::Group(_)) && token.to_string() == text
 }
 
 /// Leaves out the items that only tests have.
-fn without_tests(code: TokenStream) -> Vec<TokenTree> {
+pub(crate) fn without_tests(code: TokenStream) -> Vec<TokenTree> {
     let mut is_test = false;
     let is_kept = |token: &TokenTree| {
         let was_test = is_test;

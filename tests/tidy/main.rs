@@ -5,6 +5,7 @@
 
 mod imports;
 mod processes;
+mod methods;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
