@@ -15,7 +15,7 @@ use std::fmt;
 use std::str::FromStr;
 
 /// Maximum factor by which a node prolongs the timeout of a peer that does not answer pulls, plus
-/// the factor for the pause of the shards it was asked for (`node/pulls.rs`).
+/// the factor for the pause of the shards it was asked for (`node/replication/pulls.rs`).
 const LATE: u64 = 64 + 64;
 /// Maximum time until the server requests the rebuild of a damaged replica, and the rebuild is
 /// done. On average it takes two seconds.

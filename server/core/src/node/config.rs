@@ -1,6 +1,6 @@
 //! The configuration of a node: limits and times.
 
-use super::freshness::POLL_MS;
+use super::replication::freshness::POLL_MS;
 use crate::coordinator::{CoordinatorConfig, Role};
 use crate::merkle::Seed;
 use crate::name::ShardCount;

@@ -18,42 +18,13 @@
 
 mod config;
 mod stored;
-mod members;
-mod membership;
-mod freshness;
-mod condition;
-mod operation;
 mod seam;
-mod open_repairs;
-mod level;
-mod purge_round;
 mod shard;
-mod window;
-mod catch_up;
-mod pulls;
-mod polls;
-mod completeness;
-mod waits;
-mod region;
 mod cluster;
-mod strong;
-mod moves;
-mod standing;
-mod cluster_time;
-mod rebuild;
-mod log_limit;
+mod replication;
+mod recovery;
 mod upkeep;
-mod expire;
-mod repairs;
-mod sources;
-mod relay;
-mod channels;
-mod messages;
-mod receipts;
-mod version;
-mod requests;
-mod batch;
-mod transaction;
+mod clients;
 
 use crate::delta::Delta;
 use crate::hlc::Clock;
@@ -68,30 +39,30 @@ use crate::types::{Failure, View};
 
 pub use crate::coordinator::Role;
 pub use crate::room::Room;
-pub use batch::{AtomicBatch, BatchError};
-use catch_up::CatchUp;
-use channels::Channels;
-pub use channels::HOLD_MS;
-use cluster_time::ClusterClock;
-pub use condition::{Condition, Wait, Waited};
+pub use clients::batch::{AtomicBatch, BatchError};
+use clients::channels::Channels;
+pub use clients::channels::HOLD_MS;
+pub use clients::condition::{Condition, Wait, Waited};
+pub use clients::level::Level;
+pub use clients::operation::{Operation, Reply, Request};
+use clients::receipts::KeyWindow;
+use clients::requests::DefaultTtls;
+pub use clients::transaction::Transaction;
+use clients::waits::Waits;
+use cluster::cluster_time::ClusterClock;
+pub use cluster::members::Members;
+use cluster::membership::Membership;
+pub use cluster::version::Versions;
 pub use config::Config;
-pub use freshness::{Freshness, PeerFreshness};
-pub use level::Level;
-pub use members::Members;
-use membership::Membership;
-pub use operation::{Operation, Reply, Request};
-use polls::Polls;
-use pulls::Pulls;
-use receipts::KeyWindow;
-use relay::{EarlyPolls, FreshDeltas};
-use repairs::Repairs;
-use requests::DefaultTtls;
+use recovery::repairs::Repairs;
+use recovery::sources::Sources;
+use replication::catch_up::CatchUp;
+pub use replication::freshness::{Freshness, PeerFreshness};
+use replication::polls::Polls;
+use replication::pulls::Pulls;
+use replication::relay::{EarlyPolls, FreshDeltas};
 pub use seam::{Figures, Input, Now, OpenError, Output, Turn};
 use shard::{JobQueue, Shard, Shards};
-use sources::Sources;
-pub use transaction::Transaction;
-pub use version::Versions;
-use waits::Waits;
 
 /// One running node.
 #[derive(Clone, Debug)]
@@ -137,7 +108,7 @@ pub struct Node {
 
 /// The time and the disk of the step under way.
 #[derive(Clone, Copy)]
-struct Step<'a> {
+pub(crate) struct Step<'a> {
     now: Now,
     disk: &'a dyn Disk,
 }

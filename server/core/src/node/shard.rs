@@ -4,9 +4,9 @@
 //! follow from its state ([`Shard::needs`]). [`JobQueue`] lists the shards that need each job, so
 //! that finding one takes no search through all shards.
 
-use super::membership::Membership;
-use super::open_repairs::{Repair, RepairSource};
-use super::purge_round::{PurgeRound, Purges};
+use super::cluster::membership::Membership;
+use super::recovery::open_repairs::{Repair, RepairSource};
+use super::upkeep::purge_round::{PurgeRound, Purges};
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::parking::Parking;
 use crate::replica::{Replica, ReplicaStatus};
@@ -21,67 +21,67 @@ use core::ops::{Bound, Index, IndexMut};
 
 /// Everything that a node knows of one shard.
 #[derive(Clone, Debug)]
-pub(super) struct Shard {
-    pub(super) replica: Replica,
+pub(crate) struct Shard {
+    pub(crate) replica: Replica,
     /// Deltas that wait for deltas which they depend on.
-    pub(super) parking: Parking,
+    pub(crate) parking: Parking,
     /// The last state that each peer has reported.
-    pub(super) peers: BTreeMap<NodeId, PeerState>,
+    pub(crate) peers: BTreeMap<NodeId, PeerState>,
     /// Peers from which the replica can be repaired, each with the time from which it may be asked,
     /// in milliseconds.
-    pub(super) sources: BTreeMap<NodeId, u64>,
+    pub(crate) sources: BTreeMap<NodeId, u64>,
     /// The repair of the replica that is under way.
-    pub(super) repair: Option<Box<Repair>>,
+    pub(crate) repair: Option<Box<Repair>>,
     /// Repairs of peers' replicas that read from this one.
-    pub(super) receivers: BTreeMap<NodeId, RepairSource>,
+    pub(crate) receivers: BTreeMap<NodeId, RepairSource>,
     /// The origin of this node's deltas after a rebuild; `None` until the shell allows the rebuild.
-    pub(super) rebuild_origin: Option<OriginId>,
+    pub(crate) rebuild_origin: Option<OriginId>,
     /// True while the disk may have staged rows of this shard.
-    pub(super) has_staged: bool,
+    pub(crate) has_staged: bool,
     /// True while the disk may have retained deltas of this shard.
-    pub(super) has_retained: bool,
+    pub(crate) has_retained: bool,
     /// The version vector at which no retained delta could be applied.
-    pub(super) retained_tried_at: Option<VersionVector>,
+    pub(crate) retained_tried_at: Option<VersionVector>,
     /// True if the logs are too long, and this one is cut next.
-    pub(super) is_log_long: bool,
+    pub(crate) is_log_long: bool,
     /// The stamp of the oldest delta that could be cut off when the log was last cut, in
     /// milliseconds since 1970; 0 before that.
-    pub(super) log_oldest_ms: u64,
-    pub(super) backlog: Backlog,
+    pub(crate) log_oldest_ms: u64,
+    pub(crate) backlog: Backlog,
     /// The number of the last change of the replica in this run; 0 if it is empty.
-    pub(super) changed: u64,
+    pub(crate) changed: u64,
     /// Number of deltas that no other holder has reported.
-    pub(super) unconfirmed: u64,
+    pub(crate) unconfirmed: u64,
     /// The epoch since which levels count the same holders, and when this node learned of them, in
     /// milliseconds.
-    pub(super) holders_since: u64,
-    pub(super) learned_ms: u64,
+    pub(crate) holders_since: u64,
+    pub(crate) learned_ms: u64,
     /// When this node learned that its copy has moved to other nodes, in milliseconds. `None` if
     /// there was none, or it is deleted.
-    pub(super) moved_ms: Option<u64>,
-    pub(super) purges: Purges,
+    pub(crate) moved_ms: Option<u64>,
+    pub(crate) purges: Purges,
     /// The time of the last idempotency keys whose receipts this node deletes now, in milliseconds
     /// since 1970.
-    pub(super) forgets_to: Option<u64>,
+    pub(crate) forgets_to: Option<u64>,
 }
 
 /// The state of a peer's replica, as the peer has reported it.
 #[derive(Clone, Debug)]
-pub(super) struct PeerState {
-    pub(super) vector: VersionVector,
+pub(crate) struct PeerState {
+    pub(crate) vector: VersionVector,
     /// The short root of the Merkle tree; `None` if the peer did not tell it, or is out of service.
-    pub(super) root: Option<u64>,
+    pub(crate) root: Option<u64>,
 }
 
 impl PeerState {
     /// True if the peer's replica is out of service. One that is empty and in service has a root.
-    pub(super) fn is_out_of_service(&self) -> bool {
+    pub(crate) fn is_out_of_service(&self) -> bool {
         self.vector.is_empty() && self.root.is_none()
     }
 }
 
 impl Shard {
-    pub(super) fn new(replica: Replica) -> Shard {
+    pub(crate) fn new(replica: Replica) -> Shard {
         let has_state = replica.is_out_of_service() || !replica.vector().is_empty();
         Shard {
             replica,
@@ -109,7 +109,7 @@ impl Shard {
 
     /// Returns the version vector as a peer can read it. A peer with a few deltas of its own may
     /// lack the anchor.
-    pub(super) fn vector_for(&self, peer: NodeId) -> VersionVector {
+    pub(crate) fn vector_for(&self, peer: NodeId) -> VersionVector {
         let vector = self.replica.vector();
         let lacks = |anchor: &Arc<Anchor>| {
             let peer = self.peers.get(&peer);
@@ -120,20 +120,20 @@ impl Shard {
 
     /// True if the replica has everything that a peer has reported. What a peer has is unknown
     /// while its replica is out of service.
-    pub(super) fn has_all_of(&self, peer: NodeId) -> bool {
+    pub(crate) fn has_all_of(&self, peer: NodeId) -> bool {
         let includes =
             |peer: &PeerState| !peer.is_out_of_service() && self.replica.vector().includes(&peer.vector);
         !self.replica.is_out_of_service() && self.peers.get(&peer).is_some_and(includes)
     }
 
     /// True if a peer had nothing of the shard when it reported last.
-    pub(super) fn is_empty_at(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_empty_at(&self, peer: NodeId) -> bool {
         self.peers.get(&peer).is_some_and(|peer| peer.vector.is_empty() && !peer.is_out_of_service())
     }
 
     /// Returns the version vector of the deltas that all holders have. It is empty while the state
     /// of a holder is unknown.
-    pub(super) fn acknowledged(&self, membership: &Membership) -> VersionVector {
+    pub(crate) fn acknowledged(&self, membership: &Membership) -> VersionVector {
         let Some(holders) = membership.holders(self.replica.shard()) else { return VersionVector::default() };
         let mut all = self.replica.vector().clone();
         for holder in holders {
@@ -144,7 +144,7 @@ impl Shard {
     }
 
     /// True if a peer has reported everything that the own log of a damaged replica lacks.
-    pub(super) fn can_rebuild_from(&self, peer: NodeId, membership: &Membership) -> bool {
+    pub(crate) fn can_rebuild_from(&self, peer: NodeId, membership: &Membership) -> bool {
         match self.peers.get(&peer).filter(|_| membership.peer_holds(peer, self.replica.shard())) {
             // A repair shows what an unknown anchor covers.
             Some(peer) if peer.vector.is_partly_unknown() => true,
@@ -158,7 +158,7 @@ impl Shard {
 
     /// True if the own log of a damaged replica has all deltas that exist: it reaches back to the
     /// first one, and all reachable holders have reported that they are empty or out of service.
-    pub(super) fn is_log_enough(&self, membership: &Membership) -> bool {
+    pub(crate) fn is_log_enough(&self, membership: &Membership) -> bool {
         let is_empty = |peer| self.peers.get(peer).is_some_and(|peer| peer.vector.is_empty());
         self.replica.low().is_empty()
             && membership.connected_holders(self.replica.shard()).iter().all(is_empty)
@@ -166,19 +166,19 @@ impl Shard {
 
     /// True if there is room for all deltas of peers. A purge of expired keys is a removal too, and
     /// waits until the holders have each other's deltas.
-    pub(super) fn takes_all(&self, room: Room) -> bool {
+    pub(crate) fn takes_all(&self, room: Room) -> bool {
         let removal_waits = || self.backlog.has_removal(self.replica.vector()) || self.purges.round.is_some();
         room == Room::Enough || room == Room::Low && removal_waits()
     }
 
     /// True if a pull may bring deltas for which there is room.
-    pub(super) fn may_pull(&self, room: Room) -> bool {
+    pub(crate) fn may_pull(&self, room: Room) -> bool {
         self.takes_all(room) || room != Room::None && !self.backlog.is_stalled
     }
 
     /// Takes the replica out of service, and drops all that was under way for it. Returns the
     /// repair that was.
-    pub(super) fn quarantine(&mut self, batch: &mut Batch) -> Option<Box<Repair>> {
+    pub(crate) fn quarantine(&mut self, batch: &mut Batch) -> Option<Box<Repair>> {
         self.replica.quarantine(batch);
         assert!(self.replica.is_out_of_service(), "a quarantined replica is in service");
         self.drop_work()
@@ -186,7 +186,7 @@ impl Shard {
 
     /// Begins to delete the replica, and drops all that was under way for it. Returns the repair
     /// that was.
-    pub(super) fn leave(&mut self, batch: &mut Batch) -> Option<Box<Repair>> {
+    pub(crate) fn leave(&mut self, batch: &mut Batch) -> Option<Box<Repair>> {
         self.replica.leave(batch);
         self.peers.clear();
         self.sources.clear();
@@ -205,7 +205,7 @@ impl Shard {
     }
 
     /// True if the shard needs this job now.
-    pub(super) fn needs(&self, job: Job) -> bool {
+    pub(crate) fn needs(&self, job: Job) -> bool {
         let replica = &self.replica;
         let status = replica.status();
         let in_service = !replica.is_out_of_service();
@@ -253,28 +253,28 @@ impl Shard {
 
 /// The shards of a node, by their number.
 #[derive(Clone, Debug)]
-pub(super) struct Shards(pub(super) Vec<Shard>);
+pub(crate) struct Shards(pub(crate) Vec<Shard>);
 
 impl Shards {
     /// Returns a shard; `None` if the cluster has no such shard.
-    pub(super) fn get(&self, shard: ShardId) -> Option<&Shard> {
+    pub(crate) fn get(&self, shard: ShardId) -> Option<&Shard> {
         self.0.get(usize::from(shard.0))
     }
 
     /// True if this node has something of a shard, whether it still holds it or not.
-    pub(super) fn has_copy(&self, shard: ShardId, membership: &Membership) -> bool {
+    pub(crate) fn has_copy(&self, shard: ShardId, membership: &Membership) -> bool {
         let Some(state) = self.get(shard) else { return false };
         let is_used = state.replica.is_out_of_service() || !state.replica.vector().is_empty();
         !state.replica.is_leaving() && (is_used || membership.holds(shard))
     }
 
     /// Iterates over the shards, ascending.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (ShardId, &Shard)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (ShardId, &Shard)> {
         self.0.iter().enumerate().map(|(number, state)| (ShardId(number as u16), state))
     }
 
     /// Returns the shards whose replicas have changed.
-    pub(super) fn changed_since(&self, changes: u64) -> Vec<ShardId> {
+    pub(crate) fn changed_since(&self, changes: u64) -> Vec<ShardId> {
         self.iter().filter(|(_, state)| state.changed > changes).map(|(shard, _)| shard).collect()
     }
 }
@@ -296,7 +296,7 @@ impl IndexMut<ShardId> for Shards {
 
 /// A kind of work that a shard can need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Job {
+pub(crate) enum Job {
     /// Install staged rows.
     Install,
     /// List own rows for the source of a repair.
@@ -330,7 +330,7 @@ pub(super) enum Job {
 }
 
 impl Job {
-    pub(super) const ALL: [Job; 15] = [
+    pub(crate) const ALL: [Job; 15] = [
         Job::Install,
         Job::ListRows,
         Job::ReadRows,
@@ -350,7 +350,7 @@ impl Job {
 
     /// True for jobs that are done when time passes. The others are done in portions, when the
     /// shell has time for them.
-    pub(super) fn is_timed(self) -> bool {
+    pub(crate) fn is_timed(self) -> bool {
         self >= Job::AwaitAnswer
     }
 
@@ -363,7 +363,7 @@ impl Job {
 
 /// The shards that need something done, by job.
 #[derive(Clone, Debug, Default)]
-pub(super) struct JobQueue {
+pub(crate) struct JobQueue {
     waiting: BTreeSet<(Job, ShardId)>,
     /// The shard that had the last portion of each job.
     last: BTreeMap<Job, ShardId>,
@@ -371,7 +371,7 @@ pub(super) struct JobQueue {
 
 impl JobQueue {
     /// Takes note of a shard's state. To be called after each change of it.
-    pub(super) fn update(&mut self, shard: ShardId, state: &Shard) {
+    pub(crate) fn update(&mut self, shard: ShardId, state: &Shard) {
         for job in Job::ALL {
             if state.needs(job) {
                 self.waiting.insert((job, shard));
@@ -382,23 +382,23 @@ impl JobQueue {
     }
 
     /// True if the queue has exactly the jobs that the shard needs.
-    pub(super) fn is_current(&self, shard: ShardId, state: &Shard) -> bool {
+    pub(crate) fn is_current(&self, shard: ShardId, state: &Shard) -> bool {
         Job::ALL.into_iter().all(|job| state.needs(job) == self.waiting.contains(&(job, shard)))
     }
 
     /// True if a shard needs a job that is done in portions.
-    pub(super) fn has_portions(&self) -> bool {
+    pub(crate) fn has_portions(&self) -> bool {
         self.waiting.first().is_some_and(|(job, _)| !job.is_timed())
     }
 
     /// Returns the shards that need a job, ascending.
-    pub(super) fn shards(&self, job: Job) -> impl Iterator<Item = ShardId> {
+    pub(crate) fn shards(&self, job: Job) -> impl Iterator<Item = ShardId> {
         self.after(job, Bound::Included(ShardId(0)))
     }
 
     /// Returns the shards that get the next portion of a job: one after the other, or all of them
     /// if the job is urgent.
-    pub(super) fn next(&mut self, job: Job) -> Vec<ShardId> {
+    pub(crate) fn next(&mut self, job: Job) -> Vec<ShardId> {
         if job.is_urgent() {
             return self.shards(job).collect();
         }

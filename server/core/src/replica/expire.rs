@@ -1,7 +1,7 @@
 //! The list of a purge, and the deltas that delete what it names.
 //!
 //! Reads hide what has expired at once. Its rows are deleted by an ordinary delta, after the other
-//! holders were asked (`node/expire.rs`).
+//! holders were asked (`node/upkeep/expire.rs`).
 
 use super::write::Author;
 use super::{Draft, Replica};

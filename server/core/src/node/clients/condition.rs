@@ -1,0 +1,56 @@
+//! The conditions for which a request can wait, and the results of waiting.
+
+use super::level::Level;
+use crate::id::ShardId;
+use crate::version_vector::VersionVector;
+
+/// A request that waits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wait {
+    /// The shard of the request.
+    pub shard: ShardId,
+    /// The condition that ends the wait.
+    pub until: Condition,
+    /// Time at which the wait ends without success, in milliseconds of the monotonic clock.
+    pub deadline_ms: u64,
+}
+
+/// The condition that a request waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// Enough holders have everything that the vector covers on disk.
+    Copied(VersionVector, Level),
+    /// More than this many holders have everything that the vector covers on disk.
+    Replicated(VersionVector, usize),
+    /// This node has everything that enough holders had when the wait began.
+    Newest(Level),
+    /// This node has everything that the vector covers.
+    Arrived(VersionVector),
+}
+
+impl Condition {
+    /// True if only the holders in the node's own region count.
+    pub(crate) fn is_regional(&self) -> bool {
+        matches!(self, Condition::Copied(_, Level::RegionQuorum) | Condition::Newest(Level::RegionQuorum))
+    }
+}
+
+/// The result of a wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Waited {
+    /// Number of holders that have agreed, including this node.
+    pub copies: usize,
+    /// Number of holders that were needed. The wait was successful if there are as many copies.
+    pub wanted: usize,
+    /// True if all data nodes have answered, and none has what the request waits for: a disk was
+    /// lost.
+    pub is_lost: bool,
+}
+
+impl Waited {
+    /// Returns the one that lacks most copies.
+    pub fn least(all: impl Iterator<Item = Waited>) -> Waited {
+        let least = all.min_by_key(|Waited { copies, wanted, .. }| copies.wrapping_sub(*wanted) as isize);
+        least.unwrap_or(Waited { copies: 0, wanted: 1, is_lost: false })
+    }
+}

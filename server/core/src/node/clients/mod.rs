@@ -1,0 +1,12 @@
+//! The requests of clients, and their waits for other nodes.
+
+pub(super) mod level;
+pub(super) mod condition;
+pub(super) mod operation;
+pub(super) mod completeness;
+pub(super) mod waits;
+pub(super) mod channels;
+pub(super) mod receipts;
+pub(super) mod requests;
+pub(super) mod batch;
+pub(super) mod transaction;

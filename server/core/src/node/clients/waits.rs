@@ -1,0 +1,412 @@
+//! Requests that wait for other holders of a shard. Consistency levels and sessions need no more:
+//!
+//! - A write is applied as always. Then it waits until enough holders have it.
+//! - Before a read, the node waits until it has what enough holders have, or what a session has
+//!   seen. Then it reads as always.
+//!
+//! While requests wait for a shard, the node polls the shard's holders: at once, and then with each
+//! tick. Only [complete](super::completeness) replicas count.
+//!
+//! While a shard moves, a level needs its part of the holders and its part of the next ones. A
+//! former holder waits too, before it deletes its copy ([`moves`](crate::node::cluster::moves)),
+//! and so does a purge ([`expire`](crate::node::upkeep::expire)).
+
+use super::completeness::Completeness;
+use super::condition::{Condition, Wait, Waited};
+use super::level::Level;
+use crate::id::{NodeId, RequestId, ShardId};
+use crate::message::{Message, PollId, PollScope, ReplicaReport};
+use crate::node::cluster::membership::Membership;
+use crate::node::{Node, Now, Output};
+use crate::planted::{Bug, Planted};
+use crate::version_vector::VersionVector;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::ops::RangeInclusive;
+
+/// Time for former holders of a shard to hand over what only they have, in milliseconds. Until then
+/// nothing counts as lost.
+const HAND_OVER_MS: u64 = 10_000;
+/// Maximum time for the answers to the question of a former holder, in milliseconds. It may have
+/// got something new meanwhile.
+const ANSWER_MS: u64 = 5_000;
+/// Maximum number of requests that wait. Further ones end at once, without success.
+const WAITS_MAX: usize = 4_096;
+
+/// A participant that waits for the holders of a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Waiter {
+    /// This node, which does not hold the shard any more or was removed, and hands its copy over.
+    FormerHolder,
+    /// The purge of this node.
+    Purge,
+    /// A request.
+    Request(RequestId),
+}
+
+impl Waiter {
+    /// Returns the range of the requests that wait for a shard.
+    fn requests(shard: ShardId) -> RangeInclusive<(ShardId, Waiter)> {
+        (shard, Waiter::Request(RequestId(0)))..=(shard, Waiter::Request(RequestId(u64::MAX)))
+    }
+
+    /// Returns the range of all that waits for a shard.
+    fn all(shard: ShardId) -> RangeInclusive<(ShardId, Waiter)> {
+        (shard, Waiter::FormerHolder)..=(shard, Waiter::Request(RequestId(u64::MAX)))
+    }
+}
+
+/// Everything that waits.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Waits {
+    open: BTreeMap<(ShardId, Waiter), OpenWait>,
+    /// Number of purges among them. They take no room from requests.
+    purges: usize,
+    /// The poll to send at the end of the turn, and its shards.
+    poll: Option<(PollId, BTreeSet<ShardId>)>,
+}
+
+#[derive(Clone, Debug)]
+struct OpenWait {
+    wait: Wait,
+    /// The first poll whose answers count.
+    first_poll: u64,
+    /// The other holders that have answered, or that have what a write waits for.
+    holders: BTreeSet<NodeId>,
+    /// Those of them whose disks were intact when they answered.
+    intact: BTreeSet<NodeId>,
+    /// Everything that these holders have.
+    joined: VersionVector,
+}
+
+/// The effect of a wait that has ended.
+#[derive(Debug)]
+enum WaitEnd {
+    Request(RequestId, Waited),
+    /// Enough holders have everything that this former holder had when it asked.
+    HandedOver(VersionVector),
+    Purge,
+}
+
+/// A holder's answer about one shard.
+#[derive(Clone, Copy, Debug)]
+struct HolderAnswer<'a> {
+    from: NodeId,
+    /// The number of the poll.
+    poll: u64,
+    vector: &'a VersionVector,
+    is_in_region: bool,
+    is_intact: bool,
+}
+
+impl Waits {
+    /// True if a request waits for a shard.
+    pub(crate) fn has_requests(&self, shard: ShardId) -> bool {
+        self.open.range(Waiter::requests(shard)).next().is_some()
+    }
+
+    /// Ends the wait of a purge without a result.
+    pub(crate) fn forget_purge(&mut self, shard: ShardId) {
+        if self.open.remove(&(shard, Waiter::Purge)).is_some() {
+            self.count_purge_end();
+        }
+    }
+
+    /// Forgets the answers of the holders of a shard, because it has other holders now.
+    pub(crate) fn forget_answers(&mut self, shard: ShardId) {
+        for (_, open) in self.open.range_mut(Waiter::all(shard)) {
+            (open.holders, open.intact, open.joined) = Default::default();
+        }
+    }
+
+    fn has(&self, shard: ShardId, waiter: Waiter) -> bool {
+        self.open.contains_key(&(shard, waiter))
+    }
+
+    /// True if no further request may wait.
+    fn is_full(&self) -> bool {
+        self.open.len() >= WAITS_MAX + self.purges
+    }
+
+    /// Returns the shards for which something waits.
+    fn shards(&self) -> BTreeSet<ShardId> {
+        self.open.keys().map(|(shard, _)| *shard).collect()
+    }
+
+    /// Begins a wait. Answers count from the poll `first_poll` on.
+    fn begin(&mut self, waiter: Waiter, wait: Wait, first_poll: u64) {
+        let shard = wait.shard;
+        let is_polled =
+            |(id, shards): &(PollId, BTreeSet<ShardId>)| id.number == first_poll && shards.contains(&shard);
+        assert!(self.poll.as_ref().is_some_and(is_polled), "a wait for {shard:?} begins without a poll");
+        match waiter {
+            Waiter::Request(_) => assert!(!self.is_full(), "too many requests wait"),
+            _ => assert!(!self.has(shard, waiter), "{waiter:?} waits twice for {shard:?}"),
+        }
+        self.purges += usize::from(waiter == Waiter::Purge);
+        let (holders, intact, joined) = Default::default();
+        self.open.insert((shard, waiter), OpenWait { wait, first_poll, holders, intact, joined });
+    }
+
+    /// Adds a shard to the poll at the end of the turn. Returns the number of the poll.
+    fn poll_shard(&mut self, shard: ShardId, next_poll: impl FnOnce() -> PollId) -> u64 {
+        let (id, shards) = self.poll.get_or_insert_with(|| (next_poll(), BTreeSet::new()));
+        shards.insert(shard);
+        id.number
+    }
+
+    /// Sends the poll of this turn to the holders whose answers can count.
+    fn send_poll(&mut self, membership: &Membership, outputs: &mut Vec<Output>) {
+        let Some((id, shards)) = self.poll.take() else { return };
+        let mut by_peer: BTreeMap<NodeId, Vec<ShardId>> = BTreeMap::new();
+        for shard in shards {
+            let asks_all =
+                self.open.range(Waiter::all(shard)).any(|(_, open)| !open.wait.until.is_regional());
+            membership
+                .connected_holders(shard)
+                .into_iter()
+                .filter(|peer| asks_all || membership.counts_in_region(*peer))
+                .for_each(|peer| by_peer.entry(peer).or_default().push(shard));
+        }
+        for (to, shards) in by_peer {
+            let message = Message::Poll { id, scope: PollScope::Shards(shards) };
+            outputs.push(Output::Send { to, message });
+        }
+    }
+
+    /// Counts an answer for the waits that it helps.
+    fn hear(&mut self, shard: ShardId, answer: HolderAnswer<'_>, planted: Planted) {
+        let HolderAnswer { from, poll, vector, is_in_region, is_intact } = answer;
+        for ((_, waiter), open) in self.open.range_mut(Waiter::all(shard)) {
+            let counts = match &open.wait.until {
+                _ if poll < open.first_poll && !planted.has(Bug::OldAnswerCounts) => false,
+                until if until.is_regional() && !is_in_region => false,
+                Condition::Copied(wanted, _) | Condition::Replicated(wanted, _) => vector.includes(wanted),
+                // A node that lags would never catch up with a holder's later answers.
+                Condition::Newest(_) if *waiter == Waiter::Purge => !open.holders.contains(&from),
+                Condition::Newest(_) | Condition::Arrived(_) => true,
+            };
+            if counts {
+                open.holders.insert(from);
+                open.intact.extend(is_intact.then_some(from));
+                open.joined.join(vector);
+                assert!(open.intact.len() <= open.holders.len(), "an intact holder has not answered");
+            }
+        }
+    }
+
+    /// Ends the waits for a shard whose condition is met, and those whose deadline is not after
+    /// `due_ms`. Returns the effects, with that of a purge last.
+    fn end(
+        &mut self,
+        shard: ShardId,
+        due_ms: Option<u64>,
+        progress: impl Fn(&OpenWait) -> Waited,
+    ) -> Vec<WaitEnd> {
+        let mut ends = Vec::new();
+        let mut has_purge_ended = false;
+        let is_over = |(_, waiter): &(ShardId, Waiter), open: &mut OpenWait| {
+            let waited = progress(open);
+            let is_met = waited.copies >= waited.wanted;
+            let is_late = due_ms.is_some_and(|due_ms| due_ms >= open.wait.deadline_ms);
+            if !is_met && !waited.is_lost && !is_late {
+                return false;
+            }
+            match (waiter, &open.wait.until) {
+                (Waiter::Request(id), _) => ends.push(WaitEnd::Request(*id, waited)),
+                (Waiter::FormerHolder, Condition::Copied(asked, _)) if is_met => {
+                    ends.push(WaitEnd::HandedOver(asked.clone()));
+                }
+                (Waiter::FormerHolder, _) => {}
+                (Waiter::Purge, _) => has_purge_ended = true,
+            }
+            true
+        };
+        self.open.extract_if(Waiter::all(shard), is_over).for_each(drop);
+        if has_purge_ended {
+            self.count_purge_end();
+            ends.push(WaitEnd::Purge);
+        }
+        ends
+    }
+
+    fn count_purge_end(&mut self) {
+        self.purges = self.purges.checked_sub(1).expect("each purge that waits is counted");
+        assert!(self.purges <= self.open.len(), "a purge that has ended is still counted");
+    }
+}
+
+impl OpenWait {
+    /// Returns how far the wait is.
+    fn progress(&self, facts: Completeness<'_>, now_ms: u64) -> Waited {
+        let OpenWait { wait: Wait { shard, until, .. }, holders, joined, .. } = self;
+        let replica = &facts.shards[*shard].replica;
+        let has = |vector: &VersionVector| !replica.is_out_of_service() && replica.vector().includes(vector);
+        match until {
+            Condition::Copied(vector, level) => {
+                let own_agrees = has(vector) && facts.membership.is_admitted();
+                let mut waited = facts.count(*shard, holders, own_agrees, *level);
+                if facts.planted.has(Bug::OneCopyIsEnough) {
+                    waited.wanted = 1;
+                }
+                waited
+            }
+            Condition::Replicated(vector, others) => {
+                let copies = holders.len() + usize::from(has(vector));
+                Waited { copies, wanted: others.saturating_add(1), is_lost: false }
+            }
+            Condition::Newest(level) => {
+                let mut waited = match level {
+                    Level::RegionQuorum => self.count_read_in_region(facts),
+                    Level::Quorum | Level::All => {
+                        facts.count(*shard, holders, facts.is_complete(*shard), *level)
+                    }
+                };
+                if facts.planted.has(Bug::MajorityTooSmall) {
+                    waited.wanted = (waited.wanted - 1).max(1);
+                }
+                if !has(joined) {
+                    // The answers are complete, and this node still fetches what they have shown.
+                    waited.copies = waited.copies.min(waited.wanted - 1);
+                }
+                waited
+            }
+            Condition::Arrived(vector) => {
+                let has_all = has(vector) || facts.planted.has(Bug::SessionBehind);
+                let is_lost = self.is_lost(vector, facts, now_ms) || facts.planted.has(Bug::SessionLostEarly);
+                Waited { copies: usize::from(has_all), wanted: 1, is_lost: is_lost && !has_all }
+            }
+        }
+    }
+
+    /// True if all data nodes have answered, and together lack something that `vector` covers.
+    fn is_lost(&self, vector: &VersionVector, facts: Completeness<'_>, now_ms: u64) -> bool {
+        let (shard, membership) = (self.wait.shard, facts.membership);
+        let state = &facts.shards[shard];
+        let mut known = self.joined.clone();
+        known.join(state.replica.vector());
+        let Waited { copies, wanted, .. } =
+            facts.count(shard, &self.holders, facts.is_complete(shard), Level::All);
+        // Soon after a shard has moved, a former holder may still have it.
+        let is_moving = membership.placed(shard).is_some() && now_ms < state.learned_ms + HAND_OVER_MS;
+        // So may a node that was cut off from the holders, and has kept writes for them, and one
+        // that is no member: a node with an empty disk meets its cluster again.
+        let mut is_known = !is_moving && membership.connected().all(|peer| membership.lists(peer));
+        for peer in membership.data_nodes() {
+            match state.peers.get(&peer).filter(|_| membership.is_connected(peer)) {
+                Some(peer) if !peer.is_out_of_service() && !peer.vector.is_partly_unknown() => {
+                    known.join(&peer.vector);
+                }
+                _ => is_known = false,
+            }
+        }
+        copies == wanted && is_known && !known.includes(vector)
+    }
+
+    /// Counts the holders that have answered a read at `region_quorum`. If all holders in the
+    /// region have, it does not matter what their disks have lost.
+    fn count_read_in_region(&self, facts: Completeness<'_>) -> Waited {
+        let (shard, membership) = (self.wait.shard, facts.membership);
+        let is_own = |node| membership.is_admitted() && membership.members().is_some_and(|it| it.own == node);
+        let mut holders = membership.electorates_in_region(shard).into_iter().flatten();
+        if holders.all(|node| self.holders.contains(&node) || is_own(node)) {
+            return facts.count(shard, &self.holders, true, Level::RegionQuorum);
+        }
+        let is_complete = facts.is_complete_in_region(shard);
+        let waited = facts.count(shard, &self.intact, is_complete, Level::RegionQuorum);
+        if is_complete { waited } else { Waited { copies: waited.copies.min(waited.wanted - 1), ..waited } }
+    }
+}
+
+impl Node {
+    /// Begins the wait of a request.
+    pub(crate) fn wait(&mut self, now: Now, id: RequestId, wait: Wait) {
+        if self.waits.is_full() || !self.serves(wait.shard) {
+            let waited = Waited { copies: 0, wanted: 1, is_lost: false };
+            return self.turn.outputs.push(Output::Waited { id, waited });
+        }
+        self.begin_wait(now.mono_ms, Waiter::Request(id), wait);
+    }
+
+    /// Asks the holders of a shard whether they have everything that this former holder has. Asks
+    /// them again if it waits for their answers.
+    pub(crate) fn ask_holders(&mut self, now: Now, shard: ShardId) {
+        if self.waits.has(shard, Waiter::FormerHolder) {
+            self.poll_shard(now.mono_ms, shard);
+            return;
+        }
+        let until = Condition::Copied(self.shards[shard].replica.vector().clone(), Level::Quorum);
+        let deadline_ms = now.mono_ms.saturating_add(ANSWER_MS);
+        self.begin_wait(now.mono_ms, Waiter::FormerHolder, Wait { shard, until, deadline_ms });
+    }
+
+    /// Begins a wait, which may end at once.
+    pub(crate) fn begin_wait(&mut self, now_ms: u64, waiter: Waiter, wait: Wait) {
+        let shard = wait.shard;
+        let first_poll = self.poll_shard(now_ms, shard);
+        self.waits.begin(waiter, wait, first_poll);
+        self.end_waits(shard, None);
+    }
+
+    /// Ends the waits that have lasted too long, and polls again for the others.
+    pub(crate) fn waits_due(&mut self, now: Now) {
+        for shard in self.waits.shards() {
+            self.end_waits(shard, Some(now.mono_ms));
+            // Nobody waits for a former holder or a purge.
+            if self.waits.has_requests(shard) {
+                self.poll_shard(now.mono_ms, shard);
+            }
+        }
+    }
+
+    /// Adds a shard to the poll at the end of the turn. Returns the number of the poll.
+    pub(crate) fn poll_shard(&mut self, now_ms: u64, shard: ShardId) -> u64 {
+        self.waits.poll_shard(shard, || self.polls.next_id(now_ms))
+    }
+
+    /// Ends the waits for the shards that have changed in this turn, and sends the poll. To be
+    /// called when the turn's deltas are sent, so that a peer has them when it is polled.
+    pub(crate) fn end_turn_of_waits(&mut self) {
+        if !self.waits.open.is_empty() {
+            let changed: Vec<ShardId> = self.turn.changed.iter().copied().collect();
+            changed.into_iter().for_each(|shard| self.end_waits(shard, None));
+        }
+        self.waits.send_poll(&self.membership, &mut self.turn.outputs);
+    }
+
+    /// Takes the states of replicas for which requests wait. What is lacking here is pulled at
+    /// once.
+    pub(crate) fn hear_replicas(&mut self, now: Now, from: NodeId, id: PollId, replicas: Vec<ReplicaReport>) {
+        let is_in_region = self.membership.counts_in_region(from);
+        let is_intact = self.completeness().is_peer_intact(from);
+        for ReplicaReport { shard, vector, holders_since, .. } in replicas {
+            // Both nodes must know the same holders.
+            if holders_since != self.membership.holders_since(shard)
+                || !self.membership.peer_holds(from, shard)
+            {
+                continue;
+            }
+            let answer = HolderAnswer { from, poll: id.number, vector: &vector, is_in_region, is_intact };
+            self.waits.hear(shard, answer, self.config.planted);
+            let state = &self.shards[shard];
+            let is_holder = self.holds(shard) && self.is_member();
+            if is_holder && state.replica.lacks(&vector) && !state.replica.is_out_of_service() {
+                self.pull_reported(now, from, shard, vector, true);
+            }
+            self.end_waits(shard, None);
+        }
+    }
+
+    /// Ends the waits for a shard whose condition is met, and those whose time is up.
+    fn end_waits(&mut self, shard: ShardId, due_ms: Option<u64>) {
+        let Node { waits, membership, shards, polls, config, stepped_ms, .. } = self;
+        let facts = Completeness { membership, shards, polls, planted: config.planted };
+        for end in waits.end(shard, due_ms, |open| open.progress(facts, *stepped_ms)) {
+            match end {
+                WaitEnd::Request(id, waited) => self.turn.outputs.push(Output::Waited { id, waited }),
+                WaitEnd::HandedOver(asked) => self.give_up_copy(shard, &asked),
+                WaitEnd::Purge => self.advance_purge(shard),
+            }
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Cluster time: the time on which a majority of the data nodes' clocks agree. It decides when keys
+//! expire.
+//!
+//! - Each reported clock is remembered as its lead over this node's monotonic clock, which carries
+//!   the time on between reports, and while no majority agrees.
+//! - The cluster time does not go back by less than [`AGREEMENT_MS`], so that an expired key does
+//!   not appear again.
+//! - Until a majority has agreed, a node follows its own clock.
+
+use super::membership::Membership;
+use crate::expiry::ClusterTime;
+use crate::id::NodeId;
+use crate::node::{Node, Now, Role};
+use crate::planted::{Bug, Planted};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+/// Maximum difference between clocks that agree, in milliseconds.
+pub(crate) const AGREEMENT_MS: i64 = 2_000;
+
+/// The clocks of the members, and the time on which they agree.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClusterClock {
+    /// Lead of each peer's wall clock over this node's monotonic clock, in milliseconds.
+    leads: BTreeMap<NodeId, i64>,
+    /// Lead of the cluster time over this node's monotonic clock, in milliseconds.
+    lead_ms: i64,
+    /// The source of the time; `None` before the first step.
+    source: Option<TimeSource>,
+    planted: Planted,
+}
+
+/// The clocks that a node follows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TimeSource {
+    /// Its own, because it knows no other node.
+    Alone,
+    /// Its own, because no majority has agreed yet.
+    Own,
+    /// Those of a majority.
+    Majority,
+}
+
+impl ClusterClock {
+    pub(crate) fn new(planted: Planted) -> ClusterClock {
+        ClusterClock { planted, ..ClusterClock::default() }
+    }
+
+    /// Returns the time by which this node reads and writes.
+    pub(crate) fn time(&self, now: Now) -> ClusterTime {
+        if self.source.is_none() || self.planted.has(Bug::OwnClock) {
+            return ClusterTime(now.wall_ms);
+        }
+        ClusterTime(now.mono_ms.saturating_add_signed(self.lead_ms))
+    }
+
+    /// Returns the cluster time; `None` until a majority of the data nodes has agreed on it.
+    pub(crate) fn agreed_time(&self, now: Now) -> Option<ClusterTime> {
+        let is_agreed = matches!(self.source, Some(TimeSource::Alone | TimeSource::Majority));
+        is_agreed.then(|| self.time(now))
+    }
+
+    /// Returns the time of a peer's clock; `None` until it has reported.
+    pub(crate) fn time_of(&self, now: Now, peer: NodeId) -> Option<ClusterTime> {
+        Some(ClusterTime(now.mono_ms.saturating_add_signed(*self.leads.get(&peer)?)))
+    }
+
+    /// Takes note of a peer's wall clock.
+    pub(crate) fn hear(&mut self, now: Now, peer: NodeId, wall_ms: u64, membership: &Membership) {
+        self.leads.insert(peer, lead(now, wall_ms));
+        self.agree(now, membership);
+    }
+
+    /// Updates the cluster time.
+    pub(crate) fn agree(&mut self, now: Now, membership: &Membership) {
+        let own = lead(now, now.wall_ms);
+        let has_peers = membership.connected().next().is_some();
+        let members = membership.members();
+        if members.is_none_or(|members| members.others.is_empty() && !has_peers) {
+            return self.follow(TimeSource::Alone, own);
+        }
+        // A new node does not know the members yet.
+        let majority = members.filter(|members| !members.others.is_empty()).and_then(|_| {
+            let votes = membership.data_nodes().map(|peer| self.leads.get(&peer).copied());
+            let votes = votes.chain((membership.role() == Role::Data).then_some(Some(own)));
+            agreed(votes.clone().flatten().collect(), votes.count())
+        });
+        match majority {
+            Some(lead_ms) => self.follow(TimeSource::Majority, lead_ms),
+            None if self.source == Some(TimeSource::Majority) => {}
+            None => self.follow(TimeSource::Own, own),
+        }
+    }
+
+    /// Takes over the time of a source.
+    fn follow(&mut self, source: TimeSource, lead_ms: i64) {
+        let leaves_majority = self.source == Some(TimeSource::Majority) && source == TimeSource::Own;
+        assert!(!leaves_majority, "a node with peers returns from the agreed time to its own clock");
+        let is_new = lead_ms > self.lead_ms || self.lead_ms.saturating_sub(lead_ms) > AGREEMENT_MS;
+        if self.source.replace(source) != Some(source) || is_new {
+            self.lead_ms = lead_ms;
+        }
+        let ahead_ms = self.lead_ms.saturating_sub(lead_ms);
+        assert!((0..=AGREEMENT_MS).contains(&ahead_ms), "the time is {ahead_ms} ms ahead of its source");
+    }
+}
+
+/// Returns the time on which a majority of `members` clocks agree.
+fn agreed(mut leads: Vec<i64>, members: usize) -> Option<i64> {
+    leads.sort_unstable();
+    let majority = members / 2 + 1;
+    let agreeing = leads.windows(majority).find(|some| some[majority - 1] - some[0] <= AGREEMENT_MS)?;
+    Some(agreeing[majority / 2])
+}
+
+impl Node {
+    /// Returns the time by which this node reads and writes.
+    pub fn cluster_time(&self, now: Now) -> ClusterTime {
+        self.cluster_clock.time(now)
+    }
+
+    /// Returns the cluster time; `None` until a majority of the data nodes has agreed on it.
+    pub fn agreed_time(&self, now: Now) -> Option<ClusterTime> {
+        self.cluster_clock.agreed_time(now)
+    }
+
+    /// Returns the lead of the cluster time over this node's monotonic clock, in milliseconds. It
+    /// is valid after a step, or after [`Node::agree_on_time`].
+    pub fn cluster_lead_ms(&self) -> i64 {
+        self.cluster_clock.lead_ms
+    }
+
+    /// Updates the cluster time. Each step does so too.
+    pub fn agree_on_time(&mut self, now: Now) {
+        self.cluster_clock.agree(now, &self.membership);
+    }
+}
+
+/// Returns the least lead of a peer's clock over the own one, in milliseconds; `None` if the
+/// two may agree. The peer has read its clock at some time during the round trip.
+pub(crate) fn disagreement_ms(now: Now, wall_ms: u64, round_trip_ms: u64) -> Option<i64> {
+    let least_ms = lead(now, wall_ms).saturating_sub(lead(now, now.wall_ms));
+    let ahead_ms = 0.clamp(least_ms, least_ms.saturating_add_unsigned(round_trip_ms));
+    (ahead_ms.saturating_abs() > AGREEMENT_MS).then_some(ahead_ms)
+}
+
+/// Returns the lead of a wall clock over this node's monotonic clock.
+fn lead(now: Now, wall_ms: u64) -> i64 {
+    i64::try_from(i128::from(wall_ms) - i128::from(now.mono_ms)).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_majority_of_the_clocks_decides() {
+        let hour = 3_600_000;
+        assert_eq!(agreed(alloc::vec![5], 1), Some(5));
+        assert_eq!(agreed(alloc::vec![hour, 7], 2), None, "two clocks that differ");
+        assert_eq!(agreed(alloc::vec![900, 7], 2), Some(900));
+        assert_eq!(agreed(alloc::vec![hour, 7, 300], 3), Some(300), "one clock is an hour ahead");
+        assert_eq!(agreed(alloc::vec![-hour, 7, 300], 3), Some(300), "or behind");
+        assert_eq!(agreed(alloc::vec![7], 3), None, "too few have reported");
+    }
+
+    #[test]
+    fn a_slow_answer_is_not_taken_for_a_wrong_clock() {
+        let now = Now { mono_ms: 7, wall_ms: 100_000 };
+        assert_eq!(disagreement_ms(now, 105_000, 100), Some(5_000));
+        assert_eq!(disagreement_ms(now, 95_000, 100), Some(-4_900));
+        assert_eq!(disagreement_ms(now, 95_000, 6_000), None);
+        assert_eq!(disagreement_ms(now, 101_500, 0), None);
+    }
+
+    #[test]
+    fn the_time_does_not_go_back_a_little() {
+        let mut clock = ClusterClock::default();
+        for (lead_ms, expected) in [(10, 10), (1_500, 1_500), (0, 1_500), (-1_000, -1_000)] {
+            clock.follow(TimeSource::Majority, lead_ms);
+            assert_eq!(clock.lead_ms, expected);
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The members of the cluster, and the shards that each one holds.
+//!
+//! The map of the coordinator names them, or the shell if the node has no coordinator.
+
+use crate::coordinator::{ClusterMap, Placement};
+use crate::id::{NodeId, ShardId};
+use crate::node::{Node, Role};
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// The members of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Members {
+    /// This node.
+    pub own: NodeId,
+    /// The other members.
+    pub others: BTreeMap<NodeId, Role>,
+    /// The regions of the members, this node included.
+    pub regions: BTreeMap<NodeId, String>,
+    /// The epoch since which the same data nodes are members.
+    pub since: u64,
+    /// The holders of the shards; `None` if every data node holds every shard.
+    pub placement: Option<Placement>,
+}
+
+impl Members {
+    /// Returns members that all hold every shard.
+    pub fn everywhere(own: NodeId, others: impl IntoIterator<Item = NodeId>) -> Members {
+        let others = others.into_iter().map(|node| (node, Role::Data)).collect();
+        Members { own, others, ..Members::default() }
+    }
+
+    /// Returns the members that a map names.
+    pub(crate) fn of(map: &ClusterMap, own: NodeId) -> Members {
+        let others = map.members.iter().filter(|(node, _)| **node != own);
+        Members {
+            own,
+            others: others.map(|(node, member)| (*node, member.role)).collect(),
+            regions: map.members.iter().map(|(node, member)| (*node, member.site.region.clone())).collect(),
+            since: map.members_since,
+            placement: map.placement.clone(),
+        }
+    }
+
+    /// True if the coordinator waits until this node has a shard completely.
+    pub(crate) fn awaits(&self, shard: ShardId) -> bool {
+        let holders = self.placement.as_ref().and_then(|placement| placement.holders(shard));
+        let next = holders.and_then(|holders| holders.next.as_ref());
+        next.is_some_and(|next| next.nodes.contains(&self.own) && !next.filled.contains(&self.own))
+    }
+
+    /// True if a shard moves to this node, which does not answer requests for it yet.
+    pub(crate) fn moves_here(&self, shard: ShardId) -> bool {
+        let holders = self.placement.as_ref().and_then(|placement| placement.holders(shard));
+        self.awaits(shard) && holders.is_some_and(|holders| !holders.nodes.contains(&self.own))
+    }
+}
+
+impl Node {
+    /// True if this node holds a copy of a shard, or is going to.
+    pub fn holds(&self, shard: ShardId) -> bool {
+        self.membership.holds(shard)
+    }
+
+    /// True if this node answers requests for a shard. It does so for a moment after its copy was
+    /// moved to other nodes, for requests that are under way. A new copy answers none before it has
+    /// everything.
+    pub fn serves(&self, shard: ShardId) -> bool {
+        let moved_ms = self.shards.get(shard).and_then(|state| state.moved_ms);
+        self.membership.serves(shard, moved_ms, self.stepped_ms)
+    }
+
+    /// Returns the other members that hold a shard; `None` until the members are known.
+    pub fn holders(&self, shard: ShardId) -> Option<Vec<NodeId>> {
+        self.membership.holders(shard)
+    }
+}

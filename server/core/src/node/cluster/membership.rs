@@ -1,0 +1,290 @@
+//! The node's view of its cluster: the members, the map, and the connected peers.
+//!
+//! Only the node changes it. The other parts get it for reading, and ask it who holds a shard.
+
+use crate::coordinator::{ClusterMap, Coordinator, Holders, Lineage};
+use crate::id::{NodeId, ShardId};
+use crate::name::ShardCount;
+use crate::node::{Config, Members, Role};
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// The members of the cluster, the shards that they hold, and the connections to them.
+#[derive(Clone, Debug)]
+pub(crate) struct Membership {
+    role: Role,
+    shards: ShardCount,
+    /// The value of [`Config::under_way_ms`].
+    under_way_ms: u64,
+    /// This node as it is configured; `None` if the shell names the members.
+    own: Option<OwnPlace>,
+    /// The cluster map and this node's part in elections; `None` if the shell names the members.
+    coordinator: Option<Coordinator>,
+    /// The members of the cluster; `None` until they are known.
+    members: Option<Members>,
+    connected: BTreeSet<NodeId>,
+}
+
+#[derive(Clone, Debug)]
+struct OwnPlace {
+    node: NodeId,
+    region: String,
+}
+
+impl Membership {
+    pub(crate) fn new(config: &Config, coordinator: Option<Coordinator>) -> Membership {
+        let own = config.coordinator.as_ref();
+        assert_eq!(own.is_some(), coordinator.is_some(), "a node has the coordinator that is configured");
+        Membership {
+            role: config.role,
+            shards: config.shards,
+            under_way_ms: config.under_way_ms,
+            own: own.map(|own| OwnPlace { node: own.node, region: own.site.region.clone() }),
+            coordinator,
+            members: None,
+            connected: BTreeSet::new(),
+        }
+    }
+
+    /// Replaces the members. Returns true if members were known before.
+    pub(crate) fn set_members(&mut self, members: Members) -> bool {
+        let is_own = self.own.as_ref().is_none_or(|own| own.node == members.own);
+        assert!(is_own, "these are the members of another node: {members:?}");
+        self.members.replace(members).is_some()
+    }
+
+    /// Takes note that a peer has connected or disconnected.
+    pub(crate) fn set_connected(&mut self, peer: NodeId, is_connected: bool) {
+        if is_connected {
+            self.connected.insert(peer);
+        } else {
+            self.connected.remove(&peer);
+        }
+    }
+
+    /// Returns the coordinator. The caller must set the members anew if the map changes.
+    pub(crate) fn coordinator_mut(&mut self) -> Option<&mut Coordinator> {
+        self.coordinator.as_mut()
+    }
+
+    // -- the map ----------------------------------------------------------------------------------
+
+    pub(crate) fn coordinator(&self) -> Option<&Coordinator> {
+        self.coordinator.as_ref()
+    }
+
+    pub(crate) fn map(&self) -> Option<&ClusterMap> {
+        self.coordinator().map(Coordinator::map)
+    }
+
+    /// False if this node was removed from its cluster.
+    pub(crate) fn is_member(&self) -> bool {
+        self.own.as_ref().is_none_or(|own| !self.is_removed(own.node))
+    }
+
+    /// True if the map lists this node with its disk. Until then the others do not count its
+    /// replicas, and an old disk may name holders that are none any more.
+    pub(crate) fn is_admitted(&self) -> bool {
+        self.coordinator.as_ref().is_none_or(Coordinator::is_admitted)
+    }
+
+    /// True if a node was removed from the cluster.
+    pub(crate) fn is_removed(&self, node: NodeId) -> bool {
+        self.map().is_some_and(|map| map.removed.contains_key(&node))
+    }
+
+    /// Returns a value that changes with each new map.
+    pub(crate) fn map_version(&self) -> Option<(Lineage, u64)> {
+        self.map().map(|map| (map.lineage, map.epoch))
+    }
+
+    /// Returns the epoch of the cluster map; 0 if the shell names the members.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.map().map_or(0, |map| map.epoch)
+    }
+
+    /// True if this disk once had everything that the cluster had acknowledged.
+    pub(crate) fn is_intact(&self) -> bool {
+        self.coordinator.as_ref().is_none_or(|coordinator| coordinator.complete_at() > 0)
+    }
+
+    pub(crate) fn is_new_copy(&self, shard: ShardId) -> bool {
+        self.new_copies().contains(&shard)
+    }
+
+    /// Returns the shards that this node has begun to hold, and does not have completely yet.
+    pub(crate) fn new_copies(&self) -> &BTreeSet<ShardId> {
+        self.coordinator().map_or(const { &BTreeSet::new() }, Coordinator::new_copies)
+    }
+
+    // -- members and peers ------------------------------------------------------------------------
+
+    /// Returns the members; `None` until they are known.
+    pub(crate) fn members(&self) -> Option<&Members> {
+        self.members.as_ref()
+    }
+
+    /// Returns the role of this node.
+    pub(crate) fn role(&self) -> Role {
+        self.role
+    }
+
+    /// Iterates over the other members that hold data, ascending.
+    pub(crate) fn data_nodes(&self) -> impl Iterator<Item = NodeId> + Clone {
+        let others = self.members.iter().flat_map(|members| &members.others);
+        others.filter(|(_, role)| **role == Role::Data).map(|(node, _)| *node)
+    }
+
+    /// True if a node is one of the other members.
+    pub(crate) fn lists(&self, node: NodeId) -> bool {
+        self.members().is_some_and(|members| members.others.contains_key(&node))
+    }
+
+    /// Iterates over the connected peers, ascending.
+    pub(crate) fn connected(&self) -> impl Iterator<Item = NodeId> {
+        self.connected.iter().copied()
+    }
+
+    pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
+        self.connected.contains(&peer)
+    }
+
+    /// True if a node is another member, or is connected.
+    pub(crate) fn knows(&self, node: NodeId) -> bool {
+        self.is_connected(node) || self.lists(node)
+    }
+
+    /// Returns the role of a peer. One that is no member yet counts as a data node.
+    pub(crate) fn role_of(&self, peer: NodeId) -> Role {
+        let role = self.members.as_ref().and_then(|members| members.others.get(&peer));
+        role.copied().unwrap_or_default()
+    }
+
+    /// Returns the region of a member, if this node is a member in another one.
+    pub(crate) fn other_region(&self, peer: NodeId) -> Option<&str> {
+        let Members { own, regions, .. } = self.members.as_ref()?;
+        let (ours, theirs) = (regions.get(own)?, regions.get(&peer)?);
+        (ours != theirs).then_some(theirs)
+    }
+
+    /// True if a node and this one are members in the same region.
+    pub(crate) fn is_in_own_region(&self, peer: NodeId) -> bool {
+        let Some(Members { own, regions, .. }) = &self.members else { return false };
+        regions.get(own).is_some_and(|ours| regions.get(&peer) == Some(ours))
+    }
+
+    /// True if a member lies in this node's region. Without a coordinator there is only one region.
+    pub(crate) fn counts_in_region(&self, node: NodeId) -> bool {
+        let Some((map, own)) = self.map().zip(self.own.as_ref()) else { return true };
+        map.is_in_region(node, &own.region)
+    }
+
+    // -- holders ----------------------------------------------------------------------------------
+
+    /// Returns the holders of a shard, and this node; `None` until an operator has placed the
+    /// shards.
+    pub(crate) fn placed(&self, shard: ShardId) -> Option<(&Holders, NodeId)> {
+        let members = self.members.as_ref()?;
+        Some((members.placement.as_ref()?.holders(shard)?, members.own))
+    }
+
+    /// True if this node holds a copy of a shard, or is going to.
+    pub(crate) fn holds(&self, shard: ShardId) -> bool {
+        match self.placed(shard) {
+            Some((holders, own)) => holders.contains(own),
+            None => self.role.holds(shard, self.shards),
+        }
+    }
+
+    /// True if this node answers requests for a shard. `moved_ms` is the time at which it learned
+    /// that its copy has moved.
+    pub(crate) fn serves(&self, shard: ShardId, moved_ms: Option<u64>, now_ms: u64) -> bool {
+        match self.placed(shard) {
+            Some((holders, own)) => {
+                let moved_ms = moved_ms.filter(|_| !holders.contains(own));
+                let is_under_way = moved_ms.is_some_and(|moved_ms| now_ms < moved_ms + self.under_way_ms);
+                holders.nodes.contains(&own) && !self.is_new_copy(shard) || is_under_way
+            }
+            None => self.holds(shard) && !self.is_new_copy(shard),
+        }
+    }
+
+    /// Returns the other members that hold a shard; `None` until the members are known.
+    pub(crate) fn holders(&self, shard: ShardId) -> Option<Vec<NodeId>> {
+        let members = self.members.as_ref()?;
+        let holds = |node: &NodeId| self.peer_holds(*node, shard);
+        Some(members.others.keys().copied().filter(holds).collect())
+    }
+
+    /// Returns the connected peers that hold a shard. A removed node is none of them: it gets
+    /// nothing, and the members pull from it what only it had.
+    pub(crate) fn connected_holders(&self, shard: ShardId) -> Vec<NodeId> {
+        let holds = |peer: &NodeId| !self.is_removed(*peer) && self.peer_holds(*peer, shard);
+        self.connected().filter(holds).collect()
+    }
+
+    /// Returns the number of connected holders with a lower id than this node.
+    pub(crate) fn holders_before(&self, shard: ShardId) -> usize {
+        let Some(own) = self.own.as_ref().map(|own| own.node) else { return 0 };
+        self.connected_holders(shard).into_iter().filter(|peer| *peer < own).count()
+    }
+
+    /// Iterates over the data nodes that do not hold a shard.
+    pub(crate) fn other_data_nodes(&self, shard: ShardId) -> impl Iterator<Item = NodeId> {
+        self.data_nodes().filter(move |node| !self.peer_holds(*node, shard))
+    }
+
+    /// True if a peer holds a shard. A peer that is no member yet counts as a data node, until
+    /// shards are placed.
+    pub(crate) fn peer_holds(&self, peer: NodeId, shard: ShardId) -> bool {
+        match self.placed(shard) {
+            Some((holders, _)) => holders.contains(peer),
+            None => self.role_of(peer).holds(shard, self.shards),
+        }
+    }
+
+    /// The value of [`Members::awaits`].
+    pub(crate) fn is_awaited(&self, shard: ShardId) -> bool {
+        self.members.as_ref().is_some_and(|members| members.awaits(shard))
+    }
+
+    /// The value of [`Members::moves_here`].
+    pub(crate) fn moves_here(&self, shard: ShardId) -> bool {
+        self.members.as_ref().is_some_and(|members| members.moves_here(shard))
+    }
+
+    /// Returns the sets of nodes of which a level needs its part. There are two while a shard
+    /// moves.
+    pub(crate) fn electorates(&self, shard: ShardId) -> Vec<BTreeSet<NodeId>> {
+        if let Some((holders, _)) = self.placed(shard) {
+            return holders.electorates().cloned().collect();
+        }
+        let own = self.members.as_ref().map(|members| members.own).unwrap_or_default();
+        let own = Some(own).filter(|_| self.holds(shard) && self.is_member());
+        [self.holders(shard).into_iter().flatten().chain(own).collect()].into()
+    }
+
+    /// Returns the epoch since which levels count the same holders of a shard.
+    pub(crate) fn holders_since(&self, shard: ShardId) -> u64 {
+        let members = self.members.as_ref().map_or(0, |members| members.since);
+        self.placed(shard).map_or(members, |(holders, _)| holders.since)
+    }
+
+    /// True if this node is one of the holders that levels count, except for those that a shard
+    /// moves to.
+    pub(crate) fn is_voter_of(&self, shard: ShardId) -> bool {
+        self.placed(shard).is_none_or(|(holders, own)| holders.nodes.contains(&own))
+    }
+
+    /// Returns the nodes that answer requests for a shard, and the number of their copies that a
+    /// copy must include before levels count it.
+    pub(crate) fn voters_of(&self, shard: ShardId) -> (BTreeSet<NodeId>, usize) {
+        if let Some((holders, _)) = self.placed(shard) {
+            return (holders.nodes.clone(), usize::from(holders.half));
+        }
+        let voters = self.electorates(shard).swap_remove(0);
+        let half = voters.len().div_ceil(2);
+        (voters, half)
+    }
+}

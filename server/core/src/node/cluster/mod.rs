@@ -1,0 +1,91 @@
+//! The node's side of the coordinator: the map names the members.
+
+pub(super) mod members;
+pub(super) mod membership;
+pub(super) mod region;
+pub(super) mod strong;
+pub(super) mod moves;
+pub(super) mod standing;
+pub(super) mod cluster_time;
+pub(super) mod version;
+
+use super::{Members, Node, Output};
+use crate::coordinator::{ClusterMap, Coordinator};
+use crate::id::NodeId;
+use crate::message::Message;
+use alloc::boxed::Box;
+
+impl Node {
+    /// Returns the newest cluster map; `None` if the shell names the members.
+    pub fn map(&self) -> Option<&ClusterMap> {
+        self.membership.map()
+    }
+
+    /// Returns the leader of the coordinator, if this node is a voter and has heard it.
+    pub fn leader(&self) -> Option<NodeId> {
+        self.membership.coordinator().and_then(Coordinator::leader)
+    }
+
+    /// Returns the connected peers in other clusters that do not become one with this cluster,
+    /// because operators have changed the members of both. A recovery on one side decides.
+    pub fn rivals(&self) -> impl Iterator<Item = NodeId> {
+        self.membership.coordinator().into_iter().flat_map(Coordinator::rivals)
+    }
+
+    /// True once this run has come to a cluster that lists this data node with another disk. The
+    /// shell must record that before it writes the turn's batch, and refuse clients until a
+    /// [bootstrap](crate::bootstrap) has ended.
+    pub fn has_lost_disk(&self) -> bool {
+        self.membership.coordinator().is_some_and(Coordinator::has_lost_disk)
+    }
+
+    /// Returns the term in which this node leads the coordinator, if it does.
+    pub fn leads(&self) -> Option<u64> {
+        self.membership.coordinator().and_then(Coordinator::leads)
+    }
+
+    /// False if this node was removed from its cluster. It then keeps its data and hands it over,
+    /// but its shell must refuse clients. A node that waits for its admission counts as a member,
+    /// because no request waits for the coordinator.
+    pub fn is_member(&self) -> bool {
+        self.membership.is_member()
+    }
+
+    /// True if this node is or was removed, or comes from another cluster, and lacks something that
+    /// the cluster has acknowledged meanwhile. Its shell should pass requests of clients on.
+    pub fn is_returning(&self) -> bool {
+        self.membership.coordinator().is_some_and(Coordinator::is_returning)
+    }
+
+    /// Runs an action of the coordinator, if the node has one. A new map counts at once: a later
+    /// input of this turn may ask who holds a shard.
+    pub(crate) fn coordinate(&mut self, act: impl FnOnce(&mut Coordinator)) {
+        let before = self.membership.map_version();
+        let Some(coordinator) = self.membership.coordinator_mut() else { return };
+        act(coordinator);
+        if self.membership.map_version() != before {
+            self.use_map();
+        }
+    }
+
+    /// Takes the other members from the map.
+    pub(crate) fn use_map(&mut self) {
+        let Some((map, own)) = self.map().zip(self.config.coordinator.as_ref()) else { return };
+        let members = Members::of(map, own.node);
+        self.set_members(members);
+    }
+
+    /// Adds what the coordinator has decided to the turn.
+    pub(crate) fn end_coordination(&mut self) {
+        let Some(coordinator) = self.membership.coordinator_mut() else { return };
+        let effects = coordinator.end_turn(&mut self.turn.batch);
+        let outputs = &mut self.turn.outputs;
+        if effects.has_new_map {
+            outputs.push(Output::Map(coordinator.map().clone()));
+        }
+        let answers = effects.answers.into_iter().map(|(id, answer)| Output::Commanded { id, answer });
+        outputs.extend(answers);
+        let send = |(to, message)| Output::Send { to, message: Message::Coordinator(Box::new(message)) };
+        outputs.extend(effects.messages.into_iter().map(send));
+    }
+}

@@ -1,0 +1,25 @@
+//! The place of this node in its cluster, for the health of the cluster.
+
+use crate::health::{self, Standing};
+use crate::id::ShardId;
+use crate::node::Node;
+
+impl Node {
+    /// Returns the place of this node in its cluster; `None` if the shell names the members.
+    pub fn standing(&self) -> Option<Standing> {
+        // An intact copy proves itself again after each step of a move. It lacks nothing meanwhile.
+        let is_incomplete = |shard: &ShardId| {
+            (!self.membership.is_intact()
+                || self.membership.is_new_copy(*shard)
+                || self.shards[*shard].replica.is_leaving())
+                && self.holds(*shard)
+                && self.membership.is_voter_of(*shard)
+                && !self.completeness().is_complete(*shard)
+        };
+        Some(Standing {
+            map_hash: health::map_hash(self.map()?),
+            is_admitted: self.membership.is_admitted(),
+            incomplete_shards: self.config.shards.shards().filter(is_incomplete).count(),
+        })
+    }
+}

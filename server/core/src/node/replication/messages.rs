@@ -1,0 +1,314 @@
+//! Messages from peers about a shard: deltas are applied, parked or dropped, and pulls are
+//! answered.
+
+use super::relay;
+use crate::delta::Delta;
+use crate::delta_log::{self, Rest};
+use crate::id::{NodeId, ShardId};
+use crate::message::{Message, PollScope};
+use crate::node::shard::Shard;
+use crate::node::{Node, Now, Output, Step};
+use crate::planted::Bug;
+use crate::replica::Gate;
+use crate::room::{Room, keep_removals};
+use crate::rows;
+use crate::storage::{Disk, Overlay, StorageError};
+use crate::version_vector::VersionVector;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+impl Node {
+    /// Takes note of the free space of the disk. When there is room again, what had to wait is
+    /// done.
+    pub(crate) fn set_room(&mut self, step: Step<'_>, room: Room) -> Result<(), StorageError> {
+        let room = if self.config.planted.has(Bug::RoomIgnored) { Room::Enough } else { room };
+        if core::mem::replace(&mut self.room, room) == room {
+            return Ok(());
+        }
+        self.shards.0.iter_mut().for_each(|shard| shard.backlog.is_stalled = false);
+        if room != Room::Enough {
+            return self.abort_repairs(step);
+        }
+        for shard in self.config.shards.shards() {
+            self.on_shard(shard, |node| node.apply_parked(step, shard))?;
+        }
+        self.pull_due(step.now);
+        self.repairs_due(step)
+    }
+
+    /// True if there is room for everything that peers have of a shard.
+    pub(crate) fn has_room_for(&self, shard: ShardId) -> bool {
+        self.room_for(shard) == Room::Enough
+    }
+
+    fn room_for(&self, shard: ShardId) -> Room {
+        self.room.for_shard(shard == self.config.shards.system(), self.membership.moves_here(shard))
+    }
+
+    /// Drops the deltas of a peer for which there is no room. Returns true if there were any.
+    fn drop_unfit(&mut self, shard: ShardId, deltas: &mut Vec<Arc<Delta>>) -> bool {
+        let room = self.room_for(shard);
+        if room == Room::Enough {
+            return false;
+        }
+        let count = deltas.len();
+        let state = &mut self.shards[shard];
+        state.backlog.note(deltas, state.replica.vector());
+        if room == Room::None {
+            deltas.clear();
+        } else if !state.takes_all(room) {
+            keep_removals(deltas, state.replica.vector());
+        }
+        deltas.len() < count
+    }
+
+    /// Takes the deltas that an older database of this node still had.
+    pub(crate) fn recover(
+        &mut self,
+        step: Step<'_>,
+        own: NodeId,
+        shard: ShardId,
+        deltas: Vec<Arc<Delta>>,
+    ) -> Result<(), StorageError> {
+        if self.replica(shard).is_none_or(|replica| replica.is_out_of_service()) {
+            return Ok(());
+        }
+        self.on_shard(shard, |node| node.take_in(step, own, shard, deltas))
+    }
+
+    /// Handles a message of a peer.
+    pub(crate) fn message(
+        &mut self,
+        step: Step<'_>,
+        from: NodeId,
+        message: Message,
+    ) -> Result<(), StorageError> {
+        if let Message::Relay { shard, deltas } = &message
+            && self.config.shards.contains(*shard)
+        {
+            relay::pass_on(from, *shard, deltas, &self.membership, &mut self.turn.outputs);
+        }
+        let Some(shard) = message.shard().filter(|shard| self.shards.has_copy(*shard, &self.membership))
+        else {
+            return Ok(());
+        };
+        if self.membership.is_removed(from) && self.config.planted.has(Bug::RemovedIgnored) {
+            return Ok(());
+        }
+        self.on_shard(shard, |node| match message {
+            Message::Fresh { deltas, .. } => {
+                if let Some(has) = node.fresh(step, from, shard, deltas)? {
+                    node.pull_gap(step.now, from, shard, has);
+                }
+                Ok(())
+            }
+            Message::Relay { deltas, .. } => {
+                // Earlier deltas of the author's region are probably on their way through another
+                // relay. A pull at once would fetch them a second time.
+                let has = node.fresh(step, from, shard, deltas)?;
+                if let Some(has) = has.filter(|has| node.shards[shard].replica.lacks(has)) {
+                    node.pull_reported(step.now, from, shard, has, false);
+                }
+                Ok(())
+            }
+            Message::Pull { number, bytes_max, have, .. } => {
+                let bytes_max = node.config.pull_bytes_max.min(bytes_max as usize);
+                node.answer_pull(step.disk, from, shard, number, bytes_max, have)
+            }
+            Message::Missing { number, deltas, rest, .. } => {
+                node.pulled(step, from, shard, number, deltas, rest)
+            }
+            Message::Ask { id, ask, .. } => {
+                node.repair_asked(step, from, shard, id, &ask);
+                Ok(())
+            }
+            Message::Answer { id, answer, .. } => node.repair_answered(step, from, shard, id, answer),
+            Message::Poll { .. }
+            | Message::Report(_)
+            | Message::Coordinator(_)
+            | Message::Version(_)
+            | Message::Strong(_)
+            | Message::Channel(_) => {
+                unreachable!("the message has a shard")
+            }
+        })?;
+        self.repairs_due(step)
+    }
+
+    /// Takes deltas that were just made. Returns the version vector of their author, unless nothing
+    /// can be pulled. Earlier deltas may be missing, and so are these if there is no room.
+    fn fresh(
+        &mut self,
+        step: Step<'_>,
+        from: NodeId,
+        shard: ShardId,
+        mut deltas: Vec<Arc<Delta>>,
+    ) -> Result<Option<VersionVector>, StorageError> {
+        let Some(last) = deltas.last() else { return Ok(None) };
+        if self.shards[shard].replica.is_out_of_service() {
+            return Ok(None);
+        }
+        if let Some((poller, id)) = self.early_polls.overtaker(from, shard, last.dot.origin) {
+            self.polls.polled(step.now, poller, id, PollScope::Shards([shard].into()));
+        }
+        let mut has = last.past();
+        has.raise(last.dot);
+        self.drop_unfit(shard, &mut deltas);
+        self.take_in(step, from, shard, deltas)?;
+        Ok(Some(has))
+    }
+
+    /// Takes the answer to a pull. An answer that cannot be used counts as none.
+    fn pulled(
+        &mut self,
+        step: Step<'_>,
+        from: NodeId,
+        shard: ShardId,
+        number: u64,
+        mut deltas: Vec<Arc<Delta>>,
+        rest: Rest,
+    ) -> Result<(), StorageError> {
+        let replica = &self.shards[shard].replica;
+        if self.room_for(shard) == Room::None || replica.is_out_of_service() {
+            self.pull_answered(step.now, from, shard, number, None);
+            return Ok(());
+        }
+        let before = replica.vector().clone();
+        self.count_pulled(step.now, from, (number, shard), &deltas);
+        let has_unfit = self.drop_unfit(shard, &mut deltas);
+        self.shards[shard].backlog.is_stalled = has_unfit || rest == Rest::Truncated;
+        self.take_in(step, from, shard, deltas)?;
+        let has_progress = *self.shards[shard].replica.vector() != before;
+        if has_progress {
+            self.catch_up.note_brought(step.now, from, shard, &self.membership);
+        }
+        if rest == Rest::Truncated {
+            self.want_repair(step.now, shard, from);
+        }
+        // Deltas that did not fit are pulled as soon as there is room.
+        let brought = (has_progress || has_unfit).then_some(rest == Rest::More);
+        self.pull_answered(step.now, from, shard, number, brought);
+        Ok(())
+    }
+
+    /// Applies deltas, or parks them.
+    fn take_in(
+        &mut self,
+        step: Step<'_>,
+        from: NodeId,
+        shard: ShardId,
+        deltas: Vec<Arc<Delta>>,
+    ) -> Result<(), StorageError> {
+        for delta in deltas {
+            if !self.belongs(shard, &delta) {
+                self.turn.outputs.push(Output::Misplaced { shard, dot: delta.dot, from });
+                continue;
+            }
+            if delta.dot.origin == self.shards[shard].replica.author() {
+                self.check_own(step.disk, from, shard, &delta)?;
+                continue;
+            }
+            self.observe(step.now, &delta);
+            let state = &mut self.shards[shard];
+            match state.replica.gate(&delta) {
+                Gate::Ready => self.apply_received(step, shard, delta)?,
+                Gate::Blocked => state.parking.park(delta, self.config.parked_bytes_max),
+                Gate::Duplicate | Gate::Full => {}
+            }
+        }
+        self.apply_parked(step, shard)
+    }
+
+    /// Applies a decoded delta that the gate let through.
+    fn apply_received(
+        &mut self,
+        step: Step<'_>,
+        shard: ShardId,
+        mut delta: Arc<Delta>,
+    ) -> Result<(), StorageError> {
+        self.shards[shard].replica.look_up(Arc::make_mut(&mut delta));
+        self.apply(step, &delta, shard)
+    }
+
+    /// True if all keys of a delta lie in the shard for which it came.
+    fn belongs(&self, shard: ShardId, delta: &Delta) -> bool {
+        let shards = self.config.shards;
+        delta.changes.iter().all(|change| shards.shard_of(&change.bucket, &change.key) == shard)
+    }
+
+    /// Checks a delta that came back to its author. If this run did not make it, a clone of this
+    /// run did.
+    fn check_own(
+        &mut self,
+        disk: &dyn Disk,
+        from: NodeId,
+        shard: ShardId,
+        delta: &Delta,
+    ) -> Result<(), StorageError> {
+        let rows = Overlay { disk, batch: &self.turn.batch };
+        let is_cut = self.shards[shard].replica.low().covers(delta.dot);
+        if !is_cut && rows::get_delta(&rows, shard, delta.dot)?.as_ref() != Some(delta) {
+            self.turn.outputs.push(Output::OriginShared { shard, dot: delta.dot, from });
+        }
+        Ok(())
+    }
+
+    /// Moves the clock past the stamp of a delta, if that is not too far ahead.
+    pub(crate) fn observe(&mut self, now: Now, delta: &Delta) {
+        let skew_ms_max = if self.config.planted.has(Bug::ClockWithoutBound) {
+            u64::MAX
+        } else {
+            self.config.clock_skew_ms_max
+        };
+        self.clock.observe(delta.hlc, now.wall_ms, skew_ms_max);
+    }
+
+    /// Applies parked deltas until none is ready, or there is no room.
+    pub(crate) fn apply_parked(&mut self, step: Step<'_>, shard: ShardId) -> Result<(), StorageError> {
+        while self.has_room_for(shard) {
+            let Shard { replica, parking, .. } = &mut self.shards[shard];
+            let mut fronts = parking.fronts().map(|delta| (delta.dot, replica.gate(delta)));
+            let Some((dot, gate)) = fronts.find(|(_, gate)| matches!(gate, Gate::Ready | Gate::Duplicate))
+            else {
+                return Ok(());
+            };
+            drop(fronts);
+            let delta = parking.take(dot).expect("the delta was found just now");
+            if gate == Gate::Ready {
+                self.apply_received(step, shard, delta)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers a pull with deltas of the log.
+    fn answer_pull(
+        &mut self,
+        disk: &dyn Disk,
+        from: NodeId,
+        shard: ShardId,
+        number: u64,
+        bytes_max: usize,
+        mut have: VersionVector,
+    ) -> Result<(), StorageError> {
+        let replica = &self.shards[shard].replica;
+        if replica.is_out_of_service() {
+            return Ok(());
+        }
+        if !replica.anchors().look_up(&mut have) {
+            // The peer has more than this node, which cannot tell what it lacks.
+            let message = Message::Missing { shard, number, deltas: Vec::new(), rest: Rest::None };
+            self.turn.outputs.push(Output::Send { to: from, message });
+            return Ok(());
+        }
+        let rows = Overlay { disk, batch: &self.turn.batch };
+        let reach = replica.reach();
+        let missing = delta_log::missing(&rows, shard, reach, &have, bytes_max)?;
+        let deltas = missing.deltas.into_iter().map(Arc::new).collect();
+        let is_denied = self.config.planted.has(Bug::TruncationDenied) && missing.rest == Rest::Truncated;
+        let rest = if is_denied { Rest::None } else { missing.rest };
+        let message = Message::Missing { shard, number, deltas, rest };
+        self.turn.outputs.push(Output::Send { to: from, message });
+        Ok(())
+    }
+}

@@ -1,0 +1,429 @@
+//! Polls: a node asks its peers again and again what has changed, so that nothing stays missing
+//! unnoticed.
+//!
+//! - A `Poll` goes to a peer that connects, and to all peers once in `poll_ms`. It names the
+//!   changes that the node knows of already, so the next one makes up for a lost poll or report.
+//! - A `Report` has the states of the replicas that have changed. It is made at the end of the
+//!   turn, so everything that it says is durable when it leaves.
+//! - Reports to other regions have the roots of replicas only once in [`ROOTS_MS`], because roots
+//!   cannot be compressed.
+//! - The node compares a reported state with its own, and pulls or repairs what it lacks. It does
+//!   so again when its own replica has changed.
+//!
+//! A report also shows how old the data of this node can be ([`Freshness`]): what the peer had
+//! acknowledged before the poll was sent is either here, or known to be lacking.
+
+use super::freshness::{Freshness, PeerFreshness};
+use crate::coordinator::Coordinator;
+use crate::id::{NodeId, OriginId, ShardId};
+use crate::idempotency::KeyTimes;
+use crate::merkle::{self, Tree};
+use crate::message::{Message, PollId, PollScope, ReplicaReport, Report};
+use crate::node::cluster::cluster_time::disagreement_ms;
+use crate::node::cluster::membership::Membership;
+use crate::node::shard::{PeerState, Shard, Shards};
+use crate::node::{Node, Now, Output, Step};
+use crate::planted::Bug;
+use crate::storage::StorageError;
+use crate::version_vector::VersionVector;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+/// Number of peers that are polled once in `poll_ms`. With more of them each is polled less often.
+const PEERS_AT_FULL_RATE: u64 = 16;
+/// Interval at which the roots of changed replicas are reported to other regions, in milliseconds.
+const ROOTS_MS: u64 = 10_000;
+
+/// The polls that this node sends and answers.
+#[derive(Clone, Debug)]
+pub(crate) struct Polls {
+    /// The origin of this run.
+    run: OriginId,
+    /// The number of the last poll.
+    number: u64,
+    /// The time of the next poll to all peers, in milliseconds.
+    due_ms: u64,
+    /// Number of changes of the own replicas in this run, plus one.
+    pub(crate) changes: u64,
+    /// `changes` when the changed replicas were last compared with those of the peers.
+    reviewed: u64,
+    /// `changes` when the roots were last due. A peer that knows fewer changes gets roots.
+    rooted: u64,
+    /// The time at which they are due again, in milliseconds.
+    roots_due_ms: u64,
+    /// The polls of peers in this turn, with the wall time of their arrival.
+    to_answer: Vec<(NodeId, PollId, PollScope, u64)>,
+    pub(crate) peers: BTreeMap<NodeId, PolledPeer>,
+    /// Number of deltas that no other holder has reported.
+    unconfirmed: u64,
+    /// True if the freshness has changed in this turn.
+    has_news: bool,
+}
+
+/// The results of the polls to a peer.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PolledPeer {
+    /// The first poll of this connection. Reports on earlier polls do not count, because the peer
+    /// may have lost its disk since then.
+    first: u64,
+    /// The number of changes in the last report; 0 before the first one of this connection.
+    changes: u64,
+    /// The epoch of the peer's cluster map.
+    pub(crate) epoch: u64,
+    /// True if the peer's disk once had everything that the cluster had acknowledged.
+    pub(crate) is_intact: bool,
+    pub(crate) key_times: KeyTimes,
+    pub(crate) freshness: PeerFreshness,
+    /// The shortest time from a poll to its report on this connection, in milliseconds.
+    round_trip_ms_min: Option<u64>,
+}
+
+impl Polls {
+    pub(crate) fn new(run: OriginId) -> Polls {
+        Polls {
+            run,
+            number: 0,
+            due_ms: 0,
+            changes: 1,
+            reviewed: 0,
+            rooted: 1,
+            roots_due_ms: 0,
+            to_answer: Vec::new(),
+            peers: BTreeMap::new(),
+            unconfirmed: 0,
+            has_news: true,
+        }
+    }
+
+    /// Returns the shortest round trip to a peer, in milliseconds; 0 before its first report.
+    pub(crate) fn round_trip_ms_min(&self, peer: NodeId) -> u64 {
+        self.peers.get(&peer).and_then(|peer| peer.round_trip_ms_min).unwrap_or(0)
+    }
+
+    /// Returns the id of a new poll.
+    pub(crate) fn next_id(&mut self, sent_ms: u64) -> PollId {
+        self.number += 1;
+        PollId { run: self.run, number: self.number, sent_ms }
+    }
+
+    /// Takes a poll. It is answered at the end of the turn.
+    pub(crate) fn polled(&mut self, now: Now, from: NodeId, id: PollId, scope: PollScope) {
+        self.to_answer.push((from, id, scope, now.wall_ms));
+    }
+
+    /// Polls all peers with the next tick. With `reports_all`, they report all their replicas: this
+    /// node now holds shards about which it has ignored them.
+    pub(crate) fn poll_soon(&mut self, reports_all: bool) {
+        self.due_ms = 0;
+        if reports_all {
+            self.peers.values_mut().for_each(|polled| polled.changes = 0);
+        }
+    }
+
+    /// Takes note that this node may lack anything of a shard.
+    pub(crate) fn forget_reported(&mut self, shard: ShardId) {
+        for peer in self.peers.values_mut() {
+            peer.freshness.lagging.insert(shard, None);
+        }
+    }
+
+    /// Forgets nodes that are neither members nor connected.
+    pub(crate) fn forget_unknown(&mut self, membership: &Membership) {
+        self.peers.retain(|peer, _| membership.knows(*peer));
+        self.has_news = true;
+    }
+
+    /// Sets the number of deltas of a shard that no other holder has reported.
+    pub(crate) fn set_unconfirmed(&mut self, state: &mut Shard, unconfirmed: u64) {
+        let before = core::mem::replace(&mut state.unconfirmed, unconfirmed);
+        self.unconfirmed = self.unconfirmed - before + unconfirmed;
+        self.has_news |= before != unconfirmed;
+    }
+
+    /// Returns the age of this node's data.
+    pub(crate) fn freshness(&self, membership: &Membership) -> Freshness {
+        let freshness = |node| self.peers.get(&node).map(|peer| peer.freshness.clone()).unwrap_or_default();
+        Freshness {
+            peers: membership.data_nodes().map(|node| (node, freshness(node))).collect(),
+            unconfirmed: self.unconfirmed,
+            is_returning: membership.coordinator().is_some_and(Coordinator::is_returning),
+        }
+    }
+
+    /// Asks peers which replicas have changed, unless this node was removed from the cluster: then
+    /// it gets no data.
+    fn poll_changes(
+        &mut self,
+        now: Now,
+        peers: &[NodeId],
+        membership: &Membership,
+        outputs: &mut Vec<Output>,
+    ) {
+        if !membership.is_member() {
+            return;
+        }
+        let id = self.next_id(now.mono_ms);
+        for to in peers {
+            let scope = PollScope::ChangedSince(self.peers.get(to).map_or(0, |peer| peer.changes));
+            outputs.push(Output::Send { to: *to, message: Message::Poll { id, scope } });
+        }
+    }
+
+    /// When it is time, lets the replicas that have changed since the last time be reported again,
+    /// with their roots.
+    fn roots_due(&mut self, now: Now, shards: &mut Shards, membership: &Membership) {
+        let has_other_regions = || self.peers.keys().any(|peer| membership.other_region(*peer).is_some());
+        if now.mono_ms < self.roots_due_ms || !has_other_regions() {
+            return;
+        }
+        self.roots_due_ms = now.mono_ms + ROOTS_MS;
+        for shard in shards.changed_since(self.rooted) {
+            self.count_change(&mut shards[shard]);
+        }
+        self.rooted = self.changes;
+    }
+
+    fn count_change(&mut self, state: &mut Shard) {
+        self.changes += 1;
+        assert!(state.changed < self.changes, "a replica has a change that was not counted");
+        state.changed = self.changes;
+    }
+
+    /// Ends the lag in the shards in which this node has all that a peer has reported.
+    fn end_lags(&mut self, peer: NodeId, shards: &Shards) {
+        let Some(PolledPeer { freshness, .. }) = self.peers.get_mut(&peer) else { return };
+        freshness.lagging.retain(|shard, _| !shards[*shard].has_all_of(peer));
+        let lacking = |shard: &ShardId| {
+            let state = &shards[*shard];
+            state.peers.get(&peer).map_or(0, |peer| state.replica.lacking(&peer.vector))
+        };
+        freshness.lacking = freshness.lagging.keys().map(lacking).sum();
+        self.has_news = true;
+    }
+
+    /// Counts the deltas of a shard that no other holder has reported.
+    fn confirm(&mut self, state: &mut Shard, membership: &Membership) {
+        let holders = membership.holders(state.replica.shard()).unwrap_or_default();
+        let peers = || holders.iter().filter_map(|holder| state.peers.get(holder));
+        let nothing = VersionVector::default();
+        let first = peers().next().map_or(&nothing, |peer| &peer.vector);
+        let unconfirmed = state.replica.vector().later_than(first).map(|last| {
+            let confirmed = peers().map(|peer| peer.vector.at(last.origin)).max().unwrap_or(0);
+            last.seq.saturating_sub(confirmed)
+        });
+        let unconfirmed = unconfirmed.sum();
+        self.set_unconfirmed(state, unconfirmed);
+    }
+}
+
+/// Returns the state of a replica for a peer. An empty one always has its root, which tells it from
+/// one that is out of service.
+fn report(state: &Shard, to: NodeId, has_root: bool, membership: &Membership) -> ReplicaReport {
+    let replica = &state.replica;
+    let shard = replica.shard();
+    let holders_since = membership.holders_since(shard);
+    if replica.is_out_of_service() {
+        return ReplicaReport { shard, vector: VersionVector::default(), root: None, holders_since };
+    }
+    let tree = replica.tree().filter(|_| has_root || replica.vector().is_empty());
+    let root = tree.map(|tree| merkle::short(tree.root()));
+    ReplicaReport { shard, vector: state.vector_for(to), root, holders_since }
+}
+
+impl Node {
+    /// Polls a peer that has connected. What it reported before may be of a disk that it has lost.
+    pub(crate) fn peer_up(&mut self, now: Now, peer: NodeId) {
+        self.membership.set_connected(peer, true);
+        self.pulls.up(peer);
+        self.sources.peer_up(peer);
+        for shard in &mut self.shards.0 {
+            shard.peers.remove(&peer);
+        }
+        let Polls { number, peers, .. } = &mut self.polls;
+        let polled = peers.entry(peer).or_default();
+        polled.first = *number + 1;
+        polled.round_trip_ms_min = None;
+        if !self.config.planted.has(Bug::MarkOutlivesRun) {
+            polled.changes = 0;
+        }
+        self.polls.poll_changes(now, &[peer], &self.membership, &mut self.turn.outputs);
+    }
+
+    /// Polls all peers when it is time, and looks again at the replicas that have changed here.
+    pub(crate) fn poll_due(&mut self, now: Now) -> Result<(), StorageError> {
+        if now.mono_ms < self.polls.due_ms {
+            return Ok(());
+        }
+        let peers: Vec<NodeId> = self.membership.connected().collect();
+        let rate = (peers.len() as u64).div_ceil(PEERS_AT_FULL_RATE).max(1);
+        self.polls.due_ms = now.mono_ms + self.config.poll_ms * rate;
+        self.polls.roots_due(now, &mut self.shards, &self.membership);
+        let reviewed = core::mem::replace(&mut self.polls.reviewed, self.polls.changes);
+        for shard in self.shards.changed_since(reviewed) {
+            let Shard { replica, peers: states, .. } = &mut self.shards[shard];
+            for peer in states.values_mut() {
+                replica.anchors().look_up(&mut peer.vector);
+            }
+            for peer in &peers {
+                self.on_shard(shard, |node| node.review(now, *peer, shard, false))?;
+            }
+            self.polls.confirm(&mut self.shards[shard], &self.membership);
+            self.rest_if_long(now, shard);
+        }
+        self.polls.poll_changes(now, &peers, &self.membership, &mut self.turn.outputs);
+        self.cut_due();
+        self.forget_due(now);
+        self.move_due(now);
+        self.expire_due(now);
+        Ok(())
+    }
+
+    /// Counts the changes of this turn, answers the polls, and tells the shell how fresh the data
+    /// is.
+    pub(crate) fn end_polls(&mut self) {
+        for shard in &self.turn.changed {
+            let state = &mut self.shards[*shard];
+            self.polls.count_change(state);
+            for (peer, polled) in &mut self.polls.peers {
+                let lagging = &mut polled.freshness.lagging;
+                if lagging.contains_key(shard) && state.has_all_of(*peer) {
+                    lagging.remove(shard);
+                    self.polls.has_news = true;
+                }
+            }
+        }
+        for (to, id, scope, wall_ms) in core::mem::take(&mut self.polls.to_answer) {
+            let (since, shards) = match scope {
+                PollScope::ChangedSince(since) => (Some(since), self.shards.changed_since(since)),
+                PollScope::Shards(shards) => (None, shards),
+            };
+            let is_reported = |shard: &ShardId| {
+                // A faulty peer may ask for a shard that does not exist.
+                let is_wanted = || match since {
+                    Some(_) => self.membership.role_of(to).holds(*shard, self.config.shards),
+                    None => self.completeness().is_complete(*shard),
+                };
+                // Purges wait for the news that a former holder has deleted its copy.
+                let is_gone = || since.is_some() && !self.shards[*shard].replica.is_leaving();
+                (self.shards.has_copy(*shard, &self.membership) || is_gone()) && is_wanted()
+            };
+            let has_roots = self.membership.other_region(to).is_none()
+                || since.is_some_and(|since| since < self.polls.rooted);
+            let replicas = shards
+                .into_iter()
+                .filter(is_reported)
+                .map(|shard| report(&self.shards[shard], to, has_roots, &self.membership))
+                .collect();
+            let (changes, epoch, is_intact) =
+                (self.polls.changes, self.membership.epoch(), self.membership.is_intact());
+            let key_times = self.key_window.times(&self.shards);
+            let report = Report { id, since, changes, wall_ms, epoch, is_intact, key_times, replicas };
+            self.turn.outputs.push(Output::Send { to, message: Message::Report(report) });
+        }
+        if core::mem::take(&mut self.polls.has_news) {
+            self.turn.outputs.push(Output::Freshness(self.freshness()));
+        }
+    }
+
+    /// Takes the answer to a poll.
+    pub(crate) fn reported(
+        &mut self,
+        step: Step<'_>,
+        from: NodeId,
+        mut report: Report,
+    ) -> Result<(), StorageError> {
+        let is_ignored = self.membership.is_removed(from) && self.config.planted.has(Bug::RemovedIgnored);
+        let Some(polled) = self.polls.peers.get_mut(&from) else { return Ok(()) };
+        let is_of_connection = report.id.run == self.origin && report.id.number >= polled.first;
+        if !is_of_connection || is_ignored || !self.membership.is_connected(from) {
+            return Ok(());
+        }
+        polled.is_intact = report.is_intact;
+        polled.key_times = report.key_times;
+        let polled_changes = polled.changes;
+        self.cluster_clock.hear(step.now, from, report.wall_ms, &self.membership);
+        self.key_window.hear(report.key_times, &mut self.turn.batch);
+        let is_first = report.since == Some(0);
+        // Another report on the same changes may have come first.
+        let is_news = report.since == Some(polled_changes);
+        report.replicas.retain(|replica| self.shards.get(replica.shard).is_some());
+        for ReplicaReport { shard, vector, .. } in &mut report.replicas {
+            self.shards[*shard].replica.anchors().look_up(vector);
+        }
+        if report.since.is_none() {
+            self.hear_replicas(step.now, from, report.id, report.replicas);
+        } else if is_news {
+            self.take_changes(step.now, from, report, is_first)?;
+        }
+        self.repairs_due(step)
+    }
+
+    /// Takes the states of the replicas that have changed at a peer.
+    fn take_changes(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        mut report: Report,
+        is_first: bool,
+    ) -> Result<(), StorageError> {
+        report.replicas.retain(|replica| self.holds(replica.shard));
+        let Some(polled) = self.polls.peers.get_mut(&from) else { return Ok(()) };
+        (polled.changes, polled.epoch) = (report.changes, report.epoch);
+        let round_trip_ms = now.mono_ms.saturating_sub(report.id.sent_ms);
+        polled.freshness.round_trip_ms = round_trip_ms;
+        polled.round_trip_ms_min = Some(round_trip_ms.min(polled.round_trip_ms_min.unwrap_or(u64::MAX)));
+        polled.freshness.clock_ahead_ms = disagreement_ms(now, report.wall_ms, round_trip_ms);
+        let has_bug = self.config.planted.has(Bug::AgeFromArrival);
+        let asked_ms = if has_bug { now.mono_ms } else { report.id.sent_ms };
+        let covered_ms = polled.freshness.covered_ms.replace(asked_ms);
+        if is_first {
+            let root = Some(merkle::short(Tree::default().root()));
+            let empty = PeerState { vector: VersionVector::default(), root };
+            self.shards.0.iter_mut().for_each(|shard| drop(shard.peers.insert(from, empty.clone())));
+        }
+        for ReplicaReport { shard, vector, root, .. } in report.replicas {
+            let had_all = !is_first && self.shards[shard].has_all_of(from);
+            self.shards[shard].peers.insert(from, PeerState { vector, root });
+            let has_all = self.shards[shard].has_all_of(from);
+            if let Some(PolledPeer { freshness, .. }) = self.polls.peers.get_mut(&from) {
+                // The node may have caught up with the last report, but not with this one.
+                if had_all {
+                    freshness.lagging.remove(&shard);
+                }
+                if !has_all {
+                    freshness.lagging.entry(shard).or_insert(covered_ms);
+                }
+            }
+            self.on_shard(shard, |node| node.review(now, from, shard, is_first))?;
+            self.polls.confirm(&mut self.shards[shard], &self.membership);
+        }
+        self.polls.end_lags(from, &self.shards);
+        self.coordinate(|coordinator| coordinator.measured(from, round_trip_ms));
+        self.become_complete();
+        if is_first {
+            self.config.shards.shards().for_each(|shard| self.rebuild_from_any(now, shard));
+        }
+        Ok(())
+    }
+
+    /// Compares a replica with the state that a peer has reported, and pulls or repairs what is
+    /// lacking here.
+    fn review(&mut self, now: Now, peer: NodeId, shard: ShardId, is_first: bool) -> Result<(), StorageError> {
+        let state = &self.shards[shard];
+        let Some(PeerState { vector, root }) = state.peers.get(&peer).cloned() else { return Ok(()) };
+        if state.replica.is_out_of_service() {
+            self.rebuild_from_any(now, shard);
+            return Ok(());
+        }
+        let compared = self.compare(peer, shard, &vector, root);
+        self.catch_up.assign(now, peer, &self.shards[shard], &self.membership);
+        self.pull_reported(now, peer, shard, vector, is_first);
+        self.rest_if_long(now, shard);
+        compared
+    }
+
+    /// Returns the age of this node's data.
+    pub fn freshness(&self) -> Freshness {
+        self.polls.freshness(&self.membership)
+    }
+}

@@ -1,0 +1,130 @@
+//! Relays: a new delta crosses to each other region once.
+//!
+//! ```text
+//!   eu                        us
+//!   a ---- Relay -----------> d        a sends to b and c, and to one holder in us
+//!   |\                        |\
+//!   b c                       e f      d passes the delta on as `Fresh`
+//! ```
+//!
+//! - The n-th data node of a region sends to the n-th connected holder of each other region. So the
+//!   work is spread, and acknowledgements travel in the packets of the other direction.
+//! - A relay passes deltas on whether it can apply them or not. Nothing depends on it: the others
+//!   poll the author as always, and pull what has not arrived.
+//! - A request's poll takes the direct way, and may overtake its delta. So a holder answers the
+//!   poll again when deltas of the polling run are passed on to it.
+
+use crate::delta::Delta;
+use crate::id::{NodeId, OriginId, ShardId};
+use crate::message::{Message, PollId, PollScope};
+use crate::name::ShardCount;
+use crate::node::cluster::membership::Membership;
+use crate::node::{Now, Output};
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+/// Time for which a request's poll is answered again, in milliseconds. The request polls again with
+/// each tick.
+const OVERTAKEN_MS: u64 = 200;
+
+/// The deltas that this node has made in this turn, for the peers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FreshDeltas(BTreeMap<ShardId, Vec<Arc<Delta>>>);
+
+/// The latest polls of requests in other regions, by shard and polling run.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct EarlyPolls(BTreeMap<(ShardId, OriginId), EarlyPoll>);
+
+#[derive(Clone, Copy, Debug)]
+struct EarlyPoll {
+    from: NodeId,
+    id: PollId,
+    arrived_ms: u64,
+}
+
+impl FreshDeltas {
+    /// Keeps a delta until the end of the turn.
+    pub(crate) fn push(&mut self, shard: ShardId, delta: Delta) {
+        self.0.entry(shard).or_default().push(Arc::new(delta));
+    }
+
+    /// Sends the deltas to the connected holders.
+    pub(crate) fn send(&mut self, membership: &Membership, outputs: &mut Vec<Output>) {
+        if self.0.is_empty() {
+            return;
+        }
+        let rank = rank_in_region(membership);
+        for (shard, deltas) in core::mem::take(&mut self.0) {
+            let mut direct = Vec::new();
+            let mut regions: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
+            for holder in membership.connected_holders(shard) {
+                match membership.other_region(holder) {
+                    Some(region) => regions.entry(region).or_default().push(holder),
+                    None => direct.push(holder),
+                }
+            }
+            let mut relays = Vec::new();
+            for holders in regions.into_values() {
+                let list = if holders.len() == 1 { &mut direct } else { &mut relays };
+                list.push(holders[rank % holders.len()]);
+            }
+            for to in direct {
+                let message = Message::Fresh { shard, deltas: deltas.clone() };
+                outputs.push(Output::Send { to, message });
+            }
+            for to in relays {
+                let message = Message::Relay { shard, deltas: deltas.clone() };
+                outputs.push(Output::Send { to, message });
+            }
+        }
+    }
+}
+
+/// Sends deltas from another region to the other connected holders in this one.
+pub(crate) fn pass_on(
+    author: NodeId,
+    shard: ShardId,
+    deltas: &[Arc<Delta>],
+    membership: &Membership,
+    outputs: &mut Vec<Output>,
+) {
+    for to in membership.connected_holders(shard) {
+        if to != author && membership.is_in_own_region(to) {
+            let message = Message::Fresh { shard, deltas: deltas.to_vec() };
+            outputs.push(Output::Send { to, message });
+        }
+    }
+}
+
+/// Returns the number of data nodes in this region that have a smaller id.
+fn rank_in_region(membership: &Membership) -> usize {
+    let Some(members) = membership.members() else { return 0 };
+    let before = membership.data_nodes().take_while(|node| *node < members.own);
+    before.filter(|node| membership.is_in_own_region(*node)).count()
+}
+
+impl EarlyPolls {
+    /// Keeps the poll of a request in another region, whose deltas may still be at the relay.
+    pub(crate) fn keep(&mut self, now: Now, from: NodeId, id: PollId, scope: &PollScope, count: ShardCount) {
+        let PollScope::Shards(shards) = scope else { return };
+        let poll = EarlyPoll { from, id, arrived_ms: now.mono_ms };
+        let known = shards.iter().filter(|shard| count.contains(**shard));
+        self.0.extend(known.map(|shard| ((*shard, id.run), poll)));
+    }
+
+    /// Returns the poll that has overtaken the deltas which `relay` has passed on, and its sender.
+    pub(crate) fn overtaker(
+        &self,
+        relay: NodeId,
+        shard: ShardId,
+        origin: OriginId,
+    ) -> Option<(NodeId, PollId)> {
+        self.0.get(&(shard, origin)).filter(|poll| poll.from != relay).map(|poll| (poll.from, poll.id))
+    }
+
+    /// Forgets the polls whose deltas have had time to arrive.
+    pub(crate) fn forget_old(&mut self, now: Now) {
+        self.0.retain(|_, poll| now.mono_ms < poll.arrived_ms + OVERTAKEN_MS);
+    }
+}

@@ -1,0 +1,272 @@
+//! Purges: a clock only hides data, and a node deletes it after asking the other holders.
+//!
+//! ```text
+//! Listing ------> Listed ---------> Copying ----------> Fetching ---------> Deleting
+//! a portion of    other data nodes  the holders get     this node gets      deltas delete what
+//! the garbage     have no copy      all that this has   all that they have  is still listed
+//! ```
+//!
+//! After `Copying`, a holder shows a listed generation only if it has an extension that this node
+//! lacked. `Fetching` brings that extension, which strikes the key from the list. A repair brings
+//! rows without their deltas, so it ends the round.
+//!
+//! All holders must answer. A majority is enough for keys that expired `expiry_grace_ms` ago, but
+//! never for leftovers. The connected holder with the lowest id purges. Each next one waits for
+//! `expire_wait_ms` longer, and finds nothing to do if the first one works.
+
+use super::purge_round::{PurgePhase, PurgeRound};
+use crate::expiry::ClusterTime;
+use crate::id::{NodeId, ShardId};
+use crate::node::clients::completeness::Completeness;
+use crate::node::clients::condition::{Condition, Wait};
+use crate::node::clients::level::Level;
+use crate::node::clients::waits::Waiter;
+use crate::node::cluster::cluster_time::{AGREEMENT_MS, ClusterClock};
+use crate::node::cluster::membership::Membership;
+use crate::node::{Node, Now, Step};
+use crate::planted::Bug;
+use crate::replica::Draft;
+use crate::replica::expire::{self, PurgeList};
+use crate::replica::write::Author;
+use crate::storage::{Overlay, StorageError};
+use crate::types::Failure;
+use crate::types::hidden::SlotEnd;
+
+/// Time for which leftovers are collected before a purge, in milliseconds.
+const COLLECT_MS: u64 = 1_000;
+
+impl Node {
+    /// Begins the purges that are due, and ends those that cannot succeed.
+    pub(crate) fn expire_due(&mut self, now: Now) {
+        let time = self.cluster_time(now);
+        for shard in self.config.shards.shards() {
+            let state = &self.shards[shard];
+            if state.purges.round.is_some() {
+                self.continue_round(now, shard);
+            } else if state.replica.has_expired(time) || state.replica.has_leftovers() {
+                self.shards[shard].purges.round = self.next_round(now, shard);
+            } else {
+                continue;
+            }
+            self.update_jobs(shard);
+        }
+    }
+
+    /// Returns the round that is due, if it is this node's turn and enough holders can answer.
+    fn next_round(&mut self, now: Now, shard: ShardId) -> Option<PurgeRound> {
+        let wait_ms = self.config.expire_wait_ms.saturating_mul(self.membership.holders_before(shard) as u64);
+        let time = purge_time(now, shard, &self.cluster_clock, &self.membership)?
+            .before(AGREEMENT_MS.unsigned_abs())
+            .before(wait_ms);
+        let overdue = time.before(self.config.expiry_grace_ms);
+        let state = &mut self.shards[shard];
+        let has_failed = core::mem::take(&mut state.purges.has_failed);
+        let since_ms =
+            state.replica.has_leftovers().then(|| *state.purges.leftovers_ms.get_or_insert(now.mono_ms));
+        let is_overdue = state.replica.has_expired(overdue);
+        let has_expired = state.replica.has_expired(time);
+        if is_overdue && (has_failed || !can_ask(self.completeness(), shard, Level::All)) {
+            return can_ask(self.completeness(), shard, Level::Quorum)
+                .then(|| PurgeRound::new(Level::Quorum, overdue, false));
+        }
+        let collect_ms = COLLECT_MS.saturating_add(wait_ms);
+        let takes_leftovers = since_ms
+            .is_some_and(|since_ms| now.mono_ms.saturating_sub(since_ms) >= collect_ms)
+            && self.membership.other_data_nodes(shard).all(|node| self.membership.is_connected(node));
+        let is_due = (has_expired || takes_leftovers) && can_ask(self.completeness(), shard, Level::All);
+        is_due.then(|| PurgeRound::new(Level::All, time, takes_leftovers))
+    }
+
+    /// Asks the holders when the list is ready, and again while their answers are missing. Ends a
+    /// round that waits in vain.
+    fn continue_round(&mut self, now: Now, shard: ShardId) {
+        let Some(round) = self.shards[shard].purges.round.as_ref().filter(|round| !round.has_work()) else {
+            return;
+        };
+        let PurgeRound { level, phase, listed_ms, .. } = *round;
+        // A node that keeps writes for absent holders owns slots too.
+        let has_reported = |node| {
+            self.polls.peers.get(&node).is_some_and(|peer| peer.freshness.covered_ms > Some(listed_ms))
+        };
+        let waited_ms = now.mono_ms.saturating_sub(listed_ms);
+        if waited_ms >= self.shards[shard].purges.patience_ms() || !can_ask(self.completeness(), shard, level)
+        {
+            self.shards[shard].purges.record_wait(waited_ms);
+            self.shards[shard].purges.has_failed = level == Level::All;
+            self.end_purge(shard);
+        } else if phase != PurgePhase::Listed {
+            self.poll_shard(now.mono_ms, shard);
+        } else if !round.list.has_slots() || self.membership.other_data_nodes(shard).all(has_reported) {
+            self.advance_purge(shard);
+        }
+    }
+
+    /// Begins the next phase of a round, after the wait of the present one has ended.
+    pub(crate) fn advance_purge(&mut self, shard: ShardId) {
+        let state = &mut self.shards[shard];
+        let Some(round) = &mut state.purges.round else { return };
+        let (phase, until) = match round.phase {
+            _ if self.config.planted.has(Bug::PurgeWithoutAsking) => (PurgePhase::Deleting, None),
+            PurgePhase::Listed => {
+                (PurgePhase::Copying, Some(Condition::Copied(state.replica.vector().clone(), round.level)))
+            }
+            PurgePhase::Copying => (PurgePhase::Fetching, Some(Condition::Newest(round.level))),
+            PurgePhase::Fetching => (PurgePhase::Deleting, None),
+            phase => unreachable!("the purge of {shard:?} waits while it is {phase:?}"),
+        };
+        round.phase = phase;
+        let waited_ms = self.stepped_ms.saturating_sub(round.listed_ms);
+        match until {
+            // The round has its own limit of time.
+            Some(until) => {
+                let wait = Wait { shard, until, deadline_ms: u64::MAX };
+                self.begin_wait(self.stepped_ms, Waiter::Purge, wait);
+            }
+            None => state.purges.record_wait(waited_ms),
+        }
+        self.update_jobs(shard);
+    }
+
+    /// Gives up the rounds that may have asked a peer which connects anew. It may have lost what it
+    /// has answered.
+    pub(crate) fn end_purges_with(&mut self, peer: NodeId) {
+        for shard in self.config.shards.shards() {
+            if self.shards[shard].purges.round.is_some() && self.membership.peer_holds(peer, shard) {
+                self.end_purge(shard);
+            }
+        }
+    }
+
+    /// Gives up the round that is under way, if there is one.
+    pub(crate) fn end_purge(&mut self, shard: ShardId) {
+        self.shards[shard].purges.round = None;
+        self.waits.forget_purge(shard);
+        self.update_jobs(shard);
+    }
+
+    /// Lists a portion of the garbage, or deletes a portion of the list.
+    pub(crate) fn delete_expired(&mut self, step: Step<'_>, shard: ShardId) -> Result<(), StorageError> {
+        let Some(mut round) = self.shards[shard].purges.round.take() else { return Ok(()) };
+        let goes_on = match round.phase {
+            PurgePhase::Listing => self.list_garbage(step, shard, &mut round),
+            PurgePhase::Deleting => self.delete_garbage(step, shard, &mut round).map(|()| true),
+            phase => unreachable!("the purge of {shard:?} works while it is {phase:?}"),
+        };
+        match goes_on {
+            Ok(true) => {
+                self.shards[shard].purges.round = Some(round);
+                self.continue_round(step.now, shard);
+            }
+            // After a refusal, the next round tries again.
+            Ok(false) | Err(Failure::Refused(_)) => {}
+            Err(Failure::Storage(error)) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Fills the list of a round from the indexes. Returns false if nothing is left to do.
+    fn list_garbage(
+        &mut self,
+        step: Step<'_>,
+        shard: ShardId,
+        round: &mut PurgeRound,
+    ) -> Result<bool, Failure> {
+        // The time may have gone back since the round began.
+        let Some(time) = purge_time(step.now, shard, &self.cluster_clock, &self.membership) else {
+            return Ok(false);
+        };
+        round.expired_at = round.expired_at.min(time.before(AGREEMENT_MS.unsigned_abs()));
+        let state = &mut self.shards[shard];
+        let mut draft = Draft { disk: step.disk, batch: &mut self.turn.batch, origins: &mut self.origins };
+        let rows_max = self.config.portion_rows;
+        state.replica.list_expired(&mut draft, &mut round.list, round.expired_at, rows_max)?;
+        if round.takes_leftovers {
+            state.purges.leftovers_ms = None;
+            round.takes_leftovers = state.replica.list_leftovers(&mut draft, &mut round.list, rows_max)?;
+            // Leftovers may never run out, and keys that expire meanwhile must not wait for them.
+            if round.list.has_slots() {
+                round.expired_at = time.before(AGREEMENT_MS.unsigned_abs());
+            }
+        }
+        if round.list.is_empty() {
+            return Ok(round.takes_leftovers || state.replica.has_expired(round.expired_at));
+        }
+        round.phase = PurgePhase::Listed;
+        round.listed_ms = step.now.mono_ms;
+        Ok(true)
+    }
+
+    /// Deletes a portion of the list. After the last one, the round lists again.
+    fn delete_garbage(
+        &mut self,
+        step: Step<'_>,
+        shard: ShardId,
+        round: &mut PurgeRound,
+    ) -> Result<(), Failure> {
+        let drops = !self.config.planted.has(Bug::SlotNotDropped);
+        self.delete_listed(step, shard, if drops { SlotEnd::Drop } else { SlotEnd::Reset }, &mut round.list)?;
+        if round.list.is_empty() {
+            round.phase = PurgePhase::Listing;
+        }
+        Ok(())
+    }
+
+    /// Deletes as much of a list as fits into one delta.
+    pub(crate) fn delete_listed(
+        &mut self,
+        step: Step<'_>,
+        shard: ShardId,
+        end: SlotEnd,
+        list: &mut PurgeList,
+    ) -> Result<(), Failure> {
+        let now = self.cluster_time(step.now);
+        let replica = &self.shards[shard].replica;
+        let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
+        let rows = replica.live_rows(&rows, &self.origins);
+        let author = Author { origin: replica.author(), clock: &mut self.clock, wall_ms: step.now.wall_ms };
+        if let Some(delta) = expire::deletion(replica, &rows, author, now, end, list)? {
+            self.apply_new(step, shard, delta)?;
+        }
+        self.update_jobs(shard);
+        Ok(())
+    }
+}
+
+/// Returns the time by which this node purges: the agreed time, or else the earliest clock of the
+/// connected data nodes. `None` if one of these is unknown, or if they are no majority.
+fn purge_time(
+    now: Now,
+    shard: ShardId,
+    clock: &ClusterClock,
+    membership: &Membership,
+) -> Option<ClusterTime> {
+    clock.agreed_time(now).or_else(|| {
+        let mut peers = membership.connected_holders(shard);
+        // A round needs a majority of the holders, but these may be few, and all be wrong.
+        if membership.placed(shard).is_some() {
+            peers.extend(membership.other_data_nodes(shard).filter(|node| membership.is_connected(*node)));
+            if 2 * peers.len() < membership.data_nodes().count() {
+                return None;
+            }
+        }
+        let clocks = peers.into_iter().map(|peer| clock.time_of(now, peer));
+        clocks.chain([Some(clock.time(now))]).min()?
+    })
+}
+
+/// True if this node holds a shard, and enough holders are connected for a round.
+fn can_ask(facts: Completeness<'_>, shard: ShardId, level: Level) -> bool {
+    let (membership, state) = (facts.membership, &facts.shards[shard]);
+    let Some(holders) = membership.holders(shard) else { return false };
+    if !membership.holds(shard) || !membership.is_member() || state.replica.is_out_of_service() {
+        return false;
+    }
+    let connected = membership.connected_holders(shard);
+    // A peer that is no member may belong to the cluster that this node has yet to learn of.
+    let knows_holders = connected.iter().all(|peer| holders.contains(peer));
+    // A former holder may have an extension that it has not handed over.
+    let is_handed_over = membership.other_data_nodes(shard).all(|node| state.is_empty_at(node));
+    let are_enough = facts.are_enough(shard, &connected.into_iter().collect(), level);
+    are_enough && knows_holders && (is_handed_over || level == Level::Quorum)
+        || facts.planted.has(Bug::PurgeWithoutAsking)
+}
