@@ -2,35 +2,27 @@
 
 use crate::run::state::Run;
 use anyhow::{Result, ensure};
+use meridian_harness::conditions::{Disk, fill_disk};
 use meridian_harness::copy_directory;
-use rustix::fs::{FallocateFlags, fallocate};
-use std::fs::{self, File};
+use std::fs;
 use std::time::{Duration, Instant};
 
-/// Limits of the margin, which is an eighth of the free disk space. A node has this margin above
-/// its reserve before and after the fault, and lacks as much during it. Other programs may use or
-/// free less than that.
-const MARGIN_BYTES_MIN: u64 = 500 << 20;
-const MARGIN_BYTES_MAX: u64 = 8 << 30;
+/// Free space on a nearly full disk. A node accepts only removals then.
+const FREE_BYTES: u64 = 100 << 20;
 /// Time that a node runs after its backup.
 const BACKUP_AGE: Duration = Duration::from_secs(4);
 
-/// Restarts a node with little free space above its reserve, and takes that space with a file.
+/// Restarts a node on a disk that can be filled, and fills it.
 pub(super) fn disk_full(run: &mut Run, target: usize) -> Result<Option<String>> {
-    let file = run.directory.join("filling");
     let node = &mut run.cluster.nodes[target];
-    let free = node.metric("meridian_disk_free_bytes")?;
     ensure!(node.terminate()?.success(), "{} does not stop: {}", node.name(), node.log());
-    let margin = (free / 8).clamp(MARGIN_BYTES_MIN, MARGIN_BYTES_MAX);
-    let reserve = free.saturating_sub(margin);
-    node.add_option("--disk-reserve-bytes", &reserve.to_string());
+    Disk::attach(node)?;
     node.restart()?;
-    let bytes = node.metric("meridian_disk_free_bytes")?.saturating_sub(reserve) + margin;
-    fallocate(File::create(&file)?, FallocateFlags::empty(), 0, bytes)?;
+    let disk = fill_disk(node, FREE_BYTES)?;
     run.begin();
     run.hold();
     let is_full = run.cluster.nodes[target].metric("meridian_disk_full")? == 1;
-    fs::remove_file(&file)?;
+    disk.heal()?;
     Ok(is_full.then(|| "the node reported a full disk".into()))
 }
 
