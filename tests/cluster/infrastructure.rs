@@ -2,9 +2,9 @@
 
 use crate::watchers::with_gateway;
 use anyhow::{Context as _, Result};
+use meridian_harness::browser;
 use meridian_harness::http::Client;
 use meridian_harness::{Cluster, NodeProcess, Process, Program, Scratch, binary, ports, wait_until};
-use meridian_tests::browser;
 use serde_json::json;
 use std::fs;
 use std::net::{SocketAddr, TcpListener};

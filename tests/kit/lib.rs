@@ -13,7 +13,6 @@
 //! - [`storage_suite`]: the conformance tests for storages;
 //! - [`decoders`]: the decoders of core, as targets for fuzzing;
 //! - [`mod@bench`]: one node process with a connection, for tests of single requests;
-//! - [`browser`]: Chromium without a window;
 //! - [`transcript`]: requests that all nodes must answer alike;
 //! - [`manual`]: the generated parts of the pages in `docs`;
 //! - [`faults`]: the planted bugs that the tests must notice.
@@ -34,7 +33,6 @@ pub mod sim;
 pub mod decoders;
 pub mod released;
 pub mod bench;
-pub mod browser;
 pub mod transcript;
 pub mod manual;
 

@@ -102,7 +102,7 @@ fn the_report_opens_in_a_browser() {
 /// Opens the page in a browser, and returns what it has measured.
 fn open(scratch: &Scratch, is_dark: bool) -> Value {
     let profile = scratch.path().join(if is_dark { "dark" } else { "light" });
-    let browser = meridian_tests::browser::command(&profile)
+    let browser = meridian_harness::browser::command(&profile)
         .words(&format!("--dump-dom --blink-settings=preferredColorScheme={}", u8::from(!is_dark)))
         .arg(scratch.path().join("index.html"));
     let output = browser.output().expect("the browser starts");

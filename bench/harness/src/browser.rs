@@ -1,5 +1,6 @@
 //! Chromium without a window.
 
+use crate::program::Program;
 use std::env;
 use std::ffi::OsString;
 use std::path::Path;
@@ -7,7 +8,16 @@ use std::path::Path;
 /// The names that Chromium has on different systems.
 const BROWSERS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 
-/// Returns the path of a browser that reaches only this machine, and then its arguments.
+/// Returns the command for a browser that reaches only this machine.
+///
+/// # Panics
+/// If none is installed.
+pub fn command(profile: &Path) -> Program {
+    let words = command_line(profile);
+    Program::new(&words[0]).args(&words[1..]).with_children()
+}
+
+/// Returns the path of that browser, and then its arguments.
 pub(crate) fn command_line(profile: &Path) -> Vec<OsString> {
     let path = env::var_os("PATH").unwrap_or_default();
     let mut programs =

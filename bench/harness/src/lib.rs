@@ -10,6 +10,7 @@
 //! - [`strong`]: a cluster with strong keys, and the faults of its leader;
 //! - [`redis_server`]: a real Redis, to compare with;
 //! - [`etcd`]: three members of etcd, to compare with;
+//! - [`browser`]: Chromium without a window;
 //! - [`conditions`]: slow and full disks, pauses, rolling restarts and the like, one call each;
 //! - [`history`]: the requests of clients and their results, also as JSON lines;
 //! - [`checker`]: the rules that every history must satisfy;
@@ -34,7 +35,7 @@ mod cluster;
 pub mod strong;
 pub mod redis_server;
 pub mod etcd;
-mod browser;
+pub mod browser;
 pub mod conditions;
 
 pub use cluster::{Cluster, ClusterBuilder};

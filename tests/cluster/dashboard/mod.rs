@@ -1,8 +1,8 @@
 //! The dashboard in a browser, and the origins that a node takes for its own.
 
 use anyhow::{Context as _, Result};
+use meridian_harness::browser;
 use meridian_harness::{NodeProcess, Program, Scratch, binary, ports};
-use meridian_tests::browser;
 
 #[test]
 fn the_dashboard_works_in_a_browser() -> Result<()> {
