@@ -1,8 +1,10 @@
 //! The status, its metrics and `/readyz` say when it is not safe to stop a node, and why.
 
+use meridian_harness::conditions::{Disk, hang_disk};
 use meridian_harness::{Cluster, NodeProcess, Program, Scratch, copy_directory, wait_until};
 use serde_json::Value as Json;
 use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 #[test]
 fn a_cluster_is_not_healthy_until_its_missing_copies_exist() {
@@ -89,25 +91,21 @@ fn a_certificate_that_expires_soon_is_a_warning() {
 #[cfg(target_os = "linux")]
 fn a_node_whose_disk_hangs_is_neither_ready_nor_healthy() {
     let scratch = Scratch::new("health-stall");
-    let switch = scratch.path().join("switch");
-    let library = scratch.path().join("hanging_disk.so");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/hanging_disk.c");
-    let compiler = Program::new("cc").words("-shared -fPIC -o").arg(&library).arg(source);
-    compiler.arg(format!("-DSWITCH=\"{}\"", switch.display())).run().unwrap();
     let mut node = Cluster::build(scratch.path()).prepare_node("n1", &[]).unwrap();
-    node.preload(&library);
+    Disk::attach(&mut node).unwrap();
     node.restart().unwrap();
     // While a table cannot be synced, the memtables fill up, and then RocksDB blocks the write.
     for (files, value_bytes) in [("SYNCED", 1), (".sst", 1_000_000)] {
         let logged = node.log().len();
         let has_logged = |text: &str| node.log()[logged..].contains(text);
-        std::os::unix::fs::symlink(files, &switch).unwrap();
+        let disk = hang_disk(&node, files).unwrap();
+        let is_healed = AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 let is_over = || {
                     let put = node.request("PUT", "/v1/kv/t/k", &[], &vec![b'x'; value_bytes]).unwrap();
                     assert_eq!(put.status, 204, "{}", put.text());
-                    !switch.is_symlink()
+                    is_healed.load(SeqCst)
                 };
                 wait_until(is_over, || format!("{files}: no write hangs"));
             });
@@ -115,7 +113,8 @@ fn a_node_whose_disk_hangs_is_neither_ready_nor_healthy() {
             assert_eq!(node.get("/readyz").unwrap().status, 503, "{files}");
             reports(&node, "problems", "writes at n1 are stalled");
             node.wait_for_metric(r#"meridian_problems{kind="stalled"}"#, |count| count == 1);
-            fs::remove_file(&switch).unwrap();
+            is_healed.store(true, SeqCst);
+            disk.heal().unwrap();
         });
         wait_until(|| has_logged("no longer stalled"), || node.log());
         reports_health(&node);

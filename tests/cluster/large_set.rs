@@ -2,6 +2,7 @@
 //! small one, and deleting a large set does not delay other clients. `cargo test --release --test
 //! large_set -- --nocapture` prints the figures.
 
+use meridian_harness::conditions::{Size, enlarge};
 use meridian_harness::http::Client;
 use meridian_harness::{NodeProcess, Scratch};
 use std::net::SocketAddr;
@@ -11,10 +12,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const MEMBERS: usize = 1_000_000;
-/// Members per request.
-const AT_ONCE: usize = 1_000;
-/// Connections that fill a set.
-const FILLERS: usize = 4;
 /// Number of measured adds.
 const TIMED: usize = 2_000;
 /// Maximum ratio of the time for an add to the large set and to a small one.
@@ -46,7 +43,7 @@ fn timed_large_sets_are_as_fast_as_small_ones_and_do_not_delay_other_clients() {
     let node = NodeProcess::start(scratch.path(), &[]).expect("a node");
     let address = node.address();
     let filled = Instant::now();
-    fill(address, "million", MEMBERS);
+    fill(&node, "million", MEMBERS);
     println!("added {MEMBERS} members in {:?}", filled.elapsed());
 
     add(&mut connect(address), "ten", 0..10);
@@ -93,7 +90,7 @@ fn delete_under_load(
     let address = node.address();
     let key = format!("round-{round}");
     add(client, "small", 0..10);
-    fill(address, &key, MEMBERS_OF_ROUND);
+    fill(node, &key, MEMBERS_OF_ROUND);
     thread::park_timeout(SETTLE_TIME);
     let stop = &AtomicBool::new(false);
     thread::scope(|scope| {
@@ -162,17 +159,8 @@ fn add(client: &mut Client, key: &str, members: impl Iterator<Item = usize>) {
     assert_eq!(answer.status, 200, "{}", answer.text());
 }
 
-fn fill(address: SocketAddr, key: &str, members: usize) {
-    thread::scope(|scope| {
-        for filler in 0..FILLERS {
-            scope.spawn(move || {
-                let mut client = connect(address);
-                for first in (filler * AT_ONCE..members).step_by(FILLERS * AT_ONCE) {
-                    add(&mut client, key, first..first + AT_ONCE);
-                }
-            });
-        }
-    });
+fn fill(node: &NodeProcess, key: &str, count: usize) {
+    enlarge(node, "large", Size::Members { key, count }).expect("the set is filled");
 }
 
 /// Returns the median time of an add to a set with ten members and to one with a million, measured

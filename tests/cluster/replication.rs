@@ -4,11 +4,10 @@
 
 use meridian_api::session::{DeltaName, Session};
 use meridian_client::{Level, Replicated};
+use meridian_harness::conditions::{fill_disk, start_with_disks};
 use meridian_harness::http::Client;
 use meridian_harness::{Cluster, NodeProcess, Program, Scratch, ports, wait_until};
-use rustix::fs::FallocateFlags;
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -357,26 +356,17 @@ fn a_node_with_an_empty_disk_is_ready_after_it_has_copied_all_data() {
 }
 
 #[test]
-fn timed_a_node_with_a_nearly_full_disk_postpones_the_writes_of_peers() {
-    /// Free bytes above the reserve. The test then uses twice as many. Other processes do not write
-    /// that much meanwhile.
-    const MARGIN: u64 = 256 << 20;
-    let scratch = Scratch::alone("cluster-full");
-    let mut cluster = Cluster::start(scratch.path(), 3).unwrap();
+#[cfg(target_os = "linux")]
+fn a_node_with_a_nearly_full_disk_postpones_the_writes_of_peers() {
+    let scratch = Scratch::new("cluster-full");
+    let cluster = start_with_disks(Cluster::build(scratch.path()).nodes(3)).unwrap();
     cluster.request(0, "PUT", "/v1/kv/full/before", "written").unwrap();
-    cluster.wait_converged().unwrap();
-    let free = cluster.nodes[2].metric("meridian_disk_free_bytes").unwrap();
-    cluster.nodes[2].terminate().unwrap();
-    cluster.nodes[2].add_option("--disk-reserve-bytes", &free.saturating_sub(MARGIN).to_string());
-    cluster.nodes[2].restart().unwrap();
     cluster.wait_converged().unwrap();
     let full = &cluster.nodes[2];
     let is_full = || full.metric("meridian_disk_full").unwrap() == 1;
     assert!(!is_full(), "the disk has space: {}", full.log());
 
-    let filler = File::create(scratch.path().join("filler")).unwrap();
-    rustix::fs::fallocate(&filler, FallocateFlags::empty(), 0, 2 * MARGIN).unwrap();
-    wait_until(is_full, || full.log());
+    let disk = fill_disk(full, 200 << 20).unwrap();
     cluster.request(0, "DELETE", "/v1/kv/full/before", "").unwrap();
     wait_until(|| full.get("/v1/kv/full/before").unwrap().status == 404, || full.log());
     for key in 0..300 {
@@ -393,8 +383,7 @@ fn timed_a_node_with_a_nearly_full_disk_postpones_the_writes_of_peers() {
     let seen = cluster.nodes[0].get("/v1/cluster/convergence").unwrap();
     assert_eq!(seen.field("converged"), "false", "the full node has not converged: {}", seen.text());
 
-    drop(filler);
-    std::fs::remove_file(scratch.path().join("filler")).unwrap();
+    disk.heal().unwrap();
     wait_until(|| !is_full(), || full.log());
     cluster.wait_converged().unwrap();
     for key in 0..300 {

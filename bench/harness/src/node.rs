@@ -91,11 +91,6 @@ impl NodeProcess {
         self.variables.push((name.into(), value.as_ref().into()));
     }
 
-    /// Sets a library that the node loads before all others.
-    pub fn preload(&mut self, library: &Path) {
-        self.set_env("LD_PRELOAD", library);
-    }
-
     /// Sets the program.
     pub fn use_binary(&mut self, binary: &Path) {
         self.binary = Some(binary.into());
