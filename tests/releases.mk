@@ -22,7 +22,8 @@ semver: $(SEMVER) $(PREVIOUS_DIRECTORY)/Cargo.toml ## checks that the SDK breaks
 
 # It is not optimized, because it would take far longer to compile than it runs.
 $(SEMVER):
-	CARGO_PROFILE_DEV_DEBUG=false cargo install --quiet --locked --debug --root "$(@D)/.." cargo-semver-checks@$(SEMVER_VERSION)
+	cargo install --quiet --locked --debug --config 'profile.dev.debug=false' \
+		--config 'profile.dev.package."*".opt-level=0' --root "$(dir $(@D))" cargo-semver-checks@$(SEMVER_VERSION)
 
 $(PREVIOUS_DIRECTORY)/Cargo.toml:
 	@git cat-file -e $(PREVIOUS) || { echo "The history lacks $(PREVIOUS): run git fetch --unshallow" >&2; exit 1; }
