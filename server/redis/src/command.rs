@@ -6,7 +6,7 @@ use crate::commands::arguments::integer;
 use crate::error::Error;
 use crate::lua::{self, Script};
 use crate::reply::Reply;
-use crate::table::{self, Action, Keys, Runner, Spec};
+use crate::table::{self, Action, Flag, Keys, Runner, Spec};
 use crate::terms::Terms;
 use crate::unsupported;
 use meridian_core::id::ShardId;
@@ -178,11 +178,11 @@ fn from_script(
     let spec = table::find(name).ok_or_else(unknown)?;
     if !spec.takes(words.len()) {
         return Err(Error::of("ERR Wrong number of args calling Redis command from script"));
+    } else if !spec.has(Flag::InScript) {
+        return Err(Error::of("ERR This Redis command is not allowed from script"));
     } else if spec.name == "select" {
         *database = self::database(&words[1])?;
         return Ok(Reply::OK);
-    } else if matches!(spec.action, Action::Script | Action::Connection) || spec.name == "watch" {
-        return Err(Error::of("ERR This Redis command is not allowed from script"));
     } else if matches!(spec.action, Action::Write(_) | Action::Remove(_)) && script.is_read_only() {
         return Err(Error::of("ERR Write commands are not allowed from read-only scripts."));
     }

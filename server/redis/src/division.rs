@@ -9,14 +9,11 @@ use crate::commands::scans::cursor_shard;
 use crate::error::Error;
 use crate::job::Unit;
 use crate::reply::Reply;
-use crate::table::Keys;
+use crate::table::{Flag, Keys};
 use crate::terms::Terms;
 use meridian_core::id::ShardId;
 use meridian_core::name::ShardCount;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
-/// The commands that have the same result when their keys are divided.
-const DIVISIBLE: [&str; 7] = ["del", "exists", "mget", "mset", "touch", "unlink", "watch"];
 
 /// The nodes among which jobs are divided. Each has a number, from 0.
 pub struct Divider<'a> {
@@ -119,7 +116,7 @@ impl Divider<'_> {
             }
             Keys::Cursor => [(self.node_of(cursor_shard(&words[1])), command)].into(),
             Keys::Pairs if words.len().is_multiple_of(2) => return Err(Error::arity(spec.name)),
-            keys if DIVISIBLE.contains(&spec.name) => {
+            keys if spec.has(Flag::Divisible) => {
                 command.check(self.terms, self.shards)?;
                 key_nodes = shards.iter().map(|shard| self.node_of(Some(*shard))).collect();
                 let mut divided = BTreeMap::new();

@@ -5,6 +5,7 @@ use crate::call::{Call, Name};
 use crate::commands::{hashes, keys, others, scans, sets, strings};
 use crate::error::Error;
 use crate::reply::Reply;
+use Flag::{BeforeAuth, Divisible, ForSubscriber, InMulti, InScript};
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
@@ -25,6 +26,23 @@ pub struct Spec {
     pub keys: Keys,
     /// The way in which it is run.
     pub action: Action,
+    /// One bit for each [`Flag`] that the command has.
+    flags: u8,
+}
+
+/// A rule that applies to a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flag {
+    /// It is allowed in a MULTI. Any other command makes the MULTI fail.
+    InMulti,
+    /// A script may call it.
+    InScript,
+    /// A subscriber may send it with RESP2.
+    ForSubscriber,
+    /// A client may send it before AUTH.
+    BeforeAuth,
+    /// It has the same result when its keys are divided among nodes.
+    Divisible,
 }
 
 /// The keys that a command uses.
@@ -69,20 +87,29 @@ pub enum Action {
 #[derive(Clone, Copy, Debug)]
 pub struct Runner(pub(crate) RunCommand);
 
+/// Creates a command that is allowed in a MULTI.
+const fn command(name: &'static str, arity: i8, keys: Keys, action: Action) -> Spec {
+    Spec { name, arity, keys, action, flags: 0 }.with(InMulti)
+}
+
 const fn read(name: &'static str, arity: i8, keys: Keys, run: RunCommand) -> Spec {
-    Spec { name, arity, keys, action: Action::Read(Runner(run)) }
+    command(name, arity, keys, Action::Read(Runner(run))).with(InScript)
 }
 
 const fn write(name: &'static str, arity: i8, keys: Keys, run: RunCommand) -> Spec {
-    Spec { name, arity, keys, action: Action::Write(Runner(run)) }
+    command(name, arity, keys, Action::Write(Runner(run))).with(InScript)
 }
 
 const fn remove(name: &'static str, arity: i8, keys: Keys, run: RunCommand) -> Spec {
-    Spec { name, arity, keys, action: Action::Remove(Runner(run)) }
+    command(name, arity, keys, Action::Remove(Runner(run))).with(InScript)
 }
 
 const fn connection(name: &'static str, arity: i8) -> Spec {
-    Spec { name, arity, keys: Keys::None, action: Action::Connection }
+    command(name, arity, Keys::None, Action::Connection)
+}
+
+const fn subscription(name: &'static str, arity: i8) -> Spec {
+    connection(name, arity).with(ForSubscriber).without(InMulti)
 }
 
 /// All commands, in groups with a title.
@@ -108,8 +135,8 @@ const STRINGS: &[Spec] = &[
     write("getset", 3, Keys::One, strings::getset),
     write("incr", 2, Keys::One, strings::incr),
     write("incrby", 3, Keys::One, strings::incr),
-    read("mget", -2, Keys::All, strings::mget),
-    write("mset", -3, Keys::Pairs, strings::mset),
+    read("mget", -2, Keys::All, strings::mget).with(Divisible),
+    write("mset", -3, Keys::Pairs, strings::mset).with(Divisible),
     write("msetnx", -3, Keys::Pairs, strings::msetnx),
     write("psetex", 4, Keys::One, strings::setex),
     write("set", -3, Keys::One, strings::set),
@@ -120,8 +147,8 @@ const STRINGS: &[Spec] = &[
 
 const KEYS: &[Spec] = &[
     read("dbsize", 1, Keys::Database, scans::dbsize),
-    remove("del", -2, Keys::All, keys::del),
-    read("exists", -2, Keys::All, keys::exists),
+    remove("del", -2, Keys::All, keys::del).with(Divisible),
+    read("exists", -2, Keys::All, keys::exists).with(Divisible),
     write("expire", -3, Keys::One, keys::expire),
     write("expireat", -3, Keys::One, keys::expire),
     read("expiretime", 2, Keys::One, keys::ttl),
@@ -136,10 +163,10 @@ const KEYS: &[Spec] = &[
     write("rename", 3, Keys::Two, keys::rename),
     write("renamenx", 3, Keys::Two, keys::rename),
     read("scan", -2, Keys::Cursor, scans::scan),
-    read("touch", -2, Keys::All, keys::exists),
+    read("touch", -2, Keys::All, keys::exists).with(Divisible),
     read("ttl", 2, Keys::One, keys::ttl),
     read("type", 2, Keys::One, keys::key_type),
-    remove("unlink", -2, Keys::All, keys::del),
+    remove("unlink", -2, Keys::All, keys::del).with(Divisible),
 ];
 
 const HASHES: &[Spec] = &[
@@ -179,40 +206,40 @@ const TRANSACTIONS: &[Spec] = &[
     connection("exec", 1),
     connection("multi", 1),
     connection("unwatch", 1),
-    read("watch", -2, Keys::All, keys::watch),
+    read("watch", -2, Keys::All, keys::watch).with(Divisible).without(InScript),
 ];
 
 const SCRIPTS: &[Spec] = &[
-    Spec { name: "eval", arity: -3, keys: Keys::Counted, action: Action::Script },
+    command("eval", -3, Keys::Counted, Action::Script),
     // The connection turns it into EVAL.
-    Spec { name: "evalsha", arity: -3, keys: Keys::Counted, action: Action::Connection },
+    command("evalsha", -3, Keys::Counted, Action::Connection),
     connection("script", -2),
 ];
 
 const CHANNELS: &[Spec] = &[
-    connection("psubscribe", -2),
-    Spec { name: "publish", arity: 3, keys: Keys::None, action: Action::Publish(Runner(others::publish)) },
+    subscription("psubscribe", -2),
+    command("publish", 3, Keys::None, Action::Publish(Runner(others::publish))).with(InScript),
     read("pubsub", -2, Keys::None, others::pubsub),
-    connection("punsubscribe", -1),
-    connection("subscribe", -2),
-    connection("unsubscribe", -1),
+    subscription("punsubscribe", -1),
+    subscription("subscribe", -2),
+    subscription("unsubscribe", -1),
 ];
 
 const SERVER: &[Spec] = &[
-    connection("auth", -2),
+    connection("auth", -2).with(BeforeAuth).without(InMulti),
     connection("client", -2),
     connection("cluster", -2),
     connection("command", -1),
     connection("config", -2),
     read("echo", 2, Keys::None, others::ping),
-    connection("hello", -1),
+    connection("hello", -1).with(BeforeAuth).without(InMulti),
     connection("info", -1),
-    read("ping", -1, Keys::None, others::ping),
-    connection("quit", -1),
-    connection("reset", 1),
-    connection("select", 2),
+    read("ping", -1, Keys::None, others::ping).with(ForSubscriber),
+    connection("quit", -1).with(BeforeAuth).with(ForSubscriber),
+    connection("reset", 1).with(BeforeAuth).with(ForSubscriber),
+    connection("select", 2).with(InScript),
     read("time", 1, Keys::None, others::time),
-    connection("wait", 3),
+    connection("wait", 3).without(InMulti),
 ];
 
 /// Returns all commands.
@@ -241,5 +268,37 @@ impl Spec {
     /// True if the command runs only in a transaction.
     pub fn writes(&self) -> bool {
         !matches!(self.action, Action::Read(_) | Action::Connection)
+    }
+
+    /// True if a rule applies to the command.
+    pub fn has(&self, flag: Flag) -> bool {
+        self.flags & (1 << flag as u8) != 0
+    }
+
+    const fn with(self, flag: Flag) -> Spec {
+        Spec { flags: self.flags | (1 << flag as u8), ..self }
+    }
+
+    const fn without(self, flag: Flag) -> Spec {
+        Spec { flags: self.flags & !(1 << flag as u8), ..self }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(is_wanted: impl Fn(&Spec) -> bool) -> String {
+        all().filter(|spec| is_wanted(spec)).map(|spec| spec.name).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn the_rules_have_only_these_exceptions() {
+        let subscriptions = "psubscribe punsubscribe subscribe unsubscribe";
+        assert_eq!(names(|spec| spec.has(BeforeAuth)), "auth hello quit reset");
+        assert_eq!(names(|spec| spec.has(ForSubscriber)), format!("{subscriptions} ping quit reset"));
+        assert_eq!(names(|spec| !spec.has(InMulti)), format!("{subscriptions} auth hello wait"));
+        let has_runner = |spec: &Spec| !matches!(spec.action, Action::Script | Action::Connection);
+        assert_eq!(names(|spec| spec.has(InScript) != has_runner(spec)), "watch select");
     }
 }

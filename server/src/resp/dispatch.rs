@@ -5,7 +5,7 @@ use super::session::{self, NO_AUTH, Session};
 use meridian_redis::command::Command;
 use meridian_redis::error::Error;
 use meridian_redis::reply::{Protocol, Reply};
-use meridian_redis::table::Action;
+use meridian_redis::table::{Action, Flag};
 
 /// Adds a command to the pipeline, or returns it if the connection answers it.
 pub(super) fn dispatch(
@@ -14,18 +14,20 @@ pub(super) fn dispatch(
     pipeline: &mut Pipeline,
     has_subscriptions: bool,
 ) -> Result<Option<Command>, Error> {
-    let name = command.spec().name;
-    let is_subscription = matches!(name, "subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe");
+    let spec = command.spec();
+    let name = spec.name;
     let is_subscriber = has_subscriptions && session.protocol == Protocol::Resp2;
+    if session.caller.is_none() && !spec.has(Flag::BeforeAuth) {
+        return Err(NO_AUTH);
+    } else if is_subscriber && !spec.has(Flag::ForSubscriber) {
+        let allowed =
+            "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
+        return Err(format!("ERR Can't execute '{name}': {allowed}").into());
+    } else if pipeline.is_in_multi() && !spec.has(Flag::InMulti) {
+        return Err(Error::of("ERR Command not allowed inside a transaction"));
+    }
     match name {
         "quit" | "reset" => return Ok(Some(command)),
-        "auth" | "hello" if !pipeline.is_in_multi() && !is_subscriber => return Ok(Some(command)),
-        _ if session.caller.is_none() => return Err(NO_AUTH),
-        _ if is_subscriber && !is_subscription && name != "ping" => {
-            let allowed =
-                "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
-            return Err(format!("ERR Can't execute '{name}': {allowed}").into());
-        }
         "multi" => pipeline.multi(session.database),
         "exec" => {
             if let Some(Err(denial)) =
@@ -45,9 +47,6 @@ pub(super) fn dispatch(
             pipeline.reply(Error::of("ERR WATCH inside MULTI is not allowed"));
         }
         "watch" => pipeline.watch(session.admit().map(|_| command)),
-        _ if pipeline.is_in_multi() && (is_subscription || matches!(name, "auth" | "hello" | "wait")) => {
-            return Err(Error::of("ERR Command not allowed inside a transaction"));
-        }
         _ => {
             let command = session.resolve_script(command, pipeline.scripts())?;
             let is_own = matches!(command.spec().action, Action::Connection);
