@@ -7,6 +7,7 @@ mod parts;
 mod migration;
 mod redis;
 mod room;
+mod serve;
 
 use crate::auth::Access;
 use crate::bootstrap::{self, NoPeer, Startup};
@@ -14,7 +15,7 @@ use crate::config::Config;
 use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError};
 use crate::disk::reclaimer::Reclaimer;
 use crate::disk::rocks::Rocks;
-use crate::http::{self, App, Limits};
+use crate::http::{App, Limits};
 use crate::metrics::Metrics;
 use crate::net::{Listener, connections_allowed, runtime_count};
 use crate::node::clock;
@@ -125,7 +126,7 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     let mut signals = runtime.block_on(async { signals() })?;
     let start_http = |app: &_| {
         log_addresses(config, &ports, peer_address);
-        http::serve(ports, &config.data_dir, forwarded, app, reply_queues, redis::serve(config, redis, app))
+        serve::serve(ports, &config.data_dir, forwarded, app, reply_queues, redis::serve(config, redis, app))
     };
     let outcome =
         runtime.block_on(supervisor.serve(config, start_http, damaged_dbs, joins, &mut signals, &ended));

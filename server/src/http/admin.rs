@@ -44,7 +44,7 @@ pub fn with_socket<T>(directory: &Path, act: impl FnOnce(&Path) -> io::Result<T>
 }
 
 /// Answers requests on the socket until the node stops.
-pub(super) async fn serve(app: Arc<App>, directory: PathBuf, mut stopped: watch::Receiver<bool>) {
+pub(crate) async fn serve(app: Arc<App>, directory: PathBuf, mut stopped: watch::Receiver<bool>) {
     let listener = match bind(&directory) {
         Ok(listener) => listener,
         Err(error) => {

@@ -34,7 +34,7 @@ impl App {
     }
 
     /// Returns a copy for the thread that serves a reply queue.
-    pub(super) fn at(&self, queue: &ReplyQueue) -> Self {
+    pub(crate) fn at(&self, queue: &ReplyQueue) -> Self {
         App { service: self.service.at(queue), ..self.clone() }
     }
 

@@ -38,7 +38,7 @@ const EVENTS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 type LastError = (Code, &'static str);
 
 /// Serves a connection until it ends.
-pub(super) async fn serve(app: Arc<App>, accepted: Accepted) {
+pub(crate) async fn serve(app: Arc<App>, accepted: Accepted) {
     let Accepted { tcp, tls, mut arrival, mut stopped } = accepted;
     // The boxes keep the task of an idle connection small.
     let Some(_slot) = app.slots.take().await else { return Box::pin(refuse(&app, tcp, tls)).await };

@@ -1,7 +1,7 @@
 //! HTTP: connections, their limits, and the API.
 //!
 //! ```text
-//! serve -> connection, http2 -> hyper -> router
+//! connection, http2 -> hyper -> router
 //! connection -> shortcut: the usual requests for one key
 //! router -> kv, batch, watch, strong, buckets, cluster, inspect: parse, call the service, render
 //! ```
@@ -39,17 +39,17 @@ mod parameters;
 mod proxies;
 mod route;
 mod router;
-mod serve;
 mod shortcut;
 mod strong;
 mod tokens;
 mod backup;
 mod watch;
 
+pub(crate) use admin::serve as serve_admin_socket;
 pub use admin::with_socket;
 pub use app::{App, Limits};
 pub use connection::PROTOCOLS;
+pub(crate) use connection::serve;
 #[cfg(any(test, fuzzing))]
 pub(crate) use decoders::DECODERS;
 pub use names::{field, member, pointer};
-pub(crate) use serve::serve;

@@ -1,7 +1,6 @@
 //! The sources of requests: the ports, the administration socket, and the peers.
 
-use super::app::App;
-use super::{admin, connection};
+use crate::http::{self, App};
 use crate::net::{Listener, Port, Workers};
 use crate::node::replies::ReplyQueue;
 use crate::peers::CallStream;
@@ -19,7 +18,7 @@ use tokio::sync::{mpsc, watch};
 ///
 /// # Errors
 /// Fails if the system starts no thread.
-pub(crate) fn serve(
+pub(super) fn serve(
     ports: Vec<Port>,
     data_dir: &Path,
     calls: mpsc::UnboundedReceiver<CallStream>,
@@ -28,9 +27,9 @@ pub(crate) fn serve(
     others: impl FnOnce(Workers<Arc<App>>, watch::Receiver<bool>) -> BoxFuture<'static, anyhow::Result<()>>,
 ) -> anyhow::Result<Listener> {
     let accept = |workers: Workers<_>, stopped: watch::Receiver<bool>| {
-        let administration = admin::serve(app.clone(), data_dir.to_owned(), stopped.clone());
+        let administration = http::serve_admin_socket(app.clone(), data_dir.to_owned(), stopped.clone());
         let clients = try_join_all(
-            ports.into_iter().map(|port| port.accept(workers.clone(), stopped.clone(), connection::serve)),
+            ports.into_iter().map(|port| port.accept(workers.clone(), stopped.clone(), http::serve)),
         );
         let others = others(workers.clone(), stopped.clone());
         async {
