@@ -5,7 +5,6 @@ mod leave;
 mod log;
 mod parts;
 mod migration;
-mod redis;
 mod room;
 mod serve;
 
@@ -15,9 +14,8 @@ use crate::config::Config;
 use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError};
 use crate::disk::reclaimer::Reclaimer;
 use crate::disk::rocks::Rocks;
-use crate::http::{App, Limits};
 use crate::metrics::Metrics;
-use crate::net::{Listener, connections_allowed, runtime_count};
+use crate::net::{Listener, Slots, connections_allowed, runtime_count};
 use crate::node::clock;
 use crate::node::committer::Destinations;
 use crate::node::driver::{self, Threads};
@@ -34,7 +32,8 @@ use meridian_core::id::{NodeId, OriginId};
 use meridian_core::node::{self, Input, Node};
 use meridian_core::rows::Origins;
 use meridian_core::storage::StorageError;
-use parts::{bind_ports, core_config, decide_to_join, log_addresses, peer_config, warn_of_origins};
+use parts::{core_config, decide_to_join, peer_config, warn_of_origins};
+use serve::Ports;
 use std::env;
 use std::os::unix::process::CommandExt as _;
 use std::sync::Arc;
@@ -76,8 +75,7 @@ fn restart() -> anyhow::Error {
 fn run_once(config: &Config) -> anyhow::Result<bool> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let certificates = Certificates::read(config)?;
-    let ports = bind_ports(config, certificates.https.clone())?;
-    let redis = redis::bind(config, certificates.https.clone())?;
+    let ports = Ports::bind(config, certificates.https.clone())?;
     let (socket, peer_address) = peers::bind(config.peer)?;
     let bundles = certificates.bundle.subscribe();
     let bundle = bundles.borrow().clone();
@@ -124,12 +122,12 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     let supervisor = Supervisor::new(config, data_dir, rocks.clone(), metrics, node, peers, &secret)?;
     supervisor.tick();
     let mut signals = runtime.block_on(async { signals() })?;
-    let start_http = |app: &_| {
-        log_addresses(config, &ports, peer_address);
-        serve::serve(ports, &config.data_dir, forwarded, app, reply_queues, redis::serve(config, redis, app))
+    let listen = || {
+        ports.log(config, peer_address);
+        ports.serve(config, &supervisor.service, &supervisor.slots, forwarded, reply_queues)
     };
     let outcome =
-        runtime.block_on(supervisor.serve(config, start_http, damaged_dbs, joins, &mut signals, &ended));
+        runtime.block_on(supervisor.serve(config, listen, damaged_dbs, joins, &mut signals, &ended));
     let must_restart = finish(config, supervisor, threads, peers_thread, rocks, outcome)?;
     // A signal that came in the meantime must stop the node, and would be lost by the restart.
     Ok(must_restart && !runtime.block_on(has_signal(&mut signals)))
@@ -227,7 +225,7 @@ fn finish(
     rocks: Rocks,
     outcome: anyhow::Result<StopReason>,
 ) -> anyhow::Result<bool> {
-    let conflict = supervisor.app.service.peers.conflict();
+    let conflict = supervisor.service.peers.conflict();
     let data_dir = supervisor.data_dir.clone();
     let database = rocks.clone();
     let closed = close(supervisor, threads, peers, rocks);
@@ -263,9 +261,9 @@ fn finish(
 fn close(supervisor: Supervisor, threads: Threads, peers: PeersThread, rocks: Rocks) -> anyhow::Result<()> {
     let began = Instant::now();
     let peers_ended = peers.stop();
-    supervisor.app.service.node.stop();
+    supervisor.service.node.stop();
     let ended = threads.join();
-    drop(supervisor.app);
+    drop(supervisor.service);
     let closed = supervisor.reclaimer.close(rocks).context("cannot close the database");
     // The error of a thread comes first, because it may also be the reason why the database cannot
     // be closed.
@@ -291,7 +289,9 @@ enum StopReason {
 
 /// Supervises a running node: updates metrics, and watches the disk, the threads and damaged data.
 struct Supervisor {
-    app: Arc<App>,
+    service: Service,
+    /// The slots for connections of clients and calls of peers.
+    slots: Arc<Slots>,
     data_dir: Arc<DataDir>,
     rocks: Rocks,
     reclaimer: Reclaimer,
@@ -308,14 +308,7 @@ impl Supervisor {
         peers: Peers,
         secret: &[u8; 32],
     ) -> anyhow::Result<Supervisor> {
-        let limits = Limits {
-            connections_max: connections_allowed(config.http_connections_max),
-            header_time_max: config.http_header_timeout,
-            idle_time_max: config.http_idle_timeout,
-            body_time_max: config.http_body_timeout,
-            cors_origins: config.http_cors_origins.clone(),
-            fault_nodes: config.faults.then(|| config.fault_nodes.iter().cloned().collect()),
-        };
+        let connections_max = connections_allowed(config.http_connections_max);
         let path = std::path::absolute(&config.data_dir)?;
         let state =
             State::new(config.role == Role::Gateway, path, &config.name, &config.region, config.redis_home);
@@ -328,14 +321,14 @@ impl Supervisor {
             peers,
             tokens,
             access,
-            parts::service_limits(config, limits.connections_max),
+            parts::service_limits(config, connections_max),
             metrics,
             state,
         );
-        let app = App::new(service, limits)?;
         let reclaimer = Reclaimer::start(rocks.clone(), data_dir.clone(), config.disk_reserve_bytes)?;
         Ok(Supervisor {
-            app: Arc::new(app),
+            service,
+            slots: Arc::new(Slots::new(connections_max)),
             data_dir,
             rocks,
             reclaimer,
@@ -343,20 +336,20 @@ impl Supervisor {
         })
     }
 
-    /// Serves HTTP until the node must stop, and then waits for open requests.
+    /// Serves clients until the node must stop, and then waits for open requests.
     ///
     /// # Errors
     /// [`NoPeer`], and errors of the operating system.
     async fn serve(
         &self,
         config: &Config,
-        start_http: impl FnOnce(&Arc<App>) -> anyhow::Result<Listener>,
+        listen: impl FnOnce() -> anyhow::Result<Listener>,
         damaged_dbs: Vec<DamagedDb>,
         joins: bool,
         signals: &mut [Signal; 2],
         ended: &Notify,
     ) -> anyhow::Result<StopReason> {
-        let Service { state, peers, .. } = &self.app.service;
+        let Service { state, peers, .. } = &self.service;
         if !joins && damaged_dbs.is_empty() {
             tokio::select! {
                 () = peers.end_bootstrap() => {}
@@ -364,26 +357,26 @@ impl Supervisor {
             }
         }
         peers.name_checked().await;
-        let http = start_http(&self.app)?;
+        let listener = listen()?;
         let bootstrap = Startup {
-            service: self.app.service.clone(),
+            service: self.service.clone(),
             joins,
             damaged_dbs,
             timeout: config.bootstrap_timeout,
             data_dir: self.data_dir.clone(),
         };
         let reason = tokio::select! {
-            never = self.app.service.measure_health() => match never {},
+            never = self.service.measure_health() => match never {},
             reason = self.wait_for_stop(signals, ended) => Ok(reason),
             Err(error) = bootstrap.run() => Err(error),
         };
         state.stop();
         tracing::info!("stopping: waiting for open requests");
-        if !http.drain(DRAIN_TIME_MAX).await {
+        if !listener.drain(DRAIN_TIME_MAX).await {
             tracing::warn!("closed connections whose requests took longer than {DRAIN_TIME_MAX:?}");
         }
         if matches!(reason, Ok(StopReason::Signal)) {
-            leave::leave(&self.app.service).await;
+            leave::leave(&self.service).await;
         }
         reason
     }
@@ -399,7 +392,7 @@ impl Supervisor {
                 () = ended.notified() => (StopReason::Failure, "a part of the node has failed"),
                 _ = ticks.tick() => {
                     self.tick();
-                    if self.app.service.peers.has_met_untagged() && self.app.service.node.published().replicas.origins_max() == 0 {
+                    if self.service.peers.has_met_untagged() && self.service.node.published().replicas.origins_max() == 0 {
                         tracing::info!("the cluster hashes no tags: restarting to join it");
                         return StopReason::Untagged;
                     }
@@ -415,34 +408,34 @@ impl Supervisor {
     /// Returns true if the database is damaged and peers have its data. Otherwise the node keeps
     /// serving what is readable.
     async fn must_restart(&self) -> bool {
-        self.data_dir.has_found_damage() && bootstrap::can_refill(&self.app.service).await
+        self.data_dir.has_found_damage() && bootstrap::can_refill(&self.service).await
     }
 
     /// Updates the metrics, checks the free disk space, and starts the rebuild of damaged replicas.
     fn tick(&self) {
-        let metrics = &self.app.service.metrics;
-        self.app.service.node.stalls.log_change();
+        let metrics = &self.service.metrics;
+        self.service.node.stalls.log_change();
         match self.data_dir.free_bytes() {
             Ok(free) => {
                 metrics.disk_free.set(free as f64);
-                room::check(&self.app.service, &self.rocks, free, self.disk_reserve_bytes);
+                room::check(&self.service, &self.rocks, free, self.disk_reserve_bytes);
             }
             Err(error) => tracing::error!(%error, "cannot read the free disk space"),
         }
-        let published = self.app.service.node.published();
+        let published = self.service.node.published();
         metrics.origins.set(published.replicas.origins_max() as f64);
         // The node ignores this while no peer has the shard's data.
         for shard in published.replicas.out_of_service() {
-            match driver::draw_origin(self.app.service.peers.own()) {
-                Ok(origin) => self.app.service.node.try_send(Input::Rebuild { shard, origin }),
+            match driver::draw_origin(self.service.peers.own()) {
+                Ok(origin) => self.service.node.try_send(Input::Rebuild { shard, origin }),
                 Err(error) => tracing::error!(%error, "cannot rebuild a damaged replica"),
             }
         }
-        metrics.connections.set(self.app.connections() as f64);
-        metrics.bytes_in_flight.set(self.app.service.budget.taken() as f64);
-        let membership = self.app.service.node.membership();
+        metrics.connections.set(self.slots.taken() as f64);
+        metrics.bytes_in_flight.set(self.service.budget.taken() as f64);
+        let membership = self.service.node.membership();
         let freshness = membership.freshness();
-        let (own, now_ms) = (self.app.service.peers.own(), clock::mono_ms());
+        let (own, now_ms) = (self.service.peers.own(), clock::mono_ms());
         let behind_s = |peer: &NodeId| {
             membership.behind_ms(own, *peer, now_ms).map_or(f64::INFINITY, |ms| ms as f64 / 1e3)
         };
@@ -450,11 +443,11 @@ impl Supervisor {
         let missing = freshness.peers.values().map(|peer| peer.lacking).max().unwrap_or(0);
         metrics.missing_deltas.set(missing as f64);
         metrics.unconfirmed_deltas.set(freshness.unconfirmed as f64);
-        let mut members = self.app.service.peers.view();
+        let mut members = self.service.peers.view();
         members.retain(|view| !membership.is_removed(view.member.node()));
         let connected = |view: &&PeerView| matches!(view.status, PeerStatus::Connected { .. });
         metrics.epoch.set(membership.map().map_or(0, |map| map.epoch) as f64);
-        let coordinates = membership.coordinator() == Some(self.app.service.peers.own());
+        let coordinates = membership.coordinator() == Some(self.service.peers.own());
         metrics.coordinates.set(f64::from(u8::from(coordinates)));
         metrics.members.set(members.len() as f64);
         metrics.peers_connected.set(members.iter().filter(connected).count() as f64);
@@ -462,7 +455,7 @@ impl Supervisor {
         match self.rocks.statistics() {
             Ok(statistics) => {
                 metrics.disk_used.set(statistics.disk_bytes as f64);
-                self.app.service.node.set_data_bytes(statistics.data_bytes);
+                self.service.node.set_data_bytes(statistics.data_bytes);
                 metrics.memtable_bytes.set(statistics.memtable_bytes as f64);
                 metrics.cache_bytes.set(statistics.cache_bytes as f64);
                 metrics.background_errors.set(statistics.background_errors as f64);
@@ -477,7 +470,7 @@ impl Supervisor {
 
     /// Logs an error if there is another cluster that does not become one with this cluster.
     fn check_rivals(&self) {
-        let Service { node, peers, .. } = &self.app.service;
+        let Service { node, peers, .. } = &self.service;
         let rivals = node.membership().rivals();
         if node.membership().has_new_rivals() && !rivals.is_empty() {
             let map = node.membership().map();

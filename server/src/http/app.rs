@@ -11,25 +11,24 @@ use std::time::Duration;
 
 /// Everything that is needed to answer a request.
 #[derive(Clone)]
-pub struct App {
+pub(crate) struct App {
     /// The service that answers requests.
-    pub service: Service,
+    pub(super) service: Service,
     /// The limits of connections.
-    pub limits: Limits,
+    pub(super) limits: Limits,
     /// The value of the header `Meridian-Served-By`.
     pub(super) served_by: HeaderValue,
-    pub(crate) slots: Arc<Slots>,
+    pub(super) slots: Arc<Slots>,
 }
 
 impl App {
-    /// Creates it without any connection.
+    /// Creates it. Connections take the `slots`, which other protocols share.
     ///
     /// # Errors
     /// The node's name or region cannot be sent in a header.
-    pub fn new(service: Service, limits: Limits) -> anyhow::Result<Self> {
+    pub(crate) fn new(service: Service, limits: Limits, slots: Arc<Slots>) -> anyhow::Result<Self> {
         let served_by = HeaderValue::from_str(&service.state.served_by)
             .context("invalid name or region: it cannot be sent in an HTTP header")?;
-        let slots = Arc::new(Slots::new(limits.connections_max));
         Ok(App { service, limits, served_by, slots })
     }
 
@@ -37,19 +36,11 @@ impl App {
     pub(crate) fn at(&self, queue: &ReplyQueue) -> Self {
         App { service: self.service.at(queue), ..self.clone() }
     }
-
-    /// Returns the number of open connections.
-    pub fn connections(&self) -> usize {
-        self.slots.taken()
-    }
 }
 
 /// Limits of requests and connections.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Maximum number of open connections. At the limit idle ones are closed, and a new one waits a
-    /// second before it is answered 503.
-    pub connections_max: usize,
     /// Maximum time for a request's head. Then it is answered 408.
     pub header_time_max: Duration,
     /// Maximum idle time between requests. Then the connection is closed.

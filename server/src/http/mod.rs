@@ -47,7 +47,8 @@ mod watch;
 
 pub(crate) use admin::serve as serve_admin_socket;
 pub use admin::with_socket;
-pub use app::{App, Limits};
+pub(crate) use app::App;
+pub use app::Limits;
 pub use connection::PROTOCOLS;
 pub(crate) use connection::serve;
 #[cfg(any(test, fuzzing))]

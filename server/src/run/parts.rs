@@ -3,7 +3,6 @@
 use crate::config::Config;
 use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError, DiskNumber, Mark};
 use crate::identity::Bundle;
-use crate::net::{Port, Tls};
 use crate::node::clock;
 use crate::node::handle::NodeHandle;
 use crate::peers::{self, CallStream};
@@ -123,30 +122,4 @@ pub(super) fn warn_of_origins(node: &NodeHandle) {
             "a version vector is nearly full: start the nodes that are away, or remove them from the cluster"
         );
     }
-}
-
-/// Binds the addresses of `--http` and `--https`.
-pub(super) fn bind_ports(config: &Config, tls: Option<Arc<Tls>>) -> anyhow::Result<Vec<Port>> {
-    let mut ports = vec![Port::bind(config.http, "--http", None)?];
-    if let Some(address) = config.https {
-        assert!(tls.is_some(), "--https has a certificate");
-        ports.push(Port::bind(address, "--https", tls)?);
-    }
-    Ok(ports)
-}
-
-pub(super) fn log_addresses(config: &Config, ports: &[Port], peer: SocketAddr) {
-    let url = |port: &Port| format!("{}://{}", if port.has_tls() { "https" } else { "http" }, port.address());
-    for port in ports.iter().filter(|port| !port.address().ip().to_canonical().is_loopback()) {
-        let url = url(port);
-        if !config.require_token {
-            tracing::warn!("{url} has no access control: everyone who can reach it can read and write");
-        } else if !port.has_tls() {
-            tracing::warn!("{url} is not encrypted: tokens and data can be read on the network. Use --https");
-        }
-    }
-    let urls = ports.iter().map(url).collect::<Vec<_>>().join(", ");
-    let name = &config.name;
-    let dir = config.data_dir.display();
-    tracing::info!("{name} serves {urls} and peers at {peer}/udp, with its data in {dir}");
 }

@@ -191,7 +191,8 @@ impl Service {
 /// Limits of calls.
 #[derive(Clone, Copy, Debug)]
 pub struct ServiceLimits {
-    /// Maximum number of connections of clients.
+    /// Maximum number of connections of clients. At the limit idle ones are closed, and a new one
+    /// waits a second before it is refused.
     pub connections_max: usize,
     /// Maximum bytes of all bodies in memory. A request beyond it is answered 503.
     pub bytes_in_flight_max: usize,
