@@ -11,4 +11,5 @@ mod input;
 mod large;
 mod merging;
 mod setup;
+mod slow_home;
 mod spread;

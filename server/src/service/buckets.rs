@@ -4,7 +4,7 @@
 use super::census::{self, BUCKET_TIME_MAX, PAGE_TIME};
 use super::error::ServiceError;
 use super::frames::PeerCall;
-use super::remote::{Attempt, call_frame};
+use super::remote::call_frame;
 use super::reply::{BucketsReply, CountedBucket, Served};
 use super::request::{BucketsCall, CallOptions};
 use super::routing::{AskHere, AskPeer, PartAnswers, Route};
@@ -41,7 +41,7 @@ impl Service {
         let here: &AskHere<'_, _> = &|shards| self.count_here(options.part(shards), call).boxed();
         let peer: &AskPeer<'_, _> = &|attempt, shards| {
             let frame = call_frame(&options.part(shards), &PeerCall::Buckets(call.clone()));
-            let attempt = Attempt { work_time: PAGE_TIME + BUCKET_TIME_MAX, ..attempt };
+            let attempt = attempt.with_work_time(PAGE_TIME + BUCKET_TIME_MAX);
             async move { attempt.ask(&frame).await }.boxed()
         };
         let PartAnswers { parts, session } =

@@ -11,6 +11,7 @@ use super::wire::{self, Wire};
 use crate::net::budget::Share;
 use crate::peers::{CallStream, DataNode, frame};
 use futures_util::StreamExt as _;
+use meridian_core::id::NodeId;
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
@@ -25,22 +26,23 @@ const PATIENCE: Duration = Duration::from_millis(500);
 const ROUND_TRIPS_MAX: u32 = 10;
 /// Maximum time until an answer begins if the call cannot be sent to another data node. Data nodes
 /// answer within 30 s, and wait for a level for at most 60 s.
-pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(95);
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(95);
 /// Time between two checks that the node of a watch still gets the changes of the others.
 const OUTDATED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An attempt at one node.
 #[derive(Clone, Copy)]
 pub(crate) struct Attempt<'a> {
-    pub(super) service: &'a Service,
-    pub(super) options: &'a CallOptions,
-    pub(super) node: DataNode,
+    service: &'a Service,
+    node: NodeId,
     /// True if the call changes nothing.
-    pub(super) is_read: bool,
-    /// True if another node can be asked after this one may have applied the call.
-    pub(super) has_alternative: bool,
-    /// Time that the node may need for a long call. It is added to [`PATIENCE`].
-    pub(super) work_time: Duration,
+    is_read: bool,
+    /// Maximum time to open the stream, and then until the answer begins.
+    patience: Duration,
+    /// Further time for the answer to begin, while the node already counts as failed.
+    overtime: Option<Duration>,
+    /// True if the answer takes memory from the budget for bodies.
+    takes_share: bool,
 }
 
 /// Returns the frame of a call.
@@ -68,7 +70,41 @@ pub(super) async fn read_frame<T: Wire>(
     decoded.inspect_err(|error| tracing::warn!("cannot decode a call or an answer of a peer: {error}")).ok()
 }
 
-impl Attempt<'_> {
+impl<'a> Attempt<'a> {
+    /// Creates an attempt at a data node. It gives up early if it `has_alternative`: another node
+    /// can be asked after this one may have applied the call.
+    pub(super) fn new(
+        service: &'a Service,
+        options: &CallOptions,
+        node: DataNode,
+        is_read: bool,
+        has_alternative: bool,
+    ) -> Self {
+        let consistency = &options.consistency;
+        let waits = if consistency.is_local() { Duration::ZERO } else { consistency.timeout };
+        let patience = PATIENCE + ROUND_TRIPS_MAX * node.round_trip + waits;
+        let overtime = (!has_alternative).then_some(ANSWER_TIME_MAX);
+        Attempt { service, node: node.id, is_read, patience, overtime, takes_share: true }
+    }
+
+    /// Creates an attempt at the home of Redis commands. It never gives up early, and the Redis
+    /// port has its own limit for the memory of replies.
+    pub(super) fn at_home(service: &'a Service, node: NodeId) -> Self {
+        Attempt {
+            service,
+            node,
+            is_read: false,
+            patience: ANSWER_TIME_MAX,
+            overtime: None,
+            takes_share: false,
+        }
+    }
+
+    /// Adds the time that the node may need for a long call.
+    pub(super) fn with_work_time(self, work_time: Duration) -> Self {
+        Attempt { patience: self.patience + work_time, ..self }
+    }
+
     /// Sends a call, and returns the answer.
     pub(super) async fn ask<T: Wire>(self, frame: &[u8]) -> Served<T> {
         self.exchange(frame).await.map_or_else(Served::from, |(served, _)| served)
@@ -84,7 +120,7 @@ impl Attempt<'_> {
     /// Ends a feed when its node gets cut off from the others, and so would stay silent. A node
     /// that is cut off already was chosen because no other one holds the keys.
     fn while_current(self, feed: Feed) -> Feed {
-        let (peers, node) = (self.service.peers.clone(), self.node.id);
+        let (peers, node) = (self.service.peers.clone(), self.node);
         let mut was_outdated = peers.is_outdated(node);
         let outdated = async move {
             loop {
@@ -100,44 +136,39 @@ impl Attempt<'_> {
     }
 
     async fn exchange<T: Wire>(self, frame: &[u8]) -> Result<(Served<T>, CallStream), ServiceError> {
-        let mut stream = self.open().await?;
+        let opened = timeout(self.patience, self.service.peers.open_call(self.node)).await;
+        let mut stream = opened.ok().and_then(Result::ok).ok_or_else(ServiceError::no_data_node)?;
+        let mut is_sent = false;
         let length = self.answer(async {
-            write_frame(&mut stream, frame).await?;
+            // A node that refuses a long call answers before it has read it.
+            is_sent = write_frame(&mut stream, frame).await.is_ok();
             stream.read_u32().await
         });
-        let length = length.await?;
-        let share = self.share(length as usize)?;
-        let served = read_frame(self.service, &mut stream, length).await;
-        Ok((Served { share, ..served.ok_or_else(|| ServiceError::unanswered(self.is_read))? }, stream))
+        let length = length.await;
+        // A node applies no call of which it has only a part.
+        let unanswered =
+            || if is_sent { ServiceError::unanswered(self.is_read) } else { ServiceError::no_data_node() };
+        let length = length.ok_or_else(unanswered)?;
+        let share = if self.takes_share { self.share(length as usize)? } else { Share::default() };
+        let served = read_frame(self.service, &mut stream, length).await.ok_or_else(unanswered)?;
+        Ok((Served { share, ..served }, stream))
     }
 
-    /// Opens the stream. If that fails, nothing was sent.
-    async fn open(self) -> Result<CallStream, ServiceError> {
-        let opened = timeout(self.patience(), self.service.peers.open_call(self.node.id)).await;
-        opened.ok().and_then(Result::ok).ok_or_else(ServiceError::no_data_node)
-    }
-
-    /// Waits for the beginning of the answer. Gives up early if there is an alternative.
-    async fn answer<T, E>(self, answer: impl Future<Output = Result<T, E>>) -> Result<T, ServiceError> {
-        let mut answer = pin!(answer);
-        let mut answered = timeout(self.patience(), answer.as_mut()).await;
-        if answered.is_err() && !self.has_alternative {
+    /// Waits for the beginning of the answer. Returns `None` if it does not come in time.
+    async fn answer(self, length: impl Future<Output = io::Result<u32>>) -> Option<u32> {
+        let mut length = pin!(length);
+        let mut answered = timeout(self.patience, length.as_mut()).await;
+        if let Some(overtime) = self.overtime.filter(|_| answered.is_err()) {
             // Later calls use another node meanwhile.
-            self.service.peers.record_failure(self.node.id);
-            answered = timeout(ANSWER_TIME_MAX, answer).await;
+            self.service.peers.record_failure(self.node);
+            answered = timeout(overtime, length).await;
         }
-        answered.ok().and_then(Result::ok).ok_or_else(|| ServiceError::unanswered(self.is_read))
+        answered.ok()?.ok()
     }
 
     /// Takes memory for the answer.
     fn share(self, bytes: usize) -> Result<Share, ServiceError> {
         let share = self.service.budget.take_for_answer(bytes).map_err(ServiceError::from);
         share.map_err(|error| if self.is_read { error } else { error.applied() })
-    }
-
-    fn patience(self) -> Duration {
-        let consistency = &self.options.consistency;
-        let waits = if consistency.is_local() { Duration::ZERO } else { consistency.timeout };
-        PATIENCE + ROUND_TRIPS_MAX * self.node.round_trip + waits + self.work_time
     }
 }

@@ -202,9 +202,7 @@ impl Service {
         let mut may_be_applied = false;
         for (index, node) in nodes.iter().enumerate() {
             let has_alternative = is_repeatable && index + 1 < nodes.len();
-            let work_time = Duration::ZERO;
-            last = ask(Attempt { service: self, options, node: *node, is_read, has_alternative, work_time })
-                .await;
+            last = ask(Attempt::new(self, options, *node, is_read, has_alternative)).await;
             let Some(outcome) = failure(&last, is_read) else { break };
             tracing::debug!(node = ?node.id, ?outcome, "a forwarded request failed");
             self.peers.record_failure(node.id);
@@ -240,11 +238,7 @@ impl Service {
             for (node, shards) in divided.clone() {
                 asked.push(match node {
                     Some(node) => {
-                        let work_time = Duration::ZERO;
-                        ask_peer(
-                            Attempt { service: self, options, node, is_read, has_alternative, work_time },
-                            shards,
-                        )
+                        ask_peer(Attempt::new(self, options, node, is_read, has_alternative), shards)
                     }
                     None => ask_here(shards).map(|part| part.unwrap_or_else(Served::from)).boxed(),
                 });

@@ -6,7 +6,7 @@ use crate::node::clock;
 use crate::service::error::ServiceError;
 use crate::service::frames::PeerCall;
 use crate::service::levels;
-use crate::service::remote::{Attempt, call_frame};
+use crate::service::remote::call_frame;
 use crate::service::reply::{Reached, Served};
 use crate::service::request::{CallOptions, SettleCall};
 use crate::service::routing::{AskHere, AskPeer, Route};
@@ -28,7 +28,7 @@ impl Service {
         let peer: &AskPeer<'_, _> = &|attempt, shards| {
             let frame = call_frame(&options.part(shards), &PeerCall::Settle);
             // The call waits twice.
-            let attempt = Attempt { work_time: options.consistency.timeout, ..attempt };
+            let attempt = attempt.with_work_time(options.consistency.timeout);
             async move { attempt.ask(&frame).await }.boxed()
         };
         let parts = self.ask_all(&options, self.all_shards(), true, here, peer).await.parts;

@@ -2,8 +2,8 @@
 
 use crate::service::error::ServiceError;
 use crate::service::frames::PeerCall;
-use crate::service::remote::{ANSWER_TIME_MAX, call_frame, read_frame, write_frame};
-use crate::service::reply::{JobReply, Served};
+use crate::service::remote::{Attempt, call_frame};
+use crate::service::reply::JobReply;
 use crate::service::request::{CallOptions, JobCall};
 use crate::service::state::Service;
 use crate::service::wire::Wire;
@@ -16,8 +16,7 @@ use meridian_redis::reply::Reply;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::time::Duration;
-use tokio::io::AsyncReadExt as _;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 /// Time for which a job that no home takes is tried again. Then its commands get an error.
 const RETRY_TIME: Duration = Duration::from_secs(2);
@@ -116,20 +115,7 @@ impl Service {
     /// Sends a call to a node, and waits for its answer as long as they are connected. A slow home
     /// must not be passed over: two homes would give one lock to two clients.
     pub(super) async fn ask_home<T: Wire>(&self, home: NodeId, frame: &[u8]) -> Result<T, ServiceError> {
-        let opened = timeout(ANSWER_TIME_MAX, self.peers.open_call(home)).await;
-        let mut stream = opened.ok().and_then(Result::ok).ok_or_else(ServiceError::no_data_node)?;
-        let mut is_sent = false;
-        let exchange = async {
-            // A node that refuses a long call answers before it has read it.
-            is_sent = write_frame(&mut stream, frame).await.is_ok();
-            let length = stream.read_u32().await.ok()?;
-            read_frame::<Served<T>>(self, &mut stream, length).await
-        };
-        match timeout(ANSWER_TIME_MAX, exchange).await.ok().flatten() {
-            Some(served) => served.result,
-            None if is_sent => Err(ServiceError::unanswered(false)),
-            None => Err(ServiceError::no_data_node()),
-        }
+        Attempt::at_home(self, home).ask(frame).await.result
     }
 
     /// Runs all of a job, with one part for the shards of each set of holders.
