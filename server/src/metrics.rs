@@ -69,6 +69,8 @@ metrics! {
         "HTTP connections refused at the limit";
     forwarded: Counter = "meridian_http_forwarded_total",
         "Requests that this gateway forwarded to a data node";
+    shortcuts: Counter = "meridian_http_shortcut_requests_total",
+        "GETs and PUTs of keys that took the shortcut, which needs less processor time";
     redis_connections: Gauge = "meridian_redis_connections", "Open connections of Redis clients";
     redis_commands: Counter = "meridian_redis_commands_total",
         "Redis commands on data that this node has answered; a MULTI counts as one";

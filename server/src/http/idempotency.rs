@@ -6,6 +6,7 @@
 
 use super::answer::ApiError;
 use super::parameters;
+use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderName};
 use hyper::http::request::Parts;
 use meridian_api::error::Code;
@@ -28,14 +29,24 @@ const WRONG_UNIT_FROM_MS: u64 = 100_000_000_000_000;
 /// # Errors
 /// 400 if the key does not contain the time at which it was made.
 pub(super) fn keyed(rule: KeyRule, parts: &Parts, body: &[u8]) -> Result<Option<KeyedRequest>, ApiError> {
-    Ok(key(rule, parts)?.map(|key| KeyedRequest { key, body: hash(parts, body) }))
+    Ok(key(rule, parts)?.map(|key| {
+        let content_type = parts.headers.get(CONTENT_TYPE).map(|value| value.as_bytes()).unwrap_or_default();
+        KeyedRequest {
+            key,
+            body: hash(&parts.method, parts.uri.path(), parts.uri.query(), content_type, body),
+        }
+    }))
 }
 
 /// Like [`keyed`], without the hash of the request.
 pub(super) fn key(rule: KeyRule, parts: &Parts) -> Result<Option<IdempotencyKey>, ApiError> {
     let mut keys = parts.headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(key) = keys.next() else { return Ok(None) };
-    let text = key.to_str().ok().filter(|_| keys.next().is_none());
+    checked_key(rule, key.to_str().ok().filter(|_| keys.next().is_none())).map(Some)
+}
+
+/// Like [`key`], for the value of the header: `None` if it is no text, or is given twice.
+pub(super) fn checked_key(rule: KeyRule, text: Option<&str>) -> Result<IdempotencyKey, ApiError> {
     let key = text.and_then(|text| parse(rule, text)).ok_or_else(|| {
         let detail = "the header Idempotency-Key must be given once, as a UUIDv7 or as SECONDS:NAME, with the \
                       seconds from 1970 to the first attempt and 1 to 200 printable characters. A random \
@@ -47,7 +58,7 @@ pub(super) fn key(rule: KeyRule, parts: &Parts) -> Result<Option<IdempotencyKey>
             "the time in the Idempotency-Key is too large: SECONDS:NAME takes seconds, not milliseconds";
         return Err(ApiError::new(Code::IdempotencyKeyInvalid, detail));
     }
-    Ok(Some(key))
+    Ok(key)
 }
 
 /// Returns the name of an operation in a batch with a key.
@@ -78,21 +89,27 @@ fn parse(rule: KeyRule, text: &str) -> Option<IdempotencyKey> {
 }
 
 /// Hashes what a request does. It may be sent again with another level or session.
-fn hash(parts: &Parts, body: &[u8]) -> u32 {
+pub(super) fn hash(
+    method: &Method,
+    path: &str,
+    query: Option<&str>,
+    content_type: &[u8],
+    body: &[u8],
+) -> u32 {
     let mut hasher = Xxh3::new();
     let mut add = |part: &[u8]| {
         hasher.update(&(part.len() as u64).to_be_bytes());
         hasher.update(part);
     };
-    add(parts.method.as_str().as_bytes());
-    add(parts.uri.path().as_bytes());
+    add(method.as_str().as_bytes());
+    add(path.as_bytes());
     for name in ["key64", "type", "overwrite", "ttl"] {
-        add(&parameters::get(parts.uri.query(), name).unwrap_or_default());
+        add(&parameters::get(query, name).unwrap_or_default());
     }
-    add(parts.headers.get(CONTENT_TYPE).map(|value| value.as_bytes()).unwrap_or_default());
+    add(content_type);
     add(body);
     // Receipts store the hash, so it must stay the same for requests without this parameter.
-    if let Some(initial_ttl) = parameters::get(parts.uri.query(), "initial_ttl") {
+    if let Some(initial_ttl) = parameters::get(query, "initial_ttl") {
         add(&initial_ttl);
     }
     hasher.digest() as u32

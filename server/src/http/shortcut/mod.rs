@@ -90,11 +90,11 @@ pub(super) async fn serve(
 async fn respond(app: &App, arrival: Arrival, request: PlainRequest<'_>, output: &mut Output) -> Bytes {
     let began = Instant::now();
     let service = &app.service;
-    let PlainRequest { path, caller, options, mut kv, put } = request;
+    let PlainRequest { path, caller, options, mut kv, put, keyed } = request;
     let method = if put.is_some() { Method::PUT } else { Method::GET };
     // The usual answers are written at once, all others are made as for hyper.
     let other: Result<Option<Answer>, ApiError> = if let Some((put, _share)) = put {
-        let request = kv.write_request(put, None);
+        let request = kv.write_request(put, keyed);
         let (bucket, key) = (kv.bucket.clone(), kv.key.clone());
         let call = WriteCall { bucket, key, request, wants_value: WantsValue::Never };
         service.write(&caller, options, call).await.map_err(ApiError::from).map(|served| {
@@ -116,6 +116,7 @@ async fn respond(app: &App, arrival: Arrival, request: PlainRequest<'_>, output:
         body = output.other(answer);
     }
     let metrics = &service.metrics;
+    metrics.shortcuts.increment(1);
     metrics.request(&method, output.status());
     let seconds = if method == Method::GET { &metrics.read_seconds } else { &metrics.write_seconds };
     seconds.record(began.elapsed().as_secs_f64());

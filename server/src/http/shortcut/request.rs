@@ -8,11 +8,13 @@ use crate::http::kv::request::{KvRequest, kv_request};
 use crate::http::kv::write::{guessed_type, named_type};
 use crate::http::parameters::Parameters;
 use crate::http::route::{self, Resource};
-use crate::http::{admission, consistency, guard, names};
+use crate::http::{admission, consistency, guard, idempotency, names};
 use crate::net::Arrival;
 use crate::net::budget::Share;
 use crate::service::request::CallOptions;
+use hyper::Method;
 use meridian_api::header;
+use meridian_core::idempotency::KeyedRequest;
 use meridian_core::replica::write::Write;
 
 /// Maximum number of headers. A request with more is left to hyper.
@@ -20,6 +22,11 @@ const HEADERS_MAX: usize = 16;
 /// Headers that do not change the answer to a request for a key. Those with `x-` do not either.
 const IGNORED: [&str; 6] =
     ["accept", "accept-encoding", "accept-language", "traceparent", "tracestate", "user-agent"];
+/// The parameters of a GET. With `timeout` a request could wait long, and only hyper notices that
+/// its client has gone.
+const GET_PARAMETERS: &[&str] = &["consistency", "type"];
+/// The parameters of a PUT.
+const PUT_PARAMETERS: &[&str] = &["consistency", "type", "ttl", "initial_ttl", "overwrite"];
 
 /// A GET or a PUT of a whole value, which has passed the checks of the router.
 pub(super) struct PlainRequest<'a> {
@@ -29,6 +36,8 @@ pub(super) struct PlainRequest<'a> {
     pub(super) kv: KvRequest,
     /// The write of a PUT, and the memory of its value.
     pub(super) put: Option<(Write, Share)>,
+    /// The name of a PUT with an `Idempotency-Key`.
+    pub(super) keyed: Option<KeyedRequest>,
 }
 
 /// The parts of a request that has only known headers, each at most once.
@@ -41,6 +50,7 @@ struct Head<'a> {
     content_length: Option<&'a [u8]>,
     context: Option<&'a [u8]>,
     session: Option<&'a [u8]>,
+    idempotency_key: Option<&'a [u8]>,
     /// The body of a PUT; `None` for a GET.
     body: Option<&'a [u8]>,
 }
@@ -61,9 +71,9 @@ impl<'a> PlainRequest<'a> {
         {
             return None;
         }
-        // With `timeout` a request could wait long. Only hyper notices that its client has gone.
-        let known: &[&str] = if head.body.is_some() { &["consistency", "ttl"] } else { &["consistency"] };
-        let mut parameters = Parameters::parse((!query.is_empty()).then_some(query), known).ok()?;
+        let query = (!query.is_empty()).then_some(query);
+        let known = if head.body.is_some() { PUT_PARAMETERS } else { GET_PARAMETERS };
+        let mut parameters = Parameters::parse(query, known).ok()?;
         let consistency = consistency::take(&mut parameters).ok()?;
         let mut kv = kv_request(bucket, key, &mut parameters).ok()?;
         let context = head.context.map(|token| service.tokens.open_context(&kv.bucket, &kv.key, token));
@@ -71,6 +81,18 @@ impl<'a> PlainRequest<'a> {
         let session = head.session.map(|token| String::from_utf8_lossy(token).parse()).transpose().ok()?;
         let put = match head.body {
             Some(body) => Some(put(app, head.content_type, body)?),
+            None => None,
+        };
+        let keyed = match head.idempotency_key.zip(head.body) {
+            Some((key, body)) => {
+                let rule = service.node.membership().version().keys;
+                let key = idempotency::checked_key(rule, str::from_utf8(key).ok()).ok()?;
+                let content_type = head.content_type.unwrap_or_default();
+                Some(KeyedRequest {
+                    key,
+                    body: idempotency::hash(&Method::PUT, path, query, content_type, body),
+                })
+            }
             None => None,
         };
         let secret = match head.authorization {
@@ -85,6 +107,7 @@ impl<'a> PlainRequest<'a> {
             options: CallOptions { consistency, session, shards: None },
             kv,
             put,
+            keyed,
         })
     }
 }
@@ -129,6 +152,7 @@ impl<'a> Head<'a> {
             ("authorization", &mut self.authorization),
             (header::CONTEXT, &mut self.context),
             (header::SESSION, &mut self.session),
+            (header::IDEMPOTENCY_KEY, &mut self.idempotency_key),
         ];
         let Some((_, field)) = fields.into_iter().find(|(known, _)| is(known)) else {
             let is_ignored = IGNORED.into_iter().any(is)
