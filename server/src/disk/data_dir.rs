@@ -7,7 +7,7 @@
 //! | `NODE` | the node's name |
 //! | `CLUSTER` | the id of the cluster that the data belongs to |
 //! | `admin.token` | the token that allows changes of the members; only the owner can read it |
-//! | `admin.sock` | the socket for administration (`http/admin.rs`); removed when the node stops |
+//! | `admin.sock` | the socket for administration (`http/transport/admin.rs`); removed when the node stops |
 //! | `MEMBERS` | the member list, as JSON |
 //! | `JOINING` | an empty file, while the node copies the data of the cluster that it joins |
 //! | `REPLACED` | an empty file, while the node lacks the data of an earlier disk |

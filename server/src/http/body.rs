@@ -2,7 +2,7 @@
 
 use super::answer::ApiError;
 use super::app::App;
-use super::idle::LINGER_TIME_MAX;
+use super::transport::idle::LINGER_TIME_MAX;
 use crate::net::budget::Share;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;

@@ -3,13 +3,13 @@
 //! One open request uses the slot of the connection. Each further one takes a slot of its own, so
 //! the limit of connections bounds the memory of requests in both versions.
 
-use super::answer::{Answer, ApiError, complete};
-use super::app::App;
-use super::exchange::Entrance;
-use super::guard::HEAD_BYTES_MAX;
 use super::idle::{self, CHECK_INTERVAL, FIRST_REQUEST_TIME, LINGER_TIME_MAX, LINGER_TIME_SHORT};
 use super::open_requests::{OpenRequest, OpenRequests};
-use super::router;
+use crate::http::answer::{Answer, ApiError, complete};
+use crate::http::app::App;
+use crate::http::exchange::Entrance;
+use crate::http::guard::HEAD_BYTES_MAX;
+use crate::http::router;
 use crate::net::{Arrival, Socket};
 use bytes::Bytes;
 use hyper::body::{Body as _, Incoming};

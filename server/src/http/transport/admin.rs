@@ -1,9 +1,9 @@
 //! The administration socket: the same API on a Unix socket in the data directory. Only the owner
 //! of the directory can open it, so its requests need no token.
 
-use super::app::App;
-use super::exchange::Entrance;
-use super::router;
+use crate::http::app::App;
+use crate::http::exchange::Entrance;
+use crate::http::router;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;

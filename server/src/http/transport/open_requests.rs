@@ -3,7 +3,7 @@
 //! hyper does not tell when it has sent an answer. So it gets the answer in pieces, which record
 //! when it drops them. A request is open until the last piece is dropped.
 
-use super::answer::Body;
+use crate::http::answer::Body;
 use crate::net::{Slot, Slots};
 use bytes::{Buf, Bytes};
 use hyper::body::{Frame, SizeHint};

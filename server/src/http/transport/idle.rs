@@ -1,6 +1,6 @@
 //! The time limits that connections of both versions of HTTP share.
 
-use super::app::App;
+use crate::http::app::App;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -12,7 +12,7 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) const FIRST_REQUEST_TIME: Duration = Duration::from_secs(1);
 /// Maximum time for which a client may go on sending after the last answer. Then the connection is
 /// reset.
-pub(super) const LINGER_TIME_MAX: Duration = Duration::from_secs(5);
+pub(in crate::http) const LINGER_TIME_MAX: Duration = Duration::from_secs(5);
 /// The same limit while the node stops, and for connections that are refused.
 pub(super) const LINGER_TIME_SHORT: Duration = Duration::from_millis(300);
 

@@ -5,13 +5,14 @@
 //! hyper keeps buffers of some 17 KB for a connection. They are freed when the connection has been
 //! idle for a moment: an idle connection costs its socket and one small task.
 
-use super::answer::{Answer, raw_problem};
-use super::app::App;
-use super::exchange::Entrance;
-use super::guard::HEAD_BYTES_MAX;
+use super::http2;
 use super::idle::{self, CHECK_INTERVAL, FIRST_REQUEST_TIME, LINGER_TIME_MAX, LINGER_TIME_SHORT};
 use super::shortcut::{self, Exit};
-use super::{http2, router};
+use crate::http::answer::{Answer, raw_problem};
+use crate::http::app::App;
+use crate::http::exchange::Entrance;
+use crate::http::guard::HEAD_BYTES_MAX;
+use crate::http::router;
 use crate::net::{Accepted, Arrival, ClientStream, Phase, Progress, Socket, Tls};
 use bytes::Bytes;
 use hyper::Request;
