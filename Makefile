@@ -66,7 +66,7 @@ docs: .setup ## writes the generated parts of docs/options.md, docs/cli.md and d
 	WRITE_DOCS=1 cargo test --release --workspace --config tests/profile.toml --quiet --lib -- manual::
 
 openapi: .setup ## writes /openapi.json anew from the types and routes of the API
-	WRITE_OPENAPI=1 cargo test --release --workspace --config tests/profile.toml --quiet --lib -- http::openapi
+	WRITE_OPENAPI=1 cargo test --release --workspace --config tests/profile.toml --quiet --lib -- http::routes::openapi
 
 # The seed of `make openapi-test`, its number of requests for each operation, and the phases of Schemathesis.
 OPENAPI_SEED ?= 1

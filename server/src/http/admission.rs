@@ -3,7 +3,7 @@
 use super::answer::{Answer, ApiError};
 use super::exchange::{Entrance, Exchange};
 use super::route::{Resource, RestoreAction};
-use super::watch;
+use super::routes::watch;
 use crate::auth::audit::{self, AUDIT, REQUEST, loggable};
 use crate::auth::{Caller, Right};
 use hyper::header::{AUTHORIZATION, HeaderMap};

@@ -1,11 +1,12 @@
 //! Decoders of what HTTP clients send, for tests and fuzzers.
 
 use super::exchange::Entrance;
+use super::guard;
 use super::names::{self, pointer, pointer_text};
 use super::parameters::Parameters;
 use super::route::{self, Resource};
-use super::strong;
-use super::{batch, buckets, guard, kv, operations};
+use super::routes::strong;
+use super::routes::{batch, buckets, kv, operations};
 use crate::decoder::Decoder;
 use crate::net::Arrival;
 use hyper::header::{HOST, HeaderValue, ORIGIN};

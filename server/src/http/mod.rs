@@ -1,42 +1,32 @@
 //! HTTP: connections, their limits, and the API.
 //!
 //! ```text
-//! transport -> router -> kv, batch, watch, strong, buckets, cluster, inspect: parse, call the service, render
+//! transport -> router -> routes -> service
 //! ```
+//!
+//! The other modules are the parts of requests and answers that several routes share.
 //!
 //! Each runtime has one thread. It never writes to the database and never waits for the disk.
 
 mod admission;
 mod answer;
 mod app;
-mod batch;
 mod body;
-mod buckets;
-mod cluster;
 #[cfg(any(test, fuzzing))]
 mod decoders;
 mod consistency;
-mod contents;
-mod dashboard;
 mod exchange;
 mod guard;
 mod idempotency;
-mod inspect;
 mod json_fields;
 mod json_value;
-mod kv;
 mod names;
-mod openapi;
-mod operations;
 mod parameters;
 mod proxies;
 mod route;
 mod router;
+mod routes;
 mod transport;
-mod strong;
-mod tokens;
-mod backup;
-mod watch;
 
 pub(crate) use app::App;
 pub use app::Limits;

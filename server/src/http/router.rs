@@ -5,10 +5,10 @@ use super::app::App;
 use super::consistency::SERVED_BY;
 use super::exchange::{Entrance, Exchange};
 use super::route::{self, Resource};
-use super::{
-    admission, backup, batch, body, buckets, cluster, contents, dashboard, guard, inspect, kv, openapi,
-    proxies, strong, tokens, watch,
+use super::routes::{
+    backup, batch, buckets, cluster, contents, dashboard, inspect, kv, openapi, strong, tokens, watch,
 };
+use super::{admission, body, guard, proxies};
 use crate::service::Service;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{

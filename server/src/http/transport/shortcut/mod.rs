@@ -12,7 +12,7 @@ use crate::http::admission::Logged;
 use crate::http::answer::{self, Answer, ApiError};
 use crate::http::app::App;
 use crate::http::consistency::SERVED_BY;
-use crate::http::kv::{read, write};
+use crate::http::routes::kv::{read, write};
 use crate::net::{Arrival, ClientStream, Socket};
 use crate::service::request::{ReadCall, WantsValue, WriteCall};
 use bytes::{Buf, Bytes};

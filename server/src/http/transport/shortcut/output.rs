@@ -2,8 +2,8 @@
 
 use crate::http::answer::{Answer, HARMLESS_POLICY};
 use crate::http::app::App;
-use crate::http::kv::read;
-use crate::http::kv::request::KvRequest;
+use crate::http::routes::kv::read;
+use crate::http::routes::kv::request::KvRequest;
 use crate::net::budget::COUNTED_BYTES_MIN;
 use crate::node::published::SessionToken;
 use crate::service::reply::{Reached, ReadReply, Served, WriteReply};

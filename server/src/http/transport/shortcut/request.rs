@@ -4,10 +4,10 @@
 use crate::auth::Caller;
 use crate::http::app::App;
 use crate::http::exchange::Entrance;
-use crate::http::kv::request::{KvRequest, kv_request};
-use crate::http::kv::write::{guessed_type, named_type};
 use crate::http::parameters::Parameters;
 use crate::http::route::{self, Resource};
+use crate::http::routes::kv::request::{KvRequest, kv_request};
+use crate::http::routes::kv::write::{guessed_type, named_type};
 use crate::http::{admission, consistency, guard, idempotency, names};
 use crate::net::Arrival;
 use crate::net::budget::Share;

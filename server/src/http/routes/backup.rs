@@ -1,0 +1,103 @@
+//! `/v1/backup` and `/v1/restore`: the parts of a backup, and what a restore needs beside writes.
+
+use crate::auth::Right;
+use crate::auth::audit::Act;
+use crate::http::answer::{self, Answer, ApiError};
+use crate::http::exchange::Exchange;
+use crate::http::parameters::{Parameters, invalid};
+use crate::http::route::RestoreAction;
+use crate::http::{body, consistency};
+use crate::line::ExportLine;
+use crate::service::reply::FeedEvent;
+use crate::service::request::CallOptions;
+use crate::service::strong::StrongOptions;
+use futures_util::StreamExt as _;
+use hyper::Method;
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use meridian_api::backup::{Raised, Settled};
+use meridian_api::error::Code;
+
+/// Maximum bytes of a stored token. A longer one is refused.
+const TOKEN_BYTES_MAX: usize = 64 << 10;
+const LEVEL: [&str; 2] = ["consistency", "timeout"];
+
+/// Answers with the names of the parts, or with the lines of one.
+pub(in crate::http) async fn respond(
+    exchange: &Exchange<'_>,
+    name: Option<&str>,
+) -> Result<Answer, ApiError> {
+    let Exchange { service, caller, parts, .. } = exchange;
+    let Some(name) = name else {
+        exchange.check_plain_get()?;
+        return Ok(answer::json(&service.backup_parts(caller)?));
+    };
+    if parts.method != Method::GET {
+        return Err(ApiError::method("GET"));
+    }
+    let options = options(&mut exchange.parameters(&LEVEL)?)?;
+    let unknown = || ApiError::new(Code::PathNotFound, "unknown part: GET /v1/backup lists them");
+    let feed = service.backup(caller, options, service.backup_part(name).ok_or_else(unknown)?).await?;
+    let mut answer = answer::events(feed.map(|event| Ok(lines(event).into())));
+    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/jsonl"));
+    answer::set_harmless(&mut answer);
+    Ok(answer)
+}
+
+fn lines(event: FeedEvent) -> Vec<u8> {
+    let detail = match event {
+        FeedEvent::Lines(lines) => return lines,
+        FeedEvent::End(error) => error.problem.detail,
+        _ => "another node has sent an unexpected event".into(),
+    };
+    let line = serde_json::to_string(&ExportLine { error: Some(detail), ..ExportLine::default() });
+    (line.expect("a line is plain data") + "\n").into()
+}
+
+/// Answers a request of a restore.
+pub(in crate::http) async fn restore(
+    exchange: &Exchange<'_>,
+    action: RestoreAction,
+    body: &mut Incoming,
+) -> Result<Answer, ApiError> {
+    let Exchange { app, service, caller, parts, .. } = exchange;
+    if parts.method != Method::POST {
+        return Err(ApiError::method("POST"));
+    }
+    Ok(match action {
+        RestoreAction::Settle => {
+            let mut reply = Settled::default();
+            reply.settled = service.settle(caller, options(&mut exchange.parameters(&LEVEL)?)?).await?;
+            answer::json(&reply)
+        }
+        RestoreAction::Raise => {
+            let mut parameters = exchange.parameters(&["above", "timeout"])?;
+            let saved = parameters.text("above")?.and_then(|text| text.parse().ok());
+            let saved = saved.ok_or_else(|| invalid("`above` must be the revision of the backup"))?;
+            let timeout = consistency::take(&mut parameters)?.timeout;
+            let mut reply = Raised::default();
+            reply.revision = service
+                .raise_revision(caller, StrongOptions { timeout, ..Default::default() }, saved)
+                .await?;
+            answer::json(&reply)
+        }
+        RestoreAction::Redis => {
+            exchange.parameters(&[])?;
+            caller.may(Right::Operate)?;
+            let act = Act::begin(caller, "open Redis databases", "");
+            let opened = service.open_databases().await;
+            act.end(opened.as_ref().err().map(|error| &error.problem.detail));
+            opened?;
+            answer::no_content()
+        }
+        RestoreAction::Token => {
+            exchange.parameters(&[])?;
+            let (stored, _share) = body::read(app, body, TOKEN_BYTES_MAX, Code::RequestTooLarge).await?;
+            answer::json(&service.access.restore(caller, &stored).await?)
+        }
+    })
+}
+
+fn options(parameters: &mut Parameters) -> Result<CallOptions, ApiError> {
+    Ok(CallOptions { consistency: consistency::take(parameters)?, ..CallOptions::default() })
+}

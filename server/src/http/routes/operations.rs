@@ -1,0 +1,335 @@
+//! The body of a POST: one operation, or several that are applied together.
+
+use crate::http::answer::ApiError;
+use crate::http::names::{field, key_type, member};
+use crate::http::parameters::{text_of, time_to_live};
+use meridian_api::error::Code;
+use meridian_api::input;
+use meridian_api::value::{bytes_of, depth};
+use meridian_core::expiry::Lifetime;
+use meridian_core::name::{ContentType, Member};
+use meridian_core::path::Path;
+use meridian_core::replica::write::{OPERATIONS_MAX, Write};
+use meridian_core::types::counter::CounterOp;
+use meridian_core::types::flag::FlagOp;
+use meridian_core::types::map::FieldWrite;
+use meridian_core::types::set::SetOp;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+/// Maximum depth of a JSON value that `set` takes. A deeper one is refused.
+const DEPTH_MAX: usize = 127;
+
+const OPERATIONS: [&str; 11] = [
+    "increment",
+    "reset",
+    "add",
+    "remove",
+    "clear",
+    "enable",
+    "disable",
+    "observe",
+    "set",
+    "expire",
+    "persist",
+];
+
+/// The body of a POST with several operations.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OperationList<'a> {
+    #[serde(borrow)]
+    ops: Vec<&'a RawValue>,
+}
+
+/// One operation. `op` decides which of the other fields it takes.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct JsonOperation<'a> {
+    op: String,
+    #[serde(borrow, default, deserialize_with = "given")]
+    by: Option<&'a RawValue>,
+    #[serde(default, deserialize_with = "given_members")]
+    members: Option<Vec<String>>,
+    #[serde(borrow, default, deserialize_with = "given")]
+    value: Option<&'a RawValue>,
+    #[serde(default, deserialize_with = "given_path")]
+    path: Option<Vec<String>>,
+    #[serde(default, deserialize_with = "given_type", rename = "type")]
+    leaf_type: Option<String>,
+    #[serde(borrow, default, deserialize_with = "given")]
+    ttl: Option<&'a RawValue>,
+    #[serde(default, deserialize_with = "given")]
+    content_type: Option<String>,
+}
+
+/// Deserializes a field that may be missing, but not `null`.
+fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(from).map(Some)
+}
+
+fn given_members<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
+    given(from).map_err(|error| D::Error::custom(format!(r#"`members` must be like ["a","1"]: {error}"#)))
+}
+
+fn given_path<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
+    given(from).map_err(|error| D::Error::custom(format!(r#"`path` must be like ["home","city"]: {error}"#)))
+}
+
+fn given_type<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    given(from).map_err(|error| D::Error::custom(format!(r#"`type` must be like "multi": {error}"#)))
+}
+
+/// Parses the body of a POST. Returns the write, and the expiry time that it gives to the key.
+///
+/// # Errors
+/// 400 for an invalid operation, 413 for too many, and 422 for numbers beyond 64 bits and for
+/// operations of several types.
+pub(in crate::http) fn parse(body: &[u8]) -> Result<(Write, Lifetime), ApiError> {
+    let mut ops = read(body)?;
+    check_size(ops.iter().map(|op| op.members.as_ref().map_or(1, |members| members.len().max(1))))?;
+    let mut lifetime = Lifetime::Usual;
+    for op in &ops {
+        lifetime = new_lifetime(op)?.unwrap_or(lifetime);
+    }
+    ops.retain(|op| !changes_lifetime(op));
+    let write = match ops.iter().filter(|op| op.path.is_some()).count() {
+        0 if ops.is_empty() && lifetime != Lifetime::Usual => Write::Touch,
+        0 => merge(ops.iter().map(key_write).collect::<Result<_, _>>()?)?,
+        count if count == ops.len() => Write::Map(ops.iter().map(field_write).collect::<Result<_, _>>()?),
+        _ => return Err(several_types()),
+    };
+    Ok((write, lifetime))
+}
+
+fn changes_lifetime(op: &JsonOperation<'_>) -> bool {
+    matches!(&op.op[..], "expire" | "persist")
+}
+
+/// Returns the expiry time that an operation gives to the key; `None` if it gives none.
+fn new_lifetime(op: &JsonOperation<'_>) -> Result<Option<Lifetime>, ApiError> {
+    if !changes_lifetime(op) {
+        return Ok(None);
+    }
+    if op.path.is_some() || op.leaf_type.is_some() {
+        return Err(invalid(&format!("`{}` takes no `path`: only whole keys expire", op.op)));
+    }
+    check_fields(op, if op.op == "expire" { &["ttl"] } else { &[] })?;
+    match &op.ttl {
+        Some(ttl) => {
+            Ok(Some(Lifetime::Ttl(time_to_live("ttl", &text_of(ttl)).map_err(|error| invalid(&error))?)))
+        }
+        None if op.op == "expire" => Err(invalid("`expire` requires `ttl`, for example \"30m\"")),
+        None => Ok(Some(Lifetime::Unlimited)),
+    }
+}
+
+/// Checks the number of operations and members in a request, given those of each operation.
+///
+/// # Errors
+/// 413 if there are too many.
+pub(in crate::http) fn check_size(sizes: impl Iterator<Item = usize>) -> Result<(), ApiError> {
+    if sizes.sum::<usize>() > OPERATIONS_MAX {
+        let detail =
+            format!("too many operations: the limit is {OPERATIONS_MAX} operations and members in a request");
+        return Err(ApiError::new(Code::TooManyOperations, detail));
+    }
+    Ok(())
+}
+
+fn read(body: &[u8]) -> Result<Vec<JsonOperation<'_>>, ApiError> {
+    let text = input::text(body).map_err(|cause| invalid(&format!("the body must be JSON, and {cause}")))?;
+    // The field `ops` decides how the body is read: serde's message is then about the right fields.
+    #[derive(Deserialize)]
+    struct Shape<'a> {
+        #[serde(borrow, default)]
+        ops: Option<&'a RawValue>,
+    }
+    match object::<Shape<'_>>(text)?.ops {
+        Some(_) => object::<OperationList<'_>>(text)?.ops.into_iter().map(|op| operation(op.get())).collect(),
+        None => Ok(vec![operation(text)?]),
+    }
+}
+
+/// Operations that version 1 of the API has for features that do not exist yet.
+const RESERVED: [&str; 5] = ["create", "transfer", "insert", "move", "delete"];
+
+/// Parses one operation.
+fn operation(text: &str) -> Result<JsonOperation<'_>, ApiError> {
+    // The name is checked first: an unknown operation may have unknown fields, too.
+    #[derive(Deserialize)]
+    struct Name {
+        op: String,
+    }
+    let name = input::word(&object::<Name>(text)?.op);
+    if name == "decrement" {
+        let detail = "`decrement` is not supported in this version: use `increment` with a negative `by`";
+        return Err(ApiError::new(Code::NotAvailable, detail));
+    }
+    if !OPERATIONS.contains(&&name[..]) {
+        let detail = format!("unknown operation `{name}`: use one of {}", OPERATIONS.join(", "));
+        return Err(ApiError::unknown(Code::UnknownOperation, &RESERVED, &name, detail));
+    }
+    Ok(JsonOperation { op: name, ..object(text)? })
+}
+
+/// The operation that errors show as an example.
+pub(super) const EXAMPLE: &str = r#"{"op":"increment","by":5}"#;
+
+/// Parses a JSON object. (serde would take an array, too, and read its items as the fields in
+/// order.)
+fn object<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, ApiError> {
+    if !text.trim_start().starts_with('{') {
+        return Err(invalid(&format!("an operation must be a JSON object, for example {EXAMPLE}")));
+    }
+    serde_json::from_str(text).map_err(|error| invalid(&format!("invalid operation: {error}")))
+}
+
+fn invalid(detail: &str) -> ApiError {
+    ApiError::new(Code::BodyInvalid, detail)
+}
+
+/// Converts an operation on the key itself.
+fn key_write(op: &JsonOperation<'_>) -> Result<Write, ApiError> {
+    if op.leaf_type.is_some() {
+        return Err(invalid("`type` requires `path`: use ?type= for the type of the key"));
+    }
+    write(op)
+}
+
+/// Converts an operation on a field of a map.
+fn field_write(op: &JsonOperation<'_>) -> Result<FieldWrite, ApiError> {
+    let names = op.path.as_deref().unwrap_or_default();
+    let path = Path::new(names.iter().map(|name| field(name)).collect::<Result<_, _>>()?)?;
+    let named = op.leaf_type.as_deref().map(key_type).transpose()?;
+    if op.op == "remove" && op.members.is_none() {
+        if named.is_some() {
+            return Err(invalid(
+                "`remove` with `type` requires `members`: to remove a field, leave out both",
+            ));
+        }
+        check_fields(op, &[])?;
+        return Ok(FieldWrite { path, named, write: Write::Delete });
+    }
+    if path.is_root() {
+        return Err(invalid(
+            "`path` must not be empty: only `remove` takes an empty path, to remove all fields",
+        ));
+    }
+    Ok(FieldWrite { path, named, write: write(op)? })
+}
+
+/// Refuses the fields that this operation does not take.
+fn check_fields(op: &JsonOperation<'_>, known: &[&str]) -> Result<(), ApiError> {
+    let given = [
+        ("by", op.by.is_some()),
+        ("members", op.members.is_some()),
+        ("value", op.value.is_some()),
+        ("ttl", op.ttl.is_some()),
+        ("content_type", op.content_type.is_some()),
+    ];
+    match given.into_iter().find(|(field, given)| *given && !known.contains(field)) {
+        Some(("ttl", _)) if op.op != "persist" => {
+            Err(invalid(&format!("`{}` does not take `ttl`: put it into the query, like ?ttl=30m", op.op)))
+        }
+        Some((field, _)) => Err(invalid(&format!("`{}` does not take `{field}`", op.op))),
+        None => Ok(()),
+    }
+}
+
+/// Converts an operation without its path.
+fn write(op: &JsonOperation<'_>) -> Result<Write, ApiError> {
+    let fields: &[&str] = match op.op.as_str() {
+        "increment" => &["by"],
+        "add" | "remove" => &["members"],
+        "observe" => &["value"],
+        "set" => &["value", "content_type"],
+        _ => &[],
+    };
+    check_fields(op, fields)?;
+    let value = || op.value.ok_or_else(|| invalid(&format!("`{}` requires `value`", op.op)));
+    Ok(match op.op.as_str() {
+        "increment" => {
+            let by = op.by.map_or(Ok(1), |by| integer("by", by))?;
+            Write::Counter(vec![CounterOp::Increment(by)])
+        }
+        "reset" => Write::Counter(vec![CounterOp::Reset]),
+        "add" => Write::Set(vec![SetOp::Add(members(op)?)]),
+        "remove" => Write::Set(vec![SetOp::Remove(members(op)?)]),
+        "clear" => Write::Set(vec![SetOp::Clear]),
+        "enable" => Write::Flag(vec![FlagOp::Enable]),
+        "disable" => Write::Flag(vec![FlagOp::Disable]),
+        "observe" => Write::Observe(vec![integer("value", value()?)?]),
+        "set" => {
+            let (content_type, value) = value_of(value()?, op.content_type.as_deref())?;
+            Write::Put { content_type, value }
+        }
+        known => unreachable!("{known} is not in the list of operations"),
+    })
+}
+
+/// Returns the value of a `put` or `set`. It is stored as JSON, unless `content_type` is another
+/// type. Then it is a string or `{"base64":"…"}`, as [values in answers](meridian_api::value) are.
+pub(super) fn value_of(
+    value: &RawValue,
+    content_type: Option<&str>,
+) -> Result<(ContentType, Vec<u8>), ApiError> {
+    let content_type = ContentType::new(content_type.unwrap_or("application/json"))?;
+    if depth(value.get()) > DEPTH_MAX {
+        return Err(invalid(&format!("the value is nested too deeply: the limit is {DEPTH_MAX}")));
+    }
+    let value = bytes_of(content_type.as_str(), value).ok_or_else(|| {
+        invalid("the value must be a string or {\"base64\":\"…\"} if `content_type` is not a type of JSON")
+    })?;
+    Ok((content_type, value))
+}
+
+fn integer(field: &str, number: &RawValue) -> Result<i64, ApiError> {
+    let text = number.get();
+    if !text.starts_with(|first: char| first == '-' || first.is_ascii_digit()) {
+        return Err(invalid(&format!("`{field}` must be a number")));
+    }
+    let whole = text.split_once('.').filter(|(_, places)| places.bytes().all(|digit| digit == b'0'));
+    whole.map_or(text, |(whole, _)| whole).parse().map_err(|_| {
+        ApiError::new(Code::NotAnInteger, format!("`{field}` must be a 64-bit integer, not {text}"))
+    })
+}
+
+fn members(op: &JsonOperation<'_>) -> Result<Vec<Member>, ApiError> {
+    match op.members.as_deref() {
+        None | Some([]) => {
+            Err(invalid(&format!("`{}` requires `members`: a list of at least one string", op.op)))
+        }
+        Some(members) => Ok(members.iter().map(|text| member(text)).collect::<Result<_, _>>()?),
+    }
+}
+
+/// Merges writes of one type into one write.
+fn merge(ops: Vec<Write>) -> Result<Write, ApiError> {
+    let mut ops = ops.into_iter();
+    let mut all = ops.next().ok_or_else(|| invalid("`ops` must not be empty"))?;
+    for op in ops {
+        match (&mut all, op) {
+            (Write::Counter(all), Write::Counter(more)) => all.extend(more),
+            (Write::Set(all), Write::Set(more)) => all.extend(more),
+            (Write::Flag(all), Write::Flag(more)) => all.extend(more),
+            (Write::Observe(all), Write::Observe(more)) => all.extend(more),
+            (put @ Write::Put { .. }, last @ Write::Put { .. }) => *put = last,
+            _ => return Err(several_types()),
+        }
+    }
+    Ok(all)
+}
+
+fn several_types() -> ApiError {
+    ApiError::new(
+        Code::WrongType,
+        "the operations are for several types: a key has one type, and for a map each operation needs a `path`",
+    )
+}
+
+#[cfg(test)]
+pub(super) mod schema;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,71 @@
+//! The JSON schemas of operations.
+
+use crate::http::routes::openapi::shapes::{any_of, described, list, named, object, words};
+use meridian_core::path::DEPTH_MAX;
+use meridian_core::replica::write::OPERATIONS_MAX;
+use serde_json::{Value, json};
+
+/// The names of the schemas of the operations on merging keys.
+const MERGING: [&str; 8] = ["Set", "Increment", "Add", "Remove", "Observe", "Switch", "Expire", "Persist"];
+
+/// Returns the schemas by name.
+pub(in crate::http) fn all() -> Value {
+    let number = json!({"type": "integer", "format": "int64"});
+    let members = named("Members");
+    let ops = list(named("Operation"), 1, OPERATIONS_MAX);
+    let path = list(named("MemberName"), 0, DEPTH_MAX);
+    let push = json!({"op": words(&["push"]), "value": named("Value"), "content_type": named("ContentType")});
+    json!({
+        "Members": list(named("MemberName"), 1, OPERATIONS_MAX),
+        "FieldPath": described(path, "A field of a map, from the key down. Only `remove` takes an empty path."),
+        "Set": on_field(
+            "Sets a `register` or `multi`: to JSON, or with `content_type` to text or bytes.",
+            &["set"], &["value"], json!({"value": {}, "content_type": named("ContentType")}),
+        ),
+        "Increment": on_field("Adds to a counter: 1 by default.", &["increment"], &[], json!({"by": number})),
+        "Add": on_field("Adds members to a set.", &["add"], &["members"], json!({"members": members})),
+        "Remove": on_field(
+            "Removes members from a set, or without `members` the field at `path`.",
+            &["remove"], &[], json!({"members": members}),
+        ),
+        "Observe": on_field("Offers a number to a `max` or `min`.", &["observe"], &["value"], json!({"value": number})),
+        "Switch": on_field(
+            "Resets a counter, clears a set, or switches a flag.",
+            &["reset", "clear", "enable", "disable"], &[], json!({}),
+        ),
+        "Expire": object("Sets the time to live.", &["op", "ttl"], json!({"op": words(&["expire"]), "ttl": named("Time")})),
+        "Persist": object("Removes the time to live.", &["op"], json!({"op": words(&["persist"])})),
+        "Push": object("Adds an item to a queue in a strong bucket.", &["op", "value"], push),
+        "TakeOrRelease": object(
+            "Takes the oldest item of a queue with `?lease=`, or returns an item with `If-Match`.",
+            &["op"], json!({"op": words(&["take", "release"])}),
+        ),
+        "Operation": any_of(&MERGING),
+        "Operations": object("Operations that apply together: all for one type, or all with a `path`.", &["ops"], json!({"ops": ops})),
+        "Update": any_of(&[&MERGING[..], &["Operations", "Push", "TakeOrRelease"]].concat()),
+    })
+}
+
+/// Returns the names of the operations that the parser knows.
+pub(in crate::http) fn names() -> &'static [&'static str] {
+    &super::OPERATIONS
+}
+
+/// Returns the schema of an operation on a key, or with `path` on a field of a map.
+fn on_field(description: &str, names: &[&str], required: &[&str], mut fields: Value) -> Value {
+    fields["op"] = words(names);
+    fields["path"] = named("FieldPath");
+    fields["type"] = described(named("KeyType"), "The type of a new field. It needs `path`.");
+    object(description, &[&["op"], required].concat(), fields)
+}
+
+#[test]
+fn every_operation_has_a_schema() {
+    let schemas = all();
+    let words = MERGING.iter().flat_map(|name| schemas[name]["properties"]["op"]["enum"].as_array());
+    let mut described: Vec<&str> = words.flatten().filter_map(Value::as_str).collect();
+    let mut known = names().to_vec();
+    described.sort_unstable();
+    known.sort_unstable();
+    assert_eq!(described, known);
+}

@@ -1,0 +1,10 @@
+//! Requests for strong keys: `/v1/kv/strong.…`, transactions, `/v1/leases` and watches.
+
+mod render;
+mod options;
+pub(in crate::http) mod operation;
+pub(in crate::http) mod keys;
+pub(in crate::http) mod list;
+pub(super) mod transaction;
+pub(in crate::http) mod leases;
+pub(in crate::http) mod watch;
