@@ -9,7 +9,7 @@ use crate::peers::CallStream;
 use crate::resp::{self, RedisServer};
 use crate::service::Service;
 use crate::service::error::ServiceError;
-use crate::service::peer;
+use crate::service::forward::peer;
 use futures_util::future::{try_join, try_join_all};
 use meridian_api::error::Code;
 use std::net::SocketAddr;

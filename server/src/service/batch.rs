@@ -8,11 +8,11 @@
 //! as a write does.
 
 use super::error::ServiceError;
-use super::frames::PeerCall;
-use super::remote::call_frame;
+use super::forward::frames::PeerCall;
+use super::forward::remote::call_frame;
+use super::forward::routing::{AskHere, AskPeer, PartAnswers, Route};
 use super::reply::{BatchReply, Found, OperationReply, Reached, Served, value_bytes};
 use super::request::{BatchCall, CallOptions, Consistency, ReadCall, ShardSet};
-use super::routing::{AskHere, AskPeer, PartAnswers, Route};
 use super::state::Service;
 use super::{levels, local, sessions};
 use crate::auth::Caller;

@@ -3,11 +3,11 @@
 
 use super::census::{self, BUCKET_TIME_MAX, PAGE_TIME};
 use super::error::ServiceError;
-use super::frames::PeerCall;
-use super::remote::call_frame;
+use super::forward::frames::PeerCall;
+use super::forward::remote::call_frame;
+use super::forward::routing::{AskHere, AskPeer, PartAnswers, Route};
 use super::reply::{BucketsReply, CountedBucket, Served};
 use super::request::{BucketsCall, CallOptions};
-use super::routing::{AskHere, AskPeer, PartAnswers, Route};
 use super::state::Service;
 use super::{local, sessions};
 use crate::auth::Caller;

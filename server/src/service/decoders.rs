@@ -1,8 +1,9 @@
 //! Decoders of the calls between nodes and of their answers, for tests and fuzzers.
 
 use super::error::ServiceError;
-use super::frames::PeerCall;
-use super::remote::call_frame;
+use super::forward::frames::PeerCall;
+use super::forward::remote::call_frame;
+use super::forward::wire::{Wire, decode, encode};
 use super::reply::{
     BatchReply, BucketsReply, ChangedKey, CountedBucket, FeedEvent, Found, JobReply, ListReply,
     OperationReply, Precision, Reached, ReadReply, Served, WriteReply,
@@ -11,7 +12,6 @@ use super::request::{
     BatchCall, BucketsCall, CallOptions, JobCall, ListCall, ReadCall, ReplicasCall, Since, StaleCall,
     StrongWatchCall, TIMEOUT, WatchCall, WriteCall,
 };
-use super::wire::{Wire, decode, encode};
 use crate::decoder::Decoder;
 use crate::node::published::SessionToken;
 use crate::token::FeedCursor;

@@ -1,10 +1,10 @@
 //! Reads and writes of one key: first the session, then the level, then the key.
 
 use super::error::ServiceError;
-use super::frames::PeerCall;
+use super::forward::frames::PeerCall;
+use super::forward::routing::Route;
 use super::reply::{Found, Reached, ReadReply, Served, WriteReply};
 use super::request::{CallOptions, Consistency, ReadCall, WantsValue, WriteCall, check_key};
-use super::routing::Route;
 use super::state::Service;
 use super::{levels, local, sessions};
 use crate::auth::Caller;

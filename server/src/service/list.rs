@@ -2,11 +2,11 @@
 //! and this node merges their pages.
 
 use super::error::ServiceError;
-use super::frames::PeerCall;
-use super::remote::call_frame;
+use super::forward::frames::PeerCall;
+use super::forward::remote::call_frame;
+use super::forward::routing::{AskHere, AskPeer, PartAnswers, Route};
 use super::reply::{ListReply, Served, entry_bytes, entry_name};
 use super::request::{CallOptions, ListCall, Needs, ServiceCall as _};
-use super::routing::{AskHere, AskPeer, PartAnswers, Route};
 use super::state::Service;
 use super::{levels, local, sessions};
 use crate::auth::Caller;

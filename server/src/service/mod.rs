@@ -11,13 +11,12 @@
 //! A call runs on the thread of its connection. A read of one key takes the newest durable
 //! snapshot there, a write waits for the node, and reads of many rows run on other threads.
 //!
-//! The modules are listed in reading order: each uses only those above it.
+//! The modules are listed in reading order: each uses only those above it. The exception
+//! is `forward`, whose `peer` passes the calls of other nodes to all of them.
 
 pub(crate) mod error;
 pub(crate) mod reply;
 pub(crate) mod request;
-mod wire;
-mod frames;
 mod pipe;
 mod tail;
 mod recent;
@@ -25,8 +24,7 @@ mod state;
 mod local;
 mod levels;
 mod sessions;
-mod remote;
-mod routing;
+pub(crate) mod forward;
 mod keys;
 mod batch;
 mod list;
@@ -42,7 +40,6 @@ pub(crate) mod backup;
 mod databases;
 pub(crate) mod jobs;
 pub(crate) mod admin;
-pub(crate) mod peer;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod decoders;
 

@@ -5,8 +5,8 @@
 //! them, with numbers of four bytes.
 
 use super::error::ServiceError;
+use super::forward::wire;
 use super::reply::{Feed, FeedEvent};
-use super::wire;
 use crate::net::backlog::{Backlog, Unsent};
 use crate::peers::{CallStream, frame};
 use futures_util::{StreamExt as _, stream};

@@ -2,11 +2,11 @@
 //! and this node merges their feeds.
 
 use super::error::ServiceError;
-use super::frames::PeerCall;
-use super::remote::call_frame;
+use super::forward::frames::PeerCall;
+use super::forward::remote::call_frame;
+use super::forward::routing::{AskHere, AskPeer, Route};
 use super::reply::{Feed, FeedEvent, Served};
 use super::request::{CallOptions, WatchCall};
-use super::routing::{AskHere, AskPeer, Route};
 use super::state::{Service, State};
 use super::{pipe, watcher};
 use crate::auth::{Access, Caller};

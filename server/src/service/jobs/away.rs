@@ -1,12 +1,12 @@
 //! Sending a job to its home, or its parts to theirs.
 
 use crate::service::error::ServiceError;
-use crate::service::frames::PeerCall;
-use crate::service::remote::{Attempt, call_frame};
+use crate::service::forward::frames::PeerCall;
+use crate::service::forward::remote::{Attempt, call_frame};
+use crate::service::forward::wire::Wire;
 use crate::service::reply::JobReply;
 use crate::service::request::{CallOptions, JobCall};
 use crate::service::state::Service;
-use crate::service::wire::Wire;
 use futures_util::future::try_join_all;
 use meridian_api::error::{Code, Outcome};
 use meridian_core::id::{NodeId, OriginId, Seq, ShardId};

@@ -1,7 +1,7 @@
 //! The encoding of jobs and their replies between nodes.
 
+use crate::service::forward::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
 use crate::service::reply::JobReply;
-use crate::service::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
 use meridian_core::codec::{DecodeError, Encode, put_bytes};
 use meridian_core::name::DATABASES;
 use meridian_core::plain_key::KeyMark;

@@ -2,8 +2,8 @@
 
 use super::away::WrittenShards;
 use crate::node::clock;
-use crate::service::frames::PeerCall;
-use crate::service::remote::call_frame;
+use crate::service::forward::frames::PeerCall;
+use crate::service::forward::remote::call_frame;
 use crate::service::request::{CallOptions, ReplicasCall};
 use crate::service::state::Service;
 use futures_util::future::join_all;

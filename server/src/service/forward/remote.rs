@@ -1,15 +1,15 @@
 //! One attempt to have another node answer a call, on a QUIC stream of its own. Dropping the stream
 //! cancels the call.
 
-use super::error::ServiceError;
 use super::frames::PeerCall;
-use super::pipe;
-use super::reply::{Feed, Served};
-use super::request::CallOptions;
-use super::state::Service;
 use super::wire::{self, Wire};
 use crate::net::budget::Share;
 use crate::peers::{CallStream, DataNode, frame};
+use crate::service::error::ServiceError;
+use crate::service::pipe;
+use crate::service::reply::{Feed, Served};
+use crate::service::request::CallOptions;
+use crate::service::state::Service;
 use futures_util::StreamExt as _;
 use meridian_core::id::NodeId;
 use std::io;
@@ -46,7 +46,7 @@ pub(crate) struct Attempt<'a> {
 }
 
 /// Returns the frame of a call.
-pub(super) fn call_frame(options: &CallOptions, call: &PeerCall) -> Vec<u8> {
+pub(in crate::service) fn call_frame(options: &CallOptions, call: &PeerCall) -> Vec<u8> {
     let mut frame = wire::encode(options);
     call.put(&mut frame);
     frame
@@ -73,7 +73,7 @@ pub(super) async fn read_frame<T: Wire>(
 impl<'a> Attempt<'a> {
     /// Creates an attempt at a data node. It gives up early if it `has_alternative`: another node
     /// can be asked after this one may have applied the call.
-    pub(super) fn new(
+    pub(in crate::service) fn new(
         service: &'a Service,
         options: &CallOptions,
         node: DataNode,
@@ -89,7 +89,7 @@ impl<'a> Attempt<'a> {
 
     /// Creates an attempt at the home of Redis commands. It never gives up early, and the Redis
     /// port has its own limit for the memory of replies.
-    pub(super) fn at_home(service: &'a Service, node: NodeId) -> Self {
+    pub(in crate::service) fn at_home(service: &'a Service, node: NodeId) -> Self {
         Attempt {
             service,
             node,
@@ -101,17 +101,17 @@ impl<'a> Attempt<'a> {
     }
 
     /// Adds the time that the node may need for a long call.
-    pub(super) fn with_work_time(self, work_time: Duration) -> Self {
+    pub(in crate::service) fn with_work_time(self, work_time: Duration) -> Self {
         Attempt { patience: self.patience + work_time, ..self }
     }
 
     /// Sends a call, and returns the answer.
-    pub(super) async fn ask<T: Wire>(self, frame: &[u8]) -> Served<T> {
+    pub(in crate::service) async fn ask<T: Wire>(self, frame: &[u8]) -> Served<T> {
         self.exchange(frame).await.map_or_else(Served::from, |(served, _)| served)
     }
 
     /// Begins a watch. The feed lacks its last event if the node fails.
-    pub(super) async fn watch(self, frame: &[u8]) -> Served<Feed> {
+    pub(in crate::service) async fn watch(self, frame: &[u8]) -> Served<Feed> {
         self.exchange(frame).await.map_or_else(Served::from, |(served, stream)| {
             served.and_then(|()| Ok(self.while_current(pipe::receive(self.service.backlog.clone(), stream))))
         })

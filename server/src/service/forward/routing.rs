@@ -11,18 +11,17 @@
 //! Until an operator places the shards, every data node serves all of them. Then a gateway passes
 //! calls on as they are, and a data node answers them itself.
 
-use super::error::ServiceError;
 use super::frames::PeerCall;
-use super::levels;
 use super::remote::{Attempt, call_frame};
-use super::reply::Served;
-use super::request::{CallOptions, Needs, ServiceCall, ShardSet};
-use super::sessions;
-use super::state::Service;
 use super::wire::Wire;
 use crate::auth::Caller;
 use crate::node::published::SessionToken;
 use crate::peers::DataNode;
+use crate::service::error::ServiceError;
+use crate::service::reply::Served;
+use crate::service::request::{CallOptions, Needs, ServiceCall, ShardSet};
+use crate::service::state::Service;
+use crate::service::{levels, sessions};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use meridian_api::error::{Code, Outcome};
@@ -55,7 +54,7 @@ pub(crate) struct Candidates {
 
 impl Candidates {
     /// Returns the candidates for a call that changes nothing.
-    pub(super) fn of_read(nodes: Vec<DataNode>) -> Self {
+    pub(in crate::service) fn of_read(nodes: Vec<DataNode>) -> Self {
         Candidates { nodes, is_read: true, is_repeatable: true }
     }
 }
@@ -176,7 +175,7 @@ impl Service {
     }
 
     /// Like [`Service::forward`], with the call as a frame.
-    pub(super) async fn forward_call<T: Wire + Send>(
+    pub(in crate::service) async fn forward_call<T: Wire + Send>(
         &self,
         options: &CallOptions,
         nodes: Candidates,

@@ -3,17 +3,17 @@
 //! A call is [`CallOptions`] and a [`PeerCall`]. Its answer is a [`Served`] with the reply. For a
 //! watch or a backup the reply is empty, and each further frame is a [`FeedEvent`].
 
-use super::error::ServiceError;
-use super::reply::{
+use super::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
+use crate::node::published::SessionToken;
+use crate::service::error::ServiceError;
+use crate::service::reply::{
     BatchReply, BucketsReply, ChangedKey, CountedBucket, FeedEvent, Found, ListReply, OperationReply,
     Precision, Reached, ReadReply, Served, WriteReply,
 };
-use super::request::{
+use crate::service::request::{
     BatchCall, BucketsCall, CallOptions, Consistency, JobCall, LIMIT_MAX, ListCall, ReadCall, ReplicasCall,
     ShardSet, Since, StaleCall, StrongWatchCall, TIMEOUT_MAX, WantsValue, WatchCall, WriteCall,
 };
-use super::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
-use crate::node::published::SessionToken;
 use crate::token::FeedCursor;
 use meridian_api::session::Session;
 use meridian_core::cell::{Blob, Type};
@@ -40,7 +40,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A call that one node sends to another.
-pub(super) enum PeerCall {
+pub(in crate::service) enum PeerCall {
     Read(ReadCall),
     Write(WriteCall),
     Batch(BatchCall),

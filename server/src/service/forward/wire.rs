@@ -8,7 +8,7 @@ use meridian_core::codec::{self, DecodeError, Reader};
 const DEPTH_MAX: usize = 40;
 
 /// A value in a frame.
-pub(super) trait Wire: Sized {
+pub(in crate::service) trait Wire: Sized {
     /// Appends the encoding.
     fn put(&self, out: &mut Vec<u8>);
 
@@ -17,20 +17,20 @@ pub(super) trait Wire: Sized {
 }
 
 /// The rest of a frame.
-pub(super) struct WireInput<'a> {
-    pub(super) bytes: Reader<'a>,
+pub(in crate::service) struct WireInput<'a> {
+    pub(in crate::service) bytes: Reader<'a>,
     depth: usize,
 }
 
 /// Returns the encoding of a value.
-pub(super) fn encode(value: &impl Wire) -> Vec<u8> {
+pub(in crate::service) fn encode(value: &impl Wire) -> Vec<u8> {
     let mut out = Vec::new();
     value.put(&mut out);
     out
 }
 
 /// Decodes a value that takes up a whole frame.
-pub(super) fn decode<T: Wire>(frame: &[u8]) -> Result<T, DecodeError> {
+pub(in crate::service) fn decode<T: Wire>(frame: &[u8]) -> Result<T, DecodeError> {
     let mut input = WireInput { bytes: Reader::new(frame), depth: 0 };
     let value = T::take(&mut input)?;
     input.bytes.finish()?;
@@ -103,7 +103,7 @@ macro_rules! wire_enums {
     )+};
 }
 
-pub(super) use {wire, wire_enums, wire_structs};
+pub(in crate::service) use {wire, wire_enums, wire_structs};
 
 wire! {
     (): |_value, _out| {}, |_input| Some(());

@@ -1,15 +1,15 @@
 //! The other end of forwarding: answers the calls that peers pass on.
 
-use super::error::ServiceError;
 use super::frames::PeerCall;
-use super::pipe;
 use super::remote::{read_frame, write_frame};
-use super::reply::{Feed, Served};
-use super::state::Service;
 use super::wire::{self, Wire};
 use crate::auth::Caller;
 use crate::net::budget::Share;
 use crate::peers::CallStream;
+use crate::service::error::ServiceError;
+use crate::service::pipe;
+use crate::service::reply::{Feed, Served};
+use crate::service::state::Service;
 use bytes::Bytes;
 use meridian_api::error::Code;
 use std::io;

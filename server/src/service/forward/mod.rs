@@ -1,0 +1,7 @@
+//! Forwarding: the choice of the nodes that answer a call, and both ends of a call between nodes.
+
+pub(super) mod wire;
+pub(super) mod frames;
+pub(super) mod remote;
+pub(super) mod routing;
+pub(crate) mod peer;
