@@ -11,15 +11,13 @@
 //! A call runs on the thread of its connection. A read of one key takes the newest durable
 //! snapshot there, a write waits for the node, and reads of many rows run on other threads.
 //!
-//! The modules are listed in reading order: each uses only those above it. The exception
-//! is `forward`, whose `peer` passes the calls of other nodes to all of them.
+//! The modules are listed in reading order: each uses only those above it. There are two
+//! exceptions: `forward::peer` passes the calls of other nodes to all of them, and `state` and
+//! `forward` use the queues and caches in `watch`.
 
 pub(crate) mod error;
 pub(crate) mod reply;
 pub(crate) mod request;
-mod pipe;
-mod tail;
-mod recent;
 mod state;
 mod local;
 mod levels;
@@ -29,8 +27,6 @@ mod keys;
 mod batch;
 mod list;
 mod census;
-mod log_reader;
-mod watcher;
 mod watch;
 pub(crate) mod strong;
 mod buckets;

@@ -1,9 +1,9 @@
 //! The state that all calls share, and what it says about the data that this node serves.
 
 use super::error::ServiceError;
-use super::recent::Recent;
 use super::request::ShardSet;
-use super::tail::Tail;
+use super::watch::recent::Recent;
+use super::watch::tail::Tail;
 use crate::auth::Access;
 use crate::metrics::Metrics;
 use crate::net::backlog::Backlog;

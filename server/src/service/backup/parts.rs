@@ -12,7 +12,7 @@ use crate::service::reply::Feed;
 use crate::service::request::{CallOptions, ShardCall, check_reads_all};
 use crate::service::state::Service;
 use crate::service::strong::StrongOptions;
-use crate::service::watch::while_allowed;
+use crate::service::watch::calls::while_allowed;
 use crate::service::{levels, local};
 use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;

@@ -11,7 +11,7 @@ use crate::service::forward::routing::Candidates;
 use crate::service::reply::Feed;
 use crate::service::request::{CallOptions, StrongSince, StrongWatchCall};
 use crate::service::state::Service;
-use crate::service::watch::while_allowed;
+use crate::service::watch::calls::while_allowed;
 use futures_util::FutureExt as _;
 use meridian_core::feed::Selection;
 use meridian_core::strong::{Revision, StrongRequest};

@@ -1,18 +1,18 @@
 //! The changes of strong keys in this node's copy, for one client.
 //!
 //! - A watcher that begins with all keys lists one snapshot, and goes on at its revision.
-//! - It takes changes from [`Recent`](crate::service::recent::Recent), which one task fills for all
-//!   watchers. Only a watcher that lags reads the history on disk.
+//! - It takes changes from [`Recent`](crate::service::watch::recent::Recent), which one task fills
+//!   for all watchers. Only a watcher that lags reads the history on disk.
 
 use super::errors::{cursor_lost, no_copy};
 use crate::node::clock;
 use crate::node::published::Published;
 use crate::service::error::ServiceError;
 use crate::service::local;
-use crate::service::recent::{Subscription, is_selected};
 use crate::service::reply::{Feed, FeedEvent};
 use crate::service::request::{LIMIT_MAX, StrongWatchCall};
 use crate::service::state::Service;
+use crate::service::watch::recent::{Subscription, is_selected};
 use futures_util::{StreamExt as _, stream};
 use meridian_api::error::Code;
 use meridian_core::coordinator::Lineage;

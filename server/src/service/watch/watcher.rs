@@ -8,14 +8,14 @@
 //! - If the log no longer has what a watcher lacks, or a replica goes out of service, the stream
 //!   ends. A request with the last cursor then says what to do.
 
-use super::error::ServiceError;
-use super::local;
 use super::log_reader::{self, CHUNK_BYTES, LogRead, Positions};
-use super::reply::{ChangedKey, Feed, FeedEvent, key_bytes};
-use super::request::{ListCall, ShardSet, Since, WatchCall};
-use super::state::Service;
 use super::tail::{Follower, LoggedChange, READ_INTERVAL_MIN};
 use crate::node::published::ReplicaTable;
+use crate::service::error::ServiceError;
+use crate::service::local;
+use crate::service::reply::{ChangedKey, Feed, FeedEvent, key_bytes};
+use crate::service::request::{ListCall, ShardSet, Since, WatchCall};
+use crate::service::state::Service;
 use crate::token::FeedCursor;
 use futures_util::{StreamExt as _, stream};
 use meridian_api::error::Code;

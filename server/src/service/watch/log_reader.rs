@@ -1,11 +1,11 @@
 //! A watcher that is behind, and reads the delta log by itself.
 
-use super::error::ServiceError;
-use super::reply::{ChangedKey, key_bytes};
-use super::request::{Consistency, ShardSet};
-use super::state::Service;
-use super::{local, sessions};
 use crate::node::published::{Published, ReplicaTable};
+use crate::service::error::ServiceError;
+use crate::service::reply::{ChangedKey, key_bytes};
+use crate::service::request::{Consistency, ShardSet};
+use crate::service::state::Service;
+use crate::service::{local, sessions};
 use meridian_api::error::Code;
 use meridian_api::session::Session;
 use meridian_core::expiry::ClusterTime;

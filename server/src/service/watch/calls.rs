@@ -1,15 +1,15 @@
 //! Watches: the changes of a bucket's keys. If no node has all keys, several nodes report changes,
 //! and this node merges their feeds.
 
-use super::error::ServiceError;
-use super::forward::frames::PeerCall;
-use super::forward::remote::call_frame;
-use super::forward::routing::{AskHere, AskPeer, Route};
-use super::reply::{Feed, FeedEvent, Served};
-use super::request::{CallOptions, WatchCall};
-use super::state::{Service, State};
 use super::{pipe, watcher};
 use crate::auth::{Access, Caller};
+use crate::service::error::ServiceError;
+use crate::service::forward::frames::PeerCall;
+use crate::service::forward::remote::call_frame;
+use crate::service::forward::routing::{AskHere, AskPeer, Route};
+use crate::service::reply::{Feed, FeedEvent, Served};
+use crate::service::request::{CallOptions, WatchCall};
+use crate::service::state::{Service, State};
 use crate::token::FeedCursor;
 use futures_util::stream::{self, BoxStream, SelectAll, select_all};
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -32,7 +32,7 @@ impl Service {
     }
 
     /// Returns the permit of a new watcher.
-    pub(super) fn admit_watcher(&self) -> Result<OwnedSemaphorePermit, ServiceError> {
+    pub(in crate::service) fn admit_watcher(&self) -> Result<OwnedSemaphorePermit, ServiceError> {
         self.watchers.clone().try_acquire_owned().map_err(|_| {
             ServiceError::new(Code::Overloaded, "too many clients watch this node: use another node")
         })
@@ -78,7 +78,7 @@ impl Service {
 
     /// Merges the feeds of nodes that together serve all shards. The result ends with the first of
     /// them, or when this node stops.
-    pub(super) fn merge_feeds(&self, feeds: Vec<Feed>) -> Feed {
+    pub(in crate::service) fn merge_feeds(&self, feeds: Vec<Feed>) -> Feed {
         let cursors = vec![None; feeds.len()];
         let numbered = feeds.into_iter().enumerate().map(|(index, feed)| {
             let detail = "a node that reports some of the changes does not answer: resume the stream";
@@ -97,7 +97,7 @@ impl Service {
 }
 
 /// Ends a feed when the caller's token is revoked or expires. No later event passes.
-pub(super) fn while_allowed(
+pub(in crate::service) fn while_allowed(
     feed: Feed,
     access: Arc<Access>,
     caller: Caller,

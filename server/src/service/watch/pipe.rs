@@ -4,11 +4,11 @@
 //! The receiver of a stream reads all frames at once. It confirms their bytes as its client takes
 //! them, with numbers of four bytes.
 
-use super::error::ServiceError;
-use super::forward::wire;
-use super::reply::{Feed, FeedEvent};
 use crate::net::backlog::{Backlog, Unsent};
 use crate::peers::{CallStream, frame};
+use crate::service::error::ServiceError;
+use crate::service::forward::wire;
+use crate::service::reply::{Feed, FeedEvent};
 use futures_util::{StreamExt as _, stream};
 use meridian_api::error::Code;
 use std::io;
@@ -24,7 +24,11 @@ const CONFIRMED_BYTES_MIN: usize = WINDOW_BYTES / 4;
 const FRAME_BYTES_MAX: usize = 256 << 20;
 
 /// Sends a feed to a peer.
-pub(super) async fn send(backlog: &Backlog, mut feed: Feed, stream: &mut CallStream) -> io::Result<()> {
+pub(in crate::service) async fn send(
+    backlog: &Backlog,
+    mut feed: Feed,
+    stream: &mut CallStream,
+) -> io::Result<()> {
     let mut unconfirmed = 0;
     while let Some(frame) = feed.next().await.map(|event| wire::encode(&event)) {
         let length = frame.len().try_into().map_err(io::Error::other)?;
@@ -43,7 +47,7 @@ pub(super) async fn send(backlog: &Backlog, mut feed: Feed, stream: &mut CallStr
 }
 
 /// Receives the feed of a peer. It lacks its last event if the stream fails.
-pub(super) fn receive(backlog: Backlog, stream: CallStream) -> Feed {
+pub(in crate::service) fn receive(backlog: Backlog, stream: CallStream) -> Feed {
     let (mut reader, writer) = stream.into_inner();
     // The window limits the channel.
     let (sender, frames) = mpsc::unbounded_channel();

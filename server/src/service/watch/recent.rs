@@ -15,7 +15,7 @@ const TAKEN_BYTES_MAX: usize = 64 << 10;
 
 /// The newest changes, and the watchers that follow them.
 #[derive(Clone, Default)]
-pub(super) struct Recent(Arc<Mutex<RecentChanges>>);
+pub(in crate::service) struct Recent(Arc<Mutex<RecentChanges>>);
 
 #[derive(Default)]
 struct RecentChanges {
@@ -41,16 +41,20 @@ struct RecentReader {
 }
 
 /// The place of one watcher. Dropping it ends the subscription.
-pub(super) struct Subscription {
+pub(in crate::service) struct Subscription {
     recent: Recent,
     number: u64,
     /// Notified when the watcher may have changes to take.
-    pub(super) wake: Arc<Notify>,
+    pub(in crate::service) wake: Arc<Notify>,
 }
 
 impl Recent {
     /// Adds a watcher. Also returns true if the caller must start the task that adds the changes.
-    pub(super) fn subscribe(&self, selection: Arc<Selection>, after: Revision) -> (Subscription, bool) {
+    pub(in crate::service) fn subscribe(
+        &self,
+        selection: Arc<Selection>,
+        after: Revision,
+    ) -> (Subscription, bool) {
         let mut recent = self.lock();
         recent.last_reader += 1;
         let number = recent.last_reader;
@@ -61,7 +65,7 @@ impl Recent {
     }
 
     /// Frees the changes if there is no watcher. Returns true then, and the task must end.
-    pub(super) fn close_if_unused(&self) -> bool {
+    pub(in crate::service) fn close_if_unused(&self) -> bool {
         let mut recent = self.lock();
         let is_unused = recent.readers.is_empty();
         if is_unused {
@@ -71,7 +75,7 @@ impl Recent {
     }
 
     /// Forgets all changes, begins again after a revision, and wakes all watchers.
-    pub(super) fn restart(&self, start: Option<(Lineage, Revision)>) {
+    pub(in crate::service) fn restart(&self, start: Option<(Lineage, Revision)>) {
         let mut recent = self.lock();
         recent.lineage = start.map(|(lineage, _)| lineage);
         recent.from = start.map_or(0, |(_, revision)| revision);
@@ -82,7 +86,7 @@ impl Recent {
     }
 
     /// Adds the next changes, and wakes the watchers of their keys.
-    pub(super) fn append(&self, EntryChanges { changes, reached }: EntryChanges) {
+    pub(in crate::service) fn append(&self, EntryChanges { changes, reached }: EntryChanges) {
         let keys: BTreeSet<(&str, &[u8])> =
             changes.iter().map(|change| (change.bucket.as_str(), change.key.as_bytes())).collect();
         let is_touched = |Selection { bucket, prefix }: &Selection| {
@@ -119,7 +123,10 @@ impl Subscription {
     ///
     /// # Errors
     /// The revision after which the watcher must read the disk.
-    pub(super) fn take(&self, lineage: Lineage) -> Result<(Vec<Arc<EntryChange>>, Revision), Revision> {
+    pub(in crate::service) fn take(
+        &self,
+        lineage: Lineage,
+    ) -> Result<(Vec<Arc<EntryChange>>, Revision), Revision> {
         let recent = &mut *self.recent.lock();
         let reader = recent.readers.get_mut(&self.number).expect("it stays until the subscription ends");
         if recent.lineage != Some(lineage) || reader.after < recent.from {
@@ -141,7 +148,7 @@ impl Subscription {
     }
 
     /// Notes that the watcher has read its changes up to a revision from the disk.
-    pub(super) fn advance(&self, reached: Revision) {
+    pub(in crate::service) fn advance(&self, reached: Revision) {
         if let Some(reader) = self.recent.lock().readers.get_mut(&self.number) {
             reader.after = reached;
         }
@@ -155,7 +162,7 @@ impl Drop for Subscription {
 }
 
 /// True if a change is of a selected key.
-pub(super) fn is_selected(selection: &Selection, change: &EntryChange) -> bool {
+pub(in crate::service) fn is_selected(selection: &Selection, change: &EntryChange) -> bool {
     change.bucket == selection.bucket && change.key.as_bytes().starts_with(&selection.prefix)
 }
 

@@ -4,9 +4,9 @@
 //! watchers of other keys. A follower that takes too few of the names, or for whose shards the log
 //! cannot be read, is dropped. Its watcher then reads the log itself.
 
-use super::request::ShardSet;
 use crate::node::handle::NodeHandle;
 use crate::node::published::{Published, ReplicaTable};
+use crate::service::request::ShardSet;
 use meridian_core::expiry::ClusterTime;
 use meridian_core::feed::{FeedPosition, Selection};
 use meridian_core::hlc::Hlc;
@@ -41,7 +41,7 @@ pub(super) struct LoggedChange {
 
 /// The reader of the end of the log.
 #[derive(Clone, Default)]
-pub(super) struct Tail(Arc<Mutex<Followers>>);
+pub(in crate::service) struct Tail(Arc<Mutex<Followers>>);
 
 #[derive(Default)]
 struct Followers {
