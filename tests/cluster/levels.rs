@@ -60,15 +60,21 @@ fn a_region_that_is_cut_off_answers_and_survives_a_lost_disk() {
     assert_eq!(put(near, "first"), "204 region_quorum");
     cluster.nodes[..3].iter().for_each(|node| assert_eq!(get(node), "first"));
 
+    // A node is ready after a second, even if it has reached no peer yet.
+    let restart = |node: &mut NodeProcess| {
+        node.restart().unwrap();
+        let is_first = |member: &Value| member["name"] == "n1" && member["state"] == "connected";
+        node.wait_status(|status| status["members"].as_array().unwrap().iter().any(is_first)).unwrap();
+    };
     // Only the first two nodes get the next write. One of them has restarted during the cut.
     cluster.nodes[2].kill().unwrap();
     cluster.nodes[1].kill().unwrap();
-    cluster.nodes[1].restart().unwrap();
+    restart(&mut cluster.nodes[1]);
     assert_eq!(get(&cluster.nodes[1]), "first");
     assert_eq!(put(&cluster.nodes[1], "second"), "204 region_quorum");
     cluster.nodes[1].kill().unwrap();
     fs::remove_dir_all(cluster.nodes[1].data()).unwrap();
-    cluster.nodes[2].restart().unwrap();
+    restart(&mut cluster.nodes[2]);
     assert_eq!(get(&cluster.nodes[2]), "second");
     let read =
         block_on(async { client(near).bucket("t").counter("n").increment(2).at_region_quorum().await });

@@ -16,8 +16,9 @@ use std::{env, fs, thread};
 
 /// The regions of the nodes.
 const REGIONS: [&str; 5] = ["eu", "eu", "us", "us", "ap"];
-/// Age of the keys that clients delete. A node may have sent a PUT to a node that was killed, and
-/// then to another one. The first one may bring the key back when it returns.
+/// Age of the keys that clients delete. By then their PUTs must have reached all holders. A node
+/// may have sent a PUT to a node that was killed, and then to another one. The first one may bring
+/// the key back when it returns.
 const DELETED_AFTER: Duration = Duration::from_secs(5);
 /// Number of times that a node leaves and returns. The variable `MERIDIAN_MOVES` sets another one.
 const ROUNDS: u64 = 2;
@@ -266,8 +267,8 @@ fn write(address: SocketAddr, name: usize, is_over: Arc<AtomicBool>) -> JoinHand
 }
 
 #[test]
-fn nothing_is_lost_while_shards_move_and_nodes_are_killed() {
-    let scratch = Scratch::new("placement-moves");
+fn timed_nothing_is_lost_while_shards_move_and_nodes_are_killed() {
+    let scratch = Scratch::alone("placement-moves");
     let mut cluster = start(&scratch);
     let rounds = env::var("MERIDIAN_MOVES").map_or(ROUNDS, |rounds| rounds.parse().unwrap());
     let mut rng = ChaCha8Rng::seed_from_u64(rounds);
