@@ -5,7 +5,7 @@
 //! it removed nothing. [`super::resurrected`] checks the other direction: surely removed members
 //! are gone.
 
-use super::{Violation, wrong};
+use super::violation::{Violation, wrong};
 use crate::history::{Asked, Case, Kind, Seen, Takers};
 use std::collections::HashMap;
 

@@ -3,7 +3,7 @@
 //! Clients add each member to two sets in one atomic batch, and never remove it. So a batch that
 //! reads both sets shows the same members in both.
 
-use super::Violation;
+use super::violation::Violation;
 use crate::history::{End, History, Ret, Seen};
 
 /// The checker's name.

@@ -1,6 +1,6 @@
 //! At the end, after the faults, all nodes read the same.
 
-use super::{Violation, wrong};
+use super::violation::{Violation, wrong};
 use crate::history::Case;
 
 /// The checker's name.

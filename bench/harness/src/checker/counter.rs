@@ -6,7 +6,7 @@
 //! a reset may have removed some, and never more than all requested ones.
 
 use super::taken::times;
-use super::{Violation, wrong};
+use super::violation::{Violation, wrong};
 use crate::history::{Asked, Case, Kind, Life, Seen, Takers};
 use std::collections::HashMap;
 

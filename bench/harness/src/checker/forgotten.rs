@@ -9,7 +9,7 @@ use super::adds::MemberTakers;
 use super::lost::is_certain;
 use super::siblings::ValueTakers;
 use super::taken::{items, times, written};
-use super::{Violation, wrong};
+use super::violation::{Violation, wrong};
 use crate::history::{Asked, Case, Entry, Kind, Life, Seen, Takers};
 use std::collections::{BTreeSet, HashMap};
 

@@ -9,7 +9,7 @@
 //! - At the end the pages of a complete listing have exactly the keys that reads find on the same
 //!   node.
 
-use super::Violation;
+use super::violation::Violation;
 use crate::history::case::life;
 use crate::history::{Asked, Case, End, History, Life, Listed, Listing, Op, Ret, Seen};
 use std::collections::{BTreeMap, BTreeSet, HashMap};

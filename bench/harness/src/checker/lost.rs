@@ -5,7 +5,7 @@
 //! [`super::register`] checks which of two puts to a register wins. Sets have [`super::adds`],
 //! multi-value registers [`super::siblings`], counters [`super::counter`].
 
-use super::{Violation, wrong};
+use super::violation::{Violation, wrong};
 use crate::history::{Asked, Case, Entry, Kind, Seen};
 use std::collections::HashMap;
 

@@ -30,24 +30,11 @@ pub mod register;
 pub mod resurrected;
 pub mod siblings;
 mod taken;
+mod violation;
 
-use crate::history::{Case, History, Subject};
-use std::fmt;
+use crate::history::{Case, History};
 
-/// A violated rule.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
-    /// The name of the checker.
-    pub checker: &'static str,
-    /// The violation.
-    pub what: String,
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.checker, self.what)
-    }
-}
+pub use violation::Violation;
 
 /// A checker. It gets a history, and the history of each subject.
 pub type Check = fn(&History, &[Case<'_>]) -> Result<(), Violation>;
@@ -83,10 +70,6 @@ pub fn check(history: &History) -> Result<(), Violation> {
 pub fn violations(history: &History) -> Vec<Violation> {
     let cases = history.cases();
     CHECKERS.iter().filter_map(|(_, check)| check(history, &cases).err()).collect()
-}
-
-fn wrong(checker: &'static str, subject: &Subject<'_>, what: impl fmt::Display) -> Violation {
-    Violation { checker, what: format!("{subject}: {what}") }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Every request ends in time: with the requested answer, with a refusal that it can have, or
 //! because its client gave up. At the end every request is answered.
 
-use super::Violation;
+use super::violation::Violation;
 use crate::history::{Asked, End, History, Op, Ret};
 
 /// The checker's name.

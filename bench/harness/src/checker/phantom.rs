@@ -1,6 +1,6 @@
 //! Every value that is read was written before.
 
-use super::{Violation, wrong};
+use super::violation::{Violation, wrong};
 use crate::history::{Asked, Case, Kind, Seen};
 use std::collections::HashMap;
 

@@ -6,7 +6,7 @@
 //! replaced between the two.
 
 use super::taken::{read_again, taken};
-use super::{Violation, wrong};
+use super::violation::{Violation, wrong};
 use crate::history::{Asked, Case, Kind};
 
 /// The checker's name.

@@ -6,7 +6,7 @@
 //! destroyed is excused.
 
 use super::taken::{items, read_again, taken, times, unique};
-use super::{Violation, wrong};
+use super::violation::{Violation, wrong};
 use crate::history::{Asked, Case, Kind, Life, Seen};
 use std::collections::{BTreeSet, HashMap, HashSet};
 

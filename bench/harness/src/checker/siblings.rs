@@ -5,7 +5,7 @@
 //! on a node that had it.
 
 use super::taken::{items, read_again, taken};
-use super::{Violation, wrong};
+use super::violation::{Violation, wrong};
 use crate::history::{Asked, Case, Entry, Kind, Over, Takers};
 use std::collections::HashMap;
 
