@@ -20,10 +20,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::SystemTime;
 
-/// Number of compiler runs for speed, and for size. Fewer runs take less time and more memory: with
-/// 7 in all, up to 2.5 GB each.
-const FAST_GROUPS: usize = 3;
-const SMALL_GROUPS: usize = 4;
+/// Number of compiler runs. Fewer runs take less time and more memory: with 7, up to 2.5 GB each.
+const GROUPS: usize = 7;
 /// Maximum number of compilers that run at a time.
 const JOBS_MAX: usize = 4;
 /// Sources that nothing in Meridian calls, by the beginning of their path, and the exceptions. The
@@ -44,30 +42,6 @@ const UNUSED: [&str; 13] = [
     "utilities/transactions/",
 ];
 const USED: [&str; 1] = ["utilities/transactions/snapshot_checker.cc"];
-/// Sources that do little or no work for a single row, by the beginning of their path. They are
-/// optimized for size, which keeps the binary below 25 MB.
-const RARELY_RUN: &str = "cache/clock_cache cache/compressed_ cache/secondary_ cache/tiered_ db/blob/ \
-    db/column_family db/compaction/compaction.cc db/compaction/compaction_job \
-    db/compaction/compaction_picker db/compaction/compaction_service \
-    db/compaction/sst_ db/convenience db/db_filesnapshot db/db_impl/compacted_ \
-    db/db_impl/db_impl_compaction_flush db/db_impl/db_impl_debug \
-    db/db_impl/db_impl_experimental db/db_impl/db_impl_files \
-    db/db_impl/db_impl_follower db/db_impl/db_impl_open db/db_impl/db_impl_readonly \
-    db/db_impl/db_impl_secondary db/db_info_dumper db/error_handler db/event_helpers \
-    db/external_ db/flush_job db/forward_iterator db/import_ db/internal_stats \
-    db/log_reader db/merge_ db/multi_scan db/periodic_ db/repair db/transaction_log \
-    db/version_builder db/version_edit db/wal_ db/wide/ db/write_stall \
-    env/composite_ env/env.cc env/env_chroot env/env_encryption env/env_posix \
-    env/file_system env/fs_on_demand env/fs_remap env/mock_env env/unique_id \
-    file/delete_scheduler file/file_util file/filename file/sst_file_manager \
-    logging/ memory/jemalloc_ memory/memory_allocator memtable/hash_ \
-    memtable/vectorrep memtable/wbwi_ monitoring/histogram monitoring/persistent_ \
-    monitoring/statistics options/ table/adaptive/ \
-    table/block_based/block_based_table_factory table/block_based/multi_scan \
-    table/cuckoo/ table/external_ table/meta_blocks table/plain/ table/sst_file_ \
-    table/table_factory table/table_properties trace_replay/ util/auto_tune_ \
-    util/io_dispatcher util/rate_limiter util/ribbon_ util/simple_mixed_ \
-    util/string_util util/threadpool_ utilities/";
 /// Free memory for each compiler, in KB. With less, fewer of them run.
 const JOB_MEMORY_KB: usize = 3 << 20;
 
@@ -122,6 +96,7 @@ fn compiler(sources: &Path) -> Result<cc::Build> {
     build
         .cpp(true)
         .std("c++20")
+        .opt_level(2)
         .debug(false)
         .warnings(false)
         .cargo_metadata(false)
@@ -187,9 +162,9 @@ fn compile(sources: &Path, compiler: &cc::Build) -> Result<PathBuf> {
     let next = AtomicUsize::new(0);
     let run = || -> Result<Vec<PathBuf>> {
         let mut objects = Vec::new();
-        while let Some((group, level)) = groups.get(next.fetch_add(1, Ordering::Relaxed)) {
+        while let Some(group) = groups.get(next.fetch_add(1, Ordering::Relaxed)) {
             report(&format!("{}/{}", next.load(Ordering::Relaxed).min(groups.len()), groups.len()));
-            objects.extend(compiler.clone().opt_level_str(level).file(group).try_compile_intermediates()?);
+            objects.extend(compiler.clone().file(group).try_compile_intermediates()?);
         }
         Ok(objects)
     };
@@ -220,9 +195,8 @@ fn jobs_in_memory() -> usize {
     kilobytes.map_or(JOBS_MAX, |kilobytes| kilobytes / JOB_MEMORY_KB)
 }
 
-/// Writes files that include the sources, about the same number each. Returns them with their
-/// levels of optimization.
-fn write_groups(sources: &Path, out: &Path) -> Result<Vec<(PathBuf, &'static str)>> {
+/// Writes files that include the sources, about the same number each.
+fn write_groups(sources: &Path, out: &Path) -> Result<Vec<PathBuf>> {
     let list = fs::read_to_string(sources.join("rocksdb_lib_sources.txt"))?;
     let mut files: Vec<PathBuf> = list
         .split_whitespace()
@@ -235,19 +209,12 @@ fn write_groups(sources: &Path, out: &Path) -> Result<Vec<(PathBuf, &'static str
     if env::var("CARGO_CFG_TARGET_OS")? == "linux" {
         files.push(env::current_dir()?.join("arc4random.cc"));
     }
-    let is_rarely_run = |file: &PathBuf| {
-        let name = file.strip_prefix(sources.join("rocksdb")).unwrap_or(file).to_string_lossy();
-        RARELY_RUN.split(' ').any(|beginning| name.starts_with(beginning))
-    };
-    let (small, fast): (Vec<_>, Vec<_>) = files.into_iter().partition(is_rarely_run);
-    let fast = fast.chunks(fast.len().div_ceil(FAST_GROUPS)).map(|files| (files, "2"));
-    let small = small.chunks(small.len().div_ceil(SMALL_GROUPS)).map(|files| (files, "s"));
     let mut groups = Vec::new();
-    for (number, (files, level)) in fast.chain(small).enumerate() {
+    for (number, files) in files.chunks(files.len().div_ceil(GROUPS)).enumerate() {
         let group = out.join(format!("group{number}.cc"));
         let includes = files.iter().map(|file| format!("#include \"{}\"\n", file.display()));
         fs::write(&group, includes.collect::<String>())?;
-        groups.push((group, level));
+        groups.push(group);
     }
     Ok(groups)
 }
