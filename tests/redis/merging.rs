@@ -5,7 +5,7 @@ use meridian_harness::Scratch;
 use meridian_harness::resp::{Connection, Frame, encode_line};
 
 /// The commands before a cut, on one side of it, later on the other side, and after it on both.
-const CASES: [[&str; 4]; 23] = [
+const CASES: [[&str; 4]; 26] = [
     // SET replaces any type and the TTL, and the last one wins.
     [
         "HSET s f 1; EXPIRE s 1000",
@@ -40,6 +40,10 @@ const CASES: [[&str; 4]; 23] = [
     // A string hides a hash, and a hash hides a set.
     ["", "SET sh x", "HSET sh f 1", r#"TYPE sh -> string; GET sh -> "x"; HGET sh f -> -WRONGTYPE…"#],
     ["", "HSET hs f 1", "SADD hs m", r#"TYPE hs -> hash; HGET hs f -> "1"; SCARD hs -> -WRONGTYPE…"#],
+    // So does what a DEL had not seen.
+    ["INCR ds", "DEL ds; SADD ds m", "INCRBY ds 5", r#"GET ds -> "5"; SCARD ds -> -WRONGTYPE…"#],
+    ["INCR dh", "DEL dh; HSET dh f 1", "INCRBY dh 5", r#"GET dh -> "5"; HLEN dh -> -WRONGTYPE…"#],
+    ["HSET df f 1", "DEL df; SADD df m", "HSET df g 2", r#"HGETALL df -> ["g", "2"]; TYPE df -> hash"#],
     // EXPIRE writes only a time. The latest time wins, PERSIST over all, and DEL over EXPIRE.
     ["SET v old", "SET v new", "EXPIRE v 1000 -> 1", r#"GET v -> "new""#],
     ["SADD e m", "EXPIREAT e 4100000000", "EXPIREAT e 4000000000", "EXPIRETIME e -> 4100000000"],

@@ -409,10 +409,15 @@ impl Parts {
 
 /// Finds out which kinds of rows a key or field has besides its head.
 pub(crate) fn parts(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<Parts, StorageError> {
+    more_parts(disk, key_ref, Parts::default())
+}
+
+/// Like [`parts`], but does not look for the kinds that are `known`.
+pub(crate) fn more_parts(disk: &dyn Read, key_ref: KeyRef<'_>, known: Parts) -> Result<Parts, StorageError> {
     let mut parts = Parts {
-        slots: any_row(disk, &key_ref.slots())?,
-        members: any_row(disk, &key_ref.members())?,
-        fields: false,
+        slots: known.slots || any_row(disk, &key_ref.slots())?,
+        members: known.members || any_row(disk, &key_ref.members())?,
+        fields: known.fields,
     };
     for kind in keys::FIELD_KINDS {
         parts.fields = parts.fields || any_row(disk, &key_ref.fields(kind))?;

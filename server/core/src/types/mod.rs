@@ -365,7 +365,8 @@ impl<'a> View<'a> {
     ///
     /// The types are those of the head. A key may have content but no head: after a DELETE with a
     /// concurrent add or increment. Such a key has a placeholder in place of its head, or only
-    /// expiry times, so the content is searched only then.
+    /// expiry times, so the content is searched only then. A plain map or set is searched always:
+    /// its head may be newer than that DELETE, and must not hide the content of another type.
     pub(crate) fn types(self, head: &Cell<Sibling>) -> Result<Vec<Type>, StorageError> {
         let mut types: Vec<Type> = head.heads().map(|(_, head)| head.key_type()).collect();
         if types.is_empty()
@@ -373,6 +374,16 @@ impl<'a> View<'a> {
                 || rows::head_row(self.disk, self.origins, self.key_ref)? == HeadRow::Placeholder)
         {
             types.extend(content_types(rows::parts(self.disk, self.key_ref)?));
+        } else if self.is_plain
+            && !types.is_empty()
+            && types.iter().all(|is| matches!(is, Type::Map | Type::Set))
+        {
+            let [fields, members] = [Type::Map, Type::Set].map(|is| types.contains(&is));
+            match rows::more_parts(self.disk, self.key_ref, Parts { slots: false, members, fields }) {
+                // As in a listing, content that hides too many rows was removed.
+                Err(StorageError::NotPurged) => {}
+                parts => types.extend(content_types(parts?)),
+            }
         }
         types.sort_unstable();
         types.dedup();
