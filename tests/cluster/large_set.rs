@@ -1,6 +1,6 @@
 //! Large sets on a real node. Adding to a set with a million members takes as long as adding to a
-//! small one, and deleting a large set does not delay other clients. `cargo test --release --test
-//! large_set -- --nocapture` prints the figures.
+//! small one, and deleting a large set does not delay other clients. `make test ONLY=large_set`
+//! prints the figures.
 
 use meridian_harness::conditions::{Size, enlarge};
 use meridian_harness::http::Client;
@@ -38,7 +38,7 @@ const OTHERS: usize = 4;
 const INTERVAL: Duration = Duration::from_millis(4);
 
 #[test]
-fn timed_large_sets_are_as_fast_as_small_ones_and_do_not_delay_other_clients() {
+fn timed_quiet_large_sets_are_as_fast_as_small_ones_and_do_not_delay_other_clients() {
     let scratch = Scratch::alone("large-set");
     let node = NodeProcess::start(scratch.path(), &[]).expect("a node");
     let address = node.address();

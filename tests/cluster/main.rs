@@ -1,8 +1,9 @@
 //! Processes of the binary that ships, while they are cut off, killed, damaged and replaced.
 
-mod containers;
 mod backup;
+mod chaos;
 mod conditions;
+mod containers;
 mod contents;
 mod crash;
 mod custom_types;

@@ -1,9 +1,7 @@
-//! The tests that take minutes. They are one program, so that they run side by side: the chaos
-//! benchmark leaves half of the processor idle, and the simulator and the model, which measure no
-//! time, use it.
+//! The simulator and the model. They measure no time, so they run at the lowest priority.
 
-mod chaos;
 mod model;
+mod planted;
 mod simulation;
 
 // Replaces `malloc`, as in the server: the simulator runs faster.

@@ -3,6 +3,7 @@
 //!
 //! For longer runs: `make model SEEDS=0..1000000`.
 
+use crate::planted;
 use meridian_tests::faults::FAULTS;
 use meridian_tests::schedule::{self, run_many};
 use meridian_tests::seeds::cores;
@@ -39,10 +40,9 @@ fn twenty_thousand_schedules_agree_with_the_model() {
 
 #[test]
 fn every_planted_bug_is_caught() {
-    for (name, fault) in FAULTS.into_iter().filter(|(_, fault)| fault.is_for_schedules()) {
-        let caught = (0..SCHEDULES_PER_BUG).find_map(|seed| schedule::run(seed, Some(fault), false).err());
-        let failure = caught.unwrap_or_else(|| panic!("{name}: not caught by {SCHEDULES_PER_BUG} schedules"));
-        println!("{name}: caught by seed {}, step {}", failure.seed, failure.step);
+    for (_, fault) in FAULTS.into_iter().filter(|(_, fault)| fault.is_for_schedules()) {
+        let fails = |seed| schedule::run(seed, Some(fault), false).is_err();
+        planted::find("model", fault, SCHEDULES_PER_BUG, fails);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Simulated clusters: more than two cluster-hours without a violation, and planted bugs that must
 //! be noticed.
 
+use crate::planted;
 use meridian_core::cell::Type;
 use meridian_core::planted::Bug;
 use meridian_tests::checker;
@@ -69,20 +70,21 @@ const EXCUSED_ONE_IN: [u64; Cause::ALL.len()] = [5, 100, 1_000];
 /// Number of seeds within which each bug must be noticed.
 const SEEDS_MAX: u64 = 300;
 
+/// Requires a run that fails with the bug, and only because of it.
+fn assert_noticed(bug: Fault, sound: &Options) {
+    let options = Options { bug: Some(bug), ..sound.clone() };
+    let seed = planted::find("simulator", bug, SEEDS_MAX, |seed| sim::run(seed, &options).is_err());
+    if let Err(failure) = sim::run(seed, sound) {
+        panic!("fails without {bug} too: {failure}");
+    }
+}
+
 #[test]
 fn planted_bugs_are_noticed() {
-    for (name, bug) in FAULTS.into_iter().filter(|(_, bug)| bug.is_for_simulator() && !bug.is_strong()) {
+    for (_, bug) in FAULTS.into_iter().filter(|(_, bug)| bug.is_for_simulator() && !bug.is_strong()) {
         // Few runs have the moment in which a missing copy shows.
         let hours = if bug == Fault::Engine(Bug::FilledTooEarly) { 0.03 } else { 0.01 };
-        let options = Options { hours, bug: Some(bug), redis: bug.is_redis(), ..Options::default() };
-        let (_, failures) = run_all(SEEDS_MAX, &options);
-        let first = failures.iter().map(|failure| failure.seed).min();
-        println!("{name:26} noticed with seed {first:?}");
-        let first = first.unwrap_or_else(|| panic!("{name} is not noticed with {SEEDS_MAX} seeds"));
-        // The run must fail because of the bug.
-        if let Err(failure) = sim::run(first, &Options { bug: None, ..options }) {
-            panic!("fails without {name} too: {failure}");
-        }
+        assert_noticed(bug, &Options { hours, redis: bug.is_redis(), ..Options::default() });
     }
 }
 
@@ -132,13 +134,7 @@ fn planted_bugs_of_the_strong_store_are_noticed() {
         let without =
             FaultKind::ALL.iter().map(|(_, kind)| *kind).filter(|kind| !kinds.contains(kind)).collect();
         let sound = Options { hours: 0.012, nodes_max: 3, strong: true, without, ..Options::default() };
-        let options = Options { bug: Some(Fault::Engine(bug)), ..sound.clone() };
-        let found = (0..SEEDS_MAX).find_map(|seed| sim::run(seed, &options).err());
-        let found = found.unwrap_or_else(|| panic!("{bug:?} is not noticed with {SEEDS_MAX} seeds"));
-        println!("{bug:?} noticed with seed {}: {:.100}", found.seed, found.what);
-        if let Err(failure) = sim::run(found.seed, &sound) {
-            panic!("fails without {bug:?} too: {failure}");
-        }
+        assert_noticed(Fault::Engine(bug), &sound);
     }
 }
 
@@ -174,21 +170,16 @@ const NOTICED_IN_HISTORY: [(Fault, &str); 3] = [
     (Fault::Engine(Bug::RangeKillByReceiver), "adds"),
     (Fault::SyncSkipped, "listing"),
 ];
-/// Number of seeds within which each bug must be noticed.
-const SEEDS_MAX_BY_HISTORY: u64 = SEEDS_MAX;
 
 #[test]
 fn checkers_notice_bugs_in_the_history_alone() {
     for (bug, by) in NOTICED_IN_HISTORY {
         // Only the checkers look for violations.
         let options = Options { hours: 0.01, bug: Some(bug), only_history: true, ..Options::default() };
-        let is_caught = |seed: &u64| {
-            let (_, saw) = sim::run_with_history(*seed, &options);
+        let seed = planted::find(by, bug, SEEDS_MAX, |seed| {
+            let (_, saw) = sim::run_with_history(seed, &options);
             checker::violations(&saw).iter().any(|violation| violation.checker == by)
-        };
-        let seed = (0..SEEDS_MAX_BY_HISTORY).find(is_caught);
-        println!("{bug:26} noticed by {by}, seed {seed:?}");
-        let seed = seed.unwrap_or_else(|| panic!("{bug} is not noticed by {by}"));
+        });
         // The violation must come from the bug.
         let (_, saw) = sim::run_with_history(seed, &Options { bug: None, ..options });
         assert_eq!(checker::violations(&saw), [], "without {bug} too");

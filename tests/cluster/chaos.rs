@@ -61,8 +61,8 @@ const IN_THE_TABLE: [ChaosFault; 5] =
     [ChaosFault::NodeCutOff, ChaosFault::Narrow, ChaosFault::Expiry, ChaosFault::Join, ChaosFault::Removal];
 
 #[test]
-fn faults_lose_nothing_and_each_level_keeps_its_promise() {
-    let scratch = Scratch::new("chaos");
+fn timed_faults_lose_nothing_and_each_level_keeps_its_promise() {
+    let scratch = Scratch::alone("chaos");
     let faults = ChaosFault::value_variants().iter().copied();
     let faults: Vec<ChaosFault> = faults.filter(|fault| !IN_THE_TABLE.contains(fault)).collect();
     let names: Vec<String> = faults.iter().map(ToString::to_string).collect();
