@@ -47,7 +47,7 @@ PARTS ?= git packages crates
 .PHONY: help build test model mutants fix demo dev dist sim chaos fuzz bench
 
 help: ## lists the targets
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /  make \1\t/' | expand -t 20
+	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## /  make \1\t/' | expand -t 20
 
 build: .setup ## builds the binary: target/release/meridian
 	cargo build --release --package meridian --bin meridian
@@ -56,8 +56,26 @@ build: .setup ## builds the binary: target/release/meridian
 test: TEST_BROWSER = chromium
 test: TEST_PROGRAMS = curl node openssl python3
 test: TEST_PACKAGES = python3-requests systemd
-test: .setup .nginx tools ## runs everything that CI runs: formatting, lints, docs and tests
+test: .setup .nginx tools ## runs what CI runs: lints, docs and tests; ONLY=text runs the tests with that in their names
 	@PATH="$(NGINX_PATH)" tests/run "$(abspath $(TARGET_DIRECTORY))"
+
+# The targets of `make test-all`. They run one after the other, because most need the whole machine.
+CHECKS ?= test upgrade-test semver redis-test redis-clients openapi-test backup-test s3-test \
+	expiry-test model mutants sim chaos fuzz install-test
+.PHONY: test-all
+test-all: ## runs `make test` and every longer check, and says which failed
+	@failed=(); report=; \
+	for check in $(CHECKS); do \
+		began=$$SECONDS; result=ok; \
+		$(MAKE) --no-print-directory $$check || { result=FAILED; failed+=($$check); }; \
+		report+=$$(printf '\n%5d s  %-6s  make %s' $$((SECONDS - began)) $$result $$check); \
+	done; \
+	echo "$$report"; \
+	(($${#failed[@]} == 0)) || { echo "Failed: $${failed[*]}" >&2; exit 1; }
+
+.PHONY: planted-seeds
+planted-seeds: ## stores a seed for each planted bug, so that `make test` need not search
+	WRITE_SEEDS=1 $(MAKE) --no-print-directory test ONLY=bug
 
 include tests/tools.mk
 
@@ -147,7 +165,7 @@ transfer: build ## measures import, export, backup and restore with KEYS keys; a
 # The tests of these targets are built as in `make test`.
 SUITE = cp -f "$(TARGET_DIRECTORY)/release/meridian" "$(TARGET_DIRECTORY)/meridian-tested"; \
 	export MERIDIAN_BIN="$(abspath $(TARGET_DIRECTORY))/meridian-tested"; \
-	cargo test --release --workspace --config tests/profile.toml --test
+	cargo test --release --workspace --features meridian/ceiling --config tests/profile.toml --test
 
 .PHONY: backup-test
 backup-test: export BACKUP_KEYS = $(KEYS)
@@ -190,7 +208,6 @@ REDIS ?= $(if $(APT_GET),$(PEERS_DIRECTORY)/usr/bin/redis-server)
 ETCD ?= $(if $(APT_GET),$(PEERS_DIRECTORY)/usr/bin/etcd)
 RUN_PEERS = mkdir -p "$(dir $(RESULT))"; \
 	cargo build --release --quiet --package meridian-bench; \
-	LD_LIBRARY_PATH="$$(echo "$(PEERS_DIRECTORY)"/usr/lib/*-linux-*)$${LD_LIBRARY_PATH:+:$$LD_LIBRARY_PATH}" \
 	$(TARGET_DIRECTORY)/release/meridian-bench peers --bin $(TARGET_DIRECTORY)/release/meridian \
 	$(if $(REDIS),--redis "$(REDIS)") \
 	--label "$$(git describe --always --dirty 2>/dev/null || echo unknown)" --json "$(RESULT)"

@@ -11,9 +11,9 @@ SEMVER_VERSION = 0.51.0
 SEMVER = $(TOOLS)/semver-$(SEMVER_VERSION)/bin/cargo-semver-checks
 
 .PHONY: upgrade-test semver
-upgrade-test: .setup $(PREVIOUS_BIN) ## upgrades a cluster of the previous release under load
-	MERIDIAN_PREVIOUS_BIN="$(abspath $(PREVIOUS_BIN))" \
-		cargo test --release --package meridian-suites --test upgrade -- --nocapture --test-threads 1
+upgrade-test: export MERIDIAN_PREVIOUS_BIN = $(abspath $(PREVIOUS_BIN))
+upgrade-test: $(PREVIOUS_BIN) build ## upgrades a cluster of the previous release under load
+	$(SUITE) upgrade -- --nocapture --test-threads 1
 
 # `minor` forbids every break, whatever the crates' version says.
 semver: $(SEMVER) $(PREVIOUS_DIRECTORY)/Cargo.toml ## checks that the SDK breaks no program of the previous release

@@ -1,0 +1,174 @@
+"""Runs the tests of compiled test programs side by side, each in a process of its own.
+
+    pool.py DIRECTORY GROUP
+
+DIRECTORY holds cargo's JSON messages about the programs, in `programs.json`. The time of each test
+is written to `GROUP.times` there, and the next run starts the longest tests first.
+"""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from types import FrameType
+from typing import IO
+
+# The number of tests of each group that run at a time.
+JOBS = {"computing": 2, "waiting": int(os.environ.get("TEST_JOBS", "12")), "timed": 1, "quiet": 1}
+# Only the tests with this text in their names run. Their output is shown even if they pass.
+ONLY = os.environ.get("ONLY", "")
+# These programs neither wait nor read a clock, so they can run at the lowest priority.
+COMPUTING = {
+    "decoders",
+    "engine",
+    "long",
+    "meridian_core",
+    "meridian_tests",
+    "schedules",
+    "tidy",
+}
+# A test that takes longer hangs. It is killed, and fails.
+TEST_MAX_SECONDS = 1200
+
+
+@dataclass(frozen=True)
+class Test:
+    """One test function."""
+
+    program: str
+    name: str
+    executable: str
+    directory: Path
+
+    def __str__(self) -> str:
+        return f"{self.program}::{self.name}"
+
+    def group(self) -> str:
+        """Returns the group that runs this test."""
+        function = self.name.rpartition("::")[2]
+        if function.startswith("timed_"):
+            return "quiet" if function.startswith("timed_quiet_") else "timed"
+        return "computing" if self.program in COMPUTING else "waiting"
+
+
+@dataclass
+class Running:
+    """A test that has been started."""
+
+    test: Test
+    process: subprocess.Popen[bytes]
+    output: IO[bytes]
+    began: float
+
+
+def list_tests(messages: Path) -> list[Test]:
+    """Returns the tests of all programs that cargo has built."""
+    tests = []
+    for message in map(json.loads, messages.read_text().splitlines()):
+        if message["reason"] != "compiler-artifact" or not message["profile"]["test"]:
+            continue
+        executable = message["executable"]
+        directory = Path(message["manifest_path"]).parent
+        listed = subprocess.check_output([executable, "--list", "--format=terse"], text=True)
+        for line in listed.splitlines():
+            name = line.removesuffix(": test")
+            tests.append(Test(message["target"]["name"], name, executable, directory))
+    return tests
+
+
+def read_times(path: Path) -> dict[str, float]:
+    """Returns the seconds that each test took in the last run."""
+    lines = path.read_text().splitlines() if path.exists() else []
+    return {line.split()[-1]: float(line.split()[0]) for line in lines}
+
+
+def start(test: Test) -> Running:
+    """Starts a test in a process group of its own, which its child processes share."""
+    output = tempfile.TemporaryFile()  # noqa: SIM115 (`finish` closes it)
+    process = subprocess.Popen(
+        [test.executable, "--exact", test.name, "--nocapture"],
+        cwd=test.directory,
+        stdin=subprocess.DEVNULL,
+        stdout=output,
+        stderr=subprocess.STDOUT,
+        # A new session would get its own share of the processor, whatever its priority.
+        preexec_fn=os.setpgrp,
+    )
+    return Running(test, process, output, time.monotonic())
+
+
+def finish(running: Running, status: int) -> bool:
+    """Reports a test that has exited. Returns true if it has passed."""
+    running.process.returncode = os.waitstatus_to_exitcode(status)
+    with running.output:
+        running.output.seek(0)
+        output = running.output.read().decode(errors="replace")
+    if running.process.returncode == 0 and "test result: ok. 1 passed;" in output:
+        print(output if ONLY else "", end="", flush=True)
+        return True
+    print(f"---- {running.test} failed with exit code {running.process.returncode} ----\n{output}")
+    print(f"Run it again: make test ONLY={running.test}", flush=True)
+    return False
+
+
+def run(tests: list[Test], jobs: int) -> tuple[list[Test], list[str]]:
+    """Runs tests in order. Returns those that failed, and the times of all, the longest first."""
+    waiting = tests[::-1]
+    active: dict[int, Running] = {}
+    failed = []
+    times = []
+
+    def kill_overdue(_signal: int, _frame: FrameType | None) -> None:
+        for pid, running in active.items():
+            if time.monotonic() - running.began > TEST_MAX_SECONDS:
+                print(f"{running.test} has run for {TEST_MAX_SECONDS} s: killing it", flush=True)
+                os.killpg(pid, signal.SIGKILL)
+
+    signal.signal(signal.SIGALRM, kill_overdue)
+    signal.setitimer(signal.ITIMER_REAL, 10, 10)
+    try:
+        while waiting or active:
+            while waiting and len(active) < jobs:
+                running = start(waiting.pop())
+                active[running.process.pid] = running
+            pid, status, usage = os.wait4(-1, 0)
+            running = active.pop(pid)
+            seconds = time.monotonic() - running.began
+            times.append((seconds, usage.ru_utime + usage.ru_stime, str(running.test)))
+            if not finish(running, status):
+                failed.append(running.test)
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        for pid in active:
+            os.killpg(pid, signal.SIGKILL)
+    lines = [f"{wall:7.2f} s {cpu:7.2f} s CPU  {name}" for wall, cpu, name in sorted(times)[::-1]]
+    return failed, lines
+
+
+def main() -> int:
+    """Runs the tests of one group."""
+    directory, group = Path(sys.argv[1]), sys.argv[2]
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    tests = list_tests(directory / "programs.json")
+    tests = [test for test in tests if ONLY in str(test)]
+    if not tests:
+        sys.exit(f"no test has `{ONLY}` in its name")
+    tests = [test for test in tests if test.group() == group]
+    record = directory / f"{group}.times"
+    earlier = read_times(record)
+    tests.sort(key=lambda test: -earlier.get(str(test), float("inf")))
+    failed, times = run(tests, JOBS[group])
+    if not ONLY:
+        record.write_text("".join(f"{line}\n" for line in times))
+    print(*times[:5], *(f"FAILED {test}" for test in failed), sep="\n")
+    print(f"{group}: {len(tests) - len(failed)} passed, {len(failed)} failed")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
