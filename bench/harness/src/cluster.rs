@@ -163,20 +163,26 @@ impl Cluster {
         Cluster::build(directory).nodes(count).faults().options(options).start()
     }
 
-    /// Lets each prepared node join the other data nodes, and starts all at once. Waits until all
-    /// are ready and connected.
+    /// Lets each prepared node join the other data nodes, and starts them. Waits until all are
+    /// ready and connected.
+    ///
+    /// The oldest node founds the cluster and is its first voter. The others start once the first
+    /// one listens, so that it is the oldest on a busy machine too.
     ///
     /// # Errors
     /// If a node does not become ready.
     pub fn start_nodes(&mut self) -> Result<()> {
         let data_nodes = self.nodes.iter().filter(|node| !node.is_gateway());
         let addresses: Vec<SocketAddr> = data_nodes.map(NodeProcess::advertised).collect();
-        for node in &mut self.nodes {
+        for (at, node) in self.nodes.iter_mut().enumerate() {
             let own = node.advertised();
             for other in addresses.iter().filter(|other| **other != own) {
                 node.add_option("--join", &other.to_string());
             }
             node.spawn()?;
+            if at == 0 {
+                node.wait_listening()?;
+            }
         }
         self.nodes.iter_mut().try_for_each(NodeProcess::wait_ready)?;
         self.wait_converged().map(drop)

@@ -182,8 +182,17 @@ impl NodeProcess {
     /// # Errors
     /// If the node does not become ready. It is stopped then, and the error contains its log.
     pub fn wait_ready(&mut self) -> Result<()> {
+        self.wait_ok("/readyz")
+    }
+
+    /// Waits until the node answers, ready or not.
+    pub(crate) fn wait_listening(&mut self) -> Result<()> {
+        self.wait_ok("/healthz")
+    }
+
+    fn wait_ok(&mut self, target: &str) -> Result<()> {
         let mut process = self.take_process()?;
-        process.wait_ready(|| self.get("/readyz").is_ok_and(|answer| answer.status == 200))?;
+        process.wait_ready(|| self.get(target).is_ok_and(|answer| answer.status == 200))?;
         self.process = Some(process);
         Ok(())
     }
