@@ -8,13 +8,13 @@ use meridian_tests::faults::FAULTS;
 use meridian_tests::schedule::{self, run_many};
 use meridian_tests::seeds::cores;
 
-/// Number of schedules in CI.
-const SCHEDULES: u64 = 20_000;
+/// Number of schedules in CI. `make model` runs these and 195,000 more.
+const SCHEDULES: u64 = 5_000;
 /// Number of schedules within which each planted bug must be noticed.
 const SCHEDULES_PER_BUG: u64 = 3_000;
 
 #[test]
-fn twenty_thousand_schedules_agree_with_the_model() {
+fn five_thousand_schedules_agree_with_the_model() {
     let (tally, failures) = run_many(0..SCHEDULES, cores(), None, &|| ());
     println!("{tally}");
     if let Some(first) = failures.first() {
@@ -22,18 +22,18 @@ fn twenty_thousand_schedules_agree_with_the_model() {
     }
     assert_eq!(tally.schedules, SCHEDULES);
     let did_something = [
-        (tally.events, 500_000),
-        (tally.messages, 1_000_000),
-        (tally.crashes, 20_000),
-        (tally.rollbacks, 8_000),
-        (tally.quarantines, 1_000),
-        (tally.rebuilds, 1_000),
-        (tally.installing, 40_000),
-        (tally.repairs, 20_000),
-        (tally.aborts, 5_000),
-        (tally.cut, 400_000),
-        (tally.contexts, 200_000),
-        (tally.refusals, 200_000),
+        (tally.events, 125_000),
+        (tally.messages, 250_000),
+        (tally.crashes, 5_000),
+        (tally.rollbacks, 2_000),
+        (tally.quarantines, 250),
+        (tally.rebuilds, 250),
+        (tally.installing, 10_000),
+        (tally.repairs, 5_000),
+        (tally.aborts, 1_250),
+        (tally.cut, 100_000),
+        (tally.contexts, 50_000),
+        (tally.refusals, 50_000),
     ];
     assert!(did_something.iter().all(|(found, at_least)| found >= at_least), "{tally}");
 }
