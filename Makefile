@@ -126,8 +126,13 @@ dev: build ## starts three nodes on this machine until Ctrl-C
 screenshot: TEST_BROWSER = chromium
 screenshot: TEST_PROGRAMS = node
 screenshot: build .node-tools ## takes the picture of the dashboard for the README, in a minute
-	node tests/cluster/dashboard/screenshot.mjs "$(TARGET_DIRECTORY)/release/meridian" \
-		"$$(command -v chromium chromium-browser google-chrome | sed -n 1p)" docs/dashboard.png
+	@directory=$$(mktemp -d); \
+	exec 3< <(XDG_DATA_HOME="$$directory" exec "$(TARGET_DIRECTORY)/release/meridian" dev --faults \
+		--http-base 21480 --data-dir "$$directory/dev"); \
+	trap 'kill $$!; cat <&3 >/dev/null; rm -r "$$directory"' EXIT; \
+	grep -qx ready <&3; \
+	node tests/cluster/dashboard/screenshot.mjs "$$(command -v chromium chromium-browser google-chrome | sed -n 1p)" \
+		"$$directory" http://127.0.0.1:21480/ docs/dashboard.png
 
 sim: .setup ## simulates clusters: the seeds of CI, or SIM_SEEDS=first..end
 	cargo run --release --quiet -p meridian-tests --bin meridian-sim -- run --seeds $(SIM_SEEDS)

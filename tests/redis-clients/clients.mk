@@ -1,16 +1,16 @@
 # `make redis-clients`. The libraries are installed below $(CLIENTS), as tests/tools.mk does it.
 
-# Topologies of tests/redis-clients/run.py, like `redis one-region`. Without it, all.
+# Topologies of tests/redis-clients/main.rs, like `real_redis one_region`. Without it, all.
 TOPOLOGIES ?=
 CLIENTS = $(TOOLS)/redis-clients
-# MERIDIAN_BIN=file names a ready binary.
-CLIENTS_BIN = $(abspath $(or $(MERIDIAN_BIN),$(TARGET_DIRECTORY)/release/meridian))
 
+# Node looks for packages beside the file that imports them.
 .PHONY: redis-clients .redis-libraries
-redis-clients: $(REDIS) .redis-libraries $(if $(MERIDIAN_BIN),,build) ## runs libraries for Redis from PyPI and npm on two nodes
-	LD_LIBRARY_PATH="$$(echo "$(PEERS_DIRECTORY)"/usr/lib/*-linux-*)$${LD_LIBRARY_PATH:+:$$LD_LIBRARY_PATH}" \
-		"$(CLIENTS)/python/bin/python" tests/redis-clients/run.py "$(CLIENTS_BIN)" \
-		"$(or $(abspath $(REDIS)),redis-server)" "$(CLIENTS)/node" $(TOPOLOGIES)
+redis-clients: export CLIENTS := $(CLIENTS)
+redis-clients: export REDIS := $(REDIS)
+redis-clients: $(REDIS) .redis-libraries build ## runs libraries for Redis from PyPI and npm on two nodes
+	cp tests/redis-clients/workloads.mjs "$(CLIENTS)/node/"
+	$(SUITE) redis_clients -- --nocapture --test-threads 1 $(TOPOLOGIES)
 
 .redis-libraries:
 	@cd tests/redis-clients; cat requirements.txt package.json package-lock.json | cmp -s - "$(CLIENTS)/installed" || { \

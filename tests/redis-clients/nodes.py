@@ -1,4 +1,4 @@
-"""The two nodes that run.py names, and the assertions that span them."""
+"""The two nodes that main.rs names, and the assertions that span them."""
 
 import os
 import time

@@ -1,4 +1,4 @@
-// The libraries from npm, with one server of the application at each of the nodes that run.py names.
+// The libraries from npm, with one server of the application at each of the nodes that main.rs names.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";

@@ -1,4 +1,4 @@
-// Uses the dashboard in a browser: drive.mjs BINARY BROWSER DIRECTORY PORT
+// Uses the dashboard in a browser: drive.mjs BROWSER DIRECTORY ADDRESS
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -6,11 +6,10 @@ import { readFileSync } from "node:fs";
 import { createServer, request } from "node:http";
 import { stage } from "./stage.mjs";
 
-const [binary, browser, directory, port] = process.argv.slice(2);
+const [browser, directory, address] = process.argv.slice(2);
 const HOSTILE = `<img src=x onerror="window.ran=1"></pre><script>window.ran=1</script>`;
-const env = { MERIDIAN_REQUIRE_TOKEN: "true", MERIDIAN_SHARDS: "8" };
 
-await stage({ binary, browser, directory, port, env }, async (scene) => {
+await stage({ browser, directory, address }, async (scene) => {
   const { page, nodes, call } = scene;
   const errors = [];
   const origins = new Set(nodes.map((node) => node.http));

@@ -2,17 +2,30 @@
 
 use anyhow::{Context as _, Result};
 use meridian_harness::browser;
-use meridian_harness::{NodeProcess, Program, Scratch, binary, ports};
+use meridian_harness::{NodeProcess, Program, Scratch, ports};
 
 #[test]
 fn the_dashboard_works_in_a_browser() -> Result<()> {
     let scratch = Scratch::new("dashboard");
+    let mut dev = Program::meridian()
+        .words(&format!("dev --faults --http-base {} --data-dir", ports::block()?))
+        .arg(scratch.path().join("dev"))
+        .env("XDG_DATA_HOME", scratch.path().join("home"))
+        .envs([("MERIDIAN_REQUIRE_TOKEN", "true"), ("MERIDIAN_SHARDS", "8")])
+        .with_children()
+        .start()?;
+    let mut address = None;
+    while let line = dev.line()?
+        && line != "ready"
+    {
+        address = address.or(line.strip_prefix("dashboard: ").map(str::to_owned));
+    }
+    let address = address.context("meridian dev has printed no address of the dashboard")?;
     Program::new("node")
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/dashboard/drive.mjs"))
-        .arg(binary())
         .arg(browser::command(scratch.path()).path())
         .arg(scratch.path())
-        .arg(ports::block()?.to_string())
+        .arg(address)
         .run()
         .map(drop)
 }
