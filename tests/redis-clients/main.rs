@@ -42,7 +42,7 @@ fn run_on_nodes(regions: [&str; 2], options: &[&str], lag_seconds: u64) -> Resul
     run_workloads([0, 1].map(|at| cluster.nodes[at].redis()), lag_seconds).with_context(logs)
 }
 
-/// Runs the workloads of both languages. `lag_seconds` is the time that a read may wait for a write.
+/// Runs the workloads of both languages. A read may wait `lag_seconds` for a write.
 fn run_workloads([first, second]: [SocketAddr; 2], lag_seconds: u64) -> Result<()> {
     let installed = std::env::var_os("CLIENTS").context("no libraries: use `make redis-clients`")?;
     let installed = PathBuf::from(installed);

@@ -179,7 +179,7 @@ async function worksBehindAProxyWithHostileNames({ page, address, tokens, origin
     });
     passed.end();
   });
-  await once(proxy.listen(Number(port) + 50, "127.0.0.1").unref(), "listening");
+  await once(proxy.listen(Number(new URL(address).port) + 50, "127.0.0.1").unref(), "listening");
   const origin = `http://127.0.0.1:${proxy.address().port}`;
   origins.add(origin);
   await page.goto(`${origin}/db/`);
