@@ -83,7 +83,8 @@ impl Schedule {
             thread::park_timeout(pause.clamp(CHECK_INTERVAL_MIN, GRACE));
         }
         let until = self.times.end + GRACE;
-        while self.due.available_permits() > 0
+        // A permit that was handed to a connection is lost if the semaphore closes before it runs.
+        while self.taken.load(Ordering::Relaxed) < total
             && Instant::now() < until
             && !self.stopped.load(Ordering::Relaxed)
         {
