@@ -46,11 +46,12 @@ pub struct Clients {
 /// Everything that the clients have asked and were answered.
 pub struct Ledger {
     began: Instant,
-    endpoints: Vec<Client>,
+    urls: Vec<String>,
     state: Mutex<State>,
 }
 
 struct State {
+    endpoints: Vec<Client>,
     workload: Workload<String>,
     rng: ChaCha8Rng,
     log: Log,
@@ -71,15 +72,14 @@ impl Clients {
     /// # Errors
     /// If the runtime cannot be started.
     pub fn start(urls: &[String], rate: u32, seed: u64) -> Result<Clients> {
-        let connect =
-            |url: &String| Client::builder().timeout(TIMEOUT).rounds_max(1).calls_max(10_000).connect([url]);
-        let endpoints = urls.iter().map(connect).collect::<Result<Vec<_>, _>>()?;
+        let endpoints = urls.iter().map(|url| connect(url)).collect::<Result<_>>()?;
         let state = State {
+            endpoints,
             workload: Workload::new(urls.len()),
             rng: ChaCha8Rng::seed_from_u64(seed),
             log: Log::default(),
         };
-        let ledger = Arc::new(Ledger { began: Instant::now(), endpoints, state: Mutex::new(state) });
+        let ledger = Arc::new(Ledger { began: Instant::now(), urls: urls.into(), state: Mutex::new(state) });
         let is_over = Arc::new(AtomicBool::new(false));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (shared, ends) = (ledger.clone(), is_over.clone());
@@ -103,10 +103,13 @@ impl Clients {
     }
 
     /// Records that a node has lost its disk now, or got an older one. What it has acknowledged a
-    /// moment ago may have been on this disk only.
+    /// moment ago may have been on this disk only. So its client begins a new session: the old one
+    /// may have seen such a write, and would be refused.
     pub fn record_replaced(&self, node: u32) {
         let now = self.now_us();
         let mut state = self.ledger.state();
+        let at = node as usize - 1;
+        state.endpoints[at] = connect(&self.ledger.urls[at]).expect("the URL was accepted before");
         let is_destroyed = |op: &&Op| {
             let acknowledged = op.ended.as_ref().map(|(at, _)| *at);
             op.node == node && acknowledged.is_some_and(|at| at + REPLICATION_US_MAX > now)
@@ -128,7 +131,7 @@ impl Clients {
         let since = recorded.map_or(0, |(at, _)| *at).max(now.saturating_sub(MOVING_US_MAX));
         let ends = ops.iter().filter_map(|op| Some((op.ended.as_ref()?.0, op.node)));
         facts.extend(ends.filter(|(at, _)| *at > since).map(|(at, node)| (at, Fact::Replaced { node })));
-        let nodes = 1..=self.ledger.endpoints.len() as u32;
+        let nodes = 1..=self.ledger.urls.len() as u32;
         facts.extend(nodes.map(|node| (now, Fact::Replaced { node })));
     }
 
@@ -143,9 +146,13 @@ impl Clients {
     }
 }
 
+fn connect(url: &str) -> Result<Client> {
+    Ok(Client::builder().timeout(TIMEOUT).rounds_max(1).calls_max(10_000).connect([url])?)
+}
+
 /// Sends the requests of all regions when they are due.
 async fn run(ledger: Arc<Ledger>, rate: u32, is_over: Arc<AtomicBool>) {
-    let regions = ledger.endpoints.len();
+    let regions = ledger.urls.len();
     let mut requests = JoinSet::new();
     let mut due = tokio::time::interval_at(ledger.began.into(), Duration::from_secs(1) / rate);
     for number in 0.. {
@@ -172,7 +179,7 @@ impl Ledger {
     }
 
     fn draw(&self, region: usize, number: u32, rate: u32) -> Drawn<String> {
-        let regions = self.endpoints.len();
+        let regions = self.urls.len();
         let after_ms = |ms: u32| (ms * rate).div_ceil(1000);
         match number % BEAT_EVERY {
             0 => beat(region, Asked::Put((number / BEAT_EVERY).to_string())),
@@ -188,7 +195,8 @@ impl Ledger {
     /// Sends a request to the node of a region, records it with its end, and returns the end.
     async fn send(self: Arc<Self>, region: usize, drawn: Drawn<String>, due: Instant) -> End {
         let index = self.record_start(region, &drawn, due);
-        let result = self.endpoints[region].send(http::request(BUCKET, &drawn)).await;
+        let client = self.state().endpoints[region].clone();
+        let result = client.send(http::request(BUCKET, &drawn)).await;
         let (end, context) = http::end(&drawn, result);
         let now = self.now_us();
         let mut state = self.state();
@@ -222,8 +230,8 @@ impl Ledger {
         let last: Vec<Drawn<String>> = self.state().workload.last_requests().collect();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
-            for region in 0..self.endpoints.len() {
-                let beats = (0..self.endpoints.len()).map(|other| beat(other, Asked::Read));
+            for region in 0..self.urls.len() {
+                let beats = (0..self.urls.len()).map(|other| beat(other, Asked::Read));
                 for first in last.iter().cloned().chain(beats) {
                     let mut next = Some(first);
                     while let Some(drawn) = next {
