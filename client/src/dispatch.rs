@@ -153,6 +153,10 @@ impl Dispatcher {
             for (_, failure) in &failures[before..] {
                 self.record_session(&sent, failure.session.as_deref());
             }
+            // No later call can succeed in a lost session, even if this one has no round left.
+            if tried.is_continue() && failures[before..].iter().any(has_lost_session) {
+                *self.session() = Session::default();
+            }
             match tried {
                 ControlFlow::Break(Some(answer)) => {
                     self.record_session(&sent, answer.header(header::SESSION));
@@ -322,6 +326,10 @@ impl Dispatcher {
     fn health(&self) -> MutexGuard<'_, Table> {
         self.0.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn has_lost_session((_, failure): &(usize, Failure)) -> bool {
+    matches!(failure.kind, Kind::Refused { code: Some(Code::SessionLost), .. })
 }
 
 /// True if a node does not have everything that the session has seen, or belongs to another

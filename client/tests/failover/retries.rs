@@ -52,6 +52,13 @@ async fn a_client_begins_a_new_session_in_another_cluster() {
         assert_eq!(count(&client).await.expect("the last attempt succeeds"), Some(7));
     }
     assert_eq!(node.requests().len(), 3);
+
+    let node = Node::start(&[NUMBER, refuses, NUMBER]).await;
+    let client = connect(impatient().rounds_max(1), &[&node]);
+    count(&client).await.expect("the session begins");
+    count(&client).await.expect_err("the only attempt is refused");
+    count(&client).await.expect("the next call succeeds");
+    assert_eq!(node.headers("meridian-session").len(), 1, "the lost session is not sent again");
 }
 
 #[tokio::test]
