@@ -107,10 +107,16 @@ fn two_clusters_of_different_versions_stay_apart_until_both_have_switched() {
     old.restart().unwrap();
     old.wait_for_log("different data formats");
     assert_eq!(old.get("/v1/kv/t/new").unwrap().status, 404);
+    // An empty node is accepted by both, and must not carry the switch from one to the other.
+    let mut both = Cluster::build(scratch.path()).prepare_node("both", &[]).unwrap();
+    [&*new, &*old].into_iter().for_each(|other| both.join(other));
+    both.restart().unwrap();
+    both.wait_for_log("different data formats");
     assert_eq!([&*old, &*new].map(format_file), ["2", "3"]);
     old.kill().unwrap();
     old.remove_option(HOLD);
     old.restart().unwrap();
+    cluster.nodes.push(both);
     cluster.wait_converged().unwrap();
     assert_eq!(cluster.request(0, "GET", "/v1/kv/t/new", "").unwrap().text(), "v");
     assert_eq!(cluster.request(1, "GET", "/v1/kv/t/old", "").unwrap().text(), "v");

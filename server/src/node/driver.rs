@@ -31,6 +31,7 @@ use crate::node::turn_cache::TurnCache;
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use meridian_core::id::{NodeId, OriginId, RequestId};
+use meridian_core::message::Message;
 use meridian_core::node::{Condition, Config, Input, Node, Now, Operation, Output, Request, Room, Wait};
 use meridian_core::path::Path;
 use meridian_core::replica::write::Write;
@@ -337,7 +338,9 @@ impl Driver {
                 }
                 QueueItem::Input(input, permits) => {
                     bytes += permits.memory.map_or(0, |memory| memory.num_permits());
-                    self.node.step(now, &disk, *input)?;
+                    if !self.is_of_other_version(&input) {
+                        self.node.step(now, &disk, *input)?;
+                    }
                 }
             }
             inputs += 1;
@@ -350,6 +353,12 @@ impl Driver {
                 Err(_) => return Ok(steps),
             }
         }
+    }
+
+    /// True if an input could join two clusters of which only one has made the version switch.
+    fn is_of_other_version(&self, input: &Input) -> bool {
+        let Input::Message { from, message: Message::Coordinator(_) } = input else { return false };
+        self.node.versions().is_apart(self.node.map(), *from)
     }
 
     /// Tells the node what has changed beside it, and lets it do what is due.

@@ -174,7 +174,11 @@ async fn read_frames(
         if message.is_repair() {
             shared.metrics.repair_bytes_received.increment(length as u64);
         }
+        // The peer may have switched with another cluster since the handshake.
+        let own = || shared.node.membership().version_notice();
+        let is_refused = matches!(message, Message::Version(notice) if own().refuses(notice));
         shared.node.send(Input::Message { from: peer, message }, Some(memory)).await;
+        ensure!(!is_refused, CloseReason::OtherVersion.text());
     }
     Ok(())
 }

@@ -111,6 +111,15 @@ impl Versions {
         map.flat_map(|map| self.concerned(map)).filter(|node| self.agreed_by(*node) < FORMAT).collect()
     }
 
+    /// True if this node and a peer are of two clusters, and only one has switched. The shell must
+    /// keep the peer's maps from this node: the clusters would become one, and the other would
+    /// switch although a member holds it back. It refuses such a connection, but a node may switch
+    /// while it is connected.
+    pub fn is_apart(&self, map: Option<&ClusterMap>, peer: NodeId) -> bool {
+        let own = self.notice(map);
+        self.notices.get(&peer).is_some_and(|theirs| own.refuses(*theirs) || theirs.refuses(own))
+    }
+
     /// Decides what a node that has just opened can decide alone.
     pub(crate) fn begin(&mut self, map: Option<&ClusterMap>) {
         match map {
