@@ -94,6 +94,24 @@ fn a_cluster_switches_when_no_node_holds_the_version() {
 }
 
 #[test]
+fn neither_the_restart_of_a_gateway_nor_a_removal_ends_a_hold_unannounced() {
+    let scratch = Scratch::new("versions-gateway");
+    let mut cluster = Cluster::build(scratch.path()).nodes(1).gateway("g").options(&[HOLD]).start().unwrap();
+    cluster.wait_healthy().unwrap();
+    let [node, gateway] = &mut cluster.nodes[..] else { unreachable!("there are two nodes") };
+    node.kill().unwrap();
+    node.remove_option(HOLD);
+    node.restart().unwrap();
+    node.wait_healthy().unwrap();
+    assert!(gateway.terminate().unwrap().success());
+    wait_for(node, "waits_for", &json!(["g"]));
+    assert!(gateway.log().contains("holds the version"), "{}", gateway.log());
+    let effect = node.command("members/g/remove").unwrap().text();
+    assert!(effect.contains("that switch cannot be undone"), "{effect}");
+    wait_for(node, "format", &json!(10));
+}
+
+#[test]
 fn two_clusters_of_different_versions_stay_apart_until_both_have_switched() {
     let scratch = Scratch::new("versions-two");
     let mut cluster = Cluster::build(scratch.path()).node("old", &[HOLD]).node("new", &[]).prepare().unwrap();

@@ -142,6 +142,7 @@ pub fn start(
         written,
         metrics,
         pull_bytes_max: config.pull_bytes_max,
+        holds_version: config.holds_version,
         next_tick_ms: 0,
         next_background_ms: 0,
         paused_until: Instant::now(),
@@ -217,6 +218,7 @@ struct Driver {
     metrics: Arc<Metrics>,
     /// Approximate bytes of the answer to a pull.
     pull_bytes_max: usize,
+    holds_version: bool,
     /// Time of the node's next tick.
     next_tick_ms: u64,
     /// Time of the next step of background work while inputs wait.
@@ -399,6 +401,11 @@ impl Driver {
             tracing::info!(
                 "switched to data format {format}: earlier releases refuse this directory from now on"
             );
+            if self.holds_version {
+                tracing::warn!(
+                    "--hold-version has no effect: the cluster had switched before this node joined"
+                );
+            }
         }
         if self.node.has_lost_disk() && !self.membership.readiness().has_lost_disk() {
             self.data_dir.mark(Mark::Replaced)?;

@@ -5,6 +5,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use meridian_core::coordinator::ClusterCommand;
 use meridian_core::id::NodeId;
+use meridian_core::version::FORMAT;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -20,6 +21,9 @@ pub(super) async fn leave(service: &Service) {
     let (membership, node) = (service.node.membership(), service.peers.own());
     if !service.state.is_gateway() || membership.is_removed(node) {
         return;
+    }
+    if membership.version_notice().format_max < FORMAT {
+        return tracing::info!("this gateway holds the version, so it stays a member for now");
     }
     let data_nodes = service.peers.data_nodes().into_iter();
     let mut handovers: FuturesUnordered<_> = data_nodes.map(|peer| handed_over(service, peer.id)).collect();

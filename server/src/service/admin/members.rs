@@ -58,8 +58,9 @@ impl Service {
                 let others = other_data_nodes(self, &map, node);
                 let returns = if map.placement.is_some() { ", then `meridian cluster commit`" } else { "" };
                 let note = map.store.map(|_| single_voter_note(&map, Some(node))).unwrap_or_default();
+                let switch = switch_note(self, node);
                 format!(
-                    "{name} leaves the cluster. These nodes hold the data then: {others}{note}. Undo: `meridian cluster add \
+                    "{name} leaves the cluster. These nodes hold the data then: {others}{note}{switch}. Undo: `meridian cluster add \
                  {name}`{returns}"
                 )
             }
@@ -205,6 +206,15 @@ pub(super) fn single_voter_note(map: &ClusterMap, leaving: Option<NodeId>) -> &'
     }
     ". With fewer than three data nodes there is one voter: a write of a strong key is on one disk, and all \
      strong requests fail while that node is down"
+}
+
+/// Returns a sentence to append to the effect of a removal if the version switch waits for the
+/// node.
+fn switch_note(service: &Service, leaving: NodeId) -> &'static str {
+    if !service.node.membership().switch_waits_for().contains(&leaving) {
+        return "";
+    }
+    ". The switch to the new data format no longer waits for it, and that switch cannot be undone"
 }
 
 /// Returns sentences to append to the effect of a recovery; `None` if it involves no strong keys.
