@@ -75,8 +75,19 @@ fn timed_faults_lose_nothing_and_each_level_keeps_its_promise() {
         binary: binary().into(),
         etcd: None,
     };
-    let (results, _) = run::run(scratch.path(), &options, |_, _| {}).expect("all phases can be played");
-    assert_eq!(results.verdict, Verdict::Pass, "{}: {:#?}", results.command, results.reasons);
+    let (results, histories) =
+        run::run(scratch.path(), &options, |_, _| {}).expect("all phases can be played");
+    let kept = concat!(env!("CARGO_TARGET_TMPDIR"), "/chaos-history.jsonl");
+    let mut lines = Vec::new();
+    histories.types.history.write(&mut lines).expect("a write in memory succeeds");
+    fs::write(kept, lines).expect("the directory exists");
+    assert_eq!(
+        results.verdict,
+        Verdict::Pass,
+        "{}: {:#?}. The history is in {kept}",
+        results.command,
+        results.reasons
+    );
     let absent = results.columns.iter().filter(|figures| figures.absent.is_some());
     assert_eq!(absent.map(|figures| figures.column).collect::<Vec<_>>(), [Column::Etcd]);
 }

@@ -25,17 +25,19 @@ pub fn check(case: &Case<'_>) -> Result<(), Violation> {
     check_shown(case)
 }
 
-/// Checks that a node does not show a value again after a read without it.
+/// Checks that a node does not show a value again after a read without it. Only a read that began
+/// after the value was shown proves that it has gone: answers may overtake each other.
 fn check_shown(case: &Case<'_>) -> Result<(), Violation> {
     // A register shows another of its siblings when the one is taken away that it showed.
     if case.subject.kind == Kind::Register {
         return Ok(());
     }
     let unique = unique(case);
-    let mut shown: HashMap<Life, HashSet<&str>> = HashMap::new();
+    // The end of the first read that has shown each value.
+    let mut shown: HashMap<Life, HashMap<&str, u64>> = HashMap::new();
     let mut gone: HashSet<(Life, &str)> = HashSet::new();
     let none = BTreeSet::new();
-    for (_, begins, place) in times(case) {
+    for (at, begins, place) in times(case) {
         let entry = &case.entries[place];
         let seen = match entry.seen() {
             Some((_, seen)) if *entry.asked == Asked::Read => seen,
@@ -59,13 +61,16 @@ fn check_shown(case: &Case<'_>) -> Result<(), Violation> {
             continue;
         }
         let shown = shown.entry(entry.life).or_default();
-        let went: Vec<&str> = shown.iter().filter(|item| !there.contains(**item)).copied().collect();
+        let earlier = shown.iter().filter(|(_, shown_at)| **shown_at <= entry.began);
+        let went: Vec<&str> = earlier.map(|(item, _)| *item).filter(|item| !there.contains(*item)).collect();
         for item in went {
             shown.remove(item);
             gone.insert((entry.life, item));
         }
         let new = there.iter().map(String::as_str).filter(|item| unique.contains(item));
-        shown.extend(new.filter(|item| !gone.contains(&(entry.life, *item))));
+        for item in new.filter(|item| !gone.contains(&(entry.life, *item))) {
+            shown.entry(item).or_insert(at);
+        }
     }
     Ok(())
 }
@@ -115,6 +120,9 @@ mod tests {
         assert_eq!(told(check, &gone(&[], 1)), Ok(()));
         assert_eq!(told(check, &gone(&["a"], 2)), Ok(()), "another node need not know that it is gone");
         is_bad(&gone(&["a"], 1));
+        let mut overtaken = gone(&["a"], 1);
+        overtaken.ops[2].began = overtaken.ops[0].began;
+        assert_eq!(told(check, &overtaken), Ok(()), "a slow read may be older than the add");
         let after = |began| {
             let mut history = story(vec![add("a"), remove("a", 1), reads(&["a"])], members(&[]));
             history.ops[2].began = began;
