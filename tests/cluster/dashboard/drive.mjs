@@ -36,7 +36,8 @@ await stage({ browser, directory, address }, async (scene) => {
     [plotsTheLoadAlone],
     [runsNoStoredValue, /Trusted|sandboxed|Content Security Policy/],
     [worksBehindAProxyWithHostileNames],
-    [namesKilledNodes, /net::ERR_(CONNECTION_|EMPTY_RESPONSE)/],
+    // The error depends on how far a request has got when its node is killed.
+    [namesKilledNodes, /^Failed to load resource: net::ERR_/],
   ]) {
     expected = failures;
     await step({ ...scene, tokens, origins }).catch(async (error) => {
