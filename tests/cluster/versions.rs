@@ -33,7 +33,7 @@ fn count(node: &NodeProcess, key: &str) -> [Json; 2] {
 #[test]
 fn a_new_cluster_is_switched_and_tells_similar_keys_apart() {
     let scratch = Scratch::new("versions-new");
-    let cluster = Cluster::start(scratch.path(), 2).unwrap();
+    let mut cluster = Cluster::start(scratch.path(), 2).unwrap();
     let time = key_time();
     let ends = [
         "7000-8000-000000005000",
@@ -45,6 +45,8 @@ fn a_new_cluster_is_switched_and_tells_similar_keys_apart() {
     for (key, expected) in keys.iter().zip(1..) {
         assert_eq!(count(&cluster.nodes[0], key), [expected; 2], "{key}");
     }
+    cluster.add("late", &[HOLD]).unwrap();
+    cluster.nodes[2].wait_for_log("--hold-version has no effect");
     cluster.wait_converged().unwrap();
     for node in &cluster.nodes {
         assert_eq!(format_file(node), "3");
