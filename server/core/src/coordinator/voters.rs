@@ -1,11 +1,13 @@
 //! The choice of the voters: one for one or two members, three from three on, and five from five
-//! on. They are in distinct regions, and then in distinct zones, as far as possible.
+//! on. They are in distinct regions, and then in distinct zones, as far as possible. There are only
+//! three if those survive the loss of any region, and five would not.
 //!
 //! A gateway votes only until a data node can take its place.
 
 use super::map::ClusterMap;
 use super::member::{ClusterMember, Role};
 use crate::id::NodeId;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// Returns the next change of the voters: a member, and whether it becomes a voter. Voters are
@@ -37,11 +39,37 @@ pub(super) fn next_change(
     surplus.min_by_key(|node| is_present(*node)).map(|node| (node, false))
 }
 
-fn wanted_count(map: &ClusterMap) -> usize {
-    match map.members.values().filter(|member| member.role == Role::Data).count() {
+/// Returns the number of voters that a map should have.
+pub(super) fn wanted_count(map: &ClusterMap) -> usize {
+    let regions = per_region(map.members.values().filter(|member| member.role == Role::Data));
+    let minorities: usize = regions.values().map(|count| 2.min(*count)).sum();
+    match regions.values().sum() {
         0..=2 => 1,
         3 | 4 => 3,
+        _ if regions.len() >= 3 && minorities < 5 => 3,
         _ => 5,
+    }
+}
+
+/// Counts members by their regions.
+fn per_region<'a>(members: impl Iterator<Item = &'a ClusterMember>) -> BTreeMap<&'a str, usize> {
+    let mut counts = BTreeMap::new();
+    members.for_each(|member| *counts.entry(member.site.region.as_str()).or_default() += 1);
+    counts
+}
+
+impl ClusterMap {
+    /// Returns a region that has a majority of the voters, if there are data nodes in others.
+    pub fn deciding_region(&self) -> Option<&str> {
+        let data_nodes = self.members.values().filter(|member| member.role == Role::Data);
+        let voters = per_region(self.members.values().filter(|member| member.is_voter));
+        let (region, count) = voters.into_iter().max_by_key(|(_, count)| *count)?;
+        (2 * count > self.voters().count() && per_region(data_nodes).len() > 1).then_some(region)
+    }
+
+    /// True if a majority of the voters runs.
+    pub fn can_decide(&self, runs: impl Fn(NodeId) -> bool) -> bool {
+        self.has_majority(|node, _| runs(node))
     }
 }
 

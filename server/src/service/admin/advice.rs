@@ -57,7 +57,7 @@ pub(super) fn describe(survey: &Survey, problem: &Problem) -> String {
     }
 }
 
-/// Returns the warnings about certificates that expire soon, and about full links.
+/// Returns the warnings: the things that an operator should know about a cluster that may be healthy.
 pub(super) fn warnings(survey: &Survey) -> Vec<String> {
     let warning = |member: &Member| {
         let left_s = survey.details.get(&node(member))?.certificate_left_s?;
@@ -70,7 +70,25 @@ pub(super) fn warnings(survey: &Survey) -> Vec<String> {
         is_soon.then(|| format!("a certificate of {} expires in {left}: renew it", member.name))
     };
     let links = survey.members.iter().flat_map(|member| full_links(survey, member));
-    survey.members.iter().filter_map(warning).chain(links).collect()
+    survey.members.iter().filter_map(warning).chain(links).chain(of_voters(survey)).collect()
+}
+
+/// Returns a warning if the strong keys depend on one node or on one region.
+fn of_voters(survey: &Survey) -> Option<String> {
+    survey.map.store?;
+    if let [(voter, _)] = survey.map.voters().collect::<Vec<_>>()[..] {
+        return Some(format!(
+            "{} is the only voter, so strong keys stop with it, and its disk may have the only copy of a \
+             write: run at least three data nodes",
+            survey.name(voter)
+        ));
+    }
+    survey.map.deciding_region().map(|region| {
+        format!(
+            "most voters are in the region {region}, so strong keys stop with it, and it may have the only \
+             copies of a write: run data nodes in at least three regions"
+        )
+    })
 }
 
 /// Returns a warning for each full link over which a member copies shards. That is no problem.

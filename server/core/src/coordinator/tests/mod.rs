@@ -320,6 +320,28 @@ fn voters_are_in_distinct_regions_and_are_replaced() {
 }
 
 #[test]
+fn no_region_gets_a_majority_of_the_voters_if_that_can_be_avoided() {
+    for (regions, voters, deciding) in [
+        (&[0, 0, 0, 1, 2][..], 3, None),
+        (&[0, 0, 0, 0, 0, 1, 2], 3, None),
+        (&[0, 0, 0, 1, 1, 2], 5, None),
+        (&[0, 0, 1, 2, 3], 5, None),
+        (&[0, 0, 0, 0, 1], 5, Some("r0")),
+        (&[0, 0, 1], 3, Some("r0")),
+        (&[0, 0, 0], 3, None),
+    ] {
+        let mut world = World::new(regions.len(), 1, Planted::default());
+        for (at, region) in regions.iter().enumerate() {
+            world.seats[at].region = *region;
+            world.restart(at, world.seats[at].storage.clone(), world.seats[at].disk);
+        }
+        world.calm(10_000);
+        let map = world.map(0);
+        assert_eq!((map.voters().count(), map.deciding_region()), (voters, deciding), "{regions:?}");
+    }
+}
+
+#[test]
 fn a_removed_node_stays_out_until_it_is_allowed() {
     let mut world = World::new(2, 2, Planted::default());
     world.calm(5_000);
