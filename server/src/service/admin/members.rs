@@ -48,6 +48,10 @@ impl Service {
             MemberAction::Add => ClusterCommand::Allow { node, if_epoch: map.epoch },
         };
         let has_effect = match map.after(&command) {
+            Ok(Some(next)) if action == MemberAction::Remove => {
+                check_removal(&Survey::take(self).await, name, &next)?;
+                true
+            }
             Ok(next) => next.is_some(),
             // The coordinator makes another member a voter first.
             Err(ClusterError::OnlyVoter) => true,
@@ -186,6 +190,19 @@ impl Service {
         caller.may(Right::Monitor)?;
         self.peers.cut_names().ok_or_else(without_faults)
     }
+}
+
+/// Refuses a removal after which the running voters are no majority. The leader would not propose it.
+fn check_removal(survey: &Survey, name: &str, next: &ClusterMap) -> Result<(), ServiceError> {
+    let runs = |node: NodeId| survey.details.contains_key(&node);
+    if next.can_decide(runs) || !survey.map.can_decide(runs) {
+        return Ok(());
+    }
+    let away = survey.names(&next.voters().map(|(node, _)| node).filter(|node| !runs(*node)).collect());
+    let detail = format!(
+        "cannot remove {name}: that would leave no majority of the voters running. First start or remove {away}"
+    );
+    Err(ServiceError::new(Code::MembersConflict, detail))
 }
 
 fn without_faults() -> ServiceError {
