@@ -213,6 +213,8 @@ fn the_samples_have_every_message() {
             StrongContent::Part(_) => 14,
             StrongContent::Calls(_) => 15,
             StrongContent::Verdicts { .. } => 16,
+            StrongContent::Heartbeat { .. } => 21,
+            StrongContent::Committed { .. } => 22,
         },
         Message::Version(_) => 10,
         Message::Relay { .. } => 17,
@@ -222,7 +224,7 @@ fn the_samples_have_every_message() {
             ChannelMessage::Applied { .. } => 20,
         },
     };
-    check_all(&samples::messages(), message, 21);
+    check_all(&samples::messages(), message, 23);
 }
 
 #[test]

@@ -24,7 +24,7 @@ use crate::id::{OriginId, ShardId};
 use crate::idempotency::KeyTimes;
 use crate::publication::ChannelMessage;
 use crate::repair::{RepairRequest, RepairResponse};
-use crate::strong::StrongMessage;
+use crate::strong::{StrongContent, StrongMessage};
 use crate::version::VersionNotice;
 use crate::version_vector::VersionVector;
 use alloc::boxed::Box;
@@ -195,6 +195,16 @@ impl Message {
             | Message::Version(_)
             | Message::Strong(_)
             | Message::Channel(_) => None,
+        }
+    }
+
+    /// True if the message is small, and must not wait behind data: heartbeats, votes and maps.
+    pub fn is_urgent(&self) -> bool {
+        match self {
+            Message::Coordinator(message) => !message.follows_rounds(),
+            Message::Strong(message) => matches!(message.content, StrongContent::Heartbeat { .. }),
+            Message::Version(_) => true,
+            _ => false,
         }
     }
 

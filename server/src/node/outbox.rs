@@ -25,11 +25,14 @@ pub struct Outbox {
     dropped: Counter,
 }
 
-/// A class of messages that keep their order. On a full link, each lane goes before the later ones.
+/// A class of messages that keep their order. On a full link, each lane goes before the later ones,
+/// except that rounds and polls share it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
-    /// Elections, cluster maps and rounds of strong keys.
+    /// Heartbeats, elections and cluster maps.
     Coordinator,
+    /// Calls and rounds of strong keys, and what must follow them.
+    Rounds,
     /// Regular polls, reports and pulls.
     Polls,
     /// New deltas, publications, and the polls of requests, which ask whether deltas have arrived.
@@ -58,12 +61,13 @@ struct Waiting {
 
 impl Lane {
     /// All lanes.
-    pub const ALL: [Lane; 4] = [Lane::Coordinator, Lane::Polls, Lane::Fresh, Lane::Bulk];
+    pub const ALL: [Lane; 5] = [Lane::Coordinator, Lane::Rounds, Lane::Polls, Lane::Fresh, Lane::Bulk];
 
     fn of(message: &Message) -> Lane {
         match message {
             Message::Strong(message) if message.is_bulk() => Lane::Bulk,
-            Message::Coordinator(_) | Message::Version(_) | Message::Strong(_) => Lane::Coordinator,
+            _ if message.is_urgent() => Lane::Coordinator,
+            Message::Coordinator(_) | Message::Version(_) | Message::Strong(_) => Lane::Rounds,
             Message::Fresh { .. } | Message::Relay { .. } | Message::Channel(_) => Lane::Fresh,
             Message::Poll { scope: PollScope::Shards(_), .. } => Lane::Fresh,
             Message::Poll { .. } | Message::Report(_) | Message::Pull { .. } => Lane::Polls,

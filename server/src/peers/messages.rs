@@ -56,7 +56,7 @@ pub(super) async fn write(
 ) -> anyhow::Result<()> {
     let queue = queues.of(lane);
     let mut messages = queue.take().await;
-    let compresses = terms.compresses && lane != Lane::Coordinator;
+    let compresses = terms.compresses && !matches!(lane, Lane::Coordinator | Lane::Rounds);
     let mut writer = MessageWriter::open(&connection, lane, compresses).await?;
     let mut dropped: Option<Instant> = None;
     loop {
@@ -91,7 +91,7 @@ pub(super) async fn write(
 fn priority(lane: Lane) -> i32 {
     match lane {
         Lane::Coordinator => 2,
-        Lane::Polls => 1,
+        Lane::Rounds | Lane::Polls => 1,
         Lane::Fresh => 0,
         Lane::Bulk => -1,
     }

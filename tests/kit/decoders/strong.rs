@@ -75,6 +75,8 @@ pub(super) fn messages() -> Vec<StrongMessage> {
     let rows = round().revisions.swap_remove(0);
     let mut contents = vec![
         StrongContent::Rounds(vec![Arc::new(round()), Arc::new(round())]),
+        StrongContent::Heartbeat { run: RUN, term: 300 },
+        StrongContent::Committed { term: 2, revision: 300 },
         StrongContent::Fetch { has: None, staged: None },
         StrongContent::Fetch { has: Some(3), staged: Some((300, b"\x01b\0k".to_vec())) },
         StrongContent::Part(CopyPart { revision: 300, after: vec![1], rows, is_last: true }),

@@ -9,9 +9,9 @@ pub(super) struct Network {
     nodes: usize,
     /// For each link, the number of partitions that cut it.
     cuts: Vec<u32>,
-    /// For each link, the arrival time of its last message. Without reordering, the next message
-    /// arrives later.
-    last_us: Vec<u64>,
+    /// For each link, the arrival times of its last ordinary and its last urgent message. Without
+    /// reordering, the next one of that kind arrives later.
+    last_us: Vec<[u64; 2]>,
     /// For each link, the time when it has sent its queued messages.
     busy_until_us: Vec<u64>,
     /// True after the last fault.
@@ -26,7 +26,7 @@ impl Network {
         Network {
             nodes,
             cuts: vec![0; links],
-            last_us: vec![0; links],
+            last_us: vec![[0; 2]; links],
             busy_until_us: vec![0; links],
             is_reliable: false,
             sent: 0,
@@ -35,13 +35,14 @@ impl Network {
     }
 
     /// Sends a message. Returns its arrival times: none if it is lost, two if it is duplicated.
+    /// An urgent message overtakes those that wait for the link.
     pub(super) fn send(
         &mut self,
         plan: &Plan,
         rng: &mut ChaCha8Rng,
         now_us: u64,
         link: (usize, usize),
-        bytes: usize,
+        (bytes, is_urgent): (usize, bool),
     ) -> Vec<u64> {
         let at = self.at(link);
         self.sent += 1;
@@ -50,12 +51,14 @@ impl Network {
             self.dropped += 1;
             return Vec::new();
         }
-        let begins = self.busy_until_us[at].max(now_us);
-        self.busy_until_us[at] = begins + bytes as u64 * 1_000_000 / plan.bytes_per_second;
-        let mut arrives = self.busy_until_us[at] + plan.delay_us + rng.random_range(0..=plan.jitter_us);
+        let sending_us = bytes as u64 * 1_000_000 / plan.bytes_per_second;
+        self.busy_until_us[at] = self.busy_until_us[at].max(now_us) + sending_us;
+        let sent_us = if is_urgent { now_us + sending_us } else { self.busy_until_us[at] };
+        let mut arrives = sent_us + plan.delay_us + rng.random_range(0..=plan.jitter_us);
         if self.is_reliable || !plan.has(FaultKind::Reordering) {
-            arrives = arrives.max(self.last_us[at] + 1);
-            self.last_us[at] = arrives;
+            let last_us = &mut self.last_us[at][usize::from(is_urgent)];
+            arrives = arrives.max(*last_us + 1);
+            *last_us = arrives;
         }
         let twice =
             plan.has(FaultKind::Duplication) && !self.is_reliable && rng.random_ratio(1, plan.duplication);

@@ -257,7 +257,8 @@ impl Simulation {
     fn send(&mut self, from: usize, to: usize, message: &Message) {
         let bytes = message.to_bytes();
         let Simulation { network, plan, rng, now_us, .. } = self;
-        let mut arrivals = network.send(plan, &mut rng.network, *now_us, (from, to), bytes.len());
+        let mut arrivals =
+            network.send(plan, &mut rng.network, *now_us, (from, to), (bytes.len(), message.is_urgent()));
         if let Some(first_us) = arrivals.first().copied() {
             arrivals.extend(self.draw_late_us(message).map(|us| first_us + us));
         }

@@ -25,7 +25,9 @@ impl Coordinator {
             waiting: BTreeMap::new(),
             absent_gateways: AbsentGateways::default(),
         });
-        self.propose_accepted(now_ms, true);
+        // The voters have a round that is committed already, or they fetch it.
+        let is_committed = self.copies.revision == self.rounds.revision;
+        self.propose_accepted(now_ms, !(is_committed && self.has_large_round()));
         self.advance(now_ms);
     }
 
@@ -47,21 +49,41 @@ impl Coordinator {
         let number = leadership.number;
         self.effects.is_changed |= self.durable.accepted_term != self.durable.term;
         self.durable.accepted_term = self.durable.term;
-        self.send_lead(now_ms);
+        self.send_proposal();
         number
     }
 
-    /// Tells all voters that this node leads. Those that have not accepted the map get it. A round
-    /// can be large, so a voter gets it again only if its answer shows that it lacks it.
-    fn send_lead(&mut self, now_ms: u64) {
+    /// Tells all voters that this node leads, and repeats the proposal for those that lack it.
+    ///
+    /// A proposal with a store waits behind the rounds that are on their way, and the heartbeat
+    /// does not. So a voter that answers the proposal without accepting it will not get its round
+    /// later: only then is the round sent again.
+    fn send_heartbeat(&mut self, now_ms: u64) {
         let Office::Leader(leadership) = &mut self.office else { return };
         leadership.sent_ms = now_ms;
+        for (node, voter) in self.durable.accepted.voters() {
+            let answer = leadership.answers.get_mut(&voter).expect("each voter has an answer");
+            // A voter fetches a committed round, and refuses one for which its copy is too old.
+            answer.lacks_round &= !leadership.is_committed && !self.copies.lagging.contains(&node);
+        }
+        if self.durable.accepted.store.is_some() {
+            self.send_to_voters(|_| BallotContent::Lead { map: None, proposal: None });
+        }
+        self.send_proposal();
+    }
+
+    /// Sends the proposal to the voters. Only those that lack its map or its round get them.
+    fn send_proposal(&mut self) {
+        let Office::Leader(leadership) = &mut self.office else { return };
         let map = &self.durable.accepted;
         let AcceptedRound { revision, round } = &self.rounds;
         let mut leads = Vec::new();
         for (node, voter) in map.voters().filter(|(_, voter)| *voter != self.durable.voter_id) {
             let answer = leadership.answers.get_mut(&voter).expect("each voter has an answer");
             let lacks_round = core::mem::take(&mut answer.lacks_round);
+            if map.store.is_some() && answer.has(leadership.number, map.epoch, *revision) {
+                continue;
+            }
             let proposal = map.store.map(|_| Proposal {
                 number: leadership.number,
                 epoch: map.epoch,
@@ -90,7 +112,7 @@ impl Coordinator {
             return self.advance(now_ms);
         }
         if now_ms >= leadership.sent_ms + self.config.heartbeat_ms {
-            self.send_lead(now_ms);
+            self.send_heartbeat(now_ms);
         }
         self.advance(now_ms);
     }
@@ -147,8 +169,9 @@ impl Coordinator {
         }
         let (own, map) = (self.durable.voter_id, &self.durable.accepted);
         let is_present = |answer: &VoterAnswer| {
-            let is_recent = answer.number == leadership.number || self.planted.has(Bug::OldAcceptCounts);
-            is_recent && (answer.epoch, answer.revision) == (map.epoch, self.rounds.revision)
+            let number =
+                if self.planted.has(Bug::OldAcceptCounts) { answer.number } else { leadership.number };
+            answer.has(number, map.epoch, self.rounds.revision)
         };
         let has = |voter| leadership.answers.get(&voter).is_some_and(is_present);
         if !map.has_majority(|_, voter| voter == own || has(voter)) && !self.planted.has(Bug::MinorityCommits)

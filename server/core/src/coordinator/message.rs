@@ -70,7 +70,7 @@ pub enum BallotContent {
     Lead {
         /// The leader's map, unless the receiver has accepted it.
         map: Option<Box<ClusterMap>>,
-        /// The leader's state of the strong store, if the cluster has one.
+        /// The leader's state of the strong store; `None` without one, and in a heartbeat.
         proposal: Option<Proposal>,
     },
     /// The answer to `Lead`.
@@ -91,7 +91,7 @@ pub struct Proposal {
     pub epoch: u64,
     /// The last revision of the store.
     pub revision: u64,
-    /// The round that leads to this revision. A heartbeat has it only for a voter that lacks it.
+    /// The round that leads to this revision. A repetition has it only for a voter that lacks it.
     pub round: Option<Arc<Round>>,
 }
 
@@ -107,6 +107,13 @@ pub struct MapStamp {
 }
 
 impl CoordinatorMessage {
+    /// True if the message is a proposal in a cluster with a store. It must follow the rounds that
+    /// were sent before it.
+    pub fn follows_rounds(&self) -> bool {
+        use BallotContent::Lead;
+        matches!(self, CoordinatorMessage::Ballot(Ballot { content: Lead { proposal: Some(_), .. }, .. }))
+    }
+
     /// Returns the approximate memory of the message beside its own size, in bytes.
     pub fn footprint(&self) -> usize {
         let (map, round) = match self {

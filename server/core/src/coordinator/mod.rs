@@ -115,6 +115,8 @@ pub(crate) struct Coordinator {
     committed: Option<Arc<Round>>,
     /// True once this run has come to a cluster that lists the node with another disk.
     has_lost_disk: bool,
+    /// True after the version switch: no peer runs the previous release.
+    is_switched: bool,
     office: Office,
     /// True once this gateway has asked to leave. It then asks for no admission.
     is_leaving: bool,
@@ -246,6 +248,7 @@ impl Coordinator {
             copies: CopyFacts::default(),
             committed: None,
             has_lost_disk: false,
+            is_switched: false,
             office: Office::Follower,
             is_leaving: false,
             leader: None,
@@ -269,6 +272,15 @@ impl Coordinator {
     /// True once this run has come to a cluster that lists the node with another disk.
     pub(crate) fn has_lost_disk(&self) -> bool {
         self.has_lost_disk
+    }
+
+    /// True after the version switch.
+    pub(crate) fn is_switched(&self) -> bool {
+        self.is_switched
+    }
+
+    pub(crate) fn set_switched(&mut self, is_switched: bool) {
+        self.is_switched = is_switched;
     }
 
     /// Returns the leader, if this voter has heard it.

@@ -33,7 +33,7 @@ pub(super) struct Leadership {
     pub(super) is_committed: bool,
     /// True if the last proposal has a round.
     pub(super) has_round: bool,
-    /// Time of the last message to all voters, in milliseconds.
+    /// Time of the last heartbeat, in milliseconds.
     pub(super) sent_ms: u64,
     /// The last command of each proposer.
     pub(super) waiting: BTreeMap<NodeId, ClusterCommand>,
@@ -54,4 +54,11 @@ pub(super) struct VoterAnswer {
     pub(super) lacks_round: bool,
     /// The time of the answer, in milliseconds. At first it is the time of the question.
     pub(super) at_ms: u64,
+}
+
+impl VoterAnswer {
+    /// True if the voter has accepted the proposal with this number, map and revision.
+    pub(super) fn has(&self, number: u64, epoch: u64, revision: u64) -> bool {
+        (self.number, self.epoch, self.revision) == (number, epoch, revision)
+    }
 }

@@ -18,6 +18,9 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+/// Size from which a round is not sent to a voter that may have no use for it, in bytes.
+const LARGE_ROUND_BYTES: usize = 64 << 10;
+
 /// The state of the store that a voter has accepted. It is one row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AcceptedRound {
@@ -42,6 +45,8 @@ pub(crate) struct CopyFacts {
     pub(crate) current: BTreeSet<NodeId>,
     /// The peers whose copies have revisions and do not count, as after damage.
     pub(crate) unusable: BTreeSet<NodeId>,
+    /// The peers whose copies are older than the own one, while the accepted round is large.
+    pub(crate) lagging: BTreeSet<NodeId>,
 }
 
 impl Coordinator {
@@ -57,6 +62,25 @@ impl Coordinator {
     /// Returns the round that this voter has accepted. It may not be committed.
     pub(crate) fn accepted_round(&self) -> Option<&Arc<Round>> {
         self.rounds.round.as_ref()
+    }
+
+    /// True if the accepted round takes a while on a narrow link.
+    pub(crate) fn has_large_round(&self) -> bool {
+        self.accepted_round().is_some_and(|round| round.footprint() >= LARGE_ROUND_BYTES)
+    }
+
+    /// Returns the round up to a revision, if this voter has it from the leader of a term.
+    pub(crate) fn round_of(&self, term: u64, revision: u64) -> Option<&Arc<Round>> {
+        self.accepted_round().filter(|round| self.durable.accepted_term == term && round.to() == revision)
+    }
+
+    /// True if this node leads, and a peer has accepted a round or was ready for it when it was
+    /// sent.
+    pub(crate) fn has_proposed_to(&self, peer: NodeId, round: &Round) -> bool {
+        let Office::Leader(leadership) = &self.office else { return false };
+        let voter = self.durable.accepted.members.get(&peer).map(|member| member.voter_id);
+        let answer = voter.and_then(|voter| leadership.answers.get(&voter));
+        answer.is_some_and(|answer| answer.epoch > 0 && answer.revision >= round.from)
     }
 
     /// Takes the round that this node has just committed as the leader. It must be applied to the

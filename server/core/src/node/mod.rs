@@ -290,7 +290,11 @@ impl Node {
     /// Does everything that is due.
     fn tick(&mut self, step: Step<'_>) -> Result<(), StorageError> {
         let now = step.now;
-        self.decide_with(step, |coordinator| coordinator.tick(now.mono_ms))?;
+        let is_switched = self.versions.own().is_switched();
+        self.decide_with(step, |coordinator| {
+            coordinator.set_switched(is_switched);
+            coordinator.tick(now.mono_ms);
+        })?;
         self.tell_strong(step, |strong, _| strong.tick(now.mono_ms))?;
         self.versions.tick(self.membership.map(), now.mono_ms);
         if let Some(leader) = self.membership.coordinator().filter(|own| own.leads().is_some()) {

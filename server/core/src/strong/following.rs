@@ -56,7 +56,12 @@ impl Strong {
         }
         self.told = Some((status, step.now_ms));
         let peers: Vec<NodeId> = self.peers.keys().copied().collect();
-        peers.into_iter().for_each(|peer| self.send(peer, StrongContent::Status(status)));
+        for peer in peers {
+            if let Some(term) = status.leads.filter(|_| step.coordinator.is_switched()) {
+                self.send(peer, StrongContent::Heartbeat { run: self.run, term });
+            }
+            self.send(peer, StrongContent::Status(status));
+        }
     }
 
     fn status(&self, step: &StrongStep<'_>) -> CopyStatus {
@@ -77,6 +82,12 @@ impl Strong {
         let is_newest = self.forwarder.hear(now_ms, KnownLeader { node: from, run: status.run, term });
         if is_newest && self.has().is_some() && self.has() >= status.has {
             self.current_ms = Some(now_ms);
+        }
+    }
+
+    pub(super) fn hear_heartbeat(&mut self, now_ms: u64, leader: KnownLeader) {
+        if self.peers.contains_key(&leader.node) {
+            self.forwarder.hear(now_ms, leader);
         }
     }
 
@@ -156,6 +167,22 @@ impl Strong {
             if self.copy.apply(step.batch, name, round) {
                 self.fetching = None;
             }
+        }
+    }
+
+    /// Applies the accepted round, if it is the committed one. Otherwise that one is fetched.
+    pub(super) fn hear_committed(
+        &mut self,
+        step: &mut StrongStep<'_>,
+        name: StoreName,
+        from: NodeId,
+        term: u64,
+        revision: Revision,
+    ) {
+        let round = step.coordinator.round_of(term, revision).cloned();
+        self.hear_rounds(step, name, from, round.as_slice());
+        if let Some(Some(status)) = self.peers.get_mut(&from) {
+            status.has = status.has.max(Some(revision));
         }
     }
 

@@ -64,13 +64,21 @@ impl Strong {
     }
 
     /// Applies the round that the coordinator has committed, and sends it to all who keep a copy.
+    /// A voter that has got it with the proposal is only told.
     pub(super) fn apply_committed(&mut self, step: &mut StrongStep<'_>, name: StoreName) {
         let Some(round) = step.coordinator.take_committed() else { return };
         self.copy.apply(step.batch, name, &round);
         assert!(self.has() >= Some(round.to()), "a leader has every round that it commits");
         let map = step.coordinator.map();
         let peers: Vec<NodeId> = self.peers.keys().copied().filter(|peer| keeps_copy(map, *peer)).collect();
-        peers.into_iter().for_each(|peer| self.send(peer, StrongContent::Rounds([round.clone()].into())));
+        let term = step.coordinator.leads().filter(|_| step.coordinator.is_switched());
+        for peer in peers {
+            let content = match term.filter(|_| step.coordinator.has_proposed_to(peer, &round)) {
+                Some(term) => StrongContent::Committed { term, revision: round.to() },
+                None => StrongContent::Rounds([round.clone()].into()),
+            };
+            self.send(peer, content);
+        }
     }
 
     /// Begins or ends a term as the coordinator has, and answers what is committed.

@@ -46,7 +46,7 @@ pub use copy::{EntryChange, EntryChanges, ExportedKey, StrongCopy};
 use deadlines::Deadlines;
 use duplicates::Duplicates;
 use executor::Executor;
-use forwarder::Forwarder;
+use forwarder::{Forwarder, KnownLeader};
 pub use limits::StrongLimits;
 use own_copy::{OwnCopy, StoreName};
 pub use request::{
@@ -198,6 +198,7 @@ impl Strong {
     /// Takes note that a peer has connected or disconnected. Messages may be lost in both cases.
     pub(crate) fn set_connected(&mut self, step: &StrongStep<'_>, peer: NodeId, is_connected: bool) {
         self.peers.remove(&peer);
+        self.source.reconnect(peer);
         self.forwarder.interrupt(|leader| leader.node == peer);
         if let Some(executor) = &mut self.executor {
             executor.waiters.remove(|address| address.node == peer);
@@ -230,6 +231,12 @@ impl Strong {
         let Some(name) = step.name().filter(|name| name.lineage == message.lineage) else { return Ok(()) };
         match message.content {
             StrongContent::Status(status) => self.hear_status(step.now_ms, from, status),
+            StrongContent::Heartbeat { run, term } => {
+                self.hear_heartbeat(step.now_ms, KnownLeader { node: from, run, term })
+            }
+            StrongContent::Committed { term, revision } => {
+                self.hear_committed(step, name, from, term, revision)
+            }
             StrongContent::Rounds(rounds) => self.hear_rounds(step, name, from, &rounds),
             StrongContent::Part(part) => self.hear_part(step, name, part),
             StrongContent::Fetch { has, staged } => {
@@ -343,6 +350,9 @@ impl Strong {
         let current = self.member_statuses(coordinator).filter(|(_, status)| status.is_current);
         let is_unusable = |status: &CopyStatus| status.has.is_none() && status.newest > 0;
         let unusable = self.member_statuses(coordinator).filter(|(_, status)| is_unusable(status));
+        let may_lag = coordinator.has_large_round();
+        let lagging =
+            self.member_statuses(coordinator).filter(|(_, status)| may_lag && status.has < self.has());
         CopyFacts {
             revision: self.has().unwrap_or(0),
             is_damaged: self.copy.has_damaged(self.lineage),
@@ -350,6 +360,7 @@ impl Strong {
             is_spared: self.is_spared(coordinator),
             current: current.map(|(peer, _)| peer).collect(),
             unusable: unusable.map(|(peer, _)| peer).collect(),
+            lagging: lagging.map(|(peer, _)| peer).collect(),
         }
     }
 

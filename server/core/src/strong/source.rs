@@ -14,10 +14,20 @@ use core::ops::ControlFlow;
 
 /// Time for which a snapshot is kept for a peer that asks nothing, in milliseconds.
 const IDLE_MS: u64 = 30_000;
+/// Speed of the narrowest link on which an answer arrives before it is repeated: 1 Mbit/s.
+const BYTES_PER_MS_MIN: usize = 125;
 
-/// The whole copies that peers are fetching: at most one for each.
+/// The transfers to peers: at most one for each.
 #[derive(Clone, Debug, Default)]
-pub(super) struct CopySource(BTreeMap<NodeId, SentCopy>);
+pub(super) struct CopySource {
+    copies: BTreeMap<NodeId, SentCopy>,
+    /// The last answered request of each peer, and the time until which the answer may be on its
+    /// way, in milliseconds.
+    under_way: BTreeMap<NodeId, (FetchPosition, u64)>,
+}
+
+/// The revision of a peer's copy, and the place that it has reached in a whole copy.
+type FetchPosition = (Option<Revision>, Option<(Revision, Vec<u8>)>);
 
 /// A whole copy at one revision.
 #[derive(Clone, Debug)]
@@ -38,8 +48,32 @@ pub(super) struct Fetcher {
 }
 
 impl CopySource {
-    /// Answers a peer from this node's copy; `None` if the peer lacks nothing.
+    /// Answers a peer from this node's copy; `None` if the peer lacks nothing, or if it repeats a
+    /// request whose answer may be on its way.
     pub(super) fn answer(
+        &mut self,
+        disk: &dyn Disk,
+        batch: &Batch,
+        header: Header,
+        fetcher: Fetcher,
+    ) -> Result<Option<StrongContent>, StorageError> {
+        let Fetcher { peer, now_ms, .. } = fetcher;
+        let position = (fetcher.has, fetcher.staged.clone());
+        if self.under_way.get(&peer).is_some_and(|(last, until_ms)| *last == position && now_ms < *until_ms) {
+            return Ok(None);
+        }
+        let answer = self.read(disk, batch, header, fetcher)?;
+        let bytes = answer.as_ref().map_or(0, StrongContent::footprint);
+        self.under_way.insert(peer, (position, now_ms + (bytes / BYTES_PER_MS_MIN) as u64));
+        Ok(answer)
+    }
+
+    /// Takes note that a connection has begun or ended, so that nothing is on its way.
+    pub(super) fn reconnect(&mut self, peer: NodeId) {
+        self.under_way.remove(&peer);
+    }
+
+    fn read(
         &mut self,
         disk: &dyn Disk,
         batch: &Batch,
@@ -53,7 +87,7 @@ impl CopySource {
             let rounds = copy::history(header.area(&Overlay { disk, batch }), &header, has)?;
             return Ok(Some(StrongContent::Rounds(rounds.into_iter().map(Arc::new).collect())));
         }
-        let begun = self.0.remove(&peer).filter(|sent| Some(sent.header.revision) > has);
+        let begun = self.copies.remove(&peer).filter(|sent| Some(sent.header.revision) > has);
         let sent = begun.unwrap_or_else(|| SentCopy {
             header,
             snapshot: Snapshot::take(disk, batch),
@@ -63,14 +97,14 @@ impl CopySource {
         let asked_ms = if staged.is_some() { now_ms } else { sent.asked_ms };
         let part = sent.part(staged.map(|(_, row)| row).unwrap_or_default(), part_bytes_max)?;
         if !part.is_last {
-            self.0.insert(peer, SentCopy { asked_ms, ..sent });
+            self.copies.insert(peer, SentCopy { asked_ms, ..sent });
         }
         Ok(Some(StrongContent::Part(part)))
     }
 
     /// Drops the snapshots that nobody asks for.
     pub(super) fn tick(&mut self, now_ms: u64) {
-        self.0.retain(|_, sent| now_ms < sent.asked_ms + IDLE_MS);
+        self.copies.retain(|_, sent| now_ms < sent.asked_ms + IDLE_MS);
     }
 }
 

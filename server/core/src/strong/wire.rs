@@ -22,8 +22,23 @@ pub struct StrongMessage {
 /// The content of a message about the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StrongContent {
-    /// The state of the sender. That of a leader is its heartbeat to all members.
+    /// The state of the sender. It follows the rounds that were sent before it.
     Status(CopyStatus),
+    /// Says that the sender leads. It overtakes the rounds. Only sent after the version switch.
+    Heartbeat {
+        /// The run of the sender.
+        run: OriginId,
+        /// Its term.
+        term: u64,
+    },
+    /// Says that a round which the receiver has accepted is committed. Only sent after the version
+    /// switch.
+    Committed {
+        /// The term in which the sender has proposed the round.
+        term: u64,
+        /// The last revision of the round.
+        revision: Revision,
+    },
     /// Consecutive committed rounds.
     Rounds(Vec<Arc<Round>>),
     /// Asks for what the sender's copy lacks. The answer is `Rounds` or `Part`.
@@ -125,8 +140,23 @@ pub enum Verdict {
 impl StrongMessage {
     /// Returns the approximate memory of the message beside its own size, in bytes.
     pub fn footprint(&self) -> usize {
-        match &self.content {
-            StrongContent::Status(_) | StrongContent::Fetch { .. } => 0,
+        self.content.footprint()
+    }
+
+    /// True if the message may wait behind other data. The others, but for the
+    /// heartbeat, must keep their order among the proposals of the coordinator.
+    pub fn is_bulk(&self) -> bool {
+        matches!(self.content, StrongContent::Part(_))
+    }
+}
+
+impl StrongContent {
+    pub(super) fn footprint(&self) -> usize {
+        match self {
+            StrongContent::Status(_)
+            | StrongContent::Heartbeat { .. }
+            | StrongContent::Committed { .. }
+            | StrongContent::Fetch { .. } => 0,
             StrongContent::Rounds(rounds) => rounds.iter().map(|round| round.footprint()).sum(),
             StrongContent::Part(part) => part.rows.iter().map(RowChange::footprint).sum(),
             StrongContent::Calls(calls) => calls.calls.iter().map(ForwardedCall::footprint).sum(),
@@ -134,12 +164,6 @@ impl StrongMessage {
                 verdicts.iter().map(|(_, verdict)| verdict.footprint()).sum()
             }
         }
-    }
-
-    /// True if the message may wait behind other data. The others must keep their order among the
-    /// messages of the coordinator.
-    pub fn is_bulk(&self) -> bool {
-        matches!(self.content, StrongContent::Part(_))
     }
 }
 
@@ -179,6 +203,8 @@ const FETCH: u8 = 3;
 const PART: u8 = 4;
 const CALLS: u8 = 5;
 const VERDICTS: u8 = 6;
+const HEARTBEAT: u8 = 7;
+const COMMITTED: u8 = 8;
 
 const ROOMS: [Room; 4] = [Room::Enough, Room::Low, Room::Removals, Room::None];
 
@@ -189,6 +215,15 @@ impl Encode for StrongMessage {
             StrongContent::Status(status) => {
                 out.push(STATUS);
                 status.encode(out);
+            }
+            StrongContent::Heartbeat { run, term } => {
+                out.push(HEARTBEAT);
+                out.extend(run.0.to_be_bytes());
+                codec::put_varint(out, *term);
+            }
+            StrongContent::Committed { term, revision } => {
+                out.push(COMMITTED);
+                put_numbers(out, [*term, *revision]);
             }
             StrongContent::Rounds(rounds) => {
                 out.push(ROUNDS);
@@ -225,6 +260,8 @@ impl Encode for StrongMessage {
         let lineage = Lineage::decode(input)?;
         let content = match input.u8()? {
             STATUS => StrongContent::Status(CopyStatus::decode(input)?),
+            HEARTBEAT => StrongContent::Heartbeat { run: OriginId(input.u64()?), term: number(input)? },
+            COMMITTED => StrongContent::Committed { term: number(input)?, revision: number(input)? },
             ROUNDS => StrongContent::Rounds(input.list::<Round>(5)?.into_iter().map(Arc::new).collect()),
             FETCH => StrongContent::Fetch {
                 has: input.option(number)?,

@@ -104,7 +104,11 @@ impl Simulation {
                 CoordinatorMessage::Ballot(_) => 100,
                 _ => return None,
             },
-            Message::Strong(message) if matches!(message.content, StrongContent::Status(_)) => 100,
+            Message::Strong(message)
+                if matches!(message.content, StrongContent::Status(_) | StrongContent::Heartbeat { .. }) =>
+            {
+                100
+            }
             Message::Strong(_) => 8,
             _ => return None,
         };
