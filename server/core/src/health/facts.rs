@@ -16,6 +16,8 @@ pub struct NodeHealth {
     pub standing: Option<Standing>,
     /// True if it is the coordinator.
     pub is_coordinator: bool,
+    /// The coordinator that it hears.
+    pub coordinator: Option<NodeId>,
     /// True while it refuses requests for keys.
     pub is_refusing: bool,
     /// True while its disk is nearly full.

@@ -156,10 +156,16 @@ impl HealthView<'_> {
         Some(Problem::MissingCopies(short, remedy))
     }
 
+    /// True if a member hears a coordinator that does not answer the node that asks.
+    pub fn has_coordinator_elsewhere(&self) -> bool {
+        let heard = |node: &NodeId| self.answer(*node)?.coordinator;
+        self.map.members.keys().filter_map(heard).any(|coordinator| self.answer(coordinator).is_none())
+    }
+
     fn of_coordinator(&self) -> Option<Problem> {
         let voters = self.map.voters().count();
-        if self.map.members.keys().any(|node| self.answer(*node).is_some_and(|health| health.is_coordinator))
-        {
+        let coordinates = |node: &NodeId| self.answer(*node).is_some_and(|health| health.is_coordinator);
+        if self.map.members.keys().any(coordinates) || self.has_coordinator_elsewhere() {
             return (voters < VOTERS_MIN && self.data_nodes().count() >= VOTERS_MIN)
                 .then_some(Problem::FewVoters);
         }

@@ -78,7 +78,9 @@ impl Strong {
     pub(super) fn hear_status(&mut self, now_ms: u64, from: NodeId, status: CopyStatus) {
         let Some(known) = self.peers.get_mut(&from) else { return };
         *known = Some(status);
-        let Some(term) = status.leads else { return self.forwarder.forget(from) };
+        let Some(term) = status.leads else {
+            return self.forwarder.hear_follower(now_ms, from, status.run, status.is_current);
+        };
         let is_newest = self.forwarder.hear(now_ms, KnownLeader { node: from, run: status.run, term });
         if is_newest && self.has().is_some() && self.has() >= status.has {
             self.current_ms = Some(now_ms);

@@ -2,6 +2,9 @@
 //!
 //! A call waits here while there is no leader. It is sent again only if it was certainly not
 //! applied, or if a second time does no harm: it has an idempotency key, or changes no row.
+//!
+//! A node that hears no leader sends its calls to a peer that does: a *detour*. That peer takes
+//! them like calls of its own clients, and passes them on only to a leader that it hears itself.
 
 use super::request::{StrongAnswer, StrongCall, StrongError};
 use super::wire::{self, CallAttempt, ForwardedCall, ForwardedCalls, Verdict};
@@ -12,6 +15,11 @@ use alloc::vec::Vec;
 
 /// Time without a heartbeat after which no further call is sent to a leader, in milliseconds.
 const SILENCE_MS: u64 = 1_500;
+/// Time without a heartbeat after which a peer that is still current proves that the leader lives,
+/// in milliseconds.
+const DETOUR_MS: u64 = 2_300;
+/// The term that a detour has in place of a leader's.
+const DETOUR_TERM: u64 = 0;
 /// Maximum number of unanswered calls. Further ones are refused.
 const PENDING_MAX: usize = 16_384;
 
@@ -29,6 +37,8 @@ pub(super) struct Forwarder {
     leader: Option<KnownLeader>,
     /// The time of the last heartbeat of a leader, in milliseconds.
     heard_ms: u64,
+    /// A peer that hears a leader, and the time at which it said so, in milliseconds.
+    detour: Option<(KnownLeader, u64)>,
     pending: BTreeMap<RequestId, PendingCall>,
     /// The calls that are at no leader.
     unsent: BTreeSet<RequestId>,
@@ -49,6 +59,8 @@ struct PendingCall {
     sent_to: Option<KnownLeader>,
     /// True if an earlier attempt may have been applied.
     may_be_applied: bool,
+    /// True if the call is a peer's, so that it takes no further detour.
+    is_relayed: bool,
 }
 
 impl Forwarder {
@@ -56,14 +68,13 @@ impl Forwarder {
         self.leader
     }
 
-    /// Takes a client's call.
-    pub(super) fn add(&mut self, now_ms: u64, id: RequestId, call: StrongCall) {
+    /// Takes a call that has arrived at the cluster at some time.
+    pub(super) fn add(&mut self, arrived_ms: u64, id: RequestId, call: Arc<StrongCall>, is_relayed: bool) {
         if self.pending.len() == PENDING_MAX {
             return self.answers.push((id, StrongAnswer::unconfirmed(StrongError::Overloaded)));
         }
-        let call = Arc::new(call);
         let pending =
-            PendingCall { call, arrived_ms: now_ms, attempts: 0, sent_to: None, may_be_applied: false };
+            PendingCall { call, arrived_ms, attempts: 0, sent_to: None, may_be_applied: false, is_relayed };
         assert!(self.pending.insert(id, pending).is_none(), "the id of a call is unique");
         self.unsent.insert(id);
     }
@@ -86,7 +97,7 @@ impl Forwarder {
         }
         self.heard_ms = now_ms;
         if self.leader.replace(leader) != Some(leader) {
-            self.interrupt(|earlier| earlier.term < leader.term);
+            self.interrupt(|earlier| earlier.term < leader.term && earlier.term != DETOUR_TERM);
         }
         true
     }
@@ -96,9 +107,24 @@ impl Forwarder {
         self.leader.take_if(|leader| leader.node == node);
     }
 
+    /// Takes the status of a peer that does not lead. A detour is kept as long as it works.
+    pub(super) fn hear_follower(&mut self, now_ms: u64, node: NodeId, run: OriginId, hears_leader: bool) {
+        self.forget(node);
+        if self.detour.is_none_or(|(detour, _)| detour.node == node) {
+            self.detour = hears_leader.then_some((KnownLeader { node, run, term: DETOUR_TERM }, now_ms));
+        }
+    }
+
+    /// Returns the node to which calls are sent now.
+    fn target(&self, now_ms: u64) -> Option<KnownLeader> {
+        let detour = self.detour.filter(|_| now_ms > self.heard_ms + DETOUR_MS);
+        self.leader.or(detour.map(|(detour, _)| detour))
+    }
+
     /// Takes note that some leaders will not answer.
     pub(super) fn interrupt(&mut self, is_gone: impl Fn(KnownLeader) -> bool) {
         self.leader.take_if(|leader| is_gone(*leader));
+        self.detour.take_if(|(detour, _)| is_gone(*detour));
         let lost = self.pending.iter().filter(|(_, pending)| pending.sent_to.is_some_and(&is_gone));
         let lost: Vec<RequestId> = lost.map(|(id, _)| *id).collect();
         lost.into_iter().for_each(|id| self.retry(id, true));
@@ -111,6 +137,7 @@ impl Forwarder {
         let Some(leader) = pending.sent_to.filter(|leader| leader.node == from) else { return };
         let Verdict::Answered(answer) = verdict else {
             self.leader.take_if(|known| *known == leader);
+            self.detour.take_if(|(detour, _)| *detour == leader);
             return self.retry(attempt.id, verdict == Verdict::Interrupted);
         };
         let is_open = pending.may_be_applied && pending.call.request.changes_rows() && !is_final(&answer);
@@ -132,9 +159,13 @@ impl Forwarder {
     /// Gives up the calls whose time is up. Without a leader, a call has no time for waiting.
     pub(super) fn tick(&mut self, now_ms: u64) {
         self.leader.take_if(|_| now_ms > self.heard_ms + SILENCE_MS);
-        let is_late = |PendingCall { call, arrived_ms, .. }: &PendingCall| {
+        if let Some((detour, _)) = self.detour.filter(|(_, at_ms)| now_ms > at_ms + SILENCE_MS) {
+            self.interrupt(|gone| gone == detour);
+        }
+        let is_late = |PendingCall { call, arrived_ms, sent_to, .. }: &PendingCall| {
             let waits_until_ms = arrived_ms.saturating_add(call.wait_ms);
-            let from_ms = if self.leader.is_some() {
+            let is_on_detour = sent_to.is_some_and(|peer| peer.term == DETOUR_TERM);
+            let from_ms = if self.leader.is_some() || is_on_detour {
                 waits_until_ms
             } else {
                 self.heard_ms.clamp(*arrived_ms, waits_until_ms)
@@ -152,10 +183,13 @@ impl Forwarder {
         for group in core::mem::take(&mut self.cancelled).chunk_by(|one, other| one.0 == other.0) {
             all.push((group[0].0, Vec::new(), group.iter().map(|(_, id)| *id).collect()));
         }
-        if let Some(leader) = self.leader.filter(|_| !self.unsent.is_empty()) {
-            let calls = core::mem::take(&mut self.unsent).into_iter().map(|id| self.send(now_ms, leader, id));
-            let messages = wire::in_messages(calls.collect(), ForwardedCall::footprint);
-            all.extend(messages.into_iter().map(|calls| (leader, calls, Vec::new())));
+        if let Some(leader) = self.target(now_ms).filter(|_| !self.unsent.is_empty()) {
+            let may_go = |id: &RequestId| leader.term != DETOUR_TERM || !self.pending[id].is_relayed;
+            let going: BTreeSet<RequestId>;
+            (going, self.unsent) = core::mem::take(&mut self.unsent).into_iter().partition(may_go);
+            let calls = going.into_iter().map(|id| self.send(now_ms, leader, id));
+            let messages = wire::in_messages(calls.collect(), ForwardedCall::footprint).into_iter();
+            all.extend(messages.filter(|calls| !calls.is_empty()).map(|calls| (leader, calls, Vec::new())));
         }
         let numbered = |(leader, calls, cancelled): (KnownLeader, _, _)| {
             self.messages += 1;

@@ -146,14 +146,22 @@ impl Strong {
         node: NodeId,
         ForwardedCalls { run, calls, mut cancelled, .. }: ForwardedCalls,
     ) {
-        if let Some(executor) = self.executor.as_mut().filter(|_| !cancelled.is_empty()) {
+        if !cancelled.is_empty() {
             cancelled.sort_unstable();
-            executor
-                .waiters
-                .remove(|address| address.run == run && cancelled.binary_search(&address.attempt.id).is_ok());
+            self.withdraw(|address| {
+                address.run == run && cancelled.binary_search(&address.attempt.id).is_ok()
+            });
         }
+        let leader = self.forwarder.leader().map(|leader| leader.node);
+        let relays =
+            self.executor.is_none() && node != self.node && leader.is_some_and(|leader| leader != node);
         for ForwardedCall { attempt, wait_ms, call } in calls {
             let address = ReplyAddress { node, run, attempt };
+            if relays {
+                let arrived_ms = now_ms.saturating_sub(call.wait_ms.saturating_sub(wait_ms));
+                self.forwarder.add(arrived_ms, self.relayed.add(address), call, true);
+                continue;
+            }
             let call = LeaderCall { address, call, until_ms: (wait_ms > 0).then_some(now_ms + wait_ms) };
             let verdict = match self.executor.as_mut().map(|executor| executor.waiters.add(call)) {
                 Some(true) => continue,
@@ -162,6 +170,14 @@ impl Strong {
             };
             self.end_calls([(address, verdict)]);
         }
+    }
+
+    /// Drops calls for which nobody waits any more, whether this node leads or relays them.
+    pub(super) fn withdraw(&mut self, goes: impl Fn(&ReplyAddress) -> bool) {
+        if let Some(executor) = &mut self.executor {
+            executor.waiters.remove(&goes);
+        }
+        self.relayed.find(goes).into_iter().for_each(|id| self.forwarder.give_up(id));
     }
 
     fn end_calls(&mut self, verdicts: impl IntoIterator<Item = (ReplyAddress, Verdict)>) {

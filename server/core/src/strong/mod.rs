@@ -9,7 +9,7 @@
 //! - `rows`, `copy`: a copy on disk, and reads of it; `mending`, `own_copy`: its changes;
 //! - `draft`, `store`, `answers`: the changes that one request makes;
 //! - `deadlines`, `waiters`, `executor`: the leader's rounds; `duplicates`, `leading`: its calls;
-//! - `forwarder`: the calls of this node's clients;
+//! - `forwarder`: the calls of this node's clients; `relay`: those of peers without a leader;
 //! - `source`, `following`: copies that are behind.
 
 mod request;
@@ -28,6 +28,7 @@ mod waiters;
 mod executor;
 mod duplicates;
 mod forwarder;
+mod relay;
 mod source;
 mod following;
 mod leading;
@@ -40,6 +41,7 @@ use crate::planted::Planted;
 use crate::room::Room;
 use crate::storage::{Batch, Disk, Read, StorageError};
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 pub use copy::{EntryChange, EntryChanges, ExportedKey, StrongCopy};
@@ -49,6 +51,7 @@ use executor::Executor;
 use forwarder::{Forwarder, KnownLeader};
 pub use limits::StrongLimits;
 use own_copy::{OwnCopy, StoreName};
+use relay::RelayedCalls;
 pub use request::{
     KeyAction, KeyOperation, KeyOutcome, LEASE_TTL_MS, LeaseId, ListedEntry, Owner, Precondition, Revision,
     StrongAnswer, StrongCall, StrongEntry, StrongError, StrongPage, StrongReply, StrongRequest, StrongValue,
@@ -99,6 +102,7 @@ pub(crate) struct Strong {
     fetching: Option<(u64, u64)>,
     source: CopySource,
     forwarder: Forwarder,
+    relayed: RelayedCalls,
     duplicates: Duplicates,
     /// The state of this node as the leader.
     executor: Option<Executor>,
@@ -159,6 +163,7 @@ impl Strong {
             fetching: None,
             source: CopySource::default(),
             forwarder: Forwarder::default(),
+            relayed: RelayedCalls::default(),
             duplicates: Duplicates::default(),
             executor: None,
             old_deadlines: Deadlines::default(),
@@ -185,7 +190,7 @@ impl Strong {
         if step.name().is_none() {
             return self.forwarder.answers.push((id, StrongAnswer::unconfirmed(StrongError::NotEnabled)));
         }
-        self.forwarder.add(step.now_ms, id, call);
+        self.forwarder.add(step.now_ms, id, Arc::new(call), false);
         self.forward_here(step.now_ms);
     }
 
@@ -200,9 +205,7 @@ impl Strong {
         self.peers.remove(&peer);
         self.source.reconnect(peer);
         self.forwarder.interrupt(|leader| leader.node == peer);
-        if let Some(executor) = &mut self.executor {
-            executor.waiters.remove(|address| address.node == peer);
-        }
+        self.withdraw(|address| address.node == peer);
         if is_connected {
             self.peers.insert(peer, None);
             self.greet(step, peer);
@@ -324,6 +327,7 @@ impl Strong {
     /// Ends the turn, and returns its results.
     pub(crate) fn end_turn(&mut self, now_ms: u64) -> StrongEffects {
         self.forward(now_ms);
+        self.verdicts.extend(self.relayed.take_answered(&mut self.forwarder.answers));
         self.send_verdicts();
         self.effects.answers = core::mem::take(&mut self.forwarder.answers);
         self.effects.is_dropped = core::mem::take(&mut self.copy.is_dropped);
@@ -333,6 +337,7 @@ impl Strong {
     /// Forgets all that belongs to the maps of another lineage.
     fn begin_lineage(&mut self, lineage: Lineage) {
         self.resign();
+        self.withdraw(|_| true);
         self.forwarder.interrupt(|_| true);
         self.lineage = lineage;
         self.peers.values_mut().for_each(|status| *status = None);

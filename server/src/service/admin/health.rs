@@ -41,10 +41,12 @@ impl Service {
             rivals: self.node.membership().rivals().iter().copied().collect(),
             planted: Planted::default(),
         };
-        view.problems()
-            .into_iter()
-            .chain(strong::problems(survey, StrongLimits::default().store_bytes_max))
-            .collect()
+        let of_strong = strong::problems(
+            survey,
+            view.has_coordinator_elsewhere(),
+            StrongLimits::default().store_bytes_max,
+        );
+        view.problems().into_iter().chain(of_strong).collect()
     }
 }
 
@@ -76,6 +78,7 @@ fn health(
         full_links: details.full_links.iter().filter_map(full_link).collect(),
         standing,
         is_coordinator: coordinates(member),
+        coordinator: status.coordinator.as_ref().and_then(|name| ids.get(name.as_str()).copied()),
         is_refusing: status.copying || details.not_serving.is_some(),
         is_disk_full: status.disk_full,
         is_certificate_expired: details.certificate_left_s.is_some_and(i64::is_negative),

@@ -132,8 +132,12 @@ pub(super) fn status(survey: &Survey) -> StrongStatus {
 }
 
 /// Returns the problems of the strong keys.
-pub(super) fn problems(survey: &Survey, bytes_max: u64) -> impl Iterator<Item = Problem> {
-    let is_leaderless = survey.map.store.is_some() && leader(survey).is_none();
+pub(super) fn problems(
+    survey: &Survey,
+    has_leader_elsewhere: bool,
+    bytes_max: u64,
+) -> impl Iterator<Item = Problem> {
+    let is_leaderless = survey.map.store.is_some() && leader(survey).is_none() && !has_leader_elsewhere;
     let percent = survey.newest_copy().map(|(_, copy)| copy.bytes * 100 / bytes_max);
     let full = percent.filter(|percent| *percent >= NEARLY_FULL_PERCENT).map(Problem::StrongFull);
     is_leaderless.then_some(Problem::StrongNoMajority).into_iter().chain(full)
