@@ -188,9 +188,10 @@ fn the_samples_have_every_message_of_the_coordinator() {
             BallotContent::Lead { map: None, .. } => 9,
             BallotContent::Lead { map: Some(_), .. } => 10,
             BallotContent::Accepted { .. } => 11,
+            BallotContent::TakeOver { .. } => 16,
         },
     };
-    check_all(&samples::coordinator_messages(), of_coordinator, 16);
+    check_all(&samples::coordinator_messages(), of_coordinator, 17);
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod parts;
 mod migration;
 mod room;
 mod serve;
+mod stop;
 
 use crate::auth::Access;
 use crate::bootstrap::{self, NoPeer, Startup};
@@ -42,8 +43,6 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-/// Maximum time for open requests when the node stops. Then their connections are closed.
-const DRAIN_TIME_MAX: Duration = Duration::from_secs(7);
 /// Time to wait for a signal that has been sent already.
 const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(1);
 /// Time between the supervisor's ticks.
@@ -349,7 +348,7 @@ impl Supervisor {
         signals: &mut [Signal; 2],
         ended: &Notify,
     ) -> anyhow::Result<StopReason> {
-        let Service { state, peers, .. } = &self.service;
+        let peers = &self.service.peers;
         if !joins && damaged_dbs.is_empty() {
             tokio::select! {
                 () = peers.end_bootstrap() => {}
@@ -370,14 +369,7 @@ impl Supervisor {
             reason = self.wait_for_stop(signals, ended) => Ok(reason),
             Err(error) = bootstrap.run() => Err(error),
         };
-        state.stop();
-        tracing::info!("stopping: waiting for open requests");
-        if !listener.drain(DRAIN_TIME_MAX).await {
-            tracing::warn!("closed connections whose requests took longer than {DRAIN_TIME_MAX:?}");
-        }
-        if matches!(reason, Ok(StopReason::Signal)) {
-            leave::leave(&self.service).await;
-        }
+        stop::stop(&self.service, listener, matches!(reason, Ok(StopReason::Signal))).await;
         reason
     }
 

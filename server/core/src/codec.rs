@@ -72,6 +72,14 @@ pub trait Encode: Sized {
 /// form of it.
 pub(crate) const MARK: [u8; 2] = [0x80, 0];
 
+/// Appends a number that is usually 0, and takes no bytes then.
+pub(crate) fn put_marked(out: &mut Vec<u8>, number: u64) {
+    if number > 0 {
+        out.extend(MARK);
+        put_varint(out, number);
+    }
+}
+
 /// Appends a number in 1 to 10 bytes.
 pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
@@ -149,6 +157,17 @@ impl<'a> Reader<'a> {
     /// Takes [`MARK`] if it comes next. Returns true if it does.
     pub(crate) fn mark(&mut self) -> bool {
         self.rest.strip_prefix(&MARK).map(|rest| self.rest = rest).is_some()
+    }
+
+    /// Reads a number that [`put_marked`] wrote.
+    pub(crate) fn marked(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<u64, DecodeError>,
+    ) -> Result<u64, DecodeError> {
+        if !self.mark() {
+            return Ok(0);
+        }
+        Some(read(self)?).filter(|number| *number > 0).ok_or(DecodeError::Number)
     }
 
     /// Takes the next `N` bytes.

@@ -9,6 +9,7 @@ use crate::disk::data_dir::DataDir;
 use crate::disk::rocks::Rocks;
 use crate::metrics::Metrics;
 use crate::node::channels::Channels;
+use crate::node::clock;
 use crate::node::membership::Membership;
 use crate::node::outbox::Outbox;
 use crate::node::published::Published;
@@ -192,7 +193,9 @@ impl Committer {
     fn sync(&self, version: u64) -> anyhow::Result<()> {
         let began = Instant::now();
         self.rocks.sync_wal()?;
-        self.metrics.sync_seconds.record(began.elapsed().as_secs_f64());
+        let took = began.elapsed();
+        self.metrics.sync_seconds.record(took.as_secs_f64());
+        self.stalls.record_sync(clock::mono_ms(), took.as_millis() as u64);
         self.data_dir.record_synced(version).context("cannot write the file SYNCED")
     }
 

@@ -373,6 +373,7 @@ impl Driver {
         self.node.set_home(self.channels.home());
         if now.mono_ms >= self.next_tick_ms {
             self.next_tick_ms = now.mono_ms + TICK_MS;
+            self.node.step(now, disk, Input::SlowSyncs(self.stalls.slow_sync_ms(now.mono_ms)))?;
             self.node.step(now, disk, Input::Tick)?;
             self.membership.set_standing(&self.node);
             self.metrics.log_bytes.set(self.node.log_bytes() as f64);

@@ -5,6 +5,16 @@
 use super::clock;
 use meridian_core::health::DISK_WAIT_MS_MAX;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+/// Time from which a sync is slow, in milliseconds. A strong write waits for several in a row.
+const SLOW_SYNC_MS: u64 = 150;
+/// Number of slow syncs in a row, and the time that they must span in milliseconds, before the disk
+/// counts as slow.
+const SLOW_SYNCS_MIN: u64 = 4;
+const SLOW_SPAN_MS: u64 = 2_000;
+/// Time without a sync after which the disk no longer counts as slow, in milliseconds.
+const SLOW_MEMORY_MS: u64 = 60_000;
 
 /// The waits for the disk that are under way.
 #[derive(Debug, Default)]
@@ -15,6 +25,16 @@ pub struct Stalls {
     pub(super) sync: DiskWait,
     /// True if the last line in the log says that writes are stalled.
     is_logged: AtomicBool,
+    slow_syncs: Mutex<Option<SlowSyncs>>,
+}
+
+/// The syncs since the last fast one. Times are in milliseconds.
+#[derive(Clone, Copy, Debug)]
+struct SlowSyncs {
+    count: u64,
+    began_ms: u64,
+    ended_ms: u64,
+    last_ms: u64,
 }
 
 impl Stalls {
@@ -26,6 +46,29 @@ impl Stalls {
     /// True if writes have waited for the disk for too long.
     pub fn is_stalled(&self) -> bool {
         self.wait_ms() > DISK_WAIT_MS_MAX
+    }
+
+    /// Records a sync that has ended now.
+    pub(super) fn record_sync(&self, now_ms: u64, took_ms: u64) {
+        let mut slow = self.slow_syncs.lock().unwrap_or_else(PoisonError::into_inner);
+        let (count, began_ms) =
+            slow.map_or((0, now_ms.saturating_sub(took_ms)), |slow| (slow.count, slow.began_ms));
+        let next = SlowSyncs { count: count + 1, began_ms, ended_ms: now_ms, last_ms: took_ms };
+        *slow = (took_ms >= SLOW_SYNC_MS).then_some(next);
+    }
+
+    /// Returns the time of the last sync in milliseconds if the disk stays slow, and otherwise 0.
+    pub fn slow_sync_ms(&self, now_ms: u64) -> u64 {
+        let stays = |slow: &SlowSyncs| {
+            slow.count >= SLOW_SYNCS_MIN
+                && slow.ended_ms >= slow.began_ms + SLOW_SPAN_MS
+                && now_ms < slow.ended_ms + SLOW_MEMORY_MS
+        };
+        self.slow_syncs
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .filter(stays)
+            .map_or(0, |slow| slow.last_ms)
     }
 
     /// Logs the beginning or the end of a stall since the last call.
@@ -64,5 +107,29 @@ impl DiskWait {
             0 => 0,
             since_ms => clock::mono_ms().saturating_sub(since_ms),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_is_slow_only_while_its_syncs_stay_slow() {
+        let stalls = Stalls::default();
+        let mut now_ms = 0;
+        let mut after = |syncs_ms: &[u64]| {
+            for took_ms in syncs_ms {
+                now_ms += took_ms;
+                stalls.record_sync(now_ms, *took_ms);
+            }
+            stalls.slow_sync_ms(now_ms)
+        };
+        assert_eq!(after(&[5_000]), 0, "one stall");
+        assert_eq!(after(&[1, 400, 400, 400, 400]), 0, "a short while");
+        assert_eq!(after(&[400]), 400);
+        assert_eq!(after(&[2]), 0);
+        assert_eq!(after(&[400; 5]), 400);
+        assert_eq!(stalls.slow_sync_ms(now_ms + SLOW_MEMORY_MS), 0);
     }
 }

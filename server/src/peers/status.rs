@@ -48,6 +48,8 @@ pub struct StatusDetails {
     pub not_serving: Option<String>,
     /// Time for which a write or a sync has waited for the disk, in milliseconds.
     pub disk_wait_ms: u64,
+    /// Time that syncs of its disk take, in milliseconds; 0 unless they stay slow.
+    pub slow_sync_ms: u64,
     /// The leads of the clocks that disagree with its own, in milliseconds, by the nodes' names.
     pub clocks_ahead_ms: BTreeMap<String, i64>,
     /// Time until its first certificate expires, in seconds.
@@ -104,6 +106,7 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
         lost_shards: membership.readiness().lost_shards(),
         not_serving: membership.readiness().reason().or(refusal),
         disk_wait_ms: shared.node.stalls.wait_ms(),
+        slow_sync_ms: shared.node.stalls.slow_sync_ms(clock::mono_ms()),
         clocks_ahead_ms: view.iter().filter_map(clock_ahead_ms).collect(),
         certificate_left_s: Some(shared.metrics.certificate_expiry_s() - (clock::wall_ms() / 1_000) as i64),
         full_links: view.iter().filter_map(full_link).collect(),

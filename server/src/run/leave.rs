@@ -15,11 +15,11 @@ const STEP_TIME_MAX: Duration = Duration::from_millis(1_200);
 /// Time between two questions to a data node.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Leaves the cluster if this node is a gateway. First a data node must have its copy of the system
-/// shard, which may hold the only record of a revoked token.
+/// Leaves the cluster. First a data node must have the gateway's copy of the system shard,
+/// which may hold the only record of a revoked token.
 pub(super) async fn leave(service: &Service) {
     let (membership, node) = (service.node.membership(), service.peers.own());
-    if !service.state.is_gateway() || membership.is_removed(node) {
+    if membership.is_removed(node) {
         return;
     }
     if membership.version_notice().format_max < FORMAT {

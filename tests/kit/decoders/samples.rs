@@ -489,6 +489,7 @@ pub fn coordinator_messages() -> Vec<CoordinatorMessage> {
         BallotContent::Lead { map: None, proposal: None },
         BallotContent::Lead { map: Some(Box::new(map.clone())), proposal: None },
         BallotContent::Accepted { stamp, number: 0 },
+        BallotContent::TakeOver { stamp },
         BallotContent::Lead { map: Some(Box::new(map_with_store())), proposal: proposal(None) },
         BallotContent::Lead { map: None, proposal: proposal(Some(Arc::new(strong::round()))) },
         BallotContent::Accepted { stamp: MapStamp { revision: 300, ..stamp }, number: 9 },

@@ -56,6 +56,7 @@ pub(super) fn messages() -> Vec<StrongMessage> {
             newest: 301,
             is_current,
             room,
+            slow_sync_ms: 400 * u64::from(is_current),
         })
     };
     let attempt = CallAttempt { id: RequestId(300), number: 2 };

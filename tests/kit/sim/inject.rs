@@ -5,6 +5,7 @@ use super::event_keys::EventKey;
 use super::plan::FaultKind;
 use super::{Event, Simulation};
 use meridian_core::id::OriginId;
+use meridian_core::node::Input;
 use meridian_core::storage::MemStorage;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -42,8 +43,11 @@ impl Simulation {
         self.trace(|_| format!("{kind} at n{}", at + 1));
         match kind {
             FaultKind::Partition => self.partition(at),
-            // Some crashes wait until background work is in progress.
-            FaultKind::Crash if self.rng.faults.random() => self.machines[at].crashes_while_busy = true,
+            // Some crashes are announced, and wait until background work is in progress.
+            FaultKind::Crash if self.rng.faults.random() => {
+                self.machines[at].crashes_while_busy = true;
+                self.enqueue(at, Input::Retire);
+            }
             FaultKind::Crash => self.crash(at)?,
             FaultKind::Pause => {
                 let us = self.draw_duration_us();
@@ -52,6 +56,7 @@ impl Simulation {
             FaultKind::SlowDisk => {
                 self.machines[at].slowness =
                     *[10, 100, 1_000].choose(&mut self.rng.faults).expect("not empty");
+                self.enqueue(at, Input::SlowSyncs(self.plan.sync_us * self.machines[at].slowness / 1_000));
                 if !self.event_keys.has(EventKey::SlowDiskEnds { machine: at }) {
                     let us = self.draw_duration_us();
                     self.schedule(us, Event::FaultEnds(FaultEnd::SlowDisk(at)));
@@ -94,7 +99,10 @@ impl Simulation {
                     self.check_link_soon(link.0, link.1);
                 }
             }
-            FaultEnd::SlowDisk(at) => self.machines[at].slowness = 1,
+            FaultEnd::SlowDisk(at) => {
+                self.machines[at].slowness = 1;
+                self.enqueue(at, Input::SlowSyncs(0));
+            }
             FaultEnd::FullDisk(at) => self.machines[at].free_space = None,
         }
     }
@@ -170,7 +178,7 @@ impl Simulation {
             if self.connected.remove(&(at.min(other), at.max(other))) {
                 // The other node notices later, or when the two connect again.
                 let peer = super::machine::node_id(at);
-                self.enqueue(other, meridian_core::node::Input::PeerDown(peer));
+                self.enqueue(other, Input::PeerDown(peer));
             }
         }
         self.start_later(at);

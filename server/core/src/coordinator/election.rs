@@ -43,7 +43,8 @@ impl Coordinator {
     }
 
     /// Returns the time for which this voter waits for a leader. The voters take turns, because two
-    /// candidates at the same time may both fail. Each term begins with another voter.
+    /// candidates at the same time may both fail. Each term begins with another voter. One that
+    /// stops or is slow comes after all others.
     fn patience_ms(&self) -> u64 {
         let VoterState { voter_id, term, accepted, .. } = &self.durable;
         let own = (self.config.node, *voter_id);
@@ -52,7 +53,7 @@ impl Coordinator {
         }
         let count = accepted.voters().count() as u64;
         let place = accepted.voters().position(|voter| voter == own).unwrap_or_default() as u64;
-        let turn = (place + term) % count;
+        let turn = (place + term) % count + if self.is_reluctant() { count } else { 0 };
         self.election_ms() + self.election_ms() * (2 * turn + 1) / (2 * count)
     }
 
@@ -74,7 +75,7 @@ impl Coordinator {
 
     /// Asks the other voters for their votes. With a majority, a trial is followed by an election,
     /// and an election by the leadership.
-    fn ask_votes(&mut self, now_ms: u64, is_trial: bool) {
+    pub(super) fn ask_votes(&mut self, now_ms: u64, is_trial: bool) {
         self.waits_since_ms = now_ms;
         let own = self.durable.voter_id;
         if !is_trial {
@@ -143,7 +144,8 @@ impl Coordinator {
             BallotContent::Accepted { stamp, number } if is_current => {
                 self.accepted(now_ms, voter, stamp, number);
             }
-            BallotContent::Accepted { .. } => {}
+            BallotContent::TakeOver { stamp } if is_current => self.take_over(now_ms, stamp),
+            BallotContent::Accepted { .. } | BallotContent::TakeOver { .. } => {}
         }
     }
 

@@ -24,6 +24,9 @@ impl Coordinator {
             sent_ms: now_ms,
             waiting: BTreeMap::new(),
             absent_gateways: AbsentGateways::default(),
+            retires: false,
+            handover_ms: None,
+            serves_until_ms: 0,
         });
         // The voters have a round that is committed already, or they fetch it.
         let is_committed = self.copies.revision == self.rounds.revision;

@@ -80,6 +80,11 @@ pub enum BallotContent {
         /// The number of the proposal in `Lead`; 0 without one, or if its term has ended.
         number: u64,
     },
+    /// Asks the receiver to stand for election at once. Only sent after the version switch.
+    TakeOver {
+        /// The last proposal of the sender, which has led until now.
+        stamp: MapStamp,
+    },
 }
 
 /// The proposal of a leader in a cluster with a strong store.
@@ -152,16 +157,17 @@ const LEAD: u8 = 3;
 const ACCEPTED: u8 = 4;
 const LEAD_STORE: u8 = 5;
 const ACCEPTED_STORE: u8 = 6;
+const TAKE_OVER: u8 = 7;
 
 impl Encode for MapStamp {
     fn encode(&self, out: &mut Vec<u8>) {
-        put_marked(out, self.revision);
+        codec::put_marked(out, self.revision);
         codec::put_varint(out, self.term);
         codec::put_varint(out, self.epoch);
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let revision = marked(input)?;
+        let revision = input.marked(encoding::counted)?;
         Ok(MapStamp { term: encoding::counted(input)?, epoch: encoding::counted(input)?, revision })
     }
 }
@@ -180,22 +186,6 @@ impl Encode for Proposal {
         let revision = encoding::counted(input)?;
         Ok(Proposal { number, epoch, revision, round: encoding::round_to(input, revision)? })
     }
-}
-
-/// Writes a number that is 0 in a cluster without a store. It takes no bytes then.
-fn put_marked(out: &mut Vec<u8>, number: u64) {
-    if number > 0 {
-        out.extend(codec::MARK);
-        codec::put_varint(out, number);
-    }
-}
-
-/// Reads a number that [`put_marked`] wrote.
-fn marked(input: &mut Reader<'_>) -> Result<u64, DecodeError> {
-    if !input.mark() {
-        return Ok(0);
-    }
-    Some(encoding::counted(input)?).filter(|number| *number > 0).ok_or(DecodeError::Number)
 }
 
 impl Encode for CoordinatorMessage {
@@ -346,6 +336,10 @@ impl Encode for Ballot {
                 stamp.encode(out);
                 codec::put_varint(out, *number);
             }
+            BallotContent::TakeOver { stamp } => {
+                out.push(TAKE_OVER);
+                stamp.encode(out);
+            }
         }
     }
 
@@ -372,6 +366,7 @@ impl Encode for Ballot {
                 (_, 0) => return Err(DecodeError::Number),
                 (stamp, number) => BallotContent::Accepted { stamp, number },
             },
+            TAKE_OVER => BallotContent::TakeOver { stamp: MapStamp::decode(input)? },
             tag => return Err(DecodeError::Tag { what: "ballot", tag }),
         };
         Ok(Ballot { lineage, from, to, term, content })

@@ -9,7 +9,7 @@
 //! - `map`: the cluster map and its changes; `placement`: the holders of the shards; `message`: the
 //!   messages;
 //! - `election`: terms, votes and leaders; `leader`: the next map; `voters`: the choice of voters;
-//! - `gateways`: gateways that stop or stay away;
+//! - `handover`: a leader that makes way; `gateways`: gateways that stop or stay away;
 //! - `rounds`: proposals that change the strong store;
 //! - `joining`: founding, meeting another cluster, joining, and commands of an operator;
 //! - `recovery`: a new start after most voters were lost.
@@ -28,6 +28,7 @@ mod gateways;
 mod office;
 mod election;
 mod leader;
+mod handover;
 mod rounds;
 mod joining;
 mod recovery;
@@ -120,6 +121,8 @@ pub(crate) struct Coordinator {
     office: Office,
     /// True once this gateway has asked to leave. It then asks for no admission.
     is_leaving: bool,
+    /// True once this node is about to stop.
+    is_stopping: bool,
     /// The leader of the term, if this voter has heard it.
     leader: Option<NodeId>,
     /// Time since which this voter waits for a leader, in milliseconds.
@@ -251,6 +254,7 @@ impl Coordinator {
             is_switched: false,
             office: Office::Follower,
             is_leaving: false,
+            is_stopping: false,
             leader: None,
             waits_since_ms: 0,
             peers: BTreeMap::new(),
@@ -370,6 +374,7 @@ impl Coordinator {
     /// Does everything that is due.
     pub(crate) fn tick(&mut self, now_ms: u64) {
         self.elect_due(now_ms);
+        self.hand_over_due(now_ms);
         self.propose_due(now_ms);
         self.tell_due(now_ms);
         self.answer_commands(now_ms);

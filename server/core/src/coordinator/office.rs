@@ -38,6 +38,12 @@ pub(super) struct Leadership {
     /// The last command of each proposer.
     pub(super) waiting: BTreeMap<NodeId, ClusterCommand>,
     pub(super) absent_gateways: AbsentGateways,
+    /// True if the node has begun to stop in this term.
+    pub(super) retires: bool,
+    /// The time at which the handover under way has begun, in milliseconds.
+    pub(super) handover_ms: Option<u64>,
+    /// The time before which no handover begins, in milliseconds.
+    pub(super) serves_until_ms: u64,
 }
 
 /// The last answer of a voter to the leader.

@@ -41,6 +41,10 @@ pub(crate) struct CopyFacts {
     pub(crate) refuses_rounds: bool,
     /// True if the disk is nearly full, and a majority of the voters can do without this node.
     pub(crate) is_spared: bool,
+    /// True if the disk is slow, and those of a majority of the voters are not.
+    pub(crate) is_outpaced: bool,
+    /// The peers that should not lead, because their disks are full or slow.
+    pub(crate) unfit: BTreeSet<NodeId>,
     /// The peers whose copies are nearly current. Only they are made voters.
     pub(crate) current: BTreeSet<NodeId>,
     /// The peers whose copies have revisions and do not count, as after damage.
@@ -102,7 +106,8 @@ impl Coordinator {
     }
 
     /// Returns the last time at which a majority of the voters had answered this node as their
-    /// leader, in milliseconds; `None` if that is longer ago than an election takes to begin.
+    /// leader, in milliseconds; `None` if that is longer ago than an election takes to begin, or
+    /// during a handover.
     pub(crate) fn confirmed_ms(&self, now_ms: u64) -> Option<u64> {
         let Office::Leader(leadership) = &self.office else { return None };
         let own = self.durable.voter_id;
@@ -110,7 +115,8 @@ impl Coordinator {
         let mut times: Vec<u64> =
             answers.map(|(voter, answer)| if *voter == own { now_ms } else { answer.at_ms }).collect();
         times.sort_unstable();
-        Some(times[(times.len() - 1) / 2]).filter(|at_ms| now_ms <= at_ms + self.election_ms())
+        Some(times[(times.len() - 1) / 2])
+            .filter(|at_ms| now_ms <= at_ms + self.election_ms() && !self.hands_over())
     }
 
     /// Proposes a round, or without one only that this node still leads. Returns the number of the

@@ -26,6 +26,7 @@ mod recovery;
 mod upkeep;
 mod clients;
 
+use crate::coordinator::Coordinator;
 use crate::delta::Delta;
 use crate::hlc::Clock;
 use crate::id::{NodeId, OriginId, ShardId};
@@ -253,6 +254,8 @@ impl Node {
             }
             Input::Check { shard } => self.scrub(shard),
             Input::RecoverDeltas { own, shard, deltas } => self.recover(step, own, shard, deltas)?,
+            Input::SlowSyncs(ms) => self.tell_strong(step, |strong, _| strong.set_slow_sync(ms))?,
+            Input::Retire => self.decide_with(step, Coordinator::retire)?,
             Input::Room(room) => {
                 self.tell_strong(step, |strong, _| strong.set_room(room))?;
                 self.set_room(step, room)?;

@@ -92,6 +92,11 @@ pub enum Input {
     /// and what does not fit, and pulls or repairs it later. (The shell refuses clients' writes
     /// itself.) Deltas of the system shard are applied in any case.
     Room(Room),
+    /// The time that syncs of the disk take, in milliseconds, if they stay slow; 0 when they are
+    /// fast again. A leader with a slow disk hands its office over.
+    SlowSyncs(u64),
+    /// The node is about to stop. It hands its office over if it leads, and goes on voting.
+    Retire,
     /// Deltas that an older database of this node still had. They are applied like a peer's, but
     /// with or without room, because no peer will send them again.
     RecoverDeltas {

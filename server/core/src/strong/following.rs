@@ -72,6 +72,7 @@ impl Strong {
             newest: self.newest(step.coordinator),
             is_current: self.has().and(self.current_ms).is_some_and(|at_ms| step.now_ms < at_ms + CURRENT_MS),
             room: self.room,
+            slow_sync_ms: if step.coordinator.is_switched() { self.slow_sync_ms } else { 0 },
         }
     }
 
@@ -115,7 +116,7 @@ impl Strong {
         coordinator.accepted_round().filter(|round| Some(round.from) == revision)
     }
 
-    // -- free space -------------------------------------------------------------------------------
+    // -- the disk ---------------------------------------------------------------------------------
 
     /// Returns the free space that a majority of the voters has. Voters whose space is unknown are
     /// left out, because they cannot be counted on.
@@ -132,6 +133,14 @@ impl Strong {
     /// True if this node's disk is nearly full, and a majority of the voters has room.
     pub(super) fn is_spared(&self, coordinator: &Coordinator) -> bool {
         self.room != Room::Enough && self.majority_room(coordinator) == Room::Enough
+    }
+
+    /// True if this node's disk is slow, and a majority of the voters could do without it. Before
+    /// the version switch nobody tells.
+    pub(super) fn is_outpaced(&self, coordinator: &Coordinator) -> bool {
+        let is_fit = |status: CopyStatus| status.slow_sync_ms == 0 && status.room == Room::Enough;
+        let is_faster = |node| self.peers.get(&node).copied().flatten().is_some_and(is_fit);
+        self.slow_sync_ms > 0 && coordinator.is_switched() && coordinator.map().can_decide(is_faster)
     }
 
     pub(super) fn takes_rounds(&self, coordinator: &Coordinator) -> bool {

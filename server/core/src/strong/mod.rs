@@ -90,6 +90,8 @@ pub(crate) struct Strong {
     /// The lineage of the map. All that is known of other nodes belongs to it.
     lineage: Lineage,
     room: Room,
+    /// The time that syncs of the disk take, in milliseconds; 0 unless they stay slow.
+    slow_sync_ms: u64,
     copy: OwnCopy,
     /// See [`StrongState::current_ms`].
     current_ms: Option<u64>,
@@ -156,6 +158,7 @@ impl Strong {
             planted,
             lineage: coordinator.map().lineage,
             room: Room::Enough,
+            slow_sync_ms: 0,
             copy: OwnCopy::open(disk)?,
             current_ms: None,
             peers: BTreeMap::new(),
@@ -214,6 +217,10 @@ impl Strong {
 
     pub(crate) fn set_room(&mut self, room: Room) {
         self.room = room;
+    }
+
+    pub(crate) fn set_slow_sync(&mut self, ms: u64) {
+        self.slow_sync_ms = ms;
     }
 
     /// Takes the time of a tick.
@@ -358,11 +365,15 @@ impl Strong {
         let may_lag = coordinator.has_large_round();
         let lagging =
             self.member_statuses(coordinator).filter(|(_, status)| may_lag && status.has < self.has());
+        let is_unfit = |status: &CopyStatus| status.room != Room::Enough || status.slow_sync_ms > 0;
+        let unfit = self.member_statuses(coordinator).filter(|(_, status)| is_unfit(status));
         CopyFacts {
             revision: self.has().unwrap_or(0),
             is_damaged: self.copy.has_damaged(self.lineage),
             refuses_rounds: !self.takes_rounds(coordinator),
             is_spared: self.is_spared(coordinator),
+            is_outpaced: self.is_outpaced(coordinator),
+            unfit: unfit.map(|(peer, _)| peer).collect(),
             current: current.map(|(peer, _)| peer).collect(),
             unusable: unusable.map(|(peer, _)| peer).collect(),
             lagging: lagging.map(|(peer, _)| peer).collect(),

@@ -76,6 +76,9 @@ pub struct CopyStatus {
     pub is_current: bool,
     /// The free space of the disk.
     pub room: Room,
+    /// The time that syncs of the disk take, in milliseconds; 0 unless they stay slow, and before
+    /// the version switch.
+    pub slow_sync_ms: u64,
 }
 
 /// Some rows of a whole copy, in order.
@@ -288,6 +291,7 @@ impl Encode for CopyStatus {
         codec::put_option(out, self.has, codec::put_varint);
         codec::put_varint(out, self.newest);
         out.extend([u8::from(self.is_current), self.room as u8]);
+        codec::put_marked(out, self.slow_sync_ms);
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -298,6 +302,7 @@ impl Encode for CopyStatus {
             newest: number(input)?,
             is_current: input.flag()?,
             room: *ROOMS.get(usize::from(input.u8()?)).ok_or(DecodeError::Invalid("room"))?,
+            slow_sync_ms: input.marked(number)?,
         })
     }
 }

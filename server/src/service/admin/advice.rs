@@ -70,7 +70,15 @@ pub(super) fn warnings(survey: &Survey) -> Vec<String> {
         is_soon.then(|| format!("a certificate of {} expires in {left}: renew it", member.name))
     };
     let links = survey.members.iter().flat_map(|member| full_links(survey, member));
-    survey.members.iter().filter_map(warning).chain(links).chain(of_voters(survey)).collect()
+    let disks = survey.details.iter().filter_map(|(node, details)| slow_disk(survey, *node, details));
+    survey.members.iter().filter_map(warning).chain(links).chain(disks).chain(of_voters(survey)).collect()
+}
+
+fn slow_disk(survey: &Survey, node: NodeId, details: &StatusDetails) -> Option<String> {
+    let (name, ms) = (survey.name(node), details.slow_sync_ms);
+    (ms > 0).then(|| {
+        format!("the disk of {name} is slow: a sync takes {ms} ms, and each write at {name} waits for one")
+    })
 }
 
 /// Returns a warning if the strong keys depend on one node or on one region.
