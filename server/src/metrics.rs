@@ -151,7 +151,8 @@ metrics! {
         "Requests that wait for a strong key or an item at this leader; the limit is 4096";
     strong_revision: Gauge = "meridian_strong_revision", "Revision of this node's copy of the strong keys";
     strong_bytes: Gauge = "meridian_strong_bytes",
-        "Bytes of strong keys and leases in this node's copy; the limit is 256 MiB";
+        "Bytes of strong keys and leases in this node's copy";
+    strong_bytes_max: Gauge = "meridian_strong_max_bytes", "Limit of the bytes of strong keys and leases";
     recovered: Counter = "meridian_recovered_deltas_total", "Deltas recovered from damaged databases";
     unreadable: Gauge = "meridian_unreadable_rows", "Unreadable rows in the logs of damaged databases";
 }

@@ -250,11 +250,11 @@ groups:
             clients need a longer `timeout`.
 
       - alert: MeridianStrongKeysNearlyFull
-        expr: max by (job) (meridian_strong_bytes) > 200 * 1024 * 1024
+        expr: max by (job) (meridian_strong_bytes / meridian_strong_max_bytes) > 0.78
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The strong keys of {{ $labels.job }} take {{ $value | humanize1024 }}B of 256 MiB.
+          summary: The strong keys of {{ $labels.job }} take {{ $value | humanizePercentage }} of their space.
           description: >-
             At the limit, writes are refused. `meridian ls` shows the size of each bucket. Delete
             keys, or start workers for a queue that grows.

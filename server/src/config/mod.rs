@@ -110,6 +110,8 @@ pub struct Config {
     pub disk_reserve_bytes: u64,
     /// Bytes of memory for caching data from the disk.
     pub cache_bytes: usize,
+    /// Maximum size of all strong keys and leases, in bytes.
+    pub strong_bytes_max: u64,
     /// Bytes of deltas that the log keeps although every node has them.
     pub log_keep_bytes: u64,
     /// Maximum size of the log, in bytes.
@@ -286,6 +288,7 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         value_bytes_max: one(given, "value-bytes-max", parse::value_bytes)?,
         disk_reserve_bytes: one(given, "disk-reserve-bytes", parse::parsed)?,
         cache_bytes: one(given, "cache-bytes", parse::parsed)?,
+        strong_bytes_max: one(given, "strong-bytes-max", parse::strong_bytes)?,
         log_keep_bytes: one(given, "log-keep-bytes", parse::parsed)?,
         log_bytes_max: one(given, "log-bytes-max", parse::parsed)?,
         repair_bytes_per_second: maybe(given, "repair-bytes-per-second", parse::bytes_min_1)?,

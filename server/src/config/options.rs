@@ -188,6 +188,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         .describe("Maximum size of a value", "a number of bytes from 1 to 8388608"),
     OptionSpec::new("disk-reserve-bytes", "BYTES", Kind::Number, Some("268435456"))
         .describe("Free disk space below which writes are refused", "a number of bytes"),
+    OptionSpec::new("strong-bytes-max", "BYTES", Kind::Number, Some("268435456")).describe(
+        "Maximum size of all strong keys and leases; give every data node the same",
+        "a number of bytes, at least 1048576",
+    ),
     OptionSpec::new("cache-bytes", "BYTES", Kind::Number, None).describe(
         "Memory for caching data from the disk; by default 1/16 of the memory, at least 64 MiB",
         "a number of bytes",

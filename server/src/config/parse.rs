@@ -67,6 +67,10 @@ pub(super) fn bytes_min_1(text: &str) -> Option<u64> {
     parsed(text).filter(|bytes| *bytes >= 1)
 }
 
+pub(super) fn strong_bytes(text: &str) -> Option<u64> {
+    parsed(text).filter(|bytes| *bytes >= 1 << 20)
+}
+
 pub(super) fn hours(text: &str) -> Option<Duration> {
     let hours = text.parse().ok().filter(|hours| (1..=HOURS_LIMIT).contains(hours));
     hours.map(|hours: u64| Duration::from_secs(hours * 60 * 60))

@@ -70,6 +70,8 @@ pub struct StrongDetails {
     pub revision: u64,
     /// The bytes of the keys and leases.
     pub bytes: u64,
+    /// Their limit; `None` from a release that has no option for it.
+    pub bytes_max: Option<u64>,
     /// True if a row is damaged.
     pub is_damaged: bool,
 }
@@ -114,6 +116,7 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
         strong: membership.has_store().then(|| membership.strong()).map(|state| StrongDetails {
             revision: state.revision.unwrap_or(0),
             bytes: state.bytes,
+            bytes_max: Some(state.bytes_max),
             is_damaged: state.is_damaged,
         }),
     }

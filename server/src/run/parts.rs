@@ -13,6 +13,7 @@ use meridian_core::coordinator::{CoordinatorConfig, Site};
 use meridian_core::id::OriginId;
 use meridian_core::name::ShardCount;
 use meridian_core::node;
+use meridian_core::strong::StrongLimits;
 use meridian_core::version_vector::ORIGINS_MAX;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -45,6 +46,7 @@ pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: &DiskNumber, j
         move_bytes_per_s: config.move_bytes_per_second.unwrap_or(u64::MAX),
         scrub_interval_ms: config.scrub_interval.as_millis() as u64,
         expiry_grace_ms: config.expiry_grace.as_millis() as u64,
+        strong: StrongLimits { store_bytes_max: config.strong_bytes_max, ..StrongLimits::default() },
         ..node::Config::default()
     }
 }

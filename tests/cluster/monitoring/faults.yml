@@ -224,6 +224,7 @@ tests:
     input_series:
       - {series: 'up{job="meridian",instance="a"}', values: 1x60}
       - {series: 'meridian_strong_bytes{job="meridian",instance="a"}', values: 2.2e8x60}
+      - {series: 'meridian_strong_max_bytes{job="meridian",instance="a"}', values: 268435456x60}
       - {series: 'meridian_strong_waiting{job="meridian",instance="a"}', values: 3600x60}
     promql_expr_test:
       - expr: *firing

@@ -227,11 +227,8 @@ fn answer(revision: u64, result: Result<StrongReply, StrongError>) -> StrongAnsw
     StrongAnswer { revision: Some(revision), is_repeated: false, result }
 }
 
-/// True if the disks have room for a request. Deletes and takes go on when writes are refused.
+/// True if the disks have room for a request. Deletes, takes, leases and locks go on when writes are
+/// refused.
 fn has_room(room: Room, request: &StrongRequest) -> bool {
-    let is_removal = match request {
-        StrongRequest::Transaction(operations) => operations.iter().all(|it| it.action.value().is_none()),
-        _ => !matches!(request, StrongRequest::Grant { .. }),
-    };
-    !request.changes_rows() || room.takes_write(is_removal)
+    !request.changes_rows() || room.takes_write(request.may_use_reserve())
 }

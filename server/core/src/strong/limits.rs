@@ -1,9 +1,10 @@
 //! The limits of the store.
 
-/// The limits of the store. All nodes of a cluster must have the same.
+/// The limits of the store. Those of the leader count.
 #[derive(Clone, Copy, Debug)]
 pub struct StrongLimits {
-    /// Maximum size of the keys and leases, in bytes. Beyond it, writes that add bytes are refused.
+    /// Maximum size of the keys and leases, in bytes. Beyond it, writes that add bytes are refused,
+    /// except for those that may use the reserve.
     pub store_bytes_max: u64,
     /// Maximum number of keys and items on a lease. Further ones are refused.
     pub lease_keys_max: u64,
@@ -18,6 +19,13 @@ pub struct StrongLimits {
     pub round_bytes_max: usize,
     /// Size at which a part of a whole copy takes no further row, in bytes.
     pub part_bytes_max: usize,
+}
+
+impl StrongLimits {
+    /// Returns the room above the maximum size for leases and the small keys on them, in bytes.
+    pub(super) fn reserve_bytes(&self) -> u64 {
+        self.store_bytes_max / 8
+    }
 }
 
 impl Default for StrongLimits {

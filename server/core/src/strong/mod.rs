@@ -71,6 +71,8 @@ pub struct StrongState {
     pub revision: Option<Revision>,
     /// Size of the keys and leases in this copy, in bytes.
     pub bytes: u64,
+    /// The limit of that size while this node leads.
+    pub bytes_max: u64,
     /// True if a row of the copy is damaged, until another copy replaces it.
     pub is_damaged: bool,
     /// The last time at which the copy had every revision of a leader that had a majority, in
@@ -182,6 +184,7 @@ impl Strong {
             leader: self.forwarder.leader().map(|leader| leader.node),
             revision: self.has(),
             bytes: self.copy.totals().bytes,
+            bytes_max: self.limits.store_bytes_max,
             is_damaged: self.copy.header().is_some_and(|header| header.is_damaged),
             current_ms: self.current_ms,
             waiting: self.executor.as_ref().map_or(0, |executor| executor.waiters.waiting()),

@@ -6,6 +6,8 @@ use crate::name::{Bucket, ContentType, Key};
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
+/// Maximum size of a value on a lease that a full store still takes, in bytes.
+const RESERVE_VALUE_BYTES_MAX: usize = 1_024;
 /// The times for which a lease can be granted, in milliseconds.
 pub const LEASE_TTL_MS: RangeInclusive<u64> = 1_000..=3_600_000;
 
@@ -340,6 +342,16 @@ impl StrongRequest {
     /// True if a second time changes nothing more: a read, a renewal or a raise.
     pub(super) fn is_repeatable(&self) -> bool {
         !self.changes_rows() || matches!(self, StrongRequest::Raise(_))
+    }
+
+    /// True if the request adds only a lease, or small keys on leases. It may use the reserve of
+    /// the store and of the disks: workers and locks are the way to make room.
+    pub(super) fn may_use_reserve(&self) -> bool {
+        let is_small = |operation: &KeyOperation| match &operation.action {
+            KeyAction::Put { value, lease: Some(_) } => value.bytes.len() <= RESERVE_VALUE_BYTES_MAX,
+            action => action.value().is_none(),
+        };
+        !matches!(self, StrongRequest::Transaction(operations) if !operations.iter().all(is_small))
     }
 
     pub(super) fn changes_rows(&self) -> bool {

@@ -87,7 +87,8 @@ impl Store<'_, '_> {
                 StrongReply::Outcomes(Vec::new())
             }
         };
-        if self.draft.outgrows(self.limits.store_bytes_max) {
+        let reserve_bytes = if request.may_use_reserve() { self.limits.reserve_bytes() } else { 0 };
+        if self.draft.outgrows(self.limits.store_bytes_max.saturating_add(reserve_bytes)) {
             Err(StrongError::Full.into())
         } else {
             Ok(reply)

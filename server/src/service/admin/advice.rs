@@ -48,7 +48,8 @@ pub(super) fn describe(survey: &Survey, problem: &Problem) -> String {
         ),
         Problem::StrongFull(percent) => {
             format!(
-                "strong keys and leases take {percent} % of their space, and cannot grow beyond it: delete some"
+                "strong keys and leases take {percent} % of their space, and cannot grow beyond it: delete some, \
+                 or raise `strong-bytes-max` on every data node"
             )
         }
         Problem::FewVoters => {

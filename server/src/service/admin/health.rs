@@ -8,7 +8,6 @@ use meridian_api::cluster::{Link, Member};
 use meridian_core::health::{HealthView, LinkHealth, NodeHealth, Problem, Standing};
 use meridian_core::id::NodeId;
 use meridian_core::planted::Planted;
-use meridian_core::strong::StrongLimits;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -41,11 +40,7 @@ impl Service {
             rivals: self.node.membership().rivals().iter().copied().collect(),
             planted: Planted::default(),
         };
-        let of_strong = strong::problems(
-            survey,
-            view.has_coordinator_elsewhere(),
-            StrongLimits::default().store_bytes_max,
-        );
+        let of_strong = strong::problems(survey, view.has_coordinator_elsewhere());
         view.problems().into_iter().chain(of_strong).collect()
     }
 }

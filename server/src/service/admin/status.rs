@@ -70,6 +70,7 @@ impl Service {
         self.metrics.strong_revision.set(strong.revision.unwrap_or(0) as f64);
         self.metrics.strong_waiting.set(strong.waiting as f64);
         self.metrics.strong_bytes.set(strong.bytes as f64);
+        self.metrics.strong_bytes_max.set(strong.bytes_max as f64);
         if self.node.stalls.is_stalled() {
             // The thread that measures the health may wait for the disk too.
             self.metrics.healthy.set(0.0);
