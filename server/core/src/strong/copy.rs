@@ -32,6 +32,9 @@ pub struct EntryChanges {
     pub changes: Vec<EntryChange>,
     /// The revision up to which the changes are complete.
     pub reached: Revision,
+    /// True if a restore has raised the revision among them. A cursor from before may be one of the
+    /// cluster that the backup is of, whose later changes are not here.
+    pub has_restore: bool,
 }
 
 /// A change of one key.
@@ -88,9 +91,10 @@ impl<'a> StrongCopy<'a> {
         if after < self.header.history_from {
             return Ok(None);
         }
-        let mut found = EntryChanges { changes: Vec::new(), reached: after };
+        let mut found = EntryChanges { changes: Vec::new(), reached: after, has_restore: false };
         for round in history(self.area, &self.header, after)? {
             found.reached = round.to();
+            found.has_restore |= round.skipped > 0;
             let revisions = (round.from + 1..).zip(round.revisions).filter(|(revision, _)| *revision > after);
             for (revision, changes) in revisions {
                 for change in changes {

@@ -155,7 +155,8 @@ async fn read_history(
             if copy.lineage() == lineage { copy.changes(after) } else { Ok(None) }
         }))
     };
-    local::on_other_thread(&service.feed_readers, read).await??.ok_or_else(cursor_lost)
+    let found = local::on_other_thread(&service.feed_readers, read).await??;
+    found.filter(|found| !found.has_restore).ok_or_else(cursor_lost)
 }
 
 impl StrongWatcher {
@@ -185,7 +186,7 @@ impl StrongWatcher {
             Ok(taken) => return Ok(taken),
             Err(after) => after,
         };
-        let EntryChanges { changes, reached } = read_history(&self.service, self.lineage, after).await?;
+        let EntryChanges { changes, reached, .. } = read_history(&self.service, self.lineage, after).await?;
         self.subscription.advance(reached);
         let selected = changes.into_iter().filter(|change| is_selected(&self.selection, change));
         Ok((selected.map(Arc::new).collect(), reached))
