@@ -51,7 +51,7 @@ impl Executor {
     /// Takes the time of a tick, at which leases and waits end.
     pub(super) fn tick(&mut self, now_ms: u64) {
         self.deadlines.tick(now_ms);
-        self.waiters.end_waits(|call| call.until_ms.is_some_and(|until_ms| until_ms <= now_ms));
+        self.waiters.time_out(now_ms);
     }
 
     /// True if there is something to do in a round.
@@ -138,9 +138,10 @@ impl Executor {
         &mut self,
         draft: &mut RoundDraft<'_>,
         rules: &RoundRules,
-        call: LeaderCall,
+        mut call: LeaderCall,
     ) -> Result<(), StorageError> {
         let awaited = call.until_ms.and_then(|_| call.awaited());
+        call.place = awaited.as_ref().map_or(0, |awaited| self.waiters.place(&call, awaited));
         if let Some(answer) = self.run(draft, rules, &call.call, awaited.is_some())? {
             self.hold(&call, answer);
             return Ok(());
@@ -216,7 +217,7 @@ impl Executor {
             (_, Ok(StrongReply::Lease { id, ttl_ms })) => self.deadlines.renew(*id, *ttl_ms),
             (StrongRequest::Revoke(id), Ok(_)) => {
                 self.deadlines.remove(*id);
-                self.waiters.end_waits(|call| call.lease() == Some(*id));
+                self.waiters.end_lease(*id);
             }
             _ => {}
         }

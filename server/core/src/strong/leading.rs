@@ -162,7 +162,8 @@ impl Strong {
                 self.forwarder.add(arrived_ms, self.relayed.add(address), call, true);
                 continue;
             }
-            let call = LeaderCall { address, call, until_ms: (wait_ms > 0).then_some(now_ms + wait_ms) };
+            let call =
+                LeaderCall { address, call, until_ms: (wait_ms > 0).then_some(now_ms + wait_ms), place: 0 };
             let verdict = match self.executor.as_mut().map(|executor| executor.waiters.add(call)) {
                 Some(true) => continue,
                 Some(false) => Verdict::Answered(StrongAnswer::unconfirmed(StrongError::Overloaded)),

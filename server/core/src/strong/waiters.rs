@@ -9,6 +9,7 @@ use crate::round::RowChange;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Maximum number of calls for the next round. Further ones are refused.
 const NEXT_MAX: usize = 16_384;
@@ -30,6 +31,8 @@ pub(super) struct LeaderCall {
     pub(super) call: Arc<StrongCall>,
     /// The end of the time for waiting, in milliseconds; `None` if the call does not wait any more.
     pub(super) until_ms: Option<u64>,
+    /// The place of the call in its line. Lower ones go first.
+    pub(super) place: u64,
 }
 
 /// The row of a key, or the prefix of a queue's ready items, for whose change calls wait.
@@ -41,12 +44,17 @@ pub(super) struct Waiters {
     /// The calls for the next round, in order of arrival.
     next: VecDeque<LeaderCall>,
     next_bytes: usize,
-    /// The waiting calls, in order of arrival.
+    /// The waiting calls, in the order of their places.
     lines: BTreeMap<Awaited, VecDeque<LeaderCall>>,
     waiting: usize,
     waiting_bytes: usize,
     /// The lines whose key or queue has changed. They go before all other calls.
     woken: BTreeSet<Awaited>,
+    /// Number of places that were given.
+    places: u64,
+    /// For the leases whose last wait has run out, a hash of its line and its place there. A request
+    /// waits for a minute at most, so a client that waits longer sends another.
+    kept_places: BTreeMap<LeaseId, (u64, u64)>,
 }
 
 impl LeaderCall {
@@ -103,13 +111,37 @@ impl Waiters {
         self.waiting
     }
 
-    /// Lets a call wait at the end of its line. Returns false if too many wait.
+    /// Returns the place for a call that may wait: the one that its lease has kept, or the last.
+    pub(super) fn place(&mut self, call: &LeaderCall, awaited: &Awaited) -> u64 {
+        self.places += 1;
+        let kept = call.lease().and_then(|lease| self.kept_places.remove(&lease));
+        kept.filter(|(line, _)| *line == xxh3_64(awaited)).map_or(self.places, |(_, place)| place)
+    }
+
+    /// Ends the waits whose time is up. Their leases keep the places.
+    pub(super) fn time_out(&mut self, now_ms: u64) {
+        let is_up = |call: &LeaderCall| call.until_ms.is_some_and(|until_ms| until_ms <= now_ms);
+        for (awaited, line) in &self.lines {
+            let kept = |call: &LeaderCall| Some((call.lease()?, (xxh3_64(awaited), call.place)));
+            self.kept_places.extend(line.iter().filter(|call| is_up(call)).filter_map(kept));
+        }
+        self.end_waits(is_up);
+    }
+
+    /// Ends the waits of a lease that has ended.
+    pub(super) fn end_lease(&mut self, lease: LeaseId) {
+        self.kept_places.remove(&lease);
+        self.end_waits(|call| call.lease() == Some(lease));
+    }
+
+    /// Lets a call wait at its place. Returns false if too many wait.
     pub(super) fn wait(&mut self, awaited: Awaited, call: LeaderCall, waiting_max: usize) -> bool {
         let fits = self.waiting < waiting_max && self.waiting_bytes < BYTES_MAX;
         if fits {
             self.waiting += 1;
             self.waiting_bytes += call.bytes();
-            self.lines.entry(awaited).or_default().push_back(call);
+            let line = self.lines.entry(awaited).or_default();
+            line.insert(line.partition_point(|other| other.place <= call.place), call);
         }
         fits
     }
