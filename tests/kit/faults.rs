@@ -20,7 +20,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 60] = [
+pub const FAULTS: [(&str, Fault); 61] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -72,6 +72,7 @@ pub const FAULTS: [(&str, Fault); 60] = [
     ("accept-without-copy", Fault::Engine(Bug::AcceptWithoutCopy)),
     ("older-copy-installed", Fault::Engine(Bug::OlderCopyInstalled)),
     ("old-deadline-kept", Fault::Engine(Bug::OldDeadlineKept)),
+    ("renewal-keeps-checkpoint", Fault::Engine(Bug::RenewalKeepsCheckpoint)),
     ("enabled-at-founding", Fault::Engine(Bug::EnabledAtFounding)),
     ("merge-by-rank", Fault::Engine(Bug::MergeByRank)),
     ("recovery-adds-constant", Fault::Engine(Bug::RecoveryAddsConstant)),
@@ -103,6 +104,7 @@ impl Fault {
                     | Bug::AcceptWithoutCopy
                     | Bug::OlderCopyInstalled
                     | Bug::OldDeadlineKept
+                    | Bug::RenewalKeepsCheckpoint
                     | Bug::EnabledAtFounding
                     | Bug::MergeByRank
                     | Bug::RecoveryAddsConstant

@@ -109,7 +109,7 @@ fn runs_with_clients_of_redis_have_no_violation() {
 }
 
 /// The planted bugs of the strong store, each with the faults that show it soon.
-const STRONG_BUGS: [(Bug, &[FaultKind]); 11] = {
+const STRONG_BUGS: [(Bug, &[FaultKind]); 12] = {
     use FaultKind::{Crash, Duplication, Loss, Members, OldImage, Partition, Wipe};
     [
         (Bug::VoteIgnoresRevision, &[Loss, Partition, Crash]),
@@ -118,6 +118,7 @@ const STRONG_BUGS: [(Bug, &[FaultKind]); 11] = {
         (Bug::AcceptWithoutCopy, &[Loss, Partition, Crash, Wipe]),
         (Bug::OlderCopyInstalled, &[Duplication, Wipe]),
         (Bug::OldDeadlineKept, &[Partition]),
+        (Bug::RenewalKeepsCheckpoint, &[Crash]),
         (Bug::VotesCopied, &[OldImage]),
         (Bug::EnabledAtFounding, &[]),
         (Bug::MergeByRank, &[Partition, Crash, Wipe, Members]),

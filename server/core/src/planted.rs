@@ -101,6 +101,8 @@ pub enum Bug {
     OlderCopyInstalled,
     /// Strong keys: a leader keeps the deadlines of leases from its earlier term.
     OldDeadlineKept,
+    /// Strong keys: a lease keeps its checkpoint when it is renewed.
+    RenewalKeepsCheckpoint,
     /// Strong keys: each cluster has a store from its founding.
     EnabledAtFounding,
     /// Strong keys: a cluster gives up its store for one with a higher rank.

@@ -4,19 +4,19 @@
 use super::answers;
 use super::deadlines::Deadlines;
 use super::draft::RoundDraft;
-use super::limits::StrongLimits;
+use super::limits::{RoundRules, StrongLimits};
 use super::request::{
     KeyOutcome, LeaseId, StrongAnswer, StrongCall, StrongEntry, StrongError, StrongReply, StrongRequest,
 };
-use super::rows;
+use super::rows::{self, LeaseRow};
 use super::store::{Halt, QueueHeads, Store};
 use super::waiters::{LeaderCall, ReplyAddress, Waiters};
 use super::wire::Verdict;
+use crate::codec::Encode;
 use crate::room::Room;
 use crate::round::Round;
 use crate::storage::StorageError;
 use alloc::vec::Vec;
-use core::ops::RangeInclusive;
 
 /// The state of a leader for one term.
 #[derive(Clone, Debug)]
@@ -32,15 +32,6 @@ pub(super) struct Executor {
     proposal: Option<u64>,
 }
 
-/// The circumstances of a round.
-pub(super) struct RoundRules {
-    pub(super) limits: StrongLimits,
-    /// The free space that the leader and a majority of the voters have.
-    pub(super) room: Room,
-    /// The times that a new idempotency key may have, in milliseconds since 1970.
-    pub(super) key_times_ms: RangeInclusive<u64>,
-}
-
 impl Executor {
     pub(super) fn new(term: u64, mut deadlines: Deadlines) -> Executor {
         deadlines.begin_term();
@@ -49,14 +40,16 @@ impl Executor {
     }
 
     /// Takes the time of a tick, at which leases and waits end.
-    pub(super) fn tick(&mut self, now_ms: u64) {
-        self.deadlines.tick(now_ms);
+    pub(super) fn tick(&mut self, now_ms: u64, limits: &StrongLimits) {
+        self.deadlines.tick(now_ms, limits.checkpoint_ms);
         self.waiters.time_out(now_ms);
     }
 
     /// True if there is something to do in a round.
     pub(super) fn has_work(&self, room: Room) -> bool {
-        self.waiters.has_calls() || self.deadlines.is_loading() || self.overdue(room).is_some()
+        self.waiters.has_calls()
+            || self.deadlines.is_loading()
+            || self.deadlines.is_due() && room.takes_write(true)
     }
 
     /// True if answers wait for a proposal.
@@ -74,12 +67,7 @@ impl Executor {
         self.proposal = None;
         draft.read(|copy| self.deadlines.load(copy))?;
         while !draft.has_skipped() && draft.bytes() + self.held_bytes < rules.limits.round_bytes_max {
-            if self.run_woken(&mut draft, rules)? {
-                continue;
-            }
-            if let Some(lease) = self.overdue(rules.room) {
-                self.deadlines.remove(lease);
-                self.run(&mut draft, rules, &StrongCall::of(StrongRequest::Revoke(lease)), false)?;
+            if self.run_woken(&mut draft, rules)? || self.run_due(&mut draft, rules)? {
                 continue;
             }
             let Some(call) = self.waiters.pop() else { break };
@@ -112,8 +100,19 @@ impl Executor {
         proposed.chain(others).collect()
     }
 
-    fn overdue(&self, room: Room) -> Option<LeaseId> {
-        self.deadlines.overdue().filter(|_| room.takes_write(true))
+    /// Ends a lease whose time is up, or stores the time that one has left. Returns false if no
+    /// lease is due.
+    fn run_due(&mut self, draft: &mut RoundDraft<'_>, rules: &RoundRules) -> Result<bool, StorageError> {
+        let due = rules.room.takes_write(true).then(|| self.deadlines.take_due());
+        let Some((id, left_ms)) = due.flatten() else { return Ok(false) };
+        if left_ms == 0 {
+            self.run(draft, rules, &StrongCall::of(StrongRequest::Revoke(id)), false)?;
+        } else if let Some(lease) = draft.get::<LeaseRow>(&rows::lease_row(id))?.filter(|_| rules.is_switched)
+        {
+            draft.write(rows::lease_row(id), Some(LeaseRow { left_ms, ..lease }.to_bytes()));
+            draft.end_request();
+        }
+        Ok(true)
     }
 
     /// Runs the first call of a woken line that can succeed now. Returns false if no line is woken.
@@ -177,8 +176,7 @@ impl Executor {
         let result = match stored {
             Ok(Some(first)) => return Ok(Some(first)),
             Ok(None) if !has_room(rules.room, &call.request) => Err(StrongError::DiskFull.into()),
-            Ok(None) => Store { draft, heads: &mut self.heads, limits: &rules.limits, owner: call.owner }
-                .run(&call.request),
+            Ok(None) => Store { draft, heads: &mut self.heads, rules, owner: call.owner }.run(&call.request),
             Err(halt) => Err(halt),
         };
         let result = match result {

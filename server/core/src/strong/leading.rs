@@ -2,9 +2,10 @@
 //! are committed.
 
 use super::draft::RoundDraft;
-use super::executor::{Executor, RoundRules};
+use super::executor::Executor;
 use super::following::keeps_copy;
 use super::forwarder::KnownLeader;
+use super::limits::RoundRules;
 use super::own_copy::StoreName;
 use super::request::{StrongAnswer, StrongError};
 use super::waiters::{LeaderCall, ReplyAddress};
@@ -37,8 +38,13 @@ impl Strong {
         if !self.wants_round(step.coordinator) {
             return Ok(());
         }
-        let rules =
-            RoundRules { limits: self.limits, room: self.room_for_writes(step.coordinator), key_times_ms };
+        let rules = RoundRules {
+            limits: self.limits,
+            room: self.room_for_writes(step.coordinator),
+            key_times_ms,
+            is_switched: step.coordinator.is_switched(),
+            planted: self.planted,
+        };
         let header = self.copy.counting(self.lineage).expect("a leader has a copy");
         let executor = self.executor.as_mut().expect("this node leads");
         let rows = Overlay { disk: step.disk, batch: step.batch };

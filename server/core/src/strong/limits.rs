@@ -1,4 +1,8 @@
-//! The limits of the store.
+//! The limits of the store, and the circumstances of a round.
+
+use crate::planted::Planted;
+use crate::room::Room;
+use core::ops::RangeInclusive;
 
 /// The limits of the store. Those of the leader count.
 #[derive(Clone, Copy, Debug)]
@@ -8,6 +12,8 @@ pub struct StrongLimits {
     pub store_bytes_max: u64,
     /// Maximum number of keys and items on a lease. Further ones are refused.
     pub lease_keys_max: u64,
+    /// Minimum time between the checkpoints of a lease that is not renewed, in milliseconds.
+    pub checkpoint_ms: u64,
     /// Maximum number of requests that wait for a key or an item. Further ones are refused.
     pub waiting_max: usize,
     /// Maximum size of the history, in bytes. Beyond it the oldest rounds are deleted.
@@ -19,6 +25,18 @@ pub struct StrongLimits {
     pub round_bytes_max: usize,
     /// Size at which a part of a whole copy takes no further row, in bytes.
     pub part_bytes_max: usize,
+}
+
+/// The circumstances of a round.
+pub(super) struct RoundRules {
+    pub(super) limits: StrongLimits,
+    /// The free space that the leader and a majority of the voters have.
+    pub(super) room: Room,
+    /// The times that a new idempotency key may have, in milliseconds since 1970.
+    pub(super) key_times_ms: RangeInclusive<u64>,
+    /// True after the version switch.
+    pub(super) is_switched: bool,
+    pub(super) planted: Planted,
 }
 
 impl StrongLimits {
@@ -33,6 +51,7 @@ impl Default for StrongLimits {
         StrongLimits {
             store_bytes_max: 256 << 20,
             lease_keys_max: 1_000,
+            checkpoint_ms: 20_000,
             waiting_max: 4_096,
             history_bytes_max: 64 << 20,
             answers_bytes_max: 64 << 20,

@@ -41,7 +41,7 @@ fn rows_of_key(area: Area<'_>, row: &[u8], entry: &StrongEntry) -> Vec<RowChange
     let mut changes = Vec::from([empty(rows::bound_row(id, row))]);
     if !matches!(area.get::<LeaseRow>(&rows::lease_row(id)), Ok(Some(_))) {
         // The holder may rely on the longest time.
-        let lease = LeaseRow { ttl_ms: *LEASE_TTL_MS.end(), owner: None, keys: 0, bytes: 0 };
+        let lease = LeaseRow { ttl_ms: *LEASE_TTL_MS.end(), owner: None, keys: 0, bytes: 0, left_ms: 0 };
         changes.push(RowChange { row: rows::lease_row(id), value: Some(lease.to_bytes()) });
     }
     changes

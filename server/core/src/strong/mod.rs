@@ -231,7 +231,7 @@ impl Strong {
         self.forwarder.tick(now_ms);
         self.source.tick(now_ms);
         self.duplicates.tick(now_ms);
-        self.executor.iter_mut().for_each(|executor| executor.tick(now_ms));
+        self.executor.iter_mut().for_each(|executor| executor.tick(now_ms, &self.limits));
     }
 
     /// Handles a message of a peer.

@@ -69,6 +69,9 @@ pub(super) struct LeaseRow {
     pub(super) keys: u64,
     /// Size of the changes that end the lease, in bytes.
     pub(super) bytes: u64,
+    /// The time that the lease had left at its last checkpoint, in milliseconds; 0 if it was renewed
+    /// since, and before the version switch.
+    pub(super) left_ms: u64,
 }
 
 /// The sums of the store.
@@ -276,6 +279,7 @@ impl Encode for LeaseRow {
     fn encode(&self, out: &mut Vec<u8>) {
         put_numbers(out, [self.ttl_ms, self.keys, self.bytes]);
         codec::put_option(out, self.owner, |out, owner| out.extend(owner.0.to_be_bytes()));
+        codec::put_marked(out, self.left_ms);
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -284,6 +288,7 @@ impl Encode for LeaseRow {
             keys: number(input)?,
             bytes: number(input)?,
             owner: input.option(Reader::u64)?.map(Owner),
+            left_ms: input.marked(number)?,
         })
     }
 }

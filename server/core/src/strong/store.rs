@@ -4,7 +4,7 @@
 
 use super::copy;
 use super::draft::RoundDraft;
-use super::limits::StrongLimits;
+use super::limits::RoundRules;
 use super::request::{
     KeyAction, KeyOperation, KeyOutcome, LEASE_TTL_MS, LeaseId, Owner, Revision, StrongEntry, StrongError,
     StrongReply, StrongRequest, StrongValue,
@@ -12,6 +12,7 @@ use super::request::{
 use super::rows::{self, LeaseRow};
 use crate::codec::Encode;
 use crate::name::{Bucket, Key};
+use crate::planted::Bug;
 use crate::storage::StorageError;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -57,7 +58,7 @@ pub(super) type QueueHeads = BTreeMap<Vec<u8>, Revision>;
 pub(super) struct Store<'a, 'b> {
     pub(super) draft: &'a mut RoundDraft<'b>,
     pub(super) heads: &'a mut QueueHeads,
-    pub(super) limits: &'a StrongLimits,
+    pub(super) rules: &'a RoundRules,
     /// The client; `None` if it may use all leases.
     pub(super) owner: Option<Owner>,
 }
@@ -71,7 +72,7 @@ impl Store<'_, '_> {
                 StrongReply::Page(self.draft.read(|area| copy::list(area, bucket, query))?)
             }
             StrongRequest::Grant { ttl_ms } => self.grant(*ttl_ms)?,
-            StrongRequest::Renew(id) => StrongReply::Lease { id: *id, ttl_ms: self.live_lease(*id)?.ttl_ms },
+            StrongRequest::Renew(id) => self.renew(*id)?,
             StrongRequest::Revoke(id) => {
                 if self.own_lease(*id)?.is_some() {
                     self.end_lease(*id)?;
@@ -87,8 +88,8 @@ impl Store<'_, '_> {
                 StrongReply::Outcomes(Vec::new())
             }
         };
-        let reserve_bytes = if request.may_use_reserve() { self.limits.reserve_bytes() } else { 0 };
-        if self.draft.outgrows(self.limits.store_bytes_max.saturating_add(reserve_bytes)) {
+        let reserve_bytes = if request.may_use_reserve() { self.rules.limits.reserve_bytes() } else { 0 };
+        if self.draft.outgrows(self.rules.limits.store_bytes_max.saturating_add(reserve_bytes)) {
             Err(StrongError::Full.into())
         } else {
             Ok(reply)
@@ -214,10 +215,22 @@ impl Store<'_, '_> {
             return Err(StrongError::LeaseTtl.into());
         }
         let id = LeaseId(self.draft.next_revision());
-        let lease = LeaseRow { ttl_ms, owner: self.owner, keys: 0, bytes: 0 };
+        let lease = LeaseRow { ttl_ms, owner: self.owner, keys: 0, bytes: 0, left_ms: 0 };
         self.draft.write(rows::lease_row(id), Some(lease.to_bytes()));
         self.draft.totals.bytes += LEASE_BYTES;
         Ok(StrongReply::Lease { id, ttl_ms })
+    }
+
+    /// Renews a lease. That changes its row only if it has a checkpoint.
+    fn renew(&mut self, id: LeaseId) -> Result<StrongReply, Halt> {
+        let lease = self.live_lease(id)?;
+        if lease.left_ms > 0 && !self.rules.planted.has(Bug::RenewalKeepsCheckpoint) {
+            if !self.rules.room.takes_write(true) {
+                return Err(StrongError::DiskFull.into());
+            }
+            self.draft.write(rows::lease_row(id), Some(LeaseRow { left_ms: 0, ..lease }.to_bytes()));
+        }
+        Ok(StrongReply::Lease { id, ttl_ms: lease.ttl_ms })
     }
 
     /// Returns a lease that the client may renew and use. After a recovery none of the earlier ones
@@ -303,7 +316,9 @@ impl Store<'_, '_> {
         let bytes = 3 * key_row.len() + entry.attempts.map_or(0, |_| entry.value.bytes.len());
         lease.keys = add(lease.keys, 1, is_added);
         lease.bytes = add(lease.bytes, bytes as u64, is_added);
-        if is_added && (lease.keys > self.limits.lease_keys_max || lease.bytes > LEASE_CHANGES_BYTES_MAX) {
+        if is_added
+            && (lease.keys > self.rules.limits.lease_keys_max || lease.bytes > LEASE_CHANGES_BYTES_MAX)
+        {
             return Err(StrongError::LeaseFull.into());
         }
         self.draft.write(rows::lease_row(id), Some(lease.to_bytes()));

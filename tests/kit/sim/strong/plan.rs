@@ -65,6 +65,7 @@ fn draw_limits(rng: &mut ChaCha8Rng) -> StrongLimits {
     StrongLimits {
         store_bytes_max: one_of(rng, &[600, default.store_bytes_max, default.store_bytes_max]),
         lease_keys_max: one_of(rng, &[1, 2, default.lease_keys_max]),
+        checkpoint_ms: 500,
         waiting_max: one_of(rng, &[1, default.waiting_max]),
         history_bytes_max: one_of(rng, &[3_000, 10_000]),
         answers_bytes_max: one_of(rng, &[300, 3_000, default.answers_bytes_max]),
