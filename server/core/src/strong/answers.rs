@@ -2,24 +2,32 @@
 //! first answer.
 //!
 //! An answer is stored in the revision of its request. When the answers outgrow their limit, the
-//! oldest are deleted, and keys up to their time are refused from then on.
+//! oldest are deleted, and keys up to their time are refused from then on. The answer to a take is
+//! stored without a large value, which its item has as long as a retry is of any use.
 
 use super::draft::RoundDraft;
-use super::request::{StrongAnswer, StrongCall, StrongError};
+use super::request::{
+    KeyOutcome, StrongAnswer, StrongCall, StrongEntry, StrongError, StrongReply, StrongRequest,
+};
 use super::rows;
 use super::store::Halt;
-use crate::codec::{DecodeError, Encode, Reader};
+use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::idempotency::IdempotencyKey;
 use crate::storage::StorageError;
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, RangeInclusive};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+/// Size from which the value of a taken item is left out of the stored answer, in bytes.
+const LARGE_VALUE_BYTES: usize = 256;
+
 /// The first answer to a request.
 pub(super) struct StoredAnswer {
     /// A hash of the request and its client.
     hash: u64,
     answer: StrongAnswer,
+    /// A hash of the value that is left out; 0 if there is none.
+    value_hash: u64,
 }
 
 /// Returns the first answer to a request; `None` if this is its first attempt. `times_ms` are the
@@ -32,7 +40,7 @@ pub(super) fn find(
 ) -> Result<Option<StrongAnswer>, Halt> {
     match draft.get::<StoredAnswer>(&rows::answer_row(key))? {
         Some(stored) if stored.hash != hash(call) => Err(StrongError::KeyReused.into()),
-        Some(stored) => Ok(Some(StrongAnswer { is_repeated: true, ..stored.answer })),
+        Some(stored) => repeat(draft, call, stored).map(Some),
         None if key.time_ms > *times_ms.end() => Err(StrongError::KeyAhead.into()),
         None if key.time_ms < *times_ms.start() || key.time_ms <= draft.totals.answers_cut_ms => {
             Err(StrongError::KeyExpired.into())
@@ -41,16 +49,31 @@ pub(super) fn find(
     }
 }
 
-/// Stores the first answer to a request.
+/// Returns a stored answer. Refuses the key if the value of its item is gone.
+fn repeat(draft: &RoundDraft<'_>, call: &StrongCall, stored: StoredAnswer) -> Result<StrongAnswer, Halt> {
+    let mut answer = StrongAnswer { is_repeated: true, ..stored.answer };
+    if let Some((row, taken)) = taken_item(call, &mut answer).filter(|_| stored.value_hash > 0) {
+        let value = draft.get::<StrongEntry>(&row)?.map(|item| item.value.bytes);
+        let value = value.filter(|value| value_hash(value) == stored.value_hash);
+        taken.value.bytes = value.ok_or(StrongError::KeyExpired)?;
+    }
+    Ok(answer)
+}
+
+/// Stores the first answer to a request. The previous release knows only whole answers.
 pub(super) fn store(
     draft: &mut RoundDraft<'_>,
     key: IdempotencyKey,
     call: &StrongCall,
-    answer: &StrongAnswer,
+    mut answer: StrongAnswer,
+    is_switched: bool,
 ) {
     assert_eq!(answer.revision, Some(draft.next_revision()), "an answer is stored in its own revision");
     let row = rows::answer_row(key);
-    let value = StoredAnswer { hash: hash(call), answer: answer.clone() }.to_bytes();
+    let large = taken_item(call, &mut answer).map(|(_, taken)| &mut taken.value.bytes);
+    let large = large.filter(|value| is_switched && value.len() >= LARGE_VALUE_BYTES);
+    let value_hash = large.map_or(0, |value| value_hash(&core::mem::take(value)));
+    let value = StoredAnswer { hash: hash(call), answer, value_hash }.to_bytes();
     draft.totals.answers_bytes += (row.len() + value.len()) as u64;
     draft.write(row, Some(value));
 }
@@ -82,6 +105,23 @@ pub(super) fn cut(draft: &mut RoundDraft<'_>, bytes_max: u64) -> Result<(), Stor
     Ok(())
 }
 
+/// Returns the row and the state of the item in the answer to a single take.
+fn taken_item<'a>(call: &StrongCall, answer: &'a mut StrongAnswer) -> Option<(Vec<u8>, &'a mut StrongEntry)> {
+    let (StrongRequest::Transaction(operations), Ok(StrongReply::Outcomes(outcomes))) =
+        (&call.request, &mut answer.result)
+    else {
+        return None;
+    };
+    let ([operation], [KeyOutcome::Taken(key, item)]) = (&operations[..], &mut outcomes[..]) else {
+        return None;
+    };
+    Some((rows::key_row(&operation.bucket, key.as_bytes()), item))
+}
+
+fn value_hash(value: &[u8]) -> u64 {
+    xxh3_64_with_seed(value, 0) | 1
+}
+
 fn hash(call: &StrongCall) -> u64 {
     xxh3_64_with_seed(&call.request.to_bytes(), call.owner.map_or(0, |owner| owner.0))
 }
@@ -90,9 +130,14 @@ impl Encode for StoredAnswer {
     fn encode(&self, out: &mut Vec<u8>) {
         out.extend(self.hash.to_be_bytes());
         self.answer.encode(out);
+        codec::put_marked(out, self.value_hash);
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(StoredAnswer { hash: input.u64()?, answer: StrongAnswer::decode(input)? })
+        Ok(StoredAnswer {
+            hash: input.u64()?,
+            answer: StrongAnswer::decode(input)?,
+            value_hash: input.marked(Reader::varint)?,
+        })
     }
 }

@@ -196,7 +196,7 @@ impl Executor {
         let mut answer = answer(draft.next_revision(), result);
         // An error that a limit causes changes nothing, so it is not stored.
         if let Some(key) = key.filter(|_| is_refused || answer.result.is_ok()) {
-            answers::store(draft, key, call, &answer);
+            answers::store(draft, key, call, answer.clone(), rules.is_switched);
         }
         self.waiters.wake(draft.end_request());
         if let (StrongRequest::Raise(revision), Ok(_)) = (&call.request, &answer.result)
