@@ -14,7 +14,7 @@ type Change = fn(&mut HealthView<'_>);
 
 #[test]
 fn each_problem_is_named_once_by_its_cause() {
-    let cases: [(&str, Change); 23] = [
+    let cases: [(&str, Change); 27] = [
         ("", |_| {}),
         ("", |view| node(view, 1).standing = None),
         ("unreachable", |view| drop(view.nodes.remove(&NODES[1]))),
@@ -23,6 +23,15 @@ fn each_problem_is_named_once_by_its_cause() {
         ("map_differs", |view| standing(view, 1).map_hash ^= 1),
         ("not_admitted", |view| standing(view, 1).is_admitted = false),
         ("incomplete", |view| standing(view, 1).incomplete_shards = 1),
+        ("strong_behind", |view| standing(view, 1).lacks_strong_keys = true),
+        ("disk_full", |view| {
+            (node(view, 1).is_disk_full, standing(view, 1).lacks_strong_keys) = (true, true)
+        }),
+        ("unreachable no_coordinator", |view| drop(view.nodes.remove(&NODES[0]))),
+        ("unreachable", |view| {
+            view.nodes.remove(&NODES[0]);
+            node(view, 2).coordinator = Some(NODES[0]);
+        }),
         ("damaged", |view| node(view, 1).damaged_shards = 1),
         ("lost_shards", |view| node(view, 1).lost_shards = 1),
         ("disk_full", |view| node(view, 1).is_disk_full = true),
@@ -116,7 +125,7 @@ fn view(map: &ClusterMap) -> HealthView<'_> {
     let link = LinkHealth { is_connected: true, behind_ms: Some(5_000), clock_ahead_ms: None };
     let health = |node| NodeHealth {
         links: NODES.into_iter().filter(|other| *other != node).map(|other| (other, link)).collect(),
-        standing: Some(Standing { map_hash: map_hash(map), is_admitted: true, incomplete_shards: 0 }),
+        standing: Some(Standing { map_hash: map_hash(map), is_admitted: true, ..Standing::default() }),
         is_coordinator: node == NODES[0],
         ..NodeHealth::default()
     };

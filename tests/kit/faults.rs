@@ -20,7 +20,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 61] = [
+pub const FAULTS: [(&str, Fault); 62] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -31,6 +31,7 @@ pub const FAULTS: [(&str, Fault); 61] = [
     ("session-lost-early", Fault::Engine(Bug::SessionLostEarly)),
     ("empty-replica-counts", Fault::Engine(Bug::EmptyReplicaCounts)),
     ("serves-too-early", Fault::Engine(Bug::ServesTooEarly)),
+    ("ready-while-behind", Fault::Engine(Bug::ReadyWhileBehind)),
     ("mark-outlives-run", Fault::Engine(Bug::MarkOutlivesRun)),
     ("batch-split", Fault::Engine(Bug::BatchSplit)),
     ("truncation-denied", Fault::Engine(Bug::TruncationDenied)),
@@ -144,6 +145,7 @@ impl Fault {
                         | Bug::SessionLostEarly
                         | Bug::EmptyReplicaCounts
                         | Bug::ServesTooEarly
+                        | Bug::ReadyWhileBehind
                         | Bug::RoomIgnored
                         | Bug::PlannedCopyCounts
                         | Bug::LagIsHealthy

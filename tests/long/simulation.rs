@@ -40,6 +40,7 @@ fn two_cluster_hours_have_no_violation() {
         figures.region_reads,
         figures.session_reads,
         figures.first_reads,
+        figures.readied,
         figures.retries,
         figures.watched,
         figures.healthy,

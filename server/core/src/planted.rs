@@ -37,6 +37,8 @@ pub enum Bug {
     EmptyReplicaCounts,
     /// Bootstrap: an empty node takes its cluster for a new one although some nodes do not answer.
     ServesTooEarly,
+    /// Readiness: a node that has started is ready without the writes that it has missed.
+    ReadyWhileBehind,
     /// Replication: an answer from a truncated log claims to be complete.
     TruncationDenied,
     /// Replication: each write of an atomic batch makes a delta of its own.

@@ -138,7 +138,7 @@ async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Ans
         }
         Resource::Ready => {
             exchange.check_plain_get()?;
-            service.check_ready()?;
+            service.check_caught_up()?;
             Ok(with_body(StatusCode::OK, TEXT, "ready\n"))
         }
         Resource::Metrics => {

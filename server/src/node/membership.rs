@@ -258,6 +258,7 @@ impl Membership {
 
     /// Takes what the node knows about the coordinator, other clusters and versions.
     pub(crate) fn update(&self, node: &Node) {
+        self.readiness.set_lack(node.lack());
         let versions = node.versions();
         let notice = versions.notice(node.map());
         if self.notice.load().as_deref() != Some(&notice) {

@@ -1,7 +1,9 @@
-//! The state of the bootstrap as all threads see it, and the consent of an operator.
+//! The state of the bootstrap and of the wait after a start as all threads see it, and the consent
+//! of an operator.
 
 use arc_swap::ArcSwapOption;
 use meridian_core::bootstrap::Hindrance;
+use meridian_core::node::Lack;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -13,6 +15,7 @@ pub struct Readiness {
     consent: ArcSwapOption<Hindrance>,
     /// True once this run has learned that the cluster knows the node with another disk.
     has_lost_disk: watch::Sender<bool>,
+    lack: ArcSwapOption<Lack>,
 }
 
 impl Readiness {
@@ -29,6 +32,24 @@ impl Readiness {
     /// Returns the number of shards whose loss waits for the consent of an operator.
     pub fn lost_shards(&self) -> usize {
         if let Some(Hindrance::Lost { shards }) = self.hindrance() { shards } else { 0 }
+    }
+
+    /// Returns the reason why the node is not ready although it may serve, as a sentence.
+    pub fn lack(&self) -> Option<String> {
+        self.lack.load().as_deref().map(|lack| match lack {
+            Lack::Peers => "it is still connecting to its peers".into(),
+            Lack::StrongKeys => "it is still fetching the strong keys".into(),
+            Lack::Vote => "it waits until the coordinator has admitted it and chosen the voters".into(),
+            Lack::Writes(shards) => {
+                format!("it is still fetching the writes that it has missed (shards left: {shards})")
+            }
+        })
+    }
+
+    pub(crate) fn set_lack(&self, lack: Option<Lack>) {
+        if self.lack.load().as_deref() != lack.as_ref() {
+            self.lack.store(lack.map(Arc::new));
+        }
     }
 
     pub(crate) fn set_hindrance(&self, hindrance: Option<(Hindrance, String)>) {

@@ -42,6 +42,8 @@ pub struct StatusDetails {
     pub is_admitted: bool,
     /// Number of its shards that its disk never had completely.
     pub incomplete_shards: usize,
+    /// True if its copy of the strong keys is missing or old.
+    pub lacks_strong_keys: bool,
     /// Number of shards whose last copy was on its former disk.
     pub lost_shards: usize,
     /// The reason why it refuses requests for keys.
@@ -89,7 +91,7 @@ pub(super) fn own(shared: &PeersState) -> StatusReport {
 
 fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
     let membership = shared.node.membership();
-    let Standing { map_hash, is_admitted, incomplete_shards } = membership.standing();
+    let Standing { map_hash, is_admitted, incomplete_shards, lacks_strong_keys } = membership.standing();
     let freshness = membership.freshness();
     let clock_ahead_ms = |view: &PeerView| {
         let ahead_ms = freshness.peers.get(&view.member.node())?.clock_ahead_ms?;
@@ -105,6 +107,7 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
         map_hash,
         is_admitted,
         incomplete_shards,
+        lacks_strong_keys,
         lost_shards: membership.readiness().lost_shards(),
         not_serving: membership.readiness().reason().or(refusal),
         disk_wait_ms: shared.node.stalls.wait_ms(),

@@ -120,6 +120,16 @@ impl Service {
         }
     }
 
+    /// Checks that the node serves, and has caught up with its peers since its start. Only then
+    /// should it get traffic, or another node be stopped.
+    pub(crate) fn check_caught_up(&self) -> Result<(), ServiceError> {
+        self.check_ready()?;
+        match self.node.membership().readiness().lack() {
+            Some(lack) => Err(ServiceError::new(Code::NotReady, format!("the node is not ready: {lack}"))),
+            None => Ok(()),
+        }
+    }
+
     /// Refuses calls while peers refuse this process: its writes would never reach them.
     pub(super) fn check_name(&self) -> Result<(), ServiceError> {
         if self.peers.name_claim() == NameClaim::Refused {

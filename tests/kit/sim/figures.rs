@@ -31,6 +31,8 @@ pub struct Figures {
     pub session_reads: u64,
     /// Reads at the end of a bootstrap that had to show acknowledged writes.
     pub first_reads: u64,
+    /// Peers whose state a node had to have when it became ready.
+    pub readied: u64,
     /// Increments that a node had applied before, under the same idempotency key.
     pub retries: u64,
     /// Changes that watchers were told.
@@ -108,6 +110,7 @@ impl Figures {
         self.region_reads += other.region_reads;
         self.session_reads += other.session_reads;
         self.first_reads += other.first_reads;
+        self.readied += other.readied;
         self.retries += other.retries;
         self.watched += other.watched;
         self.healthy += other.healthy;
@@ -168,7 +171,7 @@ impl fmt::Display for Figures {
         write!(f, "{} in a region, ", self.region_reads)?;
         write!(f, "{session_reads} in a session, {retries} retries, ")?;
         write!(f, "{watched} watched changes, {} times healthy; ", self.healthy)?;
-        write!(f, "{} reads after a bootstrap, ", self.first_reads)?;
+        write!(f, "{} reads after a bootstrap, {} peers caught up with, ", self.first_reads, self.readied)?;
         let mut judged = Judged::default();
         self.judged.iter().for_each(|of_type| judged.add(*of_type));
         write!(f, "{judged}; {} nodes upgraded; ", self.upgrades)?;

@@ -3,6 +3,7 @@
 //! One node after the other asks those that it knows, as the server does. If it finds no problem:
 //!
 //! - every member runs and can write, and each shard has as many holders as an operator wants;
+//! - each data node has a copy of the strong keys, if there are any;
 //! - each holder has everything that any other data node has had for [`AGE_US`];
 //! - no two clocks have been far apart for that time.
 //!
@@ -14,6 +15,7 @@ use super::members::RECOVER_US;
 use super::plan::SECOND;
 use meridian_core::health::{HealthView, LinkHealth, LinkProblem, NodeHealth, Problem};
 use meridian_core::id::{OriginId, ShardId};
+use meridian_core::node::Lack;
 use meridian_core::version_vector::VersionVector;
 use std::collections::VecDeque;
 
@@ -70,7 +72,7 @@ impl Simulation {
                 _ => false,
             };
             problems = (0..self.machines.len()).flat_map(|at| self.problems(at)).collect();
-            if self.options.only_history || problems.iter().all(is_drift) {
+            if self.options.only_history || problems.iter().all(is_drift) && self.unready().is_empty() {
                 return Ok(());
             }
             if problems
@@ -81,7 +83,18 @@ impl Simulation {
             }
             self.run_until(self.now_us + RECOVER_US)?;
         }
-        Err(format!("the cluster is not healthy after all faults have ended: {problems:?}"))
+        Err(format!(
+            "the cluster is not healthy after all faults have ended: {problems:?}; not ready: {:?}",
+            self.unready()
+        ))
+    }
+
+    /// Returns the numbers of the nodes that are not ready, and what they lack.
+    fn unready(&self) -> Vec<(usize, Lack)> {
+        (1..)
+            .zip(&self.machines)
+            .filter_map(|(number, machine)| Some((number, machine.node.lack()?)))
+            .collect()
     }
 
     // -- the server's part ------------------------------------------------------------------------
@@ -123,6 +136,7 @@ impl Simulation {
             links: links.collect(),
             standing: machine.node.standing(),
             is_coordinator: machine.node.leader() == Some(node_id(at)),
+            coordinator: machine.node.leader(),
             is_refusing: self.startups[at].is_running(),
             is_disk_full: machine.is_nearly_full(),
             disk_wait_ms: self.sync_wait_us(at) / 1_000,
@@ -146,6 +160,11 @@ impl Simulation {
             }
             if machine.map().lineage != self.machines[at].map().lineage || !machine.node.is_member() {
                 return Err(format!("n{} is not in this cluster", member + 1));
+            }
+            let keeps_copy = machine.map().store.is_some() && *member < self.plan.data_nodes();
+            let strong = machine.node.strong_state();
+            if keeps_copy && strong.revision.is_none() {
+                return Err(format!("n{} has no copy of the strong keys", member + 1));
             }
             if let Some(placement) = &machine.map().placement
                 && placement.shards.iter().any(|holders| holders.nodes.len() < placement.copies.count.into())
@@ -211,7 +230,7 @@ impl Simulation {
 }
 
 /// Returns the author and the version vector of a replica; `None` if it is out of service.
-fn copy_of(machine: &Machine, shard: ShardId) -> Option<(OriginId, &VersionVector)> {
+pub(super) fn copy_of(machine: &Machine, shard: ShardId) -> Option<(OriginId, &VersionVector)> {
     let replica = machine.node.replica(shard).filter(|replica| !replica.is_out_of_service())?;
     Some((replica.author(), replica.vector()))
 }

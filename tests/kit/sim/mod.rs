@@ -49,6 +49,7 @@ mod regions;
 mod retries;
 mod sessions;
 mod shrink;
+mod readiness;
 mod startup;
 mod strong;
 mod turns;

@@ -11,11 +11,13 @@
 
 use super::machine::{Machine, node_id};
 use super::plan::SECOND;
+use super::readiness::Debts;
 use super::{Event, Simulation, TICK_US};
 use meridian_core::bootstrap::{
     self, Bootstrap, BootstrapConfig, BootstrapStep, Evidence, Hindrance, ReplicaSummary,
 };
 use meridian_core::id::{Dot, NodeId, ShardId};
+use meridian_core::node::Input;
 use meridian_core::version_vector::VersionVector;
 use std::collections::BTreeMap;
 use std::mem;
@@ -33,6 +35,7 @@ pub(super) struct Startup {
     knows_of_lost_disk: bool,
     /// The acknowledged writes that the node must show when its bootstrap ends.
     owed: BTreeMap<ShardId, VersionVector>,
+    pub(super) debts: Debts,
 }
 
 impl Startup {
@@ -61,6 +64,7 @@ impl Simulation {
         }
         self.machines[at].is_up = true;
         self.start_bootstrap(at);
+        self.startups[at].debts = self.debts_at_start(at);
         self.trace(|_| format!("n{} starts", at + 1));
         self.schedule(TICK_US, Event::Tick { machine: at, run });
         for other in 0..self.machines.len() {
@@ -202,6 +206,7 @@ impl Simulation {
     /// Ends a bootstrap, and checks what the first reads show.
     fn begin_to_serve(&mut self, at: usize, shown: &[ReplicaSummary]) -> Result<(), String> {
         self.trace(|_| format!("n{} ends its bootstrap", at + 1));
+        self.enqueue(at, Input::Joined);
         let machine = &mut self.machines[at];
         machine.damage.is_joining = false;
         machine.damage.is_replaced = false;

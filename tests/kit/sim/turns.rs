@@ -86,6 +86,9 @@ impl Simulation {
         self.use_redis(at, has_tick)?;
         let visit = self.visit(at, has_tick)?;
         self.follow_startup(at);
+        if has_tick {
+            self.check_readiness(at)?;
+        }
         let at_once = self.rng.rest.random();
         let Some(turn) = self.machines[at].end_turn(at_once) else { return self.disk_fails(at) };
         self.hash(at, &turn);

@@ -11,9 +11,10 @@
 use super::map::{ClusterCommand, ClusterError, ClusterMap, Lineage};
 use super::member::ClusterMember;
 use super::rounds::AcceptedRound;
-use super::{Coordinator, CoordinatorMessage, CopyFacts, Role, VoterId, VoterState};
+use super::{Coordinator, CoordinatorMessage, CopyFacts, Role, VoterId, VoterState, voters};
 use crate::id::{NodeId, RequestId};
 use crate::planted::Bug;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
@@ -101,6 +102,30 @@ impl Coordinator {
     pub(crate) fn is_admitted(&self) -> bool {
         let VoterState { voter_id, map, .. } = &self.durable;
         map.members.get(&self.config.node).is_some_and(|member| member.voter_id == *voter_id)
+    }
+
+    /// True if these peers can elect a leader with this node, and that leader is going to admit
+    /// this node, to make it a voter, or to fill a seat that is empty.
+    pub(crate) fn awaits_seat(&self, peers: &BTreeSet<NodeId>) -> bool {
+        let VoterState { voter_id, map, .. } = &self.durable;
+        let own = self.config.node;
+        let runs_as = |node: NodeId, voter: VoterId| {
+            let is_same = self.peers.get(&node).is_some_and(|told| told.is_none_or(|told| told == voter));
+            voter == *voter_id || is_same && peers.contains(&node) && !self.copies.unusable.contains(&node)
+        };
+        if !map.has_majority(runs_as) {
+            return false;
+        }
+        if !self.is_admitted() {
+            return map.after(&ClusterCommand::Admit { node: own, member: self.own_entry() }).is_ok();
+        }
+        let is_connected = |node: NodeId| node == own || peers.contains(&node);
+        let has_copy =
+            |node: NodeId| node == own || map.store.is_none() || self.copies.current.contains(&node);
+        let is_present = |node: NodeId| map.members[&node].is_voter || is_connected(node) && has_copy(node);
+        let is_short = map.voters().count() < voters::wanted_count(map);
+        let change = voters::next_change(map, is_present, is_connected);
+        !map.members[&own].is_voter && change.is_some_and(|(node, votes)| votes && (is_short || node == own))
     }
 
     pub(super) fn own_entry(&self) -> ClusterMember {

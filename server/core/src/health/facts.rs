@@ -53,4 +53,6 @@ pub struct Standing {
     pub is_admitted: bool,
     /// Number of shards that the map places on the node, and that its disk never had completely.
     pub incomplete_shards: usize,
+    /// True if strong keys are enabled, and the node's copy of them is not current.
+    pub lacks_strong_keys: bool,
 }

@@ -63,6 +63,10 @@ impl HealthView<'_> {
             }
         }
         let of_coordinator = self.of_coordinator();
+        problems.extend(
+            self.behind_with_strong_keys(&impaired)
+                .map(|node| Problem::Node(node, NodeProblem::StrongBehind)),
+        );
         if matches!(of_coordinator, Some(Problem::VotersReplaced(_))) {
             problems.retain(|problem| !matches!(problem, Problem::Node(_, NodeProblem::NotAdmitted)));
         }
@@ -119,6 +123,20 @@ impl HealthView<'_> {
         let full = self.answer(other)?.full_links.get(&node);
         let problem = full.map_or(LinkProblem::Behind(behind_ms), |rate| LinkProblem::Slow(*rate));
         (!is_current && !is_explained).then_some(problem)
+    }
+
+    /// Returns the nodes that lack strong keys for no other reason: they and the leader are sound,
+    /// and connected.
+    fn behind_with_strong_keys(&self, impaired: &BTreeSet<NodeId>) -> impl Iterator<Item = NodeId> {
+        let leader =
+            self.data_nodes().find(|node| self.answer(*node).is_some_and(|health| health.is_coordinator));
+        let is_behind = move |node: &NodeId| {
+            let Some((health, leader)) = self.answer(*node).zip(leader) else { return false };
+            let is_cut = health.links.get(&leader).is_some_and(|link| !link.is_connected);
+            let is_explained = is_cut || impaired.contains(node) || impaired.contains(&leader);
+            health.standing.is_some_and(|standing| standing.lacks_strong_keys) && !is_explained
+        };
+        self.data_nodes().filter(is_behind)
     }
 
     fn unreadable(&self) -> Option<Problem> {

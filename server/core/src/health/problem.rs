@@ -41,6 +41,8 @@ pub enum NodeProblem {
     NotAdmitted,
     /// A number of shards that the node still copies.
     Incomplete(usize),
+    /// The node's copy of the strong keys is missing or old, although they have a leader.
+    StrongBehind,
     /// A number of shards that are out of service.
     Damaged(usize),
     /// A number of shards whose last copy was on a former disk of the node.
@@ -80,13 +82,14 @@ pub enum Remedy {
 
 impl Problem {
     /// The names of all kinds of problems.
-    pub const KINDS: [&str; 22] = [
+    pub const KINDS: [&str; 23] = [
         "unreachable",
         "other_cluster",
         "not_serving",
         "map_differs",
         "not_admitted",
         "incomplete",
+        "strong_behind",
         "damaged",
         "lost_shards",
         "disk_full",
@@ -114,6 +117,7 @@ impl Problem {
             Problem::Node(_, NodeProblem::MapDiffers) => "map_differs",
             Problem::Node(_, NodeProblem::NotAdmitted) => "not_admitted",
             Problem::Node(_, NodeProblem::Incomplete(_)) => "incomplete",
+            Problem::Node(_, NodeProblem::StrongBehind) => "strong_behind",
             Problem::Node(_, NodeProblem::Damaged(_)) => "damaged",
             Problem::Node(_, NodeProblem::Lost(_)) => "lost_shards",
             Problem::Node(_, NodeProblem::DiskFull) => "disk_full",

@@ -53,6 +53,8 @@ use clients::waits::Waits;
 use cluster::cluster_time::ClusterClock;
 pub use cluster::members::Members;
 use cluster::membership::Membership;
+pub use cluster::readiness::Lack;
+use cluster::readiness::Readiness;
 pub use cluster::version::Versions;
 pub use config::Config;
 use recovery::repairs::Repairs;
@@ -88,6 +90,7 @@ pub struct Node {
     default_ttls: DefaultTtls,
     key_window: KeyWindow,
     versions: Versions,
+    readiness: Readiness,
     catch_up: CatchUp,
     pulls: Pulls,
     polls: Polls,
@@ -159,6 +162,7 @@ impl Node {
             default_ttls: DefaultTtls::default(),
             key_window,
             versions,
+            readiness: Readiness::default(),
             catch_up: CatchUp::default(),
             pulls: Pulls::default(),
             polls: Polls::new(origin),
@@ -181,6 +185,7 @@ impl Node {
             node.update_jobs(shard);
         }
         node.use_map();
+        node.readiness = Readiness::new(&node.config, node.membership.data_nodes().next().is_some());
         node.versions.begin(node.membership.map());
         Ok(node)
     }
@@ -222,25 +227,13 @@ impl Node {
                     strong.recover(step, id, accepts_strong_loss, now.wall_ms)
                 })?;
             }
-            Input::PeerUp(peer) => {
-                self.end_repairs_with(step, peer)?;
-                self.coordinate(|coordinator| coordinator.peer_up(peer));
-                self.tell_strong(step, |strong, step| strong.set_connected(step, peer, true))?;
-                self.versions.peer_up(peer);
-                self.end_purges_with(peer);
-                self.channels.forget(peer);
-                self.peer_up(now, peer);
+            Input::PeerUp(peer) => self.connect(step, peer)?,
+            Input::PeerDown(peer) => self.disconnect(step, peer)?,
+            Input::Joined => {
+                self.versions.joined(self.membership.map());
+                self.readiness.end_bootstrap();
             }
-            Input::PeerDown(peer) => {
-                self.coordinate(|coordinator| coordinator.peer_down(peer));
-                self.tell_strong(step, |strong, step| strong.set_connected(step, peer, false))?;
-                self.membership.set_connected(peer, false);
-                self.pulls.down(peer);
-                self.channels.forget(peer);
-                self.versions.peer_down(peer);
-                self.end_repairs_with(step, peer)?;
-            }
-            Input::Joined => self.versions.joined(self.membership.map()),
+            Input::StopWaiting => self.readiness.stop_waiting(),
             Input::Tick => self.tick(step)?,
             Input::Members(members) if self.membership.coordinator().is_none() => self.set_members(members),
             Input::Members(_) => {}
@@ -262,6 +255,27 @@ impl Node {
             }
         }
         Ok(())
+    }
+
+    fn connect(&mut self, step: Step<'_>, peer: NodeId) -> Result<(), StorageError> {
+        self.end_repairs_with(step, peer)?;
+        self.coordinate(|coordinator| coordinator.peer_up(peer));
+        self.tell_strong(step, |strong, step| strong.set_connected(step, peer, true))?;
+        self.versions.peer_up(peer);
+        self.end_purges_with(peer);
+        self.channels.forget(peer);
+        self.peer_up(step.now, peer);
+        Ok(())
+    }
+
+    fn disconnect(&mut self, step: Step<'_>, peer: NodeId) -> Result<(), StorageError> {
+        self.coordinate(|coordinator| coordinator.peer_down(peer));
+        self.tell_strong(step, |strong, step| strong.set_connected(step, peer, false))?;
+        self.membership.set_connected(peer, false);
+        self.pulls.down(peer);
+        self.channels.forget(peer);
+        self.versions.peer_down(peer);
+        self.end_repairs_with(step, peer)
     }
 
     /// Passes a peer's message to the part that it is for.
@@ -310,6 +324,7 @@ impl Node {
         self.pull_due(now);
         self.repairs_due(step)?;
         self.scrub_due(now);
+        self.readiness_due(now.mono_ms);
         Ok(())
     }
 

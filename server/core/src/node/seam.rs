@@ -70,8 +70,11 @@ pub enum Input {
     PeerUp(NodeId),
     /// A peer has disconnected.
     PeerDown(NodeId),
-    /// The node has met the cluster that it joins, or has found that there is none yet.
+    /// The node has met the cluster that it joins, or has found that there is none yet. Its
+    /// bootstrap has ended.
     Joined,
+    /// An operator wants the node to be ready without what it [lacks](super::Node::lack).
+    StopWaiting,
     /// Time has passed.
     Tick,
     /// The members of the cluster. Deltas that all holders of a shard have may be cut off its log.

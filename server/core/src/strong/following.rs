@@ -16,6 +16,7 @@ use crate::planted::Bug;
 use crate::room::Room;
 use crate::round::Round;
 use crate::storage::StorageError;
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -159,6 +160,21 @@ impl Strong {
         let own = self.copy.header().filter(|own| own.lineage == self.lineage).map_or(0, |own| own.revision);
         let accepted = coordinator.accepted_round().filter(|round| round.to() == own);
         revision > self.has() && revision >= Some(accepted.map_or(own, |round| round.from))
+    }
+
+    /// Returns the newest revision that this node could fetch from some peers, if there is one.
+    /// Returns `None` until all of them have told their state.
+    pub(crate) fn offered(
+        &self,
+        coordinator: &Coordinator,
+        peers: &BTreeSet<NodeId>,
+    ) -> Option<Option<Revision>> {
+        let mut newest = None;
+        for peer in peers.iter().filter(|_| coordinator.map().store.is_some()) {
+            let has = self.peers.get(peer).copied().flatten()?.has;
+            newest = newest.max(has.filter(|_| self.wants(coordinator, has)));
+        }
+        Some(newest.filter(|_| self.takes_changes(coordinator)))
     }
 
     pub(super) fn hear_rounds(

@@ -245,10 +245,10 @@ impl Strong {
         match message.content {
             StrongContent::Status(status) => self.hear_status(step.now_ms, from, status),
             StrongContent::Heartbeat { run, term } => {
-                self.hear_heartbeat(step.now_ms, KnownLeader { node: from, run, term })
+                self.hear_heartbeat(step.now_ms, KnownLeader { node: from, run, term });
             }
             StrongContent::Committed { term, revision } => {
-                self.hear_committed(step, name, from, term, revision)
+                self.hear_committed(step, name, from, term, revision);
             }
             StrongContent::Rounds(rounds) => self.hear_rounds(step, name, from, &rounds),
             StrongContent::Part(part) => self.hear_part(step, name, part),

@@ -174,6 +174,9 @@ fn of_node(survey: &Survey, node: NodeId, problem: NodeProblem) -> String {
                 shards_text(shards)
             )
         }
+        NodeProblem::StrongBehind => {
+            format!("{name} has no current copy of the strong keys yet: keep the other nodes running")
+        }
         NodeProblem::Damaged(shards) => format!(
             "{name} has damaged data in {}, which is out of service until it is rebuilt from other nodes: \
              check the disk",

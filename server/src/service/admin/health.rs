@@ -52,11 +52,14 @@ fn health(
     ids: &BTreeMap<&str, NodeId>,
 ) -> Option<NodeHealth> {
     let status = member.status.as_ref()?;
-    let standing = details.map(|&StatusDetails { map_hash, is_admitted, incomplete_shards, .. }| Standing {
-        map_hash,
-        is_admitted,
-        incomplete_shards,
-    });
+    let standing = details.map(
+        |&StatusDetails { map_hash, is_admitted, incomplete_shards, lacks_strong_keys, .. }| Standing {
+            map_hash,
+            is_admitted,
+            incomplete_shards,
+            lacks_strong_keys,
+        },
+    );
     let untold = StatusDetails::default();
     let details = details.unwrap_or(&untold);
     let link = |link: &Link| {

@@ -6,12 +6,13 @@ use crate::node::driver::may_be_run_of;
 use crate::peers::{PeerStatus, PeerView};
 use crate::service::error::ServiceError;
 use crate::service::state::Service;
+use futures_util::FutureExt as _;
 use meridian_api::cluster::{MembersChange, NodeStatus};
 use meridian_api::error::Code;
 use meridian_core::bootstrap::Hindrance;
 use meridian_core::coordinator::{ClusterCommand, ClusterError, ClusterMap};
 use meridian_core::id::NodeId;
-use meridian_core::node::Role;
+use meridian_core::node::{Input, Role};
 use std::sync::Arc;
 
 /// The advice for a cluster with strong keys that may have lost most voters.
@@ -146,6 +147,16 @@ impl Service {
         let epoch = map(self)?.epoch;
         let name = self.peers.names(|view| view.member.node() == self.peers.own());
         let readiness = self.node.membership().readiness();
+        if let Some(lack) = readiness.lack().filter(|_| !self.peers.is_filling()) {
+            if !is_dry_run {
+                let stop = self.node.send(Input::StopWaiting, None).map(Ok::<(), ClusterError>);
+                audit::act(caller, "accept loss", &name, stop).await.map_err(refusal)?;
+            }
+            let effect = format!(
+                "{name} is ready at once, although {lack}. Stop no other node until the cluster is healthy"
+            );
+            return Ok(MembersChange { epoch, effect });
+        }
         let Some(hindrance) = readiness.hindrance().filter(|hindrance| hindrance.needs_consent()) else {
             let detail = format!(
                 "{name} waits for no lost data: run the command on the node that `meridian cluster status` names"

@@ -6,6 +6,7 @@ pub(super) mod region;
 pub(super) mod strong;
 pub(super) mod moves;
 pub(super) mod standing;
+pub(super) mod readiness;
 pub(super) mod cluster_time;
 pub(super) mod version;
 
@@ -73,6 +74,9 @@ impl Node {
         let Some((map, own)) = self.map().zip(self.config.coordinator.as_ref()) else { return };
         let members = Members::of(map, own.node);
         self.set_members(members);
+        if self.has_lost_disk() {
+            self.readiness.lose_disk();
+        }
     }
 
     /// Adds what the coordinator has decided to the turn.

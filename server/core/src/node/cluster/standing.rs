@@ -2,7 +2,7 @@
 
 use crate::health::{self, Standing};
 use crate::id::ShardId;
-use crate::node::Node;
+use crate::node::{Node, Role};
 
 impl Node {
     /// Returns the place of this node in its cluster; `None` if the shell names the members.
@@ -16,7 +16,11 @@ impl Node {
                 && self.membership.is_voter_of(*shard)
                 && !self.completeness().is_complete(*shard)
         };
+        let is_current = |at_ms| self.stepped_ms <= at_ms + health::BEHIND_MS_MAX;
+        let keeps_copy = self.map()?.store.is_some() && self.membership.role() == Role::Data;
+        let strong = self.strong_state();
         Some(Standing {
+            lacks_strong_keys: keeps_copy && !strong.revision.and(strong.current_ms).is_some_and(is_current),
             map_hash: health::map_hash(self.map()?),
             is_admitted: self.membership.is_admitted(),
             incomplete_shards: self.config.shards.shards().filter(is_incomplete).count(),

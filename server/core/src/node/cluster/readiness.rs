@@ -1,0 +1,143 @@
+//! Readiness: the moment after a start from which another node may be stopped.
+//!
+//! A data node waits while peers that it reaches have state that it lacks: writes, the strong keys,
+//! or its place among the voters. It never waits for a node that does not answer, and once it is
+//! ready it stays so. Only the news that it has lost a disk begins the wait again.
+
+use crate::id::{NodeId, ShardId};
+use crate::node::{Config, Node, Role, Room};
+use crate::planted::Bug;
+use crate::strong::Revision;
+use alloc::collections::{BTreeMap, BTreeSet};
+
+/// Time in which the running members connect to a node that has started, in milliseconds: while it
+/// has met none, and once it has met one.
+const ALONE_MS: u64 = 3_000;
+const MEETING_MS: u64 = 1_000;
+/// Time without a report after which a connected peer is not waited for, in milliseconds.
+const SILENCE_MS: u64 = 5_000;
+
+/// The state for which a node waits after its start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lack {
+    /// The node has not met its peers yet, or its bootstrap has not ended.
+    Peers,
+    /// Peers have a newer copy of the strong keys.
+    StrongKeys,
+    /// The coordinator is about to admit the node, or to make it a voter.
+    Vote,
+    /// Peers have writes in this number of shards.
+    Writes(usize),
+}
+
+/// The progress of a node since its start.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Readiness {
+    lack: Option<Lack>,
+    /// True until the shell's bootstrap has ended.
+    is_in_bootstrap: bool,
+    knows_of_lost_disk: bool,
+    /// The time of the first tick, and that at which each connected peer was first seen, in
+    /// milliseconds.
+    began_ms: Option<u64>,
+    met_ms: BTreeMap<NodeId, u64>,
+    /// The newest revision of the strong keys that a peer had when all had told theirs.
+    revision: Option<Revision>,
+    /// The shards of which the node has had everything. Clients may write all the time, so not all
+    /// are current at one moment.
+    caught_up: BTreeSet<ShardId>,
+}
+
+impl Readiness {
+    pub(crate) fn new(config: &Config, has_peers: bool) -> Readiness {
+        let waits = config.role == Role::Data && config.coordinator.is_some() && (config.joins || has_peers);
+        Readiness {
+            lack: waits.then_some(Lack::Peers),
+            is_in_bootstrap: config.joins,
+            ..Readiness::default()
+        }
+    }
+
+    pub(crate) fn is_in_bootstrap(&self) -> bool {
+        self.is_in_bootstrap
+    }
+
+    pub(crate) fn end_bootstrap(&mut self) {
+        self.is_in_bootstrap = false;
+    }
+
+    /// Begins the wait again, the first time that the node hears that it has lost a disk.
+    pub(crate) fn lose_disk(&mut self) {
+        if !self.knows_of_lost_disk {
+            let lack = Some(Lack::Peers);
+            *self =
+                Readiness { lack, is_in_bootstrap: true, knows_of_lost_disk: true, ..Readiness::default() };
+        }
+    }
+
+    /// Ends the wait at the word of an operator. A bootstrap needs a consent of its own.
+    pub(crate) fn stop_waiting(&mut self) {
+        self.lack = self.lack.filter(|_| self.is_in_bootstrap);
+    }
+
+    /// Takes the time of a tick.
+    fn tick(&mut self, node: &Node, now_ms: u64) {
+        let first_ms = |peer| (peer, self.met_ms.get(&peer).copied().unwrap_or(now_ms));
+        let data_nodes = node.membership.data_nodes();
+        self.met_ms =
+            data_nodes.clone().filter(|peer| node.membership.is_connected(*peer)).map(first_ms).collect();
+        let meeting_ms = if self.met_ms.is_empty() { ALONE_MS } else { MEETING_MS };
+        let is_meeting = now_ms < *self.began_ms.get_or_insert(now_ms) + meeting_ms;
+        self.lack = if self.is_in_bootstrap || is_meeting && self.met_ms.len() < data_nodes.count() {
+            Some(Lack::Peers)
+        } else if node.room != Room::Enough || !node.is_member() {
+            None
+        } else {
+            self.compare(node, now_ms)
+        };
+    }
+
+    /// Returns the first thing that the node lacks of what its peers have.
+    fn compare(&mut self, node: &Node, now_ms: u64) -> Option<Lack> {
+        let (coordinator, strong) = node.membership.coordinator().zip(node.strong.as_ref())?;
+        let answers = |(peer, met_ms): (&NodeId, &u64)| {
+            let reported_ms = node.polls.peers.get(peer).and_then(|peer| peer.freshness.covered_ms);
+            let is_recent = now_ms < reported_ms.unwrap_or(0).max(*met_ms) + SILENCE_MS;
+            (is_recent && coordinator.rivals().all(|rival| rival != *peer)).then_some(*peer)
+        };
+        let peers: BTreeSet<NodeId> = self.met_ms.iter().filter_map(answers).collect();
+        let Some(offered) = strong.offered(coordinator, &peers) else { return Some(Lack::StrongKeys) };
+        self.revision = self.revision.or(offered);
+        if strong.state().revision < offered.min(self.revision) {
+            return Some(Lack::StrongKeys);
+        }
+        if coordinator.awaits_seat(&peers) {
+            return Some(Lack::Vote);
+        }
+        let is_current = |shard: &ShardId| {
+            let lacks = |peer: &NodeId| {
+                node.membership.peer_holds(*peer, *shard) && !node.completeness().has_covered(*peer, *shard)
+            };
+            let is_served = node.serves(*shard) && !node.shards[*shard].replica.is_out_of_service();
+            !is_served || !peers.iter().any(lacks) || node.config.planted.has(Bug::ReadyWhileBehind)
+        };
+        self.caught_up.extend(node.config.shards.shards().filter(is_current));
+        let behind = node.config.shards.shards().count() - self.caught_up.len();
+        (behind > 0).then_some(Lack::Writes(behind))
+    }
+}
+
+impl Node {
+    /// Returns what this node still waits for after its start; `None` once it is ready.
+    pub fn lack(&self) -> Option<Lack> {
+        self.readiness.lack
+    }
+
+    pub(crate) fn readiness_due(&mut self, now_ms: u64) {
+        if self.lack().is_some() {
+            let mut readiness = core::mem::take(&mut self.readiness);
+            readiness.tick(self, now_ms);
+            self.readiness = readiness;
+        }
+    }
+}
