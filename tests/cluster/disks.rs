@@ -89,6 +89,10 @@ fn an_empty_disk_replaces_the_only_copy_only_with_consent() {
     refuses(node);
 
     other.wait_for("/v1/cluster", "`meridian cluster accept-loss` on n2");
+    for command in ["plan/commit?copies=2", "plan/commit?weights=n2:0"] {
+        let refusal = other.administer(command).unwrap();
+        assert!(refusal.status == 409 && refusal.text().contains("accept-loss"), "{}", refusal.text());
+    }
     let metrics = || other.get("/metrics").unwrap().text();
     let is_loss = |line: &str| line.contains("kind=\"lost_shards\"") && line.ends_with(" 1");
     wait_until(|| metrics().lines().any(is_loss), metrics);
@@ -97,6 +101,31 @@ fn an_empty_disk_replaces_the_only_copy_only_with_consent() {
     node.kill().unwrap();
     node.restart().unwrap();
     wait_until(|| count(503) == 0, || node.log());
+}
+
+#[test]
+fn a_move_under_way_does_not_accept_the_loss_of_the_only_copy() {
+    let scratch = Scratch::new("disks-moving");
+    let mut cluster = start(&scratch, 2);
+    let paths: Vec<String> = (0..30).map(|number| format!("/v1/kv/t/k{number}")).collect();
+    cluster.spread(1).unwrap();
+    paths.iter().for_each(|path| drop(cluster.request(0, "PUT", path, "written").unwrap()));
+    let [other, node] = &mut cluster.nodes[..] else { unreachable!() };
+    let (data, volume) = (node.data(), node.data().with_extension("volume"));
+    node.kill().unwrap();
+    fs::rename(&data, &volume).unwrap();
+    other.command("plan/commit?weights=n2:0").unwrap();
+    node.spawn().unwrap();
+    node.wait_for("/readyz", "no node has a complete copy of 4 shards");
+    assert_eq!(other.status().unwrap()["moving"], 4);
+    assert!(paths.iter().all(|path| other.get(path).unwrap().status != 404));
+
+    node.kill().unwrap();
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&volume, &data).unwrap();
+    node.restart().unwrap();
+    other.wait_status(|status| status["moving"] == 0).unwrap();
+    paths.iter().for_each(|path| other.wait_for(path, "written"));
 }
 
 #[test]

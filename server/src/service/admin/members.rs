@@ -203,8 +203,22 @@ impl Service {
     }
 }
 
+/// Refuses to move shards while a node waits for consent to a loss. Its empty copies would move too.
+pub(super) fn check_nothing_lost(survey: &Survey) -> Result<(), ServiceError> {
+    let Some((node, _)) = survey.details.iter().find(|(_, details)| details.lost_shards > 0) else {
+        return Ok(());
+    };
+    let name = survey.name(*node);
+    let detail = format!(
+        "cannot move shards while {name} lacks the only copies of some: start it with its earlier data \
+         directory, or run `meridian cluster accept-loss` on {name} to go on without their keys"
+    );
+    Err(ServiceError::new(Code::MembersConflict, detail))
+}
+
 /// Refuses a removal after which the running voters are no majority. The leader would not propose it.
 fn check_removal(survey: &Survey, name: &str, next: &ClusterMap) -> Result<(), ServiceError> {
+    check_nothing_lost(survey)?;
     let runs = |node: NodeId| survey.details.contains_key(&node);
     if next.can_decide(runs) || !survey.map.can_decide(runs) {
         return Ok(());

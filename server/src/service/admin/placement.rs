@@ -3,7 +3,7 @@
 //! The plan follows from the members, and is made anew for each request. So `plan` changes nothing,
 //! and `commit` does what `plan` shows.
 
-use super::members::{map, refusal, refusal_in};
+use super::members::{check_nothing_lost, map, refusal, refusal_in};
 use super::survey::{Survey, node};
 use crate::auth::{Caller, Right, audit};
 use crate::service::error::ServiceError;
@@ -55,6 +55,7 @@ impl Service {
         let wanted = copies.count;
         let command = ClusterCommand::Place { copies, shards: self.shards, if_epoch };
         let next = map.after(&command).map_err(refusal)?;
+        next.as_ref().map_or(Ok(()), |_| check_nothing_lost(&survey))?;
         let mut plan = plan(map, next.as_ref().unwrap_or(map), &survey.members, &|node| speed(&survey, node));
         if !is_dry_run && next.is_some() {
             let shards: Vec<String> =

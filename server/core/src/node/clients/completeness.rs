@@ -92,6 +92,12 @@ impl Completeness<'_> {
         self.polls.peers.get(&peer).is_some_and(|peer| peer.is_intact)
     }
 
+    /// True if a present holder of a shard has its data, or an operator's consent to its loss.
+    pub(crate) fn has_intact_holder(&self, shard: ShardId) -> bool {
+        let is_own = self.membership.is_voter_of(shard) && self.membership.is_intact();
+        is_own || self.membership.voters_of(shard).0.into_iter().any(|holder| self.is_peer_intact(holder))
+    }
+
     /// True if these peers and this node are enough holders for a level.
     pub(crate) fn are_enough(&self, shard: ShardId, peers: &BTreeSet<NodeId>, level: Level) -> bool {
         let Waited { copies, wanted, .. } = self.count(shard, peers, true, level);
@@ -129,8 +135,12 @@ impl Node {
         Completeness { membership, shards, polls, planted: config.planted }
     }
 
-    /// Writes down that all replicas are complete, as soon as they are.
+    /// Writes down that all replicas are complete, as soon as they are. A bootstrap may still find
+    /// that some are lost.
     pub(crate) fn become_complete(&mut self) {
+        if self.readiness.is_in_bootstrap() {
+            return;
+        }
         let Some(complete_at) = self.membership.coordinator().map(Coordinator::complete_at) else { return };
         let votes = |shard: &ShardId| self.holds(*shard) && self.membership.is_voter_of(*shard);
         let voted: Vec<ShardId> = self.config.shards.shards().filter(votes).collect();

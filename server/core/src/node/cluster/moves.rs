@@ -9,6 +9,7 @@
 //! - Only answers to the last question count, from nodes that know the same holders.
 //! - A copy that is still being filled does not answer, and neither does one that is given up
 //!   itself.
+//! - A shard does not move while all its holders are on empty disks that wait for consent.
 //! - If the shard returns to the node, the new copy has another origin. So no delta gets the name
 //!   of an earlier one.
 
@@ -48,7 +49,10 @@ impl Node {
         let over: Vec<ShardId> = self.new_copies().iter().copied().filter(is_over).collect();
         self.coordinate(|coordinator| over.into_iter().for_each(|shard| coordinator.end_new_copy(shard)));
         let is_filled = |shard: &ShardId| {
-            self.membership.is_awaited(*shard) && self.completeness().is_complete_in_region(*shard)
+            let completeness = self.completeness();
+            self.membership.is_awaited(*shard)
+                && completeness.is_complete_in_region(*shard)
+                && completeness.has_intact_holder(*shard)
         };
         let filled: BTreeSet<ShardId> = self.config.shards.shards().filter(is_filled).collect();
         self.coordinate(|coordinator| coordinator.set_filled(filled));
