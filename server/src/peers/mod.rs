@@ -376,6 +376,11 @@ impl Peers {
         link::open_call(&connection).await.map_err(|error| error.to_string())
     }
 
+    /// Records the data nodes whose disks are full. They come after the others.
+    pub fn set_full(&self, nodes: &[NodeId]) {
+        self.0.table().set_full(nodes);
+    }
+
     /// Records that a data node has failed to answer a forwarded request. For a while it comes
     /// after the others.
     pub fn record_failure(&self, peer: NodeId) {

@@ -93,6 +93,8 @@ pub(super) struct Link {
     datagrams: u64,
     /// Time at which the peer last failed to answer a forwarded request.
     failed: Option<Instant>,
+    /// True if the disk of the peer was full when it was last asked.
+    is_full: bool,
     /// Number of comparisons in a row in which another data node was more current.
     losses: u8,
 }
@@ -115,6 +117,7 @@ impl Link {
             last_packet: Instant::now(),
             datagrams: 0,
             failed: None,
+            is_full: false,
             losses: 0,
         }
     }
@@ -176,7 +179,7 @@ impl PeerTable {
     }
 
     /// Returns the connected data nodes, in the order in which to forward requests to them: those
-    /// that answer, are not outdated, in the same region, the nearest first.
+    /// that answer, have room, in the same region, the nearest first.
     ///
     /// Clients want to read what they have just written, so the first node stays the first until
     /// another one is less than half as far away.
@@ -194,6 +197,7 @@ impl PeerTable {
             // Gateways that are equally near to several nodes choose different ones.
             let order = (
                 has_failed,
+                link.is_full,
                 link.losses >= LOSSES_MIN,
                 member.region != own.region,
                 distance,
@@ -216,6 +220,11 @@ impl PeerTable {
             is_silent: link.last_packet.elapsed() >= ALIVE,
         };
         of_data_nodes.map(connected).collect()
+    }
+
+    /// Records the data nodes whose disks are full. They may lack writes and deletes for long.
+    pub(super) fn set_full(&mut self, nodes: &[NodeId]) {
+        self.links.iter_mut().for_each(|(id, link)| link.is_full = nodes.contains(id));
     }
 
     pub(super) fn record_failure(&mut self, peer: NodeId) {

@@ -19,11 +19,14 @@ const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(500);
 
 impl Service {
     /// Updates the metrics of the cluster's health again and again, so that a scrape asks no peer.
+    /// Also finds the nodes that forwarded requests should avoid.
     pub(crate) async fn measure_health(&self) -> Infallible {
         loop {
             let survey = Survey::take(self).await;
             self.metrics.shards_moving.set(placement::moving(&survey.map) as f64);
             self.metrics.set_problems(&self.problems(&survey));
+            let is_full = |member: &&Member| member.status.as_ref().is_some_and(|status| status.disk_full);
+            self.peers.set_full(&survey.members.iter().filter(is_full).map(node).collect::<Vec<_>>());
             sleep(INTERVAL_PER_MEMBER * survey.map.members.len() as u32).await;
         }
     }
