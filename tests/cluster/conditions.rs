@@ -147,10 +147,12 @@ fn a_restore_brings_back_the_time_of_the_backup_at_the_old_addresses() -> Result
         cluster.request(1, "PUT", &format!("/v1/kv/strong.t/{key}?timeout=60s"), "v")
     };
     write(&cluster, "before")?;
-    let address = conditions::restore_backup(&mut cluster, |old| {
-        write(old, "after")?;
-        Ok(old.nodes[1].address())
+    let (address, cursor) = conditions::restore_backup(&mut cluster, |old| {
+        let cursor = write(old, "after")?.header("meridian-revision").map(String::from);
+        Ok((old.nodes[1].address(), cursor.unwrap()))
     })?;
+    let resumed = cluster.nodes[0].get(&format!("/v1/watch/strong.t?since={cursor}"))?;
+    assert_eq!(resumed.field("code"), "cursor_too_old");
     assert_eq!(Client::connect(address)?.request("GET", "/v1/kv/t/before", &[], b"")?.text(), "v");
     for bucket in ["t", "strong.t"] {
         assert_eq!(keys(&cluster.nodes[0], bucket)?, ["before".into()].into(), "{bucket}");

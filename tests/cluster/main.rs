@@ -24,6 +24,7 @@ mod infrastructure;
 mod large_set;
 mod levels;
 mod linearizable;
+mod maintenance;
 mod members;
 mod monitoring;
 mod placement;

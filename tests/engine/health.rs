@@ -25,7 +25,7 @@ fn each_problem_is_named_once_by_its_cause() {
         ("incomplete", |view| standing(view, 1).incomplete_shards = 1),
         ("strong_behind", |view| standing(view, 1).lacks_strong_keys = true),
         ("disk_full", |view| {
-            (node(view, 1).is_disk_full, standing(view, 1).lacks_strong_keys) = (true, true)
+            (node(view, 1).is_disk_full, standing(view, 1).lacks_strong_keys) = (true, true);
         }),
         ("unreachable no_coordinator", |view| drop(view.nodes.remove(&NODES[0]))),
         ("unreachable", |view| {

@@ -185,7 +185,10 @@ fn a_full_store_refuses_what_adds_bytes_and_goes_on_with_deletes_and_takes() {
     nodes.ask(put("large", 1_500, None)).unwrap();
     nodes.refuses(keyed(put("more", 100, None), 1), StrongError::Full);
     nodes.refuses(call("jobs", KeyAction::Push(value(100))), StrongError::Full);
+    let second = nodes.grant();
+    nodes.refuses(put("lock", 1_025, Some(second)), StrongError::Full);
     nodes.refuses(StrongCall::of(StrongRequest::Grant { ttl_ms: 1_000 }), StrongError::Full);
+    nodes.ask(StrongCall::of(StrongRequest::Revoke(second))).unwrap();
     assert!(matches!(nodes.ask(call("jobs", KeyAction::Take(lease))).map(only), Ok(KeyOutcome::Taken(..))));
     nodes.ask(call("large", KeyAction::Delete)).unwrap();
     nodes.ask(keyed(put("more", 100, None), 1)).unwrap();
@@ -232,6 +235,65 @@ fn waiting_calls_are_limited_and_served_in_their_order() {
 }
 
 #[test]
+fn a_waiter_that_asks_again_keeps_its_place() {
+    let mut nodes = Nodes::start(3, StrongLimits::default());
+    let [second, first, holder] = [(); 3].map(|()| nodes.grant());
+    nodes.ask(lock(holder)).unwrap();
+    let timed_out = nodes.send(lock(first));
+    nodes.pass(20_000);
+    nodes.send(lock(second));
+    nodes.pass(10_100);
+    assert_eq!(nodes.answers.remove(&timed_out).unwrap().result, Err(StrongError::ConditionFailed(0)));
+    let again = nodes.send(lock(first));
+    nodes.ask(call("lock", KeyAction::Delete)).unwrap();
+    assert!(nodes.answers.remove(&again).unwrap().result.is_ok() && nodes.answers.is_empty());
+}
+
+#[test]
+fn handovers_fail_no_call_and_do_not_keep_the_lease_of_a_dead_holder() {
+    let mut nodes = Nodes::start(3, StrongLimits::default());
+    let [dead, living] = [(); 2].map(|()| nodes.grant());
+    nodes.ask(lock(dead)).unwrap();
+    nodes.ask(put("living", 1, Some(living))).unwrap();
+    for _ in 0..2 {
+        nodes.pass(21_000);
+        nodes.ask(StrongCall::of(StrongRequest::Renew(living))).unwrap();
+        let (old, waiting) = (nodes.leader(), nodes.send(lock(living)));
+        nodes.give(old, Input::Retire);
+        let mut writes = Vec::new();
+        for _ in 0..3 {
+            writes.push(nodes.send(put("k", 1, None)));
+            nodes.pass(100);
+        }
+        assert_ne!(nodes.leader(), old);
+        assert!(writes.iter().all(|id| nodes.answers.remove(id).unwrap().result.is_ok()));
+        assert!(nodes.answers.is_empty(), "the waiter waits on");
+        nodes.give(2, Input::StrongCancel { id: waiting });
+        nodes.answers.clear();
+    }
+    nodes.pass(17_000);
+    assert!(nodes.read("lock").is_some(), "a lease lasts its time");
+    nodes.pass(4_000);
+    assert!(nodes.read("lock").is_none() && nodes.read("living").is_some());
+}
+
+#[test]
+fn large_items_do_not_push_out_the_answers_of_other_requests() {
+    let mut nodes = Nodes::start(1, StrongLimits { answers_bytes_max: 2_000, ..StrongLimits::default() });
+    let lease = nodes.grant();
+    nodes.ask(keyed(put("k", 1, None), 1)).unwrap();
+    nodes.ask(call("jobs", KeyAction::Push(value(10_000)))).unwrap();
+    let take = keyed(call("jobs", KeyAction::Take(lease)), 2);
+    let taken = nodes.ask(take.clone());
+    assert_eq!(nodes.ask(take.clone()), taken);
+    nodes.ask(keyed(put("k", 1, None), 1)).unwrap();
+    let Ok(KeyOutcome::Taken(key, item)) = taken.map(only) else { panic!("no item") };
+    assert_eq!(item.value, value(10_000));
+    nodes.ask(call(std::str::from_utf8(key.as_bytes()).unwrap(), KeyAction::Delete)).unwrap();
+    nodes.refuses(take, StrongError::KeyExpired);
+}
+
+#[test]
 fn dropped_answers_and_history_are_refused_and_never_guessed() {
     let limits = StrongLimits { answers_bytes_max: 200, history_bytes_max: 1_000, ..StrongLimits::default() };
     let mut nodes = Nodes::start(3, limits);
@@ -260,6 +322,8 @@ fn a_voter_with_a_full_disk_steps_aside_and_a_full_majority_refuses_writes() {
     nodes.give(nodes.leader(), Input::Room(Room::Low));
     nodes.pass(3_000);
     nodes.refuses(put("b", 1, None), StrongError::DiskFull);
+    let lease = nodes.grant();
+    nodes.ask(lock(lease)).unwrap();
     assert!(nodes.read("a").is_some());
     nodes.ask(call("a", KeyAction::Delete)).unwrap();
     (0..3).for_each(|at| nodes.give(at, Input::Room(Room::Enough)));

@@ -9,7 +9,7 @@
 //! | 5 | a single link is cut | [`Cluster::cut`] with one other node |
 //! | 6 | a rolling restart | [`restart_in_turn`] |
 //! | 7 | all disks are replaced in turn | [`replace_disks`] |
-//! | 8 | a disk is full | [`fill_disk`] |
+//! | 8 | a disk is full, or a quota is reached | [`fill_disk`], [`fill_queue`] |
 //! | 9 | a backup is restored | [`restore_backup`] |
 //! | 10 | the operator looks | [`look`] |
 //!
@@ -22,7 +22,7 @@ mod size;
 
 pub use disk::{Disk, SLOW_READ, SLOW_SYNC, fill_disk, hang_disk, slow_disk, start_with_disks};
 pub use operator::{OperatorView, look};
-pub use size::{Size, enlarge};
+pub use size::{Size, enlarge, fill_queue};
 
 use crate::cluster::Cluster;
 use crate::links::Bottleneck;

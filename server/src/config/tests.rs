@@ -219,7 +219,7 @@ fn a_field_must_have_the_type_of_its_option() {
 #[test]
 fn each_option_accepts_only_valid_values() {
     let long = "x".repeat(64);
-    let cases: [(&str, &[&str], &[&str]); 13] = [
+    let cases: [(&str, &[&str], &[&str]); 14] = [
         ("data-dir", &["x", "/a/b"], &[""]),
         ("name", &["a", "n-1", "0", &long[1..]], &["", "-a", "a_b", "a.b", "ä", &long]),
         ("region", &["eu-west-1"], &["", "eu;west"]),

@@ -1,7 +1,7 @@
 //! The limits of the store. Each gives its error and changes nothing.
 
 use super::setup::{Store, keyed, transaction};
-use meridian_harness::raise_file_limit;
+use meridian_harness::{conditions, raise_file_limit};
 use serde_json::json;
 
 #[test]
@@ -34,6 +34,19 @@ fn a_full_store_takes_deletes_and_takes_and_forgets_old_history_and_answers() {
         store.expect(200, &format!("{large}|idempotency-key: {}:later", now + later));
     }
     store.refuses(&format!("409 idempotency_expired {first}"));
+}
+
+#[test]
+fn a_full_queue_can_be_drained_and_stops_no_lock() {
+    let store = Store::new("strong-drain", &["--strong-bytes-max=1048576"]);
+    let items = conditions::fill_queue(&store.node, "strong.b/q").unwrap();
+    store.node.wait_for("/v1/cluster", "raise `strong-bytes-max`");
+    store.node.cli(&["--timeout=60s", "lock", "strong.b/cron", "--wait=60s", "--", "true"]).run().unwrap();
+    let work =
+        store.node.cli(&["queue", "work", "strong.b/q", "--", "sh", "-c", "cat >/dev/null; echo done"]);
+    let mut worker = work.start().unwrap();
+    (0..items).for_each(|_| assert_eq!(worker.line().unwrap(), "done"));
+    store.node.wait_for("/v1/kv/strong.b", r#""keys":[]"#);
 }
 
 #[test]

@@ -35,7 +35,10 @@ impl Simulation {
         let state = |peer: usize| {
             let machine = &self.machines[peer];
             let replica = |shard: ShardId| {
-                Some((shard, (copy_of(machine, shard)?.0, machine.durable[usize::from(shard.0)].clone())))
+                Some((
+                    shard,
+                    (copy_of(machine, shard)?.0, machine.durable[usize::from(shard.0)].shown().clone()),
+                ))
             };
             PeerState {
                 lineage: machine.map().lineage,

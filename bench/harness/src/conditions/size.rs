@@ -38,6 +38,27 @@ pub enum Size<'a> {
     },
 }
 
+/// Pushes ever smaller items into a queue (`BUCKET/KEY`), until the strong keys have no room for the
+/// smallest. Returns their number. A low `--strong-bytes-max` makes it quick.
+///
+/// # Errors
+/// If the node refuses a push for another reason.
+pub fn fill_queue(node: &NodeProcess, queue: &str) -> Result<usize> {
+    let mut client = node.client()?;
+    let (mut items, mut bytes) = (0, 1 << 18);
+    while bytes > 0 {
+        let push = json!({"op": "push", "value": "x".repeat(bytes)}).to_string();
+        let answer = client.request("POST", &format!("/v1/kv/{queue}?timeout=60s"), &[], push.as_bytes())?;
+        if answer.status == 200 {
+            items += 1;
+        } else {
+            ensure!(answer.field("code") == "strong_full", "cannot push: {}", answer.text());
+            bytes /= 2;
+        }
+    }
+    Ok(items)
+}
+
 /// Writes into a bucket, with requests at their limit of 1,000 operations or 4 MiB. In a bucket
 /// of strong keys, each request is a transaction.
 ///

@@ -6,7 +6,7 @@ use super::deadlines::Deadlines;
 use super::draft::RoundDraft;
 use super::limits::{RoundRules, StrongLimits};
 use super::request::{
-    KeyOutcome, LeaseId, StrongAnswer, StrongCall, StrongEntry, StrongError, StrongReply, StrongRequest,
+    KeyOutcome, StrongAnswer, StrongCall, StrongEntry, StrongError, StrongReply, StrongRequest,
 };
 use super::rows::{self, LeaseRow};
 use super::store::{Halt, QueueHeads, Store};

@@ -86,7 +86,7 @@ impl Recent {
     }
 
     /// Adds the next changes, and wakes the watchers of their keys.
-    pub(in crate::service) fn append(&self, EntryChanges { changes, reached }: EntryChanges) {
+    pub(in crate::service) fn append(&self, EntryChanges { changes, reached, .. }: EntryChanges) {
         let keys: BTreeSet<(&str, &[u8])> =
             changes.iter().map(|change| (change.bucket.as_str(), change.key.as_bytes())).collect();
         let is_touched = |Selection { bucket, prefix }: &Selection| {
@@ -191,7 +191,7 @@ mod tests {
             let key = Key::new(key.as_bytes()).unwrap();
             EntryChange { revision, bucket: bucket.clone(), key, entry: entry.clone() }
         };
-        EntryChanges { changes: keys.iter().map(change).collect(), reached: revision }
+        EntryChanges { changes: keys.iter().map(change).collect(), reached: revision, has_restore: false }
     }
 
     #[test]
