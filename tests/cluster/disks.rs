@@ -89,7 +89,7 @@ fn an_empty_disk_replaces_the_only_copy_only_with_consent() {
     refuses(node);
 
     other.wait_for("/v1/cluster", "`meridian cluster accept-loss` on n2");
-    for command in ["plan/commit?copies=2", "plan/commit?weights=n2:0"] {
+    for command in ["plan/commit?copies=2", "plan/commit?weights=n2=0"] {
         let refusal = other.administer(command).unwrap();
         assert!(refusal.status == 409 && refusal.text().contains("accept-loss"), "{}", refusal.text());
     }
@@ -114,7 +114,7 @@ fn a_move_under_way_does_not_accept_the_loss_of_the_only_copy() {
     let (data, volume) = (node.data(), node.data().with_extension("volume"));
     node.kill().unwrap();
     fs::rename(&data, &volume).unwrap();
-    other.command("plan/commit?weights=n2:0").unwrap();
+    other.command("plan/commit?weights=n2=0").unwrap();
     node.spawn().unwrap();
     node.wait_for("/readyz", "no node has a complete copy of 4 shards");
     assert_eq!(other.status().unwrap()["moving"], 4);

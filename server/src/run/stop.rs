@@ -25,7 +25,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The deltas of this node that its peers lack.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Unsent {
+struct Undelivered {
     /// Number of those that no peer has.
     only_here: u64,
     /// Number of those that peers in this region lack. One of them may be the next Redis home.
@@ -71,13 +71,13 @@ async fn hand_over_office(service: &Service) {
 async fn hand_over_writes(service: &Service, deadline: Instant) {
     let published = service.node.published();
     let own: Vec<VersionVector> = published.replicas.summaries().map(|own| own.vector.expanded()).collect();
-    let mut least: Option<Unsent> = None;
+    let mut least: Option<Undelivered> = None;
     let mut until = Instant::now() + STALL_TIME_MAX;
     while let Ok(Some(unsent)) = timeout_at(until.min(deadline), ask_peers(service, &own)).await {
         if least.is_none_or(|least| unsent < least) {
             (least, until) = (Some(unsent), Instant::now() + STALL_TIME_MAX);
         }
-        if unsent == Unsent::default() {
+        if unsent == Undelivered::default() {
             break;
         }
         sleep(CHECK_INTERVAL).await;
@@ -102,7 +102,7 @@ fn answering(service: &Service) -> Vec<NodeId> {
 }
 
 /// Compares the version vectors of this node with those of its peers; `None` if none answers.
-async fn ask_peers(service: &Service, own: &[VersionVector]) -> Option<Unsent> {
+async fn ask_peers(service: &Service, own: &[VersionVector]) -> Option<Undelivered> {
     let Service { peers, node, .. } = service;
     let map = node.membership().map()?;
     let ask = |peer: NodeId| async move { Some((peer, peers.vectors(peer, STALL_TIME_MAX / 2).await.ok()?)) };
@@ -110,7 +110,7 @@ async fn ask_peers(service: &Service, own: &[VersionVector]) -> Option<Unsent> {
         join_all(answering(service).into_iter().map(ask)).await.into_iter().flatten().collect();
     answers.first()?;
     let region = map.members.get(&peers.own()).map_or("", |own| &own.site.region);
-    let mut unsent = Unsent::default();
+    let mut unsent = Undelivered::default();
     for (at, own) in own.iter().enumerate() {
         let holders = answers.iter().filter(|(peer, _)| node.membership().serves(*peer, ShardId(at as u16)));
         let lacks = holders.filter_map(|(peer, theirs)| {

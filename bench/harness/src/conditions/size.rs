@@ -38,8 +38,8 @@ pub enum Size<'a> {
     },
 }
 
-/// Pushes ever smaller items into a queue (`BUCKET/KEY`), until the strong keys have no room for the
-/// smallest. Returns their number. A low `--strong-bytes-max` makes it quick.
+/// Pushes ever smaller items into a queue (`BUCKET/KEY`), until the strong keys have no room for
+/// the smallest. Returns their number. A low `--strong-bytes-max` makes it quick.
 ///
 /// # Errors
 /// If the node refuses a push for another reason.

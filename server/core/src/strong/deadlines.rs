@@ -4,8 +4,8 @@
 //! A lease's time counts from the tick after its grant or renewal. The time of the request's own
 //! turn may have been read before the client sent it.
 //!
-//! A new leader cannot know of renewals, so it gives a lease its full time. That would keep the long
-//! lease of a dead holder through any number of elections. So a lease that is not renewed gets
+//! A new leader cannot know of renewals, so it gives a lease its full time. That would keep the
+//! long lease of a dead holder through any number of elections. So a lease that is not renewed gets
 //! *checkpoints*: its row says how much time it has left, until the next renewal.
 
 use super::request::LeaseId;

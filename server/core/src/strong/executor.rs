@@ -226,8 +226,8 @@ fn answer(revision: u64, result: Result<StrongReply, StrongError>) -> StrongAnsw
     StrongAnswer { revision: Some(revision), is_repeated: false, result }
 }
 
-/// True if the disks have room for a request. Deletes, takes, leases and locks go on when writes are
-/// refused.
+/// True if the disks have room for a request. Deletes, takes, leases and locks go on when writes
+/// are refused.
 fn has_room(room: Room, request: &StrongRequest) -> bool {
     !request.changes_rows() || room.takes_write(request.may_use_reserve())
 }

@@ -69,8 +69,8 @@ pub(super) struct LeaseRow {
     pub(super) keys: u64,
     /// Size of the changes that end the lease, in bytes.
     pub(super) bytes: u64,
-    /// The time that the lease had left at its last checkpoint, in milliseconds; 0 if it was renewed
-    /// since, and before the version switch.
+    /// The time that the lease had left at its last checkpoint, in milliseconds; 0 if it was
+    /// renewed since, and before the version switch.
     pub(super) left_ms: u64,
 }
 

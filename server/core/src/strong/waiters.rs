@@ -52,8 +52,8 @@ pub(super) struct Waiters {
     woken: BTreeSet<Awaited>,
     /// Number of places that were given.
     places: u64,
-    /// For the leases whose last wait has run out, a hash of its line and its place there. A request
-    /// waits for a minute at most, so a client that waits longer sends another.
+    /// For the leases whose last wait has run out, a hash of its line and its place there. A
+    /// request waits for a minute at most, so a client that waits longer sends another.
     kept_places: BTreeMap<LeaseId, (u64, u64)>,
 }
 

@@ -58,7 +58,8 @@ pub(super) fn describe(survey: &Survey, problem: &Problem) -> String {
     }
 }
 
-/// Returns the warnings: the things that an operator should know about a cluster that may be healthy.
+/// Returns the warnings: the things that an operator should know about a cluster that may be
+/// healthy.
 pub(super) fn warnings(survey: &Survey) -> Vec<String> {
     let warning = |member: &Member| {
         let left_s = survey.details.get(&node(member))?.certificate_left_s?;

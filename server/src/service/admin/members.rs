@@ -48,15 +48,20 @@ impl Service {
             MemberAction::Remove => ClusterCommand::Remove { node, if_epoch: map.epoch },
             MemberAction::Add => ClusterCommand::Allow { node, if_epoch: map.epoch },
         };
-        let has_effect = match map.after(&command) {
-            Ok(Some(next)) if action == MemberAction::Remove => {
-                check_removal(&Survey::take(self).await, name, &next)?;
-                true
-            }
-            Ok(next) => next.is_some(),
+        let next = match map.after(&command) {
+            Ok(next) => next,
             // The coordinator makes another member a voter first.
-            Err(ClusterError::OnlyVoter) => true,
+            Err(ClusterError::OnlyVoter) => Some(ClusterMap::clone(&map)),
             Err(error) => return Err(refusal(error)),
+        };
+        let has_effect = next.is_some();
+        let removal = next.as_ref().filter(|_| action == MemberAction::Remove);
+        if removal.is_some() && map.placement.is_some() {
+            check_nothing_lost(&Survey::take(self).await)?;
+        }
+        let check_majority = async {
+            let Some(next) = removal else { return Ok(()) };
+            check_removal(&Survey::take(self).await, name, next)
         };
         let effect = match (action, has_effect) {
             (MemberAction::Remove, true) => {
@@ -78,12 +83,14 @@ impl Service {
             (MemberAction::Add, false) => format!("{name} may join the cluster already"),
         };
         if is_dry_run || !has_effect {
+            check_majority.await?;
             return Ok(MembersChange { epoch: map.epoch, effect });
         }
         let action = if action == MemberAction::Remove { "remove member" } else { "add member" };
-        let epoch = audit::act(caller, action, name, self.node.change_members(command))
-            .await
-            .map_err(|error| refusal_in(&map, error))?;
+        // The survey waits for nodes that have just died, so it runs beside the command.
+        let (changed, checked) =
+            tokio::join!(audit::act(caller, action, name, self.node.change_members(command)), check_majority);
+        let epoch = changed.map_err(|error| checked.err().unwrap_or_else(|| refusal_in(&map, error)))?;
         Ok(MembersChange { epoch, effect })
     }
 
@@ -203,7 +210,8 @@ impl Service {
     }
 }
 
-/// Refuses to move shards while a node waits for consent to a loss. Its empty copies would move too.
+/// Refuses to move shards while a node waits for consent to a loss. Its empty copies would move
+/// too.
 pub(super) fn check_nothing_lost(survey: &Survey) -> Result<(), ServiceError> {
     let Some((node, _)) = survey.details.iter().find(|(_, details)| details.lost_shards > 0) else {
         return Ok(());
@@ -216,9 +224,9 @@ pub(super) fn check_nothing_lost(survey: &Survey) -> Result<(), ServiceError> {
     Err(ServiceError::new(Code::MembersConflict, detail))
 }
 
-/// Refuses a removal after which the running voters are no majority. The leader would not propose it.
+/// Refuses a removal after which the running voters are no majority. The leader would not propose
+/// it.
 fn check_removal(survey: &Survey, name: &str, next: &ClusterMap) -> Result<(), ServiceError> {
-    check_nothing_lost(survey)?;
     let runs = |node: NodeId| survey.details.contains_key(&node);
     if next.can_decide(runs) || !survey.map.can_decide(runs) {
         return Ok(());
