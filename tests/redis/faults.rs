@@ -1,6 +1,6 @@
 //! One node that is killed, runs endless scripts, or cannot write.
 
-use crate::setup::{expect, numbered, start};
+use crate::setup::{connect_all, expect, numbered, repeat_until, start};
 use meridian_harness::resp::{Connection, Frame, encode};
 use meridian_harness::{Scratch, wait_until};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -96,16 +96,28 @@ fn a_pipeline_of_100_sets_takes_at_most_5_syncs() {
 }
 
 #[test]
-fn a_full_disk_refuses_writes_and_serves_reads() {
+fn full_disks_refuse_writes_and_take_reads_and_expiry_times() {
     let scratch = Scratch::new("redis-full");
-    let node = &mut start(&scratch, &[""]).nodes[0];
-    expect(&mut node.redis_client(), "SET k 1");
-    node.kill().unwrap();
-    node.add_option("--disk-reserve-bytes", "9000000000000000000");
-    node.restart().unwrap();
-    let mut connection = node.redis_client();
-    expect(&mut connection, "SET k 2 -> -OOM…; INCR k -> -OOM…; EVAL redis.call('INCR','k') 0 -> -OOM…");
+    let mut cluster = start(&scratch, &["--shards=1 --redis-home=node"; 2]);
+    expect(&mut cluster.nodes[0].redis_client(), "MSET k 1 a 1 b 1 c 1 d 1; SADD s x; HSET h f 1; WAIT 1 0 -> 1");
+    for node in &mut cluster.nodes {
+        node.kill().unwrap();
+        node.add_option("--disk-reserve-bytes", "9000000000000000000");
+        node.restart().unwrap();
+    }
+    let [connection, other] = &mut connect_all(&cluster)[..] else { unreachable!() };
+    expect(connection, "SET k 2 -> -OOM…; INCR k -> -OOM…; EVAL redis.call('INCR','k') 0 -> -OOM…");
     let replies = connection.pipeline(&["MULTI", "INCR k", "EXEC"]).unwrap();
     assert!(replies.iter().any(|reply| reply.to_string().contains("OOM")), "{replies:?}");
-    expect(&mut connection, r#"GET k -> "1""#);
+    expect(
+        connection,
+        r#"GET k -> "1"; GETEX k -> "1"; EXPIRE k 900 -> 1; PERSIST k -> 1; EXPIRE a 0 -> 1; GETEX b PX 50 -> "1";
+        PEXPIRE s 50 -> 1; EXPIREAT h 4000000000 -> 1; EVAL return(redis.call('PEXPIRE','c',50)) 0 -> 1"#,
+    );
+    let expire = br#"{"op":"expire","ttl":"1s"}"#;
+    let answer = cluster.nodes[0].request("POST", "/v1/kv/redis-0/d", &[], expire).unwrap();
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    // The other node is full too.
+    repeat_until(other, "EXISTS a b c d s", "0");
+    expect(other, "EXPIRETIME h -> 4000000000; TTL k -> -1");
 }

@@ -153,15 +153,19 @@ impl Change {
         own.any(|(_, effect)| matches!(effect, Effect::Head { put: Some(_), .. }))
     }
 
-    /// True if the change removes something, and puts no value, member or increment. It may renew
-    /// the heads of the set or map from which it removes.
+    /// True if the change removes something or sets the expiry time, and puts no value, member or
+    /// increment. It may renew the heads of the set or map from which it removes.
     fn is_removal(&self) -> bool {
         let effects = || self.effects.iter().map(|(_, effect)| effect);
         let adds_content = |effect: &Effect| match effect {
             Effect::Head { put: Some(sibling), .. } => sibling.bytes().is_some(),
             effect => effect.adds(),
         };
-        let removes = |effect: &Effect| !effect.adds() && !matches!(effect, Effect::TakeTime { .. });
+        let removes = |effect: &Effect| match effect {
+            Effect::Head { put: Some(sibling), .. } => sibling.head.is_none(),
+            Effect::TakeTime { .. } => false,
+            effect => !effect.adds(),
+        };
         effects().any(removes) && !effects().any(adds_content)
     }
 
@@ -286,7 +290,7 @@ impl Delta {
         past
     }
 
-    /// True if the delta only removes data, so that a nearly full disk takes it.
+    /// True if the delta only removes data or sets expiry times. A nearly full disk takes it.
     pub fn is_removal(&self) -> bool {
         self.changes.iter().all(Change::is_removal)
     }

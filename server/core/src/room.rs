@@ -1,7 +1,8 @@
 //! Free disk space, and the deltas of peers that a node takes with little of it.
 //!
-//! Removals free space, so they may use the disk's reserve. But deltas are applied in causal order,
-//! so a part of the reserve is also given to the writes that a removal waits for.
+//! Removals free space, so they may use the disk's reserve. A change of an expiry time counts as
+//! one. But deltas are applied in causal order, so a part of the reserve is also given to the
+//! writes that a removal waits for.
 
 use crate::delta::Delta;
 use crate::id::Dot;

@@ -73,7 +73,7 @@ pub enum Action {
     Read(Runner),
     /// It may add data.
     Write(Runner),
-    /// It only removes data, so a nearly full disk takes it.
+    /// It only removes data or changes an expiry time, so a nearly full disk takes it.
     Remove(Runner),
     /// It needs a transaction, and writes no key.
     Publish(Runner),
@@ -130,7 +130,7 @@ const STRINGS: &[Spec] = &[
     write("decrby", 3, Keys::One, strings::decr),
     read("get", 2, Keys::One, strings::get),
     remove("getdel", 2, Keys::One, strings::getdel),
-    write("getex", -2, Keys::One, strings::getex),
+    remove("getex", -2, Keys::One, strings::getex),
     read("getrange", 4, Keys::One, strings::getrange),
     write("getset", 3, Keys::One, strings::getset),
     write("incr", 2, Keys::One, strings::incr),
@@ -149,15 +149,15 @@ const KEYS: &[Spec] = &[
     read("dbsize", 1, Keys::Database, scans::dbsize),
     remove("del", -2, Keys::All, keys::del).with(Divisible),
     read("exists", -2, Keys::All, keys::exists).with(Divisible),
-    write("expire", -3, Keys::One, keys::expire),
-    write("expireat", -3, Keys::One, keys::expire),
+    remove("expire", -3, Keys::One, keys::expire),
+    remove("expireat", -3, Keys::One, keys::expire),
     read("expiretime", 2, Keys::One, keys::ttl),
     remove("flushall", -1, Keys::Database, scans::flush),
     remove("flushdb", -1, Keys::Database, scans::flush),
     read("keys", 2, Keys::Database, scans::keys),
-    write("persist", 2, Keys::One, keys::persist),
-    write("pexpire", -3, Keys::One, keys::expire),
-    write("pexpireat", -3, Keys::One, keys::expire),
+    remove("persist", 2, Keys::One, keys::persist),
+    remove("pexpire", -3, Keys::One, keys::expire),
+    remove("pexpireat", -3, Keys::One, keys::expire),
     read("pexpiretime", 2, Keys::One, keys::ttl),
     read("pttl", 2, Keys::One, keys::ttl),
     write("rename", 3, Keys::Two, keys::rename),

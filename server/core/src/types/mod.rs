@@ -152,11 +152,13 @@ impl Write {
         }
     }
 
-    /// True if the write only removes from a key or its fields. A nearly full disk takes it.
+    /// True if the write only removes from a key or its fields, or only sets the time at which the
+    /// key is removed. A nearly full disk takes it.
     pub fn is_removal(&self) -> bool {
         match self {
             Write::Map(ops) => ops.iter().all(|op| op.write.is_removal()),
             Write::Flag(_) => false,
+            Write::Touch => true,
             write => write.only_removes(),
         }
     }
