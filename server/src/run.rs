@@ -125,8 +125,8 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
         ports.log(config, peer_address);
         ports.serve(config, &supervisor.service, &supervisor.slots, forwarded, reply_queues)
     };
-    let outcome =
-        runtime.block_on(supervisor.serve(config, listen, damaged_dbs, joins, &mut signals, &ended));
+    let life = supervisor.serve(config, listen, damaged_dbs, joins, &mut signals, &ended);
+    let outcome = runtime.block_on(supervisor.service.with_homes(life));
     let must_restart = finish(config, supervisor, threads, peers_thread, rocks, outcome)?;
     // A signal that came in the meantime must stop the node, and would be lost by the restart.
     Ok(must_restart && !runtime.block_on(has_signal(&mut signals)))

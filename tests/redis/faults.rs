@@ -99,7 +99,10 @@ fn a_pipeline_of_100_sets_takes_at_most_5_syncs() {
 fn full_disks_refuse_writes_and_take_reads_and_expiry_times() {
     let scratch = Scratch::new("redis-full");
     let mut cluster = start(&scratch, &["--shards=1 --redis-home=node"; 2]);
-    expect(&mut cluster.nodes[0].redis_client(), "MSET k 1 a 1 b 1 c 1 d 1; SADD s x; HSET h f 1; WAIT 1 0 -> 1");
+    expect(
+        &mut cluster.nodes[0].redis_client(),
+        "MSET k 1 a 1 b 1 c 1 d 1; SADD s x; HSET h f 1; WAIT 1 0 -> 1",
+    );
     for node in &mut cluster.nodes {
         node.kill().unwrap();
         node.add_option("--disk-reserve-bytes", "9000000000000000000");

@@ -1,6 +1,6 @@
 //! Clients of several nodes that share a home, and WAIT.
 
-use crate::setup::{connect_all, expect, repeat_until, start};
+use crate::setup::{connect_all, expect, home, repeat_until, start};
 use meridian_harness::resp::{Connection, Frame, encode_line};
 use meridian_harness::{Cluster, NodeProcess, Scratch, wait_until};
 
@@ -89,13 +89,6 @@ fn a_node_that_is_its_own_home_needs_no_other_and_wait_counts_the_copies() {
     cluster.heal(1).unwrap();
     assert_eq!(second.receive().unwrap(), Frame::Integer(2));
     expect(far, r#"GET k -> "2"; WAIT x 0 -> -ERR value is not an integer…; WAIT 1 -1 -> -ERR timeout…"#);
-}
-
-/// Returns the position of a node's home.
-fn home(connection: &mut Connection) -> usize {
-    let info = connection.say("INFO server");
-    let (_, name) = info.split_once("meridian_home:n").expect("INFO names the home");
-    name[..1].parse::<usize>().expect("a digit") - 1
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod buckets;
 mod channels;
 mod differential;
 mod faults;
+mod handover;
 mod homes;
 mod import;
 mod input;

@@ -27,6 +27,13 @@ pub(crate) fn connect_all(cluster: &Cluster) -> Vec<Connection> {
     cluster.nodes.iter().map(NodeProcess::redis_client).collect()
 }
 
+/// Returns the position of a node's home.
+pub(crate) fn home(connection: &mut Connection) -> usize {
+    let info = connection.say("INFO server");
+    let (_, name) = info.split_once("meridian_home:n").expect("INFO names the home");
+    name[..1].parse::<usize>().expect("a digit") - 1
+}
+
 /// Sends commands of the form `COMMAND -> REPLY`, separated by `;`. Sets and keys are compared in
 /// sorted order. A reply that ends with `…` is a prefix. Without a reply, any but an error is fine.
 #[track_caller]

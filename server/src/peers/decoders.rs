@@ -3,6 +3,7 @@
 use super::frame::{self, FRAME_BYTES_MAX};
 use super::hello::{Greeting, Handshake};
 use super::members::{MEMBERS_MAX, Member, Members};
+use super::presence::{Fitness, Presence};
 use super::{inspect, link};
 use crate::decoder::Decoder;
 use crate::identity::Cluster;
@@ -20,13 +21,14 @@ use uuid::Uuid;
 /// Maximum memory for a byte of JSON, because each string is allocated separately.
 const JSON: u64 = 128;
 
-pub(crate) const DECODERS: [Decoder; 6] = [
+pub(crate) const DECODERS: [Decoder; 7] = [
     // The body is read in chunks of a fixed length, and compared with a copy.
     Decoder { name: "frame", check: frames, seeds: some_frames, memory_per_byte: 16 },
     Decoder { name: "hello", check: hello, seeds: some_hellos, memory_per_byte: JSON },
     Decoder { name: "members", check: members, seeds: some_members, memory_per_byte: JSON },
     Decoder { name: "inspect-request", check: inspect_request, seeds: inspect_requests, memory_per_byte: 64 },
     Decoder { name: "vectors", check: vectors, seeds: some_vectors, memory_per_byte: 64 },
+    Decoder { name: "presence", check: presence, seeds: some_presences, memory_per_byte: 64 },
     Decoder { name: "topics", check: topics, seeds: some_topics, memory_per_byte: 256 },
 ];
 
@@ -145,6 +147,15 @@ fn some_vectors() -> Vec<Vec<u8>> {
         seeds.push(all.clone());
     }
     seeds
+}
+
+fn presence(bytes: &[u8]) -> bool {
+    Presence::from_bytes(bytes).inspect(|presence| assert_eq!(presence.to_bytes(), bytes)).is_ok()
+}
+
+fn some_presences() -> Vec<Vec<u8>> {
+    let neighbours = vec![(NodeId(2), Fitness::Behind), (NodeId(u128::MAX), Fitness::Minority)];
+    vec![Presence::default().to_bytes(), Presence { fitness: Fitness::Current, neighbours }.to_bytes()]
 }
 
 /// A peer's subscriptions count only while its stream lasts.

@@ -5,23 +5,27 @@
 //! | unidirectional | 1 | the core's messages, each in a frame, until the connection ends |
 //! | unidirectional | 2 | the member list, as JSON in one frame |
 //! | unidirectional | 3 | like 1, but compressed (`messages`) |
+//! | unidirectional | 16 | the fitness to be a Redis home (`announce`), until the connection ends |
 //! | bidirectional | 1 | a request for the version vectors; the answer is one frame |
 //! | bidirectional | 2 | a request to inspect a key (`inspect`); a frame for request and answer |
 //! | bidirectional | 4 | a request for the state of the node (`status`); the answer is one frame |
 //! | bidirectional | 5 | a call of the service that the peer forwards, and the answer, in frames |
 //! | bidirectional | 16 | a request for the newest certificate (`trust`); the answer is one frame |
 //! | bidirectional | 17 | the subscriptions to channels, and their confirmations (`topics`) |
+//! | bidirectional | 19 | a question whether the peer acts on that fitness (`announce`) |
+//! | bidirectional | 20 | a request for a third node, and its answer (`detour`) |
 //!
 //! A stream of an unknown kind is refused, and the connection goes on.
 
 use super::call::CallStream;
 use super::frame::{self, FRAME_BYTES_MAX};
-use super::hello::CloseReason;
+use super::hello::{CloseReason, PROTOCOL_PREVIOUS};
 use super::messages::{self, SendTerms};
-use super::{Member, PeersState, inspect, status, topics, trust};
+use super::{Member, PeersState, announce, detour, inspect, status, topics, trust};
 use crate::node::outbox::{Lane, Queues};
 use crate::node::published::{ReplicaSummary, ReplicaTable};
 use anyhow::Context as _;
+use meridian_api::cluster::Role;
 use meridian_core::codec::Encode as _;
 use meridian_core::id::NodeId;
 use meridian_core::node::Input;
@@ -67,6 +71,9 @@ pub(super) async fn serve(
     });
     tasks.spawn(answer_requests(shared.clone(), peer, connection.clone()));
     tasks.spawn(topics::tell(shared.clone(), connection.clone()));
+    if terms.protocol > PROTOCOL_PREVIOUS && shared.table().members.own().role == Role::Data {
+        tasks.spawn(announce::tell(shared.clone(), connection.clone()));
+    }
     let reason = tokio::select! {
         error = connection.closed() => error.to_string(),
         Some(ended) = tasks.join_next() => match ended {
@@ -83,6 +90,7 @@ pub(super) async fn serve(
     let mut table = shared.table();
     if table.remove(peer, &connection) {
         shared.outbox.close(peer, &queues);
+        shared.homes.news.notify_one();
         // The receiver lives as long as this runtime.
         let _stopping = shared.inputs.send((Input::PeerDown(peer), None));
         tracing::info!(peer = name, "disconnected: {reason}");
@@ -96,7 +104,7 @@ async fn read_streams(shared: Arc<PeersState>, peer: NodeId, connection: Connect
     loop {
         tokio::select! {
             stream = connection.accept_uni() => {
-                readers.spawn(read_stream(shared.clone(), peer, stream?));
+                readers.spawn(read_stream(shared.clone(), peer, connection.clone(), stream?));
             }
             Some(ended) = readers.join_next() => {
                 ended??;
@@ -105,9 +113,10 @@ async fn read_streams(shared: Arc<PeersState>, peer: NodeId, connection: Connect
     }
 }
 
-async fn read_stream(shared: Arc<PeersState>, peer: NodeId, mut stream: RecvStream) -> anyhow::Result<()> {
+async fn read_stream(shared: Arc<PeersState>, peer: NodeId, connection: Connection, mut stream: RecvStream) -> anyhow::Result<()> {
     match first_byte(&mut stream).await? {
         kind @ (messages::PLAIN | messages::COMPRESSED) => messages::read(&shared, peer, kind, stream).await,
+        announce::PRESENCE => announce::hear(&shared, peer, &connection, stream).await,
         MEMBERS => {
             let bytes = frame::read(&mut stream, MEMBERS_BYTES_MAX).await?;
             let members: Vec<Member> = serde_json::from_slice(&bytes).context("invalid member list")?;
@@ -204,6 +213,14 @@ async fn answer_request(
             status::answer(&shared, send).await;
             Ok(())
         }
+        announce::SETTLED => {
+            announce::answer(&shared, send, receive).await;
+            Ok(())
+        }
+        detour::REQUEST => {
+            detour::pass_on(&shared, send, receive).await;
+            Ok(())
+        }
         CALL => {
             // The receiver lives as long as the process.
             let _ended = shared.calls.send(tokio::io::join(receive, send));
@@ -218,16 +235,14 @@ async fn answer_request(
 }
 
 /// Asks a peer for the states of its replicas.
-pub(super) async fn ask_vectors(connection: &Connection) -> anyhow::Result<Vectors> {
-    let (mut send, mut receive) = connection.open_bi().await?;
+pub(super) async fn ask_vectors((mut send, mut receive): (SendStream, RecvStream)) -> anyhow::Result<Vectors> {
     send.write_all(&[VECTORS]).await?;
     let bytes = frame::read(&mut receive, FRAME_BYTES_MAX).await?;
     decode_vectors(&bytes).context("invalid version vectors")
 }
 
-/// Opens a stream for a call to a peer.
-pub(super) async fn open_call(connection: &Connection) -> anyhow::Result<CallStream> {
-    let (mut send, receive) = connection.open_bi().await?;
+/// Begins a call on a new stream.
+pub(super) async fn open_call((mut send, receive): (SendStream, RecvStream)) -> anyhow::Result<CallStream> {
     send.write_all(&[CALL]).await?;
     Ok(tokio::io::join(receive, send))
 }

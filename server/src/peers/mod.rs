@@ -16,6 +16,7 @@
 //!   stops reading from peers.
 
 mod addresses;
+mod announce;
 mod call;
 mod claim;
 mod compression;
@@ -23,11 +24,13 @@ mod config;
 mod congestion;
 #[cfg(any(test, fuzzing))]
 mod decoders;
+mod detour;
 mod dial;
 mod endpoint;
 mod faults;
 pub(crate) mod frame;
 mod hello;
+mod homes;
 mod inspect;
 mod topics;
 mod link;
@@ -35,6 +38,7 @@ mod members;
 mod messages;
 mod outdated;
 mod path;
+mod presence;
 mod roster;
 mod saturation;
 mod search;
@@ -53,6 +57,7 @@ pub use endpoint::PEER_SILENCE_MAX;
 pub use hello::Build;
 pub use link::Vectors;
 pub use members::{Member, core_role};
+pub use presence::{Fitness, ReachedNode, Settlement};
 pub use status::{StatusDetails, StatusReport, StrongDetails, milliseconds};
 pub use table::{ConnectedNode, DataNode, PeerStatus, PeerView};
 
@@ -71,6 +76,7 @@ use meridian_core::id::{Dot, NodeId};
 use meridian_core::inspect::Inspection;
 use meridian_core::name::{Bucket, Key};
 use meridian_core::node::Input;
+use presence::HomeSignals;
 use quinn::{Connection, PathStats};
 use ring::rand::{SecureRandom, SystemRandom};
 use state::PeersState;
@@ -177,6 +183,7 @@ pub fn start(
         is_filling: AtomicBool::new(true),
         has_met_untagged: AtomicBool::new(false),
         calls: config.calls,
+        homes: HomeSignals::default(),
         on_conflict: Box::new(on_conflict),
     });
     let (stop, stopped) = watch::channel(false);
@@ -254,7 +261,9 @@ impl Peers {
     /// # Errors
     /// The peer is not connected, or does not answer in time.
     pub async fn vectors(&self, peer: NodeId, time_max: Duration) -> Result<Vectors, String> {
-        self.ask(peer, time_max, |connection| async move { link::ask_vectors(&connection).await }).await
+        let ask =
+            |connection: Connection| async move { link::ask_vectors(connection.open_bi().await?).await };
+        self.ask(peer, time_max, ask).await
     }
 
     /// Returns the state of this node, as this node sees it.
@@ -371,9 +380,9 @@ impl Peers {
     ///
     /// # Errors
     /// The peer is not connected. Nothing was sent then.
-    pub async fn open_call(&self, peer: NodeId) -> Result<CallStream, String> {
-        let connection = self.0.table().connection(peer).ok_or("not connected")?;
-        link::open_call(&connection).await.map_err(|error| error.to_string())
+    pub async fn open_call(&self, peer: NodeId) -> anyhow::Result<CallStream> {
+        let connection = self.0.table().connection(peer).context("not connected")?;
+        link::open_call(connection.open_bi().await?).await
     }
 
     /// Records the data nodes whose disks are full. They come after the others.

@@ -5,6 +5,7 @@ use super::claim::NameClaim;
 use super::endpoint::PeerEndpoint;
 use super::faults::Cuts;
 use super::hello::Handshake;
+use super::presence::HomeSignals;
 use super::table::PeerTable;
 use crate::disk::data_dir::DataDir;
 use crate::metrics::Metrics;
@@ -44,6 +45,7 @@ pub(super) struct PeersState {
     pub(super) is_filling: AtomicBool,
     pub(super) has_met_untagged: AtomicBool,
     pub(super) calls: mpsc::UnboundedSender<CallStream>,
+    pub(super) homes: HomeSignals,
     pub(super) on_conflict: Box<dyn Fn() + Send + Sync>,
 }
 

@@ -4,8 +4,9 @@
 use super::PEER_SILENCE_MAX;
 use super::addresses::{Addresses, Target};
 use super::claim::ClaimAnswers;
-use super::hello::{Build, CloseReason};
+use super::hello::{Build, CloseReason, PROTOCOL_PREVIOUS};
 use super::members::{Member, Members};
+use super::presence::{Fitness, Presence, ReachedNode};
 use crate::node::clock;
 use meridian_api::cluster::Role;
 use meridian_core::id::{NodeId, OriginId};
@@ -18,6 +19,9 @@ use std::time::{Duration, Instant};
 const ALIVE: Duration = Duration::from_secs(2);
 /// Time after a lost connection during which the node with the larger id waits to be dialled.
 const LARGER_ID_WAITS: Duration = Duration::from_secs(1);
+/// Time in which a connection that the other node has dialled at the same moment may still arrive,
+/// in milliseconds.
+const CROSSING_MS: u64 = 500;
 
 /// Time for which a data node that failed to answer a forwarded request comes after the others.
 const FAILURE_TIME: Duration = Duration::from_secs(3);
@@ -73,8 +77,6 @@ pub struct DataNode {
 pub struct ConnectedNode {
     /// Id of the node.
     pub id: NodeId,
-    /// Time of the monotonic clock at which it connected, in milliseconds.
-    pub since_ms: u64,
     /// True if it has sent nothing for so long that its connection is about to end.
     pub is_silent: bool,
 }
@@ -97,6 +99,8 @@ pub(super) struct Link {
     is_full: bool,
     /// Number of comparisons in a row in which another data node was more current.
     losses: u8,
+    /// The last announcement of the peer.
+    presence: Option<Presence>,
 }
 
 impl Link {
@@ -119,6 +123,7 @@ impl Link {
             failed: None,
             is_full: false,
             losses: 0,
+            presence: None,
         }
     }
 
@@ -216,7 +221,6 @@ impl PeerTable {
         let of_data_nodes = self.links.iter().filter(|(_, link)| link.member.role == Role::Data);
         let connected = |(id, link): (&NodeId, &Link)| ConnectedNode {
             id: *id,
-            since_ms: link.since_ms,
             is_silent: link.last_packet.elapsed() >= ALIVE,
         };
         of_data_nodes.map(connected).collect()
@@ -225,6 +229,85 @@ impl PeerTable {
     /// Records the data nodes whose disks are full. They may lack writes and deletes for long.
     pub(super) fn set_full(&mut self, nodes: &[NodeId]) {
         self.links.iter_mut().for_each(|(id, link)| link.is_full = nodes.contains(id));
+    }
+
+    /// Returns the other data nodes that are connected to this node, or to one of those.
+    pub(super) fn reached(&self) -> Vec<ReachedNode> {
+        let mut reached = BTreeMap::new();
+        for (_, presence) in self.third_nodes() {
+            for (id, fitness) in presence.neighbours.iter().copied() {
+                reached.entry(id).or_insert(ReachedNode { id, fitness, since_ms: None, is_previous: false });
+            }
+        }
+        for (id, link) in self.links.iter().filter(|(_, link)| link.member.role == Role::Data) {
+            let is_previous = link.build.protocol == PROTOCOL_PREVIOUS;
+            let fitness = match &link.presence {
+                _ if is_previous => Fitness::Current,
+                Some(presence) => presence.fitness,
+                // The first announcement is on its way.
+                None => continue,
+            };
+            reached.insert(*id, ReachedNode { id: *id, fitness, since_ms: Some(link.since_ms), is_previous });
+        }
+        reached.remove(&self.members.own().node());
+        reached.into_values().collect()
+    }
+
+    /// Returns the connected data nodes that have announced their fitness.
+    pub(super) fn neighbours(&self) -> Vec<(NodeId, Fitness)> {
+        self.links.iter().filter_map(|(id, link)| Some((*id, link.presence.as_ref()?.fitness))).collect()
+    }
+
+    /// Returns the connected peers that hear announcements.
+    pub(super) fn listeners(&self) -> Vec<NodeId> {
+        self.links
+            .iter()
+            .filter(|(_, link)| link.build.protocol > PROTOCOL_PREVIOUS)
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
+    /// Returns the connected node that gets the requests for a node, and its connection.
+    pub(super) fn next_hop(&self, target: NodeId) -> Option<(NodeId, Connection)> {
+        let reaches =
+            |(_, presence): &(NodeId, &Presence)| presence.neighbours.iter().any(|(id, _)| *id == target);
+        let is_connected = self.links.contains_key(&target);
+        let next = if is_connected { target } else { self.third_nodes().into_iter().find(reaches)?.0 };
+        Some((next, self.connection(next)?))
+    }
+
+    /// True if the connection to a peer is new, and would give way to one that is still being made.
+    pub(super) fn may_be_replaced(&self, peer: NodeId) -> bool {
+        self.links.get(&peer).is_some_and(|link| {
+            link.dialled_by == peer.max(self.members.own().node())
+                && clock::mono_ms() < link.since_ms + CROSSING_MS
+        })
+    }
+
+    /// Returns the connection to a peer, unless it is about to end.
+    pub(super) fn live_connection(&mut self, peer: NodeId) -> Option<Connection> {
+        let link = self.links.get_mut(&peer)?;
+        link.update();
+        (link.last_packet.elapsed() < ALIVE).then(|| link.connection.clone())
+    }
+
+    /// Returns the nodes that can pass requests on. Those that may be stopping come last, and
+    /// those of other regions before them.
+    fn third_nodes(&self) -> Vec<(NodeId, &Presence)> {
+        let announced = self.links.iter().filter_map(|(id, link)| Some((*id, link.presence.as_ref()?)));
+        let mut nodes: Vec<_> = announced.collect();
+        let is_far = |id: &NodeId| self.links[id].member.region != self.members.own().region;
+        nodes.sort_by_cached_key(|(id, presence)| (presence.fitness == Fitness::Off, is_far(id)));
+        nodes
+    }
+
+    /// Records the announcement of a peer, unless another connection is in use.
+    pub(super) fn record_presence(&mut self, peer: NodeId, connection: &Connection, presence: Presence) {
+        if let Some(link) = self.links.get_mut(&peer)
+            && link.connection.stable_id() == connection.stable_id()
+        {
+            link.presence = Some(presence);
+        }
     }
 
     pub(super) fn record_failure(&mut self, peer: NodeId) {
@@ -286,7 +369,10 @@ impl PeerTable {
     }
 
     /// Stores a connection. Returns the one that it replaces.
-    pub(super) fn put(&mut self, peer: NodeId, link: Link) -> Option<Connection> {
+    pub(super) fn put(&mut self, peer: NodeId, mut link: Link) -> Option<Connection> {
+        // A home stays the home when only its connection is replaced.
+        link.presence =
+            self.links.get(&peer).filter(|old| old.run == link.run).and_then(|old| old.presence.clone());
         self.claim_answers.record_acceptance(peer);
         self.addresses.record_connection(&link.member.address, link.connection.remote_address());
         self.links.insert(peer, link).map(|old| old.connection)

@@ -9,8 +9,8 @@ use super::reply::{
     OperationReply, Precision, Reached, ReadReply, Served, WriteReply,
 };
 use super::request::{
-    BatchCall, BucketsCall, CallOptions, JobCall, ListCall, ReadCall, ReplicasCall, Since, StaleCall,
-    StrongWatchCall, TIMEOUT, WatchCall, WriteCall,
+    BatchCall, BucketsCall, CallOptions, HomeCall, JobCall, ListCall, ReadCall, ReplicasCall, Since,
+    StaleCall, StrongWatchCall, TIMEOUT, WatchCall, WriteCall,
 };
 use crate::decoder::Decoder;
 use crate::node::published::SessionToken;
@@ -98,6 +98,7 @@ fn calls() -> Vec<Vec<u8>> {
         PeerCall::BackupStrong(7),
         PeerCall::Settle,
         PeerCall::Job(JobCall { job: job(), rivals: vec![NodeId(7)] }),
+        PeerCall::HomeJob(HomeCall { job: job(), may_pass_on: true }),
         PeerCall::Replicas(ReplicasCall {
             shards: vec![(ShardId(3), vec![Dot::new(OriginId(7), 1)])],
             wanted: 2,

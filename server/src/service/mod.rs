@@ -13,7 +13,7 @@
 //!
 //! The modules are listed in reading order: each uses only those above it. There are two
 //! exceptions: `forward::peer` passes the calls of other nodes to all of them, and `state` and
-//! `forward` use the queues and caches in `watch`.
+//! `forward` use the queues and caches in `watch` and `jobs`.
 
 pub(crate) mod error;
 pub(crate) mod reply;

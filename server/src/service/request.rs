@@ -334,12 +334,19 @@ impl ServiceCall for WatchCall {
     }
 }
 
-/// A Redis job for a home.
+/// A Redis job for a node that is the home, or stands in for one that has refused the job.
 pub(crate) struct JobCall {
     pub(crate) job: Job,
     /// The other possible homes that the sender reaches. A node that reaches none of them is cut
     /// off, and refuses the job.
     pub(crate) rivals: Vec<NodeId>,
+}
+
+/// A Redis job that only the home may run.
+pub(crate) struct HomeCall {
+    pub(crate) job: Job,
+    /// True if a receiver that knows another home sends the job there.
+    pub(crate) may_pass_on: bool,
 }
 
 /// A wait until enough holders have some deltas.

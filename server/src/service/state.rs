@@ -1,6 +1,7 @@
 //! The state that all calls share, and what it says about the data that this node serves.
 
 use super::error::ServiceError;
+use super::jobs::view::Homes;
 use super::request::ShardSet;
 use super::watch::recent::Recent;
 use super::watch::tail::Tail;
@@ -63,6 +64,8 @@ pub struct Service {
     pub(super) followers: Arc<Semaphore>,
     pub(super) tail: Tail,
     pub(super) recent: Recent,
+    /// The homes of Redis commands.
+    pub(super) homes: Arc<Homes>,
     pub(crate) backlog: Backlog,
 }
 
@@ -94,6 +97,7 @@ impl Service {
             followers: Arc::new(Semaphore::new(FOLLOWERS_MAX)),
             tail: Tail::default(),
             recent: Recent::default(),
+            homes: Arc::default(),
             backlog: Backlog::new(limits.bytes_in_flight_max),
         }
     }

@@ -11,8 +11,8 @@ use crate::service::reply::{
     Precision, Reached, ReadReply, Served, WriteReply,
 };
 use crate::service::request::{
-    BatchCall, BucketsCall, CallOptions, Consistency, JobCall, LIMIT_MAX, ListCall, ReadCall, ReplicasCall,
-    ShardSet, Since, StaleCall, StrongWatchCall, TIMEOUT_MAX, WantsValue, WatchCall, WriteCall,
+    BatchCall, BucketsCall, CallOptions, Consistency, HomeCall, JobCall, LIMIT_MAX, ListCall, ReadCall,
+    ReplicasCall, ShardSet, Since, StaleCall, StrongWatchCall, TIMEOUT_MAX, WantsValue, WatchCall, WriteCall,
 };
 use crate::token::FeedCursor;
 use meridian_api::session::Session;
@@ -57,6 +57,8 @@ pub(in crate::service) enum PeerCall {
     Settle,
     Job(JobCall),
     Replicas(ReplicasCall),
+    /// Only for a peer with protocol 4.
+    HomeJob(HomeCall),
 }
 
 // -- calls ----------------------------------------------------------------------------------------
@@ -71,6 +73,7 @@ wire_structs! {
     BucketsCall { only, prefix, after, limit } if has_valid_limit;
     WatchCall { selection, since };
     JobCall { job, rivals };
+    HomeCall { job, may_pass_on };
     ReplicasCall { shards, wanted, timeout };
     StrongWatchCall { selection, current, after };
     Request { bucket, key, operation };
@@ -86,7 +89,8 @@ wire_enums! {
     PeerCall {
         1 Read(call), 2 Write(call), 3 Batch(call), 4 List(call), 5 Watch(call), 6 Stale(call),
         7 StrongWatch(call), 8 MisnamedBucket, 9 Buckets(call), 10 BackupShard(shard),
-        11 BackupStrong(revision), 12 Settle, 13 Job(call), 14 Replicas(call)
+        11 BackupStrong(revision), 12 Settle, 13 Job(call), 14 Replicas(call),
+        15 HomeJob(call)
     }
     StaleCall { 1 Get(bucket, key, precondition), 2 List(call) }
     Precondition { 1 None, 2 Revision(revision), 3 Exists, 4 Absent }

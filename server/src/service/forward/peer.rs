@@ -78,6 +78,10 @@ async fn answer(
             encode(service, service.run_for_peer(call).await.map(|reply| Served::new(Ok(reply), None)))
                 .map_err(ServiceError::applied)
         }
+        PeerCall::HomeJob(call) => {
+            encode(service, service.run_as_home(call).await.map(|reply| Served::new(Ok(reply), None)))
+                .map_err(ServiceError::applied)
+        }
         PeerCall::Replicas(call) => {
             encode(service, Ok(Served::new(Ok(service.count_replicas(call).await), None)))
         }

@@ -43,6 +43,8 @@ pub(crate) struct Attempt<'a> {
     overtime: Option<Duration>,
     /// True if the answer takes memory from the budget for bodies.
     takes_share: bool,
+    /// True if a node that is not connected is reached through a third node.
+    takes_detour: bool,
 }
 
 /// Returns the frame of a call.
@@ -84,7 +86,15 @@ impl<'a> Attempt<'a> {
         let waits = if consistency.is_local() { Duration::ZERO } else { consistency.timeout };
         let patience = PATIENCE + ROUND_TRIPS_MAX * node.round_trip + waits;
         let overtime = (!has_alternative).then_some(ANSWER_TIME_MAX);
-        Attempt { service, node: node.id, is_read, patience, overtime, takes_share: true }
+        Attempt {
+            service,
+            node: node.id,
+            is_read,
+            patience,
+            overtime,
+            takes_share: true,
+            takes_detour: false,
+        }
     }
 
     /// Creates an attempt at the home of Redis commands. It never gives up early, and the Redis
@@ -97,6 +107,7 @@ impl<'a> Attempt<'a> {
             patience: ANSWER_TIME_MAX,
             overtime: None,
             takes_share: false,
+            takes_detour: true,
         }
     }
 
@@ -136,7 +147,12 @@ impl<'a> Attempt<'a> {
     }
 
     async fn exchange<T: Wire>(self, frame: &[u8]) -> Result<(Served<T>, CallStream), ServiceError> {
-        let opened = timeout(self.patience, self.service.peers.open_call(self.node)).await;
+        let peers = &self.service.peers;
+        let opened = if self.takes_detour {
+            timeout(self.patience, peers.open_call_to_reached(self.node)).await
+        } else {
+            timeout(self.patience, peers.open_call(self.node)).await
+        };
         let mut stream = opened.ok().and_then(Result::ok).ok_or_else(ServiceError::no_data_node)?;
         let mut is_sent = false;
         let length = self.answer(async {

@@ -1,12 +1,15 @@
 //! Sending a job to its home, or its parts to theirs.
 
+use super::here::first_shard;
+use super::ranking;
+use crate::peers::ReachedNode;
 use crate::service::error::ServiceError;
 use crate::service::forward::frames::PeerCall;
 use crate::service::forward::remote::{Attempt, call_frame};
 use crate::service::forward::wire::Wire;
 use crate::service::reply::JobReply;
-use crate::service::request::{CallOptions, JobCall};
-use crate::service::state::Service;
+use crate::service::request::{CallOptions, HomeCall, JobCall};
+use crate::service::state::{HomeScope, Service};
 use futures_util::future::try_join_all;
 use meridian_api::error::{Code, Outcome};
 use meridian_core::id::{NodeId, OriginId, Seq, ShardId};
@@ -18,7 +21,8 @@ use std::mem;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Time for which a job that no home takes is tried again. Then its commands get an error.
+/// Time for which a job is tried again while the home stays the same. Then its commands get an
+/// error.
 const RETRY_TIME: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 /// Maximum bytes of the replies to a part of a divided job. Beyond it the connection is closed.
@@ -38,66 +42,126 @@ impl Service {
         job: &mut Job,
         written: &mut WrittenShards,
     ) -> Result<Vec<Reply>, ServiceError> {
-        let homes = self.homes(None);
-        if homes.is_empty() && self.node.membership().has_placement() {
-            return Box::pin(self.run_divided(job, written)).await;
+        match self.run_at_home(job, written).await? {
+            Some(replies) => Ok(replies),
+            None => Box::pin(self.run_divided(job, written)).await,
         }
-        self.run_at_home(job, None, homes, written).await
     }
 
+    /// Runs the job of another node if this node is its home, or passes it on to the home.
+    pub(in crate::service) async fn run_as_home(&self, call: HomeCall) -> Result<JobReply, ServiceError> {
+        let HomeCall { mut job, may_pass_on } = call;
+        let routes = self.homes.routes.load_full();
+        match routes.of(first_shard(&job)).first() {
+            Some(home) if may_pass_on && home.id != self.peers.own() && !home.is_previous => {
+                let call = |job| PeerCall::HomeJob(HomeCall { job, may_pass_on: false });
+                Box::pin(self.run_at(home.id, &mut job, call)).await
+            }
+            _ => self.run_here(&mut job, false).await,
+        }
+    }
+
+    /// Does the work of [`Service::run_job`]. Returns `None` for a job that must be divided.
     async fn run_at_home(
         &self,
         job: &mut Job,
-        shard: Option<ShardId>,
-        mut homes: Vec<NodeId>,
         written: &mut WrittenShards,
-    ) -> Result<Vec<Reply>, ServiceError> {
+    ) -> Result<Option<Vec<Reply>>, ServiceError> {
         let mut deadline = None;
+        let mut tried = None;
         loop {
-            let mut refusal = None;
-            for home in homes.iter().copied() {
-                let ran = if home == self.peers.own() {
-                    self.run_here(job).await
-                } else {
-                    // If all homes are cut off from each other, the first one must do.
-                    let rivals = if deadline.is_none() { self.rivals(home, &homes) } else { Vec::new() };
-                    Box::pin(self.run_at(home, rivals, job)).await
-                };
-                match ran {
-                    Ok(JobReply { replies, written: shards }) => {
-                        written.extend(shards.into_iter().map(|(shard, dot)| ((shard, dot.origin), dot.seq)));
-                        return Ok(replies);
-                    }
-                    Err(error) if error.problem.outcome != Outcome::NotApplied => return Err(error),
-                    // A home that is only busy stays the home.
-                    Err(error) if error.problem.code == Code::Overloaded => {
-                        refusal = Some(error);
-                        break;
-                    }
-                    Err(error) => refusal = Some(error),
+            // A home that stops waits until this is dropped.
+            let routes = self.homes.routes.load_full();
+            if routes.is_divided() && job.shards.is_none() {
+                return Ok(None);
+            }
+            let homes = routes.of(first_shard(job));
+            let home = homes.first().map(|home| home.id);
+            if mem::replace(&mut tried, home) != home {
+                deadline = None;
+            }
+            let refusal = match self.try_homes(homes, job, deadline.is_none()).await {
+                Ok(JobReply { replies, written: shards }) => {
+                    written.extend(shards.into_iter().map(|(shard, dot)| ((shard, dot.origin), dot.seq)));
+                    return Ok(Some(replies));
                 }
-            }
+                Err(error) if error.problem.outcome != Outcome::NotApplied => return Err(error),
+                Err(refusal) => refusal,
+            };
+            drop(routes);
             if Instant::now() >= *deadline.get_or_insert_with(|| Instant::now() + RETRY_TIME) {
-                let detail = refusal.unwrap_or_else(ServiceError::no_data_node).problem.detail;
-                return Ok(job.units.drain(..).map(|_| Reply::error(format!("TRYAGAIN {detail}"))).collect());
+                let error = || Reply::error(format!("TRYAGAIN {}", refusal.problem.detail));
+                return Ok(Some(job.units.drain(..).map(|_| error()).collect()));
             }
+            self.peers.doubt_homes();
             sleep(RETRY_INTERVAL).await;
-            homes = self.homes(shard);
         }
     }
 
-    /// Runs units of a job at another node, like [`Service::run_here`].
+    /// Offers a job to the home. The next nodes stand in only if the home lacks a shard, or cannot
+    /// announce that it is off.
+    async fn try_homes(
+        &self,
+        homes: &[ReachedNode],
+        job: &mut Job,
+        is_first_try: bool,
+    ) -> Result<JobReply, ServiceError> {
+        let mut refusal = None;
+        for home in homes {
+            let stands_in = refusal.is_some();
+            let ran = if home.id == self.peers.own() {
+                self.run_here(job, stands_in).await
+            } else if stands_in || home.is_previous {
+                // If all homes are cut off from each other, the first one must do.
+                let rivals = if is_first_try { self.rivals(home.id, homes) } else { Vec::new() };
+                Box::pin(self.run_at(home.id, job, |job| PeerCall::Job(JobCall { job, rivals }))).await
+            } else {
+                let call = |job| PeerCall::HomeJob(HomeCall { job, may_pass_on: true });
+                Box::pin(self.run_at(home.id, job, call)).await
+            };
+            let goes_on = |error: &ServiceError| match error.problem.code {
+                _ if error.problem.outcome != Outcome::NotApplied => false,
+                Code::Quarantined => true,
+                // A home that is only busy stays the home.
+                Code::Overloaded => false,
+                _ => stands_in || home.is_previous,
+            };
+            match ran {
+                Err(error) if goes_on(&error) => refusal = Some(error),
+                ran => return ran,
+            }
+        }
+        Err(refusal.or_else(|| self.check_ready().err()).unwrap_or_else(ServiceError::no_data_node))
+    }
+
+    /// Returns those of `homes` that answer this node, and would take the place of `home`.
+    fn rivals(&self, home: NodeId, homes: &[ReachedNode]) -> Vec<NodeId> {
+        let Some(map) = self.node.membership().map() else { return Vec::new() };
+        let region = |node| map.members.get(&node).map(|member| &member.site.region);
+        let is_rival = |node: &NodeId| {
+            let shares_home = self.state.home_scope == HomeScope::Cluster || region(*node) == region(home);
+            *node != home && shares_home && homes.iter().any(|other| other.id == *node)
+        };
+        // The home reaches this node.
+        if is_rival(&self.peers.own()) {
+            return Vec::new();
+        }
+        let answering = self.peers.connected().into_iter().filter(|node| !node.is_silent).map(|node| node.id);
+        answering.filter(is_rival).collect()
+    }
+
+    /// Runs units of a job at another node, like [`Service::run_here`]. `call` wraps the job.
     async fn run_at(
         &self,
         home: NodeId,
-        rivals: Vec<NodeId>,
         job: &mut Job,
+        call: impl FnOnce(Job) -> PeerCall,
     ) -> Result<JobReply, ServiceError> {
-        let call =
-            PeerCall::Job(JobCall { job: Job { units: mem::take(&mut job.units), ..job.clone() }, rivals });
+        let call = call(Job { units: mem::take(&mut job.units), ..job.clone() });
         let frame = call_frame(&CallOptions::default(), &call);
-        if let PeerCall::Job(sent) = call {
-            job.units = sent.job.units;
+        if let PeerCall::Job(JobCall { job: sent, .. }) | PeerCall::HomeJob(HomeCall { job: sent, .. }) = call
+        {
+            job.units = sent.units;
         }
         let answer = self.ask_home::<JobReply>(home, &frame).await;
         let reply = answer.map_err(|error| match error.problem.outcome {
@@ -130,7 +194,7 @@ impl Service {
             let next = numbers.len();
             *numbers.entry(holders).or_insert(next)
         };
-        let mut parts_of_shards: Vec<usize> = self.holders(&map).map(&mut number).collect();
+        let mut parts_of_shards: Vec<usize> = ranking::holders(&map, self.shards).map(&mut number).collect();
         parts_of_shards.resize(self.shards.get().into(), 0);
         let divider = Divider { shards: self.shards, nodes: &parts_of_shards, terms: &job.terms };
         let (parts, merger) = divider.divide(mem::take(&mut job.units));
@@ -152,7 +216,6 @@ impl Service {
         part: usize,
         mut job: Job,
     ) -> Result<(usize, VecDeque<Reply>, WrittenShards), ServiceError> {
-        let shard = job.shards.as_ref().and_then(BTreeSet::first).copied();
         let mut replies = VecDeque::new();
         let mut written = WrittenShards::new();
         while !job.units.is_empty() {
@@ -161,7 +224,9 @@ impl Service {
                     ServiceError::new(Code::Overloaded, "the replies to a pipeline exceed 64 MiB").applied()
                 );
             }
-            replies.extend(self.run_at_home(&mut job, shard, self.homes(shard), &mut written).await?);
+            replies.extend(
+                self.run_at_home(&mut job, &mut written).await?.expect("a part is not divided again"),
+            );
         }
         Ok((part, replies, written))
     }

@@ -1,7 +1,9 @@
 //! Running a job on this node.
 
+use super::view::Duties;
 use crate::node::handle::RequestError;
 use crate::node::published::Published;
+use crate::peers::ReachedNode;
 use crate::service::error::ServiceError;
 use crate::service::local::{self, ANSWER_TIME_MAX};
 use crate::service::reply::JobReply;
@@ -16,26 +18,32 @@ use meridian_redis::job::{Job, Next, Run};
 use meridian_redis::store::{ReadReplica, Store, Writer};
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tokio::task::{spawn_blocking, yield_now};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
+
+/// Time between two checks whether a takeover has ended.
+const TAKEOVER_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Service {
-    /// Runs the job of another node, like [`Service::run_here`], unless this node is cut off.
+    /// Runs the job of another node, also as a stand-in, unless this node is cut off.
     pub(in crate::service) async fn run_for_peer(&self, call: JobCall) -> Result<JobReply, ServiceError> {
         let JobCall { mut job, rivals } = call;
         if !rivals.is_empty() && !self.peers.connected().iter().any(|peer| rivals.contains(&peer.id)) {
             return Err(ServiceError::new(Code::NotReady, "the home is cut off from the other data nodes"));
         }
-        self.run_here(&mut job).await
+        self.run_here(&mut job, true).await
     }
 
-    /// Runs units from the front of a job, at least one, and removes them from it.
+    /// Runs units from the front of a job, at least one, and removes them from it. If it
+    /// `may_stand_in`, this node need only be as fit as the home.
     ///
     /// # Errors
     /// None has run, or the outcome is unknown.
-    pub(super) async fn run_here(&self, job: &mut Job) -> Result<JobReply, ServiceError> {
-        self.check_ready()?;
-        self.catch_up_as_home().await;
+    pub(super) async fn run_here(&self, job: &mut Job, may_stand_in: bool) -> Result<JobReply, ServiceError> {
+        // The next home waits until this is dropped.
+        let _duties = self.admit_job(job, may_stand_in).await?;
         let rest =
             Job { units: mem::take(&mut job.units), terms: job.terms.clone(), shards: job.shards.take() };
         let mut run = Box::new(Run::new(rest));
@@ -60,12 +68,40 @@ impl Service {
                     }
                 },
                 Next::End => break None,
+                // The sender tries another node only after this code.
+                Next::Refused(refusal @ Refusal::Moved) => {
+                    break Some(ServiceError::new(Code::Quarantined, refusal.to_string()));
+                }
                 Next::Refused(refusal) => break Some(refusal.into()),
             }
         };
         let Run { job: rest, replies, written, .. } = *run;
         *job = rest;
         refusal.filter(|_| replies.is_empty()).map_or(Ok(JobReply { replies, written }), Err)
+    }
+
+    /// Waits until this node may run a job.
+    async fn admit_job(&self, job: &Job, may_stand_in: bool) -> Result<Arc<Duties>, ServiceError> {
+        loop {
+            self.check_ready()?;
+            let duties = self.homes.duties.load_full();
+            let may_run = |home: &ReachedNode| {
+                home.id == self.peers.own() || may_stand_in && duties.fitness >= home.fitness
+            };
+            if !duties.view.of(first_shard(job)).first().is_some_and(may_run) {
+                self.peers.doubt_homes();
+                return Err(ServiceError::new(Code::NotReady, "the nodes do not agree on the home yet"));
+            }
+            if !duties.is_taking_over {
+                // A store would make all threads share a cache line that changes.
+                if !self.homes.has_served.load(Ordering::Relaxed) {
+                    self.homes.has_served.store(true, Ordering::Relaxed);
+                }
+                return Ok(duties);
+            }
+            drop(duties);
+            Box::pin(sleep(TAKEOVER_CHECK_INTERVAL)).await;
+        }
     }
 
     /// Does a step of a run on the newest snapshot.
@@ -87,6 +123,11 @@ impl Service {
         // Writes may have come before the read.
         stepped.await.map_err(|panicked| local::internal(&panicked).applied())
     }
+}
+
+/// Returns the shard that decides the home of a part of a job; `None` for a whole job.
+pub(super) fn first_shard(job: &Job) -> Option<ShardId> {
+    job.shards.as_ref()?.first().copied()
 }
 
 /// A snapshot, as commands read it.

@@ -1,120 +1,186 @@
-//! The choice of homes. Nothing is elected: nodes that are connected to the same holders rank them
-//! alike.
+//! The task that keeps this node's view of the homes, and moves the role between nodes.
+//!
+//! ```text
+//!   Off -- is ready --> Behind -- has caught up --> Current <--> Minority
+//! ```
+//!
+//! A node that becomes a home *takes over* before it runs a job: it waits until its rivals act on
+//! its fitness, and until it has their writes. Two nodes that know each other's fitness agree on
+//! the home, so they never both run jobs.
 
-use crate::node::clock;
-use crate::peers::ConnectedNode;
-use crate::service::state::{HomeScope, Service};
-use meridian_core::coordinator::ClusterMap;
-use meridian_core::id::{NodeId, ShardId};
-use std::collections::BTreeSet;
+use super::handover::Takeover;
+use super::ranking::Ranking;
+use super::view::{Duties, HomeView};
+use crate::peers::{Fitness, PEER_SILENCE_MAX, Settlement};
+use crate::service::state::Service;
+use futures_util::future::join;
+use meridian_core::id::NodeId;
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::time::sleep;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// Maximum time after a peer has connected for which a home waits for its writes, in milliseconds.
-const CATCH_UP_MS: u64 = 3_000;
-const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// Maximum time between two looks at the facts.
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// Time between two checks whether older jobs have ended.
+const CHECK_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The state of the task.
+#[derive(Default)]
+struct Keeper {
+    fitness: Fitness,
+    /// The takeover that must end before this node runs jobs.
+    takeover: Option<Takeover>,
+    /// The replaced views that jobs may still hold.
+    old_routes: Vec<Weak<HomeView>>,
+    old_duties: Vec<Weak<Duties>>,
+}
 
 impl Service {
     /// Returns the other node that runs all jobs of this node's clients. Returns `None` if this
     /// node does, and for spread data.
     pub(crate) fn home(&self) -> Option<NodeId> {
-        self.homes(None).first().copied().filter(|home| *home != self.peers.own())
+        self.homes.routes.load().whole.first().map(|home| home.id).filter(|home| *home != self.peers.own())
     }
 
     /// Returns the name of the node that runs all jobs; an empty one if there is none.
     pub(crate) fn home_name(&self) -> String {
-        let home = self.homes(None).first().copied();
+        let home = self.homes.routes.load().whole.first().map(|home| home.id);
         self.peers.names(|view| Some(view.member.node()) == home)
     }
 
-    /// Returns the connected nodes that hold a shard, or all shards, in the order in which to ask
-    /// them. Without a shard it returns none if jobs must be divided.
-    pub(super) fn homes(&self, shard: Option<ShardId>) -> Vec<NodeId> {
-        let Some(map) = self.node.membership().map() else { return Vec::new() };
-        let own = self.peers.own();
-        let scope = self.state.home_scope;
-        let mut nodes: Vec<NodeId> = self.peers.connected().into_iter().map(|node| node.id).collect();
-        nodes.retain(|node| map.members.contains_key(node));
-        nodes.extend((!self.forwards()).then_some(own));
-        let is_near = |node: &NodeId| *node == own || map.is_in_region(*node, &self.state.region);
-        let mut salt = 0;
-        if let Some(holders) = shard.and_then(|shard| map.holders(shard)) {
-            nodes.retain(|node| holders.nodes.contains(node));
-            // Shards with other holders get other homes.
-            salt = holders.nodes.iter().fold(0, |salt, node| salt ^ node.0 as u64);
-        } else if map.placement.is_some() {
-            let holds_some = |node: &NodeId| self.holders(&map).any(|holders| holders.contains(node));
-            let has_near_holder = nodes.iter().any(|node| is_near(node) && holds_some(node));
-            nodes.retain(|node| self.holders(&map).all(|holders| holders.contains(node)));
-            if scope != HomeScope::Cluster && has_near_holder && !nodes.iter().any(is_near) {
-                return Vec::new();
+    /// Takes part in the choice of homes during the `life` of the node. When the node begins to
+    /// stop, it hands its role over.
+    pub(crate) async fn with_homes<T>(&self, life: impl Future<Output = T>) -> T {
+        let life = async {
+            let outcome = life.await;
+            self.state.stop();
+            outcome
+        };
+        tokio::select! {
+            never = self.keep_homes() => match never {},
+            (outcome, ()) = join(life, self.hand_over()) => outcome,
+        }
+    }
+
+    async fn keep_homes(&self) -> Infallible {
+        let started = Instant::now();
+        let mut keeper = Keeper::default();
+        let mut ranking = self.next_ranking(None, keeper.fitness).await;
+        let mut earlier = ranking.clone();
+        loop {
+            self.choose(&mut keeper, &ranking, &earlier);
+            earlier.clone_from(&ranking);
+            let Keeper { fitness, takeover, old_routes, old_duties } = &mut keeper;
+            let announced = *fitness;
+            tokio::select! {
+                biased;
+                next = self.next_ranking(Some(&earlier), announced) => ranking = next,
+                never = self.settle_homes(&earlier, announced, old_routes, old_duties) => match never {},
+                () = self.advance(started, &earlier, fitness, takeover) => {}
             }
         }
-        if nodes.len() > 1 {
-            let region = if nodes.iter().any(is_near) {
-                &self.state.region
-            } else {
-                self.nearest_region(&map, &nodes)
-            };
-            nodes.sort_by_key(|node| {
-                let is_preferred = scope == HomeScope::Node && *node == own;
-                let is_far = scope != HomeScope::Cluster && *node != own && !map.is_in_region(*node, region);
-                (!is_preferred, is_far, xxh3_64_with_seed(&node.0.to_le_bytes(), salt))
-            });
-        }
-        nodes
     }
 
-    /// Returns those of `homes` that answer this node, and would take the place of `home`.
-    pub(super) fn rivals(&self, home: NodeId, homes: &[NodeId]) -> Vec<NodeId> {
-        let Some(map) = self.node.membership().map() else { return Vec::new() };
-        let region = |node| map.members.get(&node).map(|member| &member.site.region);
-        let is_rival = |node: NodeId| {
-            node != home && (self.state.home_scope == HomeScope::Cluster || region(node) == region(home))
-        };
-        // The home reaches this node.
-        if homes.contains(&self.peers.own()) && is_rival(self.peers.own()) {
-            return Vec::new();
-        }
-        let answering = self.peers.connected().into_iter().filter(|node| !node.is_silent).map(|node| node.id);
-        answering.filter(|node| homes.contains(node) && is_rival(*node)).collect()
+    /// Chooses the homes anew, and publishes the choice.
+    fn choose(&self, keeper: &mut Keeper, ranking: &Ranking, earlier: &Ranking) {
+        let before = self.homes.routes.load_full();
+        let fitness = ranking.fitness(keeper.fitness, before.has_duty(ranking.own));
+        let view = ranking.view(fitness);
+        let needed = Takeover::needed(ranking, earlier, fitness, view.has_new_duty(ranking.own, &before));
+        keeper.takeover = keeper.takeover.max(needed).filter(|_| view.has_duty(ranking.own));
+        keeper.fitness = fitness;
+        self.peers.settle(None);
+        let duties = Duties { view: view.clone(), fitness, is_taking_over: keeper.takeover.is_some() };
+        keeper.old_duties.push(Arc::downgrade(&self.homes.duties.swap(Arc::new(duties))));
+        keeper.old_routes.push(Arc::downgrade(&self.homes.routes.swap(Arc::new(view))));
+        keeper.old_duties.retain(|duties| duties.strong_count() > 0);
+        keeper.old_routes.retain(|routes| routes.strong_count() > 0);
     }
 
-    /// Returns the holders of each shard but the system shard; nothing until the shards are placed.
-    pub(super) fn holders<'a>(
-        &self,
-        map: &'a ClusterMap,
-    ) -> impl Iterator<Item = &'a BTreeSet<NodeId>> + use<'a> {
-        (0..self.shards.get()).map_while(|shard| map.holders(ShardId(shard))).map(|holders| &holders.nodes)
-    }
-
-    fn nearest_region<'a>(&self, map: &'a ClusterMap, nodes: &[NodeId]) -> &'a str {
-        let nearest = self.data_nodes().into_iter().find(|node| nodes.contains(&node.id));
-        nearest.and_then(|node| map.members.get(&node.id)).map_or("", |member| &member.site.region)
-    }
-
-    /// Waits until this node has the writes of peers that have just connected. One of them may have
-    /// been the home while this node was away.
-    pub(super) async fn catch_up_as_home(&self) {
-        while self.lacks_writes_of_new_peer() {
-            sleep(CATCH_UP_CHECK_INTERVAL).await;
+    /// Announces a fitness until the facts differ from the `known` ones. Returns the new facts.
+    async fn next_ranking(&self, known: Option<&Ranking>, fitness: Fitness) -> Ranking {
+        loop {
+            self.peers.announce(fitness);
+            if let Some(ranking) = self.ranking().filter(|ranking| Some(ranking) != known) {
+                return ranking;
+            }
+            let _no_news = timeout(LOOK_INTERVAL, self.peers.home_news()).await;
         }
     }
 
-    fn lacks_writes_of_new_peer(&self) -> bool {
-        let membership = self.node.membership();
-        self.peers.connected().into_iter().any(|ConnectedNode { id: peer, since_ms, .. }| {
-            let now_ms = clock::mono_ms();
-            let may_be_home = || {
-                self.state.home_scope == HomeScope::Cluster
-                    || membership.map().is_some_and(|map| map.is_in_region(peer, &self.state.region))
-            };
-            let is_covered = || {
-                let behind_ms = membership.behind_ms(self.peers.own(), peer, now_ms);
-                behind_ms.is_some_and(|behind_ms| behind_ms <= now_ms - since_ms)
-            };
-            now_ms < since_ms + CATCH_UP_MS && may_be_home() && !is_covered()
+    fn ranking(&self) -> Option<Ranking> {
+        let map = self.node.membership().map()?;
+        let is_ready = !self.forwards() && self.check_ready().is_ok();
+        let mut regions = Vec::new();
+        // A node that serves all shards needs no other region.
+        if !is_ready || map.placement.is_some() {
+            for member in self.data_nodes().iter().filter_map(|node| map.members.get(&node.id)) {
+                if !regions.contains(&member.site.region) {
+                    regions.push(member.site.region.clone());
+                }
+            }
+        }
+        Some(Ranking {
+            own: self.peers.own(),
+            region: self.state.region.clone(),
+            scope: self.state.home_scope,
+            shards: self.shards,
+            map,
+            reached: self.peers.reached(),
+            regions,
+            is_ready,
+            has_room: self.node.has_room(),
         })
+    }
+
+    /// Tells the peers that ask when the jobs with older views have ended.
+    async fn settle_homes(
+        &self,
+        ranking: &Ranking,
+        fitness: Fitness,
+        old_routes: &[Weak<HomeView>],
+        old_duties: &[Weak<Duties>],
+    ) -> Infallible {
+        let mut reached = ranking.reached.clone();
+        // This node yields to a new member only when its own map has that member.
+        reached.retain(|node| node.fitness == Fitness::Off || ranking.map.members.contains_key(&node.id));
+        let settlement = Settlement { fitness, reached, has_no_old_calls: false };
+        released(old_duties).await;
+        self.peers.settle(Some(settlement.clone()));
+        released(old_routes).await;
+        self.peers.settle(Some(Settlement { has_no_old_calls: true, ..settlement }));
+        pending().await
+    }
+
+    /// Takes over or catches up, and records the result. Never returns if neither is needed. A node
+    /// that has just started gives the home as long to connect as a silent peer has to answer.
+    async fn advance(
+        &self,
+        started: Instant,
+        ranking: &Ranking,
+        fitness: &mut Fitness,
+        takeover: &mut Option<Takeover>,
+    ) {
+        if *fitness == Fitness::Behind && ranking.may_miss_home() {
+            sleep_until(started + PEER_SILENCE_MAX).await;
+        }
+        if let Some(kind) = *takeover {
+            self.take_over(ranking, *fitness, kind).await;
+            *takeover = None;
+        } else if ranking.is_ready && ranking.has_room && *fitness < ranking.fitness_max() {
+            self.catch_up_with_homes(ranking).await;
+            *fitness = ranking.fitness_max();
+        } else {
+            pending::<()>().await;
+        }
+    }
+}
+
+/// Waits until no job holds one of these views.
+async fn released<T>(views: &[Weak<T>]) {
+    while views.iter().any(|view| view.strong_count() > 0) {
+        sleep(CHECK_INTERVAL).await;
     }
 }

@@ -39,10 +39,8 @@ impl Service {
             let timeout = deadline.map_or(ROUND_TIME_MAX, |deadline| ROUND_TIME_MAX.min(deadline - began));
             let mut by_home: BTreeMap<Option<NodeId>, Vec<_>> = BTreeMap::new();
             for (shard, dots) in &shards {
-                by_home
-                    .entry(self.homes(Some(*shard)).first().copied())
-                    .or_default()
-                    .push((*shard, dots.clone()));
+                let home = self.homes.routes.load().of(Some(*shard)).first().map(|home| home.id);
+                by_home.entry(home).or_default().push((*shard, dots.clone()));
             }
             let counts = by_home.into_iter().map(async |(home, shards)| {
                 let call = ReplicasCall { shards, wanted, timeout };

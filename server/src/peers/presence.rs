@@ -1,0 +1,98 @@
+//! The state that a data node tells its peers so that all choose the same homes for Redis commands.
+
+use meridian_core::codec::{self, DecodeError, Encode, Reader};
+use meridian_core::id::NodeId;
+use tokio::sync::{Notify, watch};
+
+/// The fitness of a data node to be a home. The fittest node of a region is its home.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fitness {
+    /// The node runs no commands: it is not ready, or it stops.
+    #[default]
+    Off,
+    /// The node has not caught up with the home.
+    Behind,
+    /// The node has lost most nodes of its region, and has not caught up with them since.
+    Minority,
+    /// The node has caught up, and reaches most nodes of its region.
+    Current,
+}
+
+/// The announcement of a data node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Presence {
+    pub(super) fitness: Fitness,
+    /// The connected data nodes, with the fitness that each has announced.
+    pub(super) neighbours: Vec<(NodeId, Fitness)>,
+}
+
+/// A data node that is connected to this node, or to a connected data node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReachedNode {
+    /// Id of the node.
+    pub id: NodeId,
+    /// The fitness that it has announced.
+    pub fitness: Fitness,
+    /// Time of the monotonic clock at which it connected, in milliseconds; `None` if it is not
+    /// connected.
+    pub since_ms: Option<u64>,
+    /// True if it runs the previous release. It then announces nothing, and runs every job.
+    pub is_previous: bool,
+}
+
+/// The knowledge on which a node acts, once it runs no job that it began with older knowledge.
+#[derive(Clone, Debug)]
+pub struct Settlement {
+    /// The fitness of this node.
+    pub fitness: Fitness,
+    /// The other data nodes.
+    pub reached: Vec<ReachedNode>,
+    /// True if the jobs that it sent to other nodes with older knowledge have ended too.
+    pub has_no_old_calls: bool,
+}
+
+/// The signals between the peers' thread and the choice of homes.
+#[derive(Default)]
+pub(super) struct HomeSignals {
+    pub(super) own: watch::Sender<Presence>,
+    /// The settlement; `None` while older jobs run.
+    pub(super) settlement: watch::Sender<Option<Settlement>>,
+    /// Notified when the choice of homes may be outdated.
+    pub(super) news: Notify,
+}
+
+impl Fitness {
+    pub(super) fn from_byte(byte: u8) -> Result<Fitness, DecodeError> {
+        let all = [Fitness::Off, Fitness::Behind, Fitness::Minority, Fitness::Current];
+        all.get(usize::from(byte)).copied().ok_or(DecodeError::Tag { what: "fitness", tag: byte })
+    }
+}
+
+impl Settlement {
+    /// True if the node acts on this fitness of another one. A node that is off also waits for the
+    /// jobs that are on their way to it.
+    pub(super) fn knows(&self, node: NodeId, fitness: Fitness) -> bool {
+        self.reached.iter().any(|reached| reached.id == node && reached.fitness == fitness)
+            && (fitness != Fitness::Off || self.has_no_old_calls)
+    }
+}
+
+impl Encode for Presence {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.push(self.fitness as u8);
+        codec::put_varint(out, self.neighbours.len() as u64);
+        for (node, fitness) in &self.neighbours {
+            out.extend(node.0.to_be_bytes());
+            out.push(*fitness as u8);
+        }
+    }
+
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let mut presence = Presence { fitness: Fitness::from_byte(input.u8()?)?, neighbours: Vec::new() };
+        for _ in 0..input.count(size_of::<NodeId>() + 1)? {
+            let node = NodeId(u128::from_be_bytes(input.array()?));
+            presence.neighbours.push((node, Fitness::from_byte(input.u8()?)?));
+        }
+        Ok(presence)
+    }
+}

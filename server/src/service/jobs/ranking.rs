@@ -1,0 +1,122 @@
+//! The choice of homes. Nothing is elected: nodes that have heard the same announcements rank the
+//! holders alike, by their fitness and then by a hash.
+
+use super::view::HomeView;
+use crate::peers::{Fitness, ReachedNode};
+use crate::service::state::HomeScope;
+use meridian_core::coordinator::{ClusterMap, Role};
+use meridian_core::id::{NodeId, ShardId};
+use meridian_core::name::ShardCount;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// The facts from which a node chooses homes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Ranking {
+    pub(super) own: NodeId,
+    pub(super) region: String,
+    pub(super) scope: HomeScope,
+    pub(super) shards: ShardCount,
+    pub(super) map: Arc<ClusterMap>,
+    /// The other data nodes.
+    pub(super) reached: Vec<ReachedNode>,
+    /// The regions of the connected data nodes, the nearest first.
+    pub(super) regions: Vec<String>,
+    /// True if this node answers calls from its own data.
+    pub(super) is_ready: bool,
+    /// True if the disk takes the writes of other nodes.
+    pub(super) has_room: bool,
+}
+
+impl Ranking {
+    /// Returns the fitness of this node before it catches up, from the one that it had. A node
+    /// with a full disk falls behind, unless it is a home: that has the writes of its clients.
+    pub(super) fn fitness(&self, before: Fitness, was_home: bool) -> Fitness {
+        match before {
+            _ if !self.is_ready => Fitness::Off,
+            _ if !self.has_room && !was_home => Fitness::Behind,
+            _ => before.clamp(Fitness::Behind, self.fitness_max()),
+        }
+    }
+
+    /// Returns the fitness of this node once it has caught up. The others rank only members.
+    pub(super) fn fitness_max(&self) -> Fitness {
+        if !self.map.members.contains_key(&self.own) {
+            Fitness::Behind
+        } else if 2 * self.rivals().count() >= self.rival_count() {
+            Fitness::Current
+        } else {
+            Fitness::Minority
+        }
+    }
+
+    /// True if some rivals are not reached, and none of the others has caught up.
+    pub(super) fn may_miss_home(&self) -> bool {
+        self.rivals().count() < self.rival_count()
+            && self.rivals().all(|rival| rival.fitness <= Fitness::Behind)
+    }
+
+    /// Returns the reached nodes with which this node shares a home.
+    pub(super) fn rivals(&self) -> impl Iterator<Item = &ReachedNode> {
+        self.reached.iter().filter(|node| self.is_rival(node.id))
+    }
+
+    /// Returns the homes, if this node has this fitness.
+    pub(super) fn view(&self, fitness: Fitness) -> HomeView {
+        let mut nodes = self.reached.clone();
+        nodes.retain(|node| self.map.members.contains_key(&node.id));
+        nodes.push(ReachedNode { id: self.own, fitness, since_ms: None, is_previous: false });
+        nodes.retain(|node| node.fitness != Fitness::Off);
+        let holders: Vec<_> = holders(&self.map, self.shards).collect();
+        let of_shard = |holders: &&BTreeSet<NodeId>| {
+            // Shards with other holders get other homes.
+            let salt = holders.iter().fold(0, |salt, node| salt ^ node.0 as u64);
+            self.rank(nodes.iter().copied().filter(|node| holders.contains(&node.id)).collect(), salt)
+        };
+        let shards = holders.iter().map(of_shard).collect();
+        let holds_some = |node: &ReachedNode| holders.iter().any(|holders| holders.contains(&node.id));
+        let has_near_holder = nodes.iter().any(|node| self.is_near(node) && holds_some(node));
+        nodes.retain(|node| holders.iter().all(|holders| holders.contains(&node.id)));
+        if self.scope != HomeScope::Cluster && has_near_holder && !nodes.iter().any(|node| self.is_near(node))
+        {
+            nodes.clear();
+        }
+        HomeView { whole: self.rank(nodes, 0), shards }
+    }
+
+    fn rank(&self, mut nodes: Vec<ReachedNode>, salt: u64) -> Vec<ReachedNode> {
+        let has_node = |region: &&String| nodes.iter().any(|node| self.map.is_in_region(node.id, region));
+        let has_near = nodes.iter().any(|node| self.is_near(node));
+        let region = self.regions.iter().find(has_node).filter(|_| !has_near).unwrap_or(&self.region);
+        nodes.sort_by_key(|node| {
+            let is_own = node.id == self.own;
+            let is_preferred = self.scope == HomeScope::Node && is_own && node.fitness > Fitness::Behind;
+            let is_far =
+                self.scope != HomeScope::Cluster && !is_own && !self.map.is_in_region(node.id, region);
+            (!is_preferred, is_far, Reverse(node.fitness), xxh3_64_with_seed(&node.id.0.to_le_bytes(), salt))
+        });
+        nodes
+    }
+
+    fn is_near(&self, node: &ReachedNode) -> bool {
+        node.id == self.own || self.map.is_in_region(node.id, &self.region)
+    }
+
+    fn is_rival(&self, node: NodeId) -> bool {
+        self.map.members.get(&node).is_some_and(|member| {
+            let shares_home = self.scope == HomeScope::Cluster || member.site.region == self.region;
+            node != self.own && member.role == Role::Data && shares_home
+        })
+    }
+
+    fn rival_count(&self) -> usize {
+        self.map.members.keys().filter(|node| self.is_rival(**node)).count()
+    }
+}
+
+/// Returns the holders of each shard but the system shard; nothing until the shards are placed.
+pub(super) fn holders(map: &ClusterMap, shards: ShardCount) -> impl Iterator<Item = &BTreeSet<NodeId>> {
+    (0..shards.get()).map_while(|shard| map.holders(ShardId(shard))).map(|holders| &holders.nodes)
+}

@@ -1,0 +1,134 @@
+//! A home that stops, returns, or loses a link, while the clients of the other nodes go on.
+
+use crate::setup::{connect_all, expect, home};
+use meridian_harness::links::Bottleneck;
+use meridian_harness::resp::Connection;
+use meridian_harness::{Cluster, Scratch, wait_until};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
+use std::time::Duration;
+
+/// Number of values of 100 KB that the home misses.
+const MISSED: usize = 40;
+/// The limit of the links to the home. With two of them it needs five seconds for those values.
+const NARROW: Bottleneck = Bottleneck { bits_per_s: 3_000_000, queue: Duration::from_millis(100) };
+
+/// Starts three nodes in one region. Returns the positions of the home and of the others.
+fn start(scratch: &Scratch) -> (Cluster, usize, [usize; 2]) {
+    let builder = Cluster::build(scratch.path()).nodes(3).options(&["--shards=8"]);
+    let cluster = builder.faults().redis().links(1).start().expect("the nodes start");
+    cluster.wait_healthy().expect("the nodes agree");
+    let mut connections = connect_all(&cluster);
+    expect(&mut connections[0], "SET count 0; SET session ada; WAIT 2 0 -> 2");
+    let first = home(&mut connections[0]);
+    (cluster, first, [1, 2].map(|step| (first + step) % 3))
+}
+
+/// Increments a counter on each connection before, during and after an event. Checks that each
+/// command succeeds, and sees all increments that were answered before it.
+fn count_during(connections: &mut [Connection], event: impl FnOnce()) {
+    /// Ends the counting, also if the event fails.
+    struct End<'a>(&'a AtomicBool);
+    impl Drop for End<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::SeqCst);
+        }
+    }
+    let number = |reply: String| reply.trim_matches('"').parse::<u64>().unwrap_or_else(|_| panic!("{reply}"));
+    let first = number(connections[0].say("GET count"));
+    let (highest, has_ended) = (AtomicU64::new(first), AtomicBool::new(false));
+    let count = |connection: &mut Connection| {
+        let mut results = Vec::new();
+        let round = || {
+            let is_last = has_ended.load(Ordering::SeqCst);
+            for command in ["INCR count", "GET count", "INCR count"] {
+                let known = highest.load(Ordering::SeqCst);
+                let result = number(connection.say(command));
+                assert!(result >= known, "{command} -> {result}, after a client has seen {known}");
+                highest.fetch_max(result, Ordering::SeqCst);
+                results.extend(command.starts_with("INCR").then_some(result));
+            }
+            is_last
+        };
+        wait_until(round, || "the event has not ended".into());
+        results
+    };
+    let mut results: Vec<u64> = thread::scope(|scope| {
+        let end = End(&has_ended);
+        let clients: Vec<_> =
+            connections.iter_mut().map(|connection| scope.spawn(|| count(connection))).collect();
+        wait_until(|| highest.load(Ordering::SeqCst) > first, || "no client counts".into());
+        event();
+        drop(end);
+        clients.into_iter().flat_map(|client| client.join().expect("the client is content")).collect()
+    });
+    results.sort_unstable();
+    let wrong = results.iter().zip(first + 1..).find(|(result, wanted)| **result != *wanted);
+    assert_eq!(wrong, None, "an INCR has returned the first number in place of the second");
+}
+
+/// Waits until these nodes name a home.
+fn wait_for_home(cluster: &Cluster, nodes: &[usize], is_wanted: impl Fn(usize) -> bool) {
+    for node in nodes.iter().map(|at| &cluster.nodes[*at]) {
+        let mut connection = node.redis_client();
+        wait_until(|| is_wanted(home(&mut connection)), || node.log());
+    }
+}
+
+#[test]
+fn clients_of_other_nodes_do_not_notice_that_the_home_stops_and_returns_far_behind() {
+    let scratch = Scratch::new("redis-handover");
+    let (mut cluster, first, others) = start(&scratch);
+    let mut clients = others.map(|at| cluster.nodes[at].redis_client());
+    // The deputy gets the last writes late, and jobs are on their way when the home stops.
+    cluster.links().change(|from, to, link| {
+        link.delay = Duration::from_millis(if from == first || to == first { 20 } else { 0 });
+    });
+    count_during(&mut clients, || assert!(cluster.nodes[first].terminate().unwrap().success()));
+
+    for key in 0..MISSED {
+        assert_eq!(clients[0].call(&["SET", &format!("k{key}"), &"x".repeat(100_000)]).to_string(), "OK");
+    }
+    expect(&mut clients[0], "DEL session -> 1; SET lock first NX -> OK");
+    cluster.links().change(|_, to, link| link.bottleneck = (to == first).then_some(NARROW));
+    count_during(&mut clients, || {
+        cluster.nodes[first].restart().unwrap();
+        expect(&mut cluster.nodes[first].redis_client(), "GET session -> nil; SET lock second NX -> nil");
+        wait_for_home(&cluster, &others, |home| home == first);
+        let has =
+            |key: &usize| cluster.nodes[first].get(&format!("/v1/kv/redis-0/k{key}")).unwrap().status == 200;
+        let fetched = (0..MISSED).filter(has).count();
+        assert!(fetched > MISSED / 2, "the role has returned to a node with {fetched} of {MISSED} values");
+    });
+    expect(&mut clients[1], &format!("GET session -> nil; DBSIZE -> {}", MISSED + 2));
+}
+
+#[test]
+fn a_region_has_one_home_while_one_link_is_cut_and_when_a_cut_off_home_returns() {
+    let scratch = Scratch::new("redis-detour");
+    let (cluster, first, others) = start(&scratch);
+    // One of the two is the deputy.
+    for other in others {
+        cluster.cut(first, &[other]).unwrap();
+        cluster.nodes[other].wait_connected(1).unwrap();
+        cluster.nodes[first].wait_connected(1).unwrap();
+        let mut clients = connect_all(&cluster);
+        count_during(&mut clients, || {
+            let mut connections = connect_all(&cluster);
+            assert_eq!(connections.iter_mut().map(home).collect::<Vec<_>>(), [first; 3]);
+            expect(&mut connections[other], "DEL lock; SET lock a NX -> OK; WAIT 1 0");
+            expect(&mut connections[first], "SET lock b NX -> nil");
+            cluster.heal(first).unwrap();
+            cluster.nodes[other].wait_connected(2).unwrap();
+        });
+    }
+
+    cluster.wait_converged().unwrap();
+    cluster.cut_off(first).unwrap();
+    wait_for_home(&cluster, &others, |home| home != first);
+    cluster.wait_alone(first).unwrap();
+    count_during(&mut others.map(|at| cluster.nodes[at].redis_client()), || {
+        cluster.heal(first).unwrap();
+        wait_for_home(&cluster, &others, |home| home == first);
+    });
+}
