@@ -1,8 +1,8 @@
 //! Publish and subscribe across nodes.
 
 use crate::setup::{connect_all, expect, repeat_until, start};
-use meridian_harness::Scratch;
 use meridian_harness::resp::Connection;
+use meridian_harness::{NodeProcess, Scratch};
 use std::time::{Duration, Instant};
 
 /// Time after which a message no longer waits for its write.
@@ -45,12 +45,8 @@ fn a_message_reaches_every_node_once_and_after_its_write() {
     }
     assert!(judged > 300, "only {judged} of 400 messages did not wait for the whole time");
 
-    cluster.cut_off(1).unwrap();
-    repeat_until(&mut publisher, "PUBSUB NUMSUB news", r#"["news", 3]"#);
-    expect(&mut publisher, "PUBLISH news missed -> 3");
     cluster.nodes[2].kill().unwrap();
     cluster.nodes[2].restart().unwrap();
-    cluster.heal(1).unwrap();
     let mut returned = cluster.nodes[2].redis_client();
     expect(&mut returned, r#"PSUBSCRIBE n*s -> ["psubscribe", "n*s", 1]"#);
     repeat_until(&mut publisher, "PUBSUB NUMPAT", "1");
@@ -60,6 +56,52 @@ fn a_message_reaches_every_node_once_and_after_its_write() {
     expect_message(&mut returned, "again");
     drop(subscribers);
     repeat_until(&mut publisher, "PUBSUB CHANNELS", "[]");
+}
+
+#[test]
+fn a_subscriber_is_closed_once_if_it_has_missed_a_message_and_otherwise_stays() {
+    let scratch = Scratch::new("redis-missed");
+    let mut cluster = start(&scratch, &["--shards=1 --region=eu", "--shards=1 --region=us"]);
+    let subscribe = |node: &NodeProcess, command: &str| {
+        let mut subscriber = node.redis_client();
+        expect(&mut subscriber, command);
+        subscriber
+    };
+    let [mut quiet, mut early, pattern] =
+        ["SUBSCRIBE quiet", "SUBSCRIBE early", "PSUBSCRIBE l*"].map(|it| subscribe(&cluster.nodes[1], it));
+    let mut publisher = cluster.nodes[0].redis_client();
+    repeat_until(&mut publisher, "PUBSUB NUMPAT", "1");
+    expect(&mut publisher, "PUBLISH quiet 1 -> 1; PUBLISH early 1 -> 1");
+    expect_message(&mut quiet, "1");
+    expect_message(&mut early, "1");
+
+    // The first message is sent into the cut link. The second one has no subscriber yet.
+    cluster.cut_off(1).unwrap();
+    expect(&mut publisher, "PUBLISH early 2; PUBLISH after 2");
+    cluster.wait_alone(0).and_then(|()| cluster.wait_alone(1)).unwrap();
+    let [mut after, unknown] =
+        ["SUBSCRIBE after", "SUBSCRIBE unknown"].map(|it| subscribe(&cluster.nodes[1], it));
+    expect(&mut publisher, "PUBLISH late 2 -> 0; PUBLISH unknown 2 -> 0; PUBLISH other 2 -> 0");
+    cluster.heal(1).unwrap();
+    for (at, mut missed) in [early, pattern, unknown].into_iter().enumerate() {
+        assert!(missed.is_closed(), "subscriber {at} is open");
+    }
+
+    let mut early = subscribe(&cluster.nodes[1], "SUBSCRIBE early");
+    let mut all_get = |publisher: &mut Connection, payload: &str| {
+        for (channel, subscriber) in [("quiet", &mut quiet), ("after", &mut after), ("early", &mut early)] {
+            repeat_until(publisher, &format!("PUBSUB NUMSUB {channel}"), &format!(r#"["{channel}", 1]"#));
+            expect(publisher, &format!("PUBLISH {channel} {payload} -> 1"));
+            expect_message(subscriber, payload);
+        }
+    };
+    cluster.cut_off(1).and_then(|()| cluster.wait_alone(0)).unwrap();
+    expect(&mut publisher, "PUBLISH other 3 -> 0");
+    cluster.heal(1).unwrap();
+    all_get(&mut publisher, "4");
+    cluster.nodes[0].kill().unwrap();
+    cluster.nodes[0].restart().unwrap();
+    all_get(&mut cluster.nodes[0].redis_client(), "5");
 }
 
 #[test]

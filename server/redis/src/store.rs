@@ -48,7 +48,8 @@ pub trait Writer {
 
 /// The subscriptions at all connected nodes.
 pub trait Audience {
-    /// Returns the number of receivers of a message, and the other nodes that have some.
+    /// Returns the number of receivers of a message, and the other nodes that have some. One
+    /// [`Writer::publish`] must follow each call, so that both count the messages alike.
     fn audience(&self, channel: &[u8]) -> (usize, Vec<NodeId>);
 
     /// Returns the number of subscribers of a channel, without those of patterns.

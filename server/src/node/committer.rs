@@ -256,6 +256,7 @@ impl Committer {
                 self.membership.set_map(map);
             }
             Output::Published(publication) => self.channels.deliver(&publication),
+            Output::PublicationDropped(lost) => self.channels.close_missed(Some(&lost.channel), u64::MAX),
             Output::Freshness(freshness) => self.membership.set_freshness(freshness),
             Output::Commanded { id, answer } => self.membership.commands().answer(id, answer),
             Output::StrongDamaged { error } => {

@@ -7,7 +7,7 @@ use super::presence::{Fitness, Presence};
 use super::{inspect, link};
 use crate::decoder::Decoder;
 use crate::identity::Cluster;
-use crate::node::channels::{Channels, Topic, TopicChanges};
+use crate::node::channels::{Channels, LaterChannels, Topic, TopicChanges};
 use crate::node::published::ReplicaSummary;
 use meridian_api::cluster::Role;
 use meridian_core::codec::Encode as _;
@@ -21,7 +21,7 @@ use uuid::Uuid;
 /// Maximum memory for a byte of JSON, because each string is allocated separately.
 const JSON: u64 = 128;
 
-pub(crate) const DECODERS: [Decoder; 7] = [
+pub(crate) const DECODERS: [Decoder; 8] = [
     // The body is read in chunks of a fixed length, and compared with a copy.
     Decoder { name: "frame", check: frames, seeds: some_frames, memory_per_byte: 16 },
     Decoder { name: "hello", check: hello, seeds: some_hellos, memory_per_byte: JSON },
@@ -30,6 +30,12 @@ pub(crate) const DECODERS: [Decoder; 7] = [
     Decoder { name: "vectors", check: vectors, seeds: some_vectors, memory_per_byte: 64 },
     Decoder { name: "presence", check: presence, seeds: some_presences, memory_per_byte: 64 },
     Decoder { name: "topics", check: topics, seeds: some_topics, memory_per_byte: 256 },
+    Decoder {
+        name: "later-channels",
+        check: later_channels,
+        seeds: some_later_channels,
+        memory_per_byte: 256,
+    },
 ];
 
 fn cluster() -> Cluster {
@@ -163,7 +169,7 @@ fn topics(bytes: &[u8]) -> bool {
     let Ok(changes) = TopicChanges::from_bytes(bytes) else { return false };
     assert_eq!(changes.to_bytes(), bytes);
     let channels = Channels::default();
-    let is_applied = channels.receiver(NodeId(2)).apply(&changes).is_ok();
+    let is_applied = channels.receiver(NodeId(2)).apply(&changes, None).is_ok();
     assert_eq!(channels.audience(b"news"), (0, Vec::new()));
     is_applied
 }
@@ -174,4 +180,13 @@ fn some_topics() -> Vec<Vec<u8>> {
     [true, false]
         .map(|is_whole| TopicChanges { version: 7, is_whole, counts: counts.to_vec() }.to_bytes())
         .into()
+}
+
+fn later_channels(bytes: &[u8]) -> bool {
+    LaterChannels::from_bytes(bytes).inspect(|later| assert_eq!(later.to_bytes(), bytes)).is_ok()
+}
+
+fn some_later_channels() -> Vec<Vec<u8>> {
+    let ages = vec![(Some(b"news"[..].into()), 300), (None, 86_400_000)];
+    vec![LaterChannels::default().to_bytes(), LaterChannels { ages }.to_bytes()]
 }

@@ -12,6 +12,7 @@
 //! | bidirectional | 5 | a call of the service that the peer forwards, and the answer, in frames |
 //! | bidirectional | 16 | a request for the newest certificate (`trust`); the answer is one frame |
 //! | bidirectional | 17 | the subscriptions to channels, and their confirmations (`topics`) |
+//! | bidirectional | 18 | like 17, with questions about missed publications |
 //! | bidirectional | 19 | a question whether the peer acts on that fitness (`announce`) |
 //! | bidirectional | 20 | a request for a third node, and its answer (`detour`) |
 //!
@@ -70,7 +71,7 @@ pub(super) async fn serve(
         reader.await
     });
     tasks.spawn(answer_requests(shared.clone(), peer, connection.clone()));
-    tasks.spawn(topics::tell(shared.clone(), connection.clone()));
+    tasks.spawn(topics::tell(shared.clone(), peer, connection.clone(), terms.protocol > PROTOCOL_PREVIOUS));
     if terms.protocol > PROTOCOL_PREVIOUS && shared.table().members.own().role == Role::Data {
         tasks.spawn(announce::tell(shared.clone(), connection.clone()));
     }
@@ -113,7 +114,12 @@ async fn read_streams(shared: Arc<PeersState>, peer: NodeId, connection: Connect
     }
 }
 
-async fn read_stream(shared: Arc<PeersState>, peer: NodeId, connection: Connection, mut stream: RecvStream) -> anyhow::Result<()> {
+async fn read_stream(
+    shared: Arc<PeersState>,
+    peer: NodeId,
+    connection: Connection,
+    mut stream: RecvStream,
+) -> anyhow::Result<()> {
     match first_byte(&mut stream).await? {
         kind @ (messages::PLAIN | messages::COMPRESSED) => messages::read(&shared, peer, kind, stream).await,
         announce::PRESENCE => announce::hear(&shared, peer, &connection, stream).await,
@@ -207,7 +213,8 @@ async fn answer_request(
             let bundle = shared.endpoint.bundles.borrow().clone();
             trust::answer(&connection, &bundle, send).await
         }
-        topics::REQUEST => topics::hear(&shared, peer, send, receive).await,
+        topics::REQUEST => topics::hear(&shared, peer, false, send, receive).await,
+        topics::REQUEST_WITH_QUESTIONS => topics::hear(&shared, peer, true, send, receive).await,
         inspect::REQUEST => inspect::answer(shared, send, receive).await,
         status::REQUEST => {
             status::answer(&shared, send).await;
@@ -235,7 +242,9 @@ async fn answer_request(
 }
 
 /// Asks a peer for the states of its replicas.
-pub(super) async fn ask_vectors((mut send, mut receive): (SendStream, RecvStream)) -> anyhow::Result<Vectors> {
+pub(super) async fn ask_vectors(
+    (mut send, mut receive): (SendStream, RecvStream),
+) -> anyhow::Result<Vectors> {
     send.write_all(&[VECTORS]).await?;
     let bytes = frame::read(&mut receive, FRAME_BYTES_MAX).await?;
     decode_vectors(&bytes).context("invalid version vectors")

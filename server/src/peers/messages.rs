@@ -6,6 +6,7 @@ use super::PeersState;
 use super::compression::{Compressor, Decompressor};
 use super::frame::{self, FRAME_BYTES_MAX};
 use super::hello::{CloseReason, PROTOCOL_PREVIOUS, protocol_min};
+use super::topics;
 use crate::node::outbox::{Lane, Queues};
 use anyhow::{Context as _, bail, ensure};
 use meridian_core::codec::{DecodeError, Encode as _};
@@ -177,7 +178,11 @@ async fn read_frames(
         // The peer may have switched with another cluster since the handshake.
         let own = || shared.node.membership().version_notice();
         let is_refused = matches!(message, Message::Version(notice) if own().refuses(notice));
+        let numbers = topics::numbers(&message);
         shared.node.send(Input::Message { from: peer, message }, Some(memory)).await;
+        if let Some((id, previous)) = numbers {
+            shared.node.channels().record_arrival(peer, id, previous);
+        }
         ensure!(!is_refused, CloseReason::OtherVersion.text());
     }
     Ok(())

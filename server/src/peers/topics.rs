@@ -2,38 +2,63 @@
 //!
 //! A node opens the stream with its first subscription. It sends a frame with [`TopicChanges`]
 //! after each change, and the peer confirms the version in 8 bytes.
+//!
+//! With protocol 4, each change and each confirmation is followed by a flag. After a change, 1 and
+//! a [`LastArrival`] ask what the node may have missed. After its confirmation, 1 and a frame with
+//! [`LaterChannels`] answer that.
 
 use super::PeersState;
 use super::frame::{self, FRAME_BYTES_MAX};
-use crate::node::channels::TopicChanges;
+use crate::node::channels::{LastArrival, LaterChannels, TopicChanges};
 use anyhow::Context as _;
 use meridian_core::codec::Encode as _;
-use meridian_core::id::NodeId;
+use meridian_core::id::{Dot, NodeId, OriginId};
+use meridian_core::message::Message;
+use meridian_core::publication::ChannelMessage;
 use quinn::{Connection, RecvStream, SendStream};
 use std::sync::Arc;
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-/// The first byte of the stream.
+/// The first byte of the stream with protocol 3.
 pub(super) const REQUEST: u8 = 17;
+/// The first byte of the stream with questions.
+pub(super) const REQUEST_WITH_QUESTIONS: u8 = 18;
 /// QUIC's priority of the stream: that of polls, because clients wait for it.
 const PRIORITY: i32 = 1;
 
 /// Tells a peer the subscriptions of this node until the connection ends.
-pub(super) async fn tell(shared: Arc<PeersState>, connection: Connection) -> anyhow::Result<()> {
-    let sender = shared.node.channels().sender();
-    let mut changes = sender.next().await;
+pub(super) async fn tell(
+    shared: Arc<PeersState>,
+    peer: NodeId,
+    connection: Connection,
+    has_questions: bool,
+) -> anyhow::Result<()> {
+    let sender = shared.node.channels().sender(peer);
+    let mut next = sender.next().await;
     let (mut send, mut receive) = connection.open_bi().await?;
     send.set_priority(PRIORITY)?;
-    send.write_all(&[REQUEST]).await?;
+    send.write_u8(if has_questions { REQUEST_WITH_QUESTIONS } else { REQUEST }).await?;
     let write = async {
         loop {
+            let (changes, question) = &next;
             frame::write(&mut send, &changes.to_bytes()).await?;
-            changes = sender.next().await;
+            if has_questions {
+                send.write_u8(question.is_some().into()).await?;
+                if let Some(LastArrival { run, number }) = question {
+                    send.write_all([run.0, *number].map(u64::to_be_bytes).as_flattened()).await?;
+                }
+            }
+            next = sender.next().await;
         }
     };
     let read = async {
         loop {
-            sender.confirm(receive.read_u64().await?);
+            let version = receive.read_u64().await?;
+            if has_questions && receive.read_u8().await? == 1 {
+                let bytes = frame::read(&mut receive, FRAME_BYTES_MAX).await?;
+                sender.close_missed(LaterChannels::from_bytes(&bytes).context("invalid channels")?).await;
+            }
+            sender.confirm(version);
         }
     };
     tokio::select! {
@@ -46,6 +71,7 @@ pub(super) async fn tell(shared: Arc<PeersState>, connection: Connection) -> any
 pub(super) async fn hear(
     shared: &PeersState,
     peer: NodeId,
+    has_questions: bool,
     mut send: SendStream,
     mut receive: RecvStream,
 ) -> anyhow::Result<()> {
@@ -54,8 +80,26 @@ pub(super) async fn hear(
     while let Some(length) = frame::read_length(&mut receive, FRAME_BYTES_MAX).await? {
         let bytes = frame::read_body(&mut receive, length).await?;
         let changes = TopicChanges::from_bytes(&bytes).context("invalid subscriptions")?;
-        receiver.apply(&changes).context("invalid subscriptions")?;
-        send.write_all(&changes.version.to_be_bytes()).await?;
+        let mut after = None;
+        if has_questions && receive.read_u8().await? == 1 {
+            let (run, number) = (OriginId(receive.read_u64().await?), receive.read_u64().await?);
+            after = Some(if run == shared.handshake.run { number } else { 0 });
+        }
+        let later = receiver.apply(&changes, after).context("invalid subscriptions")?;
+        send.write_u64(changes.version).await?;
+        if has_questions {
+            send.write_u8(later.is_some().into()).await?;
+        }
+        if let Some(later) = later {
+            frame::write(&mut send, &later.to_bytes()).await?;
+        }
     }
     Ok(())
+}
+
+/// Returns the id of a publication and the number of the one before it; `None` for other messages.
+pub(super) fn numbers(message: &Message) -> Option<(Dot, u64)> {
+    let Message::Channel(message) = message else { return None };
+    let ChannelMessage::Publish { id, previous, .. } = **message else { return None };
+    Some((id, previous))
 }

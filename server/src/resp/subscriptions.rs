@@ -102,7 +102,7 @@ impl Subscriptions {
         self.topics.len()
     }
 
-    /// Waits for the next message. Returns `None` if the connection is too far behind, and must be
+    /// Waits for the next message. Returns `None` if the connection has lost a message, and must be
     /// closed. Nothing is lost if the future is dropped.
     pub(super) async fn next(&mut self) -> Option<Reply> {
         let Some((_, inbox)) = &self.receiver else { return pending().await };
@@ -115,7 +115,7 @@ impl Subscriptions {
         None
     }
 
-    /// Waits until the connection is too far behind, and must be closed.
+    /// Waits until the connection has lost a message, and must be closed.
     pub(super) async fn overrun(&self) {
         let Some((_, inbox)) = &self.receiver else { return pending().await };
         while !inbox.is_overrun() {

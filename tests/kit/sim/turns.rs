@@ -344,6 +344,7 @@ impl Simulation {
                 | Output::RepairAborted { .. }
                 | Output::Map(_)
                 | Output::Published(_)
+                | Output::PublicationDropped(_)
                 | Output::Freshness(_)
                 | Output::Waited { .. }
                 | Output::StrongAnswer { .. }

@@ -175,6 +175,8 @@ pub enum Output {
     },
     /// A publication for the subscribers at this node.
     Published(Publication),
+    /// A publication of a peer that this node had no memory to hold.
+    PublicationDropped(Publication),
     /// The result of a wait. What this node has fetched meanwhile was published with this turn or
     /// an earlier one.
     Waited {

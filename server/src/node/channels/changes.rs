@@ -43,13 +43,13 @@ impl Untold {
         }
     }
 
-    /// Takes the changes, if there are any. `count` returns the number of subscribers in a value.
+    /// Takes the changes. `count` returns the number of subscribers in a value.
     pub(super) fn take<T: Default>(
         &mut self,
         version: u64,
         own: &Topics<T>,
         count: impl Fn(&T) -> u32,
-    ) -> Option<TopicChanges> {
+    ) -> TopicChanges {
         let emptied = Untold { confirmed: self.confirmed, ..Untold::default() };
         let Untold { topics, is_whole, .. } = std::mem::replace(self, emptied);
         let counts: Vec<_> = if is_whole {
@@ -59,7 +59,7 @@ impl Untold {
             let (ended, kept): (Vec<_>, Vec<_>) = counted.partition(|(_, count)| *count == 0);
             [ended, kept].concat()
         };
-        (is_whole || !counts.is_empty()).then_some(TopicChanges { version, is_whole, counts })
+        TopicChanges { version, is_whole, counts }
     }
 }
 

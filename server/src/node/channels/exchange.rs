@@ -2,9 +2,12 @@
 
 use super::Channels;
 use super::changes::{TopicChanges, Untold};
+use super::missed::{LastArrival, LaterChannels};
 use super::topics::{TooManyTopics, Topics};
+use crate::node::clock;
 use meridian_core::id::NodeId;
 use std::time::Duration;
+use tokio::task::coop::consume_budget;
 
 /// Maximum time for which a client waits until the peers know its subscriptions.
 const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(1);
@@ -12,7 +15,7 @@ const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(1);
 /// The source of the changes that one peer must get.
 pub struct TopicSender<'a> {
     channels: &'a Channels,
-    number: u64,
+    key: (NodeId, u64),
 }
 
 /// The destination of one peer's changes. Dropping it forgets the peer's subscriptions.
@@ -23,13 +26,15 @@ pub struct TopicReceiver<'a> {
 
 impl Channels {
     /// Begins to collect changes for a peer that has connected.
-    pub fn sender(&self) -> TopicSender<'_> {
+    pub fn sender(&self, peer: NodeId) -> TopicSender<'_> {
         let mut tables = self.lock();
         tables.ends += 1;
-        let number = tables.ends;
-        let untold = Untold::new(tables.own.all().next().is_some(), tables.version);
-        tables.untold.insert(number, untold);
-        TopicSender { channels: self, number }
+        let key = (peer, tables.ends);
+        let has_topics = tables.own.all().next().is_some();
+        let untold = Untold::new(has_topics, tables.version);
+        tables.untold.insert(key, untold);
+        tables.arrivals(peer).reconnect(has_topics);
+        TopicSender { channels: self, key }
     }
 
     /// Begins to count the subscriptions of a peer.
@@ -49,8 +54,8 @@ impl Channels {
 }
 
 impl TopicSender<'_> {
-    /// Waits for changes, and takes them.
-    pub async fn next(&self) -> TopicChanges {
+    /// Waits for changes or for a question about missed publications, and takes them.
+    pub async fn next(&self) -> (TopicChanges, Option<LastArrival>) {
         let mut changes = self.channels.changes.subscribe();
         loop {
             if let Some(taken) = self.take() {
@@ -62,30 +67,49 @@ impl TopicSender<'_> {
 
     /// Takes note that the peer knows a version.
     pub fn confirm(&self, version: u64) {
-        self.channels.lock().untold.entry(self.number).and_modify(|untold| untold.confirmed = version);
+        self.channels.lock().untold.entry(self.key).and_modify(|untold| untold.confirmed = version);
         self.channels.confirmations.send_replace(());
     }
 
-    fn take(&self) -> Option<TopicChanges> {
+    /// Takes the answer to a question, and closes the subscribers that have missed a publication.
+    pub async fn close_missed(&self, later: LaterChannels) {
+        let now_ms = clock::mono_ms();
+        for (channel, age_ms) in later.ages {
+            self.channels.close_missed(channel.as_deref(), now_ms.saturating_sub(age_ms));
+            consume_budget().await;
+        }
+        self.channels.lock().arrivals(self.key.0).record_answer();
+        self.channels.changes.send_replace(());
+    }
+
+    fn take(&self) -> Option<(TopicChanges, Option<LastArrival>)> {
         let tables = &mut *self.channels.lock();
-        let untold = tables.untold.get_mut(&self.number)?;
-        untold.take(tables.version, &tables.own, |inboxes| inboxes.len().try_into().unwrap_or(u32::MAX))
+        let question = tables.arrivals(self.key.0).ask();
+        let untold = tables.untold.get_mut(&self.key)?;
+        let changes =
+            untold.take(tables.version, &tables.own, |inboxes| inboxes.len().try_into().unwrap_or(u32::MAX));
+        (changes.is_whole || !changes.counts.is_empty() || question.is_some()).then_some((changes, question))
     }
 }
 
 impl Drop for TopicSender<'_> {
     fn drop(&mut self) {
-        self.channels.lock().untold.remove(&self.number);
+        self.channels.lock().untold.remove(&self.key);
         self.channels.confirmations.send_replace(());
     }
 }
 
 impl TopicReceiver<'_> {
-    /// Applies changes of the peer.
+    /// Applies changes of the peer. If it asks, returns the channels of the publications `after` a
+    /// number. All later publications follow the changes.
     ///
     /// # Errors
     /// The peer has more topics than a node may have.
-    pub fn apply(&self, changes: &TopicChanges) -> Result<(), TooManyTopics> {
+    pub fn apply(
+        &self,
+        changes: &TopicChanges,
+        after: Option<u64>,
+    ) -> Result<Option<LaterChannels>, TooManyTopics> {
         let mut tables = self.channels.lock();
         let topics = tables.peers.entry(self.key).or_default();
         if changes.is_whole {
@@ -97,7 +121,7 @@ impl TopicReceiver<'_> {
                 count => *topics.entry(topic)? = *count as usize,
             }
         }
-        Ok(())
+        Ok(after.map(|number| tables.published.after(number, clock::mono_ms())))
     }
 }
 

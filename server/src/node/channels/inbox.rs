@@ -79,7 +79,8 @@ impl SubscriberInbox {
         Some(delivery)
     }
 
-    /// True if the subscriber was too far behind. It has lost its deliveries, and gets no more.
+    /// True if the subscriber was too far behind, or has missed a publication. It has lost its
+    /// deliveries, and gets no more.
     pub fn is_overrun(&self) -> bool {
         self.lock().is_overrun
     }

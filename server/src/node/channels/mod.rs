@@ -3,15 +3,19 @@
 mod inbox;
 mod topics;
 mod changes;
+mod missed;
 mod exchange;
 
+use crate::node::clock;
 use arc_swap::ArcSwapOption;
 pub use changes::TopicChanges;
 use changes::Untold;
 use inbox::SharedPublication;
 pub use inbox::{Delivery, SubscriberInbox};
-use meridian_core::id::NodeId;
+use meridian_core::id::{Dot, NodeId};
 use meridian_core::publication::Publication;
+use missed::{Arrivals, PublishedChannels};
+pub use missed::{LastArrival, LaterChannels};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,13 +25,16 @@ pub use topics::{TooManyTopics, Topic};
 
 /// Maximum bytes that wait for all subscribers of a node. Beyond it the fullest inbox is overrun.
 const UNREAD_BYTES_MAX: usize = 256 << 20;
+/// Maximum number of peers whose last publications are known. At the limit those that are not
+/// connected are forgotten: when one returns, all its publications count as missed.
+const ARRIVALS_MAX: usize = 1_024;
 
 /// The subscriptions that this node knows.
 #[derive(Default)]
 pub struct Channels {
     tables: Mutex<Tables>,
     unread_bytes: Arc<AtomicUsize>,
-    /// Announces a change of the own subscriptions.
+    /// Announces a change of the own subscriptions, or a question for a peer.
     changes: watch::Sender<()>,
     /// Announces that a peer has confirmed changes, or is gone.
     confirmations: watch::Sender<()>,
@@ -37,21 +44,41 @@ pub struct Channels {
 #[derive(Default)]
 struct Tables {
     /// The subscribers at this node, by the addresses of their inboxes.
-    own: Topics<BTreeMap<usize, Arc<SubscriberInbox>>>,
+    own: Topics<BTreeMap<usize, Subscriber>>,
     /// The numbers of subscribers at each connected peer, by peer and number of the receiver.
     peers: BTreeMap<(NodeId, u64), Topics<usize>>,
     /// Number of changes of `own`.
     version: u64,
-    /// The changes for each connected peer, by the number of the sender.
-    untold: BTreeMap<u64, Untold>,
+    /// The changes for each connected peer, by peer and number of the sender.
+    untold: BTreeMap<(NodeId, u64), Untold>,
     /// Number of senders and receivers so far.
     ends: u64,
+    published: PublishedChannels,
+    arrivals: BTreeMap<NodeId, Arrivals>,
+}
+
+/// One subscription.
+struct Subscriber {
+    inbox: Arc<SubscriberInbox>,
+    /// Time of the monotonic clock at which it began, in milliseconds.
+    since_ms: u64,
+}
+
+impl Tables {
+    fn arrivals(&mut self, peer: NodeId) -> &mut Arrivals {
+        if self.arrivals.len() >= ARRIVALS_MAX {
+            self.arrivals.retain(|known, _| self.untold.keys().any(|(connected, _)| connected == known));
+        }
+        self.arrivals.entry(peer).or_default()
+    }
 }
 
 impl Channels {
-    /// Returns the number of subscriptions that match a channel, and the peers that have some.
+    /// Records the next publication of this node. Returns the number of subscriptions that match
+    /// its channel, and the peers that have some.
     pub fn audience(&self, channel: &[u8]) -> (usize, Vec<NodeId>) {
-        let tables = self.lock();
+        let mut tables = self.lock();
+        tables.published.record(channel, clock::mono_ms());
         let mut receivers = tables.own.matching(channel).map(|(_, inboxes)| inboxes.len()).sum();
         let mut nodes = Vec::new();
         for ((peer, _), topics) in &tables.peers {
@@ -85,7 +112,8 @@ impl Channels {
     /// The topic is new, and the node has too many.
     pub fn subscribe(&self, topic: &Topic, inbox: &Arc<SubscriberInbox>) -> Result<(), TooManyTopics> {
         let mut tables = self.lock();
-        tables.own.entry(topic)?.insert(Arc::as_ptr(inbox).addr(), inbox.clone());
+        let subscriber = Subscriber { inbox: inbox.clone(), since_ms: clock::mono_ms() };
+        tables.own.entry(topic)?.entry(Arc::as_ptr(inbox).addr()).or_insert(subscriber);
         self.announce(tables, topic);
         Ok(())
     }
@@ -118,7 +146,7 @@ impl Channels {
         let shared =
             Arc::new(SharedPublication::new(publication.clone(), receivers, self.unread_bytes.clone()));
         for (pattern, inboxes) in matching {
-            for inbox in inboxes.values() {
+            for Subscriber { inbox, .. } in inboxes.values() {
                 inbox.push(Delivery { pattern: pattern.cloned(), shared: shared.clone() });
             }
         }
@@ -128,11 +156,34 @@ impl Channels {
         }
     }
 
+    /// Records a publication of a peer, and the number of the one that the peer sent before it.
+    pub fn record_arrival(&self, peer: NodeId, id: Dot, previous: u64) {
+        let has_gap =
+            self.lock().arrivals(peer).record(LastArrival { run: id.origin, number: id.seq }, previous);
+        if has_gap {
+            self.changes.send_replace(());
+        }
+    }
+
+    /// Closes the subscribers that have missed a publication of this time. Without a channel, it
+    /// may have had any.
+    pub(super) fn close_missed(&self, channel: Option<&[u8]>, published_ms: u64) {
+        let close = |subscribers: &BTreeMap<usize, Subscriber>| {
+            let missed = subscribers.values().filter(|subscriber| subscriber.since_ms <= published_ms);
+            missed.for_each(|subscriber| subscriber.inbox.overrun());
+        };
+        let tables = self.lock();
+        match channel {
+            Some(channel) => tables.own.matching(channel).for_each(|(_, subscribers)| close(subscribers)),
+            None => tables.own.all().for_each(|(_, subscribers)| close(subscribers)),
+        }
+    }
+
     /// Overruns the fullest inboxes until a quarter of the memory for all of them is free.
     fn shed(&self, tables: &Tables) {
         let inboxes = tables.own.all().flat_map(|(_, inboxes)| inboxes);
         let by_size: BTreeMap<_, _> =
-            inboxes.map(|(address, inbox)| ((inbox.bytes(), *address), inbox)).collect();
+            inboxes.map(|(address, Subscriber { inbox, .. })| ((inbox.bytes(), *address), inbox)).collect();
         for ((bytes, _), inbox) in by_size.into_iter().rev() {
             if bytes == 0 || self.unread_bytes.load(Ordering::Relaxed) <= UNREAD_BYTES_MAX / 4 * 3 {
                 break;

@@ -110,7 +110,7 @@ impl Channels {
         self.sent.remove(&peer);
     }
 
-    /// Takes a peer's message. Returns the request to the home, if a publication waits for it.
+    /// Takes a peer's message. Returns the output of [`Channels::hold`] for a publication.
     pub(crate) fn message(
         &mut self,
         now_ms: u64,
@@ -149,7 +149,7 @@ impl Channels {
     }
 
     /// Holds a peer's publication, unless it is a duplicate or there is no memory. Returns the
-    /// request to `home`, if the publication waits for it.
+    /// request to `home` if the publication waits for it, or the news that it was dropped.
     fn hold(
         &mut self,
         previous: u64,
@@ -164,7 +164,7 @@ impl Channels {
         }
         if self.held_bytes + hold.bytes > HELD_BYTES_MAX {
             self.dropped += 1;
-            return None;
+            return Some(Output::PublicationDropped(publication));
         }
         self.held_bytes += hold.bytes;
         if self.received.len() == RUNS_MAX {
