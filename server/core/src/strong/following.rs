@@ -31,6 +31,16 @@ const CURRENT_MS: u64 = 2_000;
 const FETCH_MS: u64 = 500;
 const FETCH_MS_MAX: u64 = 8_000;
 
+/// A fetch that is not answered yet.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OpenFetch {
+    source: NodeId,
+    /// The time at which it is repeated, in milliseconds.
+    until_ms: u64,
+    /// The time that it has until then, in milliseconds.
+    patience_ms: u64,
+}
+
 /// True if a node keeps a copy. A gateway does only as long as it votes.
 pub(super) fn keeps_copy(map: &ClusterMap, node: NodeId) -> bool {
     map.members.get(&node).is_some_and(|member| member.role == Role::Data || member.is_voter)
@@ -234,26 +244,26 @@ impl Strong {
     }
 
     /// Asks for what the copy lacks. The leader is the best source, because its next rounds follow
-    /// its answer.
+    /// its answer. But another source keeps a request for some time: its answer may be on its way.
     pub(super) fn fetch_due(&mut self, step: &StrongStep<'_>) {
         let leader = self.forwarder.leader().map(|leader| leader.node);
-        let sources = self
+        let asked = self.fetching.filter(|fetch| fetch.patience_ms < FETCH_MS_MAX).map(|fetch| fetch.source);
+        let newest = self
             .member_statuses(step.coordinator)
-            .filter(|(peer, _)| leader.is_none_or(|leader| leader == *peer));
-        let newest = sources
-            .map(|(peer, status)| (status.has, peer))
-            .max()
-            .filter(|(has, _)| self.wants(step.coordinator, *has));
-        let Some((_, source)) = newest.filter(|_| self.takes_changes(step.coordinator)) else {
+            .filter(|(peer, _)| leader.is_none_or(|leader| leader == *peer) || asked == Some(*peer))
+            .filter(|(_, status)| self.wants(step.coordinator, status.has))
+            .map(|(peer, status)| (asked == Some(peer), status.has, peer))
+            .max();
+        let Some((_, _, source)) = newest.filter(|_| self.takes_changes(step.coordinator)) else {
             self.fetching = None;
             return self.copy.give_up_staging();
         };
-        let patience_ms = match self.fetching {
+        let patience_ms = match self.fetching.filter(|fetch| fetch.source == source) {
             None => FETCH_MS,
-            Some((until_ms, _)) if step.now_ms < until_ms => return,
-            Some((_, patience_ms)) => FETCH_MS_MAX.min(2 * patience_ms),
+            Some(fetch) if step.now_ms < fetch.until_ms => return,
+            Some(fetch) => FETCH_MS_MAX.min(2 * fetch.patience_ms),
         };
-        self.fetching = Some((step.now_ms + patience_ms, patience_ms));
+        self.fetching = Some(OpenFetch { source, until_ms: step.now_ms + patience_ms, patience_ms });
         self.send(source, StrongContent::Fetch { has: self.has(), staged: self.copy.staged() });
     }
 }

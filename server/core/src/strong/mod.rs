@@ -48,6 +48,7 @@ pub use copy::{EntryChange, EntryChanges, ExportedKey, StrongCopy};
 use deadlines::Deadlines;
 use duplicates::Duplicates;
 use executor::Executor;
+use following::OpenFetch;
 use forwarder::{Forwarder, KnownLeader};
 pub use limits::StrongLimits;
 use own_copy::{OwnCopy, StoreName};
@@ -101,9 +102,7 @@ pub(crate) struct Strong {
     peers: BTreeMap<NodeId, Option<CopyStatus>>,
     /// The last status that all peers got, and its time in milliseconds.
     told: Option<(CopyStatus, u64)>,
-    /// The time at which an unanswered fetch is repeated, and the time that it has had, in
-    /// milliseconds.
-    fetching: Option<(u64, u64)>,
+    fetching: Option<OpenFetch>,
     source: CopySource,
     forwarder: Forwarder,
     relayed: RelayedCalls,
