@@ -210,8 +210,11 @@ fn a_full_lease_refuses_further_keys_and_items() {
     nodes.refuses(call("jobs", KeyAction::Take(lease)), StrongError::LeaseFull);
     nodes.ask(put("0", 3, None)).unwrap();
     assert!(matches!(nodes.ask(call("jobs", KeyAction::Take(lease))).map(only), Ok(KeyOutcome::Taken(..))));
+    nodes.ask(StrongCall::of(StrongRequest::Renew(lease))).unwrap();
+    nodes.pass(59_000);
+    assert!(nodes.read("1").is_some());
     let before = nodes.copy(0).revision();
-    nodes.pass(61_000);
+    nodes.pass(2_000);
     assert_eq!(nodes.copy(0).revision(), before + 1, "a lease ends in one revision");
     assert_eq!((nodes.read("0").map(|value| value.len()), nodes.read("1")), (Some(3), None));
 }
