@@ -170,6 +170,7 @@ fn damage_found_by_a_listing_is_repaired() {
     let node = &cluster.nodes[N3];
     let is_repaired = || lists_all(node, &content) && damaged_db(node, 1).join("RECOVERED").exists();
     wait_until(is_repaired, || node.log());
+    cluster.nodes[0].wait_for("/v1/cluster", "n3 keeps 1 of at most 3 damaged databases");
     check_all_nodes(&cluster, &content);
 }
 

@@ -44,6 +44,10 @@ pub struct StatusDetails {
     pub incomplete_shards: usize,
     /// True if its copy of the strong keys is missing or old.
     pub lacks_strong_keys: bool,
+    /// The most origins that one of its replicas lists.
+    pub origins: usize,
+    /// Number of damaged databases that it has set aside.
+    pub damaged_dbs: usize,
     /// Number of shards whose last copy was on its former disk.
     pub lost_shards: usize,
     /// The reason why it refuses requests for keys.
@@ -91,7 +95,8 @@ pub(super) fn own(shared: &PeersState) -> StatusReport {
 
 fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
     let membership = shared.node.membership();
-    let Standing { map_hash, is_admitted, incomplete_shards, lacks_strong_keys } = membership.standing();
+    let Standing { map_hash, is_admitted, incomplete_shards, lacks_strong_keys, origins } =
+        membership.standing();
     let freshness = membership.freshness();
     let clock_ahead_ms = |view: &PeerView| {
         let ahead_ms = freshness.peers.get(&view.member.node())?.clock_ahead_ms?;
@@ -103,7 +108,13 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
     };
     let is_refused = *shared.name_claim.borrow() == NameClaim::Refused;
     let refusal = is_refused.then(|| "another process has its name: stop one of the two".into());
+    let damaged_dbs = shared.data_dir.damaged_dbs().unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot list the damaged databases");
+        Vec::new()
+    });
     StatusDetails {
+        origins,
+        damaged_dbs: damaged_dbs.len(),
         map_hash,
         is_admitted,
         incomplete_shards,

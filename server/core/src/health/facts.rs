@@ -55,4 +55,6 @@ pub struct Standing {
     pub incomplete_shards: usize,
     /// True if strong keys are enabled, and the node's copy of them is not current.
     pub lacks_strong_keys: bool,
+    /// The most origins that one of its replicas lists.
+    pub origins: usize,
 }

@@ -1,5 +1,6 @@
 //! The problems and warnings of a cluster, each in one sentence that says what to do.
 
+use super::limits;
 use super::members::STRONG_RECOVERY;
 use super::placement::{self, copies_text, shards_text};
 use super::survey::{Survey, node};
@@ -73,7 +74,11 @@ pub(super) fn warnings(survey: &Survey) -> Vec<String> {
     };
     let links = survey.members.iter().flat_map(|member| full_links(survey, member));
     let disks = survey.details.iter().filter_map(|(node, details)| slow_disk(survey, *node, details));
-    survey.members.iter().filter_map(warning).chain(links).chain(disks).chain(of_voters(survey)).collect()
+    let of_nodes =
+        survey.details.iter().flat_map(|(node, details)| limits::of_node(&survey.name(*node), details));
+    let limits = of_nodes.chain(limits::of_members(survey.map.members.len()));
+    let certificates = survey.members.iter().filter_map(warning);
+    certificates.chain(links).chain(disks).chain(of_voters(survey)).chain(limits).collect()
 }
 
 fn slow_disk(survey: &Survey, node: NodeId, details: &StatusDetails) -> Option<String> {

@@ -55,14 +55,13 @@ fn health(
     ids: &BTreeMap<&str, NodeId>,
 ) -> Option<NodeHealth> {
     let status = member.status.as_ref()?;
-    let standing = details.map(
-        |&StatusDetails { map_hash, is_admitted, incomplete_shards, lacks_strong_keys, .. }| Standing {
-            map_hash,
-            is_admitted,
-            incomplete_shards,
-            lacks_strong_keys,
-        },
-    );
+    let standing = details.map(|details| Standing {
+        map_hash: details.map_hash,
+        is_admitted: details.is_admitted,
+        incomplete_shards: details.incomplete_shards,
+        lacks_strong_keys: details.lacks_strong_keys,
+        origins: details.origins,
+    });
     let untold = StatusDetails::default();
     let details = details.unwrap_or(&untold);
     let link = |link: &Link| {

@@ -7,6 +7,7 @@ mod members;
 mod strong;
 mod placement;
 mod health;
+mod limits;
 mod advice;
 mod status;
 

@@ -21,6 +21,7 @@ impl Node {
         let strong = self.strong_state();
         Some(Standing {
             lacks_strong_keys: keeps_copy && !strong.revision.and(strong.current_ms).is_some_and(is_current),
+            origins: self.shards.iter().map(|(_, shard)| shard.replica.vector().len()).max().unwrap_or(0),
             map_hash: health::map_hash(self.map()?),
             is_admitted: self.membership.is_admitted(),
             incomplete_shards: self.config.shards.shards().filter(is_incomplete).count(),
