@@ -31,7 +31,10 @@ const STREAM_WINDOW: u32 = CONNECTION_WINDOW / 16 * 5;
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// Maximum number of requests of a peer that are processed at the same time. At the limit the peer
 /// waits. Watches may take 7,000 of them.
-const REQUESTS_MAX: u32 = 8192;
+pub(super) const REQUESTS_MAX: u32 = 8192;
+/// That number until a connection is in use. quinn allocates the state of all streams in advance,
+/// which would cost each attempt to connect many times as much as its handshake.
+const FIRST_REQUESTS_MAX: u32 = 16;
 /// Maximum number of simultaneous incoming handshakes. As many others wait, and further ones are
 /// refused.
 pub(super) const HANDSHAKES_MAX: usize = 64;
@@ -123,7 +126,7 @@ fn transport(congestion_control: CongestionControl) -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport
         .congestion_controller_factory(congestion_control.factory())
-        .max_concurrent_bidi_streams(REQUESTS_MAX.into())
+        .max_concurrent_bidi_streams(FIRST_REQUESTS_MAX.into())
         .max_concurrent_uni_streams(16_u32.into())
         .stream_receive_window(STREAM_WINDOW.into())
         .receive_window(CONNECTION_WINDOW.into())

@@ -19,6 +19,7 @@
 //! A stream of an unknown kind is refused, and the connection goes on.
 
 use super::call::CallStream;
+use super::endpoint::REQUESTS_MAX;
 use super::frame::{self, FRAME_BYTES_MAX};
 use super::hello::{CloseReason, PROTOCOL_PREVIOUS};
 use super::messages::{self, SendTerms};
@@ -61,6 +62,7 @@ pub(super) async fn serve(
     queues: Arc<Queues>,
     peer_is_up: oneshot::Receiver<()>,
 ) {
+    connection.set_max_concurrent_bi_streams(REQUESTS_MAX.into());
     let mut tasks = JoinSet::new();
     for lane in Lane::ALL {
         tasks.spawn(messages::write(shared.clone(), connection.clone(), terms, queues.clone(), lane));

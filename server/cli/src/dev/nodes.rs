@@ -100,14 +100,18 @@ impl LocalCluster {
         }
         let began = Instant::now();
         for index in 0..self.nodes.len() {
-            while !self.is_ready(index).await {
+            while let Err(why) = self.check_ready(index).await {
                 if let Some((node, status)) = self.take_exited()?.pop() {
                     let log = fs::read_to_string(self.log(&node.id)).unwrap_or_default();
                     let why = log.lines().last().map_or_else(|| status.to_string(), String::from);
                     bail!("{} does not start: {why}", node.id);
                 }
                 let name = &self.nodes[index].id;
-                ensure!(began.elapsed() < READY_TIME_MAX, "{name} is not ready after {READY_TIME_MAX:?}");
+                ensure!(
+                    began.elapsed() < READY_TIME_MAX,
+                    "{name} is not ready after {READY_TIME_MAX:?}: {why:#}. Its log is {}",
+                    self.log(name).display()
+                );
                 sleep(POLL_INTERVAL).await;
             }
         }
@@ -193,12 +197,14 @@ impl LocalCluster {
 
     /// Returns true if a node answers that it is ready, and is not another process at the same
     /// address.
-    async fn is_ready(&self, index: usize) -> bool {
+    async fn check_ready(&self, index: usize) -> anyhow::Result<()> {
         let node = &self.nodes[index];
         let client = Client::builder().timeout(Duration::from_secs(1)).rounds_max(1).connect([&node.http]);
         let client = client.expect("the address of a node is an endpoint");
-        client.send(Request::new(Method::GET, "/readyz")).await.is_ok()
-            && holder(&self.node_dirs[index]) == Pid::from_raw(node.pid as i32)
+        client.send(Request::new(Method::GET, "/readyz")).await?;
+        let is_own = holder(&self.node_dirs[index]) == Pid::from_raw(node.pid as i32);
+        ensure!(is_own, "another process answers at its address");
+        Ok(())
     }
 
     /// Returns the nodes that have exited since the last call.
