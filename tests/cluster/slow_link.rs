@@ -27,7 +27,8 @@ fn a_full_link_is_named_and_holds_up_no_poll_or_coordinator() {
     let mut client = cluster.nodes[from].client().unwrap();
     let mut rng = ChaCha8Rng::seed_from_u64(0);
     for key in 0..200 {
-        let value: Vec<u8> = (0..50_000).map(|_| rng.random()).collect();
+        let mut value = vec![0; 50_000];
+        rng.fill(&mut value[..]);
         assert_eq!(client.request("PUT", &format!("/v1/kv/t/{key}"), &[], &value).unwrap().status, 204);
     }
     let undisturbed = || {

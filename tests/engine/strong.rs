@@ -22,6 +22,8 @@ struct Nodes {
     nodes: Vec<(Node, MemStorage)>,
     now_ms: u64,
     calls: u64,
+    /// The node whose messages are lost.
+    silent: Option<usize>,
     answers: BTreeMap<RequestId, StrongAnswer>,
 }
 
@@ -39,8 +41,13 @@ impl Nodes {
             let disk = MemStorage::default();
             (Node::open(config, &disk, OriginId(at as u64 + 1)).expect("an empty disk opens"), disk)
         };
-        let mut nodes =
-            Nodes { nodes: (0..count).map(open).collect(), now_ms: 0, calls: 0, answers: [].into() };
+        let mut nodes = Nodes {
+            nodes: (0..count).map(open).collect(),
+            now_ms: 0,
+            calls: 0,
+            silent: None,
+            answers: [].into(),
+        };
         let pairs =
             (0..count).flat_map(|at| (0..count).map(move |peer| (at, peer))).filter(|(at, peer)| at != peer);
         pairs.for_each(|(at, peer)| nodes.give(at, Input::PeerUp(NodeId(peer as u128))));
@@ -62,7 +69,7 @@ impl Nodes {
             inputs.extend(node.has_work().then_some((at, Input::Work)));
             for output in turn.outputs {
                 match output {
-                    Output::Send { to, message } => {
+                    Output::Send { to, message } if self.silent != Some(at) => {
                         inputs
                             .push_back((to.0 as usize, Input::Message { from: NodeId(at as u128), message }));
                     }
@@ -278,6 +285,28 @@ fn handovers_fail_no_call_and_do_not_keep_the_lease_of_a_dead_holder() {
     assert!(nodes.read("lock").is_some(), "a lease lasts its time");
     nodes.pass(4_000);
     assert!(nodes.read("lock").is_none() && nodes.read("living").is_some());
+}
+
+#[test]
+fn a_leader_whose_data_arrives_gets_more_time_but_not_for_ever() {
+    for (is_transferring, outlasts_ms) in [(false, 1_000), (true, 5_000)] {
+        let mut nodes = Nodes::start(3, StrongLimits::default());
+        let (leader, began_ms) = (nodes.leader(), nodes.now_ms);
+        let others = [(leader + 1) % 3, (leader + 2) % 3];
+        nodes.silent = Some(leader);
+        while others.iter().all(|at| nodes.nodes[*at].0.leads().is_none()) {
+            for at in others.into_iter().filter(|_| is_transferring) {
+                nodes.give(at, Input::Transferring(NodeId(leader as u128)));
+            }
+            nodes.pass(100);
+            assert!(nodes.now_ms <= began_ms + 2 * outlasts_ms, "no election");
+        }
+        assert!(
+            nodes.now_ms + 300 >= began_ms + outlasts_ms,
+            "an election after {} ms",
+            nodes.now_ms - began_ms
+        );
+    }
 }
 
 #[test]

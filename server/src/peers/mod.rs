@@ -33,6 +33,7 @@ mod hello;
 mod homes;
 mod inspect;
 mod topics;
+mod transfers;
 mod link;
 mod members;
 mod messages;
@@ -442,6 +443,7 @@ impl PeersState {
         });
         tokio::spawn(self.clone().tick());
         tokio::spawn(self.clone().dial());
+        tokio::spawn(transfers::supervise(self.clone()));
         tokio::spawn(outdated::supervise(self.clone()));
         let accepting = self.clone();
         tokio::spawn(async move {

@@ -344,6 +344,14 @@ impl Coordinator {
         *known_ms = round_trip_ms.min(*known_ms + self.config.election_ms / 20);
     }
 
+    /// Takes the time for which an answer is late on a link that is busy. It counts at once: a link
+    /// that has just filled up loses packets for seconds, and with them the measurements.
+    pub(crate) fn delayed(&mut self, peer: NodeId, waited_ms: u64) {
+        if let Some(known_ms) = self.round_trips_ms.get_mut(&peer) {
+            *known_ms = waited_ms.max(*known_ms);
+        }
+    }
+
     /// Returns the minimum time without a leader until a voter asks for votes, in milliseconds.
     fn election_ms(&self) -> u64 {
         let round_trips_ms =

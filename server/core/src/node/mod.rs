@@ -247,6 +247,10 @@ impl Node {
             }
             Input::Check { shard } => self.scrub(shard),
             Input::RecoverDeltas { own, shard, deltas } => self.recover(step, own, shard, deltas)?,
+            Input::Transferring(peer) => {
+                let waited_ms = self.polls.waited_ms(now, peer);
+                self.coordinate(|coordinator| coordinator.delayed(peer, waited_ms));
+            }
             Input::SlowSyncs(ms) => self.tell_strong(step, |strong, _| strong.set_slow_sync(ms))?,
             Input::Retire => self.decide_with(step, Coordinator::retire)?,
             Input::Room(room) => {

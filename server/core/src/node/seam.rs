@@ -98,6 +98,9 @@ pub enum Input {
     /// The time that syncs of the disk take, in milliseconds, if they stay slow; 0 when they are
     /// fast again. A leader with a slow disk hands its office over.
     SlowSyncs(u64),
+    /// Much data is crossing the link between the leader and a voter, of which this node is one and
+    /// the peer the other. So both run, and answers that are late are only delayed.
+    Transferring(NodeId),
     /// The node is about to stop. It hands its office over if it leads, and goes on voting.
     Retire,
     /// Deltas that an older database of this node still had. They are applied like a peer's, but

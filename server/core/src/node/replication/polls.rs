@@ -76,9 +76,17 @@ pub(crate) struct PolledPeer {
     pub(crate) freshness: PeerFreshness,
     /// The shortest time from a poll to its report on this connection, in milliseconds.
     round_trip_ms_min: Option<u64>,
+    /// The time of the first regular poll since the last report, in milliseconds.
+    unanswered_ms: Option<u64>,
 }
 
 impl Polls {
+    /// Returns the time for which a peer has owed a report, in milliseconds.
+    pub(crate) fn waited_ms(&self, now: Now, peer: NodeId) -> u64 {
+        let unanswered_ms = self.peers.get(&peer).and_then(|peer| peer.unanswered_ms);
+        unanswered_ms.map_or(0, |since_ms| now.mono_ms.saturating_sub(since_ms))
+    }
+
     pub(crate) fn new(run: OriginId) -> Polls {
         Polls {
             run,
@@ -165,6 +173,9 @@ impl Polls {
         let id = self.next_id(now.mono_ms);
         for to in peers {
             let scope = PollScope::ChangedSince(self.peers.get(to).map_or(0, |peer| peer.changes));
+            if let Some(peer) = self.peers.get_mut(to) {
+                peer.unanswered_ms.get_or_insert(now.mono_ms);
+            }
             outputs.push(Output::Send { to: *to, message: Message::Poll { id, scope } });
         }
     }
@@ -242,7 +253,7 @@ impl Node {
         let Polls { number, peers, .. } = &mut self.polls;
         let polled = peers.entry(peer).or_default();
         polled.first = *number + 1;
-        polled.round_trip_ms_min = None;
+        (polled.round_trip_ms_min, polled.unanswered_ms) = (None, None);
         if !self.config.planted.has(Bug::MarkOutlivesRun) {
             polled.changes = 0;
         }
@@ -370,7 +381,7 @@ impl Node {
         let Some(polled) = self.polls.peers.get_mut(&from) else { return Ok(()) };
         (polled.changes, polled.epoch) = (report.changes, report.epoch);
         let round_trip_ms = now.mono_ms.saturating_sub(report.id.sent_ms);
-        polled.freshness.round_trip_ms = round_trip_ms;
+        (polled.freshness.round_trip_ms, polled.unanswered_ms) = (round_trip_ms, None);
         polled.round_trip_ms_min = Some(round_trip_ms.min(polled.round_trip_ms_min.unwrap_or(u64::MAX)));
         polled.freshness.clock_ahead_ms = disagreement_ms(now, report.wall_ms, round_trip_ms);
         let has_bug = self.config.planted.has(Bug::AgeFromArrival);
