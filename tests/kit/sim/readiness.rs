@@ -68,7 +68,9 @@ impl Simulation {
                 let is_kept = copy_of(theirs, *shard).is_some_and(|(now, _)| now == *author);
                 let holds =
                     machine.node.holders(*shard).is_some_and(|holders| holders.contains(&node_id(*peer)));
-                is_kept && holds && machine.node.serves(*shard) && copy_of(machine, *shard).is_some()
+                // A shard that has moved away is served only for the requests under way.
+                let is_own = machine.node.holds(*shard) && machine.node.serves(*shard);
+                is_kept && holds && is_own && copy_of(machine, *shard).is_some()
             });
             state.has_strong_keys &= theirs.node.strong_state().revision.is_some();
             let is_same =
