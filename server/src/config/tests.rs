@@ -234,7 +234,7 @@ fn each_option_accepts_only_valid_values() {
         ("http-header-timeout-ms", &["1", "3600000"], &["0", "3600001", "2h"]),
         ("value-bytes-max", &["1", "8388608"], &["0", "8388609", "9MB"]),
         ("disk-reserve-bytes", &["0"], &["-1", "x"]),
-        ("strong-bytes-max", &["1048576"], &["0", "1048575", "1GB"]),
+        ("strong-bytes-max", &["1048576", "1GB"], &["0", "1048575", "x"]),
         ("cache-bytes", &["0"], &["-1", "x"]),
         ("shards", &["1", "32768"], &["0", "3", "65536", "x"]),
         ("log", &["off", "warn,meridian_server=debug"], &["", "a=b=c"]),
