@@ -204,8 +204,11 @@ fn the_data_of_lost_holders_is_lost_and_all_else_goes_on() {
         };
         wait_until(is_removed, || view(left).to_string());
     }
-    left.wait_status(is_placed).unwrap();
     let status = |path: &String| left.get(path).unwrap().status;
+    left.wait_for("/v1/cluster", "`meridian cluster accept-loss` on");
+    assert!(paths.iter().all(|path| status(path) != 404), "keys are gone without consent");
+    cluster.nodes[lost[0]].command("accept-loss").unwrap();
+    left.wait_status(is_placed).unwrap();
     let is_answered = || paths.iter().all(|path| [200, 404].contains(&status(path)));
     wait_until(is_answered, || view(left).to_string());
     let lost = paths.iter().filter(|path| status(path) == 404).count();
