@@ -180,6 +180,7 @@ fn the_samples_have_every_message_of_the_coordinator() {
         CoordinatorMessage::Propose { command: ClusterCommand::Filled { .. }, .. } => 6,
         CoordinatorMessage::Propose { command: ClusterCommand::Leave { .. }, .. } => 12,
         CoordinatorMessage::Propose { command: ClusterCommand::EnableStrong, .. } => 13,
+        CoordinatorMessage::Propose { command: ClusterCommand::Leaders(_), .. } => 17,
         CoordinatorMessage::Ballot(ballot) => match &ballot.content {
             BallotContent::AskVote { .. } => 7,
             BallotContent::Vote { .. } => 8,
@@ -191,7 +192,7 @@ fn the_samples_have_every_message_of_the_coordinator() {
             BallotContent::TakeOver { .. } => 16,
         },
     };
-    check_all(&samples::coordinator_messages(), of_coordinator, 17);
+    check_all(&samples::coordinator_messages(), of_coordinator, 18);
 }
 
 #[test]
@@ -216,6 +217,7 @@ fn the_samples_have_every_message() {
             StrongContent::Verdicts { .. } => 16,
             StrongContent::Heartbeat { .. } => 21,
             StrongContent::Committed { .. } => 22,
+            StrongContent::Places { .. } => 23,
         },
         Message::Version(_) => 10,
         Message::Relay { .. } => 17,
@@ -225,7 +227,7 @@ fn the_samples_have_every_message() {
             ChannelMessage::Applied { .. } => 20,
         },
     };
-    check_all(&samples::messages(), message, 23);
+    check_all(&samples::messages(), message, 24);
 }
 
 #[test]

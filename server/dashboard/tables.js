@@ -14,7 +14,7 @@ export function nodesView(cluster) {
     const { tone, text } = nodeCondition(member);
     const isData = member.role === "data";
     const roles = [
-      member.role,
+      cluster.leaders.witnesses.includes(member.name) ? "witness" : member.role,
       member.name === cluster.coordinator ? "coordinator" : member.voter && "voter",
     ];
     const lagMs = status.error ? NaN : longestLag([member]);
@@ -43,7 +43,16 @@ export function nodesView(cluster) {
     "Peer address",
     "Build",
   ];
-  return card("Nodes", null, table("Nodes", head, rows));
+  return card("Nodes", leadersNote(cluster), table("Nodes", head, rows));
+}
+
+/**
+ * Returns the order of leaders, and why its first entries do not lead.
+ * @param {Cluster} cluster
+ */
+function leadersNote({ leaders }) {
+  if (leaders.order.length === 0) return null;
+  return [`Order of leaders: ${leaders.order.join(", ")}`, ...leaders.passed_over].join(". ");
 }
 
 /** @param {Cluster} cluster */

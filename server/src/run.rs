@@ -206,7 +206,9 @@ fn check_role(config: &Config, data_dir: &DataDir) -> anyhow::Result<()> {
     if members.iter().any(|member| member.name == config.name && member.role != config.role) {
         let with = if config.role == Role::Data { "with" } else { "without" };
         let path = config.data_dir.display();
-        anyhow::bail!("{path} belongs to a node {with} --gateway: start it so, or use another --data-dir");
+        anyhow::bail!(
+            "{path} belongs to a node {with} --gateway or --witness: start it so, or use another --data-dir"
+        );
     }
     anyhow::ensure!(
         config.role == Role::Data || knows_peers(config, data_dir)?,

@@ -22,6 +22,7 @@ mod health;
 mod histories;
 mod infrastructure;
 mod large_set;
+mod leaders;
 mod levels;
 mod linearizable;
 mod maintenance;

@@ -106,6 +106,7 @@ fn map() -> ClusterMap {
         joined: 1,
         site,
         role: Role::Data,
+        is_witness: false,
     };
     ClusterMap {
         lineage: Lineage { founded_ms: 0, founder: run, recoveries: 0, recoverer: run },
@@ -117,6 +118,7 @@ fn map() -> ClusterMap {
         placement: None,
         store: None,
         replaces: [].into(),
+        leaders: Vec::new(),
     }
 }
 

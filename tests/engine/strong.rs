@@ -310,6 +310,25 @@ fn a_leader_whose_data_arrives_gets_more_time_but_not_for_ever() {
 }
 
 #[test]
+fn a_handover_keeps_the_time_of_leases_and_the_order_of_waiters() {
+    let mut nodes = Nodes::start(3, StrongLimits::default());
+    let holder = nodes.grant();
+    nodes.ask(lock(holder)).unwrap();
+    nodes.pass(15_000);
+    let [second, first] = [(); 2].map(|()| nodes.grant());
+    nodes.send(StrongCall { wait_ms: 100, ..lock(first) });
+    nodes.pass(200);
+    let waiting = [second, first].map(|lease| nodes.send(StrongCall { wait_ms: 60_000, ..lock(lease) }));
+    let old = nodes.leader();
+    nodes.give(old, Input::Retire);
+    nodes.answers.clear();
+    nodes.pass(44_500);
+    assert!(nodes.leader() != old && nodes.answers.is_empty());
+    nodes.pass(1_000);
+    assert!(nodes.answers.remove(&waiting[1]).unwrap().result.is_ok() && nodes.answers.is_empty());
+}
+
+#[test]
 fn large_items_do_not_push_out_the_answers_of_other_requests() {
     let mut nodes = Nodes::start(1, StrongLimits { answers_bytes_max: 2_000, ..StrongLimits::default() });
     let lease = nodes.grant();

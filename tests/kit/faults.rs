@@ -20,7 +20,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 62] = [
+pub const FAULTS: [(&str, Fault); 67] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -74,6 +74,11 @@ pub const FAULTS: [(&str, Fault); 62] = [
     ("older-copy-installed", Fault::Engine(Bug::OlderCopyInstalled)),
     ("old-deadline-kept", Fault::Engine(Bug::OldDeadlineKept)),
     ("renewal-keeps-checkpoint", Fault::Engine(Bug::RenewalKeepsCheckpoint)),
+    ("handover-without-hold", Fault::Engine(Bug::HandoverWithoutHold)),
+    ("handover-unannounced", Fault::Engine(Bug::HandoverUnannounced)),
+    ("handover-to-cut-off", Fault::Engine(Bug::HandoverToCutOff)),
+    ("witness-never-leads", Fault::Engine(Bug::WitnessNeverLeads)),
+    ("region-holds-majority", Fault::Engine(Bug::RegionHoldsMajority)),
     ("enabled-at-founding", Fault::Engine(Bug::EnabledAtFounding)),
     ("merge-by-rank", Fault::Engine(Bug::MergeByRank)),
     ("recovery-adds-constant", Fault::Engine(Bug::RecoveryAddsConstant)),
@@ -106,6 +111,11 @@ impl Fault {
                     | Bug::OlderCopyInstalled
                     | Bug::OldDeadlineKept
                     | Bug::RenewalKeepsCheckpoint
+                    | Bug::HandoverWithoutHold
+                    | Bug::HandoverUnannounced
+                    | Bug::HandoverToCutOff
+                    | Bug::WitnessNeverLeads
+                    | Bug::RegionHoldsMajority
                     | Bug::EnabledAtFounding
                     | Bug::MergeByRank
                     | Bug::RecoveryAddsConstant

@@ -109,6 +109,15 @@ fn runs_with_clients_of_redis_have_no_violation() {
     assert!(figures.redis_merges > 1_000 && figures.redis_messages > 1_000, "too few events: {figures}");
 }
 
+/// The planted bugs that the maintenance at the end of a run shows.
+const LEADER_BUGS: [Bug; 5] = [
+    Bug::HandoverWithoutHold,
+    Bug::HandoverUnannounced,
+    Bug::HandoverToCutOff,
+    Bug::WitnessNeverLeads,
+    Bug::RegionHoldsMajority,
+];
+
 /// The planted bugs of the strong store, each with the faults that show it soon.
 const STRONG_BUGS: [(Bug, &[FaultKind]); 12] = {
     use FaultKind::{Crash, Duplication, Loss, Members, OldImage, Partition, Wipe};
@@ -129,8 +138,16 @@ const STRONG_BUGS: [(Bug, &[FaultKind]); 12] = {
 };
 
 #[test]
+fn planted_bugs_of_the_leaders_are_noticed() {
+    let without = FaultKind::ALL.iter().map(|(_, kind)| *kind).collect();
+    let sound = Options { hours: 0.002, nodes_max: 5, strong: true, without, ..Options::default() };
+    LEADER_BUGS.into_iter().for_each(|bug| assert_noticed(Fault::Engine(bug), &sound));
+}
+
+#[test]
 fn planted_bugs_of_the_strong_store_are_noticed() {
-    let is_listed = |fault: &Fault| STRONG_BUGS.iter().any(|(bug, _)| Fault::Engine(*bug) == *fault);
+    let listed = || STRONG_BUGS.iter().map(|(bug, _)| bug).chain(&LEADER_BUGS);
+    let is_listed = |fault: &Fault| listed().any(|bug| Fault::Engine(*bug) == *fault);
     assert!(FAULTS.iter().all(|(_, fault)| is_listed(fault) || !fault.is_strong()));
     for (bug, kinds) in STRONG_BUGS {
         let without =

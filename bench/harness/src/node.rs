@@ -134,9 +134,9 @@ impl NodeProcess {
         self.directory.join("data")
     }
 
-    /// Returns true if the node is a gateway.
+    /// Returns true if the node is a gateway or a witness.
     pub fn is_gateway(&self) -> bool {
-        self.option("--gateway") == Some("true")
+        ["--gateway", "--witness"].iter().any(|name| self.option(name) == Some("true"))
     }
 
     /// Returns the value of an option of the form `NAME=VALUE`, or `true` for `NAME` by itself.

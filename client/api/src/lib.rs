@@ -8,6 +8,7 @@ pub mod error;
 pub mod header;
 pub mod input;
 pub mod kv;
+pub mod leaders;
 pub mod level;
 pub mod listing;
 pub mod name;

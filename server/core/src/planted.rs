@@ -91,6 +91,16 @@ pub enum Bug {
     ClustersWithoutOrder,
     /// Coordinator: members ignore the reports of a removed node.
     RemovedIgnored,
+    /// Leaders: one that hands over goes on saying that it leads.
+    HandoverWithoutHold,
+    /// Leaders: one that hands over only resigns.
+    HandoverUnannounced,
+    /// Leaders: a voter that reaches no majority is offered the lead.
+    HandoverToCutOff,
+    /// Leaders: a witness never stands for election.
+    WitnessNeverLeads,
+    /// Leaders: five nodes always get five voters, even if one region then has most of them.
+    RegionHoldsMajority,
     /// Strong keys: a voter votes for a candidate that lacks revisions.
     VoteIgnoresRevision,
     /// Strong keys: the leader answers reads without asking the voters.

@@ -74,8 +74,10 @@ pub struct Config {
     pub congestion_control: CongestionControl,
     /// True if data for other regions is compressed.
     pub compress_between_regions: bool,
-    /// Role of this node: with `--gateway` it holds no data.
+    /// Role of this node: with `--gateway` or `--witness` it holds no data.
     pub role: Role,
+    /// True if this gateway votes, and keeps the strong keys.
+    pub is_witness: bool,
     /// Directory with the node's certificate. Without it, one of the development authority is used.
     pub tls_dir: Option<PathBuf>,
     /// Keeps the cluster at the version of the previous release.
@@ -270,7 +272,12 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         join: option(given, "join").parse(parse::host_and_port)?,
         congestion_control: one(given, "congestion-control", CongestionControl::of_name)?,
         compress_between_regions: one(given, "compress-between-regions", parse::parsed)?,
-        role: if one(given, "gateway", parse::parsed)? { Role::Gateway } else { Role::Data },
+        role: if one(given, "gateway", parse::parsed)? || one(given, "witness", parse::parsed)? {
+            Role::Gateway
+        } else {
+            Role::Data
+        },
+        is_witness: one(given, "witness", parse::parsed)?,
         tls_dir: maybe(given, "tls-dir", parse::directory)?,
         holds_version: one(given, "hold-version", parse::parsed)?,
         faults: one(given, "faults", parse::parsed)?,

@@ -138,6 +138,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         .describe("Compress the data that this node replicates to other regions", "true or false"),
     OptionSpec::new("gateway", "BOOL", Kind::Switch, Some("false"))
         .describe("Hold no data, and forward requests to the nodes that do; needs --join", "true or false"),
+    OptionSpec::new("witness", "BOOL", Kind::Switch, Some("false")).describe(
+        "Be a gateway that votes and keeps the strong keys, as a third site beside two; needs --join",
+        "true or false",
+    ),
     OptionSpec::new("tls-dir", "DIR", Kind::Text, None).describe(
         "Directory made by `meridian tls issue` for this node; required beyond one machine",
         "a directory",

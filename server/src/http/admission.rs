@@ -41,7 +41,7 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         | Resource::Ticket(_) => Requirement::Keys,
         Resource::Bucket(_) if matches!(*method, Method::GET | Method::HEAD) => Requirement::Keys,
         Resource::Metrics | Resource::Cluster | Resource::Convergence => Requirement::Right(Right::Monitor),
-        Resource::Links if matches!(*method, Method::GET | Method::HEAD) => {
+        Resource::Links | Resource::Leaders if matches!(*method, Method::GET | Method::HEAD) => {
             Requirement::Right(Right::Monitor)
         }
         Resource::Restore(RestoreAction::Token) => Requirement::Right(Right::Admin),
@@ -52,6 +52,7 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         Resource::Member(..)
         | Resource::Recover
         | Resource::EnableStrong
+        | Resource::Leaders
         | Resource::AcceptLoss
         | Resource::Plan(_)
             if method != Method::POST =>
@@ -61,6 +62,7 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         Resource::Member(..)
         | Resource::Recover
         | Resource::EnableStrong
+        | Resource::Leaders
         | Resource::AcceptLoss
         | Resource::Plan(_)
         | Resource::Tokens

@@ -4,6 +4,7 @@ use crate::service::admin::MemberAction;
 use meridian_api::backup::{BACKUP, PART_ROOT, RAISE, RESTORE_REDIS, RESTORE_TOKEN, SETTLE};
 use meridian_api::batch::BATCH;
 use meridian_api::kv::{CONTENTS, DELETE_ROOT, WATCH_ROOT};
+use meridian_api::leaders::LEADERS;
 use meridian_api::strong::{ENABLE, LEASES};
 use meridian_api::token::TOKENS;
 
@@ -53,6 +54,8 @@ pub(super) enum Resource<'a> {
     Recover,
     /// `/v1/cluster/strong/enable`
     EnableStrong,
+    /// `/v1/cluster/leaders`
+    Leaders,
     /// `/v1/cluster/accept-loss`
     AcceptLoss,
     /// `/v1/cluster/plan`, `/v1/cluster/plan/commit` and `/v1/cluster/plan/cancel`
@@ -127,6 +130,7 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
         CONTENTS => Resource::Contents,
         LEASES => Resource::Leases(None),
         ENABLE => Resource::EnableStrong,
+        LEADERS => Resource::Leaders,
         BACKUP => Resource::Backup(None),
         SETTLE => Resource::Restore(RestoreAction::Settle),
         RAISE => Resource::Restore(RestoreAction::Raise),

@@ -129,6 +129,7 @@ async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Ans
         Resource::Member(name, action) => cluster::change_member(exchange, name, action, body).await,
         Resource::Recover => Box::pin(cluster::recover(exchange, body)).await,
         Resource::EnableStrong => Box::pin(cluster::enable_strong(exchange, body)).await,
+        Resource::Leaders => Box::pin(cluster::leaders(exchange, body)).await,
         Resource::AcceptLoss => cluster::accept_loss(exchange, body).await,
         Resource::Plan(action) => Box::pin(cluster::plan(exchange, action, body)).await,
         Resource::OpenApi => openapi::respond(exchange),

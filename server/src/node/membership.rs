@@ -4,7 +4,7 @@
 use super::readiness::Readiness;
 use super::replies::PendingReply;
 use arc_swap::{ArcSwap, ArcSwapOption};
-use meridian_core::coordinator::{ClusterError, ClusterMap};
+use meridian_core::coordinator::{ClusterError, ClusterMap, Obstacle};
 use meridian_core::health::Standing;
 use meridian_core::id::{NodeId, RequestId, ShardId};
 use meridian_core::node::{Freshness, Level, Node, Waited};
@@ -26,6 +26,8 @@ pub struct Membership {
     map: ArcSwapOption<ClusterMap>,
     /// The place of this node in its cluster, at the last tick.
     standing: ArcSwap<Standing>,
+    /// The value of [`Node::obstacles`] at the last tick.
+    obstacles: ArcSwap<Vec<Option<Obstacle>>>,
     /// The state of the strong keys, at the last tick.
     strong: ArcSwap<StrongState>,
     /// The coordinator, if this node knows it.
@@ -247,7 +249,13 @@ impl Membership {
         };
     }
 
+    /// Returns the value of [`Node::obstacles`] at the last tick.
+    pub fn obstacles(&self) -> Arc<Vec<Option<Obstacle>>> {
+        self.obstacles.load_full()
+    }
+
     pub(crate) fn set_standing(&self, node: &Node) {
+        self.obstacles.store(Arc::new(node.obstacles()));
         self.standing.store(Arc::new(node.standing().unwrap_or_default()));
         self.strong.store(Arc::new(node.strong_state()));
     }

@@ -8,6 +8,7 @@ use super::{frame, saturation};
 use crate::node::clock;
 use anyhow::Context as _;
 use meridian_api::cluster::{Link, NodeStatus};
+use meridian_core::coordinator::Obstacle;
 use meridian_core::health::Standing;
 use quinn::{Connection, SendStream};
 use serde::{Deserialize, Serialize};
@@ -64,6 +65,8 @@ pub struct StatusDetails {
     pub full_links: BTreeMap<String, u64>,
     /// Maximum speed at which it fetches shards that move to it; `u64::MAX` for no limit.
     pub move_bytes_per_s: u64,
+    /// If it leads: for each earlier entry in the order of leaders, why that does not.
+    pub obstacles: Vec<String>,
     /// Its copy of the strong keys; `None` until it knows that they are enabled.
     pub strong: Option<StrongDetails>,
 }
@@ -126,6 +129,7 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
         clocks_ahead_ms: view.iter().filter_map(clock_ahead_ms).collect(),
         certificate_left_s: Some(shared.metrics.certificate_expiry_s() - (clock::wall_ms() / 1_000) as i64),
         full_links: view.iter().filter_map(full_link).collect(),
+        obstacles: membership.obstacles().iter().copied().map(describe).collect(),
         move_bytes_per_s: shared.node.move_bytes_per_s,
         strong: membership.has_store().then(|| membership.strong()).map(|state| StrongDetails {
             revision: state.revision.unwrap_or(0),
@@ -133,6 +137,23 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
             bytes_max: Some(state.bytes_max),
             is_damaged: state.is_damaged,
         }),
+    }
+}
+
+/// Returns a sentence about an entry in the order of leaders, without its subject.
+fn describe(obstacle: Option<Obstacle>) -> String {
+    match obstacle {
+        None => "is about to take over".into(),
+        Some(Obstacle::Unsteady(ms)) => {
+            format!("has connected or lost the lead recently: it takes over in {} s", ms.div_ceil(1_000))
+        }
+        Some(Obstacle::Behind) => "is catching up".into(),
+        Some(Obstacle::NoVote) => "is no voter".into(),
+        Some(Obstacle::Disk) => "has a slow or full disk".into(),
+        Some(Obstacle::Unable) => {
+            "reaches no majority of the voters, is stopping, or has a damaged copy".into()
+        }
+        Some(Obstacle::Away) => "does not answer the leader".into(),
     }
 }
 

@@ -1,11 +1,12 @@
-//! A gateway that stops leaves its cluster.
+//! A gateway that stops leaves its cluster. A witness stays.
 
 use crate::service::Service;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use meridian_core::coordinator::ClusterCommand;
+use meridian_core::coordinator::{ClusterCommand, ClusterMap};
 use meridian_core::id::NodeId;
 use meridian_core::version::FORMAT;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -19,7 +20,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// which may hold the only record of a revoked token.
 pub(super) async fn leave(service: &Service) {
     let (membership, node) = (service.node.membership(), service.peers.own());
-    if membership.is_removed(node) {
+    let is_witness = |map: Arc<ClusterMap>| map.members.get(&node).is_some_and(|own| own.is_witness);
+    if membership.is_removed(node) || membership.map().is_some_and(is_witness) {
         return;
     }
     if membership.version_notice().format_max < FORMAT {

@@ -30,6 +30,7 @@ pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: &DiskNumber, j
         earlier_disks: disk.earlier.clone(),
         started_ms: clock::wall_ms(),
         site: Site { region: config.region.clone(), zone: config.zone.clone().unwrap_or_default() },
+        is_witness: config.is_witness,
         gateway_grace_ms: config.gateway_grace.as_millis() as u64,
         ..CoordinatorConfig::default()
     };

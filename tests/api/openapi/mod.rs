@@ -122,6 +122,8 @@ fn lose_nodes(session: &Session, cluster: &mut Cluster) {
         503 PUT /v1/kv/users/42?consistency=all&timeout=100ms
         409 POST /v1/cluster/accept-loss
         200 POST /v1/cluster/recover?accept_strong_loss=true
+        200 POST /v1/cluster/leaders?order=n1
+        200 GET /v1/cluster/leaders
         200 POST /v1/cluster/members/n3/remove
         200 POST /v1/cluster/members/n3/add
         200 POST /v1/cluster/plan/commit?copies=1

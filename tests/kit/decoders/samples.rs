@@ -8,7 +8,7 @@ use meridian_core::codec::Encode as _;
 use meridian_core::context::{Context, Seen};
 use meridian_core::coordinator::{
     Ballot, BallotContent, ClusterCommand, ClusterMap, ClusterMember, CoordinatorMessage, Copies, Holders,
-    Lineage, MapStamp, NextHolders, Placement, Proposal, Role, Site, VoterId, VoterState,
+    LeaderEntry, Lineage, MapStamp, NextHolders, Placement, Proposal, Role, Site, VoterId, VoterState,
 };
 use meridian_core::delta::{Change, Delta, Effect};
 use meridian_core::delta_log::Rest;
@@ -419,6 +419,7 @@ fn cluster_map() -> ClusterMap {
         joined: 2,
         site: Site { region: "eu".into(), zone: String::new() },
         role,
+        is_witness: false,
     };
     let members = [(NodeId(1), member(Role::Data, true)), (NodeId(2), member(Role::Gateway, false))].into();
     let removed = [(NodeId(3), 9)].into();
@@ -432,6 +433,7 @@ fn cluster_map() -> ClusterMap {
         placement: None,
         store: None,
         replaces: [].into(),
+        leaders: Vec::new(),
     }
 }
 
@@ -458,6 +460,17 @@ fn map_with_placement() -> ClusterMap {
 fn map_with_store() -> ClusterMap {
     let replaces = [cluster_map().lineage].into();
     ClusterMap { store: Some(strong::LINEAGE), replaces, ..map_with_placement() }
+}
+
+/// Returns a map with an order of leaders and a witness.
+fn map_with_leaders() -> ClusterMap {
+    let mut map = ClusterMap { leaders: leaders(), ..map_with_store() };
+    map.members.values_mut().for_each(|member| member.is_witness = member.role == Role::Gateway);
+    map
+}
+
+fn leaders() -> Vec<LeaderEntry> {
+    vec![LeaderEntry::Node(NodeId(1)), LeaderEntry::Region("eu".into())]
 }
 
 /// Returns the states of a voter, with and without a vote, and one with a strong store.
@@ -488,11 +501,12 @@ pub fn coordinator_messages() -> Vec<CoordinatorMessage> {
         BallotContent::Vote { is_trial: false, is_granted: true },
         BallotContent::Lead { map: None, proposal: None },
         BallotContent::Lead { map: Some(Box::new(map.clone())), proposal: None },
-        BallotContent::Accepted { stamp, number: 0 },
+        BallotContent::Accepted { stamp, number: 0, cost_ms: None },
         BallotContent::TakeOver { stamp },
         BallotContent::Lead { map: Some(Box::new(map_with_store())), proposal: proposal(None) },
         BallotContent::Lead { map: None, proposal: proposal(Some(Arc::new(strong::round()))) },
-        BallotContent::Accepted { stamp: MapStamp { revision: 300, ..stamp }, number: 9 },
+        BallotContent::Accepted { stamp: MapStamp { revision: 300, ..stamp }, number: 9, cost_ms: None },
+        BallotContent::Accepted { stamp, number: 9, cost_ms: Some(153) },
     ];
     let ballot = |content| {
         let (lineage, from, to) = (cluster_map().lineage, voter_id(), voter_id());
@@ -506,10 +520,12 @@ pub fn coordinator_messages() -> Vec<CoordinatorMessage> {
         ClusterCommand::Cancel,
         ClusterCommand::Filled { node, shards: [ShardId(0), ShardId(300)].into(), epoch: 300 },
         ClusterCommand::Leave { node },
+        ClusterCommand::Leaders(leaders()),
         ClusterCommand::EnableStrong,
     ];
-    let maps = [map, map_with_placement(), map_with_store()];
-    let mut messages: Vec<_> = maps.map(|map| CoordinatorMessage::Map { voter_id: voter_id(), map }).into();
+    let maps = [map, map_with_placement(), map_with_store(), map_with_leaders()];
+    let mut messages: Vec<_> =
+        maps.map(|map| CoordinatorMessage::Map { voter_id: voter_id(), map: map.into() }).into();
     let lineage = cluster_map().lineage;
     messages.extend(commands.map(|command| CoordinatorMessage::Propose { lineage, command }));
     messages.extend(contents.map(ballot));

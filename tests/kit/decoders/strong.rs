@@ -56,7 +56,7 @@ pub(super) fn messages() -> Vec<StrongMessage> {
             newest: 301,
             is_current,
             room,
-            slow_sync_ms: 400 * u64::from(is_current),
+            slow_sync_ms: 400 * u64::from(place == 4),
         })
     };
     let attempt = CallAttempt { id: RequestId(300), number: 2 };
@@ -77,13 +77,15 @@ pub(super) fn messages() -> Vec<StrongMessage> {
     let mut contents = vec![
         StrongContent::Rounds(vec![Arc::new(round()), Arc::new(round())]),
         StrongContent::Heartbeat { run: RUN, term: 300 },
+        StrongContent::Places { term: 2, order: vec![(LeaseId(300), u64::MAX)] },
         StrongContent::Committed { term: 2, revision: 300 },
         StrongContent::Fetch { has: None, staged: None },
         StrongContent::Fetch { has: Some(3), staged: Some((300, b"\x01b\0k".to_vec())) },
         StrongContent::Part(CopyPart { revision: 300, after: vec![1], rows, is_last: true }),
     ];
-    contents
-        .extend([Room::Enough, Room::Low, Room::Removals, Room::None].into_iter().enumerate().map(status));
+    contents.extend(
+        [Room::Enough, Room::Low, Room::Removals, Room::None, Room::Low].into_iter().enumerate().map(status),
+    );
     contents.extend(calls().into_iter().map(forwarded));
     contents.extend(
         verdicts.map(|verdict| StrongContent::Verdicts { run: RUN, verdicts: vec![(attempt, verdict)] }),

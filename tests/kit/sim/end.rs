@@ -64,6 +64,7 @@ impl Simulation {
             (self.machines[at].slowness, self.machines[at].crashes_while_busy) = (1, false);
             self.machines[at].clock.ahead_ms = 0;
             self.start(at);
+            self.enqueue(at, Input::SlowSyncs(0));
             (0..at).for_each(|other| self.check_link_soon(other, at));
         }
         // Pauses end at their own time. Then the nodes take the requests that were waiting.

@@ -19,6 +19,8 @@ use std::collections::BTreeMap;
 
 /// Time after which a silent voter is replaced.
 const REPLACE_MS: u64 = 15_000;
+/// Time after which a voter counts as steady.
+pub(super) const STEADY_MS: u64 = 2_000;
 /// Time without a leader after which the operator recovers the cluster.
 pub(super) const RECOVER_US: u64 = 4 * SECOND;
 
@@ -49,6 +51,7 @@ pub(super) fn node_config(config: &Config, at: usize, disk: u64, clock: MachineC
         disk: ((at as u64) << 32) | disk,
         started_ms: clock.now(now_us).wall_ms,
         replace_ms: REPLACE_MS,
+        steady_ms: STEADY_MS,
         gateway_grace_ms: REPLACE_MS,
         ..config.coordinator.clone().unwrap_or_default()
     };

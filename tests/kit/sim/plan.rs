@@ -151,8 +151,12 @@ pub(super) struct Plan {
     pub(super) nodes: usize,
     /// Number of gateways. They are the last nodes.
     pub(super) gateways: usize,
+    /// True if the gateways are witnesses.
+    pub(super) has_witnesses: bool,
     /// Number of regions. The nodes take turns in them.
     pub(super) regions: usize,
+    /// True if the first region gets all nodes after the first turn.
+    pub(super) is_lopsided: bool,
     pub(super) kinds: Vec<FaultKind>,
     /// Latency of a message, and the maximum that is added to it.
     pub(super) delay_us: u64,
@@ -200,7 +204,9 @@ impl Plan {
         let mut plan = Plan {
             nodes,
             gateways,
+            has_witnesses: false,
             regions: 1,
+            is_lopsided: false,
             kinds,
             delay_us: one_of(&[50, 500, 5_000, 40_000, 150_000], rng),
             jitter_us: one_of(&[10, 1_000, 20_000], rng),
@@ -225,6 +231,7 @@ impl Plan {
             plan.upgrades_us = (0..nodes).map(|at| (at, rng.random_range(0..within_us))).collect();
         }
         plan.regions = one_of(&[1, 2, 2, 3, 3], rng) as usize;
+        (plan.has_witnesses, plan.is_lopsided) = (rng.random(), rng.random_ratio(1, 3));
         if options.strong {
             plan.request_every_us = 2 * SECOND;
             plan.fault_interval_us = plan.fault_interval_us.min(20 * SECOND);
@@ -258,15 +265,16 @@ impl Plan {
     }
 
     pub(super) fn region(&self, at: usize) -> usize {
-        at % self.regions
+        if self.is_lopsided && at >= self.regions { 0 } else { at % self.regions }
     }
 
     /// Returns the configuration of a node.
     pub(super) fn config(&self, at: usize) -> Config {
         let site = Site { region: format!("r{}", self.region(at)), zone: String::new() };
+        let is_witness = self.has_witnesses && self.role(at) == Role::Gateway;
         Config {
             role: self.role(at),
-            coordinator: Some(CoordinatorConfig { site, ..CoordinatorConfig::default() }),
+            coordinator: Some(CoordinatorConfig { site, is_witness, ..CoordinatorConfig::default() }),
             holds_version: self.upgrades_us.contains_key(&at),
             ..self.config.clone()
         }

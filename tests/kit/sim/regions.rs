@@ -181,8 +181,8 @@ impl Simulation {
         links.filter(|(one, other)| is_inside(*one) != is_inside(*other)).collect()
     }
 
-    fn nodes_in(&self, region: usize) -> impl Iterator<Item = usize> + use<> {
-        (region..self.plan.nodes).step_by(self.plan.regions)
+    pub(super) fn nodes_in(&self, region: usize) -> impl Iterator<Item = usize> + use<> {
+        Vec::from_iter((0..self.plan.nodes).filter(|at| self.plan.region(*at) == region)).into_iter()
     }
 
     /// Returns the number of nodes that answer for the shard of a request in its region.

@@ -4,9 +4,10 @@
 use super::admin::{self, AdminClient, view};
 use super::args::{flag, names, one};
 use super::terminal::{Format, escape, on_one_line};
-use super::{CliError, Environment, connect, plan, status};
+use super::{CliError, Environment, connect, leaders, plan, status};
 use crate::config::label;
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use meridian_api::leaders::LEADERS;
 use meridian_api::{kv, strong};
 use meridian_client::cluster::{Cluster, Convergence, MembersChange, ShardPlan};
 use meridian_client::{Client, Method, Request};
@@ -80,7 +81,8 @@ pub(super) fn command() -> Command {
         .arg_required_else_help(true)
         .subcommands([status::command(), convergence].map(connect::with_arguments))
         .subcommands(
-            [remove, add, recover(), accept_loss(), enable_strong(), plan, commit, cancel].map(with_change_arguments),
+            [remove, add, recover(), accept_loss(), enable_strong(), leaders::command(), plan, commit, cancel]
+                .map(with_change_arguments),
         )
         .after_help("Examples:\n  meridian cluster status\n  meridian cluster convergence --endpoint http://127.0.0.1:7482")
 }
@@ -114,7 +116,8 @@ fn with_change_arguments(command: Command) -> Command {
 /// Runs the command. Replicas that differ are an error.
 pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
     let (verb, matches) = matches.subcommand().expect("clap requires one");
-    if !matches!(verb, "status" | "convergence") {
+    let shows_leaders = verb == "leaders" && leaders::order(matches).is_none();
+    if !matches!(verb, "status" | "convergence") && !shows_leaders {
         for path in change_paths(verb, matches) {
             change(verb, &path, matches, &mut environment).await?;
         }
@@ -123,6 +126,11 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     let client = connect::client(matches, &environment)?;
     if verb == "status" {
         return show_status(matches, &client, environment).await;
+    }
+    if shows_leaders {
+        let body = client.send(Request::new(Method::GET, LEADERS)).await?.body;
+        let (text, is_json) = (leaders::describe(&view(&body)?), environment.format(matches) == Format::Json);
+        return environment.write(if is_json { as_given(&body) } else { text }).map(drop);
     }
     let answer = client.send(Request::new(Method::GET, "/v1/cluster/convergence")).await?;
     // The response is parsed for JSON output too: one that no node sends is an error.
@@ -257,6 +265,7 @@ fn change_paths(verb: &str, matches: &ArgMatches) -> Vec<String> {
         }
         "commit" | "cancel" => format!("/v1/cluster/plan/{verb}"),
         "enable-strong" => strong::ENABLE.into(),
+        "leaders" => kv::with_parameter(LEADERS, "order", &leaders::order(matches).unwrap_or_default()),
         "recover" if flag(matches, "accept-strong-loss") => {
             kv::with_parameter("/v1/cluster/recover", strong::ACCEPT_LOSS, "true")
         }

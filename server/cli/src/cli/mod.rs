@@ -19,6 +19,7 @@ mod contents;
 mod environment;
 mod error;
 mod key;
+mod leaders;
 mod list;
 mod lock;
 mod plan;

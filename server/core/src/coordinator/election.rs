@@ -5,6 +5,7 @@
 
 use super::map::ClusterMap;
 use super::office::Office;
+use super::order::LEADERS_MAX;
 use super::rounds::AcceptedRound;
 use super::{
     Ballot, BallotContent, Coordinator, CoordinatorMessage, MapStamp, Proposal, VoterId, VoterState,
@@ -22,7 +23,8 @@ impl Coordinator {
         let is_decided = accepted.epoch <= map.epoch;
         let is_listed =
             if is_decided { lists(accepted) && lists(map) } else { lists(accepted) || lists(map) };
-        is_listed && self.has_copy_to_lead()
+        let is_barred = self.config.is_witness && self.planted.has(Bug::WitnessNeverLeads);
+        is_listed && self.has_copy_to_lead() && !is_barred
     }
 
     /// Returns the age of the accepted proposal.
@@ -43,17 +45,21 @@ impl Coordinator {
     }
 
     /// Returns the time for which this voter waits for a leader. The voters take turns, because two
-    /// candidates at the same time may both fail. Each term begins with another voter. One that
-    /// stops or is slow comes after all others.
+    /// candidates at the same time may both fail. Each term begins with another voter, but an
+    /// order of leaders counts until an election has failed. One that stops or is slow comes after
+    /// all others.
     fn patience_ms(&self) -> u64 {
-        let VoterState { voter_id, term, accepted, .. } = &self.durable;
+        let VoterState { voter_id, term, accepted_term, accepted, .. } = &self.durable;
         let own = (self.config.node, *voter_id);
         if accepted.voters().eq([own]) {
             return 0;
         }
         let count = accepted.voters().count() as u64;
-        let place = accepted.voters().position(|voter| voter == own).unwrap_or_default() as u64;
-        let turn = (place + term) % count + if self.is_reluctant() { count } else { 0 };
+        let rank = |node: NodeId| (accepted.preference(node), node);
+        let place = accepted.voters().filter(|(node, _)| rank(*node) < rank(own.0)).count() as u64;
+        let has_order = accepted.voters().any(|(node, _)| accepted.preference(node) != LEADERS_MAX);
+        let rotation = if has_order { term.saturating_sub(*accepted_term) } else { *term };
+        let turn = (place + rotation) % count + if self.is_reluctant() { count } else { 0 };
         self.election_ms() + self.election_ms() * (2 * turn + 1) / (2 * count)
     }
 
@@ -138,11 +144,11 @@ impl Coordinator {
                     self.waits_since_ms = now_ms;
                     self.accept(map.map(|map| *map), proposal);
                 }
-                let stamp = self.stamp();
-                self.reply(from, voter, BallotContent::Accepted { stamp, number });
+                let (stamp, cost_ms) = (self.stamp(), self.cost_ms);
+                self.reply(from, voter, BallotContent::Accepted { stamp, number, cost_ms });
             }
-            BallotContent::Accepted { stamp, number } if is_current => {
-                self.accepted(now_ms, voter, stamp, number);
+            BallotContent::Accepted { stamp, number, cost_ms } if is_current => {
+                self.accepted(now_ms, voter, stamp, number, cost_ms);
             }
             BallotContent::TakeOver { stamp } if is_current => self.take_over(now_ms, stamp),
             BallotContent::Accepted { .. } | BallotContent::TakeOver { .. } => {}

@@ -3,6 +3,7 @@
 use super::holders::{Copies, Holders, NextHolders, Placement};
 use super::map::{ClusterMap, Lineage, REMOVED_MAX, REPLACED_MAX, SITE_BYTES_MAX};
 use super::member::{ClusterMember, MEMBERS_MAX, Role, Site, VoterId};
+use super::order::{self, LeaderEntry};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::id::{NodeId, OriginId, SEQ_MAX};
 use crate::name::ShardCount;
@@ -74,17 +75,18 @@ impl Encode for ClusterMember {
         codec::put_varint(out, self.joined);
         codec::put_bytes(out, self.site.region.as_bytes());
         codec::put_bytes(out, self.site.zone.as_bytes());
-        out.push(u8::from(self.role == Role::Gateway));
+        out.push(u8::from(self.role == Role::Gateway) + u8::from(self.is_witness));
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(ClusterMember {
-            voter_id: VoterId::decode(input)?,
-            is_voter: flag(input, "voter")?,
-            joined: counted(input)?,
-            site: Site { region: site_name(input)?, zone: site_name(input)? },
-            role: if flag(input, "role")? { Role::Gateway } else { Role::Data },
-        })
+        let (voter_id, is_voter, joined) = (VoterId::decode(input)?, flag(input, "voter")?, counted(input)?);
+        let site = Site { region: site_name(input)?, zone: site_name(input)? };
+        let (role, is_witness) = match input.u8()? {
+            0 => (Role::Data, false),
+            tag @ (1 | 2) => (Role::Gateway, tag == 2),
+            tag => return Err(DecodeError::Tag { what: "role", tag }),
+        };
+        Ok(ClusterMember { voter_id, is_voter, joined, site, role, is_witness })
     }
 }
 
@@ -111,6 +113,7 @@ impl Encode for ClusterMap {
         self.lineage.encode(out);
         put_stores(out, self);
         codec::put_varint(out, self.epoch);
+        put_leaders(out, &self.leaders);
         codec::put_varint(out, self.rank);
         codec::put_varint(out, self.members.len() as u64);
         for (node, member) in &self.members {
@@ -130,6 +133,7 @@ impl Encode for ClusterMap {
         let lineage = Lineage::decode(input)?;
         let (store, replaces) = stores(input)?;
         let epoch = counted(input)?;
+        let leaders = leaders(input)?;
         let rank = counted(input)?;
         let mut members = Vec::new();
         for _ in 0..input.count(MEMBER_BYTES_MIN)? {
@@ -145,14 +149,39 @@ impl Encode for ClusterMap {
         let members_since = counted(input)?;
         let placement = placement(input, &members)?;
         let removed = removed.into_iter().collect();
-        let map =
-            ClusterMap { lineage, epoch, rank, members, removed, members_since, placement, store, replaces };
+        let map = ClusterMap {
+            lineage,
+            epoch,
+            rank,
+            members,
+            removed,
+            members_since,
+            placement,
+            store,
+            replaces,
+            leaders,
+        };
         if map.voters().next().is_none() || map.members.len() > MEMBERS_MAX || map.removed.len() > REMOVED_MAX
         {
             return Err(DecodeError::Invalid("map: number of members"));
         }
         Ok(map)
     }
+}
+
+/// Writes the order of leaders. A map without one has the bytes of format 9.
+fn put_leaders(out: &mut Vec<u8>, leaders: &[LeaderEntry]) {
+    if !leaders.is_empty() {
+        out.extend(codec::MARK);
+        codec::put_list(out, leaders);
+    }
+}
+
+fn leaders(input: &mut Reader<'_>) -> Result<Vec<LeaderEntry>, DecodeError> {
+    if !input.mark() {
+        return Ok(Vec::new());
+    }
+    Some(order::entries(input)?).filter(|all| !all.is_empty()).ok_or(DecodeError::Invalid("map: no leaders"))
 }
 
 /// Writes the stores of a map. One without any has the bytes of format 8.

@@ -1,4 +1,5 @@
-//! A leader that stops, or whose disk is slow, hands its office over to another voter.
+//! A leader hands its office over to another voter: when it stops, when its disk is slow, before it
+//! loses its vote, and when another voter is preferred.
 //!
 //! 1. It no longer says that it leads, so all nodes hold their new calls.
 //! 2. It serves the calls that are on their way, and commits everything.
@@ -7,15 +8,18 @@
 //! An ordinary election follows, so safety depends on none of this.
 
 use super::office::Office;
-use super::{BallotContent, Coordinator, MapStamp, VoterId};
+use super::preference::Obstacle;
+use super::{BallotContent, Coordinator, MapStamp};
 use crate::id::NodeId;
+use crate::planted::Bug;
+use core::cmp::Reverse;
 
 impl Coordinator {
     /// Takes note that this node is about to stop. It leads again only if no other voter does.
     pub(crate) fn retire(&mut self) {
         self.is_stopping = true;
         match &mut self.office {
-            Office::Leader(leadership) => leadership.retires = true,
+            Office::Leader(leadership) => (leadership.retires, leadership.serves_until_ms) = (true, 0),
             _ => self.office = Office::Follower,
         }
     }
@@ -31,30 +35,43 @@ impl Coordinator {
         self.is_stopping || self.copies.is_outpaced
     }
 
+    /// Returns the voter to which this node has just handed over, once.
+    pub(crate) fn take_heir(&mut self) -> Option<NodeId> {
+        self.heir.take()
+    }
+
     /// Begins, completes or gives up a handover. After one that has taken too long, the leader
-    /// serves for as long before it tries again.
+    /// serves for some time before it tries again.
     pub(super) fn hand_over_due(&mut self, now_ms: u64) {
-        let (successor, stamp) = (self.successor(now_ms), self.stamp());
-        let patience_ms = 2 * self.election_ms();
+        let Office::Leader(leadership) = &self.office else { return };
+        let must_go = leadership.retires || self.copies.is_outpaced;
+        let target = if must_go { self.successor(now_ms) } else { self.preferred(now_ms) };
+        let target = target.map(|node| (node, self.durable.accepted.members[&node].voter_id));
+        let (stamp, patience_ms) = (self.stamp(), 2 * self.election_ms());
         let under_way_ms = self.round_trips_ms.values().max().copied().unwrap_or(0).min(patience_ms / 2);
         let Office::Leader(leadership) = &mut self.office else { return };
-        let is_wanted = (leadership.retires || self.copies.is_outpaced) && successor.is_some();
         let Some(began_ms) = leadership.handover_ms else {
-            leadership.handover_ms = (is_wanted && now_ms >= leadership.serves_until_ms).then_some(now_ms);
+            leadership.handover_ms = target.filter(|_| now_ms >= leadership.serves_until_ms).map(|_| now_ms);
             return;
         };
-        let has_all = |(_, voter): &(NodeId, VoterId)| {
-            leadership.answers[voter].has(leadership.number, stamp.epoch, stamp.revision)
-        };
-        let is_drained = now_ms > began_ms + under_way_ms && leadership.is_committed;
-        if let Some((node, voter)) = successor.filter(has_all).filter(|_| is_drained) {
-            if self.is_switched {
+        let is_drained = now_ms > began_ms + under_way_ms && leadership.is_committed && !self.copies.has_work;
+        let has_all = |voter| leadership.answers[&voter].has(leadership.number, stamp.epoch, stamp.revision);
+        if let Some((node, voter)) = target.filter(|(_, voter)| is_drained && has_all(*voter)) {
+            if self.is_switched && !self.planted.has(Bug::HandoverUnannounced) {
                 self.reply(node, voter, BallotContent::TakeOver { stamp });
+                self.heir = Some(node);
             }
             self.waits_since_ms = now_ms;
             self.follow(None);
-        } else if !is_wanted || now_ms > began_ms + patience_ms {
-            (leadership.handover_ms, leadership.serves_until_ms) = (None, now_ms + patience_ms);
+        } else if target.is_none() || now_ms > began_ms + patience_ms {
+            let pause_ms = if must_go { patience_ms } else { self.config.steady_ms.max(patience_ms) };
+            (leadership.handover_ms, leadership.serves_until_ms) = (None, now_ms + pause_ms);
+            leadership.retires &= self.is_stopping;
+        } else {
+            return;
+        }
+        if let Some((node, _)) = target.filter(|_| !must_go) {
+            self.history.count_handover(node, now_ms);
         }
     }
 
@@ -62,20 +79,22 @@ impl Coordinator {
     pub(super) fn take_over(&mut self, now_ms: u64, stamp: MapStamp) {
         if stamp == self.stamp() && self.may_lead() && !self.is_stopping {
             self.leader = None;
+            self.history.forget_leader();
             self.ask_votes(now_ms, false);
         }
     }
 
-    /// Returns the voter that should lead next: the nearest of those that have accepted most.
-    fn successor(&self, now_ms: u64) -> Option<(NodeId, VoterId)> {
+    /// Returns the voter that should lead if this node cannot: of those that have accepted most,
+    /// the first in the order of leaders, and then the nearest.
+    pub(super) fn successor(&self, now_ms: u64) -> Option<NodeId> {
         let Office::Leader(leadership) = &self.office else { return None };
-        let rank = |(node, voter): (NodeId, VoterId)| {
+        let map = &self.durable.accepted;
+        let rank = |(node, voter)| {
             let answer = leadership.answers.get(&voter)?;
-            let is_here = self.peers.contains_key(&node) && now_ms <= answer.at_ms + self.election_ms();
-            let is_fit = is_here && answer.epoch > 0 && !self.copies.unfit.contains(&node);
-            let nearness = u64::MAX - self.round_trips_ms.get(&node).copied().unwrap_or(0);
-            is_fit.then_some(((answer.epoch, answer.revision, answer.number, nearness), (node, voter)))
+            let is_fit = answer.epoch > 0 && self.obstacle(now_ms, node) <= Some(Obstacle::Behind);
+            let distance = Reverse((map.preference(node), self.round_trips_ms.get(&node)));
+            is_fit.then_some((answer.epoch, answer.revision, answer.number, distance, node))
         };
-        self.durable.accepted.voters().filter_map(rank).max().map(|(_, voter)| voter)
+        map.voters().filter_map(rank).max().map(|(.., node)| node)
     }
 }

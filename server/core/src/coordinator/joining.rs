@@ -123,14 +123,15 @@ impl Coordinator {
         let has_copy =
             |node: NodeId| node == own || map.store.is_none() || self.copies.current.contains(&node);
         let is_present = |node: NodeId| map.members[&node].is_voter || is_connected(node) && has_copy(node);
-        let is_short = map.voters().count() < voters::wanted_count(map);
-        let change = voters::next_change(map, is_present, is_connected);
+        let is_short = map.voters().count() < voters::wanted_count(map, self.planted);
+        let change = voters::next_change(map, is_present, is_connected, self.planted);
         !map.members[&own].is_voter && change.is_some_and(|(node, votes)| votes && (is_short || node == own))
     }
 
     pub(super) fn own_entry(&self) -> ClusterMember {
         let (voter_id, site) = (self.durable.voter_id, self.config.site.clone());
-        ClusterMember { voter_id, is_voter: false, joined: 0, site, role: self.role }
+        let is_witness = self.config.is_witness && self.is_switched;
+        ClusterMember { voter_id, is_voter: false, joined: 0, site, role: self.role, is_witness }
     }
 
     /// Sends the map to all connected peers.
@@ -196,6 +197,9 @@ impl Coordinator {
         }
         if command == ClusterCommand::EnableStrong && !self.can_enable_store() {
             return self.effects.answers.push((id, Err(ClusterError::MemberAway)));
+        }
+        if matches!(command, ClusterCommand::Leaders(_)) && !self.is_switched {
+            return self.effects.answers.push((id, Err(ClusterError::NotSwitched)));
         }
         let until_ms = now_ms + self.config.command_ms;
         self.commands.insert(id, PendingCommand { command: command.clone(), until_ms });

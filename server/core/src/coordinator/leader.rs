@@ -121,11 +121,18 @@ impl Coordinator {
     }
 
     /// Takes the answer of a voter.
-    pub(super) fn accepted(&mut self, now_ms: u64, voter: VoterId, stamp: MapStamp, number: u64) {
+    pub(super) fn accepted(
+        &mut self,
+        now_ms: u64,
+        voter: VoterId,
+        stamp: MapStamp,
+        number: u64,
+        cost_ms: Option<u64>,
+    ) {
         let own = self.stamp();
         let Office::Leader(leadership) = &mut self.office else { return };
         let Some(answer) = leadership.answers.get_mut(&voter) else { return };
-        answer.at_ms = now_ms;
+        (answer.at_ms, answer.cost_ms) = (now_ms, cost_ms);
         if stamp.term == self.durable.term {
             answer.epoch = answer.epoch.max(stamp.epoch);
             answer.revision = answer.revision.max(stamp.revision);
@@ -193,6 +200,16 @@ impl Coordinator {
         true
     }
 
+    /// Lets a leader that is to lose its vote hand over first. Returns false if it cannot, or has
+    /// tried in vain.
+    fn makes_way(&mut self, now_ms: u64) -> bool {
+        let has_successor = self.is_switched && self.successor(now_ms).is_some();
+        let Office::Leader(leadership) = &mut self.office else { return false };
+        let makes_way = has_successor && now_ms >= leadership.serves_until_ms;
+        leadership.retires |= makes_way;
+        makes_way
+    }
+
     /// Proposes the next map, if a command or the choice of voters asks for one. A proposer whose
     /// command has no effect gets the map, which shows the reason. A map whose voters could not
     /// decide about it now is not proposed, because it could not be taken back.
@@ -219,7 +236,7 @@ impl Coordinator {
         let can_decide = |map: &ClusterMap| map.has_majority(|node, voter| is_here(node, voter, patience_ms));
         let mut next = None;
         let mut later = BTreeMap::new();
-        let mut leaving = None;
+        let (mut leaving, mut loses_vote) = (None, false);
         let mut without_effect = Vec::new();
         for (proposer, command) in waiting {
             match map.after_without(&command, &absent) {
@@ -234,7 +251,8 @@ impl Coordinator {
             let is_present = |node: NodeId| {
                 !is_leaving(node) && is_here(node, map.members[&node].voter_id, self.config.replace_ms)
             };
-            let change = voters::next_change(map, is_present, is_connected);
+            let change = voters::next_change(map, is_present, is_connected, self.planted);
+            loses_vote = change == Some((own, false));
             next = change.map(|(node, is_voter)| map.with_voter(node, is_voter)).filter(can_decide);
             // The only voter leaves when the next map has another one.
             later.extend(leaving.filter(|_| next.is_some()));
@@ -250,7 +268,7 @@ impl Coordinator {
             .into_iter()
             .filter(|proposer| *proposer != own)
             .for_each(|proposer| self.tell(proposer));
-        let Some(next) = next else { return false };
+        let Some(next) = next.filter(|_| !(loses_vote && self.makes_way(now_ms))) else { return false };
         self.durable.accepted = next;
         self.effects.is_changed = true;
         self.propose_accepted(now_ms, false);

@@ -4,9 +4,11 @@
 
 use super::holders::{Copies, Placement};
 use super::member::{ClusterMember, MEMBERS_MAX, Role, VoterId};
+use super::order::{LEADERS_MAX, LeaderEntry};
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::name::ShardCount;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 
 /// Maximum number of removed nodes in a map. Beyond it the node that was removed first is
 /// forgotten, and could join again by itself.
@@ -67,6 +69,8 @@ pub struct ClusterMap {
     pub store: Option<Lineage>,
     /// The stores of other clusters that recoveries have given up.
     pub replaces: BTreeSet<Lineage>,
+    /// The order of leaders; empty if the voters choose by themselves.
+    pub leaders: Vec<LeaderEntry>,
 }
 
 /// A change of the cluster map. Repeating a command changes nothing.
@@ -112,6 +116,8 @@ pub enum ClusterCommand {
     Cancel,
     /// Creates the strong store. There is no way back.
     EnableStrong,
+    /// Sets the order of leaders. Only proposed after the version switch.
+    Leaders(Vec<LeaderEntry>),
     /// Says that a node has some shards completely. Each next holder sends this by itself.
     Filled {
         /// The node.
@@ -132,7 +138,10 @@ impl ClusterCommand {
             | ClusterCommand::Leave { node }
             | ClusterCommand::Allow { node, .. }
             | ClusterCommand::Filled { node, .. } => Some(*node),
-            ClusterCommand::Place { .. } | ClusterCommand::Cancel | ClusterCommand::EnableStrong => None,
+            ClusterCommand::Place { .. }
+            | ClusterCommand::Cancel
+            | ClusterCommand::EnableStrong
+            | ClusterCommand::Leaders(_) => None,
         }
     }
 }
@@ -185,6 +194,14 @@ pub enum ClusterError {
          the members that are missing"
     )]
     MemberAway,
+    /// An order of leaders is too long, or names something that has no data node.
+    #[error("the order of leaders takes up to {LEADERS_MAX} data nodes, or regions that have one")]
+    NoLeaders,
+    /// The command needs the version switch.
+    #[error(
+        "this needs data format 10: `meridian cluster status` names the nodes for which the switch waits"
+    )]
+    NotSwitched,
     /// A gateway is a voter, and cannot keep a copy of the store.
     #[error("a gateway is still a voter: repeat the command when a data node has taken its place")]
     GatewayVotes,
@@ -213,6 +230,7 @@ impl ClusterMap {
             placement: None,
             store: None,
             replaces: BTreeSet::new(),
+            leaders: Vec::new(),
         }
     }
 
@@ -253,7 +271,7 @@ impl ClusterMap {
             },
             ClusterCommand::Leave { node } => match next.members.remove(node) {
                 // The system shard has one holder less.
-                Some(member) if member.role == Role::Gateway => next.members_since = next.epoch,
+                Some(member) if !member.is_eligible() => next.members_since = next.epoch,
                 _ => return Ok(None),
             },
             ClusterCommand::Allow { node, if_epoch } => match self.removed.get(node) {
@@ -281,6 +299,8 @@ impl ClusterMap {
             }
             ClusterCommand::EnableStrong if self.store.is_some() => return Ok(None),
             ClusterCommand::EnableStrong => next.enable_store()?,
+            ClusterCommand::Leaders(entries) if *entries == self.leaders => return Ok(None),
+            ClusterCommand::Leaders(entries) => next.name_leaders(entries)?,
             ClusterCommand::Filled { node, shards, epoch } => {
                 if !next.fill(*node, shards, *epoch) {
                     return Ok(None);
@@ -318,14 +338,15 @@ impl ClusterMap {
         }
         let holds_no_more = member.role == Role::Gateway;
         self.members.insert(node, member);
-        if holds_no_more && !self.unplace(node, absent) {
-            return Err(ClusterError::OnlyHolder);
+        if holds_no_more {
+            self.unname(node);
+            return self.unplace(node, absent).then_some(true).ok_or(ClusterError::OnlyHolder);
         }
         Ok(true)
     }
 
     fn enable_store(&mut self) -> Result<(), ClusterError> {
-        if self.members.values().any(|member| member.is_voter && member.role == Role::Gateway) {
+        if self.members.values().any(|member| member.is_voter && !member.is_eligible()) {
             return Err(ClusterError::GatewayVotes);
         }
         self.store = Some(self.lineage);
@@ -335,6 +356,7 @@ impl ClusterMap {
 
     fn remove(&mut self, node: NodeId) {
         self.members.remove(&node);
+        self.unname(node);
         self.members_since = self.epoch;
         self.removed.insert(node, self.epoch);
         self.rank = self.rank.max(1);

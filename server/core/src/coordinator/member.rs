@@ -46,6 +46,15 @@ pub struct ClusterMember {
     pub site: Site,
     /// The role of the node.
     pub role: Role,
+    /// True for a gateway that votes, keeps the strong keys, and stays a member while it is away.
+    pub is_witness: bool,
+}
+
+impl ClusterMember {
+    /// True for data nodes and witnesses: the members from which voters are chosen.
+    pub fn is_eligible(&self) -> bool {
+        self.role == Role::Data || self.is_witness
+    }
 }
 
 /// The id under which a disk takes part in elections: the run that drew it, and a number.

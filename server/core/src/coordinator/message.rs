@@ -21,7 +21,7 @@ pub enum CoordinatorMessage {
         /// The voter id of the sender.
         voter_id: VoterId,
         /// The map.
-        map: ClusterMap,
+        map: Box<ClusterMap>,
     },
     /// A command for the leader. It is repeated until the map shows its effect.
     Propose {
@@ -79,6 +79,9 @@ pub enum BallotContent {
         stamp: MapStamp,
         /// The number of the proposal in `Lead`; 0 without one, or if its term has ended.
         number: u64,
+        /// The mean time of a strong write if the sender led, in milliseconds; `None` if it should
+        /// not lead, and before the version switch.
+        cost_ms: Option<u64>,
     },
     /// Asks the receiver to stand for election at once. Only sent after the version switch.
     TakeOver {
@@ -122,7 +125,7 @@ impl CoordinatorMessage {
     /// Returns the approximate memory of the message beside its own size, in bytes.
     pub fn footprint(&self) -> usize {
         let (map, round) = match self {
-            CoordinatorMessage::Map { map, .. } => (Some(map), None),
+            CoordinatorMessage::Map { map, .. } => (Some(&**map), None),
             CoordinatorMessage::Ballot(Ballot { content: BallotContent::Lead { map, proposal }, .. }) => {
                 (map.as_deref(), proposal.as_ref().and_then(|proposal| proposal.round.as_deref()))
             }
@@ -150,6 +153,7 @@ const CANCEL: u8 = 5;
 const FILLED: u8 = 6;
 const LEAVE: u8 = 7;
 const ENABLE_STRONG: u8 = 8;
+const LEADERS: u8 = 9;
 
 const ASK_VOTE: u8 = 1;
 const VOTE: u8 = 2;
@@ -212,7 +216,7 @@ impl Encode for CoordinatorMessage {
         match input.u8()? {
             MAP => {
                 let voter_id = VoterId::decode(input)?;
-                Ok(CoordinatorMessage::Map { voter_id, map: ClusterMap::decode(input)? })
+                Ok(CoordinatorMessage::Map { voter_id, map: Box::new(ClusterMap::decode(input)?) })
             }
             PROPOSE => {
                 let lineage = Lineage::decode(input)?;
@@ -250,6 +254,10 @@ impl Encode for ClusterCommand {
                 codec::put_varint(out, u64::from(shards.get()));
                 codec::put_varint(out, *if_epoch);
             }
+            ClusterCommand::Leaders(entries) => {
+                out.push(LEADERS);
+                codec::put_list(out, entries);
+            }
             ClusterCommand::Cancel => out.push(CANCEL),
             ClusterCommand::EnableStrong => out.push(ENABLE_STRONG),
             ClusterCommand::Filled { node, shards, epoch } => {
@@ -281,6 +289,7 @@ impl Encode for ClusterCommand {
                 let shards = shards.ok_or(DecodeError::Invalid("command: number of shards"))?;
                 Ok(ClusterCommand::Place { copies, shards, if_epoch: encoding::counted(input)? })
             }
+            LEADERS => super::order::entries(input).map(ClusterCommand::Leaders),
             CANCEL => Ok(ClusterCommand::Cancel),
             ENABLE_STRONG => Ok(ClusterCommand::EnableStrong),
             FILLED => {
@@ -327,14 +336,13 @@ impl Encode for Ballot {
                 codec::put_option(out, map.as_ref(), |out, map| map.encode(out));
                 proposal.iter().for_each(|proposal| proposal.encode(out));
             }
-            BallotContent::Accepted { stamp, number: 0 } => {
-                out.push(ACCEPTED);
+            BallotContent::Accepted { stamp, number, cost_ms } => {
+                out.push(if *number == 0 { ACCEPTED } else { ACCEPTED_STORE });
                 stamp.encode(out);
-            }
-            BallotContent::Accepted { stamp, number } => {
-                out.push(ACCEPTED_STORE);
-                stamp.encode(out);
-                codec::put_varint(out, *number);
+                if *number > 0 {
+                    codec::put_varint(out, *number);
+                }
+                codec::put_marked(out, cost_ms.map_or(0, |cost_ms| cost_ms + 1));
             }
             BallotContent::TakeOver { stamp } => {
                 out.push(TAKE_OVER);
@@ -361,11 +369,15 @@ impl Encode for Ballot {
                 map: input.option(ClusterMap::decode)?.map(Box::new),
                 proposal: (tag == LEAD_STORE).then(|| Proposal::decode(input)).transpose()?,
             },
-            ACCEPTED => BallotContent::Accepted { stamp: MapStamp::decode(input)?, number: 0 },
-            ACCEPTED_STORE => match (MapStamp::decode(input)?, encoding::counted(input)?) {
-                (_, 0) => return Err(DecodeError::Number),
-                (stamp, number) => BallotContent::Accepted { stamp, number },
-            },
+            tag @ (ACCEPTED | ACCEPTED_STORE) => {
+                let stamp = MapStamp::decode(input)?;
+                let number = if tag == ACCEPTED { 0 } else { encoding::counted(input)? };
+                if tag == ACCEPTED_STORE && number == 0 {
+                    return Err(DecodeError::Number);
+                }
+                let cost_ms = input.marked(encoding::counted)?.checked_sub(1);
+                BallotContent::Accepted { stamp, number, cost_ms }
+            }
             TAKE_OVER => BallotContent::TakeOver { stamp: MapStamp::decode(input)? },
             tag => return Err(DecodeError::Tag { what: "ballot", tag }),
         };

@@ -9,6 +9,7 @@
 //! - `map`: the cluster map and its changes; `placement`: the holders of the shards; `message`: the
 //!   messages;
 //! - `election`: terms, votes and leaders; `leader`: the next map; `voters`: the choice of voters;
+//! - `order`: named leaders; `preference`, `peer_history`: the voter that should lead;
 //! - `handover`: a leader that makes way; `gateways`: gateways that stop or stay away;
 //! - `rounds`: proposals that change the strong store;
 //! - `joining`: founding, meeting another cluster, joining, and commands of an operator;
@@ -18,8 +19,10 @@
 //! durable before a message leaves.
 
 mod member;
+mod config;
 mod holders;
 mod map;
+mod order;
 mod placement;
 mod encoding;
 mod message;
@@ -28,6 +31,8 @@ mod gateways;
 mod office;
 mod election;
 mod leader;
+mod peer_history;
+mod preference;
 mod handover;
 mod rounds;
 mod joining;
@@ -45,59 +50,19 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+pub use config::CoordinatorConfig;
 pub use holders::{Copies, Holders, NextHolders, Placement};
 use joining::{PendingCommand, Rival};
 pub use map::{ClusterCommand, ClusterError, ClusterMap, Lineage};
 pub use member::{ClusterMember, MEMBERS_MAX, Role, Site, VoterId};
 pub use message::{Ballot, BallotContent, CoordinatorMessage, MapStamp, Proposal};
 use office::Office;
+pub use order::{LEADERS_MAX, LeaderEntry};
+use peer_history::PeerHistory;
+pub use preference::Obstacle;
 pub(crate) use recovery::StoreRecovery;
 pub(crate) use rounds::AcceptedRound;
 pub(crate) use rounds::CopyFacts;
-
-/// The configuration of the coordinator.
-#[derive(Clone, Debug)]
-pub struct CoordinatorConfig {
-    /// This node.
-    pub node: NodeId,
-    /// A number that no other disk has, and no copy of this one. It may be new at each start.
-    pub disk: u64,
-    /// The numbers that this disk may have had in its last run. A copy has none of them.
-    pub earlier_disks: Vec<u64>,
-    /// The wall time of the start, in milliseconds since 1970. A node without a map founds a
-    /// cluster at this time.
-    pub started_ms: u64,
-    /// The location of this node.
-    pub site: Site,
-    /// Interval between messages of a leader, and between repeated proposals, in milliseconds.
-    pub heartbeat_ms: u64,
-    /// Minimum time without a leader until a voter asks for votes, in milliseconds. The maximum is
-    /// twice as long. On slow links, ten round trips take its place.
-    pub election_ms: u64,
-    /// Time after which a voter that does not answer is replaced, in milliseconds.
-    pub replace_ms: u64,
-    /// Time after which a gateway that is not connected leaves the map, in milliseconds.
-    pub gateway_grace_ms: u64,
-    /// Time after which a command without effect is refused, in milliseconds.
-    pub command_ms: u64,
-}
-
-impl Default for CoordinatorConfig {
-    fn default() -> Self {
-        CoordinatorConfig {
-            node: NodeId(0),
-            disk: 0,
-            earlier_disks: Vec::new(),
-            started_ms: 0,
-            site: Site::default(),
-            heartbeat_ms: 300,
-            election_ms: 1_000,
-            replace_ms: 600_000,
-            gateway_grace_ms: 60_000,
-            command_ms: 700,
-        }
-    }
-}
 
 /// The coordinator's part of one node.
 #[derive(Clone, Debug)]
@@ -131,6 +96,11 @@ pub(crate) struct Coordinator {
     peers: BTreeMap<NodeId, Option<VoterId>>,
     /// The round-trip times to the connected peers, in milliseconds.
     round_trips_ms: BTreeMap<NodeId, u64>,
+    history: PeerHistory,
+    /// The cost of this node as the leader at the last tick, in milliseconds.
+    cost_ms: Option<u64>,
+    /// The voter to which this node has just handed over.
+    heir: Option<NodeId>,
     /// The connected peers in another cluster. Neither cluster gives way.
     rivals: BTreeMap<NodeId, Rival>,
     /// Time of the last proposal, in milliseconds.
@@ -217,7 +187,14 @@ impl Coordinator {
         let node = config.node;
         let voter_id = VoterId { run: origin, number: 1 };
         let lineage = Lineage::founded(config.started_ms, origin);
-        let member = ClusterMember { voter_id, is_voter: true, joined: 1, site: config.site.clone(), role };
+        let member = ClusterMember {
+            voter_id,
+            is_voter: true,
+            joined: 1,
+            site: config.site.clone(),
+            role,
+            is_witness: false,
+        };
         let store = Some(lineage).filter(|_| planted.has(Bug::EnabledAtFounding));
         let founded = ClusterMap { store, ..ClusterMap::founded(lineage, node, member) };
         let complete_at = founded.epoch;
@@ -259,6 +236,9 @@ impl Coordinator {
             waits_since_ms: 0,
             peers: BTreeMap::new(),
             round_trips_ms: BTreeMap::new(),
+            history: PeerHistory::default(),
+            cost_ms: None,
+            heir: None,
             rivals: BTreeMap::new(),
             proposed_ms: 0,
             told: (0, None),
@@ -340,6 +320,7 @@ impl Coordinator {
     /// Takes the measured round-trip time to a peer. The known time rises only in small steps, so
     /// that one late answer does not delay the next election.
     pub(crate) fn measured(&mut self, peer: NodeId, round_trip_ms: u64) {
+        self.history.measured(peer, round_trip_ms);
         let known_ms = self.round_trips_ms.entry(peer).or_default();
         *known_ms = round_trip_ms.min(*known_ms + self.config.election_ms / 20);
     }
@@ -369,18 +350,22 @@ impl Coordinator {
     /// Takes note that a peer has connected, and sends it the map.
     pub(crate) fn peer_up(&mut self, peer: NodeId) {
         self.peers.insert(peer, None);
+        self.history.reconnect(peer);
         self.tell(peer);
     }
 
     /// Takes note that a peer has disconnected.
     pub(crate) fn peer_down(&mut self, peer: NodeId) {
         self.peers.remove(&peer);
+        self.history.reconnect(peer);
         self.round_trips_ms.remove(&peer);
         self.rivals.remove(&peer);
     }
 
     /// Does everything that is due.
     pub(crate) fn tick(&mut self, now_ms: u64) {
+        self.history.tick(now_ms, self.config.steady_ms, self.peers.keys().copied(), self.leader);
+        self.cost_ms = self.estimate_cost_ms();
         self.elect_due(now_ms);
         self.hand_over_due(now_ms);
         self.propose_due(now_ms);
@@ -391,7 +376,7 @@ impl Coordinator {
     /// Handles a message of a peer.
     pub(crate) fn message(&mut self, now_ms: u64, from: NodeId, message: CoordinatorMessage) {
         match message {
-            CoordinatorMessage::Map { voter_id, map } => self.hear_map(from, voter_id, map),
+            CoordinatorMessage::Map { voter_id, map } => self.hear_map(from, voter_id, *map),
             CoordinatorMessage::Propose { lineage, command } if lineage == self.durable.map.lineage => {
                 self.proposed(now_ms, from, command);
             }
@@ -420,7 +405,7 @@ impl Coordinator {
     /// Sends the map to a peer.
     fn tell(&mut self, peer: NodeId) {
         let VoterState { voter_id, map, .. } = &self.durable;
-        let message = CoordinatorMessage::Map { voter_id: *voter_id, map: map.clone() };
+        let message = CoordinatorMessage::Map { voter_id: *voter_id, map: map.clone().into() };
         self.send(peer, message);
     }
 

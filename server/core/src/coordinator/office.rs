@@ -38,7 +38,7 @@ pub(super) struct Leadership {
     /// The last command of each proposer.
     pub(super) waiting: BTreeMap<NodeId, ClusterCommand>,
     pub(super) absent_gateways: AbsentGateways,
-    /// True if the node has begun to stop in this term.
+    /// True if the node has begun to stop in this term, or is about to lose its vote.
     pub(super) retires: bool,
     /// The time at which the handover under way has begun, in milliseconds.
     pub(super) handover_ms: Option<u64>,
@@ -60,6 +60,8 @@ pub(super) struct VoterAnswer {
     pub(super) lacks_round: bool,
     /// The time of the answer, in milliseconds. At first it is the time of the question.
     pub(super) at_ms: u64,
+    /// The cost in its last answer, in milliseconds.
+    pub(super) cost_ms: Option<u64>,
 }
 
 impl VoterAnswer {

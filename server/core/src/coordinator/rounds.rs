@@ -43,6 +43,8 @@ pub(crate) struct CopyFacts {
     pub(crate) is_spared: bool,
     /// True if the disk is slow, and those of a majority of the voters are not.
     pub(crate) is_outpaced: bool,
+    /// True if this node leads, and has calls or leases for another round.
+    pub(crate) has_work: bool,
     /// The peers that should not lead, because their disks are full or slow.
     pub(crate) unfit: BTreeSet<NodeId>,
     /// The peers whose copies are nearly current. Only they are made voters.
@@ -115,8 +117,9 @@ impl Coordinator {
         let mut times: Vec<u64> =
             answers.map(|(voter, answer)| if *voter == own { now_ms } else { answer.at_ms }).collect();
         times.sort_unstable();
+        let holds_calls = self.hands_over() && !self.planted.has(Bug::HandoverWithoutHold);
         Some(times[(times.len() - 1) / 2])
-            .filter(|at_ms| now_ms <= at_ms + self.election_ms() && !self.hands_over())
+            .filter(|at_ms| now_ms <= at_ms + self.election_ms() && !holds_calls)
     }
 
     /// Proposes a round, or without one only that this node still leads. Returns the number of the

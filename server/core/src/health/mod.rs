@@ -129,14 +129,14 @@ impl HealthView<'_> {
     /// and connected.
     fn behind_with_strong_keys(&self, impaired: &BTreeSet<NodeId>) -> impl Iterator<Item = NodeId> {
         let leader =
-            self.data_nodes().find(|node| self.answer(*node).is_some_and(|health| health.is_coordinator));
+            self.eligible().find(|node| self.answer(*node).is_some_and(|health| health.is_coordinator));
         let is_behind = move |node: &NodeId| {
             let Some((health, leader)) = self.answer(*node).zip(leader) else { return false };
             let is_cut = health.links.get(&leader).is_some_and(|link| !link.is_connected);
             let is_explained = is_cut || impaired.contains(node) || impaired.contains(&leader);
             health.standing.is_some_and(|standing| standing.lacks_strong_keys) && !is_explained
         };
-        self.data_nodes().filter(is_behind)
+        self.eligible().filter(is_behind)
     }
 
     fn unreadable(&self) -> Option<Problem> {
@@ -184,7 +184,7 @@ impl HealthView<'_> {
         let voters = self.map.voters().count();
         let coordinates = |node: &NodeId| self.answer(*node).is_some_and(|health| health.is_coordinator);
         if self.map.members.keys().any(coordinates) || self.has_coordinator_elsewhere() {
-            return (voters < VOTERS_MIN && self.data_nodes().count() >= VOTERS_MIN)
+            return (voters < VOTERS_MIN && self.eligible().count() >= VOTERS_MIN)
                 .then_some(Problem::FewVoters);
         }
         let standing = |node: NodeId| self.answer(node)?.standing;
@@ -200,6 +200,10 @@ impl HealthView<'_> {
 
     fn answer(&self, node: NodeId) -> Option<&NodeHealth> {
         self.nodes.get(&node)?.as_ref().filter(|_| !self.rivals.contains(&node))
+    }
+
+    fn eligible(&self) -> impl Iterator<Item = NodeId> {
+        self.map.members.iter().filter(|(_, member)| member.is_eligible()).map(|(node, _)| *node)
     }
 
     fn data_nodes(&self) -> impl Iterator<Item = NodeId> {

@@ -112,6 +112,7 @@ impl Migration<'_> {
                 joined: founded.map.epoch,
                 site: site.clone(),
                 role: Role::Data,
+                is_witness: false,
             });
         }
         founded.accepted = founded.map.clone();

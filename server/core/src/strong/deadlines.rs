@@ -18,6 +18,8 @@ use core::ops::ControlFlow;
 const LOADED_MAX: usize = 4_096;
 /// Maximum number of checkpoints in the time of a lease.
 const CHECKPOINTS_MAX: u64 = 10;
+/// Maximum time that a handover adds to a lease beside its own, in milliseconds.
+const ADDED_MS_MAX: u64 = 1_000;
 
 /// The deadlines of all leases.
 #[derive(Clone, Debug, Default)]
@@ -37,6 +39,8 @@ pub(super) struct Deadlines {
 #[derive(Clone, Copy, Debug)]
 struct LeaseTimer {
     deadline_ms: u64,
+    /// The time of the last renewal or checkpoint.
+    counted_ms: u64,
     /// The time between checkpoints.
     interval_ms: u64,
     /// The time of the next checkpoint, or the deadline.
@@ -91,6 +95,17 @@ impl Deadlines {
         }
     }
 
+    /// Gives a checkpoint at once to each lease to which the next leader would add over a second.
+    pub(super) fn checkpoint_all(&mut self) {
+        for (id, timer) in
+            self.by_lease.iter_mut().filter(|(_, it)| it.counted_ms + ADDED_MS_MAX < self.tick_ms)
+        {
+            self.in_order.remove(&(timer.due_ms, *id));
+            timer.due_ms = timer.due_ms.min(self.tick_ms - 1);
+            self.in_order.insert((timer.due_ms, *id));
+        }
+    }
+
     /// True if a lease ends or needs a checkpoint.
     pub(super) fn is_due(&self) -> bool {
         self.in_order.first().is_some_and(|(due_ms, _)| *due_ms < self.tick_ms)
@@ -115,7 +130,7 @@ impl Deadlines {
 
     fn schedule(&mut self, id: LeaseId, deadline_ms: u64, interval_ms: u64) {
         let due_ms = deadline_ms.min(self.tick_ms + interval_ms);
-        self.by_lease.insert(id, LeaseTimer { deadline_ms, interval_ms, due_ms });
+        self.by_lease.insert(id, LeaseTimer { deadline_ms, counted_ms: self.tick_ms, interval_ms, due_ms });
         self.in_order.insert((due_ms, id));
     }
 }

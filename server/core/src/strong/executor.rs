@@ -30,13 +30,30 @@ pub(super) struct Executor {
     held_bytes: usize,
     /// The number of the proposal for whose commit they wait; `None` until it is made.
     proposal: Option<u64>,
+    hands_over: bool,
 }
 
 impl Executor {
     pub(super) fn new(term: u64, mut deadlines: Deadlines) -> Executor {
         deadlines.begin_term();
         let (waiters, heads) = Default::default();
-        Executor { term, waiters, deadlines, heads, held: Vec::new(), held_bytes: 0, proposal: None }
+        Executor {
+            term,
+            waiters,
+            deadlines,
+            heads,
+            held: Vec::new(),
+            held_bytes: 0,
+            proposal: None,
+            hands_over: false,
+        }
+    }
+
+    /// Stores the times of the leases when a handover begins.
+    pub(super) fn set_hands_over(&mut self, hands_over: bool) {
+        if !core::mem::replace(&mut self.hands_over, hands_over) && hands_over {
+            self.deadlines.checkpoint_all();
+        }
     }
 
     /// Takes the time of a tick, at which leases and waits end.

@@ -10,7 +10,7 @@ use super::request::Revision;
 use super::source::Fetcher;
 use super::wire::{CopyPart, CopyStatus, StrongContent};
 use super::{Strong, StrongStep};
-use crate::coordinator::{ClusterMap, Coordinator, Role};
+use crate::coordinator::{ClusterMap, Coordinator};
 use crate::id::NodeId;
 use crate::planted::Bug;
 use crate::room::Room;
@@ -41,9 +41,9 @@ pub(super) struct OpenFetch {
     patience_ms: u64,
 }
 
-/// True if a node keeps a copy. A gateway does only as long as it votes.
+/// True if a node keeps a copy. A gateway that is no witness does only as long as it votes.
 pub(super) fn keeps_copy(map: &ClusterMap, node: NodeId) -> bool {
-    map.members.get(&node).is_some_and(|member| member.role == Role::Data || member.is_voter)
+    map.members.get(&node).is_some_and(|member| member.is_eligible() || member.is_voter)
 }
 
 impl Strong {

@@ -65,7 +65,7 @@ impl Strong {
         Ok(())
     }
 
-    fn room_for_writes(&self, coordinator: &Coordinator) -> Room {
+    pub(super) fn room_for_writes(&self, coordinator: &Coordinator) -> Room {
         self.room.max(self.majority_room(coordinator))
     }
 
@@ -91,9 +91,16 @@ impl Strong {
     pub(super) fn follow_office(&mut self, step: &mut StrongStep<'_>, name: StoreName) {
         let leads = step.coordinator.leads();
         if self.executor.as_ref().map(|executor| executor.term) != leads {
+            if let Some((heir, executor)) = step.coordinator.take_heir().zip(self.executor.as_ref()) {
+                self.send(
+                    heir,
+                    StrongContent::Places { term: executor.term, order: executor.waiters.order() },
+                );
+            }
             self.resign();
-            self.executor = leads.map(|term| Executor::new(term, core::mem::take(&mut self.old_deadlines)));
+            self.executor = leads.map(|term| self.begin_term(term));
         }
+        self.executor.iter_mut().for_each(|executor| executor.set_hands_over(step.coordinator.hands_over()));
         let Some((executor, number)) = self.executor.as_mut().zip(step.coordinator.committed_number()) else {
             return;
         };
@@ -108,6 +115,14 @@ impl Strong {
             }
             None => self.forwarder.forget(self.node),
         }
+    }
+
+    fn begin_term(&mut self, term: u64) -> Executor {
+        let mut executor = Executor::new(term, core::mem::take(&mut self.old_deadlines));
+        if let Some((_, order)) = self.inherited.take().filter(|(former, _)| former + 1 == term) {
+            executor.waiters.inherit(order);
+        }
+        executor
     }
 
     /// Ends the term of this node, if it has one.

@@ -107,6 +107,8 @@ pub(crate) struct Strong {
     forwarder: Forwarder,
     relayed: RelayedCalls,
     duplicates: Duplicates,
+    /// The term of a leader that hands over to this node, and the order of its waiters.
+    inherited: Option<(u64, Vec<(LeaseId, u64)>)>,
     /// The state of this node as the leader.
     executor: Option<Executor>,
     /// The deadlines of an earlier term. Only a planted bug keeps any.
@@ -169,6 +171,7 @@ impl Strong {
             forwarder: Forwarder::default(),
             relayed: RelayedCalls::default(),
             duplicates: Duplicates::default(),
+            inherited: None,
             executor: None,
             old_deadlines: Deadlines::default(),
             verdicts: Vec::new(),
@@ -249,6 +252,7 @@ impl Strong {
             StrongContent::Committed { term, revision } => {
                 self.hear_committed(step, name, from, term, revision);
             }
+            StrongContent::Places { term, order } => self.inherited = Some((term, order)),
             StrongContent::Rounds(rounds) => self.hear_rounds(step, name, from, &rounds),
             StrongContent::Part(part) => self.hear_part(step, name, part),
             StrongContent::Fetch { has, staged } => {
@@ -375,6 +379,7 @@ impl Strong {
             refuses_rounds: !self.takes_rounds(coordinator),
             is_spared: self.is_spared(coordinator),
             is_outpaced: self.is_outpaced(coordinator),
+            has_work: self.executor.as_ref().is_some_and(|it| it.has_work(self.room_for_writes(coordinator))),
             unfit: unfit.map(|(peer, _)| peer).collect(),
             current: current.map(|(peer, _)| peer).collect(),
             unusable: unusable.map(|(peer, _)| peer).collect(),

@@ -11,6 +11,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64;
 
+/// Maximum number of places that a leader hands over. Later waiters queue anew.
+const PLACES_MAX: usize = 16_384;
 /// Maximum number of calls for the next round. Further ones are refused.
 const NEXT_MAX: usize = 16_384;
 /// Maximum size of these calls, and of the waiting ones, in bytes. Further ones are refused.
@@ -116,6 +118,26 @@ impl Waiters {
         self.places += 1;
         let kept = call.lease().and_then(|lease| self.kept_places.remove(&lease));
         kept.filter(|(line, _)| *line == xxh3_64(awaited)).map_or(self.places, |(_, place)| place)
+    }
+
+    /// Returns the leases that wait or have kept a place, in their order, each with the hash of its
+    /// line. The last ones are left out if there are too many.
+    pub(super) fn order(&self) -> Vec<(LeaseId, u64)> {
+        let mut all: Vec<_> =
+            self.kept_places.iter().map(|(lease, (line, place))| (*place, *lease, *line)).collect();
+        for (awaited, line) in &self.lines {
+            all.extend(line.iter().filter_map(|call| Some((call.place, call.lease()?, xxh3_64(awaited)))));
+        }
+        all.sort_unstable();
+        all.into_iter().take(PLACES_MAX).map(|(_, lease, line)| (lease, line)).collect()
+    }
+
+    /// Takes the [`order`](Waiters::order) of the former leader.
+    pub(super) fn inherit(&mut self, order: Vec<(LeaseId, u64)>) {
+        for (lease, line) in order {
+            self.places += 1;
+            self.kept_places.entry(lease).or_insert((line, self.places));
+        }
     }
 
     /// Ends the waits whose time is up. Their leases keep the places.

@@ -1,6 +1,6 @@
 //! The messages about the store, beside the proposals of the coordinator.
 
-use super::request::{Revision, StrongAnswer, StrongCall};
+use super::request::{LeaseId, Revision, StrongAnswer, StrongCall};
 use super::rows::{number, put_numbers};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::coordinator::Lineage;
@@ -38,6 +38,14 @@ pub enum StrongContent {
         term: u64,
         /// The last revision of the round.
         revision: Revision,
+    },
+    /// The order of the waiters at a leader that hands over to the receiver. Only sent after the
+    /// version switch.
+    Places {
+        /// The term of the sender.
+        term: u64,
+        /// The lease of each waiter, and a hash of the key or queue for which it waits.
+        order: Vec<(LeaseId, u64)>,
     },
     /// Consecutive committed rounds.
     Rounds(Vec<Arc<Round>>),
@@ -160,6 +168,7 @@ impl StrongContent {
             | StrongContent::Heartbeat { .. }
             | StrongContent::Committed { .. }
             | StrongContent::Fetch { .. } => 0,
+            StrongContent::Places { order, .. } => size_of_val(order.as_slice()),
             StrongContent::Rounds(rounds) => rounds.iter().map(|round| round.footprint()).sum(),
             StrongContent::Part(part) => part.rows.iter().map(RowChange::footprint).sum(),
             StrongContent::Calls(calls) => calls.calls.iter().map(ForwardedCall::footprint).sum(),
@@ -208,6 +217,7 @@ const CALLS: u8 = 5;
 const VERDICTS: u8 = 6;
 const HEARTBEAT: u8 = 7;
 const COMMITTED: u8 = 8;
+const PLACES: u8 = 9;
 
 const ROOMS: [Room; 4] = [Room::Enough, Room::Low, Room::Removals, Room::None];
 
@@ -227,6 +237,14 @@ impl Encode for StrongMessage {
             StrongContent::Committed { term, revision } => {
                 out.push(COMMITTED);
                 put_numbers(out, [*term, *revision]);
+            }
+            StrongContent::Places { term, order } => {
+                out.push(PLACES);
+                put_numbers(out, [*term, order.len() as u64]);
+                for (lease, line) in order {
+                    codec::put_varint(out, lease.0);
+                    out.extend(line.to_be_bytes());
+                }
             }
             StrongContent::Rounds(rounds) => {
                 out.push(ROUNDS);
@@ -265,6 +283,11 @@ impl Encode for StrongMessage {
             STATUS => StrongContent::Status(CopyStatus::decode(input)?),
             HEARTBEAT => StrongContent::Heartbeat { run: OriginId(input.u64()?), term: number(input)? },
             COMMITTED => StrongContent::Committed { term: number(input)?, revision: number(input)? },
+            PLACES => {
+                let (term, count) = (number(input)?, input.count(9)?);
+                let order = (0..count).map(|_| Ok((LeaseId(number(input)?), input.u64()?)));
+                StrongContent::Places { term, order: order.collect::<Result<_, DecodeError>>()? }
+            }
             ROUNDS => StrongContent::Rounds(input.list::<Round>(5)?.into_iter().map(Arc::new).collect()),
             FETCH => StrongContent::Fetch {
                 has: input.option(number)?,

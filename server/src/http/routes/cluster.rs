@@ -1,5 +1,6 @@
 //! `/v1/cluster` and the paths below it, and `/v1/dev/links`.
 
+use crate::config::label;
 use crate::http::answer::{Answer, ApiError, json, no_content};
 use crate::http::body;
 use crate::http::exchange::Exchange;
@@ -9,10 +10,11 @@ use crate::service::admin::{MemberAction, PlanRequest};
 use hyper::Method;
 use hyper::body::Incoming;
 use meridian_api::error::Code;
+use meridian_api::leaders::{AUTO, REGION};
 use meridian_api::{input, strong};
-use meridian_core::coordinator::{Copies, MEMBERS_MAX};
+use meridian_core::coordinator::{Copies, LEADERS_MAX, MEMBERS_MAX};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum bytes of the body of a change. Only an empty one is accepted.
 const BODY_BYTES_MAX: usize = 1 << 10;
@@ -81,6 +83,26 @@ pub(in crate::http) async fn enable_strong(
 ) -> Result<Answer, ApiError> {
     let is_dry_run = check_change(exchange, body, &["dry_run"]).await?.flag("dry_run")?;
     Ok(json(&exchange.service.enable_strong(&exchange.caller, is_dry_run).await?))
+}
+
+/// Answers with the order of leaders. A POST sets it.
+pub(in crate::http) async fn leaders(
+    exchange: &Exchange<'_>,
+    body: &mut Incoming,
+) -> Result<Answer, ApiError> {
+    let Exchange { service, caller, .. } = exchange;
+    match exchange.parts.method {
+        Method::GET | Method::HEAD => {
+            exchange.parameters(&[])?;
+            Ok(json(&service.leaders(caller).await?))
+        }
+        Method::POST => {
+            let mut parameters = check_change(exchange, body, &["order", "dry_run"]).await?;
+            let order = parse_order(&parameters.text("order")?.unwrap_or_default())?;
+            Ok(json(&service.name_leaders(caller, &order, parameters.flag("dry_run")?).await?))
+        }
+        _ => Err(ApiError::method("GET, HEAD, POST")),
+    }
 }
 
 /// Lets this node serve without the data for which it waits.
@@ -155,6 +177,26 @@ async fn check_change(
         return Err(ApiError::new(Code::BodyInvalid, detail));
     }
     exchange.parameters(known)
+}
+
+/// Parses an order of leaders, like `n1,n2,region=us`. That of `auto` is empty.
+fn parse_order(text: &str) -> Result<Vec<String>, ApiError> {
+    let entry = |item: &str| match item.split_once('=') {
+        None => label(item),
+        Some((word, region)) => {
+            label(region).filter(|_| input::word(word) == "region").map(|it| REGION.to_owned() + &it)
+        }
+    };
+    let is_valid = |order: &Vec<String>| {
+        (1..=LEADERS_MAX).contains(&order.len()) && BTreeSet::from_iter(order).len() == order.len()
+    };
+    match input::list(text).map(entry).collect::<Option<_>>().filter(is_valid) {
+        Some(order) if order == [AUTO] => Ok(Vec::new()),
+        Some(order) => Ok(order),
+        None => Err(invalid(format!(
+            "`order` must be `auto`, or 1 to {LEADERS_MAX} different nodes and regions, like n1,n2,region=us"
+        ))),
+    }
 }
 
 /// Parses a number of copies, or one for each region, like `eu=3,us=2`.

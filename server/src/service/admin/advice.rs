@@ -94,14 +94,15 @@ fn of_voters(survey: &Survey) -> Option<String> {
     if let [(voter, _)] = survey.map.voters().collect::<Vec<_>>()[..] {
         return Some(format!(
             "{} is the only voter, so strong keys stop with it, and its disk may have the only copy of a \
-             write: run at least three data nodes",
+             write: run at least three data nodes, or two and a witness",
             survey.name(voter)
         ));
     }
     survey.map.deciding_region().map(|region| {
         format!(
             "most voters are in the region {region}, so strong keys stop with it, and it may have the only \
-             copies of a write: run data nodes in at least three regions"
+             copies of a write: run data nodes or witnesses in at least three regions, and check `meridian \
+             cluster leaders`"
         )
     })
 }

@@ -246,11 +246,10 @@ pub(super) fn map(service: &Service) -> Result<Arc<ClusterMap>, ServiceError> {
     service.node.membership().map().ok_or_else(|| refusal(ClusterError::NoCoordinator))
 }
 
-/// Returns a sentence to append to an effect if the data nodes, without one that leaves, are too
-/// few for three voters.
+/// Returns a sentence to append to an effect if the data nodes and witnesses, without one that
+/// leaves, are too few for three voters.
 pub(super) fn single_voter_note(map: &ClusterMap, leaving: Option<NodeId>) -> &'static str {
-    let staying =
-        map.members.iter().filter(|(node, member)| member.role == Role::Data && Some(**node) != leaving);
+    let staying = map.members.iter().filter(|(node, member)| member.is_eligible() && Some(**node) != leaving);
     if staying.count() >= 3 {
         return "";
     }
@@ -334,6 +333,7 @@ pub(super) fn refusal(error: ClusterError) -> ServiceError {
     }
     let code = match error {
         ClusterError::NoCoordinator => Code::NoCoordinator,
+        ClusterError::NotSwitched => Code::NotAvailable,
         _ => Code::MembersConflict,
     };
     ServiceError::new(code, error.to_string())

@@ -5,6 +5,7 @@ mod convergence;
 mod inspect;
 mod members;
 mod strong;
+mod leaders;
 mod placement;
 mod health;
 mod limits;

@@ -309,7 +309,17 @@ mod tests {
         let member = |(node, region): (u128, &str)| {
             let site = Site { region: region.into(), zone: String::new() };
             let voter_id = VoterId { run, number: 0 };
-            (NodeId(node), ClusterMember { voter_id, is_voter: true, joined: 0, site, role: Role::Data })
+            (
+                NodeId(node),
+                ClusterMember {
+                    voter_id,
+                    is_voter: true,
+                    joined: 0,
+                    site,
+                    role: Role::Data,
+                    is_witness: false,
+                },
+            )
         };
         // Each shard has one copy. n2 gets one from n1 beside it, and two from n3.
         let map = |nodes: [(u128, u128); 4]| ClusterMap {
@@ -321,6 +331,7 @@ mod tests {
             members_since: 1,
             store: None,
             replaces: [].into(),
+            leaders: Vec::new(),
             placement: Some(Placement {
                 copies: Copies::anywhere(1),
                 earlier: Copies::anywhere(1),

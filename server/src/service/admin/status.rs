@@ -1,14 +1,15 @@
 //! The status of the cluster, and the metrics of this node.
 
-use super::advice;
 use super::placement::{self, copies_text, moving, shards_text};
 use super::strong::{self, StrongStatus};
 use super::survey::{Survey, node};
+use super::{advice, leaders};
 use crate::auth::{Caller, Right};
 use crate::metrics;
 use crate::service::error::ServiceError;
 use crate::service::state::Service;
 use meridian_api::cluster::{Cluster, ClusterVersion, Member, Role, ShardHolders};
+use meridian_api::leaders::Leaders;
 use meridian_core::health::short_shards;
 use meridian_core::id::NodeId;
 use serde::Serialize;
@@ -24,6 +25,7 @@ pub(crate) struct StatusReply {
     warnings: Vec<String>,
     version: ClusterVersion,
     strong: StrongStatus,
+    leaders: Leaders,
 }
 
 impl Service {
@@ -42,6 +44,7 @@ impl Service {
         }
         let version = version(self, &survey.members);
         let strong = strong::status(&survey);
+        let leaders = leaders::view(&survey);
         let cluster = Cluster {
             cluster: self.peers.cluster().to_string(),
             node: survey.name(self.peers.own()),
@@ -56,7 +59,7 @@ impl Service {
             problems,
             members: survey.members,
         };
-        Ok(StatusReply { cluster, warnings, version, strong })
+        Ok(StatusReply { cluster, warnings, version, strong, leaders })
     }
 
     /// Returns all metrics as text. Those that count replicas are computed only now.

@@ -13,7 +13,7 @@ use crate::service::state::Service;
 use meridian_api::cluster::{Member, MembersChange};
 use meridian_api::error::Code;
 use meridian_api::strong::BUCKET_PREFIX;
-use meridian_core::coordinator::{ClusterCommand, Role};
+use meridian_core::coordinator::ClusterCommand;
 use meridian_core::health::Problem;
 use meridian_core::name::Bucket;
 use meridian_core::strong::StrongLimits;
@@ -136,7 +136,7 @@ pub(super) fn status(survey: &Survey) -> StrongStatus {
 pub(super) fn problems(survey: &Survey, has_leader_elsewhere: bool) -> impl Iterator<Item = Problem> {
     let is_leaderless = survey.map.store.is_some() && leader(survey).is_none() && !has_leader_elsewhere;
     // Any member may lead next, so the lowest limit counts.
-    let limits = survey.map.members.iter().filter(|(_, member)| member.role == Role::Data);
+    let limits = survey.map.members.iter().filter(|(_, member)| member.is_eligible());
     let limits = limits.filter_map(|(node, _)| survey.copy(*node)?.bytes_max);
     let bytes_max = limits.min().unwrap_or(StrongLimits::default().store_bytes_max).max(1);
     let percent = survey.newest_copy().map(|(_, copy)| copy.bytes * 100 / bytes_max);

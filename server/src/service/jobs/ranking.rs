@@ -1,5 +1,6 @@
 //! The choice of homes. Nothing is elected: nodes that have heard the same announcements rank the
-//! holders alike, by their fitness and then by a hash.
+//! holders alike, by their fitness and then by a hash. One home for the whole cluster follows the
+//! order of leaders before the hash.
 
 use super::view::HomeView;
 use crate::peers::{Fitness, ReachedNode};
@@ -95,7 +96,14 @@ impl Ranking {
             let is_preferred = self.scope == HomeScope::Node && is_own && node.fitness > Fitness::Behind;
             let is_far =
                 self.scope != HomeScope::Cluster && !is_own && !self.map.is_in_region(node.id, region);
-            (!is_preferred, is_far, Reverse(node.fitness), xxh3_64_with_seed(&node.id.0.to_le_bytes(), salt))
+            let place = (self.scope == HomeScope::Cluster).then(|| self.map.preference(node.id));
+            (
+                !is_preferred,
+                is_far,
+                Reverse(node.fitness),
+                place,
+                xxh3_64_with_seed(&node.id.0.to_le_bytes(), salt),
+            )
         });
         nodes
     }

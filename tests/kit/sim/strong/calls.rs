@@ -100,11 +100,15 @@ pub struct StrongFigures {
     pub recoveries: u64,
     /// Damaged copies that nodes have reported.
     pub damaged: u64,
+    /// Handovers to a named leader under load.
+    pub handovers: u64,
+    /// Regions and leaders that were cut off at the end, and not missed.
+    pub outages: u64,
 }
 
 impl StrongFigures {
     /// Returns all counts, each with its description.
-    pub fn counts(mut self) -> [(u64, &'static str); 12] {
+    pub fn counts(mut self) -> [(u64, &'static str); 14] {
         self.named().map(|(count, name)| (*count, name))
     }
 
@@ -112,7 +116,7 @@ impl StrongFigures {
         self.named().into_iter().zip(other.counts()).for_each(|((sum, _), (more, _))| *sum += more);
     }
 
-    fn named(&mut self) -> [(&mut u64, &'static str); 12] {
+    fn named(&mut self) -> [(&mut u64, &'static str); 14] {
         [
             (&mut self.answers, "answers"),
             (&mut self.repeated, "repeated"),
@@ -126,6 +130,8 @@ impl StrongFigures {
             (&mut self.copies, "whole copies"),
             (&mut self.recoveries, "recoveries"),
             (&mut self.damaged, "damaged copies"),
+            (&mut self.handovers, "handovers"),
+            (&mut self.outages, "outages survived"),
         ]
     }
 }

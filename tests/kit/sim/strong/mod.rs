@@ -5,7 +5,8 @@
 //! - `ledger`: the revisions that the copies have shown; `copies`: the checks of each copy;
 //! - `model`: the result of a request, written from the documentation;
 //! - `revisions`: the replay of all answers; `holders`: leases and locks in true time;
-//! - `stores`: the operator who enables and recovers, and the end of a run.
+//! - `stores`: the operator who enables and recovers, and the end of a run;
+//! - `leaders`: the operator who names leaders, and the maintenance at the end.
 
 mod plan;
 mod model;
@@ -16,6 +17,7 @@ mod copies;
 mod holders;
 mod revisions;
 mod stores;
+mod leaders;
 
 pub use calls::StrongFigures;
 
@@ -80,6 +82,7 @@ impl Simulation {
         let us = self.strong.rng.random_range(1..2 * STEP_US);
         self.schedule(us, Event::StrongStep);
         self.operate_store();
+        self.name_leaders_at_times();
         (0..self.strong.clients.len()).for_each(|client| self.step_strong_client(client));
         self.watch_strong()
     }
@@ -121,6 +124,7 @@ impl Simulation {
             return Ok(());
         }
         self.check_store_works()?;
+        self.check_leaders().map_err(|violation| format!("leaders: {violation}"))?;
         self.check_all_answered()?;
         let StrongKeys { calls, ledgers, plan, .. } = &self.strong;
         for (lineage, ledger) in ledgers.iter().filter(|(_, ledger)| !ledger.has_lost_rows) {

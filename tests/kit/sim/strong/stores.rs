@@ -173,7 +173,7 @@ impl Simulation {
     }
 
     /// Sends a put to a node. Returns the index of the request.
-    fn write_at(&mut self, at: usize) -> usize {
+    pub(super) fn write_at(&mut self, at: usize) -> usize {
         let put = KeyAction::Put { value: value(self.strong.calls.all.len()), lease: None };
         let request = StrongRequest::Transaction(vec![operation(key("k/0"), Precondition::None, put)]);
         let index = self.record_call(None, StrongCall { timeout_ms: 5_000, ..StrongCall::of(request) });

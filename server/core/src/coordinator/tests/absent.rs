@@ -3,7 +3,7 @@
 use super::*;
 
 impl World {
-    fn disconnect(&mut self, lost: usize) {
+    pub(super) fn disconnect(&mut self, lost: usize) {
         self.cut.insert(lost);
         for other in (0..self.seats.len()).filter(|other| *other != lost) {
             self.act(other, |coordinator, _| coordinator.peer_down(id(lost)));

@@ -14,6 +14,7 @@ fn map_of(regions: &[&str]) -> ClusterMap {
             joined: 0,
             site: Site { region: region.into(), zone: zone.into() },
             role: Role::Data,
+            is_witness: false,
         }
     };
     let founded = ClusterMap::founded(lineage, id(0), member(0));

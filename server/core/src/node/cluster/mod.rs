@@ -11,10 +11,11 @@ pub(super) mod cluster_time;
 pub(super) mod version;
 
 use super::{Members, Node, Output};
-use crate::coordinator::{ClusterMap, Coordinator};
+use crate::coordinator::{ClusterMap, Coordinator, Obstacle};
 use crate::id::NodeId;
 use crate::message::Message;
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 
 impl Node {
     /// Returns the newest cluster map; `None` if the shell names the members.
@@ -43,6 +44,15 @@ impl Node {
     /// Returns the term in which this node leads the coordinator, if it does.
     pub fn leads(&self) -> Option<u64> {
         self.membership.coordinator().and_then(Coordinator::leads)
+    }
+
+    /// Returns for each entry in the order of leaders that comes before this node why it does not
+    /// lead; `None` if it is about to. Empty unless this node leads.
+    pub fn obstacles(&self) -> Vec<Option<Obstacle>> {
+        self.membership
+            .coordinator()
+            .map(|coordinator| coordinator.obstacles(self.stepped_ms))
+            .unwrap_or_default()
     }
 
     /// False if this node was removed from its cluster. It then keeps its data and hands it over,

@@ -1,8 +1,8 @@
 //! Readiness: the moment after a start from which another node may be stopped.
 //!
-//! A data node waits while peers that it reaches have state that it lacks: writes, the strong keys,
-//! or its place among the voters. It never waits for a node that does not answer, and once it is
-//! ready it stays so. Only the news that it has lost a disk begins the wait again.
+//! A data node or witness waits while peers that it reaches have state that it lacks: writes, the
+//! strong keys, or its place among the voters. It never waits for a node that does not answer, and
+//! once it is ready it stays so. Only the news that it has lost a disk begins the wait again.
 
 use crate::id::{NodeId, ShardId};
 use crate::node::{Config, Node, Role, Room};
@@ -50,10 +50,11 @@ pub(crate) struct Readiness {
 
 impl Readiness {
     pub(crate) fn new(config: &Config, has_peers: bool) -> Readiness {
-        let waits = config.role == Role::Data && config.coordinator.is_some() && (config.joins || has_peers);
+        let has_state = config.role == Role::Data && (config.joins || has_peers);
+        let waits = config.coordinator.as_ref().is_some_and(|own| has_state || own.is_witness);
         Readiness {
             lack: waits.then_some(Lack::Peers),
-            is_in_bootstrap: config.joins,
+            is_in_bootstrap: config.joins && config.role == Role::Data,
             ..Readiness::default()
         }
     }
@@ -83,12 +84,16 @@ impl Readiness {
     /// Takes the time of a tick.
     fn tick(&mut self, node: &Node, now_ms: u64) {
         let first_ms = |peer| (peer, self.met_ms.get(&peer).copied().unwrap_or(now_ms));
-        let data_nodes = node.membership.data_nodes();
+        let Some(map) = node.membership.map() else { return };
+        let is_peer = |peer: &NodeId| node.membership.lists(*peer) && map.members[peer].is_eligible();
+        let peers = map.members.keys().copied().filter(is_peer);
         self.met_ms =
-            data_nodes.clone().filter(|peer| node.membership.is_connected(*peer)).map(first_ms).collect();
+            peers.clone().filter(|peer| node.membership.is_connected(*peer)).map(first_ms).collect();
         let meeting_ms = if self.met_ms.is_empty() { ALONE_MS } else { MEETING_MS };
         let is_meeting = now_ms < *self.began_ms.get_or_insert(now_ms) + meeting_ms;
-        self.lack = if self.is_in_bootstrap || is_meeting && self.met_ms.len() < data_nodes.count() {
+        // A new witness is alone in its map until it has met its cluster.
+        let is_new = node.config.role == Role::Gateway && node.membership.data_nodes().next().is_none();
+        self.lack = if self.is_in_bootstrap || is_new || is_meeting && self.met_ms.len() < peers.count() {
             Some(Lack::Peers)
         } else if node.room != Room::Enough || !node.is_member() {
             None

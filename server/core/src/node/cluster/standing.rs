@@ -17,7 +17,9 @@ impl Node {
                 && !self.completeness().is_complete(*shard)
         };
         let is_current = |at_ms| self.stepped_ms <= at_ms + health::BEHIND_MS_MAX;
-        let keeps_copy = self.map()?.store.is_some() && self.membership.role() == Role::Data;
+        let is_eligible = self.membership.role() == Role::Data
+            || self.config.coordinator.as_ref()?.is_witness && self.versions.own().is_switched();
+        let keeps_copy = self.map()?.store.is_some() && is_eligible;
         let strong = self.strong_state();
         Some(Standing {
             lacks_strong_keys: keeps_copy && !strong.revision.and(strong.current_ms).is_some_and(is_current),

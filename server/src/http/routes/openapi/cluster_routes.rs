@@ -52,6 +52,16 @@ pub(super) fn cluster() -> Vec<ApiOperation> {
             .takes("accept_strong_loss"),
         change("post /v1/cluster/accept-loss", "acceptLoss", "Let this node serve without lost data"),
         change("post /v1/cluster/strong/enable", "enableStrong", "Enable strong keys, for good"),
+        ApiOperation::new(
+            "get /v1/cluster/leaders",
+            "getLeaders",
+            "Show the order of leaders, and the voters",
+        )
+        .answers_json(200, "The order, and who leads.", "Leaders")
+        .fails(&[NotAvailable]),
+        change("post /v1/cluster/leaders", "nameLeaders", "Set the order of leaders")
+            .takes("order")
+            .fails(&[NotAvailable]),
         plan("post /v1/cluster/plan", "showPlan", "Show how the shards would be placed"),
         plan("post /v1/cluster/plan/commit", "commitPlan", "Move the shards").takes("if_epoch"),
         change("post /v1/cluster/plan/cancel", "cancelPlan", "Stop moving the shards"),

@@ -22,7 +22,7 @@ pub(super) fn parameters() -> Map<String, Value> {
             let name = id.split('.').next();
             let mut parameter =
                 json!({"name": name, "in": place, "schema": schema, "description": description});
-            if place == "path" || matches!(id, "key64" | "above") {
+            if place == "path" || matches!(id, "key64" | "above" | "order") {
                 parameter["required"] = true.into();
             }
             all.insert(id.into(), parameter);
@@ -177,6 +177,11 @@ fn of_cluster() -> Vec<FieldRow> {
             "Copies of each shard: `2`, or `eu=3,us=2`.",
         ),
         ("weights", matching("^[^=,]+=[0-9]+(,[^=,]+=[0-9]+)*$"), "The shares of nodes, like `n1=2,n3=0`."),
+        (
+            "order",
+            matching("^(region=)?[a-z0-9][a-z0-9-]{0,20}(,(region=)?[a-z0-9][a-z0-9-]{0,20}){0,4}$"),
+            "Nodes and regions, like `n1,n2,region=us`; or `auto`.",
+        ),
         ("above", named("Revision"), "The revision of the strong keys in the backup."),
         ("if_epoch", count(0), "The `epoch` of a plan. The commit fails if the cluster has changed since."),
     ]

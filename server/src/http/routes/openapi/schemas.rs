@@ -39,6 +39,7 @@ fn answers() -> Value {
     types.subschema_for::<api::cluster::Convergence>();
     types.subschema_for::<api::cluster::MembersChange>();
     types.subschema_for::<api::error::Problem>();
+    types.subschema_for::<api::leaders::Leaders>();
     types.subschema_for::<api::level::Unconfirmed>();
     types.subschema_for::<api::strong::Granted>();
     types.subschema_for::<api::strong::Pushed>();
