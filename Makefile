@@ -16,7 +16,7 @@ COUNTERS ?= 1000000
 # Number of keys of `make transfer` and `make backup-test`.
 KEYS ?= 1000000
 
-# Options of `make chaos`, like ARGS="--seed 42 --all", and of `make lag`, `failover` and `peers`.
+# Options of `make chaos`, like ARGS="--seed 42 --all", and of `make drill`, `lag`, `failover` and `peers`.
 ARGS ?=
 
 # Number of inputs for each decoder of `make fuzz`. TARGET=name runs one decoder only, and
@@ -61,7 +61,7 @@ test: .setup .nginx tools ## runs what CI runs: lints, docs and tests; ONLY=text
 
 # The targets of `make test-all`. They run one after the other, because most need the whole machine.
 CHECKS ?= test upgrade-test semver redis-test redis-clients openapi-test backup-test s3-test \
-	expiry-test model mutants sim chaos fuzz install-test
+	expiry-test model mutants sim chaos drill fuzz install-test
 .PHONY: test-all
 test-all: ## runs `make test` and every longer check, and says which failed
 	@failed=(); report=; \
@@ -146,6 +146,10 @@ chaos: .setup ## breaks a cluster in three regions for a minute, and checks that
 	cargo build --release --package meridian --bin meridian
 	cargo build --release --package meridian-chaos
 	$(TARGET_DIRECTORY)/release/meridian-chaos run --out "$(TARGET_DIRECTORY)/chaos" $(if $(wildcard $(ETCD)),--etcd "$(ETCD)") $(ARGS)
+
+.PHONY: drill
+drill: build ## restarts every node and replaces every disk under load, in 2 minutes; nothing may be lost or fail
+	cargo run --release --quiet --package meridian-chaos -- drill --out "$(TARGET_DIRECTORY)/drill" $(ARGS)
 
 fuzz: .setup ## fuzzes all decoders with RUNS inputs each, or one with TARGET=name
 	@echo "Building the fuzzer. The first build takes about 5 minutes on two cores."

@@ -1,6 +1,7 @@
 //! Planned work, narrow links, slow disks and single cut links go unnoticed, and lose nothing.
 
 use anyhow::Result;
+use meridian_chaos::drill::{self, DrillOptions};
 use meridian_harness::conditions::{self, SLOW_SYNC, Size};
 use meridian_harness::http::Client;
 use meridian_harness::strong::wait_leader;
@@ -26,6 +27,15 @@ fn enable(cluster: &Cluster) -> Result<usize> {
 
 fn received_mb(node: &NodeProcess) -> Result<u64> {
     Ok(node.metric("meridian_peer_bytes_received_total")? / 1_000_000)
+}
+
+#[test]
+fn the_short_drill_passes() -> Result<()> {
+    let options = DrillOptions { seed: 1, narrow: false, short: true };
+    let report = drill::run(Scratch::new("maintenance-drill").path(), options, |step| println!("{step:?}"))?;
+    assert!(report.violations.is_empty(), "{}: {:#?}\n{}", options.command(), report.violations, report.logs);
+    assert_eq!(report.steps.len(), 6);
+    Ok(())
 }
 
 #[test]

@@ -6,6 +6,7 @@
 //! - [`columns`], [`probes`] and [`promises`]: the consistency levels, their clients and rules;
 //! - [`table`]: the levels side by side, as text, in the report and in the docs;
 //! - [`compare`]: two versions under the same faults;
+//! - [`drill`]: the second scenario, with planned maintenance in place of faults;
 //! - [`faults`]: the kinds of faults;
 //! - [`figures`]: availability, latency and staleness from the requests;
 //! - `judge`: the verdict;
@@ -19,6 +20,7 @@
 pub mod clients;
 pub mod columns;
 pub mod compare;
+pub mod drill;
 pub mod faults;
 pub mod figures;
 mod judge;

@@ -4,6 +4,7 @@
 use anyhow::{Result, ensure};
 use clap::{Args, Parser, Subcommand, ValueEnum as _};
 use meridian_chaos::compare;
+use meridian_chaos::drill::{self, DrillOptions, RequestFigures};
 use meridian_chaos::faults::ChaosFault;
 use meridian_chaos::measure::failover;
 use meridian_chaos::measure::fill::{CASES, FillOptions};
@@ -45,6 +46,8 @@ struct ChaosCli {
 enum ChaosCommand {
     /// Run the benchmark.
     Run(RunArgs),
+    /// Restart every node, replace every disk, add a node and remove one, while clients work.
+    Drill(DrillArgs),
     /// Run the benchmark with two versions in turns, and say what has changed.
     Compare(CompareArgs),
     /// Write the table and the plot of a run into the docs.
@@ -59,6 +62,15 @@ enum ChaosCommand {
     Fill(FillOptions),
     /// Measure how soon strong keys work again after their leader is killed, cut off or paused.
     Failover(FailoverArgs),
+}
+
+#[derive(Args)]
+struct DrillArgs {
+    #[command(flatten)]
+    options: DrillOptions,
+    /// Directory for the results and the logs of the nodes (default: `drill-SEED`).
+    #[arg(long)]
+    out: Option<PathBuf>,
 }
 
 #[derive(Args)]
@@ -142,6 +154,7 @@ struct ChaosArgs {
 fn main() -> ExitCode {
     let verdict = match ChaosCli::parse().command {
         ChaosCommand::Run(args) => run_and_report(&args),
+        ChaosCommand::Drill(args) => print_drill(&args),
         ChaosCommand::Compare(args) => print_comparison(&args),
         ChaosCommand::Publish(args) => table::publish(&args.results, &args.root).map(|()| Verdict::Pass),
         ChaosCommand::Levels => print_levels().map(|()| Verdict::Pass),
@@ -207,6 +220,24 @@ fn run_and_report(args: &RunArgs) -> Result<Verdict> {
     println!("Report: {}", page.display());
     println!("Again:  {}", results.command);
     Ok(results.verdict)
+}
+
+fn print_drill(DrillArgs { options, out }: &DrillArgs) -> Result<Verdict> {
+    let directory = out.clone().unwrap_or_else(|| format!("drill-{}", options.seed).into());
+    fs::create_dir_all(&directory)?;
+    println!("Starting seven nodes in three regions. Requests: sent, failed, and the slowest in ms.\n");
+    println!("{:30} {:>6} {:>19} {:>19} {:>19}", "step", "time", "SDK", "strong", "Redis");
+    let report = drill::run(Scratch::new("drill").path(), *options, |step| {
+        let text = |it: RequestFigures| format!("{:7} {:4} {:6}", it.sent, it.failed, it.slowest_ms);
+        let requests = [step.sdk, step.strong, step.redis].map(text).join(" ");
+        println!("{:30} {:4.1} s {requests}", step.name, step.seconds);
+    })?;
+    fs::write(directory.join("results.json"), serde_json::to_vec_pretty(&report)?)?;
+    fs::write(directory.join("nodes.log"), &report.logs)?;
+    println!("\n{}: {}", format!("{:?}", report.verdict).to_uppercase(), report.verdict.describe());
+    report.violations.iter().for_each(|violation| println!("  {violation}"));
+    println!("Report: {}\nAgain:  {}", directory.display(), options.command());
+    Ok(report.verdict)
 }
 
 /// Writes the files of a run. Returns the path of the report.

@@ -108,11 +108,19 @@ impl Connection {
     /// If no process listens there.
     #[track_caller]
     pub fn open(address: SocketAddr) -> Connection {
-        let stream = TcpStream::connect_timeout(&address, PATIENCE).expect("the server listens");
-        stream.set_nodelay(true).expect("a TCP socket");
-        stream.set_write_timeout(Some(PATIENCE)).expect("a timeout above zero");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout above zero");
-        Connection(BufReader::new(stream))
+        Connection::try_open(address).expect("the server listens")
+    }
+
+    /// Connects to a server that may be down.
+    ///
+    /// # Errors
+    /// If no process listens there.
+    pub fn try_open(address: SocketAddr) -> Result<Connection> {
+        let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
+        stream.set_nodelay(true)?;
+        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(PATIENCE))?;
+        Ok(Connection(BufReader::new(stream)))
     }
 
     /// Sends a command whose words are separated by spaces, and returns the displayed reply.

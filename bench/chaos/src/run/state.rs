@@ -9,7 +9,7 @@ use crate::figures;
 use crate::judge::Histories;
 use crate::probes::{self, Probes, Targets};
 use crate::results::{ColumnResults, Phase, Results};
-use crate::sites::{self, REGIONS, Spare};
+use crate::sites::{self, Profile, REGIONS, Spare};
 use crate::threads::{pause_until, poll};
 use anyhow::{Context as _, Result, ensure};
 use meridian_harness::etcd::Etcd;
@@ -27,6 +27,10 @@ const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(60);
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Interval between two checks. The clients wait while their logs are read.
 const POLL: Duration = Duration::from_millis(100);
+
+/// Time in which a new cluster chooses the leader that it keeps. Only the profile of the published
+/// table waits for that.
+const LEADER_SETTLES: Duration = Duration::from_secs(35);
 
 /// A running benchmark.
 pub(super) struct Run {
@@ -65,6 +69,9 @@ impl Run {
         let start_etcd = |etcd| Etcd::start(etcd, directory, Some(cluster.links().clone()));
         let etcd = options.etcd.as_deref().map(start_etcd).transpose()?;
         results.columns = columns(&cluster, etcd.is_some())?;
+        if options.profile == Profile::Nine {
+            pause_until(Instant::now() + LEADER_SETTLES);
+        }
         sites::check_holders(&cluster, options.profile.nodes_per_region())?;
         let measured = results.columns.iter().filter(|column| column.absent.is_none());
         let columns: Vec<Column> = measured.map(|column| column.column).collect();
