@@ -1,5 +1,5 @@
-//! Strong keys are linearizable while leaders are killed, cut off and paused. The judge is
-//! `porcupine-rs`, which sees values and times, but no revisions.
+//! Strong keys are linearizable while leaders are killed, cut off and paused, and under the first
+//! eight conditions. The judge is `porcupine-rs`, which sees values and times, but no revisions.
 //!
 //! `MERIDIAN_STRONG_ROUNDS` sets the number of rounds. Each has all faults, and keys of its own.
 
@@ -8,6 +8,7 @@ mod clients;
 
 use clients::{KEYS, Recorder};
 use history::{Action, Call, Outcome};
+use meridian_harness::conditions::{self, SLOW_READ, SLOW_SYNC, Size};
 use meridian_harness::strong::{self, LeaderFault, NODES};
 use meridian_harness::{Cluster, NodeProcess, Scratch, wait_until};
 use porcupine_rs::CheckResult;
@@ -24,34 +25,100 @@ fn strong_keys_are_linearizable_while_leaders_fail() {
     let scratch = Scratch::new("linearizable");
     let mut cluster = strong::start(scratch.path()).unwrap();
     for round in 0..rounds {
-        let calls = record(&mut cluster, round);
-        let unknown = calls.iter().filter(|call| call.outcome == Outcome::Unknown).count();
-        let done = calls.iter().filter(|call| call.outcome == Outcome::Done).count();
-        println!("round {round}: {} requests, {done} succeeded, {unknown} unknown", calls.len());
-        for key in 0..KEYS {
-            let mut calls: Vec<Call> = calls.iter().filter(|call| call.key == key).copied().collect();
-            let verdict = history::check(&calls);
-            assert_eq!(verdict, CheckResult::Ok, "round {round}, key {key}:\n{}", history::lines(&calls));
-            history::plant_stale_read(&mut calls);
-            assert_eq!(
-                history::check(&calls),
-                CheckResult::Illegal,
-                "round {round}, key {key}: a stale read"
-            );
+        let calls = record(&mut cluster, round, |scope, cluster, recorder| {
+            for fault in LeaderFault::ALL {
+                fail_leader(scope, cluster, recorder, fault);
+                wait_successes(recorder, None, &format!("after the leader was {}", fault.as_str()));
+            }
+        });
+        judge(&calls, round);
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn strong_keys_are_linearizable_under_the_first_eight_conditions() {
+    let scratch = Scratch::new("linearizable-conditions");
+    let options = ["--shards=4", "--strong-bytes-max=8MB"];
+    let builder = Cluster::build(scratch.path()).nodes(NODES).faults().options(&options).links(0);
+    let mut cluster = conditions::start_with_disks(builder).unwrap();
+    strong::enable(&cluster).unwrap();
+    for round in 1..=8 {
+        let calls = record(&mut cluster, round, |_, cluster, recorder| {
+            undergo(round, cluster, recorder).unwrap();
+            wait_successes(recorder, None, &format!("after condition {round}"));
+        });
+        judge(&calls, round);
+    }
+}
+
+/// Brings a condition upon the leader, holds it until the nodes have served, and ends it.
+#[cfg(target_os = "linux")]
+fn undergo(condition: u64, cluster: &mut Cluster, recorder: &Recorder) -> anyhow::Result<()> {
+    let leader = strong::wait_leader(cluster)?;
+    let other = (leader + 1) % NODES;
+    let served = |away| wait_successes(recorder, away, &format!("under condition {condition}"));
+    let large = |count| Size::Values { count, bytes: 1_000_000 };
+    match condition {
+        1 => conditions::enlarge(&cluster.nodes[other], "strong.large", large(4)),
+        2 => conditions::pause_repeatedly(&cluster.nodes[leader], 5),
+        3 => {
+            let disk = conditions::slow_disk(&cluster.nodes[leader], SLOW_SYNC, SLOW_READ)?;
+            served(Some(leader));
+            disk.heal()
+        }
+        4 => {
+            conditions::narrow_links(cluster, Some(other))?;
+            conditions::enlarge(&cluster.nodes[leader], "strong.large", large(2))?;
+            served(Some(other));
+            cluster.links().change(|_, _, link| link.bottleneck = None);
+            cluster.nodes[other].restart()
+        }
+        5 => {
+            cluster.cut(leader, &[other])?;
+            served(None);
+            cluster.heal(leader)
+        }
+        6 => conditions::restart_in_turn(cluster),
+        7 => conditions::replace_disks(cluster),
+        _ => {
+            let disk = conditions::fill_disk(&cluster.nodes[leader], 100 << 20)?;
+            served(None);
+            disk.heal()?;
+            conditions::fill_queue(&cluster.nodes[other], "strong.large/queue")?;
+            cluster.nodes[other]
+                .cli(&["del", "strong.large", "--all", "--yes", "--timeout=60s"])
+                .run()
+                .map(drop)
         }
     }
 }
 
-/// Runs clients at all nodes through all faults, and returns their requests.
-fn record(cluster: &mut Cluster, round: u64) -> Vec<Call> {
+/// Checks the history of each key, and that the judge would notice a stale read in it.
+fn judge(calls: &[Call], round: u64) {
+    let unknown = calls.iter().filter(|call| call.outcome == Outcome::Unknown).count();
+    let done = calls.iter().filter(|call| call.outcome == Outcome::Done).count();
+    println!("round {round}: {} requests, {done} succeeded, {unknown} unknown", calls.len());
+    for key in 0..KEYS {
+        let mut calls: Vec<Call> = calls.iter().filter(|call| call.key == key).copied().collect();
+        let verdict = history::check(&calls);
+        assert_eq!(verdict, CheckResult::Ok, "round {round}, key {key}:\n{}", history::lines(&calls));
+        history::plant_stale_read(&mut calls);
+        assert_eq!(history::check(&calls), CheckResult::Illegal, "round {round}, key {key}: a stale read");
+    }
+}
+
+/// Runs clients at all nodes through some faults, and returns their requests.
+fn record(
+    cluster: &mut Cluster,
+    round: u64,
+    faults: impl for<'a> FnOnce(&'a Scope<'a, '_>, &mut Cluster, &'a Recorder),
+) -> Vec<Call> {
     let recorder = &Recorder::new(round, cluster.nodes.iter().map(NodeProcess::address).collect());
     thread::scope(|scope| {
         let _running = recorder.start(scope, CLIENTS_PER_NODE);
         wait_successes(recorder, None, "at first");
-        for fault in LeaderFault::ALL {
-            fail_leader(scope, cluster, recorder, fault);
-            wait_successes(recorder, None, &format!("after the leader was {}", fault.as_str()));
-        }
+        faults(scope, cluster, recorder);
     });
     recorder.calls().clone()
 }

@@ -129,7 +129,7 @@ impl Session<'_> {
             (Action::Read(_), 200) => Some(answer.text().parse().expect("a value is a number")),
             (Action::Put(new) | Action::Swap { new, .. }, 204) => Some(new),
             (Action::Read(_), 404) | (Action::Delete, 204) => None,
-            (Action::Swap { .. }, 412) | (_, 503 | 504) => {
+            (Action::Swap { .. }, 412) | (_, 503 | 504 | 507) => {
                 return if answer.field("outcome") == "not_applied" {
                     Outcome::Failed
                 } else {
