@@ -56,13 +56,8 @@ impl Coordinator {
         };
         let is_drained = now_ms > began_ms + under_way_ms && leadership.is_committed && !self.copies.has_work;
         let has_all = |voter| leadership.answers[&voter].has(leadership.number, stamp.epoch, stamp.revision);
-        if let Some((node, voter)) = target.filter(|(_, voter)| is_drained && has_all(*voter)) {
-            if self.is_switched && !self.planted.has(Bug::HandoverUnannounced) {
-                self.reply(node, voter, BallotContent::TakeOver { stamp });
-                self.heir = Some(node);
-            }
-            self.waits_since_ms = now_ms;
-            self.follow(None);
+        if let Some((node, _)) = target.filter(|(_, voter)| is_drained && has_all(*voter)) {
+            self.resign_for(now_ms, Some(node));
         } else if target.is_none() || now_ms > began_ms + patience_ms {
             let pause_ms = if must_go { patience_ms } else { self.config.steady_ms.max(patience_ms) };
             (leadership.handover_ms, leadership.serves_until_ms) = (None, now_ms + pause_ms);
@@ -73,6 +68,18 @@ impl Coordinator {
         if let Some((node, _)) = target.filter(|_| !must_go) {
             self.history.count_handover(node, now_ms);
         }
+    }
+
+    /// Gives up the office at once, and asks another voter to stand, which it does if it has
+    /// everything.
+    pub(super) fn resign_for(&mut self, now_ms: u64, successor: Option<NodeId>) {
+        self.heir = successor.filter(|_| self.is_switched && !self.planted.has(Bug::HandoverUnannounced));
+        if let Some(node) = self.heir {
+            let (voter, stamp) = (self.durable.accepted.members[&node].voter_id, self.stamp());
+            self.reply(node, voter, BallotContent::TakeOver { stamp });
+        }
+        self.waits_since_ms = now_ms;
+        self.follow(None);
     }
 
     /// Stands for election without a trial, because the leader of this term asks for it.

@@ -162,7 +162,7 @@ impl Coordinator {
     pub(super) fn advance(&mut self, now_ms: u64) {
         while self.commit() {
             if !self.may_lead() {
-                return self.follow(None);
+                return self.resign_for(now_ms, self.successor(now_ms));
             }
             if !self.propose_next(now_ms) {
                 return;

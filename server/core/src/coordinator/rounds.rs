@@ -60,8 +60,7 @@ impl Coordinator {
     pub(crate) fn set_copies(&mut self, now_ms: u64, copies: CopyFacts) {
         self.copies = copies;
         if matches!(self.office, Office::Leader(_)) && !self.has_copy_to_lead() {
-            self.waits_since_ms = now_ms;
-            self.follow(None);
+            self.resign_for(now_ms, self.successor(now_ms));
         }
     }
 
