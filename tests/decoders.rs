@@ -265,9 +265,11 @@ fn the_samples_have_every_variant() {
         Effect::Purge { .. } => 10,
         Effect::TakeTime { .. } => 11,
         Effect::Drop { .. } => 12,
-        Effect::Head { put: Some(sibling), .. } => 13 + sibling.key_type().map_or(0, |is| is as usize),
+        Effect::Disable { .. } => 13,
+        Effect::Head { put: Some(sibling), .. } => 14 + sibling.key_type().map_or(0, |is| is as usize),
     };
-    check_all(&[samples::effects(), samples::effects_of_lives()].concat(), effect, 14 + Type::ALL.len());
+    let effects = [samples::effects(), samples::effects_of_lives(), vec![samples::disable()]].concat();
+    check_all(&effects, effect, 15 + Type::ALL.len());
     let finding = |inspection: &Inspection| match inspection.finding {
         Finding::Content(_) => 0,
         Finding::Quarantined => 1,

@@ -722,20 +722,31 @@ fn an_enable_outlives_a_concurrent_delete() {
 }
 
 #[test]
-fn a_disable_outlives_a_concurrent_delete_if_it_was_a_write() {
+fn a_delete_wins_over_a_concurrent_disable() {
     let mut nodes = Lab::new(2);
     nodes.write(N1, "dark", enable());
-    nodes.write(N1, "sound", enable());
-    nodes.write(N1, "sound", disable());
+    nodes.write(N1, "user", field("beta", enable()));
     nodes.exchange();
-    for flag in ["dark", "sound"] {
-        nodes.write(N1, flag, Write::Delete);
-        nodes.write(N2, flag, disable());
-        nodes.reads(flag, ["none", "off"]);
-    }
+    nodes.write(N1, "dark", Write::Delete);
+    nodes.write(N1, "user", Write::Delete);
+    nodes.write(N2, "dark", disable());
+    nodes.write(N2, "user", field("beta", disable()));
+    nodes.reads("dark", ["none", "off"]);
+    nodes.reads("user", ["none", "{beta: off}"]);
+    nodes.exchange();
+    nodes.reads("dark", ["none", "none"]);
+    nodes.reads("user", ["none", "none"]);
+}
+
+#[test]
+fn a_disable_is_a_write_of_its_own_while_the_version_is_held() {
+    let mut nodes = Lab::with(2, Config { holds_version: true, ..config() });
+    nodes.write(N1, "dark", enable());
+    nodes.exchange();
+    nodes.write(N1, "dark", Write::Delete);
+    nodes.write(N2, "dark", disable());
     nodes.exchange();
     nodes.reads("dark", ["off", "off"]);
-    nodes.reads("sound", ["none", "none"]);
 }
 
 // -- the maximum and the minimum ------------------------------------------------------------------

@@ -108,6 +108,8 @@ pub struct PathChange {
     pub puts_time: bool,
     /// The siblings that lose their time.
     pub taken: BTreeSet<Dot>,
+    /// The enables that become disables.
+    pub disabled: BTreeSet<Dot>,
     /// A clear: removes every dot of every member that this covers.
     pub cleared: Option<SeenEvents>,
     /// For each member the removed dots, and true if the write adds its own.

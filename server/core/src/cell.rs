@@ -340,6 +340,15 @@ impl Cell<Sibling> {
             self.siblings[index].1.expiry = Some(ClusterTime::TAKEN);
         }
     }
+
+    /// Turns a sibling into a disable, if it exists and is an enable.
+    pub(crate) fn disable(&mut self, dot: Dot) {
+        if let Ok(index) = self.siblings.binary_search_by_key(&dot, |(dot, _)| *dot)
+            && let Some(Head::Flag(enabled)) = &mut self.siblings[index].1.head
+        {
+            *enabled = false;
+        }
+    }
 }
 
 impl<P> Default for Cell<P> {

@@ -90,6 +90,12 @@ pub enum Effect {
         /// The dots of the siblings, ascending.
         dots: Vec<Dot>,
     },
+    /// Turns enables of a flag into disables. They keep their dots, so a concurrent removal kills
+    /// them. Only made after the version switch.
+    Disable {
+        /// The dots of the enables, ascending.
+        dots: Vec<Dot>,
+    },
     /// Kills all members of the set that `seen` covers. Without `seen`, the delta's past is used.
     Clear {
         /// The deltas that the client had seen, if they are fewer than its replica had applied.
@@ -188,6 +194,7 @@ impl Effect {
             Effect::Reset { .. } => (6, None),
             Effect::Drop { .. } => (7, None),
             Effect::Increment { .. } => (8, None),
+            Effect::Disable { .. } => (9, None),
         }
     }
 
@@ -265,7 +272,9 @@ impl Effect {
                     size_of_val(kills.as_slice()) + member.as_bytes().len()
                 }
                 Effect::Reset { seen } => size_of_val(seen.as_slice()),
-                Effect::TakeTime { dots } | Effect::Drop { births: dots } => size_of_val(dots.as_slice()),
+                Effect::TakeTime { dots } | Effect::Disable { dots } | Effect::Drop { births: dots } => {
+                    size_of_val(dots.as_slice())
+                }
                 Effect::Purge { .. } | Effect::Increment { .. } => 0,
             }
     }
@@ -377,6 +386,7 @@ impl Delta {
             Effect::Head { kills, .. }
             | Effect::Member { kills, .. }
             | Effect::TakeTime { dots: kills }
+            | Effect::Disable { dots: kills }
             | Effect::Drop { births: kills } => {
                 codec::ascending(kills, |dot| *dot, "delta: kills ascend")?;
                 kills.iter().all(|dot| may_have_seen(*dot))

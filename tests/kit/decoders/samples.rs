@@ -200,6 +200,11 @@ pub fn effects_of_lives() -> Vec<Effect> {
     ]
 }
 
+/// Returns the effect that came with format 10.
+pub fn disable() -> Effect {
+    Effect::Disable { dots: vec![dot(0, 5), dot(1, 3)] }
+}
+
 /// Returns deltas: one for each effect at the key and at fields, and one with several changes.
 pub fn deltas() -> Vec<Delta> {
     let delta = |changes| Delta {
@@ -234,6 +239,7 @@ pub fn deltas() -> Vec<Delta> {
     deltas.push(delta(vec![change(b"k", expires)]));
     let lives = effects_of_lives().into_iter().map(|effect| (Path::default(), effect));
     deltas.push(delta(vec![change(b"k", lives.collect()).in_generation(GENERATION)]));
+    deltas.push(delta(vec![change(b"k", vec![(paths().swap_remove(1), disable())])]));
     deltas
 }
 

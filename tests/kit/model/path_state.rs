@@ -79,6 +79,9 @@ impl PathState {
         for dot in &change.taken {
             self.times.entry(*dot).and_modify(|time| *time = Some(ClusterTime::TAKEN));
         }
+        for dot in &change.disabled {
+            self.head.entry(*dot).and_modify(|head| *head = Head::Flag(false));
+        }
         for (member, dots) in &mut self.members {
             if let Some((kills, _)) = change.members.get(member) {
                 dots.retain(|dot| !kills.contains(dot));
@@ -383,7 +386,9 @@ impl PathState {
         let takes = seen.iter().any(|dot| self.head[dot] == Head::Flag(true));
         let creates = !self.head_types().contains(&Type::Flag) && ops.contains(&FlagOp::Enable);
         let stays_on = self.head.iter().any(|(dot, head)| *head == Head::Flag(true) && !seen.contains(dot));
-        if takes || creates {
+        if !ops.contains(&FlagOp::Enable) {
+            change.disabled = seen.into_iter().filter(|dot| self.head[dot] == Head::Flag(true)).collect();
+        } else if takes || creates {
             change.head_kills = seen;
             change.head_put = Some(Head::Flag(false));
         }

@@ -231,6 +231,7 @@ mod tag {
     pub(super) const PURGE: u8 = 12;
     pub(super) const TAKE_TIME: u8 = 13;
     pub(super) const DROP: u8 = 14;
+    pub(super) const DISABLE: u8 = 15;
     /// Added to the tag if a path follows, which is the case if the path differs from the previous
     /// effect's.
     pub(super) const ELSEWHERE: u8 = 0x80;
@@ -258,6 +259,10 @@ fn encode_effect(effect: &Effect, elsewhere: Option<&Path>, hlc: Hlc, out: &mut 
         }
         Effect::TakeTime { dots } => {
             tag(tag::TAKE_TIME);
+            codec::put_list(out, dots);
+        }
+        Effect::Disable { dots } => {
+            tag(tag::DISABLE);
             codec::put_list(out, dots);
         }
         Effect::Drop { births } => {
@@ -335,6 +340,7 @@ fn decode_effect(at: &Path, hlc: Hlc, input: &mut Reader<'_>) -> Result<(Path, E
         }
         tag::PURGE => Effect::Purge { generations: Generation::decode_range(input)? },
         tag::TAKE_TIME => Effect::TakeTime { dots: input.list(DOT_BYTES_MIN)? },
+        tag::DISABLE => Effect::Disable { dots: input.list(DOT_BYTES_MIN)? },
         tag::DROP => Effect::Drop { births: input.list(DOT_BYTES_MIN)? },
         tag::RESET => Effect::Reset { seen: input.list(SLOT_SEEN_BYTES_MIN)? },
         tag::INCREMENT => Effect::Increment {

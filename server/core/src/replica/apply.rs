@@ -109,6 +109,7 @@ impl Replica {
                 put.iter().for_each(|sibling| cell.put(delta.dot, sibling.clone()));
             }),
             Effect::TakeTime { dots } => cells.head(|cell| dots.iter().for_each(|dot| cell.take_time(*dot))),
+            Effect::Disable { dots } => cells.head(|cell| dots.iter().for_each(|dot| cell.disable(*dot))),
             Effect::Member { member, kills, put } => cells.member(member, kills, *put),
             Effect::Clear { seen } => {
                 cells.remove(self, TombstoneScope::Members, &self.removed(delta, seen), &Generation::ALL)

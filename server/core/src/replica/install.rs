@@ -104,6 +104,8 @@ impl Replica {
                     .iter()
                     .filter(|(_, sibling)| sibling.expiry == Some(ClusterTime::TAKEN));
                 taken.for_each(|(dot, _)| merged.take_time(*dot));
+                let disabled = source.heads().filter(|(_, head)| **head == Head::Flag(false));
+                disabled.for_each(|(dot, _)| merged.disable(dot));
                 RowContent::Head(merged)
             }
             (RowContent::Member(own), RowContent::Member(source)) => {

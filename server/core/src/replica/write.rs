@@ -72,6 +72,8 @@ pub struct Author<'a> {
     pub clock: &'a mut Clock,
     /// The wall time in milliseconds since 1970.
     pub wall_ms: u64,
+    /// True after the version switch.
+    pub is_switched: bool,
 }
 
 /// The result of preparing a write.
@@ -138,7 +140,8 @@ pub fn prepare(
     let key_type = key.type_for(write, policy)?;
     let life = key.life(request, default_ttl)?;
     let generation = life.generation;
-    let stamp = Stamp { dot: replica.next_dot(), hlc: author.clock.stamp(author.wall_ms), generation };
+    let hlc = author.clock.stamp(author.wall_ms);
+    let stamp = Stamp { dot: replica.next_dot(), hlc, generation, is_switched: author.is_switched };
     let mut slots = key.slots(key_type, write)?;
     let (mut effects, written) = key.effects(write, key_type, &mut slots, stamp)?;
     let slots = slots.seen();

@@ -1,8 +1,8 @@
 //! The flag: an enable wins over a concurrent disable.
 //!
-//! Each write stores whether it enabled the flag, and replaces the writes that it has seen. The
-//! flag is on while there is a write that enabled it. So an enable that a disable has not seen
-//! survives.
+//! An enable replaces all writes of the flag with its own. A disable turns the enables that it has
+//! seen into disables, and the flag is on while an enable is left. So an enable that a disable has
+//! not seen survives, and a concurrent removal of the flag leaves nothing of a disable.
 
 use super::removes_dot;
 use crate::cell::{Cell, Head, Sibling};
@@ -34,11 +34,13 @@ fn flags(head: &Cell<Sibling>) -> impl Iterator<Item = (Dot, bool)> + '_ {
     })
 }
 
-/// Turns the operations of one write into an effect, and returns the new state.
+/// Turns the operations of one write into an effect, and returns the new state. Before the version
+/// switch a disable replaces what it has seen with a write of its own.
 pub(crate) fn update(
     head: &Cell<Sibling>,
     context: Option<&Context>,
     ops: &[FlagOp],
+    is_switched: bool,
 ) -> (Option<Effect>, bool) {
     let put = |kills: Vec<Dot>, enabled| Some(Effect::Head { kills, put: Some(Head::Flag(enabled).into()) });
     if ops.last() == Some(&FlagOp::Enable) {
@@ -47,8 +49,12 @@ pub(crate) fn update(
     }
     let (seen, unseen): (Vec<_>, Vec<_>) = flags(head).partition(|(dot, _)| removes_dot(context, *dot));
     let stays_on = unseen.iter().any(|(_, enabled)| *enabled);
-    let creates = value(head).is_none() && ops.contains(&FlagOp::Enable);
-    if creates || seen.iter().any(|(_, enabled)| *enabled) {
+    let dots: Vec<Dot> = seen.iter().filter(|(_, enabled)| *enabled).map(|(dot, _)| *dot).collect();
+    let enables = ops.contains(&FlagOp::Enable);
+    let creates = value(head).is_none() && enables;
+    if is_switched && !enables && !dots.is_empty() {
+        (Some(Effect::Disable { dots }), stays_on)
+    } else if creates || !dots.is_empty() {
         (put(seen.into_iter().map(|(dot, _)| dot).collect(), false), stays_on)
     } else {
         (None, stays_on)

@@ -241,6 +241,8 @@ pub(crate) struct Stamp {
     pub(crate) hlc: Hlc,
     /// The generation of the write.
     pub(crate) generation: Generation,
+    /// True if the delta may have the effects of the newest format.
+    pub(crate) is_switched: bool,
 }
 
 /// Turns a write to a key or field of a type that supports it into effects. Writes to the fields of
@@ -278,7 +280,7 @@ pub(crate) fn update(
             (effects, Written::Set(change))
         }
         Write::Flag(ops) => {
-            let (effect, enabled) = flag::update(head, *context, ops);
+            let (effect, enabled) = flag::update(head, *context, ops, stamp.is_switched);
             (effect.into_iter().collect(), Written::Flag(enabled))
         }
         Write::Observe(numbers) => {

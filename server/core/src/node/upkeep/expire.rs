@@ -223,7 +223,8 @@ impl Node {
         let replica = &self.shards[shard].replica;
         let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
         let rows = replica.live_rows(&rows, &self.origins);
-        let author = Author { origin: replica.author(), clock: &mut self.clock, wall_ms: step.now.wall_ms };
+        let (wall_ms, is_switched) = (step.now.wall_ms, self.versions.own().is_switched());
+        let author = Author { origin: replica.author(), clock: &mut self.clock, wall_ms, is_switched };
         if let Some(delta) = expire::deletion(replica, &rows, author, now, end, list)? {
             self.apply_new(step, shard, delta)?;
         }
