@@ -286,3 +286,29 @@ fn keys_expire_without_an_agreed_time() {
     keys.wait_until_expired(node, "alone");
     keys.expect(node, "long", Some(Content::Old));
 }
+
+#[test]
+fn a_removed_node_keeps_its_increment_of_a_counter_that_was_deleted_meanwhile() {
+    let scratch = Scratch::new("expiry-removed");
+    let mut cluster = Cluster::start(scratch.path(), 3).unwrap();
+    cluster.wait_healthy().unwrap();
+    let counter = "/v1/kv/t/%7B0%7Dvisits";
+    send(&cluster.nodes[AWAY], "POST", &format!("{counter}?consistency=all"), r#"{"op":"increment","by":5}"#);
+    cluster.cut_off(AWAY).unwrap();
+    cluster.wait_alone(AWAY).unwrap();
+    send(&cluster.nodes[AWAY], "POST", counter, r#"{"op":"increment","by":3}"#);
+    cluster.nodes[AWAY].kill().unwrap();
+    let (node, keys) = (&cluster.nodes[0], KeyGroups { tag: 0 });
+    send(node, "DELETE", counter, "");
+    wait_until(|| node.administer("members/n3/remove").unwrap().status == 200, String::new);
+    // The shard's purges go on, and would have dropped the slot by the end of this one.
+    keys.change(node, "all", &["short"], |key_type| write(key_type, Content::Old, "1s"));
+    let heads =
+        || keys.replicas(node, "short.counter").iter().filter(|copy| copy["head"] != json!([])).count();
+    wait_until(|| heads() == 0, || format!("{} copies have the key", heads()));
+    cluster.nodes[AWAY].restart().unwrap();
+    for node in &cluster.nodes[..AWAY] {
+        node.wait_for(counter, "3");
+        assert_eq!(send(node, "GET", counter, "").text().trim(), "3");
+    }
+}

@@ -119,6 +119,7 @@ fn map() -> ClusterMap {
         store: None,
         replaces: [].into(),
         leaders: Vec::new(),
+        removed_ms: 0,
     }
 }
 

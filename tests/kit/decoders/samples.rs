@@ -440,6 +440,7 @@ fn cluster_map() -> ClusterMap {
         store: None,
         replaces: [].into(),
         leaders: Vec::new(),
+        removed_ms: 0,
     }
 }
 
@@ -468,9 +469,9 @@ fn map_with_store() -> ClusterMap {
     ClusterMap { store: Some(strong::LINEAGE), replaces, ..map_with_placement() }
 }
 
-/// Returns a map with an order of leaders and a witness.
+/// Returns a map with an order of leaders, a witness and the time of a removal.
 fn map_with_leaders() -> ClusterMap {
-    let mut map = ClusterMap { leaders: leaders(), ..map_with_store() };
+    let mut map = ClusterMap { leaders: leaders(), removed_ms: 1 << 41, ..map_with_store() };
     map.members.values_mut().for_each(|member| member.is_witness = member.role == Role::Gateway);
     map
 }

@@ -125,6 +125,7 @@ impl Encode for ClusterMap {
             put_node(out, *node);
             codec::put_varint(out, *epoch);
         }
+        codec::put_marked(out, self.removed_ms);
         codec::put_varint(out, self.members_since);
         put_placement(out, self);
     }
@@ -146,6 +147,7 @@ impl Encode for ClusterMap {
         }
         codec::ascending(&removed, |(node, _)| *node, "map: removed nodes ascend")?;
         let members = members.into_iter().collect();
+        let removed_ms = input.marked(Reader::varint)?;
         let members_since = counted(input)?;
         let placement = placement(input, &members)?;
         let removed = removed.into_iter().collect();
@@ -155,6 +157,7 @@ impl Encode for ClusterMap {
             rank,
             members,
             removed,
+            removed_ms,
             members_since,
             placement,
             store,

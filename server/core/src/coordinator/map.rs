@@ -61,6 +61,9 @@ pub struct ClusterMap {
     pub members: BTreeMap<NodeId, ClusterMember>,
     /// The removed nodes, each with the epoch of its removal. They do not join by themselves.
     pub removed: BTreeMap<NodeId, u64>,
+    /// The time at which a data node was last removed, in milliseconds since 1970; 0 if none was
+    /// since the version switch.
+    pub removed_ms: u64,
     /// The epoch since which the same data nodes are members.
     pub members_since: u64,
     /// The holders of the shards; `None` while every data node holds every shard.
@@ -226,6 +229,7 @@ impl ClusterMap {
             rank: 0,
             members,
             removed: BTreeMap::new(),
+            removed_ms: 0,
             members_since: 1,
             placement: None,
             store: None,
@@ -364,6 +368,11 @@ impl ClusterMap {
             let first = self.removed.iter().min_by_key(|(_, epoch)| **epoch).map(|(node, _)| *node);
             self.removed.remove(&first.expect("the map has removed nodes"));
         }
+    }
+
+    /// True if a data node of this map is removed in another one.
+    pub(super) fn loses_data_node_in(&self, next: &ClusterMap) -> bool {
+        self.members.iter().any(|(node, member)| member.role == Role::Data && next.removed.contains_key(node))
     }
 
     /// Returns the next map, in which a member is a voter or is not.

@@ -41,6 +41,7 @@ mod recovery;
 mod tests;
 
 use crate::codec::{self, DecodeError, Encode, Reader};
+use crate::expiry::ClusterTime;
 use crate::id::{NodeId, OriginId, RequestId, ShardId};
 use crate::planted::{Bug, Planted};
 use crate::round::Round;
@@ -83,6 +84,8 @@ pub(crate) struct Coordinator {
     has_lost_disk: bool,
     /// True after the version switch: no peer runs the previous release.
     is_switched: bool,
+    /// The cluster's time at the last tick.
+    time: ClusterTime,
     office: Office,
     /// True once this gateway has asked to leave. It then asks for no admission.
     is_leaving: bool,
@@ -229,6 +232,7 @@ impl Coordinator {
             committed: None,
             has_lost_disk: false,
             is_switched: false,
+            time: ClusterTime(0),
             office: Office::Follower,
             is_leaving: false,
             is_stopping: false,
@@ -265,6 +269,10 @@ impl Coordinator {
 
     pub(crate) fn set_switched(&mut self, is_switched: bool) {
         self.is_switched = is_switched;
+    }
+
+    pub(crate) fn set_time(&mut self, time: ClusterTime) {
+        self.time = time;
     }
 
     /// Returns the leader, if this voter has heard it.

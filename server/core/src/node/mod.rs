@@ -312,8 +312,10 @@ impl Node {
     fn tick(&mut self, step: Step<'_>) -> Result<(), StorageError> {
         let now = step.now;
         let is_switched = self.versions.own().is_switched();
+        let time = self.cluster_time(now);
         self.decide_with(step, |coordinator| {
             coordinator.set_switched(is_switched);
+            coordinator.set_time(time);
             coordinator.tick(now.mono_ms);
         })?;
         self.tell_strong(step, |strong, _| strong.tick(now.mono_ms))?;

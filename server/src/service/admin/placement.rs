@@ -332,6 +332,7 @@ mod tests {
             store: None,
             replaces: [].into(),
             leaders: Vec::new(),
+            removed_ms: 0,
             placement: Some(Placement {
                 copies: Copies::anywhere(1),
                 earlier: Copies::anywhere(1),

@@ -95,7 +95,7 @@ impl KeyLedger {
                 let others = self.concurrent(index);
                 entry.is_late || self.deletions(others) != 0 || self.each(others).any(|other| other.evicts)
             };
-            // A disable writes `false`, which survives a deletion as any value does.
+            // Before the switch a disable writes `false`, which survives a deletion.
             let disables = entry.write.dots.is_some() && self.items.disables(entry.write.intent);
             // A DELETE leaves the increments whose totals its context lacks, like concurrent ones.
             let leaves_it = |other: &LedgerEntry| {

@@ -11,8 +11,11 @@
 //! rows without their deltas, so it ends the round.
 //!
 //! All holders must answer. A majority is enough for keys that expired `expiry_grace_ms` ago, but
-//! never for leftovers. The connected holder with the lowest id purges. Each next one waits for
-//! `expire_wait_ms` longer, and finds nothing to do if the first one works.
+//! never for leftovers. These also stay for that time after the removal of a data node, which may
+//! return with increments of a spent slot.
+//!
+//! The connected holder with the lowest id purges. Each next one waits for `expire_wait_ms` longer,
+//! and finds nothing to do if the first one works.
 
 use super::purge_round::{PurgePhase, PurgeRound};
 use crate::expiry::ClusterTime;
@@ -70,8 +73,8 @@ impl Node {
                 .then(|| PurgeRound::new(Level::Quorum, overdue, false));
         }
         let collect_ms = COLLECT_MS.saturating_add(wait_ms);
-        let takes_leftovers = since_ms
-            .is_some_and(|since_ms| now.mono_ms.saturating_sub(since_ms) >= collect_ms)
+        let takes_leftovers = !awaits_removed(&self.membership, overdue)
+            && since_ms.is_some_and(|since_ms| now.mono_ms.saturating_sub(since_ms) >= collect_ms)
             && self.membership.other_data_nodes(shard).all(|node| self.membership.is_connected(node));
         let is_due = (has_expired || takes_leftovers) && can_ask(self.completeness(), shard, Level::All);
         is_due.then(|| PurgeRound::new(Level::All, time, takes_leftovers))
@@ -89,7 +92,11 @@ impl Node {
             self.polls.peers.get(&node).is_some_and(|peer| peer.freshness.covered_ms > Some(listed_ms))
         };
         let waited_ms = now.mono_ms.saturating_sub(listed_ms);
-        if waited_ms >= self.shards[shard].purges.patience_ms() || !can_ask(self.completeness(), shard, level)
+        let overdue = self.cluster_time(now).before(self.config.expiry_grace_ms);
+        if round.list.has_slots() && awaits_removed(&self.membership, overdue) {
+            self.end_purge(shard);
+        } else if waited_ms >= self.shards[shard].purges.patience_ms()
+            || !can_ask(self.completeness(), shard, level)
         {
             self.shards[shard].purges.record_wait(waited_ms);
             self.shards[shard].purges.has_failed = level == Level::All;
@@ -253,6 +260,11 @@ fn purge_time(
         let clocks = peers.into_iter().map(|peer| clock.time_of(now, peer));
         clocks.chain([Some(clock.time(now))]).min()?
     })
+}
+
+/// True if a data node was removed after a time.
+fn awaits_removed(membership: &Membership, after: ClusterTime) -> bool {
+    membership.map().is_some_and(|map| map.removed_ms > after.0)
 }
 
 /// True if this node holds a shard, and enough holders are connected for a round.
