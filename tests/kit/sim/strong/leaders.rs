@@ -54,11 +54,12 @@ impl Simulation {
             return Ok(());
         }
         self.settle_order(Vec::new())?;
-        match self.strong.rng.random_range(0..3) {
-            // With tiny rounds, writes queue up without any handover.
-            0 if !self.strong.plan.is_tiny => self.check_handover(),
-            0 | 1 => self.check_lagging_voter(),
-            _ => self.check_lost_region(),
+        self.check_lost_region()?;
+        // With tiny rounds, writes queue up without any handover.
+        if self.strong.rng.random_bool(0.5) && !self.strong.plan.is_tiny {
+            self.check_handover()
+        } else {
+            self.check_lagging_voter()
         }
     }
 
@@ -105,14 +106,19 @@ impl Simulation {
         self.check_outage(&[leader])
     }
 
+    /// Cuts off one of the regions with the most voters.
     fn check_lost_region(&mut self) -> Result<(), String> {
         let map = self.machines[0].map();
         let eligible = map.members.values().filter(|member| member.is_eligible());
         if eligible.map(|member| &member.site.region).collect::<BTreeSet<_>>().len() < 3 {
             return Ok(());
         }
-        let region = self.strong.rng.random_range(0..self.plan.regions);
-        self.check_outage(&Vec::from_iter(self.nodes_in(region)))
+        let (voters, first) = (self.voters(), self.strong.rng.random_range(0..self.plan.regions));
+        let regions = (0..self.plan.regions).map(|turn| (first + turn) % self.plan.regions);
+        let count = |region: &usize| voters.iter().filter(|at| self.plan.region(**at) == *region).count();
+        let region = regions.max_by_key(count).expect("there are regions");
+        self.check_outage(&Vec::from_iter(self.nodes_in(region)))?;
+        self.settle_order(Vec::new())
     }
 
     /// Cuts some nodes off. All others must write.
