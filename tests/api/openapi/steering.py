@@ -66,6 +66,8 @@ def aim(case, bucket, key, parameter):
     }
     for header in set(case.headers) - kept:
         del case.headers[header]
+    if case.path == "/v1/cluster/leaders" and case.method == "POST":
+        case.query["order"] = "n1"
     if "lease" in case.query:
         case.query["lease"] = os.environ["LEASE"]
 
