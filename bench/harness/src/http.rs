@@ -145,7 +145,7 @@ impl Client {
         let began = Instant::now();
         while !self.unread.windows(text.len()).any(|bytes| bytes == text.as_bytes()) {
             ensure!(began.elapsed() < PATIENCE, "{text:?} does not come");
-            ensure!(self.read_more()? > 0, "the connection was closed before {text:?}");
+            ensure!(self.read_more()? > 0, "the connection was closed before {text:?}: {}", self.unread());
         }
         Ok(())
     }
