@@ -25,7 +25,7 @@ use crate::service::{levels, sessions};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use meridian_api::error::{Code, Outcome};
-use meridian_core::id::ShardId;
+use meridian_core::id::{NodeId, ShardId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -202,6 +202,9 @@ impl Service {
         for (index, node) in nodes.iter().enumerate() {
             let has_alternative = is_repeatable && index + 1 < nodes.len();
             last = ask(Attempt::new(self, options, *node, is_read, has_alternative)).await;
+            if lacks_history(&last) {
+                continue;
+            }
             let Some(outcome) = failure(&last, is_read) else { break };
             tracing::debug!(node = ?node.id, ?outcome, "a forwarded request failed");
             self.peers.record_failure(node.id);
@@ -227,12 +230,13 @@ impl Service {
         ask_peer: &AskPeer<'a, T>,
     ) -> PartAnswers<T> {
         let mut parts = Vec::new();
-        let mut asks_here = true;
+        // The nodes that are not asked again. `None` is this node.
+        let mut left_out = Vec::new();
         let detail = "no node that holds some of these keys can be reached: try again later";
         let mut refusal = ServiceError::new(Code::NotReady, detail);
         for round in 1..=ROUNDS {
             let has_alternative = is_read && round < ROUNDS;
-            let divided = self.divide(options, &mut wanted, asks_here);
+            let divided = self.divide(options, &mut wanted, &left_out);
             let mut asked = Vec::new();
             for (node, shards) in divided.clone() {
                 asked.push(match node {
@@ -247,9 +251,12 @@ impl Service {
                 if let Some(node) = node.filter(|_| failure.is_some()) {
                     self.peers.record_failure(node.id);
                 }
+                let lacks_history = lacks_history(&part);
                 match part.result {
-                    Err(error) if failure == Some(Outcome::NotApplied) => {
-                        asks_here &= node.is_some();
+                    Err(error) if lacks_history || failure == Some(Outcome::NotApplied) => {
+                        if lacks_history || node.is_none() {
+                            left_out.push(node.map(|node| node.id));
+                        }
                         wanted.extend(shards);
                         if error.problem.code != Code::NotReady {
                             refusal = error;
@@ -274,13 +281,13 @@ impl Service {
         &self,
         options: &CallOptions,
         wanted: &mut ShardSet,
-        asks_here: bool,
+        left_out: &[Option<NodeId>],
     ) -> Vec<(Option<DataNode>, ShardSet)> {
         let mut take = |serves: &dyn Fn(ShardId) -> bool| {
             wanted.extract_if(.., |shard| serves(*shard)).collect::<ShardSet>()
         };
-        let mut divided = vec![(None, take(&|shard| asks_here && self.serves(shard)))];
-        for node in self.candidates(options) {
+        let mut divided = vec![(None, take(&|shard| !left_out.contains(&None) && self.serves(shard)))];
+        for node in self.candidates(options).into_iter().filter(|node| !left_out.contains(&Some(node.id))) {
             divided.push((Some(node), take(&|shard| self.node.membership().serves(node.id, shard))));
         }
         divided.retain(|(_, shards)| !shards.is_empty());
@@ -292,4 +299,9 @@ impl Service {
 fn failure<T>(served: &Served<T>, is_read: bool) -> Option<Outcome> {
     let error = served.result.as_ref().err().filter(|error| error.problem.status >= 500)?;
     Some(if is_read { Outcome::NotApplied } else { error.problem.outcome })
+}
+
+/// True if a node cannot resume a watch. Another holder may have kept more of its log.
+fn lacks_history<T>(served: &Served<T>) -> bool {
+    served.result.as_ref().is_err_and(|error| error.problem.code == Code::CursorTooOld)
 }
