@@ -21,8 +21,7 @@ pub use oracles::Judged;
 use super::Simulation;
 use items::{Bits, ITEMS_MAX, Intent, Items};
 use ledger::{KeyLedger, Moment, NEVER, Showing, TakenWrite, listed, seconds};
-use meridian_core::cell::{Slot, Type};
-use meridian_core::codec::Encode as _;
+use meridian_core::cell::Type;
 use meridian_core::context::Context;
 use meridian_core::id::{Dot, RequestId, ShardId};
 use meridian_core::idempotency::IdempotencyKey;
@@ -37,8 +36,6 @@ use std::collections::BTreeMap;
 pub(super) const SHORT_MS: u64 = 2_000;
 /// Time after its expiry before which no node purges a key, in milliseconds.
 const MARGIN_MS: u64 = 2_000;
-/// Time in which the holders purge what is due, in milliseconds.
-const PURGE_MS: u64 = 30_000;
 /// Number of keys that clients write at a time.
 const KEYS: usize = 4;
 /// The id of all requests of visits. Their replies are told apart by their order.
@@ -231,15 +228,7 @@ impl Simulation {
         }
         let mut owners = BTreeMap::new();
         for (at, machine) in self.machines.iter().enumerate() {
-            // Spent slots and expiry times without a key wait for a removed node.
-            let waits = machine.node.map().is_some_and(|map| {
-                let until_ms = map.removed_ms + self.plan.config.expiry_grace_ms + PURGE_MS;
-                map.removed_ms > 0 && self.time_ms(at) < until_ms
-            });
-            let heads = machine.disk.rows(Space::Head).filter(|_| !waits);
-            let is_spent = |value: &[u8]| Slot::from_bytes(value).is_ok_and(Slot::is_spent);
-            let cells = machine.disk.rows(Space::Cell).filter(|(_, value)| !(waits && is_spent(value)));
-            for (row, _) in heads.chain(cells) {
+            for (row, _) in machine.disk.rows(Space::Head).chain(machine.disk.rows(Space::Cell)) {
                 owners.extend(owner(row).map(|owner| (owner, (at, row.to_vec()))));
             }
         }

@@ -262,9 +262,9 @@ fn purge_time(
     })
 }
 
-/// True if a data node was removed after a time.
+/// True if a data node was removed after a time, unless all removed nodes were added again.
 fn awaits_removed(membership: &Membership, after: ClusterTime) -> bool {
-    membership.map().is_some_and(|map| map.removed_ms > after.0)
+    membership.map().is_some_and(|map| map.removed_ms > after.0 && !map.removed.is_empty())
 }
 
 /// True if this node holds a shard, and enough holders are connected for a round.
