@@ -23,12 +23,10 @@ use serde::Serialize;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
-use steps::{Maintenance, Step};
+use steps::{Maintenance, NODES, Step};
 use tally::Tally;
 pub use tally::{RequestFigures, StepFigures};
 
-/// Number of nodes at the beginning: three in the first region, and two in each other.
-const NODES: usize = 2 * REGIONS.len() + 1;
 /// Interval between two looks at the clients.
 const POLL: Duration = Duration::from_millis(20);
 

@@ -1,6 +1,5 @@
 //! The maintenance of the drill. Nodes stop with SIGTERM, and a step waits only for `/readyz`.
 
-use super::NODES;
 use crate::sites::{self, REGIONS};
 use anyhow::{Context as _, Result, ensure};
 use meridian_harness::{Cluster, NodeProcess};
@@ -8,6 +7,9 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_chacha::ChaCha8Rng;
 use std::fs;
+
+/// Number of nodes at the beginning: three in the first region, and two in each other.
+pub(super) const NODES: usize = 2 * REGIONS.len() + 1;
 
 /// A step. Nodes have their numbers at the beginning.
 #[derive(Clone, Copy, Debug)]

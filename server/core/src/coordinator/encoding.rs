@@ -3,7 +3,7 @@
 use super::holders::{Copies, Holders, NextHolders, Placement};
 use super::map::{ClusterMap, Lineage, REMOVED_MAX, REPLACED_MAX, SITE_BYTES_MAX};
 use super::member::{ClusterMember, MEMBERS_MAX, Role, Site, VoterId};
-use super::order::{self, LeaderEntry};
+use super::order::{LEADERS_MAX, LeaderEntry};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::id::{NodeId, OriginId, SEQ_MAX};
 use crate::name::ShardCount;
@@ -172,6 +172,33 @@ impl Encode for ClusterMap {
     }
 }
 
+impl Encode for LeaderEntry {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.push(u8::from(matches!(self, LeaderEntry::Region(_))));
+        match self {
+            LeaderEntry::Node(node) => put_node(out, *node),
+            LeaderEntry::Region(region) => codec::put_bytes(out, region.as_bytes()),
+        }
+    }
+
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        if flag(input, "leader")? {
+            site_name(input).map(LeaderEntry::Region)
+        } else {
+            node(input).map(LeaderEntry::Node)
+        }
+    }
+}
+
+/// Reads an order of leaders.
+pub(super) fn leader_entries(input: &mut Reader<'_>) -> Result<Vec<LeaderEntry>, DecodeError> {
+    let count = input.count(2)?;
+    if count > LEADERS_MAX {
+        return Err(DecodeError::Invalid("leaders: too many"));
+    }
+    (0..count).map(|_| LeaderEntry::decode(input)).collect()
+}
+
 /// Writes the order of leaders. A map without one has the bytes of format 9.
 fn put_leaders(out: &mut Vec<u8>, leaders: &[LeaderEntry]) {
     if !leaders.is_empty() {
@@ -184,7 +211,7 @@ fn leaders(input: &mut Reader<'_>) -> Result<Vec<LeaderEntry>, DecodeError> {
     if !input.mark() {
         return Ok(Vec::new());
     }
-    Some(order::entries(input)?).filter(|all| !all.is_empty()).ok_or(DecodeError::Invalid("map: no leaders"))
+    Some(leader_entries(input)?).filter(|all| !all.is_empty()).ok_or(DecodeError::Invalid("map: no leaders"))
 }
 
 /// Writes the stores of a map. One without any has the bytes of format 8.

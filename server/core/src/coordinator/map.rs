@@ -4,7 +4,7 @@
 
 use super::holders::{Copies, Placement};
 use super::member::{ClusterMember, MEMBERS_MAX, Role, VoterId};
-use super::order::{LEADERS_MAX, LeaderEntry};
+use super::order::{LAST_PLACE, LEADERS_MAX, LeaderEntry};
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::name::ShardCount;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -368,6 +368,31 @@ impl ClusterMap {
             let first = self.removed.iter().min_by_key(|(_, epoch)| **epoch).map(|(node, _)| *node);
             self.removed.remove(&first.expect("the map has removed nodes"));
         }
+    }
+
+    /// Returns the place of a node in the order of leaders. Lower ones go first, and unnamed data
+    /// nodes share one.
+    pub fn preference(&self, node: NodeId) -> usize {
+        let Some(member) = self.members.get(&node).filter(|member| member.role == Role::Data) else {
+            return LAST_PLACE;
+        };
+        self.leaders.iter().position(|entry| entry.names(node, member)).unwrap_or(LEADERS_MAX)
+    }
+
+    /// Sets the order of leaders.
+    fn name_leaders(&mut self, entries: &[LeaderEntry]) -> Result<(), ClusterError> {
+        let is_known =
+            |entry: &LeaderEntry| self.members.iter().any(|(node, member)| entry.names(*node, member));
+        if entries.len() > LEADERS_MAX || !entries.iter().all(is_known) {
+            return Err(ClusterError::NoLeaders);
+        }
+        self.leaders = entries.into();
+        Ok(())
+    }
+
+    /// Takes a node that is no data node any more out of the order.
+    fn unname(&mut self, node: NodeId) {
+        self.leaders.retain(|entry| *entry != LeaderEntry::Node(node));
     }
 
     /// True if a data node of this map is removed in another one.

@@ -289,7 +289,7 @@ impl Encode for ClusterCommand {
                 let shards = shards.ok_or(DecodeError::Invalid("command: number of shards"))?;
                 Ok(ClusterCommand::Place { copies, shards, if_epoch: encoding::counted(input)? })
             }
-            LEADERS => super::order::entries(input).map(ClusterCommand::Leaders),
+            LEADERS => encoding::leader_entries(input).map(ClusterCommand::Leaders),
             CANCEL => Ok(ClusterCommand::Cancel),
             ENABLE_STRONG => Ok(ClusterCommand::EnableStrong),
             FILLED => {
