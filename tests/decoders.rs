@@ -24,7 +24,7 @@ const MUTATIONS: u64 = 50_000;
 
 /// For each encoded type, a target that decodes it. A type that is only a part of others has the
 /// target of one of these.
-const TYPES: [(&str, &str); 74] = [
+const TYPES: [(&str, &str); 75] = [
     ("RepairResponse", "answer"),
     ("RepairRequest", "ask"),
     ("Cell<P>", "head-cell"),
@@ -36,6 +36,7 @@ const TYPES: [(&str, &str); 74] = [
     ("ClusterMember", "voter-state"),
     ("CoordinatorMessage", "message-coordinator"),
     ("Copies", "voter-state"),
+    ("LeaderEntry", "message-coordinator"),
     ("Lineage", "voter-state"),
     ("MapStamp", "message-coordinator"),
     ("VoterId", "voter-state"),

@@ -738,17 +738,6 @@ fn a_delete_wins_over_a_concurrent_disable() {
     nodes.reads("user", ["none", "none"]);
 }
 
-#[test]
-fn a_disable_is_a_write_of_its_own_while_the_version_is_held() {
-    let mut nodes = Lab::with(2, Config { holds_version: true, ..config() });
-    nodes.write(N1, "dark", enable());
-    nodes.exchange();
-    nodes.write(N1, "dark", Write::Delete);
-    nodes.write(N2, "dark", disable());
-    nodes.exchange();
-    nodes.reads("dark", ["off", "off"]);
-}
-
 // -- the maximum and the minimum ------------------------------------------------------------------
 
 #[test]

@@ -6,10 +6,11 @@ use meridian_core::coordinator::CoordinatorConfig;
 use meridian_core::id::{NodeId, OriginId, RequestId};
 use meridian_core::name::{Bucket, Key};
 use meridian_core::node::{Config, Input, Node, Now, Output, Request, Role};
+use meridian_core::replica::write::Write;
 use meridian_core::storage::{Batch, MemStorage, Space, Storage as _};
 use meridian_core::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
-use meridian_tests::lab::{config, node_id, put};
-use meridian_tests::writes::write_of;
+use meridian_tests::lab::{Lab, config, node_id, put};
+use meridian_tests::writes::{disable, enable, write_of};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -194,4 +195,15 @@ fn empty_nodes_that_meet_each_other_first_wait_for_their_cluster() {
     nodes.start(0, holding());
     nodes.give_all(&Input::Joined);
     assert_eq!(nodes.settle().format, FORMAT_PREVIOUS);
+}
+
+#[test]
+fn a_disable_is_a_write_of_its_own_while_the_version_is_held() {
+    let mut nodes = Lab::with(2, Config { holds_version: true, ..config() });
+    nodes.write(0, "dark", enable());
+    nodes.exchange();
+    nodes.write(0, "dark", Write::Delete);
+    nodes.write(1, "dark", disable());
+    nodes.exchange();
+    nodes.reads("dark", ["off", "off"]);
 }

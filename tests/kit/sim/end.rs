@@ -61,6 +61,10 @@ impl Simulation {
         self.network.make_reliable();
         self.free_disks()?;
         for at in 0..self.machines.len() {
+            // A node that has announced its stop leads no more.
+            if self.machines[at].is_up && self.machines[at].crashes_while_busy {
+                self.crash(at)?;
+            }
             (self.machines[at].slowness, self.machines[at].crashes_while_busy) = (1, false);
             self.machines[at].clock.ahead_ms = 0;
             self.start(at);
