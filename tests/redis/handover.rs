@@ -132,3 +132,18 @@ fn a_region_has_one_home_while_one_link_is_cut_and_when_a_cut_off_home_returns()
         wait_for_home(&cluster, &others, |home| home == first);
     });
 }
+
+#[test]
+fn no_client_notices_that_the_home_is_removed() {
+    let scratch = Scratch::new("redis-removed");
+    let (cluster, first, others) = start(&scratch);
+    // The home hears of its removal late, and the deputy gets its last writes late.
+    cluster.links().change(|from, to, link| {
+        link.delay = Duration::from_millis(if from == first || to == first { 40 } else { 0 });
+    });
+    count_during(&mut connect_all(&cluster), || {
+        let removal = format!("members/{}/remove", cluster.nodes[first].name());
+        cluster.nodes[others[0]].command(&removal).unwrap();
+        wait_for_home(&cluster, &[first, others[0], others[1]], |home| home != first);
+    });
+}

@@ -65,16 +65,16 @@ impl Takeover {
 }
 
 impl Service {
-    /// Waits until no rival runs the jobs of this node, and this node has their writes.
+    /// Waits until no other node runs the jobs of this node, and this node has their writes.
     pub(super) async fn take_over(&self, ranking: &Ranking, fitness: Fitness, kind: Takeover) {
-        let asked = ranking.rivals().map(async |rival| {
+        let asked = ranking.predecessors().map(async |rival| {
             if rival.fitness == Fitness::Off {
                 // Its disk may hang.
-                if timeout(HANDOVER_TIME_MAX, self.yielded(rival, fitness)).await.is_err() {
+                if timeout(HANDOVER_TIME_MAX, self.yielded(&rival, fitness)).await.is_err() {
                     tracing::warn!("taking over as the Redis home while the old one still runs commands");
                 }
             } else if !rival.is_previous {
-                self.yielded(rival, fitness).await;
+                self.yielded(&rival, fitness).await;
             }
             self.vectors_of(rival.id).await
         });

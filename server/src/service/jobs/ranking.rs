@@ -64,6 +64,15 @@ impl Ranking {
         self.reached.iter().filter(|node| self.is_rival(node.id))
     }
 
+    /// Returns the reached nodes that may have been the home: the rivals, and removed nodes. Those
+    /// are off as soon as they know of their removal.
+    pub(super) fn predecessors(&self) -> impl Iterator<Item = ReachedNode> {
+        let removed = self.reached.iter().filter(|node| self.map.removed.contains_key(&node.id));
+        self.rivals().copied().chain(removed.map(|node| {
+            if node.is_previous { *node } else { ReachedNode { fitness: Fitness::Off, ..*node } }
+        }))
+    }
+
     /// Returns the homes, if this node has this fitness.
     pub(super) fn view(&self, fitness: Fitness) -> HomeView {
         let mut nodes = self.reached.clone();
