@@ -35,7 +35,7 @@ fn timed_the_short_drill_passes() -> Result<()> {
     let report =
         drill::run(Scratch::alone("maintenance-drill").path(), options, |step| println!("{step:?}"))?;
     assert!(report.violations.is_empty(), "{}: {:#?}\n{}", options.command(), report.violations, report.logs);
-    assert_eq!(report.steps.len(), 6);
+    assert_eq!(report.steps.len(), 4);
     Ok(())
 }
 

@@ -39,7 +39,7 @@ pub struct DrillOptions {
     /// Limit all links to 8 Mbit/s.
     #[arg(long)]
     pub narrow: bool,
-    /// Restart only two nodes, and replace only two disks.
+    /// Restart only one node, and replace only one disk.
     #[arg(long)]
     pub short: bool,
 }

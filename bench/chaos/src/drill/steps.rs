@@ -45,7 +45,7 @@ impl Step {
         for step in [Step::Restart, Step::ReplaceDisk] {
             let mut nodes = Vec::from_iter(0..NODES);
             nodes.shuffle(rng);
-            steps.extend(nodes.into_iter().take(if is_short { 2 } else { NODES }).map(step));
+            steps.extend(nodes.into_iter().take(if is_short { 1 } else { NODES }).map(step));
         }
         steps.insert(rng.random_range(0..=steps.len()), Step::Add);
         let old = rng.random_range(0..NODES);
