@@ -142,7 +142,7 @@ impl Batch {
             Some(level) => with_level_timeout(request.parameter("consistency", level), timeout),
             None => request,
         };
-        let mut answer: Answer = dispatcher.send(&request, timeout).await?;
+        let mut answer: Answer = dispatcher.send_parts(&request, timeout, has_unknown_outcome).await?;
         let counted = if level.is_some() { copies(&mut answer) } else { Ok((1, 0)) };
         let (copies, missing) = counted.map_err(|kind| answer_error(&request, kind))?;
         let results = serde_json::from_slice(&answer.body).map(|ResultsJson { results }| results);
@@ -153,6 +153,15 @@ impl Batch {
         })?;
         Ok(Replicated { value: BatchResults { requests, results, answer }, copies, missing, staleness: None })
     }
+}
+
+/// True if an answer has an operation that may have been applied or not. A node says so when the
+/// holder to which it has passed the operation stops.
+fn has_unknown_outcome(body: &Bytes) -> bool {
+    let is_unknown = |result: &OperationResult| result.outcome == Some(Outcome::Unknown);
+    // Most answers need not be parsed twice.
+    str::from_utf8(body).is_ok_and(|text| text.contains("\"unknown\""))
+        && serde_json::from_slice(body).is_ok_and(|ResultsJson { results }| results.iter().any(is_unknown))
 }
 
 impl IntoFuture for Batch {

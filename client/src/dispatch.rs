@@ -9,7 +9,7 @@ use crate::settings::Settings;
 use crate::transport::{Failure, ReadBody, Transport, after, unanswered};
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use meridian_api::error::Code;
+use meridian_api::error::{Code, Outcome};
 use meridian_api::header;
 use meridian_api::session::Session;
 use std::ops::ControlFlow;
@@ -97,10 +97,21 @@ impl Dispatcher {
         request: &Request,
         time_max: Duration,
     ) -> Result<Answer<B>, Error> {
+        self.send_parts(request, time_max, |_| false).await
+    }
+
+    /// Like [`Dispatcher::send`]. If the answer leaves the outcome of some part open, sends the
+    /// request once more, provided that this is safe.
+    pub(crate) async fn send_parts<B: ReadBody>(
+        &self,
+        request: &Request,
+        time_max: Duration,
+        is_open: fn(&B) -> bool,
+    ) -> Result<Answer<B>, Error> {
         let Some(keyed) = request.with_key().filter(|_| self.0.settings.sends_keys) else {
-            return self.send_in_session(request, time_max).await;
+            return self.send_again_if(request, time_max, is_open).await;
         };
-        let result = self.send_in_session(&keyed, time_max).await;
+        let result = self.send_again_if(&keyed, time_max, is_open).await;
         let is_refused = |error: &Error| {
             let code = error.code();
             [Code::IdempotencyKeyInvalid, Code::IdempotencyExpired].map(Some).contains(&code)
@@ -108,10 +119,31 @@ impl Dispatcher {
         match result {
             // The clock of this machine is wrong. No other node has got the request.
             Err(error) if is_refused(&error) && error.attempts().len() == 1 => {
-                self.send_in_session(request, time_max).await
+                self.send_again_if(request, time_max, is_open).await
             }
             result => result,
         }
+    }
+
+    async fn send_again_if<B: ReadBody>(
+        &self,
+        request: &Request,
+        time_max: Duration,
+        is_open: fn(&B) -> bool,
+    ) -> Result<Answer<B>, Error> {
+        let began = Instant::now();
+        let first = self.send_in_session(request, time_max).await?;
+        if !is_open(&first.body) || !self.may_repeat(request) {
+            return Ok(first);
+        }
+        // If this fails, the first answer still has the results of the other parts.
+        let second = Box::pin(self.send_in_session(request, time_max.saturating_sub(began.elapsed()))).await;
+        Ok(second.map_or(first, |second| Answer { earlier: Outcome::Unknown, ..second }))
+    }
+
+    /// True if a request may be sent again after it may have been applied.
+    fn may_repeat(&self, request: &Request) -> bool {
+        request.can_be_sent_again() && (request.is_read() || self.0.settings.repeats_writes)
     }
 
     /// Records what the answer to a request has shown. The request carried the session `sent`.
@@ -217,8 +249,7 @@ impl Dispatcher {
         let Ok(Ok(_permit)) = timeout_at(deadline, self.0.permits.acquire_many(permits)).await else {
             return ControlFlow::Break(None);
         };
-        let is_repeatable =
-            request.can_be_sent_again() && (request.is_read() || self.0.settings.repeats_writes);
+        let is_repeatable = self.may_repeat(request);
         let attempt_timeout = self.attempt_timeout(request).saturating_mul(2_u32.saturating_pow(round - 1));
         let order = self.health().order();
         for index in &order {

@@ -140,3 +140,19 @@ async fn a_gateway_error_leaves_the_outcome_unknown() {
     assert!(error.to_string().contains("HTTP 502: <h1>Bad Gateway</h1>"), "{error}");
     put(&connect(impatient(), &[&first, &second])).await.expect("the second node answers");
 }
+
+#[tokio::test]
+async fn a_batch_with_an_unknown_outcome_is_sent_again_with_its_key() {
+    let open = r#"{"results":[{"status":504,"code":"outcome_unknown","outcome":"unknown"}]}"#;
+    let done = r#"{"results":[{"status":200,"value":7}]}"#;
+    for (sends_keys, requests, expected) in [(true, 2, Ok(7)), (false, 1, Err(Outcome::Unknown))] {
+        let node = Node::start(&[Reaction::Answer(200, open), Reaction::Answer(200, done)]).await;
+        let client = connect(impatient().idempotency_keys(sends_keys), &[&node]);
+        let mut batch = client.batch();
+        let sum = batch.add(client.bucket("b").counter("k").increment(1));
+        let results = batch.await.expect("the node answers");
+        assert_eq!(results.get(&sum).map_err(|error| error.outcome()), expected);
+        assert_eq!(node.requests().len(), requests);
+        assert!(!sends_keys || node.keys()[0] == node.keys()[1], "{:?}", node.keys());
+    }
+}
