@@ -322,3 +322,24 @@ fn timed_nothing_is_lost_while_shards_move_and_nodes_are_killed() {
         }
     }
 }
+
+#[test]
+fn a_batch_with_an_idempotency_key_is_repeated_at_another_holder() -> anyhow::Result<()> {
+    let scratch = Scratch::new("placement-batch");
+    let cluster = Cluster::build(scratch.path()).nodes(3).options(&["--shards=8"]).start()?;
+    cluster.spread(2)?;
+    let node = &cluster.nodes[0];
+    let holder = |key: usize| {
+        let answer = node.request("PUT", &format!("/v1/kv/other/%7B{key}%7D"), &[], b"").ok()?;
+        let name = answer.header("meridian-served-by")?.to_owned();
+        cluster.nodes[1..].iter().find(|other| name.starts_with(other.name()))
+    };
+    (0..40).find_map(holder).expect("the node passes some keys on").freeze()?;
+    let op = |key| json!({"bucket": "other", "key": format!("{{{key}}}sum"), "op": "increment"});
+    let body = json!({"ops": Vec::from_iter((0..40).map(op))}).to_string();
+    let key = format!("{}:sums", std::time::UNIX_EPOCH.elapsed()?.as_secs());
+    let answer = node.request("POST", "/v1/batch", &[("idempotency-key", &key)], body.as_bytes())?.json();
+    let results = answer["results"].as_array().expect("a list");
+    assert!(results.len() == 40 && results.iter().all(|result| result["value"] == 1), "{answer}");
+    Ok(())
+}

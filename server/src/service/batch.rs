@@ -10,16 +10,16 @@
 use super::error::ServiceError;
 use super::forward::frames::PeerCall;
 use super::forward::remote::call_frame;
-use super::forward::routing::{AskHere, AskPeer, PartAnswers, Route};
+use super::forward::routing::{AskHere, AskPeer, Route};
 use super::reply::{BatchReply, Found, OperationReply, Reached, Served, value_bytes};
-use super::request::{BatchCall, CallOptions, Consistency, ReadCall, ShardSet};
+use super::request::{BatchCall, CallOptions, Consistency, ReadCall, ServiceCall as _, ShardSet};
 use super::state::Service;
 use super::{levels, local, sessions};
 use crate::auth::Caller;
 use crate::net::budget::Share;
 use crate::node::published::Published;
 use futures_util::FutureExt as _;
-use meridian_api::error::Code;
+use meridian_api::error::{Code, Outcome};
 use meridian_core::id::ShardId;
 use meridian_core::node::{AtomicBatch, BatchError, Operation, Reply, Request};
 use meridian_core::replica::read::ReadResult;
@@ -41,7 +41,7 @@ impl Service {
     ) -> Result<Served<BatchReply>, ServiceError> {
         match self.route(caller, &options, &call).await? {
             Route::Here => self.batch_here(options, call).await,
-            Route::Divided => Ok(self.batch_divided(&options, &call.operations).await),
+            Route::Divided => Ok(self.batch_divided(&options, &call).await),
             Route::Forward(nodes) => {
                 let count = call.operations.len();
                 let is_complete = |reply: &BatchReply| !reply.operations.iter().any(has_failed);
@@ -51,7 +51,8 @@ impl Service {
         }
     }
 
-    async fn batch_divided(&self, options: &CallOptions, operations: &[Request]) -> Served<BatchReply> {
+    async fn batch_divided(&self, options: &CallOptions, whole: &BatchCall) -> Served<BatchReply> {
+        let operations = &whole.operations;
         let shards: Vec<ShardId> = operations.iter().map(|op| self.shard_of(&op.bucket, &op.key)).collect();
         let positions = |part: &ShardSet| -> Vec<usize> {
             (0..shards.len()).filter(|at| part.contains(&shards[*at])).collect()
@@ -66,13 +67,28 @@ impl Service {
             async move { attempt.ask(&frame).await }.boxed()
         };
         let wanted = shards.iter().copied().collect();
-        let PartAnswers { parts, session } = self.ask_all(options, wanted, false, here, peer).await;
+        let mut parts = self.ask_all(options, wanted, false, here, peer).await.parts;
+        let is_open = |served: &Served<BatchReply>| {
+            served.result.as_ref().is_err_and(|error| error.problem.outcome == Outcome::Unknown)
+        };
+        let open = parts.iter().filter(|(_, served)| is_open(served));
+        let open: ShardSet = open.flat_map(|(part, _)| part.iter().copied()).collect();
+        if !open.is_empty() && whole.is_repeatable() {
+            parts.extend(self.ask_all(options, open, false, here, peer).await.parts);
+        }
+        let session = sessions::merged(self, options, &parts);
         let mut replies = BTreeMap::new();
         for (part, served) in parts {
-            let positions = positions(&part).into_iter();
-            match served.result.and_then(|reply| check_count(reply, positions.len())) {
-                Ok(part) => replies.extend(positions.zip(part.operations)),
-                Err(error) => replies.extend(positions.map(|at| (at, OperationReply::Failed(error.clone())))),
+            let positions = positions(&part);
+            let answered = served.result.and_then(|reply| check_count(reply, positions.len()));
+            let failed = |error: ServiceError| {
+                positions.iter().map(|_| OperationReply::Failed(error.clone())).collect()
+            };
+            for (at, reply) in positions.iter().zip(answered.map_or_else(failed, |part| part.operations)) {
+                // The second node may have refused what the first one has applied.
+                if !has_failed(&reply) || !replies.contains_key(at) {
+                    replies.insert(*at, reply);
+                }
             }
         }
         assert_eq!(replies.len(), operations.len(), "each operation has one reply");
