@@ -76,7 +76,12 @@ impl Service {
             } else if !rival.is_previous {
                 self.yielded(&rival, fitness).await;
             }
-            self.vectors_of(rival.id).await
+            let mut vectors = self.vectors_of(rival.id).await;
+            // A removed node calls all its replicas out of service, but they have its writes.
+            if ranking.map.removed.contains_key(&rival.id) {
+                vectors.iter_mut().for_each(|replica| replica.in_service = true);
+            }
+            vectors
         });
         let wanted = join_all(asked).await;
         let time_max = if kind == Takeover::Reunion { REUNION_TIME_MAX } else { Duration::MAX };
