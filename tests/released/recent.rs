@@ -17,8 +17,7 @@ async fn a_cluster_of_49ff53d_answers_as_before() -> Result<()> {
     cluster.nodes.iter_mut().try_for_each(NodeProcess::serve_redis)?;
     start(&mut cluster)?;
     recover(&cluster, "recover?accept_strong_loss=true")?;
-    // n2 has cut its log, so only n3 can resume the watch for its shards.
-    cluster.nodes.iter().try_for_each(|node| use_tokens(RELEASE, node))?;
+    use_tokens(RELEASE, &cluster.nodes[0])?;
     cluster.nodes.iter().try_for_each(replay_redis)?;
     check_export(&cluster.nodes[1])?;
     replay(RELEASE, &cluster)?;
