@@ -105,6 +105,41 @@ fn a_subscriber_is_closed_once_if_it_has_missed_a_message_and_otherwise_stays() 
 }
 
 #[test]
+fn a_subscriber_whose_link_to_the_publisher_is_cut_gets_the_messages_through_a_third_node() {
+    let scratch = Scratch::new("redis-channels-detour");
+    let options = ["", "", "", "--gateway"].map(|role| format!("--shards=1 --redis-home=node {role}"));
+    let cluster = start(&scratch, &options.each_ref().map(String::as_str));
+    cluster.wait_voters(3, 4).expect("a coordinator");
+    let mut clients = connect_all(&cluster);
+    let [mut early, mut missed] = ["early", "missed"].map(|channel| {
+        let mut subscriber = cluster.nodes[1].redis_client();
+        expect(&mut subscriber, &format!("SUBSCRIBE {channel}"));
+        subscriber
+    });
+    repeat_until(&mut clients[0], "PUBSUB NUMSUB missed", r#"["missed", 1]"#);
+    cluster.cut(0, &[1, 3]).unwrap();
+    expect(&mut clients[0], "PUBLISH missed 1");
+    assert!(missed.is_closed(), "a subscriber has missed a message, and is open");
+
+    let mut late = [1, 3].map(|at| cluster.nodes[at].redis_client());
+    late.iter_mut().for_each(|subscriber| expect(subscriber, "SUBSCRIBE late"));
+    let mut all_get = |payload: &str| {
+        repeat_until(&mut clients[0], "PUBSUB NUMSUB early late", r#"["early", 1, "late", 2]"#);
+        let began = Instant::now();
+        expect(&mut clients[0], &format!("SET k {payload}; PUBLISH early {payload} -> 1"));
+        expect(&mut clients[0], &format!("PUBLISH late {payload} -> 2"));
+        expect_message(&mut early, payload);
+        if began.elapsed() < HELD {
+            expect(&mut clients[1], &format!(r#"GET k -> "{payload}""#));
+        }
+        late.iter_mut().for_each(|subscriber| expect_message(subscriber, payload));
+    };
+    ["2", "3"].into_iter().for_each(&mut all_get);
+    cluster.heal(0).and_then(|()| cluster.wait_healthy()).unwrap();
+    ["4", "5"].into_iter().for_each(all_get);
+}
+
+#[test]
 fn a_confirmed_subscription_counts_at_other_nodes_and_a_slow_subscriber_is_closed() {
     let scratch = Scratch::new("redis-subscribers");
     let cluster = start(&scratch, &["--shards=16", "--shards=16 --gateway", "--shards=16"]);

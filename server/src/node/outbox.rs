@@ -97,12 +97,10 @@ impl Outbox {
     }
 
     /// Removes the queues of a connection that has ended, unless a newer connection has replaced
-    /// them.
-    pub fn close(&self, peer: NodeId, closed: &Arc<Queues>) {
+    /// them. Returns true if it has removed them.
+    pub fn close(&self, peer: NodeId, closed: &Arc<Queues>) -> bool {
         let mut queues = lock(&self.queues);
-        if queues.get(&peer).is_some_and(|open| Arc::ptr_eq(open, closed)) {
-            queues.remove(&peer);
-        }
+        queues.get(&peer).is_some_and(|open| Arc::ptr_eq(open, closed)) && queues.remove(&peer).is_some()
     }
 
     /// Queues messages. Drops those to peers that are not connected or whose queue is full.

@@ -15,6 +15,7 @@
 //! | bidirectional | 18 | like 17, with questions about missed publications |
 //! | bidirectional | 19 | a question whether the peer acts on that fitness (`announce`) |
 //! | bidirectional | 20 | a request for a third node, and its answer (`detour`) |
+//! | bidirectional | 21, 22 | publications for a node that is not connected, and its topics (`feed`) |
 //!
 //! A stream of an unknown kind is refused, and the connection goes on.
 
@@ -23,7 +24,7 @@ use super::endpoint::REQUESTS_MAX;
 use super::frame::{self, FRAME_BYTES_MAX};
 use super::hello::{CloseReason, PROTOCOL_PREVIOUS};
 use super::messages::{self, SendTerms};
-use super::{Member, PeersState, announce, detour, inspect, status, topics, trust};
+use super::{Member, PeersState, announce, detour, feed, inspect, status, topics, trust};
 use crate::node::outbox::{Lane, Queues};
 use crate::node::published::{ReplicaSummary, ReplicaTable};
 use anyhow::Context as _;
@@ -228,6 +229,10 @@ async fn answer_request(
         }
         detour::REQUEST => {
             detour::pass_on(&shared, send, receive).await;
+            Ok(())
+        }
+        feed::PUBLICATIONS | feed::TOPICS => {
+            feed::answer(&shared, kind, send, receive).await;
             Ok(())
         }
         CALL => {

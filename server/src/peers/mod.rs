@@ -28,6 +28,7 @@ mod detour;
 mod dial;
 mod endpoint;
 mod faults;
+mod feed;
 pub(crate) mod frame;
 mod hello;
 mod homes;
@@ -445,6 +446,7 @@ impl PeersState {
         tokio::spawn(self.clone().dial());
         tokio::spawn(transfers::supervise(self.clone()));
         tokio::spawn(outdated::supervise(self.clone()));
+        tokio::spawn(feed::supervise(self.clone()));
         let accepting = self.clone();
         tokio::spawn(async move {
             let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));

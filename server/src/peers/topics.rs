@@ -9,7 +9,7 @@
 
 use super::PeersState;
 use super::frame::{self, FRAME_BYTES_MAX};
-use crate::node::channels::{LastArrival, LaterChannels, TopicChanges};
+use crate::node::channels::{LastArrival, LaterChannels, TopicChanges, TopicSender};
 use anyhow::Context as _;
 use meridian_core::codec::Encode as _;
 use meridian_core::id::{Dot, NodeId, OriginId};
@@ -34,10 +34,20 @@ pub(super) async fn tell(
     has_questions: bool,
 ) -> anyhow::Result<()> {
     let sender = shared.node.channels().sender(peer);
-    let mut next = sender.next().await;
-    let (mut send, mut receive) = connection.open_bi().await?;
+    let first = sender.next().await;
+    let (mut send, receive) = connection.open_bi().await?;
     send.set_priority(PRIORITY)?;
     send.write_u8(if has_questions { REQUEST_WITH_QUESTIONS } else { REQUEST }).await?;
+    tell_on((send, receive), &sender, first, has_questions).await
+}
+
+/// Tells the changes that were taken first, and all later ones, until the stream fails.
+pub(super) async fn tell_on(
+    (mut send, mut receive): (SendStream, RecvStream),
+    sender: &TopicSender<'_>,
+    mut next: (TopicChanges, Option<LastArrival>),
+    has_questions: bool,
+) -> anyhow::Result<()> {
     let write = async {
         loop {
             let (changes, question) = &next;

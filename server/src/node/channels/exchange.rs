@@ -78,13 +78,13 @@ impl TopicSender<'_> {
             self.channels.close_missed(channel.as_deref(), now_ms.saturating_sub(age_ms));
             consume_budget().await;
         }
-        self.channels.lock().arrivals(self.key.0).record_answer();
+        self.channels.lock().arrivals(self.key.0).record_answer(self.key.1);
         self.channels.changes.send_replace(());
     }
 
     fn take(&self) -> Option<(TopicChanges, Option<LastArrival>)> {
         let tables = &mut *self.channels.lock();
-        let question = tables.arrivals(self.key.0).ask();
+        let question = tables.arrivals(self.key.0).ask(self.key.1);
         let untold = tables.untold.get_mut(&self.key)?;
         let changes =
             untold.take(tables.version, &tables.own, |inboxes| inboxes.len().try_into().unwrap_or(u32::MAX));
@@ -94,7 +94,11 @@ impl TopicSender<'_> {
 
 impl Drop for TopicSender<'_> {
     fn drop(&mut self) {
-        self.channels.lock().untold.remove(&self.key);
+        let mut tables = self.channels.lock();
+        tables.untold.remove(&self.key);
+        tables.arrivals(self.key.0).withdraw(self.key.1);
+        drop(tables);
+        self.channels.changes.send_replace(());
         self.channels.confirmations.send_replace(());
     }
 }

@@ -56,8 +56,8 @@ pub(super) struct Arrivals {
     last: LastArrival,
     /// The publication after which some may be missing, until the peer is asked.
     doubt: Option<LastArrival>,
-    /// The same, from the question to its answer.
-    asked: Option<LastArrival>,
+    /// The same from the question to its answer, with the number of the sender that has asked.
+    asked: Option<(LastArrival, u64)>,
 }
 
 impl Default for LastArrival {
@@ -108,21 +108,25 @@ impl Arrivals {
 
     /// Records a new connection. Without subscribers nobody has missed anything.
     pub(super) fn reconnect(&mut self, has_subscribers: bool) {
-        let oldest = self.asked.take().or(self.doubt).unwrap_or(self.last);
+        let oldest = self.asked.take().map(|(question, _)| question).or(self.doubt).unwrap_or(self.last);
         self.doubt = has_subscribers.then_some(oldest);
     }
 
     /// Returns the next question for the peer, unless one is unanswered.
-    pub(super) fn ask(&mut self) -> Option<LastArrival> {
-        if self.asked.is_some() {
-            return None;
-        }
-        self.asked = self.doubt.take();
-        self.asked
+    pub(super) fn ask(&mut self, sender: u64) -> Option<LastArrival> {
+        let question = self.doubt.take_if(|_| self.asked.is_none())?;
+        self.asked = Some((question, sender));
+        Some(question)
     }
 
-    pub(super) fn record_answer(&mut self) {
-        self.asked = None;
+    /// Ends the question of a sender, and returns it.
+    pub(super) fn record_answer(&mut self, sender: u64) -> Option<LastArrival> {
+        self.asked.take_if(|(_, asker)| *asker == sender).map(|(question, _)| question)
+    }
+
+    /// Leaves the unanswered question of a sender that has ended to another one.
+    pub(super) fn withdraw(&mut self, sender: u64) {
+        self.doubt = self.record_answer(sender).or(self.doubt);
     }
 }
 
@@ -168,13 +172,17 @@ mod tests {
         let at = |number| LastArrival { run: OriginId(7), number };
         let mut arrivals = Arrivals::default();
         assert!(!arrivals.record(at(3), 0) && !arrivals.record(at(5), 3));
-        assert_eq!(arrivals.ask(), None);
+        assert_eq!(arrivals.ask(1), None);
         assert!(arrivals.record(at(9), 8));
-        assert_eq!([arrivals.ask(), arrivals.ask()], [Some(at(5)), None]);
+        assert_eq!([arrivals.ask(1), arrivals.ask(1)], [Some(at(5)), None]);
         arrivals.reconnect(true);
-        assert_eq!(arrivals.ask(), Some(at(5)), "the answer was lost with the connection");
-        arrivals.record_answer();
+        assert_eq!(arrivals.ask(1), Some(at(5)), "the answer was lost with the connection");
+        arrivals.record_answer(1);
         arrivals.reconnect(true);
-        assert_eq!(arrivals.ask(), Some(at(9)));
+        assert_eq!(arrivals.ask(1), Some(at(9)));
+        arrivals.withdraw(2);
+        assert_eq!(arrivals.ask(3), None);
+        arrivals.withdraw(1);
+        assert_eq!(arrivals.ask(3), Some(at(9)), "another stream takes the question over");
     }
 }

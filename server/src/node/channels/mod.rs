@@ -10,6 +10,7 @@ use crate::node::clock;
 use arc_swap::ArcSwapOption;
 pub use changes::TopicChanges;
 use changes::Untold;
+pub use exchange::TopicSender;
 use inbox::SharedPublication;
 pub use inbox::{Delivery, SubscriberInbox};
 use meridian_core::id::{Dot, NodeId};
@@ -65,6 +66,13 @@ struct Subscriber {
 }
 
 impl Tables {
+    /// Returns the subscriptions of each peer. While one stream replaces another, the newer counts.
+    fn of_peers(&self) -> impl Iterator<Item = (NodeId, &Topics<usize>)> {
+        let mut later = None;
+        let newest_first = self.peers.iter().rev().map(|((peer, _), topics)| (*peer, topics));
+        newest_first.filter(move |(peer, _)| later.replace(*peer) != Some(*peer))
+    }
+
     fn arrivals(&mut self, peer: NodeId) -> &mut Arrivals {
         if self.arrivals.len() >= ARRIVALS_MAX {
             self.arrivals.retain(|known, _| self.untold.keys().any(|(connected, _)| connected == known));
@@ -81,10 +89,10 @@ impl Channels {
         tables.published.record(channel, clock::mono_ms());
         let mut receivers = tables.own.matching(channel).map(|(_, inboxes)| inboxes.len()).sum();
         let mut nodes = Vec::new();
-        for ((peer, _), topics) in &tables.peers {
+        for (peer, topics) in tables.of_peers() {
             let count: usize = topics.matching(channel).map(|(_, count)| count).sum();
             receivers += count;
-            nodes.extend((count > 0).then_some(*peer));
+            nodes.extend((count > 0).then_some(peer));
         }
         (receivers, nodes)
     }
@@ -92,7 +100,7 @@ impl Channels {
     /// Returns the number of subscribers of a channel, without those of patterns.
     pub fn subscribers(&self, channel: &[u8]) -> usize {
         let tables = self.lock();
-        let elsewhere: usize = tables.peers.values().filter_map(|topics| topics.of_channel(channel)).sum();
+        let elsewhere: usize = tables.of_peers().filter_map(|(_, topics)| topics.of_channel(channel)).sum();
         elsewhere + tables.own.of_channel(channel).map_or(0, BTreeMap::len)
     }
 
@@ -201,7 +209,7 @@ impl Channels {
 
     fn distinct(&self, is_pattern: bool) -> BTreeSet<Arc<[u8]>> {
         let tables = self.lock();
-        let elsewhere = tables.peers.values().flat_map(|topics| topics.of_kind(is_pattern).keys());
+        let elsewhere = tables.of_peers().flat_map(|(_, topics)| topics.of_kind(is_pattern).keys());
         let names: Vec<_> = tables.own.of_kind(is_pattern).keys().chain(elsewhere).cloned().collect();
         drop(tables);
         names.into_iter().collect()

@@ -95,7 +95,7 @@ impl Simulation {
             return Ok(());
         }
         let is_stable = self.listener(at).relinked_us < at_us;
-        let home = self.home_of(at).filter(|home| is_stable && self.is_connected(*home, at));
+        let home = self.home_of(at).filter(|_| is_stable);
         for reader in [at].into_iter().chain(home) {
             let run = self.machines[reader].run;
             let listener = self.listener(reader);

@@ -11,6 +11,7 @@
 //! - If an earlier publication was lost, so were its frontiers. The next one is held for as long as
 //!   possible.
 //! - Clients read at their node's home. So a receiver with another home also waits for that node.
+//!   Without a connection to it, that wait is as long as possible.
 //! - A publication is held for at most [`HOLD_MS`], and then delivered in any case.
 
 use crate::id::{Dot, NodeId, OriginId, ShardId};
@@ -122,8 +123,11 @@ impl Channels {
         let until_ms = now_ms + HOLD_MS;
         match message {
             ChannelMessage::Publish { id, previous, after, publication } => {
-                let home = self.home.filter(|home| *home != from && membership.is_connected(*home));
-                return self.hold(previous, Hold { id, after, until_ms, bytes }, publication, home);
+                let home = self.home.filter(|home| *home != from);
+                let output = self.hold(previous, Hold { id, after, until_ms, bytes }, publication, home);
+                return output.filter(
+                    |output| !matches!(output, Output::Send { to, .. } if !membership.is_connected(*to)),
+                );
             }
             ChannelMessage::Await { id, after } => {
                 if self.awaited_bytes + bytes <= AWAITED_BYTES_MAX {
@@ -262,14 +266,12 @@ fn send(to: NodeId, message: ChannelMessage) -> Output {
 }
 
 impl Node {
-    /// Publishes a message to the subscribers at this node and at the peers `to`. It leaves with
-    /// the turn's outputs, and follows all writes of the turn.
+    /// Publishes a message to the subscribers at this node and at the nodes `to`, which need not
+    /// be connected. It leaves with the turn's outputs, and follows all writes of the turn.
     pub fn publish(&mut self, now: Now, channel: Vec<u8>, payload: Vec<u8>, to: Vec<NodeId>) {
         self.stepped_ms = now.mono_ms;
         let publication = Publication { channel: channel.into(), payload: payload.into() };
-        let is_reachable = |peer: &NodeId| self.membership.is_connected(*peer);
-        let to = to.into_iter().filter(is_reachable).collect();
-        self.channels.publish(publication, to);
+        self.channels.publish(publication, to.into_iter().collect());
     }
 
     /// Sets the node at which the clients of this node read; `None` if they read here.
