@@ -1,13 +1,13 @@
-//! Many watchers, and watchers that stop reading.
+//! Many watchers, watchers that stop reading, and one whose nearest node has cut its log.
 
 use anyhow::{Result, ensure};
-use meridian_harness::{Cluster, NodeProcess, PATIENCE, Scratch, raise_file_limit};
+use meridian_harness::{Cluster, NodeProcess, PATIENCE, Scratch, raise_file_limit, wait_until};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// A client that reads events only when it is told to.
 struct Stream {
@@ -16,11 +16,16 @@ struct Stream {
 }
 
 impl Stream {
-    fn open(node: &NodeProcess, target: &str) -> Result<Stream> {
+    fn connect(node: &NodeProcess, target: &str) -> Result<Stream> {
         let mut socket = TcpStream::connect(node.address())?;
         socket.set_read_timeout(Some(PATIENCE))?;
         socket.write_all(format!("GET /v1/watch/{target} HTTP/1.0\r\n\r\n").as_bytes())?;
-        let mut stream = Stream { lines: BufReader::new(socket), cursor: String::new() };
+        Ok(Stream { lines: BufReader::new(socket), cursor: String::new() })
+    }
+
+    /// Connects, and reads the first cursor.
+    fn open(node: &NodeProcess, target: &str) -> Result<Stream> {
+        let mut stream = Stream::connect(node, target)?;
         stream.bookmark()?;
         Ok(stream)
     }
@@ -153,4 +158,23 @@ fn a_watcher_that_falls_behind_and_changes_nodes_misses_no_key() -> Result<()> {
         }
         writers.into_iter().try_for_each(|writer| writer.join().unwrap())
     })
+}
+
+#[test]
+fn a_gateway_resumes_a_watch_at_the_holder_that_has_kept_its_log() -> Result<()> {
+    let scratch = Scratch::new("watchers-log");
+    let builder =
+        Cluster::build(scratch.path()).node("near", &["--log-keep-bytes=0"]).node("far", &["--region=us"]);
+    let cluster = builder.gateway("g1").options(&["--shards=1"]).links(1).start()?;
+    let delay = |from, to| Duration::from_millis(if from == 1 || to == 1 { 50 } else { 0 });
+    cluster.links().change(|from, to, link| link.delay = delay(from, to));
+    cluster.wait_healthy()?;
+    let resumed = format!("b?since={}", Stream::open(&cluster.nodes[2], "b")?.cursor);
+    cluster.request(0, "PUT", "/v1/kv/b/k?consistency=all&timeout=60s", "v")?;
+    let has_cut = || Stream::open(&cluster.nodes[0], &resumed).is_err();
+    wait_until(has_cut, || "the near node keeps its log".into());
+    assert_eq!(cluster.nodes[0].get(&format!("/v1/watch/{resumed}"))?.field("code"), "cursor_too_old");
+    let mut stream = Stream::connect(&cluster.nodes[2], &resumed)?;
+    assert_eq!(stream.change()?["key"], "k");
+    Ok(())
 }
