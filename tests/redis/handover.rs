@@ -1,6 +1,7 @@
 //! A home that stops, returns, or loses a link, while the clients of the other nodes go on.
 
 use crate::setup::{connect_all, expect, home};
+use meridian_harness::conditions::{SLOW_SYNC, slow_disk, start_with_disks};
 use meridian_harness::links::Bottleneck;
 use meridian_harness::resp::Connection;
 use meridian_harness::{Cluster, Scratch, wait_until};
@@ -16,7 +17,7 @@ const NARROW: Bottleneck = Bottleneck { bits_per_s: 3_000_000, queue: Duration::
 /// Starts three nodes in one region. Returns the positions of the home and of the others.
 fn start(scratch: &Scratch) -> (Cluster, usize, [usize; 2]) {
     let builder = Cluster::build(scratch.path()).nodes(3).options(&["--shards=8"]);
-    let cluster = builder.faults().redis().links(1).start().expect("the nodes start");
+    let cluster = start_with_disks(builder.faults().redis().links(1)).expect("the nodes start");
     cluster.wait_healthy().expect("the nodes agree");
     let mut connections = connect_all(&cluster);
     expect(&mut connections[0], "SET count 0; SET session ada; WAIT 2 0 -> 2");
@@ -137,15 +138,15 @@ fn a_region_has_one_home_while_one_link_is_cut_and_when_a_cut_off_home_returns()
 fn no_client_notices_that_the_home_is_removed() {
     let scratch = Scratch::new("redis-removed");
     let (cluster, first, others) = start(&scratch);
-    // The home hears of its removal late, and the deputy gets its last writes late.
-    cluster.links().change(|from, to, link| {
-        link.delay = Duration::from_millis(if from == first || to == first { 40 } else { 0 });
+    // The deputy gets the last writes late, and hears that the home is off before it has the map.
+    let _disks = others.map(|at| slow_disk(&cluster.nodes[at], SLOW_SYNC, Duration::ZERO).unwrap());
+    cluster.links().change(|from, _, link| {
         link.bottleneck = (from == first).then_some(NARROW);
     });
     count_during(&mut connect_all(&cluster), || {
         let mut writer = cluster.nodes[first].redis_client();
         let mut write = |key: usize| writer.call(&["SET", &format!("k{key}"), &"x".repeat(100_000)]);
-        assert!((0..10).all(|key| write(key).to_string() == "OK"));
+        assert!((0..20).all(|key| write(key).to_string() == "OK"));
         let removal = format!("members/{}/remove", cluster.nodes[first].name());
         cluster.nodes[others[0]].command(&removal).unwrap();
         wait_for_home(&cluster, &[first, others[0], others[1]], |home| home != first);
