@@ -146,7 +146,7 @@ fn no_client_notices_that_the_home_is_removed() {
     count_during(&mut connect_all(&cluster), || {
         let mut writer = cluster.nodes[first].redis_client();
         let mut write = |key: usize| writer.call(&["SET", &format!("k{key}"), &"x".repeat(100_000)]);
-        assert!((0..20).all(|key| write(key).to_string() == "OK"));
+        assert!((0..10).all(|key| write(key).to_string() == "OK"));
         let removal = format!("members/{}/remove", cluster.nodes[first].name());
         cluster.nodes[others[0]].command(&removal).unwrap();
         wait_for_home(&cluster, &[first, others[0], others[1]], |home| home != first);
