@@ -68,6 +68,10 @@ impl Service {
                     }
                 },
                 Next::End => break None,
+                // No node may stand in for a removed home: the next one must take over first.
+                Next::Refused(Refusal::Moved) if self.node.membership().is_removed(self.peers.own()) => {
+                    break Some(ServiceError::new(Code::NotReady, "the home was removed from the cluster"));
+                }
                 // The sender tries another node only after this code.
                 Next::Refused(refusal @ Refusal::Moved) => {
                     break Some(ServiceError::new(Code::Quarantined, refusal.to_string()));
