@@ -233,7 +233,12 @@ impl Coordinator {
             let is_recent = |answer: &VoterAnswer| answer.at_ms + within_ms >= now_ms;
             node == own || answers.get(&voter).map_or(has_told, is_recent)
         };
-        let can_decide = |map: &ClusterMap| map.has_majority(|node, voter| is_here(node, voter, patience_ms));
+        // A new leader knows nothing yet of the voters that have not answered it.
+        let is_unheard =
+            |node, voter| node != own && answers.get(&voter).is_some_and(|answer| answer.epoch == 0);
+        let can_decide = |map: &ClusterMap| {
+            map.has_majority(|node, voter| is_here(node, voter, patience_ms) && !is_unheard(node, voter))
+        };
         let mut next = None;
         let mut later = BTreeMap::new();
         let (mut leaving, mut loses_vote) = (None, false);

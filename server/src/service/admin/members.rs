@@ -59,10 +59,9 @@ impl Service {
         if removal.is_some() && map.placement.is_some() {
             check_nothing_lost(&Survey::take(self).await)?;
         }
-        let check_majority = async {
-            let Some(next) = removal else { return Ok(()) };
-            check_removal(&Survey::take(self).await, name, next)
-        };
+        if let Some(next) = removal.filter(|next| !next.voters().eq(map.voters())) {
+            check_removal(&Survey::take(self).await, name, next)?;
+        }
         let effect = match (action, has_effect) {
             (MemberAction::Remove, true) => {
                 let others = other_data_nodes(self, &map, node);
@@ -83,14 +82,11 @@ impl Service {
             (MemberAction::Add, false) => format!("{name} may join the cluster already"),
         };
         if is_dry_run || !has_effect {
-            check_majority.await?;
             return Ok(MembersChange { epoch: map.epoch, effect });
         }
         let action = if action == MemberAction::Remove { "remove member" } else { "add member" };
-        // The survey waits for nodes that have just died, so it runs beside the command.
-        let (changed, checked) =
-            tokio::join!(audit::act(caller, action, name, self.node.change_members(command)), check_majority);
-        let epoch = changed.map_err(|error| checked.err().unwrap_or_else(|| refusal_in(&map, error)))?;
+        let changed = audit::act(caller, action, name, self.node.change_members(command)).await;
+        let epoch = changed.map_err(|error| refusal_in(&map, error))?;
         Ok(MembersChange { epoch, effect })
     }
 
@@ -253,7 +249,7 @@ pub(super) fn single_voter_note(map: &ClusterMap, leaving: Option<NodeId>) -> &'
     if staying.count() >= 3 {
         return "";
     }
-    ". With fewer than three data nodes there is one voter: a write of a strong key is on one disk, and all \
+    ". With fewer than three data nodes and witnesses there is one voter: a write of a strong key is on one disk, and all \
      strong requests fail while that node is down"
 }
 

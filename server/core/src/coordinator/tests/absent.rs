@@ -83,3 +83,23 @@ fn a_removal_gives_shards_and_votes_to_nodes_that_answer() {
     let placement = map.placement.as_ref().expect("the shards are placed");
     assert!(placement.shards.iter().all(|holders| holders.nodes.len() == 3));
 }
+
+#[test]
+fn a_new_leader_does_not_count_on_the_one_that_has_died() {
+    let mut world = World::new(3, 4, Planted::default());
+    world.calm(10_000);
+    let dead = world.leader().expect("a leader");
+    world.disconnect(dead);
+    let others = [1, 2].map(|step| (dead + step) % 3);
+    let leads = |world: &World| others.into_iter().find(|at| world.seats[*at].coordinator.leads().is_some());
+    let elected = (0..1_000).find_map(|_| {
+        world.calm(TICK_MS);
+        leads(&world)
+    });
+    let (leader, if_epoch) = (elected.expect("a new leader"), world.map(others[0]).epoch);
+    let request = world.command(leader, ClusterCommand::Remove { node: id(3 - dead - leader), if_epoch });
+    world.calm(20_000);
+    assert!(world.answers[&request].is_err());
+    assert_eq!(leads(&world), Some(leader));
+    assert_eq!(world.seats[leader].coordinator.durable.accepted.members.len(), 3);
+}
