@@ -41,7 +41,8 @@ impl Coordinator {
     }
 
     /// Begins, completes or gives up a handover. After one that has taken too long, the leader
-    /// serves for some time before it tries again.
+    /// serves for some time before it tries again. One with a slow disk resigns instead: under load
+    /// it would never end its work in time.
     pub(super) fn hand_over_due(&mut self, now_ms: u64) {
         let Office::Leader(leadership) = &self.office else { return };
         let must_go = leadership.retires || self.copies.is_outpaced;
@@ -56,9 +57,11 @@ impl Coordinator {
         };
         let is_drained = now_ms > began_ms + under_way_ms && leadership.is_committed && !self.copies.has_work;
         let has_all = |voter| leadership.answers[&voter].has(leadership.number, stamp.epoch, stamp.revision);
-        if let Some((node, _)) = target.filter(|(_, voter)| is_drained && has_all(*voter)) {
+        let is_overdue = now_ms > began_ms + patience_ms;
+        let may_resign = |voter| is_drained && has_all(voter) || is_overdue && self.copies.is_outpaced;
+        if let Some((node, _)) = target.filter(|(_, voter)| may_resign(*voter)) {
             self.resign_for(now_ms, Some(node));
-        } else if target.is_none() || now_ms > began_ms + patience_ms {
+        } else if target.is_none() || is_overdue {
             let pause_ms = if must_go { patience_ms } else { self.config.steady_ms.max(patience_ms) };
             (leadership.handover_ms, leadership.serves_until_ms) = (None, now_ms + pause_ms);
             leadership.retires &= self.is_stopping;
