@@ -1,6 +1,6 @@
 //! A home that stops, returns, or loses a link, while the clients of the other nodes go on.
 
-use crate::setup::{connect_all, expect, home};
+use crate::setup::{self, connect_all, expect, home};
 use meridian_harness::conditions::{SLOW_SYNC, slow_disk, start_with_disks};
 use meridian_harness::links::Bottleneck;
 use meridian_harness::resp::Connection;
@@ -131,6 +131,24 @@ fn a_region_has_one_home_while_one_link_is_cut_and_when_a_cut_off_home_returns()
     count_during(&mut others.map(|at| cluster.nodes[at].redis_client()), || {
         cluster.heal(first).unwrap();
         wait_for_home(&cluster, &others, |home| home == first);
+    });
+}
+
+#[test]
+fn two_data_centres_keep_one_home_through_their_witness() {
+    let scratch = Scratch::new("redis-witness");
+    let places = ["--region=a", "--region=b", "--region=c --witness"];
+    let options = places.map(|place| format!("{place} --shards=1 --redis-home=cluster"));
+    let cluster = setup::start(&scratch, &options.each_ref().map(String::as_str));
+    cluster.wait_voters(3, 0).and_then(|_| cluster.wait_healthy()).unwrap();
+    expect(&mut cluster.nodes[0].redis_client(), "SET count 0; WAIT 1 0 -> 1");
+    cluster.cut(0, &[1]).unwrap();
+    cluster.nodes[..2].iter().try_for_each(|node| node.wait_connected(1)).unwrap();
+    count_during(&mut connect_all(&cluster), || {
+        let mut connections = connect_all(&cluster);
+        expect(&mut connections[0], "SET lock a NX -> OK");
+        expect(&mut connections[1], "SET lock b NX -> nil");
+        cluster.heal(0).and_then(|()| cluster.nodes[0].wait_connected(2)).unwrap();
     });
 }
 

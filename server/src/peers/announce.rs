@@ -1,4 +1,5 @@
-//! The streams on which data nodes announce their [`Presence`], and ask if a peer acts on it.
+//! The streams on which data nodes and witnesses announce their [`Presence`], and ask if a peer
+//! acts on it.
 
 use super::frame;
 use super::presence::{Fitness, Presence, Settlement};

@@ -18,6 +18,9 @@ pub struct PeerConfig {
     pub region: String,
     /// Role of the node.
     pub role: Role,
+    /// True if the node offers to pass Redis commands on between two data nodes whose link is cut.
+    /// Ordinary gateways do not: a home that only they reach should lose its role.
+    pub passes_on: bool,
     /// Address for peers: host and port.
     pub advertise: String,
     /// Addresses of nodes to join: host and port.

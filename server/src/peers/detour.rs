@@ -1,4 +1,4 @@
-//! Requests to a node that is not connected, through a data node that is connected to both.
+//! Requests to a node that is not connected, through a data node or witness that reaches both.
 //!
 //! The stream begins with the id of the target. The third node confirms with one byte, and then
 //! passes all bytes on, so the target sees an ordinary request.

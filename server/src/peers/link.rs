@@ -28,7 +28,6 @@ use super::{Member, PeersState, announce, detour, feed, inspect, status, topics,
 use crate::node::outbox::{Lane, Queues};
 use crate::node::published::{ReplicaSummary, ReplicaTable};
 use anyhow::Context as _;
-use meridian_api::cluster::Role;
 use meridian_core::codec::Encode as _;
 use meridian_core::id::NodeId;
 use meridian_core::node::Input;
@@ -75,7 +74,7 @@ pub(super) async fn serve(
     });
     tasks.spawn(answer_requests(shared.clone(), peer, connection.clone()));
     tasks.spawn(topics::tell(shared.clone(), peer, connection.clone(), terms.protocol > PROTOCOL_PREVIOUS));
-    if terms.protocol > PROTOCOL_PREVIOUS && shared.table().members.own().role == Role::Data {
+    if terms.protocol > PROTOCOL_PREVIOUS && shared.passes_on {
         tasks.spawn(announce::tell(shared.clone(), connection.clone()));
     }
     let reason = tokio::select! {

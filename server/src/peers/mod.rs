@@ -167,6 +167,7 @@ pub fn start(
         own,
         region: config.region,
         compresses: config.compresses,
+        passes_on: config.passes_on,
         handshake,
         join: config.join,
         fault_names: config.fault_names,

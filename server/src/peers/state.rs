@@ -24,6 +24,8 @@ pub(super) struct PeersState {
     pub(super) region: String,
     /// True if messages to other regions are compressed.
     pub(super) compresses: bool,
+    /// True if this node announces the data nodes that it reaches.
+    pub(super) passes_on: bool,
     pub(super) handshake: Handshake,
     pub(super) join: Vec<String>,
     pub(super) fault_names: Option<PathBuf>,

@@ -231,7 +231,7 @@ impl PeerTable {
         self.links.iter_mut().for_each(|(id, link)| link.is_full = nodes.contains(id));
     }
 
-    /// Returns the other data nodes that are connected to this node, or to one of those.
+    /// Returns the other data nodes that are connected to this node, or to a third node.
     pub(super) fn reached(&self) -> Vec<ReachedNode> {
         let mut reached = BTreeMap::new();
         for (_, presence) in self.third_nodes() {
@@ -255,7 +255,8 @@ impl PeerTable {
 
     /// Returns the connected data nodes that have announced their fitness.
     pub(super) fn neighbours(&self) -> Vec<(NodeId, Fitness)> {
-        self.links.iter().filter_map(|(id, link)| Some((*id, link.presence.as_ref()?.fitness))).collect()
+        let data_nodes = self.links.iter().filter(|(_, link)| link.member.role == Role::Data);
+        data_nodes.filter_map(|(id, link)| Some((*id, link.presence.as_ref()?.fitness))).collect()
     }
 
     /// Returns the connected peers that hear announcements.

@@ -66,6 +66,7 @@ pub(super) fn peer_config(
         bundle,
         region: config.region.clone(),
         role: config.role,
+        passes_on: config.role == Role::Data || config.is_witness,
         advertise: config.advertise.clone().unwrap_or_else(|| peer.to_string()),
         join: config.join.clone(),
         shards,
