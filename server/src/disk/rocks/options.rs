@@ -18,6 +18,9 @@ pub(super) const STRICT: DBRecoveryMode = DBRecoveryMode::TolerateCorruptedTailR
 /// Makes each log file record where the previous one ended, so that a missing part is detected.
 /// (The bindings have no setter.)
 const VERIFY_LOGS: &str = "track_and_verify_wals=true";
+/// Lets files take only the space that they use. Otherwise each new log file takes up to 64 MiB at
+/// once, which is more than a nearly full disk has for leases. (The bindings have no setter.)
+const NO_PREALLOCATION: &str = "allow_fallocate=false";
 /// Caches the last insert position of each origin in each shard, because the log only grows at
 /// those positions. 10 is the length of a shard and an origin in a key. (The bindings have no
 /// setter.)
@@ -129,7 +132,7 @@ pub(super) fn database_options(
     sizes: Sizes,
     recovery: DBRecoveryMode,
 ) -> Result<Options, OpenError> {
-    let mut options = Options::default();
+    let mut options = Options::default().get_options_from_string(NO_PREALLOCATION).map_err(open_error)?;
     if !lacks_logs(path)? {
         options = options.get_options_from_string(VERIFY_LOGS).map_err(open_error)?;
     }
