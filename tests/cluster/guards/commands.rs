@@ -2,7 +2,7 @@
 
 use super::start;
 use anyhow::Result;
-use meridian_harness::{Cluster, Program, Scratch, Signal, eventually};
+use meridian_harness::{Cluster, Program, Scratch, Signal, binary, eventually};
 
 /// A script that has a child. Its output ends only when both are gone.
 const FAMILY: &str = "sleep 60 & echo started; wait; echo survived";
@@ -130,5 +130,17 @@ fn a_worker_finishes_items_and_goes_on_past_one_that_fails() -> Result<()> {
     worker.finish()?.assert_exit(0, "failed with exit code 1");
     let left = cli(&cluster, "ls strong.app --values", "").run()?;
     assert!(left.contains("bad") && !left.contains("good") && !left.contains("lease"), "{left}");
+    Ok(())
+}
+
+#[test]
+fn a_lock_passes_on_the_exit_code_as_the_leader_of_a_terminal() -> Result<()> {
+    let scratch = Scratch::new("guards-terminal");
+    let cluster = start(&scratch, 1);
+    let on_terminal = "import os, pty, sys; sys.exit(os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:])))";
+    let lock = Program::new("python3").args(["-c", on_terminal]).arg(binary()).words("lock strong.app/k");
+    let lock = lock.args(["--endpoint", &cluster.nodes[0].url(), "--", "sh", "-c", "test -t 0 && exit 3"]);
+    let ended = lock.input("").output()?;
+    assert_eq!((ended.code(), &*ended.stdout, status(&cluster, "k")), (Some(3), "", 404));
     Ok(())
 }

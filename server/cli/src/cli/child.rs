@@ -10,7 +10,9 @@ use super::CliError;
 use super::terminal::escape_line;
 use clap::{Arg, ArgMatches, value_parser};
 use meridian_client::Lease;
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, getpgrp, kill_process_group, setpgid, waitid};
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, getpgrp, getpid, getsid, kill_process_group, setpgid, waitid,
+};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use std::ffi::OsString;
 use std::fs::File;
@@ -178,6 +180,10 @@ impl Group {
     /// Takes the terminal back. Returns false if the group does not have it.
     fn take_terminal(&self) -> io::Result<bool> {
         let Some(terminal) = self.terminal_of(self.id) else { return Ok(false) };
+        // The leader of a session cannot join a group, and has no shell that needs the terminal.
+        if getsid(None)? == getpid() {
+            return Ok(true);
+        }
         // Only the foreground may hand over the terminal, so this process joins it for a moment.
         let own = getpgrp();
         setpgid(None, Some(self.id))?;
