@@ -189,8 +189,9 @@ function label({ from, to, tone, text, detail }, share) {
  */
 function node(cluster, { member, x, y }, isChosen) {
   const { tone, text } = nodeCondition(member);
+  const gateway = cluster.leaders.witnesses.includes(member.name) ? "witness" : "gateway";
   const role =
-    member.role === "gateway" ? "gateway" : member.name === cluster.coordinator ? "coordinator" : text;
+    member.role === "gateway" ? gateway : member.name === cluster.coordinator ? "coordinator" : text;
   const state = tone === "good" ? role : text;
   const title = `${member.name} in ${member.region}: ${state}`;
   const onclick = () => {

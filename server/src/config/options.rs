@@ -193,7 +193,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("disk-reserve-bytes", "BYTES", Kind::Number, Some("268435456"))
         .describe("Free disk space below which writes are refused", "a number of bytes"),
     OptionSpec::new("strong-bytes-max", "BYTES", Kind::Number, Some("268435456")).describe(
-        "Maximum size of all strong keys and leases; give every data node the same",
+        "Maximum size of all strong keys and leases; give every data node and witness the same",
         "a number of bytes, at least 1048576",
     ),
     OptionSpec::new("cache-bytes", "BYTES", Kind::Number, None).describe(

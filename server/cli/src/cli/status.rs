@@ -6,6 +6,7 @@ use super::terminal::{Terminal, escape};
 use super::version::{self, VersionField};
 use clap::builder::styling::AnsiColor;
 use clap::{Arg, ArgAction, Command};
+use meridian_api::leaders::Leaders;
 use meridian_client::cluster::{Cluster, Member, NodeStatus, Role};
 use serde::Deserialize;
 
@@ -23,10 +24,12 @@ impl Warnings {
     }
 }
 
-/// The strong keys in a status. Nodes of 3b63dc9 have none.
+/// The strong keys and their leaders in a status. Nodes of earlier releases lack one or both.
 #[derive(Deserialize)]
 pub(super) struct StrongField {
     strong: Option<Strong>,
+    #[serde(default)]
+    leaders: Leaders,
 }
 
 #[derive(Deserialize)]
@@ -73,6 +76,9 @@ pub(super) fn describe(
     let voters = view.members.iter().filter(|member| member.voter).map(|member| member.name.as_str());
     let voters = voters.collect::<Vec<_>>().join(", ");
     head += &format!("coordinator: {coordinator}; voters: {voters}; epoch {}\n", view.epoch);
+    if !strong.leaders.order.is_empty() {
+        head += &format!("order of leaders: {}\n", strong.leaders.order.join(", "));
+    }
     head += &format!("data: {}\n", view.placement);
     head += &strong.lines(view);
     head += &version::describe(version);
@@ -90,6 +96,7 @@ pub(super) fn describe(
         };
         let role = match member.role {
             Role::Data => "data",
+            Role::Gateway if strong.leaders.witnesses.contains(&member.name) => "witness",
             Role::Gateway => "gateway",
         };
         let texts = [member.name.as_str(), &member.region, role, &member.address];
@@ -146,23 +153,26 @@ mod tests {
                 {"name":"n2","id":"i","region":"\u001b[2J","role":"data","address":"b:1","state":"connected","voter":false,"shards":256,"round_trip_ms":0.5},
                 {"name":"n3","id":"i","region":"ap","role":"gateway","address":"c:1","state":"unreachable","voter":false,"shards":0,"unreachable_ms":5210}]}"#,
         );
+        let strong = r#"{"strong":{"enabled":true,"revision":7,"bytes":90},"leaders":{"order":["n2","n1"],
+            "leader":null,"passed_over":[],"voters":[],"witnesses":["n3"],"regions_that_may_fail":[]}}"#;
         let warnings = Warnings { warnings: vec!["renew it".into()] };
         let text = describe(
             &view.unwrap(),
             &VersionField::default(),
-            &serde_json::from_str(r#"{"strong":{"enabled":true,"revision":7,"bytes":90}}"#).unwrap(),
+            &serde_json::from_str(strong).unwrap(),
             &warnings,
             Terminal { columns: 80, has_colours: false },
         );
         assert_eq!(
             text.lines().count(),
-            15,
-            "two lines of head, placement, two of strong keys, health, problem, warning, four lines of members, three of links: {text}"
+            16,
+            "three lines of head, placement, two of strong keys, health, problem, warning, four lines of members, three of links: {text}"
         );
         assert!(text.contains("- n3 does not answer") && text.contains("320 ms"), "{text}");
         assert!(text.contains("connected, round trip 0.5 ms") && !text.contains('\u{1b}'), "{text}");
         assert!(text.lines().any(|line| line.contains("b:1") && line.contains("does not answer")), "{text}");
         assert!(text.contains("enabled, revision 7, 90 bytes\nnote: with a single voter"), "{text}");
         assert!(text.contains("unreachable for 5.2 s"), "{text}");
+        assert!(text.contains("order of leaders: n2, n1\n") && text.contains(" witness "), "{text}");
     }
 }

@@ -50,7 +50,7 @@ pub(super) fn describe(survey: &Survey, problem: &Problem) -> String {
         Problem::StrongFull(percent) => {
             format!(
                 "strong keys and leases take {percent} % of their space, and cannot grow beyond it: delete some, \
-                 or raise `strong-bytes-max` on every data node"
+                 or raise `strong-bytes-max` on every data node and witness"
             )
         }
         Problem::FewVoters => {

@@ -112,7 +112,9 @@ pub(super) fn view(survey: &Survey) -> Leaders {
     let may_fail = |region: &&String| map.can_decide(|voter| map.members[&voter].site.region != **region);
     let mut leaders = Leaders::default();
     leaders.order = map.leaders.iter().map(text).collect();
-    leaders.leader = leader.map(|leader| leader.name.clone());
+    // A leader that this node does not reach may be known to the others.
+    let heard_of = || survey.members.iter().find_map(|member| member.status.as_ref()?.coordinator.clone());
+    leaders.leader = leader.map(|leader| leader.name.clone()).or_else(heard_of);
     leaders.passed_over =
         passed_over.map(|(entry, obstacle)| format!("{} {obstacle}", text(entry))).collect();
     leaders.voters = names(|member| member.is_voter);
