@@ -42,7 +42,7 @@ impl Coordinator {
 
     /// Begins, completes or gives up a handover. After one that has taken too long, the leader
     /// serves for some time before it tries again. One with a slow disk resigns instead: under load
-    /// it would never end its work in time.
+    /// it would never end its work in time, and its late heartbeats make the voters seem away.
     pub(super) fn hand_over_due(&mut self, now_ms: u64) {
         let Office::Leader(leadership) = &self.office else { return };
         let must_go = leadership.retires || self.copies.is_outpaced;
@@ -58,10 +58,10 @@ impl Coordinator {
         let is_drained = now_ms > began_ms + under_way_ms && leadership.is_committed && !self.copies.has_work;
         let has_all = |voter| leadership.answers[&voter].has(leadership.number, stamp.epoch, stamp.revision);
         let is_overdue = now_ms > began_ms + patience_ms;
-        let may_resign = |voter| is_drained && has_all(voter) || is_overdue && self.copies.is_outpaced;
-        if let Some((node, _)) = target.filter(|(_, voter)| may_resign(*voter)) {
-            self.resign_for(now_ms, Some(node));
-        } else if target.is_none() || is_overdue {
+        let is_ready = target.is_some_and(|(_, voter)| is_drained && has_all(voter));
+        if is_ready || is_overdue && self.copies.is_outpaced {
+            self.resign_for(now_ms, target.map(|(node, _)| node));
+        } else if is_overdue || target.is_none() && !self.copies.is_outpaced {
             let pause_ms = if must_go { patience_ms } else { self.config.steady_ms.max(patience_ms) };
             (leadership.handover_ms, leadership.serves_until_ms) = (None, now_ms + pause_ms);
             leadership.retires &= self.is_stopping;

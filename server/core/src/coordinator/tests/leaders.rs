@@ -50,3 +50,15 @@ fn a_primary_that_keeps_failing_gets_few_handovers() {
     }
     assert!((1..=8).contains(&handovers), "{handovers} in an hour");
 }
+
+#[test]
+fn a_slow_leader_resigns_although_its_work_never_ends() {
+    let mut world = World { is_switched: true, ..World::new(3, 1, Planted::default()) };
+    world.calm(10_000);
+    let slow = world.leader().expect("a leader");
+    let coordinator = &mut world.seats[slow].coordinator;
+    (coordinator.copies.is_outpaced, coordinator.copies.has_work) = (true, true);
+    let patience_ms = 2 * coordinator.election_ms();
+    world.calm(patience_ms + 3 * TICK_MS);
+    assert!(world.leader().is_some_and(|leader| leader != slow));
+}
