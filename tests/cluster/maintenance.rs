@@ -185,3 +185,24 @@ fn a_gateway_turns_away_from_a_full_node() -> Result<()> {
     wait_until(|| served_by().is_some_and(|node| node != first), || full.log());
     Ok(())
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_leader_hands_over_although_all_disks_are_nearly_full() -> Result<()> {
+    let scratch = Scratch::new("maintenance-all-full");
+    let mut cluster = conditions::start_with_disks(three_nodes(&scratch))?;
+    enable(&cluster)?;
+    cluster.nodes.iter().try_for_each(|node| conditions::fill_disk(node, 100 << 20).map(drop))?;
+    for node in &cluster.nodes {
+        let refusal = || node.request("PUT", "/v1/kv/t/k", &[], b"v").unwrap().status;
+        wait_until(|| refusal() == 507, || node.log());
+    }
+    let grant =
+        |node: &NodeProcess| node.request("POST", "/v1/leases", &[], br#"{"ttl":"60s"}"#).unwrap().status;
+    cluster.nodes.iter().for_each(|node| wait_until(|| grant(node) == 200, || node.log()));
+    let leader = wait_leader(&cluster)?;
+    assert!(cluster.nodes[leader].terminate()?.success());
+    let log = cluster.nodes[leader].log();
+    assert!(!log.contains("no other voter has taken over"), "{log}");
+    Ok(())
+}

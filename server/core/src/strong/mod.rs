@@ -40,7 +40,7 @@ use crate::id::{NodeId, OriginId, RequestId};
 use crate::planted::Planted;
 use crate::room::Room;
 use crate::storage::{Batch, Disk, Read, StorageError};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -373,6 +373,11 @@ impl Strong {
             self.member_statuses(coordinator).filter(|(_, status)| may_lag && status.has < self.has());
         let is_unfit = |status: &CopyStatus| status.room != Room::Enough || status.slow_sync_ms > 0;
         let unfit = self.member_statuses(coordinator).filter(|(_, status)| is_unfit(status));
+        let mut unfit: BTreeSet<NodeId> = unfit.map(|(peer, _)| peer).collect();
+        // If most disks are full or slow, one of them must lead.
+        if !unfit.is_empty() && !coordinator.map().can_decide(|voter| !unfit.contains(&voter)) {
+            unfit.clear();
+        }
         CopyFacts {
             revision: self.has().unwrap_or(0),
             is_damaged: self.copy.has_damaged(self.lineage),
@@ -380,7 +385,7 @@ impl Strong {
             is_spared: self.is_spared(coordinator),
             is_outpaced: self.is_outpaced(coordinator),
             has_work: self.executor.as_ref().is_some_and(|it| it.has_work(self.room_for_writes(coordinator))),
-            unfit: unfit.map(|(peer, _)| peer).collect(),
+            unfit,
             current: current.map(|(peer, _)| peer).collect(),
             unusable: unusable.map(|(peer, _)| peer).collect(),
             lagging: lagging.map(|(peer, _)| peer).collect(),
