@@ -1,7 +1,7 @@
 //! Named leaders, and two data centres with a witness.
 
 use anyhow::Result;
-use meridian_harness::{Cluster, NodeProcess, Scratch, conditions, eventually};
+use meridian_harness::{Cluster, NodeProcess, Scratch, conditions, eventually, wait_until};
 use serde_json::json;
 use std::time::Duration;
 
@@ -93,7 +93,8 @@ fn the_first_steady_entry_leads_and_the_next_takes_over() -> Result<()> {
     }
     eventually(|| cluster.nodes[0].cli(&["cluster", "leaders", "n2", "region=ap", "--yes"]).run())?;
     wait_for_leader(&cluster.nodes[0], "n2")?;
-    assert!(cluster.nodes[2].redis_client().say("INFO server").contains("meridian_home:n2"));
+    let info = || cluster.nodes[2].redis_client().say("INFO server");
+    wait_until(|| info().contains("meridian_home:n2"), info);
 
     assert!(cluster.nodes[1].terminate()?.success());
     wait_for_leader(&cluster.nodes[0], "n4")?;
