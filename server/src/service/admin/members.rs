@@ -1,6 +1,6 @@
 //! Changes of the members, and of the links to them.
 
-use super::survey::Survey;
+use super::survey::{self, Survey};
 use crate::auth::{Caller, Right, audit};
 use crate::node::driver::may_be_run_of;
 use crate::peers::{PeerStatus, PeerView};
@@ -59,8 +59,13 @@ impl Service {
         if removal.is_some() && map.placement.is_some() {
             check_nothing_lost(&Survey::take(self).await)?;
         }
+        let mut may_be_decided = true;
         if let Some(next) = removal.filter(|next| !next.voters().eq(map.voters())) {
-            check_removal(&Survey::take(self).await, name, next)?;
+            let survey = Survey::take(self).await;
+            check_removal(&survey, name, next)?;
+            let has_other_leader =
+                survey.coordinator().is_some_and(|it| survey::node(it) != self.peers.own());
+            may_be_decided = has_other_leader || map.can_decide(|node| survey.details.contains_key(&node));
         }
         let effect = match (action, has_effect) {
             (MemberAction::Remove, true) => {
@@ -85,8 +90,16 @@ impl Service {
             return Ok(MembersChange { epoch: map.epoch, effect });
         }
         let action = if action == MemberAction::Remove { "remove member" } else { "add member" };
-        let changed = audit::act(caller, action, name, self.node.change_members(command)).await;
-        let epoch = changed.map_err(|error| refusal_in(&map, error))?;
+        // The survey has waited for the voters already.
+        let change = async {
+            if may_be_decided {
+                self.node.change_members(command).await
+            } else {
+                Err(ClusterError::NoCoordinator)
+            }
+        };
+        let epoch =
+            audit::act(caller, action, name, change).await.map_err(|error| refusal_in(&map, error))?;
         Ok(MembersChange { epoch, effect })
     }
 
