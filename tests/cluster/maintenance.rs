@@ -1,11 +1,11 @@
 //! Planned work, narrow links, slow disks and single cut links go unnoticed, and lose nothing.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use meridian_chaos::drill::{self, DrillOptions};
 use meridian_harness::conditions::{self, SLOW_SYNC, Size};
 use meridian_harness::http::Client;
 use meridian_harness::strong::wait_leader;
-use meridian_harness::{Cluster, ClusterBuilder, NodeProcess, Scratch, wait_until};
+use meridian_harness::{Cluster, ClusterBuilder, NodeProcess, Scratch, eventually, wait_until};
 use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
 use std::time::Duration;
@@ -200,7 +200,8 @@ fn a_leader_hands_over_although_all_disks_are_nearly_full() -> Result<()> {
     let grant =
         |node: &NodeProcess| node.request("POST", "/v1/leases", &[], br#"{"ttl":"60s"}"#).unwrap().status;
     cluster.nodes.iter().for_each(|node| wait_until(|| grant(node) == 200, || node.log()));
-    let leader = wait_leader(&cluster)?;
+    let leads = |node: &NodeProcess| node.status().unwrap()["coordinator"] == node.name();
+    let leader = eventually(|| cluster.nodes.iter().position(leads).context("no node leads"))?;
     assert!(cluster.nodes[leader].terminate()?.success());
     let log = cluster.nodes[leader].log();
     assert!(!log.contains("no other voter has taken over"), "{log}");

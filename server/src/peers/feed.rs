@@ -28,7 +28,7 @@ pub(super) const TOPICS: u8 = 22;
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The queues of a node that is not connected. A connection to that node replaces them.
-struct Feed<'a> {
+struct DistantQueues<'a> {
     shared: &'a PeersState,
     node: NodeId,
     queues: Arc<Queues>,
@@ -91,11 +91,11 @@ async fn follow(shared: &PeersState, node: NodeId) -> anyhow::Result<()> {
 
 /// Confirms with one byte that publications will be sent, and sends them.
 async fn send_publications(shared: &PeersState, node: NodeId, mut send: SendStream) -> anyhow::Result<()> {
-    let feed = Feed { shared, node, queues: shared.outbox.open(node) };
-    let _dropped = feed.forget().await;
+    let distant = DistantQueues { shared, node, queues: shared.outbox.open(node) };
+    let _dropped = distant.forget().await;
     send.write_u8(1).await?;
     loop {
-        for message in feed.queues.of(Lane::Fresh).take().await {
+        for message in distant.queues.of(Lane::Fresh).take().await {
             if matches!(message, Message::Channel(_)) {
                 frame::write(&mut send, &message.to_bytes()).await?;
             }
@@ -109,7 +109,7 @@ fn log_end(ended: anyhow::Result<()>) {
     }
 }
 
-impl Feed<'_> {
+impl DistantQueues<'_> {
     /// Lets core forget what it has sent to the node, as at the end of a connection. The result
     /// ends when the driver has the input.
     fn forget(&self) -> oneshot::Receiver<()> {
@@ -120,7 +120,7 @@ impl Feed<'_> {
     }
 }
 
-impl Drop for Feed<'_> {
+impl Drop for DistantQueues<'_> {
     fn drop(&mut self) {
         if self.shared.outbox.close(self.node, &self.queues) {
             drop(self.forget());

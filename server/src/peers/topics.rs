@@ -9,7 +9,8 @@
 
 use super::PeersState;
 use super::frame::{self, FRAME_BYTES_MAX};
-use crate::node::channels::{LastArrival, LaterChannels, TopicChanges, TopicSender};
+use crate::node::channels::exchange::TopicSender;
+use crate::node::channels::{LastArrival, LaterChannels, TopicChanges};
 use anyhow::Context as _;
 use meridian_core::codec::Encode as _;
 use meridian_core::id::{Dot, NodeId, OriginId};

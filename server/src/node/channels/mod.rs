@@ -4,13 +4,12 @@ mod inbox;
 mod topics;
 mod changes;
 mod missed;
-mod exchange;
+pub(crate) mod exchange;
 
 use crate::node::clock;
 use arc_swap::ArcSwapOption;
 pub use changes::TopicChanges;
 use changes::Untold;
-pub use exchange::TopicSender;
 use inbox::SharedPublication;
 pub use inbox::{Delivery, SubscriberInbox};
 use meridian_core::id::{Dot, NodeId};

@@ -77,7 +77,7 @@ impl Service {
                 self.yielded(&rival, fitness).await;
             }
             let mut vectors = self.vectors_of(rival.id).await;
-            // A node that is removed or fetches data calls all its replicas out of service, but they
+            // A node that is removed or fetches data calls all replicas out of service, but they
             // have its writes. This node may not know of the removal yet. Lost data has no roots.
             let is_withdrawn = vectors.iter().all(|replica| !replica.in_service);
             if is_withdrawn && vectors.iter().any(|replica| replica.root.is_some()) {
