@@ -78,6 +78,8 @@ fn the_first_steady_entry_leads_and_the_next_takes_over() -> Result<()> {
     let builder = Cluster::build(scratch.path()).regions(&["eu", "eu", "us", "ap"]).gateway("g").redis();
     let mut cluster = builder.options(&["--shards=4", "--redis-home=cluster"]).start()?;
     cluster.enable_strong()?;
+    // Strong keys need only the voters. The fourth node may enter the cluster map later.
+    cluster.wait_healthy()?;
     for (order, status, text) in [
         ("", 400, "1 to 5"),
         ("n1,n1", 400, "different"),
@@ -105,6 +107,8 @@ fn the_first_steady_entry_leads_and_the_next_takes_over() -> Result<()> {
 
     cluster.nodes[0].command("members/n2/remove")?;
     cluster.nodes[0].wait_for("/v1/cluster/leaders", r#""order":["region=ap"]"#);
+    let refusal = cluster.nodes[0].administer("leaders?order=n2")?.text();
+    assert!(refusal.contains("`n2` cannot lead: it was removed"), "{refusal}");
     eventually(|| cluster.nodes[0].cli(&["cluster", "leaders", "--auto", "--yes"]).run())?;
     assert!(cluster.nodes[0].prints(&["cluster", "leaders"]).contains(r#""order":[]"#));
     Ok(())

@@ -10,6 +10,7 @@ use meridian_api::error::Code;
 use meridian_api::leaders::{Leaders, REGION};
 use meridian_core::coordinator::{ClusterCommand, ClusterError, ClusterMap, ClusterMember, LeaderEntry};
 use meridian_core::id::NodeId;
+use meridian_core::node::Role;
 use std::collections::BTreeSet;
 
 impl Service {
@@ -54,15 +55,22 @@ impl Service {
             Some(region) => Some(LeaderEntry::Region(region.into())),
             None => self.peers.find(text).map(LeaderEntry::Node),
         };
+        // A node is known by its name and role before the map lists it.
+        let is_joining = |node: NodeId| {
+            self.peers
+                .view()
+                .iter()
+                .any(|view| view.member.node() == node && view.member.core_role() == Role::Data)
+        };
         let cause = match entry {
             Some(entry) if map.members.iter().any(|(node, member)| entry.names(*node, member)) => {
                 return Ok(entry);
             }
             Some(LeaderEntry::Region(_)) => "no data node is in that region",
-            Some(LeaderEntry::Node(node)) if map.members.contains_key(&node) => {
-                "it is a gateway or a witness"
-            }
-            _ => "no member has that name (name a region like `region=eu`)",
+            Some(LeaderEntry::Node(node)) if map.removed.contains_key(&node) => "it was removed",
+            Some(LeaderEntry::Node(node)) if is_joining(node) => "it is still joining, so try again shortly",
+            Some(LeaderEntry::Node(_)) => "it is a gateway or a witness",
+            None => "no member has that name (name a region like `region=eu`)",
         };
         Err(ServiceError::new(Code::MembersConflict, format!("`{text}` cannot lead: {cause}")))
     }
