@@ -5,7 +5,7 @@ use meridian_chaos::drill::{self, DrillOptions};
 use meridian_harness::conditions::{self, SLOW_SYNC, Size};
 use meridian_harness::http::Client;
 use meridian_harness::strong::wait_leader;
-use meridian_harness::{Cluster, ClusterBuilder, NodeProcess, Scratch, eventually, wait_until};
+use meridian_harness::{Cluster, ClusterBuilder, NodeProcess, Scratch, eventually, members, wait_until};
 use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
 use std::time::Duration;
@@ -131,6 +131,20 @@ fn a_large_write_crosses_a_narrow_link_once_while_a_voter_is_away() -> Result<()
     })?;
     assert_eq!(status["strong"]["enabled"], true);
     Ok(())
+}
+
+#[test]
+fn a_voter_is_removed_across_round_trips_of_600_ms() -> Result<()> {
+    let scratch = Scratch::new("maintenance-far");
+    let cluster = three_nodes(&scratch).links(0).start()?;
+    let leader = enable(&cluster)?;
+    cluster.links().change(|_, _, link| link.delay = Duration::from_millis(300));
+    let (node, leaving) = (&cluster.nodes[leader], cluster.nodes[(leader + 1) % 3].name());
+    node.wait_status(|status| {
+        let mut others = members(status).filter(|member| member["state"] != "self");
+        others.all(|member| member["round_trip_ms"].as_f64() > Some(500.0) && member["status"].is_object())
+    })?;
+    node.command(&format!("members/{leaving}/remove")).map(drop)
 }
 
 #[test]

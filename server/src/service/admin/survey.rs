@@ -17,7 +17,8 @@ use uuid::Uuid;
 
 /// Maximum time for a member's answer about its replicas. Then the member counts as unreachable.
 pub(super) const MEMBER_TIME_MAX: Duration = Duration::from_secs(1);
-/// Maximum time for a member's answer about its state. Then the state is unknown.
+/// Maximum time for a member's answer about its state, beside the round trip. Then the state is
+/// unknown.
 const STATUS_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The members, and their answers about their states.
@@ -35,7 +36,14 @@ impl Survey {
     /// Asks each connected member how it sees itself.
     pub(super) async fn take(service: &Service) -> Survey {
         let views = service.peers.view();
-        let ask = |peers: Peers, node| async move { peers.status(node, STATUS_TIME_MAX).await };
+        let round_trip = |node| match views.iter().find(|view| view.member.node() == node) {
+            Some(PeerView { status: PeerStatus::Connected { round_trip, .. }, .. }) => *round_trip,
+            _ => Duration::ZERO,
+        };
+        let ask = |peers: Peers, node| {
+            let time_max = STATUS_TIME_MAX + round_trip(node);
+            async move { peers.status(node, time_max).await }
+        };
         let answers = ask_members(service, &views, ask).await.into_iter();
         let mut reports: BTreeMap<NodeId, StatusReport> =
             answers.filter_map(|(member, report)| Some((member.node(), report.ok()?))).collect();
