@@ -39,7 +39,7 @@ pub mod browser;
 pub mod conditions;
 
 pub use cluster::{Cluster, ClusterBuilder};
-pub use node::NodeProcess;
+pub use node::{NodeProcess, members};
 pub use process::{Output, Process, Signal, raise_file_limit};
 pub use program::{Program, binary};
 pub use scratch::{Scratch, copy_directory};

@@ -476,6 +476,6 @@ impl NodeProcess {
 }
 
 /// Returns the members in a status.
-pub(crate) fn members(status: &Json) -> impl Iterator<Item = &Json> {
+pub fn members(status: &Json) -> impl Iterator<Item = &Json> {
     status["members"].as_array().into_iter().flatten()
 }

@@ -8,10 +8,11 @@
 use crate::disk::data_dir::DataDir;
 use crate::disk::rocks::Rocks;
 use crate::metrics::Metrics;
+use crate::node::backlog::BacklogShare;
 use crate::node::channels::Channels;
 use crate::node::clock;
 use crate::node::membership::Membership;
-use crate::node::outbox::Outbox;
+use crate::node::outbox::{self, Outbox};
 use crate::node::published::Published;
 use crate::node::replies::{Answered, PendingReply, Replies, ReplyRouter};
 use crate::node::stalls::Stalls;
@@ -27,8 +28,6 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Maximum number of turns that wait for the committer. At the limit the driver waits.
-pub const TURNS_MAX: usize = 32;
 /// Maximum time until a background turn is synced.
 const BACKGROUND_DELAY_MAX: Duration = Duration::from_millis(50);
 /// Maximum number of unsynced background turns. At the limit they are synced.
@@ -39,6 +38,8 @@ const BACKGROUND_TURNS_MAX: usize = 32;
 pub struct WrittenTurn {
     /// State to publish after the sync, and the database's version; `None` if nothing has changed.
     pub state: Option<(Published, u64)>,
+    /// Bytes of the rows that the turn has changed.
+    pub row_bytes: usize,
     /// Replies to clients, to release after the sync.
     pub replies: Vec<(PendingReply, Reply)>,
     /// Answers to strong calls, to release after the sync.
@@ -57,6 +58,11 @@ impl WrittenTurn {
     /// Returns true if there is nothing to sync or release.
     pub fn is_empty(&self) -> bool {
         self.state.is_none() && !self.has_outputs()
+    }
+
+    /// Returns the approximate bytes of the changed rows and of the messages.
+    pub fn bytes(&self) -> usize {
+        self.row_bytes + self.messages.iter().map(|(_, message)| outbox::footprint(message)).sum::<usize>()
     }
 
     fn has_outputs(&self) -> bool {
@@ -85,7 +91,7 @@ impl Unsynced {
 
 /// Waits for turns, and takes all that are there. Returns none at the deadline of the unsynced
 /// turns, and `None` at the end.
-fn receive(turns: &Receiver<WrittenTurn>, unsynced: Option<&Unsynced>) -> Option<Vec<WrittenTurn>> {
+fn receive<T>(turns: &Receiver<T>, unsynced: Option<&Unsynced>) -> Option<Vec<T>> {
     let first = match unsynced {
         None => turns.recv().ok()?,
         Some(Unsynced { deadline, .. }) => {
@@ -150,9 +156,10 @@ impl Committer {
     /// # Errors
     /// The disk failed, or a clone of this process is running. The process must stop. Unsynced
     /// replies and messages are never released.
-    pub fn run(self, turns: &Receiver<WrittenTurn>) -> anyhow::Result<()> {
+    pub fn run(self, turns: &Receiver<(WrittenTurn, BacklogShare)>) -> anyhow::Result<()> {
         let mut unsynced = None;
-        while let Some(mut batch) = receive(turns, unsynced.as_ref()) {
+        while let Some(batch) = receive(turns, unsynced.as_ref()) {
+            let (mut batch, _shares): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
             let newest = batch.iter_mut().rev().find_map(|turn| turn.state.take());
             let is_due = batch.is_empty() || !can_wait(&batch);
             unsynced = add(unsynced, newest, batch.len());
@@ -324,7 +331,7 @@ mod tests {
 
     #[test]
     fn unsynced_turns_are_synced_at_the_deadline_and_at_the_end() {
-        let (sender, turns) = channel();
+        let (sender, turns) = channel::<WrittenTurn>();
         let began = Instant::now();
         let unsynced = add(None, Some(state(1)), 1);
         assert!(receive(&turns, unsynced.as_ref()).is_some_and(|batch| batch.is_empty()));

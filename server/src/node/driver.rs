@@ -17,10 +17,11 @@
 use crate::disk::data_dir::{DataDir, Mark};
 use crate::disk::rocks::Rocks;
 use crate::metrics::Metrics;
+use crate::node::backlog::Backlog;
 use crate::node::bulk::BulkQueue;
 use crate::node::channels::Channels;
 use crate::node::clock::{self, ClusterLead};
-use crate::node::committer::{self, Committer, Destinations, WrittenTurn};
+use crate::node::committer::{Committer, Destinations, WrittenTurn};
 use crate::node::dropped;
 use crate::node::handle::{CopyWait, NodeHandle, QueueItem};
 use crate::node::membership::Membership;
@@ -41,7 +42,6 @@ use meridian_redis::job::Run;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
@@ -117,7 +117,7 @@ pub fn start(
     membership.set_standing(&node);
     // Until the others have reported, the age of the data is unknown.
     membership.set_freshness(node.freshness());
-    let (written, turns) = sync_channel(committer::TURNS_MAX);
+    let (written, turns) = Backlog::new();
     let committer = Committer {
         rocks: rocks.clone(),
         data_dir: data_dir.clone(),
@@ -214,7 +214,7 @@ struct Driver {
     rocks: Rocks,
     replicas: ReplicaTable,
     membership: Arc<Membership>,
-    written: SyncSender<WrittenTurn>,
+    written: Backlog<WrittenTurn>,
     metrics: Arc<Metrics>,
     /// Approximate bytes of the answer to a pull.
     pull_bytes_max: usize,
@@ -256,7 +256,8 @@ impl Driver {
                 self.paused_until = Instant::now() + PAUSE_RATIO * began.elapsed();
             }
             self.bulk.end_turn(began);
-            if (!written.is_empty() && self.written.send(written).is_err()) || stops {
+            let bytes = written.bytes();
+            if (!written.is_empty() && !self.written.send(written, bytes)) || stops {
                 break;
             }
         }
@@ -437,6 +438,8 @@ impl Driver {
         }
         if !turn.batch.is_empty() || !turn.changed.is_empty() {
             self.stalls.write.time(|| self.rocks.write_batch(&turn.batch))?;
+            written.row_bytes =
+                turn.batch.iter().map(|(_, key, value)| key.len() + value.map_or(0, <[u8]>::len)).sum();
             self.replicas.update(&self.node, turn.changed);
             let published = Published { snapshot: self.rocks.snapshot(), replicas: self.replicas.clone() };
             written.state = Some((published, self.rocks.version()));

@@ -161,7 +161,7 @@ impl Queue {
 }
 
 /// Returns the approximate memory of a message, in bytes.
-fn footprint(message: &Message) -> usize {
+pub fn footprint(message: &Message) -> usize {
     let deltas = match message {
         Message::Fresh { deltas, .. } | Message::Relay { deltas, .. } | Message::Missing { deltas, .. } => {
             deltas.as_slice()
