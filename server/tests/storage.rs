@@ -8,6 +8,7 @@ use meridian_server::disk::rocks::{Rocks, Snapshot};
 use meridian_tests::storage_suite::{conforms, scan};
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use tempfile::TempDir;
 use uuid::Uuid;
@@ -39,6 +40,17 @@ fn get(disk: &dyn Read, key: &str) -> Option<String> {
 #[test]
 fn rocksdb_conforms() {
     conforms(&mut open(&directory())).expect("it does what every storage must do");
+}
+
+#[test]
+fn a_new_log_takes_only_the_space_that_it_uses() {
+    let dir = directory();
+    let rocks = open(&dir);
+    put(&rocks, "k", "v");
+    rocks.sync_wal().expect("it syncs");
+    let files = fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().metadata().unwrap());
+    let bytes: u64 = files.map(|file| file.blocks() * 512).sum();
+    assert!(bytes < 1 << 20, "the files take {bytes} bytes");
 }
 
 #[test]
