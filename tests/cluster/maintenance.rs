@@ -170,7 +170,7 @@ fn nodes_that_reach_the_leader_only_through_a_third_one_are_served() -> Result<(
 
 #[test]
 #[cfg(target_os = "linux")]
-fn a_leader_with_a_slow_disk_steps_aside_and_is_named() -> Result<()> {
+fn a_leader_with_a_slow_disk_steps_aside_is_named_and_serves_its_clients() -> Result<()> {
     let scratch = Scratch::new("maintenance-slow-disk");
     let cluster = conditions::start_with_disks(three_nodes(&scratch))?;
     let slow = enable(&cluster)?;
@@ -183,6 +183,10 @@ fn a_leader_with_a_slow_disk_steps_aside_and_is_named() -> Result<()> {
             && is_replaced
             && status["warnings"].to_string().contains(&format!("the disk of {name} is slow"))
     })?;
+    // Its own clients wait for none of its syncs, which take longer than this.
+    eventually(|| cluster.request(slow, "PUT", "/v1/kv/strong.b/k?timeout=300ms", "last"))?;
+    let read = eventually(|| cluster.request(slow, "GET", "/v1/kv/strong.b/k?timeout=300ms", ""))?;
+    assert_eq!(read.text(), "last");
     Ok(())
 }
 

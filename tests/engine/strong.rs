@@ -73,7 +73,9 @@ impl Nodes {
                         inputs
                             .push_back((to.0 as usize, Input::Message { from: NodeId(at as u128), message }));
                     }
-                    Output::StrongAnswer { id, answer } => assert_eq!(self.answers.insert(id, answer), None),
+                    Output::StrongAnswer { id, answer, .. } => {
+                        assert_eq!(self.answers.insert(id, answer), None);
+                    }
                     _ => {}
                 }
             }

@@ -9,8 +9,8 @@
 //!   peers        <--messages--            publishes the state, releases replies and messages
 //! ```
 //!
-//! - Every output goes through the committer, and is released when its turn is durable. That
-//!   includes refusals, because one may reveal a write that is not synced yet.
+//! - Every output goes through the committer, and is released when its turn is durable, unless core
+//!   calls it early. Refusals wait too, because one may reveal a write that is not synced yet.
 //! - If the disk fails, the driver ends without any output. The process then stops, and a restart
 //!   recovers.
 
@@ -25,6 +25,7 @@ use crate::node::committer::{Committer, Destinations, WrittenTurn};
 use crate::node::dropped;
 use crate::node::handle::{CopyWait, NodeHandle, QueueItem};
 use crate::node::membership::Membership;
+use crate::node::outbox::Outbox;
 use crate::node::published::{Published, ReplicaTable};
 use crate::node::replies::{Answered, PendingReply};
 use crate::node::stalls::Stalls;
@@ -118,6 +119,7 @@ pub fn start(
     // Until the others have reported, the age of the data is unknown.
     membership.set_freshness(node.freshness());
     let (written, turns) = Backlog::new();
+    let outbox = destinations.outbox.clone();
     let committer = Committer {
         rocks: rocks.clone(),
         data_dir: data_dir.clone(),
@@ -140,6 +142,7 @@ pub fn start(
         replicas,
         membership,
         written,
+        outbox,
         metrics,
         pull_bytes_max: config.pull_bytes_max,
         holds_version: config.holds_version,
@@ -215,6 +218,8 @@ struct Driver {
     replicas: ReplicaTable,
     membership: Arc<Membership>,
     written: Backlog<WrittenTurn>,
+    /// The destination of early messages.
+    outbox: Arc<Outbox>,
     metrics: Arc<Metrics>,
     /// Approximate bytes of the answer to a pull.
     pull_bytes_max: usize,
@@ -421,17 +426,19 @@ impl Driver {
         let mut waiting: Vec<Option<PendingReply>> = waiting.drain(..).map(Some).collect();
         let mut written = WrittenTurn { jobs: std::mem::take(&mut self.jobs), ..WrittenTurn::default() };
         for output in turn.outputs {
+            let is_early = output.is_early();
             match output {
                 Output::Reply { id, reply } => {
                     let pending = waiting.get_mut(id.0 as usize).and_then(Option::take);
                     let pending = pending.expect("a request is answered once, in its turn");
                     written.replies.push((pending, reply));
                 }
-                Output::StrongAnswer { id, answer } => {
+                Output::StrongAnswer { id, answer, .. } => {
                     let pending = self.strong_calls.remove(&id).expect("a strong call is answered once");
-                    written.answers.push((pending, answer));
+                    if is_early { pending.send(answer) } else { written.answers.push((pending, answer)) }
                 }
                 Output::StrongDropped => dropped::export(&self.rocks, &self.data_dir)?,
+                Output::Send { to, message } if is_early => self.outbox.send([(to, message)]),
                 Output::Send { to, message } => written.messages.push((to, message)),
                 event => written.events.push(event),
             }

@@ -175,8 +175,9 @@ impl Machine {
         shards.map(of).fold((0, 0), |sum, of| (sum.0 + of.0, sum.1 + of.1))
     }
 
-    /// Ends the turn and writes its batch. The outputs wait for a sync. Returns `None` if the disk
-    /// is full and the write notices it (`at_once`); otherwise the next sync fails.
+    /// Ends the turn and writes its batch. The outputs that are not early wait for a sync. Returns
+    /// `None` if the disk is full and the write notices it (`at_once`); otherwise the next sync
+    /// fails.
     pub(super) fn end_turn(&mut self, at_once: bool) -> Option<Turn> {
         let turn = self.node.end_turn();
         if !self.takes(&turn.batch) {
@@ -190,7 +191,8 @@ impl Machine {
             (*shard, DurableVector::by(self.node.replica(*shard).expect("the shard exists")))
         };
         let held = turn.changed.iter().map(of).collect();
-        self.unsynced.push_back(UnsyncedTurn { outputs: turn.outputs.clone(), held });
+        let outputs = turn.outputs.iter().filter(|output| !output.is_early()).cloned().collect();
+        self.unsynced.push_back(UnsyncedTurn { outputs, held });
         Some(turn)
     }
 

@@ -98,6 +98,7 @@ impl Simulation {
         if let Some(visit) = visit {
             self.judge_visit(visit, &turn.outputs)?;
         }
+        self.release(at, turn.outputs.into_iter().filter(Output::is_early))?;
         self.sync_if_idle(at);
         let machine = &self.machines[at];
         // Purging is short, and the other background work is long.
@@ -196,6 +197,19 @@ impl Simulation {
             self.record_loss(at);
         }
         self.observe_sync(at, turns)?;
+        self.release(at, outputs)?;
+        if fails {
+            return self.disk_fails(at);
+        }
+        for (id, end) in self.machines[at].durable_pages(turns) {
+            self.answer_page(id, end);
+        }
+        self.sync_if_idle(at);
+        Ok(())
+    }
+
+    /// Checks outputs, and lets them leave their node.
+    fn release(&mut self, at: usize, outputs: impl IntoIterator<Item = Output>) -> Result<(), String> {
         for output in outputs {
             self.observe_output(at, &output)?;
             if !self.options.only_history {
@@ -214,13 +228,6 @@ impl Simulation {
                 _ => {}
             }
         }
-        if fails {
-            return self.disk_fails(at);
-        }
-        for (id, end) in self.machines[at].durable_pages(turns) {
-            self.answer_page(id, end);
-        }
-        self.sync_if_idle(at);
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use crate::message::Message;
 use crate::publication::Publication;
 use crate::room::Room;
 use crate::storage::{Batch, StorageError};
-use crate::strong::{StrongAnswer, StrongCall};
+use crate::strong::{StrongAnswer, StrongCall, StrongContent};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -159,6 +159,8 @@ pub enum Output {
         id: RequestId,
         /// The answer.
         answer: StrongAnswer,
+        /// True if it need not wait for this node's disk: see [`Output::is_early`].
+        is_early: bool,
     },
     /// The turn's batch gives up a copy of the strong store whose writes the cluster may lack. The
     /// shell must save the copy from the disk before it writes the batch.
@@ -270,7 +272,23 @@ pub enum Output {
     },
 }
 
-/// The result of a turn. The outputs may leave only when the batch is durable.
+impl Output {
+    /// True if the output may leave before its turn is durable, because it says nothing about this
+    /// node's disk: a client's call on its way to the leader, or the leader's answer at a node with
+    /// a slow disk. With a fast disk the answer waits, so that a stale read usually sees its write.
+    pub fn is_early(&self) -> bool {
+        match self {
+            Output::Send { message: Message::Strong(message), .. } => {
+                matches!(message.content, StrongContent::Calls(_))
+            }
+            Output::StrongAnswer { is_early, .. } => *is_early,
+            _ => false,
+        }
+    }
+}
+
+/// The result of a turn. The outputs may leave only when the batch is durable, unless they are
+/// [early](Output::is_early).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Turn {
     /// The changes, to be written at once.

@@ -131,6 +131,8 @@ pub(crate) struct StrongStep<'a> {
 pub(crate) struct StrongEffects {
     pub(crate) messages: Vec<(NodeId, StrongMessage)>,
     pub(crate) answers: Vec<(RequestId, StrongAnswer)>,
+    /// The calls among those whose answers need not wait for this node's disk.
+    pub(crate) early: BTreeSet<RequestId>,
     /// True if a copy with writes was given up.
     pub(crate) is_dropped: bool,
     /// The damaged rows that were found.
@@ -264,9 +266,13 @@ impl Strong {
             }
             StrongContent::Calls(calls) => self.hear_calls(step.now_ms, from, calls),
             StrongContent::Verdicts { run, verdicts } if run == self.run => {
+                let earlier = self.forwarder.answers.len();
                 verdicts
                     .into_iter()
                     .for_each(|(attempt, verdict)| self.forwarder.verdict(from, attempt, verdict));
+                if self.slow_sync_ms > 0 {
+                    self.effects.early.extend(self.forwarder.answers[earlier..].iter().map(|(id, _)| *id));
+                }
             }
             StrongContent::Verdicts { .. } => {}
         }

@@ -115,10 +115,10 @@ impl Simulation {
         self.strong.copies[at] = ObservedCopy::default();
     }
 
-    /// Checks a durable output.
+    /// Checks an output that leaves its node.
     pub(in crate::sim) fn observe_output(&mut self, at: usize, output: &Output) -> Result<(), String> {
         match output {
-            Output::StrongAnswer { id, answer } => {
+            Output::StrongAnswer { id, answer, .. } => {
                 let lineage = self.strong.copies[at].answers.remove(id).flatten();
                 self.answer_strong(*id, lineage, StrongAnswer::clone(answer))
             }

@@ -26,7 +26,7 @@ impl Node {
             Some((strong, step)) => strong.call(&step, id, call),
             None => {
                 let answer = StrongAnswer::unconfirmed(StrongError::NotEnabled);
-                self.turn.outputs.push(Output::StrongAnswer { id, answer });
+                self.turn.outputs.push(Output::StrongAnswer { id, answer, is_early: false });
             }
         }
     }
@@ -103,7 +103,9 @@ impl Node {
         outputs.extend(effects.damage.into_iter().map(|error| Output::StrongDamaged { error }));
         let send = |(to, message)| Output::Send { to, message: Message::Strong(Box::new(message)) };
         outputs.extend(effects.messages.into_iter().map(send));
-        outputs.extend(effects.answers.into_iter().map(|(id, answer)| Output::StrongAnswer { id, answer }));
+        let answer =
+            |(id, answer)| Output::StrongAnswer { id, answer, is_early: effects.early.contains(&id) };
+        outputs.extend(effects.answers.into_iter().map(answer));
     }
 
     fn strong_step<'a>(&'a mut self, step: Step<'a>) -> Option<(&'a mut Strong, StrongStep<'a>)> {
