@@ -8,7 +8,6 @@
 use crate::disk::data_dir::DataDir;
 use crate::disk::rocks::Rocks;
 use crate::metrics::Metrics;
-use crate::node::backlog::BacklogShare;
 use crate::node::channels::Channels;
 use crate::node::clock;
 use crate::node::membership::Membership;
@@ -16,6 +15,7 @@ use crate::node::outbox::{self, Outbox};
 use crate::node::published::Published;
 use crate::node::replies::{Answered, PendingReply, Replies, ReplyRouter};
 use crate::node::stalls::Stalls;
+use crate::node::turn_queue::QueueShare;
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use meridian_core::id::NodeId;
@@ -156,7 +156,7 @@ impl Committer {
     /// # Errors
     /// The disk failed, or a clone of this process is running. The process must stop. Unsynced
     /// replies and messages are never released.
-    pub fn run(self, turns: &Receiver<(WrittenTurn, BacklogShare)>) -> anyhow::Result<()> {
+    pub fn run(self, turns: &Receiver<(WrittenTurn, QueueShare)>) -> anyhow::Result<()> {
         let mut unsynced = None;
         while let Some(batch) = receive(turns, unsynced.as_ref()) {
             let (mut batch, _shares): (Vec<_>, Vec<_>) = batch.into_iter().unzip();

@@ -17,7 +17,6 @@
 use crate::disk::data_dir::{DataDir, Mark};
 use crate::disk::rocks::Rocks;
 use crate::metrics::Metrics;
-use crate::node::backlog::Backlog;
 use crate::node::bulk::BulkQueue;
 use crate::node::channels::Channels;
 use crate::node::clock::{self, ClusterLead};
@@ -30,6 +29,7 @@ use crate::node::published::{Published, ReplicaTable};
 use crate::node::replies::{Answered, PendingReply};
 use crate::node::stalls::Stalls;
 use crate::node::turn_cache::TurnCache;
+use crate::node::turn_queue::TurnQueue;
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use meridian_core::id::{NodeId, OriginId, RequestId};
@@ -118,7 +118,7 @@ pub fn start(
     membership.set_standing(&node);
     // Until the others have reported, the age of the data is unknown.
     membership.set_freshness(node.freshness());
-    let (written, turns) = Backlog::new();
+    let (written, turns) = TurnQueue::new();
     let outbox = destinations.outbox.clone();
     let committer = Committer {
         rocks: rocks.clone(),
@@ -217,7 +217,7 @@ struct Driver {
     rocks: Rocks,
     replicas: ReplicaTable,
     membership: Arc<Membership>,
-    written: Backlog<WrittenTurn>,
+    written: TurnQueue<WrittenTurn>,
     /// The destination of early messages.
     outbox: Arc<Outbox>,
     metrics: Arc<Metrics>,

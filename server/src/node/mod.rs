@@ -12,7 +12,7 @@ pub mod readiness;
 pub mod replies;
 pub mod membership;
 pub mod channels;
-pub mod backlog;
+pub mod turn_queue;
 pub mod committer;
 pub mod turn_cache;
 pub mod dropped;

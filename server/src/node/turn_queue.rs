@@ -11,29 +11,29 @@ const BYTES_MAX: usize = 128 << 20;
 const TURN_BYTES: usize = 64 << 10;
 
 /// The driver's end of the queue.
-pub struct Backlog<T> {
-    turns: Sender<(T, BacklogShare)>,
+pub struct TurnQueue<T> {
+    turns: Sender<(T, QueueShare)>,
     freed: (Sender<usize>, Receiver<usize>),
     bytes: usize,
 }
 
 /// A turn's part of the limit. It is free again when it is dropped.
-pub struct BacklogShare {
+pub struct QueueShare {
     bytes: usize,
     freed: Sender<usize>,
 }
 
-impl<T> Backlog<T> {
+impl<T> TurnQueue<T> {
     /// Returns both ends of an empty queue.
-    pub fn new() -> (Self, Receiver<(T, BacklogShare)>) {
+    pub fn new() -> (Self, Receiver<(T, QueueShare)>) {
         let (turns, receiver) = channel();
-        (Backlog { turns, freed: channel(), bytes: 0 }, receiver)
+        (TurnQueue { turns, freed: channel(), bytes: 0 }, receiver)
     }
 
     /// Queues a turn with so many bytes of content, and waits while the queue is full. Returns
     /// false if the other end is gone.
     pub fn send(&mut self, turn: T, bytes: usize) -> bool {
-        let share = BacklogShare { bytes: TURN_BYTES + bytes, freed: self.freed.0.clone() };
+        let share = QueueShare { bytes: TURN_BYTES + bytes, freed: self.freed.0.clone() };
         self.bytes += share.bytes;
         if self.turns.send((turn, share)).is_err() {
             return false;
@@ -47,7 +47,7 @@ impl<T> Backlog<T> {
     }
 }
 
-impl Drop for BacklogShare {
+impl Drop for QueueShare {
     fn drop(&mut self) {
         // If the driver has ended, nobody counts any more.
         self.freed.send(self.bytes).ok();
@@ -61,22 +61,22 @@ mod tests {
 
     #[test]
     fn small_turns_do_not_wait_for_a_sync_and_large_ones_do() {
-        let (mut backlog, turns) = Backlog::new();
-        assert!((0..2_000).all(|turn| backlog.send(turn, 100)));
+        let (mut queue, turns) = TurnQueue::new();
+        assert!((0..2_000).all(|turn| queue.send(turn, 100)));
         thread::scope(|scope| {
-            let driver = scope.spawn(|| backlog.send(2_000, BYTES_MAX / 2));
+            let driver = scope.spawn(|| queue.send(2_000, BYTES_MAX / 2));
             let taken: Vec<_> = turns.iter().take(2_001).collect();
             assert!(!driver.is_finished(), "turns count until they are released");
             drop(taken);
             assert!(driver.join().unwrap());
         });
-        assert!(backlog.bytes <= BYTES_MAX);
+        assert!(queue.bytes <= BYTES_MAX);
     }
 
     #[test]
     fn a_committer_that_ends_does_not_leave_the_driver_waiting() {
-        let (mut backlog, turns) = Backlog::new();
-        let driver = thread::spawn(move || while backlog.send((), BYTES_MAX) {});
+        let (mut queue, turns) = TurnQueue::new();
+        let driver = thread::spawn(move || while queue.send((), BYTES_MAX) {});
         drop((turns.recv().unwrap(), turns));
         driver.join().unwrap();
     }
