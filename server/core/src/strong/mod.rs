@@ -266,13 +266,7 @@ impl Strong {
             }
             StrongContent::Calls(calls) => self.hear_calls(step.now_ms, from, calls),
             StrongContent::Verdicts { run, verdicts } if run == self.run => {
-                let earlier = self.forwarder.answers.len();
-                verdicts
-                    .into_iter()
-                    .for_each(|(attempt, verdict)| self.forwarder.verdict(from, attempt, verdict));
-                if self.slow_sync_ms > 0 {
-                    self.effects.early.extend(self.forwarder.answers[earlier..].iter().map(|(id, _)| *id));
-                }
+                self.hear_verdicts(from, verdicts)
             }
             StrongContent::Verdicts { .. } => {}
         }
@@ -351,6 +345,15 @@ impl Strong {
         self.effects.answers = core::mem::take(&mut self.forwarder.answers);
         self.effects.is_dropped = core::mem::take(&mut self.copy.is_dropped);
         core::mem::take(&mut self.effects)
+    }
+
+    /// Takes the ends of this node's calls. The sender has waited for a majority of the disks.
+    fn hear_verdicts(&mut self, from: NodeId, verdicts: Vec<(CallAttempt, Verdict)>) {
+        let earlier = self.forwarder.answers.len();
+        verdicts.into_iter().for_each(|(attempt, verdict)| self.forwarder.verdict(from, attempt, verdict));
+        if self.slow_sync_ms > 0 {
+            self.effects.early.extend(self.forwarder.answers[earlier..].iter().map(|(id, _)| *id));
+        }
     }
 
     /// Forgets all that belongs to the maps of another lineage.
