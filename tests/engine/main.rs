@@ -17,4 +17,5 @@ mod scripts;
 mod slow_links;
 mod storage;
 mod strong;
+mod undo;
 mod versions;

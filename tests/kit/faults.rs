@@ -83,6 +83,7 @@ pub const FAULTS: [(&str, Fault); 67] = [
     ("merge-by-rank", Fault::Engine(Bug::MergeByRank)),
     ("recovery-adds-constant", Fault::Engine(Bug::RecoveryAddsConstant)),
     ("recoveries-counted", Fault::Engine(Bug::RecoveriesCounted)),
+    ("undo-keeps-writes", Fault::Engine(Bug::UndoKeepsWrites)),
     ("register-converted", Fault::Engine(Bug::RegisterConverted)),
     ("early-publication", Fault::Engine(Bug::EarlyPublication)),
     ("sync-skipped", Fault::SyncSkipped),
@@ -126,7 +127,7 @@ impl Fault {
 
     /// Returns true if only clients of Redis show the bug.
     pub fn is_redis(self) -> bool {
-        matches!(self, Fault::Engine(Bug::RegisterConverted | Bug::EarlyPublication))
+        matches!(self, Fault::Engine(Bug::RegisterConverted | Bug::UndoKeepsWrites | Bug::EarlyPublication))
     }
 
     /// Returns true if the simulator notices the bug. The others need a write in the moment in

@@ -137,6 +137,8 @@ pub enum Bug {
     LagIsHealthy,
     /// Plain keys: an increment replaces an integer register by a counter with its value.
     RegisterConverted,
+    /// Transactions: writes stay when they should be undone.
+    UndoKeepsWrites,
     /// Channels: a publication does not wait for the writes before it.
     EarlyPublication,
     /// Durability: a read of a damaged row answers that the key does not exist.

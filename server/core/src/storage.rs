@@ -157,8 +157,11 @@ type Row = (Space, Vec<u8>);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
     rows: BTreeMap<Row, Option<Vec<u8>>>,
-    /// The previous state of each row that was changed since the last [`Batch::keep`].
+    /// The previous state of each row that was changed since the savepoint, or else since the last
+    /// [`Batch::keep`].
     undo: Vec<(Row, Option<Option<Vec<u8>>>)>,
+    /// The length of `undo` at the last [`Batch::keep`], while there is a savepoint.
+    kept: Option<usize>,
 }
 
 impl Batch {
@@ -180,22 +183,37 @@ impl Batch {
 
     /// Keeps the changes so far: a later [`Batch::roll_back`] does not undo them.
     pub fn keep(&mut self) {
-        self.undo.clear();
+        match &mut self.kept {
+            Some(kept) => *kept = self.undo.len(),
+            None => self.undo.clear(),
+        }
     }
 
     /// True if there is no change since the last [`Batch::keep`].
     pub fn is_kept(&self) -> bool {
-        self.undo.is_empty()
+        self.undo.len() == self.kept.unwrap_or(0)
     }
 
     /// Undoes all changes since the last [`Batch::keep`].
     pub fn roll_back(&mut self) {
-        for (row, before) in core::mem::take(&mut self.undo).into_iter().rev() {
+        for (row, before) in self.undo.drain(self.kept.unwrap_or(0)..).rev() {
             match before {
                 Some(before) => self.rows.insert(row, before),
                 None => self.rows.remove(&row),
             };
         }
+    }
+
+    /// Sets a savepoint: even kept changes can be undone until it ends.
+    pub(crate) fn set_savepoint(&mut self) {
+        assert!(self.undo.is_empty() && self.kept.is_none(), "a savepoint is set between two changes");
+        self.kept = Some(0);
+    }
+
+    /// Ends the savepoint, with or without the changes since then.
+    pub(crate) fn end_savepoint(&mut self, keeps: bool) {
+        assert!(self.is_kept() && self.kept.take().is_some(), "a savepoint ends between two changes");
+        if keeps { self.keep() } else { self.roll_back() }
     }
 
     /// Iterates over the changes by space and key. `None` is a deletion.
@@ -316,7 +334,7 @@ pub struct Snapshot {
 impl Snapshot {
     /// Takes a snapshot of the rows as the turn sees them.
     pub fn take(disk: &dyn Disk, batch: &Batch) -> Snapshot {
-        let rows = Batch { rows: batch.rows.clone(), undo: Vec::new() };
+        let rows = Batch { rows: batch.rows.clone(), ..Batch::default() };
         Snapshot { disk: disk.snapshot(), batch: Arc::new(rows) }
     }
 

@@ -37,6 +37,7 @@ impl Replica {
             anchor.iter().for_each(|anchor| rows::put_anchor(draft.batch, self.shard, anchor));
             self.change_rows(draft, &mut tally, &mut tombstones, delta)
         })?;
+        self.save_before(&tally, anchor.is_some() || !tombstones.added.is_empty());
         assert!(self.anchors.add(anchor.into_iter().collect()), "{:?} lacks an anchor", self.shard);
         self.advance(delta);
         let TombstoneChanges { added, replaced, .. } = tombstones;

@@ -85,7 +85,7 @@ impl Replica {
 
     /// True if there is room for the range tombstones of another deletion.
     pub(crate) fn can_delete_expired(&self) -> bool {
-        self.range_tombstones.len() + COLLECTIONS_MAX <= RANGE_TOMBSTONES_MAX
+        self.counted_tombstones() + COLLECTIONS_MAX <= RANGE_TOMBSTONES_MAX
     }
 
     /// Lists what had expired at a time, from the first `rows_max` rows of the index that are due.

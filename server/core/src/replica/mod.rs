@@ -20,11 +20,13 @@ mod draft;
 pub(crate) mod expire;
 mod install;
 mod receipts;
+mod savepoint;
 mod upkeep;
 pub mod write;
 pub mod read;
 
 pub use draft::Draft;
+use savepoint::Savepoint;
 pub(crate) use upkeep::RetainedDelta;
 
 use crate::delta::Delta;
@@ -127,6 +129,8 @@ pub struct Replica {
     has_leftovers: bool,
     /// The row at which the search for the spent slots of earlier formats continues.
     indexed_to: Vec<u8>,
+    /// The earlier state, while a transaction may still undo its deltas.
+    savepoint: Option<Savepoint>,
 }
 
 /// The progress of purging the oldest range tombstone.
@@ -208,6 +212,7 @@ impl Replica {
         Replica {
             has_leftovers: !vector.is_empty() || frozen,
             indexed_to: Vec::new(),
+            savepoint: None,
             shard,
             config,
             author,

@@ -123,7 +123,7 @@ pub fn prepare(
     if let Some(named) = named.filter(|named| !write.fits(*named)) {
         return Err(Refusal::TypeMisfit { named }.into());
     }
-    let is_purging = replica.range_tombstones().len() >= RANGE_TOMBSTONES_MAX;
+    let is_purging = replica.counted_tombstones() >= RANGE_TOMBSTONES_MAX;
     if is_purging && write.removes_ranges() {
         return Err(Refusal::Purging.into());
     }

@@ -2,19 +2,22 @@
 //! decides after each read.
 //!
 //! Nothing else runs meanwhile, and a turn is one batch. So a transaction is isolated, and durable
-//! as a whole. Each write is an ordinary delta, and none is undone. Peers may show a part of the
-//! writes for a while.
+//! as a whole. Each write is an ordinary delta, which can be undone until the caller keeps it: no
+//! reader or peer has seen it by then. Peers may show a part of the kept writes for a while.
 
 use crate::expiry::ClusterTime;
 use crate::feed::FeedSource;
+use crate::hlc::Clock;
 use crate::id::{Dot, NodeId, ShardId};
 use crate::name::ShardCount;
 use crate::node::seam::Now;
 use crate::node::{Node, Room, Step};
+use crate::planted::Bug;
 use crate::replica::write::{WriteRequest, Written};
 use crate::rows::KeyRef;
 use crate::storage::{Disk, Overlay, StorageError};
 use crate::types::{Failure, Refusal};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// A transaction under way.
@@ -23,10 +26,23 @@ pub struct Transaction<'a> {
     step: Step<'a>,
     /// The failure of the disk. Nothing is read or written after it.
     failure: Option<StorageError>,
+    /// The state before the writes that are not kept yet, if there are any.
+    before: Option<BeforeWrites>,
+}
+
+/// The state of the node to which a transaction can return. The batch and the written replicas have
+/// savepoints of their own.
+struct BeforeWrites {
+    clock: Clock,
+    origins: usize,
+    applied: u64,
+    /// The written shards, each with the number of its fresh deltas.
+    fresh: BTreeMap<ShardId, usize>,
 }
 
 impl Node {
-    /// Runs a transaction as a step of this turn. Its result may leave when the turn is durable.
+    /// Runs a transaction as a step of this turn. Its result may leave when the turn is durable. The
+    /// writes that it has not undone are kept.
     ///
     /// # Errors
     /// As [`Node::step`].
@@ -38,8 +54,10 @@ impl Node {
     ) -> Result<T, StorageError> {
         self.stepped_ms = now.mono_ms;
         self.agree_on_time(now);
-        let mut transaction = Transaction { node: self, step: Step { now, disk }, failure: None };
+        let mut transaction =
+            Transaction { node: self, step: Step { now, disk }, failure: None, before: None };
         let result = run(&mut transaction);
+        transaction.keep();
         transaction.failure.map_or(Ok(result), Err)
     }
 }
@@ -77,7 +95,8 @@ impl Transaction<'_> {
     /// Calls `read` with a replica as the writes so far have left it.
     ///
     /// # Errors
-    /// Those of [`Transaction::check`] and of `read`. A damaged row quarantines the replica.
+    /// Those of [`Transaction::check`] and of `read`. A damaged row quarantines the replica, and
+    /// undoes the writes that are not kept.
     pub fn read(
         &mut self,
         shard: ShardId,
@@ -95,12 +114,24 @@ impl Transaction<'_> {
     /// Writes a key. The policy of its bucket does not apply.
     ///
     /// # Errors
-    /// Those of [`Transaction::check`], and the refusals of a write. Nothing is written then.
+    /// Those of [`Transaction::check`], and the refusals of a write. Nothing is written then. A
+    /// damaged row acts as in [`Transaction::read`].
     pub fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal> {
         self.check(key.shard)?;
         assert!(request.keyed.is_none(), "a transaction has no idempotency keys");
+        self.save(key.shard);
         let applied = self.node.apply_write(self.step, key, request, true);
         applied.map(|(made, _)| made.written).map_err(|failure| self.refuse(key.shard, failure))
+    }
+
+    /// Keeps the writes so far: a later [`Transaction::undo`] does not reach them.
+    pub fn keep(&mut self) {
+        self.end_savepoints(true);
+    }
+
+    /// Undoes the writes that are not kept.
+    pub fn undo(&mut self) {
+        self.end_savepoints(self.node.config.planted.has(Bug::UndoKeepsWrites));
     }
 
     /// Returns the last delta that this node has made in a shard.
@@ -111,17 +142,52 @@ impl Transaction<'_> {
     }
 
     /// Publishes a message, which follows the writes so far.
+    ///
+    /// # Panics
+    /// If those are not kept, because a message cannot be undone.
     pub fn publish(&mut self, channel: Vec<u8>, payload: Vec<u8>, to: Vec<NodeId>) {
+        assert!(self.before.is_none(), "a message follows writes that may still be undone");
         self.node.publish(self.step.now, channel, payload, to);
     }
 
-    fn refuse(&mut self, shard: ShardId, failure: Failure) -> Refusal {
-        match failure {
-            Failure::Refused(refusal) => refusal,
-            Failure::Storage(error) => self.node.refuse_damaged(shard, error).unwrap_or_else(|error| {
-                self.failure = Some(error);
-                Refusal::Quarantined
-            }),
+    /// Sets the savepoints that a write to a shard needs.
+    fn save(&mut self, shard: ShardId) {
+        let Node { turn, clock, origins, applied, shards, fresh, .. } = &mut *self.node;
+        let before = self.before.get_or_insert_with(|| {
+            turn.batch.set_savepoint();
+            BeforeWrites { clock: *clock, origins: origins.len(), applied: *applied, fresh: BTreeMap::new() }
+        });
+        before.fresh.entry(shard).or_insert_with(|| {
+            shards[shard].replica.set_savepoint();
+            fresh.count(shard)
+        });
+    }
+
+    fn end_savepoints(&mut self, keeps: bool) {
+        let Some(before) = self.before.take() else { return };
+        let node = &mut *self.node;
+        node.turn.batch.end_savepoint(keeps);
+        before.fresh.keys().for_each(|shard| node.shards[*shard].replica.end_savepoint(keeps));
+        if !keeps {
+            (node.clock, node.applied) = (before.clock, before.applied);
+            node.origins.truncate(before.origins);
+            for (shard, count) in before.fresh {
+                node.fresh.truncate(shard, count);
+                node.update_jobs(shard);
+            }
         }
+    }
+
+    fn refuse(&mut self, shard: ShardId, failure: Failure) -> Refusal {
+        let error = match failure {
+            Failure::Refused(refusal) => return refusal,
+            Failure::Storage(error) => error,
+        };
+        // No later undo may take the quarantine back.
+        self.undo();
+        self.node.refuse_damaged(shard, error).unwrap_or_else(|error| {
+            self.failure = Some(error);
+            Refusal::Quarantined
+        })
     }
 }

@@ -49,6 +49,19 @@ impl FreshDeltas {
         self.0.entry(shard).or_default().push(Arc::new(delta));
     }
 
+    /// Returns the number of deltas of a shard.
+    pub(crate) fn count(&self, shard: ShardId) -> usize {
+        self.0.get(&shard).map_or(0, Vec::len)
+    }
+
+    /// Drops the deltas of a shard after the first `count`, because they were undone.
+    pub(crate) fn truncate(&mut self, shard: ShardId, count: usize) {
+        match self.0.get_mut(&shard) {
+            Some(deltas) if count > 0 => deltas.truncate(count),
+            _ => drop(self.0.remove(&shard)),
+        }
+    }
+
     /// Sends the deltas to the connected holders.
     pub(crate) fn send(&mut self, membership: &Membership, outputs: &mut Vec<Output>) {
         if self.0.is_empty() {

@@ -1,0 +1,77 @@
+//! The state of a replica before some deltas that may still be undone. Their rows are undone by the
+//! savepoint of the batch.
+//!
+//! Hints that may say too much stay as the deltas have left them: the first expiry time, that there
+//! are leftovers, and the live rows of range tombstones.
+
+use super::{PurgeProgress, Replica};
+use crate::frontier::Frontier;
+use crate::merkle::NodeIndex;
+use crate::range_tombstones::RangeTombstones;
+use crate::rows::Tally;
+use crate::version_vector::{Anchors, VersionVector};
+use alloc::vec::Vec;
+
+/// The state to which a replica can return.
+#[derive(Clone, Debug)]
+pub(super) struct Savepoint {
+    vector: VersionVector,
+    frontier: Frontier,
+    log_bytes: i64,
+    /// The changes of the tree's leaves since then, and those of the second count.
+    leaves: Vec<(NodeIndex, u128)>,
+    checked: Vec<(NodeIndex, u128)>,
+    /// The state that few deltas change. It is saved before the first of those.
+    lists: Option<(Anchors, RangeTombstones, Option<PurgeProgress>)>,
+}
+
+impl Replica {
+    /// Sets a savepoint. Only [`Replica::apply`] may change the replica until it ends.
+    pub(crate) fn set_savepoint(&mut self) {
+        let savepoint = Savepoint {
+            vector: self.vector.clone(),
+            frontier: self.frontier.clone(),
+            log_bytes: self.log_bytes,
+            leaves: Vec::new(),
+            checked: Vec::new(),
+            lists: None,
+        };
+        assert!(self.savepoint.replace(savepoint).is_none(), "{:?} has two savepoints", self.shard);
+    }
+
+    /// Ends the savepoint, with or without the deltas since then.
+    pub(crate) fn end_savepoint(&mut self, keeps: bool) {
+        let savepoint = self.savepoint.take().expect("a savepoint was set");
+        if keeps {
+            return;
+        }
+        let Savepoint { vector, frontier, log_bytes, leaves, checked, lists } = savepoint;
+        (self.vector, self.frontier, self.log_bytes) = (vector, frontier, log_bytes);
+        leaves.into_iter().for_each(|(leaf, by)| self.tree.add(leaf, by.wrapping_neg()));
+        if let Some((tree, _)) = &mut self.check {
+            checked.into_iter().for_each(|(leaf, by)| tree.add(leaf, by.wrapping_neg()));
+        }
+        if let Some(lists) = lists {
+            (self.anchors, self.range_tombstones, self.purge_progress) = lists;
+        }
+    }
+
+    /// Saves what a delta is about to change. `changes_lists` is true if it adds an anchor or a
+    /// range tombstone.
+    pub(super) fn save_before(&mut self, tally: &Tally, changes_lists: bool) {
+        let Some(savepoint) = &mut self.savepoint else { return };
+        savepoint.leaves.extend(&tally.leaves);
+        savepoint.checked.extend(&tally.checked);
+        if changes_lists && savepoint.lists.is_none() {
+            savepoint.lists =
+                Some((self.anchors.clone(), self.range_tombstones.clone(), self.purge_progress.clone()));
+        }
+    }
+
+    /// Returns the number of range tombstones that count for their limit. Those since the savepoint
+    /// do not: no purge could make room for the rest of their transaction.
+    pub(super) fn counted_tombstones(&self) -> usize {
+        let saved = self.savepoint.as_ref().and_then(|savepoint| savepoint.lists.as_ref());
+        saved.map_or(&self.range_tombstones, |(_, tombstones, _)| tombstones).len()
+    }
+}
