@@ -1,8 +1,8 @@
-//! One node that is killed, runs endless scripts, or cannot write.
+//! One node that is killed or paused, runs endless scripts, or cannot write.
 
 use crate::setup::{connect_all, expect, numbered, repeat_until, start};
 use meridian_harness::resp::{Connection, Frame, encode};
-use meridian_harness::{Scratch, wait_until};
+use meridian_harness::{Scratch, conditions, wait_until};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
@@ -65,8 +65,10 @@ fn other_clients_write_between_endless_scripts() {
     let scratch = Scratch::new("redis-endless");
     let node = &start(&scratch, &[""]).nodes[0];
     let (mut stuck, mut other) = (node.redis_client(), node.redis_client());
-    let endless = "redis.call('INCR', 'begun') while true do pcall(function() while true do end end) end";
-    stuck.send(&encode(&["EVAL", endless, "0"]).repeat(SCRIPTS)).unwrap();
+    let endless = "redis.call('INCR', 'undone') while true do pcall(function() while true do end end) end";
+    stuck
+        .send(&[encode(&["INCR", "begun"]), encode(&["EVAL", endless, "0"])].concat().repeat(SCRIPTS))
+        .unwrap();
     let mut begun = 0;
     let has_begun = || {
         begun = other.say("INCRBY begun 0").parse().unwrap();
@@ -75,10 +77,68 @@ fn other_clients_write_between_endless_scripts() {
     wait_until(has_begun, || node.log());
     assert!(begun < SCRIPTS, "a write has waited for the whole pipeline");
     assert_eq!(node.request("PUT", "/v1/kv/t/k", &[], b"v").unwrap().status, 204);
-    for reply in (0..SCRIPTS).map(|_| stuck.receive().unwrap()) {
-        assert!(matches!(reply, Frame::Error(_)), "{reply}");
+    for begun in 1..=SCRIPTS {
+        assert_eq!(stuck.receive().unwrap(), Frame::Integer(begun as i64));
+        let reply = stuck.receive().unwrap().to_string();
+        assert!(reply.starts_with("-ERR the script ran longer"), "{reply}");
     }
-    expect(&mut stuck, &format!("INCRBY begun 0 -> {SCRIPTS}; EVAL return(1) 0 -> 1"));
+    expect(&mut stuck, "EXISTS undone -> 0; EVAL return(1) 0 -> 1");
+}
+
+#[test]
+fn pauses_under_load_stop_no_script() {
+    let scratch = Scratch::new("redis-pauses");
+    let node = &start(&scratch, &[""]).nodes[0];
+    let transfer = "redis.call('DECR', 'a') for i = 1, 2e4 do end return redis.call('INCR', 'b')";
+    let (mut connection, mut count) = (node.redis_client(), 0);
+    thread::scope(|scope| {
+        let pauses = scope.spawn(|| conditions::pause_repeatedly(node, 6));
+        while !pauses.is_finished() {
+            connection.send(&encode(&["EVAL", transfer, "0"]).repeat(100)).unwrap();
+            for _ in 0..100 {
+                count += 1;
+                assert_eq!(connection.receive().unwrap(), Frame::Integer(count));
+            }
+        }
+        pauses.join().unwrap().unwrap();
+    });
+    expect(&mut connection, &format!(r#"MGET a b -> ["-{count}", "{count}"]"#));
+}
+
+#[test]
+fn a_limit_undoes_a_multi_or_script_and_an_error_does_not() {
+    let scratch = Scratch::new("redis-undo");
+    let cluster = start(&scratch, &["--region=eu", "--region=us"]);
+    let [connection, far] = &mut connect_all(&cluster)[..] else { unreachable!() };
+    let (members, mut subscriber) = (numbered("m#", 3_000), cluster.nodes[1].redis_client());
+    expect(&mut subscriber, "SUBSCRIBE news");
+    expect(connection, &format!("SET text old; INCR count; SADD set {members}; SADD other {members}"));
+    let writes = ["SET text new EX 100", "INCR count", "DEL set", "HSET hash f v", "PUBLISH news undone"];
+    let calls = writes.map(|line| format!("redis.call('{}')", line.replace(' ', "', '"))).join(" ");
+    for (limit, text) in [
+        ("while true do end", "ran longer"),
+        ("string.rep('a', 1e8)", "not enough memory"),
+        ("redis.call('SET', 'k', string.rep('a', 2e6))", "value too large"),
+        ("redis.call('GET', string.rep('a', 5e3))", "key too long"),
+    ] {
+        let script = format!("{calls} pcall(function() {limit} end) return 'caught'");
+        let reply = connection.call(&["EVAL", &script, "0"]).to_string();
+        assert!(reply.starts_with("-ERR") && reply.contains(text), "{limit}: {reply}");
+    }
+    let too_many_rows = format!("MULTI; {}; {}", writes.join("; "), "SMEMBERS other; ".repeat(34));
+    expect(connection, &too_many_rows);
+    expect(connection, "EXEC -> -EXECABORT Transaction discarded because of: ERR too many rows…");
+
+    expect(connection, "EVAL redis.call('INCR','count')redis.call('INCR','text') 0 -> -ERR value is not…");
+    expect(connection, "MULTI; INCR count; INCR text; PUBLISH news kept; EXEC; WAIT 1 0 -> 1");
+    assert_eq!(subscriber.receive().unwrap().to_string(), r#"["message", "news", "kept"]"#);
+    cluster.wait_converged().unwrap();
+    for connection in [connection, far] {
+        expect(
+            connection,
+            r#"MGET text count -> ["old", "3"]; TTL text -> -1; SCARD set -> 3000; DBSIZE -> 4"#,
+        );
+    }
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! The access of a command to the data. It counts the work against the limits.
 //!
-//! A command checks all its arguments and reserves its rows before the first write, because no
-//! write is undone.
+//! A command checks its arguments before the first write, because only a limit or a refusal undoes
+//! writes.
 
 use crate::error::Error;
+use crate::lua;
 use crate::reply::Reply;
 use crate::store::{Audience, Store, Writer};
 use crate::terms::Terms;
@@ -17,7 +18,7 @@ use meridian_core::replica::write::{Write, WriteRequest, Written};
 use meridian_core::rows::KeyRef;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
-use std::time::Instant;
+use std::time::Duration;
 
 /// Maximum number of rows that a command, MULTI or script touches in a transaction.
 pub(crate) const ROWS_MAX: usize = 100_000;
@@ -52,11 +53,12 @@ impl Budget {
 
     /// Counts work, unless it exceeds a limit.
     pub(crate) fn spend(&mut self, rows: usize, bytes: usize) -> Result<(), Error> {
+        check_script()?;
         self.is_exceeded |= rows > self.rows || bytes > self.bytes;
-        self.rows = self.rows.checked_sub(rows).ok_or(Error::of(
+        self.rows = self.rows.checked_sub(rows).ok_or(Error::limit(
             "ERR too many rows: a write, MULTI or script may touch 100000 keys, members and fields",
         ))?;
-        self.bytes = self.bytes.checked_sub(bytes).ok_or(Error::of(
+        self.bytes = self.bytes.checked_sub(bytes).ok_or(Error::limit(
             "ERR too much data: a command, MULTI or script may read and write 64 MiB, use SCAN, HSCAN or SSCAN",
         ))?;
         Ok(())
@@ -72,8 +74,10 @@ pub(crate) struct Call<'a> {
     pub(crate) shards: Option<&'a BTreeSet<ShardId>>,
     pub(crate) database: u8,
     pub(crate) budget: Budget,
-    /// The end of the time for scripts, once one has begun.
-    pub(crate) deadline: Option<Instant>,
+    /// The time that scripts may still take.
+    pub(crate) script_time: Duration,
+    /// The channel and the payload of each message that is published if the writes are kept.
+    pub(crate) messages: Vec<(Vec<u8>, Vec<u8>)>,
     /// True after the first write.
     pub(crate) has_written: bool,
     /// The deltas that the job has made.
@@ -164,6 +168,7 @@ impl Call<'_> {
         named: Option<Type>,
         lifetime: Lifetime,
     ) -> Result<Written, Error> {
+        check_script()?;
         let key = KeyRef::key(name.shard, self.bucket(), &name.key);
         let written =
             self.writer().write(key, &WriteRequest { named, lifetime, ..WriteRequest::of(write) })?;
@@ -171,6 +176,23 @@ impl Call<'_> {
         let last = self.writer().last_dot(name.shard);
         self.written.extend(last.map(|dot| (name.shard, dot)));
         Ok(written)
+    }
+
+    /// Keeps the writes, and publishes the messages.
+    pub(crate) fn keep(&mut self) {
+        let Some(writer) = self.store.writer() else { return };
+        writer.keep();
+        for (channel, payload) in self.messages.drain(..) {
+            let nodes = self.audience.audience(&channel);
+            writer.publish(channel, payload, nodes);
+        }
+    }
+
+    /// Undoes the writes. `written` is the number of deltas that the job had made before them.
+    pub(crate) fn undo(&mut self, written: usize) {
+        self.store.writer().into_iter().for_each(Writer::undo);
+        self.written.truncate(written);
+        self.has_written = false;
     }
 
     pub(crate) fn writer(&mut self) -> &mut dyn Writer {
@@ -181,6 +203,11 @@ impl Call<'_> {
 /// Returns the bucket of a database.
 pub(crate) fn bucket(database: u8) -> &'static Bucket {
     &BUCKETS[usize::from(database)]
+}
+
+/// Fails if the command is one of a script that has reached a limit.
+fn check_script() -> Result<(), Error> {
+    lua::reached_limit().map_or(Ok(()), |limit| Err(Error::Limit(format!("ERR {limit}").into())))
 }
 
 /// Returns true if a key has a type, and false if it is absent.

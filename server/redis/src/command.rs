@@ -11,7 +11,6 @@ use crate::terms::Terms;
 use crate::unsupported;
 use meridian_core::id::ShardId;
 use meridian_core::name::{DATABASES, Key, MEMBER_BYTES_MAX, ShardCount};
-use std::time::Instant;
 
 /// The error for keys of several shards, where one node must decide.
 pub(crate) const CROSS_SLOT: Error = Error::of(
@@ -146,12 +145,18 @@ impl Command {
 
     fn run_script(&self, call: &mut Call<'_>, shard: Option<ShardId>) -> Result<Reply, Error> {
         let keys = self.script_keys()?;
-        let deadline = *call.deadline.get_or_insert_with(|| Instant::now() + lua::TIME_MAX);
         let script = Script::new(&self.words[1]);
-        let mut database = self.database;
-        let mut run =
-            |words| from_script(call, &script, &mut database, shard, words).unwrap_or_else(Reply::from);
-        Ok(lua::run(&script, keys, &self.words[3 + keys.len()..], deadline, &mut run))
+        let (mut database, mut time_left, mut stop) = (self.database, call.script_time, None);
+        let mut run = |words| match from_script(call, &script, &mut database, shard, words) {
+            Err(error) if error.undoes() => {
+                stop = Some(error);
+                None
+            }
+            outcome => Some(outcome.unwrap_or_else(Reply::from)),
+        };
+        let ran = lua::run(&script, keys, &self.words[3 + keys.len()..], &mut time_left, &mut run);
+        call.script_time = time_left;
+        ran.map_err(|limit| stop.unwrap_or(Error::Limit(limit.into())))
     }
 }
 

@@ -14,6 +14,8 @@ const QUOTED_BYTES_MAX: usize = 128;
 pub enum Error {
     /// An error for the client. It begins with a code, like `ERR`.
     Text(Cow<'static, str>),
+    /// Like [`Error::Text`], for a limit that Redis does not have.
+    Limit(Cow<'static, str>),
     /// The node has refused a read or a write.
     Refused(Refusal),
     /// A row cannot be read. The store turns this into a refusal.
@@ -32,6 +34,31 @@ impl Error {
     /// Creates an error with a fixed text.
     pub const fn of(text: &'static str) -> Error {
         Error::Text(Cow::Borrowed(text))
+    }
+
+    /// Creates the error of a limit, with a fixed text.
+    pub const fn limit(text: &'static str) -> Error {
+        Error::Limit(Cow::Borrowed(text))
+    }
+
+    /// True if the error ends a MULTI or script, and undoes its writes. The other errors are those
+    /// that Redis has too, where the earlier writes stay.
+    pub fn undoes(&self) -> bool {
+        use Refusal::{CounterOverflow, TypeConflict, WrongType};
+        !matches!(
+            self,
+            Error::Text(_) | Error::Refused(CounterOverflow | TypeConflict { .. } | WrongType { .. })
+        )
+    }
+
+    /// Returns the refusal, if a later attempt or another node may run the command.
+    pub fn passing_refusal(&self) -> Option<&Refusal> {
+        match self {
+            Error::Refused(refusal @ (Refusal::Moved | Refusal::Purging | Refusal::Quarantined)) => {
+                Some(refusal)
+            }
+            _ => None,
+        }
     }
 
     /// Creates the error for a wrong number of arguments.
@@ -66,7 +93,7 @@ impl From<StorageError> for Error {
 
 impl From<NameError> for Error {
     fn from(error: NameError) -> Error {
-        Error::of(match error {
+        Error::limit(match error {
             NameError::KeyEmpty => "ERR the empty key is not supported",
             NameError::KeyTooLong => "ERR key too long: the limit is 4096 bytes",
             _ => "ERR member or field too long: the limit is 4096 bytes",
@@ -77,7 +104,7 @@ impl From<NameError> for Error {
 impl From<Error> for Reply {
     fn from(error: Error) -> Reply {
         match error {
-            Error::Text(text) => Reply::error(text),
+            Error::Text(text) | Error::Limit(text) => Reply::error(text),
             Error::Refused(Refusal::CounterOverflow) => {
                 Reply::error("ERR increment or decrement would overflow")
             }

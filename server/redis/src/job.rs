@@ -3,12 +3,14 @@
 //!
 //! A job runs in steps. Reads take a snapshot. From a write on, commands share a transaction and
 //! its sync. A read of many rows ends the step, and runs again on a snapshot, on another thread.
+//! A unit that reaches a limit or is refused leaves nothing.
 
 use crate::call::{self, BYTES_MAX, Budget, Call, ROWS_MAX};
 use crate::codec;
 use crate::command::Command;
 use crate::commands::scans::Flush;
 use crate::error::Error;
+use crate::lua;
 use crate::reply::Reply;
 use crate::store::{Audience, Store};
 use crate::table::Keys;
@@ -19,13 +21,13 @@ use meridian_core::plain_key::{KeyMark, PlainKey};
 use meridian_core::types::Refusal;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Number of rows after which a step ends, and beyond which a read counts as long.
 const STEP_ROWS_MAX: usize = 1_000;
 /// Number of bytes of requests after which a step ends.
 const STEP_BYTES_MAX: usize = 1 << 20;
-/// Time of a script after which a step ends.
+/// Time of scripts after which a step ends.
 const STEP_SCRIPT_TIME_MAX: Duration = Duration::from_millis(2);
 /// Number of bytes of replies after which a run ends. The client gets them before the job goes on.
 const REPLY_BYTES_MAX: usize = 4 << 20;
@@ -98,10 +100,20 @@ impl Unit {
                 return Ok(Reply::NullArray);
             }
         }
-        Ok(Reply::Array(
-            commands.iter().map(|command| command.run(call).unwrap_or_else(Reply::from)).collect(),
-        ))
+        let writes = self.writes();
+        let run = |command: &Command| match command.run(call) {
+            Err(error) if error.passing_refusal().is_some() => Err(error),
+            Err(error) if error.undoes() && writes => Err(discarded(error)),
+            outcome => Ok(outcome.unwrap_or_else(Reply::from)),
+        };
+        commands.iter().map(run).collect::<Result<_, _>>().map(Reply::Array)
     }
+}
+
+/// Returns the error for a MULTI that is undone.
+fn discarded(cause: Error) -> Error {
+    let Reply::Error(cause) = cause.into() else { unreachable!("the reply for an error is one") };
+    Error::Limit(format!("EXECABORT Transaction discarded because of: {cause}").into())
 }
 
 /// The next step of a run.
@@ -157,6 +169,7 @@ impl Run {
         let is_transaction = store.writer().is_some();
         let mut rows = 0;
         let mut bytes = 0;
+        let mut script_time = Duration::ZERO;
         while rows < STEP_ROWS_MAX && bytes < STEP_BYTES_MAX && self.reply_bytes < REPLY_BYTES_MAX {
             let Run { job: Job { units, terms, shards }, written, flush, .. } = self;
             let Some(unit) = units.front().filter(|unit| is_transaction || !unit.writes()) else { break };
@@ -177,7 +190,8 @@ impl Run {
                 shards,
                 database: 0,
                 budget,
-                deadline: None,
+                script_time: lua::TIME_MAX,
+                messages: Vec::new(),
                 has_written: false,
                 written,
             };
@@ -185,21 +199,17 @@ impl Run {
             // A write costs about as much as a few reads.
             rows += (rows_max - call.budget.rows).saturating_add(if call.has_written { 3 } else { 1 });
             bytes += unit.size();
-            let has_slow_script = call
-                .deadline
-                .is_some_and(|end| Instant::now() + crate::lua::TIME_MAX > end + STEP_SCRIPT_TIME_MAX);
+            script_time += lua::TIME_MAX.saturating_sub(call.script_time);
             match outcome {
                 _ if is_short_read && call.budget.is_exceeded => self.decided = Some(Next::LongRead),
-                Err(Error::Refused(refusal @ (Refusal::Moved | Refusal::Quarantined | Refusal::Purging)))
-                    if !call.has_written =>
-                {
-                    self.decided = Some(Next::Refused(refusal));
+                Err(error) if error.passing_refusal().is_some() && !call.has_written => {
+                    self.decided = error.passing_refusal().cloned().map(Next::Refused);
                 }
                 Ok(None) => break,
                 Ok(Some(reply)) => self.finish(reply),
                 Err(error) => self.finish(error.into()),
             }
-            if self.decided.is_some() || has_slow_script {
+            if self.decided.is_some() || script_time > STEP_SCRIPT_TIME_MAX {
                 break;
             }
             is_long = false;
@@ -218,8 +228,20 @@ impl Run {
     }
 }
 
-/// Runs a unit. Returns `None` after a step of a flush that has more to delete.
+/// Runs a unit, and keeps or undoes its writes. Returns `None` after a step of a flush that has
+/// more to delete. A flush keeps each step, so that its repetition gets further.
 fn run_unit(unit: &Unit, flush: &mut Option<Flush>, call: &mut Call<'_>) -> Result<Option<Reply>, Error> {
+    let written = call.written.len();
+    let outcome = step_unit(unit, flush, call);
+    if flush.is_none() && outcome.as_ref().is_err_and(Error::undoes) {
+        call.undo(written);
+    } else {
+        call.keep();
+    }
+    outcome
+}
+
+fn step_unit(unit: &Unit, flush: &mut Option<Flush>, call: &mut Call<'_>) -> Result<Option<Reply>, Error> {
     match unit {
         Unit::Command(command) if command.spec().keys == Keys::Database && command.spec().writes() => {
             command.admit(call)?;

@@ -39,6 +39,12 @@ pub trait Writer {
     /// Writes a key.
     fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal>;
 
+    /// Keeps the writes so far.
+    fn keep(&mut self);
+
+    /// Undoes the writes that are not kept.
+    fn undo(&mut self);
+
     /// Returns the last delta that this node has made in a shard.
     fn last_dot(&self, shard: ShardId) -> Option<Dot>;
 
@@ -48,9 +54,12 @@ pub trait Writer {
 
 /// The subscriptions at all connected nodes.
 pub trait Audience {
-    /// Returns the number of receivers of a message, and the other nodes that have some. One
-    /// [`Writer::publish`] must follow each call, so that both count the messages alike.
-    fn audience(&self, channel: &[u8]) -> (usize, Vec<NodeId>);
+    /// Returns the number of receivers of a message.
+    fn receivers(&self, channel: &[u8]) -> usize;
+
+    /// Returns the other nodes that have receivers of a message. One [`Writer::publish`] must follow
+    /// each call, so that both count the messages alike.
+    fn audience(&self, channel: &[u8]) -> Vec<NodeId>;
 
     /// Returns the number of subscribers of a channel, without those of patterns.
     fn subscribers(&self, channel: &[u8]) -> usize;
@@ -91,6 +100,14 @@ impl Writer for Transaction<'_> {
 
     fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal> {
         self.write(key, request)
+    }
+
+    fn keep(&mut self) {
+        self.keep();
+    }
+
+    fn undo(&mut self) {
+        self.undo();
     }
 
     fn last_dot(&self, shard: ShardId) -> Option<Dot> {

@@ -42,7 +42,9 @@ impl Terms {
     pub(crate) fn check_value(&self, bytes: usize) -> Result<(), Error> {
         if bytes > self.value_bytes_max {
             let limit = self.value_bytes_max;
-            return Err(format!("ERR value too large: the limit is {limit} bytes (--value-bytes-max)").into());
+            return Err(Error::Limit(
+                format!("ERR value too large: the limit is {limit} bytes (--value-bytes-max)").into(),
+            ));
         }
         Ok(())
     }

@@ -22,7 +22,11 @@ impl NodeHandle {
 }
 
 impl Audience for Channels {
-    fn audience(&self, channel: &[u8]) -> (usize, Vec<NodeId>) {
+    fn receivers(&self, channel: &[u8]) -> usize {
+        self.receivers(channel)
+    }
+
+    fn audience(&self, channel: &[u8]) -> Vec<NodeId> {
         self.audience(channel)
     }
 

@@ -36,9 +36,6 @@ fn time_form(words: &[Vec<u8>]) -> TimeForm {
 }
 
 pub(crate) fn del(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
-    // The deletions must not stop halfway.
-    call.budget.spend(keys.len(), 0)?;
-    call.budget.rows += keys.len();
     let mut deleted = 0;
     for name in keys {
         deleted += usize::from(call.exists(name)?);

@@ -29,15 +29,14 @@ pub(crate) fn time(call: &mut Call<'_>, _: &[Name], _: &[Vec<u8>]) -> Outcome {
 pub(crate) fn publish(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outcome {
     let [_, channel, payload] = words else { unreachable!("PUBLISH has two arguments") };
     if channel.len() > KEY_BYTES_MAX {
-        return Err(Error::of("ERR channel too long: the limit is 4096 bytes"));
+        return Err(Error::limit("ERR channel too long: the limit is 4096 bytes"));
     }
     call.terms.check(CHANNELS, channel, true)?;
     call.terms.check_value(payload.len())?;
     call.budget.spend(1, payload.len())?;
-    let (receivers, nodes) = call.audience.audience(channel);
     call.has_written = true;
-    call.writer().publish(channel.clone(), payload.clone(), nodes);
-    Ok(Reply::count(receivers))
+    call.messages.push((channel.clone(), payload.clone()));
+    Ok(Reply::count(call.audience.receivers(channel)))
 }
 
 pub(crate) fn pubsub(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outcome {

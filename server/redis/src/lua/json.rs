@@ -2,7 +2,7 @@
 
 use mlua::{Error, Lua, Result, Table, Value};
 
-use super::limits::{DEPTH_MAX, OUTPUT_BYTES_MAX, check_deadline, failure};
+use super::limits::{DEPTH_MAX, OUTPUT_BYTES_MAX, check_limits, failure, reach};
 use super::values::{as_number, for_each, format_number, string};
 
 /// The bytes that have a short escape, each with the letter after the backslash.
@@ -34,13 +34,13 @@ pub(super) fn decode(lua: &Lua, text: &[u8]) -> Result<Value> {
 }
 
 fn put_value(out: &mut Vec<u8>, value: &Value, depth: usize) -> Result<()> {
-    check_deadline()?;
+    check_limits()?;
     match value {
         Value::Nil | Value::LightUserData(_) => put(out, b"null"),
         Value::Boolean(is_true) => put(out, if *is_true { b"true" } else { b"false" }),
         Value::String(text) => put_string(out, &text.as_bytes()),
         Value::Table(_) if depth == DEPTH_MAX => {
-            Err(failure(format!("Cannot serialise, excessive nesting ({})", depth + 1)))
+            Err(reach(format!("Cannot serialise, excessive nesting ({})", depth + 1)))
         }
         Value::Table(table) => match array_length(table)? {
             0 => put_object(out, table, depth + 1),
@@ -102,7 +102,7 @@ fn number_text(value: &Value, reason: &str) -> Result<String> {
 fn put_string(out: &mut Vec<u8>, mut text: &[u8]) -> Result<()> {
     put(out, b"\"")?;
     while let Some(plain) = text.iter().position(|byte| matches!(byte, ..32 | b'"' | b'\\' | b'/' | 127)) {
-        check_deadline()?;
+        check_limits()?;
         put(out, &text[..plain])?;
         match ESCAPES.iter().find(|(byte, _)| *byte == text[plain]) {
             Some((_, letter)) => put(out, &[b'\\', *letter])?,
@@ -116,7 +116,7 @@ fn put_string(out: &mut Vec<u8>, mut text: &[u8]) -> Result<()> {
 
 fn put(out: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
     if out.len() + bytes.len() > OUTPUT_BYTES_MAX {
-        return Err(failure(format!("Cannot serialise, the text is longer than {OUTPUT_BYTES_MAX} bytes")));
+        return Err(reach(format!("Cannot serialise, the text is longer than {OUTPUT_BYTES_MAX} bytes")));
     }
     out.extend_from_slice(bytes);
     Ok(())
@@ -143,7 +143,7 @@ impl JsonParser<'_> {
     fn value(&mut self, first: JsonToken, depth: usize) -> Result<Value> {
         match first {
             JsonToken::Scalar(value) => Ok(value),
-            JsonToken::Mark(b'[' | b'{') if depth == DEPTH_MAX => Err(failure(format!(
+            JsonToken::Mark(b'[' | b'{') if depth == DEPTH_MAX => Err(reach(format!(
                 "Found too many nested data structures ({}) at character {}",
                 depth + 1,
                 self.position
@@ -190,7 +190,7 @@ impl JsonParser<'_> {
     }
 
     fn token(&mut self) -> Result<JsonToken> {
-        check_deadline()?;
+        check_limits()?;
         self.take_while(|byte| matches!(byte, b' ' | b'\t' | b'\n' | b'\r'));
         self.start = self.position;
         let Some(&first) = self.text.get(self.position) else { return Ok(JsonToken::End) };
@@ -236,7 +236,7 @@ impl JsonParser<'_> {
                 }
                 _ => break "unexpected end of string",
             }
-            check_deadline()?;
+            check_limits()?;
         };
         self.start = self.position;
         Ok(JsonToken::Invalid(fault))

@@ -1,11 +1,15 @@
-//! The limits of a running script. A script that reaches one fails, and its earlier writes stay.
+//! The limits of a running script. A script that reaches one is stopped, whatever it catches.
+//!
+//! Time is that of the processor in the script's thread. So a pause of the process, a busy machine
+//! and a slow disk do not count.
 
-use std::cell::Cell;
-use std::time::{Duration, Instant};
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
 
 use mlua::{Error, Result};
+use rustix::time::{ClockId, clock_gettime};
 
-/// Maximum time of a script. The node writes nothing else meanwhile.
+/// Maximum time of a script, or of all scripts of a MULTI. The node writes nothing else meanwhile.
 pub const TIME_MAX: Duration = Duration::from_millis(250);
 /// Maximum memory of the Lua state.
 pub(super) const MEMORY_BYTES_MAX: usize = 64 << 20;
@@ -15,20 +19,84 @@ pub(super) const OUTPUT_BYTES_MAX: usize = 16 << 20;
 /// Maximum nesting of a reply or a JSON value. It bounds the recursion on the caller's stack.
 pub(super) const DEPTH_MAX: usize = 128;
 
+/// The cheapest clock. It may lag by a few milliseconds.
+#[cfg(target_os = "linux")]
+const WALL: ClockId = ClockId::MonotonicCoarse;
+#[cfg(not(target_os = "linux"))]
+const WALL: ClockId = ClockId::Monotonic;
+
 thread_local! {
-    /// The deadline of the script that runs on this thread.
-    pub(super) static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// The time of [`WALL`] before which the script of this thread is within its limits. It saves
+    /// the system call that reads the thread's time.
+    static CHECK_AT: Cell<Duration> = const { Cell::new(Duration::MAX) };
+    /// The thread's time at which the script must end.
+    static END: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    /// The message of the limit that the script has reached.
+    static REACHED: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Fails if the running script has passed its deadline.
-pub(super) fn check_deadline() -> Result<()> {
-    if DEADLINE.get().is_some_and(|deadline| Instant::now() >= deadline) {
-        return Err(failure(format!("the script ran longer than {} ms", TIME_MAX.as_millis())));
+/// Runs a script that has some time left, and subtracts the time that it takes.
+///
+/// # Errors
+/// Returns the message of the limit that the script has reached.
+pub(super) fn within<T>(time_left: &mut Duration, run: impl FnOnce() -> T) -> std::result::Result<T, String> {
+    END.set(thread_time() + *time_left);
+    CHECK_AT.set(read(WALL) + *time_left);
+    let result = run();
+    CHECK_AT.set(Duration::MAX);
+    *time_left = END.get().saturating_sub(thread_time());
+    REACHED.take().map_or(Ok(result), Err)
+}
+
+/// Counts time that another thread has taken for the running script, if there is one.
+pub(super) fn charge(time: Duration) {
+    if CHECK_AT.get() != Duration::MAX {
+        END.set(END.get().saturating_sub(time));
+        CHECK_AT.set(Duration::ZERO);
     }
-    Ok(())
 }
 
-/// Creates an error with a message for the client.
+/// Returns the message of the limit that the running script has reached; `None` if it may go on, or
+/// if no script runs on this thread.
+pub fn reached_limit() -> Option<String> {
+    let now = read(WALL);
+    if now < CHECK_AT.get() {
+        return None;
+    }
+    let left = END.get().saturating_sub(thread_time());
+    if left.is_zero() {
+        reach(format!("the script ran longer than {} ms", TIME_MAX.as_millis()));
+    }
+    let reached = REACHED.with_borrow(Clone::clone);
+    if reached.is_none() {
+        CHECK_AT.set(now + left);
+    }
+    reached
+}
+
+/// Fails if the running script has reached a limit.
+pub(super) fn check_limits() -> Result<()> {
+    reached_limit().map_or(Ok(()), |message| Err(failure(message)))
+}
+
+/// Notes that the running script has reached a limit. Every later check fails with the first such
+/// message. Returns the error to raise.
+pub(super) fn reach(message: impl Into<String>) -> Error {
+    CHECK_AT.set(Duration::ZERO);
+    failure(REACHED.with_borrow_mut(|reached| reached.get_or_insert(message.into()).clone()))
+}
+
+/// Creates an error with a message for the client. A script can catch it.
 pub(super) fn failure(message: impl Into<String>) -> Error {
     Error::RuntimeError(message.into())
+}
+
+/// Returns the processor time that this thread has taken.
+pub(super) fn thread_time() -> Duration {
+    read(ClockId::ThreadCPUTime)
+}
+
+fn read(clock: ClockId) -> Duration {
+    let time = clock_gettime(clock);
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }

@@ -2,13 +2,13 @@
 
 use std::cell::Cell;
 use std::collections::HashMap;
-use std::time::Instant;
+use std::time::Duration;
 
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{Error, Function, Lua, LuaOptions, Result, StdLib, Table, Value, VmState};
 
 use super::json;
-use super::limits::{DEADLINE, MEMORY_BYTES_MAX, check_deadline, failure};
+use super::limits::{self, MEMORY_BYTES_MAX, check_limits, failure, reach};
 use super::script::{Script, sha1_hex};
 use super::values::{list, string, to_lua, to_reply, to_words};
 use crate::reply::Reply;
@@ -20,11 +20,12 @@ const IDLE_BYTES_MAX: usize = 16 << 20;
 /// A function that `sandbox.luau` calls. It raises the error as a string.
 type Native = fn(&Lua, &Value) -> Result<Value>;
 
-const NATIVES: [(&str, Native); 5] = [
+const NATIVES: [(&str, Native); 6] = [
     ("encode", json::encode),
     ("decode", |lua, text| json::decode(lua, &bytes_of(text)?)),
     ("sha1hex", |lua, text| string(lua, sha1_hex(&bytes_of(text)?).as_bytes())),
     ("log", log),
+    ("reach", |_, text| Err(reach(String::from_utf8_lossy(&bytes_of(text)?)))),
     // `table.freeze` refuses a table whose metatable is hidden.
     ("freeze", |_, table| table_of(table).map(|table| table.set_readonly(true)).map(|()| Value::Nil)),
 ];
@@ -33,31 +34,30 @@ thread_local! {
     static MACHINE: Cell<Option<Box<Machine>>> = const { Cell::new(None) };
 }
 
-/// Runs a script and returns its reply. `call` runs the command of a `redis.call`.
+/// A function that runs the command of a `redis.call`. It returns `None` to stop the script.
+type RunCall<'a> = &'a mut dyn FnMut(Vec<Vec<u8>>) -> Option<Reply>;
+
+/// Runs a script and returns its reply, which may be an error. Subtracts its time from `time_left`.
 ///
-/// The script is stopped at the first call, return or turn of a loop after `deadline`.
+/// # Errors
+/// Returns the text of an error if the script has reached a limit, or `call` has stopped it.
 pub fn run(
     script: &Script,
     keys: &[Vec<u8>],
     arguments: &[Vec<u8>],
-    deadline: Instant,
-    call: &mut dyn FnMut(Vec<Vec<u8>>) -> Reply,
-) -> Reply {
-    let mut machine = match MACHINE.take().map_or_else(Machine::new, Ok) {
-        Ok(machine) => machine,
-        Err(error) => return Reply::error(format!("ERR cannot start Lua: {}", message(&error))),
-    };
-    DEADLINE.set(Some(deadline));
-    let reply = machine.function(script).and_then(|function| {
-        let reply = machine.run(script, function, keys, arguments, call);
-        // The script may have caught the error of the deadline, and failed with another one.
-        reply.map_err(|error| failed(script, &check_deadline().err().unwrap_or(error)))
-    });
-    DEADLINE.set(None);
+    time_left: &mut Duration,
+    call: RunCall<'_>,
+) -> std::result::Result<Reply, String> {
+    let machine = MACHINE.take().map_or_else(Machine::new, Ok);
+    let mut machine = machine.map_err(|error| format!("ERR cannot start Lua: {}", message(&error)))?;
+    // The sandbox catches the errors of the script. Only those of limits get past it.
+    let run = || machine.run(script, keys, arguments, call).map_err(|error| reach(message(&error))).ok();
+    let reply = limits::within(time_left, run);
     if machine.lua.used_memory() + machine.text_bytes <= IDLE_BYTES_MAX {
         MACHINE.set(Some(machine));
     }
-    reply.unwrap_or_else(|error| error)
+    let reply = reply.map_err(|limit| format!("ERR {limit} script: {}.", script.sha()))?;
+    Ok(reply.expect("a script without a reply has reached a limit"))
 }
 
 struct Machine {
@@ -75,13 +75,14 @@ struct Machine {
 impl Machine {
     fn new() -> Result<Box<Machine>> {
         let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH | StdLib::BIT | StdLib::DEBUG;
-        let lua = Lua::new_with(libraries, LuaOptions::new())?;
+        // A panic in a command must end the process, although the script calls it with `pcall`.
+        let lua = Lua::new_with(libraries, LuaOptions::new().catch_rust_panics(false))?;
         let natives = lua.create_table()?;
         natives.raw_set("null", Value::NULL)?;
         for (name, native) in NATIVES {
             let function = lua.create_function(move |lua, argument: Value| match native(lua, &argument) {
                 Ok(value) => Ok((value, None)),
-                Err(error) => Ok((Value::Nil, Some(message(&error)))),
+                Err(error) => Ok((Value::Nil, Some(message(&note_memory(error))))),
             })?;
             natives.raw_set(name, Value::Function(function))?;
         }
@@ -90,37 +91,45 @@ impl Machine {
             Compiler::new().set_debug_level(0).compile(include_bytes!("sandbox.luau").as_slice())?;
         let (globals, entry) = load(&lua, "=sandbox", &sandbox, lua.globals())?.call(natives)?;
         lua.set_memory_limit(MEMORY_BYTES_MAX)?;
-        lua.set_interrupt(|_| check_deadline().map(|()| VmState::Continue));
+        lua.set_interrupt(|_| check_limits().map(|()| VmState::Continue));
         Ok(Box::new(Machine { globals, entry, functions: HashMap::new(), text_bytes: 0, lua }))
     }
 
-    fn function(&mut self, script: &Script) -> std::result::Result<Function, Reply> {
+    /// Returns the loaded script, or the reply if it does not compile.
+    fn function(&mut self, script: &Script) -> Result<std::result::Result<Function, Reply>> {
         if let Some(function) = self.functions.get(script.text()) {
-            return Ok(function.clone());
+            return Ok(Ok(function.clone()));
         }
-        // The scripts of a `MULTI` share a deadline, and the compiler knows none.
-        check_deadline().map_err(|error| failed(script, &error))?;
-        let function = load(&self.lua, "@user_script", script.bytecode()?, self.globals.clone())
-            .map_err(|error| failed(script, &error))?;
+        // The scripts of a `MULTI` share their time, and the compiler cannot be stopped.
+        check_limits()?;
+        let bytecode = match script.bytecode() {
+            Ok(bytecode) => bytecode,
+            Err(reply) => return Ok(Err(reply)),
+        };
+        let function = load(&self.lua, "@user_script", bytecode, self.globals.clone())?;
         self.functions.insert(script.text().into(), function.clone());
         self.text_bytes += script.text().len();
-        Ok(function)
+        Ok(Ok(function))
     }
 
     fn run(
-        &self,
+        &mut self,
         script: &Script,
-        function: Function,
         keys: &[Vec<u8>],
         arguments: &[Vec<u8>],
-        call: &mut dyn FnMut(Vec<Vec<u8>>) -> Reply,
+        call: RunCall<'_>,
     ) -> Result<Reply> {
+        let function = match self.function(script)? {
+            Ok(function) => function,
+            Err(reply) => return Ok(reply),
+        };
         let lua = &self.lua;
         let strings = |words: &[Vec<u8>]| list(lua, &mut words.iter().map(|word| string(lua, word)));
         let (is_done, value, line): (bool, Value, Option<u32>) = lua.scope(|scope| {
             let command = scope.create_function_mut(|lua, (words, count): (Table, usize)| {
-                let reply = to_words(&words, count).map_or_else(|error| error, &mut *call);
-                Ok((to_lua(lua, &reply)?, matches!(reply, Reply::Error(_))))
+                let reply = to_words(&words, count).map_or_else(Some, &mut *call);
+                let reply = reply.ok_or_else(|| reach("a command has stopped the script"))?;
+                Ok((to_lua(lua, &reply).map_err(note_memory)?, matches!(reply, Reply::Error(_))))
             })?;
             self.entry.call((function, command, strings(keys)?, strings(arguments)?))
         })?;
@@ -162,8 +171,9 @@ fn table_of(value: &Value) -> Result<&Table> {
     value.as_table().ok_or_else(|| failure("a table is expected"))
 }
 
-fn failed(script: &Script, error: &Error) -> Reply {
-    Reply::error(format!("ERR {} script: {}.", message(error), script.sha()))
+/// Takes a lack of memory for the limit that it is.
+fn note_memory(error: Error) -> Error {
+    if let Error::MemoryError(text) = error { reach(text) } else { error }
 }
 
 /// Returns the cause of an error, without a traceback.

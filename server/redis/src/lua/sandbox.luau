@@ -4,7 +4,7 @@
 local native = ...
 
 -- Maximum product of the lengths of a text and a pattern, because one step of a search cannot be
--- interrupted. A larger search is an error.
+-- interrupted. A larger search stops the script.
 local SEARCH_MAX = 2 ^ 27
 -- Maximum length of a log entry, and number of entries of one run. The rest is left out.
 local LOG_BYTES_MAX, LOG_ENTRIES_MAX = 1024, 100
@@ -185,7 +185,7 @@ for _, name in { "find", "gmatch", "gsub", "match" } do
     local search = strings[name]
     strings[name] = function(text: any, pattern: any, ...: any): ...any
         if type(text) == "string" and type(pattern) == "string" and #text * #pattern > SEARCH_MAX then
-            error("the text and the pattern are too long to search", 2)
+            checked(native.reach("the text and the pattern are too long to search"))
         end
         return search(text, pattern, ...)
     end
@@ -193,7 +193,7 @@ end
 
 local tables = keep(table.clone(table), "concat foreach foreachi getn insert maxn remove")
 
--- Compares in Lua, where the deadline is checked.
+-- Compares in Lua, where the limits are checked.
 function tables.sort(list: any, is_less: any)
     sort(list, function(left: any, right: any): boolean
         return if is_less == nil then left < right else is_less(left, right)
@@ -210,6 +210,14 @@ function maths.randomseed(seed: number)
     randomseed(seed)
 end
 
+-- Stops the script if a caught error is a lack of memory. Otherwise returns its arguments.
+local function unless_limit(is_done: boolean, ...: any): ...any
+    if not is_done and rawequal((...), "not enough memory") then
+        checked(native.reach(...))
+    end
+    return is_done, ...
+end
+
 -- Returns the results of `pcall`, with the text in place of an error of `redis.call`.
 local function caught(is_done: boolean, ...: any): ...any
     local problem = ...
@@ -223,13 +231,24 @@ local globals: any = {
     _VERSION = "Lua 5.1", assert = assert, error = error, getmetatable = getmetatable,
     ipairs = ipairs, next = next, pairs = pairs, rawequal = rawequal, rawget = rawget,
     rawset = rawset, select = select, setmetatable = setmetatable, tonumber = tonumber,
-    tostring = to_string, type = type, unpack = unpack, xpcall = xpcall,
+    tostring = to_string, type = type, unpack = unpack,
     bit = bit, cjson = cjson, math = maths, redis = redis, string = strings, table = tables,
 }
 globals._G = globals
 
 function globals.pcall(...: any): ...any
-    return caught(pcall(...))
+    return caught(unless_limit(pcall(...)))
+end
+
+function globals.xpcall(run: any, handle: any, ...: any): ...any
+    if type(handle) ~= "function" then
+        error("bad argument #2 to 'xpcall' (function expected, got " .. type(handle) .. ")", 2)
+    end
+    local function handle_unless_limit(problem: any): any
+        unless_limit(false, problem)
+        return handle(problem)
+    end
+    return unless_limit(xpcall(run, handle_unless_limit, ...))
 end
 
 setmetatable(inputs, refusing("", "cmsgpack struct coroutine load loadstring collectgarbage gcinfo",
@@ -261,7 +280,7 @@ local function run(script: () -> any, call: any, keys: { string }, arguments: { 
     end
     inputs.KEYS, inputs.ARGV = keys, arguments
     command, line, log_entries, next_seed = call, nil, 0, nil
-    local is_done, value = xpcall(script, note_line)
+    local is_done, value = unless_limit(xpcall(script, note_line))
     if is_done or (type(value) == "userdata" and value ~= native.null) then
         return is_done, value
     elseif type(value) == "table" then

@@ -7,6 +7,7 @@ use std::thread;
 use mlua::chunk::Compiler;
 use ring::digest;
 
+use super::{checkpoints, limits};
 use crate::reply::Reply;
 
 /// Maximum length of a script, because the compiler cannot be interrupted. A longer one is refused.
@@ -66,14 +67,14 @@ impl Script {
             return Err(Reply::error(format!("ERR the script is longer than {TEXT_BYTES_MAX} bytes")));
         }
         let (_, body) = split_shebang(self.text())?;
-        // Without optimization nothing is computed early, and no call bypasses the sandbox.
-        let compile = || Compiler::new().set_optimization_level(0).compile(body).map_err(compile_error);
-        let compiled = thread::scope(|scope| {
+        let compile = || (compile(body), limits::thread_time());
+        let (compiled, time) = thread::scope(|scope| {
             let builder = thread::Builder::new().name("lua-compiler".into()).stack_size(COMPILER_STACK_BYTES);
             let compiler = builder.spawn_scoped(scope, compile).map_err(|error| error.to_string())?;
             compiler.join().map_err(|_| "the compiler failed".to_string())
         })
         .map_err(|reason| Reply::error(format!("ERR cannot compile the script: {reason}")))?;
+        limits::charge(time);
         self.0.bytecode.get_or_init(|| compiled).as_deref().map_err(Reply::clone)
     }
 }
@@ -162,6 +163,14 @@ fn split_shebang(text: &[u8]) -> Result<(bool, &[u8]), Reply> {
         }
     }
     Ok((is_read_only, &text[end..]))
+}
+
+fn compile(body: &[u8]) -> Result<Vec<u8>, Reply> {
+    // Without optimization nothing is computed early, and no call bypasses the sandbox.
+    let bytecode = Compiler::new().set_optimization_level(0).compile(body).map_err(compile_error)?;
+    checkpoints::add(&bytecode).ok_or_else(|| {
+        Reply::error("ERR Error compiling script (new function): a branch or loop has too many operators")
+    })
 }
 
 fn compile_error(error: mlua::Error) -> Reply {

@@ -1,6 +1,8 @@
 //! Tests of scripts through `run`.
 
-use std::time::{Duration, Instant};
+use std::panic::catch_unwind;
+use std::sync::mpsc::channel;
+use std::time::Duration;
 
 use super::script::{SCRIPTS_MAX, TEXT_BYTES_MAX};
 use super::*;
@@ -85,8 +87,23 @@ fn an_endless_script_is_stopped() {
         "return ('a'):rep(50):find(('a?'):rep(50) .. ('a'):rep(50) .. 'b')",
         "local t, s = {}, ('a'):rep(1e6) for i = 1, 2 do t[i] = s .. i end
          for i = 3, 1e5 do t[i] = t[i - 2] end table.sort(t)",
+        &format!("local s, t = ('1'):rep(9e6) {}", "t = s .. s ".repeat(5_000)),
+        &format!("local s, t = ('1'):rep(9e6) {}", "t = s + s ".repeat(5_000)),
+        &format!("local s, t = ('1'):rep(9e6) local u = s .. 1 {}", "t = s < u ".repeat(5_000)),
+        &format!("local s = ('1'):rep(9e6) {}", "for i = s, 0 do end ".repeat(3_000)),
+        &format!(
+            "local s, t = ('a'):rep(9e6) local u = setmetatable({{}}, {{__add = string.upper}}) {}",
+            "t = s + u ".repeat(5_000)
+        ),
     ] {
-        assert_eq!(eval(text, TIME_MAX / 5), "-ERR the script ran longer than 250 ms script: SHA.", "{text}");
+        let began = limits::thread_time();
+        assert_eq!(
+            eval(text, TIME_MAX / 5),
+            "-ERR the script ran longer than 250 ms script: SHA.",
+            "{text:.200}"
+        );
+        let time = limits::thread_time().saturating_sub(began);
+        assert!(time < 4 * TIME_MAX, "it has worked for {time:?}: {text:.200}");
         expect(&[("return 1", ":1")]);
     }
 }
@@ -109,6 +126,43 @@ fn memory_and_nesting_are_limited() {
         (&" ".repeat(TEXT_BYTES_MAX + 1), "the script is longer"),
         (&format!("return {}a{}", "(".repeat(60), (".a".repeat(500) + ")").repeat(60)), "nonexistent"),
     ]);
+}
+
+#[test]
+fn a_script_cannot_catch_a_limit() {
+    for cause in [
+        "('a'):rep(1e8)",
+        "cjson.decode(('['):rep(1e5))",
+        "cjson.decode('[' .. ('{},'):rep(4e6) .. '1]')",
+        "redis.call('stop')",
+        "redis.pcall('stop')",
+        "redis.pcall(('a'):rep(17e6))",
+        "('a'):rep(1e6):find(('a'):rep(1e5) .. 'b', 1, true)",
+    ] {
+        for form in ["pcall(F)", "xpcall(F, function() return 1 end)", "pcall(pcall, F)"] {
+            let text = form.replace('F', &format!("function() return {cause} end")) + " redis.call('panic')";
+            let ran = run(&Script::new(text.as_bytes()), &[], &[], &mut { PATIENCE }, &mut command);
+            assert!(ran.is_err(), "{text}: {ran:?}");
+        }
+    }
+    expect(&[("return {xpcall(error, function(text) return text .. 'b' end, 'a', 0)}", "*2 $-1 $2 ab")]);
+}
+
+#[test]
+fn a_script_cannot_catch_a_panic() {
+    for text in ["pcall(redis.call, 'panic')", "xpcall(redis.call, tostring, 'panic')"] {
+        assert!(catch_unwind(|| eval(text, PATIENCE)).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn time_in_which_the_thread_waits_does_not_count() {
+    let (_sender, never) = channel::<()>();
+    let mut wait = |_| never.recv_timeout(2 * TIME_MAX).err().map(|_| Reply::OK);
+    let mut time_left = TIME_MAX;
+    let ran = run(&Script::new(b"redis.call('wait') return 1"), &[], &[], &mut time_left, &mut wait);
+    assert_eq!(ran, Ok(Reply::Integer(1)));
+    assert!(!time_left.is_zero() && time_left < TIME_MAX, "{time_left:?}");
 }
 
 #[test]
@@ -141,10 +195,11 @@ fn expect_errors(cases: &[(&str, &str)]) {
 }
 
 /// Returns the reply in RESP2, on one line.
-fn eval(text: &str, time: Duration) -> String {
+fn eval(text: &str, mut time: Duration) -> String {
     let script = Script::new(text.as_bytes());
     let mut out = Vec::new();
-    run(&script, &[b"k".into()], &[b"a".into()], Instant::now() + time, &mut command)
+    run(&script, &[b"k".into()], &[b"a".into()], &mut time, &mut command)
+        .unwrap_or_else(Reply::Error)
         .encode(Protocol::Resp2, &mut out);
     String::from_utf8(out)
         .unwrap()
@@ -154,8 +209,10 @@ fn eval(text: &str, time: Duration) -> String {
         .into()
 }
 
-fn command(words: Vec<Vec<u8>>) -> Reply {
-    match words[0].as_slice() {
+fn command(words: Vec<Vec<u8>>) -> Option<Reply> {
+    Some(match words[0].as_slice() {
+        b"stop" => return None,
+        b"panic" => panic!("a command has a bug"),
         b"echo" => Reply::Array(words.into_iter().skip(1).map(Reply::Bulk).collect()),
         b"all" => Reply::Array(vec![
             Reply::OK,
@@ -166,5 +223,5 @@ fn command(words: Vec<Vec<u8>>) -> Reply {
             Reply::Text("c".into()),
         ]),
         _ => Reply::error("WRONGTYPE no"),
-    }
+    })
 }

@@ -2,7 +2,7 @@
 
 use mlua::{Lua, Result, Table, Value};
 
-use super::limits::{DEPTH_MAX, OUTPUT_BYTES_MAX, check_deadline, failure};
+use super::limits::{DEPTH_MAX, OUTPUT_BYTES_MAX, check_limits, reach};
 use crate::reply::Reply;
 
 /// Converts a command's reply for the script.
@@ -37,7 +37,7 @@ pub(super) fn list(lua: &Lua, items: &mut dyn Iterator<Item = Result<Value>>) ->
     let table = lua.create_table_with_capacity(items.size_hint().0, 0)?;
     for (index, item) in (1..).zip(items) {
         if index % 1024 == 0 {
-            check_deadline()?;
+            check_limits()?;
         }
         table.raw_seti(index, item?)?;
     }
@@ -60,7 +60,8 @@ pub(super) fn to_words(arguments: &Table, count: usize) -> std::result::Result<V
         };
         bytes += size_of::<Vec<u8>>() + word.len();
         if bytes > OUTPUT_BYTES_MAX {
-            return Err(Reply::error(format!("ERR the command is larger than {OUTPUT_BYTES_MAX} bytes")));
+            let limit = reach(format!("the command is larger than {OUTPUT_BYTES_MAX} bytes"));
+            return Err(Reply::error(format!("ERR {limit}")));
         }
         words.push(word);
     }
@@ -92,7 +93,7 @@ impl ReplySize {
                 self.add(bytes.len())?;
                 Reply::Bulk(bytes.to_vec())
             }
-            Value::Table(_) if depth == DEPTH_MAX => return Err(failure("reached lua stack limit")),
+            Value::Table(_) if depth == DEPTH_MAX => return Err(reach("reached lua stack limit")),
             Value::Table(table) => match self.convert_typed(&table, depth + 1)? {
                 Some(reply) => reply,
                 None => Reply::Array(self.convert_list(&table, depth + 1)?),
@@ -103,7 +104,7 @@ impl ReplySize {
 
     /// Converts a table that names its type, like `{ok = "OK"}`.
     fn convert_typed(&mut self, table: &Table, depth: usize) -> Result<Option<Reply>> {
-        check_deadline()?;
+        check_limits()?;
         if let Some(text) = self.text(table, "err")? {
             return Ok(Some(Reply::Error(text)));
         }
@@ -157,15 +158,15 @@ impl ReplySize {
     fn add(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
         if self.bytes > OUTPUT_BYTES_MAX {
-            return Err(failure(format!("the reply is larger than {OUTPUT_BYTES_MAX} bytes")));
+            return Err(reach(format!("the reply is larger than {OUTPUT_BYTES_MAX} bytes")));
         }
         Ok(())
     }
 }
 
-/// Visits the keys and values of a table until the deadline.
+/// Visits the keys and values of a table until the script reaches a limit.
 pub(super) fn for_each(table: &Table, visit: &mut dyn FnMut(Value, Value) -> Result<()>) -> Result<()> {
-    table.for_each(|key, value| check_deadline().and_then(|()| visit(key, value)))
+    table.for_each(|key, value| check_limits().and_then(|()| visit(key, value)))
 }
 
 pub(super) fn as_number(value: &Value) -> Option<f64> {

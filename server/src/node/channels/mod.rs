@@ -81,19 +81,23 @@ impl Tables {
 }
 
 impl Channels {
-    /// Records the next publication of this node. Returns the number of subscriptions that match
-    /// its channel, and the peers that have some.
-    pub fn audience(&self, channel: &[u8]) -> (usize, Vec<NodeId>) {
+    /// Returns the number of subscriptions that match a channel, at all nodes.
+    pub fn receivers(&self, channel: &[u8]) -> usize {
+        let tables = self.lock();
+        let own = tables.own.matching(channel).map(|(_, inboxes)| inboxes.len());
+        let others =
+            tables.of_peers().flat_map(|(_, topics)| topics.matching(channel).map(|(_, count)| count));
+        own.sum::<usize>() + others.sum::<usize>()
+    }
+
+    /// Records the next publication of this node. Returns the peers that have subscriptions which
+    /// match its channel.
+    pub fn audience(&self, channel: &[u8]) -> Vec<NodeId> {
         let mut tables = self.lock();
         tables.published.record(channel, clock::mono_ms());
-        let mut receivers = tables.own.matching(channel).map(|(_, inboxes)| inboxes.len()).sum();
-        let mut nodes = Vec::new();
-        for (peer, topics) in tables.of_peers() {
-            let count: usize = topics.matching(channel).map(|(_, count)| count).sum();
-            receivers += count;
-            nodes.extend((count > 0).then_some(peer));
-        }
-        (receivers, nodes)
+        let peers =
+            tables.of_peers().filter(|(_, topics)| topics.matching(channel).any(|(_, count)| *count > 0));
+        peers.map(|(peer, _)| peer).collect()
     }
 
     /// Returns the number of subscribers of a channel, without those of patterns.

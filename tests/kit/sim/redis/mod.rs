@@ -8,7 +8,7 @@ use super::Simulation;
 use super::machine::{Machine, node_id};
 use ledger::{RedisEdits, Shape};
 use meridian_core::id::{Dot, NodeId, ShardId};
-use meridian_core::name::{Bucket, Key};
+use meridian_core::name::{Bucket, Key, MEMBER_BYTES_MAX};
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Next, Run, Unit};
 use meridian_redis::reply::Reply;
@@ -20,6 +20,9 @@ use std::sync::Arc;
 
 /// Number of keys that clients write at a time.
 const KEYS: usize = 3;
+/// A script that runs the commands in its arguments, each of which ends with `;`, whatever fails.
+const RUN_ALL: &str = "local first = 1 for at, word in ipairs(ARGV) do
+    if word == ';' then pcall(redis.call, unpack(ARGV, first, at - 1)) first = at + 1 end end";
 
 /// The keys and the messages of all clients.
 #[derive(Default)]
@@ -52,6 +55,9 @@ impl Simulation {
         let earlier = rng.random_range(key.saturating_sub(4 * KEYS)..=key);
         self.read_redis_key(at, earlier)?;
         if self.rng.redis.random_ratio(2, 3) && !self.machines[at].is_nearly_full() {
+            if self.rng.redis.random_ratio(1, 4) {
+                self.reach_limit(at, [key, earlier])?;
+            }
             self.write_redis_key(at, key)?;
             self.read_redis_key(at, key)?;
         }
@@ -95,6 +101,25 @@ impl Simulation {
         Ok(())
     }
 
+    /// Runs a MULTI or a script that writes keys, publishes, and then reaches a limit. The ledger
+    /// learns nothing of it, so no read may show it.
+    fn reach_limit(&mut self, at: usize, keys: [usize; 2]) -> Result<(), String> {
+        let edits = keys.map(|key| self.redis.keys[key].draw(&mut self.rng.redis).command(&key.to_string()));
+        let last =
+            ["PUBLISH changes undone".into(), format!("SADD limit {}", "m".repeat(MEMBER_BYTES_MAX + 1))];
+        let lines = edits.iter().chain(&last);
+        let unit = if self.rng.redis.random() {
+            Unit::Multi(lines.map(|line| command(line.split(' '))).collect(), Vec::new())
+        } else {
+            let words = lines.flat_map(|line| line.split(' ').chain([";"]));
+            Unit::Command(command(["EVAL", RUN_ALL, "0"].into_iter().chain(words)))
+        };
+        match self.run_unit(at, unit, &format!("{edits:?}, and a limit"))? {
+            Reply::Error(_) => keys.into_iter().try_for_each(|key| self.read_redis_key(at, key).map(drop)),
+            reply => Err(format!("n{} answers {reply:?} at a limit", at + 1)),
+        }
+    }
+
     /// Reads a key as each type, and judges the replies. Returns `None` if the node cannot show it.
     fn read_redis_key(&mut self, at: usize, key: usize) -> Result<Option<Vec<Reply>>, String> {
         let commands = Shape::ALL.map(|shape| shape.read(&key.to_string()));
@@ -122,9 +147,13 @@ impl Simulation {
 
     /// Runs a command in the turn of a node.
     fn run_redis(&mut self, at: usize, line: &str) -> Result<Reply, String> {
-        let words = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
-        let units = [Unit::Command(Command::new(0, words).expect("a valid command"))].into();
-        let mut run = Run::new(Job { units, terms: Arc::new(Terms::unlimited(1 << 20)), shards: None });
+        self.run_unit(at, Unit::Command(command(line.split(' '))), line)
+    }
+
+    /// Runs a unit in the turn of a node. `line` describes it.
+    fn run_unit(&mut self, at: usize, unit: Unit, line: &str) -> Result<Reply, String> {
+        let terms = Arc::new(Terms::unlimited(1 << 20));
+        let mut run = Run::new(Job { units: [unit].into(), terms, shards: None });
         let audience =
             Everybody((0..self.machines.len()).filter(|other| *other != at).map(node_id).collect());
         let Machine { node, disk, clock, .. } = &mut self.machines[at];
@@ -139,12 +168,20 @@ impl Simulation {
     }
 }
 
+fn command<'a>(words: impl Iterator<Item = &'a str>) -> Command {
+    Command::new(0, words.map(|word| word.as_bytes().to_vec()).collect()).expect("a valid command")
+}
+
 /// One subscriber of every channel at this node, and one at each of these others.
 struct Everybody(Vec<NodeId>);
 
 impl Audience for Everybody {
-    fn audience(&self, channel: &[u8]) -> (usize, Vec<NodeId>) {
-        (self.subscribers(channel), self.0.clone())
+    fn receivers(&self, channel: &[u8]) -> usize {
+        self.subscribers(channel)
+    }
+
+    fn audience(&self, _: &[u8]) -> Vec<NodeId> {
+        self.0.clone()
     }
 
     fn subscribers(&self, _: &[u8]) -> usize {
