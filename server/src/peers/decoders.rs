@@ -170,7 +170,7 @@ fn topics(bytes: &[u8]) -> bool {
     assert_eq!(changes.to_bytes(), bytes);
     let channels = Channels::default();
     let is_applied = channels.receiver(NodeId(2)).apply(&changes, None).is_ok();
-    assert_eq!(channels.audience(b"news"), (0, Vec::new()));
+    assert_eq!((channels.receivers(b"news"), channels.audience(b"news")), (0, Vec::new()));
     is_applied
 }
 
