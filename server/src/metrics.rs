@@ -77,6 +77,10 @@ metrics! {
     turns: Counter = "meridian_turns_total", "Turns of the driver with at least one request";
     turn_requests: Histogram = "meridian_turn_requests", "Requests in a turn of the driver";
     sync_seconds: Histogram = "meridian_sync_seconds", "Seconds for a sync of the write-ahead log";
+    cold_reads: Counter = "meridian_cold_reads_total",
+        "Times that a thread of its own has fetched rows from a slow disk, while the others went on";
+    driver_disk_reads: Counter = "meridian_driver_disk_reads_total",
+        "Reads from a slow disk for which all writes have waited";
     disk_wait_seconds: Gauge = "meridian_disk_wait_seconds",
         "Time for which the present write or sync has waited for the disk";
     healthy: Gauge = "meridian_healthy", "1 while the cluster has no problem: it is safe to stop one node";

@@ -37,6 +37,7 @@ mod repair;
 mod replication;
 mod resources;
 mod slow_link;
+mod slow_reads;
 mod strong;
 mod tls;
 mod tokens;

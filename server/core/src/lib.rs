@@ -42,6 +42,7 @@ pub mod replica;
 pub mod listing;
 pub mod dump;
 pub mod feed;
+pub mod rehearsal;
 pub mod plain_key;
 pub mod inspect;
 pub mod repair;

@@ -84,7 +84,31 @@ pub(crate) struct Call<'a> {
     pub(crate) written: &'a mut Vec<(ShardId, Dot)>,
 }
 
-impl Call<'_> {
+impl<'a> Call<'a> {
+    /// Begins a unit.
+    pub(crate) fn new(
+        store: &'a mut dyn Store,
+        audience: &'a dyn Audience,
+        terms: &'a Terms,
+        shards: Option<&'a BTreeSet<ShardId>>,
+        budget: Budget,
+        written: &'a mut Vec<(ShardId, Dot)>,
+    ) -> Self {
+        let (script_time, messages) = (lua::TIME_MAX, Vec::new());
+        Call {
+            store,
+            audience,
+            terms,
+            shards,
+            database: 0,
+            budget,
+            script_time,
+            messages,
+            has_written: false,
+            written,
+        }
+    }
+
     pub(crate) fn bucket(&self) -> &'static Bucket {
         bucket(self.database)
     }

@@ -11,9 +11,10 @@ use crate::command::Command;
 use crate::commands::scans::Flush;
 use crate::error::Error;
 use crate::lua;
+use crate::rehearsal::Rehearsal;
 use crate::reply::Reply;
 use crate::store::{Audience, Store};
-use crate::table::Keys;
+use crate::table::{Action, Keys};
 use crate::terms::Terms;
 use meridian_core::id::{Dot, ShardId};
 use meridian_core::name::Key;
@@ -29,6 +30,8 @@ const STEP_ROWS_MAX: usize = 1_000;
 const STEP_BYTES_MAX: usize = 1 << 20;
 /// Time of scripts after which a step ends.
 const STEP_SCRIPT_TIME_MAX: Duration = Duration::from_millis(2);
+/// Time of all scripts of a rehearsal. A loop may not end there, because no write takes effect.
+const REHEARSAL_TIME_MAX: Duration = Duration::from_millis(25);
 /// Number of bytes of replies after which a run ends. The client gets them before the job goes on.
 const REPLY_BYTES_MAX: usize = 4 << 20;
 
@@ -182,19 +185,7 @@ impl Run {
                 ROWS_MAX
             };
             let budget = Budget::new(rows_max, BYTES_MAX);
-            let shards = shards.as_ref();
-            let mut call = Call {
-                store,
-                audience,
-                terms,
-                shards,
-                database: 0,
-                budget,
-                script_time: lua::TIME_MAX,
-                messages: Vec::new(),
-                has_written: false,
-                written,
-            };
+            let mut call = Call::new(store, audience, terms, shards.as_ref(), budget, written);
             let outcome = run_unit(unit, flush, &mut call);
             // A write costs about as much as a few reads.
             rows += (rows_max - call.budget.rows).saturating_add(if call.has_written { 3 } else { 1 });
@@ -218,6 +209,44 @@ impl Run {
             self.written = Vec::from_iter(self.written.drain(..).collect::<BTreeMap<_, _>>());
         }
         bytes
+    }
+
+    /// Takes back [`Next::Refused`], because its cause has gone.
+    pub fn forget_refusal(&mut self) {
+        self.decided.take_if(|next| matches!(next, Next::Refused(_)));
+    }
+
+    /// Reads the rows that the next step in a transaction is likely to read. Nothing is written,
+    /// published or logged. If it `is_brief`, it returns false instead of running a script or
+    /// reading many rows.
+    pub fn rehearse(&self, snapshot: &mut dyn Store, audience: &dyn Audience, is_brief: bool) -> bool {
+        let Job { units, terms, shards } = &self.job;
+        let (store, written) = (&mut Rehearsal(snapshot), &mut Vec::new());
+        let (mut rows, mut bytes, mut flush) = (0, 0, self.flush.clone());
+        let mut script_time = REHEARSAL_TIME_MAX;
+        for unit in units {
+            if is_brief
+                && unit.commands().iter().any(|command| matches!(command.spec().action, Action::Script))
+            {
+                return false;
+            }
+            let rows_max = if unit.writes() && !is_brief { ROWS_MAX } else { STEP_ROWS_MAX };
+            let budget = Budget::new(rows_max, BYTES_MAX);
+            let mut call =
+                Call { script_time, ..Call::new(store, audience, terms, shards.as_ref(), budget, written) };
+            let outcome = lua::rehearse(|| step_unit(unit, &mut flush, &mut call));
+            if call.budget.is_exceeded {
+                return false;
+            }
+            rows += rows_max - call.budget.rows + 1;
+            bytes += unit.size();
+            script_time = call.script_time;
+            let is_refused = outcome.is_err_and(|error| error.passing_refusal().is_some());
+            if is_refused || flush.is_some() || rows >= STEP_ROWS_MAX || bytes >= STEP_BYTES_MAX {
+                break;
+            }
+        }
+        true
     }
 
     fn finish(&mut self, reply: Reply) {

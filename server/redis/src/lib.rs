@@ -10,6 +10,7 @@ pub mod codec;
 pub mod error;
 pub mod terms;
 pub mod store;
+mod rehearsal;
 mod call;
 mod commands;
 pub mod table;

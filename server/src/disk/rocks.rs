@@ -8,18 +8,20 @@
 //!   which quarantines the replica. Every other failure is [`StorageError::Io`], which stops the
 //!   process.
 //!
-//! `options` has the options, `reading` reads rows, `row_cache` caches heads and slots, `usage`
-//! estimates sizes, and `damaged` reads a damaged database.
+//! `options` has the options, `reading` reads rows, `row_cache` caches heads and slots, `waiting`
+//! notices a slow disk, `usage` estimates sizes, and `damaged` reads a damaged database.
 
 pub mod damaged;
 mod options;
 mod row_cache;
 mod slot_lists;
+mod waiting;
 mod reading;
 mod usage;
 
 pub use options::{OpenError, Sizes};
 pub use usage::SpaceUsage;
+pub use waiting::{has_missed, take_waited};
 
 use meridian_core::storage::{Batch, Disk, DiskSnapshot, Read, Space, Storage, StorageError, Visit};
 use options::{
@@ -37,6 +39,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use usage::UsageMeter;
+use waiting::ReadPace;
 
 /// Description of a row that RocksDB cannot read.
 const CORRUPTION: &str = "the database reports corruption";
@@ -78,6 +81,7 @@ struct Inner {
     /// Number of reads and writes that found damage.
     corruptions: AtomicU64,
     meter: UsageMeter,
+    pace: ReadPace,
 }
 
 impl Rocks {
@@ -210,6 +214,11 @@ impl Rocks {
     /// number of its rows.
     pub fn version(&self) -> u64 {
         self.0.db.latest_sequence_number()
+    }
+
+    /// True if the latest reads have waited for the disk.
+    pub fn is_slow(&self) -> bool {
+        self.0.pace.is_slow()
     }
 
     /// Returns the number of reads and writes that found damage since the database was opened.
@@ -361,6 +370,17 @@ impl Snapshot {
         self.0.borrow_dependent().version
     }
 
+    /// True if the latest reads have waited for the disk.
+    pub fn is_slow(&self) -> bool {
+        self.0.borrow_owner().pace.is_slow()
+    }
+
+    /// Runs a read of any view of the database. If the disk is slow, each row that is not in memory
+    /// is an error, and the result is `None`.
+    pub fn unless_cold<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
+        self.0.borrow_owner().pace.unless_cold(read)
+    }
+
     /// Returns new options for a scan, which adds its bounds to them.
     fn options(&self) -> ReadOptions {
         let mut options = ReadOptions::default();
@@ -403,6 +423,7 @@ impl Inner {
             latest: ReadOptions::default(),
             corruptions: AtomicU64::new(0),
             meter: UsageMeter::default(),
+            pace: ReadPace::default(),
         }
     }
 
@@ -417,6 +438,10 @@ impl Inner {
             ErrorKind::Corruption => {
                 self.corruptions.fetch_add(1, Ordering::Relaxed);
                 StorageError::Corrupt { space, key: key.to_vec(), why: CORRUPTION }
+            }
+            ErrorKind::Incomplete if waiting::is_cache_only() => {
+                waiting::note_miss();
+                StorageError::Io(String::new())
             }
             _ => StorageError::Io(error.to_string()),
         }

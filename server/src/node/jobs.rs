@@ -7,13 +7,16 @@ use meridian_core::id::NodeId;
 use meridian_redis::job::Run;
 use meridian_redis::store::Audience;
 
+/// A run after a step of the driver.
+pub(crate) type Stepped = Result<Box<Run>, (RequestError, Option<Box<Run>>)>;
+
 impl NodeHandle {
     /// Lets the driver do the next step of a run, and waits until it is durable. A full queue makes
     /// it wait too.
     ///
     /// # Errors
     /// The node has stopped. The run comes back if the driver has not taken it.
-    pub(crate) async fn step_job(&self, run: Box<Run>) -> Result<Box<Run>, (RequestError, Option<Box<Run>>)> {
+    pub(crate) async fn step_job(&self, run: Box<Run>) -> Stepped {
         let Ok(place) = self.queue.reserve().await else { return Err((RequestError::Stopped, Some(run))) };
         let (reply, receiver) = PendingReply::at(self.reply_queue);
         place.send(QueueItem::Job(run, reply));

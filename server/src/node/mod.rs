@@ -18,6 +18,7 @@ pub mod turn_cache;
 pub mod dropped;
 pub mod handle;
 pub mod strong_call;
-mod jobs;
+pub(crate) mod cold;
+pub(crate) mod jobs;
 mod bulk;
 pub mod driver;

@@ -4,8 +4,10 @@
 //! rows. During a turn nothing is written to the database: the changes are in the turn's batch. So
 //! a cached row stays valid until the end of the turn.
 
-use crate::disk::rocks::Rocks;
+use crate::disk::rocks::{self, Rocks};
 use meridian_core::storage::{Disk, DiskSnapshot, Read, Space, StorageError, Visit};
+use meridian_redis::lua;
+use metrics::Counter;
 use std::cell::RefCell;
 use std::collections::HashMap;
 
@@ -21,12 +23,25 @@ type Rows = HashMap<Vec<u8>, Option<Vec<u8>>>;
 pub struct TurnCache<'a> {
     disk: &'a Rocks,
     rows: RefCell<[Rows; Space::ALL.len()]>,
+    /// The number of reads that have waited for a slow disk.
+    waits: Counter,
 }
 
 impl<'a> TurnCache<'a> {
-    /// Creates an empty cache.
-    pub fn new(disk: &'a Rocks) -> Self {
-        TurnCache { disk, rows: RefCell::default() }
+    /// Creates an empty cache. `waits` counts the reads that wait for a slow disk.
+    pub fn new(disk: &'a Rocks, waits: Counter) -> Self {
+        TurnCache { disk, rows: RefCell::default(), waits }
+    }
+
+    /// Passes on the result of a read, and takes note if it has waited. All writers wait with it, so
+    /// a script pays with its time.
+    fn noted<T>(&self, result: T) -> T {
+        let waited = rocks::take_waited();
+        if !waited.is_zero() && self.disk.is_slow() {
+            self.waits.increment(1);
+            lua::charge(waited);
+        }
+        result
     }
 }
 
@@ -42,7 +57,7 @@ impl Read for TurnCache<'_> {
         if let Some(cached) = rows.get(key) {
             return Ok(cached.clone());
         }
-        let value = self.disk.get(space, key)?;
+        let value = self.noted(self.disk.get(space, key))?;
         if rows.len() < ROWS_MAX && value.as_ref().is_none_or(|value| value.len() <= VALUE_BYTES_MAX) {
             rows.insert(key.to_vec(), value.clone());
         }
@@ -50,7 +65,7 @@ impl Read for TurnCache<'_> {
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
-        self.disk.scan(space, prefix, from, visit)
+        self.noted(self.disk.scan(space, prefix, from, &mut |key, value| self.noted(visit(key, value))))
     }
 
     fn scan_back(
@@ -60,6 +75,6 @@ impl Read for TurnCache<'_> {
         before: Option<&[u8]>,
         visit: Visit<'_>,
     ) -> Result<(), StorageError> {
-        self.disk.scan_back(space, prefix, before, visit)
+        self.noted(self.disk.scan_back(space, prefix, before, visit))
     }
 }

@@ -19,6 +19,8 @@ use quinn::{Connection, RecvStream, SendStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::AsyncRead;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::task::JoinSet;
 
 /// The first byte of a stream of messages.
 pub(super) const PLAIN: u8 = 1;
@@ -29,6 +31,12 @@ const WRITE_BYTES: usize = 64 << 10;
 /// Time for which new deltas share the link with the answers to pulls, after some were dropped.
 /// Otherwise they could fill a slow link, and keep out the deltas that they depend on.
 const SHARING: Duration = Duration::from_secs(30);
+/// Maximum number of messages of a stream whose rows are fetched at the same time. At the limit the
+/// stream is not read.
+const WARMING_MAX: usize = 64;
+
+/// A message that has arrived, with its memory and with the tasks that fetch its rows.
+type Arrived = (Message, OwnedSemaphorePermit, Option<JoinSet<()>>);
 
 /// The terms on which messages are sent to a peer.
 #[derive(Clone, Copy)]
@@ -146,18 +154,25 @@ pub(super) async fn read(
     kind: u8,
     stream: RecvStream,
 ) -> anyhow::Result<()> {
-    if kind == COMPRESSED {
-        let mut reports = ReportStream::default();
-        read_frames(shared, peer, &mut Decompressor::new(stream)?, &mut |bytes| reports.decode(bytes)).await
-    } else {
-        read_frames(shared, peer, &mut { stream }, &mut Message::from_bytes).await
-    }
+    let (arrived, waiting) = mpsc::channel(WARMING_MAX);
+    let read = async {
+        let ended = if kind == COMPRESSED {
+            let mut reports = ReportStream::default();
+            read_frames(shared, arrived, &mut Decompressor::new(stream)?, &mut |bytes| reports.decode(bytes))
+                .await
+        } else {
+            read_frames(shared, arrived, &mut { stream }, &mut Message::from_bytes).await
+        };
+        // The messages before an error are still passed on.
+        Ok(ended)
+    };
+    tokio::try_join!(biased; read, pass_on(shared, peer, waiting))?.0
 }
 
 /// Waits while the messages of all peers take too much memory.
 async fn read_frames(
     shared: &PeersState,
-    peer: NodeId,
+    arrived: mpsc::Sender<Arrived>,
     mut stream: &mut (dyn AsyncRead + Send + Unpin),
     decode: &mut (dyn FnMut(&[u8]) -> Result<Message, DecodeError> + Send),
 ) -> anyhow::Result<()> {
@@ -174,6 +189,22 @@ async fn read_frames(
         }
         if message.is_repair() {
             shared.metrics.repair_bytes_received.increment(length as u64);
+        }
+        let warming = shared.cold.warm_message(&message);
+        ensure!(arrived.send((message, memory, warming)).await.is_ok(), "no message is passed on any more");
+    }
+    Ok(())
+}
+
+/// Passes messages to the driver in their order, each when its rows are in memory.
+async fn pass_on(
+    shared: &PeersState,
+    peer: NodeId,
+    mut waiting: mpsc::Receiver<Arrived>,
+) -> anyhow::Result<()> {
+    while let Some((message, memory, warming)) = waiting.recv().await {
+        if let Some(warming) = warming {
+            warming.join_all().await;
         }
         // The peer may have switched with another cluster since the handshake.
         let own = || shared.node.membership().version_notice();

@@ -66,6 +66,7 @@ pub use table::{ConnectedNode, DataNode, PeerStatus, PeerView};
 use crate::disk::data_dir::DataDir;
 use crate::metrics::Metrics;
 use crate::node::clock;
+use crate::node::cold::ColdReaders;
 use crate::node::driver::may_be_run_of;
 use crate::node::handle::NodeHandle;
 use crate::node::outbox::Outbox;
@@ -173,6 +174,7 @@ pub fn start(
         fault_names: config.fault_names,
         has_new_addresses: Notify::new(),
         name_claim: watch::Sender::new(NameClaim::Unchecked),
+        cold: ColdReaders::new(node.clone(), metrics.cold_reads.clone()),
         node,
         outbox,
         data_dir,

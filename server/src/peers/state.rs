@@ -9,6 +9,7 @@ use super::presence::HomeSignals;
 use super::table::PeerTable;
 use crate::disk::data_dir::DataDir;
 use crate::metrics::Metrics;
+use crate::node::cold::ColdReaders;
 use crate::node::handle::NodeHandle;
 use crate::node::outbox::Outbox;
 use meridian_core::id::NodeId;
@@ -33,6 +34,8 @@ pub(super) struct PeersState {
     /// The result of the table's `claim_answers`, which every call reads.
     pub(super) name_claim: watch::Sender<NameClaim>,
     pub(super) node: NodeHandle,
+    /// The threads that fetch the rows of deltas. Clients have others.
+    pub(super) cold: ColdReaders,
     pub(super) outbox: Arc<Outbox>,
     pub(super) data_dir: Arc<DataDir>,
     pub(super) metrics: Arc<Metrics>,

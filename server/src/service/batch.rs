@@ -114,6 +114,7 @@ impl Service {
                 local::check_disk(self, request.write.is_removal())?;
             }
         }
+        local::warm(self, &operations).await;
         let mut run = BatchRun { service: self, share: Share::default(), bytes: 0 };
         let reply = if is_atomic {
             run.together(operations, options.consistency, began).await?

@@ -124,6 +124,7 @@ impl Service {
             request: ReadRequest::whole(request.named),
         });
         let request = Request { bucket, key, operation: Operation::Write(request) };
+        local::warm(self, std::slice::from_ref(&request)).await;
         let (reply, mut waited) = match consistency.level.filter(|_| is_served) {
             None => (local::send(self, request).await?, None),
             Some(level) => {

@@ -1,5 +1,6 @@
-//! Reads, writes and listings of the node's keys. A read takes the newest snapshot on this thread;
-//! a write waits for the node; a listing, which may read many rows, runs on another thread.
+//! Reads, writes and listings of the node's keys. A read takes the newest snapshot on this thread,
+//! unless it needs a slow disk; a write waits for the node; a listing, which may read many rows, runs
+//! on another thread.
 
 use super::error::ServiceError;
 use super::reply::entry_bytes;
@@ -31,7 +32,15 @@ pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 /// The node's refusals, and 503 if it takes no requests or does not answer.
 pub(super) async fn read(service: &Service, call: &ReadCall) -> Result<ReadResult, ServiceError> {
     let ReadCall { bucket, key, request } = call;
-    if let Some(found) = service.node.read(bucket, key, request)? {
+    let found = match service.cold.try_here(|| service.node.read(bucket, key, request)) {
+        Some(found) => found,
+        None => {
+            let call = call.clone();
+            let read = service.cold.run(move |node| node.read(&call.bucket, &call.key, &call.request));
+            Box::pin(read).await.map_err(|panicked| internal(&panicked))?
+        }
+    };
+    if let Some(found) = found? {
         return Ok(found);
     }
     // The snapshot has a damaged row. The node finds it too, and takes the replica out of service.
@@ -122,6 +131,13 @@ pub(super) fn check_value(service: &Service, value: &[u8]) -> Result<(), Service
         return Err(ServiceError::new(Code::ValueTooLarge, detail));
     }
     Ok(())
+}
+
+/// Fetches the rows of some requests if the disk is slow, so that the node need not wait for them.
+pub(super) async fn warm(service: &Service, requests: &[Request]) {
+    if service.cold.are_needed() {
+        Box::pin(service.cold.warm_requests(requests)).await;
+    }
 }
 
 /// Sends a request to the node at once, and returns a future with its reply.

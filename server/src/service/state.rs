@@ -9,6 +9,7 @@ use crate::auth::Access;
 use crate::metrics::Metrics;
 use crate::net::backlog::Backlog;
 use crate::net::budget::Budget;
+use crate::node::cold::ColdReaders;
 use crate::node::handle::NodeHandle;
 use crate::node::replies::ReplyQueue;
 use crate::peers::{DataNode, NameClaim, Peers};
@@ -53,6 +54,7 @@ pub struct Service {
     pub state: Arc<State>,
     pub(super) shards: ShardCount,
     pub(crate) budget: Budget,
+    pub(super) cold: ColdReaders,
     pub(super) listings: Arc<Semaphore>,
     /// Permits for parts of backups.
     pub(super) backups: Arc<Semaphore>,
@@ -82,6 +84,7 @@ impl Service {
     ) -> Self {
         Service {
             shards: node.published().replicas.count(),
+            cold: ColdReaders::new(node.clone(), metrics.cold_reads.clone()),
             node,
             peers,
             tokens,

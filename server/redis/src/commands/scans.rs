@@ -176,6 +176,7 @@ pub(crate) fn scan(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outcom
 }
 
 /// The keys that FLUSHDB or FLUSHALL has not reached.
+#[derive(Clone)]
 pub(crate) struct Flush {
     databases: std::ops::Range<u8>,
     shard: ShardId,

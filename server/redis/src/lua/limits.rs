@@ -1,7 +1,7 @@
 //! The limits of a running script. A script that reaches one is stopped, whatever it catches.
 //!
-//! Time is that of the processor in the script's thread. So a pause of the process, a busy machine
-//! and a slow disk do not count.
+//! Time is that of the processor in the script's thread. So a pause of the process and a busy
+//! machine do not count.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -48,8 +48,8 @@ pub(super) fn within<T>(time_left: &mut Duration, run: impl FnOnce() -> T) -> st
     REACHED.take().map_or(Ok(result), Err)
 }
 
-/// Counts time that another thread has taken for the running script, if there is one.
-pub(super) fn charge(time: Duration) {
+/// Counts time that another thread or the disk has taken for the running script, if there is one.
+pub fn charge(time: Duration) {
     if CHECK_AT.get() != Duration::MAX {
         END.set(END.get().saturating_sub(time));
         CHECK_AT.set(Duration::ZERO);

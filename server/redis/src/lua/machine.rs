@@ -16,6 +16,8 @@ use crate::reply::Reply;
 /// Maximum memory of a state between two scripts. A larger state is replaced, so that compiled
 /// functions and garbage take little of the next script's memory.
 const IDLE_BYTES_MAX: usize = 16 << 20;
+/// Maximum memory of a state in a rehearsal, and between two of them. Many threads may have one.
+const REHEARSAL_BYTES_MAX: [usize; 2] = [4 << 20, 1 << 20];
 
 /// A function that `sandbox.luau` calls. It raises the error as a string.
 type Native = fn(&Lua, &Value) -> Result<Value>;
@@ -32,6 +34,15 @@ const NATIVES: [(&str, Native); 6] = [
 
 thread_local! {
     static MACHINE: Cell<Option<Box<Machine>>> = const { Cell::new(None) };
+    static IS_REHEARSAL: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs a function in which scripts log nothing, and get little memory.
+pub fn rehearse<T>(run: impl FnOnce() -> T) -> T {
+    IS_REHEARSAL.set(true);
+    let result = run();
+    IS_REHEARSAL.set(false);
+    result
 }
 
 /// A function that runs the command of a `redis.call`. It returns `None` to stop the script.
@@ -50,10 +61,16 @@ pub fn run(
 ) -> std::result::Result<Reply, String> {
     let machine = MACHINE.take().map_or_else(Machine::new, Ok);
     let mut machine = machine.map_err(|error| format!("ERR cannot start Lua: {}", message(&error)))?;
+    let [bytes_max, idle_bytes_max] =
+        if IS_REHEARSAL.get() { REHEARSAL_BYTES_MAX } else { [MEMORY_BYTES_MAX, IDLE_BYTES_MAX] };
+    machine
+        .lua
+        .set_memory_limit(bytes_max)
+        .map_err(|error| format!("ERR cannot start Lua: {}", message(&error)))?;
     // The sandbox catches the errors of the script. Only those of limits get past it.
     let run = || machine.run(script, keys, arguments, call).map_err(|error| reach(message(&error))).ok();
     let reply = limits::within(time_left, run);
-    if machine.lua.used_memory() + machine.text_bytes <= IDLE_BYTES_MAX {
+    if machine.lua.used_memory() + machine.text_bytes <= idle_bytes_max {
         MACHINE.set(Some(machine));
     }
     let reply = reply.map_err(|limit| format!("ERR {limit} script: {}.", script.sha()))?;
@@ -90,7 +107,6 @@ impl Machine {
         let sandbox =
             Compiler::new().set_debug_level(0).compile(include_bytes!("sandbox.luau").as_slice())?;
         let (globals, entry) = load(&lua, "=sandbox", &sandbox, lua.globals())?.call(natives)?;
-        lua.set_memory_limit(MEMORY_BYTES_MAX)?;
         lua.set_interrupt(|_| check_limits().map(|()| VmState::Continue));
         Ok(Box::new(Machine { globals, entry, functions: HashMap::new(), text_bytes: 0, lua }))
     }
@@ -156,6 +172,7 @@ fn log(_: &Lua, entry: &Value) -> Result<Value> {
     let text = bytes_of(&entry.raw_get(2_usize)?)?;
     let text = String::from_utf8_lossy(&text);
     match entry.raw_get(1_usize)? {
+        _ if IS_REHEARSAL.get() => {}
         Value::Integer(3) => tracing::warn!("a script logs {text:?}"),
         Value::Integer(2) => tracing::info!("a script logs {text:?}"),
         _ => tracing::debug!("a script logs {text:?}"),

@@ -10,6 +10,6 @@ mod machine;
 #[cfg(test)]
 mod tests;
 
-pub use limits::{TIME_MAX, reached_limit};
-pub use machine::run;
+pub use limits::{TIME_MAX, charge, reached_limit};
+pub use machine::{rehearse, run};
 pub use script::{Script, ScriptCache};

@@ -4,6 +4,7 @@ use super::Inner;
 use super::options::Db;
 use super::row_cache::ROW_BYTES_MAX;
 use super::slot_lists::{self, slot_row};
+use super::waiting;
 use meridian_core::storage::{Space, StorageError, Visit, prefix_end, scan_end};
 use rocksdb::{DBRawIteratorWithThreadMode, ReadOptions};
 use std::ops::ControlFlow;
@@ -27,7 +28,10 @@ impl Inner {
                 .find(|(other, _)| *other == suffix)
                 .map(|(_, value)| value.into()));
         }
-        let read = || self.get(space, key, options);
+        let read = || {
+            let limited = waiting::is_cache_only().then(|| waiting::limited(scan_options()));
+            self.get(space, key, limited.as_ref().unwrap_or(options))
+        };
         if space == Space::Head { self.heads.get(key, version, read) } else { read() }
     }
 
@@ -81,8 +85,8 @@ impl Inner {
         key: &[u8],
         options: &ReadOptions,
     ) -> Result<Option<Vec<u8>>, StorageError> {
-        self.db
-            .get_cf_opt(self.family(space), key, options)
+        self.pace
+            .look_up(|| self.db.get_cf_opt(self.family(space), key, options))
             .map_err(|error| self.read_error(space, key, &error))
     }
 
@@ -98,8 +102,8 @@ impl Inner {
             options.set_iterate_upper_bound(end);
         }
         let first = prefix.max(from);
-        let mut rows = self.db.raw_iterator_cf_opt(self.family(space), options);
-        rows.seek(first);
+        let mut rows = self.db.raw_iterator_cf_opt(self.family(space), waiting::limited(options));
+        self.pace.look_up(|| rows.seek(first));
         // A prefix of only 0xff bytes has no upper bound: `walk` stops at the first other key.
         self.walk(rows, RawRows::next, space, prefix, first, visit)
     }
@@ -120,8 +124,8 @@ impl Inner {
         if let Some(end) = end {
             options.set_iterate_upper_bound(end);
         }
-        let mut rows = self.db.raw_iterator_cf_opt(self.family(space), options);
-        rows.seek_to_last();
+        let mut rows = self.db.raw_iterator_cf_opt(self.family(space), waiting::limited(options));
+        self.pace.look_up(|| rows.seek_to_last());
         self.walk(rows, RawRows::prev, space, prefix, prefix, visit)
     }
 
@@ -144,7 +148,7 @@ impl Inner {
             let seen = last.get_or_insert_default();
             seen.clear();
             seen.extend_from_slice(key);
-            step(&mut rows);
+            self.pace.step(|| step(&mut rows));
         }
         // An iterator also ends at an error.
         rows.status().map_err(|error| self.read_error(space, last.as_deref().unwrap_or(first), &error))

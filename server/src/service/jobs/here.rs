@@ -1,7 +1,9 @@
 //! Running a job on this node.
 
 use super::view::Duties;
+use crate::disk::rocks;
 use crate::node::handle::RequestError;
+use crate::node::jobs::Stepped;
 use crate::node::published::Published;
 use crate::peers::ReachedNode;
 use crate::service::error::ServiceError;
@@ -50,22 +52,21 @@ impl Service {
         let refusal = loop {
             match run.next() {
                 Next::Read => {
-                    self.read_step(&mut run);
-                    if run.next() == Next::Read {
+                    if self.cold.try_here(|| self.read_step(&mut run)).is_none() {
+                        run.forget_refusal();
+                        run = Box::pin(self.on_cold_thread(run, Service::read_step)).await?;
+                    } else if run.next() == Next::Read {
                         yield_now().await;
                     }
                 }
                 Next::LongRead => run = Box::pin(self.long_read_step(run)).await?,
-                Next::Write => match timeout(ANSWER_TIME_MAX, self.node.step_job(run)).await {
-                    Ok(Ok(stepped)) => run = stepped,
-                    Ok(Err((error, Some(untouched)))) => {
+                Next::Write => match self.write_step(run).await? {
+                    Ok(stepped) => run = stepped,
+                    Err((error, Some(untouched))) => {
                         run = untouched;
                         break Some(error.into());
                     }
-                    Ok(Err((_, None))) => return Err(RequestError::Unknown.into()),
-                    Err(_) => {
-                        return Err(ServiceError::new(Code::OutcomeUnknown, "the disk does not respond"));
-                    }
+                    Err((_, None)) => return Err(RequestError::Unknown.into()),
                 },
                 Next::End => break None,
                 // No node may stand in for a removed home: the next one must take over first.
@@ -114,6 +115,44 @@ impl Service {
         self.node.with_published(|published| {
             run.step(&mut PublishedStore { service: self, published, now }, &**self.node.channels())
         });
+    }
+
+    /// Lets the driver do a step of a run, after its rows were fetched if the disk is slow.
+    async fn write_step(&self, mut run: Box<Run>) -> Result<Stepped, ServiceError> {
+        if self.cold.are_needed() && self.cold.try_here(|| self.rehearse(&run, true)) != Some(true) {
+            let rehearse = |service: &Service, run: &mut Run| {
+                service.rehearse(run, false);
+            };
+            run = Box::pin(self.on_cold_thread(run, rehearse)).await?;
+        }
+        let stepped = timeout(ANSWER_TIME_MAX, self.node.step_job(run)).await;
+        stepped.map_err(|_| ServiceError::new(Code::OutcomeUnknown, "the disk does not respond"))
+    }
+
+    /// Reads the rows of the next step of a run, as [`Run::rehearse`] does.
+    fn rehearse(&self, run: &Run, is_brief: bool) -> bool {
+        let now = self.node.cluster_time();
+        self.node.with_published(|published| {
+            run.rehearse(
+                &mut PublishedStore { service: self, published, now },
+                &**self.node.channels(),
+                is_brief,
+            )
+        })
+    }
+
+    async fn on_cold_thread(
+        &self,
+        mut run: Box<Run>,
+        read: fn(&Service, &mut Run),
+    ) -> Result<Box<Run>, ServiceError> {
+        let service = self.clone();
+        let read = self.cold.run(move |_| {
+            read(&service, &mut run);
+            run
+        });
+        // Writes may have come before the read.
+        read.await.map_err(|panicked| local::internal(&panicked).applied())
     }
 
     async fn long_read_step(&self, mut run: Box<Run>) -> Result<Box<Run>, ServiceError> {
@@ -167,7 +206,9 @@ impl Store for PublishedStore<'_> {
         self.service.node.report_damage(found).map_err(|failure| match failure {
             Failure::Refused(refusal) => refusal,
             Failure::Storage(error) => {
-                tracing::error!(%error, "cannot read keys");
+                if !rocks::has_missed() {
+                    tracing::error!(%error, "cannot read keys");
+                }
                 Refusal::Quarantined
             }
         })

@@ -1,0 +1,104 @@
+//! Reading the rows that a write will need, before the node runs it.
+//!
+//! A rehearsal changes nothing, and may use an older state than the write. Its only purpose is that
+//! the disk's cache has the rows afterwards.
+
+use crate::delta::{Delta, Effect};
+use crate::feed::FeedSource;
+use crate::hlc::Clock;
+use crate::id::OriginId;
+use crate::idempotency::ReceiptChange;
+use crate::name::{Bucket, Key};
+use crate::range_tombstones::{self, TombstoneScope};
+use crate::replica::write::{self, Author, WriteRequest, Written};
+use crate::replica::{Replica, ReplicaConfig, StoredReplica};
+use crate::rows::{self, HeadRow, KeyRef};
+use crate::storage::{Read, Space, StorageError};
+use crate::types::{Failure, View};
+use core::ops::ControlFlow;
+
+/// Number of rows that a removal reads before it writes a range tombstone instead, unless the node
+/// is configured otherwise.
+pub(crate) const REMOVAL_ROWS_MAX: usize = 1_000;
+/// The author of the deltas that are made only to learn their effects.
+const NOBODY: OriginId = OriginId(1);
+
+/// Reads the rows of a client's write. Returns the result that it would have without its context,
+/// and without the policy of its bucket.
+///
+/// # Errors
+/// Those of [`write::prepare`].
+pub fn write(
+    source: FeedSource<'_>,
+    bucket: &Bucket,
+    key: &Key,
+    is_plain: bool,
+    request: &WriteRequest,
+) -> Result<Written, Failure> {
+    let FeedSource { rows, shard, reach, now, .. } = source;
+    let stored = StoredReplica { vector: reach.vector.clone(), ..StoredReplica::default() };
+    let replica = Replica::open(shard, NOBODY, ReplicaConfig::default(), stored);
+    let view = View::new(rows, reach.vector, now, KeyRef::key(shard, bucket, key)).plain(is_plain);
+    let author = Author { origin: NOBODY, clock: &mut Clock::default(), wall_ms: now.0, is_switched: true };
+    // The anchor of a context is known only to the real replica.
+    let without_context =
+        request.context.as_ref().map(|_| WriteRequest { context: None, overwrites: true, ..request.clone() });
+    let request = without_context.as_ref().unwrap_or(request);
+    let Some(made) = write::prepare(&replica, view, author, &|_| Ok(None), Ok(None), request)? else {
+        return Ok(Written::Done);
+    };
+    made.delta.iter().try_for_each(|made| delta(source, made))?;
+    Ok(made.written)
+}
+
+/// Reads the rows that [`Replica::apply`] needs for a delta.
+///
+/// # Errors
+/// Returns errors of the storage.
+pub fn delta(source: FeedSource<'_>, delta: &Delta) -> Result<(), StorageError> {
+    let (disk, origins) = (source.rows.disk, source.rows.origins);
+    for change in &delta.changes {
+        let root = KeyRef::key(source.shard, &change.bucket, &change.key);
+        let mut keeps_head = rows::head_row(disk, origins, root)? == HeadRow::Head;
+        for (path, effect) in &change.effects {
+            let key = root.at(path);
+            match effect {
+                Effect::Head { put, .. } if path.is_root() => {
+                    keeps_head = put.as_ref().is_some_and(|sibling| sibling.head.is_some() || keeps_head);
+                }
+                Effect::Head { .. } | Effect::TakeTime { .. } | Effect::Disable { .. } => {
+                    rows::get_head(disk, origins, key)?;
+                }
+                Effect::Member { member, .. } => drop(rows::get_member(disk, origins, key, member)?),
+                Effect::Clear { .. } => removal(disk, key, TombstoneScope::Members)?,
+                Effect::Remove { .. } | Effect::Purge { .. } => {
+                    removal(disk, key, TombstoneScope::Members)?;
+                    removal(disk, key, TombstoneScope::Subtree)?;
+                }
+                Effect::Increment { .. } => drop(rows::slots(disk, key)?),
+                Effect::Reset { .. } | Effect::Drop { .. } => {
+                    rows::slots(disk, key)?;
+                    rows::doubles(disk, key)?;
+                }
+            }
+        }
+        // A key without a head needs a placeholder if it has content.
+        if !keeps_head {
+            rows::parts(disk, root)?;
+        }
+    }
+    if let Some(ReceiptChange::Add(request)) = delta.receipts {
+        rows::get_receipts(disk, origins, source.shard, request.key)?;
+    }
+    Ok(())
+}
+
+fn removal(disk: &dyn Read, key: KeyRef<'_>, scope: TombstoneScope) -> Result<(), StorageError> {
+    let mut count = 0;
+    range_tombstones::prefixes(key, scope).iter().try_for_each(|prefix| {
+        disk.scan(Space::Cell, prefix, &[], &mut |_, _| {
+            count += 1;
+            Ok(if count > REMOVAL_ROWS_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })
+    })
+}

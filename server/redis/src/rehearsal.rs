@@ -1,0 +1,68 @@
+//! A snapshot that takes writes and forgets them. Commands that run on it read about the rows that
+//! they will read in a transaction.
+
+use crate::store::{ReadReplica, Store, Writer};
+use meridian_core::expiry::ClusterTime;
+use meridian_core::id::{Dot, NodeId, ShardId};
+use meridian_core::name::ShardCount;
+use meridian_core::node::Room;
+use meridian_core::rehearsal;
+use meridian_core::replica::write::{WriteRequest, Written};
+use meridian_core::rows::KeyRef;
+use meridian_core::types::{Failure, Refusal};
+
+/// A snapshot in place of a transaction.
+pub(crate) struct Rehearsal<'a>(pub(crate) &'a mut dyn Store);
+
+impl Store for Rehearsal<'_> {
+    fn now(&self) -> ClusterTime {
+        self.0.now()
+    }
+
+    fn shards(&self) -> ShardCount {
+        self.0.shards()
+    }
+
+    fn check(&self, shard: ShardId) -> Result<(), Refusal> {
+        self.0.check(shard)
+    }
+
+    fn read(&mut self, shard: ShardId, read: ReadReplica<'_>) -> Result<(), Refusal> {
+        self.0.read(shard, read)
+    }
+
+    fn writer(&mut self) -> Option<&mut dyn Writer> {
+        Some(self)
+    }
+}
+
+impl Writer for Rehearsal<'_> {
+    fn room(&self) -> Room {
+        Room::Enough
+    }
+
+    fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal> {
+        let mut result = None;
+        self.0.read(key.shard, &mut |source| {
+            result = Some(match rehearsal::write(source, key.bucket, key.key, true, request) {
+                Ok(written) => Ok(written),
+                // The deletion in parts would begin anew each time, because no part takes effect.
+                Err(Failure::Refused(Refusal::TooManyCounters)) => Err(Refusal::Purging),
+                Err(Failure::Refused(refusal)) => Err(refusal),
+                Err(Failure::Storage(error)) => return Err(error),
+            });
+            Ok(())
+        })?;
+        result.expect("the store has read")
+    }
+
+    fn keep(&mut self) {}
+
+    fn undo(&mut self) {}
+
+    fn last_dot(&self, _: ShardId) -> Option<Dot> {
+        None
+    }
+
+    fn publish(&mut self, _: Vec<u8>, _: Vec<u8>, _: Vec<NodeId>) {}
+}

@@ -1,0 +1,113 @@
+//! Reads that wait for the disk: noticing them, and doing without them.
+//!
+//! A block in the page cache takes less time than handing a request to another thread. So all
+//! threads read in place until reads are slow. Then a thread that serves many clients first tries
+//! the caches alone, and leaves the rest to threads that may wait.
+
+use rocksdb::{ReadOptions, ReadTier};
+use std::cell::Cell;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+/// Time from which a read is slow.
+const SLOW_READ: Duration = Duration::from_micros(60);
+/// Maximum time that a read counts as a wait. A longer one may be a pause of the process.
+const WAIT_MAX: Duration = Duration::from_millis(10);
+/// Debt beyond which the disk is slow, in microseconds. A read adds at most as much, so a single
+/// one, whose thread may only have lost the processor, changes nothing.
+const SLOW_DEBT_US: u32 = 1_000;
+/// Maximum debt, in microseconds.
+const DEBT_US_MAX: u32 = 4_000;
+/// Debt that a fast lookup pays back, in microseconds.
+const REPAID_US: u32 = 8;
+
+thread_local! {
+    /// `Some` while this thread reads from the caches alone: true once they have lacked a block.
+    static HAS_MISSED: Cell<Option<bool>> = const { Cell::new(None) };
+    /// The time of this thread's slow reads since [`take_waited`].
+    static WAITED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// The speed of the latest reads.
+#[derive(Default)]
+pub(super) struct ReadPace {
+    /// The time of slow reads, less what fast ones have paid back. Threads may overwrite each
+    /// other's changes.
+    debt_us: AtomicU32,
+}
+
+impl ReadPace {
+    pub(super) fn is_slow(&self) -> bool {
+        self.debt_us.load(Ordering::Relaxed) > SLOW_DEBT_US
+    }
+
+    /// Runs a read. If the disk is slow, it gets only what the caches have, and returns `None` if
+    /// that was not enough.
+    pub(super) fn unless_cold<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
+        if !self.is_slow() {
+            return Some(read());
+        }
+        let outer = HAS_MISSED.replace(Some(false));
+        let result = read();
+        (HAS_MISSED.replace(outer) == Some(false)).then_some(result)
+    }
+
+    /// Times a lookup of a key.
+    pub(super) fn look_up<T>(&self, read: impl FnOnce() -> T) -> T {
+        self.time(REPAID_US, read)
+    }
+
+    /// Times a step of a scan. Most stay within a block, and say nothing about the disk.
+    pub(super) fn step(&self, read: impl FnOnce()) {
+        self.time(0, read);
+    }
+
+    fn time<T>(&self, repaid_us: u32, read: impl FnOnce() -> T) -> T {
+        if is_cache_only() {
+            return read();
+        }
+        let began = Instant::now();
+        let result = read();
+        let took = began.elapsed().min(WAIT_MAX);
+        let debt_us = self.debt_us.load(Ordering::Relaxed);
+        let next_us = if took < SLOW_READ {
+            debt_us.saturating_sub(repaid_us)
+        } else {
+            WAITED.set(WAITED.get() + took);
+            DEBT_US_MAX.min(debt_us + SLOW_DEBT_US.min(took.as_micros() as u32))
+        };
+        // A store would make all threads share a cache line that changes.
+        if next_us != debt_us {
+            self.debt_us.store(next_us, Ordering::Relaxed);
+        }
+        result
+    }
+}
+
+/// True while this thread must not wait for the disk.
+pub(super) fn is_cache_only() -> bool {
+    HAS_MISSED.get().is_some()
+}
+
+/// Limits a read to the caches if this thread must not wait.
+pub(super) fn limited(mut options: ReadOptions) -> ReadOptions {
+    if is_cache_only() {
+        options.set_read_tier(ReadTier::BlockCache);
+    }
+    options
+}
+
+/// Takes note that the caches lack a block.
+pub(super) fn note_miss() {
+    HAS_MISSED.set(HAS_MISSED.get().map(|_| true));
+}
+
+/// True if a read of this thread has just failed only because it must not wait.
+pub fn has_missed() -> bool {
+    HAS_MISSED.get() == Some(true)
+}
+
+/// Returns the time of this thread's slow reads since the last call.
+pub fn take_waited() -> Duration {
+    WAITED.take()
+}
