@@ -266,7 +266,7 @@ impl Strong {
             }
             StrongContent::Calls(calls) => self.hear_calls(step.now_ms, from, calls),
             StrongContent::Verdicts { run, verdicts } if run == self.run => {
-                self.hear_verdicts(from, verdicts)
+                self.hear_verdicts(from, verdicts);
             }
             StrongContent::Verdicts { .. } => {}
         }
