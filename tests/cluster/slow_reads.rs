@@ -13,6 +13,8 @@ const KEYS: usize = 40;
 /// Distance between two of them. Their rows lie in different blocks.
 const GAP: usize = 150;
 
+type UseKey<'a> = &'a dyn Fn(usize) -> Result<()>;
+
 /// Returns the reads that a node has left to other threads, and those for which its driver waited.
 fn counts(node: &NodeProcess) -> Result<[u64; 2]> {
     Ok([node.metric("meridian_cold_reads_total")?, node.metric("meridian_driver_disk_reads_total")?])
@@ -54,7 +56,7 @@ fn other_threads_fetch_the_rows_of_reads_writes_scripts_and_deltas() -> Result<(
         redis(format!("GET {key}"), "second")
     };
     let script = "return(redis.call('HINCRBY','h'..ARGV[1],'n',redis.call('STRLEN',ARGV[1])))";
-    let kinds: [(&str, &dyn Fn(usize) -> Result<()>); 8] = [
+    let kinds: [(&str, UseKey<'_>); 8] = [
         ("GET", &|key| {
             ensure!(http("GET", format!("/v1/kv/redis-0/{key}"), "")?.body.len() >= 4_000);
             Ok(())

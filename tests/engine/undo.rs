@@ -19,7 +19,9 @@ fn write(transaction: &mut Transaction<'_>, name: &str, write: &Write) -> Result
 /// the sets `0` to `99` needs a range tombstone.
 fn with_sets() -> Lab {
     let mut lab = Lab::with(2, Config { removal_rows_max: 1, origins_listed: 1, ..lab::config() });
-    (0..100).for_each(|name| drop(lab.write(1, &name.to_string(), add(&["a", "b", "c"]))));
+    for name in 0..100 {
+        lab.write(1, &name.to_string(), add(&["a", "b", "c"]));
+    }
     lab.exchange();
     lab
 }
