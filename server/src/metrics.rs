@@ -80,7 +80,7 @@ metrics! {
     cold_reads: Counter = "meridian_cold_reads_total",
         "Times that a thread of its own has fetched rows from a slow disk, while the others went on";
     driver_disk_reads: Counter = "meridian_driver_disk_reads_total",
-        "Reads from a slow disk for which all writes have waited";
+        "Reads from a slow disk for requests and messages, during which all writes have waited";
     disk_wait_seconds: Gauge = "meridian_disk_wait_seconds",
         "Time for which the present write or sync has waited for the disk";
     healthy: Gauge = "meridian_healthy", "1 while the cluster has no problem: it is safe to stop one node";

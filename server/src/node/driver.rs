@@ -302,8 +302,8 @@ impl Driver {
     ) -> Result<Steps, StorageError> {
         let now = Self::now();
         let rocks = self.rocks.clone();
+        self.begin_turn(now, &TurnCache::new(&rocks, metrics::Counter::noop()))?;
         let disk = TurnCache::new(&rocks, self.metrics.driver_disk_reads.clone());
-        self.begin_turn(now, &disk)?;
         let mut steps = Steps { stops: false, is_background: true };
         steps.is_background &= !self.bulk.step_due(&mut self.node, now, &disk, self.pull_bytes_max)?;
         let mut inputs = 0;
