@@ -57,8 +57,8 @@ pub trait Audience {
     /// Returns the number of receivers of a message.
     fn receivers(&self, channel: &[u8]) -> usize;
 
-    /// Returns the other nodes that have receivers of a message. One [`Writer::publish`] must follow
-    /// each call, so that both count the messages alike.
+    /// Returns the other nodes that have receivers of a message. One [`Writer::publish`] must
+    /// follow each call, so that both count the messages alike.
     fn audience(&self, channel: &[u8]) -> Vec<NodeId>;
 
     /// Returns the number of subscribers of a channel, without those of patterns.

@@ -33,8 +33,8 @@ impl<'a> TurnCache<'a> {
         TurnCache { disk, rows: RefCell::default(), waits }
     }
 
-    /// Passes on the result of a read, and takes note if it has waited. All writers wait with it, so
-    /// a script pays with its time.
+    /// Passes on the result of a read, and takes note if it has waited. All writers wait with it,
+    /// so a script pays with its time.
     fn noted<T>(&self, result: T) -> T {
         let waited = rocks::take_waited();
         if !waited.is_zero() && self.disk.is_slow() {

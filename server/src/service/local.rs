@@ -1,6 +1,6 @@
 //! Reads, writes and listings of the node's keys. A read takes the newest snapshot on this thread,
-//! unless it needs a slow disk; a write waits for the node; a listing, which may read many rows, runs
-//! on another thread.
+//! unless it needs a slow disk; a write waits for the node; a listing, which may read many rows,
+//! runs on another thread.
 
 use super::error::ServiceError;
 use super::reply::entry_bytes;

@@ -41,8 +41,8 @@ struct BeforeWrites {
 }
 
 impl Node {
-    /// Runs a transaction as a step of this turn. Its result may leave when the turn is durable. The
-    /// writes that it has not undone are kept.
+    /// Runs a transaction as a step of this turn. Its result may leave when the turn is durable.
+    /// The writes that it has not undone are kept.
     ///
     /// # Errors
     /// As [`Node::step`].
