@@ -11,6 +11,7 @@ mod node;
 mod policies;
 mod pulls;
 mod regions;
+mod rehearsal;
 mod repair;
 mod retries;
 mod scripts;
