@@ -84,7 +84,7 @@ pub fn delta(source: FeedSource<'_>, delta: &Delta) -> Result<(), StorageError> 
         }
         // A key without a head needs a placeholder if it has content.
         if !keeps_head {
-            rows::parts(disk, root)?;
+            rows::look_at_parts(disk, root)?;
         }
     }
     if let Some(ReceiptChange::Add(request)) = delta.receipts {

@@ -425,6 +425,15 @@ pub(crate) fn more_parts(disk: &dyn Read, key_ref: KeyRef<'_>, known: Parts) -> 
     Ok(parts)
 }
 
+/// Reads the rows at which [`parts`] may look, also after some kinds were removed.
+pub(crate) fn look_at_parts(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<(), StorageError> {
+    let fields = keys::FIELD_KINDS.map(|kind| key_ref.fields(kind));
+    [key_ref.slots(), key_ref.members()]
+        .iter()
+        .chain(&fields)
+        .try_for_each(|prefix| any_row(disk, prefix).map(drop))
+}
+
 /// True if there is a row with this prefix, not counting spent slots.
 fn any_row(disk: &dyn Read, prefix: &[u8]) -> Result<bool, StorageError> {
     let mut any = false;

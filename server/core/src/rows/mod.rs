@@ -97,8 +97,8 @@ pub(crate) use version::{get_version, put_version};
 
 pub(crate) use cells::{
     CellWriter, HeadRow, Parts, RowContent, any_beside, canonical, canonical_form, get_content, get_head,
-    get_member, get_slot, head_row, last_member, more_parts, parts, scan_canonical, scan_members,
-    scan_members_from, scan_shard, slots, written,
+    get_member, get_slot, head_row, last_member, look_at_parts, more_parts, parts, scan_canonical,
+    scan_members, scan_members_from, scan_shard, slots, written,
 };
 pub(crate) use fields::{FieldName, FieldRow, next_field, scan_field_slots, scan_fields, scan_fields_from};
 pub(crate) use log::{
