@@ -49,8 +49,11 @@ pub(super) struct Machine {
     pub(super) damage: DiskDamage,
     /// The free space, while the disk is full.
     pub(super) free_space: Option<FreeSpace>,
-    /// True unless the last [`Input::Room`] of the node allowed no changes.
-    has_room: bool,
+    /// The last [`Input::Room`] of the node.
+    told_room: Room,
+    /// True if the node has taken its disk for nearly full at a tick of this turn. It learns of
+    /// free space a moment late.
+    pub(super) has_ticked_full: bool,
     /// True if the next sync fails.
     pub(super) sync_fails: bool,
     /// True if the process crashes as soon as background work is in progress.
@@ -118,7 +121,8 @@ impl Machine {
             image: None,
             damage: DiskDamage::default(),
             free_space: None,
-            has_room: true,
+            told_room: Room::Enough,
+            has_ticked_full: false,
             sync_fails: false,
             crashes_while_busy: false,
             clock: MachineClock::default(),
@@ -146,10 +150,11 @@ impl Machine {
         let now = self.clock.now(now_us);
         self.wall_ms_highest = self.wall_ms_highest.max(now.wall_ms);
         if let Input::Room(room) = input {
-            self.has_room = room != Room::None;
+            self.told_room = room;
         }
-        let brings =
-            self.has_room || matches!(input, Input::Request { .. } | Input::Batch { .. } | Input::Work);
+        self.has_ticked_full |= matches!(input, Input::Tick) && self.told_room != Room::Enough;
+        let brings = self.told_room != Room::None
+            || matches!(input, Input::Request { .. } | Input::Batch { .. } | Input::Work);
         let before = (!brings).then(|| self.received_from_peers());
         let stepped = self.node.step(now, &self.disk, input);
         stepped.map_err(|error| format!("the node reports an error of a healthy disk: {error}"))?;
@@ -277,7 +282,7 @@ impl Machine {
         self.listed.clear();
         let own = node_config(config, self.at, self.disk_number, self.clock, now_us);
         self.node = Node::open(own, &self.disk, origin)?;
-        self.has_room = true;
+        self.told_room = Room::Enough;
         let durable = config
             .shards
             .shards()

@@ -54,6 +54,7 @@ impl Simulation {
 
     /// Forgets what a node could not fetch, and checks the rest when the node has become ready.
     pub(super) fn check_readiness(&mut self, at: usize) -> Result<(), String> {
+        let has_ticked_full = std::mem::take(&mut self.machines[at].has_ticked_full);
         let machine = &self.machines[at];
         let Debts { peers: debts, has_waited } = &mut self.startups[at].debts;
         *has_waited |= machine.node.lack().is_some();
@@ -80,6 +81,7 @@ impl Simulation {
                 && is_connected
                 && freshness.is_reachable(node_id(*peer), now_ms)
                 && !machine.is_nearly_full()
+                && !has_ticked_full
         });
         if machine.node.lack().is_some() {
             return Ok(());

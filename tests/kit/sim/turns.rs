@@ -98,7 +98,7 @@ impl Simulation {
         if let Some(visit) = visit {
             self.judge_visit(visit, &turn.outputs)?;
         }
-        self.release(at, turn.outputs.into_iter().filter(Output::is_early))?;
+        self.release(at, turn.outputs.into_iter().filter(Output::is_early).collect())?;
         self.sync_if_idle(at);
         let machine = &self.machines[at];
         // Purging is short, and the other background work is long.
@@ -209,12 +209,13 @@ impl Simulation {
     }
 
     /// Checks outputs, and lets them leave their node.
-    fn release(&mut self, at: usize, outputs: impl IntoIterator<Item = Output>) -> Result<(), String> {
+    fn release(&mut self, at: usize, outputs: Vec<Output>) -> Result<(), String> {
+        // An answer may depend on a map that comes later in its turn.
+        if !self.options.only_history {
+            outputs.iter().try_for_each(|output| self.check_decision(at, output))?;
+        }
         for output in outputs {
             self.observe_output(at, &output)?;
-            if !self.options.only_history {
-                self.check_decision(at, &output)?;
-            }
             match output {
                 Output::Reply { id, reply } => self.answer(at, id, &reply)?,
                 Output::Send { to, message } => self.send(at, index_of(to), &message),
