@@ -57,13 +57,13 @@ impl Disk for Recorder<'_> {
 fn check(member: &Participant, now_ms: u64, input: Input, rehearse: impl Fn(FeedSource<'_>)) -> Vec<Output> {
     let (mut node, now): (Node, _) = (member.node.clone(), Now { mono_ms: now_ms, wall_ms: now_ms });
     let [before, real] = [0, 1].map(|_| Recorder(&member.disk, RefCell::default()));
-    let replica = member.node.replica(SHARD).unwrap();
+    let replica = member.node.replica(SHARD).expect("the only shard");
     let rows =
         &LiveRows { disk: &before, origins: node.origins(), range_tombstones: replica.range_tombstones() };
     let (reach, frontier) = (replica.reach(), replica.frontier());
     rehearse(FeedSource { rows, shard: SHARD, reach, frontier, now: ClusterTime(now_ms) });
     let described = format!("{input:?}");
-    node.step(now, &real, input).unwrap();
+    node.step(now, &real, input).expect("the disk works");
     for (space, key, _) in real.1.take() {
         let covers = |(of, read, is_prefix): &(Space, Vec<u8>, bool)| {
             *of == space && (*read == key || *is_prefix && key.starts_with(read))
