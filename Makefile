@@ -227,6 +227,10 @@ peers: $(REDIS) $(ETCD) build ## compares Meridian with Redis and etcd in 7 minu
 	$(RUN_PEERS) $(if $(ETCD),--etcd "$(ETCD)") $(ARGS)
 	@echo "All figures: $(RESULT)"
 
+.PHONY: stalls
+stalls: build ## measures data beyond the cache on a slow disk, in 3 minutes; ARGS="--old FILE" compares a binary
+	cargo run --release --quiet --package meridian-bench -- stalls --bin $(TARGET_DIRECTORY)/release/meridian $(ARGS)
+
 test: $(REDIS)
 test redis-test: export REDIS := $(REDIS)
 

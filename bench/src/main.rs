@@ -8,8 +8,9 @@
 //! ```
 //!
 //! `ceilings` compares a node with the limits of its machine, under the same load. `peers`
-//! compares it with Redis and etcd, and `baseline` with another binary of Meridian. All three are
-//! lists of races. `transfer` measures the commands that move data in and out.
+//! compares it with Redis and etcd, and `baseline` with another binary of Meridian. `stalls` slows
+//! the disks. All four are lists of races. `transfer` measures the commands that move data in and
+//! out.
 //!
 //! The load generator often shares a machine with the nodes, so the work for each request is small.
 
@@ -28,6 +29,7 @@ mod race;
 mod ceilings;
 mod peers;
 mod baseline;
+mod stalls;
 mod watch;
 
 use clap::Parser;
@@ -50,6 +52,9 @@ fn main() -> ExitCode {
         Command::Transfer(options) => exit(Ok(transfer::run(&options).map(|()| true))),
         Command::Ceilings(options) => exit(options.check().map(|()| ceilings::run(&options).map(|()| true))),
         Command::Peers(options) => exit(options.check().map(|()| peers::run(&options).map(|()| true))),
+        Command::Stalls(options) => {
+            exit(options.common.check().map(|()| stalls::run(&options).map(|()| true)))
+        }
         Command::Baseline(options) => {
             exit(options.common.check_for_cluster().map(|()| baseline::run(&options).map(|()| true)))
         }

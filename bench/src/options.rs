@@ -113,6 +113,30 @@ Example:
   meridian-bench baseline --bin target/release/meridian --old /usr/bin/meridian"
     )]
     Baseline(Box<BaselineOptions>),
+    /// Measures nodes with ten times as much data as cache, on disks whose reads take 1 ms.
+    #[command(
+        mut_arg("rounds", |rounds| rounds.default_value("3")),
+        mut_arg("duration", |duration| duration.default_value("2s")),
+        mut_arg("keys", |keys| keys.default_value("1000000")),
+        mut_arg("bin", |bin| bin.help("The binary `meridian`")),
+        after_help = "\
+This command starts all nodes itself. It needs Linux and a C compiler, for the library that slows
+the disks.
+
+Example:
+  meridian-bench stalls --bin target/release/meridian"
+    )]
+    Stalls(Box<StallOptions>),
+}
+
+/// The options of `stalls`.
+#[derive(Args)]
+pub(crate) struct StallOptions {
+    /// A binary to compare with, like that of the last release.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) old: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) common: CeilingOptions,
 }
 
 /// The options of `baseline`.
@@ -225,6 +249,7 @@ impl CeilingOptions {
             distribution: None,
             bucket: "bench".into(),
             seed: self.seed,
+            round: 0,
             no_load: true,
             threads: 1,
             allow_errors: false,
@@ -291,6 +316,10 @@ pub(crate) struct RunOptions {
     /// Seed for keys, operations and values.
     #[arg(long, value_name = "N", default_value_t = 42)]
     pub(crate) seed: u64,
+    /// The round of a race. Each has other operations, and the same values.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) round: u32,
     /// Do not write the keys first, because they exist.
     #[arg(long)]
     pub(crate) no_load: bool,

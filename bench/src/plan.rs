@@ -64,7 +64,7 @@ impl Plan {
             pool: pool.collect(),
             bucket: options.bucket.clone(),
             value_bytes: options.value_bytes,
-            seed: options.seed,
+            seed: options.seed.wrapping_add(options.round.into()),
         })
     }
 
