@@ -89,6 +89,8 @@ impl Simulation {
         if has_tick {
             self.check_readiness(at)?;
         }
+        // A command of this turn may have found damage.
+        self.follow_listener(at);
         let at_once = self.rng.rest.random();
         let Some(turn) = self.machines[at].end_turn(at_once) else { return self.disk_fails(at) };
         self.hash(at, &turn);
