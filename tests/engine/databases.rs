@@ -13,11 +13,12 @@ use meridian_core::range_tombstones::LiveRows;
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::rows::KeyRef;
+use meridian_core::storage::Space;
 use meridian_core::types::map::FieldWrite;
 use meridian_core::types::set::SetOp;
 use meridian_core::types::{Refusal, Value, View};
 use meridian_core::{databases, dump};
-use meridian_tests::lab::{Lab, add, field, in_words, increment, key, keyed, path, put, write_of};
+use meridian_tests::lab::{Lab, add, field, in_words, increment, key, keyed, path, put, write_for, write_of};
 use std::ops::ControlFlow;
 
 const SHARD: ShardId = ShardId(0);
@@ -119,7 +120,9 @@ fn a_number_is_one_value() {
     shows(&mut lab, "12", &["12"]);
     assert_eq!(read(&mut lab, ReadRequest::default()).shown, [], "the entity tag of 5 is not that of 12");
     assert_eq!(read(&mut lab, ReadRequest::whole(Some(Type::Counter))).value, Some(Value::Counter(12)));
-    // The PUT removes the head of the counter, and has not seen the increment.
+    let touched = ask(&mut lab, 0, write_of(Write::Touch, Some(Type::Counter), None));
+    assert!(matches!(touched, Reply::Written { written: Written::Counter(12), .. }), "{touched:?}");
+    // The PUT has not seen the increment.
     concurrently(&mut lab, put("100"), increment(1));
     shows(&mut lab, "101", &["101"]);
     concurrently(&mut lab, put("text"), increment(1));
@@ -197,4 +200,26 @@ fn pages_continue_after_names_that_are_not_text() {
         }
         assert_eq!(after, None);
     }
+}
+
+#[test]
+fn an_increment_of_a_number_expires_with_a_concurrent_time() {
+    let mut lab = marked();
+    write(&mut lab, 0, put("1"));
+    lab.exchange();
+    ask(&mut lab, 0, write_for(Write::Touch, 5_000));
+    assert_eq!(write(&mut lab, 1, increment(1)), Written::Counter(2));
+    lab.exchange();
+    shows(&mut lab, "2", &["2"]);
+    assert!(read(&mut lab, ReadRequest::default()).expires_in_ms.is_some_and(|ms| ms <= 5_000));
+    lab.now_ms += 5_000;
+    assert_eq!(read(&mut lab, ReadRequest::default()).value, None);
+    let mut purged = lab.clone();
+    assert_eq!(write(&mut lab, 1, increment(1)), Written::Counter(1));
+    purged.name_members();
+    for _ in 0..3 {
+        purged.purge();
+    }
+    let of_shard = |space| purged.rows(0, space).into_iter().filter(|(row, _)| row.starts_with(&[0, 0]));
+    assert_eq!(of_shard(Space::Head).chain(of_shard(Space::Cell)).count(), 0);
 }

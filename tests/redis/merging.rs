@@ -5,7 +5,7 @@ use meridian_harness::Scratch;
 use meridian_harness::resp::{Connection, Frame, encode_line};
 
 /// The commands before a cut, on one side of it, later on the other side, and after it on both.
-const CASES: [[&str; 4]; 26] = [
+const CASES: [[&str; 4]; 27] = [
     // SET replaces any type and the TTL, and the last one wins.
     [
         "HSET s f 1; EXPIRE s 1000",
@@ -47,6 +47,12 @@ const CASES: [[&str; 4]; 26] = [
     // EXPIRE writes only a time. The latest time wins, PERSIST over all, and DEL over EXPIRE.
     ["SET v old", "SET v new", "EXPIRE v 1000 -> 1", r#"GET v -> "new""#],
     ["SADD e m", "EXPIREAT e 4100000000", "EXPIREAT e 4000000000", "EXPIRETIME e -> 4100000000"],
+    [
+        "SET limit 1",
+        "EXPIREAT limit 4000000000",
+        "INCR limit -> 2",
+        r#"GET limit -> "2"; EXPIRETIME limit -> 4000000000"#,
+    ],
     ["SET p x EX 1000", "PERSIST p -> 1", "EXPIRE p 2000 -> 1", r#"TTL p -> -1; GET p -> "x""#],
     ["HSET session f 1", "DEL session -> 1", "EXPIRE session 1000 -> 1", "EXISTS session -> 0"],
     // The expired window starts at 0 on each side, and running windows add.

@@ -133,7 +133,11 @@ pub fn prepare(
         return Ok(None);
     }
     let target = Target { view: shown.view(), head, context: context.as_ref(), overwrites: *overwrites };
-    let types = target.view.types(&target.head)?;
+    let mut types = target.view.types(&target.head)?;
+    // A plain number is a counter to those who name it so, also without a counter's head.
+    if view.is_plain && *named == Some(Type::Counter) && types == [Type::Register] {
+        types.extend(plain::base(&target.head).map(|_| Type::Counter));
+    }
     let key = Existing { shown: &shown, target, types, named: *named, planted };
     let converted = planted.has(Bug::RegisterConverted).then(|| key.converted(write)).flatten();
     let write = converted.as_ref().unwrap_or(write);
@@ -199,7 +203,8 @@ pub fn repeated(view: View<'_>, request: &WriteRequest) -> Result<PreparedWrite,
         (Write::Delete, _) | (_, None) => Written::Done,
         (_, Some(key_type)) => present(view, &head, key_type, &slots),
     };
-    Ok(PreparedWrite { delta: None, written, slots: slots.seen(), expiry: found.and(head.expiry()) })
+    let exists = found.is_some() || view.is_plain && key_type == Some(Type::Counter) && head.has_type();
+    Ok(PreparedWrite { delta: None, written, slots: slots.seen(), expiry: head.expiry().filter(|_| exists) })
 }
 
 /// The present state of the key that is written.
@@ -237,7 +242,7 @@ impl Existing<'_> {
 
     /// Returns the life in which a write takes part.
     fn life(&self, request: &WriteRequest, default_ttl: DefaultTtl) -> Result<Life, Refusal> {
-        let Target { head, view: View { now, .. }, .. } = &self.target;
+        let Target { head, view: View { now, is_plain, .. }, .. } = &self.target;
         // Content that has outlived its head has no time that a write could keep.
         let begins = self.types.is_empty() || head.is_empty();
         let replaces = matches!(request.write, Write::Put { .. } | Write::Delete);
@@ -253,7 +258,12 @@ impl Existing<'_> {
             begins || replaces || matches!(request.lifetime, Lifetime::Ttl(_) | Lifetime::Unlimited);
         let live = head.live_generations(*now).filter(|_| !begins);
         let present = if sets_time { live.min() } else { live.max() };
-        Ok(Life { generation: present.unwrap_or_else(|| self.next_generation()), sets_time, expiry })
+        Ok(Life {
+            generation: present.unwrap_or_else(|| self.next_generation()),
+            sets_time,
+            expiry,
+            is_plain: *is_plain,
+        })
     }
 
     /// Returns the generation that a write begins.

@@ -25,13 +25,15 @@ pub(crate) struct Life {
     pub(crate) sets_time: bool,
     /// The time at which the key expires after the write.
     pub(crate) expiry: Option<ClusterTime>,
+    /// True if the key follows the rules of [`super::plain`].
+    pub(crate) is_plain: bool,
 }
 
 impl Life {
     /// Adds the sibling of this life to the effects of a write, if it needs one. `head` has the
     /// siblings that the key showed before.
     pub(crate) fn put(self, effects: &mut Vec<(Path, Effect)>, head: &Cell<Sibling>, key_type: Type) {
-        let Life { generation, sets_time, .. } = self;
+        let Life { generation, sets_time, is_plain, .. } = self;
         let adds = effects.iter().any(|(_, effect)| effect.adds());
         let is_own_type =
             |sibling: &Sibling| sibling.generation == generation && sibling.key_type() == Some(key_type);
@@ -43,7 +45,14 @@ impl Life {
         let expiry = if sets_time { self.expiry } else { before };
         if value.is_none() {
             let has_time = (adds || sets_time) && expiry.or(before).is_some();
-            let lacks_type = adds && !head.payloads().any(is_own_type);
+            // The register of a plain number is the head of its increments too.
+            let stands_in = |sibling: &Sibling| {
+                key_type == Type::Counter
+                    && sibling.generation == generation
+                    && sibling.key_type() == Some(Type::Register)
+            };
+            let lacks_type = adds
+                && !head.payloads().any(|sibling| is_own_type(sibling) || is_plain && stands_in(sibling));
             if !has_time && !lacks_type {
                 return;
             }

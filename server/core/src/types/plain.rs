@@ -6,12 +6,14 @@
 //!   them. Fields of a map work alike.
 //! - The removal of the last member or field deletes the key.
 //!
-//! An increment must not convert the register: two nodes would both add it to their slots.
+//! An increment must not convert the register: two nodes would both add it to their slots. Nor does
+//! it put a head beside the register of a key: without a time, that would outlive a concurrent TTL.
 
 use super::counter::{CounterOp, Slots};
 use super::{Refusal, Stamp, Target, Write, register, removed_heads};
 use crate::cell::{Cell, Head, Sibling, Type};
 use crate::delta::Effect;
+use crate::id::Dot;
 use crate::storage::StorageError;
 use alloc::string::ToString as _;
 use alloc::vec::Vec;
@@ -68,7 +70,7 @@ pub(crate) fn type_for(
 /// Turns the operations on a number into effects, and returns the new number. A reset removes the
 /// register too.
 pub(super) fn count(
-    Target { head, context, .. }: &Target<'_>,
+    Target { view, head, context, .. }: &Target<'_>,
     slots: &mut Slots,
     ops: &[CounterOp],
     stamp: Stamp,
@@ -93,7 +95,11 @@ pub(super) fn count(
         effects.extend(slots.drop_spent(stamp));
         effects.push(slots.increment(stamp, amount)?);
     }
-    let lacks_head = !head.heads().any(|(_, head)| *head == Head::Counter);
+    let stands_in = |dot: Dot| view.key_ref.path.is_root() && !kills.contains(&dot);
+    let lacks_head = !head.heads().any(|(dot, head)| match head {
+        Head::Register(_) => stands_in(dot),
+        other => *other == Head::Counter,
+    });
     if !kills.is_empty() || lacks_head && !effects.is_empty() {
         effects.insert(0, Effect::Head { kills, put: lacks_head.then(|| Head::Counter.into()) });
     }
