@@ -67,6 +67,11 @@ fn each_problem_is_named_once_by_its_cause() {
         assert_eq!(kinds.join(" "), expected);
         assert!(kinds.iter().all(|kind| Problem::KINDS.contains(kind)), "{expected} has no metric");
     }
+    let mut recovered = map.clone();
+    recovered.members.get_mut(&NODES[0]).unwrap().role = Role::Gateway;
+    let mut led_by_gateway = view(&recovered);
+    standing(&mut led_by_gateway, 1).lacks_strong_keys = true;
+    assert_eq!(led_by_gateway.problems().iter().map(Problem::kind).collect::<Vec<_>>(), ["strong_behind"]);
     map.members.get_mut(&NODES[2]).unwrap().is_voter = false;
     assert_eq!(view(&map).problems(), [Problem::FewVoters]);
 }

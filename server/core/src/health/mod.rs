@@ -128,8 +128,9 @@ impl HealthView<'_> {
     /// Returns the nodes that lack strong keys for no other reason: they and the leader are sound,
     /// and connected.
     fn behind_with_strong_keys(&self, impaired: &BTreeSet<NodeId>) -> impl Iterator<Item = NodeId> {
-        let leader =
-            self.eligible().find(|node| self.answer(*node).is_some_and(|health| health.is_coordinator));
+        // After a recovery, the leader may be a gateway for a while.
+        let coordinates = |node: &NodeId| self.answer(*node).is_some_and(|health| health.is_coordinator);
+        let leader = self.map.members.keys().copied().find(coordinates);
         let is_behind = move |node: &NodeId| {
             let Some((health, leader)) = self.answer(*node).zip(leader) else { return false };
             let is_cut = health.links.get(&leader).is_some_and(|link| !link.is_connected);
