@@ -10,6 +10,7 @@ use super::machine::node_id;
 use meridian_core::coordinator::Lineage;
 use meridian_core::id::{OriginId, ShardId};
 use meridian_core::node::Lack;
+use meridian_core::replica::{Replica, ReplicaStatus};
 use meridian_core::version_vector::VersionVector;
 use std::collections::BTreeMap;
 
@@ -71,7 +72,9 @@ impl Simulation {
                     machine.node.holders(*shard).is_some_and(|holders| holders.contains(&node_id(*peer)));
                 // A shard that has moved away is served only for the requests under way.
                 let is_own = machine.node.holds(*shard) && machine.node.serves(*shard);
-                is_kept && holds && is_own && copy_of(machine, *shard).is_some()
+                let status = machine.node.replica(*shard).map(Replica::status);
+                let is_installing = matches!(status, Some(ReplicaStatus::Installing { had: None, .. }));
+                is_kept && holds && is_own && (is_installing || copy_of(machine, *shard).is_some())
             });
             state.has_strong_keys &= theirs.node.strong_state().revision.is_some();
             let is_same =
@@ -99,7 +102,9 @@ impl Simulation {
                 return lacks("the strong keys".into());
             }
             for (shard, (_, had)) in state.replicas {
-                let (_, own) = copy_of(machine, shard).expect("the others were forgotten");
+                let Some((_, own)) = copy_of(machine, shard) else {
+                    return lacks(format!("{shard:?} in service"));
+                };
                 if let Some(dot) = had.iter().find(|dot| !own.covers(*dot)) {
                     return lacks(format!("{dot:?} of {shard:?}"));
                 }

@@ -7,6 +7,7 @@
 use crate::id::{NodeId, ShardId};
 use crate::node::{Config, Node, Role, Room};
 use crate::planted::Bug;
+use crate::replica::ReplicaStatus;
 use crate::strong::Revision;
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -123,8 +124,13 @@ impl Readiness {
             let lacks = |peer: &NodeId| {
                 node.membership.peer_holds(*peer, *shard) && !node.completeness().has_covered(*peer, *shard)
             };
-            let is_served = node.serves(*shard) && !node.shards[*shard].replica.is_out_of_service();
-            !is_served || !peers.iter().any(lacks) || node.config.planted.has(Bug::ReadyWhileBehind)
+            let is_behind = match node.shards[*shard].replica.status() {
+                ReplicaStatus::InService => peers.iter().any(lacks),
+                // A large repair is a way to catch up. Damage may last, and is not waited for.
+                ReplicaStatus::Installing { had: None, .. } => true,
+                _ => false,
+            };
+            !node.serves(*shard) || !is_behind || node.config.planted.has(Bug::ReadyWhileBehind)
         };
         self.caught_up.extend(node.config.shards.shards().filter(is_current));
         let behind = node.config.shards.shards().count() - self.caught_up.len();
