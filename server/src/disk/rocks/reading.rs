@@ -21,6 +21,7 @@ impl Inner {
         options: &ReadOptions,
         scan_options: &dyn Fn() -> ReadOptions,
     ) -> Result<Option<Vec<u8>>, StorageError> {
+        self.pace.count_lookup();
         if let Some((prefix, suffix)) = slot_row(space, key)
             && let Some(list) = self.slot_list(prefix, version, scan_options)?
         {
@@ -86,7 +87,7 @@ impl Inner {
         options: &ReadOptions,
     ) -> Result<Option<Vec<u8>>, StorageError> {
         self.pace
-            .look_up(|| self.db.get_cf_opt(self.family(space), key, options))
+            .time(|| self.db.get_cf_opt(self.family(space), key, options))
             .map_err(|error| self.read_error(space, key, &error))
     }
 
@@ -103,7 +104,7 @@ impl Inner {
         }
         let first = prefix.max(from);
         let mut rows = self.db.raw_iterator_cf_opt(self.family(space), waiting::limited(options));
-        self.pace.look_up(|| rows.seek(first));
+        self.pace.time(|| rows.seek(first));
         // A prefix of only 0xff bytes has no upper bound: `walk` stops at the first other key.
         self.walk(rows, RawRows::next, space, prefix, first, visit)
     }
@@ -125,7 +126,7 @@ impl Inner {
             options.set_iterate_upper_bound(end);
         }
         let mut rows = self.db.raw_iterator_cf_opt(self.family(space), waiting::limited(options));
-        self.pace.look_up(|| rows.seek_to_last());
+        self.pace.time(|| rows.seek_to_last());
         self.walk(rows, RawRows::prev, space, prefix, prefix, visit)
     }
 
@@ -148,7 +149,7 @@ impl Inner {
             let seen = last.get_or_insert_default();
             seen.clear();
             seen.extend_from_slice(key);
-            self.pace.step(|| step(&mut rows));
+            self.pace.time(|| step(&mut rows));
         }
         // An iterator also ends at an error.
         rows.status().map_err(|error| self.read_error(space, last.as_deref().unwrap_or(first), &error))

@@ -18,7 +18,7 @@ const WAIT_MAX: Duration = Duration::from_millis(10);
 const SLOW_DEBT_US: u32 = 1_000;
 /// Maximum debt, in microseconds.
 const DEBT_US_MAX: u32 = 4_000;
-/// Debt that a fast lookup pays back, in microseconds.
+/// Debt that each lookup pays back, in microseconds.
 const REPAID_US: u32 = 8;
 
 thread_local! {
@@ -31,7 +31,7 @@ thread_local! {
 /// The speed of the latest reads.
 #[derive(Default)]
 pub(super) struct ReadPace {
-    /// The time of slow reads, less what fast ones have paid back. Threads may overwrite each
+    /// The time of slow reads, less what lookups have paid back. Threads may overwrite each
     /// other's changes.
     debt_us: AtomicU32,
 }
@@ -52,33 +52,28 @@ impl ReadPace {
         (HAS_MISSED.replace(outer) == Some(false)).then_some(result)
     }
 
-    /// Times a lookup of a key.
-    pub(super) fn look_up<T>(&self, read: impl FnOnce() -> T) -> T {
-        self.time(REPAID_US, read)
+    /// Counts a lookup of a thread that may wait, also one that a cache of rows answers. So the
+    /// disk is not slow for ever once everything is cached.
+    pub(super) fn count_lookup(&self) {
+        let debt_us = self.debt_us.load(Ordering::Relaxed);
+        // A store would make all threads share a cache line that changes.
+        if debt_us > 0 && !is_cache_only() {
+            self.debt_us.store(debt_us.saturating_sub(REPAID_US), Ordering::Relaxed);
+        }
     }
 
-    /// Times a step of a scan. Most stay within a block, and say nothing about the disk.
-    pub(super) fn step(&self, read: impl FnOnce()) {
-        self.time(0, read);
-    }
-
-    fn time<T>(&self, repaid_us: u32, read: impl FnOnce() -> T) -> T {
+    /// Times a call of RocksDB.
+    pub(super) fn time<T>(&self, read: impl FnOnce() -> T) -> T {
         if is_cache_only() {
             return read();
         }
         let began = Instant::now();
         let result = read();
         let took = began.elapsed().min(WAIT_MAX);
-        let debt_us = self.debt_us.load(Ordering::Relaxed);
-        let next_us = if took < SLOW_READ {
-            debt_us.saturating_sub(repaid_us)
-        } else {
+        if took >= SLOW_READ {
             WAITED.set(WAITED.get() + took);
-            DEBT_US_MAX.min(debt_us + SLOW_DEBT_US.min(took.as_micros() as u32))
-        };
-        // A store would make all threads share a cache line that changes.
-        if next_us != debt_us {
-            self.debt_us.store(next_us, Ordering::Relaxed);
+            let debt_us = self.debt_us.load(Ordering::Relaxed) + SLOW_DEBT_US.min(took.as_micros() as u32);
+            self.debt_us.store(debt_us.min(DEBT_US_MAX), Ordering::Relaxed);
         }
         result
     }
@@ -110,4 +105,23 @@ pub fn has_missed() -> bool {
 /// Returns the time of this thread's slow reads since the last call.
 pub fn take_waited() -> Duration {
     WAITED.take()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc::channel;
+
+    #[test]
+    fn two_slow_reads_make_the_disk_slow_and_cached_lookups_fast_again() {
+        let (pace, (_sender, never)) = (ReadPace::default(), channel::<()>());
+        let wait = || pace.time(|| never.recv_timeout(Duration::from_millis(2)).unwrap_err());
+        wait();
+        assert_eq!(pace.unless_cold(note_miss), Some(()), "one read changes nothing");
+        wait();
+        assert_eq!((pace.unless_cold(note_miss), pace.unless_cold(|| 1)), (None, Some(1)));
+        assert!(!is_cache_only() && take_waited() >= Duration::from_millis(4));
+        (0..DEBT_US_MAX / REPAID_US).for_each(|_| pace.count_lookup());
+        assert!(!pace.is_slow());
+    }
 }
