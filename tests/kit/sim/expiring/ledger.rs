@@ -130,7 +130,9 @@ impl KeyLedger {
     pub(super) fn running(&self, applied: Bits, now_ms: u64) -> BTreeSet<KeyLife> {
         let is_replaced = |index: usize, life: &KeyLife| {
             self.each(applied).any(|LedgerEntry { write, seen, sets_time, .. }| {
-                let deletes = self.items.replaces_all(write.intent) && !write.is_refused;
+                // A DELETE whose context covers no content leaves the key its time.
+                let leaves_all = write.dots.is_none() && write.after().is_some();
+                let deletes = self.items.replaces_all(write.intent) && !write.is_refused && !leaves_all;
                 seen >> index & 1 == 1 && (deletes || *sets_time && write.moment.time_ms < life.end_ms)
             })
         };

@@ -11,7 +11,7 @@ use crate::sim::plan::{Plan, SECOND};
 use meridian_core::coordinator::{ClusterCommand, Lineage};
 use meridian_core::id::RequestId;
 use meridian_core::node::Input;
-use meridian_core::strong::{KeyAction, Precondition, StrongCall, StrongError, StrongRequest};
+use meridian_core::strong::{KeyAction, Precondition, StrongCall, StrongCopy, StrongError, StrongRequest};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,8 +85,11 @@ impl Simulation {
         let has_consent = matches!(input, Input::Recover { accepts_strong_loss: true, .. });
         let is_at_end =
             matches!(&input, Input::Recover { id, .. } if self.strong.operator.at_end.contains(id));
-        let copied = self.strong.copies[at].written.map(|(lineage, _)| lineage);
-        let is_damaged = self.has_flip(at) || copied.is_some_and(|of| self.strong.operator.has_lost_rows(of));
+        // The copy may be of an older lineage than the map, so that no turn has shown it.
+        let is_damaged = self.has_flip(at)
+            || StrongCopy::open(&self.machines[at].disk)
+                .map_err(|error| format!("cannot read the store of n{}: {error}", at + 1))?
+                .is_some_and(|copy| self.strong.operator.has_lost_rows(copy.lineage()));
         let machine = &mut self.machines[at];
         let (before, has_rivals) = (machine.map().clone(), machine.node.rivals().next().is_some());
         machine.step(self.now_us, input)?;
