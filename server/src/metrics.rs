@@ -78,7 +78,7 @@ metrics! {
     turn_requests: Histogram = "meridian_turn_requests", "Requests in a turn of the driver";
     sync_seconds: Histogram = "meridian_sync_seconds", "Seconds for a sync of the write-ahead log";
     cold_reads: Counter = "meridian_cold_reads_total",
-        "Times that a thread of its own has fetched rows from a slow disk, while the others went on";
+        "Times that a thread of its own has fetched rows from a slow disk";
     driver_disk_reads: Counter = "meridian_driver_disk_reads_total",
         "Reads from a slow disk for requests and messages, during which all writes have waited";
     disk_wait_seconds: Gauge = "meridian_disk_wait_seconds",
@@ -107,6 +107,8 @@ metrics! {
     certificate_expires: Gauge = "meridian_certificate_expires_seconds",
         "Time at which the first of the node's certificates expires, in seconds since 1970";
     quarantined: Gauge = "meridian_quarantined_replicas", "Replicas out of service because a row is damaged";
+    background_portions: Counter = "meridian_background_portions_total",
+        "Portions of background work: purges, counts, scrubs and repairs";
     range_tombstones: Gauge = "meridian_range_tombstones", "Large removals whose rows are not purged yet";
     origins: Gauge = "meridian_origins_max",
         "Largest number of origins that a version vector lists; the limit is 1024";

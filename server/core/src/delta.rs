@@ -1,11 +1,11 @@
 //! Deltas: the atomic change that one client request made to one shard.
 //!
-//! A delta is `{dot, deps, hlc, receipts, changes}`. Its dot names it. Its `deps` are the deltas
-//! that its author had applied. Removes and resets are deltas as well and use up a sequence number,
-//! so version vectors are enough to tell which deltas a replica lacks.
+//! A delta is `{dot, deps, hlc, receipts, flush, changes}`. Its dot names it. Its `deps` are the
+//! deltas that its author had applied. Removes and resets are deltas as well and use up a sequence
+//! number, so version vectors are enough to tell which deltas a replica lacks.
 //!
 //! Rules, checked when a delta is decoded:
-//! - it changes a key, or the receipts of requests;
+//! - it changes a key or the receipts of requests, or flushes a database;
 //! - everything that it kills or resets lies in its *past*: its deps, and the earlier deltas of its
 //!   own origin;
 //! - only the head of a key, and not that of a field, has an expiry time;
@@ -19,7 +19,7 @@ pub use encoding::FOOTPRINT_PER_BYTE_MAX;
 pub(crate) use encoding::{DELTA_BYTES_MIN, decode_changes, encode_changes};
 
 use crate::cell::{Sibling, SlotSeen};
-use crate::codec::{self, DecodeError, Encode};
+use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::context::Seen;
 use crate::expiry::Generation;
 use crate::hlc::Hlc;
@@ -44,6 +44,9 @@ pub struct Delta {
     pub hlc: Hlc,
     /// The change of the receipts, if the request has an `Idempotency-Key`.
     pub receipts: Option<ReceiptChange>,
+    /// The database from which the delta removes everything in its past, before the changes. Only
+    /// made after the version switch.
+    pub flush: Option<Bucket>,
     /// The changed keys, ascending by bucket and key.
     pub changes: Vec<Change>,
 }
@@ -64,6 +67,14 @@ pub struct Change {
 /// The change of one cell, or of a range of cells, of a key or of a field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
+    /// Kills the members and fields of the key that lie in the delta's past, and ends the slots of
+    /// these fields. Only made after the version switch. See [`crate::wipes`].
+    Wipe {
+        /// The first generation that stays.
+        below: Generation,
+        /// The way in which the slots end.
+        end: SlotEnd,
+    },
     /// Kills the members and fields of the key that lie in the delta's past and have one of these
     /// generations. For all generations, [`Effect::Remove`] and [`Effect::Clear`] do that.
     Purge {
@@ -134,6 +145,32 @@ pub enum Effect {
     },
 }
 
+/// The way in which a deletion ends the slots of counters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SlotEnd {
+    /// Concurrent increments survive.
+    Reset,
+    /// The rows go, and concurrent increments with them.
+    Drop,
+}
+
+impl SlotEnd {
+    /// Encodes the way together with the first generation that stays.
+    pub(crate) fn encode_with(self, below: Generation, out: &mut Vec<u8>) {
+        out.push((self == SlotEnd::Drop).into());
+        codec::put_varint(out, below.0);
+    }
+
+    /// Decodes what [`SlotEnd::encode_with`] wrote.
+    pub(crate) fn decode_with(input: &mut Reader<'_>) -> Result<(SlotEnd, Generation), DecodeError> {
+        let end = if input.flag()? { SlotEnd::Drop } else { SlotEnd::Reset };
+        let below = Generation(input.varint()?);
+        (Generation::FIRST < below && below <= Generation::END)
+            .then_some((end, below))
+            .ok_or(DecodeError::Number)
+    }
+}
+
 impl Change {
     /// Creates a change of the first generation, or one that creates nothing.
     pub fn new(bucket: Bucket, key: Key, effects: Vec<(Path, Effect)>) -> Change {
@@ -185,16 +222,17 @@ impl Effect {
     /// Returns the sort key of an effect. Two effects on the same cell have the same key.
     fn order(&self) -> (u8, Option<&Member>) {
         match self {
-            Effect::Purge { .. } => (0, None),
-            Effect::Remove { .. } => (1, None),
-            Effect::Head { .. } => (2, None),
-            Effect::TakeTime { .. } => (3, None),
-            Effect::Clear { .. } => (4, None),
-            Effect::Member { member, .. } => (5, Some(member)),
-            Effect::Reset { .. } => (6, None),
-            Effect::Drop { .. } => (7, None),
-            Effect::Increment { .. } => (8, None),
-            Effect::Disable { .. } => (9, None),
+            Effect::Wipe { .. } => (0, None),
+            Effect::Purge { .. } => (1, None),
+            Effect::Remove { .. } => (2, None),
+            Effect::Head { .. } => (3, None),
+            Effect::TakeTime { .. } => (4, None),
+            Effect::Clear { .. } => (5, None),
+            Effect::Member { member, .. } => (6, Some(member)),
+            Effect::Reset { .. } => (7, None),
+            Effect::Drop { .. } => (8, None),
+            Effect::Increment { .. } => (9, None),
+            Effect::Disable { .. } => (10, None),
         }
     }
 
@@ -206,7 +244,7 @@ impl Effect {
         )
     }
 
-    /// True if the effect may delete an unlimited number of rows.
+    /// True if the effect may need a range tombstone.
     pub(crate) fn removes_range(&self) -> bool {
         matches!(self, Effect::Purge { .. } | Effect::Remove { .. } | Effect::Clear { .. })
     }
@@ -225,6 +263,9 @@ impl Effect {
                 seen.extend(more);
                 seen.sort_by_key(|slot| (slot.id, core::cmp::Reverse(slot.last.seq)));
                 seen.dedup_by_key(|slot| slot.id);
+            }
+            (Effect::Wipe { below, end }, Effect::Wipe { below: other, end: too }) if end == too => {
+                *below = (*below).max(*other);
             }
             (effect, removal) => assert_eq!(effect, removal, "two effects on one cell"),
         }
@@ -275,7 +316,7 @@ impl Effect {
                 Effect::TakeTime { dots } | Effect::Disable { dots } | Effect::Drop { births: dots } => {
                     size_of_val(dots.as_slice())
                 }
-                Effect::Purge { .. } | Effect::Increment { .. } => 0,
+                Effect::Wipe { .. } | Effect::Purge { .. } | Effect::Increment { .. } => 0,
             }
     }
 }
@@ -302,6 +343,12 @@ impl Delta {
     /// True if the delta only removes data or sets expiry times. A nearly full disk takes it.
     pub fn is_removal(&self) -> bool {
         self.changes.iter().all(Change::is_removal)
+    }
+
+    /// True if the delta has a [wipe](crate::wipes).
+    pub(crate) fn wipes(&self) -> bool {
+        let begins_with_wipe = |change: &Change| matches!(change.effects[..], [(_, Effect::Wipe { .. }), ..]);
+        self.flush.is_some() || self.changes.iter().any(begins_with_wipe)
     }
 
     /// Joins the deltas that the writes of one batch would make into one. They have the same dot,
@@ -359,7 +406,10 @@ impl Delta {
         if self.deps.lists(self.dot.origin) {
             return Err(DecodeError::Invalid("delta: deps name its own origin"));
         }
-        let changes_nothing = self.changes.is_empty() && self.receipts.is_none();
+        if self.flush.as_ref().is_some_and(|bucket| bucket.database().is_none()) {
+            return Err(DecodeError::Invalid("delta: a bucket that is no database is flushed"));
+        }
+        let changes_nothing = self.changes.is_empty() && self.receipts.is_none() && self.flush.is_none();
         if changes_nothing || self.changes.iter().any(|change| change.effects.is_empty()) {
             return Err(DecodeError::Invalid("delta: no changes"));
         }
@@ -374,7 +424,7 @@ impl Delta {
                 return Err(DecodeError::Invalid("delta: two generations"));
             }
             Effect::Head { put: Some(sibling), .. } => sibling.expiry.is_some() || sibling.head.is_none(),
-            effect => matches!(effect, Effect::Purge { .. } | Effect::TakeTime { .. }),
+            effect => matches!(effect, Effect::Wipe { .. } | Effect::Purge { .. } | Effect::TakeTime { .. }),
         };
         if is_about_expiry && !path.is_root() {
             return Err(DecodeError::Invalid("delta: a field expires"));
@@ -382,6 +432,7 @@ impl Delta {
         // A decoded delta does not tell what its anchor covers.
         let may_have_seen = |dot| self.has_seen(dot) || self.deps.is_partly_unknown();
         let sound = match effect {
+            Effect::Wipe { below, .. } => *below > Generation::FIRST,
             Effect::Purge { generations } => !generations.is_empty() && *generations != Generation::ALL,
             Effect::Head { kills, .. }
             | Effect::Member { kills, .. }

@@ -9,6 +9,7 @@
 //! - Changes of a key are reported in causal order: a later report includes everything that the
 //!   earlier one did.
 //! - The log lacks what a repair has brought. A position before that is lost on this node.
+//! - The flush of a large database names no keys. A position before it is lost for that bucket.
 
 use crate::delta::{Change, Delta, Effect};
 use crate::delta_log::{self, Missing, Reach, Rest};
@@ -167,6 +168,9 @@ impl FeedPosition {
             return Ok(Progress::End);
         }
         let Some(Missing { deltas, rest }) = self.unreported(source)? else { return Ok(Progress::Lost) };
+        if deltas.iter().any(|delta| delta.flush.as_ref() == Some(&selection.bucket)) {
+            return Ok(Progress::Lost);
+        }
         let mut latest = BTreeMap::new();
         for delta in &deltas {
             latest.extend(selection.changes(delta).map(|change| (&change.key, delta.dot)));
@@ -195,7 +199,7 @@ impl FeedPosition {
     }
 
     /// Calls `visit` for each change since this position, in all buckets, until it breaks. Reads no
-    /// key. Returns true if it has visited all.
+    /// key. Returns true if it has visited all, which it cannot after a flush.
     ///
     /// # Errors
     /// Returns errors of the storage.
@@ -206,7 +210,9 @@ impl FeedPosition {
     ) -> Result<bool, StorageError> {
         while let Some(Missing { deltas, rest }) = self.unreported(source)? {
             for delta in &deltas {
-                if shown_changes(delta).try_for_each(|change| visit(delta, change)).is_break() {
+                if delta.flush.is_some()
+                    || shown_changes(delta).try_for_each(|change| visit(delta, change)).is_break()
+                {
                     return Ok(false);
                 }
                 self.reported.raise(delta.dot);

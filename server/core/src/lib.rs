@@ -32,7 +32,9 @@ pub mod round;
 // -- one replica ----------------------------------------------------------------------------------
 pub mod storage;
 pub mod merkle;
+pub mod counts;
 pub mod rows;
+pub mod wipes;
 pub mod range_tombstones;
 pub mod types;
 pub mod policy;

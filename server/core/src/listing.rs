@@ -229,7 +229,7 @@ fn show(
     head: &Cell<Sibling>,
     values: bool,
 ) -> Result<ListedKey, Failure> {
-    let view = key.stored;
+    let view = key.stored.view();
     let types = single::key_types(key.view(), head, types, None)?;
     let is_number = view.is_plain && types == [Type::Register] && plain::base(head).is_some();
     let counted = is_number.then(|| Slots::read(key.view())).transpose()?.map(|slots| slots.value());
@@ -494,7 +494,7 @@ mod tests {
         fn put_head(&mut self, key: &[u8], heads: impl IntoIterator<Item = Head>) {
             let sibling = |(seq, head): (_, Head)| (Dot::new(DOT.origin, seq), head.into());
             let cell: Cell<Sibling> = (1..).zip(heads).map(sibling).collect();
-            self.write(key, |writer, key_ref| writer.head(key_ref, None, None, &cell));
+            self.write(key, |writer, key_ref| writer.head(key_ref, rows::OldCell::default(), &cell));
         }
 
         fn put(&mut self, key: &[u8]) {
@@ -690,7 +690,9 @@ mod tests {
             (member, cell)
         };
         let (member, cell) = add("m");
-        bench.write(b"set", |writer, key_ref| writer.member(key_ref, &member, None, &cell));
+        bench.write(b"set", |writer, key_ref| {
+            writer.member(key_ref, &member, rows::OldCell::default(), &cell);
+        });
         let mut query = Query { limit: 9, values: true, ..Query::default() };
         let (with, _) = bench.page(&query, 9);
         query.values = false;
@@ -717,7 +719,9 @@ mod tests {
         }
         let member = Member::new("m").unwrap();
         let cell: Cell<Generation> = [(DOT, Generation::FIRST)].into_iter().collect();
-        bench.write(b"b/2", |writer, key_ref| writer.member(key_ref, &member, None, &cell));
+        bench.write(b"b/2", |writer, key_ref| {
+            writer.member(key_ref, &member, rows::OldCell::default(), &cell);
+        });
         let query = Query { limit: 1, ..Query::default() };
         let (entries, next) = bench.page(&query, 9);
         assert_eq!(entries.iter().map(name).collect::<Vec<_>>(), [(true, b"b/2".to_vec())]);

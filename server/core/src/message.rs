@@ -596,7 +596,7 @@ mod tests {
                         generation: Default::default()
                     }];
                     let hlc = Hlc(hlc.wrapping_add(index as u64));
-                    Arc::new(Delta { dot, deps: deps.clone(), hlc, receipts: None, changes })
+                    Arc::new(Delta { dot, deps: deps.clone(), hlc, receipts: None, flush: None, changes })
                 })
             };
             deps.into_iter().enumerate().map(delta).collect::<Vec<_>>()
@@ -748,7 +748,14 @@ mod tests {
             };
             let dot = Dot::new(AUTHOR, seq);
             let changes = alloc::vec![change];
-            Arc::new(Delta { dot, deps: VersionVector::default(), hlc: Hlc(0), receipts: None, changes })
+            Arc::new(Delta {
+                dot,
+                deps: VersionVector::default(),
+                hlc: Hlc(0),
+                receipts: None,
+                flush: None,
+                changes,
+            })
         };
         let deltas = (1..=10_000).map(delta).collect();
         let bytes = Message::Fresh { shard: ShardId(0), deltas }.to_bytes();
@@ -765,6 +772,7 @@ mod tests {
                 deps: [Dot::new(OriginId(1), 3)].into_iter().collect(),
                 hlc: Hlc(1),
                 receipts: None,
+                flush: None,
                 changes: alloc::vec![Change {
                     bucket,
                     key,

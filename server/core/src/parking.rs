@@ -73,6 +73,7 @@ mod tests {
             deps: VersionVector::default(),
             hlc: Hlc(0),
             receipts: None,
+            flush: None,
             changes: alloc::vec![change],
         })
     }

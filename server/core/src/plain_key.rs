@@ -5,6 +5,7 @@
 
 use crate::cell::{Cell, Sibling, Type};
 use crate::codec::{self, DecodeError, Encode, Reader};
+use crate::counts::Counted;
 use crate::delta::{Change, Effect};
 use crate::expiry::ClusterTime;
 use crate::feed::{FeedPosition, FeedSource};
@@ -17,6 +18,7 @@ use crate::types::flat::{self, FieldValue, FlatPage};
 use crate::types::shown::ShownKey;
 use crate::types::{View, plain};
 use crate::version_vector::VersionVector;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
@@ -69,14 +71,16 @@ impl<'a> PlainKey<'a> {
         visit: VisitKey<'_>,
     ) -> Result<(), StorageError> {
         rows::scan_heads(
-            source.rows,
+            source.rows.disk,
             source.rows.origins,
             source.shard,
             bucket,
             prefix,
             from,
             &mut |key, head| {
-                match PlainKey::with_head(view_of(source, bucket, &key), head) {
+                let view = view_of(source, bucket, &key);
+                let head = if source.rows.range_tombstones.has_flush(bucket) { view.head()? } else { head };
+                match PlainKey::with_head(view, head) {
                     // As in a listing, a key that hides too many rows was removed.
                     Err(StorageError::NotPurged) => Ok(visit(&key, None)),
                     opened => Ok(visit(&key, opened?.plain_type)),
@@ -85,15 +89,65 @@ impl<'a> PlainKey<'a> {
         )
     }
 
+    /// Returns the number of keys that a database has in one shard; `None` if they must be read
+    /// instead. `look` is told of each key that is read because it may have expired, and may end
+    /// the count with `None`.
+    pub fn count(
+        source: FeedSource<'_>,
+        bucket: &Bucket,
+        look: &mut dyn FnMut() -> ControlFlow<()>,
+    ) -> Result<Option<u64>, StorageError> {
+        let FeedSource { rows, shard, reach, now, .. } = source;
+        if !rows.range_tombstones.is_counted {
+            return Ok(reach.vector.is_empty().then_some(0));
+        }
+        let mut count = rows::get_key_count(rows, shard, bucket)?;
+        let hiding = rows.range_tombstones.iter().filter(|tombstone| tombstone.bucket == *bucket);
+        let mut doubtful: BTreeSet<Key> = hiding.map(|tombstone| tombstone.key.clone()).collect();
+        let mut flow = ControlFlow::Continue(());
+        if count > 0 {
+            rows::scan_expiries(rows, shard, ClusterTime(0), &mut |row| {
+                if row.due > now {
+                    return ControlFlow::Break(());
+                }
+                doubtful.extend((row.bucket == *bucket).then_some(row.key));
+                flow = look();
+                flow
+            })?;
+        }
+        if flow.is_break() {
+            return Ok(None);
+        }
+        for key in &doubtful {
+            let is_absent = match PlainKey::open(source, bucket, key) {
+                Err(StorageError::NotPurged) => true,
+                opened => opened?.plain_type.is_none(),
+            };
+            if is_absent && rows.wiped().has_key(KeyRef::key(shard, bucket, key))? {
+                count = count.saturating_sub(1);
+            }
+        }
+        Ok(Some(count))
+    }
+
     fn with_head(view: View<'a>, head: Cell<Sibling>) -> Result<Self, StorageError> {
         let (shown, head) = ShownKey::with_head(view, head);
         let types = shown.view().types(&head)?;
         let mut key = PlainKey { shown, head, types, plain_type: None };
+        let view = key.shown.view();
+        let has_fields = || match view.count(Counted::Fields)? {
+            Some(count) => Ok(count > 0),
+            None => key.fields(b"", 1).map(|(fields, _)| !fields.is_empty()),
+        };
+        let has_members = || match view.count(Counted::Members)? {
+            Some(count) => Ok(count > 0),
+            None => key.members(b"", 1).map(|members| !members.is_empty()),
+        };
         key.plain_type = if key.types.iter().copied().any(plain::is_string) {
             Some(PlainType::String)
-        } else if key.types.contains(&Type::Map) && !key.fields(b"", 1)?.0.is_empty() {
+        } else if key.types.contains(&Type::Map) && has_fields()? {
             Some(PlainType::Hash)
-        } else if key.types.contains(&Type::Set) && !key.members(b"", 1)?.is_empty() {
+        } else if key.types.contains(&Type::Set) && has_members()? {
             Some(PlainType::Set)
         } else {
             key.types
@@ -108,6 +162,16 @@ impl<'a> PlainKey<'a> {
     /// Returns the type that the key shows; `None` if it is absent.
     pub fn plain_type(&self) -> Option<PlainType> {
         self.plain_type
+    }
+
+    /// Returns the number of fields of a hash, or of members of a set; `None` if they must be read
+    /// instead. It is 0 for other keys.
+    pub fn items(&self) -> Result<Option<u64>, StorageError> {
+        match self.plain_type {
+            Some(PlainType::Hash) => self.shown.view().count(Counted::Fields),
+            Some(PlainType::Set) => self.shown.view().count(Counted::Members),
+            _ => Ok(Some(0)),
+        }
     }
 
     /// Returns the types that the key stores and does not show. The next write must delete them.
@@ -171,7 +235,7 @@ impl<'a> PlainKey<'a> {
     /// Returns a mark by which later changes of the key can be found.
     pub fn mark(&self) -> KeyMark {
         KeyMark {
-            vector: self.shown.stored.vector.clone(),
+            vector: self.shown.view().vector.clone(),
             exists: self.plain_type.is_some(),
             expiry: self.expiry(),
         }
@@ -185,7 +249,7 @@ impl<'a> PlainKey<'a> {
         if !has_all || (mark.exists, mark.expiry) != (self.plain_type.is_some(), self.expiry()) {
             return Ok(true);
         }
-        let KeyRef { bucket, key, .. } = self.shown.stored.key_ref;
+        let KeyRef { bucket, key, .. } = self.shown.view().key_ref;
         let mut searched = 0;
         let is_unchanged =
             FeedPosition::at(&vector, source.frontier).visit_all(source, &mut |_, change| {

@@ -139,6 +139,8 @@ pub enum Bug {
     RegisterConverted,
     /// Transactions: writes stay when they should be undone.
     UndoKeepsWrites,
+    /// Wipes: a slot with an increment that the wipe has not seen keeps its whole total.
+    WipeKeepsTotals,
     /// Channels: a publication does not wait for the writes before it.
     EarlyPublication,
     /// Durability: a read of a damaged row answers that the key does not exist.

@@ -16,12 +16,14 @@
 //!   repeatedly filled and cleared has only one.
 
 use crate::context::Seen;
+use crate::counts::KeyCounts;
 use crate::expiry::Generation;
 use crate::id::Dot;
 use crate::name::{Bucket, Key};
 use crate::path::Path;
-use crate::rows::{KeyRef, Origins, RowContent};
+use crate::rows::{self, KeyRef, Origins, Parts, RowContent};
 use crate::storage::{Read, Space, StorageError, Visit, prefix_end};
+use crate::wipes::{WipedRows, Wipes};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -133,26 +135,40 @@ pub(crate) fn prefixes(key_ref: KeyRef<'_>, scope: TombstoneScope) -> Vec<Vec<u8
     }
 }
 
-/// All range tombstones of a replica, oldest first. Clones share them until one changes.
+/// All range tombstones of a replica, oldest first, with the rest of what readers must know about
+/// its rows. Clones share them until one changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeTombstones {
     list: Arc<Vec<RangeTombstone>>,
+    pub(crate) wipes: Wipes,
+    /// True if the stored counts cover all rows.
+    pub(crate) is_counted: bool,
 }
 
 impl RangeTombstones {
-    /// Creates the list from stored range tombstones.
-    pub(crate) fn new(list: Vec<RangeTombstone>) -> RangeTombstones {
-        RangeTombstones { list: Arc::new(list) }
+    /// Creates the list from what is stored.
+    pub(crate) fn new(list: Vec<RangeTombstone>, wipes: Wipes, is_counted: bool) -> RangeTombstones {
+        RangeTombstones { list: Arc::new(list), wipes, is_counted }
     }
 
-    /// True if there are none, which is nearly always the case.
+    /// True if there are none and no wipes, which is nearly always the case.
     pub fn is_empty(&self) -> bool {
-        self.list.is_empty()
+        self.len() == 0
     }
 
-    /// Returns the number of range tombstones.
+    /// Returns the number of range tombstones and wipes.
     pub fn len(&self) -> usize {
-        self.list.len()
+        self.list.len() + self.wipes.all().len()
+    }
+
+    /// Returns the same for a reader that uses no stored counts, to check them.
+    pub fn without_counts(&self) -> RangeTombstones {
+        RangeTombstones { is_counted: false, ..self.clone() }
+    }
+
+    /// True if a wipe of a whole bucket is not purged yet.
+    pub fn has_flush(&self, bucket: &Bucket) -> bool {
+        self.wipes.last_flush(bucket).is_some()
     }
 
     /// Returns the oldest one.
@@ -181,7 +197,7 @@ impl RangeTombstones {
 
     /// Records rows that were written.
     pub(crate) fn record_writes(&mut self, rows: &[Vec<u8>]) {
-        if self.is_empty() || rows.is_empty() {
+        if self.list.is_empty() || rows.is_empty() {
             return;
         }
         let list = Arc::make_mut(&mut self.list);
@@ -207,7 +223,7 @@ impl RangeTombstones {
     }
 }
 
-/// A view of the rows of a replica without those that range tombstones hide.
+/// A view of the rows of a replica without those that range tombstones and wipes hide.
 #[derive(Clone, Copy)]
 pub struct LiveRows<'a> {
     /// The rows on disk.
@@ -219,6 +235,26 @@ pub struct LiveRows<'a> {
 }
 
 impl LiveRows<'_> {
+    /// Returns the view that still has what range tombstones hide. The counts describe this one.
+    pub(crate) fn wiped(&self) -> WipedRows<'_> {
+        WipedRows { disk: self.disk, origins: self.origins, wipes: &self.range_tombstones.wipes }
+    }
+
+    /// Reads the counts of a key; `None` if they may differ from its rows.
+    pub(crate) fn counts(&self, key: KeyRef<'_>) -> Result<Option<KeyCounts>, StorageError> {
+        let is_of_key = |it: &RangeTombstone| it.key == *key.key && it.bucket == *key.bucket;
+        let are_right = self.range_tombstones.is_counted && !self.range_tombstones.iter().any(is_of_key);
+        are_right.then(|| self.wiped().counts(key)).transpose()
+    }
+
+    /// Finds out which kinds of rows a key has besides its head.
+    pub(crate) fn parts(&self, key: KeyRef<'_>) -> Result<Parts, StorageError> {
+        match self.counts(key)? {
+            Some(counts) => rows::counted_parts(self, key, counts.from(Generation::FIRST)),
+            None => rows::parts(self, key),
+        }
+    }
+
     /// Returns the value of a row in a range tombstone's range without the hidden dots. `None` if
     /// nothing is left.
     fn live(&self, space: Space, row: &[u8], value: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
@@ -257,7 +293,7 @@ impl LiveRows<'_> {
 
 impl Read for LiveRows<'_> {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        match self.disk.get(space, key)? {
+        match self.wiped().get(space, key)? {
             Some(value) if self.range_tombstones.cover(space, key) => self.live(space, key, &value),
             value => Ok(value),
         }
@@ -265,14 +301,14 @@ impl Read for LiveRows<'_> {
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
         if !self.range_tombstones.overlap(space, prefix) {
-            return self.disk.scan(space, prefix, from, visit);
+            return self.wiped().scan(space, prefix, from, visit);
         }
         let mut from = from.to_vec();
         let mut hidden = 0;
         loop {
             // The end of a range whose live rows are known, and these rows.
             let mut skipped = None;
-            self.disk.scan(space, prefix, &from, &mut |row, value| {
+            self.wiped().scan(space, prefix, &from, &mut |row, value| {
                 let Some((range, live_rows)) = self.known(row) else {
                     return self.visit_live(space, row, value, &mut hidden, visit);
                 };
@@ -303,10 +339,10 @@ impl Read for LiveRows<'_> {
         visit: Visit<'_>,
     ) -> Result<(), StorageError> {
         if !self.range_tombstones.overlap(space, prefix) {
-            return self.disk.scan_back(space, prefix, before, visit);
+            return self.wiped().scan_back(space, prefix, before, visit);
         }
         let mut hidden = 0;
-        self.disk.scan_back(space, prefix, before, &mut |row, value| {
+        self.wiped().scan_back(space, prefix, before, &mut |row, value| {
             self.visit_live(space, row, value, &mut hidden, visit)
         })
     }

@@ -14,6 +14,7 @@ use crate::replica::write::{self, Author, WriteRequest, Written};
 use crate::replica::{Replica, ReplicaConfig, StoredReplica};
 use crate::rows::{self, HeadRow, KeyRef};
 use crate::storage::{Read, Space, StorageError};
+use crate::types::shown::StoredKey;
 use crate::types::{Failure, View};
 use core::ops::ControlFlow;
 
@@ -37,7 +38,8 @@ pub fn write(
 ) -> Result<Written, Failure> {
     let FeedSource { rows, shard, reach, now, .. } = source;
     let stored = StoredReplica { vector: reach.vector.clone(), ..StoredReplica::default() };
-    let replica = Replica::open(shard, NOBODY, ReplicaConfig::default(), stored);
+    let config = ReplicaConfig { removal_rows_max: REMOVAL_ROWS_MAX, ..ReplicaConfig::default() };
+    let replica = Replica::open(shard, NOBODY, config, stored);
     let view = View::new(rows, reach.vector, now, KeyRef::key(shard, bucket, key)).plain(is_plain);
     let author = Author { origin: NOBODY, clock: &mut Clock::default(), wall_ms: now.0, is_switched: true };
     // The anchor of a context is known only to the real replica.
@@ -60,8 +62,20 @@ pub fn delta(source: FeedSource<'_>, delta: &Delta) -> Result<(), StorageError> 
     for change in &delta.changes {
         let root = KeyRef::key(source.shard, &change.bucket, &change.key);
         let mut keeps_head = rows::head_row(disk, origins, root)? == HeadRow::Head;
+        let stored = StoredKey::new(View::new(source.rows, source.reach.vector, source.now, root));
+        let (view, is_counted) = (stored.view(), source.rows.range_tombstones.is_counted);
+        let disk = view.disk;
+        if is_counted && change.bucket.database().is_some() {
+            rows::get_key_count(disk, source.shard, &change.bucket)?;
+            source.rows.wiped().has_key(root)?;
+        }
         for (path, effect) in &change.effects {
             let key = root.at(path);
+            // The count of fields depends on the head and the slots of each.
+            if !path.is_root() && view.counts()?.is_some() {
+                rows::get_head(disk, origins, key)?;
+                rows::slots(disk, key)?;
+            }
             match effect {
                 Effect::Head { put, .. } if path.is_root() => {
                     keeps_head = put.as_ref().is_some_and(|sibling| sibling.head.is_some() || keeps_head);
@@ -69,7 +83,11 @@ pub fn delta(source: FeedSource<'_>, delta: &Delta) -> Result<(), StorageError> 
                 Effect::Head { .. } | Effect::TakeTime { .. } | Effect::Disable { .. } => {
                     rows::get_head(disk, origins, key)?;
                 }
-                Effect::Member { member, .. } => drop(rows::get_member(disk, origins, key, member)?),
+                Effect::Member { member, .. } => {
+                    view.counts()?;
+                    rows::get_member(disk, origins, key, member)?;
+                }
+                Effect::Wipe { .. } => drop(view.counts()?),
                 Effect::Clear { .. } => removal(disk, key, TombstoneScope::Members)?,
                 Effect::Remove { .. } | Effect::Purge { .. } => {
                     removal(disk, key, TombstoneScope::Members)?;

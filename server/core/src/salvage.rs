@@ -318,6 +318,7 @@ mod tests {
             deps: deps.iter().map(|(origin, seq)| Dot::new(OriginId(*origin), *seq)).collect(),
             hlc: Hlc(seq),
             receipts: None,
+            flush: None,
             changes: vec![change],
         }
     }

@@ -104,7 +104,15 @@ pub trait Read {
         before: Option<&[u8]>,
         visit: Visit<'_>,
     ) -> Result<(), StorageError>;
+
+    /// Announces reads that lie far apart. A slow disk may call `read` for each number below
+    /// `count` on many threads, so that its cache has the rows afterwards. Their errors do not
+    /// matter.
+    fn fetch(&self, _count: usize, _read: FetchRows<'_>) {}
 }
+
+/// Callback of [`Read::fetch`]. It returns false if it has met an error.
+pub type FetchRows<'a> = &'a (dyn Fn(&dyn Read, usize) -> bool + Sync);
 
 /// Returns the first key after all keys with a prefix. There is none if the prefix has only `ff`
 /// bytes.
@@ -306,8 +314,8 @@ fn merge_changes<'a>(
         Ok(flow)
     })?;
     for (key, value) in above {
-        if !broken && let Some(value) = value {
-            broken = visit(key, value)?.is_break();
+        if broken || value.map(|value| visit(key, value)).transpose()?.is_some_and(|flow| flow.is_break()) {
+            break;
         }
     }
     Ok(())

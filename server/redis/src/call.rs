@@ -196,10 +196,23 @@ impl<'a> Call<'a> {
         let key = KeyRef::key(name.shard, self.bucket(), &name.key);
         let written =
             self.writer().write(key, &WriteRequest { named, lifetime, ..WriteRequest::of(write) })?;
-        self.has_written = true;
-        let last = self.writer().last_dot(name.shard);
-        self.written.extend(last.map(|dot| (name.shard, dot)));
+        self.note_write(name.shard);
         Ok(written)
+    }
+
+    /// Removes all keys that the database has in a shard.
+    pub(crate) fn flush(&mut self, shard: ShardId) -> Result<(), Error> {
+        self.budget.spend(1, 0)?;
+        let bucket = self.bucket();
+        self.writer().flush(shard, bucket)?;
+        self.note_write(shard);
+        Ok(())
+    }
+
+    fn note_write(&mut self, shard: ShardId) {
+        self.has_written = true;
+        let last = self.writer().last_dot(shard);
+        self.written.extend(last.map(|dot| (shard, dot)));
     }
 
     /// Keeps the writes, and publishes the messages.

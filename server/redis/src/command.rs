@@ -119,12 +119,12 @@ impl Command {
         let names = self.names(call.terms, call.store.shards())?;
         names.iter().try_for_each(|name| call.store.check(name.shard))?;
         let is_removal = matches!(self.spec.action, Action::Remove(_));
-        // A script that has begun to write goes on.
         if (is_removal || matches!(self.spec.action, Action::Write(_)))
-            && !call.has_written
             && !call.writer().room().takes_write(is_removal)
         {
-            return Err(Error::of("OOM command not allowed while the disk is nearly full: delete keys"));
+            // A script that has begun to write is undone.
+            let text = "OOM command not allowed while the disk is nearly full: delete keys";
+            return Err(if call.has_written { Error::limit(text) } else { Error::of(text) });
         }
         Ok(names)
     }

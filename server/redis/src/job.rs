@@ -8,7 +8,7 @@
 use crate::call::{self, BYTES_MAX, Budget, Call, ROWS_MAX};
 use crate::codec;
 use crate::command::Command;
-use crate::commands::scans::Flush;
+use crate::commands::flush::Flush;
 use crate::error::Error;
 use crate::lua;
 use crate::rehearsal::Rehearsal;
@@ -124,8 +124,10 @@ fn discarded(cause: Error) -> Error {
 pub enum Next {
     /// A step on a snapshot.
     Read,
-    /// A step on a snapshot that may take long.
+    /// A step on a snapshot that may read as many rows as a transaction.
     LongRead,
+    /// A step on a snapshot that may read all rows.
+    LongestRead,
     /// A step in a transaction.
     Write,
     /// The job is done, or the client must take the replies first.
@@ -143,7 +145,7 @@ pub struct Run {
     /// The deltas that they have made, in their order.
     pub written: Vec<(ShardId, Dot)>,
     reply_bytes: usize,
-    /// The state of the first unit, if it is a FLUSHDB or FLUSHALL under way.
+    /// The state of the first unit, if it is a FLUSHDB or FLUSHALL that goes in steps.
     flush: Option<Flush>,
     /// The next step, if the last one has decided it.
     decided: Option<Next>,
@@ -168,7 +170,7 @@ impl Run {
     /// Does the next step, on the kind of store that [`Run::next`] names. Returns the size of the
     /// requests that it has run.
     pub fn step(&mut self, store: &mut dyn Store, audience: &dyn Audience) -> usize {
-        let mut is_long = self.decided.take() == Some(Next::LongRead);
+        let mut length = self.decided.take();
         let is_transaction = store.writer().is_some();
         let mut rows = 0;
         let mut bytes = 0;
@@ -176,13 +178,12 @@ impl Run {
         while rows < STEP_ROWS_MAX && bytes < STEP_BYTES_MAX && self.reply_bytes < REPLY_BYTES_MAX {
             let Run { job: Job { units, terms, shards }, written, flush, .. } = self;
             let Some(unit) = units.front().filter(|unit| is_transaction || !unit.writes()) else { break };
-            let is_short_read = !unit.writes() && !is_long;
-            let rows_max = if is_long {
-                usize::MAX
-            } else if is_short_read {
-                STEP_ROWS_MAX
-            } else {
-                ROWS_MAX
+            // A read that exceeds its rows runs again with more.
+            let (rows_max, longer) = match length.take() {
+                _ if unit.writes() => (ROWS_MAX, None),
+                Some(Next::LongestRead) => (usize::MAX, None),
+                Some(Next::LongRead) => (ROWS_MAX, Some(Next::LongestRead)),
+                _ => (STEP_ROWS_MAX, Some(Next::LongRead)),
             };
             let budget = Budget::new(rows_max, BYTES_MAX);
             let mut call = Call::new(store, audience, terms, shards.as_ref(), budget, written);
@@ -192,7 +193,7 @@ impl Run {
             bytes += unit.size();
             script_time += lua::TIME_MAX.saturating_sub(call.script_time);
             match outcome {
-                _ if is_short_read && call.budget.is_exceeded => self.decided = Some(Next::LongRead),
+                _ if longer.is_some() && call.budget.is_exceeded => self.decided = longer,
                 Err(error) if error.passing_refusal().is_some() && !call.has_written => {
                     self.decided = error.passing_refusal().cloned().map(Next::Refused);
                 }
@@ -203,7 +204,6 @@ impl Run {
             if self.decided.is_some() || script_time > STEP_SCRIPT_TIME_MAX {
                 break;
             }
-            is_long = false;
         }
         if self.written.len() > WRITTEN_MAX {
             self.written = Vec::from_iter(self.written.drain(..).collect::<BTreeMap<_, _>>());
@@ -272,7 +272,11 @@ fn run_unit(unit: &Unit, flush: &mut Option<Flush>, call: &mut Call<'_>) -> Resu
 
 fn step_unit(unit: &Unit, flush: &mut Option<Flush>, call: &mut Call<'_>) -> Result<Option<Reply>, Error> {
     match unit {
-        Unit::Command(command) if command.spec().keys == Keys::Database && command.spec().writes() => {
+        Unit::Command(command)
+            if command.spec().keys == Keys::Database
+                && command.spec().writes()
+                && (flush.is_some() || !call.writer().can_flush()) =>
+        {
             command.admit(call)?;
             call.database = command.database();
             let flush = match flush {

@@ -4,7 +4,7 @@
 use crate::store::{ReadReplica, Store, Writer};
 use meridian_core::expiry::ClusterTime;
 use meridian_core::id::{Dot, NodeId, ShardId};
-use meridian_core::name::ShardCount;
+use meridian_core::name::{Bucket, ShardCount};
 use meridian_core::node::Room;
 use meridian_core::rehearsal;
 use meridian_core::replica::write::{WriteRequest, Written};
@@ -54,6 +54,14 @@ impl Writer for Rehearsal<'_> {
             Ok(())
         })?;
         result.expect("the store has read")
+    }
+
+    fn can_flush(&self) -> bool {
+        true
+    }
+
+    fn flush(&mut self, _: ShardId, _: &Bucket) -> Result<(), Refusal> {
+        Ok(())
     }
 
     fn keep(&mut self) {}

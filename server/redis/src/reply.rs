@@ -2,6 +2,9 @@
 
 use std::borrow::Cow;
 
+/// Number of items beyond which a reply is long. They take about a millisecond to encode.
+const LONG_ITEMS: usize = 10_000;
+
 /// A version of the protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
@@ -78,6 +81,17 @@ impl Reply {
                     pairs.iter().map(|(name, value)| name.footprint() + value.footprint()).sum()
                 }
             }
+    }
+
+    /// True if the reply has so many items that a thread with other clients should not encode it.
+    pub fn is_long(&self) -> bool {
+        match self {
+            Reply::Array(items) | Reply::Set(items) => {
+                items.len() > LONG_ITEMS || items.iter().any(Reply::is_long)
+            }
+            Reply::Map(pairs) => 2 * pairs.len() > LONG_ITEMS,
+            _ => false,
+        }
     }
 
     /// Appends the encoding.

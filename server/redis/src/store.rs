@@ -3,7 +3,7 @@
 use meridian_core::expiry::ClusterTime;
 use meridian_core::feed::FeedSource;
 use meridian_core::id::{Dot, NodeId, ShardId};
-use meridian_core::name::ShardCount;
+use meridian_core::name::{Bucket, ShardCount};
 use meridian_core::node::{Room, Transaction};
 use meridian_core::replica::write::{WriteRequest, Written};
 use meridian_core::rows::KeyRef;
@@ -38,6 +38,12 @@ pub trait Writer {
 
     /// Writes a key.
     fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal>;
+
+    /// True if [`Writer::flush`] may be called.
+    fn can_flush(&self) -> bool;
+
+    /// Removes all keys that a database has in a shard.
+    fn flush(&mut self, shard: ShardId, database: &Bucket) -> Result<(), Refusal>;
 
     /// Keeps the writes so far.
     fn keep(&mut self);
@@ -100,6 +106,14 @@ impl Writer for Transaction<'_> {
 
     fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal> {
         self.write(key, request)
+    }
+
+    fn can_flush(&self) -> bool {
+        self.can_flush()
+    }
+
+    fn flush(&mut self, shard: ShardId, database: &Bucket) -> Result<(), Refusal> {
+        self.flush(shard, database)
     }
 
     fn keep(&mut self) {

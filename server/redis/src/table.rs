@@ -2,7 +2,7 @@
 //! `docs/redis.md` is made from it.
 
 use crate::call::{Call, Name};
-use crate::commands::{hashes, keys, others, scans, sets, strings};
+use crate::commands::{flush, hashes, keys, others, scans, sets, strings};
 use crate::error::Error;
 use crate::reply::Reply;
 use Flag::{BeforeAuth, Divisible, ForSubscriber, InMulti, InScript};
@@ -152,8 +152,8 @@ const KEYS: &[Spec] = &[
     remove("expire", -3, Keys::One, keys::expire),
     remove("expireat", -3, Keys::One, keys::expire),
     read("expiretime", 2, Keys::One, keys::ttl),
-    remove("flushall", -1, Keys::Database, scans::flush),
-    remove("flushdb", -1, Keys::Database, scans::flush),
+    remove("flushall", -1, Keys::Database, flush::flush),
+    remove("flushdb", -1, Keys::Database, flush::flush),
     read("keys", 2, Keys::Database, scans::keys),
     remove("persist", 2, Keys::One, keys::persist),
     remove("pexpire", -3, Keys::One, keys::expire),

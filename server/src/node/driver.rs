@@ -301,9 +301,9 @@ impl Driver {
         waiting: &mut Vec<PendingReply>,
     ) -> Result<Steps, StorageError> {
         let now = Self::now();
-        let rocks = self.rocks.clone();
-        self.begin_turn(now, &TurnCache::new(&rocks, metrics::Counter::noop()))?;
-        let disk = TurnCache::new(&rocks, self.metrics.driver_disk_reads.clone());
+        let (rocks, fetches) = (self.rocks.clone(), self.metrics.cold_reads.clone());
+        self.begin_turn(now, &TurnCache::new(&rocks, metrics::Counter::noop(), &fetches))?;
+        let disk = TurnCache::new(&rocks, self.metrics.driver_disk_reads.clone(), &fetches);
         let mut steps = Steps { stops: false, is_background: true };
         steps.is_background &= !self.bulk.step_due(&mut self.node, now, &disk, self.pull_bytes_max)?;
         let mut inputs = 0;
@@ -389,6 +389,7 @@ impl Driver {
         if now.mono_ms >= self.next_background_ms && self.node.has_work() {
             self.next_background_ms = now.mono_ms + BACKGROUND_INTERVAL_MS;
             self.node.step(now, disk, Input::Work)?;
+            self.metrics.background_portions.increment(1);
         }
         Ok(())
     }

@@ -195,7 +195,11 @@ impl Connection<'_> {
         loop {
             let protocol = self.session.protocol;
             while let Some(reply) = self.pipeline.next_reply(&mut replies, &mut self.session) {
-                self.link.reply(&reply, protocol);
+                if reply.is_long() {
+                    Box::pin(self.link.long_reply(reply, protocol)).await?;
+                } else {
+                    self.link.reply(&reply, protocol);
+                }
             }
             if self.pipeline.units.is_empty() {
                 return Ok(());

@@ -6,11 +6,13 @@ use meridian_redis::codec::{Parser, ProtocolError, REQUEST_BYTES_MAX, Words};
 use meridian_redis::reply::{Protocol, Reply};
 use std::future::poll_fn;
 use std::io;
+use std::mem;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 /// Bytes that a read may bring at least. Larger buffers are freed when they are empty.
@@ -82,6 +84,18 @@ impl<'a> ClientLink<'a> {
         reply.encode(protocol, &mut self.output);
     }
 
+    /// Like [`ClientLink::reply`], on another thread. The reply is dropped there too.
+    pub(super) async fn long_reply(&mut self, reply: Reply, protocol: Protocol) -> io::Result<()> {
+        let mut output = mem::take(&mut self.output);
+        let sent = mem::take(&mut self.sent);
+        let encoded = spawn_blocking(move || {
+            reply.encode(protocol, &mut output);
+            output
+        });
+        (self.output, self.sent) = (encoded.await?, sent);
+        Ok(())
+    }
+
     /// Returns the number of bytes that wait to be sent.
     pub(super) fn unsent(&self) -> usize {
         self.output.len() - self.sent
@@ -97,7 +111,7 @@ impl<'a> ClientLink<'a> {
     pub(super) fn count_memory(&mut self, other: usize) -> bool {
         let held = self.input.len() + self.parser.held() + self.output.len() + other;
         let HeldBytes { all, own } = &mut self.share;
-        let before = std::mem::replace(own, held.saturating_sub(UNCOUNTED_BYTES));
+        let before = mem::replace(own, held.saturating_sub(UNCOUNTED_BYTES));
         if *own == before {
             return true;
         }

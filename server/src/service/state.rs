@@ -24,6 +24,8 @@ use tokio::sync::{Semaphore, watch};
 
 /// Maximum number of pages of listings that are read at the same time. Further ones wait.
 const LISTINGS_MAX: usize = 4;
+/// Maximum number of shorter reads of many rows at the same time. Further ones wait.
+const LONG_READS_MAX: usize = 8;
 /// Maximum number of parts of backups that are read at the same time. Further ones are refused.
 const BACKUP_PARTS_MAX: usize = 16;
 /// Maximum number of watchers. They take at most 7 of 10 connections. Further ones are refused.
@@ -56,6 +58,8 @@ pub struct Service {
     pub(crate) budget: Budget,
     pub(super) cold: ColdReaders,
     pub(super) listings: Arc<Semaphore>,
+    /// Permits for Redis commands that read many rows, but not so many that they count as listings.
+    pub(super) long_reads: Arc<Semaphore>,
     /// Permits for parts of backups.
     pub(super) backups: Arc<Semaphore>,
     /// Permits for streams of changes.
@@ -93,6 +97,7 @@ impl Service {
             metrics,
             state: Arc::new(state),
             budget: Budget::new(limits.bytes_in_flight_max),
+            long_reads: Arc::new(Semaphore::new(LONG_READS_MAX)),
             listings: Arc::new(Semaphore::new(LISTINGS_MAX)),
             backups: Arc::new(Semaphore::new(BACKUP_PARTS_MAX)),
             watchers: Arc::new(Semaphore::new(WATCHERS_MAX.min((limits.connections_max * 7).div_ceil(10)))),

@@ -1,6 +1,6 @@
 //! The encoding of deltas. In a message, a delta is written as the difference to the one before it.
 
-use super::{Change, Delta, Effect, order_of};
+use super::{Change, Delta, Effect, SlotEnd, order_of};
 use crate::cell::{self, Head, SLOT_SEEN_BYTES_MIN, Sibling};
 use crate::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
 use crate::context::Seen;
@@ -32,6 +32,8 @@ const FOLLOWS: u8 = 1;
 /// Added to the first byte if the delta adds a receipt, or deletes some.
 const ADDS_RECEIPT: u8 = 2;
 const FORGETS: u8 = 4;
+/// Added to the first byte if the delta flushes a database.
+const FLUSHES: u8 = 8;
 /// The byte before the generation of a change. It cannot be the number of effects, which follows.
 const HAS_GENERATION: u8 = 0;
 
@@ -44,14 +46,15 @@ impl Delta {
             Some(ReceiptChange::Add(_)) => ADDS_RECEIPT,
             Some(ReceiptChange::Forget(_)) => FORGETS,
         };
+        let flags = receipts | if self.flush.is_some() { FLUSHES } else { 0 };
         match previous.filter(|previous| self.follows(previous)) {
             Some(previous) => {
-                out.push(FOLLOWS | receipts);
+                out.push(FOLLOWS | flags);
                 codec::put_signed(out, i128::from(self.hlc.0) - i128::from(previous.hlc.0));
                 encode_deps_after(&previous.deps, &self.deps, out);
             }
             None => {
-                out.push(FULL | receipts);
+                out.push(FULL | flags);
                 self.dot.encode(out);
                 out.extend_from_slice(&self.hlc.0.to_be_bytes());
                 self.deps.encode(out);
@@ -62,6 +65,7 @@ impl Delta {
             Some(ReceiptChange::Add(request)) => request.encode(out),
             Some(ReceiptChange::Forget(last)) => last.encode(out),
         }
+        self.flush.iter().for_each(|bucket| codec::put_bytes(out, bucket.as_str().as_bytes()));
         encode_changes(&self.changes, self.hlc, out);
     }
 
@@ -71,7 +75,7 @@ impl Delta {
     /// Returns [`DecodeError`] if the bytes are not a delta, or if it breaks a rule of this module.
     pub fn decode_after(previous: Option<&Delta>, input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let first = input.u8()?;
-        let (dot, hlc, deps) = match (first & !(ADDS_RECEIPT | FORGETS), previous) {
+        let (dot, hlc, deps) = match (first & !(ADDS_RECEIPT | FORGETS | FLUSHES), previous) {
             (FULL, _) => (Dot::decode(input)?, Hlc(input.u64()?), VersionVector::decode(input)?),
             (FOLLOWS, Some(previous)) => {
                 let seq = previous.dot.seq.checked_add(1).ok_or(DecodeError::Number)?;
@@ -89,8 +93,9 @@ impl Delta {
             FORGETS => Some(ReceiptChange::Forget(IdempotencyKey::decode(input)?)),
             tag => return Err(DecodeError::Tag { what: "receipts of a delta", tag }),
         };
+        let flush = (first & FLUSHES != 0).then(|| decode_bucket(input)).transpose()?;
         let changes = decode_changes(hlc, input)?;
-        let delta = Delta { dot, deps, hlc, receipts, changes };
+        let delta = Delta { dot, deps, hlc, receipts, flush, changes };
         delta.check()?;
         Ok(delta)
     }
@@ -195,8 +200,12 @@ fn decode_deps_after(earlier: &VersionVector, input: &mut Reader<'_>) -> Result<
     }
 }
 
+fn decode_bucket(input: &mut Reader<'_>) -> Result<Bucket, DecodeError> {
+    Bucket::stored(input.text()?).map_err(|_| DecodeError::Invalid("bucket"))
+}
+
 fn decode_change(hlc: Hlc, input: &mut Reader<'_>) -> Result<Change, DecodeError> {
-    let bucket = Bucket::stored(input.text()?).map_err(|_| DecodeError::Invalid("bucket"))?;
+    let bucket = decode_bucket(input)?;
     let key = Key::new(input.bytes()?).map_err(|_| DecodeError::Invalid("key"))?;
     let mut count = input.count(EFFECT_BYTES_MIN)?;
     let generation = Generation::decode_if(count == usize::from(HAS_GENERATION), input)?;
@@ -232,6 +241,7 @@ mod tag {
     pub(super) const TAKE_TIME: u8 = 13;
     pub(super) const DROP: u8 = 14;
     pub(super) const DISABLE: u8 = 15;
+    pub(super) const WIPE: u8 = 16;
     /// Added to the tag if a path follows, which is the case if the path differs from the previous
     /// effect's.
     pub(super) const ELSEWHERE: u8 = 0x80;
@@ -252,6 +262,10 @@ fn encode_effect(effect: &Effect, elsewhere: Option<&Path>, hlc: Hlc, out: &mut 
             if let Some(sibling) = put {
                 encode_sibling(sibling, hlc, out);
             }
+        }
+        Effect::Wipe { below, end } => {
+            tag(tag::WIPE);
+            end.encode_with(*below, out);
         }
         Effect::Purge { generations } => {
             tag(tag::PURGE);
@@ -300,10 +314,8 @@ fn encode_effect(effect: &Effect, elsewhere: Option<&Path>, hlc: Hlc, out: &mut 
         }
         Effect::Increment { birth, previous, total, amount } => {
             tag(tag::INCREMENT);
-            codec::put_varint(out, *birth);
-            codec::put_varint(out, *previous);
-            codec::put_signed(out, *total);
-            codec::put_signed(out, *amount);
+            [birth, previous].into_iter().for_each(|seq| codec::put_varint(out, *seq));
+            [total, amount].into_iter().for_each(|number| codec::put_signed(out, *number));
         }
     }
 }
@@ -338,6 +350,7 @@ fn decode_effect(at: &Path, hlc: Hlc, input: &mut Reader<'_>) -> Result<(Path, E
             let member = Member::from_bytes(input.bytes()?).map_err(|_| DecodeError::Invalid("member"))?;
             Effect::Member { member, kills: input.list(DOT_BYTES_MIN)?, put: kind == tag::MEMBER_PUT }
         }
+        tag::WIPE => SlotEnd::decode_with(input).map(|(end, below)| Effect::Wipe { below, end })?,
         tag::PURGE => Effect::Purge { generations: Generation::decode_range(input)? },
         tag::TAKE_TIME => Effect::TakeTime { dots: input.list(DOT_BYTES_MIN)? },
         tag::DISABLE => Effect::Disable { dots: input.list(DOT_BYTES_MIN)? },

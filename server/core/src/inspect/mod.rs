@@ -456,6 +456,7 @@ mod tests {
     use crate::merkle::{CountProgress, Seed};
     use crate::name::{Bucket, ContentType, Key};
     use crate::path::Field;
+    use crate::range_tombstones::{LiveRows, RangeTombstones};
     use crate::rows::{CellWriter, KeyRef, Origins, Tally};
     use crate::storage::{Batch, MemStorage, Read, Space, Storage, Visit};
     use alloc::format;
@@ -487,12 +488,12 @@ mod tests {
             let key_ref = KeyRef::key(ShardId(0), &bucket, &key);
             let mut tally = Tally::new(Seed(0), CountProgress::All, None);
             let mut writer = CellWriter { batch: &mut batch, origins: &disk.origins, tally: &mut tally };
-            writer.head(key_ref, None, None, &cell(head));
+            writer.head(key_ref, rows::OldCell::default(), &cell(head));
             for (id, slot) in slots {
                 writer.slot(key_ref, *id, None, Some(*slot));
             }
             for (member, cell) in members {
-                writer.member(key_ref, member, None, cell);
+                writer.member(key_ref, member, rows::OldCell::default(), cell);
             }
             disk.rows.write(&batch).unwrap();
             disk
@@ -508,9 +509,11 @@ mod tests {
             for (path, row) in fields {
                 let key_ref = KeyRef::key(ShardId(0), &bucket, &key).at(path);
                 match row {
-                    FieldRow::Head(cell) => writer.head(key_ref, None, None, cell),
+                    FieldRow::Head(cell) => writer.head(key_ref, rows::OldCell::default(), cell),
                     FieldRow::Slot(id, slot) => writer.slot(key_ref, *id, None, Some(*slot)),
-                    FieldRow::Member(member, cell) => writer.member(key_ref, member, None, cell),
+                    FieldRow::Member(member, cell) => {
+                        writer.member(key_ref, member, rows::OldCell::default(), cell);
+                    }
                 }
             }
             self.rows.write(&batch).unwrap();
@@ -527,16 +530,8 @@ mod tests {
             let key = Key::new(b"k").unwrap();
             let key_ref = KeyRef::key(ShardId(0), &bucket, &key);
             let KeyRows { rows, origins, vector } = self;
-            let view = View {
-                disk: rows,
-                origins,
-                vector,
-                now: ClusterTime(0),
-                key_ref,
-                hides: false,
-                is_plain: false,
-            };
-            inspect(view, true)
+            let rows = LiveRows { disk: rows, origins, range_tombstones: &RangeTombstones::default() };
+            inspect(View::new(&rows, vector, ClusterTime(0), key_ref), true)
         }
     }
 
@@ -825,18 +820,8 @@ mod tests {
         let key_ref = KeyRef::key(ShardId(0), &bucket, &key);
         let rows = NotPurged(&disk.rows);
         let KeyRows { origins, vector, .. } = &disk;
-        let found = inspect(
-            View {
-                disk: &rows,
-                origins,
-                vector,
-                now: ClusterTime(0),
-                key_ref,
-                hides: false,
-                is_plain: false,
-            },
-            true,
-        );
+        let rows = LiveRows { disk: &rows, origins, range_tombstones: &RangeTombstones::default() };
+        let found = inspect(View::new(&rows, vector, ClusterTime(0), key_ref), true);
         assert_eq!(found, Inspection { vector: disk.vector.clone(), finding: Finding::Purging });
     }
 

@@ -226,6 +226,7 @@ impl Shard {
                     || matches!(status, ReplicaStatus::Installing { .. } | ReplicaStatus::Filling(_));
                 has_rows && replica.is_counting()
             }
+            Job::FirstCount => in_service && replica.is_in_first_count(),
             Job::Purge => in_service && !replica.range_tombstones().is_empty(),
             Job::TrimLog => in_service && replica.has_garbage(),
             Job::CutLog => in_service && self.is_log_long,
@@ -309,7 +310,9 @@ pub(crate) enum Job {
     DropStaged,
     /// Count rows into the Merkle tree, or compare them with it.
     CountRows,
-    /// Remove rows that a range tombstone hides.
+    /// Count the members, fields and keys that were there before the version switch.
+    FirstCount,
+    /// Remove rows that a range tombstone or a wipe hides.
     Purge,
     /// Remove rows before the beginning of the log.
     TrimLog,
@@ -330,13 +333,14 @@ pub(crate) enum Job {
 }
 
 impl Job {
-    pub(crate) const ALL: [Job; 15] = [
+    pub(crate) const ALL: [Job; 16] = [
         Job::Install,
         Job::ListRows,
         Job::ReadRows,
         Job::Empty,
         Job::DropStaged,
         Job::CountRows,
+        Job::FirstCount,
         Job::Purge,
         Job::TrimLog,
         Job::CutLog,

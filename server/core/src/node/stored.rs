@@ -3,6 +3,7 @@
 use super::Config;
 use crate::coordinator::Coordinator;
 use crate::delta_log::{self, LogRanges};
+use crate::expiry::ClusterTime;
 use crate::id::{OriginId, ShardId};
 use crate::name::ShardCount;
 use crate::replica::StoredReplica;
@@ -53,7 +54,12 @@ pub(super) fn load(
         for tombstone in &mut range_tombstones {
             tombstone.seen.look_up(&anchors);
         }
-        let first_expiry = rows::first_expiry(disk, shard)?;
+        let mut wipes = rows::wipes(disk, shard)?;
+        for wipe in &mut wipes {
+            wipe.seen.look_up(&anchors);
+        }
+        let coverage = rows::get_coverage(disk, shard)?;
+        let first_expiry = rows::first_expiry(disk, shard, ClusterTime(0))?;
         let known = noted.remove(&shard).unwrap_or_default();
         let LogRanges { low, ends, garbage, frontier } =
             delta_log::log_ranges(disk, shard, &known, &anchored)?;
@@ -81,6 +87,8 @@ pub(super) fn load(
             stored_status,
             kept,
             range_tombstones,
+            wipes,
+            coverage,
             first_expiry,
         });
     }

@@ -1,16 +1,17 @@
 //! Applying a delta: the function that changes cells.
 
+use super::edit::Edit;
 use super::receipts::Receipts;
 use super::{Draft, Replica, ReplicaStatus};
-use crate::cell::{Cell, RunningTotal, Sibling, Slot, SlotId, SlotSeen};
+use crate::cell::{Cell, RunningTotal, Sibling, Slot, SlotId, SlotSeen, Type};
 use crate::context::Seen;
-use crate::delta::{Change, Delta, Effect};
+use crate::delta::{Change, Delta, Effect, SlotEnd};
 use crate::expiry::Generation;
 use crate::id::{Dot, Seq};
 use crate::name::Member;
 use crate::planted::Bug;
 use crate::range_tombstones::{self, RangeTombstone, TombstoneScope};
-use crate::rows::{self, CellWriter, HeadRow, KeyRef, RowContent, Tally};
+use crate::rows::{self, HeadRow, KeyRef, Narrowed, OldCell, RowContent};
 use crate::storage::{Overlay, Read, Space, StorageError};
 use crate::types::{self};
 use alloc::collections::BTreeSet;
@@ -33,11 +34,13 @@ impl Replica {
         let mut tally = self.tally();
         let mut tombstones = TombstoneChanges::new(self.config.removal_rows_max);
         let anchor = self.anchor_of(delta);
+        let mut wipes = self.range_tombstones.wipes.clone();
         draft.atomically(|draft| {
             anchor.iter().for_each(|anchor| rows::put_anchor(draft.batch, self.shard, anchor));
-            self.change_rows(draft, &mut tally, &mut tombstones, delta)
+            self.change_rows(&mut self.edit(draft, &mut tally, &mut wipes), &mut tombstones, delta)
         })?;
-        self.save_before(&tally, anchor.is_some() || !tombstones.added.is_empty());
+        self.save_before(&tally, anchor.is_some() || !tombstones.added.is_empty() || delta.wipes());
+        self.range_tombstones.wipes = wipes;
         assert!(self.anchors.add(anchor.into_iter().collect()), "{:?} lacks an anchor", self.shard);
         self.advance(delta);
         let TombstoneChanges { added, replaced, .. } = tombstones;
@@ -51,22 +54,26 @@ impl Replica {
 
     fn change_rows(
         &self,
-        draft: &mut Draft<'_>,
-        tally: &mut Tally,
+        edit: &mut Edit<'_, '_>,
         tombstones: &mut TombstoneChanges,
         delta: &Delta,
     ) -> Result<(), StorageError> {
-        draft.origins.number(draft.batch, delta.dot.origin);
+        edit.draft.origins.number(edit.draft.batch, delta.dot.origin);
+        if let Some(bucket) = &delta.flush {
+            self.wipe(edit, delta, (bucket, None), Generation::END, SlotEnd::Reset)?;
+        }
         for change in &delta.changes {
             let key_ref = KeyRef::key(self.shard, &change.bucket, &change.key);
+            edit.settle(|| key_ref.head())?;
+            let existed = edit.has_key(key_ref)?;
             let mut cells = Cells {
                 key_ref,
                 dot: delta.dot,
                 generation: change.generation,
-                draft,
-                tally,
+                edit,
                 tombstones,
                 head: None,
+                has_value: false,
                 adds_content: false,
             };
             for (path, effect) in &change.effects {
@@ -75,10 +82,14 @@ impl Replica {
                 self.change_cell(&mut cells, delta, effect)?;
             }
             cells.key_ref = key_ref;
+            cells.edit.count_rows()?;
             cells.update_placeholder()?;
+            let exists = if cells.has_value { existed.map(|_| true) } else { edit.has_key(key_ref)? };
+            edit.count_key(key_ref, existed, exists)?;
         }
-        Receipts { shard: self.shard, draft, tally, installs: false }.apply(delta)?;
-        rows::put_delta(draft.batch, tally, self.shard, delta);
+        Receipts { edit, installs: false }.apply(delta)?;
+        edit.count_rows()?;
+        rows::put_delta(edit.draft.batch, edit.tally, self.shard, delta);
         Ok(())
     }
 
@@ -100,7 +111,7 @@ impl Replica {
 
     fn change_cell(
         &self,
-        cells: &mut Cells<'_, '_>,
+        cells: &mut Cells<'_, '_, '_>,
         delta: &Delta,
         effect: &Effect,
     ) -> Result<(), StorageError> {
@@ -118,6 +129,9 @@ impl Replica {
             Effect::Remove { seen } => {
                 cells.remove(self, TombstoneScope::Subtree, &self.removed(delta, seen), &Generation::ALL)
             }
+            Effect::Wipe { below, end } => {
+                self.wipe(cells.edit, delta, (cells.key_ref.bucket, Some(cells.key_ref.key)), *below, *end)
+            }
             Effect::Purge { generations } => {
                 let past = self.removed(delta, &None);
                 cells.remove(self, TombstoneScope::Members, &past, generations)?;
@@ -131,16 +145,17 @@ impl Replica {
 }
 
 /// The cells of one key while a delta is applied.
-struct Cells<'a, 'd> {
+struct Cells<'a, 'e, 'd> {
     /// The key, or the field that is changed now.
     key_ref: KeyRef<'a>,
     dot: Dot,
     generation: Generation,
-    draft: &'a mut Draft<'d>,
-    tally: &'a mut Tally,
+    edit: &'a mut Edit<'e, 'd>,
     tombstones: &'a mut TombstoneChanges,
     /// The state of the head's row after the delta has changed it.
     head: Option<HeadRow>,
+    /// True if that head has a type that is no set or map.
+    has_value: bool,
     /// True if the delta adds something to the key.
     adds_content: bool,
 }
@@ -216,56 +231,32 @@ impl Replica {
     }
 }
 
-/// Writes or deletes the placeholder of a key's head, depending on whether the key has content.
-/// `row` is the present state of the head's row. A head without a type goes into the index of
-/// leftovers.
-pub(super) fn update_placeholder(
-    draft: &mut Draft<'_>,
-    tally: &mut Tally,
-    key: KeyRef<'_>,
-    row: HeadRow,
-) -> Result<(), StorageError> {
-    if row == HeadRow::Times {
-        CellWriter { batch: draft.batch, origins: draft.origins, tally }.index_head(key);
-    }
-    if matches!(row, HeadRow::Head | HeadRow::Times) {
-        return Ok(());
-    }
-    let has_content = rows::parts(&draft.rows(), key)?.any();
-    if has_content != (row == HeadRow::Placeholder) {
-        CellWriter { batch: draft.batch, origins: draft.origins, tally }.set_placeholder(key, has_content);
-    }
-    Ok(())
-}
-
-impl Cells<'_, '_> {
-    fn writer(&mut self) -> CellWriter<'_> {
-        CellWriter { batch: self.draft.batch, origins: self.draft.origins, tally: self.tally }
-    }
-
+impl Cells<'_, '_, '_> {
     fn head(&mut self, change: impl FnOnce(&mut Cell<Sibling>)) -> Result<(), StorageError> {
-        let mut cell = rows::get_head(&self.draft.rows(), self.draft.origins, self.key_ref)?;
-        let before = rows::canonical_form(&cell);
-        let expiry_before = cell.hides_from();
-        change(&mut cell);
         let key_ref = self.key_ref;
-        self.writer().head(key_ref, before, expiry_before, &cell);
+        self.edit.settle(|| key_ref.head())?;
+        let mut cell = rows::get_head(&self.edit.rows(), self.edit.draft.origins, key_ref)?;
+        let before = OldCell::head(&cell);
+        change(&mut cell);
+        self.edit.writer().head(key_ref, before, &cell);
         if key_ref.path.is_root() {
             let without_type = if cell.is_empty() { HeadRow::None } else { HeadRow::Times };
             self.head = Some(if cell.has_type() { HeadRow::Head } else { without_type });
+            self.has_value = cell.heads().any(|(_, head)| !matches!(head.key_type(), Type::Set | Type::Map));
         }
         Ok(())
     }
 
     fn member(&mut self, member: &Member, kills: &[Dot], put: bool) -> Result<(), StorageError> {
-        let mut cell = rows::get_member(&self.draft.rows(), self.draft.origins, self.key_ref, member)?;
-        let before = rows::canonical_form(&cell);
+        let key_ref = self.key_ref;
+        self.edit.settle(|| (Space::Cell, key_ref.member(member)))?;
+        let mut cell = rows::get_member(&self.edit.rows(), self.edit.draft.origins, key_ref, member)?;
+        let before = OldCell::member(&cell);
         cell.retain(|dot| !kills.contains(&dot));
         if put {
             cell.put(self.dot, self.generation);
         }
-        let key_ref = self.key_ref;
-        self.writer().member(key_ref, member, before, &cell);
+        self.edit.writer().member(key_ref, member, before, &cell);
         Ok(())
     }
 
@@ -283,7 +274,8 @@ impl Cells<'_, '_> {
             return self.tombstone(replica, scope, seen, generations, &prefixes);
         };
         for (row, before, after) in changed {
-            self.writer().content(Space::Cell, row, &before, &after);
+            self.edit.settle(|| (Space::Cell, row.clone()))?;
+            self.edit.writer().content(Space::Cell, row, &before, &after);
         }
         Ok(())
     }
@@ -301,7 +293,7 @@ impl Cells<'_, '_> {
         // Any row may have another generation.
         let is_whole = *generations == Generation::ALL;
         let live_rows = if is_whole {
-            replica.unseen_rows(self.draft.rows(), self.key_ref, prefixes, seen)?
+            replica.unseen_rows(self.edit.rows(), self.key_ref, prefixes, seen)?
         } else {
             None
         };
@@ -309,11 +301,11 @@ impl Cells<'_, '_> {
             RangeTombstone::new(name, self.key_ref, scope, seen.clone(), generations.clone(), live_rows);
         for older in replica.range_tombstones.iter().filter(|older| older.is_replaced_by(&added)) {
             self.tombstones.replaced.push(older.name);
-            rows::delete_range_tombstone(self.draft.batch, replica.shard, older.name);
+            rows::delete_range_tombstone(self.edit.draft.batch, replica.shard, older.name);
         }
         if !replica.config.planted.has(Bug::TombstoneForgotten) {
             rows::put_range_tombstone(
-                self.draft.batch,
+                self.edit.draft.batch,
                 self.key_ref,
                 name,
                 scope == TombstoneScope::Subtree,
@@ -321,7 +313,7 @@ impl Cells<'_, '_> {
                 generations,
             );
         }
-        self.tally.record_rows();
+        self.edit.tally.record_rows();
         self.tombstones.added.push(added);
         Ok(())
     }
@@ -339,24 +331,29 @@ impl Cells<'_, '_> {
         let mut bytes = 0;
         let rows_max = self.tombstones.rows_left;
         let bytes_max = self.tombstones.bytes_left;
-        let rows = self.draft.rows();
-        let origins = &*self.draft.origins;
-        for prefix in prefixes {
-            rows.scan(Space::Cell, prefix, &[], &mut |row, value| {
-                count += 1;
-                bytes += row.len() + value.len();
-                if count > rows_max || bytes > bytes_max {
-                    return Ok(ControlFlow::Break(()));
-                }
-                let before = RowContent::open(origins, Space::Cell, row, value)?;
-                let mut after = before.clone();
-                after.remove_seen(seen, generations);
-                if after != before {
-                    changed.push((row.to_vec(), before, after));
-                }
-                Ok(ControlFlow::Continue(()))
-            })?;
-        }
+        self.edit.count_rows()?;
+        let counts = self.edit.complete_counts(self.key_ref)?;
+        let origins = &*self.edit.draft.origins;
+        let mut visit = |row: &[u8], value: &[u8]| {
+            count += 1;
+            bytes += row.len() + value.len();
+            if count > rows_max || bytes > bytes_max {
+                return Ok(ControlFlow::Break(()));
+            }
+            let before = RowContent::open(origins, Space::Cell, row, value)?;
+            let mut after = before.clone();
+            after.remove_seen(seen, generations);
+            if after != before {
+                changed.push((row.to_vec(), before, after));
+            }
+            Ok(ControlFlow::Continue(()))
+        };
+        self.edit.read(|disk| {
+            let (key, floor) = (self.key_ref, generations.start);
+            let narrowed = counts.as_ref().map(|counts| Narrowed { disk, key, counts, floor });
+            let rows = narrowed.as_ref().map_or(disk as &dyn Read, |narrowed| narrowed);
+            prefixes.iter().try_for_each(|prefix| rows.scan(Space::Cell, prefix, &[], &mut visit))
+        })?;
         let fits = count <= rows_max && bytes <= bytes_max;
         if fits {
             self.tombstones.rows_left -= count;
@@ -369,12 +366,12 @@ impl Cells<'_, '_> {
     fn update_placeholder(&mut self) -> Result<(), StorageError> {
         let row = self
             .head
-            .map_or_else(|| rows::head_row(&self.draft.rows(), self.draft.origins, self.key_ref), Ok)?;
+            .map_or_else(|| rows::head_row(&self.edit.rows(), self.edit.draft.origins, self.key_ref), Ok)?;
         // Without a head and without a placeholder, the key had no content.
         if row == HeadRow::None && self.head.is_none() && !self.adds_content {
             return Ok(());
         }
-        update_placeholder(self.draft, self.tally, self.key_ref, row)
+        self.edit.update_placeholder(self.key_ref, row)
     }
 
     fn reset(&mut self, seen: &[SlotSeen]) -> Result<(), StorageError> {
@@ -407,16 +404,16 @@ impl Cells<'_, '_> {
         change: impl FnOnce(Option<Slot>) -> Option<Slot>,
     ) -> Result<(), StorageError> {
         let key_ref = self.key_ref;
-        let before = rows::get_slot(&self.draft.rows(), key_ref, id)?;
+        self.edit.settle_counter(key_ref)?;
+        let before = rows::get_slot(&self.edit.rows(), key_ref, id)?;
         let after = change(before);
         if after != before {
-            self.writer().slot(key_ref, id, before, after);
+            self.edit.writer().slot(key_ref, id, before, after);
         }
         Ok(())
     }
 
     fn recount(&mut self) -> Result<(), StorageError> {
-        let shard = self.key_ref.shard;
-        Receipts { shard, draft: self.draft, tally: self.tally, installs: false }.recount(self.key_ref)
+        Receipts { edit: self.edit, installs: false }.recount(self.key_ref)
     }
 }

@@ -6,7 +6,7 @@
 use super::write::Author;
 use super::{Draft, Replica};
 use crate::cell::{Slot, SlotId};
-use crate::delta::{self, Change, Delta, Effect};
+use crate::delta::{self, Change, Delta, Effect, SlotEnd};
 use crate::expiry::{ClusterTime, Generation};
 use crate::id::Dot;
 use crate::name::{Bucket, Key};
@@ -15,8 +15,9 @@ use crate::planted::Bug;
 use crate::range_tombstones::{LiveRows, RANGE_TOMBSTONES_MAX};
 use crate::rows::{self, KeyRef, Leftover};
 use crate::storage::StorageError;
-use crate::types::hidden::{self, Deletion, SlotEnd};
+use crate::types::hidden::{self, Deletion};
 use crate::types::map::ResetLimit;
+use crate::types::shown::StoredKey;
 use crate::types::{Failure, Refusal, View};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -25,6 +26,8 @@ use core::ops::ControlFlow;
 /// Maximum number of sets and maps that one delta deletes. Each may need a range tombstone. Further
 /// ones are deleted by the next delta.
 const COLLECTIONS_MAX: usize = 16;
+/// Maximum number of keys that one delta looks at, and of spent slots.
+const KEYS_MAX: usize = 128;
 
 /// The keys of a shard from which a purge is going to delete something.
 #[derive(Clone, Debug, Default)]
@@ -49,6 +52,11 @@ impl PurgeList {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns the keys at which the next delta may look.
+    pub(crate) fn next_keys(&self) -> Vec<&(Bucket, Key)> {
+        self.0.keys().take(KEYS_MAX).collect()
     }
 
     /// True if the list has spent slots.
@@ -80,7 +88,7 @@ impl Replica {
 
     /// True while there may be spent slots, or expiry times without a key.
     pub(crate) fn has_leftovers(&self) -> bool {
-        self.has_leftovers && !self.config.planted.has(Bug::SlotNotDropped)
+        self.first_leftover.is_some() && !self.config.planted.has(Bug::SlotNotDropped)
     }
 
     /// True if there is room for the range tombstones of another deletion.
@@ -97,17 +105,22 @@ impl Replica {
         at: ClusterTime,
         rows_max: usize,
     ) -> Result<(), StorageError> {
+        let Some(first) = self.first_expiry else { return Ok(()) };
         let mut due = Vec::new();
-        rows::scan_expiries(&draft.rows(), self.shard, &mut |row| {
+        rows::scan_expiries(&draft.rows(), self.shard, first, &mut |row| {
             if row.due > at || due.len() == rows_max {
                 return ControlFlow::Break(());
             }
             due.push(row);
             ControlFlow::Continue(())
         })?;
+        let origins = &*draft.origins;
+        draft.disk.fetch(due.len(), &|disk, at| {
+            rows::head_row(disk, origins, KeyRef::key(self.shard, &due[at].bucket, &due[at].key)).is_ok()
+        });
         for row in &due {
             let key = KeyRef::key(self.shard, &row.bucket, &row.key);
-            let head = rows::get_head(&draft.rows(), draft.origins, key)?;
+            let head = rows::get_head(&self.live_rows(&draft.rows(), draft.origins), draft.origins, key)?;
             let floor = head.floor(at);
             if floor > Generation::FIRST {
                 // A life that begins during the purge is not a part of it.
@@ -118,7 +131,7 @@ impl Replica {
                 draft.batch.keep();
             }
         }
-        self.first_expiry = rows::first_expiry(&draft.rows(), self.shard)?;
+        self.first_expiry = rows::first_expiry(&draft.rows(), self.shard, first)?;
         Ok(())
     }
 
@@ -135,18 +148,28 @@ impl Replica {
             let next =
                 rows::index_old_slots(draft.disk, draft.batch, self.shard, &self.indexed_to, rows_max)?;
             self.indexed_to = next.unwrap_or_default();
+            self.first_leftover = Some(Vec::new());
             draft.batch.keep();
             return Ok(true);
         }
-        let found = rows::first_leftovers(&draft.rows(), self.shard, rows_max)?;
+        let Some(first) = &self.first_leftover else { return Ok(false) };
+        let found = rows::first_leftovers(&draft.rows(), self.shard, first, rows_max)?;
+        self.first_leftover = found.first().map(|first| first.index_row.clone());
         let count = found.len();
+        let origins = &*draft.origins;
+        draft.disk.fetch(count, &|disk, at| {
+            let key = KeyRef::key(self.shard, &found[at].bucket, &found[at].key);
+            match &found[at].slot {
+                Some((path, id)) => rows::get_slot(disk, key.at(path), *id).is_ok(),
+                None => rows::head_row(disk, origins, key).is_ok(),
+            }
+        });
         for leftover in found {
             if !self.list_leftover(draft, list, &leftover)? {
                 leftover.forget(draft.batch);
                 draft.batch.keep();
             }
         }
-        self.has_leftovers = count > 0;
         Ok(count >= rows_max)
     }
 
@@ -176,7 +199,7 @@ impl Replica {
 /// Returns the dots of a key's expiry times, if it has nothing else.
 fn strays(rows: &LiveRows<'_>, key: KeyRef<'_>) -> Result<Vec<Dot>, StorageError> {
     let head = rows::get_head(rows, rows.origins, key)?;
-    let has_more = head.has_type() || rows::parts(rows, key)?.any();
+    let has_more = head.has_type() || rows.parts(key)?.any();
     Ok(head.dots().filter(|_| !has_more).collect())
 }
 
@@ -199,16 +222,22 @@ pub(crate) fn deletion(
     let mut changes = Vec::new();
     let mut collections = 0;
     let mut room = ResetLimit::default();
-    while let Some(entry) = list.0.first_entry().filter(|_| collections < COLLECTIONS_MAX) {
+    let mut slots_left = KEYS_MAX;
+    for _ in 0..KEYS_MAX {
+        let Some(mut entry) = list.0.first_entry().filter(|_| collections < COLLECTIONS_MAX) else { break };
+        let spent = &mut entry.get_mut().spent;
+        let spent: Vec<_> = spent.drain(..slots_left.min(spent.len())).collect();
+        slots_left -= spent.len();
         let (bucket, key) = entry.key();
         let view = View::new(rows, replica.vector(), now, KeyRef::key(replica.shard(), bucket, key));
-        let Deletion { mut effects, is_complete } = entry.get().expired(view, end, &mut room)?;
-        delta::merge(&mut effects, entry.get().leftovers(rows, view.key_ref)?);
+        let Deletion { mut effects, is_complete } =
+            entry.get().expired(view, end, replica.config.removal_rows_max, &mut room)?;
+        delta::merge(&mut effects, entry.get().leftovers(rows, view.key_ref, &spent)?);
         collections += usize::from(effects.iter().any(|(_, effect)| effect.removes_range()));
         if !effects.is_empty() {
             changes.push(Change::new(bucket.clone(), key.clone(), effects));
         }
-        if !is_complete {
+        if !is_complete || !entry.get().spent.is_empty() {
             break;
         }
         entry.remove();
@@ -218,14 +247,20 @@ pub(crate) fn deletion(
     }
     let deps = replica.vector().without(author.origin);
     let hlc = author.clock.stamp(author.wall_ms);
-    let delta = Delta { dot: replica.next_dot(), deps, hlc, receipts: None, changes };
+    let delta = Delta { dot: replica.next_dot(), deps, hlc, receipts: None, flush: None, changes };
     assert!(delta.is_valid(), "invalid delta: {delta:?}");
     Ok(Some(delta))
 }
 
 impl Garbage {
     /// Returns the deletion of the listed generations, as far as they are still there and hidden.
-    fn expired(&self, view: View<'_>, end: SlotEnd, room: &mut ResetLimit) -> Result<Deletion, StorageError> {
+    fn expired(
+        &self,
+        view: View<'_>,
+        end: SlotEnd,
+        rows_max: usize,
+        room: &mut ResetLimit,
+    ) -> Result<Deletion, StorageError> {
         let head = view.head()?;
         let floor = self.floor.min(head.floor(view.now));
         if head.payloads().all(|sibling| sibling.generation >= floor) {
@@ -233,13 +268,20 @@ impl Garbage {
         }
         // Content without a sibling of its own goes with the siblings that hide it.
         let bound = head.payloads().map(|sibling| sibling.generation).filter(|next| *next >= floor).min();
-        hidden::deletion(view, &head, Generation::FIRST..bound.unwrap_or(Generation::END), end, room)
+        let generations = Generation::FIRST..bound.unwrap_or(Generation::END);
+        hidden::deletion(&StoredKey::new(view), &head, generations, end, rows_max, room)
     }
 
-    /// Returns the effects that delete the listed leftovers, as far as they are unchanged.
-    fn leftovers(&self, rows: &LiveRows<'_>, key: KeyRef<'_>) -> Result<Vec<(Path, Effect)>, StorageError> {
+    /// Returns the effects that delete these slots and the listed times, as far as they are
+    /// unchanged.
+    fn leftovers(
+        &self,
+        rows: &LiveRows<'_>,
+        key: KeyRef<'_>,
+        spent: &[(Path, SlotId, Slot)],
+    ) -> Result<Vec<(Path, Effect)>, StorageError> {
         let mut effects = Vec::new();
-        for (path, id, slot) in &self.spent {
+        for (path, id, slot) in spent {
             if rows::get_slot(rows, key.at(path), *id)? == Some(*slot) {
                 effects.push((path.clone(), Effect::Drop { births: alloc::vec![id.first_dot()] }));
             }

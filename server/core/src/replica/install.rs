@@ -14,17 +14,17 @@
 //!   increments of the request are then counted once, as when a delta brings a copy.
 
 use super::receipts::{Receipts, RepairedIncrements};
-use super::{Draft, Replica, ReplicaStatus, apply};
+use super::{Draft, Replica, ReplicaStatus};
 use crate::cell::{Cell, Head, SlotId};
 use crate::expiry::ClusterTime;
 use crate::frontier::Frontier;
 use crate::hlc::Hlc;
 use crate::id::Dot;
 use crate::planted::Bug;
-use crate::rows::{self, CellWriter, KeyRef, RowContent, ScanLimit, StagedRow, StoredStatus};
+use crate::rows::{self, KeyRef, RowContent, ScanLimit, StagedRow, StoredStatus};
 use crate::storage::StorageError;
 use crate::version_vector::VersionVector;
-use alloc::collections::BTreeSet;
+use alloc::collections::btree_map::{BTreeMap, Entry};
 use alloc::vec::Vec;
 
 /// The result of installing a portion of the staged rows.
@@ -51,20 +51,26 @@ impl Replica {
         let is_frozen = self.frozen || self.config.planted.has(Bug::NoFreeze);
         assert!(is_frozen, "{:?} installs a repair while it applies deltas of other nodes", self.shard);
         let mut tally = self.tally();
+        let wipes = &mut self.range_tombstones.wipes.clone();
         let installed = draft.atomically(|draft| {
-            let (staged, more) = rows::first_staged(&draft.rows(), self.shard, limit)?;
+            let edit = &mut self.edit(draft, &mut tally, wipes);
+            let (staged, more) = rows::first_staged(&edit.rows(), self.shard, limit)?;
+            edit.draft
+                .disk
+                .fetch(staged.len(), &|disk, at| disk.get(staged[at].space, &staged[at].row).is_ok());
             let mut installed = InstallProgress { all: !more, hlc: Hlc::default() };
-            let mut keys = BTreeSet::new();
+            let mut keys = BTreeMap::new();
             let mut increments = RepairedIncrements::default();
             for StagedRow { space, row, canonical } in staged {
-                let before = rows::get_content(&draft.rows(), draft.origins, space, &row)?;
+                edit.settle(|| (space, row.clone()))?;
+                let before = rows::get_content(&edit.rows(), edit.draft.origins, space, &row)?;
                 let source = match canonical {
                     Some(bytes) => RowContent::from_canonical(space, &row, &bytes).map_err(|_| {
                         StorageError::Corrupt { space, key: row.clone(), why: "invalid staged row" }
                     })?,
                     None => RowContent::nothing(space, &row),
                 };
-                rows::delete_staged(draft.batch, self.shard, space, &row);
+                rows::delete_staged(edit.draft.batch, self.shard, space, &row);
                 if increments.take_double(&row, &source) {
                     continue;
                 }
@@ -72,21 +78,24 @@ impl Replica {
                 let merged = if skipped { before.clone() } else { self.merge(&row, &before, source, theirs) };
                 installed.hlc = installed.hlc.max(highest(&merged));
                 for dot in dots(&merged) {
-                    draft.origins.number(draft.batch, dot.origin);
+                    edit.draft.origins.number(edit.draft.batch, dot.origin);
                 }
-                let mut writer = CellWriter { batch: draft.batch, origins: draft.origins, tally: &mut tally };
-                keys.extend(rows::owner(space, &row).map(|(_, bucket, key)| (bucket, key)));
+                if let Some((_, bucket, key)) = rows::owner(space, &row)
+                    && let Entry::Vacant(new) = keys.entry((bucket, key))
+                {
+                    let existed = edit.has_key(KeyRef::key(self.shard, &new.key().0, &new.key().1))?;
+                    new.insert(existed);
+                }
                 increments.note(&row, &merged);
-                writer.content(space, row, &before, &merged);
+                edit.writer().content(space, row, &before, &merged);
             }
             if self.config.planted.has(Bug::DoublesNotSettled) {
                 increments.receipts.clear();
             }
-            Receipts { shard: self.shard, draft, tally: &mut tally, installs: true }.merge(increments)?;
-            for (bucket, key) in keys {
-                let key = KeyRef::key(self.shard, &bucket, &key);
-                let row = rows::head_row(&draft.rows(), draft.origins, key)?;
-                apply::update_placeholder(draft, &mut tally, key, row)?;
+            Receipts { edit, installs: true }.merge(increments)?;
+            edit.count_rows()?;
+            for ((bucket, key), existed) in keys {
+                edit.finish_key(KeyRef::key(self.shard, &bucket, &key), existed)?;
             }
             Ok(installed)
         })?;

@@ -17,18 +17,26 @@
 mod anchors;
 mod apply;
 mod draft;
+mod edit;
 pub(crate) mod expire;
+mod first_count;
 mod install;
+mod purge;
 mod receipts;
 mod savepoint;
+mod survivors;
 mod upkeep;
+mod wipe;
 pub mod write;
 pub mod read;
 
 pub use draft::Draft;
+use edit::Edit;
 use savepoint::Savepoint;
 pub(crate) use upkeep::RetainedDelta;
+use wipe::WipeProgress;
 
+use crate::counts::Coverage;
 use crate::delta::Delta;
 use crate::delta_log::Reach;
 use crate::expiry::ClusterTime;
@@ -40,6 +48,7 @@ use crate::range_tombstones::{LiveRows, RangeTombstone, RangeTombstones, Tombsto
 use crate::rows::{self, Origins, StoredStatus, Tally, VisitContent};
 use crate::storage::{Batch, Read, Space, StorageError};
 use crate::version_vector::{Anchors, ORIGINS_MAX, VersionVector};
+use crate::wipes::{Wipe, Wipes};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
@@ -123,10 +132,14 @@ pub struct Replica {
     /// Large removals that are not purged yet, and the progress of the oldest one.
     range_tombstones: RangeTombstones,
     purge_progress: Option<PurgeProgress>,
+    wipe_progress: WipeProgress,
+    /// The part of the rows that the stored counts cover.
+    coverage: Coverage,
     /// The time at which the first row in the index of expiry times is due, or earlier.
     first_expiry: Option<ClusterTime>,
-    /// True while there may be leftovers.
-    has_leftovers: bool,
+    /// The first row in the index of leftovers, or an earlier one; `None` if there is none. Scans
+    /// of both indexes begin at these rows, because stepping over deleted ones takes time too.
+    first_leftover: Option<Vec<u8>>,
     /// The row at which the search for the spent slots of earlier formats continues.
     indexed_to: Vec<u8>,
     /// The earlier state, while a transaction may still undo its deltas.
@@ -155,6 +168,8 @@ pub enum Gate {
     Blocked,
     /// The version vector has no room for its origin. The delta stays at the peer.
     Full,
+    /// The delta has a wipe, and the log cannot tell what that leaves. Only a repair brings it.
+    NeedsRepair,
 }
 
 /// The state of a replica as it was stored.
@@ -169,6 +184,8 @@ pub(crate) struct StoredReplica {
     /// The Merkle tree and the size of the log, if they were stored.
     pub(crate) kept: Option<(Tree, u64)>,
     pub(crate) range_tombstones: Vec<rows::RangeTombstoneRow>,
+    pub(crate) wipes: Vec<rows::WipeRow>,
+    pub(crate) coverage: Coverage,
     /// The time at which the first row in the index of expiry times is due.
     pub(crate) first_expiry: Option<ClusterTime>,
 }
@@ -190,6 +207,8 @@ impl Replica {
             stored_status,
             kept,
             range_tombstones,
+            wipes,
+            coverage,
             first_expiry,
         } = found;
         let status = match stored_status {
@@ -210,7 +229,7 @@ impl Replica {
             None => (Tree::default(), upkeep::nothing_counted(shard), 0),
         };
         Replica {
-            has_leftovers: !vector.is_empty() || frozen,
+            first_leftover: (!vector.is_empty() || frozen).then(Vec::new),
             indexed_to: Vec::new(),
             savepoint: None,
             shard,
@@ -231,7 +250,11 @@ impl Replica {
             kept_at,
             range_tombstones: RangeTombstones::new(
                 range_tombstones.into_iter().map(|row| tombstone(shard, row)).collect(),
+                Wipes::new(wipes.into_iter().map(|row| Wipe::new(shard, row)).collect()),
+                coverage == Coverage::All,
             ),
+            wipe_progress: WipeProgress::default(),
+            coverage,
             purge_progress: None,
             first_expiry,
         }
@@ -373,6 +396,7 @@ impl Replica {
         match (delta.dot.seq == next && causal && !self.frozen, self.has_room_for(delta.dot.origin)) {
             (false, _) => Gate::Blocked,
             (true, false) => Gate::Full,
+            (true, true) if delta.wipes() && !self.can_wipe(&self.past_of(delta)) => Gate::NeedsRepair,
             (true, true) => Gate::Ready,
         }
     }
@@ -395,14 +419,26 @@ impl Replica {
     fn tally(&self) -> Tally {
         let check = self.check.as_ref().map(|(_, counted)| counted.clone());
         let mut tally = Tally::new(self.config.seed, self.counted.clone(), check);
-        if !self.range_tombstones.is_empty() {
+        if self.range_tombstones.first().is_some() {
             tally.record_rows();
         }
         tally
     }
 
+    /// Begins a step that changes rows.
+    fn edit<'a, 'd>(
+        &'a self,
+        draft: &'a mut Draft<'d>,
+        tally: &'a mut Tally,
+        wipes: &'a mut Wipes,
+    ) -> Edit<'a, 'd> {
+        let (shard, rows_max) = (self.shard, self.config.removal_rows_max);
+        Edit { shard, draft, tally, wipes, coverage: &self.coverage, rows_max }
+    }
+
     /// Applies the recorded changes of a step that has succeeded.
     fn apply_tally(&mut self, tally: Tally) {
+        assert!(tally.reweighed.is_empty(), "{:?} has changed rows without counting them", self.shard);
         self.range_tombstones.record_writes(&tally.written);
         for (leaf, by) in tally.leaves {
             self.tree.add(leaf, by);
@@ -411,7 +447,7 @@ impl Replica {
             tally.checked.into_iter().for_each(|(leaf, by)| tree.add(leaf, by));
         }
         self.log_bytes += tally.log_bytes;
-        self.has_leftovers |= tally.has_leftovers;
+        self.first_leftover = self.first_leftover.take().into_iter().chain(tally.first_leftover).min();
         self.first_expiry = self.first_expiry.into_iter().chain(tally.first_expiry).min();
     }
 }

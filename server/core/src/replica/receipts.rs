@@ -1,33 +1,26 @@
 //! Receipts of requests with an `Idempotency-Key`, and increments that several nodes took. See
 //! [`crate::receipt`].
 
-use super::Draft;
+use super::edit::Edit;
 use crate::cell::{Cell, Slot, SlotId};
 use crate::delta::Delta;
-use crate::id::ShardId;
 use crate::idempotency::{IdempotencyKey, KeyedRequest, ReceiptChange};
 use crate::name::{Bucket, Key};
 use crate::path::Path;
 use crate::receipt::{Double, Receipt};
-use crate::rows::{self, CellWriter, KeyRef, RowContent, Tally};
+use crate::rows::{self, KeyRef, RowContent};
 use crate::storage::{Space, StorageError};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// The receipts of a shard, and the increments that several nodes took, while they change.
-pub(super) struct Receipts<'a, 'd> {
-    pub(super) shard: ShardId,
-    pub(super) draft: &'a mut Draft<'d>,
-    pub(super) tally: &'a mut Tally,
+pub(super) struct Receipts<'r, 'a, 'd> {
+    pub(super) edit: &'r mut Edit<'a, 'd>,
     /// True while a repair is installed.
     pub(super) installs: bool,
 }
 
-impl Receipts<'_, '_> {
-    fn writer(&mut self) -> CellWriter<'_> {
-        CellWriter { batch: self.draft.batch, origins: self.draft.origins, tally: self.tally }
-    }
-
+impl Receipts<'_, '_, '_> {
     /// Applies what a delta changes in the receipts. Its effects must be applied before.
     pub(super) fn apply(&mut self, delta: &Delta) -> Result<(), StorageError> {
         match delta.receipts {
@@ -38,24 +31,24 @@ impl Receipts<'_, '_> {
     }
 
     fn add(&mut self, delta: &Delta, request: KeyedRequest) -> Result<(), StorageError> {
-        let shard = self.shard;
-        let before = rows::get_receipts(&self.draft.rows(), self.draft.origins, shard, request.key)?;
+        let shard = self.edit.shard;
+        let before = rows::get_receipts(&self.edit.rows(), self.edit.draft.origins, shard, request.key)?;
         let mut receipts = before.clone();
         receipts.put(delta.dot, Receipt::of(delta, request.body));
         self.settle(request.key, &receipts)?;
-        self.writer().receipts(shard, request.key, before, receipts);
+        self.edit.writer().receipts(shard, request.key, before, receipts);
         Ok(())
     }
 
     /// Deletes old receipts. The author knows that every node has them, and that none accepts their
     /// keys any more. So every replica deletes the same rows.
     fn forget(&mut self, delta: &Delta, last: IdempotencyKey) -> Result<(), StorageError> {
-        let shard = self.shard;
-        for key in rows::first_receipts(&self.draft.rows(), shard, last, usize::MAX)? {
-            let before = rows::get_receipts(&self.draft.rows(), self.draft.origins, shard, key)?;
+        let shard = self.edit.shard;
+        for key in rows::first_receipts(&self.edit.rows(), shard, last, usize::MAX)? {
+            let before = rows::get_receipts(&self.edit.rows(), self.edit.draft.origins, shard, key)?;
             let mut receipts = before.clone();
             receipts.retain(|dot| !delta.has_seen(dot));
-            self.writer().receipts(shard, key, before, receipts);
+            self.edit.writer().receipts(shard, key, before, receipts);
         }
         Ok(())
     }
@@ -80,7 +73,7 @@ impl Receipts<'_, '_> {
         }
         for ((bucket, name, path, body), double) in doubles {
             if double.copies.len() > 1 {
-                let key_ref = KeyRef::key(self.shard, bucket, name).at(path);
+                let key_ref = KeyRef::key(self.edit.shard, bucket, name).at(path);
                 self.add_double(key_ref, KeyedRequest { key, body }, double)?;
             }
         }
@@ -94,7 +87,7 @@ impl Receipts<'_, '_> {
         for (key, receipts) in receipts {
             self.settle(key, &receipts)?;
         }
-        let shard = self.shard;
+        let shard = self.edit.shard;
         for (bucket, key, path) in &counters {
             self.recount(KeyRef::key(shard, bucket, key).at(path))?;
         }
@@ -111,7 +104,8 @@ impl Receipts<'_, '_> {
         request: KeyedRequest,
         double: Double,
     ) -> Result<(), StorageError> {
-        let rows = self.draft.rows();
+        self.edit.settle_counter(key_ref)?;
+        let rows = self.edit.rows();
         let before = rows::get_double(&rows, key_ref, request)?;
         let double = before.iter().cloned().fold(double, Double::join);
         let slots = self.slots_of(key_ref, &double)?;
@@ -119,20 +113,22 @@ impl Receipts<'_, '_> {
         let own = double.excess(&slots);
         let own_before = before.as_ref().and_then(|before| before.excess(&slots));
         let after = excess + own.unwrap_or(0) - own_before.unwrap_or(0);
-        self.writer().double(key_ref, request, before, own.map(|_| double));
-        self.writer().excess(key_ref, excess, after);
+        self.edit.writer().double(key_ref, request, before, own.map(|_| double));
+        self.edit.writer().excess(key_ref, excess, after);
         Ok(())
     }
 
     /// Reads the slots of an increment's copies, except for dropped ones. A slot that a repair has
     /// yet to install counts as one without a reset until then.
     fn slots_of(&self, key_ref: KeyRef<'_>, double: &Double) -> Result<Vec<(SlotId, Slot)>, StorageError> {
-        let rows = self.draft.rows();
+        let rows = self.edit.rows();
         let mut slots = Vec::new();
         for (id, _) in &double.copies {
             if let Some(slot) = rows::get_slot(&rows, key_ref, *id)? {
                 slots.push((*id, slot));
-            } else if self.installs && rows::is_staged(&rows, self.shard, Space::Cell, &key_ref.slot(*id))? {
+            } else if self.installs
+                && rows::is_staged(&rows, self.edit.shard, Space::Cell, &key_ref.slot(*id))?
+            {
                 slots.push((*id, Slot::default()));
             }
         }
@@ -142,17 +138,18 @@ impl Receipts<'_, '_> {
     /// Updates the excess of a counter after a reset, a drop or a repair. Deletes the increments of
     /// which all copies are reset.
     pub(super) fn recount(&mut self, key_ref: KeyRef<'_>) -> Result<(), StorageError> {
-        let rows = self.draft.rows();
+        self.edit.settle_counter(key_ref)?;
+        let rows = self.edit.rows();
         let doubles = rows::doubles(&rows, key_ref)?;
         let before = excess(&rows::get_slot(&rows, key_ref, SlotId::EXCESS)?);
         let mut after: i128 = 0;
         for (request, double) in doubles {
             match double.excess(&self.slots_of(key_ref, &double)?) {
                 Some(excess) => after = after.saturating_add(excess),
-                None => self.writer().double(key_ref, request, Some(double), None),
+                None => self.edit.writer().double(key_ref, request, Some(double), None),
             }
         }
-        self.writer().excess(key_ref, before, after);
+        self.edit.writer().excess(key_ref, before, after);
         Ok(())
     }
 }

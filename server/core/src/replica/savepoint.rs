@@ -56,8 +56,8 @@ impl Replica {
         }
     }
 
-    /// Saves what a delta is about to change. `changes_lists` is true if it adds an anchor or a
-    /// range tombstone.
+    /// Saves what a delta is about to change. `changes_lists` is true if it adds an anchor, a
+    /// range tombstone or a wipe.
     pub(super) fn save_before(&mut self, tally: &Tally, changes_lists: bool) {
         let Some(savepoint) = &mut self.savepoint else { return };
         savepoint.leaves.extend(&tally.leaves);
@@ -72,6 +72,6 @@ impl Replica {
     /// do not: no purge could make room for the rest of their transaction.
     pub(super) fn counted_tombstones(&self) -> usize {
         let saved = self.savepoint.as_ref().and_then(|savepoint| savepoint.lists.as_ref());
-        saved.map_or(&self.range_tombstones, |(_, tombstones, _)| tombstones).len()
+        saved.map_or(&self.range_tombstones, |(_, tombstones, _)| tombstones).iter().count()
     }
 }

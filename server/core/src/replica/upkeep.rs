@@ -1,18 +1,17 @@
 //! Background work of a replica, in portions: counting and checking rows, truncating the log,
-//! purging large removals, and emptying a damaged replica.
+//! and emptying a damaged replica.
 
-use super::{Draft, Gate, PurgeProgress, Replica, ReplicaStatus, StoredReplica};
+use super::wipe::WipeProgress;
+use super::{Draft, Replica, ReplicaStatus, StoredReplica};
+use crate::counts::Coverage;
 use crate::delta::Delta;
 use crate::delta_log::{self, Cut};
 use crate::frontier::Frontier;
 use crate::id::{Dot, OriginId, ShardId};
 use crate::merkle::{CountProgress, Tree};
-use crate::range_tombstones::{RangeTombstone, RangeTombstones};
-use crate::rows::{
-    self, CellWriter, HeadRow, KeptTree, KeyRef, LogRange, Origins, Remove, RowContent, ScanLimit,
-    StoredStatus,
-};
-use crate::storage::{Batch, Overlay, Read, Space, StorageError};
+use crate::range_tombstones::RangeTombstones;
+use crate::rows::{self, KeptTree, LogRange, Origins, Remove, ScanLimit, StoredStatus};
+use crate::storage::{Batch, Overlay, Space, StorageError};
 use crate::version_vector::VersionVector;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -208,102 +207,6 @@ impl Replica {
     }
 }
 
-// -- purging --------------------------------------------------------------------------------------
-
-impl Replica {
-    /// Purges rows that the oldest range tombstone hides, reading at most `rows_max`. After the
-    /// last row, the range tombstone is deleted.
-    ///
-    /// # Errors
-    /// Returns [`StorageError`]. Nothing has changed then.
-    pub(crate) fn purge_hidden(
-        &mut self,
-        draft: &mut Draft<'_>,
-        rows_max: usize,
-    ) -> Result<(), StorageError> {
-        let Some(tombstone) = self.range_tombstones.first().cloned() else { return Ok(()) };
-        let PurgeProgress { range, from, mut kept } = self.purge_progress.take().unwrap_or_default();
-        let Some(prefix) = tombstone.prefixes().get::<usize>(range) else {
-            return self.finish_purge(draft, &tombstone, kept);
-        };
-        let mut seen = 0;
-        let mut next = None;
-        let mut purged = Vec::new();
-        let range_tombstones = &self.range_tombstones;
-        draft.rows().scan(Space::Cell, prefix, &from, &mut |row, value| {
-            if seen == rows_max {
-                next = Some(row.to_vec());
-                return Ok(ControlFlow::Break(()));
-            }
-            seen += 1;
-            let before = RowContent::open(draft.origins, Space::Cell, row, value)?;
-            let mut after = before.clone();
-            range_tombstones.hide(row, &mut after);
-            kept |= after.canonical().is_some();
-            if after != before {
-                purged.push((row.to_vec(), before, after));
-            }
-            Ok(ControlFlow::Continue(()))
-        })?;
-        let mut tally = self.tally();
-        for (row, before, after) in purged {
-            let mut writer = CellWriter { batch: draft.batch, origins: draft.origins, tally: &mut tally };
-            writer.content(Space::Cell, row, &before, &after);
-        }
-        draft.batch.keep();
-        self.apply_tally(tally);
-        self.purge_progress = Some(match next {
-            Some(from) => PurgeProgress { range, from, kept },
-            None => PurgeProgress { range: range + 1, from: Vec::new(), kept },
-        });
-        Ok(())
-    }
-
-    /// Deletes a range tombstone after its rows are purged. If the key has no content left, this
-    /// also deletes the placeholder of its head.
-    fn finish_purge(
-        &mut self,
-        draft: &mut Draft<'_>,
-        tombstone: &RangeTombstone,
-        kept: bool,
-    ) -> Result<(), StorageError> {
-        let mut tally = self.tally();
-        let key = KeyRef::key(self.shard, &tombstone.bucket, &tombstone.key);
-        draft.atomically(|draft| {
-            let rows = draft.rows();
-            if !kept
-                && rows::head_row(&rows, draft.origins, key)? == HeadRow::Placeholder
-                && !has_content_left(rows, key, tombstone)?
-            {
-                CellWriter { batch: draft.batch, origins: draft.origins, tally: &mut tally }
-                    .set_placeholder(key, false);
-            }
-            rows::delete_range_tombstone(draft.batch, self.shard, tombstone.name);
-            Ok(())
-        })?;
-        self.apply_tally(tally);
-        self.range_tombstones.remove_first();
-        Ok(())
-    }
-}
-
-/// True if a key has content after a range tombstone was purged that left none in its range. If the
-/// live rows of the range tombstone are known, only these are read in its range: on disk, there may
-/// still be traces of as many deleted rows.
-fn has_content_left(
-    rows: Overlay<'_>,
-    key: KeyRef<'_>,
-    tombstone: &RangeTombstone,
-) -> Result<bool, StorageError> {
-    let Some(live_rows) = tombstone.live_rows() else { return Ok(rows::parts(&rows, key)?.any()) };
-    for row in live_rows {
-        if rows.get(Space::Cell, row)?.is_some() {
-            return Ok(true);
-        }
-    }
-    rows::any_beside(&rows, key, tombstone.prefixes())
-}
-
 // -- rebuilding -----------------------------------------------------------------------------------
 
 impl Replica {
@@ -321,15 +224,21 @@ impl Replica {
         self.range_tombstones
             .iter()
             .for_each(|tombstone| rows::delete_range_tombstone(batch, self.shard, tombstone.name));
+        for wipe in self.range_tombstones.wipes.all() {
+            rows::delete_wipe(batch, self.shard, wipe.row.name);
+        }
+        self.coverage = Coverage::Nothing;
+        rows::put_coverage(batch, self.shard, &self.coverage);
         batch.keep();
         self.range_tombstones = RangeTombstones::default();
+        self.wipe_progress = WipeProgress::default();
         self.purge_progress = None;
         self.status = ReplicaStatus::Emptying { had, theirs };
         self.author = author;
     }
 
-    /// Deletes at most `rows_max` rows, and retains the deltas of the log that can be read. Returns
-    /// the number of deltas that cannot be read.
+    /// Deletes at most `rows_max` rows, and retains the deltas of the log that can be read. After
+    /// the switch it keeps the slots too. Returns the number of deltas that cannot be read.
     ///
     /// # Errors
     /// Returns [`StorageError::Io`], and [`StorageError::Corrupt`] if the database cannot continue
@@ -338,12 +247,20 @@ impl Replica {
         &mut self,
         draft: &mut Draft<'_>,
         rows_max: usize,
+        is_switched: bool,
     ) -> Result<usize, StorageError> {
-        for what in [Remove::Heads, Remove::Cells] {
+        for what in [Remove::Heads, Remove::Cells, Remove::Counts] {
             let (space, found) = rows::rows_first(&draft.rows(), self.shard, what, rows_max)?;
             if !found.is_empty() {
-                found.into_iter().for_each(|row| draft.batch.delete(space, row));
-                draft.batch.keep();
+                draft.atomically(|draft| {
+                    for row in found {
+                        if is_switched && what == Remove::Cells {
+                            rows::keep_former_slot(draft.disk, draft.batch, &row)?;
+                        }
+                        draft.batch.delete(space, row);
+                    }
+                    Ok(())
+                })?;
                 return Ok(0);
             }
         }
@@ -397,7 +314,11 @@ impl Replica {
     ///
     /// # Errors
     /// Returns [`StorageError`].
-    pub(crate) fn next_retained(&self, rows: Overlay<'_>) -> Result<Option<RetainedDelta>, StorageError> {
+    pub(crate) fn next_retained(
+        &self,
+        rows: Overlay<'_>,
+        origins: &Origins,
+    ) -> Result<Option<RetainedDelta>, StorageError> {
         let mut from = Some(Dot::new(OriginId(0), 0));
         while let Some(start) = from.take() {
             let mut found = None;
@@ -409,7 +330,7 @@ impl Replica {
             match delta {
                 _ if self.vector.covers(dot) => return Ok(Some(RetainedDelta::Applied(dot))),
                 None => return Ok(Some(RetainedDelta::Unreadable(dot))),
-                Some(delta) if self.gate(&delta) == Gate::Ready => {
+                Some(delta) if self.can_replay(&rows, origins, &delta)? => {
                     return Ok(Some(RetainedDelta::Ready(delta)));
                 }
                 Some(_) => from = dot.origin.0.checked_add(1).map(|next| Dot::new(OriginId(next), 0)),

@@ -1,10 +1,12 @@
 //! Preparing a write: a client's operation and the present state of the key are turned into a
 //! delta. Nothing is changed here.
 
-use super::Replica;
-use crate::cell::{Sibling, SlotSeen, Type};
+mod deletion;
+
+use super::{Replica, ReplicaConfig};
+use crate::cell::{SlotSeen, Type};
 use crate::context::Context;
-use crate::delta::{self, Change, Delta, Effect};
+use crate::delta::{self, Change, Delta, Effect, SlotEnd};
 use crate::expiry::{ClusterTime, Generation, Lifetime, Ttl};
 use crate::hlc::Clock;
 use crate::id::OriginId;
@@ -12,17 +14,14 @@ use crate::idempotency::{KeyedRequest, ReceiptChange};
 use crate::path::{Path, ROOT};
 use crate::planted::{Bug, Planted};
 use crate::range_tombstones::RANGE_TOMBSTONES_MAX;
-use crate::rows::{self, Parts};
 use crate::storage::StorageError;
 use crate::types::counter::{CounterOp, Slots};
 use crate::types::expiry::Life;
-use crate::types::hidden::SlotEnd;
 use crate::types::map::ResetLimit;
-use crate::types::set::SetChange;
 use crate::types::shown::ShownKey;
 use crate::types::{
-    Failure, Refusal, Stamp, Target, View, choose, expiry, extremum, flat, map, plain, present,
-    removed_heads, removes_dot, set, single, update,
+    Failure, Refusal, Stamp, Target, View, choose, expiry, extremum, map, plain, present, removed_heads,
+    single, update,
 };
 use alloc::vec::Vec;
 
@@ -127,7 +126,7 @@ pub fn prepare(
     if is_purging && write.removes_ranges() {
         return Err(Refusal::Purging.into());
     }
-    let planted = replica.config.planted;
+    let ReplicaConfig { planted, removal_rows_max: rows_max, .. } = replica.config;
     let (shown, head) = ShownKey::open(view)?;
     if shown.is_expired() && planted.has(Bug::WriteDeletesExpired) && *write != Write::Touch {
         return Ok(None);
@@ -138,7 +137,7 @@ pub fn prepare(
     if view.is_plain && *named == Some(Type::Counter) && types == [Type::Register] {
         types.extend(plain::base(&target.head).map(|_| Type::Counter));
     }
-    let key = Existing { shown: &shown, target, types, named: *named, planted };
+    let key = Existing { shown: &shown, target, types, named: *named, planted, rows_max };
     let converted = planted.has(Bug::RegisterConverted).then(|| key.converted(write)).flatten();
     let write = converted.as_ref().unwrap_or(write);
     let key_type = key.type_for(write, policy)?;
@@ -150,7 +149,9 @@ pub fn prepare(
     let (mut effects, written) = key.effects(write, key_type, &mut slots, stamp)?;
     let slots = slots.seen();
     let expiry = key_type.and(life.expiry);
-    if let Some(key_type) = key_type.filter(|_| key.sets_expiry(request, &effects)) {
+    if key.stays_headless(request) {
+        effects.retain(|(path, effect)| !path.is_root() || !matches!(effect, Effect::Head { .. }));
+    } else if let Some(key_type) = key_type.filter(|_| key.sets_expiry(request, &effects)) {
         key.put_expiry(&mut effects, write, key_type, life, stamp);
     }
     if view.is_plain && key.is_emptied(write, written)? {
@@ -180,7 +181,7 @@ pub fn prepare(
     };
     let deps = replica.vector().without(author.origin);
     let receipts = request.keyed.map(ReceiptChange::Add);
-    let delta = Delta { dot: stamp.dot, deps, hlc: stamp.hlc, receipts, changes };
+    let delta = Delta { dot: stamp.dot, deps, hlc: stamp.hlc, receipts, flush: None, changes };
     assert!(delta.is_valid(), "invalid delta: {delta:?}");
     Ok(Some(PreparedWrite { delta: Some(delta), written, slots, expiry }))
 }
@@ -215,6 +216,8 @@ struct Existing<'a> {
     types: Vec<Type>,
     named: Option<Type>,
     planted: Planted,
+    /// Number of rows beyond which the key is wiped.
+    rows_max: usize,
 }
 
 impl Existing<'_> {
@@ -240,6 +243,18 @@ impl Existing<'_> {
         }
     }
 
+    /// True for a write that adds to a plain key whose content has outlived its head. A new head
+    /// would have no time, and so undo a concurrent time to live.
+    fn stays_headless(&self, request: &WriteRequest) -> bool {
+        let Target { view, head, .. } = &self.target;
+        let is_headless = head.is_empty() && self.shown.hidden.is_empty() && !self.types.is_empty();
+        let only_adds = matches!(request.write, Write::Counter(_) | Write::Set(_) | Write::Map(_));
+        view.is_plain
+            && is_headless
+            && only_adds
+            && matches!(request.lifetime, Lifetime::Usual | Lifetime::Keep(None))
+    }
+
     /// Returns the life in which a write takes part.
     fn life(&self, request: &WriteRequest, default_ttl: DefaultTtl) -> Result<Life, Refusal> {
         let Target { head, view: View { now, is_plain, .. }, .. } = &self.target;
@@ -258,6 +273,7 @@ impl Existing<'_> {
             begins || replaces || matches!(request.lifetime, Lifetime::Ttl(_) | Lifetime::Unlimited);
         let live = head.live_generations(*now).filter(|_| !begins);
         let present = if sets_time { live.min() } else { live.max() };
+        let present = self.stays_headless(request).then_some(Generation::FIRST).or(present);
         Ok(Life {
             generation: present.unwrap_or_else(|| self.next_generation()),
             sets_time,
@@ -300,7 +316,7 @@ impl Existing<'_> {
     /// delta. `changes` is true if the write changes what the key shows.
     fn hidden_removals(&self, write: &Write, changes: bool) -> Result<Option<Vec<(Path, Effect)>>, Failure> {
         if matches!(write, Write::Put { .. } | Write::Delete) {
-            let deletion = self.shown.delete_from(Generation::FIRST, SlotEnd::Reset)?;
+            let deletion = self.shown.delete_from(Generation::FIRST, SlotEnd::Reset, self.rows_max)?;
             return Ok(deletion.is_complete.then_some(deletion.effects));
         }
         let mut effects = self.shown.reach(&ROOT, write, self.target.context, &mut ResetLimit::default())?;
@@ -308,7 +324,7 @@ impl Existing<'_> {
             && self.types.is_empty()
             && let Some(first) = self.shown.first_surplus()
         {
-            effects.append(&mut self.shown.delete_from(first, SlotEnd::Drop)?.effects);
+            effects.append(&mut self.shown.delete_from(first, SlotEnd::Drop, self.rows_max)?.effects);
         }
         Ok(Some(effects))
     }
@@ -388,92 +404,5 @@ impl Existing<'_> {
                 Ok(effects)
             }
         }
-    }
-
-    /// True if a write has removed all members or fields, and the key has nothing else.
-    fn is_emptied(&self, write: &Write, written: Written) -> Result<bool, StorageError> {
-        let Target { view, context, .. } = self.target;
-        if self.types.len() != 1 || self.target.head.is_empty() || context.is_some() || !write.is_removal() {
-            return Ok(false);
-        }
-        Ok(match written {
-            Written::Set(SetChange { removed: removed @ 1.., .. }) => {
-                !set::members(view, b"", None, removed as usize)?.1
-            }
-            Written::Map(removed @ 1..) if write.deletes_only_fields() => {
-                let (fields, has_more) = flat::page(view, b"", removed as usize)?;
-                fields.len() as u64 <= removed && !has_more
-            }
-            _ => false,
-        })
-    }
-
-    /// Returns the effect of a DELETE on the head. `takes` selects the types.
-    fn delete_head(&self, takes: impl Fn(Type) -> bool) -> Option<Effect> {
-        let Target { view, head, context, .. } = &self.target;
-        let mut kills = removed_heads(head, *context, takes);
-        let left =
-            || head.siblings().iter().filter(|(dot, sibling)| sibling.head.is_some() && !kills.contains(dot));
-        // A value that is left may have lived on the time of one that goes.
-        let needs_time = left().any(|(_, sibling)| !sibling.is_live(view.now));
-        let put =
-            needs_time.then(|| Sibling { head: None, expiry: head.expiry(), generation: Generation::FIRST });
-        if left().next().is_none() {
-            kills = head.dots().filter(|dot| removes_dot(*context, *dot)).collect();
-        }
-        (!kills.is_empty()).then_some(Effect::Head { kills, put })
-    }
-
-    /// Returns the effects that delete the key, or the part of it that the context has seen. If a
-    /// type is named, only that type is deleted.
-    fn delete(&self, slots: &mut Slots) -> Result<Vec<(Path, Effect)>, Failure> {
-        if self.named.is_some() {
-            choose(&self.types, self.named)?;
-        }
-        let is_part = |key_type| self.target.view.is_plain && plain::is_string(key_type);
-        let takes = |key_type| {
-            self.named.is_none_or(|named| named == key_type || is_part(named) && is_part(key_type))
-        };
-        let mut effects = self.delete_content(slots, &takes)?;
-        effects.extend(self.delete_head(takes).map(|effect| (Path::default(), effect)));
-        delta::sort(&mut effects);
-        Ok(effects)
-    }
-
-    /// Returns the effects of a DELETE on members, slots and fields. `takes` selects the types.
-    fn delete_content(
-        &self,
-        slots: &mut Slots,
-        takes: &dyn Fn(Type) -> bool,
-    ) -> Result<Vec<(Path, Effect)>, Failure> {
-        let Target { head, context, .. } = &self.target;
-        // The hidden rows go too, so no scan has to skip them.
-        let view = &self.shown.stored;
-        let mut effects = Vec::new();
-        // Without a head and without a placeholder, the key has no content.
-        let parts = if head.is_empty() && self.types.is_empty() {
-            Parts::default()
-        } else {
-            rows::parts(view.disk, view.key_ref)?
-        };
-        if takes(Type::Set) && parts.members {
-            effects.extend(set::clear(*view, *context)?.map(|clear| (Path::default(), clear)));
-        }
-        if takes(Type::Counter) && parts.slots {
-            // A slot that was hidden from the client's read goes with the sibling that hid it.
-            let expires = head.payloads().any(|sibling| sibling.expiry.is_some());
-            let completed = context.filter(|_| expires).map(|context| slots.complete(context));
-            let context = &completed.as_ref().or(*context);
-            let reset = if self.types.contains(&Type::Counter) {
-                slots.reset(*context)
-            } else {
-                Slots::read(*view)?.reset(*context)
-            };
-            effects.extend(reset.map(|reset| (Path::default(), reset)));
-        }
-        if takes(Type::Map) && parts.fields {
-            effects.append(&mut map::removal(*view, *context, &mut ResetLimit::default())?);
-        }
-        Ok(effects)
     }
 }

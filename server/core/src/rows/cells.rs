@@ -7,9 +7,10 @@ use super::keys::{self, KeyRef};
 use super::origins::Origins;
 use super::sealed::{corrupt, open_row, put_row, seal};
 use super::tally::Tally;
-use crate::cell::{Cell, Payload, Sibling, Slot, SlotId};
+use crate::cell::{Cell, Payload, Sibling, Slot, SlotId, Type};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::context::Seen;
+use crate::counts::{Counted, GroupTotals, Weight};
 use crate::delta::Effect;
 use crate::expiry::{ClusterTime, Generation};
 use crate::id::{Dot, OriginId, ShardId};
@@ -95,7 +96,30 @@ fn put_cell<P: Payload>(batch: &mut Batch, origins: &Origins, space: Space, row:
     }
 }
 
-/// A writer for cells and slots. It writes to a batch and records how the Merkle tree tally.
+/// The part of a cell that its writer needs after it was changed.
+#[derive(Default)]
+pub(crate) struct OldCell {
+    canonical: Option<Vec<u8>>,
+    /// The time from which a head hid something.
+    hides_from: Option<ClusterTime>,
+    weight: Weight,
+}
+
+impl OldCell {
+    pub(crate) fn head(cell: &Cell<Sibling>) -> OldCell {
+        OldCell {
+            canonical: canonical_form(cell),
+            hides_from: cell.hides_from(),
+            weight: Weight::of_head(cell),
+        }
+    }
+
+    pub(crate) fn member(cell: &Cell<Generation>) -> OldCell {
+        OldCell { canonical: canonical_form(cell), hides_from: None, weight: Weight::of_member(cell) }
+    }
+}
+
+/// A writer for cells and slots. It writes to a batch, and records the changes in a tally.
 pub(crate) struct CellWriter<'a> {
     pub(crate) batch: &'a mut Batch,
     pub(crate) origins: &'a Origins,
@@ -109,18 +133,12 @@ impl CellWriter<'_> {
         put_cell(self.batch, self.origins, space, row, cell);
     }
 
-    /// Writes a head. `before` is the canonical form of the old one, and `expiry_before`
-    /// the time from which it hid something.
-    pub(crate) fn head(
-        &mut self,
-        key_ref: KeyRef<'_>,
-        before: Option<Vec<u8>>,
-        expiry_before: Option<ClusterTime>,
-        cell: &Cell<Sibling>,
-    ) {
+    /// Replaces a head.
+    pub(crate) fn head(&mut self, key_ref: KeyRef<'_>, before: OldCell, cell: &Cell<Sibling>) {
         let (space, row) = key_ref.head();
-        self.index_expiry(&row, expiry_before, cell);
-        self.cell(space, row, before, cell);
+        self.index_expiry(&row, before.hides_from, cell);
+        self.tally.weigh(space, &row, before.weight, Weight::of_head(cell));
+        self.cell(space, row, before.canonical, cell);
     }
 
     /// Adds a key to the index of expiry times, unless the index has a row that is due as early.
@@ -148,10 +166,12 @@ impl CellWriter<'_> {
         &mut self,
         key_ref: KeyRef<'_>,
         member: &Member,
-        before: Option<Vec<u8>>,
+        before: OldCell,
         cell: &Cell<Generation>,
     ) {
-        self.cell(Space::Cell, key_ref.member(member), before, cell);
+        let row = key_ref.member(member);
+        self.tally.weigh(Space::Cell, &row, before.weight, Weight::of_member(cell));
+        self.cell(Space::Cell, row, before.canonical, cell);
     }
 
     pub(crate) fn slot(&mut self, key_ref: KeyRef<'_>, id: SlotId, before: Option<Slot>, slot: Option<Slot>) {
@@ -160,6 +180,7 @@ impl CellWriter<'_> {
 
     /// Replaces the content of a row.
     pub(crate) fn content(&mut self, space: Space, row: Vec<u8>, before: &RowContent, content: &RowContent) {
+        self.tally.weigh(space, &row, before.weight(), content.weight());
         match content {
             RowContent::Head(cell) => {
                 let expiry_before =
@@ -247,6 +268,16 @@ impl RowContent {
             RowContent::Receipts(_) => RowContent::Receipts(Cell::from_bytes(bytes)?),
             RowContent::Double(_) => RowContent::Double(Some(Double::from_bytes(bytes)?)),
         })
+    }
+
+    /// Returns the weight of the row, if it is one that its key counts.
+    pub(crate) fn weight(&self) -> Weight {
+        match self {
+            RowContent::Head(cell) => Weight::of_head(cell),
+            RowContent::Member(cell) => Weight::of_member(cell),
+            RowContent::Slot(slot) => Weight::of_slot(*slot),
+            RowContent::Receipts(_) | RowContent::Double(_) => Weight::Absent,
+        }
     }
 
     /// True if `vector` covers all deltas that contributed to the content.
@@ -366,6 +397,27 @@ pub(crate) fn head_row(
     })
 }
 
+/// Checks whether a key's head has a type that is no set or map. No value is decoded. Returns
+/// `None` if there is no row.
+pub(crate) fn head_has_value(
+    disk: &dyn Read,
+    origins: &Origins,
+    key_ref: KeyRef<'_>,
+) -> Result<Option<bool>, StorageError> {
+    let (space, row) = key_ref.head();
+    let Some(value) = disk.get(space, &row)? else { return Ok(None) };
+    open_row(space, &row, &value, |input| {
+        for _ in 0..decode_count(input)?.0 {
+            origins.dot(input)?;
+            if !matches!(Sibling::decode_type(input)?.0, None | Some(Type::Set | Type::Map)) {
+                input.take(input.left())?;
+                return Ok(Some(true));
+            }
+        }
+        Ok(Some(false))
+    })
+}
+
 /// The state of the row of a key's head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeadRow {
@@ -423,6 +475,21 @@ pub(crate) fn more_parts(disk: &dyn Read, key_ref: KeyRef<'_>, known: Parts) -> 
         parts.fields = parts.fields || any_row(disk, &key_ref.fields(kind))?;
     }
     Ok(parts)
+}
+
+/// Like [`parts`], for a key with these counts.
+pub(crate) fn counted_parts(
+    disk: &dyn Read,
+    key: KeyRef<'_>,
+    totals: GroupTotals,
+) -> Result<Parts, StorageError> {
+    let (members, fields) = (totals.of(Counted::Members) > 0, totals.field_rows() > 0);
+    Ok(Parts { slots: has_slots(disk, key)?, members, fields })
+}
+
+/// True if a key or field has a slot that is not spent.
+pub(crate) fn has_slots(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<bool, StorageError> {
+    any_row(disk, &key_ref.slots())
 }
 
 /// Reads the rows at which [`parts`] may look, also after some kinds were removed.

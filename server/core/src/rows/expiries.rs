@@ -38,22 +38,28 @@ pub(crate) fn replace_expiry(batch: &mut Batch, shard: ShardId, row: &ExpiryRow,
     }
 }
 
-/// Visits the rows of a shard, ascending by time.
+/// Visits the rows of a shard from a time on, ascending by time.
 pub(crate) fn scan_expiries(
     disk: &dyn Read,
     shard: ShardId,
+    from: ClusterTime,
     visit: &mut dyn FnMut(ExpiryRow) -> ControlFlow<()>,
 ) -> Result<(), StorageError> {
-    disk.scan(Space::Meta, &keys::shard_row(META_EXPIRY, shard), &[], &mut |row, _| {
+    let prefix = keys::shard_row(META_EXPIRY, shard);
+    disk.scan(Space::Meta, &prefix, &[&prefix[..], &from.0.to_be_bytes()].concat(), &mut |row, _| {
         let found = decode(row).ok_or_else(|| corrupt(Space::Meta, row, "invalid expiry in key"))?;
         Ok(visit(found))
     })
 }
 
-/// Returns the time at which the first row of a shard is due.
-pub(crate) fn first_expiry(disk: &dyn Read, shard: ShardId) -> Result<Option<ClusterTime>, StorageError> {
+/// Returns the time at which the first row of a shard from a time on is due.
+pub(crate) fn first_expiry(
+    disk: &dyn Read,
+    shard: ShardId,
+    from: ClusterTime,
+) -> Result<Option<ClusterTime>, StorageError> {
     let mut first = None;
-    scan_expiries(disk, shard, &mut |row| {
+    scan_expiries(disk, shard, from, &mut |row| {
         first = Some(row.due);
         ControlFlow::Break(())
     })?;

@@ -74,14 +74,9 @@ fn scan_field_kind(
     from: &[u8],
     visit: VisitField<'_>,
 ) -> Result<ControlFlow<()>, StorageError> {
-    let below = key_ref.below(kind);
     let names = key_ref.all_parts().len() + 1;
     let mut flow = ControlFlow::Continue(());
-    disk.scan(Space::Cell, &below, from, &mut |row, value| {
-        let another = !key_ref.path.is_root() && row.get(below.len()) == Some(&0xff);
-        if another {
-            return Ok(ControlFlow::Break(()));
-        }
+    let mut visit_row = |row: &[u8], value: &[u8]| {
         let (path, part) = row
             .get(names..)
             .and_then(keys::split_path)
@@ -94,9 +89,16 @@ fn scan_field_kind(
             }
             _ => FieldRow::Member(member_of(row, part)?, open_cell(origins, Space::Cell, row, value)?),
         };
-        flow = visit(path, found)?;
-        Ok(flow)
-    })?;
+        visit(path, found)
+    };
+    for prefix in key_ref.with_those_below(kind) {
+        if flow.is_continue() {
+            disk.scan(Space::Cell, &prefix, from, &mut |row, value| {
+                flow = visit_row(row, value)?;
+                Ok(flow)
+            })?;
+        }
+    }
     Ok(flow)
 }
 

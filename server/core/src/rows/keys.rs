@@ -42,11 +42,14 @@ pub(super) const META_VERSION: u8 = 16;
 pub(super) const META_ROUND: u8 = 17;
 pub(crate) const META_STRONG_HEADER: u8 = 18;
 pub(crate) const META_STRONG: u8 = 19;
+pub(super) const META_COUNTS: u8 = 20;
+pub(super) const META_WIPE: u8 = 21;
 
 /// The byte after the shard in the rows of [`Space::Stage`](crate::storage::Space::Stage): their
 /// kind.
 pub(super) const STAGED: u8 = 1;
 pub(super) const RETAINED: u8 = 2;
+pub(super) const FORMER: u8 = 3;
 
 /// Number of bytes of the key of a log row.
 pub(super) const LOG_ROW_BYTES: usize = 18;
@@ -85,7 +88,7 @@ impl<'a> KeyRef<'a> {
     }
 
     /// Returns the row of the head.
-    pub(super) fn head(self) -> (Space, Vec<u8>) {
+    pub(crate) fn head(self) -> (Space, Vec<u8>) {
         if !self.path.is_root() {
             return (Space::Cell, self.parts(FIELD_HEAD_KIND));
         }
@@ -96,7 +99,7 @@ impl<'a> KeyRef<'a> {
 
     /// Returns the prefix of all rows in [`Space::Cell`] that belong to the key. The next byte is
     /// the kind. If it is `FF`, the row belongs to another key.
-    pub(super) fn all_parts(self) -> Vec<u8> {
+    pub(crate) fn all_parts(self) -> Vec<u8> {
         let mut row = self.bucket_prefix();
         put_escaped(&mut row, self.key.as_bytes());
         row
@@ -122,7 +125,7 @@ impl<'a> KeyRef<'a> {
     }
 
     /// Returns the prefix of the slots.
-    pub(super) fn slots(self) -> Vec<u8> {
+    pub(crate) fn slots(self) -> Vec<u8> {
         self.parts(self.slot_kind())
     }
 
@@ -132,7 +135,7 @@ impl<'a> KeyRef<'a> {
     }
 
     /// Returns the row of a member.
-    pub(super) fn member(self, member: &Member) -> Vec<u8> {
+    pub(crate) fn member(self, member: &Member) -> Vec<u8> {
         let mut row = self.members();
         row.extend_from_slice(member.as_bytes());
         row
@@ -147,7 +150,7 @@ impl<'a> KeyRef<'a> {
     }
 
     /// Returns the prefix of the increments that several nodes took.
-    pub(super) fn doubles(self) -> Vec<u8> {
+    pub(crate) fn doubles(self) -> Vec<u8> {
         self.parts(if self.path.is_root() { DOUBLE_KIND } else { FIELD_DOUBLE_KIND })
     }
 
@@ -160,41 +163,36 @@ impl<'a> KeyRef<'a> {
         row
     }
 
-    /// Returns the prefix of the rows of one kind that belong to a field or to the fields below it.
-    /// For the key itself, these are the rows of all its fields. The next byte is [`PATH_END`] or
-    /// [`PATH_ON`]. If it is `FF`, the row belongs to another field.
-    pub(super) fn below(self, kind: u8) -> Vec<u8> {
-        let mut row = self.all_parts();
-        row.push(kind);
-        put_path(&mut row, self.path);
-        row
-    }
-
     /// Returns the prefix of the rows of one kind that belong to the fields below.
     pub(super) fn fields(self, kind: u8) -> Vec<u8> {
-        let mut row = self.below(kind);
+        let mut row = self.all_parts();
+        row.push(kind);
         if !self.path.is_root() {
+            put_path(&mut row, self.path);
             row.push(PATH_ON);
         }
         row
     }
 
+    /// Returns the prefixes of all rows of the key's members and fields.
+    pub(crate) fn collections(self) -> [Vec<u8>; 5] {
+        let kinds = [MEMBER_KIND, FIELD_HEAD_KIND, FIELD_SLOT_KIND, FIELD_MEMBER_KIND, FIELD_DOUBLE_KIND];
+        kinds.map(|kind| [&self.all_parts()[..], &[kind]].concat())
+    }
+
+    /// Returns the prefixes of the rows of one kind that belong to a field or to the fields below
+    /// it. For the key itself, these are the rows of all its fields.
+    pub(super) fn with_those_below(self, kind: u8) -> impl Iterator<Item = Vec<u8>> {
+        (!self.path.is_root()).then(|| self.parts(kind)).into_iter().chain([self.fields(kind)])
+    }
+
     /// Returns the prefixes of all heads and members of a field and of the fields below it. For the
     /// key itself, these are the rows of all its fields.
     pub(crate) fn subtree(self) -> Vec<Vec<u8>> {
-        let kinds = [FIELD_HEAD_KIND, FIELD_MEMBER_KIND].map(|kind| self.below(kind));
-        if self.path.is_root() {
-            return kinds.into();
-        }
-        let mut prefixes = Vec::new();
-        for below in kinds {
-            for mark in [PATH_END, PATH_ON] {
-                let mut prefix = below.clone();
-                prefix.push(mark);
-                prefixes.push(prefix);
-            }
-        }
-        prefixes
+        [FIELD_HEAD_KIND, FIELD_MEMBER_KIND]
+            .into_iter()
+            .flat_map(|kind| self.with_those_below(kind))
+            .collect()
     }
 }
 
@@ -225,8 +223,8 @@ pub(super) fn escaped(name: &[u8]) -> Vec<u8> {
 
 /// Returns the escaped name at the beginning of `rest`, including its end.
 pub(super) fn escaped_name(rest: &[u8]) -> Option<&[u8]> {
-    let (_, behind) = split_escaped(rest)?;
-    rest.get(..rest.len() - behind.len())
+    let end = (0..rest.len()).find(|at| rest[*at] == 0 && rest.get(at + 1) != Some(&0xff))?;
+    Some(&rest[..=end])
 }
 
 /// Decodes the escaped name of a field.
@@ -376,7 +374,8 @@ pub fn split_slot(row: &[u8]) -> Option<(&[u8], &[u8])> {
     Some(row.split_at(row.len() - rest.len()))
 }
 
-fn kind_and_rest(row: &[u8]) -> Option<&[u8]> {
+/// Returns the part of a row of [`Space::Cell`] after its key. It begins with the kind.
+pub(super) fn kind_and_rest(row: &[u8]) -> Option<&[u8]> {
     if is_receipt(row) {
         return None;
     }

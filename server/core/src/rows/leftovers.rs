@@ -23,7 +23,7 @@ pub(crate) struct Leftover {
     pub(crate) key: Key,
     /// The path of the counter and the slot; `None` for the head of the key.
     pub(crate) slot: Option<(Path, SlotId)>,
-    index_row: Vec<u8>,
+    pub(crate) index_row: Vec<u8>,
 }
 
 impl Leftover {
@@ -51,29 +51,30 @@ impl CellWriter<'_> {
     pub(crate) fn index_head(&mut self, key: KeyRef<'_>) {
         let (space, row) = key.head();
         put_leftover(self.batch, space, &row);
-        self.tally.has_leftovers = true;
+        self.tally.leftover(index_row(space, &row));
     }
 
     /// Updates the index for a slot that changes.
     pub(super) fn index_slot(&mut self, row: &[u8], before: Option<Slot>, slot: Option<Slot>) {
         if slot.is_some_and(Slot::is_spent) {
             put_leftover(self.batch, Space::Cell, row);
-            self.tally.has_leftovers = true;
+            self.tally.leftover(index_row(Space::Cell, row));
         } else if before.is_some_and(Slot::is_spent) {
             self.batch.delete(Space::Meta, index_row(Space::Cell, row));
         }
     }
 }
 
-/// Returns the first rows of the index of a shard, at most `rows_max` and at least one if it has
-/// any.
+/// Returns the first rows of the index of a shard from `from` on, at most `rows_max` and at least
+/// one if it has any.
 pub(crate) fn first_leftovers(
     disk: &dyn Read,
     shard: ShardId,
+    from: &[u8],
     rows_max: usize,
 ) -> Result<Vec<Leftover>, StorageError> {
     let mut found = Vec::new();
-    disk.scan(Space::Meta, &keys::shard_row(META_LEFTOVER, shard), &[], &mut |row, _| {
+    disk.scan(Space::Meta, &keys::shard_row(META_LEFTOVER, shard), from, &mut |row, _| {
         found
             .push(Leftover::decode(row).ok_or_else(|| corrupt(Space::Meta, row, "invalid leftover in key"))?);
         Ok(if found.len() < rows_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })

@@ -70,6 +70,11 @@ pub(crate) fn delete_delta(batch: &mut Batch, tally: &mut Tally, shard: ShardId,
     batch.delete(Space::Log, row);
 }
 
+/// Returns the error for a delta that the log should have.
+pub(crate) fn missing_delta(shard: ShardId, dot: Dot) -> StorageError {
+    corrupt(Space::Log, &keys::log_row(shard, dot), "missing delta")
+}
+
 /// Returns the dot of the damaged delta, if the error is about a row of this shard's log.
 pub(crate) fn damaged_delta(error: &StorageError, shard: ShardId) -> Option<Dot> {
     match error {

@@ -31,8 +31,14 @@
 //! Meta   11                                                 round that this voter has accepted
 //! Meta   12                                                 header of the copy of the strong store
 //! Meta   13 area(4) row                                     row of a copy of it (`strong/rows.rs`)
+//! Meta   14 shard(2) 00                                     part of the shard that is counted
+//! Meta   14 shard(2) 01 bucket 00                           number of keys of a database
+//! Meta   14 shard(2) 02 bucket 00 key* 00                   counts of members and fields
+//! Meta   14 shard(2) 03 bucket 00 key* 00 life(8) rest      nothing: a row of that generation
+//! Meta   15 shard(2) deltas(8) number(4)                    wipe
 //! Stage  shard(2) 01 space(1) row                           fetched row, in canonical form
 //! Stage  shard(2) 02 origin(8) seq(8)                       delta retained during a rebuild
+//! Stage  shard(2) 03 row                                    slot as it was before a rebuild
 //! ```
 //!
 //! Numbers in keys are big-endian, so that rows sort by number. `key*` is the escaped key (`00` →
@@ -61,11 +67,14 @@ mod anchors;
 mod buckets;
 mod cells;
 mod coordinator;
+mod counts;
 mod expiries;
 mod fields;
+mod former_slots;
 mod keys;
 mod leftovers;
 mod log;
+mod narrowed;
 mod range_tombstones;
 mod origins;
 mod receipts;
@@ -73,6 +82,7 @@ mod repair;
 mod sealed;
 mod tally;
 mod version;
+mod wipes;
 
 pub(crate) use anchors::{delete_anchored, get_anchors, put_anchor, put_anchored};
 pub(crate) use buckets::scan_heads;
@@ -83,28 +93,35 @@ pub use origins::Origins;
 pub(crate) use origins::scan_origins_unchecked;
 
 pub(crate) use coordinator::{get_coordinator, get_round, put_coordinator, put_round};
+pub(crate) use counts::{
+    CountedRow, get_counts, get_coverage, get_key_count, put_counts, put_coverage, put_key_count,
+    rows_of_field, wrong_counts,
+};
 pub(crate) use expiries::{first_expiry, replace_expiry, scan_expiries};
+pub(crate) use former_slots::{FormerSlot, get_former_slot, keep_former_slot};
 pub(crate) use keys::{META_STRONG, META_STRONG_HEADER};
 pub(crate) use keys::{counter_of, double_of, heads, location, owner, receipt_key, shard_of, slot_of};
 pub(crate) use leftovers::{Leftover, first_leftovers, index_old_slots, is_indexed};
+pub(crate) use narrowed::Narrowed;
 pub(crate) use range_tombstones::{
     RangeTombstoneRow, delete_range_tombstone, put_range_tombstone, range_tombstones,
 };
 pub(crate) use receipts::{doubles, first_receipts, get_double, get_floor, get_receipts, put_floor};
 pub(crate) use sealed::{CHECKSUM_BYTES, is_whole, open_row, seal};
-pub(crate) use tally::Tally;
+pub(crate) use tally::{Reweighed, Tally};
 pub(crate) use version::{get_version, put_version};
+pub(crate) use wipes::{WipeRow, delete_wipe, put_wipe, wipes};
 
 pub(crate) use cells::{
-    CellWriter, HeadRow, Parts, RowContent, any_beside, canonical, canonical_form, get_content, get_head,
-    get_member, get_slot, head_row, last_member, look_at_parts, more_parts, parts, scan_canonical,
-    scan_members, scan_members_from, scan_shard, slots, written,
+    CellWriter, HeadRow, OldCell, Parts, RowContent, any_beside, canonical, counted_parts, get_content,
+    get_head, get_member, get_slot, has_slots, head_has_value, head_row, last_member, look_at_parts,
+    more_parts, parts, scan_canonical, scan_members, scan_members_from, scan_shard, slots, written,
 };
 pub(crate) use fields::{FieldName, FieldRow, next_field, scan_field_slots, scan_fields, scan_fields_from};
 pub(crate) use log::{
     LogRange, damaged_delta, delete_delta, delete_log_range, first_delta, get_applied, get_delta, get_format,
-    has_delta, is_empty, log_row_bytes, put_applied, put_delta, put_format, put_log_range, scan_deltas,
-    scan_log, scan_log_ranges,
+    has_delta, is_empty, log_row_bytes, missing_delta, put_applied, put_delta, put_format, put_log_range,
+    scan_deltas, scan_log, scan_log_ranges,
 };
 pub(crate) use repair::{
     KeptTree, Remove, ScanLimit, StagedRow, StoredStatus, delete_retained, delete_staged, delete_status,

@@ -4,9 +4,10 @@
 use super::anchors::{anchor_records, anchored};
 use super::*;
 use crate::codec::DecodeError;
+use crate::expiry::ClusterTime;
 use crate::id::{Dot, OriginId, ShardId};
 use crate::merkle::{CountProgress, Seed};
-use crate::name::ShardCount;
+use crate::name::{Bucket, ShardCount};
 use crate::path::ROOT;
 use crate::storage::{Batch, MemStorage, Read as _, Space, Storage as _, StorageError};
 use crate::version_vector::VersionVector;
@@ -166,19 +167,11 @@ fn meta(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageE
             let tree = get_tree(disk, shard)?.ok_or_else(bad)?;
             put_tree(batch, shard, &tree);
         }
-        keys::META_RANGE_TOMBSTONE => {
+        keys::META_RANGE_TOMBSTONE => tombstones(batch, disk, row)?,
+        keys::META_COUNTS => stored_count(batch, disk, row)?,
+        keys::META_WIPE => {
             let shard = shard_at(Space::Meta, row, 1)?;
-            for tombstone in range_tombstones(disk, shard)? {
-                let key_ref = KeyRef::key(shard, &tombstone.bucket, &tombstone.key).at(&tombstone.path);
-                put_range_tombstone(
-                    batch,
-                    key_ref,
-                    tombstone.name,
-                    tombstone.below,
-                    &tombstone.seen,
-                    &tombstone.generations,
-                );
-            }
+            wipes(disk, shard)?.iter().for_each(|wipe| put_wipe(batch, shard, wipe));
         }
         keys::META_ANCHOR | keys::META_ANCHORED => {
             let shard = shard_at(Space::Meta, row, 1)?;
@@ -200,6 +193,44 @@ fn meta(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageE
     Ok(())
 }
 
+fn tombstones(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageError> {
+    let shard = shard_at(Space::Meta, row, 1)?;
+    for tombstone in range_tombstones(disk, shard)? {
+        let key_ref = KeyRef::key(shard, &tombstone.bucket, &tombstone.key).at(&tombstone.path);
+        put_range_tombstone(
+            batch,
+            key_ref,
+            tombstone.name,
+            tombstone.below,
+            &tombstone.seen,
+            &tombstone.generations,
+        );
+    }
+    Ok(())
+}
+
+/// Writes a row of the counts again. The value of an entry is never read, and neither is a row that
+/// says what its absence would.
+fn stored_count(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageError> {
+    let bad = || corrupt(Space::Meta, row, "unknown row");
+    let shard = shard_at(Space::Meta, row, 1)?;
+    match &row[3..] {
+        [counts::COVERAGE] => put_coverage(batch, shard, &get_coverage(disk, shard)?),
+        [counts::OF_BUCKET, name @ .., 0] => {
+            let bucket =
+                str::from_utf8(name).ok().and_then(|name| Bucket::stored(name).ok()).ok_or_else(bad)?;
+            let count = Some(get_key_count(disk, shard, &bucket)?).filter(|count| *count > 0);
+            put_key_count(batch, shard, &bucket, count.ok_or_else(bad)?);
+        }
+        [counts::OF_KEY, name @ ..] => {
+            let key = [&row[1..3], name].concat();
+            put_counts(batch, &key, &Some(get_counts(disk, &key)?).filter(|it| it.rows > 0).ok_or_else(bad)?);
+        }
+        _ => return Err(bad()),
+    }
+    Ok(())
+}
+
 fn index(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageError> {
     let shard = shard_at(Space::Meta, row, 1)?;
     let value = disk.get(Space::Meta, row)?.unwrap_or_default();
@@ -207,12 +238,12 @@ fn index(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), Storage
     if is_indexed(disk, shard)? {
         index_old_slots(disk, batch, shard, &[], 1)?;
     }
-    for Leftover { bucket, key, slot, .. } in first_leftovers(disk, shard, 1)? {
+    for Leftover { bucket, key, slot, .. } in first_leftovers(disk, shard, &[], 1)? {
         let key = KeyRef::key(shard, &bucket, &key);
         let (space, row) = slot.map_or(key.head(), |(path, id)| (Space::Cell, key.at(&path).slot(id)));
         leftovers::put_leftover(batch, space, &row);
     }
-    scan_expiries(disk, shard, &mut |found| {
+    scan_expiries(disk, shard, ClusterTime(0), &mut |found| {
         put_expiry(batch, &[&heads(shard, &found.bucket), found.key.as_bytes()].concat(), found.due);
         ControlFlow::Continue(())
     })

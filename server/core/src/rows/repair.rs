@@ -206,6 +206,8 @@ pub(crate) fn rows_first(
 ) -> Result<(Space, Vec<Vec<u8>>), StorageError> {
     let (space, prefix) = match what {
         Remove::Staged => (Space::Stage, stage_prefix(shard, keys::STAGED).to_vec()),
+        Remove::Former => (Space::Stage, stage_prefix(shard, keys::FORMER).to_vec()),
+        Remove::Counts => (Space::Meta, keys::shard_row(keys::META_COUNTS, shard)),
         Remove::Heads => (Space::Head, keys::shard_prefix(shard).to_vec()),
         Remove::Cells => (Space::Cell, keys::shard_prefix(shard).to_vec()),
     };
@@ -236,6 +238,8 @@ pub(crate) fn rows_of_shard(
         keys::META_INDEXED,
         keys::META_ANCHORED,
         keys::META_ANCHOR,
+        keys::META_COUNTS,
+        keys::META_WIPE,
     ];
     let spaces = [Space::Head, Space::Cell, Space::Log, Space::Stage];
     let mut found = Vec::new();
@@ -260,6 +264,8 @@ pub(crate) fn rows_of_shard(
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Remove {
     Staged,
+    Former,
+    Counts,
     Heads,
     Cells,
 }
@@ -322,21 +328,20 @@ pub(crate) fn delete_retained(batch: &mut Batch, shard: ShardId, dot: Dot) {
     batch.delete(Space::Stage, keys::retained_row(shard, dot));
 }
 
-/// Returns the shards that have staged rows, and those that have retained deltas.
+/// Returns the shards that have staged rows, and those that have retained deltas or former slots.
 pub(crate) fn staged_shards(disk: &dyn Read) -> Result<[BTreeSet<ShardId>; 2], StorageError> {
     let mut found = [BTreeSet::new(), BTreeSet::new()];
     let mut from = Some(Vec::new());
     while let Some(first) = from {
         let mut next = None;
         disk.scan(Space::Stage, &[], &first, &mut |row, _| {
-            let of =
-                row.first_chunk::<3>().filter(|[.., kind]| [keys::STAGED, keys::RETAINED].contains(kind));
+            let of = row.first_chunk::<3>().filter(|[.., kind]| (keys::STAGED..=keys::FORMER).contains(kind));
             next = Some(*of.ok_or_else(|| corrupt(Space::Stage, row, "unknown kind of staged row"))?);
             Ok(ControlFlow::Break(()))
         })?;
         let Some([high, low, kind]) = next else { break };
         let shard = ShardId(u16::from_be_bytes([high, low]));
-        found[usize::from(kind == keys::RETAINED)].insert(shard);
+        found[usize::from(kind != keys::STAGED)].insert(shard);
         from = prefix_end(&[high, low, kind]);
     }
     Ok(found)

@@ -1,9 +1,20 @@
-//! The changes that a step makes to the Merkle tree and to the size of the log.
+//! The changes that a step makes to the Merkle tree, to the size of the log and to the counts.
 
+use crate::counts::Weight;
 use crate::expiry::ClusterTime;
 use crate::merkle::{CountProgress, NodeIndex, Seed};
 use crate::storage::Space;
 use alloc::vec::Vec;
+
+/// A row of [`Space::Cell`] whose weight has changed.
+#[derive(Clone, Debug)]
+pub(crate) struct Reweighed {
+    pub(crate) row: Vec<u8>,
+    pub(crate) before: Weight,
+    pub(crate) after: Weight,
+    /// True if the row was only settled. The counts of its generations have changed with the wipe.
+    pub(crate) is_settled: bool,
+}
 
 /// A record of the changes of a step. It is filled while rows are written, and the replica applies
 /// it when the step has succeeded.
@@ -25,8 +36,10 @@ pub(crate) struct Tally {
     pub(crate) written: Vec<Vec<u8>>,
     /// The earliest time in new rows of the index of expiry times.
     pub(crate) first_expiry: Option<ClusterTime>,
-    /// True if the index of leftovers has got a row.
-    pub(crate) has_leftovers: bool,
+    /// The lowest of the new rows in the index of leftovers.
+    pub(crate) first_leftover: Option<Vec<u8>>,
+    /// The changes that the counts do not have yet.
+    pub(crate) reweighed: Vec<Reweighed>,
 }
 
 impl Tally {
@@ -42,7 +55,8 @@ impl Tally {
             log_bytes: 0,
             written: Vec::new(),
             first_expiry: None,
-            has_leftovers: false,
+            first_leftover: None,
+            reweighed: Vec::new(),
         }
     }
 
@@ -68,9 +82,21 @@ impl Tally {
         self.checked.extend(is_checked.then_some(change));
     }
 
+    /// Takes note of the weight that a row had, and has now.
+    pub(crate) fn weigh(&mut self, space: Space, row: &[u8], before: Weight, after: Weight) {
+        if space == Space::Cell && before != after {
+            self.reweighed.push(Reweighed { row: row.to_vec(), before, after, is_settled: false });
+        }
+    }
+
     /// Takes note of a new row in the index of expiry times.
     pub(crate) fn expiry(&mut self, due: ClusterTime) {
         self.first_expiry = Some(self.first_expiry.map_or(due, |first| first.min(due)));
+    }
+
+    /// Takes note of a new row in the index of leftovers.
+    pub(crate) fn leftover(&mut self, index_row: Vec<u8>) {
+        self.first_leftover = self.first_leftover.take().into_iter().chain([index_row]).min();
     }
 
     /// Counts a log row that was added (`bytes` is positive) or deleted (negative).

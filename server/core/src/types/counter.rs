@@ -41,7 +41,7 @@ pub(crate) struct Slots {
 impl Slots {
     /// Reads the slots of a counter.
     pub(crate) fn read(view: View<'_>) -> Result<Slots, StorageError> {
-        if view.hides {
+        if view.hides() {
             // The stored excess includes that of hidden slots.
             return Slots::read_for_reset(view);
         }

@@ -70,7 +70,7 @@ pub(crate) fn page(view: View<'_>, from: &[u8], limit: usize) -> Result<FlatPage
     for (name, (head, slots)) in found {
         let value = value(&head, || {
             // While rows are hidden, the excess is not among the rows.
-            if view.hides {
+            if view.hides() {
                 Slots::read(view.at(&name.clone().into()))
             } else {
                 Ok(Slots::of_field(slots, true))

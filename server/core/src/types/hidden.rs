@@ -7,32 +7,23 @@ use super::counter::{CounterOp, Slots};
 use super::flag::FlagOp;
 use super::map::{self, ResetLimit};
 use super::set::{self, SetOp};
-use super::shown::ShownKey;
-use super::{Failure, View, Write, removes_dot};
+use super::shown::{ShownKey, StoredKey};
+use super::{Failure, Write, removes_dot};
 use crate::cell::{Cell, Head, Sibling, Slot, SlotId};
 use crate::context::Context;
-use crate::delta::{self, Effect};
+use crate::delta::{self, Effect, SlotEnd};
 use crate::expiry::{ClusterTime, Generation};
 use crate::id::Dot;
 use crate::path::Path;
 use crate::rows;
 use crate::storage::StorageError;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Range;
 
 /// Number of expired generations that a key keeps until a purge. A write that begins a generation
 /// deletes the newer ones, so a busy key stays small while a holder is away.
 pub const GENERATIONS_KEPT: usize = 8;
-
-/// The way in which a deletion ends the slots of counters.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SlotEnd {
-    /// Concurrent increments survive.
-    Reset,
-    /// The rows go, and concurrent increments with them.
-    Drop,
-}
 
 /// The effects that delete generations of a key.
 pub(crate) struct Deletion {
@@ -42,19 +33,25 @@ pub(crate) struct Deletion {
     pub(crate) is_complete: bool,
 }
 
-/// Returns the deletion of generations. `stored` and `head` include what is hidden.
+/// Returns the deletion of generations. `head` includes what is hidden. A key with more rows than
+/// `rows_max` is wiped.
 pub(crate) fn deletion(
-    stored: View<'_>,
+    key: &StoredKey<'_>,
     head: &Cell<Sibling>,
     generations: Range<Generation>,
     end: SlotEnd,
+    rows_max: usize,
     room: &mut ResetLimit,
 ) -> Result<Deletion, StorageError> {
+    let is_wiped = generations.start == Generation::FIRST && key.view().is_large(rows_max)?;
+    let key = key.from(generations.start);
+    let stored = key.view();
     let takes = |id: SlotId, slot: Slot| {
         let has_effect = end == SlotEnd::Drop || !slot.is_spent();
         id != SlotId::EXCESS && generations.contains(&slot.generation) && has_effect
     };
-    let (mut counters, is_complete) = map::counters(stored, room, takes)?;
+    let (mut counters, is_complete) =
+        if is_wiped { (BTreeMap::new(), true) } else { map::counters(stored, room, takes)? };
     let mut own = rows::slots(stored.disk, stored.key_ref)?;
     own.retain(|(id, slot)| takes(*id, *slot));
     counters.extend((!own.is_empty()).then_some((Path::default(), own)));
@@ -68,8 +65,12 @@ pub(crate) fn deletion(
     if is_complete {
         let killed = head.siblings().iter().filter(|(_, sibling)| generations.contains(&sibling.generation));
         let mut rest = alloc::vec![Effect::Head { kills: killed.map(|(dot, _)| *dot).collect(), put: None }];
-        let parts = rows::parts(stored.disk, stored.key_ref)?;
-        if generations == Generation::ALL {
+        let parts = stored.parts()?;
+        if is_wiped {
+            rest.extend(
+                (parts.members || parts.fields).then_some(Effect::Wipe { below: generations.end, end }),
+            );
+        } else if generations == Generation::ALL {
             rest.extend(parts.members.then_some(Effect::Clear { seen: None }));
             rest.extend(parts.fields.then_some(Effect::Remove { seen: None }));
         } else if parts.members || parts.fields {
@@ -82,8 +83,13 @@ pub(crate) fn deletion(
 
 impl ShownKey<'_> {
     /// Returns the deletion of the hidden generations from `first` on.
-    pub(crate) fn delete_from(&self, first: Generation, end: SlotEnd) -> Result<Deletion, StorageError> {
-        deletion(self.stored, &self.hidden, first..self.floor, end, &mut ResetLimit::default())
+    pub(crate) fn delete_from(
+        &self,
+        first: Generation,
+        end: SlotEnd,
+        rows_max: usize,
+    ) -> Result<Deletion, StorageError> {
+        deletion(&self.stored, &self.hidden, first..self.floor, end, rows_max, &mut ResetLimit::default())
     }
 
     /// Returns the oldest hidden generation beyond [`GENERATIONS_KEPT`].
@@ -101,7 +107,7 @@ impl ShownKey<'_> {
         context: Option<&Context>,
         room: &mut ResetLimit,
     ) -> Result<Vec<(Path, Effect)>, Failure> {
-        let view = self.stored.at(path);
+        let view = self.stored.view().at(path);
         let takes = |dot: Dot, generation: Generation| generation < self.floor && removes_dot(context, dot);
         let mut effects = Vec::new();
         match write {

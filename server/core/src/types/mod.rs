@@ -23,6 +23,7 @@ pub use refusal::{Failure, Refusal};
 
 use crate::cell::{Blob, Cell, Head, Sibling, Type, VALUE_BYTES_MAX};
 use crate::context::{Context, Seen};
+use crate::counts::{Counted, KeyCounts};
 use crate::delta::Effect;
 use crate::expiry::{ClusterTime, Generation};
 use crate::hlc::Hlc;
@@ -34,6 +35,7 @@ use crate::rows::{self, HeadRow, KeyRef, Origins, Parts};
 use crate::storage::{Read, StorageError};
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
+use core::cell::OnceCell;
 use counter::{CounterOp, Slots};
 use flag::FlagOp;
 use map::FieldWrite;
@@ -324,8 +326,12 @@ pub struct View<'a> {
     pub now: ClusterTime,
     /// The key, or a field of it.
     pub key_ref: KeyRef<'a>,
-    /// True if `disk` leaves out generations that have expired.
-    pub(crate) hides: bool,
+    /// The rows of the whole replica.
+    pub(crate) rows: &'a LiveRows<'a>,
+    /// The counts of the key, once they are read. Only an opened key uses them.
+    pub(crate) counts: Option<&'a OnceCell<Option<KeyCounts>>>,
+    /// The first generation that `disk` shows. The earlier ones have expired.
+    pub(crate) floor: Generation,
     /// True if the key follows the rules of [`plain`].
     pub is_plain: bool,
 }
@@ -338,7 +344,8 @@ impl<'a> View<'a> {
         now: ClusterTime,
         key_ref: KeyRef<'a>,
     ) -> Self {
-        View { disk: rows, origins: rows.origins, vector, now, key_ref, hides: false, is_plain: false }
+        let (origins, floor) = (rows.origins, Generation::FIRST);
+        View { disk: rows, origins, vector, now, key_ref, rows, counts: None, floor, is_plain: false }
     }
 
     /// Returns the view of a key that follows the rules of [`plain`] if `is_plain` is true.
@@ -352,6 +359,44 @@ impl<'a> View<'a> {
         'a: 'b,
     {
         View { key_ref: self.key_ref.at(path), ..self }
+    }
+
+    /// True if `disk` leaves out generations that have expired.
+    pub(crate) fn hides(self) -> bool {
+        self.floor > Generation::FIRST
+    }
+
+    /// Returns the counts of the key; `None` if its rows must be read instead.
+    pub(crate) fn counts(self) -> Result<Option<&'a KeyCounts>, StorageError> {
+        let Some(known) = self.counts else { return Ok(None) };
+        if let Some(counts) = known.get() {
+            return Ok(counts.as_ref());
+        }
+        let counts = self.rows.counts(self.key_ref)?;
+        Ok(known.get_or_init(|| counts).as_ref())
+    }
+
+    /// Returns how many of something the key shows; `None` if its rows must be read instead.
+    pub(crate) fn count(self, counted: Counted) -> Result<Option<u64>, StorageError> {
+        Ok(self.counts()?.map(|counts| counts.from(self.floor).of(counted)))
+    }
+
+    /// True if the key has more rows than a removal deletes at once, and can be wiped.
+    pub(crate) fn is_large(self, rows_max: usize) -> Result<bool, StorageError> {
+        Ok(self.counts()?.is_some_and(|counts| counts.rows > rows_max as u64))
+    }
+
+    /// Finds out which kinds of rows the key or field has besides its head.
+    pub(crate) fn parts(self) -> Result<Parts, StorageError> {
+        self.more_parts(Parts::default())
+    }
+
+    /// Like [`View::parts`], but need not look for the kinds that are `known`.
+    fn more_parts(self, known: Parts) -> Result<Parts, StorageError> {
+        match self.counts()?.filter(|_| self.key_ref.path.is_root()) {
+            Some(counts) => rows::counted_parts(self.disk, self.key_ref, counts.from(self.floor)),
+            None => rows::more_parts(self.disk, self.key_ref, known),
+        }
     }
 
     /// Returns the number of milliseconds until a key with this head and these types expires;
@@ -377,13 +422,13 @@ impl<'a> View<'a> {
             && (!head.is_empty()
                 || rows::head_row(self.disk, self.origins, self.key_ref)? == HeadRow::Placeholder)
         {
-            types.extend(content_types(rows::parts(self.disk, self.key_ref)?));
+            types.extend(content_types(self.parts()?));
         } else if self.is_plain
             && !types.is_empty()
             && types.iter().all(|is| matches!(is, Type::Map | Type::Set))
         {
             let [fields, members] = [Type::Map, Type::Set].map(|is| types.contains(&is));
-            match rows::more_parts(self.disk, self.key_ref, Parts { slots: false, members, fields }) {
+            match self.more_parts(Parts { slots: false, members, fields }) {
                 // As in a listing, content that hides too many rows was removed.
                 Err(StorageError::NotPurged) => {}
                 parts => types.extend(content_types(parts?)),

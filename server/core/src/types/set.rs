@@ -85,7 +85,7 @@ pub(crate) fn members(
 /// ignored.
 pub(crate) fn clear(view: View<'_>, context: Option<&Context>) -> Result<Option<Effect>, StorageError> {
     let Some((context, seen)) = partial_context(view, context) else {
-        let any = rows::parts(view.disk, view.key_ref)?.members;
+        let any = view.parts()?.members;
         return Ok(any.then_some(Effect::Clear { seen: None }));
     };
     let mut any = false;

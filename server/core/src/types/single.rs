@@ -3,7 +3,6 @@
 use super::{Value, View, plain, register};
 use crate::cell::{Cell, Sibling, Type};
 use crate::name::ContentType;
-use crate::rows;
 use crate::storage::StorageError;
 use alloc::string::ToString as _;
 use alloc::vec::Vec;
@@ -23,7 +22,7 @@ pub(crate) fn key_types(
     if types.len() < 2 || named.is_some() {
         return Ok(types);
     }
-    let parts = rows::parts(view.disk, view.key_ref)?;
+    let parts = view.parts()?;
     let filled = [(Type::Map, parts.fields), (Type::Set, parts.members)];
     let first = filled.into_iter().find(|(is, has_content)| *has_content && types.contains(is));
     let other = || types.iter().copied().find(|is| !matches!(is, Type::Map | Type::Set));

@@ -70,14 +70,7 @@ pub(crate) fn hkeys(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcom
 }
 
 pub(crate) fn hlen(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
-    let mut count = 0;
-    call.read_as(&keys[0], PlainType::Hash, |key, budget| {
-        values::visit_fields(key, Vec::new(), budget, &mut |_, _, _| {
-            count += 1;
-            Ok(true)
-        })
-    })?;
-    Ok(Reply::count(count))
+    Ok(Reply::count(call.read_as(&keys[0], PlainType::Hash, values::count)?.unwrap_or(0)))
 }
 
 /// Runs HSET, HMSET and HSETNX.

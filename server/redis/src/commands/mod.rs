@@ -3,6 +3,7 @@
 pub(crate) mod arguments;
 pub(crate) mod values;
 pub(crate) mod strings;
+pub(crate) mod flush;
 pub(crate) mod hashes;
 pub(crate) mod sets;
 pub(crate) mod keys;

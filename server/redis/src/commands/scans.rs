@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::glob::{self, PATTERN_BYTES_MAX};
 use crate::reply::Reply;
 use meridian_core::id::ShardId;
-use meridian_core::name::{DATABASES, Key};
+use meridian_core::name::Key;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::types::flat::FieldValue;
 use std::ops::ControlFlow;
@@ -20,8 +20,6 @@ const COUNT_DEFAULT: usize = 10;
 const ITEMS_MIN: usize = 128;
 /// Number of bytes of a reply after which a step ends.
 const STEP_BYTES_MAX: usize = 1 << 20;
-/// Number of keys that a step of FLUSHDB deletes.
-const FLUSH_STEP_KEYS: usize = 200;
 
 /// Returns the shard at which a SCAN goes on; `None` if the cursor is invalid.
 pub(crate) fn cursor_shard(word: &[u8]) -> Option<ShardId> {
@@ -69,7 +67,7 @@ fn step_reply(cursor: Cursor, found: Vec<Reply>) -> Reply {
 type VisitKey<'a> = &'a mut dyn FnMut(&Key, Option<PlainType>, &mut Budget) -> Result<bool, Error>;
 
 /// Returns the shards from `first` on for which this node answers.
-fn shards<'a>(call: &Call<'a>, first: ShardId) -> impl Iterator<Item = ShardId> + use<'a> {
+pub(super) fn shards<'a>(call: &Call<'a>, first: ShardId) -> impl Iterator<Item = ShardId> + use<'a> {
     let answered = call.shards;
     let all = (first.0..call.store.shards().get()).map(ShardId);
     all.filter(move |shard| answered.is_none_or(|answered| answered.contains(shard)))
@@ -85,7 +83,7 @@ fn readable_prefix(call: &Call<'_>, pattern: &[u8]) -> Result<Option<Vec<u8>>, E
 }
 
 /// Visits the keys of a shard that have a prefix and are not less than `from`.
-fn visit_keys(
+pub(super) fn visit_keys(
     call: &mut Call<'_>,
     shard: ShardId,
     prefix: &[u8],
@@ -118,10 +116,29 @@ pub(crate) fn keys(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outcom
     Ok(Reply::Array(found))
 }
 
+/// Returns the number of keys in a shard; `None` if they must be read instead.
+fn stored_count(call: &mut Call<'_>, shard: ShardId) -> Result<Option<usize>, Error> {
+    let bucket = call.bucket();
+    call.read_shard(shard, |source, budget| {
+        let mut spent = Ok(());
+        let count = PlainKey::count(source, bucket, &mut || {
+            spent = budget.spend(1, 0);
+            if spent.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        spent.map(|()| count.map(|count| count as usize))
+    })
+}
+
 pub(crate) fn dbsize(call: &mut Call<'_>, _: &[Name], _: &[Vec<u8>]) -> Outcome {
     let prefix = readable_prefix(call, b"*")?.unwrap_or_default();
     let mut count = 0;
     for shard in shards(call, ShardId(0)) {
+        if prefix.is_empty()
+            && let Some(stored) = stored_count(call, shard)?
+        {
+            count += stored;
+            continue;
+        }
         visit_keys(call, shard, &prefix, b"", &mut |_, plain_type, _| {
             count += usize::from(plain_type.is_some());
             Ok(true)
@@ -173,83 +190,6 @@ pub(crate) fn scan(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outcom
         }
     }
     Ok(step_reply(Cursor::START, found))
-}
-
-/// The keys that FLUSHDB or FLUSHALL has not reached.
-#[derive(Clone)]
-pub(crate) struct Flush {
-    databases: std::ops::Range<u8>,
-    shard: ShardId,
-    from: Vec<u8>,
-}
-
-impl Flush {
-    /// Checks the command.
-    pub(crate) fn begin(call: &Call<'_>, words: &[Vec<u8>]) -> Result<Flush, Error> {
-        if !matches!(&words[1..], [] | [_])
-            || words[1..].iter().any(|word| !is(word, "sync") && !is(word, "async"))
-        {
-            return Err(Error::SYNTAX);
-        }
-        let databases =
-            if is(&words[0], "flushall") { 0..DATABASES } else { call.database..call.database + 1 };
-        databases.clone().try_for_each(|database| call.terms.check(database, b"", true))?;
-        Ok(Flush { databases, shard: ShardId(0), from: Vec::new() })
-    }
-
-    /// Deletes some keys. Returns true if none is left.
-    pub(crate) fn step(&mut self, call: &mut Call<'_>) -> Result<bool, Error> {
-        call.database = self.databases.start;
-        for name in self.list(call, FLUSH_STEP_KEYS)? {
-            values::delete(call, &name)?;
-        }
-        Ok(self.databases.is_empty())
-    }
-
-    /// Returns the next keys of the first database, and moves past them.
-    fn list(&mut self, call: &mut Call<'_>, limit: usize) -> Result<Vec<Name>, Error> {
-        let mut names = Vec::new();
-        for shard in shards(call, self.shard) {
-            let from = if shard == self.shard { &self.from[..] } else { b"" };
-            visit_keys(call, shard, b"", from, &mut |key, _, _| {
-                names.push(Name { key: key.clone(), shard });
-                Ok(names.len() < limit)
-            })?;
-            if let Some(last) = names.get(limit - 1) {
-                self.shard = shard;
-                self.from = values::after(last.key.as_bytes());
-                return Ok(names);
-            }
-        }
-        *self = Flush {
-            databases: self.databases.start + 1..self.databases.end,
-            shard: ShardId(0),
-            from: Vec::new(),
-        };
-        Ok(names)
-    }
-}
-
-/// Runs FLUSHDB and FLUSHALL in a MULTI or script. It deletes all keys, or none if they are too
-/// many.
-pub(crate) fn flush(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outcome {
-    let mut flush = Flush::begin(call, words)?;
-    let own = call.database;
-    let mut delete_all = || {
-        let mut listed = Vec::new();
-        for database in flush.databases.clone() {
-            call.database = database;
-            listed.push((database, flush.list(call, usize::MAX)?));
-        }
-        for (database, names) in listed {
-            call.database = database;
-            names.iter().try_for_each(|name| values::delete(call, name))?;
-        }
-        Ok(Reply::OK)
-    };
-    let outcome = delete_all();
-    call.database = own;
-    outcome
 }
 
 // -- hashes and sets ------------------------------------------------------------------------------

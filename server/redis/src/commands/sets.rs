@@ -64,14 +64,7 @@ pub(crate) fn smismember(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) 
 }
 
 pub(crate) fn scard(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
-    let mut count = 0;
-    call.read_as(&keys[0], PlainType::Set, |key, budget| {
-        values::visit_members(key, Vec::new(), budget, &mut |_, _| {
-            count += 1;
-            Ok(true)
-        })
-    })?;
-    Ok(Reply::count(count))
+    Ok(Reply::count(call.read_as(&keys[0], PlainType::Set, values::count)?.unwrap_or(0)))
 }
 
 pub(crate) fn smove(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {

@@ -7,7 +7,7 @@ use meridian_core::cell::Type;
 use meridian_core::expiry::Lifetime;
 use meridian_core::name::{ContentType, Member};
 use meridian_core::path::Field;
-use meridian_core::plain_key::PlainKey;
+use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::types::Refusal;
 use meridian_core::types::flat::FieldValue;
@@ -102,6 +102,24 @@ pub(crate) fn visit_fields(
     }
 }
 
+/// Returns the number of fields of a hash, or of members of a set.
+pub(crate) fn count(key: &PlainKey<'_>, budget: &mut Budget) -> Result<usize, Error> {
+    if let Some(count) = key.items()? {
+        return Ok(count as usize);
+    }
+    let mut count = 0;
+    let mut add = || {
+        count += 1;
+        Ok(true)
+    };
+    if key.plain_type() == Some(PlainType::Hash) {
+        visit_fields(key, Vec::new(), budget, &mut |_, _, _| add())?;
+    } else {
+        visit_members(key, Vec::new(), budget, &mut |_, _| add())?;
+    }
+    Ok(count)
+}
+
 /// Returns all members of a set.
 pub(crate) fn members(key: &PlainKey<'_>, budget: &mut Budget) -> Result<Vec<Member>, Error> {
     let mut members = Vec::new();
@@ -148,7 +166,8 @@ fn replace(
             Err(Error::Refused(Refusal::TooManyCounters)) => {}
             written => return written.map(drop),
         }
-        // One write resets only so many counters. No limit stops a deletion halfway.
+        // Without stored counts there is no wipe, and one write resets only so many counters. No
+        // limit stops a deletion halfway.
         let budget = std::mem::replace(&mut call.budget, Budget::new(usize::MAX, usize::MAX));
         let mut fields = Vec::new();
         let visited = call.read(name, |key, budget| {

@@ -214,7 +214,7 @@ fn family_options(space: Space, sizes: Sizes, cache: &Cache) -> Options {
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
     blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-    if matches!(space, Space::Head | Space::Cell) {
+    if matches!(space, Space::Head | Space::Cell | Space::Meta) {
         blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
         blocks.set_bloom_filter(BLOOM_BITS, false);
         blocks.set_whole_key_filtering(true);

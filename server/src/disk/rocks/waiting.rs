@@ -4,6 +4,7 @@
 //! threads read in place until reads are slow. Then a thread that serves many clients first tries
 //! the caches alone, and leaves the rest to threads that may wait.
 
+use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 use rocksdb::{ReadOptions, ReadTier};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -26,6 +27,11 @@ thread_local! {
     static HAS_MISSED: Cell<Option<bool>> = const { Cell::new(None) };
     /// The time of this thread's slow reads since [`take_waited`].
     static WAITED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    /// RocksDB's counts for this thread.
+    static COUNTS: PerfContext = {
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        PerfContext::default()
+    };
 }
 
 /// The speed of the latest reads.
@@ -62,20 +68,28 @@ impl ReadPace {
         }
     }
 
-    /// Times a call of RocksDB.
+    /// Times a call of RocksDB. One that reads no file has not waited for the disk, however long it
+    /// takes.
     pub(super) fn time<T>(&self, read: impl FnOnce() -> T) -> T {
         if is_cache_only() {
             return read();
         }
-        let began = Instant::now();
+        let blocks_read = || COUNTS.with(|counts| counts.metric(PerfMetric::BlockReadCount));
+        let (blocks, began) = (blocks_read(), Instant::now());
         let result = read();
-        let took = began.elapsed().min(WAIT_MAX);
+        if blocks_read() != blocks {
+            self.note(began.elapsed().min(WAIT_MAX));
+        }
+        result
+    }
+
+    /// Takes note of the time of a read from a file.
+    fn note(&self, took: Duration) {
         if took >= SLOW_READ {
             WAITED.set(WAITED.get() + took);
             let debt_us = self.debt_us.load(Ordering::Relaxed) + SLOW_DEBT_US.min(took.as_micros() as u32);
             self.debt_us.store(debt_us.min(DEBT_US_MAX), Ordering::Relaxed);
         }
-        result
     }
 }
 
@@ -114,8 +128,8 @@ mod tests {
 
     #[test]
     fn two_slow_reads_make_the_disk_slow_and_cached_lookups_fast_again() {
-        let (pace, (_sender, never)) = (ReadPace::default(), channel::<()>());
-        let wait = || pace.time(|| never.recv_timeout(Duration::from_millis(2)).unwrap_err());
+        let pace = ReadPace::default();
+        let wait = || pace.note(Duration::from_millis(2));
         wait();
         assert_eq!(pace.unless_cold(note_miss), Some(()), "one read changes nothing");
         wait();
@@ -123,5 +137,14 @@ mod tests {
         assert!(!is_cache_only() && take_waited() >= Duration::from_millis(4));
         (0..DEBT_US_MAX / REPAID_US).for_each(|_| pace.count_lookup());
         assert!(!pace.is_slow());
+    }
+
+    #[test]
+    fn a_pause_is_no_wait_for_the_disk() {
+        let (pace, (_sender, never)) = (ReadPace::default(), channel::<()>());
+        for _ in 0..3 {
+            pace.time(|| never.recv_timeout(Duration::from_millis(2)).unwrap_err());
+        }
+        assert!(!pace.is_slow() && take_waited().is_zero());
     }
 }

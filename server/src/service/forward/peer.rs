@@ -7,13 +7,17 @@ use crate::auth::Caller;
 use crate::net::budget::Share;
 use crate::peers::CallStream;
 use crate::service::error::ServiceError;
+use crate::service::local;
+use crate::service::reply::JobReply;
 use crate::service::reply::{Feed, Served};
 use crate::service::state::Service;
 use crate::service::watch::pipe;
 use bytes::Bytes;
 use meridian_api::error::Code;
+use meridian_redis::reply::Reply;
 use std::io;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::task::spawn_blocking;
 
 /// Answers the call on a stream, until the peer has the answer or cancels the call.
 pub(crate) async fn serve(service: &Service, mut stream: CallStream) {
@@ -74,14 +78,8 @@ async fn answer(
         PeerCall::Stale(call) => encode(service, Ok(Served::new(service.read_stale_here(call).await, None))),
         PeerCall::MisnamedBucket => encode(service, Ok(Served::new(service.misnamed_bucket().await, None))),
         PeerCall::Settle => encode(service, Ok(Served::new(service.settle(caller, options).await, None))),
-        PeerCall::Job(call) => {
-            encode(service, service.run_for_peer(call).await.map(|reply| Served::new(Ok(reply), None)))
-                .map_err(ServiceError::applied)
-        }
-        PeerCall::HomeJob(call) => {
-            encode(service, service.run_as_home(call).await.map(|reply| Served::new(Ok(reply), None)))
-                .map_err(ServiceError::applied)
-        }
+        PeerCall::Job(call) => encode_job(service, service.run_for_peer(call).await).await,
+        PeerCall::HomeJob(call) => encode_job(service, service.run_as_home(call).await).await,
         PeerCall::Replicas(call) => {
             encode(service, Ok(Served::new(Ok(service.count_replicas(call).await), None)))
         }
@@ -104,6 +102,19 @@ fn encode<T: Wire>(
     served.served_by = Some(service.state.served_by.clone());
     served.share = Share::default();
     Ok(service.budget.count(wire::encode(&served))?)
+}
+
+/// Returns the frame of the replies to a job. Another thread encodes long ones.
+async fn encode_job(service: &Service, ran: Result<JobReply, ServiceError>) -> Result<Bytes, ServiceError> {
+    let is_long = ran.as_ref().is_ok_and(|ran| ran.replies.iter().any(Reply::is_long));
+    let served = ran.map(|reply| Served::new(Ok(reply), None));
+    let frame = if is_long {
+        let service = service.clone();
+        spawn_blocking(move || encode(&service, served)).await.unwrap_or_else(|it| Err(local::internal(&it)))
+    } else {
+        encode(service, served)
+    };
+    frame.map_err(ServiceError::applied)
 }
 
 /// Returns the frame of an error. It is the same for all calls.

@@ -16,7 +16,11 @@ use std::io;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
+
+/// Bytes of a frame beyond which another thread decodes it.
+const LONG_FRAME_BYTES: usize = 1 << 20;
 
 /// Maximum time until an answer begins, beside [`ROUND_TRIPS_MAX`] and the time that the call waits
 /// for its level. Then the data node counts as failed, and a call that can be repeated is sent to
@@ -68,7 +72,12 @@ pub(super) async fn read_frame<T: Wire>(
     length: u32,
 ) -> Option<T> {
     let bytes = timeout(service.limits.transfer_time_max, frame::read_body(stream, length as usize));
-    let decoded = wire::decode(&bytes.await.ok()?.ok()?);
+    let bytes = bytes.await.ok()?.ok()?;
+    let decoded = if bytes.len() > LONG_FRAME_BYTES {
+        spawn_blocking(move || wire::decode(&bytes)).await.ok()?
+    } else {
+        wire::decode(&bytes)
+    };
     decoded.inspect_err(|error| tracing::warn!("cannot decode a call or an answer of a peer: {error}")).ok()
 }
 

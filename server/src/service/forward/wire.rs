@@ -8,7 +8,7 @@ use meridian_core::codec::{self, DecodeError, Reader};
 const DEPTH_MAX: usize = 40;
 
 /// A value in a frame.
-pub(in crate::service) trait Wire: Sized {
+pub(in crate::service) trait Wire: Sized + Send + 'static {
     /// Appends the encoding.
     fn put(&self, out: &mut Vec<u8>);
 

@@ -28,6 +28,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 /// Maximum bytes of the replies to a part of a divided job. Beyond it the connection is closed.
 const PART_REPLY_BYTES_MAX: usize = 64 << 20;
 
+/// Bytes of replies after which a job that goes on after a failed unit returns them.
+const AFTER_FAILURE_BYTES_MAX: usize = 4 << 20;
+
 /// The last delta of a client's writes in each shard, of each origin.
 pub(crate) type WrittenShards = BTreeMap<(ShardId, OriginId), Seq>;
 
@@ -69,11 +72,13 @@ impl Service {
     ) -> Result<Option<Vec<Reply>>, ServiceError> {
         let mut deadline = None;
         let mut tried = None;
+        // The replies from the first unit on that has failed. Later ones do not wait again.
+        let mut answered: Vec<Reply> = Vec::new();
         loop {
             // A home that stops waits until this is dropped.
             let routes = self.homes.routes.load_full();
             if routes.is_divided() && job.shards.is_none() {
-                return Ok(None);
+                return Ok((!answered.is_empty()).then_some(answered));
             }
             let homes = routes.of(first_shard(job));
             let home = homes.first().map(|home| home.id);
@@ -83,7 +88,16 @@ impl Service {
             let refusal = match self.try_homes(homes, job, deadline.is_none()).await {
                 Ok(JobReply { replies, written: shards }) => {
                     written.extend(shards.into_iter().map(|(shard, dot)| ((shard, dot.origin), dot.seq)));
-                    return Ok(Some(replies));
+                    if answered.is_empty() {
+                        return Ok(Some(replies));
+                    }
+                    answered.extend(replies);
+                    if job.units.is_empty()
+                        || answered.iter().map(Reply::footprint).sum::<usize>() > AFTER_FAILURE_BYTES_MAX
+                    {
+                        return Ok(Some(answered));
+                    }
+                    continue;
                 }
                 Err(error) if error.problem.outcome != Outcome::NotApplied => return Err(error),
                 Err(refusal) => refusal,
@@ -91,7 +105,14 @@ impl Service {
             drop(routes);
             if Instant::now() >= *deadline.get_or_insert_with(|| Instant::now() + RETRY_TIME) {
                 let error = || Reply::error(format!("TRYAGAIN {}", refusal.problem.detail));
-                return Ok(Some(job.units.drain(..).map(|_| error()).collect()));
+                // These refusals may be about the keys of the first unit. The others are about all.
+                let is_of_keys = matches!(refusal.problem.code, Code::Quarantined | Code::Overloaded);
+                let failed = if is_of_keys { job.units.len().min(1) } else { job.units.len() };
+                answered.extend(job.units.drain(..failed).map(|_| error()));
+                if job.units.is_empty() {
+                    return Ok(Some(answered));
+                }
+                continue;
             }
             self.peers.doubt_homes();
             sleep(RETRY_INTERVAL).await;

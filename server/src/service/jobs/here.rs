@@ -22,6 +22,7 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::{sleep, timeout};
 
@@ -59,7 +60,8 @@ impl Service {
                         yield_now().await;
                     }
                 }
-                Next::LongRead => run = Box::pin(self.long_read_step(run)).await?,
+                Next::LongRead => run = Box::pin(self.long_read_step(run, &self.long_reads)).await?,
+                Next::LongestRead => run = Box::pin(self.long_read_step(run, &self.listings)).await?,
                 Next::Write => match self.write_step(run).await? {
                     Ok(stepped) => run = stepped,
                     Err((error, Some(untouched))) => {
@@ -155,8 +157,13 @@ impl Service {
         read.await.map_err(|panicked| local::internal(&panicked).applied())
     }
 
-    async fn long_read_step(&self, mut run: Box<Run>) -> Result<Box<Run>, ServiceError> {
-        let permit = Arc::clone(&self.listings).acquire_owned().await.expect("the semaphore is never closed");
+    /// Does a step on another thread, when it has one of these permits.
+    async fn long_read_step(
+        &self,
+        mut run: Box<Run>,
+        permits: &Arc<Semaphore>,
+    ) -> Result<Box<Run>, ServiceError> {
+        let permit = Arc::clone(permits).acquire_owned().await.expect("the semaphore is never closed");
         let service = self.clone();
         let stepped = spawn_blocking(move || {
             service.read_step(&mut run);

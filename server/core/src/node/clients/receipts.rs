@@ -168,6 +168,7 @@ impl Node {
             return Ok(());
         };
         let delta = Delta {
+            flush: None,
             dot: replica.next_dot(),
             deps: replica.vector().without(replica.author()),
             hlc: self.clock.stamp(step.now.wall_ms),

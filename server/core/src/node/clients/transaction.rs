@@ -5,11 +5,12 @@
 //! as a whole. Each write is an ordinary delta, which can be undone until the caller keeps it: no
 //! reader or peer has seen it by then. Peers may show a part of the kept writes for a while.
 
+use crate::delta::Delta;
 use crate::expiry::ClusterTime;
 use crate::feed::FeedSource;
 use crate::hlc::Clock;
 use crate::id::{Dot, NodeId, ShardId};
-use crate::name::ShardCount;
+use crate::name::{Bucket, ShardCount};
 use crate::node::seam::Now;
 use crate::node::{Node, Room, Step};
 use crate::planted::Bug;
@@ -122,6 +123,36 @@ impl Transaction<'_> {
         self.save(key.shard);
         let applied = self.node.apply_write(self.step, key, request, true);
         applied.map(|(made, _)| made.written).map_err(|failure| self.refuse(key.shard, failure))
+    }
+
+    /// True after the version switch, from which on there is [`Transaction::flush`].
+    pub fn can_flush(&self) -> bool {
+        self.node.versions.own().is_switched()
+    }
+
+    /// Removes all keys that a database has in a shard, with one small delta.
+    ///
+    /// # Errors
+    /// As [`Transaction::write`].
+    ///
+    /// # Panics
+    /// Before the version switch, and if the bucket is no database.
+    pub fn flush(&mut self, shard: ShardId, database: &Bucket) -> Result<(), Refusal> {
+        self.check(shard)?;
+        let replica = &self.node.shards[shard].replica;
+        if replica.vector().is_empty() || shard == self.shards().system() {
+            return Ok(());
+        } else if !replica.has_room_for(replica.author()) {
+            return Err(Refusal::OriginsFull);
+        }
+        let (dot, deps) = (replica.next_dot(), replica.vector().without(replica.author()));
+        self.save(shard);
+        let hlc = self.node.clock.stamp(self.step.now.wall_ms);
+        let delta =
+            Delta { dot, deps, hlc, receipts: None, flush: Some(database.clone()), changes: Vec::new() };
+        assert!(self.can_flush() && delta.is_valid(), "invalid flush: {delta:?}");
+        let applied = self.node.apply_new(self.step, shard, delta);
+        applied.map(drop).map_err(|error| self.refuse(shard, error.into()))
     }
 
     /// Keeps the writes so far: a later [`Transaction::undo`] does not reach them.

@@ -20,7 +20,7 @@
 use crate::id::{Dot, NodeId, OriginId, ShardId};
 use crate::node::{Node, Now, Output, Step};
 use crate::replica::{Draft, ReplicaStatus, RetainedDelta};
-use crate::rows::{self, ScanLimit};
+use crate::rows::{self, Remove, ScanLimit};
 use crate::storage::{Disk, Overlay, StorageError};
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
@@ -67,7 +67,11 @@ impl Node {
             return self.delete_copy(disk, shard);
         }
         let mut draft = Draft { disk, batch: &mut self.turn.batch, origins: &mut self.origins };
-        let unread = self.shards[shard].replica.empty_step(&mut draft, self.config.portion_rows)?;
+        let unread = self.shards[shard].replica.empty_step(
+            &mut draft,
+            self.config.portion_rows,
+            self.versions.own().is_switched(),
+        )?;
         if unread > 0 {
             self.turn.outputs.push(Output::Unread { shard, deltas: unread });
         }
@@ -81,7 +85,7 @@ impl Node {
         loop {
             let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
             let mut bytes = 0;
-            match self.shards[shard].replica.next_retained(rows)? {
+            match self.shards[shard].replica.next_retained(rows, &self.origins)? {
                 Some(RetainedDelta::Ready(mut delta)) => {
                     self.shards[shard].replica.look_up(&mut delta);
                     bytes = delta.size();
@@ -107,9 +111,16 @@ impl Node {
         self.turn.batch.keep();
     }
 
-    /// Ends a recovery: none of the retained deltas that are left can be applied now.
+    /// Ends a recovery: none of the retained deltas that are left can be applied now. The former
+    /// slots are deleted first, a portion in each call.
     fn end_recovery(&mut self, disk: &dyn Disk, shard: ShardId) -> Result<(), StorageError> {
         let rows = Overlay { disk, batch: &self.turn.batch };
+        let (space, former) = rows::rows_first(&rows, shard, Remove::Former, self.config.portion_rows)?;
+        if !former.is_empty() {
+            former.into_iter().for_each(|row| self.turn.batch.delete(space, row));
+            self.turn.batch.keep();
+            return Ok(());
+        }
         let mut some_left = false;
         rows::scan_retained(&rows, shard, Dot::new(OriginId(0), 0), &mut |_, _| {
             some_left = true;

@@ -213,6 +213,7 @@ impl Node {
             match state.replica.gate(&delta) {
                 Gate::Ready => self.apply_received(step, shard, delta)?,
                 Gate::Blocked => state.parking.park(delta, self.config.parked_bytes_max),
+                Gate::NeedsRepair => self.want_repair(step.now, shard, from),
                 Gate::Duplicate | Gate::Full => {}
             }
         }
@@ -233,7 +234,8 @@ impl Node {
     /// True if all keys of a delta lie in the shard for which it came.
     fn belongs(&self, shard: ShardId, delta: &Delta) -> bool {
         let shards = self.config.shards;
-        delta.changes.iter().all(|change| shards.shard_of(&change.bucket, &change.key) == shard)
+        (delta.flush.is_none() || shard != shards.system())
+            && delta.changes.iter().all(|change| shards.shard_of(&change.bucket, &change.key) == shard)
     }
 
     /// Checks a delta that came back to its author. If this run did not make it, a clone of this

@@ -286,6 +286,7 @@ impl Node {
         self.forget_due(now);
         self.move_due(now);
         self.expire_due(now);
+        self.first_counts_due();
         Ok(())
     }
 

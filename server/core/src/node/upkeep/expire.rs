@@ -18,7 +18,9 @@
 //! and finds nothing to do if the first one works.
 
 use super::purge_round::{PurgePhase, PurgeRound};
+use crate::delta::SlotEnd;
 use crate::expiry::ClusterTime;
+use crate::feed::FeedSource;
 use crate::id::{NodeId, ShardId};
 use crate::node::clients::completeness::Completeness;
 use crate::node::clients::condition::{Condition, Wait};
@@ -28,12 +30,12 @@ use crate::node::cluster::cluster_time::{AGREEMENT_MS, ClusterClock};
 use crate::node::cluster::membership::Membership;
 use crate::node::{Node, Now, Step};
 use crate::planted::Bug;
+use crate::rehearsal;
 use crate::replica::Draft;
 use crate::replica::expire::{self, PurgeList};
-use crate::replica::write::Author;
+use crate::replica::write::{Author, Write, WriteRequest};
 use crate::storage::{Overlay, StorageError};
 use crate::types::Failure;
-use crate::types::hidden::SlotEnd;
 
 /// Time for which leftovers are collected before a purge, in milliseconds.
 const COLLECT_MS: u64 = 1_000;
@@ -228,6 +230,13 @@ impl Node {
     ) -> Result<(), Failure> {
         let now = self.cluster_time(step.now);
         let replica = &self.shards[shard].replica;
+        let (keys, origins) = (list.next_keys(), &self.origins);
+        step.disk.fetch(keys.len(), &|disk, at| {
+            let (rows, (bucket, key)) = (&replica.live_rows(disk, origins), keys[at]);
+            let source =
+                FeedSource { rows, shard, reach: replica.reach(), frontier: replica.frontier(), now };
+            rehearsal::write(source, bucket, key, false, &WriteRequest::of(Write::Delete)).is_ok()
+        });
         let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
         let rows = replica.live_rows(&rows, &self.origins);
         let (wall_ms, is_switched) = (step.now.wall_ms, self.versions.own().is_switched());

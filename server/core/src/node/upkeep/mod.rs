@@ -4,7 +4,8 @@
 //! - Rows are counted into the Merkle trees after an unclean start. All rows are read again once in
 //!   `scrub_interval_ms`.
 //! - Staged rows are installed, or removed if their repair was given up.
-//! - Rows that a range tombstone hides are purged.
+//! - Members, fields and keys are counted once after the version switch.
+//! - Rows that a range tombstone or a wipe hides are purged.
 //! - Logs are cut (`log_limit`), and rows before their beginning removed.
 //! - Expired keys are deleted (`expire`).
 //! - A replica with a damaged row is rebuilt (`rebuild`).
@@ -119,6 +120,11 @@ impl Node {
             Job::Empty => node.empty(disk, shard),
             Job::DropStaged => node.drop_staged(disk, shard),
             Job::CountRows => node.count_rows(disk, shard),
+            Job::FirstCount => {
+                node.turn.changed.insert(shard);
+                let mut draft = Draft { disk, batch: &mut node.turn.batch, origins: &mut node.origins };
+                node.shards[shard].replica.continue_first_count(&mut draft, node.config.portion_rows)
+            }
             Job::Purge => node.purge(disk, shard),
             Job::TrimLog => node.trim_log(disk, shard),
             Job::CutLog => node.cut_log(step, shard),
@@ -181,6 +187,17 @@ impl Node {
         if !replica.is_out_of_service() {
             replica.check_all();
             self.update_jobs(shard);
+        }
+    }
+
+    /// Begins the first count of each replica that needs one, after the version switch.
+    pub(crate) fn first_counts_due(&mut self) {
+        for shard in self.config.shards.shards() {
+            if self.versions.own().is_switched()
+                && self.shards[shard].replica.begin_first_count(&mut self.turn.batch)
+            {
+                self.update_jobs(shard);
+            }
         }
     }
 

@@ -304,7 +304,7 @@ fn planned_type(types: &[Type], planned: &PlannedWrite) -> Result<Type, Refusal>
 /// Returns the types of a field, in order of precedence. Unlike for a key, content without a head
 /// counts even if there are heads.
 pub(crate) fn types(view: View<'_>, head: &Cell<Sibling>) -> Result<Vec<Type>, StorageError> {
-    let parts = rows::parts(view.disk, view.key_ref)?;
+    let parts = view.parts()?;
     let heads = head.heads().map(|(_, head)| head.key_type());
     Ok(in_order(&heads.chain(content_types(parts)).collect::<Vec<Type>>()))
 }

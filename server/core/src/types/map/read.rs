@@ -64,10 +64,10 @@ pub(crate) fn read(view: View<'_>, room: ReadLimit) -> Result<Option<FieldTree>,
         match row {
             FieldRow::Head(cell) => field.head = cell,
             // While rows are hidden, the excess is not among the rows.
-            FieldRow::Slot(..) if view.hides && field.slots.is_empty() => {
+            FieldRow::Slot(..) if view.hides() && field.slots.is_empty() => {
                 field.slots = Slots::read(view.at(&path))?.into_vec();
             }
-            FieldRow::Slot(..) if view.hides => {}
+            FieldRow::Slot(..) if view.hides() => {}
             FieldRow::Slot(id, slot) => field.slots.push((id, slot)),
             FieldRow::Member(member, _) => field.members.push(member),
         }

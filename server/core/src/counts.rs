@@ -1,0 +1,223 @@
+//! The stored counts of a key's members and fields.
+//!
+//! They answer how many a key has, and whether it has any, without a scan. They are local, like an
+//! index: no delta, hash or repair contains them.
+//!
+//! - A row counts in the highest generation that it has. So the rows that a key shows are those of
+//!   the groups from its floor on.
+//! - What a [wipe](crate::wipes) hides is not counted. What a range tombstone hides is, until it is
+//!   purged.
+//! - A generation that begins in a large key is *indexed*: each of its rows has an entry, so that a
+//!   read finds them without stepping over the older rows.
+
+use crate::cell::{Cell, Sibling, Slot};
+use crate::codec::{self, DecodeError, Encode, Reader};
+use crate::expiry::Generation;
+use crate::storage::Space;
+use alloc::vec::Vec;
+use core::ops::AddAssign;
+
+/// The way in which a row counts. A greater one shows for longer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Weight {
+    /// There is no row.
+    #[default]
+    Absent,
+    /// The row only takes space: it is a spent slot, or a wipe hides it.
+    Dead,
+    /// The row shows as long as this generation does.
+    Live(Generation),
+}
+
+impl Weight {
+    pub(crate) fn of_head(cell: &Cell<Sibling>) -> Weight {
+        cell.payloads().map(|sibling| Weight::Live(sibling.generation)).max().unwrap_or_default()
+    }
+
+    pub(crate) fn of_member(cell: &Cell<Generation>) -> Weight {
+        cell.payloads().copied().map(Weight::Live).max().unwrap_or_default()
+    }
+
+    pub(crate) fn of_slot(slot: Option<Slot>) -> Weight {
+        slot.map_or(
+            Weight::Absent,
+            |it| if it.is_spent() { Weight::Dead } else { Weight::Live(it.generation) },
+        )
+    }
+}
+
+/// The things that a key counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Counted {
+    /// The rows of the key's own members.
+    Members,
+    /// The heads of the key's own fields.
+    Heads,
+    /// The slots of these fields.
+    Slots,
+    /// All other rows of fields: their members, and the rows of the fields below them.
+    Nested,
+    /// The key's own fields that have a head or a slot.
+    Fields,
+}
+
+/// A number for each thing that is counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct GroupTotals([u64; 5]);
+
+impl GroupTotals {
+    pub(crate) fn of(self, counted: Counted) -> u64 {
+        self.0[counted as usize]
+    }
+
+    /// Returns the number of rows of fields.
+    pub(crate) fn field_rows(self) -> u64 {
+        self.of(Counted::Heads) + self.of(Counted::Slots) + self.of(Counted::Nested)
+    }
+
+    /// Returns the number of all rows.
+    pub(crate) fn rows(self) -> u64 {
+        self.of(Counted::Members) + self.field_rows()
+    }
+}
+
+impl AddAssign for GroupTotals {
+    fn add_assign(&mut self, other: GroupTotals) {
+        self.0.iter_mut().zip(other.0).for_each(|(own, other)| *own += other);
+    }
+}
+
+/// The rows and fields whose highest generation is the same.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct CountGroup {
+    generation: Generation,
+    is_indexed: bool,
+    totals: GroupTotals,
+}
+
+/// The counts of one key. A key without members and fields has none stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyCounts {
+    /// Number of rows on disk, including the dead ones.
+    pub(crate) rows: u64,
+    /// The number of the last wipe of the whole bucket that the groups take into account.
+    pub(crate) flushed: u64,
+    /// True if the index may have entries of the key.
+    pub(crate) has_index: bool,
+    /// The groups, ascending by generation.
+    groups: Vec<CountGroup>,
+}
+
+/// Maximum of a stored number, so that no sum of them overflows.
+const COUNT_MAX: u64 = 1 << 40;
+
+impl KeyCounts {
+    /// Returns the totals of the generations from `floor` on.
+    pub(crate) fn from(&self, floor: Generation) -> GroupTotals {
+        let mut totals = GroupTotals::default();
+        self.groups_from(floor).for_each(|group| totals += group.totals);
+        totals
+    }
+
+    /// Returns the number of dead rows.
+    pub(crate) fn dead(&self) -> u64 {
+        self.rows.saturating_sub(self.from(Generation::FIRST).rows())
+    }
+
+    /// Returns the generations from `floor` on, if the index has all their rows.
+    pub(crate) fn indexed_from(&self, floor: Generation) -> Option<Vec<Generation>> {
+        self.groups_from(floor).map(|group| group.is_indexed.then_some(group.generation)).collect()
+    }
+
+    /// Counts one more. A generation that begins with it is indexed if the key has more rows than
+    /// `rows_max`. Returns true if the generation is indexed.
+    pub(crate) fn add(&mut self, generation: Generation, counted: Counted, rows_max: usize) -> bool {
+        let at =
+            self.groups.binary_search_by_key(&generation, |group| group.generation).unwrap_or_else(|at| {
+                let is_indexed = self.rows > rows_max as u64;
+                self.has_index |= is_indexed;
+                self.groups.insert(at, CountGroup { generation, is_indexed, totals: GroupTotals::default() });
+                at
+            });
+        self.groups[at].totals.0[counted as usize] += 1;
+        self.groups[at].is_indexed
+    }
+
+    /// Counts one less. Returns `None` if there was none.
+    pub(crate) fn take(&mut self, generation: Generation, counted: Counted) -> Option<()> {
+        let at = self.groups.binary_search_by_key(&generation, |group| group.generation).ok()?;
+        let number = &mut self.groups[at].totals.0[counted as usize];
+        *number = number.checked_sub(1)?;
+        if self.groups[at].totals == GroupTotals::default() {
+            self.groups.remove(at);
+        }
+        Some(())
+    }
+
+    /// Counts the rows of the generations below one as dead.
+    pub(crate) fn wipe(&mut self, below: Generation) {
+        self.groups.retain(|group| group.generation >= below);
+    }
+
+    fn groups_from(&self, floor: Generation) -> impl Iterator<Item = &CountGroup> {
+        self.groups.iter().filter(move |group| group.generation >= floor)
+    }
+}
+
+impl Encode for KeyCounts {
+    fn encode(&self, out: &mut Vec<u8>) {
+        codec::put_varint(out, self.rows);
+        codec::put_varint(out, self.flushed);
+        out.push(self.has_index.into());
+        codec::put_varint(out, self.groups.len() as u64);
+        for CountGroup { generation, is_indexed, totals } in &self.groups {
+            codec::put_varint(out, generation.0);
+            out.push((*is_indexed).into());
+            totals.0.iter().for_each(|number| codec::put_varint(out, *number));
+        }
+    }
+
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let number = |input: &mut Reader<'_>| {
+            input.varint().and_then(|it| (it <= COUNT_MAX).then_some(it).ok_or(DecodeError::Number))
+        };
+        let (rows, flushed, has_index) = (number(input)?, input.varint()?, input.flag()?);
+        let mut groups = Vec::new();
+        for _ in 0..input.count(7)? {
+            let (generation, is_indexed) = (Generation(input.varint()?), input.flag()?);
+            let mut totals = GroupTotals::default();
+            for own in &mut totals.0 {
+                *own = number(input)?;
+            }
+            groups.push(CountGroup { generation, is_indexed, totals });
+        }
+        codec::ascending(&groups, |group| group.generation, "counts: generations ascend")?;
+        Ok(KeyCounts { rows, flushed, has_index, groups })
+    }
+}
+
+/// The part of a replica that the counts cover. Older formats have none, so a replica counts its
+/// rows once after the switch: first the cells, and then the keys of the databases.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Coverage {
+    /// Nothing is counted.
+    #[default]
+    Nothing,
+    /// The cells before this row are counted.
+    Cells(Vec<u8>),
+    /// All cells are counted, and the keys whose heads lie before this row.
+    Heads(Vec<u8>),
+    /// Everything is counted.
+    All,
+}
+
+impl Coverage {
+    /// True if a row is counted. Then every change of it must be counted as well.
+    pub(crate) fn has(&self, space: Space, row: &[u8]) -> bool {
+        match (self, space) {
+            (Coverage::Nothing, _) | (Coverage::Cells(_), Space::Head) => false,
+            (Coverage::Cells(next), _) | (Coverage::Heads(next), Space::Head) => row < next.as_slice(),
+            (Coverage::Heads(_) | Coverage::All, _) => true,
+        }
+    }
+}
