@@ -24,7 +24,7 @@ const MUTATIONS: u64 = 50_000;
 
 /// For each encoded type, a target that decodes it. A type that is only a part of others has the
 /// target of one of these.
-const TYPES: [(&str, &str); 75] = [
+const TYPES: [(&str, &str); 76] = [
     ("RepairResponse", "answer"),
     ("RepairRequest", "ask"),
     ("Cell<P>", "head-cell"),
@@ -43,6 +43,7 @@ const TYPES: [(&str, &str); 75] = [
     ("VoterState", "voter-state"),
     ("ContentType", "content-type"),
     ("Context", "context"),
+    ("KeyCounts", "row-counts"),
     ("KeyMark", "key-mark"),
     ("Delta", "delta"),
     ("Dot", "small-values"),
@@ -103,18 +104,21 @@ const TYPES: [(&str, &str); 75] = [
 ];
 
 /// For each kind of row, the constant in the row's key and the target.
-const KINDS_OF_ROWS: [(&str, &str); 27] = [
+const KINDS_OF_ROWS: [(&str, &str); 30] = [
     ("DOUBLE_KIND", "row-double"),
     ("FIELD_DOUBLE_KIND", "row-field-double"),
     ("FIELD_HEAD_KIND", "row-field-head"),
     ("FIELD_MEMBER_KIND", "row-field-member"),
     ("FIELD_SLOT_KIND", "row-field-slot"),
+    ("FORMER", "row-slot"),
     ("RETAINED", "row-retained"),
     ("MEMBER_KIND", "row-member"),
     ("META_ANCHOR", "row-anchor"),
     ("META_ANCHORED", "row-anchored"),
     ("META_APPLIED", "row-applied"),
     ("META_COORDINATOR", "row-coordinator"),
+    ("META_COUNTS", "row-counts"),
+    ("META_WIPE", "row-wipe"),
     ("META_EXPIRY", "row-expiry"),
     ("META_FLOOR", "row-key-floor"),
     ("META_FORMAT", "row-format"),
@@ -267,10 +271,11 @@ fn the_samples_have_every_variant() {
         Effect::TakeTime { .. } => 11,
         Effect::Drop { .. } => 12,
         Effect::Disable { .. } => 13,
-        Effect::Head { put: Some(sibling), .. } => 14 + sibling.key_type().map_or(0, |is| is as usize),
+        Effect::Wipe { .. } => 14,
+        Effect::Head { put: Some(sibling), .. } => 15 + sibling.key_type().map_or(0, |is| is as usize),
     };
-    let effects = [samples::effects(), samples::effects_of_lives(), vec![samples::disable()]].concat();
-    check_all(&effects, effect, 15 + Type::ALL.len());
+    let effects = [samples::effects(), samples::effects_of_lives(), samples::effects_of_format_10()].concat();
+    check_all(&effects, effect, 16 + Type::ALL.len());
     let finding = |inspection: &Inspection| match inspection.finding {
         Finding::Content(_) => 0,
         Finding::Quarantined => 1,

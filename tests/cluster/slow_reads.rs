@@ -87,3 +87,27 @@ fn other_threads_fetch_the_rows_of_reads_writes_scripts_and_deltas() -> Result<(
     }
     Ok(())
 }
+
+#[test]
+fn a_purge_fetches_the_rows_of_expired_keys_together() -> Result<()> {
+    let scratch = Scratch::new("slow-purge");
+    let builder = Cluster::build(scratch.path()).nodes(1).faults().redis();
+    let mut cluster = conditions::start_with_disks(builder.options(&["--shards=1", "--cache-bytes=8MiB"]))?;
+    let node = &mut cluster.nodes[0];
+    // Each key fills a block.
+    let writes: Vec<_> = (0..500).map(|key| format!("SET {key} {} EX 3600", "x".repeat(4_000))).collect();
+    node.redis_client().pipeline(&writes)?;
+    node.terminate()?;
+    node.restart()?;
+    node.wait_for_metric("meridian_log_bytes", |bytes| bytes > 0);
+    let written = node.metric("meridian_log_bytes")?;
+    node.terminate()?;
+    node.add_option("--fault-clock-ahead", "2h");
+    conditions::slow_disk(node, Duration::ZERO, SLOW_READ)?;
+    node.restart()?;
+    // The deltas of the purge name each key.
+    node.wait_for_metric("meridian_log_bytes", |bytes| bytes > written + 500 * 20);
+    let [fetched, _] = counts(node)?;
+    ensure!(fetched >= 400, "other threads have fetched {fetched} keys");
+    Ok(())
+}

@@ -332,23 +332,23 @@ fn payload_bytes(delta: &Delta) -> usize {
 
 /// The cost of one request.
 #[derive(Clone, Copy, Debug, Default)]
-struct Cost {
-    gets: usize,
-    scans: usize,
-    rows_visited: usize,
+pub(crate) struct Cost {
+    pub(crate) gets: usize,
+    pub(crate) scans: usize,
+    pub(crate) rows_visited: usize,
     bytes_read: usize,
     rows_written: usize,
     bytes_written: usize,
 }
 
 /// A disk that counts reads.
-struct Counted<'a> {
+pub(crate) struct Counted<'a> {
     disk: &'a MemStorage,
-    cost: Cell<Cost>,
+    pub(crate) cost: Cell<Cost>,
 }
 
 impl Counted<'_> {
-    fn new(disk: &MemStorage) -> Counted<'_> {
+    pub(crate) fn new(disk: &MemStorage) -> Counted<'_> {
         Counted { disk, cost: Cell::default() }
     }
 

@@ -20,3 +20,4 @@ mod storage;
 mod strong;
 mod undo;
 mod versions;
+mod wipes;

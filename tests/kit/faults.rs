@@ -20,7 +20,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 68] = [
+pub const FAULTS: [(&str, Fault); 69] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -84,6 +84,7 @@ pub const FAULTS: [(&str, Fault); 68] = [
     ("recovery-adds-constant", Fault::Engine(Bug::RecoveryAddsConstant)),
     ("recoveries-counted", Fault::Engine(Bug::RecoveriesCounted)),
     ("undo-keeps-writes", Fault::Engine(Bug::UndoKeepsWrites)),
+    ("wipe-keeps-totals", Fault::Engine(Bug::WipeKeepsTotals)),
     ("register-converted", Fault::Engine(Bug::RegisterConverted)),
     ("early-publication", Fault::Engine(Bug::EarlyPublication)),
     ("sync-skipped", Fault::SyncSkipped),
@@ -127,7 +128,12 @@ impl Fault {
 
     /// Returns true if only clients of Redis show the bug.
     pub fn is_redis(self) -> bool {
-        matches!(self, Fault::Engine(Bug::RegisterConverted | Bug::UndoKeepsWrites | Bug::EarlyPublication))
+        matches!(
+            self,
+            Fault::Engine(
+                Bug::RegisterConverted | Bug::UndoKeepsWrites | Bug::WipeKeepsTotals | Bug::EarlyPublication
+            )
+        )
     }
 
     /// Returns true if the simulator notices the bug. The others need a write in the moment in

@@ -103,12 +103,16 @@ fn runs_that_are_spent_on_strong_keys_have_no_violation() {
 
 #[test]
 fn runs_with_clients_of_redis_have_no_violation() {
-    let (figures, failures) = run_all(30, &Options { hours: 0.01, redis: true, ..Options::default() });
+    let (figures, failures) = run_all(6, &Options { redis: true, ..Options::default() });
     println!("{figures}");
     if let Some(failure) = failures.first() {
         panic!("{failure}");
     }
     assert!(figures.redis_merges > 1_000 && figures.redis_messages > 1_000, "too few events: {figures}");
+    assert!(
+        figures.redis_flushes > 20 && figures.redis_times > 20 && figures.counted > 100,
+        "too few: {figures}"
+    );
 }
 
 /// The planted bugs that the maintenance at the end of a run shows.

@@ -170,6 +170,7 @@ fn full_disks_refuse_writes_and_take_reads_and_expiry_times() {
     }
     let [connection, other] = &mut connect_all(&cluster)[..] else { unreachable!() };
     expect(connection, "SET k 2 -> -OOM…; INCR k -> -OOM…; EVAL redis.call('INCR','k') 0 -> -OOM…");
+    expect(connection, "EVAL redis.call('DEL','k')redis.pcall('SET','big','x') 0 -> -OOM…; EXISTS big -> 0");
     let replies = connection.pipeline(&["MULTI", "INCR k", "EXEC"]).unwrap();
     assert!(replies.iter().any(|reply| reply.to_string().contains("OOM")), "{replies:?}");
     expect(

@@ -1,6 +1,6 @@
 //! Collections beyond core's limits of 1,000 operations and 10,000 members or counters.
 
-use crate::setup::{connect_all, expect, numbered, scan, start};
+use crate::setup::{connect_all, expect, numbered, repeat_until, scan, start};
 use meridian_harness::Scratch;
 use meridian_harness::resp::Frame;
 
@@ -49,4 +49,46 @@ fn many_keys_are_written_counted_and_flushed() {
         connection,
         &format!("DEL {} -> 1500; DBSIZE -> 9000; FLUSHDB; DBSIZE -> 0", numbered("k#", 1_500)),
     );
+}
+
+#[test]
+fn a_kill_after_a_flush_or_a_large_deletion_brings_nothing_back() {
+    let scratch = Scratch::new("redis-wipes");
+    let mut cluster = start(&scratch, &["--region=eu", "--region=us"]);
+    let writer = &mut cluster.nodes[0].redis_client();
+    let increments: Vec<String> = (0..COUNT).map(|n| format!("HINCRBY counters {n} 7")).collect();
+    writer.pipeline(&increments).unwrap();
+    expect(writer, &format!("SELECT 1; MSET {}; INCRBY hits 1000; SELECT 0", numbered("k# v", COUNT)));
+    cluster.wait_converged().unwrap();
+    cluster.cut_off(1).unwrap();
+    expect(&mut cluster.nodes[1].redis_client(), "HINCRBY counters 5 1 -> 8; SELECT 1; INCR hits -> 1001");
+    expect(writer, "DEL counters -> 1; SELECT 1; FLUSHDB");
+    cluster.nodes[0].kill().unwrap();
+    cluster.nodes[0].restart().unwrap();
+    expect(
+        &mut cluster.nodes[0].redis_client(),
+        "HGET counters 6 -> nil; SELECT 1; GET k1 -> nil; SET k2 new",
+    );
+    cluster.heal(1).unwrap();
+    cluster.wait_converged().unwrap();
+    for connection in &mut connect_all(&cluster) {
+        expect(connection, r#"HGETALL counters -> ["5", "1"]; HLEN counters -> 1; DBSIZE -> 1; SELECT 1"#);
+        expect(connection, r#"KEYS * -> ["hits", "k2"]; GET hits -> "1"; DBSIZE -> 2"#);
+    }
+}
+
+#[test]
+fn a_command_that_must_wait_fails_no_other_one_of_its_pipeline() {
+    let scratch = Scratch::new("redis-pipeline");
+    // Before the switch, a key that hides this many rows cannot be read until they are purged.
+    let mut cluster = start(&scratch, &["--hold-version --region=eu", "--hold-version --region=us"]);
+    cluster.nodes[1].kill().unwrap();
+    let connection = &mut cluster.nodes[0].redis_client();
+    expect(connection, &format!("SADD k {}; PEXPIRE k 1", numbered("m#", 2 * COUNT)));
+    repeat_until(connection, "EXISTS k", "0");
+    expect(connection, "SADD k zoe -> 1");
+    let replies = connection.pipeline(&["SCARD k", "INCR n", "SCARD k", "INCR n"]).unwrap();
+    let words: Vec<_> =
+        replies.iter().map(|reply| reply.to_string().split(' ').next().unwrap().to_owned()).collect();
+    assert_eq!(words, ["-TRYAGAIN", "1", "-TRYAGAIN", "2"]);
 }

@@ -5,7 +5,7 @@ use meridian_harness::Scratch;
 use meridian_harness::resp::{Connection, Frame, encode_line};
 
 /// The commands before a cut, on one side of it, later on the other side, and after it on both.
-const CASES: [[&str; 4]; 27] = [
+const CASES: [[&str; 4]; 33] = [
     // SET replaces any type and the TTL, and the last one wins.
     [
         "HSET s f 1; EXPIRE s 1000",
@@ -65,6 +65,20 @@ const CASES: [[&str; 4]; 27] = [
     // APPEND and RENAME merge as SET and DEL.
     ["SET text a", "APPEND text x -> 2", "APPEND text y -> 2", r#"GET text -> "ay""#],
     ["SET from a", "RENAME from to", "SET from b", r#"MGET from to -> ["b", "a"]"#],
+    // RENAME of a hash or set is a DEL and writes of each item, so those of both sides stay.
+    ["SADD r old", "SADD r1 a; RENAME r1 r", "SADD r2 b; RENAME r2 r", r#"SMEMBERS r -> ["a", "b"]"#],
+    ["", "HSET q1 f 1 g 1; RENAME q1 q", "HSET q2 f 2; RENAME q2 q", r#"HGETALL q -> ["f", "2", "g", "1"]"#],
+    // A write that has not heard of a TTL expires with the key, but a SET has none.
+    ["HSET th f 1", "EXPIREAT th 4000000000", "HSET th g 2; HINCRBY th f 1", "EXPIRETIME th -> 4000000000"],
+    ["SADD ts a", "EXPIREAT ts 4000000000", "SADD ts b; SREM ts a", "EXPIRETIME ts -> 4000000000"],
+    ["SET tn 1", "EXPIREAT tn 4000000000", "SET tn 2", "TTL tn -> -1"],
+    // A write that has heard of it keeps it against a DEL.
+    [
+        "SADD td a; EXPIREAT td 4000000000",
+        "DEL td",
+        "SADD td b",
+        "SCARD td -> 1; EXPIRETIME td -> 4000000000",
+    ],
     // The effects of MULTI, scripts and MSET replicate.
     [
         "",

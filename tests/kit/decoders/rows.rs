@@ -31,7 +31,7 @@ struct RowKind {
     seeds: fn() -> Vec<Vec<u8>>,
 }
 
-const KINDS: [RowKind; 27] = [
+const KINDS: [RowKind; 29] = [
     RowKind { space: Space::Head, begins: b"", seeds: heads },
     RowKind { space: Space::Cell, begins: PART[0], seeds: || with_names(&[&slot_name()], slot_bodies()) },
     RowKind { space: Space::Cell, begins: PART[1], seeds: || with_names(&[b"m"], member_bodies()) },
@@ -79,12 +79,14 @@ const KINDS: [RowKind; 27] = [
     },
     RowKind { space: Space::Meta, begins: b"\x0d", seeds: leftovers },
     RowKind { space: Space::Meta, begins: b"\x0e", seeds: || with_names(&[b"\0\x01"], vec![Vec::new()]) },
+    RowKind { space: Space::Meta, begins: b"\x14", seeds: counts },
+    RowKind { space: Space::Meta, begins: b"\x15", seeds: wipes },
 ];
 
 /// Memory for a row, which is written to a disk, read and written again.
 const MEMORY: u64 = 4 * FOOTPRINT_PER_BYTE_MAX as u64;
 
-pub(super) const TARGETS: [Target; 30] = [
+pub(super) const TARGETS: [Target; 32] = [
     target("row-head", check::<0>, seeds::<0>),
     target("row-slot", check::<1>, seeds::<1>),
     target("row-member", check::<2>, seeds::<2>),
@@ -112,6 +114,8 @@ pub(super) const TARGETS: [Target; 30] = [
     target("row-version", check::<24>, seeds::<24>),
     target("row-leftover", check::<25>, seeds::<25>),
     target("row-indexed", check::<26>, seeds::<26>),
+    target("row-counts", check::<27>, seeds::<27>),
+    target("row-wipe", check::<28>, seeds::<28>),
     target("row-any", any, any_seeds),
     target("row-raw", raw, raw_seeds),
     target("row-canonical", canonical, canonical_seeds),
@@ -144,6 +148,8 @@ pub fn targets_of(space: Space) -> &'static [&'static str] {
             "row-status",
             "row-tree",
             "row-tombstone",
+            "row-counts",
+            "row-wipe",
             "row-coordinator",
             "row-expiry",
             "row-key-floor",
@@ -409,6 +415,24 @@ fn range_tombstones() -> Vec<Vec<u8>> {
         bodies.push(body);
     }
     with_names(&[&name], bodies)
+}
+
+fn counts() -> Vec<Vec<u8>> {
+    let of_key = numbers(&[9, 300, 1, 2, 0, 0, 3, 0, 0, 0, 0, 77, 1, 0, 2, 1, 1, 2]);
+    [
+        with_names(&[b"\0\x01\0"], vec![b"\x01\x02ab".into(), b"\x02\0".into(), vec![3]]),
+        with_names(&[b"\0\x01\x01redis-0\0"], vec![numbers(&[300])]),
+        with_names(&[b"\0\x01\x02b\0k\0"], vec![of_key]),
+    ]
+    .concat()
+}
+
+fn wipes() -> Vec<Vec<u8>> {
+    let body = |key: &[u8], seen: usize, end: &[u64]| {
+        [b"\x07redis-0", key, &samples::seen()[seen].to_bytes(), &numbers(end)].concat()
+    };
+    let name = [&[0, 1][..], &[0; 7], &[9], &[0, 0, 0, 2]].concat();
+    with_names(&[&name], vec![body(b"\0", 1, &[0, 1 << 48]), body(b"\x01\x02k\0", 2, &[1, 300])])
 }
 
 fn staged() -> Vec<Vec<u8>> {

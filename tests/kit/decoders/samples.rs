@@ -10,7 +10,7 @@ use meridian_core::coordinator::{
     Ballot, BallotContent, ClusterCommand, ClusterMap, ClusterMember, CoordinatorMessage, Copies, Holders,
     LeaderEntry, Lineage, MapStamp, NextHolders, Placement, Proposal, Role, Site, VoterId, VoterState,
 };
-use meridian_core::delta::{Change, Delta, Effect};
+use meridian_core::delta::{Change, Delta, Effect, SlotEnd};
 use meridian_core::delta_log::Rest;
 use meridian_core::expiry::{ClusterTime, Generation};
 use meridian_core::frontier::Frontier;
@@ -200,9 +200,13 @@ pub fn effects_of_lives() -> Vec<Effect> {
     ]
 }
 
-/// Returns the effect that came with format 10.
-pub fn disable() -> Effect {
-    Effect::Disable { dots: vec![dot(0, 5), dot(1, 3)] }
+/// Returns the effects that came with format 10.
+pub fn effects_of_format_10() -> Vec<Effect> {
+    vec![
+        Effect::Disable { dots: vec![dot(0, 5), dot(1, 3)] },
+        Effect::Wipe { below: GENERATION, end: SlotEnd::Reset },
+        Effect::Wipe { below: Generation::END, end: SlotEnd::Drop },
+    ]
 }
 
 /// Returns deltas: one for each effect at the key and at fields, and one with several changes.
@@ -212,6 +216,7 @@ pub fn deltas() -> Vec<Delta> {
         deps: [dot(1, 3)].into_iter().collect(),
         hlc: Hlc(9 << 16),
         receipts: None,
+        flush: None,
         changes,
     };
     let change = |key_name: &[u8], effects| Change::new(bucket("b"), key(key_name), effects);
@@ -239,7 +244,10 @@ pub fn deltas() -> Vec<Delta> {
     deltas.push(delta(vec![change(b"k", expires)]));
     let lives = effects_of_lives().into_iter().map(|effect| (Path::default(), effect));
     deltas.push(delta(vec![change(b"k", lives.collect()).in_generation(GENERATION)]));
-    deltas.push(delta(vec![change(b"k", vec![(paths().swap_remove(1), disable())])]));
+    for effect in effects_of_format_10() {
+        deltas.push(delta(vec![change(b"k", vec![(Path::default(), effect)])]));
+    }
+    deltas.push(Delta { flush: Some(Bucket::of_database(3)), ..delta(Vec::new()) });
     deltas
 }
 

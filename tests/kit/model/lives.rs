@@ -2,7 +2,7 @@
 
 use super::{Author, KeyState, Model, PathChange, WriteEvent};
 use meridian_core::cell::{Head, Type};
-use meridian_core::delta::{Change, Delta, Effect};
+use meridian_core::delta::{Change, Delta, Effect, SlotEnd};
 use meridian_core::expiry::{ClusterTime, Generation, Lifetime};
 use meridian_core::id::Dot;
 use meridian_core::path::{Path, ROOT};
@@ -28,6 +28,12 @@ impl Model {
             for (path, effect) in effects {
                 match effect {
                     Effect::Drop { births } => event.at(path).dropped.extend(births),
+                    Effect::Wipe { below, end: SlotEnd::Drop } => {
+                        let wiped = entry.only(Generation::FIRST..*below).paths;
+                        for (field, state) in wiped.iter().filter(|(path, _)| !path.is_root()) {
+                            event.at(field).dropped.extend(&state.slots);
+                        }
+                    }
                     Effect::Head { kills, .. } => {
                         let kept = entry.own().times.into_keys().filter(|dot| !kills.contains(dot));
                         let end = kept.map(|dot| entry.generations[&dot]).min().unwrap_or(Generation::END);

@@ -47,6 +47,12 @@ pub struct Figures {
     pub redis_merges: u64,
     /// Checks that a delivered message had not overtaken its write.
     pub redis_messages: u64,
+    /// Flushes of a database in a shard.
+    pub redis_flushes: u64,
+    /// Reads of a Redis key that had to keep a time to live against a concurrent write.
+    pub redis_times: u64,
+    /// Hashes and sets whose stored counts were compared with their rows.
+    pub counted: u64,
     /// Nodes that were restarted to allow the version switch.
     pub upgrades: u64,
     /// Acknowledged writes that were lost without a violation, for each [`Cause`] in order.
@@ -118,6 +124,9 @@ impl Figures {
         self.strong.add(other.strong);
         self.redis_merges += other.redis_merges;
         self.redis_messages += other.redis_messages;
+        self.redis_flushes += other.redis_flushes;
+        self.redis_times += other.redis_times;
+        self.counted += other.counted;
         self.upgrades += other.upgrades;
         self.excused.iter_mut().zip(other.excused).for_each(|(sum, more)| *sum += more);
         self.replaced += other.replaced;
@@ -177,6 +186,11 @@ impl fmt::Display for Figures {
         write!(f, "{judged}; {} nodes upgraded; ", self.upgrades)?;
         write!(f, "strong keys: {}; ", self.strong)?;
         write!(f, "Redis: {} merged reads, {} messages; ", self.redis_merges, self.redis_messages)?;
+        write!(
+            f,
+            "{} flushes, {} kept times, {} counts; ",
+            self.redis_flushes, self.redis_times, self.counted
+        )?;
         write!(f, "{messages} messages, {dropped} lost; {faults} faults, {replaced} disks replaced; ")?;
         write!(f, "{full} crashes by full disks, {refused} writes refused by nearly full disks; ")?;
         write!(

@@ -38,6 +38,7 @@ mod health;
 mod queue;
 mod event_keys;
 mod expiring;
+mod counts;
 mod damage;
 mod network;
 mod pages;

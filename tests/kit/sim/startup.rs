@@ -63,6 +63,7 @@ impl Simulation {
             return self.start_later(at);
         }
         self.machines[at].is_up = true;
+        self.observe_start(at);
         self.start_bootstrap(at);
         self.startups[at].debts = self.debts_at_start(at);
         self.trace(|_| format!("n{} starts", at + 1));

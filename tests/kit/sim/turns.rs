@@ -88,6 +88,7 @@ impl Simulation {
         self.follow_startup(at);
         if has_tick {
             self.check_readiness(at)?;
+            self.check_counts(at)?;
         }
         // A command of this turn may have found damage.
         self.follow_listener(at);

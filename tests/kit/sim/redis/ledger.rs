@@ -5,6 +5,9 @@
 //! - SET and DEL replace everything. Any write replaces those of other types.
 //! - A number is one of the concurrent values that were set, plus all remaining increments.
 //! - A key with several types shows a string before a hash, and a hash before a set.
+//! - FLUSHDB is a DEL of each key.
+//! - A time to live survives concurrent writes that add to the key, and goes with a SET or DEL that
+//!   has seen it.
 
 use meridian_core::id::Dot;
 use meridian_core::version_vector::VersionVector;
@@ -16,6 +19,9 @@ use std::collections::BTreeSet;
 
 /// Number of writes to a key, after which clients turn to another one.
 const WRITES_MAX: usize = 24;
+
+/// A time to live that outlasts each run, in seconds.
+const TTL_S: u64 = 1_000_000;
 
 /// The types, in the order in which a key shows them. A hash has one field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,8 +44,10 @@ pub(super) enum Edit {
     Add(u8),
     /// SREM.
     Remove(u8),
-    /// DEL.
+    /// DEL or FLUSHDB.
     Delete,
+    /// EXPIRE.
+    Expire,
 }
 
 /// A command that has made deltas.
@@ -49,7 +57,9 @@ struct Applied {
     /// The first and the last delta.
     dots: [Dot; 2],
     /// The earlier writes that its node had applied, one bit for each.
-    seen: u32,
+    seen: u64,
+    /// True if the key existed at that node.
+    existed: bool,
 }
 
 /// The writes to a key.
@@ -84,6 +94,7 @@ impl Edit {
             Edit::Add(member) => format!("SADD {key} {member}"),
             Edit::Remove(member) => format!("SREM {key} {member}"),
             Edit::Delete => format!("DEL {key}"),
+            Edit::Expire => format!("EXPIRE {key} {TTL_S}"),
         }
     }
 
@@ -92,16 +103,16 @@ impl Edit {
             Edit::Put(shape, _) | Edit::Increment(shape, _) => Some(shape),
             Edit::DeleteField => Some(Shape::Hash),
             Edit::Add(_) | Edit::Remove(_) => Some(Shape::Set),
-            Edit::Delete => None,
+            Edit::Delete | Edit::Expire => None,
         }
     }
 
     fn replaces(self, earlier: Edit) -> bool {
-        self.shape() != earlier.shape()
+        self != Edit::Expire && self.shape() != earlier.shape()
             || match self {
                 Edit::Put(..) | Edit::DeleteField | Edit::Delete => true,
                 Edit::Remove(member) => earlier == Edit::Add(member),
-                Edit::Increment(..) | Edit::Add(_) => false,
+                Edit::Increment(..) | Edit::Add(_) | Edit::Expire => false,
             }
     }
 }
@@ -117,8 +128,9 @@ impl RedisEdits {
 
     pub(super) fn draw(&self, rng: &mut ChaCha8Rng) -> Edit {
         let shape = self.shape.unwrap_or(*Shape::ALL.choose(rng).expect("not empty"));
-        match (shape, rng.random_range(0..10)) {
+        match (shape, rng.random_range(0..11)) {
             (_, 0) => Edit::Delete,
+            (_, 10) => Edit::Expire,
             (Shape::Set, 1..=4) => Edit::Remove(rng.random_range(0..3)),
             (Shape::Set, _) => Edit::Add(rng.random_range(0..3)),
             (Shape::Hash, 1) => Edit::DeleteField,
@@ -128,21 +140,21 @@ impl RedisEdits {
     }
 
     /// Adds a write whose node had applied the writes `seen`.
-    pub(super) fn record(&mut self, edit: Edit, dots: [Dot; 2], seen: u32) {
-        self.writes.push(Applied { edit, dots, seen });
+    pub(super) fn record(&mut self, edit: Edit, dots: [Dot; 2], seen: u64, existed: bool) {
+        self.writes.push(Applied { edit, dots, seen, existed });
     }
 
     /// Returns the writes that a replica has applied; `None` if it has a part of one.
-    pub(super) fn applied(&self, vector: &VersionVector) -> Option<u32> {
+    pub(super) fn applied(&self, vector: &VersionVector) -> Option<u64> {
         self.writes.iter().enumerate().try_fold(0, |applied, (index, write)| {
             let [has_first, has_last] = write.dots.map(|dot| vector.covers(dot));
-            (has_first == has_last).then_some(applied | u32::from(has_last) << index)
+            (has_first == has_last).then_some(applied | u64::from(has_last) << index)
         })
     }
 
     /// Checks the replies to the reads of all types at a node that has applied some writes. Returns
     /// true if the result depends on concurrent writes.
-    pub(super) fn judge(&self, applied: u32, replies: &[Reply]) -> Result<bool, String> {
+    pub(super) fn judge(&self, applied: u64, replies: &[Reply]) -> Result<bool, String> {
         let writes = || self.writes.iter().enumerate().filter(|(index, _)| applied >> index & 1 == 1);
         let is_replaced = |index: usize, edit| {
             writes().any(|(_, later)| later.seen >> index & 1 == 1 && later.edit.replaces(edit))
@@ -169,6 +181,39 @@ impl RedisEdits {
         };
         Ok(remaining.iter().any(is_concurrent))
     }
+
+    /// Checks the reply to TTL at a node that has applied some writes. Returns true if the key had
+    /// to keep its time against a concurrent write.
+    pub(super) fn judge_time(&self, applied: u64, reply: &Reply) -> Result<bool, String> {
+        let writes = || self.writes.iter().enumerate().filter(|(index, _)| applied >> index & 1 == 1);
+        let keeps_time = |write: &Applied| {
+            let adds = matches!(write.edit, Edit::Increment(..) | Edit::Add(_) | Edit::Put(Shape::Hash, _));
+            write.edit == Edit::Expire || adds && write.existed && self.shape.is_some()
+        };
+        let unseen_by = |expire: &Applied| {
+            let seen = expire.seen;
+            writes().filter(move |(index, _)| seen >> index & 1 == 0)
+        };
+        let mut expires = writes().filter(|(_, write)| write.edit == Edit::Expire);
+        let is_replaced = |(index, _): (usize, _)| {
+            let removes_all =
+                |write: &Applied| matches!(write.edit, Edit::Delete | Edit::Put(Shape::String, _));
+            let has_seen_all = |(at, write): (usize, &Applied)| {
+                unseen_by(write).all(|(other, later)| other == at || later.seen >> at & 1 == 1)
+            };
+            writes().any(|(at, it)| removes_all(it) && it.seen >> index & 1 == 1 && has_seen_all((at, it)))
+        };
+        let has_none = expires.clone().all(is_replaced);
+        let kept = expires.find(|(_, expire)| unseen_by(expire).all(|(_, other)| keeps_time(other)));
+        let has_time = matches!(reply, Reply::Integer(1..));
+        if has_none && has_time || kept.is_some() && *reply == Reply::Integer(-1) {
+            return Err(format!("TTL answers {reply:?} after {:?}", writes().collect::<Vec<_>>()));
+        }
+        let is_raced = |(index, expire): (usize, &Applied)| {
+            unseen_by(expire).any(|(_, other)| other.edit != Edit::Expire && other.seen >> index & 1 == 0)
+        };
+        Ok(kept.is_some_and(is_raced))
+    }
 }
 
 /// Returns the replies that the read of a type may give after the remaining writes.
@@ -181,7 +226,7 @@ fn allowed(shape: Shape, edits: &[Edit]) -> Vec<Reply> {
             Edit::Put(_, value) => values.push(*value),
             Edit::Increment(_, amount) => *sum.get_or_insert(0) += amount,
             Edit::Add(member) => drop(members.insert(*member)),
-            Edit::DeleteField | Edit::Remove(_) | Edit::Delete => {}
+            Edit::DeleteField | Edit::Remove(_) | Edit::Delete | Edit::Expire => {}
         }
     }
     let text = |number: i64| Reply::bulk(number.to_string());

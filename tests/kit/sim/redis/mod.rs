@@ -6,7 +6,7 @@ mod publications;
 
 use super::Simulation;
 use super::machine::{Machine, node_id};
-use ledger::{RedisEdits, Shape};
+use ledger::{Edit, RedisEdits, Shape};
 use meridian_core::id::{Dot, NodeId, ShardId};
 use meridian_core::name::{Bucket, Key, MEMBER_BYTES_MAX};
 use meridian_redis::command::Command;
@@ -20,6 +20,8 @@ use std::sync::Arc;
 
 /// Number of keys that clients write at a time.
 const KEYS: usize = 3;
+/// Maximum number of flushes in a run. Each is a write to many keys in the ledger.
+const FLUSHES_MAX: u64 = 30;
 /// A script that runs the commands in its arguments, each of which ends with `;`, whatever fails.
 const RUN_ALL: &str = "local first = 1 for at, word in ipairs(ARGV) do
     if word == ';' then pcall(redis.call, unpack(ARGV, first, at - 1)) first = at + 1 end end";
@@ -64,6 +66,12 @@ impl Simulation {
         if self.rng.redis.random() {
             self.announce(at)?;
         }
+        if self.rng.redis.random_ratio(1, 8) && !self.machines[at].is_nearly_full() {
+            self.write_brief_key(at)?;
+        }
+        if self.rng.redis.random_ratio(1, 100) && self.figures.redis_flushes < FLUSHES_MAX {
+            self.flush(at, self.shard_of_redis_key(key))?;
+        }
         Ok(())
     }
 
@@ -90,13 +98,73 @@ impl Simulation {
         let edit = self.redis.keys[key].draw(&mut self.rng.redis);
         let author = self.author(at, shard);
         let before = self.made(at, shard, author);
-        self.run_redis(at, &edit.command(&key.to_string()))?;
+        let existed = self.run_redis(at, &format!("EXISTS {key}"))? == Reply::Integer(1);
+        self.run_together(at, &[edit.command(&key.to_string())])?;
         let made = self.made(at, shard, author);
         if made > before {
             let dot = Dot::new(author, made);
-            self.redis.keys[key].record(edit, [Dot::new(author, before + 1), dot], seen);
+            self.redis.keys[key].record(edit, [Dot::new(author, before + 1), dot], seen, existed);
             let run = self.machines[at].node.origin();
             self.note_write(LastWrite { node: at, run, shard, dot, at_us: self.now_us });
+        }
+        Ok(())
+    }
+
+    /// Runs commands as a MULTI or as a script, or a single one also by itself.
+    fn run_together(&mut self, at: usize, lines: &[String]) -> Result<Reply, String> {
+        let unit = match (lines, self.rng.redis.random_range(0..8)) {
+            ([line], 2..) => Unit::Command(command(line.split(' '))),
+            (_, 0 | 2..5) => {
+                Unit::Multi(lines.iter().map(|line| command(line.split(' '))).collect(), Vec::new())
+            }
+            _ => {
+                let words = lines.iter().flat_map(|line| line.split(' ').chain([";"]));
+                Unit::Command(command(["EVAL", RUN_ALL, "0"].into_iter().chain(words)))
+            }
+        };
+        self.run_unit(at, unit, &format!("{lines:?}"))
+    }
+
+    /// Adds to a key and gives it a short time to live, as a rate limiter does. The ledger does not
+    /// follow these keys, whose lives overlap: the check of the counts does.
+    fn write_brief_key(&mut self, at: usize) -> Result<(), String> {
+        let rng = &mut self.rng.redis;
+        let (item, ttl_ms) = (rng.random_range(0..8), rng.random_range(100..3_000));
+        let (key, write) = match rng.random_range(0..4) {
+            0 => ("visits", format!("SADD visits {item}")),
+            1 => ("hits", "INCR hits".into()),
+            2 => ("scores", format!("HSET scores {item} 1")),
+            _ => ("scores", format!("HINCRBY scores {item} 1")),
+        };
+        let ran = self.run_together(at, &[write, format!("PEXPIRE {key} {ttl_ms}")])?;
+        match self.run_redis(at, &format!("PTTL {key}"))? {
+            Reply::Integer(left_ms) if left_ms != ttl_ms && !matches!(ran, Reply::Error(_)) => {
+                Err(format!("n{} gives {key} {left_ms} ms to live, after a PEXPIRE of {ttl_ms}", at + 1))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Flushes the database in one shard, as FLUSHDB does with a large one.
+    fn flush(&mut self, at: usize, shard: ShardId) -> Result<(), String> {
+        let keys = (0..self.redis.keys.len()).filter(|key| self.shard_of_redis_key(*key) == shard);
+        let seen: Option<Vec<_>> = keys.map(|key| Some((key, self.applied_edits(at, key)?))).collect();
+        let Some(seen) = seen.filter(|_| !self.machines[at].is_nearly_full()) else { return Ok(()) };
+        let author = self.author(at, shard);
+        let before = self.made(at, shard, author);
+        let Machine { node, disk, clock, .. } = &mut self.machines[at];
+        let flushed = node.transaction(clock.now(self.now_us), disk, |transaction| {
+            transaction.can_flush().then(|| transaction.flush(shard, &Bucket::of_database(0)))
+        });
+        let flushed =
+            flushed.map_err(|error| format!("the node reports an error of a healthy disk: {error}"))?;
+        self.trace(|_| format!("n{}: flushes {shard:?}: {flushed:?}", at + 1));
+        let made = self.made(at, shard, author);
+        if made > before {
+            self.figures.redis_flushes += 1;
+            for (key, seen) in seen {
+                self.redis.keys[key].record(Edit::Delete, [Dot::new(author, made); 2], seen, false);
+            }
         }
         Ok(())
     }
@@ -107,14 +175,7 @@ impl Simulation {
         let edits = keys.map(|key| self.redis.keys[key].draw(&mut self.rng.redis).command(&key.to_string()));
         let last =
             ["PUBLISH changes undone".into(), format!("SADD limit {}", "m".repeat(MEMBER_BYTES_MAX + 1))];
-        let lines = edits.iter().chain(&last);
-        let unit = if self.rng.redis.random() {
-            Unit::Multi(lines.map(|line| command(line.split(' '))).collect(), Vec::new())
-        } else {
-            let words = lines.flat_map(|line| line.split(' ').chain([";"]));
-            Unit::Command(command(["EVAL", RUN_ALL, "0"].into_iter().chain(words)))
-        };
-        match self.run_unit(at, unit, &format!("{edits:?}, and a limit"))? {
+        match self.run_together(at, &[edits, last].concat())? {
             Reply::Error(_) => keys.into_iter().try_for_each(|key| self.read_redis_key(at, key).map(drop)),
             reply => Err(format!("n{} answers {reply:?} at a limit", at + 1)),
         }
@@ -125,7 +186,11 @@ impl Simulation {
         let commands = Shape::ALL.map(|shape| shape.read(&key.to_string()));
         let replies: Vec<_> =
             commands.iter().map(|line| self.run_redis(at, line)).collect::<Result<_, _>>()?;
+        let ttl = self.run_redis(at, &format!("TTL {key}"))?;
         let Some(applied) = self.applied_edits(at, key) else { return Ok(None) };
+        let is_raced = self.redis.keys[key].judge_time(applied, &ttl);
+        self.figures.redis_times +=
+            u64::from(is_raced.map_err(|why| format!("n{}, Redis key {key}: {why}", at + 1))?);
         let judged = self.redis.keys[key].judge(applied, &replies);
         let is_merged = judged.map_err(|why| format!("n{}, Redis key {key}: {why}", at + 1))?;
         self.figures.redis_merges += u64::from(is_merged);
@@ -133,7 +198,7 @@ impl Simulation {
     }
 
     /// Returns the writes to a key that a node shows; `None` if it shows none, or a part of one.
-    fn applied_edits(&self, at: usize, key: usize) -> Option<u32> {
+    fn applied_edits(&self, at: usize, key: usize) -> Option<u64> {
         let shard = self.shard_of_redis_key(key);
         let machine = &self.machines[at];
         let replica = machine.node.replica(shard).filter(|_| machine.can_show(shard));

@@ -31,6 +31,8 @@ pub(super) struct ObservedCopy {
     unsynced: VecDeque<Option<Sighting>>,
     /// The lineage of the map after the last turn.
     lineage: Option<Lineage>,
+    /// The lineage of the map before the first turn.
+    started: Option<Lineage>,
     /// The lineage of each answer that waits for a sync.
     answers: BTreeMap<RequestId, Option<Lineage>>,
     /// The store in the last durable map.
@@ -50,12 +52,17 @@ struct Sighting {
 }
 
 impl Simulation {
+    /// Notes the lineage with which a node starts. Its first turn may answer in it and leave it.
+    pub(in crate::sim) fn observe_start(&mut self, at: usize) {
+        self.strong.copies[at].started = self.machines[at].node.map().map(|map| map.lineage);
+    }
+
     /// Reads a copy after a turn, and notes the lineage of the turn's answers.
     pub(in crate::sim) fn observe_turn(&mut self, at: usize, turn: &Turn) -> Result<(), String> {
         let lineage = self.machines[at].map().lineage;
         let observed = &mut self.strong.copies[at];
         let earlier = observed.lineage.replace(lineage);
-        let is_same = earlier.is_none_or(|earlier| earlier == lineage);
+        let is_same = earlier.or(observed.started).is_none_or(|earlier| earlier == lineage);
         for output in &turn.outputs {
             if let Output::StrongAnswer { id, .. } = output {
                 observed.answers.insert(*id, is_same.then_some(lineage));
