@@ -135,8 +135,20 @@ pub(crate) struct StallOptions {
     /// A binary to compare with, like that of the last release.
     #[arg(long, value_name = "FILE")]
     pub(crate) old: Option<PathBuf>,
+    /// The parts to run.
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "slow-reads,large-work")]
+    pub(crate) parts: Vec<StallPart>,
     #[command(flatten)]
     pub(crate) common: CeilingOptions,
+}
+
+/// A part of `stalls`.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum StallPart {
+    /// Data beyond the cache, on disks with slow reads.
+    SlowReads,
+    /// Other clients' writes beside large removals, scans, scripts and a catch-up; without `--old`.
+    LargeWork,
 }
 
 /// The options of `baseline`.

@@ -1,8 +1,10 @@
-//! Nodes with much more data than cache, on disks with slow reads.
+//! Nodes with much more data than cache, on disks with slow reads; and [`large`] pieces of work.
+
+mod large;
 
 use crate::http::Connection;
 use crate::load::Driver;
-use crate::options::{CeilingOptions, RunOptions, StallOptions};
+use crate::options::{CeilingOptions, RunOptions, StallOptions, StallPart};
 use crate::race::redis::Redis;
 use crate::race::report::RaceReport;
 use crate::race::summary::{Heat, Standing};
@@ -31,16 +33,29 @@ struct Candidate<'a> {
 ///
 /// # Errors
 /// A process does not start, an operation fails, or an answer is wrong.
-pub(crate) fn run(StallOptions { old, common: options }: &StallOptions) -> Result<()> {
+pub(crate) fn run(StallOptions { old, parts, common: options }: &StallOptions) -> Result<()> {
     let mut report = RaceReport::begin(options)?;
-    report.race(|directory| {
-        let binaries = [("new", &options.bin)].into_iter().chain(old.iter().map(|old| ("old", old)));
-        let start = |(name, binary): (_, &_)| Candidate::start(name, Path::new(binary), directory, options);
-        races(&mut binaries.map(start).collect::<Result<Vec<_>>>()?)
-    })?;
+    let mut notes = String::new();
+    for part in parts {
+        let mut disturbances = Vec::new();
+        report.race(|directory| {
+            if *part == StallPart::LargeWork {
+                disturbances = large::run(directory, options)?;
+                return Ok(Vec::new());
+            }
+            let binaries = [("new", &options.bin)].into_iter().chain(old.iter().map(|old| ("old", old)));
+            let start =
+                |(name, binary): (_, &_)| Candidate::start(name, Path::new(binary), directory, options);
+            races(&mut binaries.map(start).collect::<Result<Vec<_>>>()?)
+        })?;
+        if !disturbances.is_empty() {
+            notes += &large::table(&disturbances);
+            report.detail("large_work", serde_json::to_value(disturbances)?);
+        }
+    }
     let old = old.as_deref().map(servers::version).transpose()?;
     report.detail("old_version", old.clone());
-    report.finish(&old.map(|old| format!("The old binary is {old}.\n")).unwrap_or_default())
+    report.finish(&(notes + &old.map(|old| format!("\nThe old binary is {old}.\n")).unwrap_or_default()))
 }
 
 fn races(all: &mut [Candidate<'_>]) -> Result<Vec<Standing>> {
