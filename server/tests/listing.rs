@@ -7,7 +7,7 @@ use meridian_core::listing::{self, Position, Query, Replicas};
 use meridian_core::name::{Key, ShardCount};
 use meridian_core::node::{Config, Input, Node, Now, Request};
 use meridian_core::range_tombstones::RangeTombstones;
-use meridian_core::storage::{Batch, Read, Space, Storage, StorageError, Visit};
+use meridian_core::storage::{Batch, Look, Read, Space, Storage, StorageError, Visit};
 use meridian_core::version_vector::VersionVector;
 use meridian_server::disk::rocks::{Rocks, Snapshot};
 use meridian_tests::lab::{bucket, put, write_of};
@@ -57,9 +57,9 @@ impl CountingDisk<'_> {
 }
 
 impl Read for CountingDisk<'_> {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+    fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
         self.count(|cost| cost.gets += 1);
-        self.0.get(space, key)
+        self.0.look(space, key, look)
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {

@@ -4,7 +4,7 @@
 //! A schedule must run exactly as on disks in memory, with identical messages. So the results of
 //! the longer runs in memory are valid for RocksDB too.
 
-use meridian_core::storage::{self, Batch, DiskSnapshot, Read, Space, Storage, StorageError, Visit};
+use meridian_core::storage::{self, Batch, DiskSnapshot, Look, Read, Space, Storage, StorageError, Visit};
 use meridian_server::disk::rocks::{Rocks, Sizes};
 use meridian_tests::faults::Fault;
 use meridian_tests::schedule::{self, Disk, ScheduleFigures, run_many, run_many_on};
@@ -200,8 +200,8 @@ impl Disk for RocksDisk {
 }
 
 impl Read for RocksDisk {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.rocks().get(space, key)
+    fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
+        self.rocks().look(space, key, look)
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {

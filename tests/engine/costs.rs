@@ -16,7 +16,9 @@ use meridian_core::node::{Input, Now, Operation, Output, Reply, Request};
 use meridian_core::path::Path;
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, WriteRequest};
-use meridian_core::storage::{Disk, DiskSnapshot, MemStorage, Read, Space, Storage, StorageError, Visit};
+use meridian_core::storage::{
+    Disk, DiskSnapshot, Look, MemStorage, Read, Space, Storage, StorageError, Visit,
+};
 use meridian_core::types::Refusal;
 use meridian_core::version_vector::VersionVector;
 use meridian_tests::lab::{
@@ -382,13 +384,12 @@ impl Disk for Counted<'_> {
 }
 
 impl Read for Counted<'_> {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let found = self.disk.get(space, key)?;
-        self.count(|cost| {
-            cost.gets += 1;
-            cost.bytes_read += found.as_ref().map_or(0, |value| key.len() + value.len());
-        });
-        Ok(found)
+    fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
+        self.count(|cost| cost.gets += 1);
+        self.disk.look(space, key, &mut |value| {
+            self.count(|cost| cost.bytes_read += key.len() + value.len());
+            look(value);
+        })
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {

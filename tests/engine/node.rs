@@ -15,7 +15,7 @@ use meridian_core::path::Path;
 use meridian_core::range_tombstones::RANGE_TOMBSTONES_MAX;
 use meridian_core::replica::read::{Part, ReadRequest};
 use meridian_core::replica::write::Write;
-use meridian_core::storage::{Batch, Disk, DiskSnapshot, Read, Space, Storage, StorageError, Visit};
+use meridian_core::storage::{Batch, Disk, DiskSnapshot, Look, Read, Space, Storage, StorageError, Visit};
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::register::SIBLINGS_MAX;
 use meridian_core::types::{Refusal, Value};
@@ -182,7 +182,7 @@ impl Disk for DeadDisk {
 }
 
 impl Read for DeadDisk {
-    fn get(&self, _: Space, _: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+    fn look(&self, _: Space, _: &[u8], _: Look<'_>) -> Result<(), StorageError> {
         Err(StorageError::Io("no such device".into()))
     }
 

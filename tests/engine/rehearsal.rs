@@ -10,7 +10,7 @@ use meridian_core::node::{Input, Node, Now, Operation, Output, Request};
 use meridian_core::range_tombstones::LiveRows;
 use meridian_core::rehearsal;
 use meridian_core::replica::write::Write;
-use meridian_core::storage::{Disk, DiskSnapshot, MemStorage, Read, Space, StorageError, Visit};
+use meridian_core::storage::{Disk, DiskSnapshot, Look, MemStorage, Read, Space, StorageError, Visit};
 use meridian_tests::lab::{
     Lab, Participant, SHARD, add, bucket, clear, field, increment, key, node_id, put, remove, reset,
     write_for, write_of,
@@ -32,9 +32,9 @@ impl Recorder<'_> {
 }
 
 impl Read for Recorder<'_> {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+    fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
         self.note(space, key, false);
-        self.0.get(space, key)
+        self.0.look(space, key, look)
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {

@@ -22,7 +22,7 @@ use crate::id::Dot;
 use crate::name::{Bucket, Key};
 use crate::path::Path;
 use crate::rows::{self, KeyRef, Origins, Parts, RowContent};
-use crate::storage::{Read, Space, StorageError, Visit, prefix_end};
+use crate::storage::{Look, Read, Space, StorageError, Visit, prefix_end};
 use crate::wipes::{WipedRows, Wipes};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -292,11 +292,14 @@ impl LiveRows<'_> {
 }
 
 impl Read for LiveRows<'_> {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        match self.wiped().get(space, key)? {
-            Some(value) if self.range_tombstones.cover(space, key) => self.live(space, key, &value),
-            value => Ok(value),
+    fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
+        if !self.range_tombstones.cover(space, key) {
+            return self.wiped().look(space, key, look);
         }
+        if let Some(stored) = self.wiped().get(space, key)? {
+            self.live(space, key, &stored)?.as_deref().into_iter().for_each(look);
+        }
+        Ok(())
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {

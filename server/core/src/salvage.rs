@@ -270,8 +270,8 @@ mod tests {
     }
 
     impl Read for BadBlocks {
-        fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-            if self.is_bad(key) { Err(broken()) } else { self.disk.get(space, key) }
+        fn look(&self, space: Space, key: &[u8], look: crate::storage::Look<'_>) -> Result<(), StorageError> {
+            if self.is_bad(key) { Err(broken()) } else { self.disk.look(space, key, look) }
         }
 
         fn scan(

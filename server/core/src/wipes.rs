@@ -19,7 +19,7 @@ use crate::id::{Dot, ShardId};
 use crate::name::Bucket;
 use crate::receipt::Double;
 use crate::rows::{self, KeyRef, Origins, RowContent, WipeRow};
-use crate::storage::{Read, Space, StorageError, Visit};
+use crate::storage::{Look, Read, Space, StorageError, Visit};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -228,11 +228,14 @@ impl WipedRows<'_> {
 }
 
 impl Read for WipedRows<'_> {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        match self.disk.get(space, key)? {
-            Some(value) if self.wipes.covering(space, key).next().is_some() => self.value(space, key, &value),
-            value => Ok(value),
+    fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
+        if self.wipes.covering(space, key).next().is_none() {
+            return self.disk.look(space, key, look);
         }
+        if let Some(stored) = self.disk.get(space, key)? {
+            self.value(space, key, &stored)?.as_deref().into_iter().for_each(look);
+        }
+        Ok(())
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {

@@ -23,7 +23,7 @@ pub use options::{OpenError, Sizes};
 pub use usage::SpaceUsage;
 pub use waiting::{has_missed, take_waited};
 
-use meridian_core::storage::{Batch, Disk, DiskSnapshot, Read, Space, Storage, StorageError, Visit};
+use meridian_core::storage::{Batch, Disk, DiskSnapshot, Look, Read, Space, Storage, StorageError, Visit};
 use options::{
     Db, MEMTABLES_BYTES, STRICT, database_options, families, family, has_file, merge_small_files, open_error,
 };
@@ -309,8 +309,8 @@ impl Rocks {
 }
 
 impl Read for Rocks {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.0.get_cached(space, key, self.version(), &self.0.latest, &ReadOptions::default)
+    fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
+        self.0.look_cached(space, key, self.version(), &self.0.latest, &ReadOptions::default, look)
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
@@ -390,9 +390,9 @@ impl Snapshot {
 }
 
 impl Read for Snapshot {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+    fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
         let options = &self.0.borrow_dependent().options;
-        self.0.borrow_owner().get_cached(space, key, self.version(), options, &|| self.options())
+        self.0.borrow_owner().look_cached(space, key, self.version(), options, &|| self.options(), look)
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {

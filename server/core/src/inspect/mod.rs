@@ -799,8 +799,8 @@ mod tests {
     struct NotPurged<'a>(&'a MemStorage);
 
     impl Read for NotPurged<'_> {
-        fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-            self.0.get(space, key)
+        fn look(&self, space: Space, key: &[u8], look: crate::storage::Look<'_>) -> Result<(), StorageError> {
+            self.0.look(space, key, look)
         }
 
         fn scan(&self, _: Space, _: &[u8], _: &[u8], _: Visit<'_>) -> Result<(), StorageError> {

@@ -4,7 +4,7 @@ use super::values;
 use crate::codec::Encode as _;
 use crate::delta::Delta;
 use crate::rows;
-use crate::storage::{Read, Space, StorageError, Visit};
+use crate::storage::{Look, Read, Space, StorageError, Visit};
 use alloc::vec::Vec;
 
 /// A view of a damaged database that shows deltas and log ranges of format 4 as today's. Each row
@@ -12,8 +12,8 @@ use alloc::vec::Vec;
 pub struct AnyFormat<R>(pub R);
 
 impl<R: Read> Read for AnyFormat<R> {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        Ok(self.0.get(space, key)?.map(|value| if_old(space, key, &value).unwrap_or(value)))
+    fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
+        self.0.look(space, key, &mut |value| look(if_old(space, key, value).as_deref().unwrap_or(value)))
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {

@@ -5,7 +5,7 @@
 use super::expiries::put_expiry;
 use super::keys::{self, KeyRef};
 use super::origins::Origins;
-use super::sealed::{corrupt, open_row, put_row, seal};
+use super::sealed::{corrupt, get_row, open_row, put_row, seal};
 use super::tally::Tally;
 use crate::cell::{Cell, Payload, Sibling, Slot, SlotId, Type};
 use crate::codec::{self, DecodeError, Encode, Reader};
@@ -82,10 +82,7 @@ pub(super) fn get_cell<P: Payload>(
     space: Space,
     row: &[u8],
 ) -> Result<Cell<P>, StorageError> {
-    match disk.get(space, row)? {
-        Some(value) => open_cell(origins, space, row, &value),
-        None => Ok(Cell::default()),
-    }
+    Ok(get_row(disk, space, row, |input| Cell::decode_row(origins, input))?.unwrap_or_default())
 }
 
 fn put_cell<P: Payload>(batch: &mut Batch, origins: &Origins, space: Space, row: Vec<u8>, cell: &Cell<P>) {
@@ -383,8 +380,7 @@ pub(crate) fn head_row(
     key_ref: KeyRef<'_>,
 ) -> Result<HeadRow, StorageError> {
     let (space, row) = key_ref.head();
-    let Some(value) = disk.get(space, &row)? else { return Ok(HeadRow::None) };
-    open_row(space, &row, &value, |input| {
+    let found = get_row(disk, space, &row, |input| {
         let (count, _) = decode_count(input)?;
         for _ in 0..count {
             origins.dot(input)?;
@@ -394,7 +390,8 @@ pub(crate) fn head_row(
             }
         }
         Ok(if count == 0 { HeadRow::Placeholder } else { HeadRow::Times })
-    })
+    })?;
+    Ok(found.unwrap_or(HeadRow::None))
 }
 
 /// Checks whether a key's head has a type that is no set or map. No value is decoded. Returns
@@ -405,16 +402,15 @@ pub(crate) fn head_has_value(
     key_ref: KeyRef<'_>,
 ) -> Result<Option<bool>, StorageError> {
     let (space, row) = key_ref.head();
-    let Some(value) = disk.get(space, &row)? else { return Ok(None) };
-    open_row(space, &row, &value, |input| {
+    get_row(disk, space, &row, |input| {
         for _ in 0..decode_count(input)?.0 {
             origins.dot(input)?;
             if !matches!(Sibling::decode_type(input)?.0, None | Some(Type::Set | Type::Map)) {
                 input.take(input.left())?;
-                return Ok(Some(true));
+                return Ok(true);
             }
         }
-        Ok(Some(false))
+        Ok(false)
     })
 }
 
@@ -581,9 +577,7 @@ pub(crate) fn get_slot(
     key_ref: KeyRef<'_>,
     id: SlotId,
 ) -> Result<Option<Slot>, StorageError> {
-    let row = key_ref.slot(id);
-    let value = disk.get(Space::Cell, &row)?;
-    value.map(|value| open_row(Space::Cell, &row, &value, Slot::decode)).transpose()
+    get_row(disk, Space::Cell, &key_ref.slot(id), Slot::decode)
 }
 
 /// Reads the slots of a counter in ascending order, including spent ones.

@@ -1,7 +1,7 @@
 //! Rows of the [counts](crate::counts). Those of a shard are one range.
 
 use super::keys::{self, KeyRef, META_COUNTS};
-use super::sealed::{open_row, put_row};
+use super::sealed::{get_row, put_row};
 use crate::cell::SlotId;
 use crate::codec::{self, DecodeError, Encode as _, Reader};
 use crate::counts::{Counted, Coverage, KeyCounts};
@@ -133,8 +133,7 @@ pub(crate) fn wrong_counts(key: KeyRef<'_>) -> StorageError {
 fn get<T: Default>(
     disk: &dyn Read,
     row: &[u8],
-    decode: impl FnOnce(&mut Reader<'_>) -> Result<T, DecodeError>,
+    decode: impl Fn(&mut Reader<'_>) -> Result<T, DecodeError>,
 ) -> Result<T, StorageError> {
-    disk.get(Space::Meta, row)?
-        .map_or_else(|| Ok(T::default()), |value| open_row(Space::Meta, row, &value, decode))
+    Ok(get_row(disk, Space::Meta, row, decode)?.unwrap_or_default())
 }

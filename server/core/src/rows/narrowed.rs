@@ -4,7 +4,7 @@ use super::counts::entry;
 use super::keys::{self, KeyRef};
 use crate::counts::{Counted, KeyCounts};
 use crate::expiry::Generation;
-use crate::storage::{Read, Space, StorageError, Visit, prefix_end};
+use crate::storage::{Look, Read, Space, StorageError, Visit, prefix_end};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
@@ -117,8 +117,8 @@ impl Narrowed<'_> {
 }
 
 impl Read for Narrowed<'_> {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.disk.get(space, key)
+    fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
+        self.disk.look(space, key, look)
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {

@@ -2,7 +2,7 @@
 //! another key, is detected.
 
 use crate::codec::{DecodeError, Reader};
-use crate::storage::{Batch, Space, StorageError};
+use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::vec::Vec;
 use xxhash_rust::xxh3;
 
@@ -54,4 +54,16 @@ pub(crate) fn open_row<T>(
     let mut input = Reader::new(checked(space, key, value)?);
     let decoded = decode(&mut input).and_then(|decoded| input.finish().map(|()| decoded));
     decoded.map_err(|_| corrupt(space, key, "invalid value"))
+}
+
+/// Reads a row and opens it, without a copy. Returns `None` if there is no such row.
+pub(super) fn get_row<T>(
+    disk: &dyn Read,
+    space: Space,
+    key: &[u8],
+    decode: impl Fn(&mut Reader<'_>) -> Result<T, DecodeError>,
+) -> Result<Option<T>, StorageError> {
+    let mut opened = None;
+    disk.look(space, key, &mut |value| opened = Some(open_row(space, key, value, &decode)))?;
+    opened.transpose()
 }

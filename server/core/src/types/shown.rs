@@ -6,7 +6,7 @@ use crate::counts::KeyCounts;
 use crate::expiry::Generation;
 use crate::range_tombstones::HIDDEN_ROWS_MAX;
 use crate::rows::{self, Narrowed, RowContent};
-use crate::storage::{Read, Space, StorageError, Visit};
+use crate::storage::{Look, Read, Space, StorageError, Visit};
 use alloc::vec::Vec;
 use core::cell::OnceCell;
 use core::ops::ControlFlow;
@@ -51,8 +51,8 @@ impl<'a> StoredKey<'a> {
 }
 
 impl Read for StoredKey<'_> {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.view.disk.get(space, key)
+    fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
+        self.view.disk.look(space, key, look)
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
@@ -142,11 +142,14 @@ impl<'a> ShownKey<'a> {
 }
 
 impl Read for ShownKey<'_> {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        match self.stored.get(space, key)? {
-            Some(value) if space == Space::Cell => self.shown(key, &value),
-            value => Ok(value),
+    fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
+        if space != Space::Cell {
+            return self.stored.look(space, key, look);
         }
+        if let Some(stored) = self.stored.get(space, key)? {
+            self.shown(key, &stored)?.as_deref().into_iter().for_each(look);
+        }
+        Ok(())
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {

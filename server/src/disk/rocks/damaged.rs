@@ -2,7 +2,7 @@
 
 use super::Inner;
 use super::options::{Db, MEMTABLES_BYTES, OpenError, Sizes, families, family_name, io_error, open_error};
-use meridian_core::storage::{Read, Space, StorageError, Visit};
+use meridian_core::storage::{Look, Read, Space, StorageError, Visit};
 use rocksdb::{ColumnFamilyDescriptor, DBRecoveryMode, LogLevel, Options, ReadOptions};
 use std::fs;
 use std::io;
@@ -66,8 +66,9 @@ fn has_all_tables(db: &Db) -> bool {
 }
 
 impl Read for SalvageDb {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.inner.get(space, key, &ReadOptions::default())
+    fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
+        self.inner.get(space, key, &ReadOptions::default())?.as_deref().into_iter().for_each(look);
+        Ok(())
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
