@@ -22,7 +22,7 @@ use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::expiry::{ClusterTime, Generation};
 use crate::hlc::Hlc;
 use crate::id::Dot;
-use crate::name::ContentType;
+use crate::name::{CONTENT_TYPES, ContentType};
 use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Range;
@@ -367,16 +367,6 @@ impl<P> FromIterator<(Dot, P)> for Cell<P> {
     }
 }
 
-/// Content types that are encoded as one byte. The numbers are used on disk: only append.
-const CONTENT_TYPES: [&str; 6] = [
-    "text/plain; charset=utf-8",
-    "application/json",
-    "application/octet-stream",
-    "text/plain",
-    "text/html",
-    "application/xml",
-];
-
 impl Encode for ContentType {
     fn encode(&self, out: &mut Vec<u8>) {
         match CONTENT_TYPES.iter().position(|known| *known == self.as_str()) {
@@ -390,12 +380,14 @@ impl Encode for ContentType {
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let number = input.u8()?;
-        let text = match number.checked_sub(1) {
-            Some(index) => CONTENT_TYPES.get(usize::from(index)).copied(),
-            None => Some(input.text()?).filter(|text| !CONTENT_TYPES.contains(text)),
-        };
-        let text = text.ok_or(DecodeError::Tag { what: "content type", tag: number })?;
-        ContentType::new(text).map_err(|_| DecodeError::Invalid("content type"))
+        let unknown = DecodeError::Tag { what: "content type", tag: number };
+        match number.checked_sub(1) {
+            Some(index) => ContentType::common(index.into()).ok_or(unknown),
+            None => {
+                let text = Some(input.text()?).filter(|text| !CONTENT_TYPES.contains(text)).ok_or(unknown)?;
+                ContentType::new(text).map_err(|_| DecodeError::Invalid("content type"))
+            }
+        }
     }
 }
 

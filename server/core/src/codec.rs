@@ -13,6 +13,9 @@
 use crate::id::{Dot, OriginId, SEQ_MAX};
 use alloc::vec::Vec;
 
+/// Bytes with which the buffer of an encoding begins: enough for a slot, its key and its checksum.
+const ENCODED_BYTES_USUAL: usize = 96;
+
 /// The reason why bytes could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
@@ -51,7 +54,7 @@ pub trait Encode: Sized {
 
     /// Returns the encoding of this value.
     fn to_bytes(&self) -> Vec<u8> {
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(ENCODED_BYTES_USUAL);
         self.encode(&mut out);
         out
     }

@@ -5,7 +5,7 @@
 //! value.
 
 use crate::id::ShardId;
-use alloc::string::String;
+use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::fmt;
 use xxhash_rust::xxh3;
@@ -53,7 +53,7 @@ pub enum NameError {
 /// The name of a bucket: 1 to 128 of the characters `a-z 0-9 . _ -`. It does not begin with `.` or
 /// `_`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Bucket(String);
+pub struct Bucket(Cow<'static, str>);
 
 /// The system bucket that stores each bucket's policy under the bucket's name. Users cannot name
 /// it.
@@ -62,6 +62,11 @@ const POLICIES: &str = "_buckets";
 const TOKENS: &str = "_tokens";
 /// The system bucket that has a key once the cluster serves Redis.
 const FEATURES: &str = "_features";
+/// The buckets of the databases. Their clones take no memory.
+const DATABASE_NAMES: [&str; DATABASES as usize] = [
+    "redis-0", "redis-1", "redis-2", "redis-3", "redis-4", "redis-5", "redis-6", "redis-7", "redis-8",
+    "redis-9", "redis-10", "redis-11", "redis-12", "redis-13", "redis-14", "redis-15",
+];
 
 impl Bucket {
     /// Returns the system bucket of the features that a cluster has begun to use.
@@ -82,7 +87,7 @@ impl Bucket {
     /// Returns the bucket `redis-N` of a database below [`DATABASES`].
     pub fn of_database(number: u8) -> Self {
         assert!(number < DATABASES, "there is no database {number}");
-        Bucket(alloc::format!("redis-{number}"))
+        Bucket(DATABASE_NAMES[usize::from(number)].into())
     }
 
     /// Returns the number of the database, if this bucket has the name of one.
@@ -102,7 +107,11 @@ impl Bucket {
     /// # Errors
     /// Returns [`NameError::Bucket`].
     pub fn stored(name: &str) -> Result<Self, NameError> {
-        if matches!(name, POLICIES | TOKENS | FEATURES) { Ok(Bucket(name.into())) } else { Bucket::new(name) }
+        if matches!(name, POLICIES | TOKENS | FEATURES) {
+            Ok(Bucket(Cow::Owned(name.into())))
+        } else {
+            Bucket::new(name)
+        }
     }
 
     /// Validates a user's bucket name.
@@ -112,7 +121,11 @@ impl Bucket {
     pub fn new(name: &str) -> Result<Self, NameError> {
         let allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'.' | b'_' | b'-');
         let fits = !name.is_empty() && name.len() <= BUCKET_BYTES_MAX && !name.starts_with(['.', '_']);
-        if fits && name.bytes().all(allowed) { Ok(Bucket(name.into())) } else { Err(NameError::Bucket) }
+        if fits && name.bytes().all(allowed) {
+            Ok(Bucket(Cow::Owned(name.into())))
+        } else {
+            Err(NameError::Bucket)
+        }
     }
 
     /// Returns the name.
@@ -192,7 +205,17 @@ pub(crate) fn write_escaped(f: &mut fmt::Formatter<'_>, name: &[u8]) -> fmt::Res
 
 /// The content type of a register's bytes: 1 to 255 printable ASCII characters.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ContentType(String);
+pub struct ContentType(Cow<'static, str>);
+
+/// Content types that are encoded as one byte. The numbers are used on disk: only append.
+pub(crate) const CONTENT_TYPES: [&str; 6] = [
+    "text/plain; charset=utf-8",
+    "application/json",
+    "application/octet-stream",
+    "text/plain",
+    "text/html",
+    "application/xml",
+];
 
 impl ContentType {
     /// Validates a content type. The text is not parsed and is returned unchanged to readers.
@@ -202,10 +225,16 @@ impl ContentType {
     pub fn new(text: &str) -> Result<Self, NameError> {
         let printable = text.bytes().all(|b| (b' '..=b'~').contains(&b));
         if printable && (1..=CONTENT_TYPE_BYTES_MAX).contains(&text.len()) {
-            Ok(ContentType(text.into()))
+            let common = CONTENT_TYPES.into_iter().find(|common| *common == text);
+            Ok(ContentType(common.map_or_else(|| Cow::Owned(text.into()), Cow::Borrowed)))
         } else {
             Err(NameError::ContentType)
         }
+    }
+
+    /// Returns one of [`CONTENT_TYPES`]. Its clones take no memory.
+    pub(crate) fn common(index: usize) -> Option<Self> {
+        CONTENT_TYPES.get(index).map(|text| ContentType(Cow::Borrowed(text)))
     }
 
     /// Returns the text.

@@ -5,7 +5,7 @@
 use super::expiries::put_expiry;
 use super::keys::{self, KeyRef};
 use super::origins::Origins;
-use super::sealed::{corrupt, get_row, open_row, put_row, seal};
+use super::sealed::{CHECKSUM_BYTES, corrupt, get_row, open_row, put_row, seal};
 use super::tally::Tally;
 use crate::cell::{Cell, Payload, Sibling, Slot, SlotId, Type};
 use crate::codec::{self, DecodeError, Encode, Reader};
@@ -28,8 +28,9 @@ const CELL_VERSION: u8 = 1;
 const CELL_VERSION_MARKED: u8 = 2;
 
 impl<P: Payload> Cell<P> {
-    fn encode_row(&self, origins: &Origins) -> Vec<u8> {
-        let mut out = Vec::new();
+    /// Encodes the cell into a buffer with this capacity.
+    fn encode_row(&self, origins: &Origins, capacity: usize) -> Vec<u8> {
+        let mut out = Vec::with_capacity(capacity);
         let count = self.siblings().len();
         let is_marked = self.is_marked();
         let version = if is_marked { CELL_VERSION_MARKED } else { CELL_VERSION };
@@ -85,14 +86,6 @@ pub(super) fn get_cell<P: Payload>(
     Ok(get_row(disk, space, row, |input| Cell::decode_row(origins, input))?.unwrap_or_default())
 }
 
-fn put_cell<P: Payload>(batch: &mut Batch, origins: &Origins, space: Space, row: Vec<u8>, cell: &Cell<P>) {
-    if cell.is_empty() {
-        batch.delete(space, row);
-    } else {
-        put_row(batch, space, row, cell.encode_row(origins));
-    }
-}
-
 /// The part of a cell that its writer needs after it was changed.
 #[derive(Default)]
 pub(crate) struct OldCell {
@@ -126,8 +119,17 @@ pub(crate) struct CellWriter<'a> {
 impl CellWriter<'_> {
     /// Writes a cell. `before` is the canonical form of the old cell, or `None` if that was empty.
     fn cell<P: Payload>(&mut self, space: Space, row: Vec<u8>, before: Option<Vec<u8>>, cell: &Cell<P>) {
-        self.tally.row(space, &row, before, canonical_form(cell));
-        put_cell(self.batch, self.origins, space, row, cell);
+        let after = canonical_form(cell);
+        let body = after.as_ref().map(|after| cell.encode_row(self.origins, after.len() + CHECKSUM_BYTES));
+        self.tally.row(space, &row, before, after);
+        self.put_body(space, row, body);
+    }
+
+    fn put_body(&mut self, space: Space, row: Vec<u8>, body: Option<Vec<u8>>) {
+        match body {
+            Some(body) => put_row(self.batch, space, row, body),
+            None => self.batch.delete(space, row),
+        }
     }
 
     /// Replaces a head.
@@ -191,12 +193,8 @@ impl CellWriter<'_> {
                 if let (RowContent::Slot(before), RowContent::Slot(slot)) = (before, content) {
                     self.index_slot(&row, *before, *slot);
                 }
-                let canonical = content.canonical();
-                self.tally.row(space, &row, before.canonical(), canonical.clone());
-                match canonical {
-                    Some(body) => put_row(self.batch, space, row, body),
-                    None => self.batch.delete(space, row),
-                }
+                self.tally.row(space, &row, before.canonical(), content.canonical());
+                self.put_body(space, row, content.canonical());
             }
         }
     }
@@ -320,9 +318,9 @@ impl RowContent {
     /// Encodes the value of the row. `None` means that the row does not exist.
     pub(crate) fn to_row(&self, origins: &Origins, space: Space, row: &[u8]) -> Option<Vec<u8>> {
         let body = match self {
-            RowContent::Head(cell) => (!cell.is_empty()).then(|| cell.encode_row(origins)),
-            RowContent::Member(cell) => (!cell.is_empty()).then(|| cell.encode_row(origins)),
-            RowContent::Receipts(cell) => (!cell.is_empty()).then(|| cell.encode_row(origins)),
+            RowContent::Head(cell) => (!cell.is_empty()).then(|| cell.encode_row(origins, 0)),
+            RowContent::Member(cell) => (!cell.is_empty()).then(|| cell.encode_row(origins, 0)),
+            RowContent::Receipts(cell) => (!cell.is_empty()).then(|| cell.encode_row(origins, 0)),
             RowContent::Slot(_) | RowContent::Double(_) => self.canonical(),
         };
         body.map(|body| seal(space, row, body))
@@ -525,7 +523,7 @@ pub(crate) fn any_beside(
 /// Writes the placeholder for the head of a key that has content but no head.
 pub(super) fn put_placeholder(batch: &mut Batch, origins: &Origins, key: KeyRef<'_>) {
     let (space, row) = key.head();
-    put_row(batch, space, row, Cell::<Sibling>::default().encode_row(origins));
+    put_row(batch, space, row, Cell::<Sibling>::default().encode_row(origins, 0));
 }
 
 pub(super) fn member_of(row: &[u8], part: &[u8]) -> Result<Member, StorageError> {

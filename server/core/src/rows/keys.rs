@@ -51,6 +51,8 @@ pub(super) const STAGED: u8 = 1;
 pub(super) const RETAINED: u8 = 2;
 pub(super) const FORMER: u8 = 3;
 
+/// Number of bytes that the key of a row usually has at most, beside those of the client's key.
+const ROW_BYTES_USUAL: usize = 64;
 /// Number of bytes of the key of a log row.
 pub(super) const LOG_ROW_BYTES: usize = 18;
 
@@ -82,7 +84,7 @@ impl<'a> KeyRef<'a> {
     }
 
     fn bucket_prefix(self) -> Vec<u8> {
-        let mut row = Vec::with_capacity(32 + self.key.as_bytes().len());
+        let mut row = Vec::with_capacity(ROW_BYTES_USUAL + self.key.as_bytes().len());
         put_bucket(&mut row, self.shard, self.bucket);
         row
     }
@@ -205,11 +207,9 @@ fn put_bucket(row: &mut Vec<u8>, shard: ShardId, bucket: &Bucket) {
 /// Appends a name so that rows sort by name and the end can be found: `00` becomes `00 FF`, and a
 /// `00` ends the name.
 fn put_escaped(row: &mut Vec<u8>, name: &[u8]) {
-    for byte in name {
-        row.push(*byte);
-        if *byte == 0 {
-            row.push(0xff);
-        }
+    for part in name.split_inclusive(|byte| *byte == 0) {
+        row.extend_from_slice(part);
+        row.extend(part.ends_with(&[0]).then_some(0xff));
     }
     row.push(0);
 }

@@ -58,7 +58,9 @@ pub(crate) fn log_row_bytes(delta: usize) -> i64 {
 
 pub(crate) fn put_delta(batch: &mut Batch, tally: &mut Tally, shard: ShardId, delta: &Delta) {
     let row = keys::log_row(shard, delta.dot);
-    let bytes = delta.to_bytes();
+    // The footprint is nearly always more than the size.
+    let mut bytes = Vec::with_capacity(delta.footprint());
+    delta.encode(&mut bytes);
     tally.log(&row, log_row_bytes(bytes.len()));
     put_row(batch, Space::Log, row, bytes);
 }
