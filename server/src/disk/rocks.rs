@@ -8,7 +8,7 @@
 //!   which quarantines the replica. Every other failure is [`StorageError::Io`], which stops the
 //!   process.
 //!
-//! `options` has the options, `reading` reads rows, `row_cache` caches heads and slots, `waiting`
+//! `options` has the options, `reading` reads rows, `row_cache` caches them, `waiting`
 //! notices a slow disk, `usage` estimates sizes, and `damaged` reads a damaged database.
 
 pub mod damaged;
@@ -32,7 +32,7 @@ use rocksdb::{
     BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DBRecoveryMode,
     ErrorKind, FlushOptions, ReadOptions, SnapshotWithThreadMode, WriteBatch,
 };
-use row_cache::RowCache;
+use row_cache::{RowCache, RowName};
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -41,6 +41,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use usage::UsageMeter;
 use waiting::ReadPace;
 
+/// Maximum bytes that RocksDB adds to a row in a batch, and to the batch itself.
+const ROW_HEAD_BYTES: usize = 12;
 /// Description of a row that RocksDB cannot read.
 const CORRUPTION: &str = "the database reports corruption";
 
@@ -53,7 +55,7 @@ pub struct Statistics {
     pub data_bytes: u64,
     /// Bytes of the memtables.
     pub memtable_bytes: u64,
-    /// Bytes in the caches of blocks, heads and slots.
+    /// Bytes in the caches of blocks and rows.
     pub cache_bytes: u64,
     /// Number of flushes and compactions that have failed since the database was opened.
     pub background_errors: u64,
@@ -71,9 +73,7 @@ pub struct Rocks(Arc<Inner>);
 struct Inner {
     db: Db,
     cache: Cache,
-    heads: RowCache,
-    /// The lists of slots, by their prefix.
-    slots: RowCache,
+    rows: RowCache,
     /// A lock for the time of a write, so that the caches know the version that the write begins.
     writing: Mutex<()>,
     /// Options for single reads of the latest rows, made once.
@@ -166,12 +166,15 @@ impl Rocks {
         self.0.meter.count(&self.0.db, batch);
         let _writing = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let version = self.version() + 1;
-        let mut rows = WriteBatch::default();
+        let bytes =
+            batch.iter().map(|(_, key, value)| key.len() + value.map_or(0, <[u8]>::len) + ROW_HEAD_BYTES);
+        let mut rows = WriteBatch::with_capacity_bytes(bytes.sum::<usize>() + ROW_HEAD_BYTES);
         for (space, key, value) in batch.iter() {
-            if space == Space::Head {
-                self.0.heads.write(key, value, version);
-            } else if let Some((prefix, suffix)) = slot_lists::slot_row(space, key) {
-                self.0.slots.change(prefix, version, |list| Some(slot_lists::changed(list, suffix, value)));
+            if let Some((prefix, suffix)) = slot_lists::slot_row(space, key) {
+                let changed = |list: Option<&[u8]>| list.map(|list| slot_lists::changed(list, suffix, value));
+                self.0.rows.change(RowName::of_slots(prefix), version, changed);
+            } else if let Some(name) = RowName::of(space, key) {
+                self.0.rows.change(name, version, |_| value);
             }
             match value {
                 Some(value) => rows.put_cf(self.0.family(space), key, value),
@@ -231,7 +234,7 @@ impl Rocks {
     /// # Errors
     /// [`StorageError::Io`].
     pub fn statistics(&self) -> Result<Statistics, StorageError> {
-        let Inner { db, cache, heads, slots, .. } = &*self.0;
+        let Inner { db, cache, rows, .. } = &*self.0;
         let number = |property| {
             db.property_int_value(property)
                 .map(Option::unwrap_or_default)
@@ -240,7 +243,7 @@ impl Rocks {
         let mut statistics = Statistics {
             disk_bytes: bytes_beside_tables(db.path())
                 .map_err(|error| StorageError::Io(error.to_string()))?,
-            cache_bytes: (cache.get_usage() + heads.bytes() + slots.bytes()) as u64,
+            cache_bytes: (cache.get_usage() + rows.bytes()) as u64,
             background_errors: number(properties::BACKGROUND_ERRORS)?,
             write_stopped: number(properties::IS_WRITE_STOPPED)? == 1,
             delayed_write_rate: number(properties::ACTUAL_DELAYED_WRITE_RATE)?,
@@ -417,8 +420,7 @@ impl Inner {
         Inner {
             db,
             cache,
-            heads: RowCache::new(sizes.heads_bytes()),
-            slots: RowCache::new(sizes.slots_bytes()),
+            rows: RowCache::new(sizes.rows_bytes()),
             writing: Mutex::default(),
             latest: ReadOptions::default(),
             corruptions: AtomicU64::new(0),

@@ -28,7 +28,7 @@ use crate::node::outbox::Outbox;
 use crate::node::published::{Published, ReplicaTable};
 use crate::node::replies::{Answered, PendingReply};
 use crate::node::stalls::Stalls;
-use crate::node::turn_cache::TurnCache;
+use crate::node::turn_disk::TurnDisk;
 use crate::node::turn_queue::TurnQueue;
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
@@ -302,8 +302,8 @@ impl Driver {
     ) -> Result<Steps, StorageError> {
         let now = Self::now();
         let (rocks, fetches) = (self.rocks.clone(), self.metrics.cold_reads.clone());
-        self.begin_turn(now, &TurnCache::new(&rocks, metrics::Counter::noop(), &fetches))?;
-        let disk = TurnCache::new(&rocks, self.metrics.driver_disk_reads.clone(), &fetches);
+        self.begin_turn(now, &TurnDisk::new(&rocks, metrics::Counter::noop(), &fetches))?;
+        let disk = TurnDisk::new(&rocks, self.metrics.driver_disk_reads.clone(), &fetches);
         let mut steps = Steps { stops: false, is_background: true };
         steps.is_background &= !self.bulk.step_due(&mut self.node, now, &disk, self.pull_bytes_max)?;
         let mut inputs = 0;
@@ -370,7 +370,7 @@ impl Driver {
     }
 
     /// Tells the node what has changed beside it, and lets it do what is due.
-    fn begin_turn(&mut self, now: Now, disk: &TurnCache<'_>) -> Result<(), StorageError> {
+    fn begin_turn(&mut self, now: Now, disk: &TurnDisk<'_>) -> Result<(), StorageError> {
         let room = **self.room.load();
         if room != self.known_room {
             self.known_room = room;

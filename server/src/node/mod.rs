@@ -14,7 +14,7 @@ pub mod membership;
 pub mod channels;
 pub mod turn_queue;
 pub mod committer;
-pub mod turn_cache;
+pub mod turn_disk;
 pub mod dropped;
 pub mod handle;
 pub mod strong_call;

@@ -45,9 +45,6 @@ const WAL_BYTES_MAX: u64 = 256 << 20;
 pub(super) const COMPACTION_BYTES_MAX: u64 = 128 << 20;
 /// Minimum bytes of the cache. RocksDB aborts with an empty one.
 const CACHE_BYTES_MIN: usize = 256 << 10;
-/// Maximum bytes of the cache of heads: about 150,000 with values of 100 bytes. Its rows are in the
-/// cache of blocks too, so it is meant only for those that are used most.
-const HEADS_BYTES_MAX: usize = 32 << 20;
 /// Number of adjacent deletions for which a table is compacted, because scans must step over them.
 const DELETIONS_ADJACENT: usize = 128;
 /// Number of table files of a space beyond which small ones are merged when the database is opened.
@@ -70,8 +67,8 @@ const BLOOM_BITS: f64 = 10.0;
 /// Memory limits of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
-    /// Maximum bytes in the cache of blocks, indexes and filters, and in those of heads and
-    /// slots. At the limit entries are evicted.
+    /// Maximum bytes in the cache of blocks, indexes and filters, and in that of rows. At the
+    /// limit entries are evicted.
     pub cache_bytes: usize,
     /// Maximum bytes of all memtables together. At the limit the largest is flushed.
     pub memtables_bytes: usize,
@@ -79,16 +76,12 @@ pub struct Sizes {
 
 impl Sizes {
     pub(super) fn cache(self) -> Cache {
-        let bytes = self.cache_bytes - self.heads_bytes() - self.slots_bytes();
+        let bytes = self.cache_bytes - self.rows_bytes();
         Cache::new_hyper_clock_cache(bytes.max(CACHE_BYTES_MIN), 0)
     }
 
-    pub(super) fn slots_bytes(self) -> usize {
-        (self.cache_bytes / 8).min(HEADS_BYTES_MAX)
-    }
-
-    pub(super) fn heads_bytes(self) -> usize {
-        (self.cache_bytes / 4).min(HEADS_BYTES_MAX)
+    pub(super) fn rows_bytes(self) -> usize {
+        self.cache_bytes / 2
     }
 }
 

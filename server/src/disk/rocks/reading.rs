@@ -2,41 +2,45 @@
 
 use super::Inner;
 use super::options::Db;
-use super::row_cache::ROW_BYTES_MAX;
+use super::row_cache::{ROW_BYTES_MAX, RowName};
 use super::slot_lists::{self, slot_row};
 use super::waiting;
-use meridian_core::storage::{Space, StorageError, Visit, prefix_end, scan_end};
-use rocksdb::{DBRawIteratorWithThreadMode, ReadOptions};
+use meridian_core::storage::{Look, Space, StorageError, Visit, prefix_end, scan_end};
+use rocksdb::{DBPinnableSlice, DBRawIteratorWithThreadMode, ReadOptions};
 use std::ops::ControlFlow;
 
 type RawRows<'a> = DBRawIteratorWithThreadMode<'a, Db>;
 
 impl Inner {
     /// Reads a row with options that show `version`, or the latest rows if that is their version.
-    pub(super) fn get_cached(
+    pub(super) fn look_cached(
         &self,
         space: Space,
         key: &[u8],
         version: u64,
         options: &ReadOptions,
         scan_options: &dyn Fn() -> ReadOptions,
-    ) -> Result<Option<Vec<u8>>, StorageError> {
+        look: Look<'_>,
+    ) -> Result<(), StorageError> {
         self.pace.count_lookup();
-        if let Some((prefix, suffix)) = slot_row(space, key)
-            && let Some(list) = self.slot_list(prefix, version, scan_options)?
-        {
-            return Ok(slot_lists::rows(&list)
-                .find(|(other, _)| *other == suffix)
-                .map(|(_, value)| value.into()));
-        }
+        let mut show = |value: Option<&[u8]>| value.into_iter().for_each(&mut *look);
         let read = || {
             let limited = waiting::is_cache_only().then(|| waiting::limited(scan_options()));
             self.get(space, key, limited.as_ref().unwrap_or(options))
         };
-        if space == Space::Head { self.heads.get(key, version, read) } else { read() }
+        if let Some((prefix, suffix)) = slot_row(space, key) {
+            let find = |list: &[u8]| show(slot_lists::find(list, suffix));
+            if self.slot_list(prefix, version, scan_options, find)?.is_some() {
+                return Ok(());
+            }
+        } else if let Some(name) = RowName::of(space, key) {
+            return self.rows.look(name, version, read, show);
+        }
+        show(read()?.as_deref());
+        Ok(())
     }
 
-    /// Scans rows, like [`Inner::get_cached`].
+    /// Scans rows, like [`Inner::look_cached`].
     pub(super) fn scan_cached(
         &self,
         space: Space,
@@ -47,7 +51,7 @@ impl Inner {
         visit: Visit<'_>,
     ) -> Result<(), StorageError> {
         if let Some((_, [])) = slot_row(space, prefix).filter(|_| from <= prefix)
-            && let Some(list) = self.slot_list(prefix, version, options)?
+            && let Some(list) = self.slot_list(prefix, version, options, <[u8]>::to_vec)?
         {
             for (suffix, value) in slot_lists::rows(&list) {
                 if visit(&[prefix, suffix].concat(), value)?.is_break() {
@@ -59,14 +63,15 @@ impl Inner {
         self.scan(space, prefix, from, options(), visit)
     }
 
-    /// Returns the slots with a prefix; `None` if they are too many for the cache.
-    fn slot_list(
+    /// Shows the slots with a prefix to `look`. Returns `None` if they are too many for the cache.
+    fn slot_list<T>(
         &self,
         prefix: &[u8],
         version: u64,
         options: &dyn Fn() -> ReadOptions,
-    ) -> Result<Option<Vec<u8>>, StorageError> {
-        self.slots.get(prefix, version, || {
+        look: impl FnOnce(&[u8]) -> T,
+    ) -> Result<Option<T>, StorageError> {
+        let read = || {
             let mut list = Vec::new();
             self.scan(Space::Cell, prefix, &[], options(), &mut |key, value| {
                 slot_lists::push(&mut list, (&key[prefix.len()..], value));
@@ -77,7 +82,8 @@ impl Inner {
                 })
             })?;
             Ok((list.len() <= ROW_BYTES_MAX).then_some(list))
-        })
+        };
+        self.rows.look(RowName::of_slots(prefix), version, read, |list| list.map(look))
     }
 
     pub(super) fn get(
@@ -85,9 +91,9 @@ impl Inner {
         space: Space,
         key: &[u8],
         options: &ReadOptions,
-    ) -> Result<Option<Vec<u8>>, StorageError> {
+    ) -> Result<Option<DBPinnableSlice<'_>>, StorageError> {
         self.pace
-            .time(|| self.db.get_cf_opt(self.family(space), key, options))
+            .time(|| self.db.get_pinned_cf_opt(self.family(space), key, options))
             .map_err(|error| self.read_error(space, key, &error))
     }
 

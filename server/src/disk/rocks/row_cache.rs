@@ -1,49 +1,84 @@
-//! A cache of the latest heads, or lists of slots, in front of RocksDB. A hit takes one lookup in a
-//! hash table, instead of searches in the memtables and in the tables of each level.
+//! A cache of the latest rows, and of lists of slots, in front of RocksDB. A hit takes one lookup in
+//! a hash table, instead of searches in the memtables and in the tables of each level.
 //!
-//! Readers look at different versions of the database. So each row has the version since which it
-//! has had its value, and older readers ask RocksDB. A write changes the cache before the database,
-//! and a value that was read before a write to its stripe is not cached.
+//! - It also remembers that a row is missing, and a write changes a row that is cached. A node reads
+//!   a key before it writes it, so writes fill the cache with keys, but not with rows of indexes.
+//! - Readers look at different versions of the database. So each row has the version since which it
+//!   has had its value, and older readers ask RocksDB. A write changes the cache before the
+//!   database, and a value that was read before a write to its stripe is not cached.
+//! - A full stripe evicts the rows that were not read since its hand last passed them (CLOCK, after
+//!   Corbató, *A Paging Experiment with the Multics System*, 1968).
 
+use meridian_core::storage::Space;
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
+use std::mem;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Number of parts of the cache, each with its own lock.
 const STRIPES: usize = 1024;
+/// Number of steps in which the hand passes all rows of a stripe.
+const SECTORS: u8 = 8;
 /// Maximum bytes of a cached row. A longer one is read from RocksDB each time.
-pub(super) const ROW_BYTES_MAX: usize = 2048;
+pub(super) const ROW_BYTES_MAX: usize = 4096;
 /// Approximate bytes that a row takes beside its key and value.
-const ROW_OVERHEAD_BYTES: usize = 80;
+const ROW_OVERHEAD_BYTES: usize = 96;
 
 /// The cache.
 pub(super) struct RowCache {
     stripes: Box<[Mutex<Stripe>]>,
-    /// Maximum bytes of a stripe. At the limit it is emptied.
+    /// Maximum bytes of a stripe. At the limit rows are evicted.
     stripe_bytes_max: usize,
+}
+
+/// The name of a row in the cache.
+#[derive(Clone, Copy)]
+pub(super) struct RowName<'a> {
+    space: Space,
+    key: &'a [u8],
+    hash: u64,
 }
 
 #[derive(Default)]
 struct Stripe {
-    /// The rows by the hashes of their keys. Of two rows with the same hash, the later one stays.
+    /// The rows by the hashes of their names. Of two rows with the same hash, the later one stays.
     rows: HashMap<u64, CachedRow, BuildHasherDefault<KnownHash>>,
     bytes: usize,
     /// The first version that shows the last write to a key of this stripe.
     written: u64,
+    /// The sector from which rows were evicted last.
+    hand: u8,
 }
 
 struct CachedRow {
     /// The key, followed by the value.
     bytes: Box<[u8]>,
-    key_bytes: usize,
     /// A version from which on the row has this value.
     since: u64,
+    key_bytes: u16,
+    space: Space,
+    exists: bool,
+    /// True if the row was read since the hand has passed it.
+    is_used: bool,
 }
 
 /// A hasher for numbers that are hashes already.
 #[derive(Default)]
 struct KnownHash(u64);
+
+impl<'a> RowName<'a> {
+    /// Names a row; `None` in the spaces whose rows are hardly read twice.
+    pub(super) fn of(space: Space, key: &'a [u8]) -> Option<Self> {
+        let is_cached = matches!(space, Space::Head | Space::Cell | Space::Meta);
+        is_cached.then(|| RowName { space, key, hash: xxh3_64_with_seed(key, space as u64) })
+    }
+
+    /// Names the list of the slots with a prefix. No row has that key.
+    pub(super) fn of_slots(prefix: &'a [u8]) -> Self {
+        RowName { space: Space::Cell, key: prefix, hash: xxh3_64_with_seed(prefix, 0) }
+    }
+}
 
 impl RowCache {
     /// Creates an empty cache that takes at most about `bytes_max` bytes.
@@ -52,52 +87,46 @@ impl RowCache {
         RowCache { stripes, stripe_bytes_max: bytes_max / STRIPES }
     }
 
-    /// Returns the value of a row for a reader at a version. If it is not cached, calls `read`,
-    /// which must show that version or a later one.
-    pub(super) fn get<E>(
+    /// Shows the value of a row at a version to `look`, which must not use the cache. If it is not
+    /// cached, calls `read`, which must show that version or a later one.
+    pub(super) fn look<V: AsRef<[u8]>, T, E>(
         &self,
-        key: &[u8],
+        name: RowName<'_>,
         version: u64,
-        read: impl FnOnce() -> Result<Option<Vec<u8>>, E>,
-    ) -> Result<Option<Vec<u8>>, E> {
-        let hash = xxh3_64(key);
-        if let Some(row) = self.stripe(hash).rows.get(&hash)
-            && let (cached, value) = row.bytes.split_at(row.key_bytes)
-            && cached == key
-            && row.since <= version
-        {
-            return Ok(Some(value.to_vec()));
+        read: impl FnOnce() -> Result<Option<V>, E>,
+        look: impl FnOnce(Option<&[u8]>) -> T,
+    ) -> Result<T, E> {
+        if let Some(row) = self.stripe(name).row(name).filter(|row| row.since <= version) {
+            row.is_used = true;
+            return Ok(look(row.value()));
         }
-        let Some(value) = read()? else { return Ok(None) };
-        let mut stripe = self.stripe(hash);
-        if stripe.written <= version {
-            stripe.insert(hash, key, &value, self.stripe_bytes_max);
+        let value = read()?;
+        let value = value.as_ref().map(V::as_ref);
+        if let Some(mut stripe) = Some(self.stripe(name)).filter(|stripe| stripe.written <= version) {
+            stripe.insert(name, value, self.stripe_bytes_max);
         }
-        Ok(Some(value))
+        Ok(look(value))
     }
 
-    /// Takes note of a write, before it is made. `version` is the first one that may show it. Only
-    /// a row that is cached already gets its new value.
-    pub(super) fn write(&self, key: &[u8], value: Option<&[u8]>, version: u64) {
-        self.change(key, version, |_| value);
-    }
-
-    /// Like [`RowCache::write`], with a function from the cached value to the new one.
+    /// Takes note of a write, before it is made. `version` is the first one that may show it. If the
+    /// row is cached, `change` gets its value, and returns the new one, or `None` to forget it.
     pub(super) fn change<V: AsRef<[u8]>>(
         &self,
-        key: &[u8],
+        name: RowName<'_>,
         version: u64,
-        change: impl FnOnce(&[u8]) -> Option<V>,
+        change: impl FnOnce(Option<&[u8]>) -> Option<V>,
     ) {
-        let hash = xxh3_64(key);
-        let mut stripe = self.stripe(hash);
+        let mut stripe = self.stripe(name);
         stripe.written = version;
-        if let Some(row) = stripe.remove(hash)
-            && let (cached, value) = row.bytes.split_at(row.key_bytes)
-            && cached == key
-            && let Some(value) = change(value)
-        {
-            stripe.insert(hash, key, value.as_ref(), self.stripe_bytes_max);
+        let Some(row) = stripe.row(name) else { return };
+        match change(row.value()).as_ref().map(V::as_ref) {
+            // Memory that is freed at random places would slow down all later allocations.
+            Some(value) if row.value().is_some_and(|old| old.len() == value.len()) => {
+                row.bytes[name.key.len()..].copy_from_slice(value);
+                row.since = version;
+            }
+            Some(value) => stripe.insert(name, Some(value), self.stripe_bytes_max),
+            None => drop(stripe.remove(name)),
         }
     }
 
@@ -106,34 +135,56 @@ impl RowCache {
         self.stripes.iter().map(|stripe| lock(stripe).bytes).sum()
     }
 
-    fn stripe(&self, hash: u64) -> MutexGuard<'_, Stripe> {
+    fn stripe(&self, name: RowName<'_>) -> MutexGuard<'_, Stripe> {
         // The hash table uses the lowest and the highest bits.
-        lock(&self.stripes[(hash >> 32) as usize % STRIPES])
+        lock(&self.stripes[(name.hash >> 32) as usize % STRIPES])
     }
 }
 
 impl Stripe {
-    fn insert(&mut self, hash: u64, key: &[u8], value: &[u8], bytes_max: usize) {
-        let bytes = key.len() + value.len() + ROW_OVERHEAD_BYTES;
+    fn row(&mut self, name: RowName<'_>) -> Option<&mut CachedRow> {
+        let row = self.rows.get_mut(&name.hash)?;
+        (row.space == name.space && &row.bytes[..row.key_bytes.into()] == name.key).then_some(row)
+    }
+
+    fn insert(&mut self, name: RowName<'_>, value: Option<&[u8]>, bytes_max: usize) {
+        // One read alone is no use, so a pass over many keys evicts mostly its own.
+        let is_used = self.remove(name).is_some_and(|row| row.is_used);
+        let (exists, value) = (value.is_some(), value.unwrap_or_default());
+        let bytes = name.key.len() + value.len() + ROW_OVERHEAD_BYTES;
         if bytes > ROW_BYTES_MAX.min(bytes_max) {
             return;
         }
-        self.remove(hash);
-        if self.bytes + bytes > bytes_max {
-            // Rows that are read often return at once.
-            self.rows.clear();
-            self.bytes = 0;
+        while self.bytes + bytes > bytes_max {
+            self.evict();
         }
         self.bytes += bytes;
-        let row =
-            CachedRow { bytes: [key, value].concat().into(), key_bytes: key.len(), since: self.written };
-        self.rows.insert(hash, row);
+        let (RowName { space, key, hash }, since) = (name, self.written);
+        let (bytes, key_bytes) = ([key, value].concat().into(), key.len() as u16);
+        self.rows.insert(hash, CachedRow { bytes, since, key_bytes, space, exists, is_used });
     }
 
-    fn remove(&mut self, hash: u64) -> Option<CachedRow> {
-        let row = self.rows.remove(&hash)?;
-        self.bytes -= row.bytes.len() + ROW_OVERHEAD_BYTES;
-        Some(row)
+    fn remove(&mut self, name: RowName<'_>) -> Option<CachedRow> {
+        self.rows.remove(&name.hash).inspect(|row| self.bytes -= row.footprint())
+    }
+
+    /// Moves the hand over the next sector.
+    fn evict(&mut self) {
+        self.hand = (self.hand + 1) % SECTORS;
+        let is_passed = |hash: u64| (hash >> 48) as u8 % SECTORS == self.hand;
+        let evicted = self.rows.extract_if(|hash, row| is_passed(*hash) && !mem::take(&mut row.is_used));
+        self.bytes -= evicted.map(|(_, row)| row.footprint()).sum::<usize>();
+        self.rows.shrink_to(self.rows.len() * 3 / 2);
+    }
+}
+
+impl CachedRow {
+    fn value(&self) -> Option<&[u8]> {
+        self.exists.then(|| &self.bytes[self.key_bytes.into()..])
+    }
+
+    fn footprint(&self) -> usize {
+        self.bytes.len() + ROW_OVERHEAD_BYTES
     }
 }
 
@@ -155,42 +206,71 @@ fn lock(stripe: &Mutex<Stripe>) -> MutexGuard<'_, Stripe> {
 mod tests {
     use super::*;
 
-    /// Reads the key `k`, for which the disk has `stored`.
+    fn name(key: &[u8]) -> RowName<'_> {
+        RowName::of(Space::Head, key).unwrap()
+    }
+
+    fn text(value: Option<&[u8]>) -> String {
+        String::from_utf8(value.unwrap_or(b"none").to_vec()).unwrap()
+    }
+
+    /// Reads a row, for which the disk has `stored`.
+    fn read(cache: &RowCache, name: RowName<'_>, version: u64, stored: &str) -> String {
+        cache.look(name, version, || Ok::<_, ()>((stored != "none").then_some(stored)), text).unwrap()
+    }
+
     fn get(cache: &RowCache, version: u64, stored: &str) -> String {
-        let value = cache.get(b"k", version, || Ok::<_, ()>(Some(stored.into())));
-        String::from_utf8(value.unwrap().unwrap()).unwrap()
+        read(cache, name(b"k"), version, stored)
+    }
+
+    fn write(cache: &RowCache, value: Option<&str>, version: u64) {
+        cache.change(name(b"k"), version, |_| value);
     }
 
     #[test]
     fn each_reader_gets_the_value_of_its_version() {
         let cache = RowCache::new(1 << 20);
-        assert_eq!([get(&cache, 1, "one"), get(&cache, 1, "disk")], ["one", "one"]);
-        cache.write(b"k", Some(b"two"), 2);
-        assert_eq!(
-            [get(&cache, 1, "old"), get(&cache, 2, "disk"), get(&cache, 9, "disk")],
-            ["old", "two", "two"]
-        );
-        cache.write(b"k", None, 10);
+        assert_eq!([get(&cache, 1, "none"), get(&cache, 1, "disk")], ["none", "none"]);
+        for (version, value) in [(2, ""), (3, "one"), (4, "two"), (5, "three")] {
+            write(&cache, Some(value), version);
+            assert_eq!(
+                [get(&cache, version - 1, "old"), get(&cache, version, "disk"), get(&cache, 9, "disk")],
+                ["old", value, value]
+            );
+        }
+        write(&cache, None, 10);
         assert_eq!([get(&cache, 9, "old"), get(&cache, 10, "disk")], ["old", "disk"]);
+    }
+
+    #[test]
+    fn spaces_do_not_mix_and_a_row_that_nobody_has_read_is_not_cached() {
+        let cache = RowCache::new(1 << 20);
+        write(&cache, Some("new"), 1);
+        assert_eq!(cache.bytes(), 0);
+        assert_eq!(get(&cache, 1, "head"), "head");
+        assert_eq!(read(&cache, RowName::of(Space::Cell, b"k").unwrap(), 1, "cell"), "cell");
+        assert_eq!(read(&cache, RowName::of_slots(b"k"), 1, "slots"), "slots");
     }
 
     #[test]
     fn a_value_that_is_replaced_while_it_is_read_is_not_cached() {
         let cache = RowCache::new(1 << 20);
         let read = || {
-            cache.write(b"k", Some(b"new"), 2);
-            Ok::<_, ()>(Some(b"old".to_vec()))
+            write(&cache, Some("new"), 2);
+            Ok::<_, ()>(Some("old"))
         };
-        assert_eq!(cache.get(b"k", 1, read), Ok(Some(b"old".to_vec())));
+        assert_eq!(cache.look(name(b"k"), 1, read, text).unwrap(), "old");
         assert_eq!(get(&cache, 2, "new"), "new");
     }
 
     #[test]
-    fn the_cache_stays_within_its_size() {
-        let cache = RowCache::new(1 << 20);
-        for key in 0..50_000_u32 {
-            cache.get(&key.to_be_bytes(), 0, || Ok::<_, ()>(Some(vec![0; 100]))).unwrap();
+    fn the_cache_stays_nearly_full_and_keeps_the_rows_that_are_used() {
+        let (cache, value) = (RowCache::new(8 << 20), "v".repeat(100));
+        let is_cached = |key: u32| read(&cache, name(&key.to_be_bytes()), 0, "disk") != "disk";
+        for key in 0..200_000_u32 {
+            read(&cache, name(&key.to_be_bytes()), 0, &value);
+            assert!(is_cached(key % 1_000), "at {key}");
         }
-        assert!((1 << 18..=1 << 20).contains(&cache.bytes()), "{}", cache.bytes());
+        assert!((7 << 20..=8 << 20).contains(&cache.bytes()), "{}", cache.bytes());
     }
 }

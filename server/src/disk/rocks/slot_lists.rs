@@ -20,6 +20,11 @@ pub(super) fn rows(list: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     iter::from_fn(move || Some((reader.bytes().ok()?, reader.bytes().expect("a key has its value"))))
 }
 
+/// Returns the value of a row.
+pub(super) fn find<'a>(list: &'a [u8], suffix: &[u8]) -> Option<&'a [u8]> {
+    rows(list).find(|(other, _)| *other == suffix).map(|(_, value)| value)
+}
+
 /// Returns a list after a row is written or deleted.
 pub(super) fn changed(list: &[u8], suffix: &[u8], value: Option<&[u8]>) -> Vec<u8> {
     let before = rows(list).filter(|(other, _)| *other < suffix);

@@ -1,45 +1,31 @@
-//! A cache of the rows that are read during one turn.
-//!
-//! A write reads a row to decide and again to apply, and the requests of a turn often read the same
-//! rows. During a turn nothing is written to the database: the changes are in the turn's batch. So
-//! a cached row stays valid until the end of the turn.
+//! The database as the driver reads it: it notes the reads that wait for a slow disk, and fetches
+//! announced rows on other threads.
 
 use crate::disk::rocks::{self, Rocks};
-use meridian_core::storage::{Disk, DiskSnapshot, FetchRows, Read, Space, StorageError, Visit};
+use meridian_core::storage::{Disk, DiskSnapshot, FetchRows, Look, Read, Space, StorageError, Visit};
 use meridian_redis::lua;
 use metrics::Counter;
-use std::cell::RefCell;
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
-
-/// Maximum number of cached rows of a space. Further rows are read again each time.
-const ROWS_MAX: usize = 4096;
-/// Maximum bytes of a cached value. A longer one is read again each time.
-const VALUE_BYTES_MAX: usize = 4096;
 
 /// Number of announced reads that are tried here, to notice a slow disk.
 const TRIED_READS: usize = 3;
 /// Maximum number of threads for the others.
 const FETCH_THREADS_MAX: usize = 64;
 
-/// The rows of one space by their keys; `None` if there is no such row.
-type Rows = HashMap<Vec<u8>, Option<Vec<u8>>>;
-
 /// The database during one turn.
-pub struct TurnCache<'a> {
+pub struct TurnDisk<'a> {
     disk: &'a Rocks,
-    rows: RefCell<[Rows; Space::ALL.len()]>,
     /// The number of reads that have waited for a slow disk.
     waits: Counter,
     /// The number of reads that other threads have made.
     fetches: &'a Counter,
 }
 
-impl<'a> TurnCache<'a> {
-    /// Creates an empty cache with its two counters.
+impl<'a> TurnDisk<'a> {
+    /// Creates a view with its two counters.
     pub fn new(disk: &'a Rocks, waits: Counter, fetches: &'a Counter) -> Self {
-        TurnCache { disk, rows: RefCell::default(), waits, fetches }
+        TurnDisk { disk, waits, fetches }
     }
 
     /// Passes on the result of a read, and takes note if it has waited. All writers wait with it,
@@ -54,23 +40,15 @@ impl<'a> TurnCache<'a> {
     }
 }
 
-impl Disk for TurnCache<'_> {
+impl Disk for TurnDisk<'_> {
     fn snapshot(&self) -> DiskSnapshot {
         Disk::snapshot(self.disk)
     }
 }
 
-impl Read for TurnCache<'_> {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        let rows = &mut self.rows.borrow_mut()[space as usize - 1];
-        if let Some(cached) = rows.get(key) {
-            return Ok(cached.clone());
-        }
-        let value = self.noted(self.disk.get(space, key))?;
-        if rows.len() < ROWS_MAX && value.as_ref().is_none_or(|value| value.len() <= VALUE_BYTES_MAX) {
-            rows.insert(key.to_vec(), value.clone());
-        }
-        Ok(value)
+impl Read for TurnDisk<'_> {
+    fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
+        self.noted(self.disk.look(space, key, look))
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
