@@ -215,6 +215,11 @@ PEERS_DIRECTORY = $(abspath $(TARGET_DIRECTORY))/peers
 APT_GET = $(shell command -v apt-get)
 REDIS ?= $(if $(APT_GET),$(PEERS_DIRECTORY)/usr/bin/redis-server)
 ETCD ?= $(if $(APT_GET),$(PEERS_DIRECTORY)/usr/bin/etcd)
+# VALKEY=file and KVROCKS=file name the others. Otherwise they come from conda-forge, or are left out
+# if there is no micromamba.
+MICROMAMBA = $(shell command -v micromamba)
+VALKEY ?= $(if $(MICROMAMBA),$(PEERS_DIRECTORY)/valkey/bin/valkey-server)
+KVROCKS ?= $(if $(MICROMAMBA),$(PEERS_DIRECTORY)/kvrocks/bin/kvrocks)
 RUN_PEERS = mkdir -p "$(dir $(RESULT))"; \
 	cargo build --release --quiet --package meridian-bench; \
 	$(TARGET_DIRECTORY)/release/meridian-bench peers --bin $(TARGET_DIRECTORY)/release/meridian \
@@ -242,9 +247,15 @@ redis-test: $(REDIS) build ## compares the replies to a million random commands 
 
 .PHONY: redis-bench
 redis-bench: RESULT = $(TARGET_DIRECTORY)/bench/redis.json
-redis-bench: $(REDIS) build ## compares the Redis port with Redis in 3 minutes, and writes the figures to RESULT=file
-	$(RUN_PEERS) --parts redis-port $(ARGS)
+redis-bench: $(REDIS) $(VALKEY) $(KVROCKS) build ## compares the Redis port with Redis, Valkey and Kvrocks in 12 minutes, and writes RESULT=file
+	$(RUN_PEERS) --parts redis-port,redis-region $(if $(VALKEY),--valkey "$(VALKEY)") $(if $(KVROCKS),--kvrocks "$(KVROCKS)") $(ARGS)
 	@echo "All figures: $(RESULT)"
+
+$(PEERS_DIRECTORY)/valkey/bin/valkey-server:
+	micromamba create --yes --quiet --prefix "$(PEERS_DIRECTORY)/valkey" --channel conda-forge valkey-server=9.1
+
+$(PEERS_DIRECTORY)/kvrocks/bin/kvrocks:
+	micromamba create --yes --quiet --prefix "$(PEERS_DIRECTORY)/kvrocks" --channel conda-forge kvrocks=2.14
 
 # The libraries are those that apt-get would install too.
 $(PEERS_DIRECTORY)/usr/bin/redis-server: PACKAGES = redis-server redis-tools

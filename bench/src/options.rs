@@ -167,6 +167,15 @@ pub(crate) struct PeerOptions {
     /// The binary of Redis, or of a server with the same options. The default is `redis-server`.
     #[arg(long, value_name = "FILE")]
     pub(crate) redis: Option<PathBuf>,
+    /// The binary of Valkey, for the part `redis-port`.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) valkey: Option<PathBuf>,
+    /// The binary of Kvrocks, for the part `redis-port`.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) kvrocks: Option<PathBuf>,
+    /// Time for which each server takes writes before the rounds of the part `redis-port`.
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration)]
+    pub(crate) load_time: Duration,
     /// The binary of etcd. The default is `etcd`.
     #[arg(long, value_name = "FILE")]
     pub(crate) etcd: Option<PathBuf>,
@@ -188,10 +197,12 @@ pub(crate) enum Part {
     OneNode,
     /// `quorum` and strong keys, compared with etcd.
     ThreeNodes,
-    /// GET among many keys, compared with a tenth of them.
+    /// GET and PUT among many keys, compared with a tenth of them.
     ManyKeys,
-    /// SET, INCR and GET over the Redis protocol, from the `redis-benchmark` beside `--redis`.
+    /// The Redis port beside Redis, Valkey and Kvrocks, with the `redis-benchmark` beside `--redis`.
     RedisPort,
+    /// The Redis ports of a region of three nodes, with the same program.
+    RedisRegion,
 }
 
 impl PeerOptions {

@@ -3,8 +3,9 @@
 //! ```text
 //!   one node:    PUT and GET of Meridian, Redis and the ceilings
 //!   three nodes: `quorum` and strong keys of Meridian, and etcd
-//!   many keys:   GET of a large node and of a small one
-//!   Redis port:  SET, INCR and GET of Meridian and Redis, from `redis-benchmark`
+//!   many keys:   GET and PUT of a large node and of a small one
+//!   Redis port:  Meridian, Redis, Valkey and Kvrocks, with `redis-benchmark`
+//!   region:      the Redis port of a home, and that of another node
 //! ```
 //!
 //! Each of these parts starts and ends its own processes, of which one at a time has load.
@@ -24,6 +25,7 @@ const PROMISES: &str = "\
 Meridian answers a PUT when its own disk has synced it, and at `quorum` when two of three have.
 Concurrent writes of such keys merge. Strong keys are linearizable.
 Redis answers a SET when its own disk has synced it (`appendfsync always`). All data is in memory.
+So it is with Valkey. Kvrocks syncs each write too, and keeps its data in RocksDB.
 etcd answers a write when two of three disks have synced it. All its keys are linearizable.
 Bare HTTP stores nothing, and the bare disk has no network. The writing thread is the rate at which
 the node's one writing thread would be busy all the time.
@@ -51,15 +53,22 @@ pub(crate) fn run(peers: &PeerOptions) -> anyhow::Result<()> {
             Part::OneNode => one_node::run(options, directory, redis_path),
             Part::ThreeNodes => three_nodes::run(options, directory, etcd_path),
             Part::ManyKeys => many_keys::run(options, directory, peers.many_keys),
-            Part::RedisPort => redis_port::run(options, directory, redis_path),
+            Part::RedisPort => redis_port::one_node(peers, directory, redis_path),
+            Part::RedisRegion => redis_port::region(options, directory, redis_path),
         })?;
     }
     let [redis, etcd] = [&redis, &etcd].map(|program| program.as_ref().map(|found| &*found.version));
     report.detail("redis_version", redis);
     report.detail("etcd_version", etcd);
+    let mut others = String::new();
+    for (field, program) in [("valkey_version", &peers.valkey), ("kvrocks_version", &peers.kvrocks)] {
+        let version = program.as_deref().map(version).transpose()?;
+        others.extend(version.iter().flat_map(|version| [version, "\n"]));
+        report.detail(field, version);
+    }
     let redis = redis.unwrap_or("Redis was not found: name it with --redis");
     let etcd = etcd.unwrap_or("etcd was not found: name it with --etcd");
-    report.finish(&format!("{redis}\n{etcd}\n\n{PROMISES}"))
+    report.finish(&format!("{redis}\n{etcd}\n{others}\n{PROMISES}"))
 }
 
 impl Program {

@@ -15,38 +15,35 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::json;
 use std::path::Path;
 use std::thread;
-use std::time::Duration;
 
 /// Number of keys that one request writes.
 const BATCH_KEYS: u64 = 500;
 /// Number of connections that write the keys.
 const WRITERS: u64 = 2;
-/// Time of reads that fill the node's cache before it is measured, for each key.
-const WARMING_TIME: Duration = Duration::from_micros(4);
 
-/// Measures reads of random keys.
+/// Measures reads and writes of random keys, right after they were written.
 pub(super) fn run(options: &CeilingOptions, directory: &Path, keys: u64) -> anyhow::Result<Vec<Standing>> {
-    let mut nodes = Vec::new();
-    let mut entrants = Vec::new();
-    for keys in [keys, keys / 10] {
+    let start = |keys: u64| -> anyhow::Result<_> {
         eprintln!("Writing {keys} keys");
         let node = servers::node(&options.bin, &directory.join(keys.to_string()))?;
-        // Another seed than that of the rounds, so that they read other keys.
-        let warming =
-            RunOptions { keys, seed: !options.seed, ..options.run(&[node.address()], Workload::Get) };
-        fill(&node, &warming).context("cannot write the keys")?;
-        row_with::<Connection>(&RunOptions {
-            duration: WARMING_TIME * u32::try_from(keys)?,
-            ..warming.clone()
-        })?;
-        let measure = move |round: u32| {
-            let seed = options.seed.wrapping_add(round.into());
-            Ok(row_with::<Connection>(&RunOptions { seed, ..warming.clone() })?.into())
-        };
-        entrants.push(Entrant::new(&format!("{keys} keys"), Some(measure)));
-        nodes.push(node);
-    }
-    Ok(vec![race::run("GET among many keys", options.rounds, &entrants)?])
+        let run = RunOptions { keys, ..options.run(&[node.address()], Workload::Get) };
+        fill(&node, &run).context("cannot write the keys")?;
+        Ok((node, run))
+    };
+    let (few, many) = (start(keys / 10)?, start(keys)?);
+    let race = |(name, workload): (&str, Workload)| {
+        let entrants = [&many, &few].map(|(_, run)| {
+            let measure = move |round: u32| {
+                // Each round and each workload has other keys.
+                let seed =
+                    options.seed.wrapping_add(2 * u64::from(round) + u64::from(workload == Workload::Put));
+                Ok(row_with::<Connection>(&RunOptions { seed, workload, ..run.clone() })?.into())
+            };
+            Entrant::new(&format!("{} keys", run.keys), Some(measure))
+        });
+        race::run(&format!("{name} among many keys"), options.rounds, &entrants)
+    };
+    [("GET", Workload::Get), ("PUT", Workload::Put)].into_iter().map(race).collect()
 }
 
 /// Writes the keys in batches, which is faster than one by one.

@@ -1,20 +1,30 @@
-//! The Redis port of one node, compared with Redis under the load of `redis-benchmark`.
+//! The Redis port under the load of `redis-benchmark`: one node beside Redis, Valkey and Kvrocks,
+//! and a region of three nodes.
 
-use crate::options::CeilingOptions;
+use crate::options::{CeilingOptions, PeerOptions};
 use crate::race::servers;
 use crate::race::summary::{Heat, Standing};
 use crate::race::{self, Entrant};
-use anyhow::Context as _;
-use meridian_harness::redis_server::unpacked;
+use anyhow::{Context as _, ensure};
+use meridian_harness::redis_server::{RedisServer, unpacked};
+use meridian_harness::resp::{Connection, Frame};
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 /// Number of commands in a pipeline.
 const PIPELINE: u64 = 16;
-/// Number of random writes for each key before the races. They miss one key in 3,000.
-const FILL_FACTOR: u64 = 8;
-/// Number of round trips of each connection in the run that estimates a rate.
-const TRIAL_TRIPS: u64 = 200;
+/// Number of commands in a pipeline that fills a server.
+const FILL_PIPELINE: usize = 1_000;
+/// Number of requests of the run that estimates a rate.
+const TRIAL_REQUESTS: u64 = 20_000;
+/// Number of members from which SADD chooses. Redis writes nothing for one that it has already.
+const MEMBERS: u64 = 2_000_000_000;
+/// The commands that write.
+const WRITES: [&str; 4] = ["SET", "INCR", "HSET", "SADD"];
+
+/// The name of a server, and its address if it is installed.
+type NamedServer<'a> = (&'a str, Option<SocketAddr>);
 
 /// One kind of load from `redis-benchmark`.
 #[derive(Clone, Copy)]
@@ -25,48 +35,112 @@ struct CommandLoad<'a> {
     pipeline: u64,
 }
 
-/// Measures SET, INCR and GET, without and with pipelines.
-pub(super) fn run(
+/// Measures one node and its peers, without and with pipelines.
+pub(super) fn one_node(
+    peers: &PeerOptions,
+    directory: &Path,
+    redis: Option<&Path>,
+) -> anyhow::Result<Vec<Standing>> {
+    let program = &benchmark(redis)?;
+    let load = CommandLoad { program, options: &peers.common, command: "GET", pipeline: 1 };
+    let node = servers::redis_node(&peers.common.bin, directory)?;
+    let start =
+        |name: &str, binary: Option<&Path>, start: fn(&Path, &Path) -> anyhow::Result<RedisServer>| {
+            let directory = directory.join(name);
+            std::fs::create_dir(&directory)?;
+            binary.map(|binary| start(binary, &directory)).transpose()
+        };
+    let others = [
+        ("Redis", start("redis", redis, servers::redis)?),
+        ("Valkey", start("valkey", peers.valkey.as_deref(), servers::redis)?),
+        ("Kvrocks", start("kvrocks", peers.kvrocks.as_deref(), servers::kvrocks)?),
+    ];
+    let mut servers = vec![("Meridian", Some(node.redis()))];
+    servers.extend(others.iter().map(|(name, server)| (*name, server.as_ref().map(RedisServer::address))));
+    for (name, address) in &servers {
+        eprintln!("Loading: {name}");
+        address.iter().try_for_each(|address| load.prepare(*address, peers.load_time))?;
+    }
+    let single = WRITES.into_iter().chain(["GET"]).map(|command| CommandLoad { command, ..load });
+    let pipelined = ["SET", "INCR", "GET"].map(|command| CommandLoad { command, pipeline: PIPELINE, ..load });
+    single.chain(pipelined).map(|load| load.race("", &servers)).collect()
+}
+
+/// Measures a region of three nodes through another node, and at its home.
+pub(super) fn region(
     options: &CeilingOptions,
     directory: &Path,
     redis: Option<&Path>,
 ) -> anyhow::Result<Vec<Standing>> {
-    let binary = redis.context("cannot find Redis: name it with --redis")?;
-    let node = servers::redis_node(&options.bin, directory)?;
-    let redis = servers::redis(binary, directory)?;
-    let servers = [("Meridian", node.redis()), ("Redis", redis.address())];
-    let program = binary.with_file_name("redis-benchmark");
-    let fill = CommandLoad { program: &program, options, command: "SET", pipeline: PIPELINE };
-    for (_, address) in servers {
-        fill.measure(address, FILL_FACTOR * options.keys)?;
-        CommandLoad { command: "INCR", ..fill }.measure(address, FILL_FACTOR * options.keys)?;
-    }
-    let mut standings = Vec::new();
-    for (pipeline, suffix) in [(1, String::new()), (PIPELINE, format!(", pipelines of {PIPELINE}"))] {
-        for command in ["SET", "INCR", "GET"] {
-            let load = CommandLoad { command, pipeline, ..fill };
-            let entrants = servers.iter().map(|(name, address)| load.entrant(name, *address));
-            let entrants = entrants.collect::<anyhow::Result<Vec<_>>>()?;
-            standings.push(race::run(&format!("{command}{suffix}"), options.rounds, &entrants)?);
-        }
-    }
-    Ok(standings)
+    let load = CommandLoad { program: &benchmark(redis)?, options, command: "GET", pipeline: 1 };
+    let cluster = servers::redis_cluster(&options.bin, directory)?;
+    let info = cluster.nodes[0].redis_client().say("INFO server");
+    let find = |is_home: bool| {
+        let mut nodes = cluster.nodes.iter();
+        let node = nodes.find(|node| info.contains(&format!("meridian_home:{}", node.name())) == is_home);
+        node.map(|node| node.redis()).context("the region has no home")
+    };
+    let (other, home) = (find(false)?, find(true)?);
+    load.prepare(home, Duration::ZERO)?;
+    cluster.wait_converged()?;
+    let servers = [("through another node", Some(other)), ("at the home", Some(home))];
+    let loads = ["GET", "SET"].map(|command| CommandLoad { command, ..load });
+    loads.into_iter().map(|load| load.race(", three nodes", &servers)).collect()
+}
+
+/// Returns the `redis-benchmark` beside a Redis.
+fn benchmark(redis: Option<&Path>) -> anyhow::Result<PathBuf> {
+    Ok(redis.context("cannot find Redis: name it with --redis")?.with_file_name("redis-benchmark"))
 }
 
 impl<'a> CommandLoad<'a> {
+    /// Writes each key that GET reads, and then keeps a server busy with all kinds of writes.
+    fn prepare(self, address: SocketAddr, time: Duration) -> anyhow::Result<()> {
+        let value = "x".repeat(self.options.value_bytes);
+        let writes: Vec<_> = (0..self.options.keys).map(|key| format!("SET key:{key:012} {value}")).collect();
+        let mut connection = Connection::try_open(address)?;
+        for part in writes.chunks(FILL_PIPELINE) {
+            let replies = connection.pipeline(part)?;
+            let failed = replies.iter().find(|reply| matches!(reply, Frame::Error(_)));
+            ensure!(failed.is_none(), "a write failed: {failed:?}");
+        }
+        let began = Instant::now();
+        for command in WRITES.into_iter().cycle().take_while(|_| began.elapsed() < time) {
+            CommandLoad { command, pipeline: PIPELINE, ..self }.trial(address)?;
+        }
+        Ok(())
+    }
+
+    fn race(self, place: &str, servers: &[NamedServer<'_>]) -> anyhow::Result<Standing> {
+        let entrants =
+            servers.iter().map(|server| self.entrant(*server)).collect::<anyhow::Result<Vec<_>>>()?;
+        let pipelines = if self.pipeline > 1 { format!(", pipelines of {PIPELINE}") } else { String::new() };
+        race::run(&format!("{}{pipelines}{place}", self.command), self.options.rounds, &entrants)
+    }
+
     /// Returns an entrant whose rounds take about the duration of the options. `redis-benchmark`
     /// only takes a number of requests, so a trial run estimates it.
-    fn entrant(self, name: &str, address: SocketAddr) -> anyhow::Result<Entrant<'a>> {
-        let in_flight = self.options.connections as u64 * self.pipeline;
-        let trial = self.measure(address, TRIAL_TRIPS * in_flight)?;
-        let requests = (trial.per_second * self.options.duration.as_secs_f64()) as u64;
-        let requests = requests.max(1).next_multiple_of(in_flight);
-        Ok(Entrant::new(name, Some(move |_| self.measure(address, requests))))
+    fn entrant(self, (name, address): NamedServer<'_>) -> anyhow::Result<Entrant<'a>> {
+        let rounds = |address| -> anyhow::Result<_> {
+            let requests = (self.trial(address)?.per_second * self.options.duration.as_secs_f64()) as u64;
+            let requests = requests.max(1).next_multiple_of(self.in_flight());
+            Ok(move |_| self.measure(address, requests))
+        };
+        Ok(Entrant::new(name, address.map(rounds).transpose()?))
+    }
+
+    fn in_flight(self) -> u64 {
+        self.options.connections as u64 * self.pipeline
+    }
+
+    fn trial(self, address: SocketAddr) -> anyhow::Result<Heat> {
+        self.measure(address, TRIAL_REQUESTS.next_multiple_of(self.in_flight()))
     }
 
     /// Sends so many requests. The program fails at the first error reply.
     fn measure(self, address: SocketAddr, requests: u64) -> anyhow::Result<Heat> {
-        let CeilingOptions { connections, keys, value_bytes, .. } = self.options;
+        let CeilingOptions { connections, keys, value_bytes, .. } = *self.options;
+        let keys = if self.command == "SADD" { MEMBERS } else { keys };
         let program = unpacked(self.program)
             .words(&format!("--csv -h {} -p {} -t {}", address.ip(), address.port(), self.command))
             .words(&format!(

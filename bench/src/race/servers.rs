@@ -35,9 +35,12 @@ pub(crate) fn redis_node(binary: &Path, directory: &Path) -> anyhow::Result<Node
 
 /// Starts three nodes, and waits until they are healthy.
 pub(crate) fn cluster(binary: &Path, directory: &Path) -> anyhow::Result<Cluster> {
-    let cluster = settings(binary, directory).nodes(NODES).start()?;
-    cluster.wait_healthy()?;
-    Ok(cluster)
+    three(settings(binary, directory))
+}
+
+/// Starts three nodes with Redis ports, and waits until they are healthy.
+pub(crate) fn redis_cluster(binary: &Path, directory: &Path) -> anyhow::Result<Cluster> {
+    three(settings(binary, directory).redis())
 }
 
 /// Returns the HTTP addresses of the nodes.
@@ -45,9 +48,14 @@ pub(crate) fn addresses(cluster: &Cluster) -> Vec<SocketAddr> {
     cluster.nodes.iter().map(NodeProcess::address).collect()
 }
 
-/// Starts a Redis that syncs every write.
+/// Starts a Redis or a Valkey that syncs every write.
 pub(crate) fn redis(binary: &Path, directory: &Path) -> anyhow::Result<RedisServer> {
     RedisServer::start_with(unpacked(binary).words("--appendonly yes --appendfsync always"), directory)
+}
+
+/// Starts a Kvrocks that syncs every write.
+pub(crate) fn kvrocks(binary: &Path, directory: &Path) -> anyhow::Result<RedisServer> {
+    RedisServer::start_with(Program::new(binary).words("--rocksdb.write_options.sync yes"), directory)
 }
 
 /// Returns the first line that a program prints for `--version`.
@@ -85,6 +93,12 @@ impl From<Disk> for Heat {
 
 fn settings(binary: &Path, directory: &Path) -> ClusterBuilder {
     Cluster::build(directory).binary(binary).options(&["--log=warn"])
+}
+
+fn three(settings: ClusterBuilder) -> anyhow::Result<Cluster> {
+    let cluster = settings.nodes(NODES).start()?;
+    cluster.wait_healthy()?;
+    Ok(cluster)
 }
 
 fn single(settings: ClusterBuilder) -> anyhow::Result<NodeProcess> {
