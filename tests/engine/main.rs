@@ -1,5 +1,6 @@
 //! The engine, with nodes in memory.
 
+mod commands;
 mod consistency;
 mod costs;
 mod databases;

@@ -1,81 +1,18 @@
 //! Stored counts, and the removal of large keys and databases, as Redis clients see them.
 
-use crate::costs::Counted;
+use crate::commands::{counted, measure, say};
 use meridian_core::feed::{FeedPosition, KeyChange, Progress, Selection};
 use meridian_core::id::NodeId;
 use meridian_core::name::Bucket;
 use meridian_core::node::{Config, Input, Now, Output};
 use meridian_core::storage::Space;
 use meridian_core::types::View;
-use meridian_redis::command::Command;
-use meridian_redis::job::{Job, Next, Run, Unit};
 use meridian_redis::reply::Reply;
-use meridian_redis::store::Audience;
-use meridian_redis::terms::Terms;
 use meridian_tests::lab::{Lab, SHARD, config};
 use std::ops::{ControlFlow, Range};
-use std::sync::Arc;
 
 /// More rows than a read steps over without counts.
 const LARGE: usize = 21_000;
-
-struct Nobody;
-
-impl Audience for Nobody {
-    fn receivers(&self, _: &[u8]) -> usize {
-        0
-    }
-
-    fn audience(&self, _: &[u8]) -> Vec<NodeId> {
-        Vec::new()
-    }
-
-    fn subscribers(&self, _: &[u8]) -> usize {
-        0
-    }
-
-    fn names(&self) -> Vec<Vec<u8>> {
-        Vec::new()
-    }
-
-    fn patterns(&self) -> usize {
-        0
-    }
-}
-
-/// Runs commands, which `;` separates, in one step. Returns the last reply, and the numbers of
-/// reads, scans, scanned rows and written rows.
-fn measure(lab: &mut Lab, at: usize, lines: &str) -> (Reply, [usize; 4]) {
-    let command = |line: &str| Command::new(0, line.split_whitespace().map(|word| word.into()).collect());
-    let unit =
-        Unit::Multi(lines.split(';').map(|line| command(line).expect("a command")).collect(), Vec::new());
-    let mut run =
-        Run::new(Job { units: [unit].into(), terms: Arc::new(Terms::unlimited(1 << 20)), shards: None });
-    let (now, member) = (Now { mono_ms: lab.now_ms, wall_ms: lab.now_ms }, &mut lab.members[at]);
-    let disk = Counted::new(&member.disk);
-    member
-        .node
-        .transaction(now, &disk, |transaction| run.step(transaction, &Nobody))
-        .expect("the disk works");
-    assert_eq!(run.next(), Next::End, "{lines:.80}");
-    let (cost, written) = (disk.cost.get(), member.node.clone().end_turn().batch.len());
-    lab.step(at, Input::Round);
-    let Some(Reply::Array(mut replies)) = run.replies.pop() else { panic!("{lines:.80} has failed") };
-    (replies.pop().expect("a reply"), [cost.gets, cost.scans, cost.rows_visited, written])
-}
-
-fn say(lab: &mut Lab, at: usize, lines: &str) -> String {
-    fn words(reply: Reply) -> Vec<String> {
-        match reply {
-            Reply::Bulk(bytes) => vec![String::from_utf8(bytes).expect("text")],
-            Reply::Integer(number) => vec![number.to_string()],
-            Reply::Array(items) | Reply::Set(items) => items.into_iter().flat_map(words).collect(),
-            Reply::Map(pairs) => pairs.into_iter().flat_map(<[Reply; 2]>::from).flat_map(words).collect(),
-            other => vec![format!("{other:?}")],
-        }
-    }
-    words(measure(lab, at, lines).0).join(" ")
-}
 
 /// Checks that all nodes give these replies.
 #[track_caller]
@@ -91,16 +28,6 @@ fn all_say(lab: &mut Lab, replies: &[(&str, &str)]) {
 fn fill(lab: &mut Lab, line: &str, numbers: Range<usize>) {
     let lines: Vec<_> = numbers.map(|number| line.replace('#', &number.to_string())).collect();
     lines.chunks(1_000).for_each(|lines| drop(measure(lab, 0, &lines.join(";"))));
-}
-
-/// Returns nodes that have counted their rows, and do background work only when they are told to.
-fn counted(count: usize, config: Config) -> Lab {
-    let mut lab = Lab::with(count, config);
-    lab.name_members();
-    say(&mut lab, 0, "SET other 1");
-    lab.purge();
-    lab.works = false;
-    lab
 }
 
 fn restart(lab: &mut Lab, at: usize) {

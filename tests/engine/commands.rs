@@ -1,0 +1,111 @@
+//! Redis commands on nodes in memory, and what the common ones cost.
+
+use crate::costs::Counted;
+use meridian_core::id::NodeId;
+use meridian_core::node::{Config, Input, Now};
+use meridian_redis::command::Command;
+use meridian_redis::job::{Job, Next, Run, Unit};
+use meridian_redis::reply::Reply;
+use meridian_redis::store::Audience;
+use meridian_redis::terms::Terms;
+use meridian_tests::lab::{Lab, config};
+use std::sync::Arc;
+
+struct Nobody;
+
+impl Audience for Nobody {
+    fn receivers(&self, _: &[u8]) -> usize {
+        0
+    }
+
+    fn audience(&self, _: &[u8]) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    fn subscribers(&self, _: &[u8]) -> usize {
+        0
+    }
+
+    fn names(&self) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
+
+    fn patterns(&self) -> usize {
+        0
+    }
+}
+
+/// Runs commands, which `;` separates, in one step. Returns the last reply, and the numbers of
+/// reads, scans, scanned rows and written rows.
+pub(crate) fn measure(lab: &mut Lab, at: usize, lines: &str) -> (Reply, [usize; 4]) {
+    measure_all(lab, at, lines).0
+}
+
+/// Like [`measure`], also with the number of allocations.
+fn measure_all(lab: &mut Lab, at: usize, lines: &str) -> ((Reply, [usize; 4]), u64) {
+    let command = |line: &str| Command::new(0, line.split_whitespace().map(|word| word.into()).collect());
+    let unit =
+        Unit::Multi(lines.split(';').map(|line| command(line).expect("a command")).collect(), Vec::new());
+    let mut run =
+        Run::new(Job { units: [unit].into(), terms: Arc::new(Terms::unlimited(1 << 20)), shards: None });
+    let (now, member) = (Now { mono_ms: lab.now_ms, wall_ms: lab.now_ms }, &mut lab.members[at]);
+    let disk = Counted::new(&member.disk);
+    let allocations = allocation_counter::measure(|| {
+        member
+            .node
+            .transaction(now, &disk, |transaction| run.step(transaction, &Nobody))
+            .expect("the disk works");
+    });
+    assert_eq!(run.next(), Next::End, "{lines:.80}");
+    let (cost, written) = (disk.cost.get(), member.node.clone().end_turn().batch.len());
+    lab.step(at, Input::Round);
+    let Some(Reply::Array(mut replies)) = run.replies.pop() else { panic!("{lines:.80} has failed") };
+    (
+        (replies.pop().expect("a reply"), [cost.gets, cost.scans, cost.rows_visited, written]),
+        allocations.count_total,
+    )
+}
+
+pub(crate) fn say(lab: &mut Lab, at: usize, lines: &str) -> String {
+    fn words(reply: Reply) -> Vec<String> {
+        match reply {
+            Reply::Bulk(bytes) => vec![String::from_utf8(bytes).expect("text")],
+            Reply::Integer(number) => vec![number.to_string()],
+            Reply::Array(items) | Reply::Set(items) => items.into_iter().flat_map(words).collect(),
+            Reply::Map(pairs) => pairs.into_iter().flat_map(<[Reply; 2]>::from).flat_map(words).collect(),
+            other => vec![format!("{other:?}")],
+        }
+    }
+    words(measure(lab, at, lines).0).join(" ")
+}
+
+/// Returns nodes that have counted their rows, and do background work only when they are told to.
+pub(crate) fn counted(count: usize, config: Config) -> Lab {
+    let mut lab = Lab::with(count, config);
+    lab.name_members();
+    say(&mut lab, 0, "SET other 1");
+    lab.purge();
+    lab.works = false;
+    lab
+}
+
+#[test]
+fn common_commands_keep_to_their_storage_operations_and_allocations() {
+    // Reads, scans, scanned rows and written rows; and allocations, which include those of a MULTI
+    // and of a new turn. Lower a number when a change allows it.
+    let limits = [
+        ("GET string", [1, 0, 0, 0], 11),
+        ("SET string #", [3, 0, 0, 3], 46),
+        ("INCR counter", [5, 1, 1, 3], 45),
+        ("HSET hash field #", [12, 2, 0, 3], 96),
+        ("SADD set member", [11, 2, 0, 4], 81),
+    ];
+    let (lab, value) = (&mut counted(1, config()), "v".repeat(100));
+    say(lab, 0, &format!("SET string {value}; INCR counter; HSET hash field {value}; SADD set other"));
+    let costs = limits.map(|(line, ..)| {
+        let ((_, operations), allocations) = measure_all(lab, 0, &line.replace('#', &value));
+        (line, operations, allocations)
+    });
+    let holds = costs.iter().zip(&limits).all(|(cost, limit)| cost.1 == limit.1 && cost.2 <= limit.2);
+    assert!(holds, "{costs:?}");
+}
