@@ -1,8 +1,8 @@
-//! A cache of the latest rows, and of lists of slots, in front of RocksDB. A hit takes one lookup in
-//! a hash table, instead of searches in the memtables and in the tables of each level.
+//! A cache of the latest rows, and of lists of slots, in front of RocksDB. A hit takes one lookup
+//! in a hash table, instead of searches in the memtables and in the tables of each level.
 //!
-//! - It also remembers that a row is missing, and a write changes a row that is cached. A node reads
-//!   a key before it writes it, so writes fill the cache with keys, but not with rows of indexes.
+//! - It also remembers that a row is missing, and a write changes a row that is cached. A node
+//!   reads a key before it writes it, so writes fill the cache with keys, but not with indexes.
 //! - Readers look at different versions of the database. So each row has the version since which it
 //!   has had its value, and older readers ask RocksDB. A write changes the cache before the
 //!   database, and a value that was read before a write to its stripe is not cached.
@@ -108,8 +108,8 @@ impl RowCache {
         Ok(look(value))
     }
 
-    /// Takes note of a write, before it is made. `version` is the first one that may show it. If the
-    /// row is cached, `change` gets its value, and returns the new one, or `None` to forget it.
+    /// Takes note of a write, before it is made. `version` is the first one that may show it.
+    /// If the row is cached, `change` turns its value into the new one, or `None` to forget it.
     pub(super) fn change<V: AsRef<[u8]>>(
         &self,
         name: RowName<'_>,
