@@ -139,6 +139,12 @@ impl Simulation {
         let ran = self.run_together(at, &[write, format!("PEXPIRE {key} {ttl_ms}")])?;
         match self.run_redis(at, &format!("PTTL {key}"))? {
             Reply::Integer(left_ms) if left_ms != ttl_ms && !matches!(ran, Reply::Error(_)) => {
+                // The script hides an `OOM` of a node that has yet to notice free space.
+                let Machine { node, disk, clock, .. } = &mut self.machines[at];
+                let room = node.transaction(clock.now(self.now_us), disk, |transaction| transaction.room());
+                if left_ms == -2 && room.is_ok_and(|room| !room.takes_write(false)) {
+                    return Ok(());
+                }
                 Err(format!("n{} gives {key} {left_ms} ms to live, after a PEXPIRE of {ttl_ms}", at + 1))
             }
             _ => Ok(()),
