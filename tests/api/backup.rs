@@ -83,20 +83,36 @@ fn every_type_expiry_and_policy_comes_back_also_beside_live_data_and_when_repeat
 #[test]
 fn a_map_with_more_counters_than_a_delete_resets_is_replaced_and_deleted() {
     let scratch = Scratch::new("backup-counters");
+    let node = NodeProcess::start(&scratch.path().join("node"), &["--shards=2", "--hold-version"]).unwrap();
+    let other = restore_over_many_counters(&node, &scratch);
+    assert_eq!(send(&node, "DELETE", "/v1/kv/b/m", "").status, 413);
+    assert_eq!(send(&node, "POST", "/v1/delete/b?key64=bQ", "").json()["keys"], 1);
+    assert_eq!(node.prints(&["export", "b"]), other);
+}
+
+#[test]
+fn after_the_switch_a_map_with_many_counters_is_replaced_and_deleted_at_once() {
+    let scratch = Scratch::new("backup-counters-switched");
     let node = start(&scratch, "node", "2");
+    let other = restore_over_many_counters(&node, &scratch);
+    assert_eq!(send(&node, "DELETE", "/v1/kv/b/m", "").status, 204);
+    assert_eq!(node.prints(&["export", "b"]), other);
+}
+
+/// Writes a map `m` of 10,101 counters and another key, and restores a backup over them. Returns
+/// the export of the other key.
+fn restore_over_many_counters(node: &NodeProcess, scratch: &Scratch) -> String {
     let counter =
         |path: Value| format!("{}\n", json!({"key": "m", "path": path, "type": "counter", "value": 2}));
     let nested = (0..10_100).map(|at| counter(json!(["deep", format!("{at:05}")])));
     let map: String = nested.chain([counter(json!(["flat"]))]).collect();
     let other = "{\"key\":\"m2\",\"type\":\"flag\",\"value\":true}\n";
-    summary(import(&node, &scratch, "b", &(map.clone() + other), &[]));
-    let (before, backup) = (node.prints(&["export", "b"]), folder(&scratch, "backup"));
-    summary(node.cli(&["backup", "--to", &backup]).output().unwrap());
-    summary(node.cli(&["restore", "--from", &backup, "--yes", "--timeout=60s"]).output().unwrap());
+    summary(import(node, scratch, "b", &(map + other), &[]));
+    let (before, backup) = (node.prints(&["export", "b"]), folder(scratch, "backup"));
+    summary(node.cli(&["backup", "--to", &backup]).output().expect("it runs"));
+    summary(node.cli(&["restore", "--from", &backup, "--yes", "--timeout=60s"]).output().expect("it runs"));
     assert!(node.prints(&["export", "b"]) == before);
-    assert_eq!(send(&node, "DELETE", "/v1/kv/b/m", "").status, 413);
-    assert_eq!(send(&node, "POST", "/v1/delete/b?key64=bQ", "").json()["keys"], 1);
-    assert_eq!(node.prints(&["export", "b"]), framed(other));
+    framed(other)
 }
 
 #[test]

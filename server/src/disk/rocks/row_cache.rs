@@ -271,6 +271,8 @@ mod tests {
             read(&cache, name(&key.to_be_bytes()), 0, &value);
             assert!(is_cached(key % 1_000), "at {key}");
         }
-        assert!((7 << 20..=8 << 20).contains(&cache.bytes()), "{}", cache.bytes());
+        // The sector before the hand has filled for longest, and has two ninths of the rows. So a
+        // stripe is eight ninths full on average, less a part of a row.
+        assert!((85..=100).contains(&(cache.bytes() * 100 / (8 << 20))), "{}", cache.bytes());
     }
 }
