@@ -300,16 +300,23 @@ impl ShardCount {
         if bucket.is_system() {
             return self.system();
         }
-        let mut hasher = xxh3::Xxh3::new();
-        if let Some(tag) = key.hash_tag().filter(|_| self.hashes_tags) {
-            hasher.update(tag);
-        } else {
-            hasher.update(bucket.0.as_bytes());
-            hasher.update(&[0]);
-            hasher.update(&key.0);
-        }
-        ShardId((hasher.digest() % u64::from(self.count)) as u16)
+        let hash = match key.hash_tag().filter(|_| self.hashes_tags) {
+            Some(tag) => xxh3::xxh3_64(tag),
+            None => with_joined(&[bucket.0.as_bytes(), &[0], &key.0], xxh3::xxh3_64),
+        };
+        ShardId((hash % u64::from(self.count)) as u16)
     }
+}
+
+/// Shows parts as one string of bytes. A short one takes no allocation.
+pub(crate) fn with_joined<T>(parts: &[&[u8]], look: impl FnOnce(&[u8]) -> T) -> T {
+    let (mut short, mut length) = ([0; 128], 0);
+    for part in parts {
+        let Some(place) = short.get_mut(length..length + part.len()) else { return look(&parts.concat()) };
+        place.copy_from_slice(part);
+        length += part.len();
+    }
+    look(&short[..length])
 }
 
 impl fmt::Debug for Bucket {

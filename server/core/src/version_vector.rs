@@ -15,6 +15,7 @@ use crate::id::{Dot, OriginId, Seq};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use core::fmt;
 use core::iter::successors;
 
@@ -28,7 +29,7 @@ pub struct VersionVector {
     /// The last deltas of the origins of which more is covered than the anchor's author had seen,
     /// ascending by origin. Shared by clones until one of them changes, because every context and
     /// reader has a clone.
-    listed: Arc<Vec<Dot>>,
+    listed: Arc<[Dot]>,
     anchor: Option<Arc<Anchor>>,
 }
 
@@ -181,10 +182,9 @@ impl VersionVector {
 
     /// Lists a delta as the last one of its origin.
     fn list(&mut self, dot: Dot) {
-        let listed = Arc::make_mut(&mut self.listed);
-        match listed.binary_search_by_key(&dot.origin, |last| last.origin) {
-            Ok(at) => listed[at] = dot,
-            Err(at) => listed.insert(at, dot),
+        match self.listed.binary_search_by_key(&dot.origin, |last| last.origin) {
+            Ok(at) => Arc::make_mut(&mut self.listed)[at] = dot,
+            Err(at) => self.listed = joined(&self.listed[..at], Some(dot), &self.listed[at..]),
         }
     }
 
@@ -228,9 +228,12 @@ impl VersionVector {
 
     /// Returns this vector without what it lists of one origin.
     pub fn without(&self, origin: OriginId) -> VersionVector {
-        let mut rest = self.clone();
-        Arc::make_mut(&mut rest.listed).retain(|dot| dot.origin != origin);
-        rest
+        let listed = match self.listed.binary_search_by_key(&origin, |last| last.origin) {
+            Ok(_) if self.len() == 1 => Arc::default(),
+            Ok(at) => joined(&self.listed[..at], None, &self.listed[at + 1..]),
+            Err(_) => self.listed.clone(),
+        };
+        VersionVector { listed, anchor: self.anchor.clone() }
     }
 
     /// Iterates over the last delta of each origin. Without an anchor, the origins ascend.
@@ -366,14 +369,18 @@ impl PartialEq for VersionVector {
 
 impl Eq for VersionVector {}
 
+/// Joins the parts of a list in one allocation.
+fn joined(before: &[Dot], dot: Option<Dot>, after: &[Dot]) -> Arc<[Dot]> {
+    before.iter().copied().chain(dot).chain(after.iter().copied()).collect()
+}
+
 impl FromIterator<Dot> for VersionVector {
     /// Builds the smallest vector that covers all these dots.
     fn from_iter<I: IntoIterator<Item = Dot>>(dots: I) -> Self {
-        let mut vector = VersionVector::default();
-        for dot in dots {
-            vector.raise(dot);
-        }
-        vector
+        let mut listed: Vec<Dot> = dots.into_iter().filter(|dot| dot.seq > 0).collect();
+        listed.sort_unstable_by_key(|dot| (dot.origin, Reverse(dot.seq)));
+        listed.dedup_by_key(|dot| dot.origin);
+        VersionVector { listed: listed.into(), anchor: None }
     }
 }
 
@@ -396,7 +403,7 @@ impl Encode for VersionVector {
             }
             tag => return Err(DecodeError::Tag { what: "anchor", tag }),
         };
-        Ok(VersionVector { listed: Arc::new(dots), anchor })
+        Ok(VersionVector { listed: dots.into(), anchor })
     }
 }
 

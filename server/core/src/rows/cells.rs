@@ -367,8 +367,15 @@ pub(crate) fn get_head(
     origins: &Origins,
     key_ref: KeyRef<'_>,
 ) -> Result<Cell<Sibling>, StorageError> {
-    let (space, row) = key_ref.head();
-    get_cell(disk, origins, space, &row)
+    get_head_row(disk, key_ref, |input| Cell::decode_row(origins, input)).map(Option::unwrap_or_default)
+}
+
+fn get_head_row<T>(
+    disk: &dyn Read,
+    key_ref: KeyRef<'_>,
+    decode: impl Fn(&mut Reader<'_>) -> Result<T, DecodeError>,
+) -> Result<Option<T>, StorageError> {
+    key_ref.with_head(|space, row| get_row(disk, space, row, decode))
 }
 
 /// Checks whether the row of a key's head exists and holds a head. No value is decoded.
@@ -377,8 +384,7 @@ pub(crate) fn head_row(
     origins: &Origins,
     key_ref: KeyRef<'_>,
 ) -> Result<HeadRow, StorageError> {
-    let (space, row) = key_ref.head();
-    let found = get_row(disk, space, &row, |input| {
+    let found = get_head_row(disk, key_ref, |input| {
         let (count, _) = decode_count(input)?;
         for _ in 0..count {
             origins.dot(input)?;
@@ -399,8 +405,7 @@ pub(crate) fn head_has_value(
     origins: &Origins,
     key_ref: KeyRef<'_>,
 ) -> Result<Option<bool>, StorageError> {
-    let (space, row) = key_ref.head();
-    get_row(disk, space, &row, |input| {
+    get_head_row(disk, key_ref, |input| {
         for _ in 0..decode_count(input)?.0 {
             origins.dot(input)?;
             if !matches!(Sibling::decode_type(input)?.0, None | Some(Type::Set | Type::Map)) {

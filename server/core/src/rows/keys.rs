@@ -4,7 +4,7 @@
 use crate::cell::SlotId;
 use crate::id::{Dot, OriginId, ShardId};
 use crate::idempotency::{IdempotencyKey, KeyedRequest};
-use crate::name::{Bucket, Key, Member};
+use crate::name::{Bucket, Key, Member, with_joined};
 use crate::path::{Field, Path, ROOT};
 use crate::storage::{Space, StorageError};
 use alloc::vec::Vec;
@@ -91,12 +91,16 @@ impl<'a> KeyRef<'a> {
 
     /// Returns the row of the head.
     pub(crate) fn head(self) -> (Space, Vec<u8>) {
+        self.with_head(|space, row| (space, row.to_vec()))
+    }
+
+    /// Shows the row of the head to `look`, mostly without an allocation.
+    pub(super) fn with_head<T>(self, look: impl FnOnce(Space, &[u8]) -> T) -> T {
         if !self.path.is_root() {
-            return (Space::Cell, self.parts(FIELD_HEAD_KIND));
+            return look(Space::Cell, &self.parts(FIELD_HEAD_KIND));
         }
-        let mut row = self.bucket_prefix();
-        row.extend_from_slice(self.key.as_bytes());
-        (Space::Head, row)
+        let parts = [&self.shard.0.to_be_bytes(), self.bucket.as_str().as_bytes(), &[0], self.key.as_bytes()];
+        with_joined(&parts, |row| look(Space::Head, row))
     }
 
     /// Returns the prefix of all rows in [`Space::Cell`] that belong to the key. The next byte is

@@ -90,6 +90,11 @@ impl Batch {
         Space::ALL.into_iter().flat_map(of)
     }
 
+    /// True if a row with this prefix is changed.
+    pub fn changes(&self, space: Space, prefix: &[u8]) -> bool {
+        self.rows.ascending(space, prefix, &[]).next().is_some()
+    }
+
     /// Returns the number of changed rows.
     pub fn len(&self) -> usize {
         Space::ALL.into_iter().map(|space| self.rows.of(space).len()).sum()
