@@ -8,10 +8,12 @@
 //!   which quarantines the replica. Every other failure is [`StorageError::Io`], which stops the
 //!   process.
 //!
-//! `options` has the options, `reading` reads rows, `row_cache` caches them, `waiting`
-//! notices a slow disk, `usage` estimates sizes, and `damaged` reads a damaged database.
+//! `options` has the options, `reading` reads rows, `row_cache` caches them, `announced` writes
+//! them, `waiting` notices a slow disk, `usage` estimates sizes, and `damaged` reads a damaged
+//! database.
 
 pub mod damaged;
+mod announced;
 mod options;
 mod row_cache;
 mod slot_lists;
@@ -19,6 +21,7 @@ mod waiting;
 mod reading;
 mod usage;
 
+pub use announced::AnnouncedRows;
 pub use options::{OpenError, Sizes};
 pub use usage::SpaceUsage;
 pub use waiting::{has_missed, take_waited};
@@ -27,12 +30,13 @@ use meridian_core::storage::{Batch, Disk, DiskSnapshot, Look, Read, Space, Stora
 use options::{
     Db, MEMTABLES_BYTES, STRICT, database_options, families, family, has_file, merge_small_files, open_error,
 };
+use reading::Reading;
 use rocksdb::properties;
 use rocksdb::{
     BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DBRecoveryMode,
-    ErrorKind, FlushOptions, ReadOptions, SnapshotWithThreadMode, WriteBatch,
+    ErrorKind, FlushOptions, ReadOptions, SnapshotWithThreadMode,
 };
-use row_cache::{RowCache, RowName};
+use row_cache::RowCache;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -41,8 +45,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use usage::UsageMeter;
 use waiting::ReadPace;
 
-/// Maximum bytes that RocksDB adds to a row in a batch, and to the batch itself.
-const ROW_HEAD_BYTES: usize = 12;
 /// Description of a row that RocksDB cannot read.
 const CORRUPTION: &str = "the database reports corruption";
 
@@ -160,28 +162,9 @@ impl Rocks {
     /// # Errors
     /// [`StorageError::Io`]. Nothing of the batch is visible then, and no later write succeeds.
     pub fn write_batch(&self, batch: &Batch) -> Result<(), StorageError> {
-        if batch.is_empty() {
-            return Ok(());
-        }
-        self.0.meter.count(&self.0.db, batch);
         let _writing = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        let version = self.version() + 1;
-        let bytes =
-            batch.iter().map(|(_, key, value)| key.len() + value.map_or(0, <[u8]>::len) + ROW_HEAD_BYTES);
-        let mut rows = WriteBatch::with_capacity_bytes(bytes.sum::<usize>() + ROW_HEAD_BYTES);
-        for (space, key, value) in batch.iter() {
-            if let Some((prefix, suffix)) = slot_lists::slot_row(space, key) {
-                let changed = |list: Option<&[u8]>| list.map(|list| slot_lists::changed(list, suffix, value));
-                self.0.rows.change(RowName::of_slots(prefix), version, changed);
-            } else if let Some(name) = RowName::of(space, key) {
-                self.0.rows.change(name, version, |_| value);
-            }
-            match value {
-                Some(value) => rows.put_cf(self.0.family(space), key, value),
-                None => rows.delete_cf(self.0.family(space), key),
-            }
-        }
-        self.0.db.write(rows).map_err(|error| self.0.other_error(&error))
+        self.announce(batch, self.version());
+        self.write_announced(&[batch])
     }
 
     /// Passes the buffered write-ahead log to the operating system. It then survives the end of the
@@ -313,11 +296,11 @@ impl Rocks {
 
 impl Read for Rocks {
     fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
-        self.0.look_cached(space, key, self.version(), &self.0.latest, &ReadOptions::default, look)
+        self.0.look_cached(space, key, self.0.reading(self.version()), look)
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
-        self.0.scan_cached(space, prefix, from, self.version(), &ReadOptions::default, visit)
+        self.0.scan_cached(space, prefix, from, self.0.reading(self.version()), visit)
     }
 
     fn scan_back(
@@ -327,7 +310,7 @@ impl Read for Rocks {
         before: Option<&[u8]>,
         visit: Visit<'_>,
     ) -> Result<(), StorageError> {
-        self.0.scan_back(space, prefix, before, ReadOptions::default(), visit)
+        self.0.scan_back(space, prefix, before, self.0.reading(self.version()), visit)
     }
 }
 
@@ -384,22 +367,19 @@ impl Snapshot {
         self.0.borrow_owner().pace.unless_cold(read)
     }
 
-    /// Returns new options for a scan, which adds its bounds to them.
-    fn options(&self) -> ReadOptions {
-        let mut options = ReadOptions::default();
-        options.set_snapshot(&self.0.borrow_dependent().snapshot);
-        options
+    fn reading(&self) -> Reading<'_> {
+        let View { snapshot, version, options } = self.0.borrow_dependent();
+        Reading { snapshot: Some(snapshot), options, ..self.0.borrow_owner().reading(*version) }
     }
 }
 
 impl Read for Snapshot {
     fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
-        let options = &self.0.borrow_dependent().options;
-        self.0.borrow_owner().look_cached(space, key, self.version(), options, &|| self.options(), look)
+        self.0.borrow_owner().look_cached(space, key, self.reading(), look)
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
-        self.0.borrow_owner().scan_cached(space, prefix, from, self.version(), &|| self.options(), visit)
+        self.0.borrow_owner().scan_cached(space, prefix, from, self.reading(), visit)
     }
 
     fn scan_back(
@@ -409,7 +389,7 @@ impl Read for Snapshot {
         before: Option<&[u8]>,
         visit: Visit<'_>,
     ) -> Result<(), StorageError> {
-        self.0.borrow_owner().scan_back(space, prefix, before, self.options(), visit)
+        self.0.borrow_owner().scan_back(space, prefix, before, self.reading(), visit)
     }
 }
 

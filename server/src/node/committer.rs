@@ -1,5 +1,5 @@
-//! The committer: syncs written turns, publishes their state, and then releases their replies and
-//! messages.
+//! The committer: writes and syncs turns, publishes their state, and then releases their replies
+//! and messages.
 //!
 //! One sync covers all turns that were written before it (group commit). So the more turns are
 //! under way, the less each costs, and none waits for a timer. Turns with only background work have
@@ -16,6 +16,7 @@ use crate::node::published::Published;
 use crate::node::replies::{Answered, PendingReply, Replies, ReplyRouter};
 use crate::node::stalls::Stalls;
 use crate::node::turn_queue::QueueShare;
+use crate::node::writer::BatchWriter;
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use meridian_core::id::NodeId;
@@ -33,11 +34,11 @@ const BACKGROUND_DELAY_MAX: Duration = Duration::from_millis(50);
 /// Maximum number of unsynced background turns. At the limit they are synced.
 const BACKGROUND_TURNS_MAX: usize = 32;
 
-/// A turn that is written but not synced.
+/// A turn that is not synced yet.
 #[derive(Default)]
 pub struct WrittenTurn {
-    /// State to publish after the sync, and the database's version; `None` if nothing has changed.
-    pub state: Option<(Published, u64)>,
+    /// True if the turn has staged a batch.
+    pub has_changes: bool,
     /// Bytes of the rows that the turn has changed.
     pub row_bytes: usize,
     /// Replies to clients, to release after the sync.
@@ -57,7 +58,7 @@ pub struct WrittenTurn {
 impl WrittenTurn {
     /// Returns true if there is nothing to sync or release.
     pub fn is_empty(&self) -> bool {
-        self.state.is_none() && !self.has_outputs()
+        !self.has_changes && !self.has_outputs()
     }
 
     /// Returns the approximate bytes of the changed rows and of the messages.
@@ -76,8 +77,8 @@ impl WrittenTurn {
 
 /// Background turns that are not synced yet.
 struct Unsynced {
-    /// State to publish after the sync, and the database's version.
-    state: (Published, u64),
+    /// State to publish after the sync.
+    state: Published,
     turns: usize,
     /// Time of the sync, if nothing else causes an earlier one.
     deadline: Instant,
@@ -106,7 +107,7 @@ fn receive<T>(turns: &Receiver<T>, unsynced: Option<&Unsynced>) -> Option<Vec<T>
 
 /// Adds `count` turns, whose latest state is `newest`, to the unsynced ones. The first turn sets
 /// the deadline.
-fn add(unsynced: Option<Unsynced>, newest: Option<(Published, u64)>, count: usize) -> Option<Unsynced> {
+fn add(unsynced: Option<Unsynced>, newest: Option<Published>, count: usize) -> Option<Unsynced> {
     let (turns, deadline) = match &unsynced {
         Some(unsynced) => (unsynced.turns, unsynced.deadline),
         None => (0, Instant::now() + BACKGROUND_DELAY_MAX),
@@ -124,6 +125,8 @@ fn can_wait(turns: &[WrittenTurn]) -> bool {
 pub struct Committer {
     /// Database whose log is synced.
     pub rocks: Rocks,
+    /// Writer of the turns' batches.
+    pub writer: Arc<BatchWriter>,
     /// Data directory, which records the last synced version.
     pub data_dir: Arc<DataDir>,
     /// Published state, which is replaced after each sync.
@@ -159,14 +162,13 @@ impl Committer {
     pub fn run(self, turns: &Receiver<(WrittenTurn, QueueShare)>) -> anyhow::Result<()> {
         let mut unsynced = None;
         while let Some(batch) = receive(turns, unsynced.as_ref()) {
-            let (mut batch, _shares): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
-            let newest = batch.iter_mut().rev().find_map(|turn| turn.state.take());
+            let (batch, _shares): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
+            // The state may be that of a later turn, which then needs no sync of its own.
+            let newest = self.writer.take_state()?;
             let is_due = batch.is_empty() || !can_wait(&batch);
             unsynced = add(unsynced, newest, batch.len());
-            if let Some(Unsynced { state: (state, version), .. }) =
-                unsynced.take_if(|unsynced| is_due || unsynced.is_due())
-            {
-                self.stalls.sync.time(|| self.sync(version))?;
+            if let Some(Unsynced { state, .. }) = unsynced.take_if(|unsynced| is_due || unsynced.is_due()) {
+                self.stalls.sync.time(|| self.sync(state.snapshot.version()))?;
                 self.published.store(Arc::new(state));
                 self.news.send_replace(());
             }
@@ -289,16 +291,20 @@ mod tests {
     use super::*;
     use meridian_core::id::OriginId;
     use meridian_core::node::{Config, Node};
+    use meridian_core::storage::{Batch, Space};
     use std::sync::mpsc::channel;
 
     /// Returns the state of an empty node, under a version.
-    fn state(version: u64) -> (Published, u64) {
+    fn state(version: u8) -> Published {
         let dir = tempfile::tempdir().expect("a directory");
         let rocks = Rocks::open(dir.path(), 1 << 20).expect("RocksDB opens");
         let config = Config::default();
         let node = Node::open(config.clone(), &rocks, OriginId(1)).expect("an empty disk opens");
         let replicas = crate::node::published::ReplicaTable::new(&node, config.shards);
-        (Published { snapshot: rocks.snapshot(), replicas }, version)
+        let mut batch = Batch::default();
+        (0..version).for_each(|row| batch.delete(Space::Log, vec![row]));
+        rocks.write_batch(&batch).expect("it is written");
+        Published { snapshot: rocks.snapshot(), replicas }
     }
 
     #[test]
@@ -310,13 +316,13 @@ mod tests {
         assert!(!one.is_due());
         let two = add(Some(one), Some(second), 1).expect("a state");
         assert_eq!(
-            (two.state.1, two.turns, two.deadline),
+            (two.state.snapshot.version(), two.turns, two.deadline),
             (2, 2, deadline),
             "the latest state, and the deadline of the first turn"
         );
         assert!(!two.is_due());
         let unchanged = add(Some(two), None, 1).expect("a state");
-        assert_eq!(unchanged.state.1, 2, "a turn without changes keeps the earlier state");
+        assert_eq!(unchanged.state.snapshot.version(), 2, "a turn without changes keeps the earlier state");
         let many = add(Some(unchanged), Some(third), BACKGROUND_TURNS_MAX).expect("a state");
         assert!(many.is_due(), "the limit is reached");
         let late = Unsynced { deadline: Instant::now(), ..add(None, Some(fourth), 1).expect("a state") };

@@ -1,11 +1,11 @@
 //! The driver: the only thread that owns the node. It takes clients' requests, peers' messages and
-//! ticks from its queue, lets the node decide, and writes the result.
+//! ticks from its queue, lets the node decide, and passes the result on.
 //!
 //! ```text
 //!   HTTP threads --request--> [queue] --> driver: step, step, ... end_turn
-//!   peers -------send-------> [queue]       | writes the batch (unsynced), takes a snapshot
+//!   peers -------send-------> [queue]       | stages the batch
 //!                                           v
-//!   HTTP threads <--replies--- committer: syncs the log once for all written turns,
+//!   HTTP threads <--replies--- committer: writes and syncs all staged turns at once,
 //!   peers        <--messages--            publishes the state, releases replies and messages
 //! ```
 //!
@@ -25,11 +25,12 @@ use crate::node::dropped;
 use crate::node::handle::{CopyWait, NodeHandle, QueueItem};
 use crate::node::membership::Membership;
 use crate::node::outbox::Outbox;
-use crate::node::published::{Published, ReplicaTable};
+use crate::node::published::{Published, ReplicaChanges, ReplicaTable};
 use crate::node::replies::{Answered, PendingReply};
 use crate::node::stalls::Stalls;
 use crate::node::turn_disk::TurnDisk;
 use crate::node::turn_queue::TurnQueue;
+use crate::node::writer::{BatchWriter, StagedBatches};
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use meridian_core::id::{NodeId, OriginId, RequestId};
@@ -120,7 +121,9 @@ pub fn start(
     membership.set_freshness(node.freshness());
     let (written, turns) = TurnQueue::new();
     let outbox = destinations.outbox.clone();
+    let (writer, staged) = BatchWriter::new(rocks.clone(), handle.stalls.clone(), replicas);
     let committer = Committer {
+        writer,
         rocks: rocks.clone(),
         data_dir: data_dir.clone(),
         published: published.clone(),
@@ -132,14 +135,13 @@ pub fn start(
         destinations,
     };
     let mut driver = Driver {
+        origins: node.origins().len(),
         node,
         stalls: handle.stalls.clone(),
         room: handle.room.clone(),
         known_room: Room::Enough,
         channels: handle.channels().clone(),
         data_dir,
-        rocks: rocks.clone(),
-        replicas,
         membership,
         written,
         outbox,
@@ -160,7 +162,7 @@ pub fn start(
     let ended = on_end.clone();
     let driver = thread::Builder::new().name("driver".into()).spawn(move || {
         let _guard = OnDrop(ended);
-        driver.run(queue)
+        driver.run(queue, staged)
     })?;
     let committer = thread::Builder::new().name("committer".into()).spawn(move || {
         let _guard = OnDrop(on_end);
@@ -203,6 +205,8 @@ struct Steps {
     stops: bool,
     /// True if there was no request or message.
     is_background: bool,
+    /// True if the turn has taken a part of a bulk message.
+    has_bulk: bool,
 }
 
 struct Driver {
@@ -214,8 +218,8 @@ struct Driver {
     known_room: Room,
     channels: Arc<Channels>,
     data_dir: Arc<DataDir>,
-    rocks: Rocks,
-    replicas: ReplicaTable,
+    /// Number of origins after the last staged turn.
+    origins: usize,
     membership: Arc<Membership>,
     written: TurnQueue<WrittenTurn>,
     /// The destination of early messages.
@@ -241,22 +245,32 @@ struct Driver {
 }
 
 impl Driver {
-    fn run(mut self, mut queue: mpsc::Receiver<QueueItem>) -> anyhow::Result<()> {
+    fn run(mut self, mut queue: mpsc::Receiver<QueueItem>, mut staged: StagedBatches) -> anyhow::Result<()> {
         let mut waiting = Vec::new();
+        let (waits, fetches) = (self.metrics.driver_disk_reads.clone(), self.metrics.cold_reads.clone());
         while let Some(first) = self.next(&mut queue) {
-            let began = Instant::now();
+            let (began, now) = (Instant::now(), Self::now());
             let was_idle =
                 matches!(first, QueueItem::Wake) && !self.node.wants_round() && self.next_background_ms == 0;
-            let Steps { stops, is_background } = self.steps(first, &mut queue, &mut waiting)?;
+            TurnDisk::with(&staged, metrics::Counter::noop(), &fetches, |disk| self.begin_turn(now, disk))?;
+            let Steps { stops, is_background, has_bulk } =
+                TurnDisk::with(&staged, waits.clone(), &fetches, |disk| {
+                    self.steps(now, disk, first, &mut queue, &mut waiting)
+                })?;
             if self.node.wants_round() {
-                self.node.step(Self::now(), &self.rocks, Input::Round)?;
+                let round = |disk: &TurnDisk<'_>| self.node.step(Self::now(), disk, Input::Round);
+                TurnDisk::with(&staged, metrics::Counter::noop(), &fetches, round)?;
             }
             // Before the replies: a read after a write must not have an earlier time.
             self.cluster_lead.set(self.node.cluster_lead_ms());
             if stops {
                 self.node.keep_trees();
             }
-            let written = WrittenTurn { is_background, ..self.write(&mut waiting)? };
+            let written = WrittenTurn { is_background, ..self.end_turn(&mut staged, &mut waiting)? };
+            // Such work gets a share of the driver's time, which must include its writes.
+            if written.has_changes && (is_background || has_bulk) {
+                staged.write()?;
+            }
             if was_idle && self.last_request.is_some_and(|at| at.elapsed() < CLIENTS_ACTIVE) {
                 self.paused_until = Instant::now() + PAUSE_RATIO * began.elapsed();
             }
@@ -296,16 +310,14 @@ impl Driver {
     /// replies to `waiting`.
     fn steps(
         &mut self,
+        now: Now,
+        disk: &TurnDisk<'_>,
         first: QueueItem,
         queue: &mut mpsc::Receiver<QueueItem>,
         waiting: &mut Vec<PendingReply>,
     ) -> Result<Steps, StorageError> {
-        let now = Self::now();
-        let (rocks, fetches) = (self.rocks.clone(), self.metrics.cold_reads.clone());
-        self.begin_turn(now, &TurnDisk::new(&rocks, metrics::Counter::noop(), &fetches))?;
-        let disk = TurnDisk::new(&rocks, self.metrics.driver_disk_reads.clone(), &fetches);
-        let mut steps = Steps { stops: false, is_background: true };
-        steps.is_background &= !self.bulk.step_due(&mut self.node, now, &disk, self.pull_bytes_max)?;
+        let has_bulk = self.bulk.step_due(&mut self.node, now, disk, self.pull_bytes_max)?;
+        let mut steps = Steps { stops: false, is_background: !has_bulk, has_bulk };
         let mut inputs = 0;
         let mut bytes = 0;
         let mut next = first;
@@ -319,35 +331,35 @@ impl Driver {
                     bytes += value_bytes(&pending.request);
                     let id = expect_reply(waiting, pending.reply);
                     self.last_request = Some(Instant::now());
-                    self.node.step(now, &disk, Input::Request { id, request: pending.request })?;
+                    self.node.step(now, disk, Input::Request { id, request: pending.request })?;
                     if let Some((id, wait)) = pending.copies {
-                        self.node.step(now, &disk, Input::Wait { id, wait: self.wait_for_copies(wait) })?;
+                        self.node.step(now, disk, Input::Wait { id, wait: self.wait_for_copies(wait) })?;
                     }
                 }
                 QueueItem::Batch(batch, reply) => {
                     bytes += batch.requests().iter().map(value_bytes).sum::<usize>();
                     let id = expect_reply(waiting, reply);
                     self.last_request = Some(Instant::now());
-                    self.node.step(now, &disk, Input::Batch { id, batch: *batch })?;
+                    self.node.step(now, disk, Input::Batch { id, batch: *batch })?;
                 }
                 QueueItem::Strong(pending) => {
                     let (id, call, reply) = *pending;
                     bytes += call.request.footprint();
                     self.strong_calls.insert(id, reply);
                     self.last_request = Some(Instant::now());
-                    self.node.step(now, &disk, Input::Strong { id, call })?;
+                    self.node.step(now, disk, Input::Strong { id, call })?;
                 }
                 QueueItem::Job(mut run, reply) => {
                     let began = Instant::now();
                     self.last_request = Some(began);
-                    let ran = self.node.transaction(now, &disk, |it| run.step(it, &*self.channels))?;
+                    let ran = self.node.transaction(now, disk, |it| run.step(it, &*self.channels))?;
                     bytes += if began.elapsed() > LONG_STEP_TIME { TURN_BYTES_MAX } else { ran };
                     self.jobs.push((reply, run));
                 }
                 QueueItem::Input(input, permits) => {
                     bytes += permits.memory.map_or(0, |memory| memory.num_permits());
                     if !self.is_of_other_version(&input) {
-                        self.node.step(now, &disk, *input)?;
+                        self.node.step(now, disk, *input)?;
                     }
                 }
             }
@@ -400,8 +412,12 @@ impl Driver {
         Wait { shard, until: Condition::Copied(replica.vector().clone(), level), deadline_ms }
     }
 
-    /// Ends the turn, writes its batch without a sync, and matches its replies with their requests.
-    fn write(&mut self, waiting: &mut Vec<PendingReply>) -> anyhow::Result<WrittenTurn> {
+    /// Ends the turn, stages its batch, and matches its replies with their requests.
+    fn end_turn(
+        &mut self,
+        staged: &mut StagedBatches,
+        waiting: &mut Vec<PendingReply>,
+    ) -> anyhow::Result<WrittenTurn> {
         let turn = self.node.end_turn();
         let format = self.node.versions().own().format_written();
         if format > self.membership.version().format_written() {
@@ -438,19 +454,18 @@ impl Driver {
                     let pending = self.strong_calls.remove(&id).expect("a strong call is answered once");
                     if is_early { pending.send(answer) } else { written.answers.push((pending, answer)) }
                 }
-                Output::StrongDropped => dropped::export(&self.rocks, &self.data_dir)?,
+                Output::StrongDropped => staged.read(|rows| dropped::export(&rows, &self.data_dir))?,
                 Output::Send { to, message } if is_early => self.outbox.send([(to, message)]),
                 Output::Send { to, message } => written.messages.push((to, message)),
                 event => written.events.push(event),
             }
         }
         if !turn.batch.is_empty() || !turn.changed.is_empty() {
-            self.stalls.write.time(|| self.rocks.write_batch(&turn.batch))?;
             written.row_bytes =
                 turn.batch.iter().map(|(_, key, value)| key.len() + value.map_or(0, <[u8]>::len)).sum();
-            self.replicas.update(&self.node, turn.changed);
-            let published = Published { snapshot: self.rocks.snapshot(), replicas: self.replicas.clone() };
-            written.state = Some((published, self.rocks.version()));
+            written.has_changes = true;
+            let origins = std::mem::replace(&mut self.origins, self.node.origins().len());
+            staged.stage(turn.batch, ReplicaChanges::of(&self.node, turn.changed, origins))?;
         }
         Ok(written)
     }

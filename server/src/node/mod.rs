@@ -1,7 +1,7 @@
 //! The threads around the core's node, and the way for requests and messages in and out.
 //!
 //! ```text
-//! http, peers --> handle --> driver (core's turns) --> committer (syncs) --> replies, outbox
+//! http, peers --> handle --> driver (core's turns) --> committer (writes, syncs) --> replies, outbox
 //! ```
 
 pub mod clock;
@@ -13,6 +13,7 @@ pub mod replies;
 pub mod membership;
 pub mod channels;
 pub mod turn_queue;
+pub mod writer;
 pub mod committer;
 pub mod turn_disk;
 pub mod dropped;

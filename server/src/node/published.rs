@@ -78,6 +78,22 @@ pub struct ReplicaTable {
     groups: Vec<Arc<[Arc<ReplicaView>]>>,
 }
 
+/// The changes that a turn makes to a [`ReplicaTable`].
+pub struct ReplicaChanges {
+    origins: Option<Arc<Origins>>,
+    views: Vec<(ShardId, Arc<ReplicaView>)>,
+}
+
+impl ReplicaChanges {
+    /// Returns the state of some replicas, and the origins if there are more than `origins`.
+    pub fn of(node: &Node, changed: impl IntoIterator<Item = ShardId>, origins: usize) -> Self {
+        ReplicaChanges {
+            origins: (node.origins().len() != origins).then(|| Arc::new(node.origins().clone())),
+            views: changed.into_iter().map(|shard| (shard, Arc::new(replica_view(node, shard)))).collect(),
+        }
+    }
+}
+
 impl ReplicaTable {
     /// Creates the table from the current state of the node.
     pub fn new(node: &Node, shards: ShardCount) -> Self {
@@ -86,16 +102,15 @@ impl ReplicaTable {
         ReplicaTable { updates: 0, origins: Arc::new(node.origins().clone()), count: shards, groups }
     }
 
-    /// Updates the replicas that a turn has changed.
-    pub fn update(&mut self, node: &Node, changed: impl IntoIterator<Item = ShardId>) {
+    /// Takes over the changes of the next turn.
+    pub fn update(&mut self, ReplicaChanges { origins, views }: ReplicaChanges) {
         self.updates += 1;
-        if node.origins().len() != self.origins.len() {
-            self.origins = Arc::new(node.origins().clone());
+        if let Some(origins) = origins {
+            self.origins = origins;
         }
-        for shard in changed {
+        for (shard, view) in views {
             let index = usize::from(shard.0);
-            Arc::make_mut(&mut self.groups[index / GROUP])[index % GROUP] =
-                Arc::new(replica_view(node, shard));
+            Arc::make_mut(&mut self.groups[index / GROUP])[index % GROUP] = view;
         }
     }
 

@@ -1,7 +1,8 @@
 //! The database as the driver reads it: it notes the reads that wait for a slow disk, and fetches
 //! announced rows on other threads.
 
-use crate::disk::rocks::{self, Rocks};
+use crate::disk::rocks::{self, AnnouncedRows};
+use crate::node::writer::StagedBatches;
 use meridian_core::storage::{Disk, DiskSnapshot, FetchRows, Look, Read, Space, StorageError, Visit};
 use meridian_redis::lua;
 use metrics::Counter;
@@ -15,24 +16,30 @@ const FETCH_THREADS_MAX: usize = 64;
 
 /// The database during one turn.
 pub struct TurnDisk<'a> {
-    disk: &'a Rocks,
+    staged: &'a StagedBatches,
+    disk: AnnouncedRows<'a>,
     /// The number of reads that have waited for a slow disk.
     waits: Counter,
     /// The number of reads that other threads have made.
     fetches: &'a Counter,
 }
 
-impl<'a> TurnDisk<'a> {
-    /// Creates a view with its two counters.
-    pub fn new(disk: &'a Rocks, waits: Counter, fetches: &'a Counter) -> Self {
-        TurnDisk { disk, waits, fetches }
+impl TurnDisk<'_> {
+    /// Shows a view with its two counters to `read`.
+    pub fn with<T>(
+        staged: &StagedBatches,
+        waits: Counter,
+        fetches: &Counter,
+        read: impl FnOnce(&TurnDisk<'_>) -> T,
+    ) -> T {
+        staged.read(|disk| read(&TurnDisk { staged, disk, waits, fetches }))
     }
 
     /// Passes on the result of a read, and takes note if it has waited. All writers wait with it,
     /// so a script pays with its time.
     fn noted<T>(&self, result: T) -> T {
         let waited = rocks::take_waited();
-        if !waited.is_zero() && self.disk.is_slow() {
+        if !waited.is_zero() && self.disk.rocks.is_slow() {
             self.waits.increment(1);
             lua::charge(waited);
         }
@@ -42,7 +49,9 @@ impl<'a> TurnDisk<'a> {
 
 impl Disk for TurnDisk<'_> {
     fn snapshot(&self) -> DiskSnapshot {
-        Disk::snapshot(self.disk)
+        // After a failure nothing of this turn is released: the committer gets the same error.
+        let _failed = self.staged.write();
+        Disk::snapshot(self.disk.rocks)
     }
 }
 
@@ -66,8 +75,11 @@ impl Read for TurnDisk<'_> {
     }
 
     fn fetch(&self, count: usize, read: FetchRows<'_>) {
-        let disk = self.disk;
-        if count <= TRIED_READS || !self.noted((0..TRIED_READS).all(|at| read(disk, at))) || !disk.is_slow() {
+        let disk = &self.disk;
+        if count <= TRIED_READS
+            || !self.noted((0..TRIED_READS).all(|at| read(disk, at)))
+            || !disk.rocks.is_slow()
+        {
             return;
         }
         let next = AtomicUsize::new(TRIED_READS);

@@ -6,52 +6,78 @@ use super::row_cache::{ROW_BYTES_MAX, RowName};
 use super::slot_lists::{self, slot_row};
 use super::waiting;
 use meridian_core::storage::{Look, Space, StorageError, Visit, prefix_end, scan_end};
-use rocksdb::{DBPinnableSlice, DBRawIteratorWithThreadMode, ReadOptions};
+use rocksdb::{DBPinnableSlice, DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode};
 use std::ops::ControlFlow;
 
 type RawRows<'a> = DBRawIteratorWithThreadMode<'a, Db>;
 
+/// A function that is called before RocksDB is asked for rows with a prefix.
+pub(super) type BeforeRead<'a> = &'a (dyn Fn(Space, &[u8]) -> Result<(), StorageError> + Sync);
+
+/// The way to the rows of one version.
+#[derive(Clone, Copy)]
+pub(super) struct Reading<'a> {
+    pub(super) version: u64,
+    /// `None` for the latest rows.
+    pub(super) snapshot: Option<&'a SnapshotWithThreadMode<'a, Db>>,
+    /// Options for single reads, made once.
+    pub(super) options: &'a ReadOptions,
+    pub(super) before: BeforeRead<'a>,
+}
+
+impl Reading<'_> {
+    /// Returns new options, to which a scan adds its bounds.
+    fn new_options(self) -> ReadOptions {
+        let mut options = ReadOptions::default();
+        self.snapshot.into_iter().for_each(|snapshot| options.set_snapshot(snapshot));
+        waiting::limited(options)
+    }
+}
+
 impl Inner {
-    /// Reads a row with options that show `version`, or the latest rows if that is their version.
+    /// Returns the way to the latest rows, which have this version.
+    pub(super) fn reading(&self, version: u64) -> Reading<'_> {
+        Reading { version, snapshot: None, options: &self.latest, before: &|_, _| Ok(()) }
+    }
+
+    /// Reads a row.
     pub(super) fn look_cached(
         &self,
         space: Space,
         key: &[u8],
-        version: u64,
-        options: &ReadOptions,
-        scan_options: &dyn Fn() -> ReadOptions,
+        reading: Reading<'_>,
         look: Look<'_>,
     ) -> Result<(), StorageError> {
         self.pace.count_lookup();
         let mut show = |value: Option<&[u8]>| value.into_iter().for_each(&mut *look);
         let read = || {
-            let limited = waiting::is_cache_only().then(|| waiting::limited(scan_options()));
-            self.get(space, key, limited.as_ref().unwrap_or(options))
+            (reading.before)(space, key)?;
+            let limited = waiting::is_cache_only().then(|| reading.new_options());
+            self.get(space, key, limited.as_ref().unwrap_or(reading.options))
         };
         if let Some((prefix, suffix)) = slot_row(space, key) {
             let find = |list: &[u8]| show(slot_lists::find(list, suffix));
-            if self.slot_list(prefix, version, scan_options, find)?.is_some() {
+            if self.slot_list(prefix, reading, find)?.is_some() {
                 return Ok(());
             }
         } else if let Some(name) = RowName::of(space, key) {
-            return self.rows.look(name, version, read, show);
+            return self.rows.look(name, reading.version, read, show);
         }
         show(read()?.as_deref());
         Ok(())
     }
 
-    /// Scans rows, like [`Inner::look_cached`].
+    /// Scans rows.
     pub(super) fn scan_cached(
         &self,
         space: Space,
         prefix: &[u8],
         from: &[u8],
-        version: u64,
-        options: &dyn Fn() -> ReadOptions,
+        reading: Reading<'_>,
         visit: Visit<'_>,
     ) -> Result<(), StorageError> {
         if let Some((_, [])) = slot_row(space, prefix).filter(|_| from <= prefix)
-            && let Some(list) = self.slot_list(prefix, version, options, <[u8]>::to_vec)?
+            && let Some(list) = self.slot_list(prefix, reading, <[u8]>::to_vec)?
         {
             for (suffix, value) in slot_lists::rows(&list) {
                 if visit(&[prefix, suffix].concat(), value)?.is_break() {
@@ -60,20 +86,19 @@ impl Inner {
             }
             return Ok(());
         }
-        self.scan(space, prefix, from, options(), visit)
+        self.scan(space, prefix, from, reading, visit)
     }
 
     /// Shows the slots with a prefix to `look`. Returns `None` if they are too many for the cache.
     fn slot_list<T>(
         &self,
         prefix: &[u8],
-        version: u64,
-        options: &dyn Fn() -> ReadOptions,
+        reading: Reading<'_>,
         look: impl FnOnce(&[u8]) -> T,
     ) -> Result<Option<T>, StorageError> {
         let read = || {
             let mut list = Vec::new();
-            self.scan(Space::Cell, prefix, &[], options(), &mut |key, value| {
+            self.scan(Space::Cell, prefix, &[], reading, &mut |key, value| {
                 slot_lists::push(&mut list, (&key[prefix.len()..], value));
                 Ok(if list.len() > ROW_BYTES_MAX {
                     ControlFlow::Break(())
@@ -83,7 +108,7 @@ impl Inner {
             })?;
             Ok((list.len() <= ROW_BYTES_MAX).then_some(list))
         };
-        self.rows.look(RowName::of_slots(prefix), version, read, |list| list.map(look))
+        self.rows.look(RowName::of_slots(prefix), reading.version, read, |list| list.map(look))
     }
 
     pub(super) fn get(
@@ -102,14 +127,16 @@ impl Inner {
         space: Space,
         prefix: &[u8],
         from: &[u8],
-        mut options: ReadOptions,
+        reading: Reading<'_>,
         visit: Visit<'_>,
     ) -> Result<(), StorageError> {
+        (reading.before)(space, prefix)?;
+        let mut options = reading.new_options();
         if let Some(end) = prefix_end(prefix) {
             options.set_iterate_upper_bound(end);
         }
         let first = prefix.max(from);
-        let mut rows = self.db.raw_iterator_cf_opt(self.family(space), waiting::limited(options));
+        let mut rows = self.db.raw_iterator_cf_opt(self.family(space), options);
         self.pace.time(|| rows.seek(first));
         // A prefix of only 0xff bytes has no upper bound: `walk` stops at the first other key.
         self.walk(rows, RawRows::next, space, prefix, first, visit)
@@ -120,9 +147,11 @@ impl Inner {
         space: Space,
         prefix: &[u8],
         before: Option<&[u8]>,
-        mut options: ReadOptions,
+        reading: Reading<'_>,
         visit: Visit<'_>,
     ) -> Result<(), StorageError> {
+        (reading.before)(space, prefix)?;
+        let mut options = reading.new_options();
         let end = scan_end(prefix, before);
         if end.as_deref().is_some_and(|end| end <= prefix) {
             return Ok(());
@@ -131,7 +160,7 @@ impl Inner {
         if let Some(end) = end {
             options.set_iterate_upper_bound(end);
         }
-        let mut rows = self.db.raw_iterator_cf_opt(self.family(space), waiting::limited(options));
+        let mut rows = self.db.raw_iterator_cf_opt(self.family(space), options);
         self.pace.time(|| rows.seek_to_last());
         self.walk(rows, RawRows::prev, space, prefix, prefix, visit)
     }

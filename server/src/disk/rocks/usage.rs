@@ -56,12 +56,13 @@ struct TableSums {
 }
 
 impl UsageMeter {
-    /// Counts a batch that is about to be written.
-    pub(super) fn count(&self, db: &Db, batch: &Batch) {
+    /// Counts a batch that is about to be written. Returns the bytes of its keys and values.
+    pub(super) fn count(&self, db: &Db, batch: &Batch) -> usize {
         let mut sums = [(0, 0); Space::ALL.len()];
         let mut sampled = None;
-        let mut sample_bytes = 0;
+        let (mut sample_bytes, mut bytes) = (0, 0);
         for (index, (space, key, value)) in batch.iter().enumerate() {
+            bytes += key.len() + value.map_or(0, <[u8]>::len);
             let (put, deleted) = &mut sums[space as usize - 1];
             if let Some(value) = value {
                 *put += (key.len() + value.len()) as u64;
@@ -81,6 +82,7 @@ impl UsageMeter {
             traffic.put_bytes += put;
             traffic.shrunk_bytes = (traffic.shrunk_bytes + deleted).saturating_sub(put);
         }
+        bytes
     }
 
     /// Takes note that the deleted rows of a space are being compacted away.
