@@ -122,7 +122,7 @@ mod tests {
     use super::*;
     use meridian_core::id::OriginId;
     use meridian_core::node::{Config, Node};
-    use meridian_core::storage::{MemoryDisk, Read, Storage as _};
+    use meridian_core::storage::{MemStorage, Read, Storage as _};
     use std::ops::ControlFlow;
 
     fn rows(disk: &dyn Read, space: Space, prefix: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
@@ -143,7 +143,7 @@ mod tests {
         let replicas = ReplicaTable::new(&node, Config::default().shards);
         let (writer, mut staged) = BatchWriter::new(rocks.clone(), Arc::default(), replicas);
         let mut random = fastrand::Rng::with_seed(1);
-        let (mut model, mut state, mut unwritten_reads) = (MemoryDisk::default(), None, 0);
+        let (mut model, mut state, mut unwritten_reads) = (MemStorage::default(), None, 0);
         // The rows of `Cell` are the slots of four counters. Those of `Log` are never cached.
         let mut row = move || {
             let key = [0, 0, b'b', 0, random.u8(1..5), 0, 1, random.u8(..3)];
@@ -164,7 +164,7 @@ mod tests {
                 assert!(writer.take_state().unwrap().is_none());
             }
             let (space, key, value) = row();
-            let same = |disk: &dyn Read, model: &MemoryDisk| match value {
+            let same = |disk: &dyn Read, model: &MemStorage| match value {
                 Some(_) => assert_eq!(disk.get(space, &key), model.get(space, &key), "turn {turn}"),
                 None => {
                     assert_eq!(rows(disk, space, &key[..7]), rows(model, space, &key[..7]), "turn {turn}")

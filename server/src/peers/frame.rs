@@ -71,7 +71,7 @@ pub(super) async fn write(stream: &mut SendStream, bytes: &[u8]) -> Result<(), F
 ///
 /// # Panics
 /// If the frame is longer than [`FRAME_BYTES_MAX`]. The caller must respect the limit.
-pub(super) fn put(out: &mut Vec<u8>, bytes: &[u8]) {
+pub(crate) fn put(out: &mut Vec<u8>, bytes: &[u8]) {
     assert!(bytes.len() <= FRAME_BYTES_MAX, "frame too long: {} bytes", bytes.len());
     out.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
     out.extend_from_slice(bytes);

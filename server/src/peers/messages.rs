@@ -18,7 +18,7 @@ use meridian_core::version::FORMAT_OLDEST;
 use quinn::{Connection, RecvStream, SendStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::io::AsyncRead;
+use tokio::io::{AsyncRead, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::JoinSet;
 
@@ -161,7 +161,7 @@ pub(super) async fn read(
             read_frames(shared, arrived, &mut Decompressor::new(stream)?, &mut |bytes| reports.decode(bytes))
                 .await
         } else {
-            read_frames(shared, arrived, &mut { stream }, &mut Message::from_bytes).await
+            read_frames(shared, arrived, &mut BufReader::new(stream), &mut Message::from_bytes).await
         };
         // The messages before an error are still passed on.
         Ok(ended)

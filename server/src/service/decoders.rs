@@ -99,6 +99,7 @@ fn calls() -> Vec<Vec<u8>> {
         PeerCall::Settle,
         PeerCall::Job(JobCall { job: job(), rivals: vec![NodeId(7)] }),
         PeerCall::HomeJob(HomeCall { job: job(), may_pass_on: true }),
+        PeerCall::Bundle(vec![encode(&HomeCall { job: job(), may_pass_on: false })]),
         PeerCall::Replicas(ReplicasCall {
             shards: vec![(ShardId(3), vec![Dot::new(OriginId(7), 1)])],
             wanted: 2,

@@ -18,6 +18,7 @@
 pub(crate) mod error;
 pub(crate) mod reply;
 pub(crate) mod request;
+mod waiting_jobs;
 mod state;
 mod local;
 mod levels;

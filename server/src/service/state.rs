@@ -3,6 +3,7 @@
 use super::error::ServiceError;
 use super::jobs::view::Homes;
 use super::request::ShardSet;
+use super::waiting_jobs::WaitingJobs;
 use super::watch::recent::Recent;
 use super::watch::tail::Tail;
 use crate::auth::Access;
@@ -72,6 +73,8 @@ pub struct Service {
     pub(super) recent: Recent,
     /// The homes of Redis commands.
     pub(super) homes: Arc<Homes>,
+    /// The jobs that the clients of this thread have for other nodes.
+    pub(super) waiting_jobs: WaitingJobs,
     pub(crate) backlog: Backlog,
 }
 
@@ -106,13 +109,14 @@ impl Service {
             tail: Tail::default(),
             recent: Recent::default(),
             homes: Arc::default(),
+            waiting_jobs: WaitingJobs::default(),
             backlog: Backlog::new(limits.bytes_in_flight_max),
         }
     }
 
     /// Returns a copy for the thread that serves a reply queue.
     pub(crate) fn at(&self, queue: &ReplyQueue) -> Self {
-        Service { node: self.node.at(queue), ..self.clone() }
+        Service { node: self.node.at(queue), waiting_jobs: WaitingJobs::default(), ..self.clone() }
     }
 
     /// Checks that the node serves or forwards calls.

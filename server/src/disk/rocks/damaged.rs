@@ -72,7 +72,7 @@ impl Read for SalvageDb {
     }
 
     fn scan(&self, space: Space, prefix: &[u8], from: &[u8], visit: Visit<'_>) -> Result<(), StorageError> {
-        self.inner.scan(space, prefix, from, ReadOptions::default(), visit)
+        self.inner.scan(space, prefix, from, self.inner.reading(0), visit)
     }
 
     fn scan_back(
@@ -82,7 +82,7 @@ impl Read for SalvageDb {
         before: Option<&[u8]>,
         visit: Visit<'_>,
     ) -> Result<(), StorageError> {
-        self.inner.scan_back(space, prefix, before, ReadOptions::default(), visit)
+        self.inner.scan_back(space, prefix, before, self.inner.reading(0), visit)
     }
 }
 

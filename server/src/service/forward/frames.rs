@@ -59,6 +59,8 @@ pub(in crate::service) enum PeerCall {
     Replicas(ReplicasCall),
     /// Only for a peer with protocol 4.
     HomeJob(HomeCall),
+    /// The encodings of several [`HomeCall`]s. Each is decoded and answered by itself.
+    Bundle(Vec<Vec<u8>>),
 }
 
 // -- calls ----------------------------------------------------------------------------------------
@@ -90,7 +92,7 @@ wire_enums! {
         1 Read(call), 2 Write(call), 3 Batch(call), 4 List(call), 5 Watch(call), 6 Stale(call),
         7 StrongWatch(call), 8 MisnamedBucket, 9 Buckets(call), 10 BackupShard(shard),
         11 BackupStrong(revision), 12 Settle, 13 Job(call), 14 Replicas(call),
-        15 HomeJob(call)
+        15 HomeJob(call), 16 Bundle(calls)
     }
     StaleCall { 1 Get(bucket, key, precondition), 2 List(call) }
     Precondition { 1 None, 2 Revision(revision), 3 Exists, 4 Absent }

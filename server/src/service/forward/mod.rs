@@ -3,5 +3,6 @@
 pub(super) mod wire;
 pub(super) mod frames;
 pub(super) mod remote;
+pub(super) mod bundle;
 pub(super) mod routing;
 pub(crate) mod peer;

@@ -1,22 +1,26 @@
 //! The other end of forwarding: answers the calls that peers pass on.
 
+use super::bundle;
 use super::frames::PeerCall;
-use super::remote::{read_frame, write_frame};
+use super::remote::{decode_frame, read_frame, write_frame};
 use super::wire::{self, Wire};
 use crate::auth::Caller;
 use crate::net::budget::Share;
-use crate::peers::CallStream;
+use crate::peers::{CallStream, frame};
 use crate::service::error::ServiceError;
 use crate::service::local;
 use crate::service::reply::JobReply;
 use crate::service::reply::{Feed, Served};
+use crate::service::request::CallOptions;
 use crate::service::state::Service;
 use crate::service::watch::pipe;
 use bytes::Bytes;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use meridian_api::error::Code;
 use meridian_redis::reply::Reply;
 use std::io;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 /// Answers the call on a stream, until the peer has the answer or cancels the call.
@@ -45,24 +49,65 @@ async fn finish(mut stream: CallStream, written: io::Result<()>) {
 
 async fn respond(service: &Service, stream: &mut CallStream) -> io::Result<()> {
     let length = stream.read_u32().await?;
-    let (frame, feed) =
-        Box::pin(answer(service, stream, length)).await.unwrap_or_else(|error| (refusal(error), None));
+    let mut share = Share::default();
+    let answered = match read_call(service, stream, length, &mut share).await {
+        Ok((_, PeerCall::Bundle(jobs))) if jobs.len() <= bundle::JOBS_MAX => {
+            return answer_bundle(service, stream, jobs).await;
+        }
+        Ok((options, call)) => Box::pin(answer(service, options, call)).await,
+        Err(error) => Err(error),
+    };
+    drop(share);
+    let (frame, feed) = answered.unwrap_or_else(|error| (refusal(error), None));
     write_frame(stream, &frame).await?;
     let Some(feed) = feed else { return Ok(()) };
     pipe::send(&service.backlog, feed, stream).await
 }
 
-/// Reads a call of `length` bytes. Returns the frame of its answer, and the events of a watch.
-async fn answer(
+/// Reads a call of `length` bytes, and takes memory for it.
+async fn read_call(
     service: &Service,
     stream: &mut CallStream,
     length: u32,
+    share: &mut Share,
+) -> Result<(CallOptions, PeerCall), ServiceError> {
+    service.budget.take(share, length as usize)?;
+    read_frame(service, stream, length).await.ok_or_else(unread)
+}
+
+fn unread() -> ServiceError {
+    ServiceError::new(Code::NotReady, "the data node cannot read the forwarded request: try again")
+}
+
+/// Runs the jobs of a bundle at the same time. They go on while their answers wait for the link.
+async fn answer_bundle(service: &Service, stream: &mut CallStream, jobs: Vec<Vec<u8>>) -> io::Result<()> {
+    let (answered, answers) = mpsc::unbounded_channel();
+    let run = async |position: u8, job: Vec<u8>| {
+        let frame = match decode_frame(job).await {
+            Some(call) => encode_job(service, service.run_as_home(call).await).await,
+            None => Err(unread()),
+        };
+        (position, frame.unwrap_or_else(refusal))
+    };
+    let mut running: FuturesUnordered<_> =
+        (0..).zip(jobs).map(|(position, job)| run(position, job)).collect();
+    let run_all = async move {
+        while let Some(answer) = running.next().await {
+            answered.send(answer).map_err(io::Error::other)?;
+        }
+        Ok(())
+    };
+    let mut opened = Vec::new();
+    frame::put(&mut opened, &wire::encode(&Served::new(Ok(()), None)));
+    tokio::try_join!(biased; run_all, bundle::send(stream, opened, answers)).map(drop)
+}
+
+/// Returns the frame of a call's answer, and the events of a watch.
+async fn answer(
+    service: &Service,
+    options: CallOptions,
+    call: PeerCall,
 ) -> Result<(Bytes, Option<Feed>), ServiceError> {
-    let mut share = Share::default();
-    service.budget.take(&mut share, length as usize)?;
-    let unread =
-        || ServiceError::new(Code::NotReady, "the data node cannot read the forwarded request: try again");
-    let (options, call) = read_frame(service, stream, length).await.ok_or_else(unread)?;
     let caller = &Caller::Peer;
     let opened = |feed| (wire::encode(&Served::new(Ok(()), None)).into(), Some(feed));
     let frame = match call {
@@ -80,6 +125,7 @@ async fn answer(
         PeerCall::Settle => encode(service, Ok(Served::new(service.settle(caller, options).await, None))),
         PeerCall::Job(call) => encode_job(service, service.run_for_peer(call).await).await,
         PeerCall::HomeJob(call) => encode_job(service, service.run_as_home(call).await).await,
+        PeerCall::Bundle(_) => Err(unread()),
         PeerCall::Replicas(call) => {
             encode(service, Ok(Served::new(Ok(service.count_replicas(call).await), None)))
         }

@@ -30,7 +30,7 @@ const PATIENCE: Duration = Duration::from_millis(500);
 const ROUND_TRIPS_MAX: u32 = 10;
 /// Maximum time until an answer begins if the call cannot be sent to another data node. Data nodes
 /// answer within 30 s, and wait for a level for at most 60 s.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(95);
+pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(95);
 /// Time between two checks that the node of a watch still gets the changes of the others.
 const OUTDATED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -72,7 +72,11 @@ pub(super) async fn read_frame<T: Wire>(
     length: u32,
 ) -> Option<T> {
     let bytes = timeout(service.limits.transfer_time_max, frame::read_body(stream, length as usize));
-    let bytes = bytes.await.ok()?.ok()?;
+    decode_frame(bytes.await.ok()?.ok()?).await
+}
+
+/// Decodes a frame. Returns `None` if it is not valid.
+pub(super) async fn decode_frame<T: Wire>(bytes: Vec<u8>) -> Option<T> {
     let decoded = if bytes.len() > LONG_FRAME_BYTES {
         spawn_blocking(move || wire::decode(&bytes)).await.ok()?
     } else {
@@ -155,7 +159,11 @@ impl<'a> Attempt<'a> {
         feed.take_until(outdated).boxed()
     }
 
-    async fn exchange<T: Wire>(self, frame: &[u8]) -> Result<(Served<T>, CallStream), ServiceError> {
+    /// Sends a call, and returns the first frame of the answer with its stream.
+    pub(super) async fn exchange<T: Wire>(
+        self,
+        frame: &[u8],
+    ) -> Result<(Served<T>, CallStream), ServiceError> {
         let peers = &self.service.peers;
         let opened = if self.takes_detour {
             timeout(self.patience, peers.open_call_to_reached(self.node)).await

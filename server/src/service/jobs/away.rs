@@ -4,9 +4,10 @@ use super::here::first_shard;
 use super::ranking;
 use crate::peers::ReachedNode;
 use crate::service::error::ServiceError;
+use crate::service::forward::bundle::JOB_BYTES_MAX;
 use crate::service::forward::frames::PeerCall;
 use crate::service::forward::remote::{Attempt, call_frame};
-use crate::service::forward::wire::Wire;
+use crate::service::forward::wire::{self, Wire};
 use crate::service::reply::JobReply;
 use crate::service::request::{CallOptions, HomeCall, JobCall};
 use crate::service::state::{HomeScope, Service};
@@ -179,12 +180,18 @@ impl Service {
         call: impl FnOnce(Job) -> PeerCall,
     ) -> Result<JobReply, ServiceError> {
         let call = call(Job { units: mem::take(&mut job.units), ..job.clone() });
-        let frame = call_frame(&CallOptions::default(), &call);
+        let answer = match &call {
+            PeerCall::HomeJob(short)
+                if short.job.units.iter().map(Unit::size).sum::<usize>() <= JOB_BYTES_MAX =>
+            {
+                self.ask_in_bundle(home, wire::encode(short)).await
+            }
+            call => Box::pin(self.ask_home(home, &call_frame(&CallOptions::default(), call))).await,
+        };
         if let PeerCall::Job(JobCall { job: sent, .. }) | PeerCall::HomeJob(HomeCall { job: sent, .. }) = call
         {
             job.units = sent.units;
         }
-        let answer = self.ask_home::<JobReply>(home, &frame).await;
         let reply = answer.map_err(|error| match error.problem.outcome {
             Outcome::NotApplied => error,
             _ if job.units.iter().any(Unit::writes) => error,

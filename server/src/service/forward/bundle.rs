@@ -1,0 +1,155 @@
+//! Bundles: the short Redis jobs that the clients of a thread have for a home at the same moment
+//! share a stream, which costs more than a job does.
+//!
+//! No job waits for another one. Each is answered when it ends, and long answers take turns:
+//!
+//! ```text
+//! piece = position of the job (1 byte) · 1 at the answer's end (1) · length (2) · bytes
+//! ```
+
+use super::frames::PeerCall;
+use super::remote::{ANSWER_TIME_MAX, Attempt, call_frame, decode_frame};
+use crate::service::error::ServiceError;
+use crate::service::reply::{JobReply, Served};
+use crate::service::request::CallOptions;
+use crate::service::state::Service;
+use crate::service::waiting_jobs::AnswerSender;
+use bytes::Bytes;
+use meridian_core::id::NodeId;
+use std::collections::VecDeque;
+use std::{io, iter, mem};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+/// Maximum bytes of a job in a bundle. A longer one has a stream of its own.
+pub(in crate::service) const JOB_BYTES_MAX: usize = 4 << 10;
+/// Maximum number of jobs in a bundle. Further ones begin another.
+pub(super) const JOBS_MAX: usize = 64;
+/// Maximum bytes of an answer in one piece.
+const PIECE_BYTES_MAX: usize = 16 << 10;
+/// Bytes of pieces from which they are written.
+const WRITE_BYTES: usize = 64 << 10;
+
+impl Service {
+    /// Sends an encoded job to its home, and waits for the answer as long as they are connected.
+    pub(in crate::service) async fn ask_in_bundle(
+        &self,
+        home: NodeId,
+        job: Vec<u8>,
+    ) -> Result<JobReply, ServiceError> {
+        let (sender, answer) = oneshot::channel();
+        let is_first = self.waiting_jobs.of(home, |jobs| {
+            jobs.push((job, sender));
+            jobs.len() % JOBS_MAX == 1
+        });
+        if is_first {
+            // The task runs after those of the other clients that have sent something.
+            tokio::spawn(self.clone().send_bundle(home));
+        }
+        let unanswered = || ServiceError::unanswered(false);
+        let frame = answer.await.map_err(|_| unanswered())??;
+        decode_frame::<Served<JobReply>>(frame).await.ok_or_else(unanswered)?.result
+    }
+
+    async fn send_bundle(self, home: NodeId) {
+        let (jobs, senders) =
+            self.waiting_jobs.of(home, |jobs| jobs.drain(..jobs.len().min(JOBS_MAX)).unzip());
+        let frame = call_frame(&CallOptions::default(), &PeerCall::Bundle(jobs));
+        let opened = Attempt::at_home(&self, home).exchange::<()>(&frame).await;
+        match opened.and_then(|(served, stream)| served.result.map(|()| stream)) {
+            Ok(stream) => {
+                let received =
+                    timeout(ANSWER_TIME_MAX + self.limits.transfer_time_max, receive(stream, senders));
+                if let Err(error) = received.await.unwrap_or_else(|late| Err(late.into())) {
+                    tracing::debug!(%error, "the home has not answered all jobs of a bundle");
+                }
+            }
+            // A client may have gone.
+            Err(error) => senders.into_iter().for_each(|sender| drop(sender.send(Err(error.clone())))),
+        }
+    }
+}
+
+/// Reads the answers of a bundle, and passes each on when it is whole.
+async fn receive(stream: impl AsyncRead + Unpin, senders: Vec<AnswerSender>) -> io::Result<()> {
+    let mut stream = BufReader::new(stream);
+    let mut missing = senders.len();
+    let mut answers: Vec<_> = senders.into_iter().map(|sender| Some((sender, Vec::new()))).collect();
+    while missing > 0 {
+        let [position, is_last, length @ ..] = stream.read_u32().await?.to_be_bytes();
+        let Some(place @ Some(_)) = answers.get_mut(usize::from(position)) else {
+            return Err(io::Error::other("a piece of no open answer"));
+        };
+        if let Some((_, frame)) = place {
+            let begin = frame.len();
+            frame.resize(begin + usize::from(u16::from_be_bytes(length)), 0);
+            stream.read_exact(&mut frame[begin..]).await?;
+        }
+        if let Some((sender, frame)) = place.take_if(|_| is_last != 0) {
+            // The client may have gone.
+            drop(sender.send(Ok(frame)));
+            missing -= 1;
+        }
+    }
+    // Without its end, the sender would see the stream as cancelled.
+    stream.read(&mut [0]).await.map(drop)
+}
+
+/// Writes answers with their positions as they come. `out` goes before the first one.
+pub(super) async fn send(
+    stream: &mut (impl AsyncWrite + Unpin),
+    mut out: Vec<u8>,
+    mut answers: mpsc::UnboundedReceiver<(u8, Bytes)>,
+) -> io::Result<()> {
+    let mut ready = VecDeque::new();
+    loop {
+        if ready.is_empty() {
+            let Some(answer) = answers.recv().await else { return Ok(()) };
+            ready.push_back(answer);
+        }
+        ready.extend(iter::from_fn(|| answers.try_recv().ok()));
+        while out.len() < WRITE_BYTES
+            && let Some((position, mut frame)) = ready.pop_front()
+        {
+            let piece = frame.split_to(frame.len().min(PIECE_BYTES_MAX));
+            out.extend([position, u8::from(frame.is_empty())]);
+            out.extend((piece.len() as u16).to_be_bytes());
+            out.extend_from_slice(&piece);
+            ready.extend((!frame.is_empty()).then_some((position, frame)));
+        }
+        stream.write_all(&mem::take(&mut out)).await?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::duplex;
+
+    #[tokio::test]
+    async fn a_short_answer_overtakes_a_long_one_and_a_broken_stream_ends_the_rest() {
+        let ((mut there, here), (answered, answers)) = (duplex(1 << 10), mpsc::unbounded_channel());
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..3).map(|_| oneshot::channel()).unzip();
+        let [mut long, never, short] = receivers.try_into().unwrap();
+        let value: Bytes = (0..1_000_000_u32).map(|at| (at % 251) as u8).collect();
+        answered.send((0, value.clone())).unwrap();
+        let sent = tokio::spawn(async move { send(&mut there, Vec::new(), answers).await });
+        let received = tokio::spawn(receive(here, senders));
+        tokio::task::yield_now().await;
+        answered.send((2, "short".into())).unwrap();
+        assert_eq!(short.await.unwrap().unwrap(), b"short");
+        assert!(long.try_recv().is_err());
+        assert!(long.await.unwrap().unwrap() == value);
+        drop(answered);
+        assert!(sent.await.unwrap().is_ok() && received.await.unwrap().is_err() && never.await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_piece_for_an_unknown_or_answered_job_is_an_error() {
+        for pieces in [&[2, 1, 0, 0][..], &[0, 1, 0, 0, 0, 1, 0, 0]] {
+            let error = receive(pieces, vec![oneshot::channel().0, oneshot::channel().0]).await.unwrap_err();
+            assert_eq!(error.to_string(), "a piece of no open answer");
+        }
+    }
+}

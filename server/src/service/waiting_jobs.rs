@@ -1,0 +1,23 @@
+//! The Redis jobs that wait for their [bundle](super::forward::bundle).
+
+use super::error::ServiceError;
+use meridian_core::id::NodeId;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::oneshot;
+
+/// The sender for the frame of an answer, or for the reason why there is none.
+pub(super) type AnswerSender = oneshot::Sender<Result<Vec<u8>, ServiceError>>;
+/// An encoded job, and the sender for its answer.
+type WaitingJob = (Vec<u8>, AnswerSender);
+
+/// The waiting jobs of each home.
+#[derive(Clone, Default)]
+pub(super) struct WaitingJobs(Arc<Mutex<BTreeMap<NodeId, Vec<WaitingJob>>>>);
+
+impl WaitingJobs {
+    /// Lets `change` add or take jobs of a home.
+    pub(super) fn of<T>(&self, home: NodeId, change: impl FnOnce(&mut Vec<WaitingJob>) -> T) -> T {
+        change(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(home).or_default())
+    }
+}
