@@ -176,7 +176,10 @@ impl Dispatcher {
         let mut round = 1;
         loop {
             let before = failures.len();
-            let sent = self.session().clone();
+            let sent = match &request.only_key {
+                Some((bucket, key)) => self.session().for_key(bucket, key),
+                None => self.session().clone(),
+            };
             let has_session = request.is_about_keys() && sent != Session::default();
             let in_session = has_session.then(|| request.clone().header(header::SESSION, sent.to_string()));
             let tried = self

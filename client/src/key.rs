@@ -41,26 +41,31 @@ impl KeyRef {
         self.ttl.iter().fold(path, |path, (name, ttl)| kv::with_parameter(&path, name, &ttl::format(*ttl)))
     }
 
+    /// Creates a request for a path of this key.
+    pub(crate) fn request(&self, method: Method, path: String) -> Request {
+        Request { only_key: Some((self.bucket.clone(), self.key.clone())), ..Request::new(method, path) }
+    }
+
     /// Reads the key; `None` if it does not exist.
     pub(crate) fn get<T>(
         &self,
         parameters: &[(&str, &str)],
         decode: fn(&Answer) -> Result<Option<T>, Kind>,
     ) -> Call<Option<T>> {
-        let request = Request::new(Method::GET, self.path(parameters));
+        let request = self.request(Method::GET, self.path(parameters));
         Call::new(&self.dispatcher, Ok(request), decode).if_missing(|| None)
     }
 
     /// Puts a value.
     pub(crate) fn put(&self, value: Value, parameters: &[(&str, &str)]) -> Change<()> {
-        let request = Request::new(Method::PUT, self.write_path(parameters));
+        let request = self.request(Method::PUT, self.write_path(parameters));
         let request = request.header("content-type", value.content_type).body(value.bytes);
         Change::new(Call::new(&self.dispatcher, Ok(request), done))
     }
 
     /// Sends one operation or several as JSON.
     pub(crate) fn post<T: DeserializeOwned>(&self, body: &serde_json::Value, is_repeatable: bool) -> Call<T> {
-        let request = Request::new(Method::POST, self.write_path(&[])).json(body).repeatable(is_repeatable);
+        let request = self.request(Method::POST, self.write_path(&[])).json(body).repeatable(is_repeatable);
         Call::json(&self.dispatcher, request)
     }
 
@@ -70,13 +75,13 @@ impl KeyRef {
             Some(ttl) => json!({"op": "expire", "ttl": ttl::format(ttl)}),
             None => json!({"op": "persist"}),
         };
-        let request = Request::new(Method::POST, self.path(&[])).json(&operation).repeatable(true);
+        let request = self.request(Method::POST, self.path(&[])).json(&operation).repeatable(true);
         let request = request.header("prefer", "return=minimal");
         Call::new(&self.dispatcher, Ok(request), |_| Ok(true)).if_missing(|| false)
     }
 
     /// Deletes the key.
     pub(crate) fn delete(&self) -> Change<()> {
-        Change::new(Call::new(&self.dispatcher, Ok(Request::new(Method::DELETE, self.path(&[]))), done))
+        Change::new(Call::new(&self.dispatcher, Ok(self.request(Method::DELETE, self.path(&[]))), done))
     }
 }

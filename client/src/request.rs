@@ -32,6 +32,8 @@ pub struct Request {
     /// The time for one endpoint, if a lease depends on the request. Such a request needs no
     /// permit.
     pub(crate) urgency: Option<Duration>,
+    /// The bucket and the key, if the request is known to be about no other.
+    pub(crate) only_key: Option<(String, Vec<u8>)>,
 }
 
 impl Request {
@@ -48,7 +50,15 @@ impl Request {
         // A strong write that is applied twice can undo the write of another client in between.
         let is_strong_write = !method.is_safe() && path.strip_prefix(kv::ROOT).is_some_and(strong::is_strong);
         let is_repeatable = method.is_idempotent() && !adds_value && !is_strong_write;
-        Request { method, path, headers: Vec::new(), body: Bytes::new(), is_repeatable, urgency: None }
+        Request {
+            method,
+            path,
+            headers: Vec::new(),
+            body: Bytes::new(),
+            is_repeatable,
+            urgency: None,
+            only_key: None,
+        }
     }
 
     /// Adds a header.

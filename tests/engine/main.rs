@@ -16,6 +16,7 @@ mod rehearsal;
 mod repair;
 mod retries;
 mod scripts;
+mod sessions;
 mod slow_links;
 mod storage;
 mod strong;

@@ -2,6 +2,7 @@
 
 use crate::http::Connection;
 use crate::options::{CeilingOptions, RunOptions};
+use crate::race::clients::RustClient;
 use crate::race::redis::Redis;
 use crate::race::servers::{self, BareHttp, Disk};
 use crate::race::summary::{Heat, Standing};
@@ -29,6 +30,7 @@ pub(super) fn run(
     let servers = |workload| {
         vec![
             Entrant::server::<Connection>("Meridian", on_node(workload)),
+            Entrant::server::<RustClient>("Meridian, Rust client", on_node(workload)),
             Entrant::server::<Redis>("Redis", on_redis(workload)),
             Entrant::server::<Connection>("bare HTTP", options.run(&[bare.address], workload)),
         ]

@@ -13,7 +13,9 @@ use crate::workload::Kind;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::Uri;
+use meridian_client::{Bucket, Client};
 use serde::Deserialize;
+use std::cell::OnceCell;
 use std::net::SocketAddr;
 
 /// `key` of `PutRequest` and `RangeRequest`.
@@ -32,6 +34,10 @@ pub(crate) struct Quorum(HttpClient);
 
 /// A client of Meridian's strong keys.
 pub(crate) struct Strong(HttpClient);
+
+/// A task that calls Meridian through the Rust client, which it shares with the others of its
+/// thread.
+pub(crate) struct RustClient(Bucket);
 
 /// A client of etcd's JSON gateway.
 pub(crate) struct EtcdJson(HttpClient);
@@ -101,6 +107,27 @@ impl Driver for Strong {
         let is_strong = response.header("meridian-consistency") == Some(b"strong");
         let is_whole = if is_read { response.body == value } else { response.status == 204 };
         expect(is_strong && is_whole && response.header("etag").is_some())
+    }
+}
+
+impl Driver for RustClient {
+    fn new(address: SocketAddr) -> Self {
+        thread_local!(static CLIENT: OnceCell<Client> = const { OnceCell::new() });
+        let connect = || Client::connect([format!("http://{address}")]).expect("a valid URL");
+        RustClient(CLIENT.with(|client| client.get_or_init(connect).bucket("bench")))
+    }
+
+    async fn perform(
+        &mut self,
+        requests: &mut RequestGenerator,
+        operation: Operation,
+    ) -> Result<(), Failure> {
+        let (register, value) = (self.0.register(name(operation)), requests.value_of(operation.key));
+        if operation.kind == Kind::Get {
+            let found = register.get().await.map_err(Failure::new)?;
+            return expect(found.is_some_and(|found| found.bytes.len() == value.len()));
+        }
+        register.put(value.to_vec()).await.map_err(Failure::new)
     }
 }
 

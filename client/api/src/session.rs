@@ -19,6 +19,7 @@ use crdts::{CvRDT as _, Dot, VClock};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Maximum length of a token, in characters. A longer one leaves out some shards.
 pub const TOKEN_BYTES_MAX: usize = 6 << 10;
@@ -85,6 +86,26 @@ impl Session {
         } else {
             self.shards.insert(shard, deltas);
         }
+    }
+
+    /// Returns the part of the session that a request for one key needs, which is much shorter.
+    /// A client does not know the number of shards, so this has the key's shard for each number.
+    pub fn for_key(&self, bucket: &str, key: &[u8]) -> Session {
+        if self.is_partial {
+            return self.clone();
+        }
+        let tag = key
+            .splitn(2, |byte| *byte == b'{')
+            .nth(1)
+            .and_then(|rest| rest.split(|byte| *byte == b'}').next());
+        // A cluster that is older than hash tags hashes whole keys.
+        let hashes = tag.map(xxh3_64).into_iter().chain([xxh3_64(&[bucket.as_bytes(), &[0], key].concat())]);
+        let shards = hashes.flat_map(|hash| (0..u16::BITS).map(move |bits| hash as u16 & ((1 << bits) - 1)));
+        let mut part = Session::new(self.cluster);
+        for (shard, deltas) in shards.filter_map(|shard| self.shards.get_key_value(&shard)) {
+            part.shards.entry(*shard).or_insert_with(|| deltas.clone());
+        }
+        part
     }
 
     /// Takes over the token of an answer, whose request carried the session `sent`. What the answer

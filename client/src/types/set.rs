@@ -3,7 +3,7 @@
 use super::handle::handle;
 use crate::call::{Call, Change, Changed, json};
 use crate::list::Members;
-use crate::request::{Method, Request};
+use crate::request::Method;
 use meridian_api::kv::with_parameter;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -34,7 +34,7 @@ impl Set {
 
     /// Checks if the set has a member. The cost does not depend on the size of the set.
     pub fn contains(&self, member: &str) -> Call<bool> {
-        let request = Request::new(Method::GET, self.0.path(&[("contains", member)]));
+        let request = self.0.request(Method::GET, self.0.path(&[("contains", member)]));
         Call::new(&self.0.dispatcher, Ok(request), json).if_missing(|| false)
     }
 
