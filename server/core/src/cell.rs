@@ -308,6 +308,8 @@ impl<P> Cell<P> {
     /// Adds a sibling. An existing sibling with the same dot is kept.
     pub(crate) fn put(&mut self, dot: Dot, payload: P) {
         if let Err(index) = self.siblings.binary_search_by_key(&dot, |(dot, _)| *dot) {
+            // A vector would begin with room for four, and most cells have one.
+            self.siblings.reserve_exact(usize::from(self.siblings.is_empty()));
             self.siblings.insert(index, (dot, payload));
         }
     }

@@ -13,12 +13,13 @@ use crate::delta::Delta;
 use crate::id::Dot;
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
+use smallvec::SmallVec;
 
 /// The applied deltas that no other applied delta has seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Frontier {
     /// The dots, ascending. Each is the last one of its origin.
-    dots: Vec<Dot>,
+    dots: SmallVec<[Dot; 2]>,
 }
 
 impl Frontier {
@@ -26,7 +27,7 @@ impl Frontier {
     /// that other deltas have seen; if it does not cover all of them, the frontier has more dots
     /// than necessary.
     pub fn new(vector: &VersionVector, seen: &VersionVector) -> Frontier {
-        let mut dots: Vec<Dot> = vector.later_than(seen).collect();
+        let mut dots: SmallVec<_> = vector.later_than(seen).collect();
         dots.sort_unstable();
         Frontier { dots }
     }
@@ -47,7 +48,7 @@ impl Frontier {
         if !are_last || dots.is_empty() != vector.is_empty() {
             return Err(DecodeError::Invalid("frontier: not of this version vector"));
         }
-        Ok(Frontier { dots })
+        Ok(Frontier { dots: dots.into() })
     }
 
     /// Adds a delta that has just been applied.
@@ -61,7 +62,7 @@ impl Frontier {
     /// `mine`. `theirs` is the version vector of the other one.
     pub(crate) fn merge(&mut self, other: &Frontier, mine: &VersionVector, theirs: &VersionVector) {
         self.dots.retain(|dot| !theirs.covers(*dot) || other.dots.contains(dot));
-        self.dots.extend(other.dots.iter().filter(|dot| !mine.covers(**dot)));
+        self.dots.extend(other.dots.iter().copied().filter(|dot| !mine.covers(*dot)));
         self.dots.sort_unstable();
     }
 

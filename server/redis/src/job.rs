@@ -144,6 +144,8 @@ pub struct Run {
     pub replies: Vec<Reply>,
     /// The deltas that they have made, in their order.
     pub written: Vec<(ShardId, Dot)>,
+    /// The writes that have run. Memory is freed faster by the thread that has allocated it.
+    spent: Vec<Unit>,
     reply_bytes: usize,
     /// The state of the first unit, if it is a FLUSHDB or FLUSHALL that goes in steps.
     flush: Option<Flush>,
@@ -154,7 +156,17 @@ pub struct Run {
 impl Run {
     /// Begins a job.
     pub fn new(job: Job) -> Run {
-        Run { job, replies: Vec::new(), written: Vec::new(), reply_bytes: 0, flush: None, decided: None }
+        let writes = job.units.iter().filter(|unit| unit.writes()).count();
+        let (written, spent) = (Vec::with_capacity(writes), Vec::with_capacity(writes));
+        Run {
+            replies: Vec::with_capacity(job.units.len()),
+            job,
+            written,
+            spent,
+            reply_bytes: 0,
+            flush: None,
+            decided: None,
+        }
     }
 
     /// Returns the next step.
@@ -250,7 +262,7 @@ impl Run {
     }
 
     fn finish(&mut self, reply: Reply) {
-        self.job.units.pop_front();
+        self.spent.extend(self.job.units.pop_front().filter(Unit::writes));
         self.flush = None;
         self.reply_bytes += reply.footprint();
         self.replies.push(reply);

@@ -21,7 +21,7 @@ mod waiting;
 mod reading;
 mod usage;
 
-pub use announced::AnnouncedRows;
+pub use announced::{AnnouncedBatch, AnnouncedRows};
 pub use options::{OpenError, Sizes};
 pub use usage::SpaceUsage;
 pub use waiting::{has_missed, take_waited};
@@ -163,8 +163,7 @@ impl Rocks {
     /// [`StorageError::Io`]. Nothing of the batch is visible then, and no later write succeeds.
     pub fn write_batch(&self, batch: &Batch) -> Result<(), StorageError> {
         let _writing = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        self.announce(batch, self.version());
-        self.write_announced(&[batch])
+        self.write_announced(self.announce(batch, self.version()))
     }
 
     /// Passes the buffered write-ahead log to the operating system. It then survives the end of the

@@ -81,7 +81,7 @@ pub struct ReplicaTable {
 /// The changes that a turn makes to a [`ReplicaTable`].
 pub struct ReplicaChanges {
     origins: Option<Arc<Origins>>,
-    views: Vec<(ShardId, Arc<ReplicaView>)>,
+    views: Vec<(ShardId, ReplicaView)>,
 }
 
 impl ReplicaChanges {
@@ -89,7 +89,7 @@ impl ReplicaChanges {
     pub fn of(node: &Node, changed: impl IntoIterator<Item = ShardId>, origins: usize) -> Self {
         ReplicaChanges {
             origins: (node.origins().len() != origins).then(|| Arc::new(node.origins().clone())),
-            views: changed.into_iter().map(|shard| (shard, Arc::new(replica_view(node, shard)))).collect(),
+            views: changed.into_iter().map(|shard| (shard, replica_view(node, shard))).collect(),
         }
     }
 }
@@ -110,7 +110,7 @@ impl ReplicaTable {
         }
         for (shard, view) in views {
             let index = usize::from(shard.0);
-            Arc::make_mut(&mut self.groups[index / GROUP])[index % GROUP] = view;
+            Arc::make_mut(&mut self.groups[index / GROUP])[index % GROUP] = Arc::new(view);
         }
     }
 

@@ -1,10 +1,10 @@
 //! The batches of turns on their way to the database. The driver stages them and goes on. The
-//! committer writes all that are staged as one, before each sync.
+//! committer writes all that are staged before each sync.
 //!
 //! The driver finds staged rows in the cache. If it needs one that is not cached, it writes the
 //! batches itself first.
 
-use crate::disk::rocks::{AnnouncedRows, Rocks};
+use crate::disk::rocks::{AnnouncedBatch, AnnouncedRows, Rocks};
 use crate::node::published::{Published, ReplicaChanges, ReplicaTable};
 use crate::node::stalls::Stalls;
 use meridian_core::storage::{Batch, Space, StorageError};
@@ -21,7 +21,7 @@ const ROWS_MAX: u64 = 4_096;
 pub struct BatchWriter {
     rocks: Rocks,
     stalls: Arc<Stalls>,
-    staged: Mutex<Vec<(Arc<Batch>, ReplicaChanges)>>,
+    staged: Mutex<Vec<(AnnouncedBatch, ReplicaChanges)>>,
     /// Locked for the time of a write.
     written: Mutex<WrittenState>,
 }
@@ -38,7 +38,7 @@ struct WrittenState {
 pub struct StagedBatches {
     writer: Arc<BatchWriter>,
     /// The batches that may be unwritten, each with the version of the database after it.
-    batches: VecDeque<(Arc<Batch>, u64)>,
+    batches: VecDeque<(Batch, u64)>,
     /// The version after all of them.
     version: u64,
 }
@@ -66,9 +66,11 @@ impl BatchWriter {
         let mut written = self.written.lock().map_err(|_| StorageError::Io("a write has panicked".into()))?;
         let staged = mem::take(&mut *self.staged.lock().expect("nothing panics with this lock"));
         if written.failure.is_none() && !staged.is_empty() {
-            let batches: Vec<&Batch> = staged.iter().map(|(batch, _)| &**batch).collect();
-            written.failure = self.stalls.write.time(|| self.rocks.write_announced(&batches)).err();
-            staged.into_iter().for_each(|(_, changes)| written.replicas.update(changes));
+            let write = |(batch, changes)| {
+                written.replicas.update(changes);
+                self.rocks.write_announced(batch)
+            };
+            written.failure = self.stalls.write.time(|| staged.into_iter().try_for_each(write)).err();
             written.is_new = true;
         }
         written.failure.clone().map_or(Ok(written), Err)
@@ -83,11 +85,10 @@ impl StagedBatches {
     pub fn stage(&mut self, batch: Batch, changes: ReplicaChanges) -> Result<(), StorageError> {
         let written = self.writer.rocks.version();
         self.batches.retain(|(_, version)| *version > written);
-        self.writer.rocks.announce(&batch, self.version);
+        let announced = self.writer.rocks.announce(&batch, self.version);
         self.version += batch.len() as u64;
-        let batch = Arc::new(batch);
-        self.batches.push_back((batch.clone(), self.version));
-        self.writer.staged.lock().expect("nothing panics with this lock").push((batch, changes));
+        self.batches.push_back((batch, self.version));
+        self.writer.staged.lock().expect("nothing panics with this lock").push((announced, changes));
         if self.batches.len() > BATCHES_MAX || self.version - written > ROWS_MAX {
             self.write()
         } else {
@@ -167,7 +168,7 @@ mod tests {
             let same = |disk: &dyn Read, model: &MemStorage| match value {
                 Some(_) => assert_eq!(disk.get(space, &key), model.get(space, &key), "turn {turn}"),
                 None => {
-                    assert_eq!(rows(disk, space, &key[..7]), rows(model, space, &key[..7]), "turn {turn}")
+                    assert_eq!(rows(disk, space, &key[..7]), rows(model, space, &key[..7]), "turn {turn}");
                 }
             };
             staged.read(|disk| same(&disk, &model));

@@ -11,6 +11,7 @@ use crate::range_tombstones::RangeTombstones;
 use crate::rows::Tally;
 use crate::version_vector::{Anchors, VersionVector};
 use alloc::vec::Vec;
+use smallvec::SmallVec;
 
 /// The state to which a replica can return.
 #[derive(Clone, Debug)]
@@ -19,7 +20,7 @@ pub(super) struct Savepoint {
     frontier: Frontier,
     log_bytes: i64,
     /// The changes of the tree's leaves since then, and those of the second count.
-    leaves: Vec<(NodeIndex, u128)>,
+    leaves: SmallVec<[(NodeIndex, u128); 2]>,
     checked: Vec<(NodeIndex, u128)>,
     /// The state that few deltas change. It is saved before the first of those.
     lists: Option<(Anchors, RangeTombstones, Option<PurgeProgress>)>,
@@ -32,7 +33,7 @@ impl Replica {
             vector: self.vector.clone(),
             frontier: self.frontier.clone(),
             log_bytes: self.log_bytes,
-            leaves: Vec::new(),
+            leaves: SmallVec::new(),
             checked: Vec::new(),
             lists: None,
         };
@@ -60,7 +61,7 @@ impl Replica {
     /// range tombstone or a wipe.
     pub(super) fn save_before(&mut self, tally: &Tally, changes_lists: bool) {
         let Some(savepoint) = &mut self.savepoint else { return };
-        savepoint.leaves.extend(&tally.leaves);
+        savepoint.leaves.extend_from_slice(&tally.leaves);
         savepoint.checked.extend(&tally.checked);
         if changes_lists && savepoint.lists.is_none() {
             savepoint.lists =

@@ -5,6 +5,7 @@ use crate::expiry::ClusterTime;
 use crate::merkle::{CountProgress, NodeIndex, Seed};
 use crate::storage::Space;
 use alloc::vec::Vec;
+use smallvec::SmallVec;
 
 /// A row of [`Space::Cell`] whose weight has changed.
 #[derive(Clone, Debug)]
@@ -27,7 +28,7 @@ pub(crate) struct Tally {
     /// True if written rows are recorded, which range tombstones need.
     records_rows: bool,
     /// Changes of the tree's leaves.
-    pub(crate) leaves: Vec<(NodeIndex, u128)>,
+    pub(crate) leaves: SmallVec<[(NodeIndex, u128); 2]>,
     /// Changes of the leaves of the second count.
     pub(crate) checked: Vec<(NodeIndex, u128)>,
     /// Growth of the log in bytes.
@@ -50,7 +51,7 @@ impl Tally {
             counted,
             check,
             records_rows: false,
-            leaves: Vec::new(),
+            leaves: SmallVec::new(),
             checked: Vec::new(),
             log_bytes: 0,
             written: Vec::new(),

@@ -1,5 +1,5 @@
 //! Writing in two steps. A batch is *announced* to the cache of rows, where its author can read it
-//! at once. Later any thread writes it to RocksDB, together with those that have followed.
+//! at once. Later any thread writes it to RocksDB.
 
 use super::Rocks;
 use super::reading::{BeforeRead, Reading};
@@ -22,10 +22,16 @@ pub struct AnnouncedRows<'a> {
     pub write_if_changed: BeforeRead<'a>,
 }
 
+/// A batch that was announced, in the encoding of RocksDB.
+pub struct AnnouncedBatch(WriteBatch);
+
 impl Rocks {
     /// Shows a batch to the readers of later versions. It must be written when the database has
     /// the version `after`.
-    pub fn announce(&self, batch: &Batch, after: u64) {
+    pub fn announce(&self, batch: &Batch, after: u64) -> AnnouncedBatch {
+        let bytes = self.0.meter.count(&self.0.db, batch);
+        let mut rows = WriteBatch::with_capacity_bytes(bytes + (batch.len() + 1) * ROW_HEAD_BYTES);
+        let families = Space::ALL.map(|space| self.0.family(space));
         for (space, key, value) in batch.iter() {
             if let Some((prefix, suffix)) = slot_lists::slot_row(space, key) {
                 let changed = |list: Option<&[u8]>| list.map(|list| slot_lists::changed(list, suffix, value));
@@ -33,29 +39,24 @@ impl Rocks {
             } else if let Some(name) = RowName::of(space, key) {
                 self.0.rows.change(name, after + 1, |_| value);
             }
+            match value {
+                Some(value) => rows.put_cf(families[space as usize - 1], key, value),
+                None => rows.delete_cf(families[space as usize - 1], key),
+            }
         }
+        AnnouncedBatch(rows)
     }
 
-    /// Writes the next announced batches as one.
+    /// Writes the next announced batch.
     ///
     /// # Errors
     /// As [`Rocks::write_batch`].
-    pub fn write_announced(&self, batches: &[&Batch]) -> Result<(), StorageError> {
-        if batches.iter().all(|batch| batch.is_empty()) {
-            return Ok(());
+    pub fn write_announced(&self, AnnouncedBatch(rows): AnnouncedBatch) -> Result<(), StorageError> {
+        if rows.is_empty() {
+            Ok(())
+        } else {
+            self.0.db.write(rows).map_err(|error| self.0.other_error(&error))
         }
-        let bytes =
-            batches.iter().map(|batch| self.0.meter.count(&self.0.db, batch) + batch.len() * ROW_HEAD_BYTES);
-        let mut rows = WriteBatch::with_capacity_bytes(bytes.sum::<usize>() + ROW_HEAD_BYTES);
-        let families = Space::ALL.map(|space| self.0.family(space));
-        for (space, key, value) in batches.iter().flat_map(|batch| batch.iter()) {
-            let family = families[space as usize - 1];
-            match value {
-                Some(value) => rows.put_cf(family, key, value),
-                None => rows.delete_cf(family, key),
-            }
-        }
-        self.0.db.write(rows).map_err(|error| self.0.other_error(&error))
     }
 }
 

@@ -18,8 +18,8 @@ use crate::replica::write::{WriteRequest, Written};
 use crate::rows::KeyRef;
 use crate::storage::{Disk, Overlay, StorageError};
 use crate::types::{Failure, Refusal};
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use smallvec::SmallVec;
 
 /// A transaction under way.
 pub struct Transaction<'a> {
@@ -37,8 +37,8 @@ struct BeforeWrites {
     clock: Clock,
     origins: usize,
     applied: u64,
-    /// The written shards, each with the number of its fresh deltas.
-    fresh: BTreeMap<ShardId, usize>,
+    /// The written shards, ascending, each with the number of its fresh deltas.
+    fresh: SmallVec<[(ShardId, usize); 2]>,
 }
 
 impl Node {
@@ -186,19 +186,19 @@ impl Transaction<'_> {
         let Node { turn, clock, origins, applied, shards, fresh, .. } = &mut *self.node;
         let before = self.before.get_or_insert_with(|| {
             turn.batch.set_savepoint();
-            BeforeWrites { clock: *clock, origins: origins.len(), applied: *applied, fresh: BTreeMap::new() }
+            BeforeWrites { clock: *clock, origins: origins.len(), applied: *applied, fresh: SmallVec::new() }
         });
-        before.fresh.entry(shard).or_insert_with(|| {
+        if let Err(at) = before.fresh.binary_search_by_key(&shard, |(shard, _)| *shard) {
             shards[shard].replica.set_savepoint();
-            fresh.count(shard)
-        });
+            before.fresh.insert(at, (shard, fresh.count(shard)));
+        }
     }
 
     fn end_savepoints(&mut self, keeps: bool) {
         let Some(before) = self.before.take() else { return };
         let node = &mut *self.node;
         node.turn.batch.end_savepoint(keeps);
-        before.fresh.keys().for_each(|shard| node.shards[*shard].replica.end_savepoint(keeps));
+        before.fresh.iter().for_each(|(shard, _)| node.shards[*shard].replica.end_savepoint(keeps));
         if !keeps {
             (node.clock, node.applied) = (before.clock, before.applied);
             node.origins.truncate(before.origins);
