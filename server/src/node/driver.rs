@@ -53,6 +53,8 @@ use tokio::sync::mpsc::error::TryRecvError;
 /// one is synced. With larger turns all connections would wait at the same time, and CPU cores
 /// would be idle.
 const TURN_INPUTS_MAX: usize = 32;
+/// Number of Redis commands after which a turn takes no further input, for the same reason.
+const TURN_COMMANDS_MAX: usize = 64;
 /// Maximum bytes of a turn: values of requests, and messages. At the limit the turn takes no
 /// further input.
 const TURN_BYTES_MAX: usize = 4 << 20;
@@ -267,8 +269,9 @@ impl Driver {
                 self.node.keep_trees();
             }
             let written = WrittenTurn { is_background, ..self.end_turn(&mut staged, &mut waiting)? };
-            // Such work gets a share of the driver's time, which must include its writes.
-            if written.has_changes && (is_background || has_bulk) {
+            // A driver with nothing to decide shortens the time between syncs. Background work and
+            // bulk messages get a share of its time, which must include their writes.
+            if written.has_changes && (queue.is_empty() || is_background || has_bulk) {
                 staged.write()?;
             }
             if was_idle && self.last_request.is_some_and(|at| at.elapsed() < CLIENTS_ACTIVE) {
@@ -318,7 +321,7 @@ impl Driver {
     ) -> Result<Steps, StorageError> {
         let has_bulk = self.bulk.step_due(&mut self.node, now, disk, self.pull_bytes_max)?;
         let mut steps = Steps { stops: false, is_background: !has_bulk, has_bulk };
-        let mut inputs = 0;
+        let (mut inputs, mut commands) = (0, 0);
         let mut bytes = 0;
         let mut next = first;
         loop {
@@ -350,10 +353,11 @@ impl Driver {
                     self.node.step(now, disk, Input::Strong { id, call })?;
                 }
                 QueueItem::Job(mut run, reply) => {
-                    let began = Instant::now();
+                    let (began, answered) = (Instant::now(), run.replies.len());
                     self.last_request = Some(began);
                     let ran = self.node.transaction(now, disk, |it| run.step(it, &*self.channels))?;
                     bytes += if began.elapsed() > LONG_STEP_TIME { TURN_BYTES_MAX } else { ran };
+                    commands += run.replies.len() - answered;
                     self.jobs.push((reply, run));
                 }
                 QueueItem::Input(input, permits) => {
@@ -365,7 +369,7 @@ impl Driver {
             }
             inputs += 1;
             self.bulk.count_others(bytes);
-            if inputs == TURN_INPUTS_MAX || bytes >= TURN_BYTES_MAX {
+            if inputs == TURN_INPUTS_MAX || commands >= TURN_COMMANDS_MAX || bytes >= TURN_BYTES_MAX {
                 return Ok(steps);
             }
             match queue.try_recv() {

@@ -1,8 +1,8 @@
 //! The batches of turns on their way to the database. The driver stages them and goes on. The
 //! committer writes all that are staged before each sync.
 //!
-//! The driver finds staged rows in the cache. If it needs one that is not cached, it writes the
-//! batches itself first.
+//! The driver finds staged rows in the cache. It writes the batches itself if it needs one that is
+//! not cached, or has nothing else to do.
 
 use crate::disk::rocks::{AnnouncedBatch, AnnouncedRows, Rocks};
 use crate::node::published::{Published, ReplicaChanges, ReplicaTable};
