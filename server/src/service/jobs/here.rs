@@ -18,6 +18,7 @@ use meridian_core::name::ShardCount;
 use meridian_core::types::{Failure, Refusal};
 use meridian_redis::job::{Job, Next, Run};
 use meridian_redis::store::{ReadReplica, Store, Writer};
+use std::cell::Cell;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -115,7 +116,7 @@ impl Service {
     pub(crate) fn read_step(&self, run: &mut Run) {
         let now = self.node.cluster_time();
         self.node.with_published(|published| {
-            run.step(&mut PublishedStore { service: self, published, now }, &**self.node.channels())
+            run.step(&mut PublishedStore::new(self, published, now), &**self.node.channels())
         });
     }
 
@@ -135,11 +136,7 @@ impl Service {
     fn rehearse(&self, run: &Run, is_brief: bool) -> bool {
         let now = self.node.cluster_time();
         self.node.with_published(|published| {
-            run.rehearse(
-                &mut PublishedStore { service: self, published, now },
-                &**self.node.channels(),
-                is_brief,
-            )
+            run.rehearse(&mut PublishedStore::new(self, published, now), &**self.node.channels(), is_brief)
         })
     }
 
@@ -185,6 +182,14 @@ struct PublishedStore<'a> {
     service: &'a Service,
     published: &'a Published,
     now: ClusterTime,
+    /// The last shard that has passed [`Store::check`]. The snapshot keeps its rows.
+    checked: Cell<Option<ShardId>>,
+}
+
+impl<'a> PublishedStore<'a> {
+    fn new(service: &'a Service, published: &'a Published, now: ClusterTime) -> Self {
+        PublishedStore { service, published, now, checked: Cell::new(None) }
+    }
 }
 
 impl Store for PublishedStore<'_> {
@@ -197,9 +202,12 @@ impl Store for PublishedStore<'_> {
     }
 
     fn check(&self, shard: ShardId) -> Result<(), Refusal> {
-        if !self.service.serves(shard) {
+        if self.checked.get() == Some(shard) {
+            Ok(())
+        } else if !self.service.serves(shard) {
             Err(Refusal::Moved)
         } else if self.published.replicas.is_in_service(shard) {
+            self.checked.set(Some(shard));
             Ok(())
         } else {
             Err(Refusal::Quarantined)
