@@ -21,6 +21,7 @@ use crate::node::clock;
 use crate::node::committer::Destinations;
 use crate::node::driver::{self, Threads};
 use crate::node::handle::NodeHandle;
+use crate::node::origin;
 use crate::node::outbox::Outbox;
 use crate::node::replies::ReplyRouter;
 use crate::peers::{self, Member, PeerStatus, PeerView, Peers, PeersThread};
@@ -85,7 +86,7 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     data_dir.enter(bundle.cluster.id)?;
     let disk = data_dir.disk_number()?;
     let mut core = core_config(config, &bundle, &disk, knows_peers(config, &data_dir)?);
-    let run = driver::draw_origin(bundle.node())?;
+    let run = origin::draw_origin(bundle.node())?;
     let (rocks, node) = open(config, &mut data_dir, &mut core, run)?;
     let damaged_dbs = match config.role {
         Role::Data => bootstrap::unrecovered(data_dir.damaged_dbs()?)?,
@@ -420,7 +421,7 @@ impl Supervisor {
         metrics.origins.set(published.replicas.origins_max() as f64);
         // The node ignores this while no peer has the shard's data.
         for shard in published.replicas.out_of_service() {
-            match driver::draw_origin(self.service.peers.own()) {
+            match origin::draw_origin(self.service.peers.own()) {
                 Ok(origin) => self.service.node.try_send(Input::Rebuild { shard, origin }),
                 Err(error) => tracing::error!(%error, "cannot rebuild a damaged replica"),
             }

@@ -33,7 +33,7 @@ use crate::node::turn_queue::TurnQueue;
 use crate::node::writer::{BatchWriter, StagedBatches};
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
-use meridian_core::id::{NodeId, OriginId, RequestId};
+use meridian_core::id::RequestId;
 use meridian_core::message::Message;
 use meridian_core::node::{Condition, Config, Input, Node, Now, Operation, Output, Request, Room, Wait};
 use meridian_core::path::Path;
@@ -41,7 +41,6 @@ use meridian_core::replica::write::Write;
 use meridian_core::storage::StorageError;
 use meridian_core::strong::StrongAnswer;
 use meridian_redis::job::Run;
-use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -180,25 +179,6 @@ impl<F: Fn()> Drop for OnDrop<F> {
     fn drop(&mut self) {
         (self.0)();
     }
-}
-
-/// Draws an origin for this run of the node: 16 bits of the node's id, so that others can tell who
-/// has made a delta, and 48 random bits.
-///
-/// # Errors
-/// The operating system has no random bytes.
-pub fn draw_origin(node: NodeId) -> anyhow::Result<OriginId> {
-    let mut bytes = [0; 8];
-    SystemRandom::new()
-        .fill(&mut bytes[2..])
-        .map_err(|_| anyhow::anyhow!("cannot get random bytes from the system"))?;
-    bytes[..2].copy_from_slice(&node.0.to_be_bytes()[..2]);
-    Ok(OriginId(u64::from_be_bytes(bytes)))
-}
-
-/// True if an origin may be a run of this node. One in 65,536 other nodes matches too.
-pub fn may_be_run_of(origin: OriginId, node: NodeId) -> bool {
-    origin.0 >> 48 == (node.0 >> 112) as u64
 }
 
 /// Summary of a turn's inputs.

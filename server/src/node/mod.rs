@@ -5,6 +5,7 @@
 //! ```
 
 pub mod clock;
+pub mod origin;
 pub mod stalls;
 pub mod outbox;
 pub mod published;

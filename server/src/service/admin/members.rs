@@ -2,7 +2,7 @@
 
 use super::survey::{self, Survey};
 use crate::auth::{Caller, Right, audit};
-use crate::node::driver::may_be_run_of;
+use crate::node::origin::may_be_run_of;
 use crate::peers::{PeerStatus, PeerView};
 use crate::service::error::ServiceError;
 use crate::service::state::Service;
