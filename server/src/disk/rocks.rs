@@ -13,7 +13,7 @@
 //! database.
 
 pub mod damaged;
-mod announced;
+pub mod announced;
 mod options;
 mod row_cache;
 mod slot_lists;
@@ -21,7 +21,6 @@ mod waiting;
 mod reading;
 mod usage;
 
-pub use announced::{AnnouncedBatch, AnnouncedRows};
 pub use options::{OpenError, Sizes};
 pub use usage::SpaceUsage;
 pub use waiting::{has_missed, take_waited};
@@ -30,7 +29,6 @@ use meridian_core::storage::{Batch, Disk, DiskSnapshot, Look, Read, Space, Stora
 use options::{
     Db, MEMTABLES_BYTES, STRICT, database_options, families, family, has_file, merge_small_files, open_error,
 };
-use reading::Reading;
 use rocksdb::properties;
 use rocksdb::{
     BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DBRecoveryMode,
@@ -364,11 +362,6 @@ impl Snapshot {
     /// is an error, and the result is `None`.
     pub fn unless_cold<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
         self.0.borrow_owner().pace.unless_cold(read)
-    }
-
-    fn reading(&self) -> Reading<'_> {
-        let View { snapshot, version, options } = self.0.borrow_dependent();
-        Reading { snapshot: Some(snapshot), options, ..self.0.borrow_owner().reading(*version) }
     }
 }
 

@@ -1,7 +1,8 @@
 //! The database as the driver reads it: it notes the reads that wait for a slow disk, and fetches
 //! announced rows on other threads.
 
-use crate::disk::rocks::{self, AnnouncedRows};
+use crate::disk::rocks;
+use crate::disk::rocks::announced::AnnouncedRows;
 use crate::node::writer::StagedBatches;
 use meridian_core::storage::{Disk, DiskSnapshot, FetchRows, Look, Read, Space, StorageError, Visit};
 use meridian_redis::lua;

@@ -4,7 +4,8 @@
 //! The driver finds staged rows in the cache. It writes the batches itself if it needs one that is
 //! not cached, or has nothing else to do.
 
-use crate::disk::rocks::{AnnouncedBatch, AnnouncedRows, Rocks};
+use crate::disk::rocks::Rocks;
+use crate::disk::rocks::announced::{AnnouncedBatch, AnnouncedRows};
 use crate::node::published::{Published, ReplicaChanges, ReplicaTable};
 use crate::node::stalls::Stalls;
 use meridian_core::storage::{Batch, Space, StorageError};

@@ -1,10 +1,10 @@
 //! Reads and scans of rows, from the caches or from RocksDB.
 
-use super::Inner;
 use super::options::Db;
 use super::row_cache::{ROW_BYTES_MAX, RowName};
 use super::slot_lists::{self, slot_row};
 use super::waiting;
+use super::{Inner, Snapshot, View};
 use meridian_core::storage::{Look, Space, StorageError, Visit, prefix_end, scan_end};
 use rocksdb::{DBPinnableSlice, DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode};
 use std::ops::ControlFlow;
@@ -31,6 +31,14 @@ impl Reading<'_> {
         let mut options = ReadOptions::default();
         self.snapshot.into_iter().for_each(|snapshot| options.set_snapshot(snapshot));
         waiting::limited(options)
+    }
+}
+
+impl Snapshot {
+    /// Returns the way to the rows of this view.
+    pub(super) fn reading(&self) -> Reading<'_> {
+        let View { snapshot, version, options } = self.0.borrow_dependent();
+        Reading { snapshot: Some(snapshot), options, ..self.0.borrow_owner().reading(*version) }
     }
 }
 
