@@ -26,9 +26,7 @@ pub use usage::SpaceUsage;
 pub use waiting::{has_missed, take_waited};
 
 use meridian_core::storage::{Batch, Disk, DiskSnapshot, Look, Read, Space, Storage, StorageError, Visit};
-use options::{
-    Db, MEMTABLES_BYTES, STRICT, database_options, families, family, has_file, merge_small_files, open_error,
-};
+use options::{Db, STRICT, database_options, families, family, has_file, merge_small_files, open_error};
 use rocksdb::properties;
 use rocksdb::{
     BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DBRecoveryMode,
@@ -91,7 +89,7 @@ impl Rocks {
     /// RocksDB's: the write-ahead log is damaged before its end, a file is missing, another process
     /// holds the lock, or the disk failed.
     pub fn open(path: &Path, cache_bytes: usize) -> Result<Rocks, OpenError> {
-        Rocks::open_sized(path, Sizes { cache_bytes, memtables_bytes: MEMTABLES_BYTES })
+        Rocks::open_sized(path, Sizes::with_cache(cache_bytes))
     }
 
     /// Opens a database like [`Rocks::open`], with other memory limits.
@@ -109,11 +107,7 @@ impl Rocks {
     /// Other files are damaged, or tables have parts of later batches. No data was changed then.
     pub fn open_before_damage(path: &Path, cache_bytes: usize) -> Result<Rocks, OpenError> {
         Rocks::version_with(path, DBRecoveryMode::PointInTime)?;
-        Rocks::open_with(
-            path,
-            Sizes { cache_bytes, memtables_bytes: MEMTABLES_BYTES },
-            DBRecoveryMode::PointInTime,
-        )
+        Rocks::open_with(path, Sizes::with_cache(cache_bytes), DBRecoveryMode::PointInTime)
     }
 
     fn open_with(path: &Path, sizes: Sizes, recovery: DBRecoveryMode) -> Result<Rocks, OpenError> {
@@ -134,7 +128,7 @@ impl Rocks {
     }
 
     fn version_with(path: &Path, recovery: DBRecoveryMode) -> Result<u64, OpenError> {
-        let sizes = Sizes { cache_bytes: 1 << 20, memtables_bytes: MEMTABLES_BYTES };
+        let sizes = Sizes::with_cache(1 << 20);
         let cache = sizes.cache();
         let mut options = database_options(path, sizes, recovery)?;
         options.create_if_missing(false);

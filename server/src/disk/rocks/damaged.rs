@@ -1,7 +1,7 @@
 //! Reading what is left of a damaged database. A healthy node never uses this module.
 
 use super::Inner;
-use super::options::{Db, MEMTABLES_BYTES, OpenError, Sizes, families, family_name, io_error, open_error};
+use super::options::{Db, OpenError, Sizes, families, family_name, io_error, open_error};
 use meridian_core::storage::{Look, Read, Space, StorageError, Visit};
 use rocksdb::{ColumnFamilyDescriptor, DBRecoveryMode, LogLevel, Options, ReadOptions};
 use std::fs;
@@ -38,7 +38,7 @@ impl SalvageDb {
     /// # Errors
     /// The rebuilt copy cannot be opened either, or the disk failed.
     pub fn open(path: &Path) -> Result<SalvageDb, OpenError> {
-        let sizes = Sizes { cache_bytes: SALVAGE_CACHE_BYTES, memtables_bytes: MEMTABLES_BYTES };
+        let sizes = Sizes::with_cache(SALVAGE_CACHE_BYTES);
         let cache = sizes.cache();
         let options = salvage_options();
         let make_copy = || SalvageCopy::new(path).map_err(|error| io_error(path, &error));

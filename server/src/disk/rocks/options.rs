@@ -9,6 +9,7 @@ use rocksdb::{
 };
 use std::fs;
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 pub(super) type Db = DBWithThreadMode<SingleThreaded>;
@@ -31,9 +32,9 @@ const UNCACHE_DELETED: &str = "uncache_aggressiveness=10000";
 /// Text in RocksDB's message for a file that its manifest lists and that does not exist. RocksDB
 /// reports this as an I/O error, not as corruption.
 const FILE_MISSING: &str = "No such file or directory";
-/// Maximum bytes of all memtables together. At the limit the largest is flushed; writers do not
-/// wait.
-pub(super) const MEMTABLES_BYTES: usize = 64 << 20;
+/// Maximum bytes of all memtables together, beside a small cache and beside a large one. At the
+/// limit the largest is flushed; writers do not wait.
+const MEMTABLES_BYTES: RangeInclusive<usize> = 48 << 20..=64 << 20;
 /// Maximum number of memtables of one space, including those that wait for their flush. At the
 /// limit writers wait.
 const MEMTABLES_MAX: i32 = 3;
@@ -78,6 +79,11 @@ pub struct Sizes {
 }
 
 impl Sizes {
+    pub(super) fn with_cache(cache_bytes: usize) -> Sizes {
+        let memtables_bytes = (cache_bytes / 2).clamp(*MEMTABLES_BYTES.start(), *MEMTABLES_BYTES.end());
+        Sizes { cache_bytes, memtables_bytes }
+    }
+
     pub(super) fn cache(self) -> Cache {
         let bytes = self.cache_bytes - self.rows_bytes();
         Cache::new_hyper_clock_cache(bytes.max(CACHE_BYTES_MIN), 0)
