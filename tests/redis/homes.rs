@@ -51,6 +51,30 @@ fn reconnect(node: &NodeProcess) -> Connection {
 }
 
 #[test]
+fn clients_whose_commands_travel_to_the_home_together_get_their_own_replies() {
+    let scratch = Scratch::new("redis-home-bundles");
+    let cluster = two_regions(&scratch, "");
+    let mut clients: Vec<_> = (0..150).map(|_| reconnect(&cluster.nodes[2])).collect();
+    let value = |client: usize| format!("{client}.").repeat([1, 700, 40_000][client % 3]);
+    for (client, connection) in clients.iter_mut().enumerate() {
+        expect(connection, &format!("SET k{client} {}", value(client)));
+    }
+    for round in 1..=5 {
+        // The node finds all of these at once.
+        cluster.nodes[2].freeze().unwrap();
+        for (client, connection) in clients.iter_mut().enumerate() {
+            let lines = [format!("GET k{client}"), format!("INCRBY n{client} {client}")];
+            connection.send(&lines.map(|line| encode_line(&line)).concat()).unwrap();
+        }
+        cluster.nodes[2].thaw().unwrap();
+        for (client, connection) in clients.iter_mut().enumerate() {
+            assert!(connection.receive().unwrap() == Frame::Bulk(value(client).into()), "client {client}");
+            assert_eq!(connection.receive().unwrap(), Frame::Integer((round * client) as i64));
+        }
+    }
+}
+
+#[test]
 fn a_region_acts_as_one_redis_also_after_its_home_has_died_and_returned() {
     let scratch = Scratch::new("redis-home-region");
     let mut cluster = two_regions(&scratch, "");
