@@ -66,7 +66,7 @@ fn clients_whose_commands_travel_to_the_home_together_get_their_own_replies() {
             let lines = [format!("GET k{client}"), format!("INCRBY n{client} {client}")];
             connection.send(&lines.map(|line| encode_line(&line)).concat()).unwrap();
         }
-        cluster.nodes[2].thaw().unwrap();
+        cluster.nodes[2].go_on().unwrap();
         for (client, connection) in clients.iter_mut().enumerate() {
             assert!(connection.receive().unwrap() == Frame::Bulk(value(client).into()), "client {client}");
             assert_eq!(connection.receive().unwrap(), Frame::Integer((round * client) as i64));

@@ -6,6 +6,9 @@
 //! ```text
 //! piece = position of the job (1 byte) · 1 at the answer's end (1) · length (2) · bytes
 //! ```
+//!
+//! A later answer cannot overtake what the stream has taken. So the caller confirms each long piece
+//! with a byte, and while jobs are running, few such pieces are under way.
 
 use super::frames::PeerCall;
 use super::remote::{ANSWER_TIME_MAX, Attempt, call_frame, decode_frame};
@@ -17,7 +20,8 @@ use crate::service::waiting_jobs::AnswerSender;
 use bytes::Bytes;
 use meridian_core::id::NodeId;
 use std::collections::VecDeque;
-use std::{io, iter, mem};
+use std::future::ready;
+use std::{io, mem};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -28,6 +32,10 @@ pub(in crate::service) const JOB_BYTES_MAX: usize = 4 << 10;
 pub(super) const JOBS_MAX: usize = 64;
 /// Maximum bytes of an answer in one piece.
 const PIECE_BYTES_MAX: usize = 16 << 10;
+/// Maximum bytes of a piece that is not confirmed.
+const SHORT_PIECE_BYTES_MAX: usize = 1 << 10;
+/// Number of unconfirmed long pieces at which further ones wait, until all jobs have ended.
+const UNCONFIRMED_MAX: usize = 2;
 /// Bytes of pieces from which they are written.
 const WRITE_BYTES: usize = 64 << 10;
 
@@ -72,7 +80,7 @@ impl Service {
 }
 
 /// Reads the answers of a bundle, and passes each on when it is whole.
-async fn receive(stream: impl AsyncRead + Unpin, senders: Vec<AnswerSender>) -> io::Result<()> {
+async fn receive(stream: impl AsyncRead + AsyncWrite + Unpin, senders: Vec<AnswerSender>) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
     let mut missing = senders.len();
     let mut answers: Vec<_> = senders.into_iter().map(|sender| Some((sender, Vec::new()))).collect();
@@ -81,10 +89,15 @@ async fn receive(stream: impl AsyncRead + Unpin, senders: Vec<AnswerSender>) -> 
         let Some(place @ Some(_)) = answers.get_mut(usize::from(position)) else {
             return Err(io::Error::other("a piece of no open answer"));
         };
+        let length = usize::from(u16::from_be_bytes(length));
         if let Some((_, frame)) = place {
             let begin = frame.len();
-            frame.resize(begin + usize::from(u16::from_be_bytes(length)), 0);
+            frame.resize(begin + length, 0);
             stream.read_exact(&mut frame[begin..]).await?;
+        }
+        if length > SHORT_PIECE_BYTES_MAX {
+            // A home that has sent everything reads no more.
+            let _unneeded = stream.write_u8(1).await;
         }
         if let Some((sender, frame)) = place.take_if(|_| is_last != 0) {
             // The client may have gone.
@@ -96,48 +109,71 @@ async fn receive(stream: impl AsyncRead + Unpin, senders: Vec<AnswerSender>) -> 
     stream.read(&mut [0]).await.map(drop)
 }
 
-/// Writes answers with their positions as they come. `out` goes before the first one.
+/// Writes answers with their positions as they come. `opening` goes before the first one.
 pub(super) async fn send(
-    stream: &mut (impl AsyncWrite + Unpin),
-    mut out: Vec<u8>,
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    mut opening: Vec<u8>,
     mut answers: mpsc::UnboundedReceiver<(u8, Bytes)>,
 ) -> io::Result<()> {
-    let mut ready = VecDeque::new();
-    loop {
-        if ready.is_empty() {
-            let Some(answer) = answers.recv().await else { return Ok(()) };
-            ready.push_back(answer);
+    let (mut long, mut unconfirmed, mut has_all) = (VecDeque::new(), 0, false);
+    while !has_all || !long.is_empty() {
+        let may_send = |unconfirmed, has_all| has_all || unconfirmed < UNCONFIRMED_MAX;
+        let mut arrived = Vec::new();
+        tokio::select! {
+            biased;
+            count = answers.recv_many(&mut arrived, JOBS_MAX), if !has_all => has_all = count == 0,
+            () = ready(()), if !long.is_empty() && may_send(unconfirmed, has_all) => {}
+            confirmed = stream.read_u8(), if unconfirmed > 0 => unconfirmed = confirmed.map(|_| unconfirmed - 1)?,
         }
-        ready.extend(iter::from_fn(|| answers.try_recv().ok()));
+        let mut out = mem::take(&mut opening);
+        for (position, mut frame) in arrived {
+            if frame.len() > SHORT_PIECE_BYTES_MAX {
+                long.push_back((position, frame));
+            } else {
+                put_piece(&mut out, position, &mut frame);
+            }
+        }
         while out.len() < WRITE_BYTES
-            && let Some((position, mut frame)) = ready.pop_front()
+            && may_send(unconfirmed, has_all)
+            && let Some((position, mut frame)) = long.pop_front()
         {
-            let piece = frame.split_to(frame.len().min(PIECE_BYTES_MAX));
-            out.extend([position, u8::from(frame.is_empty())]);
-            out.extend((piece.len() as u16).to_be_bytes());
-            out.extend_from_slice(&piece);
-            ready.extend((!frame.is_empty()).then_some((position, frame)));
+            unconfirmed += usize::from(put_piece(&mut out, position, &mut frame) > SHORT_PIECE_BYTES_MAX);
+            long.extend((!frame.is_empty()).then_some((position, frame)));
         }
-        stream.write_all(&mem::take(&mut out)).await?;
+        stream.write_all(&out).await?;
     }
+    Ok(())
+}
+
+/// Moves the next piece of an answer to `out`, and returns its length.
+fn put_piece(out: &mut Vec<u8>, position: u8, frame: &mut Bytes) -> usize {
+    let piece = frame.split_to(frame.len().min(PIECE_BYTES_MAX));
+    out.extend([position, u8::from(frame.is_empty())]);
+    out.extend((piece.len() as u16).to_be_bytes());
+    out.extend_from_slice(&piece);
+    piece.len()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::io::duplex;
+    use tokio::io::{duplex, join, sink};
+    use tokio::task::yield_now;
 
     #[tokio::test]
-    async fn a_short_answer_overtakes_a_long_one_and_a_broken_stream_ends_the_rest() {
-        let ((mut there, here), (answered, answers)) = (duplex(1 << 10), mpsc::unbounded_channel());
+    async fn a_long_answer_and_a_slow_job_hold_up_no_other_and_a_broken_stream_ends_the_rest() {
+        // Like QUIC's, this stream takes all of a long answer at once.
+        let ((mut there, here), (answered, answers)) = (duplex(4 << 20), mpsc::unbounded_channel());
         let (senders, receivers): (Vec<_>, Vec<_>) = (0..3).map(|_| oneshot::channel()).unzip();
         let [mut long, never, short] = receivers.try_into().unwrap();
         let value: Bytes = (0..1_000_000_u32).map(|at| (at % 251) as u8).collect();
         answered.send((0, value.clone())).unwrap();
         let sent = tokio::spawn(async move { send(&mut there, Vec::new(), answers).await });
-        let received = tokio::spawn(receive(here, senders));
-        tokio::task::yield_now().await;
+        for _ in 0..100 {
+            yield_now().await;
+        }
         answered.send((2, "short".into())).unwrap();
+        let received = tokio::spawn(receive(here, senders));
         assert_eq!(short.await.unwrap().unwrap(), b"short");
         assert!(long.try_recv().is_err());
         assert!(long.await.unwrap().unwrap() == value);
@@ -148,7 +184,9 @@ mod tests {
     #[tokio::test]
     async fn a_piece_for_an_unknown_or_answered_job_is_an_error() {
         for pieces in [&[2, 1, 0, 0][..], &[0, 1, 0, 0, 0, 1, 0, 0]] {
-            let error = receive(pieces, vec![oneshot::channel().0, oneshot::channel().0]).await.unwrap_err();
+            let error = receive(join(pieces, sink()), vec![oneshot::channel().0, oneshot::channel().0])
+                .await
+                .unwrap_err();
             assert_eq!(error.to_string(), "a piece of no open answer");
         }
     }
