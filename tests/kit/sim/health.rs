@@ -29,6 +29,10 @@ const SYNC_US_MAX: u64 = 2_001_000;
 const AGREEMENT_MS: u64 = 2_000;
 /// Maximum number of times that the end of a run waits [`RECOVER_US`] for a healthy cluster.
 const WAITS_MAX: usize = 15;
+/// Further waits if the strong keys are copied in parts of at most [`TINY_PART_BYTES`]. On a long
+/// link such a copy takes a minute, and it outlasts the tiny history, so a second one follows.
+const COPY_WAITS: usize = 30;
+const TINY_PART_BYTES: usize = 200;
 
 /// The states of all machines at the last surveys, oldest first, each with its time.
 #[derive(Default)]
@@ -64,7 +68,8 @@ impl Simulation {
     /// Waits until every node finds the cluster healthy. Clocks may have drifted apart.
     pub(super) fn wait_until_healthy(&mut self) -> Result<(), String> {
         let mut problems = Vec::new();
-        for _ in 0..WAITS_MAX {
+        let has_tiny_parts = self.plan.config.strong.part_bytes_max <= TINY_PART_BYTES;
+        for _ in 0..WAITS_MAX + usize::from(has_tiny_parts) * COPY_WAITS {
             let is_drift = |problem: &Problem| match problem {
                 Problem::Link(one, other, LinkProblem::Clock(_)) => {
                     self.clocks_apart_ms(index_of(*one), index_of(*other)) > AGREEMENT_MS * 9 / 10
