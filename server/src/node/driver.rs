@@ -232,6 +232,7 @@ impl Driver {
         let (waits, fetches) = (self.metrics.driver_disk_reads.clone(), self.metrics.cold_reads.clone());
         while let Some(first) = self.next(&mut queue) {
             let (began, now) = (Instant::now(), Self::now());
+            staged.forget_written();
             let was_idle =
                 matches!(first, QueueItem::Wake) && !self.node.wants_round() && self.next_background_ms == 0;
             TurnDisk::with(&staged, metrics::Counter::noop(), &fetches, |disk| self.begin_turn(now, disk))?;

@@ -84,8 +84,7 @@ impl StagedBatches {
     /// # Errors
     /// As [`StagedBatches::write`].
     pub fn stage(&mut self, batch: Batch, changes: ReplicaChanges) -> Result<(), StorageError> {
-        let written = self.writer.rocks.version();
-        self.batches.retain(|(_, version)| *version > written);
+        let written = self.forget_written();
         let announced = self.writer.rocks.announce(&batch, self.version);
         self.version += batch.len() as u64;
         self.batches.push_back((batch, self.version));
@@ -95,6 +94,13 @@ impl StagedBatches {
         } else {
             Ok(())
         }
+    }
+
+    /// Frees the batches that are written. Returns the version of the database.
+    pub fn forget_written(&mut self) -> u64 {
+        let written = self.writer.rocks.version();
+        self.batches.retain(|(_, version)| *version > written);
+        written
     }
 
     /// Writes the staged batches on this thread.
