@@ -302,3 +302,21 @@ fn an_only_holder_does_not_purge_by_its_own_clock() {
     nodes.set_ahead(2, 0);
     assert_eq!(nodes.read(2, "k", None), "ada");
 }
+
+/// A node with an empty disk is a cluster of its own until it learns of the real one.
+#[test]
+fn an_only_holder_keeps_the_slots_of_a_peer_that_is_no_member() {
+    let mut nodes = Lab::new(2);
+    nodes.write(1, "k", increment(5));
+    nodes.exchange();
+    let holders = Holders { nodes: [node_id(0)].into(), half: 1, since: 1, next: None };
+    let placement =
+        Some(Placement { copies: Copies::anywhere(1), earlier: Copies::anywhere(1), shards: vec![holders] });
+    nodes.step(0, Input::Members(Members { placement, ..Members::everywhere(node_id(0), []) }));
+    nodes.write(0, "k", Write::Delete);
+    nodes.write(1, "k", increment(3));
+    (0..6).for_each(|_| nodes.tick_all(1_000));
+    nodes.name_members();
+    nodes.purge();
+    nodes.reads("k", ["3", "3"]);
+}

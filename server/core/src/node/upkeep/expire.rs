@@ -279,13 +279,14 @@ fn awaits_removed(membership: &Membership, after: ClusterTime) -> bool {
 /// True if this node holds a shard, and enough holders are connected for a round.
 fn can_ask(facts: Completeness<'_>, shard: ShardId, level: Level) -> bool {
     let (membership, state) = (facts.membership, &facts.shards[shard]);
-    let Some(holders) = membership.holders(shard) else { return false };
-    if !membership.holds(shard) || !membership.is_member() || state.replica.is_out_of_service() {
+    let is_holder = membership.members().is_some() && membership.holds(shard) && membership.is_member();
+    if !is_holder || state.replica.is_out_of_service() {
         return false;
     }
     let connected = membership.connected_holders(shard);
     // A peer that is no member may belong to the cluster that this node has yet to learn of.
-    let knows_holders = connected.iter().all(|peer| holders.contains(peer));
+    let knows_holders =
+        membership.connected().all(|peer| membership.lists(peer) || membership.is_removed(peer));
     // A former holder may have an extension that it has not handed over.
     let is_handed_over = membership.other_data_nodes(shard).all(|node| state.is_empty_at(node));
     let are_enough = facts.are_enough(shard, &connected.into_iter().collect(), level);
