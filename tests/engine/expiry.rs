@@ -303,10 +303,10 @@ fn an_only_holder_does_not_purge_by_its_own_clock() {
     assert_eq!(nodes.read(2, "k", None), "ada");
 }
 
-/// A node with an empty disk is a cluster of its own until it learns of the real one.
-#[test]
-fn an_only_holder_keeps_the_slots_of_a_peer_that_is_no_member() {
-    let mut nodes = Lab::new(2);
+/// Returns two nodes with a counter of 5. The first one has deleted it, and knows no other member,
+/// like a node with an empty disk that has yet to learn of its cluster.
+fn beside_a_stranger() -> Lab {
+    let mut nodes = Lab::with(2, Config { expiry_grace_ms: 60_000, ..config() });
     nodes.write(1, "k", increment(5));
     nodes.exchange();
     let holders = Holders { nodes: [node_id(0)].into(), half: 1, since: 1, next: None };
@@ -314,9 +314,31 @@ fn an_only_holder_keeps_the_slots_of_a_peer_that_is_no_member() {
         Some(Placement { copies: Copies::anywhere(1), earlier: Copies::anywhere(1), shards: vec![holders] });
     nodes.step(0, Input::Members(Members { placement, ..Members::everywhere(node_id(0), []) }));
     nodes.write(0, "k", Write::Delete);
-    nodes.write(1, "k", increment(3));
-    (0..6).for_each(|_| nodes.tick_all(1_000));
-    nodes.name_members();
-    nodes.purge();
-    nodes.reads("k", ["3", "3"]);
+    nodes
+}
+
+#[test]
+fn an_only_holder_keeps_the_slots_of_a_peer_that_is_no_member() {
+    for is_cut_off in [false, true] {
+        let mut nodes = beside_a_stranger();
+        if is_cut_off {
+            cut_off_last(&mut nodes);
+        }
+        nodes.write(1, "k", increment(3));
+        (0..50).for_each(|_| nodes.tick_all(1_000));
+        nodes.reconnect(0, 1);
+        nodes.name_members();
+        nodes.purge();
+        nodes.reads("k", ["3", "3"]);
+    }
+}
+
+#[test]
+fn a_peer_that_is_no_member_holds_up_the_purge_for_the_grace_only() {
+    let mut nodes = beside_a_stranger();
+    cut_off_last(&mut nodes);
+    for (seconds, slots) in [(50, 1), (20, 0)] {
+        (0..seconds).for_each(|_| nodes.tick_all(1_000));
+        assert_eq!(nodes.content(0).len(), slots, "after {seconds} more seconds");
+    }
 }

@@ -275,7 +275,7 @@ impl Node {
     fn disconnect(&mut self, step: Step<'_>, peer: NodeId) -> Result<(), StorageError> {
         self.coordinate(|coordinator| coordinator.peer_down(peer));
         self.tell_strong(step, |strong, step| strong.set_connected(step, peer, false))?;
-        self.membership.set_connected(peer, false);
+        self.membership.set_connected(peer, false, self.cluster_time(step.now));
         self.pulls.down(peer);
         self.channels.forget(peer);
         self.versions.peer_down(peer);

@@ -3,10 +3,11 @@
 //! Only the node changes it. The other parts get it for reading, and ask it who holds a shard.
 
 use crate::coordinator::{ClusterMap, Coordinator, Holders, Lineage};
+use crate::expiry::ClusterTime;
 use crate::id::{NodeId, ShardId};
 use crate::name::ShardCount;
 use crate::node::{Config, Members, Role};
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -24,6 +25,9 @@ pub(crate) struct Membership {
     /// The members of the cluster; `None` until they are known.
     members: Option<Members>,
     connected: BTreeSet<NodeId>,
+    /// The peers that have connected without becoming members, with the time at which each last
+    /// came or went. They may belong to the cluster that this node has yet to learn of.
+    strangers: BTreeMap<NodeId, ClusterTime>,
 }
 
 #[derive(Clone, Debug)]
@@ -44,6 +48,7 @@ impl Membership {
             coordinator,
             members: None,
             connected: BTreeSet::new(),
+            strangers: BTreeMap::new(),
         }
     }
 
@@ -51,15 +56,19 @@ impl Membership {
     pub(crate) fn set_members(&mut self, members: Members) -> bool {
         let is_own = self.own.as_ref().is_none_or(|own| own.node == members.own);
         assert!(is_own, "these are the members of another node: {members:?}");
+        self.strangers.retain(|peer, _| !members.others.contains_key(peer));
         self.members.replace(members).is_some()
     }
 
     /// Takes note that a peer has connected or disconnected.
-    pub(crate) fn set_connected(&mut self, peer: NodeId, is_connected: bool) {
+    pub(crate) fn set_connected(&mut self, peer: NodeId, is_connected: bool, now: ClusterTime) {
         if is_connected {
             self.connected.insert(peer);
         } else {
             self.connected.remove(&peer);
+        }
+        if self.strangers.contains_key(&peer) || is_connected && self.is_stranger(peer) {
+            self.strangers.insert(peer, now);
         }
     }
 
@@ -139,6 +148,18 @@ impl Membership {
     /// True if a node is one of the other members.
     pub(crate) fn lists(&self, node: NodeId) -> bool {
         self.members().is_some_and(|members| members.others.contains_key(&node))
+    }
+
+    /// True if a node is no member, and was not removed either.
+    pub(crate) fn is_stranger(&self, node: NodeId) -> bool {
+        !self.lists(node) && !self.is_removed(node)
+    }
+
+    /// True if a node outside the cluster may return with writes: after a time, a stranger was here
+    /// or a data node was removed, and it has not become a member since.
+    pub(crate) fn awaits_outsider(&self, after: ClusterTime) -> bool {
+        self.strangers.values().any(|seen| *seen > after)
+            || self.map().is_some_and(|map| map.removed_ms > after.0 && !map.removed.is_empty())
     }
 
     /// Iterates over the connected peers, ascending.

@@ -244,7 +244,7 @@ fn report(state: &Shard, to: NodeId, has_root: bool, membership: &Membership) ->
 impl Node {
     /// Polls a peer that has connected. What it reported before may be of a disk that it has lost.
     pub(crate) fn peer_up(&mut self, now: Now, peer: NodeId) {
-        self.membership.set_connected(peer, true);
+        self.membership.set_connected(peer, true, self.cluster_time(now));
         self.pulls.up(peer);
         self.sources.peer_up(peer);
         for shard in &mut self.shards.0 {

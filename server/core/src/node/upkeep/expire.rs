@@ -11,8 +11,8 @@
 //! rows without their deltas, so it ends the round.
 //!
 //! All holders must answer. A majority is enough for keys that expired `expiry_grace_ms` ago, but
-//! never for leftovers. These also stay for that time after the removal of a data node, which may
-//! return with increments of a spent slot.
+//! never for leftovers. These also stay for that time after the removal of a data node, or the
+//! visit of a peer that is no member. Either may return with increments of a spent slot.
 //!
 //! The connected holder with the lowest id purges. Each next one waits for `expire_wait_ms` longer,
 //! and finds nothing to do if the first one works.
@@ -75,7 +75,7 @@ impl Node {
                 .then(|| PurgeRound::new(Level::Quorum, overdue, false));
         }
         let collect_ms = COLLECT_MS.saturating_add(wait_ms);
-        let takes_leftovers = !awaits_removed(&self.membership, overdue)
+        let takes_leftovers = !self.membership.awaits_outsider(overdue)
             && since_ms.is_some_and(|since_ms| now.mono_ms.saturating_sub(since_ms) >= collect_ms)
             && self.membership.other_data_nodes(shard).all(|node| self.membership.is_connected(node));
         let is_due = (has_expired || takes_leftovers) && can_ask(self.completeness(), shard, Level::All);
@@ -95,7 +95,7 @@ impl Node {
         };
         let waited_ms = now.mono_ms.saturating_sub(listed_ms);
         let overdue = self.cluster_time(now).before(self.config.expiry_grace_ms);
-        if round.list.has_slots() && awaits_removed(&self.membership, overdue) {
+        if round.list.has_slots() && self.membership.awaits_outsider(overdue) {
             self.end_purge(shard);
         } else if waited_ms >= self.shards[shard].purges.patience_ms()
             || !can_ask(self.completeness(), shard, level)
@@ -271,11 +271,6 @@ fn purge_time(
     })
 }
 
-/// True if a data node was removed after a time, unless all removed nodes were added again.
-fn awaits_removed(membership: &Membership, after: ClusterTime) -> bool {
-    membership.map().is_some_and(|map| map.removed_ms > after.0 && !map.removed.is_empty())
-}
-
 /// True if this node holds a shard, and enough holders are connected for a round.
 fn can_ask(facts: Completeness<'_>, shard: ShardId, level: Level) -> bool {
     let (membership, state) = (facts.membership, &facts.shards[shard]);
@@ -285,8 +280,7 @@ fn can_ask(facts: Completeness<'_>, shard: ShardId, level: Level) -> bool {
     }
     let connected = membership.connected_holders(shard);
     // A peer that is no member may belong to the cluster that this node has yet to learn of.
-    let knows_holders =
-        membership.connected().all(|peer| membership.lists(peer) || membership.is_removed(peer));
+    let knows_holders = !membership.connected().any(|peer| membership.is_stranger(peer));
     // A former holder may have an extension that it has not handed over.
     let is_handed_over = membership.other_data_nodes(shard).all(|node| state.is_empty_at(node));
     let are_enough = facts.are_enough(shard, &connected.into_iter().collect(), level);
