@@ -180,13 +180,18 @@ impl Service {
         call: impl FnOnce(Job) -> PeerCall,
     ) -> Result<JobReply, ServiceError> {
         let call = call(Job { units: mem::take(&mut job.units), ..job.clone() });
-        let answer = match &call {
+        // The size of the commands saves encoding a long job twice. It leaves out watched keys.
+        let encoded = match &call {
             PeerCall::HomeJob(short)
                 if short.job.units.iter().map(Unit::size).sum::<usize>() <= JOB_BYTES_MAX =>
             {
-                self.ask_in_bundle(home, wire::encode(short)).await
+                Some(wire::encode(short))
             }
-            call => Box::pin(self.ask_home(home, &call_frame(&CallOptions::default(), call))).await,
+            _ => None,
+        };
+        let answer = match encoded.filter(|encoded| encoded.len() <= JOB_BYTES_MAX) {
+            Some(encoded) => self.ask_in_bundle(home, encoded).await,
+            None => Box::pin(self.ask_home(home, &call_frame(&CallOptions::default(), &call))).await,
         };
         if let PeerCall::Job(JobCall { job: sent, .. }) | PeerCall::HomeJob(HomeCall { job: sent, .. }) = call
         {
