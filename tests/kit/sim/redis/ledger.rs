@@ -8,6 +8,8 @@
 //! - FLUSHDB is a DEL of each key.
 //! - A time to live survives concurrent writes that add to the key, and goes with a SET or DEL that
 //!   has seen it.
+//! - One exception: a node that was removed for longer than the expiry grace may lose increments of
+//!   a counter that it had incremented before, and that was deleted or reset meanwhile.
 
 use meridian_core::id::Dot;
 use meridian_core::version_vector::VersionVector;
@@ -60,6 +62,10 @@ struct Applied {
     seen: u64,
     /// True if the key existed at that node.
     existed: bool,
+    /// The node that ran it.
+    node: usize,
+    /// The removed nodes for which the grace has ended since, one bit for each.
+    given_up: u64,
 }
 
 /// The writes to a key.
@@ -107,6 +113,11 @@ impl Edit {
         }
     }
 
+    /// True if both increment the same counter.
+    fn is_like(self, other: Edit) -> bool {
+        matches!((self, other), (Edit::Increment(one, _), Edit::Increment(two, _)) if one == two)
+    }
+
     fn replaces(self, earlier: Edit) -> bool {
         self != Edit::Expire && self.shape() != earlier.shape()
             || match self {
@@ -140,8 +151,28 @@ impl RedisEdits {
     }
 
     /// Adds a write whose node had applied the writes `seen`.
-    pub(super) fn record(&mut self, edit: Edit, dots: [Dot; 2], seen: u64, existed: bool) {
-        self.writes.push(Applied { edit, dots, seen, existed });
+    pub(super) fn record(&mut self, node: usize, edit: Edit, dots: [Dot; 2], seen: u64, existed: bool) {
+        self.writes.push(Applied { edit, dots, seen, existed, node, given_up: 0 });
+    }
+
+    /// Takes note that a replica no longer waits for a removed node.
+    pub(super) fn give_up(&mut self, removed: usize, vector: &VersionVector) {
+        let applied = self.writes.iter_mut().filter(|write| vector.covers(write.dots[1]));
+        applied.for_each(|write| write.given_up |= 1 << removed);
+    }
+
+    /// True if a write is an increment that came too late for the purge of its slot.
+    fn is_late(&self, write: &Applied) -> bool {
+        let is_in_slot =
+            |other: &Applied| other.dots[0].origin == write.dots[0].origin && other.edit.is_like(write.edit);
+        let has_spent_slot = |(index, removal): (usize, &Applied)| {
+            let mut seen = self.writes.iter().enumerate().filter(|(at, _)| removal.seen >> at & 1 == 1);
+            removal.given_up >> write.node & 1 == 1
+                && write.seen >> index & 1 == 0
+                && removal.edit.replaces(write.edit)
+                && seen.any(|(_, other)| is_in_slot(other))
+        };
+        self.writes.iter().enumerate().any(has_spent_slot)
     }
 
     /// Returns the writes that a replica has applied; `None` if it has a part of one.
@@ -163,18 +194,15 @@ impl RedisEdits {
         let remaining: Vec<_> = remaining
             .filter(|(_, write)| matches!(write.edit, Edit::Put(..) | Edit::Increment(..) | Edit::Add(_)))
             .collect();
-        let edits: Vec<Edit> = remaining.iter().map(|(_, write)| write.edit).collect();
-        let shown = edits.iter().filter_map(|edit| edit.shape()).min();
-        for (shape, reply) in Shape::ALL.into_iter().zip(replies) {
-            let is_right = match reply {
-                Reply::Error(error) => error.starts_with("WRONGTYPE") && shown.is_some_and(|is| is != shape),
-                reply => shown.is_none_or(|is| is == shape) && allowed(shape, &edits).contains(reply),
-            };
-            if !is_right {
-                let history: Vec<_> =
-                    writes().map(|(index, write)| (index, write.edit, write.seen)).collect();
-                return Err(format!("the replies are {replies:?}, but {edits:?} remain of {history:?}"));
-            }
+        let (late, kept): (Vec<&Applied>, _) =
+            remaining.iter().map(|(_, write)| *write).partition(|write| self.is_late(write));
+        let with_late = |choice: u32| -> Vec<Edit> {
+            let chosen = late.iter().enumerate().filter(|(at, _)| choice >> at & 1 == 0);
+            kept.iter().chain(chosen.map(|(_, write)| write)).map(|write| write.edit).collect()
+        };
+        if !(0..1 << late.len()).any(|choice| are_right(replies, &with_late(choice))) {
+            let history: Vec<_> = writes().map(|(index, write)| (index, write.edit, write.seen)).collect();
+            return Err(format!("the replies are {replies:?}, but {:?} remain of {history:?}", with_late(0)));
         }
         let is_concurrent = |(index, write): &(usize, &Applied)| {
             writes().any(|(other, of)| other != *index && (write.seen >> other | of.seen >> index) & 1 == 0)
@@ -216,6 +244,15 @@ impl RedisEdits {
     }
 }
 
+/// True if these are replies to the reads of all types after the remaining writes.
+fn are_right(replies: &[Reply], edits: &[Edit]) -> bool {
+    let shown = edits.iter().filter_map(|edit| edit.shape()).min();
+    Shape::ALL.into_iter().zip(replies).all(|(shape, reply)| match reply {
+        Reply::Error(error) => error.starts_with("WRONGTYPE") && shown.is_some_and(|is| is != shape),
+        reply => shown.is_none_or(|is| is == shape) && allowed(shape, edits).contains(reply),
+    })
+}
+
 /// Returns the replies that the read of a type may give after the remaining writes.
 fn allowed(shape: Shape, edits: &[Edit]) -> Vec<Reply> {
     let mut values = Vec::new();
@@ -236,5 +273,33 @@ fn allowed(shape: Shape, edits: &[Edit]) -> Vec<Reply> {
         vec![sum.map_or(Reply::Null, text)]
     } else {
         values.into_iter().map(|value| text(value + sum.unwrap_or(0))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use meridian_core::id::OriginId;
+
+    #[test]
+    fn only_a_removed_node_may_lose_an_increment_and_only_after_the_grace() {
+        let dot = |node, seq| Dot::new(OriginId(node), seq);
+        let wrong_type = || Reply::error("WRONGTYPE");
+        let (kept, lost) = (
+            [Reply::bulk("3"), wrong_type(), wrong_type()],
+            [Reply::Null, Reply::Null, Reply::Set(Vec::new())],
+        );
+        // The node that is given up, and whether the second increment has seen the deletion.
+        for (removed, has_deletion, may_lose) in
+            [(None, 0, false), (Some(2), 0, false), (Some(0), 1, false), (Some(0), 0, true)]
+        {
+            let mut key = RedisEdits { shape: None, writes: Vec::new() };
+            key.record(0, Edit::Increment(Shape::String, 5), [dot(0, 1); 2], 0, false);
+            key.record(1, Edit::Delete, [dot(1, 1); 2], 1, true);
+            key.record(0, Edit::Increment(Shape::String, 3), [dot(0, 2); 2], 1 | has_deletion << 1, true);
+            removed.into_iter().for_each(|node| key.give_up(node, &[dot(1, 1)].into_iter().collect()));
+            assert!(key.judge(0b111, &kept).is_ok());
+            assert_eq!(key.judge(0b111, &lost).is_ok(), may_lose, "{removed:?}, {has_deletion}");
+        }
     }
 }

@@ -5,7 +5,7 @@ mod ledger;
 mod publications;
 
 use super::Simulation;
-use super::machine::{Machine, node_id};
+use super::machine::{Machine, index_of, node_id};
 use ledger::{Edit, RedisEdits, Shape};
 use meridian_core::id::{Dot, NodeId, ShardId};
 use meridian_core::name::{Bucket, Key, MEMBER_BYTES_MAX};
@@ -41,6 +41,9 @@ impl Simulation {
     /// concurrent.
     pub(super) fn use_redis(&mut self, at: usize, has_tick: bool) -> Result<(), String> {
         self.follow_listener(at);
+        if self.options.redis && has_tick {
+            self.follow_removals(at);
+        }
         let Machine { node, .. } = &self.machines[at];
         let serves = at < self.plan.data_nodes() && node.is_member() && !node.is_returning();
         if !self.options.redis || !has_tick || !serves || self.is_ending || self.rng.redis.random() {
@@ -92,6 +95,21 @@ impl Simulation {
         Ok(())
     }
 
+    /// Tells the ledger of the removed nodes whose grace has ended at a node.
+    fn follow_removals(&mut self, at: usize) {
+        let machine = &self.machines[at];
+        let (map, now) = (machine.map(), machine.node.cluster_time(machine.clock.now(self.now_us)));
+        if map.removed.is_empty() || now.0 < map.removed_ms + self.plan.config.expiry_grace_ms {
+            return;
+        }
+        for key in 0..self.redis.keys.len() {
+            let Some(replica) = machine.node.replica(self.shard_of_redis_key(key)) else { continue };
+            for removed in map.removed.keys() {
+                self.redis.keys[key].give_up(index_of(*removed), replica.vector());
+            }
+        }
+    }
+
     fn write_redis_key(&mut self, at: usize, key: usize) -> Result<(), String> {
         let shard = self.shard_of_redis_key(key);
         let Some(seen) = self.applied_edits(at, key) else { return Ok(()) };
@@ -103,7 +121,7 @@ impl Simulation {
         let made = self.made(at, shard, author);
         if made > before {
             let dot = Dot::new(author, made);
-            self.redis.keys[key].record(edit, [Dot::new(author, before + 1), dot], seen, existed);
+            self.redis.keys[key].record(at, edit, [Dot::new(author, before + 1), dot], seen, existed);
             let run = self.machines[at].node.origin();
             self.note_write(LastWrite { node: at, run, shard, dot, at_us: self.now_us });
         }
@@ -169,7 +187,7 @@ impl Simulation {
         if made > before {
             self.figures.redis_flushes += 1;
             for (key, seen) in seen {
-                self.redis.keys[key].record(Edit::Delete, [Dot::new(author, made); 2], seen, false);
+                self.redis.keys[key].record(at, Edit::Delete, [Dot::new(author, made); 2], seen, false);
             }
         }
         Ok(())
