@@ -59,11 +59,15 @@ test: TEST_PACKAGES = python3-requests systemd
 test: .setup .nginx tools ## runs what CI runs: lints, docs and tests; ONLY=text runs the tests with that in their names
 	@PATH="$(NGINX_PATH)" tests/run "$(abspath $(TARGET_DIRECTORY))"
 
+.PHONY: test-full
+test-full: ## runs `make test` with its longest tests at their full size
+	MERIDIAN_FULL_SIZE=1 $(MAKE) --no-print-directory test
+
 # The targets of `make test-all`. They run one after the other, because most need the whole machine.
-CHECKS ?= test upgrade-test semver redis-test redis-clients openapi-test backup-test s3-test \
+CHECKS ?= test-full upgrade-test semver redis-test redis-clients openapi-test backup-test s3-test \
 	expiry-test model mutants sim chaos drill fuzz install-test
 .PHONY: test-all
-test-all: ## runs `make test` and every longer check, and says which failed
+test-all: ## runs `make test-full` and every longer check, and says which failed
 	@failed=(); report=; \
 	for check in $(CHECKS); do \
 		began=$$SECONDS; result=ok; \

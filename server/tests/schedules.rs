@@ -15,31 +15,32 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use tempfile::TempDir;
 
-/// Number of schedules.
-const SCHEDULES: u64 = 300;
 /// Number of schedules within which a reply before the sync must be detected.
 const SCHEDULES_PER_BUG: u64 = 50;
 const SIZES: Sizes = Sizes { cache_bytes: 1 << 20, memtables_bytes: 2 << 20 };
 
 #[test]
 fn schedules_on_rocksdb_run_exactly_as_in_memory() {
-    let jobs = meridian_tests::seeds::cores();
-    let (tally, failures) = run_many_on::<RocksDisk>(0..SCHEDULES, jobs, None, &|| ());
+    let (schedules, jobs) = (meridian_harness::sized(100, 300), meridian_tests::seeds::cores());
+    let (tally, failures) = run_many_on::<RocksDisk>(0..schedules, jobs, None, &|| ());
     println!("{tally}");
     if let Some(first) = failures.first() {
-        panic!("{} of {SCHEDULES} schedules fail on RocksDB. The first:\n{first}", failures.len());
+        panic!("{} of {schedules} schedules fail on RocksDB. The first:\n{first}", failures.len());
     }
-    let (in_memory, _) = run_many(0..SCHEDULES, jobs, None, &|| ());
+    let (in_memory, _) = run_many(0..schedules, jobs, None, &|| ());
     if tally.trace != in_memory.trace {
         let trace =
             |run: Result<ScheduleFigures, schedule::FailedSchedule>| run.expect("it ran before").trace;
-        let differs = (0..SCHEDULES).find(|seed| {
+        let differs = (0..schedules).find(|seed| {
             trace(schedule::run_on::<RocksDisk>(*seed, None, false))
                 != trace(schedule::run(*seed, None, false))
         });
         panic!("seed {differs:?} does not run as in memory");
     }
-    assert!(tally.crashes > 300 && tally.rollbacks > 100 && tally.quarantines > 20, "{tally}");
+    assert!(
+        tally.crashes > schedules && tally.rollbacks > schedules / 3 && tally.quarantines > schedules / 15,
+        "{tally}"
+    );
 }
 
 #[test]

@@ -8,7 +8,7 @@ use meridian_chaos::results::{Results, Verdict};
 use meridian_chaos::run::{self, ChaosOptions};
 use meridian_chaos::sites::Profile;
 use meridian_harness::checker;
-use meridian_harness::{Scratch, binary};
+use meridian_harness::{Scratch, binary, sized};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
@@ -56,6 +56,9 @@ onload = () => {
 };
 </script>"#;
 
+/// The faults of the test's short size.
+const SHORT: [ChaosFault; 5] =
+    [ChaosFault::CutOff, ChaosFault::Hangs, ChaosFault::Loss, ChaosFault::AllKilled, ChaosFault::DiskLost];
 /// The faults for which this test has no time. `make table` injects them, among nine nodes.
 const IN_THE_TABLE: [ChaosFault; 5] =
     [ChaosFault::NodeCutOff, ChaosFault::Narrow, ChaosFault::Expiry, ChaosFault::Join, ChaosFault::Removal];
@@ -64,7 +67,8 @@ const IN_THE_TABLE: [ChaosFault; 5] =
 fn timed_faults_lose_nothing_and_each_level_keeps_its_promise() {
     let scratch = Scratch::alone("chaos");
     let faults = ChaosFault::value_variants().iter().copied();
-    let faults: Vec<ChaosFault> = faults.filter(|fault| !IN_THE_TABLE.contains(fault)).collect();
+    let faults =
+        sized(SHORT.into(), faults.filter(|fault| !IN_THE_TABLE.contains(fault)).collect::<Vec<_>>());
     let names: Vec<String> = faults.iter().map(ToString::to_string).collect();
     let options = ChaosOptions {
         seed: 7,

@@ -2,7 +2,7 @@
 //! errors of increments must report the correct outcome.
 
 use meridian_client::{Client, Error, Outcome, WatchEvent};
-use meridian_harness::{Cluster, Scratch, wait_until};
+use meridian_harness::{Cluster, Scratch, sized, wait_until};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,6 +15,11 @@ const TASKS: u64 = 8;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of rounds that all tasks together complete before and after each fault.
 const ROUNDS: u64 = 400;
+
+/// Returns how often one node is killed and the next one frozen.
+fn fault_rounds() -> usize {
+    sized(1, 3)
+}
 
 /// Counters that all tasks share.
 #[derive(Default)]
@@ -140,7 +145,7 @@ fn repeatable_calls_succeed_while_nodes_are_killed_and_frozen() {
         while_working(what, &worker, || tally.rounds.load(Ordering::Relaxed) >= before + ROUNDS);
     };
     continues("before the first fault");
-    for round in 0..3 {
+    for round in 0..fault_rounds() {
         let killed = round;
         let frozen = (round + 1) % 3;
         cluster.nodes[killed].kill().expect("the node runs");
@@ -199,7 +204,10 @@ fn check(cluster: &Cluster, done: &[Done], tally: &Tally) {
         let count: u64 = get("count").parse().expect("a number");
         assert!((counted..=counted + unknown).contains(&count), "{count} of {counted} and {unknown} unknown");
     }
-    // There are six faults. Each may interrupt one increment of each task, and a slow restart
+    // A round has two faults. Each may interrupt one increment of each task, and a slow restart
     // another.
-    assert!(unknown <= 12 * TASKS, "too many increments with an unknown outcome: {unknown}");
+    assert!(
+        unknown <= 4 * fault_rounds() as u64 * TASKS,
+        "too many increments with an unknown outcome: {unknown}"
+    );
 }

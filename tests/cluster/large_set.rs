@@ -4,7 +4,7 @@
 
 use meridian_harness::conditions::{Size, enlarge};
 use meridian_harness::http::Client;
-use meridian_harness::{NodeProcess, Scratch};
+use meridian_harness::{NodeProcess, Scratch, sized};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,9 +16,8 @@ const MEMBERS: usize = 1_000_000;
 const TIMED: usize = 2_000;
 /// Maximum ratio of the time for an add to the large set and to a small one.
 const ADD_RATIO_MAX: f64 = 2.5;
-/// Number of sets that are deleted while other clients write, and the members of each. The purge of
-/// one takes a few seconds.
-const ROUNDS: usize = 10;
+/// Number of members of each set that is deleted while other clients write. The purge of one takes
+/// a few seconds.
 const MEMBERS_OF_ROUND: usize = 100_000;
 /// Pause after a set was filled, so that the node finishes its background work.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
@@ -55,7 +54,7 @@ fn timed_quiet_large_sets_are_as_fast_as_small_ones_and_do_not_delay_other_clien
     let mut before = Vec::new();
     let mut during = Vec::new();
     let mut deletes = [Vec::new(), Vec::new()];
-    for round in 0..ROUNDS {
+    for round in 0..sized(5, 10) {
         let ([quiet, purged], deleted) = delete_under_load(&node, &mut client, round);
         before.extend(quiet);
         during.extend(purged);
@@ -76,7 +75,8 @@ fn timed_quiet_large_sets_are_as_fast_as_small_ones_and_do_not_delay_other_clien
 
     let began = Instant::now();
     let deleted = delete(&mut client, "million");
-    println!("DELETE of the million in {deleted:?}, purged in {:?}", wait_purged(&node, began));
+    let purged = sized(false, true).then(|| wait_purged(&node, began));
+    println!("DELETE of the million in {deleted:?}, purged in {purged:?}");
 }
 
 /// Fills a set, and deletes it while other clients write. Returns the other clients' 99th

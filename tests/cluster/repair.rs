@@ -179,8 +179,7 @@ fn an_empty_node_is_repaired_under_load() {
 
 // -- the cost of a repair ----------------------------------------------------------------
 
-/// Number of sets, and of members in each. Every member is a row.
-const SETS: usize = 1_000;
+/// Number of members in each set. Every member is a row.
 const MEMBERS: usize = 1_000;
 /// Number of shards.
 const SHARDS: f64 = 256.0;
@@ -201,21 +200,22 @@ fn set(number: usize) -> String {
 }
 
 #[test]
-fn a_repair_of_few_rows_in_a_million_transfers_few_bytes() {
+fn a_repair_of_few_rows_among_many_transfers_few_bytes() {
+    let sets = meridian_harness::sized(200, 1_000);
     let scratch = Scratch::new("repair-bytes");
     let mut cluster = start_with_truncated_logs(&scratch, 2);
-    for number in 0..SETS {
+    for number in 0..sets {
         let members: Vec<String> = (0..MEMBERS).map(|member| format!("\"member {member}\"")).collect();
         cluster.request(number % 2, "POST", &set(number), &add(&members)).unwrap();
     }
     cluster.wait_converged().unwrap();
-    let n = (SETS * (MEMBERS + 1)) as f64;
+    let n = (sets * (MEMBERS + 1)) as f64;
     for (round, differing) in [1, 100, 10_000].into_iter().enumerate() {
         cluster.nodes[N2].terminate().unwrap();
         // The node publishes both figures together, once a tick.
         cluster.nodes[N1].wait_for_metric("meridian_log_bytes", |bytes| bytes == 0);
         let before = cluster.nodes[N1].metric(TRUNCATED).unwrap() as usize;
-        let each = differing / SETS.min(differing);
+        let each = differing / sets.min(differing);
         for number in 0..differing / each {
             let members: Vec<String> =
                 (0..each).map(|member| format!("\"round {round} {member}\"")).collect();

@@ -75,15 +75,13 @@ fn an_increment_that_two_nodes_took_counts_once() {
     }
 }
 
-/// Number of increments, each of which is sent to two of three nodes.
-const INCREMENTS: u64 = 100_000;
-
 #[test]
 fn increments_that_were_each_sent_to_two_nodes_under_faults_count_once() {
+    let increments: u32 = meridian_harness::sized(20_000, 100_000);
     // Short logs, so that nodes are also repaired.
     let mut lab = Lab::with(3, Config { log_keep_bytes: 0, log_bytes_max: 20_000, ..config() });
     let mut rng = ChaCha8Rng::seed_from_u64(1);
-    for number in 0..INCREMENTS {
+    for number in 0..increments.into() {
         let first = rng.random_range(0..3);
         for at in [first, (first + rng.random_range(1..3)) % 3] {
             send(&mut lab, at, "visits", increment(1), number);
@@ -94,7 +92,7 @@ fn increments_that_were_each_sent_to_two_nodes_under_faults_count_once() {
             messages.retain(|_| rng.random());
             lab.deliver(to, messages);
         }
-        if rng.random_ratio(1, 10_000) {
+        if rng.random_ratio(10, increments) {
             let at = rng.random_range(0..3);
             lab.stop_and_start(at);
             lab.tick_all(500);
@@ -105,7 +103,7 @@ fn increments_that_were_each_sent_to_two_nodes_under_faults_count_once() {
         lab.tick_all(500);
         lab.exchange_all();
     }
-    assert_eq!([0, 1, 2].map(|at| lab.read(at, "visits", None)), [(); 3].map(|()| INCREMENTS.to_string()));
+    assert_eq!([0, 1, 2].map(|at| lab.read(at, "visits", None)), [(); 3].map(|()| increments.to_string()));
     lab.write(N1, "visits", reset());
     lab.exchange_all();
     assert_eq!([0, 1, 2].map(|at| lab.read(at, "visits", None)), ["0", "0", "0"]);

@@ -8,19 +8,19 @@ use meridian_tests::faults::FAULTS;
 use meridian_tests::schedule::{self, run_many};
 use meridian_tests::seeds::cores;
 
-/// Number of schedules in CI. `make model` runs these and 195,000 more.
-const SCHEDULES: u64 = 5_000;
 /// Number of schedules within which each planted bug must be noticed.
 const SCHEDULES_PER_BUG: u64 = 3_000;
 
 #[test]
-fn five_thousand_schedules_agree_with_the_model() {
-    let (tally, failures) = run_many(0..SCHEDULES, cores(), None, &|| ());
+fn thousands_of_schedules_agree_with_the_model() {
+    let schedules = meridian_harness::sized(2_000, 5_000);
+    let (tally, failures) = run_many(0..schedules, cores(), None, &|| ());
     println!("{tally}");
     if let Some(first) = failures.first() {
-        panic!("{} of {SCHEDULES} schedules fail. The first:\n{first}", failures.len());
+        panic!("{} of {schedules} schedules fail. The first:\n{first}", failures.len());
     }
-    assert_eq!(tally.schedules, SCHEDULES);
+    assert_eq!(tally.schedules, schedules);
+    // The least numbers in 5,000 schedules.
     let did_something = [
         (tally.events, 125_000),
         (tally.messages, 250_000),
@@ -35,7 +35,7 @@ fn five_thousand_schedules_agree_with_the_model() {
         (tally.contexts, 50_000),
         (tally.refusals, 50_000),
     ];
-    assert!(did_something.iter().all(|(found, at_least)| found >= at_least), "{tally}");
+    assert!(did_something.iter().all(|(found, at_least)| found * 5_000 >= at_least * schedules), "{tally}");
 }
 
 #[test]

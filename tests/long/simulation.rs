@@ -9,7 +9,9 @@ use meridian_tests::faults::{FAULTS, Fault};
 use meridian_tests::history::History;
 use meridian_tests::seeds::cores;
 use meridian_tests::sim::{self, Cause, Failure, FaultKind, Figures, Options};
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use std::sync::Mutex;
 
 /// Runs seeds on all cores until one fails.
 fn run_all(seeds: u64, options: &Options) -> (Figures, Vec<Failure>) {
@@ -21,7 +23,9 @@ fn run_all(seeds: u64, options: &Options) -> (Figures, Vec<Failure>) {
 
 #[test]
 fn two_cluster_hours_have_no_violation() {
-    let (figures, failures) = run_all(60, &Options::default());
+    // The largest clusters take most of the time. The test of strong keys has them at both sizes.
+    let (seeds, nodes_max) = meridian_harness::sized((40, 5), (60, 9));
+    let (figures, failures) = run_all(seeds, &Options { nodes_max, ..Options::default() });
     println!("{figures}");
     if let Some(failure) = failures.first() {
         panic!("{failure}");
@@ -77,7 +81,11 @@ const SEEDS_MAX: u64 = 300;
 fn assert_noticed(bug: Fault, sound: &Options) {
     let options = Options { bug: Some(bug), ..sound.clone() };
     let seed = planted::find("simulator", bug, SEEDS_MAX, |seed| sim::run(seed, &options).is_err());
-    if let Err(failure) = sim::run(seed, sound) {
+    // Many bugs show with the same seed.
+    static SOUND_RUNS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let is_new =
+        SOUND_RUNS.lock().expect("nothing panics with this lock").insert(format!("{seed} {sound:?}"));
+    if is_new && let Err(failure) = sim::run(seed, sound) {
         panic!("fails without {bug} too: {failure}");
     }
 }
