@@ -87,7 +87,8 @@ fn an_endless_script_is_stopped() {
         "return ('a'):rep(50):find(('a?'):rep(50) .. ('a'):rep(50) .. 'b')",
         "local t, s = {}, ('a'):rep(1e6) for i = 1, 2 do t[i] = s .. i end
          for i = 3, 1e5 do t[i] = t[i - 2] end table.sort(t)",
-        &format!("local s, t = ('1'):rep(9e6) {}", "t = s .. s ".repeat(5_000)),
+        // The garbage of much longer strings reaches the limit of memory first.
+        &format!("local s, t = ('1'):rep(5e5) {}", "t = s .. s ".repeat(5_000)),
         &format!("local s, t = ('1'):rep(9e6) {}", "t = s + s ".repeat(5_000)),
         &format!("local s, t = ('1'):rep(9e6) local u = s .. 1 {}", "t = s < u ".repeat(5_000)),
         &format!("local s = ('1'):rep(9e6) {}", "for i = s, 0 do end ".repeat(3_000)),
