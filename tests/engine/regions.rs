@@ -87,6 +87,27 @@ fn without_its_relay_a_write_arrives_within_a_second_and_later_ones_take_another
 }
 
 #[test]
+fn a_node_that_fills_a_new_disk_is_no_relay_unless_all_of_its_region_do() {
+    let mut lab = two_regions(config());
+    for (filling, relay) in [(&[3][..], 4), (&[3, 4], 5), (&[3, 4, 5], 3), (&[], 3)] {
+        lab.tick_all(500);
+        (3..NODES).for_each(|far| lab.carry(0, far));
+        for (from, bytes) in lab.take_messages(0) {
+            let mut message = Message::from_bytes(&bytes).expect("a message");
+            if let Message::Report(report) = &mut message {
+                report.is_intact = !filling.contains(&from);
+            }
+            lab.step(0, Input::Message { from: node_id(from), message });
+        }
+        crossings(&mut lab, None);
+        let value = format!("while {filling:?} fill");
+        lab.write(0, "name", put(&value));
+        assert_eq!(links_of_deltas(crossings(&mut lab, None)), [(0, relay)], "{value}");
+        lab.reads("name", [value.as_str(); NODES]);
+    }
+}
+
+#[test]
 fn a_request_whose_poll_overtakes_its_write_waits_for_no_further_poll() {
     let mut lab = two_regions(config());
     lab.write(0, "name", put("ada"));

@@ -342,7 +342,7 @@ impl Node {
             let message = Message::Version(self.versions.notice(self.map()));
             self.turn.outputs.push(Output::Send { to, message });
         }
-        self.fresh.send(&self.membership, &mut self.turn.outputs);
+        self.fresh.send(&self.membership, &self.polls, &mut self.turn.outputs);
         self.end_strong();
         self.end_coordination();
         self.end_polls();

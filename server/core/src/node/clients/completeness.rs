@@ -87,15 +87,10 @@ impl Completeness<'_> {
         })
     }
 
-    /// The value of [`is_intact`](crate::node::Membership::is_intact) in the last report of a peer.
-    pub(crate) fn is_peer_intact(&self, peer: NodeId) -> bool {
-        self.polls.peers.get(&peer).is_some_and(|peer| peer.is_intact)
-    }
-
     /// True if a present holder of a shard has its data, or an operator's consent to its loss.
     pub(crate) fn has_intact_holder(&self, shard: ShardId) -> bool {
         let is_own = self.membership.is_voter_of(shard) && self.membership.is_intact();
-        is_own || self.membership.voters_of(shard).0.into_iter().any(|holder| self.is_peer_intact(holder))
+        is_own || self.membership.voters_of(shard).0.into_iter().any(|holder| self.polls.is_intact(holder))
     }
 
     /// True if these peers and this node are enough holders for a level.

@@ -378,7 +378,7 @@ impl Node {
     /// once.
     pub(crate) fn hear_replicas(&mut self, now: Now, from: NodeId, id: PollId, replicas: Vec<ReplicaReport>) {
         let is_in_region = self.membership.counts_in_region(from);
-        let is_intact = self.completeness().is_peer_intact(from);
+        let is_intact = self.polls.is_intact(from);
         for ReplicaReport { shard, vector, holders_since, .. } in replicas {
             // Both nodes must know the same holders.
             if holders_since != self.membership.holders_since(shard)

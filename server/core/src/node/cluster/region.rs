@@ -46,7 +46,7 @@ impl Completeness<'_> {
         let half = voters.len().div_ceil(2);
         voters.retain(|node| self.membership.members().is_none_or(|members| members.own != *node));
         let covered = || voters.iter().filter(|node| self.has_covered(**node, shard));
-        let intact = covered().filter(|node| self.is_peer_intact(**node)).count();
+        let intact = covered().filter(|node| self.polls.is_intact(**node)).count();
         intact + usize::from(is_voter && self.membership.is_intact()) >= half
             || covered().count() == voters.len()
     }

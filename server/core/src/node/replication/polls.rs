@@ -108,6 +108,11 @@ impl Polls {
         self.peers.get(&peer).and_then(|peer| peer.round_trip_ms_min).unwrap_or(0)
     }
 
+    /// The value of [`Membership::is_intact`] in the last report of a peer.
+    pub(crate) fn is_intact(&self, peer: NodeId) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| peer.is_intact)
+    }
+
     /// Returns the id of a new poll.
     pub(crate) fn next_id(&mut self, sent_ms: u64) -> PollId {
         self.number += 1;

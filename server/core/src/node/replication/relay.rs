@@ -9,11 +9,14 @@
 //!
 //! - The n-th data node of a region sends to the n-th connected holder of each other region. So the
 //!   work is spread, and acknowledgements travel in the packets of the other direction.
+//! - A node with a new disk is no relay until it is filled: the data that it fetches would hold up
+//!   the deltas on its links.
 //! - A relay passes deltas on whether it can apply them or not. Nothing depends on it: the others
 //!   poll the author as always, and pull what has not arrived.
 //! - A request's poll takes the direct way, and may overtake its delta. So a holder answers the
 //!   poll again when deltas of the polling run are passed on to it.
 
+use super::polls::Polls;
 use crate::delta::Delta;
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::message::{Message, PollId, PollScope};
@@ -63,7 +66,7 @@ impl FreshDeltas {
     }
 
     /// Sends the deltas to the connected holders.
-    pub(crate) fn send(&mut self, membership: &Membership, outputs: &mut Vec<Output>) {
+    pub(crate) fn send(&mut self, membership: &Membership, polls: &Polls, outputs: &mut Vec<Output>) {
         if self.0.is_empty() {
             return;
         }
@@ -78,8 +81,11 @@ impl FreshDeltas {
                 }
             }
             let mut relays = Vec::new();
-            for holders in regions.into_values() {
+            for mut holders in regions.into_values() {
                 let list = if holders.len() == 1 { &mut direct } else { &mut relays };
+                if holders.iter().any(|holder| polls.is_intact(*holder)) {
+                    holders.retain(|holder| polls.is_intact(*holder));
+                }
                 list.push(holders[rank % holders.len()]);
             }
             for to in direct {
