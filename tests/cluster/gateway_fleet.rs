@@ -34,6 +34,10 @@ fn gateways_that_stop_leave_and_can_return() {
     n1.wait_status(has_members(&["g1", "n1", "n2"])).unwrap();
     n2.wait_status(has_members(&["g1", "n1", "n2"])).unwrap();
 
+    let mistyped = Program::meridian().words("cluster remove n2 g0 --yes --data-dir").arg(n1.data());
+    assert!(mistyped.output().unwrap().stderr.contains("no member has the name `g0`"));
+    assert!(!n1.get("/v1/cluster").unwrap().text().contains("\"removed\""), "n2 stays");
+
     // Scripts that remove their stopped gateways work too.
     let remove = format!("cluster remove g{} g{count} --yes --data-dir", count - 1);
     Program::meridian().words(&remove).arg(n1.data()).run().unwrap();

@@ -118,6 +118,9 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     let (verb, matches) = matches.subcommand().expect("clap requires one");
     let shows_leaders = verb == "leaders" && leaders::order(matches).is_none();
     if !matches!(verb, "status" | "convergence") && !shows_leaders {
+        if matches!(verb, "remove" | "add") {
+            check_names(matches, &environment).await?;
+        }
         for path in change_paths(verb, matches) {
             change(verb, &path, matches, &mut environment).await?;
         }
@@ -188,6 +191,19 @@ async fn show_status(
 
 fn as_given(json: &[u8]) -> String {
     on_one_line(&String::from_utf8_lossy(json)) + "\n"
+}
+
+/// Fails if one of several names is unknown, before the nodes with the others are changed.
+async fn check_names(matches: &ArgMatches, environment: &Environment<'_>) -> Result<(), CliError> {
+    // A dry run of `add` looks at nothing but the name.
+    let paths = change_paths("add", matches);
+    if paths.len() > 1 {
+        let node = AdminClient::new(matches, environment).await?;
+        for path in paths {
+            node.send(Method::POST, &kv::with_parameter(&path, "dry_run", "true")).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Changes the members, or the placement of shards. Asks first, unless `--yes` is given.
