@@ -108,6 +108,17 @@ fn a_node_that_fills_a_new_disk_is_no_relay_unless_all_of_its_region_do() {
 }
 
 #[test]
+fn a_poll_counts_although_it_was_sent_before_the_last_one_was_answered() {
+    let mut lab = two_regions(config());
+    let covered_ms = |lab: &Lab| lab.members[0].node.freshness().peers[&node_id(3)].covered_ms.unwrap();
+    let before_ms = covered_ms(&lab);
+    lab.write(3, "name", put("ada"));
+    (0..2).for_each(|_| lab.tick_all(1_000));
+    crossings(&mut lab, None);
+    assert!(covered_ms(&lab) >= before_ms + 2_000, "{} after {before_ms}", covered_ms(&lab));
+}
+
+#[test]
 fn a_request_whose_poll_overtakes_its_write_waits_for_no_further_poll() {
     let mut lab = two_regions(config());
     lab.write(0, "name", put("ada"));

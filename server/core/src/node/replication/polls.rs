@@ -3,6 +3,8 @@
 //!
 //! - A `Poll` goes to a peer that connects, and to all peers once in `poll_ms`. It names the
 //!   changes that the node knows of already, so the next one makes up for a lost poll or report.
+//! - When the holders change, levels wait for new reports. So the node polls at once, and again
+//!   while peers answer that do not know of the change yet.
 //! - A `Report` has the states of the replicas that have changed. It is made at the end of the
 //!   turn, so everything that it says is durable when it leaves.
 //! - Reports to other regions have the roots of replicas only once in [`ROOTS_MS`], because roots
@@ -33,6 +35,9 @@ use alloc::vec::Vec;
 const PEERS_AT_FULL_RATE: u64 = 16;
 /// Interval at which the roots of changed replicas are reported to other regions, in milliseconds.
 const ROOTS_MS: u64 = 10_000;
+/// Time after a change of the holders in which an outdated report brings the next poll forward, in
+/// milliseconds.
+const HURRY_MS: u64 = 1_000;
 
 /// The polls that this node sends and answers.
 #[derive(Clone, Debug)]
@@ -43,6 +48,8 @@ pub(crate) struct Polls {
     number: u64,
     /// The time of the next poll to all peers, in milliseconds.
     due_ms: u64,
+    /// The end of [`HURRY_MS`] after the last change of the holders.
+    hurries_until_ms: u64,
     /// Number of changes of the own replicas in this run, plus one.
     pub(crate) changes: u64,
     /// `changes` when the changed replicas were last compared with those of the peers.
@@ -80,6 +87,17 @@ pub(crate) struct PolledPeer {
     unanswered_ms: Option<u64>,
 }
 
+impl PolledPeer {
+    /// True if a report goes on from the last one, or replaces it: a poll that was sent before that
+    /// one arrived asks for some of its changes again.
+    fn is_news(&self, report: &Report) -> bool {
+        let is_later = report.changes >= self.changes && Some(report.id.sent_ms) > self.freshness.covered_ms;
+        report
+            .since
+            .is_some_and(|since| since == self.changes || (1..self.changes).contains(&since) && is_later)
+    }
+}
+
 impl Polls {
     /// Returns the time for which a peer has owed a report, in milliseconds.
     pub(crate) fn waited_ms(&self, now: Now, peer: NodeId) -> u64 {
@@ -92,6 +110,7 @@ impl Polls {
             run,
             number: 0,
             due_ms: 0,
+            hurries_until_ms: 0,
             changes: 1,
             reviewed: 0,
             rooted: 1,
@@ -130,6 +149,13 @@ impl Polls {
         self.due_ms = 0;
         if reports_all {
             self.peers.values_mut().for_each(|polled| polled.changes = 0);
+        }
+    }
+
+    /// Takes note that the holders have changed. A large cluster keeps its pace.
+    pub(crate) fn hurry(&mut self, now_ms: u64) {
+        if self.peers.len() as u64 <= PEERS_AT_FULL_RATE {
+            self.hurries_until_ms = now_ms + HURRY_MS;
         }
     }
 
@@ -357,12 +383,13 @@ impl Node {
         }
         polled.is_intact = report.is_intact;
         polled.key_times = report.key_times;
-        let polled_changes = polled.changes;
+        let is_news = polled.is_news(&report);
         self.cluster_clock.hear(step.now, from, report.wall_ms, &self.membership);
         self.key_window.hear(report.key_times, &mut self.turn.batch);
         let is_first = report.since == Some(0);
-        // Another report on the same changes may have come first.
-        let is_news = report.since == Some(polled_changes);
+        if report.epoch < self.membership.epoch() && step.now.mono_ms < self.polls.hurries_until_ms {
+            self.polls.poll_soon(false);
+        }
         report.replicas.retain(|replica| self.shards.get(replica.shard).is_some());
         for ReplicaReport { shard, vector, .. } in &mut report.replicas {
             self.shards[*shard].replica.anchors().look_up(vector);

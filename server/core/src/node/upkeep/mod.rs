@@ -77,6 +77,7 @@ impl Node {
         }
         if has_new_holders {
             self.polls.poll_soon(has_new_copy);
+            self.polls.hurry(self.stepped_ms);
         }
         // Deltas may have been kept for a member that has left.
         self.cut_due();
