@@ -99,8 +99,9 @@ fn copy_files(from: &Path, to: &Path) {
         };
         if from.is_dir() {
             copy_files(&from, &to);
-        } else {
-            fs::copy(&from, &to).expect("it can be copied");
+        } else if let Err(error) = fs::copy(&from, &to) {
+            // An open database deletes its obsolete files in the background.
+            assert!(!from.exists(), "{} cannot be copied: {error}", from.display());
         }
     }
 }
