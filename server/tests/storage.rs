@@ -163,6 +163,18 @@ fn written_rows_survive_a_close_and_a_drop() {
 }
 
 #[test]
+fn a_database_that_has_no_time_to_flush_keeps_every_write() {
+    let dir = directory();
+    let rocks = open(&dir);
+    (0..500).for_each(|round| put(&rocks, &format!("k{round}"), &"v".repeat(10_000)));
+    let version = rocks.version();
+    rocks.close_within(std::time::Duration::ZERO).expect("it is closed");
+    let rocks = open(&dir);
+    assert_eq!(rocks.version(), version);
+    assert_eq!(scan(&rocks, Space::Cell, b"k", b"", usize::MAX).expect("it can be read").len(), 500);
+}
+
+#[test]
 fn syncs_run_at_the_same_time_as_writes() {
     let dir = directory();
     let rocks = open(&dir);

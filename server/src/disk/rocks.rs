@@ -37,12 +37,17 @@ use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::thread;
+use std::time::Duration;
 use usage::UsageMeter;
 use waiting::ReadPace;
 
 /// Description of a row that RocksDB cannot read.
 const CORRUPTION: &str = "the database reports corruption";
+/// Maximum time for the last flush, which takes some twenty syncs. The next start reads the rest
+/// from the write-ahead log.
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// Statistics of a database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -273,15 +278,28 @@ impl Rocks {
         self.0.db.flush_cf(self.0.family(space)).map_err(|error| self.0.other_error(&error))
     }
 
-    /// Flushes and stops background jobs. Nothing may be written afterwards. The files are released
-    /// when the last clone and the last snapshot are dropped.
+    /// Makes all writes durable, and stops background jobs. Nothing may be written afterwards. The
+    /// files are released when the last clone and the last snapshot are dropped.
     ///
     /// # Errors
-    /// [`StorageError::Io`] if the flush fails. Synced writes stay durable.
+    /// [`StorageError::Io`] if the disk fails. Synced writes stay durable.
     pub fn close(self) -> Result<(), StorageError> {
-        let flushed = self.flush();
-        self.0.db.cancel_all_background_work(true);
-        flushed
+        self.close_within(FLUSH_TIME_MAX)
+    }
+
+    /// Closes the database like [`Rocks::close`], and gives up the flush after `time_max`.
+    ///
+    /// # Errors
+    /// As [`Rocks::close`].
+    pub fn close_within(self, time_max: Duration) -> Result<(), StorageError> {
+        let (done, flushed) = mpsc::channel();
+        thread::scope(|scope| {
+            scope.spawn(|| done.send(self.flush()));
+            let durable = flushed.recv_timeout(time_max).unwrap_or_else(|_| self.sync_wal());
+            // This ends the wait for the flush.
+            self.0.db.cancel_all_background_work(true);
+            durable
+        })
     }
 }
 
