@@ -32,8 +32,9 @@ COMPUTING = {
     "schedules",
     "tidy",
 }
-# A test that takes longer hangs. It is killed, and fails.
-TEST_MAX_SECONDS = 1200
+# A test that takes longer hangs. It is killed, and fails. Computing tests get only the processor
+# time that the build and the other tests leave.
+SECONDS_MAX = {"computing": 3600, "waiting": 1200, "timed": 1200, "quiet": 1200}
 
 
 @dataclass(frozen=True)
@@ -125,8 +126,9 @@ def run(tests: list[Test], jobs: int) -> tuple[list[Test], list[str]]:
 
     def kill_overdue(_signal: int, _frame: FrameType | None) -> None:
         for pid, running in active.items():
-            if time.monotonic() - running.began > TEST_MAX_SECONDS:
-                print(f"{running.test} has run for {TEST_MAX_SECONDS} s: killing it", flush=True)
+            seconds_max = SECONDS_MAX[running.test.group()]
+            if time.monotonic() - running.began > seconds_max:
+                print(f"{running.test} has run for {seconds_max} s: killing it", flush=True)
                 os.killpg(pid, signal.SIGKILL)
 
     signal.signal(signal.SIGALRM, kill_overdue)
