@@ -123,6 +123,7 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     supervisor.tick();
     let mut signals = runtime.block_on(async { signals() })?;
     let listen = || {
+        ports.listen()?;
         ports.log(config, peer_address);
         ports.serve(config, &supervisor.service, &supervisor.slots, forwarded, reply_queues)
     };

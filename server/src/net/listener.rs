@@ -6,17 +6,18 @@ use crate::node::replies::ReplyQueue;
 use anyhow::Context as _;
 use futures_util::future::BoxFuture;
 use rustix::net::listen;
-use std::net::{SocketAddr, TcpListener as StdListener};
+use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::sleep;
 
 /// Maximum number of connections that wait to be accepted. The client of a further one tries again
 /// after a second. (The standard library sets 128.)
-const BACKLOG: i32 = 4096;
+const BACKLOG: u16 = 4096;
 
 /// Permits for the sockets of clients, on all ports of the process.
 static SOCKETS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(FILES.sockets));
@@ -47,10 +48,12 @@ pub(crate) struct Accepted {
     pub(crate) stopped: watch::Receiver<bool>,
 }
 
-/// A bound address for clients.
+/// A bound address for clients. It refuses connections until [`Port::listen`], so that the clients
+/// of a node that starts slowly turn to another one.
 pub struct Port {
-    listener: StdListener,
+    socket: TcpSocket,
     address: SocketAddr,
+    option: &'static str,
     tls: Option<Arc<Tls>>,
 }
 
@@ -59,12 +62,19 @@ impl Port {
     ///
     /// # Errors
     /// Fails if the address is in use or not available.
-    pub fn bind(address: SocketAddr, option: &str, tls: Option<Arc<Tls>>) -> anyhow::Result<Port> {
-        let listener =
-            StdListener::bind(address).with_context(|| format!("cannot listen on {address} ({option})"))?;
-        listen(&listener, BACKLOG)?;
-        listener.set_nonblocking(true)?;
-        Ok(Port { address: listener.local_addr()?, listener, tls })
+    pub fn bind(address: SocketAddr, option: &'static str, tls: Option<Arc<Tls>>) -> anyhow::Result<Port> {
+        let socket = reserve(address).with_context(|| cannot_listen(address, option))?;
+        Ok(Port { address: socket.local_addr()?, socket, option, tls })
+    }
+
+    /// Lets clients connect.
+    ///
+    /// # Errors
+    /// Fails if another process has begun to listen on the address meanwhile.
+    pub fn listen(&self) -> anyhow::Result<()> {
+        // Connections inherit the flag. Without it they would keep the port from the next start.
+        self.socket.set_reuseaddr(true)?;
+        listen(&self.socket, BACKLOG.into()).with_context(|| cannot_listen(self.address, self.option))
     }
 
     /// Returns the bound address: it has a port even if the option has none.
@@ -84,7 +94,7 @@ impl Port {
         mut stopped: watch::Receiver<bool>,
         serve: impl Fn(S, Accepted) -> F + Clone + Send + 'static,
     ) -> anyhow::Result<()> {
-        let listener = TcpListener::from_std(self.listener)?;
+        let listener = self.socket.listen(BACKLOG.into())?;
         let is_loopback = self.address.ip().to_canonical().is_loopback();
         loop {
             let next = async {
@@ -116,6 +126,21 @@ impl Port {
             }
         }
     }
+}
+
+/// Binds a socket that does not listen yet. `SO_REUSEADDR` lets a second process do the same, so it
+/// is set only if the address is in use: the connections of the last run may linger.
+fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
+    let bind = |reuses| {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(reuses)?;
+        socket.bind(address).map(|()| socket)
+    };
+    bind(false).or_else(|_| bind(true))
+}
+
+fn cannot_listen(address: SocketAddr, option: &str) -> String {
+    format!("cannot listen on {address} ({option})")
 }
 
 /// A handle of the threads that serve clients, with the state of each. The threads end when all
@@ -244,5 +269,23 @@ async fn work(mut tasks: mpsc::UnboundedReceiver<BoxFuture<'static, ()>>) {
 fn report(ended: Result<(), tokio::task::JoinError>) {
     if let Err(panicked) = ended {
         tracing::error!("bug: the task of a connection panicked: {panicked}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_is_taken_at_once_and_refuses_clients_until_it_listens() {
+        let address = meridian_harness::ports::unused().expect("a free port");
+        let port = Port::bind(address, "--http", None).expect("the address is free");
+        let connect = || std::net::TcpStream::connect(address).map(drop).map_err(|error| error.kind());
+        let second = || Port::bind(address, "--redis", None).map(drop).map_err(|error| error.to_string());
+        assert_eq!(connect(), Err(io::ErrorKind::ConnectionRefused));
+        assert_eq!(second(), Err(format!("cannot listen on {address} (--redis)")));
+        port.listen().expect("the address is reserved");
+        assert_eq!(connect(), Ok(()));
+        assert!(second().is_err());
     }
 }

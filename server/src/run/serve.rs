@@ -40,6 +40,11 @@ impl Ports {
         Ok(Ports { http, redis })
     }
 
+    /// Lets clients connect to all ports.
+    pub(super) fn listen(&self) -> anyhow::Result<()> {
+        self.http.iter().chain(&self.redis).try_for_each(Port::listen)
+    }
+
     /// Logs the addresses of the node, and warns of those that are not protected.
     pub(super) fn log(&self, config: &Config, peer: SocketAddr) {
         let name = &config.name;
