@@ -7,6 +7,8 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value as Json, json};
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::UNIX_EPOCH;
 use std::{panic, thread};
 
 /// Maximum number of operations or members in a request.
@@ -75,9 +77,13 @@ pub fn enlarge(node: &NodeProcess, bucket: &str, size: Size<'_>) -> Result<()> {
         let mut client = node.client()?;
         for first in (writer * at_once..count).step_by(WRITERS * at_once) {
             let operations = size.operations(bucket, first..count.min(first + at_once));
-            let batch = json!({"atomic": bucket.starts_with("strong."), "ops": operations});
+            let is_strong = bucket.starts_with("strong.");
+            let batch = json!({"atomic": is_strong, "ops": operations}).to_string();
+            // With a key, the node repeats a transaction that a change of the leader interrupts.
+            let key = idempotency_key()?;
+            let headers = is_strong.then_some(("Idempotency-Key", key.as_str()));
             let answer =
-                client.request("POST", "/v1/batch?timeout=60s", &[], batch.to_string().as_bytes())?;
+                client.request("POST", "/v1/batch?timeout=60s", headers.as_slice(), batch.as_bytes())?;
             let is_done = |result: &Json| matches!(result["status"].as_u64(), Some(200 | 204));
             let are_done = || answer.json()["results"].as_array().is_some_and(|all| all.iter().all(is_done));
             ensure!(answer.status == 200 && are_done(), "cannot write {size:?}: {:.2000}", answer.text());
@@ -88,6 +94,13 @@ pub fn enlarge(node: &NodeProcess, bucket: &str, size: Size<'_>) -> Result<()> {
         let writers: [_; WRITERS] = std::array::from_fn(|writer| scope.spawn(move || write(writer)));
         writers.into_iter().try_for_each(|writer| writer.join().unwrap_or_else(|it| panic::resume_unwind(it)))
     })
+}
+
+/// Returns a key that no other request has.
+fn idempotency_key() -> Result<String> {
+    static REQUESTS: AtomicU64 = AtomicU64::new(0);
+    let (now, number) = (UNIX_EPOCH.elapsed()?, REQUESTS.fetch_add(1, Ordering::Relaxed));
+    Ok(format!("{}:enlarge-{:09}-{number}", now.as_secs(), now.subsec_nanos()))
 }
 
 impl Size<'_> {
