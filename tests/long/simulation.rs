@@ -123,6 +123,13 @@ fn runs_with_clients_of_redis_have_no_violation() {
     );
 }
 
+#[test]
+fn a_node_is_not_ready_while_a_shard_that_was_current_installs_a_repair() {
+    if let Err(failure) = sim::run(9_600_388, &Options { nodes_max: 4, redis: true, ..Options::default() }) {
+        panic!("{failure}");
+    }
+}
+
 /// The planted bugs that the maintenance at the end of a run shows.
 const LEADER_BUGS: [Bug; 5] = [
     Bug::HandoverWithoutHold,

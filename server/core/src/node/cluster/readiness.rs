@@ -44,8 +44,8 @@ pub(crate) struct Readiness {
     met_ms: BTreeMap<NodeId, u64>,
     /// The newest revision of the strong keys that a peer had when all had told theirs.
     revision: Option<Revision>,
-    /// The shards of which the node has had everything. Clients may write all the time, so not all
-    /// are current at one moment.
+    /// The shards of which the node has had everything, and that install no repair now. Clients may
+    /// write all the time, so not all are current at one moment.
     caught_up: BTreeSet<ShardId>,
 }
 
@@ -120,12 +120,13 @@ impl Readiness {
         if coordinator.awaits_seat(&peers) {
             return Some(Lack::Vote);
         }
+        let had = core::mem::take(&mut self.caught_up);
         let is_current = |shard: &ShardId| {
             let lacks = |peer: &NodeId| {
                 node.membership.peer_holds(*peer, *shard) && !node.completeness().has_covered(*peer, *shard)
             };
             let is_behind = match node.shards[*shard].replica.status() {
-                ReplicaStatus::InService => peers.iter().any(lacks),
+                ReplicaStatus::InService => !had.contains(shard) && peers.iter().any(lacks),
                 // A large repair is a way to catch up. Damage may last, and is not waited for.
                 ReplicaStatus::Installing { had: None, .. } => true,
                 _ => false,
