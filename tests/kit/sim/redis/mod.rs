@@ -84,7 +84,13 @@ impl Simulation {
             let mut first = None;
             for at in 0..self.plan.data_nodes() {
                 let replies = self.read_redis_key(at, key)?;
-                if replies.is_none() || *first.get_or_insert_with(|| replies.clone()) != replies {
+                // A disk may be lost after its node has sent only the first deltas of a command.
+                let may_have_part =
+                    self.figures.replaced > 0 && self.machines[at].can_show(self.shard_of_redis_key(key));
+                if self.applied_edits(at, key).is_none() && !may_have_part {
+                    return Err(format!("n{} lacks the Redis key {key}, or a part of a write to it", at + 1));
+                }
+                if *first.get_or_insert_with(|| replies.clone()) != replies {
                     return Err(format!(
                         "n{} reads the Redis key {key} as {replies:?}, n1 as {first:?}",
                         at + 1
@@ -205,20 +211,20 @@ impl Simulation {
         }
     }
 
-    /// Reads a key as each type, and judges the replies. Returns `None` if the node cannot show it.
-    fn read_redis_key(&mut self, at: usize, key: usize) -> Result<Option<Vec<Reply>>, String> {
+    /// Reads a key as each type, and judges the replies if the node shows whole writes.
+    fn read_redis_key(&mut self, at: usize, key: usize) -> Result<Vec<Reply>, String> {
         let commands = Shape::ALL.map(|shape| shape.read(&key.to_string()));
         let replies: Vec<_> =
             commands.iter().map(|line| self.run_redis(at, line)).collect::<Result<_, _>>()?;
         let ttl = self.run_redis(at, &format!("TTL {key}"))?;
-        let Some(applied) = self.applied_edits(at, key) else { return Ok(None) };
+        let Some(applied) = self.applied_edits(at, key) else { return Ok(replies) };
         let is_raced = self.redis.keys[key].judge_time(applied, &ttl);
         self.figures.redis_times +=
             u64::from(is_raced.map_err(|why| format!("n{}, Redis key {key}: {why}", at + 1))?);
         let judged = self.redis.keys[key].judge(applied, &replies);
         let is_merged = judged.map_err(|why| format!("n{}, Redis key {key}: {why}", at + 1))?;
         self.figures.redis_merges += u64::from(is_merged);
-        Ok(Some(replies))
+        Ok(replies)
     }
 
     /// Returns the writes to a key that a node shows; `None` if it shows none, or a part of one.
