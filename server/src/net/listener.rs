@@ -276,16 +276,33 @@ fn report(ended: Result<(), tokio::task::JoinError>) {
 mod tests {
     use super::*;
 
+    fn take(address: SocketAddr) -> Result<Port, String> {
+        let port = Port::bind(address, "--http", None).and_then(|port| port.listen().map(|()| port));
+        port.map_err(|error| error.to_string())
+    }
+
     #[test]
-    fn a_port_is_taken_at_once_and_refuses_clients_until_it_listens() {
+    fn a_port_refuses_clients_until_it_listens() {
         let address = meridian_harness::ports::unused().expect("a free port");
         let port = Port::bind(address, "--http", None).expect("the address is free");
         let connect = || std::net::TcpStream::connect(address).map(drop).map_err(|error| error.kind());
-        let second = || Port::bind(address, "--redis", None).map(drop).map_err(|error| error.to_string());
         assert_eq!(connect(), Err(io::ErrorKind::ConnectionRefused));
-        assert_eq!(second(), Err(format!("cannot listen on {address} (--redis)")));
         port.listen().expect("the address is reserved");
         assert_eq!(connect(), Ok(()));
-        assert!(second().is_err());
+        assert_eq!(take(address).err(), Some(format!("cannot listen on {address} (--http)")));
+    }
+
+    #[test]
+    fn one_of_two_nodes_gets_a_port_whose_old_connections_linger() {
+        let address = meridian_harness::ports::unused().expect("a free port");
+        let old = take(address).expect("the address is free");
+        let client = std::net::TcpStream::connect(address).expect("the port listens");
+        // The side that closes first lingers.
+        drop(rustix::net::accept(&old.socket).expect("a client has connected"));
+        drop((client, old));
+        let late = Port::bind(address, "--redis", None).expect("a node can start again");
+        let _first = take(address).expect("nobody listens");
+        let error = late.listen().expect_err("the address is taken");
+        assert_eq!(error.to_string(), format!("cannot listen on {address} (--redis)"));
     }
 }
