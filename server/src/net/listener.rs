@@ -297,6 +297,7 @@ mod tests {
         let address = meridian_harness::ports::unused().expect("a free port");
         let old = take(address).expect("the address is free");
         let client = std::net::TcpStream::connect(address).expect("the port listens");
+        rustix::io::ioctl_fionbio(&old.socket, false).expect("the socket can block");
         // The side that closes first lingers.
         drop(rustix::net::accept(&old.socket).expect("a client has connected"));
         drop((client, old));
