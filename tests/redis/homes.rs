@@ -3,6 +3,8 @@
 use crate::setup::{connect_all, expect, home, repeat_until, start};
 use meridian_harness::resp::{Connection, Frame, encode_line};
 use meridian_harness::{Cluster, NodeProcess, Scratch, wait_until};
+use std::thread;
+use std::time::Duration;
 
 /// Starts two data nodes and a gateway in one region, and a data node in another.
 fn two_regions(scratch: &Scratch, option: &str) -> Cluster {
@@ -90,6 +92,18 @@ fn a_region_acts_as_one_redis_also_after_its_home_has_died_and_returned() {
     }
     cluster.cut_off(3).unwrap();
     assert_eq!(winners(&mut connect_all(&cluster), "one-in-each-region"), 2);
+}
+
+#[test]
+fn timed_a_write_waits_for_the_deputy_if_the_home_has_fallen_silent() {
+    let scratch = Scratch::alone("redis-home-silent");
+    let mut cluster = two_regions(&scratch, "");
+    let mut client = reconnect(&cluster.nodes[2]);
+    expect(&mut client, "INCR n -> 1; WAIT 2 0 -> 2");
+    cluster.nodes[home(&mut client)].kill().unwrap();
+    // The gateway stays connected to the dead node for 3 s.
+    thread::sleep(Duration::from_millis(2_400));
+    expect(&mut client, "INCR n -> 2");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::mem;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Time between two checks whether a new connection stays.
+/// Time between two checks whether a connection stays.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Peers {
@@ -65,8 +65,8 @@ impl Peers {
     /// # Errors
     /// The node cannot be reached. Nothing was sent then.
     pub async fn open_call_to_reached(&self, peer: NodeId) -> anyhow::Result<CallStream> {
-        // A write on a connection that is replaced has an unknown outcome.
-        while self.0.table().may_be_replaced(peer) {
+        // A write on a connection that ends has an unknown outcome.
+        while self.0.table().may_end(peer) {
             sleep(CHECK_INTERVAL).await;
         }
         link::open_call(detour::open(&self.0, peer).await?).await

@@ -23,6 +23,9 @@ const LARGER_ID_WAITS: Duration = Duration::from_secs(1);
 /// in milliseconds.
 const CROSSING_MS: u64 = 500;
 
+/// Time without a packet from which a peer may be dead. An idle one sends a packet each second.
+const DOUBTFUL: Duration = Duration::from_millis(1_400);
+
 /// Time for which a data node that failed to answer a forwarded request comes after the others.
 const FAILURE_TIME: Duration = Duration::from_secs(3);
 /// Number of comparisons in a row that a data node must lose to be outdated. The answers of one
@@ -277,12 +280,16 @@ impl PeerTable {
         Some((next, self.connection(next)?))
     }
 
-    /// True if the connection to a peer is new, and would give way to one that is still being made.
-    pub(super) fn may_be_replaced(&self, peer: NodeId) -> bool {
-        self.links.get(&peer).is_some_and(|link| {
-            link.dialled_by == peer.max(self.members.own().node())
-                && clock::mono_ms() < link.since_ms + CROSSING_MS
-        })
+    /// True if the connection to a peer may be about to end: the peer is silent, or the connection
+    /// is new and would give way to one that is still being made.
+    pub(super) fn may_end(&mut self, peer: NodeId) -> bool {
+        let larger = peer.max(self.members.own().node());
+        let Some(link) = self.links.get_mut(&peer) else { return false };
+        if link.last_packet.elapsed() >= DOUBTFUL {
+            link.update();
+        }
+        link.last_packet.elapsed() >= DOUBTFUL
+            || link.dialled_by == larger && clock::mono_ms() < link.since_ms + CROSSING_MS
     }
 
     /// Returns the connection to a peer, unless it is about to end.
