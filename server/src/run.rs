@@ -266,8 +266,9 @@ fn close(supervisor: Supervisor, threads: Threads, peers: PeersThread, rocks: Ro
     let peers_ended = peers.stop();
     supervisor.service.node.stop();
     let ended = threads.join();
+    let flush_time = stop::FLUSH_TIME_MAX.saturating_sub(supervisor.service.state.stopping_for());
     drop(supervisor.service);
-    let closed = supervisor.reclaimer.close(rocks).context("cannot close the database");
+    let closed = supervisor.reclaimer.close(rocks, flush_time).context("cannot close the database");
     // The error of a thread comes first, because it may also be the reason why the database cannot
     // be closed.
     ended?;

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::Duration;
 use tempfile::TempDir;
 use uuid::Uuid;
 
@@ -152,7 +153,7 @@ fn written_rows_survive_a_close_and_a_drop() {
     put(&rocks, "a", "1");
     rocks.sync_wal().expect("it is synced");
     let version = rocks.version();
-    rocks.close().expect("it is flushed");
+    rocks.close(Duration::MAX).expect("it is flushed");
     let rocks = open(&dir);
     assert_eq!(get(&rocks, "a").as_deref(), Some("1"));
     assert_eq!(rocks.version(), version, "a restart does not change the version");
@@ -163,15 +164,17 @@ fn written_rows_survive_a_close_and_a_drop() {
 }
 
 #[test]
-fn a_database_that_has_no_time_to_flush_keeps_every_write() {
-    let dir = directory();
-    let rocks = open(&dir);
-    (0..500).for_each(|round| put(&rocks, &format!("k{round}"), &"v".repeat(10_000)));
-    let version = rocks.version();
-    rocks.close_within(std::time::Duration::ZERO).expect("it is closed");
-    let rocks = open(&dir);
-    assert_eq!(rocks.version(), version);
-    assert_eq!(scan(&rocks, Space::Cell, b"k", b"", usize::MAX).expect("it can be read").len(), 500);
+fn a_database_that_has_too_little_time_to_flush_keeps_every_write() {
+    for flush_time in [Duration::ZERO, Duration::from_micros(1)] {
+        let dir = directory();
+        let rocks = open(&dir);
+        (0..500).for_each(|round| put(&rocks, &format!("k{round}"), &"v".repeat(10_000)));
+        let version = rocks.version();
+        rocks.close(flush_time).expect("it is closed");
+        let rocks = open(&dir);
+        assert_eq!(rocks.version(), version);
+        assert_eq!(scan(&rocks, Space::Cell, b"k", b"", usize::MAX).expect("it can be read").len(), 500);
+    }
 }
 
 #[test]
@@ -238,7 +241,7 @@ fn statistics_read_no_table_and_estimate_the_uncompressed_size() {
         put(&rocks, &format!("k{table:02}"), &"x".repeat(100_000));
         rocks.flush_space(Space::Cell).expect("it is flushed");
     }
-    rocks.close().expect("it is closed");
+    rocks.close(Duration::MAX).expect("it is closed");
     // A start opens only 16 tables of a space.
     let rocks = open(&dir);
     let mut data_bytes = 0;

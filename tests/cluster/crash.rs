@@ -1,13 +1,15 @@
 //! Crashes, stops and damaged files: no acknowledged write is lost, and a damaged database is not
 //! opened.
 
+use meridian_harness::conditions::{SLOW_SYNC, slow_disk, start_with_disks};
 use meridian_harness::http::Client;
 use meridian_harness::{Cluster, NodeProcess, PATIENCE, Scratch};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::SocketAddr;
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -132,6 +134,28 @@ fn a_stopped_node_exits_with_success_and_loses_nothing() {
         let there = check(&node, writer, known);
         assert!(there.counter.0 > 0, "there were writes");
     }
+}
+
+#[test]
+fn timed_a_node_with_a_slow_disk_and_a_slow_client_stops_within_ten_seconds() -> anyhow::Result<()> {
+    let scratch = Scratch::alone("slow-stop");
+    let mut cluster = start_with_disks(Cluster::build(scratch.path()).node("n1", &[]))?;
+    let node = &mut cluster.nodes[0];
+    assert_eq!(node.request("PUT", "/v1/kv/b/k", &[], b"kept")?.status, 204);
+    let disk = slow_disk(node, SLOW_SYNC, Duration::ZERO)?;
+    // The node asks for the body, and never gets it.
+    let mut slow = TcpStream::connect(node.address())?;
+    slow.write_all(
+        b"PUT /v1/kv/b/k HTTP/1.1\r\nhost: localhost\r\nexpect: 100-continue\r\ncontent-length: 9\r\n\r\n",
+    )?;
+    slow.read_exact(&mut [0])?;
+    let began = std::time::Instant::now();
+    assert!(node.terminate()?.success(), "{}", node.log());
+    assert!((7..10).contains(&began.elapsed().as_secs()), "{:?}: {}", began.elapsed(), node.log());
+    disk.heal()?;
+    node.restart()?;
+    assert_eq!(node.get("/v1/kv/b/k")?.text(), "kept");
+    Ok(())
 }
 
 #[test]

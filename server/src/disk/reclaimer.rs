@@ -60,9 +60,9 @@ impl Reclaimer {
     ///
     /// # Errors
     /// As [`Rocks::close`].
-    pub fn close(self, rocks: Rocks) -> Result<(), StorageError> {
+    pub fn close(self, rocks: Rocks, flush_time: Duration) -> Result<(), StorageError> {
         drop(self.running);
-        let closed = rocks.close();
+        let closed = rocks.close(flush_time);
         self.thread.join().unwrap_or_else(|panicked| panic::resume_unwind(panicked));
         closed
     }

@@ -45,9 +45,6 @@ use waiting::ReadPace;
 
 /// Description of a row that RocksDB cannot read.
 const CORRUPTION: &str = "the database reports corruption";
-/// Maximum time for the last flush, which takes some twenty syncs. The next start reads the rest
-/// from the write-ahead log.
-const FLUSH_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// Statistics of a database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -281,21 +278,18 @@ impl Rocks {
     /// Makes all writes durable, and stops background jobs. Nothing may be written afterwards. The
     /// files are released when the last clone and the last snapshot are dropped.
     ///
-    /// # Errors
-    /// [`StorageError::Io`] if the disk fails. Synced writes stay durable.
-    pub fn close(self) -> Result<(), StorageError> {
-        self.close_within(FLUSH_TIME_MAX)
-    }
-
-    /// Closes the database like [`Rocks::close`], and gives up the flush after `time_max`.
+    /// The last flush takes some twenty syncs, and is given up after `flush_time`. The next start
+    /// then reads the rest from the write-ahead log.
     ///
     /// # Errors
-    /// As [`Rocks::close`].
-    pub fn close_within(self, time_max: Duration) -> Result<(), StorageError> {
+    /// [`StorageError::Io`] if the disk fails. Synced writes stay durable.
+    pub fn close(self, flush_time: Duration) -> Result<(), StorageError> {
         let (done, flushed) = mpsc::channel();
         thread::scope(|scope| {
-            scope.spawn(|| done.send(self.flush()));
-            let durable = flushed.recv_timeout(time_max).unwrap_or_else(|_| self.sync_wal());
+            if !flush_time.is_zero() {
+                scope.spawn(|| done.send(self.flush()));
+            }
+            let durable = flushed.recv_timeout(flush_time).unwrap_or_else(|_| self.sync_wal());
             // This ends the wait for the flush.
             self.0.db.cancel_all_background_work(true);
             durable

@@ -16,6 +16,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(7);
 /// Maximum time from the signal until the node gives up handing over its writes.
 const HANDOVER_TIME_MAX: Duration = Duration::from_secs(9);
+/// Maximum time from the signal until the node gives up its last flush. On a slow disk the jobs of
+/// that flush need some seconds more to end.
+pub(super) const FLUSH_TIME_MAX: Duration = Duration::from_secs(5);
 /// Maximum time until another voter leads.
 const OFFICE_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time without progress after which the node gives up on the peers that lack its writes.

@@ -250,7 +250,8 @@ pub struct State {
     pub(super) region: String,
     pub(super) home_scope: HomeScope,
     started: Instant,
-    stopping: watch::Sender<bool>,
+    /// The time at which the node began to stop.
+    stopping: watch::Sender<Option<Instant>>,
 }
 
 impl State {
@@ -263,7 +264,7 @@ impl State {
         home_scope: HomeScope,
     ) -> State {
         let served_by = format!("{name};{region}");
-        let (stopping, _) = watch::channel(false);
+        let (stopping, _) = watch::channel(None);
         State {
             is_gateway,
             data_dir,
@@ -287,18 +288,23 @@ impl State {
 
     /// True until the node begins to stop.
     pub fn is_serving(&self) -> bool {
-        !*self.stopping.borrow()
+        self.stopping.borrow().is_none()
     }
 
     /// Records that the node begins to stop.
     pub fn stop(&self) {
-        self.stopping.send_replace(true);
+        self.stopping.send_modify(|since| *since = since.or_else(|| Some(Instant::now())));
+    }
+
+    /// Returns the time since the node began to stop.
+    pub fn stopping_for(&self) -> Duration {
+        self.stopping.borrow().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Waits until the node begins to stop.
     pub(crate) async fn stopped(&self) {
         let mut stopping = self.stopping.subscribe();
         // This cannot fail: the sender lives as long as this state.
-        drop(stopping.wait_for(|stopping| *stopping).await);
+        drop(stopping.wait_for(Option::is_some).await);
     }
 }
