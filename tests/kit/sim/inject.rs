@@ -210,6 +210,7 @@ impl Simulation {
         self.forget_copy(at);
         self.end_process(at, kept)?;
         self.forget_promises(at);
+        self.lose_redis_writes(at);
         self.excuse(cause, &confirmed);
         Ok(())
     }

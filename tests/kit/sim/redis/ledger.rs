@@ -66,6 +66,8 @@ struct Applied {
     node: usize,
     /// The removed nodes for which the grace has ended since, one bit for each.
     given_up: u64,
+    /// True if its node has lost its disk since.
+    is_orphan: bool,
 }
 
 /// The writes to a key.
@@ -152,7 +154,18 @@ impl RedisEdits {
 
     /// Adds a write whose node had applied the writes `seen`.
     pub(super) fn record(&mut self, node: usize, edit: Edit, dots: [Dot; 2], seen: u64, existed: bool) {
-        self.writes.push(Applied { edit, dots, seen, existed, node, given_up: 0 });
+        self.writes.push(Applied { edit, dots, seen, existed, node, given_up: 0, is_orphan: false });
+    }
+
+    /// Takes note that a node has lost its disk.
+    pub(super) fn lose_disk(&mut self, node: usize) {
+        self.writes.iter_mut().for_each(|write| write.is_orphan |= write.node == node);
+    }
+
+    /// True if a replica has a part of a write whose node has kept its disk.
+    pub(super) fn is_torn(&self, vector: &VersionVector) -> bool {
+        let has_part = |write: &Applied| vector.covers(write.dots[0]) != vector.covers(write.dots[1]);
+        self.writes.iter().any(|write| has_part(write) && !write.is_orphan)
     }
 
     /// Takes note that a replica no longer waits for a removed node.

@@ -9,6 +9,7 @@ use super::machine::{Machine, index_of, node_id};
 use ledger::{Edit, RedisEdits, Shape};
 use meridian_core::id::{Dot, NodeId, ShardId};
 use meridian_core::name::{Bucket, Key, MEMBER_BYTES_MAX};
+use meridian_core::version_vector::VersionVector;
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Next, Run, Unit};
 use meridian_redis::reply::Reply;
@@ -78,16 +79,18 @@ impl Simulation {
         Ok(())
     }
 
+    /// Takes note that a disk is lost. Its node may have sent only the first deltas of a command.
+    pub(super) fn lose_redis_writes(&mut self, at: usize) {
+        self.redis.keys.iter_mut().for_each(|key| key.lose_disk(at));
+    }
+
     /// Checks at the end that all nodes give the same replies.
     pub(super) fn check_redis_keys(&mut self) -> Result<(), String> {
         for key in 0..self.redis.keys.len() {
             let mut first = None;
             for at in 0..self.plan.data_nodes() {
                 let replies = self.read_redis_key(at, key)?;
-                // A disk may be lost after its node has sent only the first deltas of a command.
-                let may_have_part =
-                    self.figures.replaced > 0 && self.machines[at].can_show(self.shard_of_redis_key(key));
-                if self.applied_edits(at, key).is_none() && !may_have_part {
+                if self.shown_vector(at, key).is_none_or(|vector| self.redis.keys[key].is_torn(vector)) {
                     return Err(format!("n{} lacks the Redis key {key}, or a part of a write to it", at + 1));
                 }
                 if *first.get_or_insert_with(|| replies.clone()) != replies {
@@ -229,10 +232,14 @@ impl Simulation {
 
     /// Returns the writes to a key that a node shows; `None` if it shows none, or a part of one.
     fn applied_edits(&self, at: usize, key: usize) -> Option<u64> {
+        self.redis.keys[key].applied(self.shown_vector(at, key)?)
+    }
+
+    /// Returns the version vector of a key's replica, if its node shows it.
+    fn shown_vector(&self, at: usize, key: usize) -> Option<&VersionVector> {
         let shard = self.shard_of_redis_key(key);
         let machine = &self.machines[at];
-        let replica = machine.node.replica(shard).filter(|_| machine.can_show(shard));
-        self.redis.keys[key].applied(replica?.vector())
+        Some(machine.node.replica(shard).filter(|_| machine.can_show(shard))?.vector())
     }
 
     fn shard_of_redis_key(&self, key: usize) -> ShardId {
