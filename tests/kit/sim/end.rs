@@ -108,7 +108,12 @@ impl Simulation {
         }
         self.read_all()?;
         checker::check(&self.history).map_err(|violation| violation.to_string())?;
-        if self.options.only_history { Ok(()) } else { self.check_cut_off_region() }
+        if self.options.only_history {
+            return Ok(());
+        }
+        // The checks above have written, and the next one begins with a healthy cluster.
+        self.wait_until_all_agree(false)?;
+        self.check_cut_off_region()
     }
 
     /// Waits until all nodes agree. With `returns`, removed nodes return before.
