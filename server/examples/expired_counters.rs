@@ -130,7 +130,7 @@ fn count_rows(node: &mut NodeProcess) -> Result<RowCounts> {
     };
     let rows =
         RowCounts { heads: count(Space::Head)?, cells: count(Space::Cell)?, others: count(Space::Meta)? };
-    database.close()?;
+    database.close(Duration::MAX)?;
     drop(directory);
     node.restart()?;
     Ok(rows)

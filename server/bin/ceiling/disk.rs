@@ -50,7 +50,7 @@ pub(crate) fn measure(options: &DiskOptions) -> anyhow::Result<DiskSpeed> {
     let syncs = sync_times(&directory.join("fdatasync")).with_context(name)?;
     let rocks = Rocks::open(&directory.join("db"), CACHE_BYTES)?;
     let (batches, seconds) = write(&rocks, options)?;
-    rocks.close()?;
+    rocks.close(Duration::MAX)?;
     let ms = |time: Duration| time.as_secs_f64() * 1000.0;
     Ok(DiskSpeed {
         writes_per_second: (batches * options.batch) as f64 / seconds,
