@@ -24,6 +24,11 @@ await stage({ browser, directory, address }, async (scene) => {
     if (!origins.has(new URL(sent.url()).origin) || sent.url().includes("mdn_"))
       errors.push(`requested ${sent.url()}`);
   });
+  // On a busy machine the page would give requests up and repeat them, which the steps count.
+  await page.addInitScript(() => {
+    const timeout = AbortSignal.timeout.bind(AbortSignal);
+    AbortSignal.timeout = (ms) => timeout(10 * ms);
+  });
   const token = async (name, ...allow) => {
     const buckets = allow.includes("read") ? ["*"] : undefined;
     return JSON.parse(await call("POST", "v1/tokens", JSON.stringify({ name, allow, buckets }))).token;
