@@ -102,7 +102,7 @@ fn timed_a_write_waits_for_the_deputy_if_the_home_has_fallen_silent() {
     expect(&mut client, "INCR n -> 1; WAIT 2 0 -> 2");
     cluster.nodes[home(&mut client)].kill().unwrap();
     // The gateway stays connected to the dead node for 3 s.
-    thread::sleep(Duration::from_millis(2_400));
+    thread::park_timeout(Duration::from_millis(2_400));
     expect(&mut client, "INCR n -> 2");
 }
 
