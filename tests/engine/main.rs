@@ -11,6 +11,7 @@ mod messages;
 mod node;
 mod policies;
 mod pulls;
+mod readiness;
 mod regions;
 mod rehearsal;
 mod repair;

@@ -18,28 +18,33 @@ use std::collections::{BTreeMap, VecDeque};
 const START_MS: u64 = 1_750_000_000_000;
 
 /// Nodes with strong keys, whose messages arrive at once.
-struct Nodes {
-    nodes: Vec<(Node, MemStorage)>,
-    now_ms: u64,
+pub(crate) struct Nodes {
+    pub(crate) nodes: Vec<(Node, MemStorage)>,
+    pub(crate) now_ms: u64,
     calls: u64,
     /// The node whose messages are lost.
-    silent: Option<usize>,
+    pub(crate) silent: Option<usize>,
     answers: BTreeMap<RequestId, StrongAnswer>,
 }
 
+pub(crate) fn config(at: usize, strong: StrongLimits) -> Config {
+    let coordinator = Some(CoordinatorConfig { node: NodeId(at as u128), ..CoordinatorConfig::default() });
+    Config {
+        coordinator,
+        strong,
+        shards: ShardCount::new(1).expect("a number of shards"),
+        ..Config::default()
+    }
+}
+
 impl Nodes {
-    fn start(count: usize, strong: StrongLimits) -> Nodes {
+    pub(crate) fn start(count: usize, strong: StrongLimits) -> Nodes {
         let open = |at: usize| {
-            let coordinator =
-                Some(CoordinatorConfig { node: NodeId(at as u128), ..CoordinatorConfig::default() });
-            let config = Config {
-                coordinator,
-                strong,
-                shards: ShardCount::new(1).expect("a number of shards"),
-                ..Config::default()
-            };
             let disk = MemStorage::default();
-            (Node::open(config, &disk, OriginId(at as u64 + 1)).expect("an empty disk opens"), disk)
+            (
+                Node::open(config(at, strong), &disk, OriginId(at as u64 + 1)).expect("an empty disk opens"),
+                disk,
+            )
         };
         let mut nodes = Nodes {
             nodes: (0..count).map(open).collect(),
@@ -58,7 +63,7 @@ impl Nodes {
     }
 
     /// Gives a node an input, and runs all turns that follow from it.
-    fn give(&mut self, at: usize, input: Input) {
+    pub(crate) fn give(&mut self, at: usize, input: Input) {
         let now = Now { mono_ms: self.now_ms, wall_ms: START_MS + self.now_ms };
         let mut inputs = VecDeque::from([(at, input)]);
         while let Some((at, input)) = inputs.pop_front() {
@@ -82,7 +87,7 @@ impl Nodes {
         }
     }
 
-    fn pass(&mut self, ms: u64) {
+    pub(crate) fn pass(&mut self, ms: u64) {
         for _ in 0..ms / 100 {
             self.now_ms += 100;
             (0..self.nodes.len()).for_each(|at| self.give(at, Input::Tick));

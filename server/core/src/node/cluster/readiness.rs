@@ -15,8 +15,11 @@ use alloc::collections::{BTreeMap, BTreeSet};
 /// has met none, and once it has met one.
 const ALONE_MS: u64 = 3_000;
 const MEETING_MS: u64 = 1_000;
-/// Time without a report after which a connected peer is not waited for, in milliseconds.
+/// Time without a report after which a connected peer is not waited for, in milliseconds. Two round
+/// trips come on top.
 const SILENCE_MS: u64 = 5_000;
+/// Time between two ticks that shows that this node has stood still, in milliseconds.
+const STANDSTILL_MS: u64 = 2_000;
 
 /// The state for which a node waits after its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +45,8 @@ pub(crate) struct Readiness {
     /// milliseconds.
     began_ms: Option<u64>,
     met_ms: BTreeMap<NodeId, u64>,
+    /// The time of the last tick, in milliseconds.
+    ticked_ms: Option<u64>,
     /// The newest revision of the strong keys that a peer had when all had told theirs.
     revision: Option<Revision>,
     /// The shards of which the node has had everything, and that install no repair now. Clients may
@@ -84,6 +89,10 @@ impl Readiness {
 
     /// Takes the time of a tick.
     fn tick(&mut self, node: &Node, now_ms: u64) {
+        // A node that stands still asks nobody and loses its connections, so its peers only seem silent.
+        if self.ticked_ms.replace(now_ms).is_some_and(|ticked_ms| now_ms >= ticked_ms + STANDSTILL_MS) {
+            (self.began_ms, self.met_ms) = Default::default();
+        }
         let first_ms = |peer| (peer, self.met_ms.get(&peer).copied().unwrap_or(now_ms));
         let Some(map) = node.membership.map() else { return };
         let is_peer = |peer: &NodeId| node.membership.lists(*peer) && map.members[peer].is_eligible();
@@ -107,8 +116,9 @@ impl Readiness {
     fn compare(&mut self, node: &Node, now_ms: u64) -> Option<Lack> {
         let (coordinator, strong) = node.membership.coordinator().zip(node.strong.as_ref())?;
         let answers = |(peer, met_ms): (&NodeId, &u64)| {
-            let reported_ms = node.polls.peers.get(peer).and_then(|peer| peer.freshness.covered_ms);
-            let is_recent = now_ms < reported_ms.unwrap_or(0).max(*met_ms) + SILENCE_MS;
+            let freshness = node.polls.peers.get(peer).map(|peer| &peer.freshness);
+            let due_ms = freshness.and_then(|it| Some(it.covered_ms? + 2 * it.round_trip_ms));
+            let is_recent = now_ms < due_ms.unwrap_or(0).max(*met_ms) + SILENCE_MS;
             (is_recent && coordinator.rivals().all(|rival| rival != *peer)).then_some(*peer)
         };
         let peers: BTreeSet<NodeId> = self.met_ms.iter().filter_map(answers).collect();

@@ -1,0 +1,53 @@
+//! The wait of a node after its start. The simulator compares its end with what the peers have.
+
+use crate::strong::{Nodes, config};
+use meridian_core::id::{NodeId, OriginId};
+use meridian_core::node::{Input, Node};
+use meridian_core::strong::StrongLimits;
+
+/// The node that has started.
+const STARTED: usize = 2;
+
+/// Returns three nodes. One has just started and met the others, and has no answer from them yet.
+fn just_started() -> Nodes {
+    let mut nodes = Nodes::start(3, StrongLimits::default());
+    let (node, disk) = &mut nodes.nodes[STARTED];
+    *node = Node::open(config(STARTED, StrongLimits::default()), disk, OriginId(9)).expect("the disk opens");
+    nodes.silent = Some(STARTED);
+    for peer in 0..STARTED {
+        nodes.give(STARTED, Input::PeerUp(NodeId(peer as u128)));
+        nodes.give(peer, Input::PeerUp(NodeId(STARTED as u128)));
+    }
+    nodes.pass(100);
+    assert!(!is_ready(&nodes));
+    nodes
+}
+
+fn is_ready(nodes: &Nodes) -> bool {
+    nodes.nodes[STARTED].0.lack().is_none()
+}
+
+#[test]
+fn a_node_does_not_wait_for_silent_peers() {
+    let mut nodes = just_started();
+    nodes.pass(4_500);
+    assert!(!is_ready(&nodes));
+    nodes.pass(1_000);
+    assert!(is_ready(&nodes));
+}
+
+#[test]
+fn a_pause_of_the_node_itself_does_not_end_its_wait() {
+    for loses_connections in [false, true] {
+        let mut nodes = just_started();
+        nodes.now_ms += 15_000;
+        let peers = || (0..STARTED).map(|peer| NodeId(peer as u128));
+        peers().filter(|_| loses_connections).for_each(|peer| nodes.give(STARTED, Input::PeerDown(peer)));
+        nodes.pass(1_000);
+        assert!(!is_ready(&nodes), "connections lost: {loses_connections}");
+        nodes.silent = None;
+        peers().for_each(|peer| nodes.give(STARTED, Input::PeerUp(peer)));
+        nodes.pass(3_000);
+        assert!(is_ready(&nodes), "connections lost: {loses_connections}");
+    }
+}
