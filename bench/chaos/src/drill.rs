@@ -97,7 +97,7 @@ pub fn run(
             if !poll(POLL, Instant::now() + PATIENCE, || Ok(tally.have_all_gone_on(&rounds)))? {
                 tally.violate(format!("a client stands still after the step: {name}"));
             }
-            steps.push(tally.end_step(name, took));
+            steps.push(tally.end_step(name, took, maintenance.cluster.links().take_lateness()));
             report(&steps[steps.len() - 1]);
         }
         anyhow::Ok(())

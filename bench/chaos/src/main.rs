@@ -226,11 +226,11 @@ fn print_drill(DrillArgs { options, out }: &DrillArgs) -> Result<Verdict> {
     let directory = out.clone().unwrap_or_else(|| format!("drill-{}", options.seed).into());
     fs::create_dir_all(&directory)?;
     println!("Starting seven nodes in three regions. Requests: sent, failed, and the slowest in ms.\n");
-    println!("{:30} {:>6} {:>19} {:>19} {:>19}", "step", "time", "SDK", "strong", "Redis");
+    println!("{:30} {:>6} {:>19} {:>19} {:>19}  links late", "step", "time", "SDK", "strong", "Redis");
     let report = drill::run(Scratch::new("drill").path(), *options, |step| {
         let text = |it: RequestFigures| format!("{:7} {:4} {:6}", it.sent, it.failed, it.slowest_ms);
         let requests = [step.sdk, step.strong, step.redis].map(text).join(" ");
-        println!("{:30} {:4.1} s {requests}", step.name, step.seconds);
+        println!("{:30} {:4.1} s {requests} {:8} ms", step.name, step.seconds, step.late_ms);
     })?;
     fs::write(directory.join("results.json"), serde_json::to_vec_pretty(&report)?)?;
     fs::write(directory.join("nodes.log"), &report.logs)?;

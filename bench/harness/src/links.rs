@@ -89,6 +89,8 @@ struct Traffic {
     packets: BinaryHeap<Reverse<Packet>>,
     number: u64,
     rng: ChaCha8Rng,
+    /// The longest time by which a packet has left the proxy after it was due.
+    lateness: Duration,
 }
 
 /// A packet on its way. Packets are ordered by their arrival.
@@ -136,8 +138,8 @@ impl Links {
         }
         let addresses = sockets.iter().map(UdpSocket::local_addr).collect::<Result<_, _>>()?;
         let links = vec![vec![Link::default(); nodes.len()]; nodes.len()];
-        let traffic =
-            Traffic { links, packets: BinaryHeap::new(), number: 0, rng: ChaCha8Rng::seed_from_u64(seed) };
+        let rng = ChaCha8Rng::seed_from_u64(seed);
+        let traffic = Traffic { links, packets: BinaryHeap::new(), number: 0, rng, lateness: Duration::ZERO };
         let network = Arc::new(ProxyNetwork {
             nodes,
             sockets,
@@ -162,6 +164,11 @@ impl Links {
     /// Returns the state of a link.
     pub fn link(&self, from: usize, to: usize) -> Link {
         self.network.traffic().links[from][to]
+    }
+
+    /// Returns the most that a busy machine has added to the delay of a packet since the last call.
+    pub fn take_lateness(&self) -> Duration {
+        std::mem::take(&mut self.network.traffic().lateness)
     }
 
     /// Changes all links between two different nodes, in both directions.
@@ -216,6 +223,7 @@ impl ProxyNetwork {
                     let link = &mut traffic.links[packet.from][packet.to];
                     link.arrived += 1;
                     link.travelled += now - packet.sent;
+                    traffic.lateness = traffic.lateness.max(now - packet.due);
                     drop(traffic);
                     // The receiver may not be running: then the packet is lost.
                     _ = self.sockets[packet.from].send_to(&packet.bytes, self.nodes[packet.to]);

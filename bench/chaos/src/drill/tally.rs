@@ -45,6 +45,8 @@ pub struct StepFigures {
     pub name: String,
     /// Time until the node was ready or stopped, in seconds.
     pub seconds: f64,
+    /// The most that the machine has added to the delay of a link, in milliseconds.
+    pub late_ms: u64,
     /// The requests of the SDK for merging keys.
     pub sdk: RequestFigures,
     /// Its requests for strong keys, without the waits for the lock.
@@ -121,8 +123,9 @@ impl Tally {
     }
 
     /// Returns the figures since the last step.
-    pub(super) fn end_step(&self, name: String, took: Duration) -> StepFigures {
-        StepFigures { name, seconds: took.as_secs_f64(), ..std::mem::take(&mut self.notes().step) }
+    pub(super) fn end_step(&self, name: String, took: Duration, lateness: Duration) -> StepFigures {
+        let late_ms = lateness.as_millis() as u64;
+        StepFigures { name, seconds: took.as_secs_f64(), late_ms, ..std::mem::take(&mut self.notes().step) }
     }
 
     /// Records a broken promise, with the time of day that the logs of the nodes have.
