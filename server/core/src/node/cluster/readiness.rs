@@ -89,7 +89,7 @@ impl Readiness {
 
     /// Takes the time of a tick.
     fn tick(&mut self, node: &Node, now_ms: u64) {
-        // A node that stands still asks nobody and loses its connections, so its peers only seem silent.
+        // A node that stands still asks nobody and loses connections: its peers only seem silent.
         if self.ticked_ms.replace(now_ms).is_some_and(|ticked_ms| now_ms >= ticked_ms + STANDSTILL_MS) {
             (self.began_ms, self.met_ms) = Default::default();
         }
