@@ -13,6 +13,10 @@ use std::process::{Command, Stdio};
 use std::sync::{OnceLock, PoisonError};
 use std::time::Duration;
 
+/// The only `MERIDIAN_*` variables that a program inherits. Others belong to the tests or to the
+/// developer's own cluster, and would change what it does or prints.
+const INHERITED: [&str; 3] = ["MERIDIAN_BIN", "MERIDIAN_LOG", "MERIDIAN_TOOLS"];
+
 /// A program with its arguments, environment, directory and input. It can be run many times.
 #[derive(Clone, Debug, Default)]
 #[must_use]
@@ -34,9 +38,9 @@ impl Program {
         Program { path: path.as_ref().into(), ..Program::default() }
     }
 
-    /// Names the [`binary`], without the endpoints of the environment.
+    /// Names the [`binary`].
     pub fn meridian() -> Program {
-        Program::new(binary()).env_remove("MERIDIAN_ENDPOINTS")
+        Program::new(binary())
     }
 
     /// Returns the path of the program.
@@ -159,6 +163,11 @@ impl Program {
         command.args(&self.arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         if self.is_environment_cleared {
             command.env_clear();
+        }
+        let names = env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+        for name in names.filter(|name| name.starts_with("MERIDIAN_") && !INHERITED.contains(&name.as_str()))
+        {
+            command.env_remove(name);
         }
         for (name, value) in &self.variables {
             match value {

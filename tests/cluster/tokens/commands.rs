@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 /// Runs a command in the node's data directory. Returns its first line, or its error.
 fn run(node: &NodeProcess, secret: &str, line: &str) -> Result<Value, String> {
-    let cli = node.cli(&[]).words(line).current_dir(node.data()).env_remove("MERIDIAN_DATA_DIR");
+    let cli = node.cli(&[]).words(line).current_dir(node.data());
     let output = cli.env("MERIDIAN_TOKEN", secret).output().expect("it runs");
     if !output.status.success() {
         return Err(output.stderr);
