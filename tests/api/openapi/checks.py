@@ -7,6 +7,7 @@ from pathlib import Path
 
 import jsonschema_rs
 import schemathesis
+from schemathesis.core.media_types import YAML_MEDIA_TYPES
 
 # The headers of the API, beside those that begin with `meridian-`.
 HEADERS = {"etag", "preference-applied", "retry-after", "www-authenticate"}
@@ -15,6 +16,12 @@ HEADERS = {"etag", "preference-applied", "retry-after", "www-authenticate"}
 document = json.loads(Path("openapi.json").read_text())
 successes = Counter()
 unions = {}
+
+
+@schemathesis.deserializer(*YAML_MEDIA_TYPES)
+def as_bytes(context, response):
+    """The document describes a stored value as bytes, but Schemathesis would parse YAML."""
+    return response.content.decode("latin-1")
 
 
 def described(case, response):
