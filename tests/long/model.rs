@@ -38,6 +38,12 @@ fn thousands_of_schedules_agree_with_the_model() {
     assert!(did_something.iter().all(|(found, at_least)| found * 5_000 >= at_least * schedules), "{tally}");
 }
 
+/// The clock has gone back behind the creation of a counter, of which a DELETE has left a part.
+#[test]
+fn the_context_of_a_write_names_only_the_increments_that_its_answer_counts() {
+    schedule::run(26_140, None, false).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn every_planted_bug_is_caught() {
     for (_, fault) in FAULTS.into_iter().filter(|(_, fault)| fault.is_for_schedules()) {

@@ -228,7 +228,14 @@ impl<D: Disk> Schedule<D> {
                 let slots = model::seen_slots(context);
                 (seen, slots)
             }
-            _ => scratch.at(now).seen(&key, counts),
+            // A context must not name increments that the answer's value does not count.
+            _ => {
+                let ((seen, mut slots), (_, counted)) =
+                    (scratch.at(now).seen(&key, counts), before.seen(&key, true));
+                slots
+                    .retain(|slot, _| counted.contains_key(slot) || event.iter().any(|own| own.dot == *slot));
+                (seen, slots)
+            }
         };
         let wanted = Wanted {
             seen,
