@@ -8,6 +8,9 @@ use meridian_tests::seeds;
 use std::ops::Range;
 use std::process::ExitCode;
 
+/// Maximum number of failing seeds that a run prints.
+const SEEDS_NAMED_MAX: usize = 20;
+
 /// Runs random schedules on real nodes and the reference model, and compares them after each step.
 #[derive(Parser)]
 #[command(
@@ -74,7 +77,11 @@ fn run() -> Result<(), String> {
             let (tally, failures) = run_all(seeds, jobs, bug);
             println!("{tally}");
             if let Some(first) = failures.first() {
-                return Err(format!("{} schedules failed. The first failure:\n{first}", failures.len()));
+                let seeds = Vec::from_iter(failures.iter().take(SEEDS_NAMED_MAX).map(|failure| failure.seed));
+                return Err(format!(
+                    "{} schedules failed, like {seeds:?}. The first:\n{first}",
+                    failures.len()
+                ));
             }
             println!("0 failures");
         }
