@@ -156,7 +156,7 @@ drill: build ## restarts every node and replaces every disk under load, in 2 min
 	cargo run --release --quiet --package meridian-chaos -- drill --out "$(TARGET_DIRECTORY)/drill" $(ARGS)
 
 fuzz: .setup ## fuzzes all decoders with RUNS inputs each, or one with TARGET=name
-	@echo "Building the fuzzer. The first build takes about 5 minutes on two cores."
+	@echo "Building the fuzzer. The first build takes about 9 minutes on two cores."
 	env CARGO_TARGET_DIR="$(FUZZ_DIRECTORY)" RUSTFLAGS="$(FUZZ_FLAGS)" \
 		cargo build --release --quiet --package meridian-fuzz --features libfuzzer --target $(FUZZ_HOST)
 	$(FUZZ_DIRECTORY)/$(FUZZ_HOST)/release/decoders --runs $(RUNS) --directory "$(FUZZ_DIRECTORY)" \
