@@ -38,10 +38,13 @@ fn thousands_of_schedules_agree_with_the_model() {
     assert!(did_something.iter().all(|(found, at_least)| found * 5_000 >= at_least * schedules), "{tally}");
 }
 
-/// The clock has gone back behind the creation of a counter, of which a DELETE has left a part.
+/// The write uncovers a slot in the first schedule, where the clock has gone back. In the second
+/// it replaces the last head that has kept an expired slot visible.
 #[test]
-fn the_context_of_a_write_names_only_the_increments_that_its_answer_counts() {
-    schedule::run(26_140, None, false).unwrap_or_else(|failure| panic!("{failure}"));
+fn the_context_of_a_write_names_the_increments_that_it_has_found_and_its_own() {
+    for seed in [26_140, 189_096] {
+        schedule::run(seed, None, false).unwrap_or_else(|failure| panic!("{failure}"));
+    }
 }
 
 #[test]

@@ -228,13 +228,12 @@ impl<D: Disk> Schedule<D> {
                 let slots = model::seen_slots(context);
                 (seen, slots)
             }
-            // A context must not name increments that the answer's value does not count.
+            // What the write has found, and the write itself. The answer does not tell what a new
+            // head hides or uncovers.
             _ => {
-                let ((seen, mut slots), (_, counted)) =
-                    (scratch.at(now).seen(&key, counts), before.seen(&key, true));
-                slots
-                    .retain(|slot, _| counted.contains_key(slot) || event.iter().any(|own| own.dot == *slot));
-                (seen, slots)
+                let mut found = before;
+                event.iter().for_each(|event| found.apply(event));
+                found.seen(&key, counts)
             }
         };
         let wanted = Wanted {
