@@ -138,7 +138,9 @@ fn with_damaged_heads(scratch: &Scratch, options: &[&str]) -> (Cluster, Expected
 #[test]
 fn a_flipped_bit_in_a_table_is_repaired_while_clients_read() {
     let scratch = Scratch::new("damage-table");
-    let (mut cluster, content) = with_damaged_heads(&scratch, &[]);
+    // Any write could start a compaction that meets the damage before a client does. The version
+    // is held, because a node rewrites rows on its own after the switch.
+    let (mut cluster, content) = with_damaged_heads(&scratch, &["--hold-version"]);
     // While no other node has the data, the node serves what it can read.
     cluster.nodes[0].kill().unwrap();
     cluster.nodes[1].kill().unwrap();
