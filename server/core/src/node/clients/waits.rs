@@ -379,6 +379,7 @@ impl Node {
     pub(crate) fn hear_replicas(&mut self, now: Now, from: NodeId, id: PollId, replicas: Vec<ReplicaReport>) {
         let is_in_region = self.membership.counts_in_region(from);
         let is_intact = self.polls.is_intact(from);
+        let mut is_lacking = false;
         for ReplicaReport { shard, vector, holders_since, .. } in replicas {
             // Both nodes must know the same holders.
             if holders_since != self.membership.holders_since(shard)
@@ -391,9 +392,13 @@ impl Node {
             let state = &self.shards[shard];
             let is_holder = self.holds(shard) && self.is_member();
             if is_holder && state.replica.lacks(&vector) && !state.replica.is_out_of_service() {
-                self.pull_reported(now, from, shard, vector, true);
+                self.plan_pull(now, from, shard, vector, true);
+                is_lacking = true;
             }
             self.end_waits(shard, None);
+        }
+        if is_lacking {
+            self.pull_from_all(now);
         }
     }
 

@@ -107,7 +107,8 @@ impl Node {
                 // relay. A pull at once would fetch them a second time.
                 let has = node.fresh(step, from, shard, deltas)?;
                 if let Some(has) = has.filter(|has| node.shards[shard].replica.lacks(has)) {
-                    node.pull_reported(step.now, from, shard, has, false);
+                    node.plan_pull(step.now, from, shard, has, false);
+                    node.pull_from_all(step.now);
                 }
                 Ok(())
             }

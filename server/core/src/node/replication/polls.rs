@@ -441,6 +441,7 @@ impl Node {
             self.on_shard(shard, |node| node.review(now, from, shard, is_first))?;
             self.polls.confirm(&mut self.shards[shard], &self.membership);
         }
+        self.pull_from_all(now);
         self.polls.end_lags(from, &self.shards);
         self.coordinate(|coordinator| coordinator.measured(from, round_trip_ms));
         self.become_complete();
@@ -450,8 +451,8 @@ impl Node {
         Ok(())
     }
 
-    /// Compares a replica with the state that a peer has reported, and pulls or repairs what is
-    /// lacking here.
+    /// Compares a replica with the state that a peer has reported, and plans to pull or repair
+    /// what is lacking here.
     fn review(&mut self, now: Now, peer: NodeId, shard: ShardId, is_first: bool) -> Result<(), StorageError> {
         let state = &self.shards[shard];
         let Some(PeerState { vector, root }) = state.peers.get(&peer).cloned() else { return Ok(()) };
@@ -461,7 +462,7 @@ impl Node {
         }
         let compared = self.compare(peer, shard, &vector, root);
         self.catch_up.assign(now, peer, &self.shards[shard], &self.membership);
-        self.pull_reported(now, peer, shard, vector, is_first);
+        self.plan_pull(now, peer, shard, vector, is_first);
         self.rest_if_long(now, shard);
         compared
     }

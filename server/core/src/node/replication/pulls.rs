@@ -337,10 +337,10 @@ impl PulledPeer {
 }
 
 impl Node {
-    /// Pulls or repairs what is lacking of the state that a peer has reported. The first report
-    /// after the peer has connected shows deltas that are not on their way, so they are pulled at
-    /// once.
-    pub(crate) fn pull_reported(
+    /// Plans to pull or repair what is lacking of the state that a peer has reported. The first
+    /// report after the peer has connected shows deltas that are not on their way, so they are due
+    /// at once. Call [`Node::pull_from_all`] after the last shard of the message.
+    pub(crate) fn plan_pull(
         &mut self,
         now: Now,
         from: NodeId,
@@ -358,7 +358,6 @@ impl Node {
         let wait_ms = if is_first { 0 } else { self.config.lacking_ms };
         let is_lacking = self.shards[shard].replica.lacks(&vector);
         self.pulls.offer(from, shard, vector, is_lacking, now.mono_ms.saturating_add(wait_ms));
-        self.pull_from_all(now);
     }
 
     /// Pulls or repairs what is lacking after a peer has sent new deltas, and had `vector` then. It
@@ -419,7 +418,8 @@ impl Node {
         self.pull_from_all(now);
     }
 
-    fn pull_from_all(&mut self, now: Now) {
+    /// Sends the pulls that are due. This looks at every shard that waits, for every peer.
+    pub(crate) fn pull_from_all(&mut self, now: Now) {
         let mut peers: Vec<NodeId> = self.membership.connected().collect();
         // Each peer has its turn. The first ones could use up what moves may transfer.
         let next = peers.partition_point(|peer| Some(*peer) <= self.pulls.last_asked);
