@@ -369,6 +369,18 @@ fn dropped_answers_and_history_are_refused_and_never_guessed() {
 }
 
 #[test]
+fn a_damaged_round_takes_only_the_history_up_to_it() {
+    let mut nodes = Nodes::start(1, StrongLimits::default());
+    (1..=4).for_each(|bytes| drop(nodes.ask(put("k", bytes, None)).unwrap()));
+    // The row of a round ends with its kind and its last revision.
+    nodes.damage(0, "\x07\0\0\0\0\0\0\0\x02");
+    let error = nodes.copy(0).changes(0).unwrap_err();
+    nodes.give(0, Input::StrongDamaged { error });
+    assert_eq!(nodes.copy(0).changes(1), Ok(None));
+    assert_eq!(nodes.copy(0).changes(2).unwrap().unwrap().changes.len(), 2);
+}
+
+#[test]
 fn a_voter_with_a_full_disk_steps_aside_and_a_full_majority_refuses_writes() {
     let mut nodes = Nodes::start(3, StrongLimits::default());
     let full = nodes.leader();

@@ -252,14 +252,15 @@ impl OwnCopy {
         Ok(())
     }
 
-    /// Takes note of a damaged row. The history begins anew if the row is in it; otherwise the copy
-    /// counts no more. Returns false if that changes nothing.
+    /// Takes note of a damaged row. If the row is in the history, the history begins after it;
+    /// otherwise the copy counts no more. Returns false if that changes nothing.
     pub(super) fn damage(&mut self, batch: &mut Batch, key: &[u8]) -> bool {
         let Some(header) = self.header.filter(|header| AreaId::of(key) == Some(header.area)) else {
             return false;
         };
         let next = if key.get(AREA_PREFIX_BYTES) == Some(&rows::HISTORY) {
-            Header { history_from: header.revision, ..header }
+            let damaged = rows::number_of_row(&key[AREA_PREFIX_BYTES..]).unwrap_or(header.revision);
+            Header { history_from: damaged.clamp(header.history_from, header.revision), ..header }
         } else {
             Header { is_damaged: true, ..header }
         };
