@@ -86,6 +86,10 @@ impl Simulation {
             {
                 self.recover_if_lost();
             }
+            // A command that was long on its way may ask for more copies than there are nodes.
+            if self.wants_too_many_copies() {
+                self.place_everywhere();
+            }
             self.run_until(self.now_us + RECOVER_US)?;
         }
         Err(format!(

@@ -166,6 +166,12 @@ impl Simulation {
         is_moving
     }
 
+    /// True if an operator has asked for more copies than the cluster has data nodes.
+    pub(super) fn wants_too_many_copies(&self) -> bool {
+        let placement = self.machines[self.newest()].map().placement.as_ref();
+        placement.is_some_and(|placement| usize::from(placement.copies.count) > self.plan.data_nodes())
+    }
+
     /// Returns the node that answers a request for a shard which a client sends to a node: that
     /// node itself, or one to which it forwards the request. If it is connected to no holder, it
     /// keeps writes.
