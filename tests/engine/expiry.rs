@@ -8,7 +8,7 @@ use meridian_core::coordinator::{Copies, Holders, Placement};
 use meridian_core::expiry::{Lifetime, Ttl};
 use meridian_core::inspect::{Finding, inspect};
 use meridian_core::listing::{self, Query, Replicas};
-use meridian_core::node::{Config, Input, Members, Now, Operation, Reply};
+use meridian_core::node::{Config, Input, Members, Node, Now, Operation, Reply};
 use meridian_core::range_tombstones::LiveRows;
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::replica::write::{Write, WriteRequest};
@@ -309,20 +309,35 @@ fn beside_a_stranger() -> Lab {
     let mut nodes = Lab::with(2, Config { expiry_grace_ms: 60_000, ..config() });
     nodes.write(1, "k", increment(5));
     nodes.exchange();
-    let holders = Holders { nodes: [node_id(0)].into(), half: 1, since: 1, next: None };
-    let placement =
-        Some(Placement { copies: Copies::anywhere(1), earlier: Copies::anywhere(1), shards: vec![holders] });
-    nodes.step(0, Input::Members(Members { placement, ..Members::everywhere(node_id(0), []) }));
+    leave_first_alone(&mut nodes);
     nodes.write(0, "k", Write::Delete);
     nodes
 }
 
+fn leave_first_alone(nodes: &mut Lab) {
+    let holders = Holders { nodes: [node_id(0)].into(), half: 1, since: 1, next: None };
+    let placement =
+        Some(Placement { copies: Copies::anywhere(1), earlier: Copies::anywhere(1), shards: vec![holders] });
+    nodes.step(0, Input::Members(Members { placement, ..Members::everywhere(node_id(0), []) }));
+}
+
+/// Restarts the first node, which reaches nobody.
+fn restart_first_alone(nodes: &mut Lab) {
+    let origin = nodes.fresh_origin();
+    let first = &mut nodes.members[0];
+    first.node = Node::open(nodes.config.clone(), &first.disk, origin).unwrap();
+    leave_first_alone(nodes);
+}
+
 #[test]
 fn an_only_holder_keeps_the_slots_of_a_peer_that_is_no_member() {
-    for is_cut_off in [false, true] {
+    for (is_cut_off, restarts) in [(false, false), (true, false), (true, true)] {
         let mut nodes = beside_a_stranger();
         if is_cut_off {
             cut_off_last(&mut nodes);
+        }
+        if restarts {
+            restart_first_alone(&mut nodes);
         }
         nodes.write(1, "k", increment(3));
         (0..50).for_each(|_| nodes.tick_all(1_000));
@@ -335,10 +350,15 @@ fn an_only_holder_keeps_the_slots_of_a_peer_that_is_no_member() {
 
 #[test]
 fn a_peer_that_is_no_member_holds_up_the_purge_for_the_grace_only() {
-    let mut nodes = beside_a_stranger();
-    cut_off_last(&mut nodes);
-    for (seconds, slots) in [(50, 1), (20, 0)] {
-        (0..seconds).for_each(|_| nodes.tick_all(1_000));
-        assert_eq!(nodes.content(0).len(), slots, "after {seconds} more seconds");
+    for restarts in [false, true] {
+        let mut nodes = beside_a_stranger();
+        cut_off_last(&mut nodes);
+        for (seconds, slots) in [(50, 1), (20, 0)] {
+            if restarts {
+                restart_first_alone(&mut nodes);
+            }
+            (0..seconds).for_each(|_| nodes.tick_all(1_000));
+            assert_eq!(nodes.content(0).len(), slots, "after {seconds} more seconds");
+        }
     }
 }

@@ -31,7 +31,7 @@ struct RowKind {
     seeds: fn() -> Vec<Vec<u8>>,
 }
 
-const KINDS: [RowKind; 29] = [
+const KINDS: [RowKind; 30] = [
     RowKind { space: Space::Head, begins: b"", seeds: heads },
     RowKind { space: Space::Cell, begins: PART[0], seeds: || with_names(&[&slot_name()], slot_bodies()) },
     RowKind { space: Space::Cell, begins: PART[1], seeds: || with_names(&[b"m"], member_bodies()) },
@@ -81,12 +81,13 @@ const KINDS: [RowKind; 29] = [
     RowKind { space: Space::Meta, begins: b"\x0e", seeds: || with_names(&[b"\0\x01"], vec![Vec::new()]) },
     RowKind { space: Space::Meta, begins: b"\x14", seeds: counts },
     RowKind { space: Space::Meta, begins: b"\x15", seeds: wipes },
+    RowKind { space: Space::Meta, begins: b"\x16", seeds: strangers },
 ];
 
 /// Memory for a row, which is written to a disk, read and written again.
 const MEMORY: u64 = 4 * FOOTPRINT_PER_BYTE_MAX as u64;
 
-pub(super) const TARGETS: [Target; 32] = [
+pub(super) const TARGETS: [Target; 33] = [
     target("row-head", check::<0>, seeds::<0>),
     target("row-slot", check::<1>, seeds::<1>),
     target("row-member", check::<2>, seeds::<2>),
@@ -116,6 +117,7 @@ pub(super) const TARGETS: [Target; 32] = [
     target("row-indexed", check::<26>, seeds::<26>),
     target("row-counts", check::<27>, seeds::<27>),
     target("row-wipe", check::<28>, seeds::<28>),
+    target("row-strangers", check::<29>, seeds::<29>),
     target("row-any", any, any_seeds),
     target("row-raw", raw, raw_seeds),
     target("row-canonical", canonical, canonical_seeds),
@@ -150,6 +152,7 @@ pub fn targets_of(space: Space) -> &'static [&'static str] {
             "row-tombstone",
             "row-counts",
             "row-wipe",
+            "row-strangers",
             "row-coordinator",
             "row-expiry",
             "row-key-floor",
@@ -240,6 +243,11 @@ fn placed(bytes: &[u8]) -> Option<(Space, &[u8], &[u8])> {
 
 fn voter_states() -> Vec<Vec<u8>> {
     samples::voter_states().iter().map(Encode::to_bytes).collect()
+}
+
+fn strangers() -> Vec<Vec<u8>> {
+    let stranger = |node: u8| [vec![node; 16], numbers(&[300])].concat();
+    with_names(&[b""], vec![stranger(1), [stranger(1), stranger(2)].concat()])
 }
 
 const PATHS: [&[u8]; 2] = [b"a\0\x01", b"a\0\x02b\0\xff\0\x01"];

@@ -144,7 +144,7 @@ impl Node {
         let common = ReplicaConfig { seed, removal_rows_max, origins_listed, planted };
         let open = |(shard, found)| Shard::new(Replica::open(shard, origin, common, found));
         let shards = Shards(config.shards.shards().zip(loaded).map(open).collect());
-        let membership = Membership::new(&config, coordinator);
+        let membership = Membership::new(&config, coordinator, rows::get_strangers(disk)?);
         let key_window = KeyWindow::new(config.key_window_ms, rows::get_floor(disk)?);
         let mut node = Node {
             config,
@@ -349,6 +349,9 @@ impl Node {
         self.end_turn_of_waits();
         self.end_channels();
         if self.applied != self.applied_written {
+            if self.versions.own().is_switched() {
+                self.membership.write_strangers(&mut self.turn.batch);
+            }
             rows::put_applied(&mut self.turn.batch, self.applied);
             self.turn.batch.keep();
             self.applied_written = self.applied;

@@ -44,6 +44,7 @@ pub(crate) const META_STRONG_HEADER: u8 = 18;
 pub(crate) const META_STRONG: u8 = 19;
 pub(super) const META_COUNTS: u8 = 20;
 pub(super) const META_WIPE: u8 = 21;
+pub(super) const META_STRANGERS: u8 = 22;
 
 /// The byte after the shard in the rows of [`Space::Stage`](crate::storage::Space::Stage): their
 /// kind.

@@ -36,6 +36,7 @@
 //! Meta   14 shard(2) 02 bucket 00 key* 00                   counts of members and fields
 //! Meta   14 shard(2) 03 bucket 00 key* 00 life(8) rest      nothing: a row of that generation
 //! Meta   15 shard(2) deltas(8) number(4)                    wipe
+//! Meta   16                                                 nodes that have come and are no members
 //! Stage  shard(2) 01 space(1) row                           fetched row, in canonical form
 //! Stage  shard(2) 02 origin(8) seq(8)                       delta retained during a rebuild
 //! Stage  shard(2) 03 row                                    slot as it was before a rebuild
@@ -80,6 +81,7 @@ mod origins;
 mod receipts;
 mod repair;
 mod sealed;
+mod strangers;
 mod tally;
 mod version;
 mod wipes;
@@ -108,6 +110,7 @@ pub(crate) use range_tombstones::{
 };
 pub(crate) use receipts::{doubles, first_receipts, get_double, get_floor, get_receipts, put_floor};
 pub(crate) use sealed::{CHECKSUM_BYTES, is_whole, open_row, seal};
+pub(crate) use strangers::{Strangers, get_strangers, put_strangers};
 pub(crate) use tally::{Reweighed, Tally};
 pub(crate) use version::{get_version, put_version};
 pub(crate) use wipes::{WipeRow, delete_wipe, put_wipe, wipes};

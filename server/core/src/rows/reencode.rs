@@ -139,6 +139,10 @@ fn meta(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageE
             put_format(batch, format, shards);
         }
         keys::META_VERSION => put_version(batch, get_version(disk)?.ok_or_else(bad)?),
+        keys::META_STRANGERS => {
+            disk.get(Space::Meta, &[keys::META_STRANGERS])?.ok_or_else(bad)?;
+            put_strangers(batch, &get_strangers(disk)?);
+        }
         keys::META_ORIGIN => {
             let mut seen = Vec::new();
             scan_origins_unchecked(disk, &mut |origin| seen.push(origin))?;

@@ -7,7 +7,9 @@ use crate::expiry::ClusterTime;
 use crate::id::{NodeId, ShardId};
 use crate::name::ShardCount;
 use crate::node::{Config, Members, Role};
-use alloc::collections::{BTreeMap, BTreeSet};
+use crate::rows::{self, Strangers};
+use crate::storage::Batch;
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -27,7 +29,10 @@ pub(crate) struct Membership {
     connected: BTreeSet<NodeId>,
     /// The peers that have connected without becoming members, with the time at which each last
     /// came or went. They may belong to the cluster that this node has yet to learn of.
-    strangers: BTreeMap<NodeId, ClusterTime>,
+    /// This node is one of them while it waits to be admitted to their cluster.
+    strangers: Strangers,
+    /// The strangers that the disk names.
+    strangers_written: Strangers,
 }
 
 #[derive(Clone, Debug)]
@@ -37,7 +42,7 @@ struct OwnPlace {
 }
 
 impl Membership {
-    pub(crate) fn new(config: &Config, coordinator: Option<Coordinator>) -> Membership {
+    pub(crate) fn new(config: &Config, coordinator: Option<Coordinator>, strangers: Strangers) -> Membership {
         let own = config.coordinator.as_ref();
         assert_eq!(own.is_some(), coordinator.is_some(), "a node has the coordinator that is configured");
         Membership {
@@ -48,7 +53,8 @@ impl Membership {
             coordinator,
             members: None,
             connected: BTreeSet::new(),
-            strangers: BTreeMap::new(),
+            strangers_written: strangers.clone(),
+            strangers,
         }
     }
 
@@ -56,7 +62,10 @@ impl Membership {
     pub(crate) fn set_members(&mut self, members: Members) -> bool {
         let is_own = self.own.as_ref().is_none_or(|own| own.node == members.own);
         assert!(is_own, "these are the members of another node: {members:?}");
-        self.strangers.retain(|peer, _| !members.others.contains_key(peer));
+        let is_listed = self.map().is_none_or(|map| map.members.contains_key(&members.own));
+        let last_seen = self.strangers.values().max().copied().filter(|_| !is_listed);
+        self.strangers.retain(|node, _| !members.others.contains_key(node) && *node != members.own);
+        self.strangers.extend(last_seen.map(|seen| (members.own, seen)));
         self.members.replace(members).is_some()
     }
 
@@ -69,6 +78,14 @@ impl Membership {
         }
         if self.strangers.contains_key(&peer) || is_connected && self.is_stranger(peer) {
             self.strangers.insert(peer, now);
+        }
+    }
+
+    /// Writes the strangers if they have changed, so that a restart does not end the wait for them.
+    pub(crate) fn write_strangers(&mut self, batch: &mut Batch) {
+        if self.strangers != self.strangers_written {
+            rows::put_strangers(batch, &self.strangers);
+            self.strangers_written.clone_from(&self.strangers);
         }
     }
 
