@@ -104,7 +104,7 @@ const TYPES: [(&str, &str); 76] = [
 ];
 
 /// For each kind of row, the constant in the row's key and the target.
-const KINDS_OF_ROWS: [(&str, &str); 30] = [
+const KINDS_OF_ROWS: [(&str, &str); 31] = [
     ("DOUBLE_KIND", "row-double"),
     ("FIELD_DOUBLE_KIND", "row-field-double"),
     ("FIELD_HEAD_KIND", "row-field-head"),
@@ -119,6 +119,7 @@ const KINDS_OF_ROWS: [(&str, &str); 30] = [
     ("META_COORDINATOR", "row-coordinator"),
     ("META_COUNTS", "row-counts"),
     ("META_WIPE", "row-wipe"),
+    ("META_STRANGERS", "row-strangers"),
     ("META_EXPIRY", "row-expiry"),
     ("META_FLOOR", "row-key-floor"),
     ("META_FORMAT", "row-format"),

@@ -325,7 +325,7 @@ fn leave_first_alone(nodes: &mut Lab) {
 fn restart_first_alone(nodes: &mut Lab) {
     let origin = nodes.fresh_origin();
     let first = &mut nodes.members[0];
-    first.node = Node::open(nodes.config.clone(), &first.disk, origin).unwrap();
+    first.node = Node::open(nodes.config.clone(), &first.disk, origin).expect("the disk is intact");
     leave_first_alone(nodes);
 }
 
