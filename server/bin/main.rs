@@ -1,7 +1,7 @@
 //! The binary `meridian`: runs one command and returns its exit code.
 
 use clap::ArgMatches;
-use meridian_cli::cli::{self, Environment, Terminal};
+use meridian_cli::cli::{self, Environment, Terminal, gate};
 use meridian_cli::dev;
 use meridian_server::config::{self, ConfigError, Settings};
 use meridian_server::run;
@@ -20,6 +20,10 @@ const FAILED: u8 = 1;
 const BAD_USAGE: u8 = 2;
 
 fn main() -> ExitCode {
+    let mut words = env::args_os().skip(1);
+    if words.next().is_some_and(|word| word == gate::ARGUMENT) {
+        return gate::run(words).map_or_else(|error| fail(FAILED, error), |()| ExitCode::from(FAILED));
+    }
     let matches = cli::command().get_matches_from(cli::arrange(env::args_os().collect()));
     let (name, matches) = matches.subcommand().expect("clap requires one");
     match name {

@@ -78,6 +78,21 @@ fn a_lock_passes_on_input_signals_and_the_exit_code() -> Result<()> {
 }
 
 #[test]
+fn a_command_leads_its_group_and_dies_with_meridian_from_its_first_moment() -> Result<()> {
+    let scratch = Scratch::new("guards-gate");
+    let cluster = start(&scratch, 1);
+    let lock = |words: &str, script| cli(&cluster, &format!("lock strong.app/{words}"), script);
+    assert_eq!(lock("k -- printenv odd.name", "").env("odd.name", "kept").run()?, "kept\n");
+    lock("k", "kill -s 0 -- -$$").run()?;
+    lock("k -- /dev/null", "").output()?.assert_exit(126, "cannot run /dev/null: Permission denied");
+    for round in 0..20 {
+        let ended = lock(&round.to_string(), "kill -s KILL $PPID; sleep 60; echo survived").output()?;
+        assert_eq!((ended.code(), &*ended.stdout, &*ended.stderr), (None, "", ""));
+    }
+    Ok(())
+}
+
+#[test]
 fn a_lost_lock_kills_the_command_with_its_children() -> Result<()> {
     let scratch = Scratch::new("guards-lost");
     let mut cluster = start(&scratch, 1);

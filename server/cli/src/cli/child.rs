@@ -3,10 +3,11 @@
 //!
 //! - The group gets the terminal if it needs it. Ctrl-Z has no effect: a stopped `meridian` would
 //!   not renew its lease.
-//! - A shell kills the group if `meridian` dies.
+//! - A shell kills the group if `meridian` dies. The command waits at a gate until that shell runs.
 //! - The command is reaped last, so the id of its group is not given to another process.
 
 use super::CliError;
+use super::gate::Gate;
 use super::terminal::escape_line;
 use clap::{Arg, ArgMatches, value_parser};
 use meridian_client::Lease;
@@ -17,6 +18,7 @@ use rustix::termios::{tcgetpgrp, tcsetpgrp};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Write as _};
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -132,24 +134,29 @@ impl Signals {
 impl Group {
     fn spawn(mut command: Command, input: Option<Vec<u8>>) -> Result<Group, CliError> {
         let is_interactive = input.is_none() && io::stdin().is_terminal() && io::stdout().is_terminal();
-        command.process_group(0).stdin(if input.is_some() { Stdio::piped() } else { Stdio::inherit() });
-        let mut leader = command.spawn().map_err(|error| {
-            let program = escape_line(&command.get_program().to_string_lossy());
+        let program = escape_line(&command.get_program().to_string_lossy());
+        let cannot_run = |error: io::Error| {
             // These are the codes of shells.
             let code = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
             CliError::Exit(code, format!("cannot run {program}: {error}"))
-        })?;
+        };
+        let stdin =
+            input.map_or_else(|| io::stdin().as_fd().try_clone_to_owned(), pipe_of).map_err(cannot_run)?;
+        let (leader, gate) = match Gate::spawn(&command) {
+            Ok((leader, gate)) => (leader, Some((gate, stdin))),
+            // Without `/proc`, the command begins just before its watchdog.
+            Err(_) => (command.process_group(0).stdin(stdin).spawn().map_err(cannot_run)?, None),
+        };
         let id = Pid::from_child(&leader);
         let watchdog = watchdog(id).inspect_err(|error| {
             eprintln!(
                 "meridian: warning: the command outlives a killed meridian: cannot run /bin/sh: {error}"
             );
         });
-        if let Some((mut pipe, input)) = leader.stdin.take().zip(input) {
-            // The write fails only if the command does not read all its input, which it need not.
-            thread::spawn(move || drop(pipe.write_all(&input)));
+        let mut group = Group { leader, id, watchdog: watchdog.ok(), terminal: File::open("/dev/tty").ok() };
+        if let Some(Err(error)) = gate.map(|(gate, stdin)| gate.open(stdin.as_fd())) {
+            return Err(cannot_run(group.reap().err().unwrap_or(error)));
         }
-        let group = Group { leader, id, watchdog: watchdog.ok(), terminal: File::open("/dev/tty").ok() };
         if is_interactive && let Err(error) = group.give_terminal() {
             eprintln!("meridian: warning: cannot give the terminal to the command: {error}");
         }
@@ -209,6 +216,14 @@ impl Group {
         }
         self.leader.wait()
     }
+}
+
+/// Returns a pipe from which these bytes are read.
+fn pipe_of(input: Vec<u8>) -> io::Result<OwnedFd> {
+    let (reader, mut writer) = io::pipe()?;
+    // The write fails only if the command does not read all its input, which it need not.
+    thread::spawn(move || drop(writer.write_all(&input)));
+    Ok(reader.into())
 }
 
 /// Starts a shell that kills a group when its pipe from this process is closed.

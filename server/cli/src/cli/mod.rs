@@ -18,6 +18,7 @@ mod connect;
 mod contents;
 mod environment;
 mod error;
+pub mod gate;
 mod key;
 mod leaders;
 mod list;
