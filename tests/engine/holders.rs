@@ -1,10 +1,11 @@
 //! The holders of a shard: members that lose their disks, and shards that move.
 
 use meridian_core::coordinator::{CoordinatorConfig, Copies, Holders, NextHolders, Placement};
-use meridian_core::id::OriginId;
+use meridian_core::id::{OriginId, RequestId};
 use meridian_core::message::{Message, PollId, PollScope};
-use meridian_core::node::{Config, Input, Members, Node, Now, Operation, Output};
+use meridian_core::node::{Condition, Config, Input, Members, Node, Now, Operation, Output, Wait};
 use meridian_core::replica::read::ReadRequest;
+use meridian_core::replica::write::Write;
 use meridian_core::storage::{MemStorage, Storage};
 use meridian_core::types::Refusal;
 use meridian_tests::lab::{Lab, SHARD, add, config, increment, node_id, put};
@@ -65,15 +66,7 @@ fn a_member_with_an_empty_disk_is_incomplete_at_once() {
 
 /// Tells both nodes who holds the only shard.
 fn place(lab: &mut Lab, holders: &Holders) {
-    for at in [N1, N2] {
-        let placement = Placement {
-            copies: Copies::anywhere(1),
-            earlier: Copies::anywhere(1),
-            shards: vec![holders.clone()],
-        };
-        let members = Members::everywhere(node_id(at), [node_id(1 - at)]);
-        lab.step(at, Input::Members(Members { placement: Some(placement), ..members }));
-    }
+    [N1, N2].into_iter().for_each(|at| tell(lab, at, holders.clone()));
 }
 
 fn held_by(nodes: &[usize], since: u64) -> Holders {
@@ -147,4 +140,57 @@ fn move_slowly(pull_bytes_max: usize) {
         tenths += 1;
     }
     assert!((20..60).contains(&tenths), "30 KB took {tenths} tenths of a second");
+}
+
+/// Tells one of two nodes who holds the only shard.
+fn tell(lab: &mut Lab, at: usize, holders: Holders) {
+    let copies = Copies::anywhere(1);
+    let placement = Some(Placement { earlier: copies.clone(), copies, shards: vec![holders] });
+    lab.step(
+        at,
+        Input::Members(Members { placement, ..Members::everywhere(node_id(at), [node_id(1 - at)]) }),
+    );
+}
+
+#[test]
+fn a_purge_waits_for_a_former_holder_to_which_the_shard_returns() {
+    let mut lab = Lab::new(2);
+    place(&mut lab, &held_by(&[N1, N2], 1));
+    lab.write(N2, "hits", increment(5));
+    lab.purge();
+    [N1, N2].into_iter().for_each(|at| drop(lab.step(at, Input::PeerDown(node_id(1 - at)))));
+    lab.write(N2, "hits", increment(3));
+    let next = NextHolders { nodes: [N1, N2].map(node_id).into(), ..NextHolders::default() };
+    tell(&mut lab, N1, Holders { next: Some(next), ..held_by(&[N1], 2) });
+    lab.write(N1, "hits", Write::Delete);
+    lab.purge();
+    place(&mut lab, &held_by(&[N1, N2], 3));
+    lab.reconnect(N1, N2);
+    lab.purge();
+    lab.reads("hits", ["3", "3"]);
+}
+
+#[test]
+fn a_session_is_lost_only_if_a_later_report_of_each_data_node_lacks_its_write() {
+    for has_lost_disk in [false, true] {
+        let mut lab = Lab::new(2);
+        tell(&mut lab, N1, held_by(&[N1], 2));
+        tell(&mut lab, N2, held_by(&[N1, N2], 1));
+        (0..2).for_each(|_| lab.purge());
+        lab.write(N2, "k", put("ada"));
+        let until = Condition::Arrived(lab.replica(N2).vector().clone());
+        lab.take_messages(N1);
+        if has_lost_disk {
+            lab.wipe(N2);
+            lab.exchange();
+        }
+        let wait = Wait { shard: SHARD, until, deadline_ms: lab.now_ms + 5_000 };
+        lab.step(N1, Input::Wait { id: RequestId(1), wait });
+        lab.purge();
+        let ends = lab.news.iter().filter_map(|(_, news)| match news {
+            Output::Waited { waited, .. } => Some((waited.copies, waited.is_lost)),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(ends), [(usize::from(!has_lost_disk), has_lost_disk)]);
+    }
 }

@@ -71,6 +71,8 @@ struct OpenWait {
     wait: Wait,
     /// The first poll whose answers count.
     first_poll: u64,
+    /// The time at which the wait began, in milliseconds.
+    began_ms: u64,
     /// The other holders that have answered, or that have what a write waits for.
     holders: BTreeSet<NodeId>,
     /// Those of them whose disks were intact when they answered.
@@ -134,7 +136,7 @@ impl Waits {
     }
 
     /// Begins a wait. Answers count from the poll `first_poll` on.
-    fn begin(&mut self, waiter: Waiter, wait: Wait, first_poll: u64) {
+    fn begin(&mut self, waiter: Waiter, wait: Wait, first_poll: u64, began_ms: u64) {
         let shard = wait.shard;
         let is_polled =
             |(id, shards): &(PollId, BTreeSet<ShardId>)| id.number == first_poll && shards.contains(&shard);
@@ -145,7 +147,7 @@ impl Waits {
         }
         self.purges += usize::from(waiter == Waiter::Purge);
         let (holders, intact, joined) = Default::default();
-        self.open.insert((shard, waiter), OpenWait { wait, first_poll, holders, intact, joined });
+        self.open.insert((shard, waiter), OpenWait { wait, first_poll, began_ms, holders, intact, joined });
     }
 
     /// Adds a shard to the poll at the end of the turn. Returns the number of the poll.
@@ -300,6 +302,9 @@ impl OpenWait {
                 _ => is_known = false,
             }
         }
+        // Only holders answer the wait. An earlier report of another node may lack the write.
+        let has_reported = |node| facts.polls.has_reported_since(node, self.began_ms);
+        is_known &= membership.other_data_nodes(shard).all(has_reported);
         copies == wanted && is_known && !known.includes(vector)
     }
 
@@ -344,7 +349,7 @@ impl Node {
     pub(crate) fn begin_wait(&mut self, now_ms: u64, waiter: Waiter, wait: Wait) {
         let shard = wait.shard;
         let first_poll = self.poll_shard(now_ms, shard);
-        self.waits.begin(waiter, wait, first_poll);
+        self.waits.begin(waiter, wait, first_poll, now_ms);
         self.end_waits(shard, None);
     }
 

@@ -268,9 +268,13 @@ impl Membership {
         self.connected_holders(shard).into_iter().filter(|peer| *peer < own).count()
     }
 
-    /// Iterates over the data nodes that do not hold a shard.
+    /// Iterates over the data nodes that no level asks about a shard. Next holders are among them
+    /// until they vote: they may still have writes from an earlier time as holders.
     pub(crate) fn other_data_nodes(&self, shard: ShardId) -> impl Iterator<Item = NodeId> {
-        self.data_nodes().filter(move |node| !self.peer_holds(*node, shard))
+        let holders = self.placed(shard).map(|(holders, _)| holders);
+        self.data_nodes().filter(move |node| {
+            holders.is_some_and(|holders| !holders.electorates().any(|nodes| nodes.contains(node)))
+        })
     }
 
     /// True if a peer holds a shard. A peer that is no member yet counts as a data node, until

@@ -132,6 +132,11 @@ impl Polls {
         self.peers.get(&peer).is_some_and(|peer| peer.is_intact)
     }
 
+    /// True if a peer has answered a regular poll that was sent after this time.
+    pub(crate) fn has_reported_since(&self, peer: NodeId, since_ms: u64) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| peer.freshness.covered_ms > Some(since_ms))
+    }
+
     /// Returns the id of a new poll.
     pub(crate) fn next_id(&mut self, sent_ms: u64) -> PollId {
         self.number += 1;

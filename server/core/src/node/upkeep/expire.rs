@@ -90,9 +90,7 @@ impl Node {
         };
         let PurgeRound { level, phase, listed_ms, .. } = *round;
         // A node that keeps writes for absent holders owns slots too.
-        let has_reported = |node| {
-            self.polls.peers.get(&node).is_some_and(|peer| peer.freshness.covered_ms > Some(listed_ms))
-        };
+        let has_reported = |node| self.polls.has_reported_since(node, listed_ms);
         let waited_ms = now.mono_ms.saturating_sub(listed_ms);
         let overdue = self.cluster_time(now).before(self.config.expiry_grace_ms);
         if round.list.has_slots() && self.membership.awaits_outsider(overdue) {
@@ -261,7 +259,7 @@ fn purge_time(
         let mut peers = membership.connected_holders(shard);
         // A round needs a majority of the holders, but these may be few, and all be wrong.
         if membership.placed(shard).is_some() {
-            peers.extend(membership.other_data_nodes(shard).filter(|node| membership.is_connected(*node)));
+            peers = membership.data_nodes().filter(|node| membership.is_connected(*node)).collect();
             if 2 * peers.len() < membership.data_nodes().count() {
                 return None;
             }
