@@ -24,6 +24,9 @@ use alloc::vec::Vec;
 /// milliseconds.
 const HEARTBEAT_MS: u64 = 300;
 const STATUS_MS: u64 = 1_000;
+/// Interval between the statuses of a leader that hands over, in milliseconds. A node that has
+/// missed one goes on sending calls, and the handover waits for them.
+const HANDOVER_STATUS_MS: u64 = 50;
 /// Time for which a copy counts as nearly current, in milliseconds.
 const CURRENT_MS: u64 = 2_000;
 /// Time after which an unanswered fetch is repeated, in milliseconds. It doubles each time, up to
@@ -57,7 +60,11 @@ impl Strong {
     /// Sends the status to all peers: from time to time, and when more than its revisions change.
     pub(super) fn tell_due(&mut self, step: &StrongStep<'_>) {
         let status = self.status(step);
-        let interval_ms = if status.leads.is_some() { HEARTBEAT_MS } else { STATUS_MS };
+        let interval_ms = match status.leads {
+            Some(_) => HEARTBEAT_MS,
+            None if step.coordinator.hands_over() => HANDOVER_STATUS_MS,
+            None => STATUS_MS,
+        };
         let state = |status: CopyStatus| (status.leads, status.has.is_some(), status.is_current, status.room);
         if self
             .told

@@ -1,4 +1,4 @@
-//! The changes that make a damaged copy usable for a recovery, when no node has a better one.
+//! The changes that make a copy usable for a recovery.
 
 use super::request::{LEASE_TTL_MS, StrongEntry};
 use super::rows::{self, Area, LeaseRow};
@@ -24,6 +24,24 @@ pub(super) fn changes(area: Area<'_>) -> Result<Vec<RowChange>, StorageError> {
     match scanned {
         // The disk cannot be read on. The next read of that place finds the damage again.
         Ok(()) | Err(StorageError::Corrupt { .. }) => Ok([deleted, written].concat()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the changes that give each lease its full time again. A lost write may have renewed it
+/// after its checkpoint.
+pub(super) fn without_checkpoints(area: Area<'_>) -> Result<Vec<RowChange>, StorageError> {
+    let mut changes = Vec::new();
+    let scanned = area.scan_sealed(&[rows::LEASE], &[rows::LEASE], &mut |row, sealed| {
+        // The leader finds a damaged row when it reads the leases.
+        if let Ok(lease @ LeaseRow { left_ms: 1.., .. }) = area.open(row, sealed) {
+            let value = Some(LeaseRow { left_ms: 0, ..lease }.to_bytes());
+            changes.push(RowChange { row: row.to_vec(), value });
+        }
+        Ok(ControlFlow::Continue(()))
+    });
+    match scanned {
+        Ok(()) | Err(StorageError::Corrupt { .. }) => Ok(changes),
         Err(error) => Err(error),
     }
 }

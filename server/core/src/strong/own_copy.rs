@@ -241,6 +241,8 @@ impl OwnCopy {
             let changes = mending::changes(header.area(&Overlay { disk, batch }))?;
             changes.into_iter().for_each(|change| header.area.write(batch, &change.row, change.value));
         }
+        let changes = mending::without_checkpoints(header.area(&Overlay { disk, batch }))?;
+        changes.into_iter().for_each(|change| header.area.write(batch, &change.row, change.value));
         assert!(revision > header.revision, "fencing tokens rise through a recovery");
         self.totals.recovered = revision;
         header.area.write(batch, &[TOTALS], Some(self.totals.to_bytes()));

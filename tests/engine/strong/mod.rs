@@ -1,5 +1,7 @@
-//! The strong store at its limits, with full disks and with damaged rows. The simulator has the
-//! faults of networks and processes.
+//! The strong store at its limits, and with full disks. The simulator has the faults of networks
+//! and processes.
+
+mod recovery;
 
 use meridian_core::coordinator::{ClusterCommand, CoordinatorConfig};
 use meridian_core::id::{NodeId, OriginId, RequestId};
@@ -295,6 +297,22 @@ fn handovers_fail_no_call_and_do_not_keep_the_lease_of_a_dead_holder() {
 }
 
 #[test]
+fn a_leader_that_hands_over_repeats_that_it_takes_no_calls() {
+    let mut nodes = Nodes::start(3, StrongLimits::default());
+    let old = nodes.leader();
+    nodes.silent = Some(old);
+    // The handover waits for this write.
+    nodes.give(old, Input::Strong { id: RequestId(0), call: put("k", 1, None) });
+    nodes.give(old, Input::Retire);
+    for believers in [2, 0] {
+        nodes.pass(100);
+        let known = nodes.nodes.iter().filter_map(|(node, _)| node.strong_state().leader);
+        assert_eq!((known.count(), nodes.leader()), (believers, old));
+        nodes.silent = None;
+    }
+}
+
+#[test]
 fn a_leader_whose_data_arrives_gets_more_time_but_not_for_ever() {
     for (is_transferring, outlasts_ms) in [(false, 1_000), (true, 5_000)] {
         let mut nodes = Nodes::start(3, StrongLimits::default());
@@ -399,75 +417,6 @@ fn a_voter_with_a_full_disk_steps_aside_and_a_full_majority_refuses_writes() {
     (0..3).for_each(|at| nodes.give(at, Input::Room(Room::Enough)));
     nodes.pass(3_000);
     nodes.ask(put("b", 1, None)).unwrap();
-}
-
-#[test]
-fn a_leader_with_a_damaged_row_resigns_and_fetches_a_copy() {
-    let mut nodes = Nodes::start(3, StrongLimits { part_bytes_max: 1, ..StrongLimits::default() });
-    ["first", "second"].into_iter().for_each(|key| drop(nodes.ask(put(key, 5, None)).unwrap()));
-    let damaged = nodes.leader();
-    nodes.damage(damaged, "first");
-    let read = nodes.send(StrongCall { timeout_ms: 4_000, ..call("first", KeyAction::Get) });
-    nodes.pass(4_000);
-    assert!(matches!(nodes.answers.remove(&read).unwrap().result.map(only), Ok(KeyOutcome::Found(_))));
-    assert_eq!(
-        nodes.copy(damaged).get(&bucket(), &Key::new(b"first").unwrap()).unwrap().unwrap().value,
-        value(5)
-    );
-}
-
-#[test]
-fn the_only_copy_is_recovered_without_its_damaged_row() {
-    let mut nodes = Nodes::start(1, StrongLimits::default());
-    let puts = ["first", "second"]
-        .map(|key| operation(key, Precondition::None, KeyAction::Put { value: value(5), lease: None }));
-    nodes.ask(StrongCall::of(StrongRequest::Transaction(puts.into()))).unwrap();
-    nodes.damage(0, "first");
-    let read = nodes.send(call("first", KeyAction::Get));
-    nodes.pass(2_000);
-    assert_eq!(nodes.answers.remove(&read).unwrap().result, Err(StrongError::NoMajority));
-    nodes.give(0, Input::Recover { id: RequestId(0), accepts_strong_loss: true });
-    nodes.pass(100);
-    assert_eq!((nodes.read("first"), nodes.read("second")), (None, Some(value(5).bytes)));
-}
-
-#[test]
-fn a_recovery_mends_the_queue_when_all_copies_are_damaged() {
-    let mut nodes = Nodes::start(3, StrongLimits::default());
-    nodes.ask(call("jobs", KeyAction::Push(value(5)))).unwrap();
-    // The row that says that the item is ready ends with the queue and the item's number.
-    let ready = "jobs\0\0\0\0\0\0\0\x01";
-    let mut errors = Vec::new();
-    for at in 0..3 {
-        nodes.damage(at, ready);
-        let row =
-            nodes.nodes[at].1.rows(Space::Meta).find(|(row, _)| row.ends_with(ready.as_bytes())).unwrap();
-        let error = StorageError::Corrupt { space: Space::Meta, key: row.0.to_vec(), why: "wrong checksum" };
-        errors.push(error);
-    }
-    for (at, error) in errors.into_iter().enumerate() {
-        nodes.give(at, Input::StrongDamaged { error });
-    }
-    nodes.pass(3_000);
-    nodes.give(2, Input::Recover { id: RequestId(0), accepts_strong_loss: true });
-    nodes.pass(3_000);
-    let lease = nodes.grant();
-    assert!(matches!(nodes.ask(call("jobs", KeyAction::Take(lease))).map(only), Ok(KeyOutcome::Taken(..))));
-}
-
-#[test]
-fn a_damaged_copy_is_not_replaced_by_an_older_one() {
-    let mut nodes = Nodes::start(2, StrongLimits::default());
-    let voter = nodes.leader();
-    nodes.give(1 - voter, Input::Room(Room::None));
-    ["first", "second", "third"].into_iter().for_each(|key| drop(nodes.ask(put(key, 5, None)).unwrap()));
-    nodes.give(voter, Input::PeerDown(NodeId(1 - voter as u128)));
-    nodes.damage(voter, "first");
-    nodes.give(voter, Input::Strong { id: RequestId(0), call: call("first", KeyAction::Get) });
-    nodes.give(voter, Input::PeerUp(NodeId(1 - voter as u128)));
-    nodes.pass(3_000);
-    assert!(nodes.nodes[voter].0.strong_state().is_damaged);
-    assert_eq!((nodes.copy(voter).revision(), nodes.copy(1 - voter).revision()), (3, 0));
 }
 
 #[test]
