@@ -37,9 +37,7 @@ impl Nodes {
     fn held() -> Nodes {
         let mut nodes = Nodes::default();
         (0..3).for_each(|at| nodes.start(at, holding()));
-        let (bucket, key) = (Bucket::new("b").expect("a bucket"), Key::new(b"k").expect("a key"));
-        let request = Request { bucket, key, operation: write_of(put("v"), None, None) };
-        nodes.give([(0, Input::Request { id: RequestId(1), request })]);
+        nodes.write(0);
         let version = nodes.settle();
         assert!(version.format == FORMAT_PREVIOUS && version.keys.hashes(0), "{version:?}");
         nodes
@@ -54,6 +52,12 @@ impl Nodes {
         batch.delete(Space::Meta, vec![0x10]);
         nodes.disks[..3].iter_mut().for_each(|disk| disk.write(&batch).expect("the disk works"));
         nodes
+    }
+
+    fn write(&mut self, at: usize) {
+        let (bucket, key) = (Bucket::new("b").expect("a bucket"), Key::new(b"k").expect("a key"));
+        let request = Request { bucket, key, operation: write_of(put("v"), None, None) };
+        self.give([(at, Input::Request { id: RequestId(1), request })]);
     }
 
     fn waits_for(&self, at: usize) -> BTreeSet<NodeId> {
@@ -206,4 +210,25 @@ fn a_disable_is_a_write_of_its_own_while_the_version_is_held() {
     nodes.write(1, "dark", disable());
     nodes.exchange();
     nodes.reads("dark", ["off", "off"]);
+}
+
+#[test]
+fn after_the_switch_a_node_stores_that_it_waits_to_be_admitted() {
+    for (config, is_switched) in [(holding(), false), (config(), true)] {
+        let mut nodes = Nodes::held();
+        (0..3).for_each(|at| nodes.start(at, config.clone()));
+        nodes.settle();
+        // The member that is left can admit nobody.
+        (1..3).for_each(|at| nodes.stop(at));
+        nodes.start(3, config.clone());
+        let strangers = |nodes: &mut Nodes| {
+            nodes.settle();
+            nodes.write(3);
+            let row = nodes.disks[3].rows(Space::Meta).find(|(row, _)| *row == [22]);
+            row.map(|(_, value)| value.windows(16).any(|id| id == node_id(3).0.to_be_bytes()))
+        };
+        assert_eq!(strangers(&mut nodes), is_switched.then_some(true));
+        nodes.start(1, config);
+        assert_eq!(strangers(&mut nodes), None);
+    }
 }
