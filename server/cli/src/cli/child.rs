@@ -86,7 +86,7 @@ pub(super) async fn run(
 ) -> Result<Ending, CliError> {
     let failed = |error: io::Error| CliError::Failed(format!("cannot supervise the command: {error}"));
     let mut changes = signal(SignalKind::child()).map_err(failed)?;
-    let mut group = Group::spawn(command, input)?;
+    let mut group = Group::spawn(&command, input)?;
     while !lease.is_lost() && !group.has_exited().map_err(failed)? {
         tokio::select! {
             () = lease.lost() => {}
@@ -132,7 +132,7 @@ impl Signals {
 }
 
 impl Group {
-    fn spawn(mut command: Command, input: Option<Vec<u8>>) -> Result<Group, CliError> {
+    fn spawn(command: &Command, input: Option<Vec<u8>>) -> Result<Group, CliError> {
         let is_interactive = input.is_none() && io::stdin().is_terminal() && io::stdout().is_terminal();
         let program = escape_line(&command.get_program().to_string_lossy());
         let cannot_run = |error: io::Error| {
@@ -142,11 +142,7 @@ impl Group {
         };
         let stdin =
             input.map_or_else(|| io::stdin().as_fd().try_clone_to_owned(), pipe_of).map_err(cannot_run)?;
-        let (leader, gate) = match Gate::spawn(&command) {
-            Ok((leader, gate)) => (leader, Some((gate, stdin))),
-            // Without `/proc`, the command begins just before its watchdog.
-            Err(_) => (command.process_group(0).stdin(stdin).spawn().map_err(cannot_run)?, None),
-        };
+        let (leader, gate) = Gate::spawn(command).map_err(cannot_run)?;
         let id = Pid::from_child(&leader);
         let watchdog = watchdog(id).inspect_err(|error| {
             eprintln!(
@@ -154,7 +150,7 @@ impl Group {
             );
         });
         let mut group = Group { leader, id, watchdog: watchdog.ok(), terminal: File::open("/dev/tty").ok() };
-        if let Some(Err(error)) = gate.map(|(gate, stdin)| gate.open(stdin.as_fd())) {
+        if let Err(error) = gate.open(stdin.as_fd()) {
             return Err(cannot_run(group.reap().err().unwrap_or(error)));
         }
         if is_interactive && let Err(error) = group.give_terminal() {

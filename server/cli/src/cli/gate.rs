@@ -15,6 +15,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::{Child, Command};
 
 /// The first argument of a gate. The command follows.
@@ -29,7 +30,7 @@ impl Gate {
     /// Starts the gate of a command, as the leader of a new process group.
     pub(super) fn spawn(command: &Command) -> io::Result<(Child, Gate)> {
         let (own, other) = UnixStream::pair()?;
-        let mut gate = Command::new(OWN_PROGRAM);
+        let mut gate = Command::new(own_program(Path::new(OWN_PROGRAM)));
         gate.arg(ARGUMENT).arg(command.get_program()).args(command.get_args());
         gate.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
         Ok((gate.process_group(0).stdin(OwnedFd::from(other)).spawn()?, Gate(own)))
@@ -49,6 +50,11 @@ impl Gate {
     }
 }
 
+/// Returns the link to this program. Without `/proc`, returns the name by which it was started.
+fn own_program(link: &Path) -> OsString {
+    std::env::args_os().next().filter(|_| !link.exists()).unwrap_or_else(|| link.into())
+}
+
 /// Is the gate of the command in `words`. Returns only if the command does not run.
 ///
 /// # Errors
@@ -66,4 +72,16 @@ pub fn run(mut words: impl Iterator<Item = OsString>) -> io::Result<()> {
     let Some((input, program)) = input.zip(words.next()) else { return Ok(()) };
     let error = Command::new(program).args(words).stdin(input).exec();
     socket.write_all(&error.raw_os_error().unwrap_or(Errno::INVAL.raw_os_error()).to_be_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_program_is_found_with_and_without_proc() {
+        assert_eq!(own_program(Path::new(OWN_PROGRAM)), OWN_PROGRAM);
+        let named = own_program(Path::new("/no-proc/self/exe"));
+        assert_eq!(std::fs::canonicalize(named).unwrap(), std::fs::canonicalize(OWN_PROGRAM).unwrap());
+    }
 }
