@@ -83,12 +83,16 @@ impl Simulation {
         let Decisions { leaders, maps } = &mut self.decisions;
         match output {
             Output::Map(map) => {
+                let is_new = !maps.contains_key(&(map.lineage, map.epoch));
                 let known = maps.entry((map.lineage, map.epoch)).or_insert_with(|| map.clone());
                 if known != map {
                     return Err(format!("n{} has another map than others at epoch {}", at + 1, map.epoch));
                 }
                 if let Some(earlier) = maps.get(&(map.lineage, map.epoch - 1)) {
                     check_copies(earlier, map)?;
+                }
+                if is_new && map.removed.values().any(|epoch| *epoch == map.epoch) {
+                    self.forget_promises_of_removed(map);
                 }
             }
             Output::Send { message: Message::Coordinator(message), .. } => {

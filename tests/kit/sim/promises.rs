@@ -6,7 +6,7 @@
 //! - `all`: a read with this level includes what any holder had acknowledged.
 
 use super::Simulation;
-use super::machine::{Machine, node_id};
+use super::machine::{Machine, index_of, node_id};
 use super::plan::{FaultKind, SECOND};
 use meridian_core::coordinator::{ClusterMap, Lineage};
 use meridian_core::id::{Dot, NodeId, RequestId, ShardId};
@@ -195,6 +195,16 @@ impl Simulation {
             }
         }
         Ok(())
+    }
+
+    /// Forgets the writes at `quorum` that no member has after a removal. They may come back, but
+    /// no read waits for that.
+    pub(super) fn forget_promises_of_removed(&mut self, map: &ClusterMap) {
+        for (shard, copied) in &mut self.promises.copied {
+            let is_kept =
+                |dot| map.members.keys().any(|node| self.machines[index_of(*node)].has(*shard, dot));
+            copied.retain(|(_, lineage, dot)| *lineage != map.lineage || is_kept(*dot));
+        }
     }
 
     /// Forgets what a node had acknowledged, because its disk has lost some of it.
