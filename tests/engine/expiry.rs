@@ -303,6 +303,27 @@ fn an_only_holder_does_not_purge_by_its_own_clock() {
     assert_eq!(nodes.read(2, "k", None), "ada");
 }
 
+#[test]
+fn clocks_that_all_differ_purge_by_the_earliest() {
+    const HOUR_MS: u64 = 3_600_000;
+    for (earliest_ms, expected) in [(0, "ada"), (2 * HOUR_MS, "none")] {
+        let mut nodes = Lab::new(3);
+        nodes.written(0, "k", write_for(put("ada"), HOUR_MS));
+        nodes.exchange();
+        for (at, ahead_ms) in [48 * HOUR_MS, 24 * HOUR_MS, earliest_ms].into_iter().enumerate() {
+            nodes.set_ahead(at, ahead_ms);
+        }
+        (0..3).for_each(|at| nodes.stop_and_start(at));
+        nodes.name_members();
+        nodes.exchange();
+        nodes.purge();
+        (0..3).for_each(|at| nodes.set_ahead(at, 0));
+        nodes.tick_all(1_000);
+        nodes.exchange();
+        nodes.reads("k", [expected; 3]);
+    }
+}
+
 /// Returns two nodes with a counter of 5. The first one has deleted it, and knows no other member,
 /// like a node with an empty disk that has yet to learn of its cluster.
 fn beside_a_stranger() -> Lab {

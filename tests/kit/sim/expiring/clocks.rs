@@ -14,6 +14,12 @@ pub(super) fn true_ms(now_us: u64) -> u64 {
     MachineClock::default().now(now_us).wall_ms
 }
 
+/// Returns the latest time that more than half of these clocks show or have passed.
+fn reached_by_majority(mut clocks_ms: Vec<u64>) -> u64 {
+    clocks_ms.sort_unstable();
+    clocks_ms[(clocks_ms.len() - 1) / 2]
+}
+
 impl Simulation {
     /// Draws how far a clock is ahead after a jump. At most a minority of the data nodes is wrong
     /// by days.
@@ -51,6 +57,17 @@ impl Simulation {
         let time_ms = machine.node.cluster_time(now).0;
         let must_be_right = machine.node.agreed_time(now).is_some();
         if must_be_right && !self.is_about_right(time_ms) { true_ms(self.now_us) } else { time_ms }
+    }
+
+    /// Returns the latest time by which a node may purge. Without an agreed time, that is the time
+    /// that a majority of the clocks has reached, although their nodes may still follow an older one.
+    pub(super) fn purge_time_ms(&self, at: usize) -> u64 {
+        let machine = &self.machines[at];
+        if machine.node.agreed_time(machine.clock.now(self.now_us)).is_some() {
+            return self.time_ms(at);
+        }
+        let data_nodes = &self.machines[..self.plan.data_nodes()];
+        reached_by_majority(data_nodes.iter().map(|other| other.clock.now(self.now_us).wall_ms).collect())
     }
 
     /// True if a time is not wrong by days.

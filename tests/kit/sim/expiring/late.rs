@@ -20,9 +20,10 @@ const SEARCH_MS: u64 = 100;
 impl Simulation {
     /// Takes note of a node's time, and now and then searches for late writes.
     pub(super) fn follow_time(&mut self, at: usize) {
-        let time_ms = self.time_ms(at);
+        let times_ms = [self.time_ms(at), self.purge_time_ms(at)];
+        let time_ms = times_ms.into_iter().filter(|ms| self.is_about_right(*ms)).max().unwrap_or(0);
         let before_ms = self.expiring.latest_ms;
-        if at >= self.plan.data_nodes() || time_ms <= before_ms || !self.is_about_right(time_ms) {
+        if at >= self.plan.data_nodes() || time_ms <= before_ms {
             return;
         }
         self.expiring.latest_ms = time_ms;

@@ -47,7 +47,7 @@ pub(super) struct ExpiringKeys {
     keys: Vec<ExpiringKey>,
     /// The keys that clients write now.
     written: [Option<usize>; KEYS],
-    /// The latest time that a data node has had, unless it was wrong by days.
+    /// The latest time that a data node has had or could purge by, unless it was wrong by days.
     latest_ms: u64,
     /// A node that writes a key in its next turn, because another node has just written it.
     race: Option<(usize, usize)>,
