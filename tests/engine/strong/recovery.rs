@@ -88,3 +88,24 @@ fn a_damaged_copy_is_not_replaced_by_an_older_one() {
     assert!(nodes.nodes[voter].0.strong_state().is_damaged);
     assert_eq!((nodes.copy(voter).revision(), nodes.copy(1 - voter).revision()), (3, 0));
 }
+
+#[test]
+fn a_voter_with_a_full_disk_helps_to_admit_a_replaced_one() {
+    let mut nodes = Nodes::start(3, StrongLimits::default());
+    nodes.ask(put("a", 1, None)).unwrap();
+    nodes.give(1, Input::Room(Room::Low));
+    nodes.pass(3_000);
+    nodes.ask(put("b", 1, None)).unwrap();
+    let disk = MemStorage::default();
+    nodes.nodes[0] = (Node::open(config(0, StrongLimits::default()), &disk, OriginId(9)).unwrap(), disk);
+    for peer in 1..3 {
+        nodes.give(peer, Input::PeerDown(NodeId(0)));
+        nodes.give(peer, Input::PeerUp(NodeId(0)));
+        nodes.give(0, Input::PeerUp(NodeId(peer as u128)));
+    }
+    nodes.pass(10_000);
+    nodes.grant();
+    nodes.ask(put("c", 1, None)).unwrap();
+    assert!(nodes.read("b").is_some());
+    assert_eq!(nodes.copy(0).revision(), nodes.copy(2).revision());
+}

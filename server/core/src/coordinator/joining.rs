@@ -104,13 +104,18 @@ impl Coordinator {
         map.members.get(&self.config.node).is_some_and(|member| member.voter_id == *voter_id)
     }
 
+    /// True if a peer is connected, and has not told of another disk than that of this voter.
+    pub(crate) fn runs_as(&self, peer: NodeId, voter: VoterId) -> bool {
+        self.peers.get(&peer).is_some_and(|told| told.is_none_or(|told| told == voter))
+    }
+
     /// True if these peers can elect a leader with this node, and that leader is going to admit
     /// this node, to make it a voter, or to fill a seat that is empty.
     pub(crate) fn awaits_seat(&self, peers: &BTreeSet<NodeId>) -> bool {
         let VoterState { voter_id, map, .. } = &self.durable;
         let own = self.config.node;
         let runs_as = |node: NodeId, voter: VoterId| {
-            let is_same = self.peers.get(&node).is_some_and(|told| told.is_none_or(|told| told == voter));
+            let is_same = self.runs_as(node, voter);
             voter == *voter_id || is_same && peers.contains(&node) && !self.copies.unusable.contains(&node)
         };
         if !map.has_majority(runs_as) {

@@ -49,6 +49,13 @@ pub(super) fn keeps_copy(map: &ClusterMap, node: NodeId) -> bool {
     map.members.get(&node).is_some_and(|member| member.is_eligible() || member.is_voter)
 }
 
+impl CopyStatus {
+    /// True if the copy has revisions and does not count, as after damage.
+    pub(super) fn is_unusable(&self) -> bool {
+        self.has.is_none() && self.newest > 0
+    }
+}
+
 impl Strong {
     /// Sends the status to a peer that has connected.
     pub(super) fn greet(&mut self, step: &StrongStep<'_>, peer: NodeId) {
@@ -136,11 +143,23 @@ impl Strong {
 
     // -- the disk ---------------------------------------------------------------------------------
 
-    /// Returns the free space that a majority of the voters has. Voters whose space is unknown are
-    /// left out, because they cannot be counted on.
+    /// Returns the last status of a peer that can vote. A replaced disk or a damaged copy cannot,
+    /// however much room it has.
+    fn voting_status(&self, coordinator: &Coordinator, peer: NodeId) -> Option<CopyStatus> {
+        let voter = coordinator.map().members.get(&peer)?.voter_id;
+        let status = self.peers.get(&peer).copied()??;
+        (coordinator.runs_as(peer, voter) && !status.is_unusable()).then_some(status)
+    }
+
+    /// Returns the free space that a majority of the voters has. Voters that are away or cannot
+    /// vote are left out, because they cannot be counted on.
     pub(super) fn majority_room(&self, coordinator: &Coordinator) -> Room {
         let room_of = |node| {
-            if node == self.node { Some(self.room) } else { Some(self.peers.get(&node).copied()??.room) }
+            if node == self.node {
+                Some(self.room)
+            } else {
+                Some(self.voting_status(coordinator, node)?.room)
+            }
         };
         let mut rooms: Vec<Room> = coordinator.map().voters().filter_map(|(node, _)| room_of(node)).collect();
         rooms.sort_unstable();
@@ -157,7 +176,7 @@ impl Strong {
     /// the version switch nobody tells.
     pub(super) fn is_outpaced(&self, coordinator: &Coordinator) -> bool {
         let is_fit = |status: CopyStatus| status.slow_sync_ms == 0 && status.room == Room::Enough;
-        let is_faster = |node| self.peers.get(&node).copied().flatten().is_some_and(is_fit);
+        let is_faster = |node| self.voting_status(coordinator, node).is_some_and(is_fit);
         self.slow_sync_ms > 0 && coordinator.is_switched() && coordinator.map().can_decide(is_faster)
     }
 

@@ -375,8 +375,7 @@ impl Strong {
 
     fn facts(&self, coordinator: &Coordinator) -> CopyFacts {
         let current = self.member_statuses(coordinator).filter(|(_, status)| status.is_current);
-        let is_unusable = |status: &CopyStatus| status.has.is_none() && status.newest > 0;
-        let unusable = self.member_statuses(coordinator).filter(|(_, status)| is_unusable(status));
+        let unusable = self.member_statuses(coordinator).filter(|(_, status)| status.is_unusable());
         let may_lag = coordinator.has_large_round();
         let lagging =
             self.member_statuses(coordinator).filter(|(_, status)| may_lag && status.has < self.has());
