@@ -153,6 +153,16 @@ fn two_data_centres_keep_one_home_through_their_witness() {
 }
 
 #[test]
+fn a_home_with_a_slow_disk_hands_its_role_over() {
+    let scratch = Scratch::new("redis-slow-home");
+    let (cluster, first, others) = start(&scratch);
+    count_during(&mut connect_all(&cluster), || {
+        slow_disk(&cluster.nodes[first], SLOW_SYNC, Duration::ZERO).unwrap();
+        wait_for_home(&cluster, &[first, others[0], others[1]], |home| home != first);
+    });
+}
+
+#[test]
 fn no_client_notices_that_the_home_is_removed() {
     let scratch = Scratch::new("redis-removed");
     let (cluster, first, others) = start(&scratch);

@@ -316,6 +316,11 @@ impl NodeHandle {
         self.stalls.is_stalled()
     }
 
+    /// True if the syncs of the disk are slow, or were a short while ago.
+    pub fn has_slow_disk(&self) -> bool {
+        self.stalls.was_slow(super::clock::mono_ms())
+    }
+
     /// Returns the size of the data, as last measured.
     pub fn data_bytes(&self) -> u64 {
         self.data_bytes.load(Ordering::Relaxed)

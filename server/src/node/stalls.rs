@@ -13,7 +13,8 @@ const SLOW_SYNC_MS: u64 = 150;
 /// counts as slow.
 const SLOW_SYNCS_MIN: u64 = 4;
 const SLOW_SPAN_MS: u64 = 2_000;
-/// Time without a sync after which the disk no longer counts as slow, in milliseconds.
+/// Time without a sync after which the disk no longer counts as slow, in milliseconds. For as long
+/// a node remembers that it was slow.
 const SLOW_MEMORY_MS: u64 = 60_000;
 
 /// The waits for the disk that are under way.
@@ -26,6 +27,8 @@ pub struct Stalls {
     /// True if the last line in the log says that writes are stalled.
     is_logged: AtomicBool,
     slow_syncs: Mutex<Option<SlowSyncs>>,
+    /// The time until which the node remembers a slow disk, in milliseconds.
+    remembered_ms: AtomicU64,
 }
 
 /// The syncs since the last fast one. Times are in milliseconds.
@@ -35,6 +38,13 @@ struct SlowSyncs {
     began_ms: u64,
     ended_ms: u64,
     last_ms: u64,
+}
+
+impl SlowSyncs {
+    /// True if they are too many, and have gone on for too long, to be one stall.
+    fn are_lasting(&self) -> bool {
+        self.count >= SLOW_SYNCS_MIN && self.ended_ms >= self.began_ms + SLOW_SPAN_MS
+    }
 }
 
 impl Stalls {
@@ -55,15 +65,20 @@ impl Stalls {
             slow.map_or((0, now_ms.saturating_sub(took_ms)), |slow| (slow.count, slow.began_ms));
         let next = SlowSyncs { count: count + 1, began_ms, ended_ms: now_ms, last_ms: took_ms };
         *slow = (took_ms >= SLOW_SYNC_MS).then_some(next);
+        if slow.is_some_and(|slow| slow.are_lasting()) {
+            self.remembered_ms.store(now_ms + SLOW_MEMORY_MS, Ordering::Relaxed);
+        }
+    }
+
+    /// True if the disk has been slow lately. A fast sync does not end that, so a role that depends
+    /// on it does not move to and fro.
+    pub fn was_slow(&self, now_ms: u64) -> bool {
+        now_ms < self.remembered_ms.load(Ordering::Relaxed)
     }
 
     /// Returns the time of the last sync in milliseconds if the disk stays slow, and otherwise 0.
     pub fn slow_sync_ms(&self, now_ms: u64) -> u64 {
-        let stays = |slow: &SlowSyncs| {
-            slow.count >= SLOW_SYNCS_MIN
-                && slow.ended_ms >= slow.began_ms + SLOW_SPAN_MS
-                && now_ms < slow.ended_ms + SLOW_MEMORY_MS
-        };
+        let stays = |slow: &SlowSyncs| slow.are_lasting() && now_ms < slow.ended_ms + SLOW_MEMORY_MS;
         self.slow_syncs
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -131,5 +146,16 @@ mod tests {
         assert_eq!(after(&[2]), 0);
         assert_eq!(after(&[400; 5]), 400);
         assert_eq!(stalls.slow_sync_ms(now_ms + SLOW_MEMORY_MS), 0);
+    }
+
+    #[test]
+    fn a_slow_disk_is_remembered_through_fast_syncs() {
+        let stalls = Stalls::default();
+        (1..5).for_each(|sync| stalls.record_sync(400 * sync, 400));
+        assert!(!stalls.was_slow(1_600));
+        stalls.record_sync(2_000, 400);
+        stalls.record_sync(2_001, 1);
+        assert!(stalls.was_slow(1_999 + SLOW_MEMORY_MS));
+        assert!(!stalls.was_slow(2_000 + SLOW_MEMORY_MS));
     }
 }

@@ -14,6 +14,8 @@ pub enum Fitness {
     Behind,
     /// The node has lost most nodes of its region, and has not caught up with them since.
     Minority,
+    /// The node is current, but its disk is slow.
+    Slow,
     /// The node has caught up, and reaches most nodes of its region.
     Current,
 }
@@ -62,8 +64,13 @@ pub(super) struct HomeSignals {
 }
 
 impl Fitness {
+    /// Returns the fitness that the node would have with a fast disk: how complete its data is.
+    pub fn of_data(self) -> Fitness {
+        if self == Fitness::Slow { Fitness::Current } else { self }
+    }
+
     pub(super) fn from_byte(byte: u8) -> Result<Fitness, DecodeError> {
-        let all = [Fitness::Off, Fitness::Behind, Fitness::Minority, Fitness::Current];
+        let all = [Fitness::Off, Fitness::Behind, Fitness::Minority, Fitness::Slow, Fitness::Current];
         all.get(usize::from(byte)).copied().ok_or(DecodeError::Tag { what: "fitness", tag: byte })
     }
 }

@@ -46,6 +46,7 @@ impl Takeover {
         fitness: Fitness,
         is_new_home: bool,
     ) -> Option<Takeover> {
+        let fitness = fitness.of_data();
         let may_have_served = |rival: &&ReachedNode| match rival.fitness {
             Fitness::Off => fitness < Fitness::Current,
             theirs => theirs >= fitness.min(Fitness::Minority),

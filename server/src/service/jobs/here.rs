@@ -94,7 +94,7 @@ impl Service {
             self.check_ready()?;
             let duties = self.homes.duties.load_full();
             let may_run = |home: &ReachedNode| {
-                home.id == self.peers.own() || may_stand_in && duties.fitness >= home.fitness
+                home.id == self.peers.own() || may_stand_in && duties.fitness.of_data() >= home.fitness
             };
             if !duties.view.of(first_shard(job)).first().is_some_and(may_run) {
                 self.peers.doubt_homes();

@@ -1,7 +1,7 @@
 //! The task that keeps this node's view of the homes, and moves the role between nodes.
 //!
 //! ```text
-//!   Off -- is ready --> Behind -- has caught up --> Current <--> Minority
+//!   Off -- is ready --> Behind -- has caught up --> Current <--> Slow, Minority
 //! ```
 //!
 //! A node that becomes a home *takes over* before it runs a job: it waits until its rivals act on
@@ -132,6 +132,7 @@ impl Service {
             regions,
             is_ready,
             has_room: self.node.has_room(),
+            has_slow_disk: self.node.has_slow_disk(),
         })
     }
 

@@ -29,6 +29,8 @@ pub(super) struct Ranking {
     pub(super) is_ready: bool,
     /// True if the disk takes the writes of other nodes.
     pub(super) has_room: bool,
+    /// True if the syncs of the disk are slow, or were a short while ago.
+    pub(super) has_slow_disk: bool,
 }
 
 impl Ranking {
@@ -46,10 +48,12 @@ impl Ranking {
     pub(super) fn fitness_max(&self) -> Fitness {
         if !self.map.members.contains_key(&self.own) {
             Fitness::Behind
-        } else if 2 * self.rivals().count() >= self.rival_count() {
-            Fitness::Current
-        } else {
+        } else if 2 * self.rivals().count() < self.rival_count() {
             Fitness::Minority
+        } else if self.has_slow_disk {
+            Fitness::Slow
+        } else {
+            Fitness::Current
         }
     }
 
