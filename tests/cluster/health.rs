@@ -55,6 +55,18 @@ fn a_cluster_is_not_healthy_until_its_missing_copies_exist() {
 }
 
 #[test]
+fn a_node_behind_one_cut_link_is_not_taken_for_gone() {
+    let scratch = Scratch::new("health-link");
+    let mut cluster =
+        Cluster::build(scratch.path()).nodes(3).options(&["--shards=8"]).faults().start().unwrap();
+    reports_health(&cluster.nodes[0]);
+    cluster.cut(0, &[1]).unwrap();
+    reports(&cluster.nodes[0], "problems", "connected to it: check the network between this node and n2");
+    cluster.nodes[1].kill().unwrap();
+    reports(&cluster.nodes[0], "problems", " s: start it again or check the network");
+}
+
+#[test]
 fn restored_voters_are_named_as_the_cause_of_a_missing_coordinator() {
     let scratch = Scratch::new("health-restored");
     let mut cluster = Cluster::start_with(scratch.path(), 3, &["--shards=8"]).unwrap();

@@ -150,6 +150,13 @@ fn of_node(survey: &Survey, node: NodeId, problem: NodeProblem) -> String {
                 .filter(|ms| *ms >= 1_000)
                 .map(|ms| format!(" for {} s", ms / 1_000))
                 .unwrap_or_default();
+            // The other nodes notice a death a moment later at most.
+            if !since.is_empty() && survey.detoured.contains(&node) {
+                return format!(
+                    "{name} does not answer{since}, but another node is connected to it: check the network \
+                     between this node and {name}"
+                );
+            }
             let advice = format!("{name} does not answer{since}: start it again or check the network");
             // A removal needs a coordinator.
             if survey.map.store.is_some() && survey.coordinator().is_none() {

@@ -30,6 +30,8 @@ pub(super) struct Survey {
     pub(super) details: BTreeMap<NodeId, StatusDetails>,
     /// The speed of moves to this node. It stands in for that of a node which tells none.
     pub(super) move_bytes_per_s: u64,
+    /// The data nodes that this node reaches only through another node.
+    pub(super) detoured: BTreeSet<NodeId>,
 }
 
 impl Survey {
@@ -58,7 +60,14 @@ impl Survey {
             let shards = held_shards(&map, view.member.node(), service.shards);
             Member { status, shards, ..member_view(view, &map, &rivals) }
         });
-        Survey { members: members.collect(), map, details, move_bytes_per_s: service.node.move_bytes_per_s }
+        let detoured = service.peers.reached().into_iter().filter(|node| node.since_ms.is_none());
+        Survey {
+            members: members.collect(),
+            map,
+            details,
+            move_bytes_per_s: service.node.move_bytes_per_s,
+            detoured: detoured.map(|node| node.id).collect(),
+        }
     }
 
     pub(super) fn member(&self, id: NodeId) -> Option<&Member> {
