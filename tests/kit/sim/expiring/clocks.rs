@@ -60,7 +60,7 @@ impl Simulation {
     }
 
     /// Returns the latest time by which a node may purge. Without an agreed time, that is the time
-    /// that a majority of the clocks has reached, although their nodes may still follow an older one.
+    /// that a majority of the clocks has reached, though their nodes may follow an older one.
     pub(super) fn purge_time_ms(&self, at: usize) -> u64 {
         let machine = &self.machines[at];
         if machine.node.agreed_time(machine.clock.now(self.now_us)).is_some() {
