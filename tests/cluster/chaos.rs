@@ -64,7 +64,7 @@ const IN_THE_TABLE: [ChaosFault; 5] =
     [ChaosFault::NodeCutOff, ChaosFault::Narrow, ChaosFault::Expiry, ChaosFault::Join, ChaosFault::Removal];
 
 #[test]
-fn timed_faults_lose_nothing_and_each_level_keeps_its_promise() {
+fn timed_quiet_faults_lose_nothing_and_each_level_keeps_its_promise() {
     let scratch = Scratch::alone("chaos");
     let faults = ChaosFault::value_variants().iter().copied();
     let faults =
