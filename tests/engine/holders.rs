@@ -1,5 +1,6 @@
 //! The holders of a shard: members that lose their disks, and shards that move.
 
+use meridian_core::codec::Encode;
 use meridian_core::coordinator::{CoordinatorConfig, Copies, Holders, NextHolders, Placement};
 use meridian_core::id::{OriginId, RequestId};
 use meridian_core::message::{Message, PollId, PollScope};
@@ -140,6 +141,37 @@ fn move_slowly(pull_bytes_max: usize) {
         tenths += 1;
     }
     assert!((20..60).contains(&tenths), "30 KB took {tenths} tenths of a second");
+}
+
+/// The answers to such pulls are dropped. So the peer would count as slow for all shards.
+#[test]
+fn a_node_stops_pulling_a_shard_that_it_no_longer_holds_and_gets_it_when_it_returns() {
+    let mut lab = Lab::new(2);
+    let pulls_in_a_minute = |lab: &mut Lab| {
+        let is_pull = |bytes: &[u8]| matches!(Message::from_bytes(bytes), Ok(Message::Pull { .. }));
+        let pulls = (0..60).map(|_| {
+            lab.tick_all(1_000);
+            let (pulls, rest) = lab.take_messages(N1).into_iter().partition(|(_, bytes)| is_pull(bytes));
+            lab.put_messages(N1, rest);
+            lab.carry(N2, N1);
+            lab.carry(N1, N2);
+            Vec::len(&pulls)
+        });
+        pulls.sum::<usize>()
+    };
+    place(&mut lab, &held_by(&[N1], 1));
+    lab.write(N1, "hits", increment(1));
+    place(&mut lab, &held_by(&[N1, N2], 2));
+    assert!(pulls_in_a_minute(&mut lab) > 0);
+    place(&mut lab, &held_by(&[N1], 3));
+    assert_eq!(pulls_in_a_minute(&mut lab), 0);
+
+    place(&mut lab, &held_by(&[N1, N2], 4));
+    for _ in 0..3 {
+        lab.tick_all(1_000);
+        lab.exchange();
+    }
+    assert_eq!(lab.vector(N2), lab.vector(N1));
 }
 
 /// Tells one of two nodes who holds the only shard.

@@ -4,7 +4,7 @@
 //! that its author had applied. Rules:
 //!
 //! - The last state that a peer has told of a shard counts. It is kept only while some of it is
-//!   lacking here.
+//!   lacking here, and this node holds the shard.
 //! - What a `Fresh` shows to be missing before it is pulled at once. So is what the first report
 //!   since the peer connected shows, because nothing of that is on its way. What a later report
 //!   shows probably is, so it is pulled only if it is still lacking after `lacking_ms`.
@@ -142,14 +142,15 @@ impl Pulls {
     }
 
     /// Returns the next shard to ask a peer for, and counts it as asked. `None` if no shard is due
-    /// or the window is full. `turn` says which shards must wait.
+    /// or the window is full. `turn` says which shards must wait. An offer that is not wanted is
+    /// dropped.
     fn next(
         &mut self,
         id: NodeId,
         now_ms: u64,
         config: &Config,
         turn: impl Fn(ShardId) -> PullPriority,
-        lacks: impl Fn(ShardId, &VersionVector) -> bool,
+        wants: impl Fn(ShardId, &PullOffer) -> bool,
     ) -> Option<OpenPull> {
         loop {
             let (due_ms, shard) = self.first_due(id, now_ms, config, &turn)?;
@@ -157,7 +158,7 @@ impl Pulls {
             let peer = peers.get_mut(&id)?;
             peer.due.remove(&(due_ms, shard));
             let offer = peer.offers.get(&shard).expect("a shard is due only with an offer");
-            if offer.has_more || lacks(shard, &offer.vector) {
+            if wants(shard, offer) {
                 if peer.open.is_empty() {
                     peer.silent_since_ms = now_ms;
                 }
@@ -435,7 +436,9 @@ impl Node {
         let is_far = self.membership.other_region(peer).is_some();
         let Node { pulls, repairs, shards, config, membership, catch_up, waits, turn: node_turn, .. } = self;
         let is_left = |shard| is_far && catch_up.is_left(now, shard) && !waits.has_requests(shard);
-        let lacks = |shard, vector: &VersionVector| shards[shard].replica.lacks(vector);
+        let wants = |shard, offer: &PullOffer| {
+            membership.holds(shard) && (offer.has_more || shards[shard].replica.lacks(&offer.vector))
+        };
         let moves = |shard| membership.moves_here(shard);
         loop {
             let may_move = repairs.wait_ms(now) <= MOVES_AHEAD_MS;
@@ -455,7 +458,7 @@ impl Node {
                     true => PullPriority::Never,
                 }
             };
-            let Some(OpenPull { number, shard, .. }) = pulls.next(peer, now.mono_ms, config, turn, lacks)
+            let Some(OpenPull { number, shard, .. }) = pulls.next(peer, now.mono_ms, config, turn, wants)
             else {
                 return;
             };
