@@ -451,10 +451,13 @@ impl ClusterMap {
     /// rank stays, or the older one if both have rank 0. Two clusters with another equal rank both
     /// stay, because an operator has decided about the members of each.
     ///
-    /// A map with a strong store yields only to one that has this store, or replaces it.
+    /// A map with a strong store yields only to one that has this store, or replaces it. And no
+    /// map brings back a store that a later recovery has given up: its tokens would fall.
     pub fn supersedes(&self, other: &ClusterMap) -> bool {
         let keeps = |store| self.store == Some(store) || self.replaces.contains(&store);
-        other.store.is_none_or(keeps) && self.outranks(other)
+        let is_given_up = self.store.is_some_and(|store| other.replaces.contains(&store))
+            && self.lineage.recoveries < other.lineage.recoveries;
+        other.store.is_none_or(keeps) && !is_given_up && self.outranks(other)
     }
 
     /// Like [`ClusterMap::supersedes`], whatever stores the maps have.

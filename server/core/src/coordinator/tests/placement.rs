@@ -93,6 +93,23 @@ fn a_plan_outlives_a_meeting_with_an_older_cluster() {
     assert!(placed.supersedes(&older) && !older.supersedes(&placed));
 }
 
+/// A node returns from an old backup, with a map whose rank the others never saw.
+#[test]
+fn a_store_that_was_given_up_returns_only_by_a_later_recovery() {
+    let store = Lineage::founded(0, OriginId(1));
+    let recovered = |lineage, recoveries| Lineage { recoveries, ..lineage };
+    let with_store = |recoveries| ClusterMap {
+        lineage: recovered(store, recoveries),
+        rank: 3,
+        store: Some(store),
+        ..map_of(&["a"])
+    };
+    let lineage = recovered(Lineage::founded(1, OriginId(2)), 20);
+    let without = ClusterMap { lineage, rank: 2, replaces: [store].into(), ..map_of(&["a"]) };
+    assert!(!with_store(10).supersedes(&without) && !without.supersedes(&with_store(10)));
+    assert!(with_store(30).supersedes(&without));
+}
+
 #[test]
 fn a_fourth_node_takes_a_quarter_of_the_copies() {
     let three = place(&map_of(&["eu", "us", "ap"]), 3);
