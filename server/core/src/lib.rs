@@ -20,6 +20,7 @@ pub mod codec;
 pub mod idempotency;
 pub mod version;
 pub mod path;
+mod lists;
 pub mod version_vector;
 pub mod cell;
 pub mod lives;

@@ -19,13 +19,13 @@ use crate::context::Seen;
 use crate::counts::KeyCounts;
 use crate::expiry::Generation;
 use crate::id::Dot;
+use crate::lists::RareList;
 use crate::name::{Bucket, Key};
 use crate::path::Path;
 use crate::rows::{self, KeyRef, Origins, Parts, RowContent};
 use crate::storage::{Look, Read, Space, StorageError, Visit, prefix_end};
 use crate::wipes::{WipedRows, Wipes};
 use alloc::collections::BTreeSet;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow, Range};
 
@@ -139,7 +139,7 @@ pub(crate) fn prefixes(key_ref: KeyRef<'_>, scope: TombstoneScope) -> Vec<Vec<u8
 /// its rows. Clones share them until one changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeTombstones {
-    list: Arc<Vec<RangeTombstone>>,
+    list: RareList<RangeTombstone>,
     pub(crate) wipes: Wipes,
     /// True if the stored counts cover all rows.
     pub(crate) is_counted: bool,
@@ -148,7 +148,7 @@ pub struct RangeTombstones {
 impl RangeTombstones {
     /// Creates the list from what is stored.
     pub(crate) fn new(list: Vec<RangeTombstone>, wipes: Wipes, is_counted: bool) -> RangeTombstones {
-        RangeTombstones { list: Arc::new(list), wipes, is_counted }
+        RangeTombstones { list: list.into(), wipes, is_counted }
     }
 
     /// True if there are none and no wipes, which is nearly always the case.
@@ -184,15 +184,16 @@ impl RangeTombstones {
     /// Adds the range tombstones of a delta and removes those that they replace.
     pub(crate) fn replace(&mut self, replaced: &[(Dot, u32)], made: Vec<RangeTombstone>) {
         if !made.is_empty() {
-            let list = Arc::make_mut(&mut self.list);
-            list.retain(|tombstone| !replaced.contains(&tombstone.name));
-            list.extend(made);
+            self.list.change(|list| {
+                list.retain(|tombstone| !replaced.contains(&tombstone.name));
+                list.extend(made);
+            });
         }
     }
 
     /// Removes the oldest one, which is purged.
     pub(crate) fn remove_first(&mut self) {
-        Arc::make_mut(&mut self.list).remove(0);
+        self.list.change(|list| list.remove(0));
     }
 
     /// Records rows that were written.
@@ -200,8 +201,9 @@ impl RangeTombstones {
         if self.list.is_empty() || rows.is_empty() {
             return;
         }
-        let list = Arc::make_mut(&mut self.list);
-        rows.iter().for_each(|row| list.iter_mut().for_each(|tombstone| tombstone.record_write(row)));
+        self.list.change(|list| {
+            rows.iter().for_each(|row| list.iter_mut().for_each(|tombstone| tombstone.record_write(row)));
+        });
     }
 
     /// True if a row is in the range of a range tombstone.

@@ -12,6 +12,7 @@
 use crate::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
 use crate::hlc::Hlc;
 use crate::id::{Dot, OriginId, Seq};
+use crate::lists::DotList;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -27,9 +28,8 @@ pub const ORIGINS_MAX: usize = 1024;
 #[derive(Clone, Default)]
 pub struct VersionVector {
     /// The last deltas of the origins of which more is covered than the anchor's author had seen,
-    /// ascending by origin. Shared by clones until one of them changes, because every context and
-    /// reader has a clone.
-    listed: Arc<[Dot]>,
+    /// ascending by origin.
+    listed: DotList,
     anchor: Option<Arc<Anchor>>,
 }
 
@@ -183,8 +183,8 @@ impl VersionVector {
     /// Lists a delta as the last one of its origin.
     fn list(&mut self, dot: Dot) {
         match self.listed.binary_search_by_key(&dot.origin, |last| last.origin) {
-            Ok(at) => Arc::make_mut(&mut self.listed)[at] = dot,
-            Err(at) => self.listed = joined(&self.listed[..at], Some(dot), &self.listed[at..]),
+            Ok(at) => self.listed.set(at, dot),
+            Err(at) => self.listed = DotList::joined(&self.listed[..at], Some(dot), &self.listed[at..]),
         }
     }
 
@@ -229,8 +229,7 @@ impl VersionVector {
     /// Returns this vector without what it lists of one origin.
     pub fn without(&self, origin: OriginId) -> VersionVector {
         let listed = match self.listed.binary_search_by_key(&origin, |last| last.origin) {
-            Ok(_) if self.len() == 1 => Arc::default(),
-            Ok(at) => joined(&self.listed[..at], None, &self.listed[at + 1..]),
+            Ok(at) => DotList::joined(&self.listed[..at], None, &self.listed[at + 1..]),
             Err(_) => self.listed.clone(),
         };
         VersionVector { listed, anchor: self.anchor.clone() }
@@ -361,18 +360,13 @@ impl PartialEq for VersionVector {
     fn eq(&self, other: &VersionVector) -> bool {
         let name = |vector: &VersionVector| vector.anchor.as_ref().map(|anchor| anchor.origin);
         if name(self) == name(other) {
-            return self.listed == other.listed;
+            return *self.listed == *other.listed;
         }
         self.includes(other) && other.includes(self)
     }
 }
 
 impl Eq for VersionVector {}
-
-/// Joins the parts of a list in one allocation.
-fn joined(before: &[Dot], dot: Option<Dot>, after: &[Dot]) -> Arc<[Dot]> {
-    before.iter().copied().chain(dot).chain(after.iter().copied()).collect()
-}
 
 impl FromIterator<Dot> for VersionVector {
     /// Builds the smallest vector that covers all these dots.
@@ -493,7 +487,7 @@ mod tests {
                 };
                 for operation in [VersionVector::join, VersionVector::meet] {
                     let found = change(operation, a.clone(), b);
-                    prop_assert_eq!(found.listed, change(operation, plain_a.clone(), &plain_b).listed);
+                    prop_assert_eq!(&*found.listed, &*change(operation, plain_a.clone(), &plain_b).listed);
                 }
             }
         }

@@ -16,11 +16,11 @@ use crate::counts::{Counted, KeyCounts};
 use crate::delta::SlotEnd;
 use crate::expiry::Generation;
 use crate::id::{Dot, ShardId};
+use crate::lists::RareList;
 use crate::name::Bucket;
 use crate::receipt::Double;
 use crate::rows::{self, KeyRef, Origins, RowContent, WipeRow};
 use crate::storage::{Look, Read, Space, StorageError, Visit};
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
@@ -69,13 +69,13 @@ impl Wipe {
     }
 }
 
-/// The wipes of a replica, oldest first. Clones share them until one changes.
+/// The wipes of a replica, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wipes(Arc<Vec<Wipe>>);
+pub(crate) struct Wipes(RareList<Wipe>);
 
 impl Wipes {
     pub(crate) fn new(wipes: Vec<Wipe>) -> Wipes {
-        Wipes(Arc::new(wipes))
+        Wipes(wipes.into())
     }
 
     pub(crate) fn all(&self) -> &[Wipe] {
@@ -84,15 +84,16 @@ impl Wipes {
 
     /// Adds a wipe. Returns the older ones that it replaces.
     pub(crate) fn add(&mut self, wipe: Wipe) -> Vec<Wipe> {
-        let wipes = Arc::make_mut(&mut self.0);
-        let replaced = wipes.extract_if(.., |older| older.is_replaced_by(&wipe)).collect();
-        wipes.push(wipe);
-        replaced
+        self.0.change(|wipes| {
+            let replaced = wipes.extract_if(.., |older| older.is_replaced_by(&wipe)).collect();
+            wipes.push(wipe);
+            replaced
+        })
     }
 
     /// Removes the oldest one, which is purged.
     pub(crate) fn remove_first(&mut self) {
-        Arc::make_mut(&mut self.0).remove(0);
+        self.0.change(|wipes| wipes.remove(0));
     }
 
     /// Returns the number of the newest wipe of a whole bucket.

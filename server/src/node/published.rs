@@ -50,6 +50,7 @@ impl SessionToken {
 }
 
 /// The state of an own replica, as reads need it.
+#[derive(Clone)]
 struct ReplicaView {
     summary: ReplicaSummary,
     /// The last truncated delta of each origin.
@@ -62,9 +63,9 @@ struct ReplicaView {
     first_token: OnceLock<Arc<SessionToken>>,
 }
 
-/// Number of replicas in a group. When one of them changes, the pointers of its group are copied,
-/// and those to all groups.
-const GROUP: usize = 16;
+/// Number of replicas in a group. When one of them changes, its group is copied, and the pointers
+/// to all groups.
+const GROUP: usize = 8;
 
 /// The states of all replicas. A clone is cheap, because it shares the groups that have not
 /// changed.
@@ -75,7 +76,7 @@ pub struct ReplicaTable {
     origins: Arc<Origins>,
     count: ShardCount,
     /// Groups of [`GROUP`] replicas, in the order of the shards.
-    groups: Vec<Arc<[Arc<ReplicaView>]>>,
+    groups: Vec<Arc<[ReplicaView]>>,
 }
 
 /// The changes that a turn makes to a [`ReplicaTable`].
@@ -97,7 +98,7 @@ impl ReplicaChanges {
 impl ReplicaTable {
     /// Creates the table from the current state of the node.
     pub fn new(node: &Node, shards: ShardCount) -> Self {
-        let replicas: Vec<_> = shards.shards().map(|shard| Arc::new(replica_view(node, shard))).collect();
+        let replicas: Vec<_> = shards.shards().map(|shard| replica_view(node, shard)).collect();
         let groups = replicas.chunks(GROUP).map(Arc::from).collect();
         ReplicaTable { updates: 0, origins: Arc::new(node.origins().clone()), count: shards, groups }
     }
@@ -110,7 +111,7 @@ impl ReplicaTable {
         }
         for (shard, view) in views {
             let index = usize::from(shard.0);
-            Arc::make_mut(&mut self.groups[index / GROUP])[index % GROUP] = Arc::new(view);
+            Arc::make_mut(&mut self.groups[index / GROUP])[index % GROUP] = view;
         }
     }
 
@@ -125,7 +126,7 @@ impl ReplicaTable {
     }
 
     fn all(&self) -> impl Iterator<Item = &ReplicaView> {
-        self.groups.iter().flat_map(|group| group.iter()).map(|replica| &**replica)
+        self.groups.iter().flat_map(|group| group.iter())
     }
 
     /// Returns the state of the system shard's replica.
