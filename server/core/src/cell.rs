@@ -26,6 +26,7 @@ use crate::name::{CONTENT_TYPES, ContentType};
 use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Range;
+use smallvec::SmallVec;
 
 /// Maximum number of bytes of a register's value.
 pub const VALUE_BYTES_MAX: usize = 8 << 20;
@@ -281,7 +282,7 @@ pub struct Register {
 /// The live entries of one row: a sorted list of `(dot, payload)`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Cell<P> {
-    siblings: Vec<(Dot, P)>,
+    siblings: SmallVec<[(Dot, P); 1]>,
 }
 
 impl<P> Cell<P> {
@@ -308,8 +309,6 @@ impl<P> Cell<P> {
     /// Adds a sibling. An existing sibling with the same dot is kept.
     pub(crate) fn put(&mut self, dot: Dot, payload: P) {
         if let Err(index) = self.siblings.binary_search_by_key(&dot, |(dot, _)| *dot) {
-            // A vector would begin with room for four, and most cells have one.
-            self.siblings.reserve_exact(usize::from(self.siblings.is_empty()));
             self.siblings.insert(index, (dot, payload));
         }
     }
@@ -321,7 +320,12 @@ impl<P> Cell<P> {
 
     /// Removes the siblings that `takes` selects, and returns them.
     pub(crate) fn take(&mut self, takes: impl Fn(Dot, &P) -> bool) -> Cell<P> {
-        Cell { siblings: self.siblings.extract_if(.., |(dot, payload)| takes(*dot, payload)).collect() }
+        if !self.siblings.iter().any(|(dot, payload)| takes(*dot, payload)) {
+            return Cell::default();
+        }
+        let (siblings, left) = self.siblings.drain(..).partition(|(dot, payload)| takes(*dot, payload));
+        self.siblings = left;
+        Cell { siblings }
     }
 }
 
@@ -334,6 +338,11 @@ impl Cell<Sibling> {
     /// True if a sibling has a type.
     pub(crate) fn has_type(&self) -> bool {
         self.heads().next().is_some()
+    }
+
+    /// True if a sibling has a type that is no set or map.
+    pub(crate) fn has_value(&self) -> bool {
+        self.heads().any(|(_, head)| !matches!(head, Head::Set | Head::Map))
     }
 
     /// Takes the time from a sibling, if it exists. It keeps its value, and is not live any more.
@@ -355,7 +364,7 @@ impl Cell<Sibling> {
 
 impl<P> Default for Cell<P> {
     fn default() -> Self {
-        Cell { siblings: Vec::new() }
+        Cell { siblings: SmallVec::new() }
     }
 }
 
@@ -498,7 +507,7 @@ impl<P: Payload> Cell<P> {
         input: &mut Reader<'_>,
         dot: impl Fn(&mut Reader<'_>) -> Result<Dot, DecodeError>,
     ) -> Result<Self, DecodeError> {
-        let mut siblings = Vec::new();
+        let mut siblings = SmallVec::new();
         for _ in 0..count {
             siblings.push((dot(input)?, P::decode_payload(is_marked, input)?));
         }

@@ -203,7 +203,18 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// Returns [`DecodeError::Number`] and [`DecodeError::Truncated`].
+    #[inline]
     pub fn varint(&mut self) -> Result<u64, DecodeError> {
+        // Nearly all numbers have at most nine bytes, which need no wider arithmetic.
+        let mut value = 0;
+        for (at, byte) in self.rest.iter().take(9).enumerate() {
+            value |= u64::from(byte & 0x7f) << (7 * at);
+            match byte {
+                0 if at > 0 => return Err(DecodeError::Number),
+                ..0x80 => return self.take(at + 1).map(|_| value),
+                _ => {}
+            }
+        }
         u64::try_from(self.leb128()?).map_err(|_| DecodeError::Number)
     }
 
@@ -216,6 +227,7 @@ impl<'a> Reader<'a> {
         Ok((zigzag >> 1) as i128 ^ -((zigzag & 1) as i128))
     }
 
+    #[inline(never)]
     fn leb128(&mut self) -> Result<u128, DecodeError> {
         let mut value = 0u128;
         for shift in (0..128).step_by(7) {

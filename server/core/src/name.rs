@@ -6,8 +6,8 @@
 
 use crate::id::ShardId;
 use alloc::borrow::Cow;
-use alloc::vec::Vec;
 use core::fmt;
+use smallvec::SmallVec;
 use xxhash_rust::xxh3;
 
 /// Maximum length of a bucket name, in bytes. A longer one is refused.
@@ -21,6 +21,9 @@ pub const CONTENT_TYPE_BYTES_MAX: usize = 255;
 
 /// Number of databases of the Redis protocol. Each is a bucket.
 pub const DATABASES: u8 = 16;
+
+/// The bytes of a key, member or field. A short name takes no allocation.
+pub(crate) type NameBytes = SmallVec<[u8; 24]>;
 
 /// The reason why a name was refused. The message states the accepted form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -136,7 +139,7 @@ impl Bucket {
 
 /// A key within a bucket: 1 to 4,096 arbitrary bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(Vec<u8>);
+pub struct Key(NameBytes);
 
 impl Key {
     /// Validates a key.
@@ -146,7 +149,7 @@ impl Key {
     pub fn new(bytes: &[u8]) -> Result<Self, NameError> {
         match bytes.len() {
             0 => Err(NameError::KeyEmpty),
-            1..=KEY_BYTES_MAX => Ok(Key(bytes.into())),
+            1..=KEY_BYTES_MAX => Ok(Key(NameBytes::from_slice(bytes))),
             _ => Err(NameError::KeyTooLong),
         }
     }
@@ -167,7 +170,7 @@ impl Key {
 
 /// A member of a set: 0 to 4,096 arbitrary bytes. Members are sorted by their bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Member(Vec<u8>);
+pub struct Member(NameBytes);
 
 impl Member {
     /// Validates a set member that is text.
@@ -176,7 +179,7 @@ impl Member {
     /// Returns [`NameError::Member`] if the member is empty or too long.
     pub fn new(text: &str) -> Result<Self, NameError> {
         match text.len() {
-            1..=MEMBER_BYTES_MAX => Ok(Member(text.into())),
+            1..=MEMBER_BYTES_MAX => Member::from_bytes(text.as_bytes()),
             _ => Err(NameError::Member),
         }
     }
@@ -186,7 +189,11 @@ impl Member {
     /// # Errors
     /// Returns [`NameError::Member`] if the member is too long.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, NameError> {
-        if bytes.len() <= MEMBER_BYTES_MAX { Ok(Member(bytes.into())) } else { Err(NameError::Member) }
+        if bytes.len() <= MEMBER_BYTES_MAX {
+            Ok(Member(NameBytes::from_slice(bytes)))
+        } else {
+            Err(NameError::Member)
+        }
     }
 
     /// Returns the bytes.

@@ -4,7 +4,7 @@
 //! members, slots and fields.
 
 use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::name::{MEMBER_BYTES_MAX, NameError, write_escaped};
+use crate::name::{MEMBER_BYTES_MAX, NameBytes, NameError, write_escaped};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
@@ -16,7 +16,7 @@ pub const PATH_BYTES_MAX: usize = 4096;
 
 /// The name of a map's field: 0 to 4,096 arbitrary bytes. Fields are sorted by their bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Field(Vec<u8>);
+pub struct Field(NameBytes);
 
 impl Field {
     /// Validates a field's name that is text.
@@ -25,7 +25,7 @@ impl Field {
     /// Returns [`NameError::Field`] if the name is empty or too long.
     pub fn new(name: &str) -> Result<Self, NameError> {
         match name.len() {
-            1..=MEMBER_BYTES_MAX => Ok(Field(name.into())),
+            1..=MEMBER_BYTES_MAX => Field::from_bytes(name.as_bytes()),
             _ => Err(NameError::Field),
         }
     }
@@ -35,7 +35,11 @@ impl Field {
     /// # Errors
     /// Returns [`NameError::Field`] if the name is too long.
     pub fn from_bytes(name: &[u8]) -> Result<Self, NameError> {
-        if name.len() <= MEMBER_BYTES_MAX { Ok(Field(name.into())) } else { Err(NameError::Field) }
+        if name.len() <= MEMBER_BYTES_MAX {
+            Ok(Field(NameBytes::from_slice(name)))
+        } else {
+            Err(NameError::Field)
+        }
     }
 
     /// Returns the name.

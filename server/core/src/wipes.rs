@@ -169,9 +169,17 @@ impl WipedRows<'_> {
 
     /// True if a plain key exists, or would if it had not expired. All cells must be counted.
     pub(crate) fn has_key(&self, key: KeyRef<'_>) -> Result<bool, StorageError> {
-        match rows::head_has_value(self, self.origins, key)? {
-            Some(false) => {}
-            found => return Ok(found.is_some()),
+        self.has_key_with(key, rows::head_has_value(self, self.origins, key)?)
+    }
+
+    /// Like [`WipedRows::has_key`], given the result of [`rows::head_has_value`].
+    pub(crate) fn has_key_with(
+        &self,
+        key: KeyRef<'_>,
+        has_value: Option<bool>,
+    ) -> Result<bool, StorageError> {
+        if has_value != Some(false) {
+            return Ok(has_value.is_some());
         }
         let totals = self.counts(key)?.from(Generation::FIRST);
         Ok(totals.of(Counted::Members) + totals.of(Counted::Fields) > 0 || rows::has_slots(self, key)?)

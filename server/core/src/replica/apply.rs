@@ -3,7 +3,7 @@
 use super::edit::Edit;
 use super::receipts::Receipts;
 use super::{Draft, Replica, ReplicaStatus};
-use crate::cell::{Cell, RunningTotal, Sibling, Slot, SlotId, SlotSeen, Type};
+use crate::cell::{Cell, RunningTotal, Sibling, Slot, SlotId, SlotSeen};
 use crate::context::Seen;
 use crate::delta::{Change, Delta, Effect, SlotEnd};
 use crate::expiry::Generation;
@@ -63,34 +63,42 @@ impl Replica {
             self.wipe(edit, delta, (bucket, None), Generation::END, SlotEnd::Reset)?;
         }
         for change in &delta.changes {
-            let key_ref = KeyRef::key(self.shard, &change.bucket, &change.key);
-            edit.settle(|| key_ref.head())?;
-            let existed = edit.has_key(key_ref)?;
-            let mut cells = Cells {
-                key_ref,
-                dot: delta.dot,
-                generation: change.generation,
-                edit,
-                tombstones,
-                head: None,
-                has_value: false,
-                adds_content: false,
-            };
-            for (path, effect) in &change.effects {
-                cells.key_ref = key_ref.at(path);
-                cells.adds_content |= effect.adds();
-                self.change_cell(&mut cells, delta, effect)?;
-            }
-            cells.key_ref = key_ref;
-            cells.edit.count_rows()?;
-            cells.update_placeholder()?;
-            let exists = if cells.has_value { existed.map(|_| true) } else { edit.has_key(key_ref)? };
-            edit.count_key(key_ref, existed, exists)?;
+            self.change_key(edit, tombstones, delta, change)?;
         }
         Receipts { edit, installs: false }.apply(delta)?;
         edit.count_rows()?;
         rows::put_delta(edit.draft.batch, edit.tally, self.shard, delta);
         Ok(())
+    }
+
+    fn change_key(
+        &self,
+        edit: &mut Edit<'_, '_>,
+        tombstones: &mut TombstoneChanges,
+        delta: &Delta,
+        Change { bucket, key, generation, effects }: &Change,
+    ) -> Result<(), StorageError> {
+        let key_ref = KeyRef::key(self.shard, bucket, key);
+        edit.settle(|| key_ref.head())?;
+        let head = rows::get_stored_head(&edit.rows(), edit.draft.origins, key_ref)?;
+        let existed = edit.has_key_with(key_ref, head.as_ref())?;
+        let (dot, generation) = (delta.dot, *generation);
+        let mut cells = Cells { key_ref, dot, generation, edit, tombstones, head, has_new_head: false };
+        for (path, effect) in effects {
+            cells.key_ref = key_ref.at(path);
+            self.change_cell(&mut cells, delta, effect)?;
+        }
+        let Cells { head, has_new_head, .. } = cells;
+        edit.count_rows()?;
+        let mut adds = effects.iter().map(|(_, effect)| effect.adds());
+        // Without a head and without a placeholder, the key had no content.
+        if head.is_some() || has_new_head || adds.clone().any(|adds| adds) {
+            edit.update_placeholder(key_ref, HeadRow::of(head.as_ref()))?;
+        }
+        let stays = existed == Some(true) && !has_new_head && adds.all(|adds| adds);
+        let is_there = stays || head.is_some_and(|head| head.has_value());
+        let exists = if is_there { existed.map(|_| true) } else { edit.has_key(key_ref)? };
+        edit.count_key(key_ref, existed, exists)
     }
 
     fn advance(&mut self, delta: &Delta) {
@@ -152,12 +160,10 @@ struct Cells<'a, 'e, 'd> {
     generation: Generation,
     edit: &'a mut Edit<'e, 'd>,
     tombstones: &'a mut TombstoneChanges,
-    /// The state of the head's row after the delta has changed it.
-    head: Option<HeadRow>,
-    /// True if that head has a type that is no set or map.
-    has_value: bool,
-    /// True if the delta adds something to the key.
-    adds_content: bool,
+    /// The row of the key's own head, if there is one.
+    head: Option<Cell<Sibling>>,
+    /// True if the delta has changed that row.
+    has_new_head: bool,
 }
 
 /// The key of a row, its content, and its content after a removal.
@@ -234,15 +240,17 @@ impl Replica {
 impl Cells<'_, '_, '_> {
     fn head(&mut self, change: impl FnOnce(&mut Cell<Sibling>)) -> Result<(), StorageError> {
         let key_ref = self.key_ref;
-        self.edit.settle(|| key_ref.head())?;
-        let mut cell = rows::get_head(&self.edit.rows(), self.edit.draft.origins, key_ref)?;
+        let mut cell = if key_ref.path.is_root() {
+            self.head.take().unwrap_or_default()
+        } else {
+            self.edit.settle(|| key_ref.head())?;
+            rows::get_head(&self.edit.rows(), self.edit.draft.origins, key_ref)?
+        };
         let before = OldCell::head(&cell);
         change(&mut cell);
         self.edit.writer().head(key_ref, before, &cell);
         if key_ref.path.is_root() {
-            let without_type = if cell.is_empty() { HeadRow::None } else { HeadRow::Times };
-            self.head = Some(if cell.has_type() { HeadRow::Head } else { without_type });
-            self.has_value = cell.heads().any(|(_, head)| !matches!(head.key_type(), Type::Set | Type::Map));
+            (self.head, self.has_new_head) = ((!cell.is_empty()).then_some(cell), true);
         }
         Ok(())
     }
@@ -360,18 +368,6 @@ impl Cells<'_, '_, '_> {
             self.tombstones.bytes_left -= bytes;
         }
         Ok(fits.then_some(changed))
-    }
-
-    /// Ensures that a key with content has a row for its head, so that listings find it.
-    fn update_placeholder(&mut self) -> Result<(), StorageError> {
-        let row = self
-            .head
-            .map_or_else(|| rows::head_row(&self.edit.rows(), self.edit.draft.origins, self.key_ref), Ok)?;
-        // Without a head and without a placeholder, the key had no content.
-        if row == HeadRow::None && self.head.is_none() && !self.adds_content {
-            return Ok(());
-        }
-        self.edit.update_placeholder(self.key_ref, row)
     }
 
     fn reset(&mut self, seen: &[SlotSeen]) -> Result<(), StorageError> {

@@ -3,6 +3,7 @@
 //! hide.
 
 use super::Draft;
+use crate::cell::{Cell, Sibling};
 use crate::counts::{Counted, Coverage, KeyCounts, Weight};
 use crate::expiry::Generation;
 use crate::id::ShardId;
@@ -93,9 +94,22 @@ impl Edit<'_, '_> {
 
     /// Tells whether a key exists; `None` unless its database counts it.
     pub(super) fn has_key(&self, key: KeyRef<'_>) -> Result<Option<bool>, StorageError> {
-        let is_counted = key.bucket.database().is_some()
-            && (*self.coverage == Coverage::All || self.coverage.has(Space::Head, &key.head().1));
-        is_counted.then(|| self.read(|rows| rows.has_key(key))).transpose()
+        self.is_counted(key).then(|| self.read(|rows| rows.has_key(key))).transpose()
+    }
+
+    /// Like [`Edit::has_key`], given the settled row of the key's head.
+    pub(super) fn has_key_with(
+        &self,
+        key: KeyRef<'_>,
+        head: Option<&Cell<Sibling>>,
+    ) -> Result<Option<bool>, StorageError> {
+        let has_key = || self.read(|rows| rows.has_key_with(key, head.map(Cell::has_value)));
+        self.is_counted(key).then(has_key).transpose()
+    }
+
+    fn is_counted(&self, key: KeyRef<'_>) -> bool {
+        key.bucket.database().is_some()
+            && (*self.coverage == Coverage::All || self.coverage.has(Space::Head, &key.head().1))
     }
 
     /// Counts a key that a change has created or removed, given [`Edit::has_key`] before and after.

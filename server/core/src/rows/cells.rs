@@ -367,7 +367,16 @@ pub(crate) fn get_head(
     origins: &Origins,
     key_ref: KeyRef<'_>,
 ) -> Result<Cell<Sibling>, StorageError> {
-    get_head_row(disk, key_ref, |input| Cell::decode_row(origins, input)).map(Option::unwrap_or_default)
+    get_stored_head(disk, origins, key_ref).map(Option::unwrap_or_default)
+}
+
+/// Like [`get_head`], but returns `None` if there is no row. A placeholder is an empty head.
+pub(crate) fn get_stored_head(
+    disk: &dyn Read,
+    origins: &Origins,
+    key_ref: KeyRef<'_>,
+) -> Result<Option<Cell<Sibling>>, StorageError> {
+    get_head_row(disk, key_ref, |input| Cell::decode_row(origins, input))
 }
 
 fn get_head_row<T>(
@@ -428,6 +437,18 @@ pub(crate) enum HeadRow {
     Times,
     /// The row has a head.
     Head,
+}
+
+impl HeadRow {
+    /// Returns the state of a row that [`get_stored_head`] has read.
+    pub(crate) fn of(stored: Option<&Cell<Sibling>>) -> HeadRow {
+        match stored {
+            None => HeadRow::None,
+            Some(head) if head.has_type() => HeadRow::Head,
+            Some(head) if head.is_empty() => HeadRow::Placeholder,
+            Some(_) => HeadRow::Times,
+        }
+    }
 }
 
 /// Reads the cell of a set member. It is empty if the member is not in the set.

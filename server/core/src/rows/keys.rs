@@ -212,9 +212,13 @@ fn put_bucket(row: &mut Vec<u8>, shard: ShardId, bucket: &Bucket) {
 /// Appends a name so that rows sort by name and the end can be found: `00` becomes `00 FF`, and a
 /// `00` ends the name.
 fn put_escaped(row: &mut Vec<u8>, name: &[u8]) {
-    for part in name.split_inclusive(|byte| *byte == 0) {
-        row.extend_from_slice(part);
-        row.extend(part.ends_with(&[0]).then_some(0xff));
+    if name.contains(&0) {
+        for part in name.split_inclusive(|byte| *byte == 0) {
+            row.extend_from_slice(part);
+            row.extend(part.ends_with(&[0]).then_some(0xff));
+        }
+    } else {
+        row.extend_from_slice(name);
     }
     row.push(0);
 }

@@ -117,8 +117,9 @@ pub(crate) use wipes::{WipeRow, delete_wipe, put_wipe, wipes};
 
 pub(crate) use cells::{
     CellWriter, HeadRow, OldCell, Parts, RowContent, any_beside, canonical, counted_parts, get_content,
-    get_head, get_member, get_slot, has_slots, head_has_value, head_row, last_member, look_at_parts,
-    more_parts, parts, scan_canonical, scan_members, scan_members_from, scan_shard, slots, written,
+    get_head, get_member, get_slot, get_stored_head, has_slots, head_has_value, head_row, last_member,
+    look_at_parts, more_parts, parts, scan_canonical, scan_members, scan_members_from, scan_shard, slots,
+    written,
 };
 pub(crate) use fields::{FieldName, FieldRow, next_field, scan_field_slots, scan_fields, scan_fields_from};
 pub(crate) use log::{

@@ -393,9 +393,13 @@ impl<'a> View<'a> {
 
     /// Like [`View::parts`], but need not look for the kinds that are `known`.
     fn more_parts(self, known: Parts) -> Result<Parts, StorageError> {
-        match self.counts()?.filter(|_| self.key_ref.path.is_root()) {
-            Some(counts) => rows::counted_parts(self.disk, self.key_ref, counts.from(self.floor)),
-            None => rows::more_parts(self.disk, self.key_ref, known),
+        match self.counts()?.map(|counts| counts.from(self.floor)) {
+            Some(totals) if self.key_ref.path.is_root() => {
+                rows::counted_parts(self.disk, self.key_ref, totals)
+            }
+            // No field has anything but a head.
+            Some(totals) if totals.field_rows() == totals.of(Counted::Heads) => Ok(known),
+            _ => rows::more_parts(self.disk, self.key_ref, known),
         }
     }
 

@@ -37,8 +37,10 @@ struct BeforeWrites {
     clock: Clock,
     origins: usize,
     applied: u64,
-    /// The written shards, ascending, each with the number of its fresh deltas.
-    fresh: SmallVec<[(ShardId, usize); 2]>,
+    /// Number of fresh deltas.
+    fresh: usize,
+    /// The written shards, ascending.
+    shards: SmallVec<[ShardId; 8]>,
 }
 
 impl Node {
@@ -186,11 +188,12 @@ impl Transaction<'_> {
         let Node { turn, clock, origins, applied, shards, fresh, .. } = &mut *self.node;
         let before = self.before.get_or_insert_with(|| {
             turn.batch.set_savepoint();
-            BeforeWrites { clock: *clock, origins: origins.len(), applied: *applied, fresh: SmallVec::new() }
+            let (origins, fresh) = (origins.len(), fresh.count());
+            BeforeWrites { clock: *clock, origins, applied: *applied, fresh, shards: SmallVec::new() }
         });
-        if let Err(at) = before.fresh.binary_search_by_key(&shard, |(shard, _)| *shard) {
+        if let Err(at) = before.shards.binary_search(&shard) {
             shards[shard].replica.set_savepoint();
-            before.fresh.insert(at, (shard, fresh.count(shard)));
+            before.shards.insert(at, shard);
         }
     }
 
@@ -198,14 +201,12 @@ impl Transaction<'_> {
         let Some(before) = self.before.take() else { return };
         let node = &mut *self.node;
         node.turn.batch.end_savepoint(keeps);
-        before.fresh.iter().for_each(|(shard, _)| node.shards[*shard].replica.end_savepoint(keeps));
+        before.shards.iter().for_each(|shard| node.shards[*shard].replica.end_savepoint(keeps));
         if !keeps {
             (node.clock, node.applied) = (before.clock, before.applied);
             node.origins.truncate(before.origins);
-            for (shard, count) in before.fresh {
-                node.fresh.truncate(shard, count);
-                node.update_jobs(shard);
-            }
+            node.fresh.truncate(before.fresh);
+            before.shards.into_iter().for_each(|shard| node.update_jobs(shard));
         }
     }
 

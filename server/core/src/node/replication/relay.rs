@@ -30,10 +30,12 @@ use alloc::vec::Vec;
 /// Time for which a request's poll is answered again, in milliseconds. The request polls again with
 /// each tick.
 const OVERTAKEN_MS: u64 = 200;
+/// Number of places for deltas that stay allocated between turns.
+const FRESH_PLACES_KEPT: usize = 256;
 
-/// The deltas that this node has made in this turn, for the peers.
+/// The deltas that this node has made in this turn, in their order, for the peers.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct FreshDeltas(BTreeMap<ShardId, Vec<Arc<Delta>>>);
+pub(crate) struct FreshDeltas(Vec<(ShardId, Delta)>);
 
 /// The latest polls of requests in other regions, by shard and polling run.
 #[derive(Clone, Debug, Default)]
@@ -49,29 +51,32 @@ struct EarlyPoll {
 impl FreshDeltas {
     /// Keeps a delta until the end of the turn.
     pub(crate) fn push(&mut self, shard: ShardId, delta: Delta) {
-        self.0.entry(shard).or_default().push(Arc::new(delta));
+        self.0.push((shard, delta));
     }
 
-    /// Returns the number of deltas of a shard.
-    pub(crate) fn count(&self, shard: ShardId) -> usize {
-        self.0.get(&shard).map_or(0, Vec::len)
+    /// Returns the number of deltas.
+    pub(crate) fn count(&self) -> usize {
+        self.0.len()
     }
 
-    /// Drops the deltas of a shard after the first `count`, because they were undone.
-    pub(crate) fn truncate(&mut self, shard: ShardId, count: usize) {
-        match self.0.get_mut(&shard) {
-            Some(deltas) if count > 0 => deltas.truncate(count),
-            _ => drop(self.0.remove(&shard)),
-        }
+    /// Drops the deltas after the first `count`, because they were undone.
+    pub(crate) fn truncate(&mut self, count: usize) {
+        self.0.truncate(count);
     }
 
     /// Sends the deltas to the connected holders.
     pub(crate) fn send(&mut self, membership: &Membership, polls: &Polls, outputs: &mut Vec<Output>) {
-        if self.0.is_empty() {
+        let mut by_shard: BTreeMap<ShardId, Vec<Arc<Delta>>> = BTreeMap::new();
+        if membership.connected().next().is_some() {
+            self.0.drain(..).for_each(|(shard, delta)| by_shard.entry(shard).or_default().push(delta.into()));
+        }
+        self.0.clear();
+        self.0.shrink_to(FRESH_PLACES_KEPT);
+        if by_shard.is_empty() {
             return;
         }
         let rank = rank_in_region(membership);
-        for (shard, deltas) in core::mem::take(&mut self.0) {
+        for (shard, deltas) in by_shard {
             let mut direct = Vec::new();
             let mut regions: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
             for holder in membership.connected_holders(shard) {

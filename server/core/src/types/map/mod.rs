@@ -25,6 +25,7 @@ use crate::delta::{self, Effect};
 use crate::path::Path;
 use crate::rows::{self, FieldRow};
 use crate::storage::StorageError;
+use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -60,12 +61,12 @@ struct Plan<'a> {
     /// The removed fields. None of them is below another one.
     removed: BTreeSet<&'a Path>,
     /// The writes to fields after the removals. None of the fields is below another one.
-    writes: BTreeMap<&'a Path, PlannedWrite>,
+    writes: BTreeMap<&'a Path, PlannedWrite<'a>>,
 }
 
-struct PlannedWrite {
+struct PlannedWrite<'a> {
     named: Option<Type>,
-    write: Write,
+    write: Cow<'a, Write>,
 }
 
 impl<'a> Plan<'a> {
@@ -90,7 +91,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn write(&mut self, path: &'a Path, named: Option<Type>, write: &Write) -> Result<(), Refusal> {
+    fn write(&mut self, path: &'a Path, named: Option<Type>, write: &'a Write) -> Result<(), Refusal> {
         if let Some(named) = named.filter(|named| !write.fits(*named)) {
             return Err(Refusal::TypeMisfit { named });
         }
@@ -100,8 +101,10 @@ impl<'a> Plan<'a> {
                 if path.leads_to(other) { Some(Type::Map) } else { self.writes[*other].write.default_type() };
             return Err(Refusal::WrongType { is: is.unwrap_or(Type::Map) });
         }
-        let planned = self.writes.entry(path);
-        let planned = planned.or_insert_with(|| PlannedWrite { named, write: without_operations(write) });
+        let Some(planned) = self.writes.get_mut(path) else {
+            self.writes.insert(path, PlannedWrite { named, write: Cow::Borrowed(write) });
+            return Ok(());
+        };
         planned.named = planned.named.or(named);
         planned.append(named, write)
     }
@@ -111,21 +114,10 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// Returns a write of the same kind without operations.
-fn without_operations(write: &Write) -> Write {
-    match write {
-        Write::Counter(_) => Write::Counter(Vec::new()),
-        Write::Set(_) => Write::Set(Vec::new()),
-        Write::Flag(_) => Write::Flag(Vec::new()),
-        Write::Observe(_) => Write::Observe(Vec::new()),
-        other => other.clone(),
-    }
-}
-
-impl PlannedWrite {
+impl PlannedWrite<'_> {
     /// Adds another operation on the same field.
     fn append(&mut self, named: Option<Type>, write: &Write) -> Result<(), Refusal> {
-        match (&mut self.write, write) {
+        match (self.write.to_mut(), write) {
             (Write::Counter(ops), Write::Counter(more)) => ops.extend(more),
             (Write::Set(ops), Write::Set(more)) => ops.extend(more.iter().cloned()),
             (Write::Flag(ops), Write::Flag(more)) => ops.extend(more),
@@ -210,7 +202,7 @@ impl FieldEffects<'_> {
         let counts = |path: &Path| {
             let planned = self.plan.writes.get(path);
             planned.is_some_and(|planned| {
-                matches!(planned.write, Write::Counter(_)) && !planned.write.only_removes()
+                matches!(*planned.write, Write::Counter(_)) && !planned.write.only_removes()
             })
         };
         effects.retain(|(path, effect)| !(matches!(effect, Effect::Reset { .. }) && counts(path)));
@@ -218,7 +210,7 @@ impl FieldEffects<'_> {
         Ok(())
     }
 
-    fn write(&mut self, path: &Path, planned: &PlannedWrite, stamp: Stamp) -> Result<(), Failure> {
+    fn write(&mut self, path: &Path, planned: &PlannedWrite<'_>, stamp: Stamp) -> Result<(), Failure> {
         let Target { context, overwrites, .. } = *self.target;
         let view = self.target.view.at(path);
         let removed = self.plan.is_removed(path);
@@ -244,7 +236,7 @@ impl FieldEffects<'_> {
             }
         }
         let mut slots = if key_type == Type::Counter { Slots::read(view)? } else { Slots::default() };
-        let reset = match &planned.write {
+        let reset = match &*planned.write {
             Write::Counter(ops) if removed => {
                 let after_a_reset = core::iter::once(CounterOp::Reset).chain(ops.iter().copied());
                 Some(Write::Counter(after_a_reset.collect()))
@@ -291,7 +283,7 @@ impl FieldEffects<'_> {
 }
 
 /// Returns the type that a write to a field uses.
-fn planned_type(types: &[Type], planned: &PlannedWrite) -> Result<Type, Refusal> {
+fn planned_type(types: &[Type], planned: &PlannedWrite<'_>) -> Result<Type, Refusal> {
     match (planned.named, types.first()) {
         (Some(named), Some(_)) if types.contains(&named) => Ok(named),
         (None, Some(is)) if planned.write.fits(*is) => Ok(*is),
