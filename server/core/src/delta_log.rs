@@ -307,11 +307,10 @@ pub(crate) fn cut_acknowledged(
             break;
         }
         let last = cut.upto.at(next.origin).min(reach.vector.at(next.origin));
-        rows::scan_deltas(&rows, shard, next, &mut |delta| {
-            if delta.dot != next || delta.hlc.ms() > cut.until_ms {
+        rows::scan_stamps(&rows, shard, next, &mut |(hlc, size)| {
+            if hlc.ms() > cut.until_ms {
                 return ControlFlow::Break(());
             }
-            let size = delta.size();
             bytes += rows::log_row_bytes(size) as u64;
             found.push((next, size));
             low.raise(next);

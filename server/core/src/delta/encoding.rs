@@ -100,6 +100,14 @@ impl Delta {
         Ok(delta)
     }
 
+    /// Decodes only the dot and the timestamp of a delta that is written in full.
+    pub(crate) fn decode_stamp(input: &mut Reader<'_>) -> Result<(Dot, Hlc), DecodeError> {
+        match input.u8()? & !(ADDS_RECEIPT | FORGETS | FLUSHES) {
+            FULL => Ok((Dot::decode(input)?, Hlc(input.u64()?))),
+            tag => Err(DecodeError::Tag { what: "delta", tag }),
+        }
+    }
+
     fn follows(&self, previous: &Delta) -> bool {
         self.dot.origin == previous.dot.origin
             && previous.dot.seq.checked_add(1) == Some(self.dot.seq)

@@ -6,6 +6,7 @@ use super::sealed::{CHECKSUM_BYTES, corrupt, open_row, put_row};
 use super::tally::Tally;
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::delta::Delta;
+use crate::hlc::Hlc;
 use crate::id::{Dot, OriginId, Seq, ShardId};
 use crate::name::ShardCount;
 use crate::storage::{Batch, Read, Space, StorageError};
@@ -31,18 +32,43 @@ pub(crate) fn scan_deltas(
     first: Dot,
     visit: &mut dyn FnMut(Delta) -> ControlFlow<()>,
 ) -> Result<(), StorageError> {
+    scan_decoded(disk, shard, first, |input| Delta::decode(input).map(|delta| (delta.dot, delta)), visit)
+}
+
+/// Like [`scan_deltas`], but `visit` gets only the timestamp and the size of each delta.
+pub(crate) fn scan_stamps(
+    disk: &dyn Read,
+    shard: ShardId,
+    first: Dot,
+    visit: &mut dyn FnMut((Hlc, usize)) -> ControlFlow<()>,
+) -> Result<(), StorageError> {
+    let decode = |input: &mut Reader<'_>| {
+        let size = input.left();
+        let (dot, hlc) = Delta::decode_stamp(input)?;
+        input.take(input.left()).map(|_| (dot, (hlc, size)))
+    };
+    scan_decoded(disk, shard, first, decode, visit)
+}
+
+fn scan_decoded<T>(
+    disk: &dyn Read,
+    shard: ShardId,
+    first: Dot,
+    decode: impl Fn(&mut Reader<'_>) -> Result<(Dot, T), DecodeError>,
+    visit: &mut dyn FnMut(T) -> ControlFlow<()>,
+) -> Result<(), StorageError> {
     let mut next = first;
     let row = keys::log_row(shard, first);
     disk.scan(Space::Log, &row[..10], &row, &mut |row, value| {
         if keys::log_dot(row) != Some(next) {
             return Ok(ControlFlow::Break(()));
         }
-        let delta = open_row(Space::Log, row, value, Delta::decode)?;
-        if delta.dot != next {
+        let (dot, decoded) = open_row(Space::Log, row, value, &decode)?;
+        if dot != next {
             return Err(corrupt(Space::Log, row, "delta with another name"));
         }
         next.seq += 1;
-        Ok(visit(delta))
+        Ok(visit(decoded))
     })
 }
 

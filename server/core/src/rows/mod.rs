@@ -125,7 +125,7 @@ pub(crate) use fields::{FieldName, FieldRow, next_field, scan_field_slots, scan_
 pub(crate) use log::{
     LogRange, damaged_delta, delete_delta, delete_log_range, first_delta, get_applied, get_delta, get_format,
     has_delta, is_empty, log_row_bytes, missing_delta, put_applied, put_delta, put_format, put_log_range,
-    scan_deltas, scan_log, scan_log_ranges,
+    scan_deltas, scan_log, scan_log_ranges, scan_stamps,
 };
 pub(crate) use repair::{
     KeptTree, Remove, ScanLimit, StagedRow, StoredStatus, delete_retained, delete_staged, delete_status,

@@ -26,6 +26,9 @@ const NO_PREALLOCATION: &str = "allow_fallocate=false";
 /// those positions. 10 is the length of a shard and an origin in a key. (The bindings have no
 /// setter.)
 const LOG_INSERT_HINT: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.10";
+/// Number of flushed tables of the log at which they are compacted, unless they reach
+/// [`COMPACTION_BYTES_MAX`] first. Each has deltas of all shards, so that rewrites the older ones.
+const LOG_NEW_TABLES_MAX: i32 = 10;
 /// Drops the blocks of deleted tables from the cache. A large cache would otherwise fill up with
 /// them, however small the data is. (The bindings have no setter.)
 const UNCACHE_DELETED: &str = "uncache_aggressiveness=10000";
@@ -232,6 +235,7 @@ fn family_options(space: Space, sizes: Sizes, cache: &Cache) -> Options {
     }
     if space == Space::Log {
         options = options.get_options_from_string(LOG_INSERT_HINT).expect("RocksDB knows its own option");
+        options.set_level_zero_file_num_compaction_trigger(LOG_NEW_TABLES_MAX);
     } else {
         // The log is cut all the time, and its scans begin after the deleted rows.
         options.add_compact_on_deletion_collector_factory(DELETIONS_ADJACENT, DELETIONS_ADJACENT, 0.0);
