@@ -11,11 +11,15 @@ use crate::terms::Terms;
 use crate::unsupported;
 use meridian_core::id::ShardId;
 use meridian_core::name::{DATABASES, Key, MEMBER_BYTES_MAX, ShardCount};
+use smallvec::SmallVec;
 
 /// The error for keys of several shards, where one node must decide.
 pub(crate) const CROSS_SLOT: Error = Error::of(
     "CROSSSLOT Keys in request don't hash to the same slot: the data is spread, give the keys a common {tag}",
 );
+
+/// The keys of a command. Most have one.
+type Names = SmallVec<[Name; 1]>;
 
 /// A known command with a valid number of words.
 #[derive(Clone, Debug)]
@@ -101,21 +105,22 @@ impl Command {
 
     /// Returns the keys, if they are valid and the client may use them. The accesses of a script
     /// are checked when it makes them.
-    pub(crate) fn names(&self, terms: &Terms, shards: ShardCount) -> Result<Vec<Name>, Error> {
+    pub(crate) fn names(&self, terms: &Terms, shards: ShardCount) -> Result<Names, Error> {
         let is_script = self.spec.keys == Keys::Counted;
-        let name = |word: &Vec<u8>| {
+        let mut names = Names::new();
+        // A script may declare the empty key without using it.
+        for word in self.keys().filter(|word| !is_script || !word.is_empty()) {
             let key = Key::new(word)?;
             if !is_script {
                 terms.check(self.database, word, self.spec.writes())?;
             }
-            Ok(Name { shard: shards.shard_of(call::bucket(self.database), &key), key })
-        };
-        // A script may declare the empty key without using it.
-        self.keys().filter(|word| !is_script || !word.is_empty()).map(name).collect()
+            names.push(Name { shard: shards.shard_of(call::bucket(self.database), &key), key });
+        }
+        Ok(names)
     }
 
     /// Returns the keys, if their shards are served and the disk has room for the command.
-    pub(crate) fn admit(&self, call: &mut Call<'_>) -> Result<Vec<Name>, Error> {
+    pub(crate) fn admit(&self, call: &mut Call<'_>) -> Result<Names, Error> {
         let names = self.names(call.terms, call.store.shards())?;
         names.iter().try_for_each(|name| call.store.check(name.shard))?;
         let is_removal = matches!(self.spec.action, Action::Remove(_));

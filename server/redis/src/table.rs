@@ -6,11 +6,8 @@ use crate::commands::{flush, hashes, keys, others, scans, sets, strings};
 use crate::error::Error;
 use crate::reply::Reply;
 use Flag::{BeforeAuth, Divisible, ForSubscriber, InMulti, InScript};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
-
-/// Maximum length of the name of a command.
-const NAME_BYTES_MAX: usize = 16;
 
 /// A function that runs a command, with its keys and its words.
 pub(crate) type RunCommand = fn(&mut Call<'_>, &[Name], &[Vec<u8>]) -> Result<Reply, Error>;
@@ -249,13 +246,16 @@ pub fn all() -> impl Iterator<Item = &'static Spec> {
 
 /// Returns the command with a name, in any case.
 pub fn find(name: &[u8]) -> Option<&'static Spec> {
-    static BY_NAME: LazyLock<HashMap<&[u8], &Spec>> =
-        LazyLock::new(|| all().map(|spec| (spec.name.as_bytes(), spec)).collect());
-    let mut buffer = [0; NAME_BYTES_MAX];
-    let lower = buffer.get_mut(..name.len())?;
-    lower.copy_from_slice(name);
-    lower.make_ascii_lowercase();
-    BY_NAME.get(&*lower).copied()
+    static BY_NUMBER: LazyLock<BTreeMap<u128, &Spec>> = LazyLock::new(|| {
+        all().map(|spec| (number(spec.name.as_bytes()).expect("a short name"), spec)).collect()
+    });
+    BY_NUMBER.get(&number(name)?).copied()
+}
+
+/// Returns a short name as a number, which is the same in any case and quick to compare.
+fn number(name: &[u8]) -> Option<u128> {
+    let add = |number: u128, byte: &u8| number << 8 | u128::from(byte.to_ascii_lowercase());
+    (name.len() < size_of::<u128>()).then(|| name.iter().fold(1, add))
 }
 
 impl Spec {

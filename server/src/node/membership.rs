@@ -177,6 +177,11 @@ impl Membership {
         self.new_copies.load().contains(&shard)
     }
 
+    /// True if [`Membership::is_new_copy`] is true for some shard.
+    pub fn has_new_copies(&self) -> bool {
+        !self.new_copies.load().is_empty()
+    }
+
     /// Returns the age of this node's data. A reader must call this before it loads the published
     /// state, because the state may only be newer.
     pub fn freshness(&self) -> Arc<Freshness> {

@@ -53,7 +53,7 @@ pub(super) async fn serve(socket: Socket, session: Session<'_>, greeting_end: In
         session,
         pipeline: Pipeline::default(),
         subscriptions: Subscriptions::default(),
-        written: WrittenShards::new(),
+        written: WrittenShards::default(),
     };
     let Err(end) = connection.run(greeting_end).await;
     drop(connection.subscriptions);

@@ -191,6 +191,12 @@ impl Service {
         !self.forwards() && membership.serves(self.peers.own(), shard) && !membership.is_new_copy(shard)
     }
 
+    /// True if [`Service::serves`] is true for every shard, and the shards are not placed.
+    pub(super) fn serves_all(&self) -> bool {
+        let membership = self.node.membership();
+        !self.forwards() && !membership.has_placement() && !membership.has_new_copies()
+    }
+
     /// Checks at the end of a read that this node still has the rows of a shard. If the shard has
     /// moved away meanwhile, the node deletes them soon afterwards.
     pub(super) fn check_kept(&self, shard: ShardId) -> Result<(), ServiceError> {

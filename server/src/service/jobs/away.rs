@@ -2,6 +2,7 @@
 
 use super::here::first_shard;
 use super::ranking;
+use super::written::WrittenShards;
 use crate::peers::ReachedNode;
 use crate::service::error::ServiceError;
 use crate::service::forward::bundle::JOB_BYTES_MAX;
@@ -13,7 +14,7 @@ use crate::service::request::{CallOptions, HomeCall, JobCall};
 use crate::service::state::{HomeScope, Service};
 use futures_util::future::try_join_all;
 use meridian_api::error::{Code, Outcome};
-use meridian_core::id::{NodeId, OriginId, Seq, ShardId};
+use meridian_core::id::{NodeId, ShardId};
 use meridian_redis::division::Divider;
 use meridian_redis::job::{Job, Unit};
 use meridian_redis::reply::Reply;
@@ -31,9 +32,6 @@ const PART_REPLY_BYTES_MAX: usize = 64 << 20;
 
 /// Bytes of replies after which a job that goes on after a failed unit returns them.
 const AFTER_FAILURE_BYTES_MAX: usize = 4 << 20;
-
-/// The last delta of a client's writes in each shard, of each origin.
-pub(crate) type WrittenShards = BTreeMap<(ShardId, OriginId), Seq>;
 
 impl Service {
     /// Runs units from the front of a job, at least one, and removes them from it. Returns their
@@ -88,7 +86,7 @@ impl Service {
             }
             let refusal = match self.try_homes(homes, job, deadline.is_none()).await {
                 Ok(JobReply { replies, written: shards }) => {
-                    written.extend(shards.into_iter().map(|(shard, dot)| ((shard, dot.origin), dot.seq)));
+                    written.add(shards);
                     if answered.is_empty() {
                         return Ok(Some(replies));
                     }
@@ -237,9 +235,9 @@ impl Service {
             self.run_part(part, Job { units, terms: job.terms.clone(), shards: Some(shards) })
         });
         let mut replies = BTreeMap::new();
-        for (part, part_replies, mut shards) in try_join_all(runs).await? {
+        for (part, part_replies, shards) in try_join_all(runs).await? {
             replies.insert(part, part_replies);
-            written.append(&mut shards);
+            written.add(shards.last_deltas());
         }
         Ok(merger.merge(replies))
     }
@@ -250,7 +248,7 @@ impl Service {
         mut job: Job,
     ) -> Result<(usize, VecDeque<Reply>, WrittenShards), ServiceError> {
         let mut replies = VecDeque::new();
-        let mut written = WrittenShards::new();
+        let mut written = WrittenShards::default();
         while !job.units.is_empty() {
             if replies.iter().map(Reply::footprint).sum::<usize>() > PART_REPLY_BYTES_MAX {
                 return Err(

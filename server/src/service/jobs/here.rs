@@ -18,7 +18,6 @@ use meridian_core::name::ShardCount;
 use meridian_core::types::{Failure, Refusal};
 use meridian_redis::job::{Job, Next, Run};
 use meridian_redis::store::{ReadReplica, Store, Writer};
-use std::cell::Cell;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -182,13 +181,13 @@ struct PublishedStore<'a> {
     service: &'a Service,
     published: &'a Published,
     now: ClusterTime,
-    /// The last shard that has passed [`Store::check`]. The snapshot keeps its rows.
-    checked: Cell<Option<ShardId>>,
+    /// True if the node has served all shards after the snapshot was taken, which keeps their rows.
+    serves_all: bool,
 }
 
 impl<'a> PublishedStore<'a> {
     fn new(service: &'a Service, published: &'a Published, now: ClusterTime) -> Self {
-        PublishedStore { service, published, now, checked: Cell::new(None) }
+        PublishedStore { service, published, now, serves_all: service.serves_all() }
     }
 }
 
@@ -202,12 +201,9 @@ impl Store for PublishedStore<'_> {
     }
 
     fn check(&self, shard: ShardId) -> Result<(), Refusal> {
-        if self.checked.get() == Some(shard) {
-            Ok(())
-        } else if !self.service.serves(shard) {
+        if !self.serves_all && !self.service.serves(shard) {
             Err(Refusal::Moved)
         } else if self.published.replicas.is_in_service(shard) {
-            self.checked.set(Some(shard));
             Ok(())
         } else {
             Err(Refusal::Quarantined)

@@ -10,6 +10,7 @@
 
 mod frames;
 pub(super) mod view;
+mod written;
 mod ranking;
 mod handover;
 mod homes;
@@ -17,4 +18,4 @@ mod here;
 mod away;
 mod replicas;
 
-pub(crate) use away::WrittenShards;
+pub(crate) use written::WrittenShards;

@@ -1,6 +1,6 @@
 //! WAIT: the number of other holders that have a client's writes.
 
-use super::away::WrittenShards;
+use super::written::WrittenShards;
 use crate::node::clock;
 use crate::service::forward::frames::PeerCall;
 use crate::service::forward::remote::call_frame;
@@ -28,8 +28,8 @@ impl Service {
         deadline: Option<Instant>,
     ) -> usize {
         let mut shards: BTreeMap<ShardId, Vec<Dot>> = BTreeMap::new();
-        for ((shard, origin), seq) in written {
-            shards.entry(*shard).or_default().push(Dot::new(*origin, *seq));
+        for (shard, dot) in written.last_deltas() {
+            shards.entry(shard).or_default().push(dot);
         }
         if shards.is_empty() {
             shards.insert(ShardId(0), Vec::new());
