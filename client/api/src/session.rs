@@ -16,6 +16,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use crdts::{CvRDT as _, Dot, VClock};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -42,12 +43,15 @@ pub struct DeltaName {
     pub seq: u64,
 }
 
+/// The newest deltas of a shard. There is usually one, which takes no allocation.
+type DeltaNames = SmallVec<[DeltaName; 1]>;
+
 /// Everything that a client has seen in one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Session {
     cluster: [u8; 4],
     /// The newest seen deltas of each shard, ascending. Each is the last one of its origin.
-    shards: BTreeMap<u16, Vec<DeltaName>>,
+    shards: BTreeMap<u16, DeltaNames>,
     /// True if the client may have seen deltas of shards that are not listed.
     is_partial: bool,
 }
@@ -79,7 +83,7 @@ impl Session {
     /// Sets the newest deltas that the client has seen of a shard. They must include everything
     /// that it had seen of the shard before.
     pub fn set(&mut self, shard: u16, deltas: impl IntoIterator<Item = DeltaName>) {
-        let mut deltas: Vec<DeltaName> = deltas.into_iter().collect();
+        let mut deltas: DeltaNames = deltas.into_iter().collect();
         deltas.sort_unstable();
         if deltas.is_empty() {
             self.shards.remove(&shard);
@@ -100,7 +104,12 @@ impl Session {
             .and_then(|rest| rest.split(|byte| *byte == b'}').next());
         // A cluster that is older than hash tags hashes whole keys.
         let hashes = tag.map(xxh3_64).into_iter().chain([xxh3_64(&[bucket.as_bytes(), &[0], key].concat())]);
-        let shards = hashes.flat_map(|hash| (0..u16::BITS).map(move |bits| hash as u16 & ((1 << bits) - 1)));
+        let last = self.shards.last_key_value().map_or(0, |(shard, _)| *shard);
+        let shards = hashes.flat_map(|hash| {
+            // The next shard has one more bit of the hash, and differs only if that is set.
+            let counts = (0..u16::BITS).filter(move |bits| *bits == 0 || hash >> (bits - 1) & 1 == 1);
+            counts.map(move |bits| hash as u16 & ((1 << bits) - 1)).take_while(move |shard| *shard <= last)
+        });
         let mut part = Session::new(self.cluster);
         for (shard, deltas) in shards.filter_map(|shard| self.shards.get_key_value(&shard)) {
             part.shards.entry(*shard).or_insert_with(|| deltas.clone());
@@ -220,9 +229,9 @@ impl FromStr for Session {
     }
 }
 
-fn decode_deltas(input: &mut &[u8], origins: &mut Vec<u64>) -> Option<Vec<DeltaName>> {
+fn decode_deltas(input: &mut &[u8], origins: &mut Vec<u64>) -> Option<DeltaNames> {
     let count = varint(input)?;
-    let mut deltas: Vec<DeltaName> = Vec::new();
+    let mut deltas = DeltaNames::new();
     for _ in 0..count {
         let delta = DeltaName { origin: decode_origin(input, origins)?, seq: varint(input)? };
         let is_next = deltas.last().is_none_or(|last| last.origin < delta.origin);
