@@ -9,6 +9,7 @@ use meridian_core::id::NodeId;
 use meridian_core::message::Message;
 use meridian_core::node::Input;
 use quinn::{ConnectError, Connection, ConnectionError, Incoming};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -21,6 +22,9 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of simultaneous attempts to connect to an address. At the limit no new one is
 /// made. A new attempt is made while older ones may still succeed.
 const ATTEMPTS_MAX: usize = 8;
+/// Maximum number of such further attempts that begin together, over all addresses. The others
+/// wait: the cause may be a busy processor, and each attempt would take more of it.
+const FURTHER_ATTEMPTS_MAX: usize = 3;
 
 /// Error of an attempt to connect.
 #[derive(Debug, thiserror::Error)]
@@ -48,12 +52,9 @@ impl PeersState {
         if !unlisted.is_empty() {
             self.merge_members(&mut table, &unlisted);
         }
-        for target in self.search(&mut table) {
-            let attempts = table.attempts.entry(target.clone()).or_default();
-            if *attempts < ATTEMPTS_MAX {
-                *attempts += 1;
-                tokio::spawn(self.clone().attempt(target));
-            }
+        let targets = self.search(&mut table);
+        for target in begin_attempts(targets, &mut table.attempts) {
+            tokio::spawn(self.clone().attempt(target));
         }
     }
 
@@ -290,4 +291,33 @@ fn refuse(connection: &Connection, reason: CloseReason) -> HandshakeError {
 fn refusal(error: &ConnectionError) -> Option<CloseReason> {
     let ConnectionError::ApplicationClosed(closed) = error else { return None };
     CloseReason::ALL.into_iter().find(|reason| reason.code() == closed.error_code)
+}
+
+/// Returns the targets that get a new attempt, and adds those to the numbers of `open` ones.
+fn begin_attempts<T: Ord + Clone>(mut targets: Vec<T>, open: &mut BTreeMap<T, usize>) -> Vec<T> {
+    targets.sort_by_key(|target| open.get(target).copied());
+    let mut further = 0;
+    targets.retain(|target| {
+        let attempts = open.entry(target.clone()).or_default();
+        further += usize::from(*attempts > 0);
+        let begins = *attempts == 0 || *attempts < ATTEMPTS_MAX && further <= FURTHER_ATTEMPTS_MAX;
+        *attempts += usize::from(begins);
+        begins
+    });
+    targets
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_handshakes_do_not_multiply_and_delay_no_first_attempt() {
+        let open = &mut BTreeMap::new();
+        assert_eq!(begin_attempts((0..29).collect(), open).len(), 29);
+        assert_eq!(begin_attempts((0..29).collect(), open), [0, 1, 2]);
+        assert_eq!(begin_attempts((0..30).collect(), open), [29, 3, 4, 5]);
+        let rounds = (0..20).map(|_| begin_attempts(vec![40, 41, 42], open).len());
+        assert_eq!(rounds.sum::<usize>(), 3 * ATTEMPTS_MAX, "a few are all tried in each round");
+    }
 }

@@ -32,6 +32,8 @@ const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// Maximum number of requests of a peer that are processed at the same time. At the limit the peer
 /// waits. Watches may take 7,000 of them.
 pub(super) const REQUESTS_MAX: u32 = 8192;
+/// The limit of requests until the peer forwards a call. The full one takes 0.5 MB.
+pub(super) const OWN_REQUESTS_MAX: u32 = 256;
 /// The limit of requests until a connection is in use. quinn allocates the state of all streams in
 /// advance, which would cost each attempt to connect many times as much as its handshake.
 const FIRST_REQUESTS_MAX: u32 = 16;

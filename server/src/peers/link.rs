@@ -20,7 +20,7 @@
 //! A stream of an unknown kind is refused, and the connection goes on.
 
 use super::call::CallStream;
-use super::endpoint::REQUESTS_MAX;
+use super::endpoint::{OWN_REQUESTS_MAX, REQUESTS_MAX};
 use super::frame::{self, FRAME_BYTES_MAX};
 use super::hello::{CloseReason, PROTOCOL_PREVIOUS};
 use super::messages::{self, SendTerms};
@@ -33,8 +33,8 @@ use meridian_core::id::NodeId;
 use meridian_core::node::Input;
 use meridian_core::version_vector::VersionVector;
 use quinn::{Connection, RecvStream, SendStream};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Once};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
@@ -62,7 +62,7 @@ pub(super) async fn serve(
     queues: Arc<Queues>,
     peer_is_up: oneshot::Receiver<()>,
 ) {
-    connection.set_max_concurrent_bi_streams(REQUESTS_MAX.into());
+    connection.set_max_concurrent_bi_streams(OWN_REQUESTS_MAX.into());
     let mut tasks = JoinSet::new();
     for lane in Lane::ALL {
         tasks.spawn(messages::write(shared.clone(), connection.clone(), terms, queues.clone(), lane));
@@ -174,12 +174,12 @@ async fn answer_requests(
     peer: NodeId,
     connection: Connection,
 ) -> anyhow::Result<()> {
-    let mut answers = JoinSet::new();
+    let (mut answers, first_call) = (JoinSet::new(), Arc::new(Once::new()));
     loop {
         tokio::select! {
             streams = connection.accept_bi() => {
-                let (send, receive) = streams?;
-                answers.spawn(answer_request(shared.clone(), peer, connection.clone(), send, receive));
+                let (connection, first_call) = (connection.clone(), first_call.clone());
+                answers.spawn(answer_request(shared.clone(), peer, connection, first_call, streams?));
             }
             Some(ended) = answers.join_next() => {
                 ended??;
@@ -192,12 +192,15 @@ async fn answer_request(
     shared: Arc<PeersState>,
     peer: NodeId,
     connection: Connection,
-    mut send: SendStream,
-    mut receive: RecvStream,
+    first_call: Arc<Once>,
+    (mut send, mut receive): (SendStream, RecvStream),
 ) -> anyhow::Result<()> {
     // The peer may cancel the request before its first byte, or later. That does not end the
     // connection.
     let Ok(kind) = first_byte(&mut receive).await else { return Ok(()) };
+    if matches!(kind, CALL | detour::REQUEST) {
+        first_call.call_once(|| connection.set_max_concurrent_bi_streams(REQUESTS_MAX.into()));
+    }
     match kind {
         VECTORS => {
             let membership = shared.node.membership();
