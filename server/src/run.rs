@@ -1,6 +1,7 @@
 //! The life of a node: open, serve, supervise, drain, close.
 
 mod certificates;
+mod huge_pages;
 mod leave;
 mod log;
 mod parts;
@@ -56,12 +57,15 @@ const TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// The error because of which the node could not start, or had to stop.
 pub fn run(config: Config) -> anyhow::Result<()> {
     log::init(&config)?;
+    huge_pages::hold_back();
     clock::set_ahead(config.fault_clock_ahead.unwrap_or_default());
     if run_once(&config)? { Err(restart()) } else { Ok(()) }
 }
 
 /// Replaces this process with a new one that has the same command line. Returns only if that fails.
 fn restart() -> anyhow::Error {
+    // The new process would take the setting for the operator's.
+    huge_pages::allow_at(u64::MAX);
     let mut arguments = env::args_os();
     let name = arguments.next().unwrap_or_else(|| "meridian".into());
     let failed = match env::current_exe() {
@@ -453,6 +457,7 @@ impl Supervisor {
             Ok(statistics) => {
                 metrics.disk_used.set(statistics.disk_bytes as f64);
                 self.service.node.set_data_bytes(statistics.data_bytes);
+                huge_pages::allow_at(statistics.memtable_bytes + statistics.cache_bytes);
                 metrics.memtable_bytes.set(statistics.memtable_bytes as f64);
                 metrics.cache_bytes.set(statistics.cache_bytes as f64);
                 metrics.background_errors.set(statistics.background_errors as f64);
