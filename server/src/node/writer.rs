@@ -184,4 +184,23 @@ mod tests {
         }
         assert!(unwritten_reads > 3_000, "most reads need no write: {unwritten_reads}");
     }
+
+    #[test]
+    fn no_batch_is_written_or_published_after_one_has_failed() {
+        let directory = tempfile::tempdir().unwrap();
+        let rocks = Rocks::open(directory.path(), 8 << 20).unwrap();
+        let node = Node::open(Config::default(), &rocks, OriginId(1)).unwrap();
+        let replicas = ReplicaTable::new(&node, Config::default().shards);
+        let (writer, mut staged) = BatchWriter::new(rocks.clone(), Arc::default(), replicas);
+        // The database itself would take the next batch.
+        let failure = StorageError::Io("no space left".into());
+        writer.written.lock().unwrap().failure = Some(failure.clone());
+        let mut batch = Batch::default();
+        batch.put(Space::Log, b"later".into(), b"value".into());
+        staged.stage(batch, ReplicaChanges::of(&node, [], 0)).unwrap();
+        assert_eq!(staged.read(|disk| disk.get(Space::Log, b"later")), Err(failure.clone()));
+        assert_eq!(staged.write(), Err(failure.clone()));
+        assert_eq!(writer.take_state().err(), Some(failure));
+        assert_eq!(rocks.version(), 0);
+    }
 }
