@@ -95,8 +95,8 @@ fn common_commands_keep_to_their_storage_operations_and_allocations() {
     // and of a new turn. Lower a number when a change allows it.
     let limits = [
         ("GET string", [1, 0, 0, 0], 9),
-        ("SET string #", [3, 0, 0, 3], 34),
-        ("INCR counter", [5, 1, 1, 3], 32),
+        ("SET string #", [2, 0, 0, 3], 1),
+        ("INCR counter", [3, 1, 1, 3], 1),
         ("HSET hash field #", [12, 2, 0, 3], 83),
         ("SADD set member", [11, 2, 0, 4], 67),
     ];
