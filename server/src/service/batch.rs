@@ -274,7 +274,7 @@ impl BatchRun<'_> {
         self.bytes += bytes;
         self.service.budget.take(&mut self.share, bytes)?;
         let lacks_field = local::lacks_field(self.service, call, &read).await?;
-        Ok(OperationReply::Read(Found { read, lacks_field }))
+        Ok(OperationReply::Read(Box::new(Found { read, lacks_field })))
     }
 }
 

@@ -111,7 +111,7 @@ pub(crate) struct BatchReply {
 
 /// The reply to an operation of a batch.
 pub(crate) enum OperationReply {
-    Read(Found),
+    Read(Box<Found>),
     Written(Written),
     Failed(ServiceError),
 }

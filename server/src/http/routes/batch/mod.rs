@@ -159,7 +159,7 @@ async fn results(
             }
             match (place, replies.next().expect("each operation has a reply")) {
                 (Place::Read(call), OperationReply::Read(found)) => {
-                    read_result(service, &call, found, &mut share).unwrap_or_else(failed)
+                    read_result(service, &call, *found, &mut share).unwrap_or_else(failed)
                 }
                 (Place::Write, OperationReply::Written(written)) => {
                     let value = write::written_json(written);
