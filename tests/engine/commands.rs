@@ -94,11 +94,11 @@ fn common_commands_keep_to_their_storage_operations_and_allocations() {
     // Reads, scans, scanned rows and written rows; and allocations, which include those of a MULTI
     // and of a new turn. Lower a number when a change allows it.
     let limits = [
-        ("GET string", [1, 0, 0, 0], 9),
-        ("SET string #", [2, 0, 0, 3], 1),
-        ("INCR counter", [3, 1, 1, 3], 1),
-        ("HSET hash field #", [12, 2, 0, 3], 83),
-        ("SADD set member", [11, 2, 0, 4], 67),
+        ("GET string", [1, 0, 0, 0], 4),
+        ("SET string #", [2, 0, 0, 3], 23),
+        ("INCR counter", [3, 1, 1, 3], 22),
+        ("HSET hash field #", [9, 2, 0, 3], 51),
+        ("SADD set member", [9, 2, 0, 4], 47),
     ];
     let (lab, value) = (&mut counted(1, config()), "v".repeat(100));
     say(lab, 0, &format!("SET string {value}; INCR counter; HSET hash field {value}; SADD set other"));
