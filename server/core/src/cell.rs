@@ -57,6 +57,11 @@ impl Type {
     pub const ALL: [Type; 8] =
         [Type::Register, Type::Counter, Type::Set, Type::Multi, Type::Flag, Type::Max, Type::Min, Type::Map];
 
+    /// True for all types but sets and maps.
+    pub(crate) fn is_value(self) -> bool {
+        !matches!(self, Type::Set | Type::Map)
+    }
+
     /// The precedence of types: a field that has several types is read as the first one in this
     /// list.
     pub const PRECEDENCE: [Type; 8] =
@@ -342,7 +347,7 @@ impl Cell<Sibling> {
 
     /// True if a sibling has a type that is no set or map.
     pub(crate) fn has_value(&self) -> bool {
-        self.heads().any(|(_, head)| !matches!(head, Head::Set | Head::Map))
+        self.heads().any(|(_, head)| head.key_type().is_value())
     }
 
     /// Takes the time from a sibling, if it exists. It keeps its value, and is not live any more.

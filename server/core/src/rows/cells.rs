@@ -7,10 +7,10 @@ use super::keys::{self, KeyRef};
 use super::origins::Origins;
 use super::sealed::{CHECKSUM_BYTES, corrupt, get_row, open_row, put_row, seal};
 use super::tally::Tally;
-use crate::cell::{Cell, Payload, Sibling, Slot, SlotId, Type};
+use crate::cell::{Cell, Payload, Sibling, Slot, SlotId};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::context::Seen;
-use crate::counts::{Counted, GroupTotals, Weight};
+use crate::counts::Weight;
 use crate::delta::Effect;
 use crate::expiry::{ClusterTime, Generation};
 use crate::id::{Dot, OriginId, ShardId};
@@ -45,14 +45,14 @@ impl<P: Payload> Cell<P> {
         out
     }
 
-    fn decode_row(origins: &Origins, input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    pub(super) fn decode_row(origins: &Origins, input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let (count, is_marked) = decode_count(input)?;
         Cell::decode_siblings(count, is_marked, input, |input| origins.dot(input))
     }
 }
 
 /// Decodes the number of siblings of a cell in a row, and whether the cell is marked.
-fn decode_count(input: &mut Reader<'_>) -> Result<(usize, bool), DecodeError> {
+pub(super) fn decode_count(input: &mut Reader<'_>) -> Result<(usize, bool), DecodeError> {
     let first = input.u8()?;
     let is_marked = first >> 4 == CELL_VERSION_MARKED;
     if first >> 4 != CELL_VERSION && !is_marked {
@@ -361,96 +361,6 @@ pub(crate) fn get_content(
     }
 }
 
-/// Reads the head of a key or field. It is empty if there is none.
-pub(crate) fn get_head(
-    disk: &dyn Read,
-    origins: &Origins,
-    key_ref: KeyRef<'_>,
-) -> Result<Cell<Sibling>, StorageError> {
-    get_stored_head(disk, origins, key_ref).map(Option::unwrap_or_default)
-}
-
-/// Like [`get_head`], but returns `None` if there is no row. A placeholder is an empty head.
-pub(crate) fn get_stored_head(
-    disk: &dyn Read,
-    origins: &Origins,
-    key_ref: KeyRef<'_>,
-) -> Result<Option<Cell<Sibling>>, StorageError> {
-    get_head_row(disk, key_ref, |input| Cell::decode_row(origins, input))
-}
-
-fn get_head_row<T>(
-    disk: &dyn Read,
-    key_ref: KeyRef<'_>,
-    decode: impl Fn(&mut Reader<'_>) -> Result<T, DecodeError>,
-) -> Result<Option<T>, StorageError> {
-    key_ref.with_head(|space, row| get_row(disk, space, row, decode))
-}
-
-/// Checks whether the row of a key's head exists and holds a head. No value is decoded.
-pub(crate) fn head_row(
-    disk: &dyn Read,
-    origins: &Origins,
-    key_ref: KeyRef<'_>,
-) -> Result<HeadRow, StorageError> {
-    let found = get_head_row(disk, key_ref, |input| {
-        let (count, _) = decode_count(input)?;
-        for _ in 0..count {
-            origins.dot(input)?;
-            if let (Some(_), _) = Sibling::decode_type(input)? {
-                input.take(input.left())?;
-                return Ok(HeadRow::Head);
-            }
-        }
-        Ok(if count == 0 { HeadRow::Placeholder } else { HeadRow::Times })
-    })?;
-    Ok(found.unwrap_or(HeadRow::None))
-}
-
-/// Checks whether a key's head has a type that is no set or map. No value is decoded. Returns
-/// `None` if there is no row.
-pub(crate) fn head_has_value(
-    disk: &dyn Read,
-    origins: &Origins,
-    key_ref: KeyRef<'_>,
-) -> Result<Option<bool>, StorageError> {
-    get_head_row(disk, key_ref, |input| {
-        for _ in 0..decode_count(input)?.0 {
-            origins.dot(input)?;
-            if !matches!(Sibling::decode_type(input)?.0, None | Some(Type::Set | Type::Map)) {
-                input.take(input.left())?;
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    })
-}
-
-/// The state of the row of a key's head.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HeadRow {
-    /// There is no row.
-    None,
-    /// The row is the placeholder of a key that has content but no head.
-    Placeholder,
-    /// The row has expiry times, and no type.
-    Times,
-    /// The row has a head.
-    Head,
-}
-
-impl HeadRow {
-    /// Returns the state of a row that [`get_stored_head`] has read.
-    pub(crate) fn of(stored: Option<&Cell<Sibling>>) -> HeadRow {
-        match stored {
-            None => HeadRow::None,
-            Some(head) if head.has_type() => HeadRow::Head,
-            Some(head) if head.is_empty() => HeadRow::Placeholder,
-            Some(_) => HeadRow::Times,
-        }
-    }
-}
-
 /// Reads the cell of a set member. It is empty if the member is not in the set.
 pub(crate) fn get_member(
     disk: &dyn Read,
@@ -459,91 +369,6 @@ pub(crate) fn get_member(
     member: &Member,
 ) -> Result<Cell<Generation>, StorageError> {
     get_cell(disk, origins, Space::Cell, &key_ref.member(member))
-}
-
-/// The kinds of rows that a key or field has besides its head.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Parts {
-    /// True if there is a slot that is not spent.
-    pub(crate) slots: bool,
-    /// True if there is a member.
-    pub(crate) members: bool,
-    /// True if a field below has a head, a member, or a slot that is not spent.
-    pub(crate) fields: bool,
-}
-
-impl Parts {
-    /// True if there is any such row.
-    pub(crate) fn any(self) -> bool {
-        self.slots || self.members || self.fields
-    }
-}
-
-/// Finds out which kinds of rows a key or field has besides its head.
-pub(crate) fn parts(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<Parts, StorageError> {
-    more_parts(disk, key_ref, Parts::default())
-}
-
-/// Like [`parts`], but does not look for the kinds that are `known`.
-pub(crate) fn more_parts(disk: &dyn Read, key_ref: KeyRef<'_>, known: Parts) -> Result<Parts, StorageError> {
-    let mut parts = Parts {
-        slots: known.slots || any_row(disk, &key_ref.slots())?,
-        members: known.members || any_row(disk, &key_ref.members())?,
-        fields: known.fields,
-    };
-    for kind in keys::FIELD_KINDS {
-        parts.fields = parts.fields || any_row(disk, &key_ref.fields(kind))?;
-    }
-    Ok(parts)
-}
-
-/// Like [`parts`], for a key with these counts.
-pub(crate) fn counted_parts(
-    disk: &dyn Read,
-    key: KeyRef<'_>,
-    totals: GroupTotals,
-) -> Result<Parts, StorageError> {
-    let (members, fields) = (totals.of(Counted::Members) > 0, totals.field_rows() > 0);
-    Ok(Parts { slots: has_slots(disk, key)?, members, fields })
-}
-
-/// True if a key or field has a slot that is not spent.
-pub(crate) fn has_slots(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<bool, StorageError> {
-    any_row(disk, &key_ref.slots())
-}
-
-/// Reads the rows at which [`parts`] may look, also after some kinds were removed.
-pub(crate) fn look_at_parts(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<(), StorageError> {
-    let fields = keys::FIELD_KINDS.map(|kind| key_ref.fields(kind));
-    [key_ref.slots(), key_ref.members()]
-        .iter()
-        .chain(&fields)
-        .try_for_each(|prefix| any_row(disk, prefix).map(drop))
-}
-
-/// True if there is a row with this prefix, not counting spent slots.
-fn any_row(disk: &dyn Read, prefix: &[u8]) -> Result<bool, StorageError> {
-    let mut any = false;
-    disk.scan(Space::Cell, prefix, &[], &mut |row, value| {
-        any = !keys::is_slot(row) || !open_row(Space::Cell, row, value, Slot::decode)?.is_spent();
-        Ok(if any { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-    })?;
-    Ok(any)
-}
-
-/// True if a key has rows besides its head that do not begin with one of `prefixes`.
-pub(crate) fn any_beside(
-    disk: &dyn Read,
-    key: KeyRef<'_>,
-    prefixes: &[Vec<u8>],
-) -> Result<bool, StorageError> {
-    for kind in keys::SLOT_KIND..=keys::FIELD_MEMBER_KIND {
-        let prefix = [&key.all_parts()[..], &[kind]].concat();
-        if !prefixes.contains(&prefix) && any_row(disk, &prefix)? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// Writes the placeholder for the head of a key that has content but no head.

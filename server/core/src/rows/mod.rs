@@ -72,12 +72,14 @@ mod counts;
 mod expiries;
 mod fields;
 mod former_slots;
+mod head_rows;
 mod keys;
 mod leftovers;
 mod log;
 mod narrowed;
 mod range_tombstones;
 mod origins;
+mod parts;
 mod receipts;
 mod repair;
 mod sealed;
@@ -116,17 +118,17 @@ pub(crate) use version::{get_version, put_version};
 pub(crate) use wipes::{WipeRow, delete_wipe, put_wipe, wipes};
 
 pub(crate) use cells::{
-    CellWriter, HeadRow, OldCell, Parts, RowContent, any_beside, canonical, counted_parts, get_content,
-    get_head, get_member, get_slot, get_stored_head, has_slots, head_has_value, head_row, last_member,
-    look_at_parts, more_parts, parts, scan_canonical, scan_members, scan_members_from, scan_shard, slots,
-    written,
+    CellWriter, OldCell, RowContent, canonical, get_content, get_member, get_slot, last_member,
+    scan_canonical, scan_members, scan_members_from, scan_shard, slots, written,
 };
 pub(crate) use fields::{FieldName, FieldRow, next_field, scan_field_slots, scan_fields, scan_fields_from};
+pub(crate) use head_rows::{HeadRow, get_head, get_stored_head, head_has_value, head_row};
 pub(crate) use log::{
     LogRange, damaged_delta, delete_delta, delete_log_range, first_delta, get_applied, get_delta, get_format,
     has_delta, is_empty, log_row_bytes, missing_delta, put_applied, put_delta, put_format, put_log_range,
     scan_deltas, scan_log, scan_log_ranges, scan_stamps,
 };
+pub(crate) use parts::{Parts, any_beside, counted_parts, has_slots, look_at_parts, more_parts, parts};
 pub(crate) use repair::{
     KeptTree, Remove, ScanLimit, StagedRow, StoredStatus, delete_retained, delete_staged, delete_status,
     delete_tree, first_staged, get_retained, get_status, get_tree, is_staged, log_first, put_retained,

@@ -1,0 +1,95 @@
+//! Finds out which kinds of rows a key or field has besides its head.
+
+use super::keys::{self, KeyRef};
+use super::sealed::open_row;
+use crate::cell::Slot;
+use crate::codec::Encode;
+use crate::counts::{Counted, GroupTotals};
+use crate::storage::{Read, Space, StorageError};
+use alloc::vec::Vec;
+use core::ops::ControlFlow;
+
+/// The kinds of rows that a key or field has besides its head.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Parts {
+    /// True if there is a slot that is not spent.
+    pub(crate) slots: bool,
+    /// True if there is a member.
+    pub(crate) members: bool,
+    /// True if a field below has a head, a member, or a slot that is not spent.
+    pub(crate) fields: bool,
+}
+
+impl Parts {
+    /// True if there is any such row.
+    pub(crate) fn any(self) -> bool {
+        self.slots || self.members || self.fields
+    }
+}
+
+/// Finds out which kinds of rows a key or field has besides its head.
+pub(crate) fn parts(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<Parts, StorageError> {
+    more_parts(disk, key_ref, Parts::default())
+}
+
+/// Like [`parts`], but does not look for the kinds that are `known`.
+pub(crate) fn more_parts(disk: &dyn Read, key_ref: KeyRef<'_>, known: Parts) -> Result<Parts, StorageError> {
+    let mut parts = Parts {
+        slots: known.slots || any_row(disk, &key_ref.slots())?,
+        members: known.members || any_row(disk, &key_ref.members())?,
+        fields: known.fields,
+    };
+    for kind in keys::FIELD_KINDS {
+        parts.fields = parts.fields || any_row(disk, &key_ref.fields(kind))?;
+    }
+    Ok(parts)
+}
+
+/// Like [`parts`], for a key with these counts.
+pub(crate) fn counted_parts(
+    disk: &dyn Read,
+    key: KeyRef<'_>,
+    totals: GroupTotals,
+) -> Result<Parts, StorageError> {
+    let (members, fields) = (totals.of(Counted::Members) > 0, totals.field_rows() > 0);
+    Ok(Parts { slots: has_slots(disk, key)?, members, fields })
+}
+
+/// True if a key or field has a slot that is not spent.
+pub(crate) fn has_slots(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<bool, StorageError> {
+    any_row(disk, &key_ref.slots())
+}
+
+/// Reads the rows at which [`parts`] may look, also after some kinds were removed.
+pub(crate) fn look_at_parts(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<(), StorageError> {
+    let fields = keys::FIELD_KINDS.map(|kind| key_ref.fields(kind));
+    [key_ref.slots(), key_ref.members()]
+        .iter()
+        .chain(&fields)
+        .try_for_each(|prefix| any_row(disk, prefix).map(drop))
+}
+
+/// True if there is a row with this prefix, not counting spent slots.
+fn any_row(disk: &dyn Read, prefix: &[u8]) -> Result<bool, StorageError> {
+    let mut any = false;
+    disk.scan(Space::Cell, prefix, &[], &mut |row, value| {
+        any = !keys::is_slot(row) || !open_row(Space::Cell, row, value, Slot::decode)?.is_spent();
+        Ok(if any { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(any)
+}
+
+/// True if a key has rows besides its head that do not begin with one of `prefixes`.
+pub(crate) fn any_beside(
+    disk: &dyn Read,
+    key: KeyRef<'_>,
+    prefixes: &[Vec<u8>],
+) -> Result<bool, StorageError> {
+    for kind in keys::SLOT_KIND..=keys::FIELD_MEMBER_KIND {
+        let prefix = [&key.all_parts()[..], &[kind]].concat();
+        if !prefixes.contains(&prefix) && any_row(disk, &prefix)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
