@@ -44,7 +44,6 @@ impl Completeness<'_> {
         if !self.membership.holds(shard) {
             return self.planted.has(Bug::FormerHolderConfirms);
         }
-        let (voters, half) = self.membership.voters_of(shard);
         let since = self.membership.holders_since(shard);
         let is_voter = self.membership.is_voter_of(shard) && !self.membership.is_new_copy(shard);
         let complete_at = self.membership.coordinator().map_or(since, Coordinator::complete_at);
@@ -53,6 +52,7 @@ impl Completeness<'_> {
         if is_voter && complete_at >= since || has_bug {
             return true;
         }
+        let (voters, half) = self.membership.voters_of(shard);
         let is_included =
             |peer: &PolledPeer| peer.freshness.covered_ms_of(shard) > Some(self.shards[shard].learned_ms);
         let is_covered = |holder: &&NodeId| self.has_covered(**holder, shard);

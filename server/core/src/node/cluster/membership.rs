@@ -250,9 +250,16 @@ impl Membership {
 
     /// Returns the other members that hold a shard; `None` until the members are known.
     pub(crate) fn holders(&self, shard: ShardId) -> Option<Vec<NodeId>> {
-        let members = self.members.as_ref()?;
-        let holds = |node: &NodeId| self.peer_holds(*node, shard);
-        Some(members.others.keys().copied().filter(holds).collect())
+        self.members.is_some().then(|| self.other_holders(shard).collect())
+    }
+
+    /// Iterates over the other members that are known to hold a shard, ascending.
+    pub(crate) fn other_holders(&self, shard: ShardId) -> impl Iterator<Item = NodeId> {
+        let placed = self.placed(shard).map(|(holders, _)| holders);
+        let others = self.members.iter().flat_map(|members| &members.others);
+        others.filter_map(move |(node, role)| {
+            placed.map_or_else(|| role.holds(shard, self.shards), |it| it.contains(*node)).then_some(*node)
+        })
     }
 
     /// Returns the connected peers that hold a shard. A removed node is none of them: it gets
@@ -304,7 +311,7 @@ impl Membership {
         }
         let own = self.members.as_ref().map(|members| members.own).unwrap_or_default();
         let own = Some(own).filter(|_| self.holds(shard) && self.is_member());
-        [self.holders(shard).into_iter().flatten().chain(own).collect()].into()
+        [self.other_holders(shard).chain(own).collect()].into()
     }
 
     /// Returns the epoch since which levels count the same holders of a shard.

@@ -250,8 +250,8 @@ impl Polls {
 
     /// Counts the deltas of a shard that no other holder has reported.
     fn confirm(&mut self, state: &mut Shard, membership: &Membership) {
-        let holders = membership.holders(state.replica.shard()).unwrap_or_default();
-        let peers = || holders.iter().filter_map(|holder| state.peers.get(holder));
+        let holders = || membership.other_holders(state.replica.shard());
+        let peers = || holders().filter_map(|holder| state.peers.get(&holder));
         let nothing = VersionVector::default();
         let first = peers().next().map_or(&nothing, |peer| &peer.vector);
         let unconfirmed = state.replica.vector().later_than(first).map(|last| {
