@@ -79,7 +79,12 @@ impl RedisServer {
 
     /// Tries to open the databases until that succeeds.
     async fn open(&self, service: &Service) {
-        while let Err(error) = service.open_databases().await {
+        let mut attempt_time = Duration::ZERO;
+        loop {
+            service.wait_for_turn_to_open(attempt_time).await;
+            let began = Instant::now();
+            let Err(error) = service.open_databases().await else { break };
+            attempt_time = began.elapsed();
             let detail = &error.problem.detail;
             let is_loading = error.problem.status >= 500;
             let refusal = Some(format!("{} {detail}", if is_loading { "LOADING" } else { "ERR" }).into());

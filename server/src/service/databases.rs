@@ -12,8 +12,35 @@ use meridian_core::listing::Query;
 use meridian_core::name::{Bucket, DATABASES};
 use meridian_core::node::Level;
 use meridian_core::replica::write::WriteRequest;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// Number of nodes that check the buckets at the same time.
+const NODES_PER_TURN: usize = 3;
+/// Minimum length of a turn, for each member of the cluster.
+const TURN_TIME_PER_MEMBER: Duration = Duration::from_millis(50);
+/// Time between two looks at the mark.
+const MARK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Service {
+    /// Waits until the cluster has the mark, or it is this node's turn to check the buckets.
+    /// `attempt_time` is the duration of its last check.
+    ///
+    /// A check asks every node about every shard, and one is enough. All at once would overload a
+    /// large cluster, so that none ends in time.
+    pub(crate) async fn wait_for_turn_to_open(&self, attempt_time: Duration) {
+        let began = Instant::now();
+        let waiting_time = || {
+            let Some(map) = self.node.membership().map() else { return Duration::ZERO };
+            let rank = map.members.range(..self.peers.own()).count();
+            time_before_turn(rank, map.members.len(), attempt_time)
+        };
+        // The check reports a failure to read the mark.
+        while began.elapsed() < waiting_time() && matches!(local::has_databases(self), Ok(false)) {
+            sleep(MARK_CHECK_INTERVAL).await;
+        }
+    }
+
     /// Makes the buckets `redis-N` databases of Redis for good, unless they are already. Only the
     /// first time needs other nodes: a majority of the holders of each shard.
     ///
@@ -94,5 +121,28 @@ impl Service {
         self.write(&Caller::Administrator, CallOptions::default(), call).await?.result?;
         tracing::info!("the buckets redis-0 to redis-15 are databases of Redis from now on");
         Ok(())
+    }
+}
+
+/// Returns the time for which a node waits if `rank` members have a lower id. Those may serve no
+/// Redis, so the wait has an end.
+fn time_before_turn(rank: usize, members: usize, attempt_time: Duration) -> Duration {
+    attempt_time.max(TURN_TIME_PER_MEMBER * members as u32) * (rank / NODES_PER_TURN) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn three_nodes_check_at_once_and_the_others_leave_them_time() {
+        let waits_ms = |members, attempt_ms| -> Vec<u128> {
+            let wait = |rank| time_before_turn(rank, members, Duration::from_millis(attempt_ms));
+            (0..members).map(|rank| wait(rank).as_millis()).collect()
+        };
+        assert_eq!(waits_ms(3, 5_000), [0; 3]);
+        assert_eq!(waits_ms(5, 0), [0, 0, 0, 250, 250]);
+        assert_eq!(waits_ms(30, 0)[2..7], [0, 1_500, 1_500, 1_500, 3_000]);
+        assert_eq!(waits_ms(30, 5_000)[2..7], [0, 5_000, 5_000, 5_000, 10_000]);
     }
 }
