@@ -88,3 +88,12 @@ fn clients_cannot_take_the_files_of_the_database() {
     node.wait_for_metric("meridian_http_connections_refused_total", |count| count > 0);
     assert!(!node.log().contains("Too many open files"), "{}", node.log());
 }
+
+#[test]
+fn a_node_with_little_data_takes_no_huge_pages() {
+    let scratch = Scratch::new("resources-huge-pages");
+    let node = NodeProcess::start(scratch.path(), &[]).unwrap();
+    write_keys(&node, "PUT", 100, b"value");
+    let status = fs::read_to_string(format!("/proc/{}/status", node.process().unwrap().id())).unwrap();
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+}

@@ -132,6 +132,15 @@ mod tests {
     use meridian_core::node::{Config, Node};
     use meridian_core::storage::{MemStorage, Read, Storage as _};
     use std::ops::ControlFlow;
+    use std::path::Path;
+
+    fn open(directory: &Path) -> (Rocks, Node, Arc<BatchWriter>, StagedBatches) {
+        let rocks = Rocks::open(directory, 8 << 20).unwrap();
+        let node = Node::open(Config::default(), &rocks, OriginId(1)).unwrap();
+        let replicas = ReplicaTable::new(&node, Config::default().shards);
+        let (writer, staged) = BatchWriter::new(rocks.clone(), Arc::default(), replicas);
+        (rocks, node, writer, staged)
+    }
 
     fn rows(disk: &dyn Read, space: Space, prefix: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut rows = Vec::new();
@@ -146,10 +155,7 @@ mod tests {
     #[test]
     fn the_driver_reads_what_it_has_staged_and_each_state_keeps_its_rows() {
         let directory = tempfile::tempdir().unwrap();
-        let rocks = Rocks::open(directory.path(), 8 << 20).unwrap();
-        let node = Node::open(Config::default(), &rocks, OriginId(1)).unwrap();
-        let replicas = ReplicaTable::new(&node, Config::default().shards);
-        let (writer, mut staged) = BatchWriter::new(rocks.clone(), Arc::default(), replicas);
+        let (rocks, node, writer, mut staged) = open(directory.path());
         let mut random = fastrand::Rng::with_seed(1);
         let (mut model, mut state, mut unwritten_reads) = (MemStorage::default(), None, 0);
         // The rows of `Cell` are the slots of four counters. Those of `Log` are never cached.
@@ -188,19 +194,19 @@ mod tests {
     #[test]
     fn no_batch_is_written_or_published_after_one_has_failed() {
         let directory = tempfile::tempdir().unwrap();
-        let rocks = Rocks::open(directory.path(), 8 << 20).unwrap();
-        let node = Node::open(Config::default(), &rocks, OriginId(1)).unwrap();
-        let replicas = ReplicaTable::new(&node, Config::default().shards);
-        let (writer, mut staged) = BatchWriter::new(rocks.clone(), Arc::default(), replicas);
-        // The database itself would take the next batch.
-        let failure = StorageError::Io("no space left".into());
-        writer.written.lock().unwrap().failure = Some(failure.clone());
-        let mut batch = Batch::default();
-        batch.put(Space::Log, b"later".into(), b"value".into());
-        staged.stage(batch, ReplicaChanges::of(&node, [], 0)).unwrap();
-        assert_eq!(staged.read(|disk| disk.get(Space::Log, b"later")), Err(failure.clone()));
-        assert_eq!(staged.write(), Err(failure.clone()));
-        assert_eq!(writer.take_state().err(), Some(failure));
-        assert_eq!(rocks.version(), 0);
+        let (rocks, node, writer, mut staged) = open(directory.path());
+        let mut write = || {
+            let mut batch = Batch::default();
+            batch.put(Space::Log, b"key".into(), vec![1; 1 << 20]);
+            staged.stage(batch, ReplicaChanges::of(&node, [], 0)).and_then(|()| staged.write())
+        };
+        // The database fails when it needs its next write-ahead log.
+        directory.close().unwrap();
+        let failure = (0..500).find_map(|_| write().err()).unwrap();
+        assert_eq!(writer.take_state().err(), Some(failure.clone()), "with nothing left to write");
+        let version = rocks.version();
+        assert_eq!(write(), Err(failure.clone()));
+        assert_eq!(staged.read(|disk| disk.get(Space::Log, b"key")), Err(failure));
+        assert_eq!(rocks.version(), version);
     }
 }

@@ -251,3 +251,27 @@ fn family_options(space: Space, sizes: Sizes, cache: &Cache) -> Options {
     options.set_max_write_buffer_number(MEMTABLES_MAX);
     options
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::disk::rocks::Rocks;
+    use meridian_core::storage::{Batch, Space};
+    use rocksdb::{WaitForCompactOptions, properties};
+
+    #[test]
+    fn the_log_is_compacted_less_often_than_the_keys() {
+        let directory = tempfile::tempdir().unwrap();
+        let rocks = Rocks::open(directory.path(), 8 << 20).unwrap();
+        let is_compacted = |space| {
+            let mut batch = Batch::default();
+            batch.put(space, b"key".into(), b"value".into());
+            rocks.write_batch(&batch).unwrap();
+            rocks.flush_space(space).unwrap();
+            let db = &rocks.0.db;
+            db.wait_for_compact(&WaitForCompactOptions::default()).unwrap();
+            db.property_int_value_cf(rocks.0.family(space), &properties::num_files_at_level(0)) == Ok(Some(0))
+        };
+        let flushes = [Space::Head, Space::Log].map(|space| (1..20).find(|_| is_compacted(space)));
+        assert_eq!(flushes, [Some(4), Some(10)]);
+    }
+}
