@@ -269,7 +269,7 @@ mod tests {
             rocks.flush_space(space).unwrap();
             let db = &rocks.0.db;
             db.wait_for_compact(&WaitForCompactOptions::default()).unwrap();
-            db.property_int_value_cf(rocks.0.family(space), &properties::num_files_at_level(0)) == Ok(Some(0))
+            db.property_int_value_cf(rocks.0.family(space), properties::num_files_at_level(0)) == Ok(Some(0))
         };
         let flushes = [Space::Head, Space::Log].map(|space| (1..20).find(|_| is_compacted(space)));
         assert_eq!(flushes, [Some(4), Some(10)]);
