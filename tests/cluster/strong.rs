@@ -58,7 +58,6 @@ fn timed_the_minority_refuses_strong_requests_and_the_majority_goes_on() {
     let cut = cluster.nodes.iter().position(|node| leader == node.name()).unwrap();
     let [minority, majority] = [cut, (cut + 1) % 3].map(|index| &cluster.nodes[index]);
     let before = put(minority, "before");
-    cluster.wait_healthy().unwrap();
     // A node whose copy lags would watch at another one, perhaps at the one that is cut off.
     let stale = || majority.get(&format!("{KEY}?stale=true")).unwrap();
     let is_own = |node: &str| node.starts_with(majority.name());
@@ -66,6 +65,7 @@ fn timed_the_minority_refuses_strong_requests_and_the_majority_goes_on() {
         |read: Answer| read.text() == "before" && read.header("meridian-served-by").is_some_and(is_own);
     wait_until(|| has_copy(stale()), || format!("{:?}", stale()));
     let [mut ending, mut lasting] = [minority, majority].map(|node| watch(node, before));
+    cluster.wait_healthy().unwrap();
     cluster.cut_off(cut).unwrap();
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(5) {

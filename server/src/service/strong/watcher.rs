@@ -34,6 +34,9 @@ const FEED_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// Maximum time for which a new watch waits until the copy has the leader's revision. Then another
 /// node is asked.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_millis(400);
+/// The same if the copy has the revision, and only the leader's next heartbeat is lacking. That
+/// takes up to 300 ms, and a tick at each end.
+const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(1);
 /// Maximum time for the first listing, which holds a snapshot. Then the watch ends.
 const LISTING_TIME_MAX: Duration = Duration::from_secs(600);
 
@@ -92,7 +95,7 @@ async fn caught_up(
     service: &Service,
     wanted: Revision,
 ) -> Result<(Arc<Published>, Lineage, Revision), ServiceError> {
-    let deadline = Instant::now() + CATCH_UP_TIME_MAX;
+    let began = Instant::now();
     loop {
         let published = service.node.published();
         let (lineage, revision) =
@@ -100,7 +103,7 @@ async fn caught_up(
         if revision >= wanted && check_current(service).is_ok() {
             return Ok((published, lineage, revision));
         }
-        if Instant::now() >= deadline {
+        if began.elapsed() >= if revision >= wanted { CONFIRMATION_TIME_MAX } else { CATCH_UP_TIME_MAX } {
             return check_current(service).and(Err(no_copy()));
         }
         sleep(FEED_INTERVAL_MIN).await;
