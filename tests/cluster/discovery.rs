@@ -47,8 +47,7 @@ fn nodes_follow_a_name_that_changes_and_outlast_a_mute_name_server() {
         // A lookup of this name never ends.
         Program::new("mkfifo").arg(node.data().with_file_name("mute")).run().unwrap();
         node.add_option("--advertise", &format!("mute:{}", node.peer().port()));
-        node.spawn().unwrap();
-        wait_until(|| node.get("/readyz").is_ok(), || node.log());
+        node.restart_unready().unwrap();
     }
     set_name(&nodes[0], "all", &nodes);
     form_one_cluster(&nodes);

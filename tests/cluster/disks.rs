@@ -39,6 +39,7 @@ fn two_wiped_nodes_wait_for_the_third_or_for_an_operator() {
     }
     let [first, second, third] = &mut cluster.nodes[..] else { unreachable!() };
     first.wait_for("/v1/cluster", "\"epoch\":2");
+    second.wait_for("/readyz", "not_ready");
     first.wait_for("/readyz", "`meridian cluster accept-loss` on n1");
     first.wait_for("/readyz", &format!("cannot reach {}", third.peer()));
     assert_eq!(first.request("POST", "/v1/cluster/accept-loss", &[], b"").unwrap().status, 401);

@@ -190,7 +190,7 @@ fn the_data_of_lost_holders_is_lost_and_all_else_goes_on() {
     }
     let problems = || view(&cluster.nodes[left[0]])["problems"].to_string();
     wait_until(|| problems().contains("shards cannot be read"), problems);
-    cluster.nodes[lost[0]].spawn().unwrap();
+    cluster.nodes[lost[0]].restart_unready().unwrap();
     let left = &cluster.nodes[left[0]];
     for at in &lost[1..] {
         let remove = format!("members/{}/remove", cluster.nodes[*at].name());

@@ -399,8 +399,7 @@ fn an_empty_node_is_not_ready_before_it_reaches_a_peer() {
     let mut cluster = Cluster::build(scratch.path()).nodes(2).prepare().unwrap();
     let [first, second] = &mut cluster.nodes[..] else { unreachable!() };
     second.join(first);
-    second.spawn().unwrap();
-    wait_until(|| second.get("/readyz").is_ok(), || second.log());
+    second.restart_unready().unwrap();
     let answer = second.get("/readyz").unwrap();
     assert_eq!((answer.status, answer.field("code")), (503, "not_ready".to_string()), "{}", answer.text());
     let refused = second.request("PUT", "/v1/kv/b/k", &[], b"v").unwrap();
@@ -441,7 +440,7 @@ fn foreign_nodes_and_invalid_packets_are_refused() {
     // The node has a certificate of another cluster.
     let mut foreign = Cluster::build(&scratch.path().join("other")).prepare_node("n3", &[]).unwrap();
     foreign.join(&cluster.nodes[0]);
-    foreign.spawn().unwrap();
+    foreign.restart_unready().unwrap();
     let socket = UdpSocket::bind(ports::unused().unwrap()).unwrap();
     for round in 0..200_u32 {
         let bytes: Vec<u8> = (0..1200_u32).map(|place| (place * 31 + round * 17) as u8).collect();

@@ -159,7 +159,7 @@ impl NodeProcess {
         self.wait_ready()
     }
 
-    /// Starts the stopped node without waiting.
+    /// Starts the stopped node without waiting. Its ports may refuse connections for a long time.
     ///
     /// # Errors
     /// If the node is running, or the process cannot be started.
@@ -185,7 +185,15 @@ impl NodeProcess {
         self.wait_ok("/readyz")
     }
 
-    /// Waits until the node answers, ready or not.
+    /// Starts the stopped node, and waits until it answers, ready or not.
+    ///
+    /// # Errors
+    /// As [`NodeProcess::restart`].
+    pub fn restart_unready(&mut self) -> Result<()> {
+        self.spawn()?;
+        self.wait_listening()
+    }
+
     pub(crate) fn wait_listening(&mut self) -> Result<()> {
         self.wait_ok("/healthz")
     }

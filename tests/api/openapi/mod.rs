@@ -2,7 +2,7 @@
 
 mod session;
 
-use meridian_harness::{Cluster, NodeProcess, Program, Scratch, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Program, Scratch};
 use serde_json::Value;
 use session::Session;
 use std::collections::BTreeSet;
@@ -132,8 +132,7 @@ fn lose_nodes(session: &Session, cluster: &mut Cluster) {
     session.run(node, commands);
     node.kill().expect("the node runs");
     fs::remove_dir_all(node.data()).expect("the directory exists");
-    node.spawn().expect("the node starts");
-    wait_until(|| node.get("/healthz").is_ok(), || node.log());
+    node.restart_unready().expect("the node starts");
     session.run(node, "503 GET /readyz\n200 POST /v1/cluster/accept-loss");
 }
 

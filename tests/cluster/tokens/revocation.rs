@@ -102,8 +102,7 @@ fn a_node_that_cannot_know_the_tokens_answers_503() {
         new.add_option("--gateway", is_gateway);
         new.join(&n1);
         n1.freeze().unwrap();
-        new.spawn().unwrap();
-        wait_until(|| new.get("/healthz").is_ok(), || new.log());
+        new.restart_unready().unwrap();
         assert_eq!(probe(&new, &secret), 503);
         n1.go_on().unwrap();
         let is_accepted = || match probe(&new, &secret) {
