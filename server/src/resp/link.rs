@@ -81,7 +81,7 @@ impl<'a> ClientLink<'a> {
 
     /// Adds a reply to those that wait to be sent.
     pub(super) fn reply(&mut self, reply: &Reply, protocol: Protocol) {
-        reply.encode(protocol, &mut self.output);
+        append(&mut self.output, reply, protocol);
     }
 
     /// Like [`ClientLink::reply`], on another thread. The reply is dropped there too.
@@ -89,7 +89,7 @@ impl<'a> ClientLink<'a> {
         let mut output = mem::take(&mut self.output);
         let sent = mem::take(&mut self.sent);
         let encoded = spawn_blocking(move || {
-            reply.encode(protocol, &mut output);
+            append(&mut output, &reply, protocol);
             output
         });
         (self.output, self.sent) = (encoded.await?, sent);
@@ -193,4 +193,10 @@ impl<'a> ClientLink<'a> {
         self.has_ended = ready!(pin!(self.socket.read_buf(&mut self.input)).poll(cx))? == 0;
         Poll::Ready(Ok(()))
     }
+}
+
+/// Encodes a reply. A buffer that grew step by step would leave copies of a large one behind.
+fn append(output: &mut Vec<u8>, reply: &Reply, protocol: Protocol) {
+    output.reserve(reply.footprint());
+    reply.encode(protocol, output);
 }

@@ -18,7 +18,6 @@ const DEPTH_MAX: usize = 160;
 wire_structs! {
     Job { units, terms, shards };
     Terms { reads, writes, prefix, value_bytes_max };
-    JobReply { replies, written };
 }
 
 wire_enums! {
@@ -52,6 +51,14 @@ wire! {
             let watched = Watched { database, key: Wire::take(input)?, mark: KeyMark::decode(&mut input.bytes)? };
             (database < DATABASES).then_some(watched)
         };
+    JobReply:
+        |ran, out| {
+            // A buffer that grew step by step would leave copies of large replies behind.
+            out.reserve(ran.replies.iter().map(Reply::footprint).sum());
+            ran.replies.put(out);
+            ran.written.put(out);
+        },
+        |input| Some(JobReply { replies: Wire::take(input)?, written: Wire::take(input)? });
     Reply: |reply, out| put_reply(reply, out), |input| Some(take_reply(input, 0)?);
 }
 
