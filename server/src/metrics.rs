@@ -72,6 +72,7 @@ metrics! {
     shortcuts: Counter = "meridian_http_shortcut_requests_total",
         "GETs and PUTs of keys that took the shortcut, which needs less processor time";
     redis_connections: Gauge = "meridian_redis_connections", "Open connections of Redis clients";
+    redis_home: Gauge = "meridian_redis_home", "1 if this node is a home of Redis commands, otherwise 0";
     redis_commands: Counter = "meridian_redis_commands_total",
         "Redis commands on data that this node has answered; a MULTI counts as one";
     turns: Counter = "meridian_turns_total", "Turns of the driver with at least one request";

@@ -159,3 +159,22 @@ fn a_gateway_leaves_a_home_that_is_cut_off_and_wait_confirms_no_write_that_died_
     cluster.nodes[first].restart().unwrap();
     expect(&mut connections[3], r#"WAIT 2 0 -> 2; GET only -> "1""#);
 }
+
+#[test]
+fn a_move_of_the_home_shows_in_the_log_and_the_metrics() {
+    let scratch = Scratch::new("redis-home-shown");
+    let mut cluster = start(&scratch, &["--shards=1"; 2]);
+    cluster.wait_healthy().unwrap();
+    let mut client = reconnect(&cluster.nodes[0]);
+    let has_one_home = || {
+        let home = home(&mut client);
+        (0..2).all(|at| cluster.nodes[at].metric("meridian_redis_home").unwrap() == u64::from(at == home))
+    };
+    wait_until(has_one_home, || cluster.nodes[0].log());
+    let old = home(&mut client);
+    cluster.wait_converged().unwrap();
+    cluster.nodes[old].terminate().unwrap();
+    let new = &cluster.nodes[1 - old];
+    new.wait_for_metric("meridian_redis_home", |is_home| is_home == 1);
+    new.wait_for_log(&format!("Redis commands run at {}", new.name()));
+}

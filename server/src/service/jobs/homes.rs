@@ -12,6 +12,7 @@ use super::handover::Takeover;
 use super::ranking::Ranking;
 use super::view::{Duties, HomeView};
 use crate::peers::{Fitness, PEER_SILENCE_MAX, Settlement};
+use crate::service::local;
 use crate::service::state::Service;
 use futures_util::future::join;
 use meridian_core::id::NodeId;
@@ -91,12 +92,25 @@ impl Service {
         let needed = Takeover::needed(ranking, earlier, fitness, view.has_new_duty(ranking.own, &before));
         keeper.takeover = keeper.takeover.max(needed).filter(|_| view.has_duty(ranking.own));
         keeper.fitness = fitness;
+        self.report_homes(&view, &before);
         self.peers.settle(None);
         let duties = Duties { view: view.clone(), fitness, is_taking_over: keeper.takeover.is_some() };
         keeper.old_duties.push(Arc::downgrade(&self.homes.duties.swap(Arc::new(duties))));
         keeper.old_routes.push(Arc::downgrade(&self.homes.routes.swap(Arc::new(view))));
         keeper.old_duties.retain(|duties| duties.strong_count() > 0);
         keeper.old_routes.retain(|routes| routes.strong_count() > 0);
+    }
+
+    /// Shows a new view in the metrics, and in the log of a cluster that serves Redis.
+    fn report_homes(&self, view: &HomeView, before: &HomeView) {
+        self.metrics.redis_home.set(u8::from(view.has_duty(self.peers.own())));
+        let homes = view.homes();
+        if homes != before.homes() && matches!(local::has_databases(self), Ok(true)) {
+            match self.peers.names(|peer| homes.contains(&peer.member.node())).as_str() {
+                "" => tracing::info!("Redis commands have no home"),
+                names => tracing::info!("Redis commands run at {names}"),
+            }
+        }
     }
 
     /// Announces a fitness until the facts differ from the `known` ones. Returns the new facts.
