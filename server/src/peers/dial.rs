@@ -8,7 +8,7 @@ use super::{PeersState, frame, link, trust};
 use meridian_core::id::NodeId;
 use meridian_core::message::Message;
 use meridian_core::node::Input;
-use quinn::{ConnectError, Connection, ConnectionError, Incoming};
+use quinn::{ConnectError, Connection, ConnectionError, Incoming, TransportErrorCode};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -43,6 +43,22 @@ enum HandshakeError {
     Superfluous,
 }
 
+impl HandshakeError {
+    /// True if the cause is that one of the two nodes stops.
+    fn is_of_stop(&self) -> bool {
+        match self {
+            HandshakeError::Dial(ConnectError::EndpointStopping)
+            | HandshakeError::Connection(ConnectionError::LocallyClosed)
+            | HandshakeError::Refused(CloseReason::Stopping) => true,
+            // The answer of an endpoint that is closing.
+            HandshakeError::Connection(ConnectionError::ConnectionClosed(closed)) => {
+                closed.error_code == TransportErrorCode::CONNECTION_REFUSED
+            }
+            _ => false,
+        }
+    }
+}
+
 impl PeersState {
     /// Dials the members that are not connected, and the addresses of `--join`.
     pub(super) fn dial_all(self: &Arc<Self>) {
@@ -75,12 +91,7 @@ impl PeersState {
                 table.addresses.record_cause(&address, None);
                 return;
             }
-            // One of the two nodes stops.
-            Ok(Err(
-                HandshakeError::Dial(ConnectError::EndpointStopping)
-                | HandshakeError::Connection(ConnectionError::LocallyClosed)
-                | HandshakeError::Refused(CloseReason::Stopping),
-            )) => return,
+            Ok(Err(error)) if error.is_of_stop() => return,
             // A refusal has been logged.
             Ok(Err(HandshakeError::Refused(reason))) => {
                 table.addresses.record_cause(&address, Some(reason.text().into()));
@@ -310,6 +321,16 @@ fn begin_attempts<T: Ord + Clone>(mut targets: Vec<T>, open: &mut BTreeMap<T, us
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_peer_that_stops_is_no_reason_to_warn_and_one_that_refuses_the_certificate_is() {
+        let closed = |error_code| {
+            let closed = quinn::ConnectionClose { error_code, frame_type: None, reason: "".into() };
+            HandshakeError::Connection(ConnectionError::ConnectionClosed(closed))
+        };
+        assert!(closed(TransportErrorCode::CONNECTION_REFUSED).is_of_stop());
+        assert!(!closed(TransportErrorCode::crypto(rustls::AlertDescription::UnknownCA.into())).is_of_stop());
+    }
 
     #[test]
     fn slow_handshakes_do_not_multiply_and_delay_no_first_attempt() {
