@@ -192,6 +192,19 @@ mod tests {
     }
 
     #[test]
+    fn a_failure_lasts_although_the_database_would_take_the_next_batch() {
+        let directory = tempfile::tempdir().unwrap();
+        let (rocks, node, writer, mut staged) = open(directory.path());
+        let failure = StorageError::Io("no space left".into());
+        writer.written.lock().unwrap().failure = Some(failure.clone());
+        let mut batch = Batch::default();
+        batch.put(Space::Log, b"later".into(), b"value".into());
+        staged.stage(batch, ReplicaChanges::of(&node, [], 0)).unwrap();
+        assert_eq!(staged.write(), Err(failure));
+        assert_eq!(rocks.version(), 0);
+    }
+
+    #[test]
     fn no_batch_is_written_or_published_after_one_has_failed() {
         let directory = tempfile::tempdir().unwrap();
         let (rocks, node, writer, mut staged) = open(directory.path());
