@@ -5,6 +5,7 @@
 use meridian_harness::conditions::{Size, enlarge};
 use meridian_harness::http::Client;
 use meridian_harness::{NodeProcess, Scratch, sized};
+use std::fs;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,8 +27,10 @@ const TIME_BEFORE: Duration = Duration::from_secs(2);
 /// Length of a slice. The 99th percentile is computed for each slice, so that a single slow moment
 /// of the disk affects only one of them.
 const SLICE: Duration = Duration::from_millis(500);
-/// Maximum ratio of the other clients' 99th percentile during and before a purge (medians over all
-/// slices).
+/// Share of the processor time that the host of a virtual machine may take in a calm slice.
+const STOLEN_SHARE_MAX: f64 = 0.05;
+/// Maximum ratio of the other clients' 99th percentile during and before a purge (medians over the
+/// calm slices).
 const P99_RATIO_MAX: f64 = 2.0;
 /// Maximum ratio of the time for a DELETE of a large set and of a small one (medians). Other
 /// clients wait as long.
@@ -63,8 +66,8 @@ fn timed_quiet_large_sets_are_as_fast_as_small_ones_and_do_not_delay_other_clien
     let [small, large] = deletes.map(median);
     println!("a DELETE takes {small:?} with ten members, {large:?} with {MEMBERS_OF_ROUND}");
     assert!(large.as_secs_f64() <= small.as_secs_f64() * DELETE_RATIO_MAX, "{small:?} and {large:?}");
-    let before = median(before);
-    let during = median(during);
+    let before = median(calm(before));
+    let during = median(calm(during));
     println!(
         "p99 of the other clients: {before:?} before a purge, {during:?} during it (medians of {SLICE:?} slices)"
     );
@@ -86,7 +89,7 @@ fn delete_under_load(
     node: &NodeProcess,
     client: &mut Client,
     round: usize,
-) -> ([Vec<Duration>; 2], [Duration; 2]) {
+) -> ([Vec<Slice>; 2], [Duration; 2]) {
     let address = node.address();
     let key = format!("round-{round}");
     add(client, "small", 0..10);
@@ -96,6 +99,7 @@ fn delete_under_load(
     thread::scope(|scope| {
         let others: Vec<_> =
             (0..OTHERS).map(|other| scope.spawn(move || ask(address, other, stop))).collect();
+        let ticks = scope.spawn(|| sample_ticks(stop));
         thread::park_timeout(TIME_BEFORE);
         let small = delete(client, "small");
         let began = Instant::now();
@@ -111,13 +115,51 @@ fn delete_under_load(
         let waited: Vec<RequestTime> =
             others.into_iter().flat_map(|other| other.join().expect("the client does not panic")).collect();
         let times = [began - TIME_BEFORE..began, began..began + purged];
-        (times.map(|time| p99_of_slices(&waited, time)), [small, deleted])
+        let ticks = ticks.join().expect("the kernel counts the processor time");
+        (times.map(|time| p99_of_slices(&waited, &ticks, time)), [small, deleted])
     })
+}
+
+/// The 99th percentile of the other clients, and the share of the processor time that the host of a
+/// virtual machine has taken meanwhile.
+struct Slice {
+    p99: Duration,
+    stolen_share: f64,
+}
+
+/// The processor time of the machine until a moment.
+struct Ticks {
+    at: Instant,
+    all: u64,
+    stolen: u64,
+}
+
+fn sample_ticks(stop: &AtomicBool) -> Vec<Ticks> {
+    let mut samples = Vec::new();
+    loop {
+        let stat = fs::read_to_string("/proc/stat").expect("the file exists");
+        let ticks: Vec<u64> =
+            stat.split_whitespace().skip(1).take(8).map(|count| count.parse().expect("a number")).collect();
+        samples.push(Ticks { at: Instant::now(), all: ticks.iter().sum(), stolen: ticks[7] });
+        if stop.load(Ordering::Relaxed) {
+            return samples;
+        }
+        thread::park_timeout(SLICE / 10);
+    }
+}
+
+/// Returns the percentiles of the calm slices, but at least of the calmest quarter. The others
+/// measure the host: where it takes 40 % of the time, they are tens of milliseconds with no purge.
+fn calm(mut slices: Vec<Slice>) -> Vec<Duration> {
+    slices.sort_by(|one, other| one.stolen_share.total_cmp(&other.stolen_share));
+    let share_max = slices[slices.len() / 4].stolen_share.max(STOLEN_SHARE_MAX);
+    slices.iter().filter(|slice| slice.stolen_share <= share_max).map(|slice| slice.p99).collect()
 }
 
 /// Returns the 99th percentile of each whole slice of a time range, or of the whole range if it is
 /// shorter.
-fn p99_of_slices(waited: &[RequestTime], time: Range<Instant>) -> Vec<Duration> {
+fn p99_of_slices(waited: &[RequestTime], ticks: &[Ticks], time: Range<Instant>) -> Vec<Slice> {
+    let ticks_at = |at| &ticks[ticks.partition_point(|ticks| ticks.at < at).min(ticks.len() - 1)];
     let slices = ((time.end - time.start).as_millis() / SLICE.as_millis()).max(1);
     (0..slices as u32)
         .filter_map(|slice| {
@@ -125,7 +167,10 @@ fn p99_of_slices(waited: &[RequestTime], time: Range<Instant>) -> Vec<Duration> 
             let asked = waited.iter().filter(|(asked, _)| (from..from + SLICE).contains(asked));
             let mut waited: Vec<Duration> = asked.map(|(_, waited)| *waited).collect();
             waited.sort_unstable();
-            waited.get(waited.len() * 99 / 100).copied()
+            let [first, last] = [from, from + SLICE].map(ticks_at);
+            let stolen_share =
+                (last.stolen - first.stolen) as f64 / last.all.abs_diff(first.all).max(1) as f64;
+            Some(Slice { p99: *waited.get(waited.len() * 99 / 100)?, stolen_share })
         })
         .collect()
 }
