@@ -112,7 +112,7 @@ fix: .setup ## formats the code and applies the fixes of the lints
 	cargo clippy --release --workspace --features meridian/ceiling --all-targets --fix --allow-dirty --allow-staged
 
 demo: .setup ## starts three nodes, cuts one off, reconnects it, and shows that all agree
-	@echo "Building Meridian. The first build takes 9 to 23 minutes on two cores."
+	@echo "Building Meridian. The first build takes 9 to 26 minutes on two cores."
 	cargo build --release --package meridian --bin meridian
 	$(TARGET_DIRECTORY)/release/meridian demo
 
