@@ -227,23 +227,29 @@ fn add_times(address: SocketAddr) -> [Duration; 2] {
 /// The planned start of a request, and its duration.
 type RequestTime = (Instant, Duration);
 
-/// Writes and reads at a fixed rate. Returns the durations.
+/// Writes and reads at a fixed rate. Returns the durations, each from its planned start.
+///
+/// Requests that fall due during a slow response count with their wait for it, and are not sent.
+/// Otherwise a slow disk would build up a backlog, and later requests would take longer than
+/// earlier ones whatever the node does.
 fn ask(address: SocketAddr, other: usize, stop: &AtomicBool) -> Vec<RequestTime> {
     let mut client = connect(address);
     let mut waited = Vec::new();
-    let mut next = Instant::now();
+    let mut next = Instant::now() + INTERVAL;
     for turn in 0.. {
         if stop.load(Ordering::Relaxed) {
             break;
         }
-        next += INTERVAL;
         thread::park_timeout(next.saturating_duration_since(Instant::now()));
         let (method, body) = if turn % 2 == 0 { ("PUT", &b"value"[..]) } else { ("GET", &b""[..]) };
         let answer = client.request(method, &format!("/v1/kv/other/{other}-{}", turn / 2 % 100), &[], body);
         let answer = answer.expect("the node answers");
         assert!(matches!(answer.status, 200 | 204), "{}", answer.text());
-        // Measure from the planned start, so that requests delayed by a slow answer count too.
-        waited.push((next, next.elapsed()));
+        let answered = Instant::now();
+        while next <= answered {
+            waited.push((next, answered - next));
+            next += INTERVAL;
+        }
     }
     waited
 }
