@@ -1,6 +1,8 @@
 //! Large sets on a real node. Adding to a set with a million members takes as long as adding to a
-//! small one, and deleting a large set does not delay other clients. `make test ONLY=large_set`
-//! prints the figures.
+//! small one, and deleting a large set does not delay other clients.
+//!
+//! Only `make test-full ONLY=large_set` compares times. `tests/engine/costs.rs` counts the rows
+//! that the same operations read and write, which no busy machine can change.
 
 use meridian_harness::conditions::{Size, enlarge};
 use meridian_harness::http::Client;
@@ -17,6 +19,8 @@ const MEMBERS: usize = 1_000_000;
 const TIMED: usize = 2_000;
 /// Maximum ratio of the time for an add to the large set and to a small one.
 const ADD_RATIO_MAX: f64 = 2.5;
+/// Number of sets that are deleted while other clients write.
+const ROUNDS: usize = 10;
 /// Number of members of each set that is deleted while other clients write. The purge of one takes
 /// a few seconds.
 const MEMBERS_OF_ROUND: usize = 100_000;
@@ -43,9 +47,17 @@ const INTERVAL: Duration = Duration::from_millis(4);
 fn timed_quiet_large_sets_are_as_fast_as_small_ones_and_do_not_delay_other_clients() {
     let scratch = Scratch::alone("large-set");
     let node = NodeProcess::start(scratch.path(), &[]).expect("a node");
+    if sized(false, true) {
+        compare_times(&node);
+    } else {
+        delete_under_load(&node, &mut connect(node.address()), 0);
+    }
+}
+
+fn compare_times(node: &NodeProcess) {
     let address = node.address();
     let filled = Instant::now();
-    fill(&node, "million", MEMBERS);
+    fill(node, "million", MEMBERS);
     println!("added {MEMBERS} members in {:?}", filled.elapsed());
 
     add(&mut connect(address), "ten", 0..10);
@@ -57,8 +69,8 @@ fn timed_quiet_large_sets_are_as_fast_as_small_ones_and_do_not_delay_other_clien
     let mut before = Vec::new();
     let mut during = Vec::new();
     let mut deletes = [Vec::new(), Vec::new()];
-    for round in 0..sized(5, 10) {
-        let ([quiet, purged], deleted) = delete_under_load(&node, &mut client, round);
+    for round in 0..ROUNDS {
+        let ([quiet, purged], deleted) = delete_under_load(node, &mut client, round);
         before.extend(quiet);
         during.extend(purged);
         deletes.iter_mut().zip(deleted).for_each(|(all, one)| all.push(one));
@@ -78,7 +90,7 @@ fn timed_quiet_large_sets_are_as_fast_as_small_ones_and_do_not_delay_other_clien
 
     let began = Instant::now();
     let deleted = delete(&mut client, "million");
-    let purged = sized(false, true).then(|| wait_purged(&node, began));
+    let purged = wait_purged(node, began);
     println!("DELETE of the million in {deleted:?}, purged in {purged:?}");
 }
 
