@@ -171,10 +171,12 @@ fn a_move_of_the_home_shows_in_the_log_and_the_metrics() {
         (0..2).all(|at| cluster.nodes[at].metric("meridian_redis_home").unwrap() == u64::from(at == home))
     };
     wait_until(has_one_home, || cluster.nodes[0].log());
+    let logged = [0, 1].map(|at| cluster.nodes[at].log().len());
     let old = home(&mut client);
     cluster.wait_converged().unwrap();
     cluster.nodes[old].terminate().unwrap();
     let new = &cluster.nodes[1 - old];
     new.wait_for_metric("meridian_redis_home", |is_home| is_home == 1);
-    new.wait_for_log(&format!("Redis commands run at {}", new.name()));
+    let line = format!("Redis commands run at {}", new.name());
+    wait_until(|| new.log()[logged[1 - old]..].contains(&line), || new.log());
 }
