@@ -44,7 +44,7 @@ const OTHERS: usize = 4;
 const INTERVAL: Duration = Duration::from_millis(4);
 
 #[test]
-fn timed_quiet_large_sets_are_as_fast_as_small_ones_and_do_not_delay_other_clients() {
+fn timed_quiet_a_large_set_is_deleted_at_once_and_purged_while_others_write() {
     let scratch = Scratch::alone("large-set");
     let node = NodeProcess::start(scratch.path(), &[]).expect("a node");
     if sized(false, true) {
