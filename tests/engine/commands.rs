@@ -5,7 +5,8 @@ use meridian_core::id::NodeId;
 use meridian_core::node::{Config, Input, Now};
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Next, Run, Unit};
-use meridian_redis::reply::Reply;
+use meridian_redis::output::Output;
+use meridian_redis::reply::{Protocol, Reply};
 use meridian_redis::store::Audience;
 use meridian_redis::terms::Terms;
 use meridian_tests::lab::{Lab, config};
@@ -108,4 +109,21 @@ fn common_commands_keep_to_their_storage_operations_and_allocations() {
     });
     let holds = costs.iter().zip(&limits).all(|(cost, limit)| cost.1 == limit.1 && cost.2 <= limit.2);
     assert!(holds, "{costs:?}");
+}
+
+#[test]
+fn a_large_reply_is_in_memory_once_and_is_freed_while_it_is_sent() {
+    const BYTES: usize = 16 << 20;
+    for value_bytes in [1_000, 1 << 20] {
+        let mut output = Output::default();
+        let memory = allocation_counter::measure(|| {
+            let values = vec![Reply::Bulk(vec![b'v'; value_bytes]); BYTES / value_bytes];
+            output.push(Reply::Array(values), Protocol::Resp2);
+            while output.unsent() > BYTES / 4 {
+                output.advance(output.front().len());
+            }
+        });
+        assert!(memory.bytes_max < BYTES as u64 * 11 / 10, "{memory:?}");
+        assert!(memory.bytes_current < BYTES as i64 / 3, "{memory:?}");
+    }
 }

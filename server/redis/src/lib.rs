@@ -4,6 +4,7 @@
 //! The modules are listed in reading order: each uses only those above it.
 
 pub mod reply;
+pub mod output;
 pub mod glob;
 pub mod lua;
 pub mod codec;

@@ -1,4 +1,4 @@
-//! Replies, and their encodings in RESP2 and RESP3.
+//! Replies to commands.
 
 use std::borrow::Cow;
 
@@ -93,35 +93,6 @@ impl Reply {
             _ => false,
         }
     }
-
-    /// Appends the encoding.
-    pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
-        let is_resp3 = protocol == Protocol::Resp3;
-        match self {
-            Reply::Status(text) => put_line(out, b'+', text),
-            Reply::Error(text) => put_line(out, b'-', text),
-            Reply::Integer(number) => put_number(out, b':', *number),
-            Reply::Bulk(bytes) => put_bulk(out, b'$', b"", bytes),
-            Reply::Text(text) if is_resp3 => put_bulk(out, b'=', b"txt:", text.as_bytes()),
-            Reply::Text(text) => put_bulk(out, b'$', b"", text.as_bytes()),
-            Reply::Null | Reply::NullArray if is_resp3 => out.extend_from_slice(b"_\r\n"),
-            Reply::Null => out.extend_from_slice(b"$-1\r\n"),
-            Reply::NullArray => out.extend_from_slice(b"*-1\r\n"),
-            Reply::Set(items) if is_resp3 => put_items(out, b'~', items, protocol),
-            Reply::Push(items) if is_resp3 => put_items(out, b'>', items, protocol),
-            Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
-                put_items(out, b'*', items, protocol);
-            }
-            Reply::Map(pairs) => {
-                let (kind, length) = if is_resp3 { (b'%', pairs.len()) } else { (b'*', 2 * pairs.len()) };
-                put_number(out, kind, length);
-                for (name, value) in pairs {
-                    name.encode(protocol, out);
-                    value.encode(protocol, out);
-                }
-            }
-        }
-    }
 }
 
 impl From<bool> for Reply {
@@ -133,42 +104,5 @@ impl From<bool> for Reply {
 impl From<Option<Vec<u8>>> for Reply {
     fn from(value: Option<Vec<u8>>) -> Reply {
         value.map_or(Reply::Null, Reply::Bulk)
-    }
-}
-
-/// Appends a line. Line breaks become spaces, so that a client's text cannot end it.
-fn put_line(out: &mut Vec<u8>, kind: u8, text: &str) {
-    out.push(kind);
-    out.extend(text.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
-    out.extend_from_slice(b"\r\n");
-}
-
-fn put_number(out: &mut Vec<u8>, kind: u8, number: impl itoa::Integer) {
-    out.push(kind);
-    out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
-    out.extend_from_slice(b"\r\n");
-}
-
-fn put_bulk(out: &mut Vec<u8>, kind: u8, format: &[u8], bytes: &[u8]) {
-    put_number(out, kind, format.len() + bytes.len());
-    out.extend_from_slice(format);
-    out.extend_from_slice(bytes);
-    out.extend_from_slice(b"\r\n");
-}
-
-fn put_items(out: &mut Vec<u8>, kind: u8, items: &[Reply], protocol: Protocol) {
-    put_number(out, kind, items.len());
-    items.iter().for_each(|item| item.encode(protocol, out));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_clients_text_cannot_end_an_error() {
-        let mut out = Vec::new();
-        Reply::error("ERR unknown command 'a\r\n+OK'").encode(Protocol::Resp2, &mut out);
-        assert_eq!(out, b"-ERR unknown command 'a  +OK'\r\n");
     }
 }

@@ -6,8 +6,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 /// Maximum bytes of a frame, which may hold a turn's deltas of one shard. A longer one ends the
 /// connection.
 pub(super) const FRAME_BYTES_MAX: usize = 32 << 20;
-/// Bytes of memory that are allocated at a time while a frame arrives. So a false length allocates
-/// little.
+/// Bytes of memory that are filled at a time while a frame arrives. So a false length takes little.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// Error of reading or writing a frame. The stream cannot be used afterwards.
@@ -40,6 +39,8 @@ pub(crate) async fn read_body(
     length: usize,
 ) -> Result<Vec<u8>, FrameError> {
     let mut bytes = Vec::new();
+    // A buffer that grew step by step would leave copies of a long frame behind.
+    bytes.try_reserve_exact(length).map_err(|_| FrameError::TooLong(length))?;
     while bytes.len() < length {
         let begin = bytes.len();
         bytes.resize(length.min(begin + CHUNK_BYTES), 0);
@@ -75,4 +76,16 @@ pub(crate) fn put(out: &mut Vec<u8>, bytes: &[u8]) {
     assert!(bytes.len() <= FRAME_BYTES_MAX, "frame too long: {} bytes", bytes.len());
     out.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
     out.extend_from_slice(bytes);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_long_frame_takes_its_memory_at_once() {
+        let sent = vec![7; 5 * CHUNK_BYTES + 1];
+        let read = read_body(&mut &sent[..], sent.len()).await.unwrap();
+        assert!(read == sent && read.capacity() == sent.len());
+    }
 }

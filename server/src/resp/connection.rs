@@ -136,7 +136,7 @@ impl Connection<'_> {
         tokio::select! {
             biased;
             denial = denial => {
-                link.reply(&session::refusal(&denial, "NOAUTH").into(), session.protocol);
+                link.reply(session::refusal(&denial, "NOAUTH").into(), session.protocol);
                 return Err(End::Early);
             }
             exchanged = link.exchange(|unsent| !has_room && unsent < UNSENT_MESSAGE_BYTES_MAX) => exchanged?,
@@ -144,7 +144,7 @@ impl Connection<'_> {
                 let message = message.ok_or(End::Broken)?;
                 // The token may have ended during the wait. The next wait reports that.
                 if session.service.access.recheck(caller).is_ok() {
-                    link.reply(&message, session.protocol);
+                    link.reply(message, session.protocol);
                 }
             }
         }
@@ -184,7 +184,7 @@ impl Connection<'_> {
     }
 
     fn fail(&mut self, error: &str) -> End {
-        self.link.reply(&Reply::error(error), self.session.protocol);
+        self.link.reply(Reply::error(error), self.session.protocol);
         End::Early
     }
 
@@ -198,7 +198,7 @@ impl Connection<'_> {
                 if reply.is_long() {
                     Box::pin(self.link.long_reply(reply, protocol)).await?;
                 } else {
-                    self.link.reply(&reply, protocol);
+                    self.link.reply(reply, protocol);
                 }
             }
             if self.pipeline.units.is_empty() {
@@ -268,7 +268,7 @@ impl Connection<'_> {
             "wait" => vec![self.wait(arguments).await?.unwrap_or_else(Reply::from)],
             _ => vec![self.session.answer(command).unwrap_or_else(Reply::from)],
         };
-        replies.iter().for_each(|reply| self.link.reply(reply, self.session.protocol));
+        replies.into_iter().for_each(|reply| self.link.reply(reply, self.session.protocol));
         if name == "quit" { Err(End::Early) } else { Ok(()) }
     }
 

@@ -3,6 +3,7 @@
 use crate::decoder::Decoder;
 use meridian_redis::codec::{self, Parser, ProtocolError, REQUEST_BYTES_MAX, Words};
 use meridian_redis::command::Command;
+use meridian_redis::output::Output;
 use meridian_redis::reply::{Protocol, Reply};
 
 pub(crate) const DECODERS: [Decoder; 1] = [Decoder { name: "resp", check, seeds, memory_per_byte: 64 }];
@@ -27,9 +28,7 @@ fn parse(bytes: &[u8], piece: usize) -> (Vec<Words>, Option<ProtocolError>) {
 }
 
 fn encode(words: &Words) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    Reply::Array(words.iter().cloned().map(Reply::Bulk).collect()).encode(Protocol::Resp2, &mut bytes);
-    bytes
+    Output::encode(Reply::Array(words.iter().cloned().map(Reply::Bulk).collect()), Protocol::Resp2)
 }
 
 /// The result does not depend on how the bytes arrive, and a request survives being encoded again.

@@ -3,6 +3,7 @@
 
 use crate::net::Socket;
 use meridian_redis::codec::{Parser, ProtocolError, REQUEST_BYTES_MAX, Words};
+use meridian_redis::output::Output;
 use meridian_redis::reply::{Protocol, Reply};
 use std::future::poll_fn;
 use std::io;
@@ -13,7 +14,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// Bytes that a read may bring at least. Larger buffers are freed when they are empty.
 const BUFFER_BYTES: usize = 16 << 10;
@@ -39,9 +40,7 @@ pub(super) struct ClientLink<'a> {
     parsed: usize,
     /// True once the client has sent everything.
     has_ended: bool,
-    output: Vec<u8>,
-    /// Number of bytes of `output` that are sent.
-    sent: usize,
+    output: Output,
     share: HeldBytes<'a>,
 }
 
@@ -65,8 +64,7 @@ impl<'a> ClientLink<'a> {
             input: Vec::new(),
             parsed: 0,
             has_ended: false,
-            output: Vec::new(),
-            sent: 0,
+            output: Output::default(),
             share: HeldBytes { all: held_bytes, own: 0 },
         }
     }
@@ -80,25 +78,24 @@ impl<'a> ClientLink<'a> {
     }
 
     /// Adds a reply to those that wait to be sent.
-    pub(super) fn reply(&mut self, reply: &Reply, protocol: Protocol) {
-        append(&mut self.output, reply, protocol);
+    pub(super) fn reply(&mut self, reply: Reply, protocol: Protocol) {
+        self.output.push(reply, protocol);
     }
 
-    /// Like [`ClientLink::reply`], on another thread. The reply is dropped there too.
+    /// Like [`ClientLink::reply`], on another thread.
     pub(super) async fn long_reply(&mut self, reply: Reply, protocol: Protocol) -> io::Result<()> {
         let mut output = mem::take(&mut self.output);
-        let sent = mem::take(&mut self.sent);
         let encoded = spawn_blocking(move || {
-            append(&mut output, &reply, protocol);
+            output.push(reply, protocol);
             output
         });
-        (self.output, self.sent) = (encoded.await?, sent);
+        self.output = encoded.await?;
         Ok(())
     }
 
     /// Returns the number of bytes that wait to be sent.
     pub(super) fn unsent(&self) -> usize {
-        self.output.len() - self.sent
+        self.output.unsent()
     }
 
     /// True once the client has sent everything.
@@ -109,7 +106,7 @@ impl<'a> ClientLink<'a> {
     /// Counts the memory of the connection, with `other` bytes beside the buffers. Returns false if
     /// it has grown beyond what is free.
     pub(super) fn count_memory(&mut self, other: usize) -> bool {
-        let held = self.input.len() + self.parser.held() + self.output.len() + other;
+        let held = self.input.len() + self.parser.held() + self.unsent() + other;
         let HeldBytes { all, own } = &mut self.share;
         let before = mem::replace(own, held.saturating_sub(UNCOUNTED_BYTES));
         if *own == before {
@@ -151,8 +148,11 @@ impl<'a> ClientLink<'a> {
     }
 
     /// Sends the last replies, and closes the connection.
-    pub(super) async fn close(self) {
-        self.socket.close(&self.output[self.sent..], CLOSING_TIME_MAX).await;
+    pub(super) async fn close(mut self) {
+        let began = Instant::now();
+        if let Ok(Ok(())) = timeout(CLOSING_TIME_MAX, self.send_until(0)).await {
+            self.socket.close(&[], CLOSING_TIME_MAX.saturating_sub(began.elapsed())).await;
+        }
     }
 
     /// Closes the connection without waiting for the client.
@@ -164,18 +164,11 @@ impl<'a> ClientLink<'a> {
 
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.unsent() > 0 {
-            if self.sent > self.unsent() {
-                self.output.drain(..self.sent);
-                self.sent = 0;
-            }
-            match ready!(Pin::new(&mut self.socket).poll_write(cx, &self.output[self.sent..]))? {
+            match ready!(Pin::new(&mut self.socket).poll_write(cx, self.output.front()))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                bytes => self.sent += bytes,
+                bytes => self.output.advance(bytes),
             }
         }
-        self.output.clear();
-        self.output.shrink_to(BUFFER_BYTES);
-        self.sent = 0;
         Pin::new(&mut self.socket).poll_flush(cx)
     }
 
@@ -193,10 +186,4 @@ impl<'a> ClientLink<'a> {
         self.has_ended = ready!(pin!(self.socket.read_buf(&mut self.input)).poll(cx))? == 0;
         Poll::Ready(Ok(()))
     }
-}
-
-/// Encodes a reply. A buffer that grew step by step would leave copies of a large one behind.
-fn append(output: &mut Vec<u8>, reply: &Reply, protocol: Protocol) {
-    output.reserve(reply.footprint());
-    reply.encode(protocol, output);
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::script::{SCRIPTS_MAX, TEXT_BYTES_MAX};
 use super::*;
+use crate::output::Output;
 use crate::reply::{Protocol, Reply};
 
 #[test]
@@ -198,11 +199,8 @@ fn expect_errors(cases: &[(&str, &str)]) {
 /// Returns the reply in RESP2, on one line.
 fn eval(text: &str, mut time: Duration) -> String {
     let script = Script::new(text.as_bytes());
-    let mut out = Vec::new();
-    run(&script, &[b"k".into()], &[b"a".into()], &mut time, &mut command)
-        .unwrap_or_else(Reply::Error)
-        .encode(Protocol::Resp2, &mut out);
-    String::from_utf8(out)
+    let reply = run(&script, &[b"k".into()], &[b"a".into()], &mut time, &mut command);
+    String::from_utf8(Output::encode(reply.unwrap_or_else(Reply::Error), Protocol::Resp2))
         .unwrap()
         .replace("\r\n", " ")
         .replace(script.sha(), "SHA")

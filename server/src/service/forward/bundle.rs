@@ -4,7 +4,7 @@
 //! No job waits for another one. Each is answered when it ends, and long answers take turns:
 //!
 //! ```text
-//! piece = position of the job (1 byte) · 1 at the answer's end (1) · length (2) · bytes
+//! piece = position of the job (1 byte) · length of the rest of the answer (4) · its first 16 KiB
 //! ```
 //!
 //! A later answer cannot overtake what the stream has taken. So the caller confirms each long piece
@@ -85,12 +85,14 @@ async fn receive(stream: impl AsyncRead + AsyncWrite + Unpin, senders: Vec<Answe
     let mut missing = senders.len();
     let mut answers: Vec<_> = senders.into_iter().map(|sender| Some((sender, Vec::new()))).collect();
     while missing > 0 {
-        let [position, is_last, length @ ..] = stream.read_u32().await?.to_be_bytes();
+        let position = stream.read_u8().await?;
         let Some(place @ Some(_)) = answers.get_mut(usize::from(position)) else {
             return Err(io::Error::other("a piece of no open answer"));
         };
-        let length = usize::from(u16::from_be_bytes(length));
+        let rest = stream.read_u32().await? as usize;
+        let length = rest.min(PIECE_BYTES_MAX);
         if let Some((_, frame)) = place {
+            frame.try_reserve_exact(rest)?;
             let begin = frame.len();
             frame.resize(begin + length, 0);
             stream.read_exact(&mut frame[begin..]).await?;
@@ -99,7 +101,7 @@ async fn receive(stream: impl AsyncRead + AsyncWrite + Unpin, senders: Vec<Answe
             // A home that has sent everything reads no more.
             let _unneeded = stream.write_u8(1).await;
         }
-        if let Some((sender, frame)) = place.take_if(|_| is_last != 0) {
+        if let Some((sender, frame)) = place.take_if(|_| length == rest) {
             // The client may have gone.
             drop(sender.send(Ok(frame)));
             missing -= 1;
@@ -147,9 +149,9 @@ pub(super) async fn send(
 
 /// Moves the next piece of an answer to `out`, and returns its length.
 fn put_piece(out: &mut Vec<u8>, position: u8, frame: &mut Bytes) -> usize {
+    out.push(position);
+    out.extend(u32::try_from(frame.len()).expect("the budget limits an answer").to_be_bytes());
     let piece = frame.split_to(frame.len().min(PIECE_BYTES_MAX));
-    out.extend([position, u8::from(frame.is_empty())]);
-    out.extend((piece.len() as u16).to_be_bytes());
     out.extend_from_slice(&piece);
     piece.len()
 }
@@ -176,14 +178,15 @@ mod tests {
         let received = tokio::spawn(receive(here, senders));
         assert_eq!(short.await.unwrap().unwrap(), b"short");
         assert!(long.try_recv().is_err());
-        assert!(long.await.unwrap().unwrap() == value);
+        let long = long.await.unwrap().unwrap();
+        assert!(long == value && long.capacity() == value.len(), "the memory is taken at once");
         drop(answered);
         assert!(sent.await.unwrap().is_ok() && received.await.unwrap().is_err() && never.await.is_err());
     }
 
     #[tokio::test]
     async fn a_piece_for_an_unknown_or_answered_job_is_an_error() {
-        for pieces in [&[2, 1, 0, 0][..], &[0, 1, 0, 0, 0, 1, 0, 0]] {
+        for pieces in [&[2, 0, 0, 0, 0][..], &[0; 10]] {
             let error = receive(join(pieces, sink()), vec![oneshot::channel().0, oneshot::channel().0])
                 .await
                 .unwrap_err();
