@@ -6,8 +6,12 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 /// Maximum bytes of a frame, which may hold a turn's deltas of one shard. A longer one ends the
 /// connection.
 pub(super) const FRAME_BYTES_MAX: usize = 32 << 20;
-/// Bytes of memory that are filled at a time while a frame arrives. So a false length takes little.
+/// Bytes of memory that are allocated at a time while a frame begins to arrive. So a false length
+/// allocates little.
 const CHUNK_BYTES: usize = 64 << 10;
+/// The memory for a whole frame is allocated once this part of it has arrived. A buffer that grew
+/// step by step would leave long copies behind.
+const ARRIVED_PART: usize = 8;
 
 /// Error of reading or writing a frame. The stream cannot be used afterwards.
 #[derive(Debug, thiserror::Error)]
@@ -39,15 +43,21 @@ pub(crate) async fn read_body(
     length: usize,
 ) -> Result<Vec<u8>, FrameError> {
     let mut bytes = Vec::new();
-    // A buffer that grew step by step would leave copies of a long frame behind.
-    bytes.try_reserve_exact(length).map_err(|_| FrameError::TooLong(length))?;
     while bytes.len() < length {
         let begin = bytes.len();
+        reserve_rest(&mut bytes, length - begin);
         bytes.resize(length.min(begin + CHUNK_BYTES), 0);
         let read = stream.read_exact(&mut bytes[begin..]).await;
         read.map_err(|error| FrameError::Ended(error.to_string()))?;
     }
     Ok(bytes)
+}
+
+/// Makes room for the `rest` of a frame, if enough of it has arrived.
+pub(crate) fn reserve_rest(arrived: &mut Vec<u8>, rest: usize) {
+    if arrived.len() * ARRIVED_PART >= arrived.len() + rest {
+        arrived.reserve_exact(rest);
+    }
 }
 
 /// Reads a frame.
@@ -83,7 +93,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_long_frame_takes_its_memory_at_once() {
+    async fn a_long_frame_takes_no_more_memory_than_its_length() {
         let sent = vec![7; 5 * CHUNK_BYTES + 1];
         let read = read_body(&mut &sent[..], sent.len()).await.unwrap();
         assert!(read == sent && read.capacity() == sent.len());

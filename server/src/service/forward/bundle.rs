@@ -12,6 +12,7 @@
 
 use super::frames::PeerCall;
 use super::remote::{ANSWER_TIME_MAX, Attempt, call_frame, decode_frame};
+use crate::peers::frame::reserve_rest;
 use crate::service::error::ServiceError;
 use crate::service::reply::{JobReply, Served};
 use crate::service::request::CallOptions;
@@ -92,7 +93,7 @@ async fn receive(stream: impl AsyncRead + AsyncWrite + Unpin, senders: Vec<Answe
         let rest = stream.read_u32().await? as usize;
         let length = rest.min(PIECE_BYTES_MAX);
         if let Some((_, frame)) = place {
-            frame.try_reserve_exact(rest)?;
+            reserve_rest(frame, rest);
             let begin = frame.len();
             frame.resize(begin + length, 0);
             stream.read_exact(&mut frame[begin..]).await?;
@@ -179,7 +180,7 @@ mod tests {
         assert_eq!(short.await.unwrap().unwrap(), b"short");
         assert!(long.try_recv().is_err());
         let long = long.await.unwrap().unwrap();
-        assert!(long == value && long.capacity() == value.len(), "the memory is taken at once");
+        assert!(long == value && long.capacity() == value.len(), "the buffer has not been doubled");
         drop(answered);
         assert!(sent.await.unwrap().is_ok() && received.await.unwrap().is_err() && never.await.is_err());
     }
