@@ -185,3 +185,29 @@ fn full_disks_refuse_writes_and_take_reads_and_expiry_times() {
     repeat_until(other, "EXISTS a b c d s", "0");
     expect(other, "EXPIRETIME h -> 4000000000; TTL k -> -1");
 }
+
+#[test]
+fn of_full_nodes_the_one_with_the_last_writes_is_the_home() {
+    let scratch = Scratch::new("redis-all-full");
+    let mut cluster = start(&scratch, &["--shards=1"; 2]);
+    cluster.wait_healthy().unwrap();
+    // Each node gets the last write in turn, so one of them ranks second by its hash.
+    for (first, value) in [(0, "a"), (1, "b")] {
+        for at in [first, 1 - first] {
+            let node = &mut cluster.nodes[at];
+            node.kill().unwrap();
+            node.add_option("--disk-reserve-bytes", "9000000000000000000");
+            node.restart().unwrap();
+            if at == first {
+                repeat_until(&mut cluster.nodes[1 - first].redis_client(), &format!("SET k {value}"), "OK");
+            }
+        }
+        connect_all(&cluster).iter_mut().for_each(|it| repeat_until(it, "GET k", &format!("{value:?}")));
+        for node in &mut cluster.nodes {
+            node.kill().unwrap();
+            node.remove_option("--disk-reserve-bytes");
+            node.restart().unwrap();
+        }
+        cluster.wait_converged().unwrap();
+    }
+}

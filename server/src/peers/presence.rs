@@ -10,6 +10,8 @@ pub enum Fitness {
     /// The node runs no commands: it is not ready, or it stops.
     #[default]
     Off,
+    /// The node lacks writes of another one, and its disk is too full to take them.
+    Stuck,
     /// The node has not caught up with the home.
     Behind,
     /// The node has lost most nodes of its region, and has not caught up with them since.
@@ -70,7 +72,14 @@ impl Fitness {
     }
 
     pub(super) fn from_byte(byte: u8) -> Result<Fitness, DecodeError> {
-        let all = [Fitness::Off, Fitness::Behind, Fitness::Minority, Fitness::Slow, Fitness::Current];
+        let all = [
+            Fitness::Off,
+            Fitness::Stuck,
+            Fitness::Behind,
+            Fitness::Minority,
+            Fitness::Slow,
+            Fitness::Current,
+        ];
         all.get(usize::from(byte)).copied().ok_or(DecodeError::Tag { what: "fitness", tag: byte })
     }
 }

@@ -11,6 +11,7 @@
 use super::handover::Takeover;
 use super::ranking::Ranking;
 use super::view::{Duties, HomeView};
+use crate::node::clock;
 use crate::peers::{Fitness, PEER_SILENCE_MAX, Settlement};
 use crate::service::local;
 use crate::service::state::Service;
@@ -26,6 +27,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two checks whether older jobs have ended.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Time for which a node with a full disk lacks writes until it counts as stuck, in milliseconds.
+/// It still takes removals, which arrive sooner.
+const STUCK_MS: u64 = 2_000;
 
 /// The state of the task.
 #[derive(Default)]
@@ -136,7 +141,7 @@ impl Service {
                 }
             }
         }
-        Some(Ranking {
+        let mut ranking = Ranking {
             own: self.peers.own(),
             region: self.state.region.clone(),
             scope: self.state.home_scope,
@@ -146,8 +151,17 @@ impl Service {
             regions,
             is_ready,
             has_room: self.node.has_room(),
+            is_stuck: false,
             has_slow_disk: self.node.has_slow_disk(),
-        })
+        };
+        if !ranking.has_room {
+            let freshness = self.node.membership().freshness();
+            let is_stuck = ranking.rivals().filter_map(|rival| freshness.peers.get(&rival.id)).any(|peer| {
+                peer.lacking > 0 && peer.behind_ms(clock::mono_ms()).is_none_or(|ms| ms > STUCK_MS)
+            });
+            ranking.is_stuck = is_stuck;
+        }
+        Some(ranking)
     }
 
     /// Tells the peers that ask when the jobs with older views have ended.
@@ -178,7 +192,7 @@ impl Service {
         fitness: &mut Fitness,
         takeover: &mut Option<Takeover>,
     ) {
-        if *fitness == Fitness::Behind && ranking.may_miss_home() {
+        if matches!(fitness, Fitness::Stuck | Fitness::Behind) && ranking.may_miss_home() {
             sleep_until(started + PEER_SILENCE_MAX).await;
         }
         if let Some(kind) = *takeover {

@@ -29,6 +29,8 @@ pub(super) struct Ranking {
     pub(super) is_ready: bool,
     /// True if the disk takes the writes of other nodes.
     pub(super) has_room: bool,
+    /// True if it does not, and this node has lacked writes of a rival for a while.
+    pub(super) is_stuck: bool,
     /// True if the syncs of the disk are slow, or were a short while ago.
     pub(super) has_slow_disk: bool,
 }
@@ -39,6 +41,7 @@ impl Ranking {
     pub(super) fn fitness(&self, before: Fitness, was_home: bool) -> Fitness {
         match before {
             _ if !self.is_ready => Fitness::Off,
+            _ if self.is_stuck && (!was_home || before <= Fitness::Behind) => Fitness::Stuck,
             _ if !self.has_room && !was_home => Fitness::Behind,
             _ => before.clamp(Fitness::Behind, self.fitness_max()),
         }
