@@ -256,11 +256,14 @@ fn connections_and_bytes_are_limited() {
                 && client.answer(false).is_ok_and(|answer| answer.status == 100)
         });
         assert_eq!(crowd.len(), 4);
-        let refused = node.get("/healthz").expect("an answer after waiting for a slot");
+        let refused = node.get("/metrics").expect("an answer after waiting for a slot");
         assert_eq!((refused.status, refused.field("code").as_str()), (503, "overloaded"));
         assert!(refused.header("retry-after").is_some());
+        assert_eq!(["/healthz", "/readyz"].map(|path| node.get(path).expect("an answer").status), [200; 2]);
+        let status = node.cli(&["cluster", "status", "--check"]).arg("--data-dir").arg(node.data());
+        status.run().expect("the socket needs no slot");
         let mut waiting = node.client().expect("it listens");
-        waiting.send(b"GET /healthz HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n").expect("it takes them");
+        waiting.send(b"GET /v1/limits HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n").expect("it takes them");
         drop(crowd.pop());
         assert_eq!(waiting.answer(false).expect("an answer").status, 200, "one that waits gets the slot");
 

@@ -2,7 +2,7 @@
 
 use crate::setup::{expect, repeat_until, scan, start};
 use meridian_harness::redis_server::program;
-use meridian_harness::resp::Connection;
+use meridian_harness::resp::{Connection, encode_line};
 use meridian_harness::{Cluster, NodeProcess, Scratch, ports};
 use serde_json::{Value, json};
 use std::slice;
@@ -84,6 +84,62 @@ fn a_token_reaches_only_its_keys_until_it_is_revoked() {
         expect(&mut Connection::open(node.redis()), &format!("AUTH {secret} -> -WRONGPASS…"));
         expect(&mut owner, r#"MGET secret app/k -> ["42", "1"]"#);
     }
+}
+
+#[test]
+fn a_revoked_token_runs_no_command_gets_no_message_and_loses_its_connections() {
+    let scratch = Scratch::new("redis-revoked");
+    let node = &start(&scratch, &["--http-header-timeout-ms=3000"]).nodes[0];
+    let (mut owner, secret) = (node.redis_client(), create(node, "app", &["read", "write"], ""));
+    let [mut app, mut idle, mut waiting, mut renewed, mut behind] = [(); 5].map(|()| log_in(node, &secret));
+    let mut reader = log_in(node, &create(node, "reader", &["read"], ""));
+    expect(&mut reader, "SCRIPT LOAD return(1); SCRIPT FLUSH -> -NOPERM…");
+    let monitor = json!({"name": "monitor", "allow": ["monitor"], "rate": 2});
+    let monitor = administer(node, "POST", "/v1/tokens", &monitor.to_string())["token"].take();
+    let mut monitoring = Connection::open(node.redis());
+    expect(
+        &mut monitoring,
+        &format!("AUTH {}; SCRIPT LOAD return(2) -> -NOPERM…", monitor.as_str().unwrap()),
+    );
+    let replies = monitoring.pipeline(&["INFO server"; 50]).unwrap();
+    assert!(replies.iter().any(|reply| reply.to_string().starts_with("-TRYAGAIN")), "INFO has a rate");
+    waiting.send(&encode_line("WAIT 9 0")).unwrap();
+    expect(&mut behind, "SUBSCRIBE news");
+    (0..16).for_each(|_| drop(owner.call(&["PUBLISH", "news", &"x".repeat(500_000)])));
+
+    administer(node, "DELETE", "/v1/tokens/app", "");
+    expect(&mut renewed, &format!("AUTH {}", create(node, "next", &["read"], "")));
+    for command in
+        ["SCRIPT FLUSH", "SCRIPT LOAD return(3)", "INFO", "CONFIG GET *", "CLIENT ID", "MULTI", "EVALSHA 0 0"]
+    {
+        expect(&mut app, &format!("{command} -> -NOAUTH…"));
+    }
+    expect(&mut owner, "PUBLISH news later");
+    // The node may have closed the connection.
+    let _closed = behind.send(&encode_line("UNSUBSCRIBE"));
+    while let Ok(reply) = behind.receive() {
+        assert!(!reply.to_string().contains("later"));
+    }
+    assert!(idle.is_closed() && waiting.is_closed() && app.is_closed());
+    expect(&mut renewed, "GET k -> nil");
+}
+
+#[test]
+fn connections_and_watches_leave_room_for_requests_and_backups() {
+    let scratch = Scratch::new("redis-crowd");
+    let node = &start(&scratch, &["--http-connections-max=20 --shards=1"]).nodes[0];
+    node.wait_for_metric("meridian_redis_connections", |open| open == 0);
+    let _connections = [(); 12].map(|()| node.redis_client());
+    let watch = || {
+        let mut client = node.client().unwrap();
+        client.send(b"GET /v1/watch/b HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
+        (client.answer(true).unwrap().status, client)
+    };
+    let watches = [(); 6].map(|()| watch());
+    assert!(watches.iter().all(|(status, _)| *status == 200) && watch().0 == 503);
+    assert!(Connection::open(node.redis()).receive().unwrap().to_string().contains("max number of clients"));
+    assert_eq!(node.get("/v1/kv/b/k").unwrap().status, 404);
+    node.cli(&["backup", "--timeout=60s", "--to"]).arg(scratch.path().join("backup")).run().unwrap();
 }
 
 #[test]

@@ -92,3 +92,18 @@ fn a_command_that_must_wait_fails_no_other_one_of_its_pipeline() {
         replies.iter().map(|reply| reply.to_string().split(' ').next().unwrap().to_owned()).collect();
     assert_eq!(words, ["-TRYAGAIN", "1", "-TRYAGAIN", "2"]);
 }
+
+#[test]
+fn large_replies_through_another_node_do_not_count_as_bodies_of_http() {
+    let scratch = Scratch::new("redis-large-replies");
+    let cluster = start(&scratch, &["--shards=1 --http-bytes-in-flight-max=2MiB"; 2]);
+    cluster.wait_healthy().unwrap();
+    let (value, read) = ("v".repeat(1 << 20), format!("MGET{}", " large".repeat(5)));
+    let mut connections = connect_all(&cluster);
+    expect(&mut connections[0], &format!("SET large {value}"));
+    for (count, connection) in (1..).zip(&mut connections) {
+        let replies = connection.pipeline(&["INCR count", &read]).unwrap();
+        assert_eq!((&replies[0], replies[1].items().len()), (&Frame::Integer(count), 5));
+        assert!(replies[1].items().iter().all(|item| item.text() == value));
+    }
+}

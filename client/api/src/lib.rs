@@ -10,6 +10,7 @@ pub mod input;
 pub mod kv;
 pub mod leaders;
 pub mod level;
+pub mod limits;
 pub mod listing;
 pub mod name;
 pub mod session;

@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 
 /// The path of all tokens. That of one token adds `/{name}`.
 pub const TOKENS: &str = "/v1/tokens";
+/// The start of every secret and ticket, by which logs and secret scanners recognize one.
+pub const SECRET_PREFIX: &str = "mdn_";
 /// The entry of [`Rights::buckets`] that stands for all buckets.
 pub const ALL_BUCKETS: &str = "*";
 

@@ -4,6 +4,7 @@
 //! shard, which reloads the table. So a node enforces a revocation from the moment at which it
 //! tells its peers that it has it.
 
+use super::audit;
 use super::caller::{Caller, Right};
 use super::denial::Denial;
 use super::grant::{Grant, SecretHash};
@@ -54,6 +55,7 @@ impl Access {
         admin_token: &str,
         is_required: bool,
     ) -> Access {
+        audit::hide(admin_token);
         Access {
             node,
             peers,

@@ -6,7 +6,7 @@ use super::caller::Caller;
 use super::grant::SECRET_PREFIX;
 use crate::node::clock;
 use std::fmt::Display;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// Target of administrative acts and refusals.
 pub const AUDIT: &str = "audit";
@@ -16,6 +16,9 @@ pub const REQUEST: &str = "request";
 const REFUSALS_MAX: u32 = 10;
 /// Maximum length of a client's text in the log, in bytes. The rest is left out.
 const TEXT_BYTES_MAX: usize = 512;
+
+/// The `admin.token` of this process, if no prefix marks it as a secret.
+static UNMARKED_SECRET: OnceLock<String> = OnceLock::new();
 
 /// Runs an administrative act, and logs it with its outcome.
 ///
@@ -88,9 +91,17 @@ impl Refusals {
     }
 }
 
+/// Keeps an `admin.token` out of the log. That of an earlier release lacks the prefix of secrets.
+pub(super) fn hide(admin_token: &str) {
+    if !admin_token.is_empty() && !admin_token.starts_with(SECRET_PREFIX) {
+        UNMARKED_SECRET.get_or_init(|| admin_token.into());
+    }
+}
+
 /// Shortens a client's text for the log. It ends where a misplaced secret or ticket would begin.
 pub fn loggable(text: &str) -> &str {
     let end = text.find(SECRET_PREFIX).map_or(text.len(), |start| start + SECRET_PREFIX.len());
+    let end = UNMARKED_SECRET.get().and_then(|secret| text[..end].find(secret)).unwrap_or(end);
     &text[..text.floor_char_boundary(end.min(TEXT_BYTES_MAX))]
 }
 

@@ -13,8 +13,8 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The start of every secret and ticket, by which logs and secret scanners recognize one.
-pub const SECRET_PREFIX: &str = "mdn_";
+pub use meridian_api::token::SECRET_PREFIX;
+
 /// Maximum length of a token's name, in bytes. A longer one is refused.
 const NAME_BYTES_MAX: usize = 64;
 /// Maximum number of buckets of a token. More are refused.

@@ -38,6 +38,7 @@ pub(crate) use synced::DECODERS;
 use crate::disk::rocks::Rocks;
 use error::{at, unreadable};
 use files::{exists, make_directory, read, read_text, sync_directory, write_new};
+use meridian_api::token::SECRET_PREFIX;
 use meridian_core::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use rustix::process::{FlockType, Pid, fcntl_getlk};
@@ -305,7 +306,8 @@ impl DataDir {
         SystemRandom::new()
             .fill(&mut bytes)
             .map_err(|_| unreadable(&self.path, ADMIN_TOKEN, "the system has no random bytes"))?;
-        let token: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let token = format!("{SECRET_PREFIX}{digits}");
         write_new(&self.path, ADMIN_TOKEN, token.as_bytes(), 0o600)?;
         Ok(token)
     }

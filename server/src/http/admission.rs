@@ -29,7 +29,7 @@ enum Requirement {
 fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
     match resource {
         Resource::Health | Resource::Ready | Resource::OpenApi => Requirement::Nothing,
-        Resource::Unknown => Requirement::AnyToken,
+        Resource::Limits | Resource::Unknown => Requirement::AnyToken,
         Resource::Kv(..)
         | Resource::Contents
         | Resource::Delete(_)

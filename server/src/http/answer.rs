@@ -15,6 +15,7 @@ use meridian_api::error::{Code, PROBLEM_TYPE, Problem};
 use meridian_api::header;
 use serde::Serialize;
 use std::io;
+use std::time::Duration;
 
 pub(super) const JSON: &str = "application/json";
 /// The `Content-Security-Policy` of stored bytes.
@@ -190,4 +191,13 @@ pub(super) fn set_harmless(answer: &mut Answer) {
     let headers = answer.headers_mut();
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(HARMLESS_POLICY));
+}
+
+/// The time for which the client of an answer may read nothing, if that is longer than usual.
+#[derive(Clone, Copy)]
+pub(super) struct Patience(pub(super) Duration);
+
+/// Returns the [`Patience`] of an answer, or zero.
+pub(super) fn patience(answer: &Answer) -> Duration {
+    answer.extensions().get().map_or(Duration::ZERO, |Patience(time)| *time)
 }

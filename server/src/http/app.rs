@@ -6,6 +6,7 @@ use crate::service::Service;
 use anyhow::Context as _;
 use hyper::header::HeaderValue;
 use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ pub(crate) struct App {
     /// The value of the header `Meridian-Served-By`.
     pub(super) served_by: HeaderValue,
     pub(super) slots: Arc<Slots>,
+    /// The address of `--http`.
+    address: SocketAddr,
 }
 
 impl App {
@@ -26,10 +29,28 @@ impl App {
     ///
     /// # Errors
     /// The node's name or region cannot be sent in a header.
-    pub(crate) fn new(service: Service, limits: Limits, slots: Arc<Slots>) -> anyhow::Result<Self> {
+    pub(crate) fn new(
+        service: Service,
+        limits: Limits,
+        slots: Arc<Slots>,
+        address: SocketAddr,
+    ) -> anyhow::Result<Self> {
         let served_by = HeaderValue::from_str(&service.state.served_by)
             .context("invalid name or region: it cannot be sent in an HTTP header")?;
-        Ok(App { service, limits, served_by, slots })
+        Ok(App { service, limits, served_by, slots, address })
+    }
+
+    /// Returns the URL at which programs on this machine reach the node.
+    pub(super) fn local_url(&self) -> String {
+        let mut address = self.address;
+        if address.ip().is_unspecified() {
+            address.set_ip(if address.is_ipv4() {
+                Ipv4Addr::LOCALHOST.into()
+            } else {
+                Ipv6Addr::LOCALHOST.into()
+            });
+        }
+        format!("http://{address}")
     }
 
     /// Returns a copy for the thread that serves a reply queue.

@@ -5,6 +5,7 @@ use meridian_api::backup::{BACKUP, PART_ROOT, RAISE, RESTORE_REDIS, RESTORE_TOKE
 use meridian_api::batch::BATCH;
 use meridian_api::kv::{CONTENTS, DELETE_ROOT, WATCH_ROOT};
 use meridian_api::leaders::LEADERS;
+use meridian_api::limits::LIMITS;
 use meridian_api::strong::{ENABLE, LEASES};
 use meridian_api::token::TOKENS;
 
@@ -36,6 +37,8 @@ pub(super) enum Resource<'a> {
     Buckets,
     /// `/v1/buckets/{bucket}`: the bucket as in the path.
     Bucket(&'a str),
+    /// `/v1/limits`
+    Limits,
     /// `/healthz`
     Health,
     /// `/readyz`
@@ -131,6 +134,7 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
         LEASES => Resource::Leases(None),
         ENABLE => Resource::EnableStrong,
         LEADERS => Resource::Leaders,
+        LIMITS => Resource::Limits,
         BACKUP => Resource::Backup(None),
         SETTLE => Resource::Restore(RestoreAction::Settle),
         RAISE => Resource::Restore(RestoreAction::Raise),
@@ -152,6 +156,11 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
         "/openapi.json" => Resource::OpenApi,
         _ => Resource::Unknown,
     }
+}
+
+/// True if a path is that of a probe, which is answered even when all slots are taken.
+pub(super) fn is_probe(path: &str) -> bool {
+    matches!(resource(path), Resource::Health | Resource::Ready)
 }
 
 fn member(rest: &str) -> Option<(&str, MemberAction)> {

@@ -133,6 +133,10 @@ async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Ans
         Resource::AcceptLoss => cluster::accept_loss(exchange, body).await,
         Resource::Plan(action) => Box::pin(cluster::plan(exchange, action, body)).await,
         Resource::OpenApi => openapi::respond(exchange),
+        Resource::Limits => {
+            exchange.check_plain_get()?;
+            Ok(answer::json(&Box::pin(service.write_limits()).await))
+        }
         Resource::Health => {
             exchange.check_plain_get()?;
             Ok(with_body(StatusCode::OK, TEXT, "ok\n"))

@@ -6,8 +6,10 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use std::sync::Arc;
+use x509_parser::extensions::GeneralName;
 
 pub(super) const UNSUPPORTED_KEY: &str =
     "unsupported type or size of key: use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits";
@@ -78,6 +80,19 @@ impl Certificate {
     pub fn has_name(&self, name: &str) -> bool {
         let Ok(leaf) = ParsedCertificate::try_from(&self.chain()[0]) else { return false };
         ServerName::try_from(name).is_ok_and(|name| rustls::client::verify_server_name(&leaf, &name).is_ok())
+    }
+
+    /// True if the certificate names a host for clients on other machines.
+    pub fn has_outside_host(&self) -> bool {
+        let is_outside = |name: &GeneralName<'_>| match *name {
+            GeneralName::DNSName(name) => name != "localhost" && !name.ends_with(".meridian"),
+            GeneralName::IPAddress(bytes) => {
+                bytes != Ipv4Addr::LOCALHOST.octets() && bytes != Ipv6Addr::LOCALHOST.octets()
+            }
+            _ => false,
+        };
+        let leaf = parsed(&self.chain()[0]);
+        matches!(leaf.subject_alternative_name(), Ok(Some(names)) if names.value.general_names.iter().any(is_outside))
     }
 
     /// Returns the certificate in the form that a TLS configuration takes.

@@ -8,6 +8,7 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Progress of a connection. Shared by its service, its stream and its time limits.
@@ -18,6 +19,8 @@ pub(crate) struct Progress(Arc<Mutex<Step>>);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) phase: Phase,
+    /// Time for which the client may leave the last answer unread, if that is longer than usual.
+    pub(crate) patience: Duration,
     number: u64,
 }
 
@@ -46,7 +49,12 @@ impl Progress {
     /// Enters a phase.
     pub(crate) fn enter(&self, phase: Phase) {
         let mut step = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        *step = Step { phase, number: step.number + 1 };
+        *step = Step { phase, number: step.number + 1, ..*step };
+    }
+
+    /// Sets [`Step::patience`].
+    pub(crate) fn set_patience(&self, patience: Duration) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).patience = patience;
     }
 
     /// True if hyper has nothing to send: the service has answered every request, and the answers

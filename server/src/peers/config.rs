@@ -37,6 +37,8 @@ pub struct PeerConfig {
     pub congestion_control: CongestionControl,
     /// True if messages to other regions are compressed.
     pub compresses: bool,
+    /// Maximum bytes of a value, which peers can ask for.
+    pub value_bytes_max: usize,
     /// True if the node lost data with a damaged database, and has not recovered it yet. Until then
     /// its peers must not copy from it.
     pub is_incomplete: bool,

@@ -168,6 +168,7 @@ pub fn start(
         own,
         region: config.region,
         compresses: config.compresses,
+        value_bytes_max: config.value_bytes_max,
         passes_on: config.passes_on,
         handshake,
         join: config.join,

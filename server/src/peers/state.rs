@@ -25,6 +25,7 @@ pub(super) struct PeersState {
     pub(super) region: String,
     /// True if messages to other regions are compressed.
     pub(super) compresses: bool,
+    pub(super) value_bytes_max: usize,
     /// True if this node announces the data nodes that it reaches.
     pub(super) passes_on: bool,
     pub(super) handshake: Handshake,

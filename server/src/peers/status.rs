@@ -65,6 +65,8 @@ pub struct StatusDetails {
     pub full_links: BTreeMap<String, u64>,
     /// Maximum speed at which it fetches shards that move to it; `u64::MAX` for no limit.
     pub move_bytes_per_s: u64,
+    /// Maximum bytes of a value; `None` from a release that does not tell.
+    pub value_bytes_max: Option<u64>,
     /// If it leads: for each earlier entry in the order of leaders, why that does not.
     pub obstacles: Vec<String>,
     /// Its copy of the strong keys; `None` until it knows that they are enabled.
@@ -131,6 +133,7 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
         full_links: view.iter().filter_map(full_link).collect(),
         obstacles: membership.obstacles().iter().copied().map(describe).collect(),
         move_bytes_per_s: shared.node.move_bytes_per_s,
+        value_bytes_max: Some(shared.value_bytes_max as u64),
         strong: membership.has_store().then(|| membership.strong()).map(|state| StrongDetails {
             revision: state.revision.unwrap_or(0),
             bytes: state.bytes,

@@ -24,8 +24,8 @@ pub(crate) async fn serve(server: Arc<RedisServer>, service: Service, accepted: 
     {
         tracing::debug!(%error, "cannot set SO_KEEPALIVE");
     }
-    let permit = server.connections.try_acquire();
-    let slot = if permit.is_ok() { server.slots.take().await } else { None };
+    let permits = server.connections.try_acquire().and_then(|own| Ok((own, service.lasting.try_acquire()?)));
+    let slot = if permits.is_ok() { server.slots.take().await } else { None };
     let greeting_end = Instant::now() + server.greeting_time_max;
     let opened = tokio::select! {
         opened = Box::pin(open(&server, tls.as_deref(), tcp)) => opened,

@@ -19,7 +19,7 @@ use std::pin::pin;
 use std::time::Duration;
 use std::{io, mem};
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 /// Maximum size of a request before AUTH, in bytes.
 const GREETING_BYTES_MAX: usize = 16 << 10;
@@ -55,7 +55,12 @@ pub(super) async fn serve(socket: Socket, session: Session<'_>, greeting_end: In
         subscriptions: Subscriptions::default(),
         written: WrittenShards::default(),
     };
-    let Err(end) = connection.run(greeting_end).await;
+    let unwelcome = connection.session.until_unwelcome(greeting_end);
+    let end = tokio::select! {
+        biased;
+        Err(end) = connection.run() => end,
+        () = unwelcome => End::Idle,
+    };
     drop(connection.subscriptions);
     match end {
         End::Idle => connection.link.close_idle().await,
@@ -73,11 +78,10 @@ struct Connection<'a> {
 }
 
 impl Connection<'_> {
-    async fn run(&mut self, mut greeting_end: Instant) -> Result<std::convert::Infallible, End> {
+    async fn run(&mut self) -> Result<std::convert::Infallible, End> {
         let service = self.session.service;
         let mut stopped = pin!(service.state.stopped());
         loop {
-            let had_caller = self.session.caller.is_some();
             self.take_requests().await?;
             self.subscriptions.settle().await;
             if self.link.has_ended() {
@@ -94,20 +98,10 @@ impl Connection<'_> {
                     () = &mut stopped => return Err(End::Idle),
                     waited = Box::pin(self.wait_for_message()) => waited?,
                 }
-            } else if self.session.caller.is_some() {
-                tokio::select! {
-                    biased;
-                    () = &mut stopped => return Err(End::Idle),
-                    exchanged = self.link.exchange(|_| false) => exchanged?,
-                }
             } else {
-                if had_caller {
-                    greeting_end = Instant::now() + self.session.server.greeting_time_max;
-                }
                 tokio::select! {
                     biased;
                     () = &mut stopped => return Err(End::Idle),
-                    () = Box::pin(sleep_until(greeting_end)) => return Err(End::Idle),
                     exchanged = self.link.exchange(|_| false) => exchanged?,
                 }
             }
@@ -126,7 +120,7 @@ impl Connection<'_> {
             None
         };
         let caller = session.caller.as_ref().expect("a subscriber has a caller");
-        let checked = if has_room { session.service.access.recheck(caller) } else { Ok(()) };
+        let checked = session.service.access.recheck(caller);
         let denial = async {
             match checked {
                 Ok(()) => session.service.access.ended(caller).await,
@@ -259,7 +253,13 @@ impl Connection<'_> {
                 Err(error) => vec![error.into()],
             },
             "unsubscribe" | "punsubscribe" => {
-                self.subscriptions.unsubscribe(name == "punsubscribe", arguments)
+                let replies = self.subscriptions.unsubscribe(name == "punsubscribe", arguments);
+                // The messages among them may be newer than the last check of the token.
+                if let Err(error) = self.session.recheck() {
+                    self.link.reply(error.into(), self.session.protocol);
+                    return Err(End::Early);
+                }
+                replies
             }
             "auth" | "hello" if self.subscriptions.count() > 0 && !arguments.is_empty() => {
                 vec![Reply::error("ERR a subscriber cannot change its token or protocol: unsubscribe first")]

@@ -1,7 +1,7 @@
 //! The way of a command: into the next job, into a MULTI, or to the connection itself.
 
 use super::pipeline::Pipeline;
-use super::session::{self, NO_AUTH, Session};
+use super::session::{NO_AUTH, Session};
 use meridian_redis::command::Command;
 use meridian_redis::error::Error;
 use meridian_redis::reply::{Protocol, Reply};
@@ -28,14 +28,11 @@ pub(super) fn dispatch(
     }
     match name {
         "quit" | "reset" => return Ok(Some(command)),
+        // After a refusal that passes, the commands of a MULTI would run one by one.
+        "multi" if session.has_ended() => return Err(NO_AUTH),
         "multi" => pipeline.multi(session.database),
         "exec" => {
-            if let Some(Err(denial)) =
-                session.caller.as_ref().map(|caller| session.service.access.recheck(caller))
-            {
-                pipeline.discard();
-                return Err(session::refusal(&denial, "NOAUTH"));
-            }
+            session.recheck().inspect_err(|_| pipeline.discard())?;
             pipeline.exec();
         }
         "discard" if !pipeline.is_in_multi() => return Err(Error::of("ERR DISCARD without MULTI")),
@@ -50,7 +47,9 @@ pub(super) fn dispatch(
         _ => {
             let command = session.resolve_script(command, pipeline.scripts())?;
             let is_own = matches!(command.spec().action, Action::Connection);
-            if !is_own {
+            if is_own {
+                session.admit_own(&command)?;
+            } else {
                 session.admit()?;
             }
             if pipeline.is_in_multi() {

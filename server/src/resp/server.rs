@@ -28,8 +28,7 @@ pub(crate) struct RedisServer {
     pub(super) greeting_time_max: Duration,
     /// The slots of all clients.
     pub(super) slots: Arc<Slots>,
-    /// Permits for Redis connections. They are never closed to make room, so a tenth of the slots
-    /// is left to HTTP.
+    /// Permits for Redis connections.
     pub(super) connections: Semaphore,
     pub(super) connections_max: usize,
     /// Bytes of requests and replies that all connections hold.
@@ -49,9 +48,8 @@ impl RedisServer {
         requires_tls: bool,
         greeting_time_max: Duration,
         slots: Arc<Slots>,
-        slots_max: usize,
+        connections_max: usize,
     ) -> RedisServer {
-        let connections_max = slots_max - slots_max / 10;
         RedisServer {
             port,
             requires_tls,

@@ -11,9 +11,12 @@ use meridian_redis::command::{Command, database};
 use meridian_redis::error::{Error, quoted};
 use meridian_redis::lua::{Script, ScriptCache};
 use meridian_redis::reply::{Protocol, Reply};
+use meridian_redis::table::Flag;
 use meridian_redis::terms::Terms;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// Maximum length of a client's name, in bytes. A longer one is refused.
 const NAME_BYTES_MAX: usize = 4096;
@@ -36,6 +39,8 @@ pub(super) struct Session<'a> {
     pub(super) caller: Option<Caller>,
     /// The rights of the caller.
     pub(super) terms: Arc<Terms>,
+    /// The caller, for [`Session::until_unwelcome`].
+    callers: watch::Sender<Option<Caller>>,
 }
 
 impl<'a> Session<'a> {
@@ -50,13 +55,73 @@ impl<'a> Session<'a> {
             protocol: Protocol::Resp2,
             database: 0,
             terms: terms(service, caller.as_ref()),
+            callers: watch::Sender::new(caller.clone()),
             caller,
         }
     }
 
     /// Undoes everything but the id.
     pub(super) fn reset(&mut self) {
-        *self = Session { id: self.id, ..Session::new(self.server, self.service, self.address) };
+        let new = Session::new(self.server, self.service, self.address);
+        if self.caller.is_some() {
+            self.callers.send_replace(new.caller.clone());
+        }
+        *self = Session { id: self.id, callers: self.callers.clone(), ..new };
+    }
+
+    /// Returns a future that ends when the client has been without a valid token for too long:
+    /// until `greeting_end`, or for as long as a new client may after its token has ended.
+    pub(super) fn until_unwelcome(&self, mut greeting_end: Instant) -> impl Future<Output = ()> + use<'a> {
+        let (mut callers, access) = (self.callers.subscribe(), &self.service.access);
+        let time_max = self.server.greeting_time_max;
+        async move {
+            loop {
+                let caller = callers.borrow_and_update().clone();
+                let unwelcome = async {
+                    let Some(caller) = &caller else { return sleep_until(greeting_end).await };
+                    while access.ended(caller).await.code != Code::Unauthorized {}
+                    sleep(time_max).await;
+                };
+                tokio::select! {
+                    () = Box::pin(unwelcome) => return,
+                    Ok(()) = callers.changed() => {}
+                }
+                greeting_end = Instant::now() + time_max;
+            }
+        }
+    }
+
+    /// Checks that the client's token is still valid.
+    pub(super) fn recheck(&self) -> Result<(), Error> {
+        let caller = self.caller.as_ref().ok_or(NO_AUTH)?;
+        self.service.access.recheck(caller).map_err(|denial| refusal(&denial, "NOAUTH"))
+    }
+
+    /// True if the client's token is revoked or has expired.
+    pub(super) fn has_ended(&self) -> bool {
+        let checked = self.caller.as_ref().map(|caller| self.service.access.recheck(caller));
+        matches!(checked, Some(Err(Denial { code: Code::Unauthorized, .. })))
+    }
+
+    /// Checks that the client may send a command that the connection answers. One that tells about
+    /// the node, or uses its scripts, counts for the token's rate.
+    pub(super) fn admit_own(&self, command: &Command) -> Result<(), Error> {
+        let name = command.spec().name;
+        if command.spec().has(Flag::BeforeAuth) {
+            return Ok(());
+        } else if !matches!(name, "command" | "config" | "info" | "script") {
+            return self.recheck();
+        }
+        let caller = self.caller.as_ref().ok_or(NO_AUTH)?;
+        self.service.access.readmit(caller).map_err(|denial| refusal(&denial, "NOAUTH"))?;
+        let Terms { reads, writes, .. } = *self.terms;
+        if name == "script" && reads | writes == 0 {
+            Err(Error::of("NOPERM SCRIPT needs a token that allows `read` or `write` in a database"))
+        } else if name == "script" && writes == 0 && subcommand(command.words()).0 == "flush" {
+            Err(Error::of("NOPERM SCRIPT FLUSH needs a token that allows `write` in a database"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks that the client may send a command on data now, and counts it for the token's rate.
@@ -105,7 +170,10 @@ impl<'a> Session<'a> {
             _ => self.server.scripts.get(sha).or_else(|| queued?.loaded.get(sha)),
         };
         match command.spec().name {
-            "eval" if command.script_keys().is_ok() => self.server.scripts.insert(&Script::new(&words[1])),
+            "eval" if command.script_keys().is_ok() => {
+                self.recheck()?;
+                self.server.scripts.insert(&Script::new(&words[1]));
+            }
             "evalsha" if let Some(script) = find(&words[1]) => {
                 let database = command.database();
                 let mut words = command.into_words();
@@ -126,6 +194,7 @@ impl<'a> Session<'a> {
             refusal(&denial, "WRONGPASS")
         })?;
         self.terms = terms(self.service, Some(&caller));
+        self.callers.send_replace(Some(caller.clone()));
         self.caller = Some(caller);
         Ok(())
     }

@@ -48,12 +48,18 @@ impl Certificates {
             Some((_, chain, key)) => Certificate::read(chain, key)?,
             None => bundle.certificate.clone(),
         };
-        if config.https.is_some() && https_files.is_none() {
+        if let Some(address) = config.https.filter(|_| https_files.is_none()) {
             tracing::info!("HTTPS clients must trust {}", directory.join("ca.pem").display());
             if !certificate.has_name("localhost") {
                 tracing::warn!(
                     "the node's certificate may name no host that HTTPS clients use: if an earlier release issued it, \
                      issue a new one with `meridian tls issue --host`"
+                );
+            } else if !certificate.has_outside_host() && !certificate.has_name(&address.ip().to_string()) {
+                tracing::warn!(
+                    "the node's certificate names only localhost, so HTTPS clients at {address} will refuse it: issue a \
+                     new one with `meridian tls issue {} --host HOST`, for each name or address that they use",
+                    config.name
                 );
             }
         }

@@ -75,6 +75,7 @@ pub(super) fn peer_config(
         fault_names: config.fault_names.clone(),
         congestion_control: config.congestion_control,
         compresses: config.compress_between_regions,
+        value_bytes_max: config.value_bytes_max,
         is_incomplete,
         calls,
     }

@@ -1,5 +1,6 @@
 //! The threads that serve clients, and the sources of their work: the ports of HTTP and Redis, the
-//! administration socket, and the calls of peers. All of them share the slots for connections.
+//! administration socket, and the calls of peers. All but the socket share the slots for
+//! connections.
 
 use crate::config::Config;
 use crate::http::{self, App, Limits};
@@ -82,7 +83,8 @@ impl Ports {
         calls: mpsc::UnboundedReceiver<CallStream>,
         queues: Vec<ReplyQueue>,
     ) -> anyhow::Result<Listener> {
-        let app = Arc::new(App::new(service.clone(), http_limits(config), slots.clone())?);
+        let app =
+            Arc::new(App::new(service.clone(), http_limits(config), slots.clone(), self.http[0].address())?);
         let worker =
             |queue: &_| Arc::new(Worker { service: service.at(queue), http: Arc::new(app.at(queue)) });
         let accept = |workers: Workers<Arc<Worker>>, stopped: watch::Receiver<bool>| {
@@ -98,7 +100,7 @@ impl Ports {
                     config.redis_requires_tls,
                     config.http_header_timeout,
                     slots.clone(),
-                    service.limits.connections_max,
+                    service.limits.lasting_max(),
                 );
                 serve_redis(port, Arc::new(server), service.clone(), workers.clone(), stopped.clone())
             });

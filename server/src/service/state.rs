@@ -35,6 +35,9 @@ const WATCHERS_MAX: usize = 7_000;
 const FOLLOWERS_MAX: usize = 16;
 /// Maximum number of watchers that read the log at the same time. Further ones wait.
 const READERS_MAX: usize = 2;
+/// Maximum bytes of the replies that wait for the Redis clients of other nodes, as for this
+/// node's own. A further large one closes its connection if its job has written.
+const JOB_REPLY_BYTES_MAX: usize = 512 << 20;
 /// Time after a start in which the node connects to others.
 const CONNECTION_TIME: Duration = Duration::from_secs(1);
 
@@ -57,6 +60,8 @@ pub struct Service {
     pub state: Arc<State>,
     pub(super) shards: ShardCount,
     pub(crate) budget: Budget,
+    /// The memory for replies to the Redis clients of other nodes.
+    pub(super) job_budget: Budget,
     pub(super) cold: ColdReaders,
     pub(super) listings: Arc<Semaphore>,
     /// Permits for Redis commands that read many rows, but not so many that they count as listings.
@@ -65,7 +70,10 @@ pub struct Service {
     pub(super) backups: Arc<Semaphore>,
     /// Permits for streams of changes.
     pub(super) watchers: Arc<Semaphore>,
-    /// Permits for reading the log for them.
+    /// Permits for those streams and Redis connections together. None of them is closed to make
+    /// room, so a tenth of the slots is left to other requests.
+    pub(crate) lasting: Arc<Semaphore>,
+    /// Permits for reading the log for watchers.
     pub(super) feed_readers: Arc<Semaphore>,
     /// Permits for watchers that have caught up to read their keys.
     pub(super) followers: Arc<Semaphore>,
@@ -100,10 +108,12 @@ impl Service {
             metrics,
             state: Arc::new(state),
             budget: Budget::new(limits.bytes_in_flight_max),
+            job_budget: Budget::new(JOB_REPLY_BYTES_MAX),
             long_reads: Arc::new(Semaphore::new(LONG_READS_MAX)),
             listings: Arc::new(Semaphore::new(LISTINGS_MAX)),
             backups: Arc::new(Semaphore::new(BACKUP_PARTS_MAX)),
             watchers: Arc::new(Semaphore::new(WATCHERS_MAX.min((limits.connections_max * 7).div_ceil(10)))),
+            lasting: Arc::new(Semaphore::new(limits.lasting_max())),
             feed_readers: Arc::new(Semaphore::new(READERS_MAX)),
             followers: Arc::new(Semaphore::new(FOLLOWERS_MAX)),
             tail: Tail::default(),
@@ -232,6 +242,13 @@ pub struct ServiceLimits {
     pub value_bytes_max: usize,
     /// Maximum time for the bytes of a peer's call or answer. Then the call fails.
     pub transfer_time_max: Duration,
+}
+
+impl ServiceLimits {
+    /// Returns the maximum number of watches and Redis connections together.
+    pub(crate) fn lasting_max(&self) -> usize {
+        self.connections_max - self.connections_max / 10
+    }
 }
 
 /// The nodes that share a home: the node that runs the commands of their Redis clients.

@@ -2,6 +2,7 @@
 
 use super::setup::{Store, keyed, transaction};
 use serde_json::{Value, json};
+use std::thread;
 
 /// Creates a token, and returns its header.
 fn token(store: &Store, admin: &str, name: &str, allow: Value, bucket: &str) -> String {
@@ -29,6 +30,13 @@ fn a_token_reaches_only_its_own_keys_and_leases() {
     store.expect(200, &format!("GET ~?prefix=app/{reader}"));
     let outside = transaction(json!([{"key": "app/a", "put": 1}, {"key": "k", "get": true}]));
     let unread = transaction(json!([{"key": "app/k", "get": true}]));
+    let mixed = |other: Value| {
+        let ops = json!([{"bucket": "b", "key": "app/k", "put": 1}, other]);
+        format!("POST /v1/batch {}{merging}", json!({"ops": ops}))
+    };
+    store.expect(403, &mixed(json!({"bucket": "strong.b", "key": "app/k", "put": 1})));
+    store.expect(403, &mixed(json!({"bucket": "c", "key": "k", "op": "unknown"})));
+    store.expect(404, "GET /v1/kv/b/app/k");
     store.refuses(&format!(
         r#"403 forbidden GET ~/k{both}
         403 forbidden GET ~/k?stale=true{both}
@@ -60,4 +68,18 @@ fn a_token_reaches_only_its_own_keys_and_leases() {
     watch.read_until(r#"{"key":"app/k","deleted":true"#).unwrap();
     store.expect(200, &format!("DELETE /v1/tokens/read{admin}"));
     watch.read_until("unauthorized").unwrap();
+
+    let lease = store.expect(200, &format!(r#"POST /v1/leases {{"ttl":"1h"}}{other}"#)).field("lease");
+    thread::scope(|scope| {
+        let take = format!(r#"POST ~/app/later?lease={lease}&wait=60s {{"op":"take"}}{other}"#);
+        let store = &store;
+        let taking = scope.spawn(move || store.expect(401, &take));
+        store.node.wait_for_metric("meridian_strong_waiting", |count| count == 1);
+        store.expect(200, &format!("DELETE /v1/tokens/other{admin}"));
+        assert_eq!(taking.join().unwrap().field("code"), "unauthorized");
+    });
+    store.node.wait_for_metric("meridian_strong_waiting", |count| count == 0);
+    store.expect(200, r#"POST ~/app/later {"op":"push","value":1}"#);
+    let lease = store.expect(200, r#"POST /v1/leases {"ttl":"1m"}"#).field("lease");
+    store.expect(200, &format!(r#"POST ~/app/later?lease={lease} {{"op":"take"}}"#));
 }

@@ -79,10 +79,14 @@ const scenarios = {
     const busy = connect();
     const first = await watch(busy);
     await Promise.all([once(idle, "goaway"), watch(busy)]);
-    const refused = await Promise.all([health(busy), health(connect()), text(raw(head("/healthz")))]);
-    assert.match(refused.join(), /^503,503,HTTP\/1.1 503/);
+    const ask = (path) => {
+      const statuses = [busy, connect()].map((session) => status(get(session, path).resume()));
+      return Promise.all([...statuses, text(raw(head(path)))]);
+    };
+    assert.match((await ask("/v1/limits")).join(), /^503,503,HTTP\/1.1 503/);
+    assert.match((await ask("/healthz")).join(), /^200,200,HTTP\/1.1 200/);
     first.close(http2.constants.NGHTTP2_CANCEL);
-    while ((await health(busy)) !== 200);
+    while ((await status(get(busy, "/v1/limits").resume())) !== 200);
   },
 
   async stop() {

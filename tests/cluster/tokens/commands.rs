@@ -122,3 +122,18 @@ fn at_the_limit_expired_tokens_make_room_and_valid_ones_do_not() {
     revoke(&node, "t0");
     assert_eq!((more().status, probe(&node, &secrets[999])), (201, 200));
 }
+
+#[test]
+fn no_admin_token_in_a_path_reaches_the_log() {
+    let scratch = Scratch::new("token-in-path");
+    let mut node = NodeProcess::start(scratch.path(), &["--log-requests", "--shards=1"]).unwrap();
+    for secret in [admin_token(&node), "0123456789abcdef0123456789abcdef".into()] {
+        node.terminate().unwrap();
+        std::fs::write(node.data().join("admin.token"), &secret).unwrap();
+        node.restart().unwrap();
+        let digits = secret.trim_start_matches("mdn_");
+        assert_eq!(send(&node, &secret, &format!("GET /v1/kv/b{}/{secret}", secret.len())).status, 404);
+        node.wait_for_log(&format!("/v1/kv/b{}/", secret.len()));
+        assert!(digits.len() == 32 && !node.log().contains(digits), "{}", node.log());
+    }
+}

@@ -76,6 +76,7 @@ Links | - | 204 | PUT /v1/dev/links {"cut":[]}
 Tokens | - | 200 | GET /v1/tokens
 Tokens | - | 409 | POST /v1/tokens {"name":"admin","allow":["admin"]}
 Token | - | 200 | DELETE /v1/tokens/revoked
+Limits | any-bucket both reader writer other-prefix other-bucket monitor | 200 | GET /v1/limits
 Unknown | any-bucket both reader writer other-prefix other-bucket monitor | 404 | GET /v1/other
 "#;
 

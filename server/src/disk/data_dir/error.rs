@@ -63,7 +63,10 @@ pub enum DataDirError {
     /// The directory belongs to another cluster.
     #[error(
         "{path} belongs to cluster {found}, but this node's certificate is for cluster {asked}. \
-         Nothing was changed. Use the --tls-dir of cluster {found}, or another data directory",
+         Nothing was changed. Use the --tls-dir of cluster {found}, or another data directory. If the node \
+         ran without --tls-dir, that cluster has the development authority of its user: issue the certificates \
+         with `meridian tls issue NAME --dir ~/.local/share/meridian/development --out DIR`. Or move the data \
+         with `meridian backup` and `meridian restore`",
         path = .path.display()
     )]
     OtherCluster {

@@ -2,12 +2,13 @@
 
 use crate::auth::Right;
 use crate::auth::audit::Act;
-use crate::http::answer::{self, Answer, ApiError};
+use crate::http::answer::{self, Answer, ApiError, Patience};
 use crate::http::exchange::Exchange;
 use crate::http::parameters::{Parameters, invalid};
 use crate::http::route::RestoreAction;
 use crate::http::{body, consistency};
 use crate::line::ExportLine;
+use crate::service::backup::STALL_TIME_MAX;
 use crate::service::reply::FeedEvent;
 use crate::service::request::CallOptions;
 use crate::service::strong::StrongOptions;
@@ -40,6 +41,8 @@ pub(in crate::http) async fn respond(
     let feed = service.backup(caller, options, service.backup_part(name).ok_or_else(unknown)?).await?;
     let mut answer = answer::events(feed.map(|event| Ok(lines(event).into())));
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/jsonl"));
+    // The client reads nothing while it uploads what it has.
+    answer.extensions_mut().insert(Patience(STALL_TIME_MAX));
     answer::set_harmless(&mut answer);
     Ok(answer)
 }

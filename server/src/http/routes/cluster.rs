@@ -3,7 +3,7 @@
 use crate::config::label;
 use crate::http::answer::{Answer, ApiError, json, no_content};
 use crate::http::body;
-use crate::http::exchange::Exchange;
+use crate::http::exchange::{Entrance, Exchange};
 use crate::http::parameters::{Parameters, invalid};
 use crate::http::route::PlanAction;
 use crate::service::admin::{MemberAction, PlanRequest};
@@ -44,6 +44,7 @@ pub(in crate::http) async fn status(exchange: &Exchange<'_>) -> Result<Answer, A
     exchange.check_plain_get()?;
     let mut reply = exchange.service.status(&exchange.caller).await?;
     reply.cluster.data_dir = reply.cluster.data_dir.filter(|_| exchange.entrance.is_local());
+    reply.url = matches!(exchange.entrance, Entrance::AdminSocket).then(|| exchange.app.local_url());
     Ok(json(&reply))
 }
 

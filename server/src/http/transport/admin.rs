@@ -1,5 +1,6 @@
 //! The administration socket: the same API on a Unix socket in the data directory. Only the owner
-//! of the directory can open it, so its requests need no token.
+//! of the directory can open it, so its requests need no token. Its connections take no slots, so
+//! that clients cannot lock the operator out.
 
 use crate::http::app::App;
 use crate::http::exchange::Entrance;
@@ -17,7 +18,7 @@ use std::path::{self, Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 
 /// Name of the socket in the data directory.
@@ -25,6 +26,8 @@ const SOCKET: &str = "admin.sock";
 /// Maximum length of a socket's path on all systems, in bytes. A longer one is reached through a
 /// symbolic link.
 const PATH_BYTES_MAX: usize = 100;
+/// Maximum number of open connections. Further ones wait to be accepted.
+const CONNECTIONS_MAX: usize = 16;
 /// Pause after a connection could not be accepted.
 const RETRY: Duration = Duration::from_millis(20);
 
@@ -51,10 +54,15 @@ pub(crate) async fn serve(app: Arc<App>, directory: PathBuf, mut stopped: watch:
             return tracing::warn!("cannot listen on {SOCKET}: {error}. Change the members over HTTP");
         }
     };
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
+        let next = async { (permits.clone().acquire_owned().await, listener.accept().await) };
         tokio::select! {
-            accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => drop(tokio::spawn(serve_connection(app.clone(), stream))),
+            (permit, accepted) = next => match accepted {
+                Ok((stream, _)) => {
+                    let served = serve_connection(app.clone(), stream);
+                    tokio::spawn(async move { (served.await, permit) });
+                }
                 Err(error) => {
                     tracing::warn!("cannot accept a connection to {SOCKET}: {error}");
                     sleep(RETRY).await;
@@ -82,7 +90,6 @@ fn bind(directory: &Path) -> io::Result<UnixListener> {
 }
 
 async fn serve_connection(app: Arc<App>, stream: UnixStream) {
-    let Some(_slot) = app.slots.take().await else { return };
     let service = service_fn(|request: Request<Incoming>| {
         let answer = Box::pin(router::answer(&app, request, Entrance::AdminSocket));
         async { Ok::<_, Infallible>(answer.await) }

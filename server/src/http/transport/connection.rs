@@ -8,11 +8,11 @@
 use super::http2;
 use super::idle::{self, CHECK_INTERVAL, FIRST_REQUEST_TIME, LINGER_TIME_MAX, LINGER_TIME_SHORT};
 use super::shortcut::{self, Exit};
-use crate::http::answer::{Answer, raw_problem};
+use crate::http::answer::{Answer, patience, raw_problem};
 use crate::http::app::App;
 use crate::http::exchange::Entrance;
 use crate::http::guard::HEAD_BYTES_MAX;
-use crate::http::router;
+use crate::http::{route, router};
 use crate::net::{Accepted, Arrival, ClientStream, Phase, Progress, Socket, Tls};
 use bytes::Bytes;
 use hyper::Request;
@@ -25,6 +25,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -35,6 +36,9 @@ pub const PROTOCOLS: &[&[u8]] = &[http2::PROTOCOL, b"http/1.1", b"http/1.0"];
 /// Time between checks that the client of a watch reads. There may be thousands of them.
 const EVENTS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Number of bytes that are read from a connection without a slot, to tell if it is a probe.
+const PROBE_BYTES: usize = 64;
+
 /// An error that is sent as the last answer of a connection.
 type LastError = (Code, &'static str);
 
@@ -42,7 +46,7 @@ type LastError = (Code, &'static str);
 pub(crate) async fn serve(app: Arc<App>, accepted: Accepted) {
     let Accepted { tcp, tls, mut arrival, mut stopped } = accepted;
     // The boxes keep the task of an idle connection small.
-    let Some(_slot) = app.slots.take().await else { return Box::pin(refuse(&app, tcp, tls)).await };
+    let Some(_slot) = app.slots.take().await else { return Box::pin(refuse(&app, tcp, tls, arrival)).await };
     let socket = match tls {
         None => Socket::Plain(tcp),
         Some(tls) => {
@@ -74,11 +78,11 @@ pub(crate) async fn serve(app: Arc<App>, accepted: Accepted) {
     stream.socket.close_idle();
 }
 
-/// Tells a client that there is no slot for its connection.
-async fn refuse(app: &App, tcp: TcpStream, tls: Option<Arc<Tls>>) {
+/// Tells a client that there is no slot for its connection, unless it is a probe.
+async fn refuse(app: &Arc<App>, tcp: TcpStream, tls: Option<Arc<Tls>>, arrival: Arrival) {
     app.service.metrics.connections_refused.increment(1);
     let Ok(_permit) = app.slots.refused.try_acquire() else { return };
-    let socket = match tls {
+    let mut socket = match tls {
         None => Socket::Plain(tcp),
         Some(tls) => match timeout(FIRST_REQUEST_TIME, handshake(&tls, tcp)).await {
             Ok(Some(socket)) => socket,
@@ -86,7 +90,23 @@ async fn refuse(app: &App, tcp: TcpStream, tls: Option<Arc<Tls>>) {
         },
     };
     if socket.protocol() == Some(http2::PROTOCOL) {
-        return http2::refuse(socket).await;
+        return http2::refuse(app, socket, arrival).await;
+    }
+    let mut first = Vec::with_capacity(PROBE_BYTES);
+    let has_sent = matches!(timeout(LINGER_TIME_SHORT, socket.read_buf(&mut first)).await, Ok(Ok(_)));
+    let path = first.split(|byte| *byte == b' ').nth(1).and_then(|path| str::from_utf8(path).ok());
+    if has_sent && path.is_some_and(route::is_probe) {
+        let stream = ClientStream { socket, progress: Progress::default(), unread: first.into() };
+        let progress = stream.progress.clone();
+        let service = service_fn(|request| Box::pin(answer(app, &progress, arrival, request)));
+        let mut http = http1::Builder::new();
+        http.header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX).keep_alive(false);
+        if let Ok(Err(error)) =
+            timeout(FIRST_REQUEST_TIME, http.serve_connection(TokioIo::new(stream), service)).await
+        {
+            tracing::debug!(%error, "the connection of a probe has failed");
+        }
+        return;
     }
     let error = (Code::Overloaded, "too many connections are open: try again, or use another node");
     close(socket, Some(error), LINGER_TIME_SHORT).await;
@@ -147,7 +167,9 @@ async fn serve_requests(
                         break Some((Code::RequestTimeout, "the request's head did not arrive in time"));
                     }
                     // The client does not read its answer.
-                    Phase::Answer | Phase::Events if last_change.elapsed() > app.limits.body_time_max => {
+                    Phase::Answer | Phase::Events
+                        if last_change.elapsed() > app.limits.body_time_max.max(last_step.patience) =>
+                    {
                         return None;
                     }
                     Phase::Head | Phase::Service | Phase::Answer | Phase::Events => {}
@@ -170,6 +192,7 @@ async fn answer(
     progress.enter(Phase::Service);
     let answer = router::answer(app, request, Entrance::Client(arrival)).await;
     let is_complete = answer.body().size_hint().exact().is_some();
+    progress.set_patience(patience(&answer));
     progress.enter(if is_complete { Phase::Answer } else { Phase::Events });
     Ok(answer)
 }

@@ -9,7 +9,7 @@ use crate::http::answer::{Answer, ApiError, complete};
 use crate::http::app::App;
 use crate::http::exchange::Entrance;
 use crate::http::guard::HEAD_BYTES_MAX;
-use crate::http::router;
+use crate::http::{route, router};
 use crate::net::{Arrival, Socket};
 use bytes::Bytes;
 use hyper::body::{Body as _, Incoming};
@@ -20,7 +20,6 @@ use hyper::{Method, Request};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use meridian_api::error::Code;
 use std::convert::Infallible;
-use std::future::ready;
 use std::sync::Arc;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -53,7 +52,7 @@ pub(super) async fn serve(
         let app = app.clone();
         async move {
             let answer = answer(&app, &open, arrival, request).await;
-            Ok::<_, Infallible>(answer.map(|body| open.track(body)))
+            Ok::<_, Infallible>(open.track(answer))
         }
     });
     let mut connection = builder().serve_connection(TokioIo::new(&mut socket), service);
@@ -78,12 +77,21 @@ pub(super) async fn serve(
     socket.close(&[], linger_time).await;
 }
 
-/// Answers the first requests of a connection without a slot with 503, and closes it.
-pub(super) async fn refuse(mut socket: Socket) {
+/// Answers the first requests of a connection without a slot with 503, unless they are probes.
+/// Then closes it.
+pub(super) async fn refuse(app: &Arc<App>, mut socket: Socket, arrival: Arrival) {
     let asked = Notify::new();
     let service = service_fn(|request: Request<Incoming>| {
         asked.notify_one();
-        ready(Ok::<_, Infallible>(for_method(request.method(), overloaded())))
+        let (app, method) = (app.clone(), request.method().clone());
+        async move {
+            let answer = if route::is_probe(request.uri().path()) {
+                router::answer(&app, request, Entrance::Client(arrival)).await
+            } else {
+                overloaded()
+            };
+            Ok::<_, Infallible>(for_method(&method, answer))
+        }
     });
     let mut connection = builder().serve_connection(TokioIo::new(&mut socket), service);
     tokio::select! {
@@ -142,7 +150,7 @@ async fn answer(app: &App, open: &OpenRequest, arrival: Arrival, request: Reques
     let method = request.method().clone();
     let answer = if request.headers().len() > HEADERS_MAX {
         ApiError::new(Code::HeadersTooLarge, "a request's head has at most 100 headers").into()
-    } else if open.take_slot(&app.slots).await {
+    } else if route::is_probe(request.uri().path()) || open.take_slot(&app.slots).await {
         router::answer(app, request, Entrance::Client(arrival)).await
     } else {
         app.service.metrics.connections_refused.increment(1);

@@ -3,9 +3,10 @@
 //! hyper does not tell when it has sent an answer. So it gets the answer in pieces, which record
 //! when it drops them. A request is open until the last piece is dropped.
 
-use crate::http::answer::Body;
+use crate::http::answer::{Answer, Body, patience};
 use crate::net::{Slot, Slots};
 use bytes::{Buf, Bytes};
+use hyper::Response;
 use hyper::body::{Frame, SizeHint};
 use std::io;
 use std::pin::Pin;
@@ -36,6 +37,8 @@ struct UnsentPieces {
     count: usize,
     /// Time since which pieces have waited while none was sent.
     since: Instant,
+    /// Time for which they may wait without counting as stalled.
+    patience: Duration,
 }
 
 /// The body of an answer, in pieces.
@@ -66,7 +69,7 @@ impl OpenRequests {
         let request = Arc::new(OpenRequest {
             shared_slot: self.shared_slot.clone().try_acquire_owned().ok(),
             own_slot: OnceLock::new(),
-            unsent: Mutex::new(UnsentPieces { count: 0, since: Instant::now() }),
+            unsent: Mutex::new(UnsentPieces { count: 0, since: Instant::now(), patience: Duration::ZERO }),
         });
         let mut open = lock(&self.open);
         open.retain(|other| other.strong_count() > 0);
@@ -85,7 +88,8 @@ impl OpenRequests {
     pub(super) fn longest_stall(&self) -> Option<Duration> {
         let stall = |request: Arc<OpenRequest>| {
             let unsent = lock(&request.unsent);
-            if unsent.count > 0 { unsent.since.elapsed() } else { Duration::ZERO }
+            let waited = unsent.since.elapsed();
+            if unsent.count > 0 && waited > unsent.patience { waited } else { Duration::ZERO }
         };
         lock(&self.open).iter().filter_map(Weak::upgrade).map(stall).max()
     }
@@ -97,9 +101,10 @@ impl OpenRequest {
         self.shared_slot.is_some() || slots.take().await.is_some_and(|slot| self.own_slot.set(slot).is_ok())
     }
 
-    /// Keeps the request open until a body has been sent.
-    pub(super) fn track(self: Arc<Self>, body: Body) -> TrackedBody {
-        TrackedBody { body, rest: Bytes::new(), request: self }
+    /// Keeps the request open until its answer has been sent.
+    pub(super) fn track(self: Arc<Self>, answer: Answer) -> Response<TrackedBody> {
+        lock(&self.unsent).patience = patience(&answer);
+        answer.map(|body| TrackedBody { body, rest: Bytes::new(), request: self })
     }
 }
 
@@ -152,7 +157,7 @@ impl Buf for Piece {
 impl Drop for Piece {
     fn drop(&mut self) {
         let mut unsent = lock(&self.request.unsent);
-        *unsent = UnsentPieces { count: unsent.count - 1, since: Instant::now() };
+        *unsent = UnsentPieces { count: unsent.count - 1, since: Instant::now(), ..*unsent };
     }
 }
 

@@ -11,6 +11,7 @@ mod health;
 mod limits;
 mod advice;
 mod status;
+mod write_limits;
 
 pub(crate) use inspect::KeyInspection;
 pub(crate) use members::MemberAction;

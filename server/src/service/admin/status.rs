@@ -21,6 +21,9 @@ use std::collections::BTreeSet;
 pub(crate) struct StatusReply {
     #[serde(flatten)]
     pub(crate) cluster: Cluster,
+    /// The URL of the node's `--http`, only in answers at its administration socket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) url: Option<String>,
     /// Notes that do not make the cluster unhealthy.
     warnings: Vec<String>,
     version: ClusterVersion,
@@ -59,7 +62,7 @@ impl Service {
             problems,
             members: survey.members,
         };
-        Ok(StatusReply { cluster, warnings, version, strong, leaders })
+        Ok(StatusReply { cluster, url: None, warnings, version, strong, leaders })
     }
 
     /// Returns all metrics as text. Those that count replicas are computed only now.

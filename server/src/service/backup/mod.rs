@@ -5,3 +5,5 @@
 mod lines;
 mod parts;
 mod restore;
+
+pub(crate) use lines::STALL_TIME_MAX;

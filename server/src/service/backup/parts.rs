@@ -86,7 +86,6 @@ impl Service {
         part: BackupPart,
     ) -> Result<Feed, ServiceError> {
         check_reads_all(caller)?;
-        let permit = self.admit_watcher()?;
         let feed = match part {
             BackupPart::Shard(shard) => self.backup_shard(caller, options, shard).await?,
             BackupPart::Strong => self.backup_strong(options).await?,
@@ -104,7 +103,8 @@ impl Service {
                 })?
             }
         };
-        Ok(while_allowed(feed, self.access.clone(), caller.clone(), permit))
+        // Parts have a limit of their own, so watchers cannot keep a backup from being made.
+        Ok(while_allowed(feed, self.access.clone(), caller.clone(), ()))
     }
 
     pub(in crate::service) async fn backup_shard(
@@ -138,7 +138,8 @@ impl Service {
         let mut current = 0;
         if options.consistency.level.is_some() {
             let asking = StrongOptions { timeout: options.consistency.timeout, ..StrongOptions::default() };
-            let answer = self.ask_leader(None, asking, StrongRequest::Transaction(Vec::new())).await?;
+            let answer =
+                self.ask_leader(&Caller::Peer, asking, StrongRequest::Transaction(Vec::new())).await?;
             answer.result?;
             current = answer.revision.expect("a majority has confirmed the reply");
         }

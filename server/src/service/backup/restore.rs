@@ -64,8 +64,9 @@ impl Service {
         self.check_strong_enabled()?;
         let subject = saved.to_string();
         let act = Act::begin(caller, "raise revision", &subject);
-        let answer =
-            self.ask_leader(None, options, StrongRequest::raise_above(saved, clock::wall_ms())).await?;
+        let answer = self
+            .ask_leader(&Caller::Peer, options, StrongRequest::raise_above(saved, clock::wall_ms()))
+            .await?;
         act.end(answer.result.as_ref().err());
         answer.result?;
         Ok(answer.revision.expect("a majority has confirmed the reply"))

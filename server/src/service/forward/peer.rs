@@ -5,7 +5,7 @@ use super::frames::PeerCall;
 use super::remote::{decode_frame, read_frame, write_frame};
 use super::wire::{self, Wire};
 use crate::auth::Caller;
-use crate::net::budget::Share;
+use crate::net::budget::{Budget, Share};
 use crate::peers::{CallStream, frame};
 use crate::service::error::ServiceError;
 use crate::service::local;
@@ -144,10 +144,18 @@ fn encode<T: Wire>(
     service: &Service,
     served: Result<Served<T>, ServiceError>,
 ) -> Result<Bytes, ServiceError> {
+    encode_within(&service.budget, service, served)
+}
+
+fn encode_within<T: Wire>(
+    budget: &Budget,
+    service: &Service,
+    served: Result<Served<T>, ServiceError>,
+) -> Result<Bytes, ServiceError> {
     let mut served = served.unwrap_or_else(Served::from);
     served.served_by = Some(service.state.served_by.clone());
     served.share = Share::default();
-    Ok(service.budget.count(wire::encode(&served))?)
+    Ok(budget.count(wire::encode(&served))?)
 }
 
 /// Returns the frame of the replies to a job. Another thread encodes long ones.
@@ -156,9 +164,11 @@ async fn encode_job(service: &Service, ran: Result<JobReply, ServiceError>) -> R
     let served = ran.map(|reply| Served::new(Ok(reply), None));
     let frame = if is_long {
         let service = service.clone();
-        spawn_blocking(move || encode(&service, served)).await.unwrap_or_else(|it| Err(local::internal(&it)))
+        spawn_blocking(move || encode_within(&service.job_budget, &service, served))
+            .await
+            .unwrap_or_else(|it| Err(local::internal(&it)))
     } else {
-        encode(service, served)
+        encode_within(&service.job_budget, service, served)
     };
     frame.map_err(ServiceError::applied)
 }

@@ -7,7 +7,7 @@ use crate::service::error::ServiceError;
 use crate::service::local;
 use crate::service::request::TIMEOUT;
 use crate::service::state::Service;
-use meridian_api::error::Code;
+use meridian_api::error::{Code, Outcome};
 use meridian_api::strong::BUCKET_PREFIX;
 use meridian_core::idempotency::IdempotencyKey;
 use meridian_core::name::Bucket;
@@ -122,9 +122,10 @@ impl Service {
     }
 
     /// Has the leader run a request whose rights are checked. Dropping the future withdraws it.
+    /// One that waits is also withdrawn when the caller's token ends.
     pub(in crate::service) async fn ask_leader(
         &self,
-        owner: Option<Owner>,
+        caller: &Caller,
         options: StrongOptions,
         request: StrongRequest,
     ) -> Result<StrongAnswer, ServiceError> {
@@ -132,6 +133,7 @@ impl Service {
         let unanswered =
             if request.is_read() { StrongError::NoMajority } else { StrongError::OutcomeUnknown };
         let timeout_ms = options.timeout.as_millis() as u64;
+        let owner = caller.lease_owner().map(Owner);
         let call = StrongCall { request, key, owner, timeout_ms, wait_ms: wait.as_millis() as u64 };
         let mut call = OpenCall::begin(&self.node, call)?;
         let time = wait + options.timeout - CANCEL_LEAD_MAX.min(options.timeout / 10);
@@ -140,6 +142,7 @@ impl Service {
             answer = call.answer() => Some(answer),
             () = sleep(time) => None,
             () = self.state.stopped(), if !wait.is_zero() => None,
+            _ = self.access.ended(caller), if !wait.is_zero() => None,
         };
         let answer = match answer {
             Some(answer) => answer.ok(),
@@ -150,6 +153,18 @@ impl Service {
         };
         let answer = answer.unwrap_or_else(|| StrongAnswer::unconfirmed(unanswered));
         self.metrics.strong_requests.increment(1);
+        if !wait.is_zero()
+            && let Err(denial) = self.access.recheck(caller)
+            && denial.code == Code::Unauthorized
+        {
+            let mut error = ServiceError::from(denial);
+            error.problem.outcome = match answer.result {
+                Ok(_) => Outcome::Applied,
+                Err(StrongError::OutcomeUnknown) => Outcome::Unknown,
+                Err(_) => Outcome::NotApplied,
+            };
+            return Err(error);
+        }
         if matches!(answer.result, Err(StrongError::NoMajority | StrongError::OutcomeUnknown)) {
             self.metrics.strong_unanswered.increment(1);
         }

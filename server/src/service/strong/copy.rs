@@ -13,8 +13,7 @@ use crate::service::state::Service;
 use meridian_core::node::Input;
 use meridian_core::storage::StorageError;
 use meridian_core::strong::{
-    KeyAction, KeyOperation, KeyOutcome, Owner, StrongAnswer, StrongCopy, StrongError, StrongReply,
-    StrongRequest,
+    KeyAction, KeyOperation, KeyOutcome, StrongAnswer, StrongCopy, StrongError, StrongReply, StrongRequest,
 };
 
 impl Service {
@@ -29,7 +28,7 @@ impl Service {
         if options.is_stale {
             return Box::pin(self.read_stale(request)).await;
         }
-        let answer = self.ask_leader(caller.lease_owner().map(Owner), options, request).await?;
+        let answer = self.ask_leader(caller, options, request).await?;
         Ok(StrongServed { answer, served_by: None })
     }
 

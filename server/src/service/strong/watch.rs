@@ -28,8 +28,9 @@ impl Service {
         caller.may(Right::Read(&selection.bucket, &selection.prefix))?;
         self.check_name()?;
         let permit = self.admit_watcher()?;
-        let answer =
-            self.ask_leader(None, StrongOptions::default(), StrongRequest::Transaction(Vec::new())).await?;
+        let answer = self
+            .ask_leader(&Caller::Peer, StrongOptions::default(), StrongRequest::Transaction(Vec::new()))
+            .await?;
         answer.result?;
         let current = answer.revision.expect("a majority has confirmed the reply");
         let after = match since {

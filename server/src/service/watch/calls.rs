@@ -31,11 +31,16 @@ impl Service {
         Ok(while_allowed(feed, self.access.clone(), caller.clone(), permit))
     }
 
-    /// Returns the permit of a new watcher.
-    pub(in crate::service) fn admit_watcher(&self) -> Result<OwnedSemaphorePermit, ServiceError> {
-        self.watchers.clone().try_acquire_owned().map_err(|_| {
-            ServiceError::new(Code::Overloaded, "too many clients watch this node: use another node")
-        })
+    /// Returns the permits of a new watcher.
+    pub(in crate::service) fn admit_watcher(&self) -> Result<[OwnedSemaphorePermit; 2], ServiceError> {
+        let refused = |detail| move |_| ServiceError::new(Code::Overloaded, detail);
+        let watcher = self.watchers.clone().try_acquire_owned();
+        let watcher = watcher.map_err(refused("too many clients watch this node: use another node"))?;
+        let lasting = self.lasting.clone().try_acquire_owned();
+        Ok([
+            watcher,
+            lasting.map_err(refused("too many watches and Redis connections are open: use another node"))?,
+        ])
     }
 
     async fn open_feed(
@@ -96,12 +101,13 @@ impl Service {
     }
 }
 
-/// Ends a feed when the caller's token is revoked or expires. No later event passes.
+/// Ends a feed when the caller's token is revoked or expires. No later event passes. The feed
+/// holds `permit` until then.
 pub(in crate::service) fn while_allowed(
     feed: Feed,
     access: Arc<Access>,
     caller: Caller,
-    permit: OwnedSemaphorePermit,
+    permit: impl Send + 'static,
 ) -> Feed {
     let next = |open: Option<(Feed, Arc<Access>, Caller, _)>| async move {
         let (mut feed, access, caller, permit) = open?;

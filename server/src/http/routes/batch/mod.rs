@@ -7,6 +7,7 @@ pub(super) mod schema;
 
 use super::kv::{read, write};
 use super::strong;
+use crate::auth::Right;
 use crate::http::answer::{Answer, ApiError, JSON, with_body};
 use crate::http::exchange::Exchange;
 use crate::http::json_value::JsonValue;
@@ -93,7 +94,16 @@ fn prepare(
     body: &[u8],
 ) -> Result<(Vec<Place>, BatchCall), ApiError> {
     let service = exchange.service;
-    let Batch { mut operations, is_atomic, strong, .. } = batch;
+    let Batch { mut operations, is_atomic, strong, texts } = batch;
+    // The service checks only the operations that it gets.
+    for (position, text) in texts.iter().enumerate() {
+        if (operations[position].is_err() || strong.binary_search(&position).is_ok())
+            && let Ok((bucket, key, fields)) = parse::name_of(text.get())
+        {
+            let right = if fields.iter().any(|(name, _)| name == "get") { Right::Read } else { Right::Write };
+            exchange.caller.may(right(&bucket, key.as_bytes()))?;
+        }
+    }
     for position in strong {
         if let Err(error) = service.check_merging(BUCKET_PREFIX.as_bytes(), NOT_ATOMIC) {
             operations[position] = Err(error.into());

@@ -118,6 +118,8 @@ pub(super) fn node() -> Vec<ApiOperation> {
             .open()
             .answers(200, "The node is ready.", text.clone())
             .fails(&[NotReady]),
+        ApiOperation::new("get /v1/limits", "getLimits", "Read the limits of writes through this node")
+            .answers_json(200, "The limits.", "WriteLimits"),
         ApiOperation::new("get /metrics", "getMetrics", "Read the metrics").answers(
             200,
             "Prometheus text format 0.0.4.",

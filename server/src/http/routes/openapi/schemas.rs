@@ -41,6 +41,7 @@ fn answers() -> Value {
     types.subschema_for::<api::error::Problem>();
     types.subschema_for::<api::leaders::Leaders>();
     types.subschema_for::<api::level::Unconfirmed>();
+    types.subschema_for::<api::limits::WriteLimits>();
     types.subschema_for::<api::strong::Granted>();
     types.subschema_for::<api::strong::Pushed>();
     types.subschema_for::<api::strong::Taken<Value>>();

@@ -1,0 +1,29 @@
+//! The limits that a client can check before it begins to write many keys.
+
+use super::survey::{Survey, node};
+use crate::service::state::Service;
+use meridian_api::cluster::Role;
+use meridian_api::limits::WriteLimits;
+
+impl Service {
+    /// Returns the limits of this node, and those of the data nodes if it forwards writes.
+    pub(crate) async fn write_limits(&self) -> WriteLimits {
+        let own = self.peers.own_status();
+        let mut limits = WriteLimits::default();
+        limits.value_bytes_max = self.limits.value_bytes_max as u64;
+        limits.strong_bytes_max = own.details.strong.and_then(|strong| strong.bytes_max);
+        limits.disk_full = own.status.disk_full;
+        if self.serves_all() {
+            return limits;
+        }
+        let survey = Survey::take(self).await;
+        let holders = survey.members.iter().filter(|member| member.role == Role::Data && member.shards > 0);
+        let details = || holders.clone().filter_map(|member| survey.details.get(&node(member)));
+        limits.value_bytes_max =
+            details().filter_map(|it| it.value_bytes_max).fold(limits.value_bytes_max, u64::min);
+        limits.strong_bytes_max = details().filter_map(|it| it.strong.as_ref()?.bytes_max).max();
+        let are_full = holders.filter_map(|member| Some(member.status.as_ref()?.disk_full));
+        limits.disk_full = are_full.reduce(|one, other| one && other).unwrap_or(false);
+        limits
+    }
+}
