@@ -2,9 +2,11 @@
 
 use crate::transfer::{RECORDS, framed, import, summary};
 use meridian_harness::http::Answer;
-use meridian_harness::{NodeProcess, Output, Program, Scratch, Signal, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Output, Program, Scratch, Signal, wait_until};
 use serde_json::{Value, json};
 use std::fs;
+use std::io::{self, Write as _};
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 
 fn start(scratch: &Scratch, name: &str, shards: &str) -> NodeProcess {
@@ -259,4 +261,115 @@ fn access_tokens_return_only_on_request_and_not_after_their_revocation_here() {
     summary(administer(&new, &["token", "revoke", "shop"]));
     assert!(administer(&new, &words).stderr.contains("its name was revoked in this cluster"));
     assert_eq!(status(&shop), 401);
+}
+
+#[test]
+fn what_the_nodes_would_refuse_is_found_before_the_first_write() {
+    let scratch = Scratch::new("backup-limits");
+    let old =
+        NodeProcess::start(&scratch.path().join("old"), &["--value-bytes-max=8MiB", "--shards=2"]).unwrap();
+    old.command("strong/enable").unwrap();
+    (0..20).for_each(|key| assert_eq!(send(&old, "PUT", &format!("/v1/kv/b/{key}"), "1").status, 204));
+    assert_eq!(send(&old, "PUT", "/v1/kv/strong.a/large?timeout=30s", &"x".repeat(2 << 20)).status, 204);
+    let backup = folder(&scratch, "backup");
+    summary(old.cli(&["backup", "--to", &backup]).output().unwrap());
+    let large = "--value-bytes-max=8MiB";
+    for (number, (options, expected)) in [
+        (&[][..], "`large` in the bucket strong.a: the value has 2097152 bytes, and the limit is 1048576"),
+        (&[large, "--strong-bytes-max=1MiB"], "--strong-bytes-max. Nothing was written"),
+        (&[large, "--disk-reserve-bytes=9000000000000000000"], "nearly full: make room"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        // The gateway must learn the limits from the data node.
+        let builder = Cluster::build(&scratch.path().join(number.to_string())).options(&["--shards=2"]);
+        let cluster = builder.node("n1", options).node("g", &["--gateway", large]).start().unwrap();
+        let only = if number == 2 { &["--bucket=b"][..] } else { &[] };
+        if only.is_empty() {
+            cluster.enable_strong().unwrap();
+        }
+        for node in &cluster.nodes {
+            refused(node.cli(&["restore", "--from", &backup]).args(only).output().unwrap(), expected);
+        }
+        assert_eq!(cluster.nodes[0].prints(&["export", "b"]), framed(""));
+    }
+}
+
+#[test]
+fn values_that_no_write_can_create_are_kept_beside_their_keys_and_stay_in_the_live_ones() {
+    let scratch = Scratch::new("backup-conflicts");
+    let cluster = Cluster::start_with(&scratch.path().join("old"), 2, &["--shards=2"]).unwrap();
+    cluster.cut_off(0).unwrap();
+    let huge = format!(r#"{{"op":"increment","by":{}}}"#, i64::MAX);
+    for (index, method, key, body) in [
+        (0, "PUT", "both", "0"),
+        (1, "POST", "both", r#"{"op":"increment","by":700}"#),
+        (
+            0,
+            "POST",
+            "map",
+            r#"{"ops":[{"path":["f"],"op":"add","members":["m"]},{"path":["g"],"op":"enable"}]}"#,
+        ),
+        (1, "POST", "map", r#"{"path":["f","inner"],"op":"increment"}"#),
+        (0, "POST", "huge", &huge),
+        (1, "POST", "huge", &huge),
+        (0, "PUT", "plain", "old"),
+    ] {
+        cluster.wait_alone(index).unwrap();
+        cluster.request(index, method, &format!("/v1/kv/b/{key}"), body).unwrap();
+    }
+    cluster.heal(0).unwrap();
+    cluster.wait_converged().unwrap();
+    let (old, new, backup) = (&cluster.nodes[0], start(&scratch, "new", "2"), folder(&scratch, "backup"));
+    summary(old.cli(&["backup", "--to", &backup]).output().unwrap());
+    let restore = |node: &NodeProcess, option: &str| {
+        node.cli(&["restore", "--from", &backup, "-y", option]).output().unwrap()
+    };
+    refused(restore(&new, "--json"), "give --keep-conflicts");
+    for _ in 0..2 {
+        let done = summary(restore(&new, "--keep-conflicts"));
+        assert_eq!(done["conflict_buckets"], json!({"b.conflict-1": 3, "b.conflict-2": 2}), "{done}");
+        assert_eq!([&done["restored"], &done["skipped_conflicts"], &done["kept_live"]], [3, 0, 0]);
+        let values = |key: &str| {
+            let mut values = ["1", "2"].map(|side| new.prints(&["get", &format!("b.conflict-{side}/{key}")]));
+            assert_eq!(new.prints(&["get", &format!("b/{key}")]), values[0]);
+            values.sort();
+            values.concat()
+        };
+        assert_eq!(values("both"), "0700");
+        assert!(
+            [r#""f":["m"]"#, r#""f":{"inner":1}"#, r#""g":true"#].iter().all(|it| values("map").contains(it))
+        );
+        assert_eq!(new.prints(&["get", "b.conflict-1/huge"]), "18446744073709551614");
+    }
+
+    let before = old.prints(&["export", "b"]);
+    for option in ["--skip-conflicts", "--keep-conflicts"] {
+        send(old, "PUT", "/v1/kv/b/plain", "new");
+        let done = restore(old, option);
+        let is_named = |key: &&str| done.stderr.contains(&format!("`{key}` in b is not replaced"));
+        assert!(["both", "huge", "map"].iter().all(is_named), "{}", done.stderr);
+        assert_eq!((&summary(done)["kept_live"], &old.prints(&["export", "b"])), (&json!(3), &before));
+    }
+}
+
+#[test]
+fn a_part_waits_for_its_client_longer_than_other_answers() {
+    let scratch = Scratch::new("backup-slow");
+    let node = NodeProcess::start(scratch.path(), &["--shards=1", "--http-body-timeout-ms=1000"]).unwrap();
+    let open = |path: &str| {
+        let mut stream = TcpStream::connect(node.address()).unwrap();
+        write!(stream, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
+        stream.peek(&mut [0]).unwrap();
+        stream
+    };
+    let value = "x".repeat(100_000);
+    (0..300).for_each(|key| assert_eq!(send(&node, "PUT", &format!("/v1/kv/b/{key}"), &value).status, 204));
+    let part = open("/v1/backup/shard-000");
+    for _ in 0..2 {
+        let mut unread = open("/v1/watch/b?since=start");
+        wait_until(|| unread.write_all(b"\n").is_err(), || "a watch that is not read stays open".into());
+    }
+    assert!(io::read_to_string(part).unwrap().ends_with("{\"complete\":301}\n"));
 }

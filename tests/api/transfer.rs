@@ -1,6 +1,6 @@
 //! `meridian export` and `meridian import` against real nodes.
 
-use meridian_harness::{Cluster, NodeProcess, Output, Program, Scratch, binary};
+use meridian_harness::{Cluster, NodeProcess, Output, Program, Scratch, binary, wait_until};
 use serde_json::{Value, json};
 use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -122,13 +122,27 @@ fn conflicts_leases_and_items_are_exported_and_imported_only_on_request() {
     for (index, op) in [r#""op":"increment""#, r#""op":"add","members":["m"]"#].into_iter().enumerate() {
         cluster.wait_alone(index).expect("they part");
         cluster.request(index, "POST", "/v1/kv/b/key", &format!("{{{op}}}")).expect("it is written");
+        for bucket in ["expiring", "multi"] {
+            let (method, body) = [("PUT", "new"), ("POST", r#"{"op":"increment"}"#)][index];
+            cluster.request(index, method, &format!("/v1/kv/{bucket}/key"), body).expect("it is written");
+        }
         cluster
             .request(index, "POST", "/v1/kv/b/map", &format!(r#"{{"path":["f"],{op}}}"#))
             .expect("it is written");
     }
     cluster.heal(0).expect("links are healed");
     cluster.wait_converged().expect("they agree");
+    for (bucket, policy) in [("expiring", r#"{"ttl":"1h"}"#), ("multi", r#"{"defaults":{"put":"multi"}}"#)] {
+        send(0, "PUT", &format!("/v1/buckets/{bucket}"), policy);
+        let file = framed(
+            "{\"key\":\"key\",\"type\":\"register\",\"value\":1,\"content_type\":\"application/json\"}\n",
+        );
+        summary(import(node, &scratch, bucket, &file, &[]));
+        assert_eq!(node.prints(&["export", bucket]), file, "a register replaces all types");
+    }
     let exported = node.prints(&["export", "b"]);
+    assert_eq!(summary(import(node, &scratch, "b", &exported, &["--skip-conflicts"]))["kept_live"], 2);
+    assert_eq!(node.prints(&["export", "b"]), exported);
     assert_eq!(
         [r#""value":1"#, r#""value":["m"]"#, r#""conflict":true"#].map(|it| exported.matches(it).count()),
         [2; 3]
@@ -159,4 +173,48 @@ fn conflicts_leases_and_items_are_exported_and_imported_only_on_request() {
     summary(import(node, &scratch, "strong.b", &exported, &["--push-items"]));
     let taken = send(0, "POST", &format!("/v1/kv/strong.b/queue?lease={lease}"), r#"{"op":"take"}"#);
     assert_eq!(taken.json()["value"], "job");
+}
+
+#[test]
+fn what_a_node_would_refuse_is_found_first_and_can_be_set_aside() {
+    let scratch = Scratch::new("transfer-invalid");
+    let node = NodeProcess::start(scratch.path(), &["--value-bytes-max=100"]).unwrap();
+    let long = format!("3\t{}\n", "x".repeat(100));
+    let file = format!("id\tname\n1\t\"Heroes\n2\t12\"\n{long}");
+    let aside = scratch.path().join("refused.tsv");
+    let options = ["--key=id", "--quote=none", "--separator=tab", "--skip-invalid", aside.to_str().unwrap()];
+    import(&node, &scratch, "b", &file, &options[..3]).assert_exit(1, "line 4: the value has 120 bytes");
+    assert_eq!(node.prints(&["export", "b"]), framed(""));
+    let done = import(&node, &scratch, "b", &file, &options);
+    assert!(done.stderr.contains("skipped line 4: ") && done.stderr.contains("--value-bytes-max"));
+    assert_eq!(["imported", "skipped_invalid"].map(|name| summary(done.clone())[name].clone()), [2, 1]);
+    assert_eq!(node.prints(&["get", "b/1"]), r#"{"id":"1","name":"\"Heroes"}"#);
+    import(&node, &scratch, "b", &file, &options).assert_exit(1, "it is not empty");
+    assert_eq!(fs::read_to_string(&aside).unwrap(), format!("id\tname\n{long}"));
+}
+
+#[test]
+fn an_export_takes_a_prefix_and_tells_if_its_node_is_behind() {
+    let scratch = Scratch::new("transfer-stale");
+    let cluster = Cluster::start(scratch.path(), 2).unwrap();
+    let node = &cluster.nodes[0];
+    for key in ["b/41", "b/42/a", "b/43"] {
+        node.prints(&["inc", key]);
+    }
+    let token = r#"{"name":"app","allow":["read"],"prefix":"42/"}"#;
+    let token = node.request_as_admin("POST", "/v1/tokens", token).unwrap().field("token");
+    let export = |options: &[&str]| {
+        node.cli(&["export", "b", "--prefix=42/"])
+            .args(options)
+            .env("MERIDIAN_TOKEN", &token)
+            .output()
+            .unwrap()
+    };
+    let whole = framed("{\"key\":\"42/a\",\"type\":\"counter\",\"value\":1}\n") + "\n";
+    wait_until(|| export(&[]).stderr.is_empty(), || export(&[]).stderr);
+    assert_eq!(export(&["--max-staleness=1m"]).stdout, whole);
+    cluster.cut_off(0).unwrap();
+    wait_until(|| export(&[]).ended_with(0, "warning: the node has not heard"), || "no warning".into());
+    let refused = export(&["--max-staleness=1s"]);
+    assert!(refused.ended_with(1, "the export is incomplete") && !refused.stdout.contains("complete"));
 }

@@ -89,7 +89,10 @@ fn copies(arguments: &str, source: &mut Connection, target: &mut Connection) {
     );
     expect(source, &steps);
     source.call(&[&b"SADD"[..], b"\xff\0", b"\xfe", b""]);
-    expect(target, "SET hash string; HSET paged stale 1; SET key1 old EX 1000; SET untouched 1");
+    expect(
+        target,
+        "SET hash string; HSET paged stale 1; SET key1 old EX 1000; SET untouched 1; SET large old",
+    );
     for _ in 0..2 {
         let output = import(arguments).output().expect("it runs");
         let summary = check_end(
@@ -101,6 +104,7 @@ fn copies(arguments: &str, source: &mut Connection, target: &mut Connection) {
         for name in ["`ranks`", "`log`", "kkk…`", "`long`", "`large`", "`half`"] {
             assert!(output.stderr.contains(name), "{}", output.stderr);
         }
+        expect(target, "EXISTS large -> 0");
         let strings = format!("MGET {}", numbered("key#", 1500));
         let fields = format!("HMGET paged stale {}", numbered("field#", 1500));
         let times = ["PEXPIRETIME hash", "PEXPIRETIME parts", "PEXPIRETIME key1"];

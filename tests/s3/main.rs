@@ -1,6 +1,9 @@
 //! Backups to SeaweedFS, which the test starts on loopback with made-up keys.
 //! `make s3-test` runs it.
 
+mod faults;
+mod proxy;
+
 use meridian_harness::{NodeProcess, Process, Program, Scratch, ports};
 use serde_json::json;
 use std::fs;

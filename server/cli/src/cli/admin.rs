@@ -1,8 +1,9 @@
 //! The ways by which administrative commands reach a node, and prove their right.
 
 use super::args::one;
+use super::connect::{self, ClientAccess};
 use super::error::for_command_line;
-use super::{CliError, Environment, connect};
+use super::{CliError, Environment};
 use crate::disk::data_dir::ADMIN_TOKEN;
 use crate::http::with_socket;
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use meridian_api::error::{Code, Problem};
 use meridian_client::cluster::Cluster;
 use meridian_client::{Client, Endpoint, Method, Request};
 use serde::de::DeserializeOwned;
+use std::ffi::OsString;
 use std::fs;
 use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::net::UnixStream;
@@ -33,13 +35,56 @@ pub(super) enum AdminClient {
 
 /// Adds the options of an administrative command.
 pub(super) fn with_arguments(command: Command) -> Command {
-    let help = "Data directory of the node that gets the command; not needed with an `admin` token. By default, \
-                the node at the endpoint tells it. With --endpoint, only its file admin.token is used \
+    let help = "Data directory of the node that gets the command; it takes the place of a token. With --endpoint, only its file admin.token is used \
                 [env: MERIDIAN_DATA_DIR=DIR]";
     connect::with_arguments(command.arg(Arg::new("data-dir").long("data-dir").value_name("DIR").help(help)))
 }
 
+/// Returns the access of a command that needs HTTP. With a data directory, it has the file
+/// `admin.token`, and by default the address of that directory's node.
+pub(super) async fn access(
+    matches: &ArgMatches,
+    environment: &Environment<'_>,
+) -> Result<ClientAccess, CliError> {
+    let mut access = ClientAccess::of(matches, environment)?;
+    let Some(directory) = optional_directory(matches, environment) else { return Ok(access) };
+    if !matches.contains_id("endpoint") {
+        let socket = AdminClient::Socket(directory.clone(), one(matches, "timeout").unwrap_or(Duration::MAX));
+        let status: serde_json::Value = view(&socket.send(Method::GET, "/v1/cluster").await?)?;
+        // A node of an earlier release does not tell its address.
+        if let Some(url) = status["url"].as_str() {
+            access.endpoints = vec![url.parse().map_err(|_| CliError::unexpected_response())?];
+        }
+    }
+    access.token = Some(admin_token(&directory, access.endpoints.iter()).await?);
+    Ok(access)
+}
+
+/// Returns the data directory of a command that also works without one. The variable counts only
+/// if nothing else names a node or a token, and this user may administer a node that runs there.
+fn optional_directory(matches: &ArgMatches, environment: &Environment<'_>) -> Option<PathBuf> {
+    let is_set = |variable: &Option<OsString>| variable.as_ref().is_some_and(|text| !text.is_empty());
+    let names_other = ["endpoint", "token-file"].iter().any(|option| matches.contains_id(option))
+        || is_set(&environment.endpoints)
+        || is_set(&environment.token);
+    let variable =
+        environment.data_dir.as_ref().filter(|text| !names_other && !text.is_empty()).map(PathBuf::from);
+    let has_node = |directory: &PathBuf| with_socket(directory, |socket| UnixStream::connect(socket)).is_ok();
+    one::<String>(matches, "data-dir").map(PathBuf::from).or_else(|| variable.filter(has_node))
+}
+
 impl AdminClient {
+    /// Chooses the way for a command that only reads, and so needs no token at some nodes.
+    pub(super) async fn for_reading(
+        matches: &ArgMatches,
+        environment: &Environment<'_>,
+    ) -> Result<Self, CliError> {
+        match optional_directory(matches, environment) {
+            Some(_) => AdminClient::new(matches, environment).await,
+            None => Ok(AdminClient::Http(connect::client(matches, environment)?, None)),
+        }
+    }
+
     /// Chooses the way by the options and variables of a command.
     pub(super) async fn new(matches: &ArgMatches, environment: &Environment<'_>) -> Result<Self, CliError> {
         let client = connect::client(matches, environment)?;

@@ -4,7 +4,7 @@
 use super::args::{self, one};
 use super::table::{Cell, Column, TextTable};
 use super::terminal::Format;
-use super::{CliError, Environment, connect};
+use super::{CliError, Environment, admin};
 use clap::builder::styling::AnsiColor;
 use clap::{Arg, ArgMatches, Command};
 use meridian_api::{input, ttl};
@@ -40,7 +40,7 @@ pub(super) fn command() -> Command {
         .about("Shows and sets the types that new keys of a bucket get, and their time to live")
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommands([list, show, declare, forget].map(connect::with_arguments))
+        .subcommands([list, show, declare, forget].map(admin::with_arguments))
         .after_help(
             "Examples:\n  \
              meridian bucket declare users put=multi observe=min\n  \
@@ -53,7 +53,7 @@ pub(super) fn command() -> Command {
 /// Runs the command.
 pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
     let (verb, matches) = matches.subcommand().expect("clap requires one");
-    let client = connect::client(matches, &environment)?;
+    let client = admin::access(matches, &environment).await?.client(matches, &environment)?;
     let format = environment.format(matches);
     if verb == "list" {
         return list(&client, format, &mut environment).await;

@@ -4,13 +4,13 @@
 use super::admin::{self, AdminClient, view};
 use super::args::{flag, names, one};
 use super::terminal::{Format, escape, on_one_line};
-use super::{CliError, Environment, connect, leaders, plan, status};
+use super::{CliError, Environment, leaders, plan, status};
 use crate::config::label;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use meridian_api::leaders::LEADERS;
 use meridian_api::{kv, strong};
+use meridian_client::Method;
 use meridian_client::cluster::{Cluster, Convergence, MembersChange, ShardPlan};
-use meridian_client::{Client, Method, Request};
 use std::time::Duration;
 
 /// Moves the cursor of a terminal to the top, and clears the screen.
@@ -79,7 +79,7 @@ pub(super) fn command() -> Command {
         .about("Shows the state of the cluster, and changes its members")
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommands([status::command(), convergence].map(connect::with_arguments))
+        .subcommands([status::command(), convergence].map(admin::with_arguments))
         .subcommands(
             [remove, add, recover(), accept_loss(), enable_strong(), leaders::command(), plan, commit, cancel]
                 .map(with_change_arguments),
@@ -126,20 +126,20 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
         }
         return Ok(());
     }
-    let client = connect::client(matches, &environment)?;
+    let node = AdminClient::for_reading(matches, &environment).await?;
     if verb == "status" {
-        return show_status(matches, &client, environment).await;
+        return show_status(matches, &node, environment).await;
     }
     if shows_leaders {
-        let body = client.send(Request::new(Method::GET, LEADERS)).await?.body;
+        let body = node.send(Method::GET, LEADERS).await?;
         let (text, is_json) = (leaders::describe(&view(&body)?), environment.format(matches) == Format::Json);
         return environment.write(if is_json { as_given(&body) } else { text }).map(drop);
     }
-    let answer = client.send(Request::new(Method::GET, "/v1/cluster/convergence")).await?;
+    let body = node.send(Method::GET, "/v1/cluster/convergence").await?;
     // The response is parsed for JSON output too: one that no node sends is an error.
-    let view = view::<Convergence>(&answer.body)?;
+    let view = view::<Convergence>(&body)?;
     let is_json = environment.format(matches) == Format::Json;
-    environment.write(if is_json { as_given(&answer.body) } else { summary(&view) })?;
+    environment.write(if is_json { as_given(&body) } else { summary(&view) })?;
     match view {
         Convergence { converged: true, .. } => Ok(()),
         Convergence { shards, .. } if shards.is_empty() => Err(CliError::Failed(
@@ -155,17 +155,17 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
 /// Prints the status once, or every second.
 async fn show_status(
     matches: &ArgMatches,
-    client: &Client,
+    node: &AdminClient,
     mut environment: Environment<'_>,
 ) -> Result<(), CliError> {
     loop {
-        let answer = client.send(Request::new(Method::GET, "/v1/cluster")).await;
+        let answer = node.send(Method::GET, "/v1/cluster").await;
         let watches = flag(matches, "watch");
         let mut is_healthy = false;
         let output = match (answer, environment.format(matches)) {
             (Err(error), Format::Text(_)) if watches => escape(&error.to_string()) + "\n",
             (answer, format) => {
-                let body = answer?.body;
+                let body = answer?;
                 let version = view(&body)?;
                 let strong = view(&body)?;
                 let warnings = view(&body)?;

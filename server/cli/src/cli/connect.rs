@@ -51,7 +51,7 @@ pub(super) fn with_arguments(command: Command) -> Command {
 /// # Errors
 /// The variable does not hold valid endpoints, or the token or the CA file cannot be read.
 pub(super) fn client(matches: &ArgMatches, environment: &Environment<'_>) -> Result<Client, CliError> {
-    client_with_rounds(matches, environment, ROUNDS_MAX)
+    ClientAccess::of(matches, environment)?.client(matches, environment)
 }
 
 /// Like [`client`], but keeps trying until the timeout if no node answers.
@@ -59,30 +59,61 @@ pub(super) fn patient_client(
     matches: &ArgMatches,
     environment: &Environment<'_>,
 ) -> Result<Client, CliError> {
-    client_with_rounds(matches, environment, u32::MAX)
+    ClientAccess::of(matches, environment)?.patient_client(matches, environment)
 }
 
-fn client_with_rounds(
-    matches: &ArgMatches,
-    environment: &Environment<'_>,
-    rounds_max: u32,
-) -> Result<Client, CliError> {
-    let endpoints: Vec<Endpoint> = match matches.get_many::<Vec<Endpoint>>("endpoint") {
-        Some(given) => given.flatten().cloned().collect(),
-        None => endpoints(environment.endpoints.as_ref())?,
-    };
-    let settings = Client::builder().rounds_max(rounds_max).answer_bytes_max(ANSWER_BYTES_MAX);
-    let settings = settings.user_agent(concat!("meridian/", env!("CARGO_PKG_VERSION")));
-    let settings = match one::<Duration>(matches, "timeout") {
-        Some(timeout) => settings.timeout(timeout),
-        None => settings,
-    };
-    let settings = settings.token(token(matches, environment)?.unwrap_or_default());
-    let settings = match ca_file(matches, environment) {
-        Some(path) => settings.ca_file(path),
-        None => settings,
-    };
-    Ok(settings.connect(endpoints.iter().map(Endpoint::to_string))?)
+/// The nodes that a command asks, and its token.
+pub(super) struct ClientAccess {
+    pub(super) endpoints: Vec<Endpoint>,
+    pub(super) token: Option<String>,
+}
+
+impl ClientAccess {
+    /// Reads the options and the variables.
+    pub(super) fn of(matches: &ArgMatches, environment: &Environment<'_>) -> Result<Self, CliError> {
+        let endpoints = match matches.get_many::<Vec<Endpoint>>("endpoint") {
+            Some(given) => given.flatten().cloned().collect(),
+            None => endpoints(environment.endpoints.as_ref())?,
+        };
+        Ok(ClientAccess { endpoints, token: token(matches, environment)? })
+    }
+
+    pub(super) fn client(
+        &self,
+        matches: &ArgMatches,
+        environment: &Environment<'_>,
+    ) -> Result<Client, CliError> {
+        self.with_rounds(matches, environment, ROUNDS_MAX)
+    }
+
+    /// Like [`ClientAccess::client`], but keeps trying until the timeout if no node answers.
+    pub(super) fn patient_client(
+        &self,
+        matches: &ArgMatches,
+        environment: &Environment<'_>,
+    ) -> Result<Client, CliError> {
+        self.with_rounds(matches, environment, u32::MAX)
+    }
+
+    fn with_rounds(
+        &self,
+        matches: &ArgMatches,
+        environment: &Environment<'_>,
+        rounds_max: u32,
+    ) -> Result<Client, CliError> {
+        let settings = Client::builder().rounds_max(rounds_max).answer_bytes_max(ANSWER_BYTES_MAX);
+        let settings = settings.user_agent(concat!("meridian/", env!("CARGO_PKG_VERSION")));
+        let settings = match one::<Duration>(matches, "timeout") {
+            Some(timeout) => settings.timeout(timeout),
+            None => settings,
+        };
+        let settings = settings.token(self.token.clone().unwrap_or_default());
+        let settings = match ca_file(matches, environment) {
+            Some(path) => settings.ca_file(path),
+            None => settings,
+        };
+        Ok(settings.connect(self.endpoints.iter().map(Endpoint::to_string))?)
+    }
 }
 
 /// Returns the file of `--ca-file`, or else of the variable.

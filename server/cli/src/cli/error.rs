@@ -7,7 +7,12 @@ use meridian_client::{Code, Kind};
 const CONDITION_FAILED: u8 = 3;
 
 /// Advice of a node for HTTP, each with its form for the command line.
-const ADVICE: [(&str, &str); 7] = [
+const ADVICE: [(&str, &str); 8] = [
+    (
+        "send `Authorization: Bearer TOKEN`, or set MERIDIAN_TOKEN for the commands",
+        "set MERIDIAN_TOKEN, or give --token-file. At the node's machine, give --data-dir DIR to an administrative \
+         command, or --token-file DIR/admin.token to any",
+    ),
     ("?accept_strong_loss=true", "--accept-strong-loss"),
     (": create it with PUT or POST", ""),
     ("send the Meridian-Context of a read", "give the --context of `get --json`"),

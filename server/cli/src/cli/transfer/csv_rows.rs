@@ -1,15 +1,14 @@
-//! CSV as spreadsheets save it. The header is the row that names the key's column, which also
-//! tells the separator. Each row below it becomes a JSON object of strings.
+//! CSV as spreadsheets save it. Each row below the header becomes a JSON object of strings.
 
-use super::format::{RECORD_BYTES_MAX, Record};
-use csv::{ByteRecord, Reader, ReaderBuilder};
-use std::cmp::Reverse;
+use super::csv_header::{CsvOptions, FirstRow, NOT_UTF8};
+use super::format::{RECORD_BYTES_MAX, Record, Unread};
+use csv::{ByteRecord, QuoteStyle, Reader, WriterBuilder};
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, Chain, Cursor, Read};
+use std::mem;
 
-const SEPARATORS: [u8; 4] = *b",;\t|";
-/// Lines and bytes in which the header is searched. A later header is not found.
-const HEADER_WITHIN: (usize, u64) = (50, 1 << 20);
+/// Number of bytes in which the header is searched. A later header is not found.
+const HEADER_WITHIN_BYTES: u64 = 1 << 20;
 
 /// The rows below the header.
 pub(super) struct CsvRows<R> {
@@ -19,8 +18,13 @@ pub(super) struct CsvRows<R> {
     key_column: usize,
     /// True if the header has a space after each separator. Such spaces are not part of a cell.
     is_padded: bool,
-    /// The line of the header.
-    pub(super) header_line: u64,
+    /// The line of the header, if the file has one.
+    header_line: Option<u64>,
+    /// The first line with a cell that looks like several rows, and the number of such cells.
+    merged: Option<(u64, u64)>,
+    /// The first line that may be a header too.
+    rival: Option<u64>,
+    has_rows: bool,
 }
 
 /// A reader that refuses the quotes with which the `csv` crate would merge rows silently. It also
@@ -28,6 +32,7 @@ pub(super) struct CsvRows<R> {
 struct QuoteCheck<R> {
     input: R,
     separator: u8,
+    quote: Option<u8>,
     place: InRow,
     previous: u8,
     line: u64,
@@ -48,13 +53,18 @@ enum InRow {
 
 impl<R: Read> CsvRows<R> {
     /// Finds the header, which has the column `field`.
-    pub(super) fn new(mut input: R, field: &str) -> Result<Self, String> {
+    pub(super) fn new(mut input: R, field: &str, options: &CsvOptions) -> Result<Self, String> {
         let mut start = Vec::new();
-        input.by_ref().take(HEADER_WITHIN.1).read_to_end(&mut start).map_err(|error| error.to_string())?;
-        let (line, offset, separator) = find_header(&start, field)?;
+        input
+            .by_ref()
+            .take(HEADER_WITHIN_BYTES)
+            .read_to_end(&mut start)
+            .map_err(|error| error.to_string())?;
+        let FirstRow { line, offset, separator } = options.find(&start, field)?;
         let check = QuoteCheck {
             input: Cursor::new(start.split_off(offset)).chain(input),
             separator,
+            quote: options.quote,
             place: InRow::Before,
             previous: 0,
             line,
@@ -62,16 +72,22 @@ impl<R: Read> CsvRows<R> {
             row_bytes: 0,
             row_lines: VecDeque::new(),
         };
-        let reader = reader(separator, check);
+        let reader = options.reader(separator, check);
         let mut rows = CsvRows {
             reader,
             row: ByteRecord::new(),
             names: Vec::new(),
             key_column: 0,
             is_padded: false,
-            header_line: line,
+            header_line: options.columns.is_none().then_some(line),
+            merged: None,
+            rival: None,
+            has_rows: false,
         };
-        rows.next_row()?;
+        match &options.columns {
+            Some(columns) => rows.row = columns.iter().map(|name| name.trim()).collect(),
+            None => drop(rows.next_row()?),
+        }
         rows.names = names(&rows.row).map_err(|error| format!("line {line}: {error}"))?;
         let mut later = rows.row.iter().take(rows.names.len()).skip(1);
         rows.is_padded = rows.names.len() > 1 && later.all(|cell| cell.starts_with(b" "));
@@ -81,9 +97,65 @@ impl<R: Read> CsvRows<R> {
         Ok(rows)
     }
 
-    pub(super) fn next_record(&mut self) -> Result<Option<Record>, String> {
+    pub(super) fn next_record(&mut self) -> Result<Option<Record>, Unread> {
         let Some(line) = self.next_row()? else { return Ok(None) };
-        self.record(line).map(Some).map_err(|error| format!("line {line}: {error}"))
+        if self.row.iter().any(|cell| self.hides_rows(cell)) {
+            self.merged.get_or_insert((line, 0)).1 += 1;
+        }
+        let name = self.names[self.key_column].as_bytes();
+        let is_name = |cell: &[u8]| cell.trim_ascii() == name;
+        let is_first = !mem::replace(&mut self.has_rows, true);
+        if is_first && self.row.iter().any(is_name) || self.row.get(self.key_column).is_some_and(is_name) {
+            self.rival.get_or_insert(line);
+        }
+        self.record(line).map(Some).map_err(|error| Unread::Invalid(format!("line {line}: {error}")))
+    }
+
+    /// Returns the header as a line.
+    pub(super) fn header(&self) -> Vec<u8> {
+        self.line(&self.names.iter().collect())
+    }
+
+    /// Returns the last row as a line.
+    pub(super) fn last(&self) -> Vec<u8> {
+        self.line(&self.row)
+    }
+
+    /// Returns notes on the lines that were ignored, or may have been merged.
+    pub(super) fn notes(&self) -> Vec<String> {
+        let ignored = self.header_line.filter(|line| *line > 1);
+        let ignored =
+            ignored.map(|line| format!("the header is in line {line}; the lines above it are ignored"));
+        let merged = self.merged.map(|(line, count)| {
+            format!(
+                "warning: quotes make one record of lines that look like several rows ({count} times, first in \
+                 line {line}). If the file has no quoting, import it again with --quote none"
+            )
+        });
+        let rival = self.rival.map(|line| {
+            format!(
+                "warning: line {line} is taken for a row, but has the name of the key's column like a header"
+            )
+        });
+        ignored.into_iter().chain(merged).chain(rival).collect()
+    }
+
+    fn line(&self, row: &ByteRecord) -> Vec<u8> {
+        let QuoteCheck { separator, quote, .. } = *self.reader.get_ref();
+        let style = if quote.is_some() { QuoteStyle::Necessary } else { QuoteStyle::Never };
+        let mut builder = WriterBuilder::new();
+        builder.delimiter(separator).quote(quote.unwrap_or(b'"')).quote_style(style);
+        let mut writer = builder.from_writer(Vec::new());
+        writer.write_byte_record(row).expect("memory can be written");
+        writer.into_inner().expect("memory can be written")
+    }
+
+    /// True if the lines of a cell would be whole rows without its quotes.
+    fn hides_rows(&self, cell: &[u8]) -> bool {
+        let separator = self.reader.get_ref().separator;
+        let lines =
+            cell.split(|byte| matches!(byte, b'\r' | b'\n')).skip(1).filter(|line| !line.is_empty()).count();
+        lines > 0 && cell.iter().filter(|byte| **byte == separator).count() == lines * (self.names.len() - 1)
     }
 
     /// Reads the next row that is not empty, and returns its line.
@@ -108,14 +180,15 @@ impl<R: Read> CsvRows<R> {
         }
         let width = self.names.len();
         if cells.len() < width || cells[width..].iter().any(|cell| !cell.trim().is_empty()) {
-            let header = self.header_line;
-            return Err(format!("{} cells, but the header in line {header} has {width}", cells.len()));
+            let header =
+                self.header_line.map_or("--columns".into(), |line| format!("the header in line {line}"));
+            return Err(format!("{} cells, but {header} has {width}", cells.len()));
         }
         if self
             .names
             .iter()
             .zip(&cells)
-            .all(|(name, cell)| name == cell.trim_start_matches('\u{feff}').trim())
+            .all(|(name, cell)| name.eq_ignore_ascii_case(cell.trim_start_matches('\u{feff}').trim()))
         {
             return Err("the row repeats the header: remove it".into());
         }
@@ -130,39 +203,6 @@ impl<R: Read> CsvRows<R> {
         Record::of_json(line, key, json)
     }
 }
-
-fn reader<R: Read>(separator: u8, input: R) -> Reader<R> {
-    ReaderBuilder::new().delimiter(separator).has_headers(false).flexible(true).from_reader(input)
-}
-
-/// Returns the line, the offset and the separator of the header: of the rows with the cell `field`,
-/// the first of the widest. A title in one cell counts only if there is no other such row.
-fn find_header(start: &[u8], field: &str) -> Result<(u64, usize, u8), String> {
-    let is_line_start =
-        |at: &usize| *at == 0 || start[at - 1] == b'\n' || start[at - 1] == b'\r' && start[*at] != b'\n';
-    let mut rows = Vec::new();
-    for (line, offset) in (1..).zip((0..start.len()).filter(is_line_start).take(HEADER_WITHIN.0)) {
-        for separator in SEPARATORS.into_iter().filter(|_| !matches!(start[offset], b'\r' | b'\n')) {
-            let mut row = ByteRecord::new();
-            reader(separator, &start[offset..]).read_byte_record(&mut row).map_err(|it| it.to_string())?;
-            row.trim();
-            let has_field = row.iter().any(|cell| cell.eq_ignore_ascii_case(field.as_bytes()));
-            let filled = row.iter().filter(|cell| !cell.is_empty()).count();
-            rows.push(((has_field, filled > 1, row.len(), Reverse(rows.len())), (line, offset, separator)));
-        }
-    }
-    match rows.into_iter().max() {
-        Some(((true, ..), header)) => Ok(header),
-        Some((_, (line, offset, _))) => {
-            let row = start[offset..].split(|byte| matches!(byte, b'\r' | b'\n')).next().unwrap_or_default();
-            let row = str::from_utf8(row).map_err(|_| format!("line {line}: {NOT_UTF8}"))?;
-            Err(format!("no CSV header has a column `{field}`: line {line} is `{row:.200}`"))
-        }
-        None => Err("the file is empty".into()),
-    }
-}
-
-const NOT_UTF8: &str = "not UTF-8: save the file as \"CSV UTF-8\"";
 
 fn texts(row: &ByteRecord) -> Result<Vec<&str>, String> {
     row.iter().map(|cell| str::from_utf8(cell).map_err(|_| NOT_UTF8.into())).collect()
@@ -188,7 +228,7 @@ impl<R: Read> Read for QuoteCheck<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.input.read(buffer)?;
         let checked = if length == 0 && self.place == InRow::Quoted {
-            Err("a quote is not closed")
+            Err("a quote is not closed: close it, or give --quote none")
         } else {
             buffer[..length].iter().try_for_each(|byte| self.step(*byte))
         };
@@ -206,15 +246,17 @@ impl<R> QuoteCheck<R> {
         }
         self.line += u64::from(byte == b'\r' || byte == b'\n' && self.previous != b'\r');
         self.previous = byte;
-        self.place = match (self.place, byte) {
-            (InRow::Quoted, b'"') => InRow::AfterQuote,
-            (InRow::Quoted, _) | (InRow::Before | InRow::CellStart | InRow::AfterQuote, b'"') => {
+        self.place = match (self.place, Some(byte) == self.quote) {
+            (InRow::Quoted, true) => InRow::AfterQuote,
+            (InRow::Quoted, _) | (InRow::Before | InRow::CellStart | InRow::AfterQuote, true) => {
                 InRow::Quoted
             }
             _ if ends_line => InRow::Before,
             _ if byte == self.separator => InRow::CellStart,
             (InRow::AfterQuote, _) => {
-                return Err("text follows a closing quote: write a quote in a cell as \"\"");
+                return Err(
+                    "text follows a closing quote: double each quote in a cell, or give --quote none",
+                );
             }
             _ => InRow::Plain,
         };

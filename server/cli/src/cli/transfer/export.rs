@@ -7,13 +7,21 @@ use crate::cli::args::{bucket, one};
 use crate::cli::terminal::escape_json;
 use crate::cli::{CliError, Environment, connect};
 use crate::line::ExportLine;
-use clap::{Arg, ArgMatches, Command};
+use clap::{Arg, ArgMatches, Command, value_parser};
 use indicatif::ProgressBar;
+use meridian_api::input;
 use meridian_core::name::Bucket;
 use std::collections::VecDeque;
+use std::ffi::OsString;
+use std::mem;
+use std::os::unix::ffi::OsStringExt as _;
+use std::time::Duration;
 
 /// Number of steps at the front whose requests run at the same time. Later ones wait.
 const STEPS_AHEAD: usize = 8;
+
+/// Age of a page from which the export warns. Up to 600 ms are usual.
+const STALENESS_WARNED: Duration = Duration::from_secs(2);
 
 /// A step of the export, in the order of the output.
 enum Upcoming {
@@ -24,7 +32,16 @@ enum Upcoming {
 /// Returns the command-line definition.
 pub(in crate::cli) fn command() -> Command {
     let name = Arg::new("BUCKET").help("Name of the bucket, like users").required(true).value_parser(bucket);
-    let command = Command::new("export").about("Writes all keys of a bucket as JSON Lines").arg(name);
+    let prefix = Arg::new("prefix").long("prefix").value_name("KEY").allow_hyphen_values(true);
+    let age = Arg::new("max-staleness").long("max-staleness").value_name("TIME");
+    let age_help =
+        "Fail if the node may lack writes of others that are older than this [default: warn from 2s]";
+    let command = Command::new("export").about("Writes all keys of a bucket as JSON Lines").args([
+        name,
+        prefix.help("Export only keys that start with KEY").value_parser(value_parser!(OsString)),
+        age.help(age_help)
+            .value_parser(|text: &str| input::duration(text, None).map_err(|it| it.to_string())),
+    ]);
     connect::with_arguments(command).after_help(
         "Examples:\n  \
          meridian export users > users.jsonl\n  \
@@ -39,19 +56,24 @@ pub(in crate::cli) async fn run(
     mut environment: Environment<'_>,
 ) -> Result<(), CliError> {
     let bucket = one::<Bucket>(matches, "BUCKET").expect("it is required");
-    let walk = Walk { client: connect::client(matches, &environment)?, bucket };
-    let exported = export(walk, &mut environment).await;
+    let prefix = one::<OsString>(matches, "prefix").unwrap_or_default().into_vec();
+    let walk = Walk { client: connect::client(matches, &environment)?, bucket, prefix };
+    let exported = export(walk, one(matches, "max-staleness"), &mut environment).await;
     exported.map_err(|error| CliError::Failed(format!("the export is incomplete: {error}")))
 }
 
-async fn export(walk: Walk, environment: &mut Environment<'_>) -> Result<(), CliError> {
+async fn export(
+    walk: Walk,
+    staleness_max: Option<Duration>,
+    environment: &mut Environment<'_>,
+) -> Result<(), CliError> {
     let background = Background::start()?;
     let bar = if environment.terminal.is_some() { ProgressBar::hidden() } else { progress("exported", None) };
     let start = |read: WalkRead| background.spawn(walk.clone().read(read));
     let first = joined(start(WalkRead::Keys(None))).await?;
     let mut steps: VecDeque<_> = first.into_iter().map(Upcoming::Waiting).collect();
     write_line(environment, &ExportLine { meridian_export: Some(FORMAT_VERSION), ..ExportLine::default() })?;
-    let mut total = 0;
+    let (mut total, mut has_warned) = (0, false);
     loop {
         let front: Vec<_> = steps.drain(..steps.len().min(STEPS_AHEAD)).collect();
         for step in front.into_iter().rev() {
@@ -71,12 +93,29 @@ async fn export(walk: Walk, environment: &mut Environment<'_>) -> Result<(), Cli
                 total += count;
                 bar.set_position(total);
             }
+            Some(Upcoming::Waiting(WalkStep::Staleness(age))) => {
+                match (too_stale(age, staleness_max.unwrap_or(STALENESS_WARNED)), staleness_max) {
+                    (Some(cause), Some(_)) => return Err(CliError::Failed(cause)),
+                    (Some(cause), None) if !mem::replace(&mut has_warned, true) => {
+                        bar.suspend(|| eprintln!("meridian: warning: {cause}"));
+                    }
+                    _ => {}
+                }
+            }
             Some(Upcoming::Waiting(WalkStep::Read(_))) => unreachable!("the reads at the front are running"),
             None => {
                 return write_line(environment, &ExportLine { complete: Some(total), ..Default::default() });
             }
         }
     }
+}
+
+/// Describes the age of a page if it is unknown or above a limit.
+fn too_stale(age: Option<Duration>, age_max: Duration) -> Option<String> {
+    let time = age.map_or("since its start".into(), |age| format!("for {:.1} s", age.as_secs_f64()));
+    age.is_none_or(|age| age > age_max).then(|| {
+        format!("the node has not heard from all others {time}, and may lack their writes: see `meridian cluster status`")
+    })
 }
 
 fn write_line(environment: &mut Environment<'_>, line: &ExportLine) -> Result<(), CliError> {

@@ -4,9 +4,11 @@ use crate::http::{field, member};
 use crate::line::{ExportLine, is_json, raw};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use meridian_api::kv::{key_path, with_parameter};
 use meridian_api::value::{DEPTH_MAX, Embedded, bytes_of, depth};
+use meridian_client::Code;
 use meridian_core::cell::{Type, VALUE_BYTES_MAX};
-use meridian_core::name::{ContentType, Key};
+use meridian_core::name::{Bucket, ContentType, Key};
 use meridian_core::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -16,6 +18,8 @@ pub(super) const FORMAT_VERSION: u64 = 1;
 pub(super) const JSON: &str = "application/json";
 /// Maximum size of a record in a file: the largest value in base64 fits. A larger one is an error.
 pub(super) const RECORD_BYTES_MAX: usize = 12 << 20;
+/// Bytes that count for a strong key beside its names and its value.
+const STRONG_KEY_BYTES: usize = 66;
 /// Number of members, and their bytes, after which a set goes on in the next line or operation.
 const MEMBERS_MAX: (usize, usize) = (1_000, 256 << 10);
 
@@ -46,6 +50,26 @@ pub(super) enum RecordValue {
     Members(Vec<String>),
     Flag(bool),
     EmptyMap,
+}
+
+/// The reason why a file gives no record. It names the line.
+pub(super) enum Unread {
+    /// The record is invalid. The next one can be read.
+    Invalid(String),
+    /// The rest of the file cannot be read.
+    Broken(String),
+}
+
+impl From<String> for Unread {
+    fn from(cause: String) -> Unread {
+        Unread::Broken(cause)
+    }
+}
+
+impl From<Unread> for String {
+    fn from((Unread::Invalid(cause) | Unread::Broken(cause)): Unread) -> String {
+        cause
+    }
 }
 
 impl Record {
@@ -106,6 +130,17 @@ impl Record {
         self.key == next.key && (are_fields || are_parts)
     }
 
+    /// Returns the bytes that count for a node's limit of values.
+    pub(super) fn value_bytes(&self) -> usize {
+        if let RecordValue::Bytes { bytes, .. } = &self.content { bytes.len() } else { 0 }
+    }
+
+    /// Returns the bytes that the record counts as a strong key, without the name of its bucket.
+    pub(super) fn strong_bytes(&self) -> u64 {
+        let RecordValue::Bytes { content_type, bytes } = &self.content else { return 0 };
+        (STRONG_KEY_BYTES + self.key.as_bytes().len() + content_type.len() + bytes.len()) as u64
+    }
+
     pub(super) fn has_expired(&self) -> bool {
         self.expires_at_ms.is_some_and(|time| time <= now_ms())
     }
@@ -114,6 +149,22 @@ impl Record {
     pub(super) fn has_parts(&self) -> bool {
         matches!(self.kind, Some(Type::Set | Type::Multi))
     }
+}
+
+/// Returns the path that reads a key or a field, as one type if `kind` names it.
+pub(super) fn value_path(bucket: &Bucket, key: &[u8], kind: Option<&str>, fields: &[String]) -> String {
+    let mut path = key_path(bucket.as_str(), key);
+    if let Some(kind) = kind {
+        path = with_parameter(&path, "type", kind);
+    }
+    let names = fields.iter().map(|name| format!("/{}", name.replace('~', "~0").replace('/', "~1")));
+    let pointer: String = names.collect();
+    if pointer.is_empty() { path } else { with_parameter(&path, "path", &pointer) }
+}
+
+/// True for the error of such a read if the key or field is gone, or lacks the type.
+pub(super) fn is_absent(code: Code) -> bool {
+    matches!(code, Code::KeyNotFound | Code::FieldNotFound | Code::WrongType)
 }
 
 /// Returns the value of a `put` in a batch, or `None` if a batch cannot carry exactly these bytes.

@@ -1,33 +1,30 @@
 //! `meridian import`: checks a whole file, and then writes its records as keys.
 
 use super::background::{progress, unless_interrupted};
+use super::check::{CheckedFile, Import};
+use super::csv_header::CsvOptions;
 use super::format::Record;
+use super::limits::NodeLimits;
 use super::live;
-use super::repeats::Repeats;
-use super::source::{ImportFile, Records};
+use super::source::{FileForm, ImportFile};
 use super::writer::KeyWriter;
 use crate::cli::args::{bucket, flag, one};
-use crate::cli::terminal::{Format, escape_bytes, escape_line};
+use crate::cli::connect::ClientAccess;
+use crate::cli::terminal::{Format, escape_line};
 use crate::cli::{CliError, Environment, connect};
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use meridian_api::strong::is_strong;
-use meridian_core::cell::Type;
+use meridian_client::Client;
+use meridian_core::name::Key;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::fs::File;
-use std::path::PathBuf;
+use std::io::{self, BufWriter};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A file, and the options for reading it.
-pub(super) struct Import {
-    pub(super) file: ImportFile,
-    pub(super) field: Option<String>,
-    pub(super) is_csv: bool,
-    pub(super) is_strong: bool,
-    pub(super) skips_conflicts: bool,
-    pub(super) pushes_items: bool,
-}
-
-/// The numbers of keys that were written and left out. Conflicts count as records.
+/// The numbers of keys that were written and left out. Conflicts and invalid ones count as
+/// records.
 #[derive(Default, Serialize)]
 struct ImportSummary {
     imported: u64,
@@ -35,13 +32,17 @@ struct ImportSummary {
     skipped_leased: u64,
     skipped_items: u64,
     skipped_conflicts: u64,
+    skipped_invalid: u64,
+    /// Keys that were not replaced, because they still have values that no write can create.
+    kept_live: u64,
 }
 
 /// Returns the command-line definition.
 pub(in crate::cli) fn command() -> Command {
     let set = |name, help| Arg::new(name).long(name).help(help).action(ArgAction::SetTrue);
     let file = Arg::new("FILE").value_parser(value_parser!(PathBuf));
-    let key = Arg::new("key").long("key").value_name("FIELD");
+    let option = |name, value, help| Arg::new(name).long(name).value_name(value).help(help);
+    let of_own_file = |name, value, help| option(name, value, help).requires("key");
     let to = Arg::new("to").long("to").value_name("URL");
     let to = to.conflicts_with_all(["FILE", "key", "csv", "skip-conflicts", "push-items", "endpoint"]);
     // A URL is parsed later, because an error here would show its password.
@@ -60,18 +61,32 @@ pub(in crate::cli) fn command() -> Command {
                 .required(true)
                 .value_parser(first),
             file.help("File to read, or - for standard input"),
-            key.help("Read JSON Lines, a JSON array or CSV, and store each record under its FIELD"),
+            option("key", "FIELD", "Read JSON or CSV, and store each record under its FIELD, like id or user.id"),
+            of_own_file("array", "FIELD", "Array with the records, in a file that is one JSON object [default: the one whose records have the key]")
+                .conflicts_with("for-csv"),
             set("csv", "Read CSV, even if the file begins with [ or {").requires("key"),
+            of_own_file("header-line", "N", "Line of the CSV header [default: the first with the key's column]")
+                .value_parser(value_parser!(u64).range(1..)),
+            of_own_file("columns", "NAMES", "Names for the columns of CSV without a header, like id,name")
+                .conflicts_with("header-line"),
+            of_own_file("separator", "CHAR", "Character between the cells of CSV, or tab [default: that of the header]")
+                .value_parser(character),
+            of_own_file("quote", "CHAR", "Character that encloses cells of CSV, or none [default: the double quote]")
+                .value_parser(|text: &str| (text != "none").then(|| character(text)).transpose()),
+            of_own_file("skip-invalid", "FILE", "Write invalid records and repeated keys to this new file, and import the rest")
+                .value_parser(value_parser!(PathBuf)),
             set("skip-conflicts", "Import only the first type of a key or field that has several"),
             set("push-items", "Push the items of queues, under new names [default: leave them out]"),
             to.help("Redis port of the node that gets the keys of the Redis server"),
             set("follow", "With --to: go on copying the keys that change, until Ctrl-C"),
         ]),
     )
+    .group(ArgGroup::new("for-csv").args(["csv", "header-line", "columns", "separator", "quote"]).multiple(true))
     .after_help(
         "Examples:\n  \
          meridian import users users.jsonl\n  \
          meridian import users people.csv --key email\n  \
+         meridian import films films.tsv --key title --quote none --skip-invalid refused.tsv\n  \
          gunzip < orders.json.gz | meridian import orders - --key id\n  \
          meridian import redis://old-cache:6379 --to redis://127.0.0.1:7680 --follow\n\n\
          The whole file is checked before anything is written. A key that exists is replaced.\n\n\
@@ -100,7 +115,8 @@ pub(in crate::cli) async fn run(
     let path =
         path.ok_or_else(|| CliError::Usage("name the FILE to import, or - for standard input".into()))?;
     let bucket = bucket(&first).map_err(CliError::Usage)?;
-    let client = connect::client(matches, &environment)?;
+    let access = ClientAccess::of(matches, &environment)?;
+    let client = access.client(matches, &environment)?;
     let is_input = path.as_os_str() == "-";
     let name = if is_input { "standard input".into() } else { path.to_string_lossy() };
     let refused = |cause: String| {
@@ -111,18 +127,31 @@ pub(in crate::cli) async fn run(
     } else {
         File::open(&path).and_then(ImportFile::new)
     };
-    let import = Import {
-        file: file.map_err(|error| refused(error.to_string()))?,
-        field: one(matches, "key"),
-        is_csv: flag(matches, "csv"),
+    let file = file.map_err(|error| refused(error.to_string()))?;
+    let array = one::<String>(matches, "array");
+    let form = file.form(one(matches, "key"), array.as_deref(), csv_options(matches)?).map_err(refused)?;
+    let mut import = Import {
+        file,
+        form,
+        limits: NodeLimits::default(),
         is_strong: is_strong(bucket.as_str()),
         skips_conflicts: flag(matches, "skip-conflicts"),
+        skips_invalid: matches.contains_id("skip-invalid"),
         pushes_items: flag(matches, "push-items"),
     };
-    let total = import.check().map_err(refused)?;
+    let aside =
+        one::<PathBuf>(matches, "skip-invalid").map(|path| open_new(&path)).transpose().map_err(refused)?;
+    let checked = check(&mut import, &client, refused).await?;
+    // The check may have taken longer than a node keeps an idle connection.
+    let live = checked.conflicts.find_live(&access.client(matches, &environment)?, &bucket).await?;
+    if let Some(file) = aside.filter(|_| checked.invalid > 0) {
+        import.set_aside(&checked, &mut BufWriter::new(file)).map_err(refused)?;
+    }
+    // The writer's client runs on another thread.
+    let client = access.client(matches, &environment)?;
     let timeout = one::<Duration>(matches, "timeout").expect("it has a default");
-    let writer = KeyWriter::open(client, bucket, timeout, import.field.is_none()).await?;
-    let summary = unless_interrupted(import.write(writer, total)).await.map_err(|error| {
+    let writer = KeyWriter::open(client, bucket, timeout, matches!(import.form, FileForm::Export)).await?;
+    let summary = unless_interrupted(import.write(writer, &checked, &live)).await.map_err(|error| {
         let name = escape_line(&name);
         CliError::Failed(format!("the import of {name} is incomplete, and can be repeated: {error}"))
     })?;
@@ -133,93 +162,78 @@ pub(in crate::cli) async fn run(
     environment.write(text + "\n").map(drop)
 }
 
+/// Checks the file against the limits of the node. A bad file is named even if no node answers.
+async fn check(
+    import: &mut Import,
+    client: &Client,
+    refused: impl Fn(String) -> CliError,
+) -> Result<CheckedFile, CliError> {
+    let asked = NodeLimits::ask(client).await.map(|limits| import.limits = limits);
+    let checked = import.check().map_err(&refused)?;
+    asked?;
+    import.limits.check_room(checked.strong_bytes).map_err(refused)?;
+    checked.notes.iter().for_each(|note| eprintln!("meridian: {}", escape_line(note)));
+    Ok(checked)
+}
+
+/// Returns the options for CSV, if any is given.
+fn csv_options(matches: &ArgMatches) -> Result<Option<CsvOptions>, CliError> {
+    let options = CsvOptions {
+        header_line: one(matches, "header-line"),
+        columns: one::<String>(matches, "columns").map(|names| names.split(',').map(String::from).collect()),
+        separator: one(matches, "separator"),
+        quote: one(matches, "quote").unwrap_or(CsvOptions::default().quote),
+    };
+    if options.separator.is_some() && options.separator == options.quote {
+        return Err(CliError::Usage("--separator and --quote must differ".into()));
+    }
+    Ok(matches.contains_id("for-csv").then_some(options))
+}
+
+/// Parses a separator or a quote.
+fn character(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        [byte] if !matches!(byte, b'\r' | b'\n') => Ok(*byte),
+        _ => Err("expected one ASCII character, or tab"),
+    }
+}
+
+/// Opens the file of `--skip-invalid`. It replaces nothing, least of all the file that is imported.
+fn open_new(path: &Path) -> Result<File, String> {
+    let opened = File::options().create(true).append(true).open(path).and_then(|file| {
+        if file.metadata()?.len() == 0 {
+            Ok(file)
+        } else {
+            Err(io::Error::other("it is not empty: name a new file"))
+        }
+    });
+    opened.map_err(|error| format!("cannot write {}: {error}", path.display()))
+}
+
 impl Import {
-    pub(super) fn records(&self) -> Result<Records<'_>, String> {
-        self.file.records(self.field.as_deref(), self.is_csv)
-    }
-
-    /// Reads the whole file, and returns the number of records.
-    pub(super) fn check(&self) -> Result<u64, String> {
-        let bar = progress("checked", None);
-        let failed = |error| format!("cannot search for repeated keys: {error}");
-        let mut records = self.records()?;
-        let mut repeats = Repeats::new();
-        let mut previous: Option<Record> = None;
-        let mut count = 0;
-        while let Some(record) = records.next_record()? {
-            count += 1;
-            bar.inc(1);
-            self.check_record(&record).map_err(|cause| format!("line {}: {cause}", record.line))?;
-            if record.is_conflict {
-                continue;
-            }
-            let before = previous.as_ref().filter(|previous| previous.goes_on_in(&record));
-            if before.is_none() {
-                repeats.add(&[b"k", record.key.as_bytes()].concat(), count).map_err(failed)?;
-            }
-            let is_part = |before: &Record| {
-                record.has_parts() && (&before.path, before.kind) == (&record.path, record.kind)
-            };
-            if !record.path.is_empty() && !before.is_some_and(is_part) {
-                let name = serde_json::to_vec(&(record.key.as_bytes(), &record.path)).expect("plain data");
-                repeats.add(&name, count).map_err(failed)?;
-            }
-            previous = Some(record);
-        }
-        repeats.first().map_err(failed)?.map_or(Ok(count), |numbers| Err(self.repeated(numbers)?))
-    }
-
-    fn check_record(&self, record: &Record) -> Result<(), &'static str> {
-        let is_register = matches!(record.kind, None | Some(Type::Register)) && record.path.is_empty();
-        if record.is_conflict {
-            let advice = "the key or field has several types, which no write can create: \
-                 give --skip-conflicts to import only the first";
-            return if self.skips_conflicts { Ok(()) } else { Err(advice) };
-        }
-        if self.is_strong && (!is_register || record.expires_at_ms.is_some()) {
-            return Err("a strong bucket holds only registers that do not expire");
-        }
-        if record.is_item && self.pushes_items && !(self.is_strong && record.key.as_bytes().contains(&b'/')) {
-            return Err("an item needs a strong bucket, and a key like QUEUE/NUMBER");
-        }
-        Ok(())
-    }
-
-    /// Returns the error for two records with the same name.
-    fn repeated(&self, (earlier, later): (u64, u64)) -> Result<String, String> {
-        let mut records = self.records()?;
-        let mut nth = |skipped: u64| {
-            (0..skipped).try_for_each(|_| records.next_record().map(drop))?;
-            records.next_record()?.ok_or_else(|| "the file has changed".to_owned())
-        };
-        let first = nth(earlier - 1)?;
-        let second = nth(later - earlier - 1)?;
-        let is_field = !second.path.is_empty() && first.path == second.path;
-        let field =
-            if is_field { format!("the field `{}` of ", second.path.join("/")) } else { String::new() };
-        let key = escape_bytes(second.key.as_bytes());
-        Ok(format!("line {}: {field}the key `{key}` is repeated from line {}", second.line, first.line))
-    }
-
-    async fn write(&self, mut writer: KeyWriter, total: u64) -> Result<ImportSummary, CliError> {
+    /// Writes the records, except those of the keys that stay `live`.
+    async fn write(
+        &self,
+        mut writer: KeyWriter,
+        checked: &CheckedFile,
+        live: &BTreeSet<Key>,
+    ) -> Result<ImportSummary, CliError> {
         let unreadable = |cause: String| CliError::Failed(escape_line(&cause));
-        let mut records = self.records().map_err(unreadable)?;
-        if let Records::Csv(rows) = &records
-            && rows.header_line > 1
-        {
-            eprintln!("meridian: the header is in line {}; the lines above it are ignored", rows.header_line);
-        }
-        let is_csv = matches!(records, Records::Csv(_));
-        let bar = progress("imported", Some(total));
+        let mut pass = self.pass(checked).map_err(unreadable)?;
+        let is_csv = matches!(self.form, FileForm::Csv(..));
+        let bar = progress("imported", Some(checked.total));
         let mut summary = ImportSummary::default();
-        let mut conflicts = 0;
+        let (mut conflicts, mut invalid) = (0, 0);
         let mut read = || loop {
-            let record = records.next_record().map_err(unreadable)?;
-            bar.inc(u64::from(record.is_some()));
-            if !record.as_ref().is_some_and(|record| record.is_conflict) {
-                return Ok::<_, CliError>(record);
+            let record = pass.next().map_err(unreadable)?;
+            bar.set_position(pass.count);
+            match record {
+                Some(Ok(record)) if record.is_conflict => conflicts += 1,
+                Some(Ok(record)) if live.contains(&record.key) => {}
+                Some(Err(_)) if invalid < checked.invalid => invalid += 1,
+                record => return record.transpose().map_err(unreadable),
             }
-            conflicts += 1;
         };
         let mut next = read()?;
         let mut begins_key = true;
@@ -242,10 +256,15 @@ impl Import {
             begins_key = more.is_none();
         }
         writer.finish().await?;
-        if bar.position() != total {
+        if (pass.count, invalid) != (checked.total, checked.invalid) {
             return Err(CliError::Failed("the file has changed since it was checked".into()));
         }
-        Ok(ImportSummary { skipped_conflicts: conflicts, ..summary })
+        Ok(ImportSummary {
+            skipped_conflicts: conflicts,
+            skipped_invalid: invalid,
+            kept_live: live.len() as u64,
+            ..summary
+        })
     }
 }
 
@@ -283,6 +302,8 @@ impl ImportSummary {
             (self.skipped_leased, "leased keys"),
             (self.skipped_items, "items of queues (see --push-items)"),
             (self.skipped_conflicts, "records of conflicting types"),
+            (self.kept_live, "keys that still have such types"),
+            (self.skipped_invalid, "invalid records"),
         ];
         let skipped = skipped.iter().filter(|(count, _)| *count > 0);
         let lines: String = skipped.map(|(count, what)| format!("\nskipped {what}: {count}")).collect();

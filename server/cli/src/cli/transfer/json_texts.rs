@@ -7,6 +7,9 @@ use serde_json::value::RawValue;
 use std::fmt;
 use std::io::BufRead;
 
+/// The fields in which MongoDB's exports wrap an id, like `{"$oid":"…"}`.
+const MONGO_WRAPPERS: [&str; 4] = ["$oid", "$uuid", "$numberLong", "$numberInt"];
+
 /// The place between two objects.
 #[derive(Clone, Copy, PartialEq)]
 enum Between {
@@ -23,6 +26,8 @@ pub(super) struct JsonTexts<R> {
     input: R,
     line: u64,
     place: Between,
+    /// True for an array within an object. The rest of the object is not read.
+    is_inner: bool,
 }
 
 /// The state of a scan: inside or outside of a string.
@@ -34,7 +39,12 @@ struct StringScan {
 
 impl<R: BufRead> JsonTexts<R> {
     pub(super) fn new(input: R) -> Self {
-        JsonTexts { input, line: 1, place: Between::Start }
+        JsonTexts { input, line: 1, place: Between::Start, is_inner: false }
+    }
+
+    /// Reads only the array with which the input begins, in this line of its file.
+    pub(super) fn of_inner_array(input: R, line: u64) -> Self {
+        JsonTexts { line, is_inner: true, ..JsonTexts::new(input) }
     }
 
     /// Returns the next object with its first line. Only its brackets and its encoding are checked.
@@ -52,6 +62,7 @@ impl<R: BufRead> JsonTexts<R> {
             let byte = self.input.fill_buf().map_err(|error| error.to_string())?.first().copied();
             self.place = match (self.place, byte) {
                 (Start | Lines | ArrayEnd, None) => return Ok(false),
+                (ArrayEnd, _) if self.is_inner => return Ok(false),
                 (_, None) => return Err("the file ends inside the array".into()),
                 (place, Some(b' ' | b'\t' | b'\r' | b'\n')) => place,
                 (place @ (Start | Lines | ArrayStart | AfterComma), Some(b'{')) => {
@@ -61,6 +72,7 @@ impl<R: BufRead> JsonTexts<R> {
                 (Start, Some(b'[')) => ArrayStart,
                 (AfterItem, Some(b',')) => AfterComma,
                 (ArrayStart | AfterItem, Some(b']')) => ArrayEnd,
+                (AfterComma, Some(b']')) => return Err("a comma follows the last object: remove it".into()),
                 (AfterItem, _) => return Err("expected `,` or `]`".into()),
                 (ArrayEnd, _) => return Err("expected nothing after the array".into()),
                 _ => return Err("expected a JSON object".into()),
@@ -112,9 +124,10 @@ impl StringScan {
 }
 
 /// Returns the record of an object: its text without the spaces between tokens, under its `field`.
-pub(super) fn record(line: u64, text: String, field: &str) -> Result<Record, String> {
-    let values = serde_json::Deserializer::from_str(&text).deserialize_map(ValuesNamed(field));
-    let key = match values.map_err(|error| format!("invalid JSON: {}", cause(&error, line)))?[..] {
+pub(super) fn record(line: u64, text: &str, field: &str) -> Result<Record, String> {
+    let key = match key_values(text, field)
+        .map_err(|error| format!("invalid JSON: {}", cause(&error, line)))?[..]
+    {
         [] => return Err(format!("the object has no field `{field}`")),
         [key] if key.starts_with('"') => {
             serde_json::from_str(key).map_err(|_| format!("`{field}` is not valid Unicode"))?
@@ -123,13 +136,37 @@ pub(super) fn record(line: u64, text: String, field: &str) -> Result<Record, Str
         [_] => return Err(format!("`{field}` must be a string or a number")),
         _ => return Err(format!("the object has the field `{field}` twice")),
     };
-    if depth(&text) >= DEPTH_MAX {
+    if depth(text) >= DEPTH_MAX {
         return Err(format!("the object is nested too deeply: the limit is {}", DEPTH_MAX - 1));
     }
-    let mut bytes = text.into_bytes();
+    let mut bytes = text.as_bytes().to_vec();
     let mut scan = StringScan::default();
     bytes.retain(|byte| !(scan.is_outside(*byte) && byte.is_ascii_whitespace()));
     Record::of_json(line, &key, bytes)
+}
+
+/// Returns the JSON of the fields with a name. If there are none, dots lead into inner objects.
+pub(super) fn key_values<'a>(object: &'a str, field: &str) -> serde_json::Result<Vec<&'a str>> {
+    let named =
+        |object, name: &str| serde_json::Deserializer::from_str(object).deserialize_map(ValuesNamed(name));
+    let mut found = named(object, field)?;
+    for (dot, _) in field.match_indices('.') {
+        if found.is_empty() {
+            for inner in named(object, &field[..dot])?.into_iter().filter(|inner| inner.starts_with('{')) {
+                found.extend(key_values(inner, &field[dot + 1..])?);
+            }
+        }
+    }
+    if let [wrapper] = found[..]
+        && wrapper.starts_with('{')
+    {
+        for name in MONGO_WRAPPERS {
+            if let inner @ [_] = &named(wrapper, name)?[..] {
+                return Ok(inner.into());
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// Returns the message of an error in an object that begins in `line`, with the line of the file.

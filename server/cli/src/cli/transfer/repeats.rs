@@ -1,4 +1,4 @@
-//! Finds a repeated name among more names than fit into memory.
+//! Finds repeated names among more names than fit into memory.
 //!
 //! The 128-bit hashes of the names go to temporary files by their first bits. Then one file at a
 //! time is sorted.
@@ -19,13 +19,15 @@ type HashedName = [u8; 24];
 /// The names so far.
 pub(super) struct Repeats {
     files: Vec<(Vec<HashedName>, Option<File>)>,
-    /// True if a repeat is certain, so that later names do not matter.
+    /// True if all repeats are wanted, and not only the first.
+    finds_all: bool,
+    /// True if the first repeat is certain, so that later names do not matter.
     has_repeat: bool,
 }
 
 impl Repeats {
-    pub(super) fn new() -> Repeats {
-        Repeats { files: (0..FILES).map(|_| (Vec::new(), None)).collect(), has_repeat: false }
+    pub(super) fn new(finds_all: bool) -> Repeats {
+        Repeats { files: (0..FILES).map(|_| (Vec::new(), None)).collect(), finds_all, has_repeat: false }
     }
 
     /// Adds the name of the record with this number.
@@ -41,7 +43,7 @@ impl Repeats {
         if buffer.len() == BUFFERED_MAX {
             buffer.sort_unstable();
             // A name that occurs millions of times must not make one file large.
-            self.has_repeat = buffer.windows(2).any(|pair| pair[0][..16] == pair[1][..16]);
+            self.has_repeat = !self.finds_all && buffer.windows(2).any(|pair| pair[0][..16] == pair[1][..16]);
             let opened = file.take().map_or_else(temporary_file, Ok)?;
             file.insert(opened).write_all(buffer.as_flattened())?;
             buffer.clear();
@@ -49,10 +51,11 @@ impl Repeats {
         Ok(())
     }
 
-    /// Returns the numbers of an earlier record and of the first record that repeats a name.
-    pub(super) fn first(self) -> io::Result<Option<(u64, u64)>> {
+    /// Returns the numbers of an earlier record and of one that repeats its name, ordered by the
+    /// second.
+    pub(super) fn find(self) -> io::Result<Vec<(u64, u64)>> {
         let number = |entry: &HashedName| u64::from_be_bytes(*entry.last_chunk().expect("it has 8 bytes"));
-        let mut found = None;
+        let mut found = Vec::new();
         for (buffer, file) in self.files {
             let mut bytes = buffer.into_flattened();
             if let Some(mut file) = file {
@@ -63,7 +66,9 @@ impl Repeats {
             entries.sort_unstable();
             let pairs = entries.windows(2).filter(|pair| pair[0][..16] == pair[1][..16]);
             let pairs = pairs.map(|pair| (number(&pair[0]), number(&pair[1])));
-            found = pairs.chain(found).min_by_key(|(_, later)| *later);
+            found.extend(pairs);
+            found.sort_by_key(|(_, later)| *later);
+            found.truncate(if self.finds_all { usize::MAX } else { 1 });
         }
         Ok(found)
     }

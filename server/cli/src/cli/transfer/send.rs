@@ -209,7 +209,12 @@ impl LoadOperation {
 }
 
 fn idempotency_key() -> Result<String, CliError> {
+    Ok(format!("{}:{}", now_ms() / 1_000, random_text()?))
+}
+
+/// Returns 128 random bits in base64url.
+pub(super) fn random_text() -> Result<String, CliError> {
     let mut random = [0; 16];
     SystemRandom::new().fill(&mut random).map_err(|_| CliError::Failed("cannot get random bytes".into()))?;
-    Ok(format!("{}:{}", now_ms() / 1_000, key64(&random)))
+    Ok(key64(&random))
 }

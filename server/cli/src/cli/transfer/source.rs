@@ -1,7 +1,9 @@
 //! The file of an import as records. It can be read several times.
 
+use super::csv_header::CsvOptions;
 use super::csv_rows::CsvRows;
-use super::format::{FORMAT_VERSION, Record};
+use super::format::{FORMAT_VERSION, Record, Unread};
+use super::inner_array::{self, InnerArray};
 use super::json_texts::{self, JsonTexts};
 use crate::line::ExportLine;
 use std::fs::File;
@@ -18,10 +20,17 @@ pub(super) struct ImportFile {
     first: Option<u8>,
 }
 
+/// The way in which a file is read. The texts are the field with the key.
+pub(super) enum FileForm {
+    Export,
+    Json(String, Option<InnerArray>),
+    Csv(String, CsvOptions),
+}
+
 /// One pass over a file.
 pub(super) enum Records<'a> {
     Export(ExportRecords<'a>),
-    Json(JsonTexts<BufReader<&'a File>>, &'a str),
+    Json { texts: JsonTexts<BufReader<&'a File>>, field: &'a str, array: Option<&'a str>, last: String },
     Csv(Box<CsvRows<BufReader<&'a File>>>),
 }
 
@@ -73,39 +82,101 @@ impl ImportFile {
         ImportFile::new(file)
     }
 
-    /// Begins a pass. Without a `field` the file is an export. Without `is_csv` its first character
-    /// decides.
-    pub(super) fn records<'a>(&'a self, field: Option<&'a str>, is_csv: bool) -> Result<Records<'a>, String> {
-        (&self.file).seek(SeekFrom::Start(self.start)).map_err(|error| error.to_string())?;
-        let input = BufReader::with_capacity(BUFFER_BYTES, &self.file);
-        match (field, self.first.ok_or("the file is empty")?) {
-            (None, b'{') => {
-                Ok(Records::Export(ExportRecords { texts: JsonTexts::new(input), count: 0, is_open: false }))
+    /// Returns the form of the file. Without a `field` it is an export. Without options for CSV its
+    /// first character decides.
+    pub(super) fn form(
+        &self,
+        field: Option<String>,
+        array: Option<&str>,
+        csv: Option<CsvOptions>,
+    ) -> Result<FileForm, String> {
+        match (field, self.first.ok_or("the file is empty")?, csv) {
+            (None, b'{', _) => Ok(FileForm::Export),
+            (None, ..) => Err(format!("it is not an export: {NAME_THE_KEY}")),
+            (Some(field), b'{', None) => {
+                let array = inner_array::find(self.input(0)?, &field, array)?;
+                Ok(FileForm::Json(field, array))
             }
-            (None, _) => Err(format!("it is not an export: {NAME_THE_KEY}")),
-            (Some(field), b'{' | b'[') if !is_csv => Ok(Records::Json(JsonTexts::new(input), field)),
-            (Some(field), _) => Ok(Records::Csv(Box::new(CsvRows::new(input, field)?))),
+            _ if array.is_some() => Err("with --array, the file must be one JSON object".into()),
+            (Some(field), b'[', None) => Ok(FileForm::Json(field, None)),
+            (Some(field), _, csv) => Ok(FileForm::Csv(field, csv.unwrap_or_default())),
         }
+    }
+
+    /// Begins a pass.
+    pub(super) fn records<'a>(&'a self, form: &'a FileForm) -> Result<Records<'a>, String> {
+        Ok(match form {
+            FileForm::Export => Records::Export(ExportRecords {
+                texts: JsonTexts::new(self.input(0)?),
+                count: 0,
+                is_open: false,
+            }),
+            FileForm::Json(field, array) => {
+                let texts = match array {
+                    Some(array) => JsonTexts::of_inner_array(self.input(array.offset)?, array.line),
+                    None => JsonTexts::new(self.input(0)?),
+                };
+                Records::Json {
+                    texts,
+                    field,
+                    array: array.as_ref().map(|it| &it.path[..]),
+                    last: String::new(),
+                }
+            }
+            FileForm::Csv(field, options) => {
+                Records::Csv(Box::new(CsvRows::new(self.input(0)?, field, options)?))
+            }
+        })
+    }
+
+    fn input(&self, offset: u64) -> Result<BufReader<&File>, String> {
+        (&self.file).seek(SeekFrom::Start(self.start + offset)).map_err(|error| error.to_string())?;
+        Ok(BufReader::with_capacity(BUFFER_BYTES, &self.file))
     }
 }
 
 const NAME_THE_KEY: &str = "for other files, name the field with the key, like --key id";
 
 impl Records<'_> {
-    /// Returns the next record. An error names its line.
-    pub(super) fn next_record(&mut self) -> Result<Option<Record>, String> {
+    /// Returns the next record.
+    pub(super) fn next_record(&mut self) -> Result<Option<Record>, Unread> {
         match self {
-            Records::Export(records) => records.next_record(),
+            Records::Export(records) => Ok(records.next_record()?),
             Records::Csv(rows) => rows.next_record(),
-            Records::Json(texts, field) => {
+            Records::Json { texts, field, last, .. } => {
                 let Some((line, text)) = texts.next_text()? else { return Ok(None) };
                 if text.starts_with("{\"meridian_export\":") {
-                    return Err("it is an export: import it without --key".into());
+                    return Err(Unread::Broken("it is an export: import it without --key".into()));
                 }
-                json_texts::record(line, text, field)
-                    .map(Some)
-                    .map_err(|error| format!("line {line}: {error}"))
+                *last = text;
+                let record = json_texts::record(line, last, field);
+                record.map(Some).map_err(|error| Unread::Invalid(format!("line {line}: {error}")))
             }
+        }
+    }
+
+    /// Returns the beginning of a file for some of these records.
+    pub(super) fn head(&self) -> Vec<u8> {
+        if let Records::Csv(rows) = self { rows.header() } else { Vec::new() }
+    }
+
+    /// Returns the last record of the user's own file, valid or not, with a line end.
+    pub(super) fn last(&self) -> Vec<u8> {
+        match self {
+            Records::Export(_) => unreachable!("no record of an export is skipped as invalid"),
+            Records::Json { last, .. } => format!("{last}\n").into(),
+            Records::Csv(rows) => rows.last(),
+        }
+    }
+
+    /// Returns what the user should know about how the file was read so far.
+    pub(super) fn notes(&self) -> Vec<String> {
+        match self {
+            Records::Json { array: Some(path), .. } => {
+                vec![format!("the records are in the array `{path}`; the rest of the object is ignored")]
+            }
+            Records::Csv(rows) => rows.notes(),
+            _ => Vec::new(),
         }
     }
 }

@@ -1,25 +1,39 @@
 //! The files that an import reads, and those that it refuses.
 
+use super::check::Import;
+use super::conflicts::Layers;
+use super::csv_header::CsvOptions;
 use super::format::{Record, RecordValue};
-use super::import::Import;
+use super::limits::NodeLimits;
 use super::repeats::Repeats;
 use super::source::ImportFile;
 use crate::line::ExportLine;
 
-/// Checks a file, and returns `LINE KEY VALUE` for each record.
-fn read(mut bytes: &[u8], field: Option<&str>) -> Result<Vec<String>, String> {
-    let import = Import {
-        file: ImportFile::of_stream(&mut bytes).map_err(|error| error.to_string())?,
-        field: field.map(String::from),
-        is_csv: false,
+fn open(
+    mut bytes: &[u8],
+    field: Option<&str>,
+    array: Option<&str>,
+    csv: Option<CsvOptions>,
+) -> Result<Import, String> {
+    let file = ImportFile::of_stream(&mut bytes).map_err(|error| error.to_string())?;
+    Ok(Import {
+        form: file.form(field.map(String::from), array, csv)?,
+        file,
+        limits: NodeLimits::default(),
         is_strong: false,
         skips_conflicts: false,
+        skips_invalid: false,
         pushes_items: false,
-    };
-    import.check()?;
-    let mut records = import.records()?;
+    })
+}
+
+/// Checks a file, and returns `LINE KEY VALUE` for each valid record.
+fn records(import: &Import) -> Result<Vec<String>, String> {
+    let checked = import.check()?;
+    let mut pass = import.pass(&checked)?;
     let mut found = Vec::new();
-    while let Some(record) = records.next_record()? {
+    while let Some(record) = pass.next()? {
+        let Ok(record) = record else { continue };
         let value = match record.content {
             RecordValue::Bytes { bytes, .. } => String::from_utf8_lossy(&bytes).into_owned(),
             other => format!("{other:?}"),
@@ -27,6 +41,157 @@ fn read(mut bytes: &[u8], field: Option<&str>) -> Result<Vec<String>, String> {
         found.push(format!("{} {} {value}", record.line, record.key.as_bytes().escape_ascii()));
     }
     Ok(found)
+}
+
+fn read(bytes: &[u8], field: Option<&str>) -> Result<Vec<String>, String> {
+    records(&open(bytes, field, None, None)?)
+}
+
+/// Returns the keys of a file with spaces between them, or the error.
+fn keys(import: Result<Import, String>) -> String {
+    let key = |record: &String| record.split(' ').nth(1).expect("a key").to_owned();
+    import
+        .and_then(|import| records(&import))
+        .map_or_else(|error| error, |all| Vec::from_iter(all.iter().map(key)).join(" "))
+}
+
+#[test]
+fn no_row_is_taken_for_the_header() {
+    let rows = "email,channels\nada,phone\nbob,post\n";
+    for (file, expected) in [
+        (format!("{rows}cy,\"post|email|phone\"\n"), "ada bob cy"),
+        (format!("{rows}cy,\"post|email|phone\"\ndi,web\n"), "ada bob cy di"),
+        (format!("{rows}cy,email,phone\ndi,web,phone\n"), "line 4: 3 cells, but the header in line 1 has 2"),
+        (format!("Smith, John\n{rows}"), "ada bob"),
+        (format!("Exported,today\n\n{rows}"), "ada bob"),
+        ("email;a|b|email\nada;c\n".into(), "ada"),
+        (
+            "name,channel\nada,phone\nbob,email\ncy,post\n".into(),
+            "line 3 has a cell `email`, but the header may be line 1",
+        ),
+        (
+            "name,channels\nada,post|email|phone\n".into(),
+            "line 2 has a cell `email`, but the header may be line 1",
+        ),
+        ("email\nada\npost|email\na|b\n".into(), "line 3 has a cell `email`, but the header may be line 1"),
+        (",name,n\nemail,a,b\nada,c,d\n".into(), "line 2 has a cell `email`, but the header may be line 1"),
+        ("Exported,today,,\nemail,a,b,c\nada,1,2,3\n".into(), "ada"),
+        (format!("{rows}Email,Channels\n"), "line 4: the row repeats the header"),
+        ("// users\n[{\"email\":1}]".into(), "JSON begins in line 2"),
+        ("```json\n{\"email\":1}\n```".into(), "JSON begins in line 2"),
+    ] {
+        let found = keys(open(file.as_bytes(), Some("email"), None, None));
+        assert!(
+            found == expected || expected.contains("line") && found.starts_with(expected),
+            "{file}: {found}"
+        );
+    }
+}
+
+#[test]
+fn options_name_the_header_the_separator_and_the_quoting() {
+    let usual = CsvOptions::default;
+    let merged = "id\tname\n1\t\"Heroes\n2\tb\n3\t12\"\n4\td\n";
+    for (file, options, expected) in [
+        (merged, CsvOptions { quote: None, ..usual() }, "1 2 3 4"),
+        ("id\tname\n2\t\"Weird Al\" Yankovic", CsvOptions { quote: None, ..usual() }, "2"),
+        ("id,name\n'1,2',\"", CsvOptions { quote: Some(b'\''), ..usual() }, "1,2"),
+        ("sorted,id\nid,name\n1,a", CsvOptions { header_line: Some(2), ..usual() }, "1"),
+        ("name:id\na,b:1", CsvOptions { separator: Some(b':'), ..usual() }, "1"),
+        (
+            "a,b;1\nc;2",
+            CsvOptions { columns: Some(vec!["n".into(), "id".into()]), separator: Some(b';'), ..usual() },
+            "1 2",
+        ),
+        ("a\t1\nc\t2", CsvOptions { columns: Some(vec!["n".into(), "id".into()]), ..usual() }, "1 2"),
+    ] {
+        assert_eq!(keys(open(file.as_bytes(), Some("id"), None, Some(options))), expected, "{file}");
+    }
+    let notes =
+        |file: &str| open(file.as_bytes(), Some("id"), None, None).unwrap().check().unwrap().notes.concat();
+    assert!(notes(merged).contains("look like several rows (1 times, first in line 2)"));
+    for (file, line) in [("Sorted by,id\nid,name\n1,a", 2), ("id,name\n1,a\n\nid,price\n7,9", 4)] {
+        assert!(notes(file).contains(&format!("line {line} is taken for a row")), "{file}");
+    }
+    assert_eq!(notes("id,address,n\n1,\"Main St\nLondon, UK\",2\n"), "");
+}
+
+#[test]
+fn keys_and_records_are_found_inside_objects() {
+    let two = r#"{"a":[{"id":1}],"b":{"c":[{"id":2}]}}"#;
+    for (file, field, array, expected) in [
+        (r#"{"user":{"id":1}} {"user.id":2,"user":{"id":3}}"#, "user.id", None, "1 2"),
+        (r#"{"_id":{"$oid":"5f"}} {"_id":{"$numberLong":"7"}}"#, "_id", None, "5f 7"),
+        (
+            "\u{feff}{\"bbox\":[1.5,-2],\"n\":null,\n\"features\" : [{\"id\":1},{\"id\":2}],\"z\":\"]\"}\n",
+            "id",
+            None,
+            "1 2",
+        ),
+        (r#"{"id":1,"items":[{"id":2}]}"#, "id", None, "1"),
+        (r#"{"id":1,"items":[{"id":2}]}"#, "id", Some("items"), "2"),
+        (two, "id", Some("b.c"), "2"),
+        (two, "id", None, "the arrays `a`, `b.c` have records: name one with --array"),
+        (two, "id", Some("c"), "the object has no array `c`"),
+        ("{\"data\":\n[{\"id\":1},\n{}]}", "id", None, "line 3: the object has no field `id`"),
+        (r#"{"data":[{"id":1}]} {"data":[{"id":2}]}"#, "id", None, "line 1: the object has no field `id`"),
+        (
+            r#"{"data":[{"id":1}]} {}"#,
+            "id",
+            Some("data"),
+            "line 1: with --array, the file must be one object",
+        ),
+        (
+            r#"{"data":[{"id":1}]"#,
+            "id",
+            None,
+            "invalid JSON: EOF while parsing an object at line 1 column 18",
+        ),
+    ] {
+        assert_eq!(keys(open(file.as_bytes(), Some(field), array, None)), expected, "{file}");
+    }
+}
+
+#[test]
+fn invalid_records_are_set_aside_in_the_form_of_their_file() {
+    let skipping = |file: &str| {
+        open(file.as_bytes(), Some("id"), None, None).map(|it| Import { skips_invalid: true, ..it })
+    };
+    for (file, expected) in [
+        ("id;n\n1;a\n;\"b;\"\n2\n1;c\n3;d\n1;e\n", "id;n\n;\"b;\"\n2\n1;c\n1;e\n"),
+        (
+            r#"[{"id":1},{"id":null},{"id":3},{"id":1},{"id":2 2}]"#,
+            "{\"id\":null}\n{\"id\":1}\n{\"id\":2 2}\n",
+        ),
+    ] {
+        let (import, mut aside) = (skipping(file).unwrap(), Vec::new());
+        import.set_aside(&import.check().unwrap(), &mut aside).unwrap();
+        assert_eq!((keys(Ok(import)), String::from_utf8(aside).unwrap()), ("1 3".into(), expected.into()));
+    }
+    assert_eq!(keys(skipping(r#"{"no":1}"#)), "no record is valid: line 1: the object has no field `id`");
+    assert!(keys(skipping("id,n\n1,a\n2,\"b\n")).starts_with("line 3: a quote is not closed"));
+}
+
+#[test]
+fn the_values_of_one_layer_never_need_the_same_place() {
+    let mut layers = Layers::default();
+    for (key, path, kind, value, expected) in [
+        ("a", "p q", "set", "[]", 0),
+        ("a", "p q", "set", "[]", 0),
+        ("a", "p q", "counter", "1", 1),
+        ("a", "p r", "counter", "1", 0),
+        ("a", "p", "counter", "1", 2),
+        ("a", "s", "multi", "1", 0),
+        ("a", "s", "set", "[]", 1),
+        ("a", "s", "set", "[]", 1),
+        ("a", "", "flag", "true", 3),
+        ("b", "", "flag", "true", 0),
+    ] {
+        let path: Vec<_> = path.split_whitespace().collect();
+        let line = format!(r#"{{"key":"{key}","path":{path:?},"type":"{kind}","value":{value}}}"#);
+        let record = Record::of_line(serde_json::from_str(&line).unwrap(), 1).unwrap();
+        assert_eq!(layers.place(&record), expected, "{line}");
+    }
 }
 
 #[test]
@@ -127,9 +292,11 @@ fn a_line_keeps_every_byte_of_a_value() {
 
 #[test]
 fn a_repeat_is_found_among_names_on_disk() {
-    let mut repeats = Repeats::new();
-    for (number, name) in (1..).zip((1..=140_000_u32).chain([7, 3])) {
-        repeats.add(&name.to_be_bytes(), number).expect("there is room");
+    for (finds_all, expected) in [(false, &[(7, 140_001)][..]), (true, &[(7, 140_001), (3, 140_002)])] {
+        let mut repeats = Repeats::new(finds_all);
+        for (number, name) in (1..).zip((1..=140_000_u32).chain([7, 3])) {
+            repeats.add(&name.to_be_bytes(), number).expect("there is room");
+        }
+        assert_eq!(repeats.find().expect("it is read"), expected);
     }
-    assert_eq!(repeats.first().expect("it is read"), Some((7, 140_001)));
 }

@@ -3,19 +3,20 @@
 //! A listing has most values. It lacks the types of fields, the content types of a `multi`, large
 //! collections, and the exact bytes of some JSON, so these are read by themselves.
 
-use super::format::{JSON, now_ms, parts};
+use super::format::{JSON, is_absent, now_ms, parts, value_path};
 use super::siblings;
 use crate::cli::CliError;
 use crate::line::{ExportLine, raw};
 use meridian_api::header;
-use meridian_api::kv::{bucket_path, key_path, with_parameter};
+use meridian_api::kv::{bucket_path, key64, with_parameter};
 use meridian_api::listing::{KeyEntry, KeyPage};
 use meridian_api::value::bytes_of;
-use meridian_client::{Answer, Client, Code, Method, Request};
+use meridian_client::{Answer, Client, Method, Request};
 use meridian_core::name::Bucket;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Number of times that a `multi` is read while its values change. Then the export fails.
 const ATTEMPTS_MAX: u32 = 10;
@@ -25,12 +26,18 @@ const ATTEMPTS_MAX: u32 = 10;
 pub(super) struct Walk {
     pub(super) client: Client,
     pub(super) bucket: Bucket,
+    pub(super) prefix: Vec<u8>,
 }
 
 /// A part of the output.
 pub(super) enum WalkStep {
-    Lines { text: String, count: u64 },
+    Lines {
+        text: String,
+        count: u64,
+    },
     Read(WalkRead),
+    /// The age of a page of the listing, if the node knows it.
+    Staleness(Option<Duration>),
 }
 
 /// A request.
@@ -70,10 +77,15 @@ impl Walk {
     }
 
     async fn keys(&self, cursor: Option<String>, steps: &mut WalkSteps) -> Result<(), CliError> {
-        let path = format!("{}?values=true&limit=1000", bucket_path(self.bucket.as_str()));
+        let mut path = format!("{}?values=true&limit=1000", bucket_path(self.bucket.as_str()));
+        if !self.prefix.is_empty() {
+            path = with_parameter(&path, "prefix64", &key64(&self.prefix));
+        }
         let asked_ms = now_ms();
         let answer = self.client.send(Request::new(Method::GET, at_cursor(path, cursor.as_deref()))).await?;
         let page: KeyPage<KeyEntry<'_, &RawValue>> = parsed(&answer.body)?;
+        let staleness = answer.header(header::STALENESS).map(|ms| ms.parse().ok().map(Duration::from_millis));
+        steps.0.extend(staleness.map(WalkStep::Staleness));
         for entry in page.keys {
             let line = ExportLine {
                 // Whole seconds stay the same when the key is imported and exported again.
@@ -147,7 +159,6 @@ impl Walk {
 
     /// Returns `None` if the key or field is gone, or lacks the type that the request needs.
     async fn get(&self, path: String) -> Result<Option<Answer>, CliError> {
-        let is_absent = |code| matches!(code, Code::KeyNotFound | Code::FieldNotFound | Code::WrongType);
         match self.client.send(Request::new(Method::GET, path)).await {
             Err(error) if error.code().is_some_and(is_absent) => Ok(None),
             answer => Ok(Some(answer?)),
@@ -155,13 +166,8 @@ impl Walk {
     }
 
     fn path_of(&self, line: &ExportLine) -> Result<String, CliError> {
-        let mut path = key_path(self.bucket.as_str(), &line.key_bytes().map_err(CliError::Failed)?);
-        if let Some(kind) = &line.kind {
-            path = with_parameter(&path, "type", kind);
-        }
-        let names = line.path.iter().map(|name| format!("/{}", name.replace('~', "~0").replace('/', "~1")));
-        let pointer: String = names.collect();
-        Ok(if pointer.is_empty() { path } else { with_parameter(&path, "path", &pointer) })
+        let key = line.key_bytes().map_err(CliError::Failed)?;
+        Ok(value_path(&self.bucket, &key, line.kind.as_deref(), &line.path))
     }
 }
 

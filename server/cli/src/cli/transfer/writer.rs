@@ -27,14 +27,23 @@ const LOAD_MAX: (usize, usize) = (1_000, 3 << 20);
 /// A member or field that is added and removed, which leaves an empty set or map.
 const PLACEHOLDER: &str = "meridian-import";
 
+/// The effect of a bucket's policy on a write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BucketPolicy {
+    Absent,
+    /// A key could get another type or time than its record has, but a PUT creates a register.
+    PutsRegisters,
+    /// A PUT may create a `multi` too.
+    Any,
+}
+
 /// The writer of one import or restore.
 pub(super) struct KeyWriter {
     background: Background,
     sender: BatchSender,
-    /// True if the bucket's policy could give a key another type or time than its record has.
-    has_policy: bool,
+    policy: BucketPolicy,
     /// The same for each bucket so far.
-    policies: BTreeMap<Bucket, bool>,
+    policies: BTreeMap<Bucket, BucketPolicy>,
     /// True if the records decide on type and expiry, and not the policy.
     is_exact: bool,
     load: Load,
@@ -58,7 +67,7 @@ impl KeyWriter {
         let mut writer = KeyWriter {
             background: Background::start()?,
             sender: BatchSender { client, bucket: bucket.clone(), timeout, file: String::new() },
-            has_policy: false,
+            policy: BucketPolicy::Absent,
             policies: BTreeMap::new(),
             is_exact,
             load: Load::default(),
@@ -76,10 +85,10 @@ impl KeyWriter {
             self.flush().await?;
         }
         if !is_strong(bucket.as_str()) && !self.policies.contains_key(&bucket) {
-            let asked = self.background.spawn(may_have_policy(self.sender.client.clone(), bucket.clone()));
+            let asked = self.background.spawn(read_policy(self.sender.client.clone(), bucket.clone()));
             self.policies.insert(bucket.clone(), joined(asked).await?);
         }
-        self.has_policy = self.policies.get(&bucket) == Some(&true);
+        self.policy = self.policies.get(&bucket).copied().unwrap_or(BucketPolicy::Absent);
         self.sender.bucket = bucket;
         Ok(())
     }
@@ -112,14 +121,18 @@ impl KeyWriter {
             record.kind == Some(Type::Multi) && more.is_some_and(|next| next.path == record.path);
         if has_sibling && self.context.is_none() {
             self.context = Some(self.context_before(record, begins_key).await?);
-        } else if begins_key && !is_register {
+        } else if begins_key && (!is_register || record.kind.is_some() && self.policy == BucketPolicy::Any) {
             self.add(LoadStage::Delete, record, DELETE, 1).await?;
         }
         self.add_value(record).await?;
         if !has_sibling {
             self.context = None;
         }
-        if self.is_exact && self.has_policy && more.is_none() && record.expires_at_ms.is_none() {
+        if self.is_exact
+            && self.policy != BucketPolicy::Absent
+            && more.is_none()
+            && record.expires_at_ms.is_none()
+        {
             self.add(LoadStage::Finish, record, r#""op":"persist""#, 1).await?;
         }
         Ok(())
@@ -227,9 +240,9 @@ impl KeyWriter {
     fn parameters(&self, record: &Record) -> Vec<(&'static str, String)> {
         let mut parameters = Vec::new();
         match record.kind {
-            None if self.has_policy => parameters.push(("overwrite", "true".into())),
+            None if self.policy != BucketPolicy::Absent => parameters.push(("overwrite", "true".into())),
             // Without a type, the PUT of a register fails for a key that has several.
-            Some(Type::Register) if !self.has_policy => {}
+            Some(Type::Register) if self.policy != BucketPolicy::Any => {}
             Some(kind) if record.path.is_empty() => parameters.push(("type", kind.as_str().into())),
             _ => {}
         }
@@ -290,7 +303,7 @@ impl KeyWriter {
             Err(_) => format!(r#""bucket":"{bucket}","key64":"{}""#, key64(key)),
         };
         let replaces = record.path.is_empty() && matches!(record.kind, None | Some(Type::Register));
-        let is_repeatable = replaces && !self.has_policy && !is_strong(bucket);
+        let is_repeatable = replaces && self.policy == BucketPolicy::Absent && !is_strong(bucket);
         LoadOperation { line: record.line, name, fields: fields.into(), replaces, is_repeatable }
     }
 
@@ -330,14 +343,19 @@ impl KeyWriter {
     }
 }
 
-/// True if the bucket has a policy, or if the token may not read it.
-async fn may_have_policy(client: Client, bucket: Bucket) -> Result<bool, CliError> {
+/// Reads the policy of a bucket, if the token may.
+async fn read_policy(client: Client, bucket: Bucket) -> Result<BucketPolicy, CliError> {
     let answer = match client.send(Request::new(Method::GET, policy_path(bucket.as_str()))).await {
-        Err(error) if error.code() == Some(Code::Forbidden) => return Ok(true),
+        Err(error) if error.code() == Some(Code::Forbidden) => return Ok(BucketPolicy::Any),
         answer => answer?,
     };
     let policy: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    policy["declared"].as_bool().ok_or_else(CliError::unexpected_response)
+    Ok(match (policy["declared"].as_bool(), policy["defaults"]["put"].as_str()) {
+        (None, _) => return Err(CliError::unexpected_response()),
+        (Some(false), _) => BucketPolicy::Absent,
+        (Some(true), Some("multi")) => BucketPolicy::Any,
+        (Some(true), _) => BucketPolicy::PutsRegisters,
+    })
 }
 
 /// Returns an operation on a key or on a field.

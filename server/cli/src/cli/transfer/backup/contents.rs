@@ -1,9 +1,13 @@
-//! The contents of a backup, as far as they fit into memory: everything but the keys.
+//! The contents of a backup, as far as they fit into memory: everything but the keys
+//! that writes can create.
 
-use super::part::PartItem;
+use super::part::{PartItem, UnwritableValue};
+use crate::cli::terminal::escape_bytes;
+use crate::cli::transfer::conflicts::{Conflicts, Layers};
+use crate::cli::transfer::format::Record;
 use meridian_core::name::{Bucket, Key};
 use serde_json::value::RawValue;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The sums of one or more parts.
 #[derive(Default)]
@@ -15,8 +19,10 @@ pub(super) struct BackupContents {
     /// True if the buckets `redis-N` are databases of Redis.
     pub(super) has_databases: bool,
     pub(super) bytes: u64,
-    /// The bucket and the key of the last record.
-    last: Option<(Bucket, Option<Key>)>,
+    /// The files with values that no write can create.
+    pub(super) files_with_conflicts: BTreeSet<String>,
+    /// The bucket of the last record, its key, and the layers of that key.
+    last: Option<(Bucket, Option<Key>, Layers)>,
 }
 
 /// The sums of a bucket.
@@ -29,25 +35,57 @@ pub(super) struct SavedBucket {
     /// Number of values that no write can create, and where the first one is.
     pub(super) unwritable: u64,
     pub(super) first_unwritable: Option<String>,
+    /// The keys with such values, and the most layers that a key needs.
+    pub(super) conflicts: Conflicts,
+    pub(super) layers: usize,
+    /// The bytes and the key of the longest value.
+    pub(super) longest: Option<(usize, Key)>,
+    /// The bytes that the records count as strong keys, without the name of the bucket.
+    pub(super) strong_bytes: u64,
+}
+
+impl SavedBucket {
+    fn count(&mut self, record: &Record, last_key: &mut Option<Key>, layers: &mut Layers) {
+        self.keys += u64::from(last_key.replace(record.key.clone()).as_ref() != Some(&record.key));
+        self.layers = self.layers.max(layers.place(record) + 1);
+        if !record.is_leased && !record.has_expired() {
+            self.strong_bytes += record.strong_bytes();
+            if self.longest.as_ref().is_none_or(|(bytes, _)| *bytes < record.value_bytes()) {
+                self.longest = Some((record.value_bytes(), record.key.clone()));
+            }
+        }
+    }
 }
 
 impl BackupContents {
     /// Counts the next item of a part. The sums must be of this part alone.
     pub(super) fn count(&mut self, file: &str, item: PartItem) {
-        let last = self.last.as_mut().and_then(|(bucket, key)| Some((self.buckets.get_mut(bucket)?, key)));
+        let last = self
+            .last
+            .as_mut()
+            .and_then(|(bucket, key, layers)| Some((self.buckets.get_mut(bucket)?, key, layers)));
         match (item, last) {
             (PartItem::Bucket(bucket), _) => {
                 self.buckets.entry(bucket.clone()).or_default().is_strong = self.revision.is_some();
-                self.last = Some((bucket, None));
+                self.last = Some((bucket, None, Layers::default()));
             }
-            (PartItem::Record(record), Some((saved, key))) => {
-                saved.keys += u64::from(key.as_ref() != Some(&record.key));
+            (PartItem::Record(record), Some((saved, key, layers))) => {
                 saved.records += 1;
-                *key = Some(record.key);
+                saved.count(&record, key, layers);
             }
-            (PartItem::Unwritable(value), Some((saved, _))) => {
+            (PartItem::Unwritable(value), Some((saved, key, layers))) => {
+                let UnwritableValue { record, kind, cause } = *value;
                 saved.unwritable += 1;
-                saved.first_unwritable.get_or_insert_with(|| format!("{file}: {value}"));
+                saved.count(&record, key, layers);
+                saved.conflicts.add(&record, kind);
+                saved.first_unwritable.get_or_insert_with(|| {
+                    format!(
+                        "{file}: `{}` in line {} ({cause})",
+                        escape_bytes(record.key.as_bytes()),
+                        record.line
+                    )
+                });
+                self.files_with_conflicts.insert(file.into());
             }
             (PartItem::Record(_) | PartItem::Unwritable(_), None) => unreachable!("a key follows its bucket"),
             (PartItem::Policy(bucket, policy), _) => {
@@ -69,7 +107,12 @@ impl BackupContents {
             saved.policy = saved.policy.take().or(more.policy);
             saved.unwritable += more.unwritable;
             saved.first_unwritable = saved.first_unwritable.take().or(more.first_unwritable);
+            saved.conflicts.append(more.conflicts);
+            saved.layers = saved.layers.max(more.layers);
+            saved.longest = saved.longest.take().max(more.longest);
+            saved.strong_bytes += more.strong_bytes;
         }
+        self.files_with_conflicts.extend(part.files_with_conflicts);
         self.tokens.extend(part.tokens);
         self.revision = self.revision.or(part.revision);
         self.has_databases |= part.has_databases;

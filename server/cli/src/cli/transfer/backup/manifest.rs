@@ -6,6 +6,7 @@ use super::part::checksum;
 use super::place::{BackupPlace, is_missing, reason};
 use crate::cli::table::{Cell, Column, TextTable};
 use crate::cli::terminal::{Format, escape_line};
+use crate::cli::transfer::send::random_text;
 use crate::cli::{CliError, Environment};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -27,6 +28,9 @@ pub(super) struct Manifest {
     meridian_backup: u64,
     /// The version of the command.
     written_by: String,
+    /// A random text, by which a backup knows its own manifest.
+    #[serde(default)]
+    id: String,
     /// The time at which the backup began, in UTC.
     pub(super) began: String,
     /// The level at which the parts were read.
@@ -35,16 +39,17 @@ pub(super) struct Manifest {
 }
 
 impl Manifest {
-    pub(super) fn new(consistency: String, parts: Vec<String>) -> Manifest {
+    pub(super) fn new(consistency: String, parts: Vec<String>) -> Result<Manifest, CliError> {
         let now = UtcDateTime::now();
         let began = format!("{}T{:02}:{:02}:{:02}Z", now.date(), now.hour(), now.minute(), now.second());
-        Manifest {
+        Ok(Manifest {
+            id: random_text()?,
             meridian_backup: BACKUP_FORMAT,
             written_by: env!("CARGO_PKG_VERSION").into(),
             began,
             consistency,
             parts,
-        }
+        })
     }
 
     /// Reads the manifest and the checksums of a complete backup.
@@ -88,7 +93,7 @@ impl Manifest {
         environment: &mut Environment<'_>,
     ) -> Result<(), CliError> {
         if let Some(values) = unwritable(contents.buckets.iter()) {
-            eprintln!("meridian: warning: {}. A restore needs --skip-conflicts", escape_line(&values));
+            eprintln!("meridian: warning: {}. A restore needs --keep-conflicts", escape_line(&values));
         }
         let Manifest { began, consistency, .. } = self;
         let BackupContents { buckets, tokens, revision, bytes, .. } = contents;

@@ -5,6 +5,7 @@
 //! to write their records as an import does.
 
 mod s3;
+mod s3_folder;
 mod place;
 mod part;
 mod contents;

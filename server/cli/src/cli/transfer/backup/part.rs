@@ -1,25 +1,34 @@
 //! The parser of a part of a backup, as it comes from a node or from a file.
 
-use crate::cli::terminal::escape_bytes;
 use crate::cli::transfer::format::{RECORD_BYTES_MAX, Record, RecordValue, in_batch};
 use crate::line::ExportLine;
+use meridian_core::cell::Type;
 use meridian_core::name::Bucket;
 use ring::digest::{Context, SHA256};
 use serde_json::value::RawValue;
+use std::ops::Range;
 
 /// The content of a line.
 pub(super) enum PartItem {
     /// The bucket of the records that follow.
     Bucket(Bucket),
     Record(Record),
-    /// A value that no write can create: its key, and the reason.
-    Unwritable(String),
+    Unwritable(Box<UnwritableValue>),
     Policy(Bucket, Box<RawValue>),
     Token(Box<RawValue>),
     /// The mark of a cluster that serves Redis.
     Redis,
     /// The revision of the strong keys that follow.
     Revision(u64),
+}
+
+/// A value that no write can create under its key.
+pub(super) struct UnwritableValue {
+    /// A record that keeps the value under another key.
+    pub(super) record: Record,
+    /// The type that the value had.
+    pub(super) kind: Option<Type>,
+    pub(super) cause: String,
 }
 
 /// The state of reading one part.
@@ -60,11 +69,12 @@ impl PartParser {
     pub(super) fn next_item(&mut self) -> Result<Option<PartItem>, String> {
         while let Some(length) = self.bytes[self.searched..].iter().position(|byte| *byte == b'\n') {
             let end = self.searched + length;
-            let parsed = serde_json::from_slice(&self.bytes[self.begin..end]);
+            let text = self.begin..end;
+            let parsed = serde_json::from_slice(&self.bytes[text.clone()]);
             (self.begin, self.searched, self.lines) = (end + 1, end + 1, self.lines + 1);
             let item = match parsed {
                 Ok(ExportLine { error: Some(cause), .. }) => return Err(cause),
-                Ok(line) => self.item(line),
+                Ok(line) => self.item(line, text),
                 Err(_) => Err("not a line of a backup".into()),
             };
             if let Some(item) = item.map_err(|cause| format!("line {}: {cause}", self.lines))? {
@@ -84,7 +94,7 @@ impl PartParser {
         Ok(hexadecimal(self.digest))
     }
 
-    fn item(&mut self, line: ExportLine) -> Result<Option<PartItem>, String> {
+    fn item(&mut self, line: ExportLine, text: Range<usize>) -> Result<Option<PartItem>, String> {
         let bucket = |name: &str| Bucket::new(name).map_err(|error| error.to_string());
         Ok(Some(match line {
             _ if self.is_complete => return Err("it follows the last line".into()),
@@ -106,26 +116,52 @@ impl PartParser {
             ExportLine { token: Some(token), .. } => PartItem::Token(token),
             ExportLine { revision: Some(revision), .. } => PartItem::Revision(revision),
             _ if !self.has_bucket => return Err("the key has no bucket".into()),
-            line => {
-                let key = line.key_bytes()?;
-                let unwritable = |cause| format!("`{}` in line {} ({cause})", escape_bytes(&key), self.lines);
-                writable(line, self.lines)
-                    .map_or_else(|cause| PartItem::Unwritable(unwritable(cause)), PartItem::Record)
-            }
+            line => key_item(line, &self.bytes[text], self.lines)?,
         }))
     }
 }
 
-fn writable(line: ExportLine, number: u64) -> Result<Record, String> {
-    match Record::of_line(line, number)? {
-        Record { is_conflict: true, .. } => Err("a further type of a key or field that has several".into()),
-        Record { attempts: Some(_), content: RecordValue::Bytes { content_type, bytes }, .. }
-            if in_batch(&content_type, &bytes).is_none() =>
-        {
-            Err("the item is nested too deeply".into())
-        }
-        record => Ok(record),
+fn key_item(line: ExportLine, text: &[u8], number: u64) -> Result<PartItem, String> {
+    let kind = line.kind.as_deref().and_then(Type::named);
+    let unwritable = |record, cause: &str| {
+        PartItem::Unwritable(Box::new(UnwritableValue { record, kind, cause: cause.into() }))
+    };
+    let is_too_large =
+        |sum: &RawValue| sum.get().parse::<i128>().is_ok_and(|sum| i64::try_from(sum).is_err());
+    if kind == Some(Type::Counter) && line.value.as_deref().is_some_and(is_too_large) {
+        let digits = Record::of_line(ExportLine { kind: Some("register".into()), ..line }, number)?;
+        return Ok(unwritable(digits, "a counter beyond 64 bits"));
     }
+    Ok(match Record::of_line(line, number) {
+        Ok(record @ Record { is_conflict: true, .. }) => {
+            unwritable(record, "a further type of a key or field that has several")
+        }
+        Ok(record) if is_too_deep(&record) => {
+            unwritable(Record { attempts: None, ..record }, "the item is nested too deeply")
+        }
+        Ok(record) => PartItem::Record(record),
+        // Any other value is kept as the text of its line.
+        Err(cause) => {
+            let ExportLine { key, key64, path, expires_at_ms, .. } =
+                serde_json::from_slice(text).expect("it has been parsed");
+            let line = ExportLine {
+                key,
+                key64,
+                path,
+                expires_at_ms,
+                kind: Some("register".into()),
+                ..Default::default()
+            };
+            let record = Record::of_line(line.with_bytes("text/plain", text), number);
+            unwritable(record.map_err(|_| cause.clone())?, &cause)
+        }
+    })
+}
+
+/// True for an item of a queue that no batch can carry.
+fn is_too_deep(record: &Record) -> bool {
+    matches!(record, Record { attempts: Some(_), content: RecordValue::Bytes { content_type, bytes }, .. }
+        if in_batch(content_type, bytes).is_none())
 }
 
 /// Returns the SHA-256 of some bytes in hexadecimal.

@@ -1,27 +1,20 @@
 //! The folder of a backup: a directory, or a prefix in an S3 bucket.
 
 use super::s3;
+use super::s3_folder::{S3File, S3Folder};
 use crate::cli::CliError;
 use crate::cli::args::{flag, one};
 use crate::cli::terminal::escape_line;
 use bytes::Bytes;
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
-use futures_util::StreamExt as _;
-use object_store::buffered::BufWriter;
 use object_store::path::Path as ObjectPath;
-use object_store::{GetOptions, ObjectStore, ObjectStoreExt as _};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
-use std::sync::Arc;
-use tokio::io::AsyncWriteExt as _;
 
 /// Number of bytes that are read at once.
 const READ_BYTES: u64 = 4 << 20;
-/// Number of bytes that are uploaded at once: the least that S3 takes. A file has at most 10,000
-/// such pieces, and a larger one is an error.
-const UPLOAD_BYTES: usize = 5 << 20;
 
 const NOT_A_FOLDER: &str = "this is a file, and a backup is a folder";
 
@@ -34,13 +27,13 @@ pub(super) struct BackupPlace {
 
 enum Folder {
     Directory(PathBuf),
-    S3(Arc<dyn ObjectStore>, ObjectPath),
+    S3(S3Folder),
 }
 
 /// A file that is being written.
-pub(super) enum NewFile {
+pub(super) enum NewFile<'a> {
     Local(File),
-    S3(Box<BufWriter>),
+    S3(S3File<'a>),
 }
 
 /// Returns the arguments that name a place. `folder` has the id `PLACE`.
@@ -79,7 +72,7 @@ impl BackupPlace {
                 let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
                 let prefix = ObjectPath::parse(prefix).map_err(|error| usage(error.to_string()))?;
                 let store = s3::connect(bucket, flag(matches, "instance-credentials")).map_err(usage)?;
-                Folder::S3(Arc::new(store), prefix)
+                Folder::S3(S3Folder::new(store, prefix))
             }
             Some((scheme, rest)) if !scheme.contains('/') && rest.starts_with('/') => {
                 return Err(usage("expected a directory or s3://BUCKET/FOLDER".into()));
@@ -102,7 +95,7 @@ impl BackupPlace {
                 DirBuilder::new().recursive(true).mode(0o700).create(path)?;
                 fs::read_dir(path)?.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found"))
             }
-            Folder::S3(store, prefix) => store.list(Some(prefix)).next().await.transpose()?.is_none(),
+            Folder::S3(folder) => folder.is_empty().await?,
         };
         let advice = "the folder is not empty, and a backup replaces nothing: name a new one. \
                       `meridian backup verify` tells if it holds a complete backup";
@@ -120,16 +113,32 @@ impl BackupPlace {
         }
     }
 
+    /// Writes the first file, unless another backup has been faster. Returns false if the place
+    /// cannot promise that.
+    ///
+    /// # Errors
+    /// `AlreadyExists`, also if an earlier attempt of the same request has created the file.
+    pub(super) async fn put_new(&self, name: &str, bytes: Bytes) -> io::Result<bool> {
+        match &self.folder {
+            Folder::Directory(path) => {
+                let path = path.join(name);
+                let mut file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
+                match file.write_all(&bytes).and_then(|()| file.sync_all()) {
+                    Ok(()) => Ok(true),
+                    Err(error) => fs::remove_file(path).and(Err(error)),
+                }
+            }
+            Folder::S3(folder) => folder.put_new(name, bytes).await,
+        }
+    }
+
     /// Begins a file, which replaces an earlier attempt.
-    pub(super) fn create(&self, name: &str) -> io::Result<NewFile> {
+    pub(super) fn create(&self, name: &str) -> io::Result<NewFile<'_>> {
         Ok(match &self.folder {
             Folder::Directory(path) => NewFile::Local(
                 File::options().write(true).create(true).truncate(true).mode(0o600).open(path.join(name))?,
             ),
-            Folder::S3(store, prefix) => {
-                let writer = BufWriter::with_capacity(store.clone(), prefix.clone().join(name), UPLOAD_BYTES);
-                NewFile::S3(Box::new(writer.with_max_concurrency(1)))
-            }
+            Folder::S3(folder) => NewFile::S3(folder.create(name)),
         })
     }
 
@@ -145,9 +154,7 @@ impl BackupPlace {
                 File::open(path)?.sync_all()?;
                 File::open(path.join(".."))?.sync_all()
             }
-            Folder::S3(store, prefix) => {
-                Ok(store.put(&prefix.clone().join(name), bytes.into()).await.map(drop)?)
-            }
+            Folder::S3(folder) => folder.put(name, bytes.into()).await,
         }
     }
 
@@ -165,33 +172,30 @@ impl BackupPlace {
                 let is_full = file.take(READ_BYTES).read_to_end(&mut bytes)? as u64 == READ_BYTES;
                 Ok((bytes.into(), is_full))
             }
-            Folder::S3(store, prefix) => {
-                let options =
-                    GetOptions { range: Some((offset..offset + READ_BYTES).into()), ..Default::default() };
-                let found = store.get_opts(&prefix.clone().join(name), options).await?;
-                let has_more = found.range.end < found.meta.size;
-                Ok((found.bytes().await?, has_more))
-            }
+            Folder::S3(folder) => folder.read(name, offset..offset + READ_BYTES).await,
         }
+    }
+
+    /// Waits for the writes that are under way, and frees the pieces of unfinished files.
+    pub(super) async fn end_writes(&self) -> io::Result<()> {
+        if let Folder::S3(folder) = &self.folder { folder.end_writes().await } else { Ok(()) }
     }
 
     /// Deletes a file, if it exists.
     pub(super) async fn delete(&self, name: &str) -> io::Result<()> {
         let deleted = match &self.folder {
             Folder::Directory(path) => fs::remove_file(path.join(name)),
-            Folder::S3(store, prefix) => {
-                store.delete(&prefix.clone().join(name)).await.map_err(io::Error::from)
-            }
+            Folder::S3(folder) => folder.delete(name).await,
         };
         deleted.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
     }
 }
 
-impl NewFile {
+impl NewFile<'_> {
     pub(super) async fn write(&mut self, bytes: Bytes) -> io::Result<()> {
         match self {
             NewFile::Local(file) => file.write_all(&bytes),
-            NewFile::S3(writer) => writer.write_all(&bytes).await,
+            NewFile::S3(file) => file.write(&bytes).await,
         }
     }
 
@@ -199,7 +203,7 @@ impl NewFile {
     pub(super) async fn finish(self) -> io::Result<()> {
         match self {
             NewFile::Local(file) => tokio::task::spawn_blocking(move || file.sync_all()).await?,
-            NewFile::S3(mut writer) => writer.shutdown().await,
+            NewFile::S3(file) => file.finish().await,
         }
     }
 
@@ -207,7 +211,7 @@ impl NewFile {
     pub(super) async fn abandon(self) -> io::Result<()> {
         match self {
             NewFile::Local(_) => Ok(()),
-            NewFile::S3(mut writer) => Ok(writer.abort().await?),
+            NewFile::S3(file) => file.abandon().await,
         }
     }
 }

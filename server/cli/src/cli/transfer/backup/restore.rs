@@ -4,14 +4,15 @@
 //! what they have. So a restore also replaces what an earlier attempt has left on any of them.
 
 use super::contents::{SavedBucket, unwritable};
-use super::fill::{RestoreSummary, Targets, fill};
+use super::fill::{BucketTarget, RestoreSummary, Targets, fill};
 use super::place::{self, BackupPlace};
 use super::save::{level_argument, level_query};
 use super::verify::VerifiedBackup;
 use crate::cli::args::{bucket, flag, one};
-use crate::cli::terminal::{Format, escape_line};
+use crate::cli::terminal::{Format, escape_bytes, escape_line};
 use crate::cli::transfer::background::unless_interrupted;
-use crate::cli::{CliError, Environment, connect};
+use crate::cli::transfer::limits::NodeLimits;
+use crate::cli::{CliError, Environment, admin};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use meridian_api::backup::{
     RAISE, RESTORE_REDIS, RESTORE_TOKEN, Raised, RestoredToken, SETTLE, Settled, TOKENS_PART,
@@ -22,6 +23,7 @@ use meridian_api::token::TOKENS;
 use meridian_client::{Client, Code, Method, Request};
 use meridian_core::name::Bucket;
 use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// Maximum time for the holders to exchange what they have. Then the restore fails.
@@ -50,11 +52,12 @@ pub(in crate::cli) fn command() -> Command {
                 "with-tokens",
                 "Restore the access tokens too, including those that were revoked after the backup",
             ),
-            set("skip-conflicts", "Restore only the first type of a key or field that has several"),
+            set("keep-conflicts", "Restore the first type of a key or field that has several, and write all its types to the buckets NAME.conflict-1, -2, …"),
+            set("skip-conflicts", "Restore only the first type of a key or field that has several").conflicts_with("keep-conflicts"),
             set("yes", "Do not ask before keys are replaced").short('y'),
             level_argument("Nodes that must have the keys at the end; all needs every data node to be up"),
         ]);
-    connect::with_arguments(command).after_help(
+    admin::with_arguments(command).after_help(
         "Examples:\n  \
          meridian restore --from backups/monday\n  \
          meridian restore --from s3://shop-backups/meridian/monday --bucket users --into users-monday\n\n\
@@ -72,10 +75,11 @@ pub(in crate::cli) async fn run(
     let refused = |cause: String| {
         CliError::Failed(format!("cannot restore {name}: {}. Nothing was written", escape_line(&cause)))
     };
-    let client = connect::client(matches, &environment)?;
+    let access = admin::access(matches, &environment).await?;
+    let client = access.client(matches, &environment)?;
     let backup = VerifiedBackup::read(place).await.map_err(refused)?;
     let targets = targets(matches, &backup).map_err(refused)?;
-    let restore = Restore { matches, backup: &backup, targets, client };
+    let mut restore = Restore { matches, backup: &backup, targets, client };
     let filled = restore.check_cluster().await.map_err(|error| refused(error.to_string()))?;
     if !filled.is_empty() && !flag(matches, "yes") {
         let effect =
@@ -88,9 +92,13 @@ pub(in crate::cli) async fn run(
         environment.confirm(&effect)?;
     }
     restore.settle().await.map_err(|error| refused(error.to_string()))?;
+    for (bucket, target) in &mut restore.targets {
+        let live = backup.contents.buckets[bucket].conflicts.find_live(&restore.client, &target.bucket).await;
+        target.live = live.map_err(|error| refused(error.to_string()))?;
+    }
     restore.open_databases().await.map_err(|error| refused(error.to_string()))?;
     // The writer's client runs on another thread, and waits for a node that restarts.
-    let summary = unless_interrupted(restore.write(connect::patient_client(matches, &environment)?)).await.map_err(|error| {
+    let summary = unless_interrupted(restore.write(access.patient_client(matches, &environment)?)).await.map_err(|error| {
         CliError::Failed(format!(
             "the restore of {name} is incomplete: {error}. Keys may be missing until you repeat it with --yes"
         ))
@@ -122,17 +130,36 @@ fn targets(matches: &ArgMatches, backup: &VerifiedBackup) -> Result<Targets, Str
                 "`{name}` has {kind} keys: give it --bucket, and a name with --into that {rule} with `strong.`"
             ));
         }
-        targets.insert(bucket.clone(), target.clone());
+        targets.insert(
+            bucket.clone(),
+            BucketTarget { bucket: target.clone(), sides: Vec::new(), live: BTreeSet::new() },
+        );
     }
     if flag(matches, "with-tokens") && !backup.manifest.parts.iter().any(|part| part == TOKENS_PART) {
         return Err("it was made with --without-tokens".into());
     }
     match unwritable(saved.iter().filter(|(bucket, _)| targets.contains_key(bucket))) {
-        Some(values) if !flag(matches, "skip-conflicts") => {
-            Err(format!("{values}: give --skip-conflicts to leave them out"))
-        }
+        Some(_) if flag(matches, "keep-conflicts") => with_sides(targets, backup),
+        Some(values) if !flag(matches, "skip-conflicts") => Err(format!(
+            "{values}: give --keep-conflicts to write them to buckets of their own, or --skip-conflicts to leave them out"
+        )),
         _ => Ok(targets),
     }
+}
+
+/// Names the side buckets. None has the name of a bucket that is restored.
+fn with_sides(mut targets: Targets, backup: &VerifiedBackup) -> Result<Targets, String> {
+    let taken: BTreeSet<String> = targets.values().map(|target| target.bucket.as_str().into()).collect();
+    for (bucket, target) in &mut targets {
+        let SavedBucket { unwritable: 1.., layers, .. } = backup.contents.buckets[bucket] else { continue };
+        let name = target.bucket.as_str();
+        let names =
+            (1..).map(|number| format!("{name}.conflict-{number}")).filter(|name| !taken.contains(name));
+        let sides = names.take(layers).map(|name| Bucket::new(&name)).collect::<Result<_, _>>();
+        target.sides = sides
+            .map_err(|_| format!("`{name}` is too long for --keep-conflicts: give it --bucket and --into"))?;
+    }
+    Ok(targets)
 }
 
 impl Restore<'_> {
@@ -150,8 +177,11 @@ impl Restore<'_> {
         if self.has_tokens() {
             self.client.send(Request::new(Method::GET, TOKENS)).await?;
         }
+        self.check_limits(&NodeLimits::ask(&self.client).await?).map_err(CliError::Failed)?;
         let mut filled = Vec::new();
-        for target in self.targets.values().map(Bucket::as_str) {
+        let buckets =
+            self.targets.values().flat_map(|target| [&target.bucket].into_iter().chain(&target.sides));
+        for target in buckets.map(Bucket::as_str) {
             if self.client.bucket(target).keys().page_size(1).next().await?.is_some() {
                 filled.push(if filled.len() < NAMED_MAX { target } else { "further buckets" }.into());
             }
@@ -162,10 +192,24 @@ impl Restore<'_> {
         Ok(filled)
     }
 
+    fn check_limits(&self, limits: &NodeLimits) -> Result<(), String> {
+        let saved = self.targets.keys().map(|bucket| (bucket, &self.backup.contents.buckets[bucket]));
+        let longest =
+            saved.clone().filter_map(|(bucket, saved)| Some((saved.longest.as_ref()?, bucket))).max();
+        if let Some(((bytes, key), bucket)) = longest {
+            let name = format!("`{}` in the bucket {}", escape_bytes(key.as_bytes()), bucket.as_str());
+            limits.check_value(*bytes).map_err(|cause| format!("{name}: {cause}"))?;
+        }
+        let strong = saved.filter(|(_, saved)| saved.is_strong).map(|(bucket, saved)| {
+            saved.strong_bytes + saved.keys * self.targets[bucket].bucket.as_str().len() as u64
+        });
+        limits.check_room(strong.sum())
+    }
+
     /// Lets the cluster serve Redis if the backup's did, unless only other buckets are restored.
     async fn open_databases(&self) -> Result<(), CliError> {
-        let is_needed =
-            !self.matches.contains_id("bucket") || self.targets.values().any(|it| it.database().is_some());
+        let is_needed = !self.matches.contains_id("bucket")
+            || self.targets.values().any(|it| it.bucket.database().is_some());
         if self.backup.contents.has_databases && is_needed {
             self.client.send(Request::new(Method::POST, RESTORE_REDIS).repeatable(true)).await?;
         }
@@ -182,7 +226,7 @@ impl Restore<'_> {
         let mut summary =
             RestoreSummary { revision, ..fill(self.backup, &self.targets, writing, timeout).await? };
         // Keys are written faster into a bucket without a policy.
-        for (bucket, target) in &self.targets {
+        for (bucket, BucketTarget { bucket: target, .. }) in &self.targets {
             let Some(policy) = &self.backup.contents.buckets[bucket].policy else { continue };
             let request = Request::new(Method::PUT, policy_path(target.as_str())).body(policy.to_string());
             match self.client.send(request).await {
@@ -257,8 +301,8 @@ impl Restore<'_> {
     /// Returns the revision of the backup, if fencing tokens must go on above it. A cluster that
     /// only has locks has issued tokens, although it may have no strong key.
     fn revision(&self) -> Option<u64> {
-        let is_needed =
-            !self.matches.contains_id("bucket") || self.targets.values().any(|it| is_strong(it.as_str()));
+        let is_needed = !self.matches.contains_id("bucket")
+            || self.targets.values().any(|it| is_strong(it.bucket.as_str()));
         self.backup.contents.revision.filter(|_| is_needed)
     }
 

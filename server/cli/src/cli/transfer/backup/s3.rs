@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use http_body_util::{BodyExt as _, Limited};
-use hyper::{Response, Uri};
+use hyper::{Response, StatusCode, Uri};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector as TcpConnector;
@@ -12,19 +12,28 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
     HttpService,
 };
-use object_store::{ClientOptions, RetryConfig};
+use object_store::{BackoffConfig, ClientOptions, RetryConfig};
 use rustls::{ClientConfig, RootCertStore};
 use std::error::Error;
 use std::io;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 /// Maximum time for a connection, and for a request with its answer. Then it is repeated.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(120);
-/// Number of times that a failed request is repeated.
-const RETRIES_MAX: usize = 6;
+/// Time for which a failed request is repeated. S3 answers 503 for a while when its load grows.
+pub(super) const RETRY_TIME: Duration = Duration::from_secs(120);
+/// The same until the server has answered once, so that a wrong address fails soon.
+const FIRST_RETRY_TIME: Duration = Duration::from_secs(3);
+/// The pauses between these attempts. Each is random, up to three times the last one.
+const PAUSES: BackoffConfig = BackoffConfig {
+    init_backoff: Duration::from_millis(100),
+    max_backoff: Duration::from_secs(5),
+    base: 3.0,
+};
 /// Maximum size of an answer. A longer one is an error.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
@@ -38,7 +47,7 @@ pub(super) fn connect(bucket: &str, uses_instance: bool) -> Result<AmazonS3, Str
     if bucket.is_empty() || !bucket.bytes().all(is_name) {
         return Err("expected s3://BUCKET/FOLDER".into());
     }
-    let builder = AmazonS3Builder::from_env().with_bucket_name(bucket);
+    let builder = from_variables().with_bucket_name(bucket);
     if !uses_instance
         && [AccessKeyId, SecretAccessKey].iter().any(|key| builder.get_config_value(key).is_none())
     {
@@ -61,16 +70,33 @@ pub(super) fn connect(bucket: &str, uses_instance: bool) -> Result<AmazonS3, Str
             return Err(format!("invalid {name}: expected a name like eu-west-1"));
         }
     }
-    let retry = RetryConfig { max_retries: RETRIES_MAX, ..RetryConfig::default() };
+    let retry = RetryConfig { backoff: PAUSES, max_retries: usize::MAX, retry_timeout: RETRY_TIME };
+    // Some servers lack the request that deletes many files.
     builder
+        .with_disable_bulk_delete(true)
         .with_retry(retry)
         .with_http_connector(S3Transport::new())
         .build()
         .map_err(|error| error.to_string())
 }
 
+/// Reads the variables `AWS_…`. Tools set an empty session token where there is none.
+fn from_variables() -> AmazonS3Builder {
+    let settings = std::env::vars_os().filter_map(|(name, value)| {
+        let name = name.to_str().filter(|name| name.starts_with("AWS_"))?;
+        Some((name.to_ascii_lowercase().parse().ok()?, value.into_string().ok()?))
+    });
+    settings
+        .filter(|(key, value)| *key != AmazonS3ConfigKey::Token || !value.is_empty())
+        .fold(AmazonS3Builder::new(), |builder, (key, value)| builder.with_config(key, value))
+}
+
 #[derive(Clone, Debug)]
-struct S3Transport(Client<HttpsConnector<TcpConnector>, HttpRequestBody>);
+struct S3Transport {
+    client: Client<HttpsConnector<TcpConnector>, HttpRequestBody>,
+    first_request: Arc<OnceLock<Instant>>,
+    has_answered: Arc<AtomicBool>,
+}
 
 impl S3Transport {
     fn new() -> S3Transport {
@@ -84,20 +110,20 @@ impl S3Transport {
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         let connector = HttpsConnector::from((tcp, tls.with_root_certificates(roots).with_no_client_auth()));
-        S3Transport(Client::builder(TokioExecutor::new()).build(connector))
+        let client = Client::builder(TokioExecutor::new()).build(connector);
+        S3Transport { client, first_request: Arc::default(), has_answered: Arc::default() }
     }
 
-    async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let answer = self.0.request(request).await.map_err(|error| {
-            failed(
-                if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Interrupted },
-                &error,
-            )
-        })?;
-        let (head, body) = answer.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| failed(HttpErrorKind::Interrupted, &*error))?;
-        Ok(Response::from_parts(head, body.to_bytes().into()))
+    async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, Box<dyn Error + Send + Sync>> {
+        let (head, body) = self.client.request(request).await?.into_parts();
+        self.has_answered.store(true, Ordering::Relaxed);
+        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?.to_bytes();
+        let mut answer = Response::from_parts(head, body.into());
+        // The library would repeat the request like after other errors of the server.
+        if answer.status() == StatusCode::NOT_IMPLEMENTED {
+            *answer.status_mut() = StatusCode::BAD_REQUEST;
+        }
+        Ok(answer)
     }
 }
 
@@ -110,8 +136,14 @@ impl HttpConnector for S3Transport {
 #[async_trait]
 impl HttpService for S3Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let first_request = *self.first_request.get_or_init(Instant::now);
         let answered = timeout(REQUEST_TIME_MAX, self.exchange(request)).await;
-        answered.map_err(|elapsed| failed(HttpErrorKind::Timeout, &elapsed))?
+        answered.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
+            // Every request of a backup may be repeated. The library does that for the first kind.
+            let repeats =
+                self.has_answered.load(Ordering::Relaxed) || first_request.elapsed() < FIRST_RETRY_TIME;
+            failed(if repeats { HttpErrorKind::Request } else { HttpErrorKind::Unknown }, &*error)
+        })
     }
 }
 

@@ -3,24 +3,32 @@
 use super::contents::BackupContents;
 use super::manifest::{CHECKSUMS, Checksums, MANIFEST, Manifest, file_of, format_checksums};
 use super::part::{PartItem, PartParser, checksum};
-use super::place::{self, BackupPlace, NewFile, reason};
-use super::verify;
+use super::place::{self, BackupPlace, NewFile, is_missing, reason};
+use super::{s3, verify};
 use crate::cli::args::{flag, one};
 use crate::cli::terminal::escape_line;
 use crate::cli::transfer::background::{progress, unless_interrupted};
-use crate::cli::{CliError, Environment, connect};
+use crate::cli::{CliError, Environment, admin};
+use bytes::Bytes;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use futures_util::{StreamExt as _, stream};
 use indicatif::ProgressBar;
 use meridian_api::backup::{BACKUP, BackupParts, PART_ROOT, TOKENS_PART};
 use meridian_client::{Client, Code, Download, Method, Request};
 use std::cell::RefCell;
+use std::io;
 use std::time::Duration;
+use tokio::time::timeout;
 
 /// Number of parts that are fetched at the same time.
 const PARTS_AT_ONCE: usize = 4;
 /// Number of times that a part is begun if it breaks off. Then the backup fails.
 const ATTEMPTS_MAX: u32 = 5;
+
+/// Number of files that are deleted at the same time.
+const DELETES_AT_ONCE: usize = 16;
+
+const TAKEN: &str = "another backup has begun in this folder";
 
 /// A backup that is being written.
 struct NewBackup<'a> {
@@ -29,7 +37,9 @@ struct NewBackup<'a> {
     /// The query with the level.
     level: String,
     bar: ProgressBar,
-    /// The files that were begun.
+    /// The content of the manifest. The folder belongs to the backup whose manifest it has.
+    described: Bytes,
+    /// The other files that were begun.
     files: RefCell<Vec<String>>,
 }
 
@@ -44,7 +54,7 @@ pub(in crate::cli) fn command() -> Command {
         .subcommand(verify::command())
         .subcommand_negates_reqs(true)
         .args_conflicts_with_subcommands(true);
-    connect::with_arguments(command).after_help(
+    admin::with_arguments(command).after_help(
         "Examples:\n  \
          meridian backup --to backups/monday\n  \
          meridian backup --to s3://shop-backups/meridian/monday\n  \
@@ -75,11 +85,12 @@ pub(in crate::cli) async fn run(
         return verify::run(matches, environment).await;
     }
     let place = BackupPlace::of(matches)?;
-    let list = connect::client(matches, &environment)?.send(Request::new(Method::GET, BACKUP)).await?;
+    let access = admin::access(matches, &environment).await?;
+    let list = access.client(matches, &environment)?.send(Request::new(Method::GET, BACKUP)).await?;
     let BackupParts { mut parts, .. } =
         serde_json::from_slice(&list.body).map_err(|_| CliError::unexpected_response())?;
     parts.retain(|part| part != TOKENS_PART || !flag(matches, "without-tokens"));
-    let manifest = Manifest::new(one(matches, "consistency").expect("it has a default"), parts);
+    let manifest = Manifest::new(one(matches, "consistency").expect("it has a default"), parts)?;
     if !manifest.has_valid_parts() {
         return Err(CliError::unexpected_response());
     }
@@ -87,27 +98,33 @@ pub(in crate::cli) async fn run(
         |cause: String| CliError::Failed(escape_line(&format!("cannot back up to {}: {cause}", place.name)));
     place.prepare().await.map_err(|error| failed(reason(&error)))?;
     // A node may restart meanwhile.
-    let client = &connect::patient_client(matches, &environment)?;
+    let client = &access.patient_client(matches, &environment)?;
     let (level, bar) = (level_query(matches), progress("saved", None));
-    let backup = NewBackup { client, place: &place, level, bar, files: RefCell::default() };
+    let described = serde_json::to_vec_pretty(&manifest).expect("a manifest is plain data").into();
+    let backup = NewBackup { client, place: &place, level, bar, described, files: RefCell::default() };
     let written = unless_interrupted(async { backup.write(&manifest).await.map_err(CliError::Failed) }).await;
     match written.map_err(|error| error.to_string()) {
         Ok(contents) => {
             drop(backup);
             manifest.print(&contents, environment.format(matches), &mut environment)
         }
-        Err(cause) => Err(failed(match backup.remove().await {
-            Ok(()) => format!("{cause}. No files were kept"),
-            Err(error) => format!("{cause}. The incomplete files cannot be deleted: {}", reason(&error)),
-        })),
+        Err(cause) => {
+            let removed = unless_interrupted(async {
+                let removed = timeout(s3::RETRY_TIME, backup.remove()).await;
+                removed.map_err(io::Error::from).flatten().map_err(|error| CliError::Failed(reason(&error)))
+            });
+            Err(failed(match removed.await {
+                Ok(()) => format!("{cause}. No files were kept"),
+                Err(error) => format!("{cause}. The incomplete files cannot be deleted: {error}"),
+            }))
+        }
     }
 }
 
 impl NewBackup<'_> {
     async fn write(&self, manifest: &Manifest) -> Result<BackupContents, String> {
-        let described = serde_json::to_vec_pretty(manifest).expect("a manifest is plain data");
-        let mut sums = Checksums::from([(MANIFEST.into(), checksum(&described))]);
-        self.put(MANIFEST, described).await?;
+        self.claim().await?;
+        let mut sums = Checksums::from([(MANIFEST.into(), checksum(&self.described))]);
         let mut contents = BackupContents::default();
         let mut saved =
             stream::iter(&manifest.parts).map(|part| self.save(part)).buffer_unordered(PARTS_AT_ONCE);
@@ -115,12 +132,36 @@ impl NewBackup<'_> {
             sums.insert(file, sum);
             contents.add(part);
         }
-        self.put(CHECKSUMS, format_checksums(&sums).into()).await.map(|()| contents)
+        let unwritten = |error| format!("cannot write {CHECKSUMS}: {}", reason(&error));
+        if !self.owns_folder().await.map_err(unwritten)? {
+            return Err(TAKEN.into());
+        }
+        self.files.borrow_mut().push(CHECKSUMS.into());
+        self.place.put(CHECKSUMS, format_checksums(&sums).into()).await.map_err(unwritten).map(|()| contents)
     }
 
-    async fn put(&self, file: &str, bytes: Vec<u8>) -> Result<(), String> {
-        self.files.borrow_mut().push(file.into());
-        self.place.put(file, bytes).await.map_err(|error| format!("cannot write {file}: {}", reason(&error)))
+    /// Writes the manifest, unless another backup has been faster.
+    async fn claim(&self) -> Result<(), String> {
+        let unwritten = |error| format!("cannot write {MANIFEST}: {}", reason(&error));
+        match self.place.put_new(MANIFEST, self.described.clone()).await {
+            Ok(true) => return Ok(()),
+            Ok(false) => self.bar.suspend(|| {
+                eprintln!(
+                    "meridian: warning: the S3 server has no conditional writes, so two backups that begin in one \
+                     folder at the same time can damage each other"
+                );
+            }),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            Err(error) => return Err(unwritten(error)),
+        }
+        if self.owns_folder().await.map_err(unwritten)? { Ok(()) } else { Err(TAKEN.into()) }
+    }
+
+    async fn owns_folder(&self) -> io::Result<bool> {
+        match self.place.read(MANIFEST, 0).await {
+            Err(error) if is_missing(&error) => Ok(false),
+            read => Ok(read?.0 == self.described),
+        }
     }
 
     /// Saves a part. Returns the name of its file, its checksum and its sums.
@@ -153,7 +194,7 @@ impl NewBackup<'_> {
         self.client.download(request).await.map_err(|error| {
             let advice = match error.code() {
                 Some(Code::Unauthorized | Code::Forbidden) if part == TOKENS_PART => {
-                    ". The cluster has access tokens: give --token-file with that of an administrator, or --without-tokens"
+                    ". The cluster has access tokens: give --data-dir, --token-file with that of an administrator, or --without-tokens"
                 }
                 Some(Code::LevelUnreachable | Code::NoMajority) => {
                     ". With a lower --consistency, the backup may lack the last writes of the nodes that are away"
@@ -169,8 +210,8 @@ impl NewBackup<'_> {
         &self,
         file: &str,
         mut download: Download,
-        output: &mut NewFile,
-    ) -> std::io::Result<Result<(String, BackupContents), String>> {
+        output: &mut NewFile<'_>,
+    ) -> io::Result<Result<(String, BackupContents), String>> {
         let (mut parser, mut contents) = (PartParser::new(), BackupContents::default());
         loop {
             let bytes = match download.next().await {
@@ -200,11 +241,16 @@ impl NewBackup<'_> {
         Ok(())
     }
 
-    /// Deletes the files of a backup that has failed, so that the command can be repeated.
-    async fn remove(self) -> std::io::Result<()> {
-        for file in self.files.into_inner().iter().rev() {
-            self.place.delete(file).await?;
+    /// Deletes the files of a backup that has failed, so that the command can be repeated. In the
+    /// folder of another backup it deletes nothing.
+    async fn remove(self) -> io::Result<()> {
+        let ended = self.place.end_writes().await;
+        if !self.owns_folder().await? {
+            return ended;
         }
-        Ok(())
+        let files = self.files.take();
+        let deleted = stream::iter(files.iter().rev()).map(|file| self.place.delete(file));
+        deleted.buffered(DELETES_AT_ONCE).fold(Ok(()), async |all, one| all.and(one)).await?;
+        self.place.delete(MANIFEST).await.and(ended)
     }
 }

@@ -81,7 +81,8 @@ impl<'a> Copier<'a> {
         self.target.select(self.target_database.unwrap_or(database))
     }
 
-    /// Copies keys of the selected database. With `is_change`, also deletes those that it cannot.
+    /// Copies keys of the selected database. Deletes those that it cannot copy, and with
+    /// `is_change` those that are gone.
     pub(super) fn copy(&mut self, keys: &[Vec<u8>], is_change: bool) -> Result<(), String> {
         self.is_change = is_change;
         let mut requested = Vec::new();
@@ -243,7 +244,7 @@ impl<'a> Copier<'a> {
             None if self.is_change => self.summary.deleted += 1,
             None => self.summary.skipped_expired += 1,
         }
-        let deletes = (self.is_change || has_parts) && is_valid_key(key);
+        let deletes = (self.is_change || has_parts || reason.is_some()) && is_valid_key(key);
         if deletes { self.queue(KeyWrite::delete(key)) } else { Ok(()) }
     }
 
