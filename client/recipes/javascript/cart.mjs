@@ -27,8 +27,12 @@ export class Cart {
    * @param {string} article
    * @returns {Promise<void>}
    */
-  add(article, count = 1) {
-    return this.#change([{ path: [article], op: "increment", by: count }]);
+  async add(article, count = 1) {
+    const increment = { path: [article], op: "increment", by: count };
+    // A checkout and a removal of the same pieces leave a debt, which must not take these.
+    if (((await this.#change([increment])).get(article) ?? count) < count && count > 0) {
+      await this.#change([{ path: [article], op: "remove" }, increment]);
+    }
   }
 
   /**
@@ -36,8 +40,8 @@ export class Cart {
    * @param {string} article
    * @returns {Promise<void>}
    */
-  remove(article) {
-    return this.#change([{ path: [article], op: "remove" }]);
+  async remove(article) {
+    await this.#change([{ path: [article], op: "remove" }]);
   }
 
   /** @returns {Promise<Map<string, number>>} The number of pieces of each article. */
@@ -53,18 +57,23 @@ export class Cart {
    * @param {Map<string, number>} bought
    * @returns {Promise<void>}
    */
-  checkOut(bought) {
-    const ops = [...bought].map(([name, count]) => ({ path: [name], op: "increment", by: -count }));
-    return this.#change(ops);
+  async checkOut(bought) {
+    const ops = [...(await this.articles())]
+      .map(([name, count]) => ({ name, count: Math.min(count, bought.get(name) ?? 0) }))
+      .filter(({ count }) => count > 0)
+      .map(({ name, count }) => ({ path: [name], op: "increment", by: -count }));
+    await this.#change(ops);
   }
 
   /**
    * @param {object[]} ops
-   * @returns {Promise<void>}
+   * @returns {Promise<Map<string, number>>} The counts afterwards, including those below 1.
    */
   async #change(ops) {
-    if (ops.length === 0) return;
+    if (ops.length === 0) return new Map();
     const target = keyTarget(this.bucket, this.user, { ttl: this.ttl });
-    await this.client.requestIn(this.session, "POST", target, { body: { ops } });
+    const options = { body: { ops }, headers: { prefer: "return=representation" } };
+    const answer = await this.client.requestIn(this.session, "POST", target, options);
+    return new Map(answer.headers.has("preference-applied") ? Object.entries(answer.value()) : []);
   }
 }

@@ -135,16 +135,23 @@ export class Client {
     }
     const waitEnd = performance.now() + wait;
     let outcome = "not_applied";
+    const untrusted = new Set();
     for (let failures = 1; ; failures++) {
       const endpoint = this.endpoint;
       const waitLeft = Math.max(0, Math.floor(waitEnd - performance.now()));
-      const url = endpoint + target + (waitLeft ? `&wait=${duration(waitLeft)}` : "");
+      const query = waitLeft ? `${target.includes("?") ? "&" : "?"}wait=${duration(waitLeft)}` : "";
+      const url = endpoint + target + query;
       // A node that hangs must leave time for the others.
       const limit = deadline(waitLeft + timeout / 3, signal);
       const init = { method, headers, body, signal: limit.signal };
       const result = await fetch(url, { ...init, redirect: "manual" })
         .then(async (response) => new Answer(response, await response.text()))
-        .catch((cause) => unreachable(endpoint, cause))
+        .catch((cause) => {
+          if (isUntrusted(cause)) untrusted.add(endpoint);
+          // Waiting does not help then, but another node may have a valid certificate.
+          const temporary = untrusted.size < this.#endpoints.length;
+          return Object.assign(unreachable(endpoint, cause), { temporary });
+        })
         .finally(limit.clear);
       if (result instanceof Answer && result.status < 300) return result;
       signal?.throwIfAborted();
@@ -245,9 +252,17 @@ export function deadline(time, outer) {
  */
 export function unreachable(endpoint, failure) {
   const cause = failure.cause ?? failure;
-  const outcome = cause.code === "ECONNREFUSED" ? "not_applied" : "unknown";
+  const outcome = cause.code === "ECONNREFUSED" || isUntrusted(failure) ? "not_applied" : "unknown";
   const detail = `${endpoint}: ${cause.message || cause.code}`;
   return new MeridianError("unreachable", detail, { outcome, temporary: true });
+}
+
+/**
+ * @param {any} failure
+ * @returns {boolean} True if `fetch` has refused the node's certificate.
+ */
+function isUntrusted(failure) {
+  return /CERT|^UNABLE_TO_VERIFY/.test(failure.cause?.code ?? "");
 }
 
 /**

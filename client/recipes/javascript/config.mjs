@@ -8,10 +8,12 @@ import { Answer, MeridianError, base64url, checkBucket, deadline } from "./clien
 import { except, keyTarget, unreachable } from "./client.mjs";
 
 /** @typedef {import("./client.mjs").Client} Client */
-/** @typedef {{key: string, value?: unknown, deleted?: boolean}} Change */
+/** @typedef {{key: string, value?: unknown, content_type?: string, deleted?: boolean}} Change */
 
 /** The time after which a silent node counts as failed. A node sends a bookmark every 5 s. */
 const SILENCE_MAX = 15_000;
+/** JSON that loses no digit when it is parsed. So 007 and 1.10 stay text. */
+const SCALAR = /^(true|false|-?(0|[1-9]\d{0,8})(\.\d{0,5}[1-9])?|-?[1-9]\d{9,14})$/;
 
 /**
  * @param {Client} client
@@ -22,7 +24,9 @@ const SILENCE_MAX = 15_000;
 export async function read(client, bucket, key) {
   const target = keyTarget(checkBucket(bucket, { strong: true }), key);
   const answer = await client.request("GET", target).catch(except("key_not_found"));
-  return answer && { value: answer.value(), revision: answer.revision() };
+  if (!answer) return undefined;
+  const value = setting(answer.value(), answer.headers.get("content-type"));
+  return { value, revision: answer.revision() };
 }
 
 /**
@@ -67,9 +71,9 @@ export async function* watch(client, bucket, { prefix = "", signal } = {}) {
       for await (const batch of batches(client, endpoint, `${path}&since=${cursor}`, signal)) {
         const isFirst = cursor === "start";
         if (isFirst) keys.clear();
-        for (const { key, value, deleted } of batch.changes) {
+        for (const { key, value, content_type: type, deleted } of batch.changes) {
           if (deleted) keys.delete(key);
-          else keys.set(key, value);
+          else keys.set(key, setting(value, type));
         }
         cursor = batch.cursor;
         failures = 0;
@@ -84,6 +88,16 @@ export async function* watch(client, bucket, { prefix = "", signal } = {}) {
       await sleep(client.failOver(endpoint, error, ++failures));
     }
   }
+}
+
+/**
+ * @param {unknown} value
+ * @param {string | null} [type]
+ * @returns {unknown} The value. Text like 100 or true, as `meridian put` stores it, counts as JSON.
+ */
+function setting(value, type) {
+  const isText = type?.startsWith("text/plain") && typeof value === "string";
+  return isText && SCALAR.test(value) ? JSON.parse(value) : value;
 }
 
 /**

@@ -87,12 +87,32 @@ async function mergingKeys() {
   await other.checkOut(bought);
   await other.checkOut(new Map());
   assert.deepEqual([bought, await other.articles()], [map({ tea: 2 }), map({ milk: 1 })]);
+  await Promise.all([other.checkOut(bought), other.checkOut(bought)]);
+  await other.add("tea");
+  assert.deepEqual(await other.articles(), map({ milk: 1, tea: 1 }));
+  // Two regions that check out at the same time leave a debt.
+  await other.add("tea", -3);
+  await other.add("tea", 2);
+  assert.deepEqual(await other.articles(), map({ milk: 1, tea: 2 }));
 }
 
 async function strongKeys() {
   const addOne = (node) => update(at(node), STRONG, "..", (count = 0) => count + 1);
   await Promise.all([N1, N2, N3, N1, N2, N3].map(addOne));
   assert.equal((await read(at(N2), STRONG, "..")).value, 6);
+
+  const headers = { authorization: `Bearer ${token.trim()}` };
+  for (const [key, body] of [["limit", "100"], ["version", "1.10"]]) {
+    assert.ok((await fetch(`${N1}/v1/kv/${STRONG}/text/${key}`, { method: "PUT", body, headers })).ok);
+  }
+  const settings = watch(at(N1), STRONG, { prefix: "text/" });
+  assert.deepEqual(await next(settings), map({ "text/limit": 100, "text/version": "1.10" }));
+  await settings.return();
+  await update(at(N2), STRONG, "text/limit", (limit = 0) => limit + 100);
+  assert.equal((await read(at(N2), STRONG, "text/limit")).value, 200);
+  const waiting = { body: 1, headers: { "if-none-match": "*" }, wait: 1000 };
+  await at(N1).request("PUT", `/v1/kv/${STRONG}/waited`, waiting);
+  assert.equal((await read(at(N2), STRONG, "waited")).value, 1);
 
   const producer = new Queue(at(N1), STRONG, ".");
   const items = [await producer.push("a"), await producer.push({ b: 1 })];

@@ -106,6 +106,14 @@ def merging_keys():
     other.check_out(bought)
     other.check_out({})
     assert (bought, other.articles()) == ({"tea": 2}, {"milk": 1})
+    for _ in range(2):
+        other.check_out(bought)
+    other.add("tea")
+    assert other.articles() == {"milk": 1, "tea": 1}
+    # Two regions that check out at the same time leave a debt.
+    other.add("tea", -3)
+    other.add("tea", 2)
+    assert other.articles() == {"milk": 1, "tea": 2}
 
 
 def strong_keys():
@@ -115,6 +123,13 @@ def strong_keys():
     with ThreadPoolExecutor(3) as pool:
         list(pool.map(add_one, [N1, N2, N3] * 3))
     assert read(at(N2), STRONG, "..")[0] == 9
+
+    text = {"Content-Type": "text/plain; charset=utf-8", "If-None-Match": "*"}
+    for key, value in (("limit", b"100"), ("version", b"1.10")):
+        at(N1).request("PUT", f"/v1/kv/{STRONG}/text/{key}", value, headers=text, wait=1)
+    assert next(watch(at(N1), STRONG, "text/")) == {"text/limit": 100, "text/version": "1.10"}
+    update(at(N2), STRONG, "text/limit", lambda limit: (limit or 0) + 100)
+    assert read(at(N2), STRONG, "text/limit")[0] == 200
 
     def refuse(job):
         raise ValueError(f"refused {job.value}")

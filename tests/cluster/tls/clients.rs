@@ -18,6 +18,21 @@ async fn the_clients_of_the_manual_work() {
     assert_eq!(operator.run("NODE_EXTRA_CA_CERTS=authority/ca.pem node get.mjs"), "Ada\n");
 
     let url = format!("https://127.0.0.1:{port}");
+    // Without the authority, the clients of the recipes give up long before their timeout.
+    let recipes = concat!(env!("CARGO_MANIFEST_DIR"), "/../client/recipes");
+    let python = format!(
+        "from meridian.client import Client, MeridianError\ntry: Client(['{url}'], timeout=3600).request('PUT', '/v1/kv/b/k')\n\
+         except MeridianError as error: print(error.outcome)"
+    );
+    assert_eq!(
+        operator.run(&format!("PYTHONPATH={recipes}/python python3 -B -c \"{python}\"")),
+        "not_applied\n"
+    );
+    let script = format!(
+        "import {{ Client }} from '{recipes}/javascript/client.mjs'; new Client(['{url}'], {{ timeout: 3600000 }})\
+         .request('PUT', '/v1/kv/b/k').catch((error) => console.log(error.outcome))"
+    );
+    assert_eq!(operator.run(&format!("node --input-type=module -e \"{script}\"")), "not_applied\n");
     let client = meridian_client::Client::builder().ca_file(operator.path("authority/ca.pem"));
     let client = client.connect([url.as_str()]).unwrap();
     assert_eq!(client.bucket("stats").counter("home").increment(5).await.unwrap(), 5);

@@ -24,7 +24,10 @@ class Cart:
 
     def add(self, article: str, count: int = 1) -> None:
         """Adds pieces of an article."""
-        self._change([{"path": [article], "op": "increment", "by": count}])
+        increment = {"path": [article], "op": "increment", "by": count}
+        # A checkout and a removal of the same pieces leave a debt, which must not take these.
+        if self._change([increment]).get(article, count) < count and count > 0:
+            self._change([{"path": [article], "op": "remove"}, increment])
 
     def remove(self, article: str) -> None:
         """Removes all pieces of an article."""
@@ -42,10 +45,19 @@ class Cart:
 
     def check_out(self, bought: Mapping[str, int]) -> None:
         """Subtracts what was bought. Whatever the user has added meanwhile stays."""
-        self._change([{"path": [name], "op": "increment", "by": -n} for name, n in bought.items()])
+        present = self.articles()
+        counts = {
+            name: min(count, present[name]) for name, count in bought.items() if name in present
+        }
+        self._change([{"path": [name], "op": "increment", "by": -n} for name, n in counts.items()])
 
-    def _change(self, ops: Sequence[object]) -> None:
+    def _change(self, ops: Sequence[object]) -> dict[str, int]:
+        """Returns the counts afterwards, including those below 1."""
         if not ops:
-            return
+            return {}
         target = key_target(self.bucket, self.user, ttl=duration(self.ttl))
-        self.client.request_in(self.session, "POST", target, encode({"ops": ops}))
+        headers = {"Prefer": "return=representation"}
+        answer = self.client.request_in(
+            self.session, "POST", target, encode({"ops": ops}), headers=headers
+        )
+        return dict(answer.value()) if "Preference-Applied" in answer.headers else {}

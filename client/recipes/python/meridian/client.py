@@ -128,10 +128,12 @@ class Client:
         wait_end = time.monotonic() + wait
         outcome = "not_applied"
         failures = 0
+        untrusted: set[str] = set()
         while True:
             endpoint = self.endpoint
             wait_left = max(0, wait_end - time.monotonic())
-            query = f"&wait={duration(wait_left)}" if wait_left else ""
+            separator = "&" if "?" in target else "?"
+            query = f"{separator}wait={duration(wait_left)}" if wait_left else ""
             # A node that hangs must leave time for the others.
             patience = wait_left + timeout / 3
             try:
@@ -143,6 +145,10 @@ class Client:
                 is_unsent = isinstance(cause, ConnectionRefusedError | ssl.SSLCertVerificationError)
                 fate = "not_applied" if is_unsent else "unknown"
                 error = MeridianError("unreachable", f"{endpoint}: {cause!r}", fate, True)
+                if isinstance(cause, ssl.SSLCertVerificationError):
+                    # Waiting does not help, but another node may have a valid certificate.
+                    untrusted.add(endpoint)
+                    error.temporary = len(untrusted) < len(self._endpoints)
             if error.outcome != "not_applied":
                 outcome = error.outcome
             failures += 1
@@ -159,16 +165,17 @@ class Client:
         target: str,
         body: bytes | None = None,
         *,
+        headers: Mapping[str, str] | None = None,
         repeatable: bool = False,
     ) -> Answer:
         """Sends a request in a session. A token that is damaged or lost begins a new session."""
         if session is None:
-            return self.request(method, target, body, repeatable=repeatable)
+            return self.request(method, target, body, headers=headers, repeatable=repeatable)
         with session.turn:
             if not re.fullmatch(r"[A-Za-z0-9_-]{1,6144}", session.token):
                 session.token = ""
             while True:
-                headers = {"Meridian-Session": session.token}
+                headers = {**(headers or {}), "Meridian-Session": session.token}
                 try:
                     answer = self.request(
                         method, target, body, headers=headers, repeatable=repeatable

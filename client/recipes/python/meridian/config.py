@@ -7,6 +7,7 @@ for settings in watch(client, "strong.app"):  # in a thread of its own
 
 import json
 import logging
+import re
 import time
 from collections.abc import Callable, Generator, Iterator
 from typing import Any
@@ -24,6 +25,8 @@ from .client import (
 
 # Seconds after which a silent node counts as failed. A node sends a bookmark every 5 s.
 SILENCE_MAX = 15
+# JSON that loses no digit when it is parsed. So 007 and 1.10 stay text.
+SCALAR = r"true|false|-?(0|[1-9][0-9]{0,8})(\.[0-9]{0,5}[1-9])?|-?[1-9][0-9]{9,14}"
 
 log = logging.getLogger(__name__)
 
@@ -36,7 +39,7 @@ def read(client: Client, bucket: str, key: str) -> tuple[Any, int | None]:
         if error.code == "key_not_found":
             return None, None
         raise
-    return answer.value(), answer.revision()
+    return _setting(answer.value(), answer.headers.get_content_type()), answer.revision()
 
 
 def update(client: Client, bucket: str, key: str, change: Callable[[Any], object]) -> int:
@@ -75,7 +78,9 @@ def watch(client: Client, bucket: str, prefix: str = "") -> Generator[dict[str, 
                     if change.get("deleted"):
                         keys.pop(change["key"], None)
                     else:
-                        keys[change["key"]] = change["value"]
+                        keys[change["key"]] = _setting(
+                            change["value"], change.get("content_type", "")
+                        )
                 cursor = bookmark
                 failures = 0
                 if is_first or changes:
@@ -88,6 +93,12 @@ def watch(client: Client, bucket: str, prefix: str = "") -> Generator[dict[str, 
             log.warning("the watch of %s connects again: %s", bucket, error)
             failures += 1
             time.sleep(client.fail_over(endpoint, error, failures))
+
+
+def _setting(value: Any, content_type: str) -> Any:
+    """Returns a value. Text like 100, 0.5 or true, as `meridian put` stores it, counts as JSON."""
+    is_text = content_type.startswith("text/plain") and isinstance(value, str)
+    return json.loads(value) if is_text and re.fullmatch(SCALAR, value) else value
 
 
 def _batches(client: Client, endpoint: str, target: str) -> Iterator[tuple[list[Any], str]]:
