@@ -4,3 +4,4 @@ mod changes;
 mod clients;
 mod files;
 mod operator;
+mod secure_setup;
