@@ -2,8 +2,12 @@
 
 use super::survey::{Survey, node};
 use crate::service::state::Service;
-use meridian_api::cluster::Role;
+use meridian_api::cluster::{Member, Role};
 use meridian_api::limits::WriteLimits;
+
+/// Number of times that the members are asked while a connected one answers too late. Then its
+/// limits do not count.
+const SURVEYS_MAX: usize = 6;
 
 impl Service {
     /// Returns the limits of this node, and those of the data nodes if it forwards writes.
@@ -16,7 +20,13 @@ impl Service {
         if self.serves_all() {
             return limits;
         }
-        let survey = Survey::take(self).await;
+        let is_late = |member: &Member| member.state == "connected" && member.status.is_none();
+        let mut survey = Survey::take(self).await;
+        for _ in 1..SURVEYS_MAX {
+            if survey.members.iter().any(is_late) {
+                survey = Survey::take(self).await;
+            }
+        }
         let holders = survey.members.iter().filter(|member| member.role == Role::Data && member.shards > 0);
         let details = || holders.clone().filter_map(|member| survey.details.get(&node(member)));
         limits.value_bytes_max =
