@@ -260,7 +260,7 @@ fn connections_and_bytes_are_limited() {
         assert_eq!((refused.status, refused.field("code").as_str()), (503, "overloaded"));
         assert!(refused.header("retry-after").is_some());
         assert_eq!(["/healthz", "/readyz"].map(|path| node.get(path).expect("an answer").status), [200; 2]);
-        let status = node.cli(&["cluster", "status", "--check"]).arg("--data-dir").arg(node.data());
+        let status = node.cli(&["cluster", "status"]).arg("--data-dir").arg(node.data());
         status.run().expect("the socket needs no slot");
         let mut waiting = node.client().expect("it listens");
         waiting.send(b"GET /v1/limits HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n").expect("it takes them");

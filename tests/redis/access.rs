@@ -89,7 +89,7 @@ fn a_token_reaches_only_its_keys_until_it_is_revoked() {
 #[test]
 fn a_revoked_token_runs_no_command_gets_no_message_and_loses_its_connections() {
     let scratch = Scratch::new("redis-revoked");
-    let node = &start(&scratch, &["--http-header-timeout-ms=3000"]).nodes[0];
+    let node = &start(&scratch, &[""]).nodes[0];
     let (mut owner, secret) = (node.redis_client(), create(node, "app", &["read", "write"], ""));
     let [mut app, mut idle, mut waiting, mut renewed, mut behind] = [(); 5].map(|()| log_in(node, &secret));
     let mut reader = log_in(node, &create(node, "reader", &["read"], ""));
@@ -107,8 +107,9 @@ fn a_revoked_token_runs_no_command_gets_no_message_and_loses_its_connections() {
     expect(&mut behind, "SUBSCRIBE news");
     (0..16).for_each(|_| drop(owner.call(&["PUBLISH", "news", &"x".repeat(500_000)])));
 
+    let next = create(node, "next", &["read"], "");
     administer(node, "DELETE", "/v1/tokens/app", "");
-    expect(&mut renewed, &format!("AUTH {}", create(node, "next", &["read"], "")));
+    expect(&mut renewed, &format!("AUTH {next}"));
     for command in
         ["SCRIPT FLUSH", "SCRIPT LOAD return(3)", "INFO", "CONFIG GET *", "CLIENT ID", "MULTI", "EVALSHA 0 0"]
     {

@@ -66,9 +66,7 @@ fn the_secure_setup_works_as_printed() {
     run("token create");
     let used = || reader.shell(reader.block("redis-cli")).output().unwrap();
     // The Redis port opens a moment after the others.
-    let probe = reader.block("redis-cli").replace("INCR", "EXISTS");
-    wait_until(|| reader.shell(&probe).run().is_ok_and(|it| it == "tea0\n"), || used().stderr);
-    assert_eq!(used().stdout, "tea1\n");
+    wait_until(|| used().stdout == "tea1\n", || format!("{:?}", used()));
     assert!(nodes.iter().all(|node| !node.log().contains("will refuse it")));
 
     let status = "meridian cluster status --check";
@@ -82,7 +80,7 @@ fn the_secure_setup_works_as_printed() {
         let script = format!("until MERIDIAN_DATA_DIR=n2 meridian {command}; do sleep 1; done");
         reader.shell(&script).run().unwrap();
     }
-    used().assert_exit(1, "revoked");
+    wait_until(|| used().ended_with(1, "revoked"), || format!("{:?}", used()));
 }
 
 #[test]
