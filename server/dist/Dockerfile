@@ -5,7 +5,8 @@ RUN apt-get update && apt-get install --yes --no-install-recommends libclang-dev
 WORKDIR /source
 COPY . .
 RUN cargo build --release --locked --package meridian --bin meridian \
-    && strip target/release/meridian
+    && strip target/release/meridian \
+    && server/dist/notices >THIRD-PARTY-NOTICES
 
 FROM debian:bookworm-slim
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates \
@@ -14,6 +15,7 @@ RUN apt-get update && apt-get install --yes --no-install-recommends ca-certifica
     && useradd --uid 10001 --gid 10001 --no-create-home --shell /usr/sbin/nologin meridian \
     && install --directory --owner 10001 --group 10001 --mode 700 /var/lib/meridian
 COPY --from=build /source/target/release/meridian /usr/local/bin/meridian
+COPY --from=build /source/LICENSE /source/THIRD-PARTY-NOTICES /usr/share/doc/meridian/
 USER 10001:10001
 VOLUME /var/lib/meridian
 ENV MERIDIAN_DATA_DIR=/var/lib/meridian/data
@@ -22,7 +24,8 @@ ENV XDG_DATA_HOME=/var/lib/meridian/home
 # A published port does not reach the container's loopback address.
 ENV MERIDIAN_HTTP=0.0.0.0:7480
 ENV MERIDIAN_REQUIRE_TOKEN=true
-EXPOSE 7480 7443 7481/udp
+# HTTP, HTTPS, Redis and peers. HTTPS needs MERIDIAN_HTTPS, and Redis MERIDIAN_REDIS=0.0.0.0:6379.
+EXPOSE 7480 7443 6379 7481/udp
 # Without a shell in between, the node gets the signal, and ends within 7 s.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["meridian"]
