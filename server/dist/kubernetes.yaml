@@ -1,5 +1,21 @@
-# Three Meridian nodes. They need the secret `meridian-tls` and an image: see docs/install.md.
+# Three Meridian nodes. They need the secret `meridian-tls` and an image: see docs/kubernetes.md.
+# `make manifest` generates this file from server/dist/helm, which also has regions and the Redis
+# port. After you have applied a change, run: server/dist/helm/update meridian
+---
+# Source: meridian/templates/budget.yaml
+# Drains and the script `update` take one pod at a time, and none while another one is not ready.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: "meridian"
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: "meridian"
 
+---
+# Source: meridian/templates/services.yaml
 # The one name by which nodes find each other.
 apiVersion: v1
 kind: Service
@@ -10,49 +26,43 @@ spec:
   # An empty node is not ready before it has found the others.
   publishNotReadyAddresses: true
   selector:
-    app.kubernetes.io/name: meridian
+    app.kubernetes.io/name: "meridian"
   ports:
     - {name: peer, port: 7481, targetPort: peer, protocol: UDP}
 ---
+# Source: meridian/templates/services.yaml
 # The address for clients: https://meridian:7443
 apiVersion: v1
 kind: Service
 metadata:
-  name: meridian
+  name: "meridian"
 spec:
   selector:
-    app.kubernetes.io/name: meridian
+    app.kubernetes.io/name: "meridian"
   ports:
     - {name: https, port: 7443, targetPort: https}
+
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: meridian
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: meridian
----
+# Source: meridian/templates/statefulset.yaml
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: meridian
+  name: "meridian"
 spec:
   replicas: 3
   serviceName: meridian-peers
   # A node may wait for the data of a later pod, so no pod may wait for an earlier one to be ready.
   podManagementPolicy: Parallel
-  # A node is ready before it has fetched what it missed. An update leaves it this time for that.
-  minReadySeconds: 30
+  # A rolling update would stop a pod while another one is down, so the script `update` replaces
+  # the pods. The null removes the default that an existing StatefulSet has.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   selector:
     matchLabels:
-      app.kubernetes.io/name: meridian
+      app.kubernetes.io/name: "meridian"
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: meridian
+        app.kubernetes.io/name: "meridian"
     spec:
       automountServiceAccountToken: false
       # The variables of the services would begin with MERIDIAN_, like options.
@@ -73,11 +83,11 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels:
-                    app.kubernetes.io/name: meridian
+                    app.kubernetes.io/name: "meridian"
       initContainers:
         # Picks this pod's files from the secret. They are links, so the node sees renewals.
         - name: certificates
-          image: meridian
+          image: "meridian"
           imagePullPolicy: IfNotPresent
           command:
             - sh
@@ -97,7 +107,7 @@ spec:
             capabilities: {drop: [ALL]}
       containers:
         - name: meridian
-          image: meridian
+          image: "meridian"
           imagePullPolicy: IfNotPresent
           env:
             - {name: MERIDIAN_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
@@ -132,12 +142,16 @@ spec:
           lifecycle:
             preStop:
               exec: {command: [sleep, "5"]}
+          # The cache follows the limit. A pod within its request is the last to be evicted.
           resources:
-            requests: {cpu: 500m, memory: 512Mi}
+            requests: {cpu: "500m", memory: 2Gi}
+            limits: {memory: 2Gi}
           volumeMounts:
             - {name: data, mountPath: /var/lib/meridian}
             - {name: secret, mountPath: /etc/meridian/secret, readOnly: true}
             - {name: tls, mountPath: /etc/meridian/tls, readOnly: true}
+            # For commands in the pod, like an import from the standard input.
+            - {name: scratch, mountPath: /tmp}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -146,6 +160,7 @@ spec:
         # The mode is 0440: the group of `fsGroup` may read the files.
         - {name: secret, secret: {secretName: meridian-tls, defaultMode: 288}}
         - {name: tls, emptyDir: {}}
+        - {name: scratch, emptyDir: {}}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -1,8 +1,8 @@
 //! The Dockerfile and the Kubernetes manifests, run as local processes.
 //!
-//! Commands, variables, mounts and probes come from these files and from `docs/install.md`. Only
-//! three things are replaced: a container's root is a directory, its address is one of 127.0.0.0/8,
-//! and DNS is the directory of `--fault-names`.
+//! Commands, variables, mounts and probes come from these files and from the docs. Only three
+//! things are replaced: a container's root is a directory, its address is one of 127.0.0.0/8, and
+//! DNS is the directory of `--fault-names`. `tests/kubernetes` tests the chart and its updates.
 
 use anyhow::{Context as _, Result, ensure};
 use meridian_harness::{Process, Program, Scratch, Signal, binary, eventually};
@@ -20,7 +20,7 @@ use std::{env, thread};
 const PERIOD: Duration = Duration::from_millis(200);
 const DOCKERFILE: &str = include_str!("../../server/dist/Dockerfile");
 const MANIFESTS: &str = include_str!("../../server/dist/kubernetes.yaml");
-const PAGE: &str = include_str!("../../docs/install.md");
+const PAGE: &str = concat!(include_str!("../../docs/install.md"), include_str!("../../docs/kubernetes.md"));
 
 #[test]
 fn a_container_requires_a_token_and_keeps_its_data_in_the_volume() -> Result<()> {
@@ -59,7 +59,7 @@ fn three_pods_form_a_cluster_and_lose_no_write_in_a_rolling_restart() -> Result<
     let refused = kubernetes.request("meridian-1", "/v1/kv/b/k", &[]).unwrap_err();
     assert!(refused.to_string().contains("error: 401"), "{refused}");
 
-    // This leaves out `minReadySeconds`: the next pod goes as soon as the last one is ready.
+    // As in a drain, the next pod goes as soon as the last one is ready.
     let names: Vec<String> = kubernetes.pods.keys().rev().cloned().collect();
     let mut count = 0;
     let mut increment = |kubernetes: &Kubernetes, name: &str| {
@@ -107,7 +107,7 @@ impl Kubernetes {
         let script = "import json, sys, yaml; print(json.dumps(list(yaml.safe_load_all(sys.argv[1]))))";
         let json =
             Program::new(format!("{tools}/python/bin/python")).args(["-c", script, MANIFESTS]).run()?;
-        let [peers, service, budget, set]: [Value; 4] = serde_json::from_str(&json)?;
+        let [budget, peers, service, set]: [Value; 4] = serde_json::from_str(&json)?;
         let set = set["spec"].clone();
         for selector in [&peers["spec"]["selector"], &service["spec"]["selector"]]
             .into_iter()

@@ -1,0 +1,5 @@
+apiVersion: v2
+name: meridian
+description: The nodes of one region of Meridian, a multi-master key-value store
+version: 0.1.0
+appVersion: 0.1.0
