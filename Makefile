@@ -219,6 +219,9 @@ PEERS_DIRECTORY = $(abspath $(TARGET_DIRECTORY))/peers
 APT_GET = $(shell command -v apt-get)
 REDIS ?= $(if $(APT_GET),$(PEERS_DIRECTORY)/usr/bin/redis-server)
 ETCD ?= $(if $(APT_GET),$(PEERS_DIRECTORY)/usr/bin/etcd)
+# The tests check the Redis port with these two. HAPROXY=file and EXPORTER=file name ready binaries.
+HAPROXY ?= $(if $(APT_GET),$(PEERS_DIRECTORY)/usr/sbin/haproxy)
+EXPORTER ?= $(if $(APT_GET),$(PEERS_DIRECTORY)/usr/bin/prometheus-redis-exporter)
 # VALKEY=file and KVROCKS=file name the others. Otherwise they come from conda-forge, or are left out
 # if there is no micromamba.
 MICROMAMBA = $(shell command -v micromamba)
@@ -240,7 +243,9 @@ peers: $(REDIS) $(ETCD) build ## compares Meridian with Redis and etcd in 7 minu
 stalls: build ## measures slow reads, and writes beside large work, in 15 minutes; ARGS="--old FILE" compares a binary
 	cargo run --release --quiet --package meridian-bench -- stalls --bin $(TARGET_DIRECTORY)/release/meridian $(ARGS)
 
-test: $(REDIS)
+test: $(REDIS) $(HAPROXY) $(EXPORTER)
+test: export HAPROXY := $(HAPROXY)
+test: export EXPORTER := $(EXPORTER)
 test redis-test: export REDIS := $(REDIS)
 
 .PHONY: redis-test
@@ -264,7 +269,9 @@ $(PEERS_DIRECTORY)/kvrocks/bin/kvrocks:
 # The libraries are those that apt-get would install too.
 $(PEERS_DIRECTORY)/usr/bin/redis-server: PACKAGES = redis-server redis-tools
 $(PEERS_DIRECTORY)/usr/bin/etcd: PACKAGES = etcd-server
-$(PEERS_DIRECTORY)/usr/bin/redis-server $(PEERS_DIRECTORY)/usr/bin/etcd:
+$(PEERS_DIRECTORY)/usr/sbin/haproxy: PACKAGES = haproxy
+$(PEERS_DIRECTORY)/usr/bin/prometheus-redis-exporter: PACKAGES = prometheus-redis-exporter
+$(addprefix $(PEERS_DIRECTORY)/usr/,bin/redis-server bin/etcd sbin/haproxy bin/prometheus-redis-exporter):
 	@mkdir -p "$@.packages"; cd "$@.packages"; sudo=(); ((EUID == 0)) || sudo=(sudo); \
 	libraries() { apt-get install --simulate --no-install-recommends $(PACKAGES) | awk '/^Inst lib/ { print $$2 }'; }; \
 	apt-get download $(PACKAGES) $$(libraries 2>/dev/null) &>/dev/null || \

@@ -180,8 +180,12 @@ impl Dispatcher {
                 Some((bucket, key)) => self.session().for_key(bucket, key),
                 None => self.session().clone(),
             };
-            let has_session = request.is_about_keys() && sent != Session::default();
-            let in_session = has_session.then(|| request.clone().header(header::SESSION, sent.to_string()));
+            let is_first = sent == Session::default();
+            // An empty header asks for a whole token, which is long only for several keys.
+            let wants_token = self.0.settings.has_session && request.only_key.is_none();
+            let token = || if is_first { String::new() } else { sent.to_string() };
+            let has_session = request.is_about_keys() && (!is_first || wants_token);
+            let in_session = has_session.then(|| request.clone().header(header::SESSION, token()));
             let tried = self
                 .try_each(in_session.as_ref().unwrap_or(request), (began, deadline), round, &mut failures)
                 .await;

@@ -3,8 +3,8 @@
 import { access, needsToken, useToken } from "./api.js";
 import { card, failure, h, mount, redraw, repeat, sentence, submitted } from "./dom.js";
 import { faults, findNodes } from "./faults.js";
+import { pollLoad } from "./history.js";
 import { keysPage } from "./keys.js";
-import { pollMetrics } from "./metrics.js";
 import { overview, verdict } from "./overview.js";
 import { pollStatus, status } from "./status.js";
 
@@ -14,7 +14,7 @@ if (needsToken()) {
   document.querySelector("input")?.focus();
 } else {
   repeat(pollStatus);
-  repeat(pollMetrics);
+  repeat(pollLoad);
   if (faults.isEnabled) repeat(findNodes);
 }
 

@@ -2,58 +2,14 @@
 
 import { card, failure, h, redraw, sentence } from "./dom.js";
 import { cutLinks, faults, setLinks } from "./faults.js";
-import { count, duration, rounded, size } from "./format.js";
+import { count, duration, size } from "./format.js";
+import { loadViews } from "./load.js";
 import { mapView, nodeCondition } from "./map.js";
-import { points } from "./metrics.js";
 import { playgroundView } from "./playground.js";
-import { plotView } from "./plot.js";
 import { present, status } from "./status.js";
 import { movesView, nodesView } from "./tables.js";
 
 /** @typedef {import("./status.js").Cluster} Cluster */
-
-/** @type {import("./plot.js").Plot[]} */
-const PLOTS = [
-  {
-    title: "Requests per second",
-    lines: [
-      ["reads", "reads"],
-      ["writes", "writes"],
-      ["others", "batches, other"],
-      ["errors", "5xx"],
-    ],
-    format: rounded,
-    topMin: 10,
-    empty: "No answer",
-  },
-  {
-    title: "Read latency",
-    lines: [
-      ["readMedian", "median"],
-      ["readSlow", "99 %"],
-    ],
-    format: duration,
-    topMin: 1,
-    empty: "No reads",
-  },
-  {
-    title: "Write latency",
-    lines: [
-      ["writeMedian", "median"],
-      ["writeSlow", "99 %"],
-    ],
-    format: duration,
-    topMin: 1,
-    empty: "No writes",
-  },
-  {
-    title: "Lag in the cluster",
-    lines: [["lag", "slowest link that is up"]],
-    format: duration,
-    topMin: 2000,
-    empty: "No link is up",
-  },
-];
 
 /** The meaning of a status without problems. */
 const CHECKS = [
@@ -79,15 +35,7 @@ export function overview() {
     h("div.top", {}, healthView(cluster), card("Cluster", h("span.note", {}, hint), mapView(cluster))),
     movesView(cluster),
     faults.isEnabled && playgroundView(),
-    card(
-      `Load at ${cluster.node}`,
-      null,
-      h(
-        "div.plots",
-        {},
-        PLOTS.map((plot) => plotView(plot, points)),
-      ),
-    ),
+    ...loadViews(),
     nodesView(cluster),
   ];
 }

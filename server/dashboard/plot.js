@@ -2,9 +2,8 @@
 
 import { h, redraw } from "./dom.js";
 import { clock } from "./format.js";
-import { HISTORY_MS } from "./metrics.js";
 
-/** @typedef {import("./metrics.js").Point} Point */
+/** @typedef {{timeMs: number} & Record<string, number>} Point NaN stands for no value. */
 /**
  * @typedef {object} Plot
  * @property {string} title
@@ -14,21 +13,23 @@ import { HISTORY_MS } from "./metrics.js";
  * @property {string} empty The text while there is no value.
  */
 
-/** @type {Point | undefined} The point that all plots read out, in place of the newest. */
+/** @type {number | undefined} The time that all plots read out, in place of the newest. */
 let chosen;
 
 /**
  * @param {Plot} plot
  * @param {Point[]} points
+ * @param {number} spanMsMax The time that the axis covers, unless the points need much less.
  */
-export function plotView(plot, points) {
+export function plotView(plot, points, spanMsMax) {
   const endMs = points.at(-1)?.timeMs ?? Date.now();
   const recordedMs = endMs - (points[0]?.timeMs ?? endMs);
-  const spanMs = [60_000, 120_000].find((ms) => ms >= recordedMs) ?? HISTORY_MS;
+  const spanMs = [60_000, 120_000].find((ms) => ms >= recordedMs) ?? spanMsMax;
   const values = plot.lines.flatMap(([field]) => points.map((point) => point[field])).filter(Number.isFinite);
   const top = roundUp(Math.max(plot.topMin, ...values));
   const x = (/** @type {Point} */ point) => 100 - (100 * (endMs - point.timeMs)) / spanMs;
-  const index = chosen && points.includes(chosen) ? points.indexOf(chosen) : points.length - 1;
+  const found = points.findIndex((point) => point.timeMs === chosen);
+  const index = found < 0 ? points.length - 1 : found;
   const shown = points.at(index);
   const read = (/** @type {string} */ field) =>
     shown && shown[field] >= 0 ? plot.format(shown[field]) : "–";
@@ -51,7 +52,7 @@ export function plotView(plot, points) {
   return h(
     "figure.plot",
     {},
-    h("figcaption", {}, plot.title, chosen && h("span.note", {}, time)),
+    h("figcaption", {}, plot.title, found >= 0 && h("span.note", {}, time)),
     h(
       "div.y-axis",
       {},
@@ -65,7 +66,7 @@ export function plotView(plot, points) {
         { viewBox: "0 0 100 100", preserveAspectRatio: "none" },
         h("path.grid", { d: "M0 0H100M0 50H100M0 100H100" }),
         lines.reverse(),
-        chosen && shown && h("path.cursor", { d: `M${x(shown)} 0V100` }),
+        found >= 0 && shown && h("path.cursor", { d: `M${x(shown)} 0V100` }),
       ),
       !values.length && h("span.note", {}, points.length ? plot.empty : "Measuring…"),
     ),
@@ -85,7 +86,7 @@ export function plotView(plot, points) {
  */
 function handlers(points, index, x) {
   const choose = (/** @type {Point | undefined} */ point) => {
-    chosen = point;
+    chosen = point?.timeMs;
     redraw();
   };
   return {

@@ -4,6 +4,7 @@
 import { caught, get, pauseAfter, send } from "./api.js";
 import { failure, h, redraw, repeat, submitted } from "./dom.js";
 import { faults, isCut, isCutOff, linksOf, setLinks } from "./faults.js";
+import { readValue, valueView } from "./redis.js";
 import { status } from "./status.js";
 import { contentView, typesOf } from "./values.js";
 
@@ -13,6 +14,7 @@ import { contentView, typesOf } from "./values.js";
  * @typedef {object} Shown
  * @property {string} target The bucket and the key, as in a URL.
  * @property {Inspection} [inspection]
+ * @property {import("./redis.js").Value} [value]
  * @property {import("./api.js").ApiError} [error]
  * @property {Error} [writeError]
  * @property {boolean} [isPaused] True if only a button reads the key again.
@@ -56,6 +58,7 @@ export function replicasView(target, newType = "register") {
       key.isPaused && h("button", { onclick: refresh }, "Read again"),
     ),
     failure(key.error ?? key.writeError),
+    key.value && valueView(key.value),
     h(
       "div.copies",
       {},
@@ -76,7 +79,12 @@ function follow(target, inspection) {
     if (!isFirst && (shown !== key || !isOnPage())) return null;
     isFirst = false;
     try {
-      key.inspection = await inspect(target);
+      const inspection = await inspect(target);
+      const digests = (/** @type {Inspection | undefined} */ of) => `${of?.replicas.map((it) => it.digest)}`;
+      // A read counts as load, so only a changed key is read again.
+      if (!key.value || digests(inspection) !== digests(key.inspection))
+        key.value = await readValue(target, inspection.replicas);
+      key.inspection = inspection;
       key.error = undefined;
     } catch (error) {
       key.error = caught(error);
@@ -149,11 +157,14 @@ function replicaView(key, name, type) {
   const replica = key.inspection?.replicas.find(({ node }) => node === name);
   const region = status.cluster?.members.find((member) => member.name === name)?.region;
   const isUsable = faults.cuts.has(name);
+  const first = key.inspection?.replicas[0];
+  const isRepeated = key.inspection?.agree && replica !== first && type !== "counter" && first?.head?.length;
+  const content = isRepeated ? h("p.absent", {}, `Same as at ${first.node}`) : replica && contentView(replica);
   return h(
     "section.copy-card",
     { "aria-label": `Replica at ${name}` },
     h("div.row", {}, h("h3", {}, name), h("span.note", {}, region), isUsable && cutButton(name)),
-    h("div.content", {}, replica ? contentView(replica) : h("p.absent", {}, "No answer")),
+    h("div.content", {}, content ?? h("p.absent", {}, "No answer")),
     isUsable && writeView(key, name, type),
   );
 }

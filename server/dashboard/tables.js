@@ -85,7 +85,7 @@ export function movesView(cluster) {
  * @param {string[]} head
  * @param {import("./dom.js").Child[][]} rows
  */
-function table(name, head, rows) {
+export function table(name, head, rows) {
   const titles = h(
     "tr",
     {},

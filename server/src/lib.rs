@@ -16,6 +16,7 @@ mod file_limit;
 pub mod disk;
 
 // -- the node -------------------------------------------------------------------------------------
+pub mod load;
 pub mod metrics;
 pub mod node;
 

@@ -1,5 +1,6 @@
 //! Metrics of the node, and their export in the Prometheus text format, version 0.0.4.
 
+use crate::load::{BOUNDS_SECONDS, Load};
 use hyper::{Method, StatusCode};
 use meridian_api::cluster::Link;
 use meridian_core::health::Problem;
@@ -16,9 +17,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 /// Number of days before the end of a certificate from which the log and the status warn.
 pub const CERTIFICATE_DAYS_WARNED: i64 = 30;
 
-const SECONDS: [f64; 14] =
-    [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0];
 const METHODS: [&str; 6] = ["GET", "HEAD", "PUT", "POST", "DELETE", "other"];
+/// The results of Redis commands: a reply, a client's error, refused access, and a node's failure.
+pub(crate) const REDIS_RESULTS: [&str; 4] = ["ok", "error", "refused", "failed"];
 const CLASSES: [&str; 4] = ["2xx", "3xx", "4xx", "5xx"];
 
 /// Names that metrics had in an earlier release, each with the present one. Both are exported.
@@ -38,6 +39,10 @@ macro_rules! metrics {
         pub struct Metrics {
             handle: PrometheusHandle,
             requests: Vec<Counter>,
+            /// The times of requests, and their history.
+            pub(crate) load: Load,
+            /// The answered Redis commands, for each of [`REDIS_RESULTS`].
+            pub(crate) redis_requests: [Counter; REDIS_RESULTS.len()],
             /// The number of problems of each kind.
             problems: [Gauge; Problem::KINDS.len()],
             /// The value of `certificate_expires`, because a gauge cannot be read.
@@ -48,9 +53,13 @@ macro_rules! metrics {
         impl Metrics {
             fn register(handle: PrometheusHandle, requests: Vec<Counter>) -> Metrics {
                 describe_gauge!("meridian_problems", "Problems of the cluster as this node sees it, by kind");
+                let redis_requests = "meridian_redis_requests_total";
+                describe_counter!(redis_requests, "Answered Redis commands, by result");
                 Metrics {
                     handle,
                     requests,
+                    load: Load::default(),
+                    redis_requests: REDIS_RESULTS.map(|result| counter!(redis_requests, "result" => result)),
                     problems: Problem::KINDS.map(|kind| gauge!("meridian_problems", "kind" => kind)),
                     certificate_expiry_s: AtomicI64::new(i64::MAX),
                     $($field: $kind::register($name, $help),)*
@@ -61,9 +70,6 @@ macro_rules! metrics {
 }
 
 metrics! {
-    read_seconds: Histogram = "meridian_http_read_seconds", "Seconds to answer a GET or HEAD of a key";
-    write_seconds: Histogram = "meridian_http_write_seconds",
-        "Seconds to answer a write without `wait`, including its sync to disk";
     connections: Gauge = "meridian_http_connections", "Open HTTP connections";
     connections_refused: Counter = "meridian_http_connections_refused_total",
         "HTTP connections refused at the limit";
@@ -197,7 +203,7 @@ impl Metrics {
     /// Never, because the histograms' buckets are constant and valid.
     pub fn new(name: &str, region: &str, zone: &str) -> Self {
         let recorder = PrometheusBuilder::new()
-            .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &SECONDS)
+            .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &BOUNDS_SECONDS)
             .and_then(|builder| {
                 let sizes = [1.0, 2.0, 4.0, 8.0, 12.0, 16.0, 24.0, 32.0];
                 builder.set_buckets_for_metric(Matcher::Suffix("_turn_requests".into()), &sizes)
@@ -263,11 +269,14 @@ impl Metrics {
         let method = METHODS.iter().position(|name| *name == method.as_str()).unwrap_or(METHODS.len() - 1);
         let class = usize::from(status.as_u16() / 100).clamp(2, 5) - 2;
         self.requests[method * CLASSES.len() + class].increment(1);
+        if status.is_server_error() {
+            self.load.failed.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     /// Returns all metrics as text.
     pub fn render(&self) -> String {
-        let mut text = self.handle.render();
+        let mut text = self.handle.render() + &self.load.render();
         for (former, name) in FORMER_NAMES {
             let lines = text.lines().filter(|line| line.split(' ').take(3).any(|word| word == name));
             let copy: String = lines.map(|line| line.replacen(name, former, 1) + "\n").collect();

@@ -375,6 +375,7 @@ impl Supervisor {
         };
         let reason = tokio::select! {
             never = self.service.measure_health() => match never {},
+            never = self.service.sample_load() => match never {},
             reason = self.wait_for_stop(signals, ended) => Ok(reason),
             Err(error) = bootstrap.run() => Err(error),
         };

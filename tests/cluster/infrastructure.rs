@@ -48,15 +48,28 @@ fn nginx_passes_long_sessions_and_watches_with_its_defaults_and_as_documented() 
     })?;
     (0..5).try_for_each(|at| cluster.heal(at))?;
     cluster.wait_converged()?;
-    let whole = node.get("/v1/kv/b")?.header("meridian-session").context("no session")?.to_owned();
+    let token = |headers: &str| -> Result<String> {
+        let mut client = node.client()?;
+        client.send(format!("GET /v1/kv/b HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes())?;
+        Ok(client.answer(false)?.header("meridian-session").context("no session")?.to_owned())
+    };
+    let whole = token("host: localhost\r\nmeridian-session:")?;
     assert!(whole.len() > 4_000, "{} characters", whole.len());
+    // Released SDKs begin a session without the header, and may have any name.
+    assert_eq!(token("host: localhost\r\nuser-agent: meridian-client/0.1.0")?, whole);
+    assert_eq!(token("user-agent: shop\r\nhost: localhost")?, whole);
+    let untuned = documented("nginx", node)?;
+    let untuned: String = untuned.split_inclusive('\n').filter(|line| !line.contains("buffer")).collect();
+    let (proxy, address) = nginx(&scratch, &untuned)?;
+    let listed = Client::connect(address)?.request("GET", "/v1/kv/b", &[("user-agent", "curl")], b"")?;
+    assert_eq!(listed.status, 200, "keep-alive with the default buffer: {}", proxy.log());
 
     let plain =
         format!("server {{ listen 127.0.0.1:8080; location / {{ proxy_pass http://{}; }} }}", node.address());
     for (server, has_whole_tokens) in [(documented("nginx", node)?, true), (plain, false)] {
         let (nginx, address) = nginx(&scratch, &server)?;
         let mut client = Client::connect(address)?;
-        let listed = client.request("GET", "/v1/kv/b", &[], b"")?;
+        let listed = client.request("GET", "/v1/kv/b", &[("meridian-session", "")], b"")?;
         assert_eq!(listed.status, 200, "{}", nginx.log());
         let token = listed.header("meridian-session").context("no session")?;
         assert_eq!(token == whole, has_whole_tokens);

@@ -3,24 +3,24 @@
 use crate::setup::{expect, repeat_until, scan, start};
 use meridian_harness::redis_server::program;
 use meridian_harness::resp::{Connection, encode_line};
-use meridian_harness::{Cluster, NodeProcess, Scratch, ports};
+use meridian_harness::{Cluster, NodeProcess, Program, Scratch, ports};
 use serde_json::{Value, json};
 use std::slice;
 
 /// Sends a request with the node's `admin.token`, and returns the answer.
-fn administer(node: &NodeProcess, method: &str, target: &str, body: &str) -> Value {
+pub(crate) fn administer(node: &NodeProcess, method: &str, target: &str, body: &str) -> Value {
     let answer = node.request_as_admin(method, target, body).expect("the node answers");
     assert!(answer.status < 300, "{}", answer.text());
     answer.json()
 }
 
 /// Creates a token for database 0, and returns its secret.
-fn create(node: &NodeProcess, name: &str, allow: &[&str], prefix: &str) -> String {
+pub(crate) fn create(node: &NodeProcess, name: &str, allow: &[&str], prefix: &str) -> String {
     let token = json!({"name": name, "allow": allow, "buckets": ["redis-0"], "prefix": prefix});
     administer(node, "POST", "/v1/tokens", &token.to_string())["token"].as_str().expect("a secret").into()
 }
 
-fn log_in(node: &NodeProcess, secret: &str) -> Connection {
+pub(crate) fn log_in(node: &NodeProcess, secret: &str) -> Connection {
     let mut connection = Connection::open(node.redis());
     repeat_until(&mut connection, &format!("AUTH {secret}"), "OK");
     repeat_until(&mut connection, "EXISTS app/none", "0");
@@ -99,7 +99,7 @@ fn a_revoked_token_runs_no_command_gets_no_message_and_loses_its_connections() {
     let mut monitoring = Connection::open(node.redis());
     expect(
         &mut monitoring,
-        &format!("AUTH {}; SCRIPT LOAD return(2) -> -NOPERM…", monitor.as_str().unwrap()),
+        &format!("AUTH {}; SCRIPT LOAD return(2); SCRIPT FLUSH -> -NOPERM…", monitor.as_str().unwrap()),
     );
     let replies = monitoring.pipeline(&["INFO server"; 50]).unwrap();
     assert!(replies.iter().any(|reply| reply.to_string().starts_with("-TRYAGAIN")), "INFO has a rate");
@@ -155,6 +155,8 @@ fn the_port_takes_tls_and_can_require_it() {
         .words("INCR k");
     expect(&mut node.redis_client(), "SET k 1");
     assert_eq!(increment.run().unwrap(), "2\n");
+    let handshake = Program::new("openssl").words(&format!("s_client -alpn redis -connect 127.0.0.1:{port}"));
+    assert!(handshake.run().unwrap().contains("No ALPN negotiated"));
 
     node.terminate().unwrap();
     node.add_option("--redis-require-tls", "true");

@@ -86,7 +86,8 @@ fn a_command_that_must_wait_fails_no_other_one_of_its_pipeline() {
     let connection = &mut cluster.nodes[0].redis_client();
     expect(connection, &format!("SADD k {}; PEXPIRE k 1", numbered("m#", 2 * COUNT)));
     repeat_until(connection, "EXISTS k", "0");
-    expect(connection, "SADD k zoe -> 1");
+    expect(connection, "SADD k zoe -> 1; MEMORY USAGE k -> -ERR unsupported command 'memory': not all…");
+    assert_eq!(connection.ask("INFO keyspace").text(), "# Keyspace\r\n", "a count would read all keys");
     let replies = connection.pipeline(&["SCARD k", "INCR n", "SCARD k", "INCR n"]).unwrap();
     let words: Vec<_> =
         replies.iter().map(|reply| reply.to_string().split(' ').next().unwrap().to_owned()).collect();

@@ -11,6 +11,8 @@ mod import;
 mod input;
 mod large;
 mod merging;
+mod observed;
 mod setup;
 mod slow_home;
 mod spread;
+mod tools;

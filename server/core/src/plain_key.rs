@@ -51,6 +51,9 @@ pub struct PlainKey<'a> {
 /// A function that is told about keys. A key may be absent: it has expired, or is empty.
 pub type VisitKey<'a> = &'a mut dyn FnMut(&Key, Option<PlainType>) -> ControlFlow<()>;
 
+/// A function that is told about keys, each with its state unless it is being purged.
+pub type VisitOpened<'a> = &'a mut dyn FnMut(&Key, Option<&PlainKey<'_>>) -> ControlFlow<()>;
+
 impl<'a> PlainKey<'a> {
     /// Opens a key.
     ///
@@ -70,6 +73,19 @@ impl<'a> PlainKey<'a> {
         from: &[u8],
         visit: VisitKey<'_>,
     ) -> Result<(), StorageError> {
+        let mut visit =
+            |key: &Key, opened: Option<&PlainKey<'_>>| visit(key, opened.and_then(|it| it.plain_type));
+        PlainKey::scan_opened(source, bucket, prefix, from, &mut visit)
+    }
+
+    /// Like [`PlainKey::scan`], with each key opened.
+    pub fn scan_opened(
+        source: FeedSource<'_>,
+        bucket: &Bucket,
+        prefix: &[u8],
+        from: &[u8],
+        visit: VisitOpened<'_>,
+    ) -> Result<(), StorageError> {
         rows::scan_heads(
             source.rows.disk,
             source.rows.origins,
@@ -83,7 +99,7 @@ impl<'a> PlainKey<'a> {
                 match PlainKey::with_head(view, head) {
                     // As in a listing, a key that hides too many rows was removed.
                     Err(StorageError::NotPurged) => Ok(visit(&key, None)),
-                    opened => Ok(visit(&key, opened?.plain_type)),
+                    opened => Ok(visit(&key, Some(&opened?))),
                 }
             },
         )

@@ -300,3 +300,35 @@ groups:
           description: >-
             If its syncs are slow too, use a faster disk or write less. Strong writes and those at
             `quorum` also wait for other nodes, so check the round trips.
+
+      - alert: MeridianRedisErrors
+        expr: |
+          sum by (job, instance) (rate(meridian_redis_requests_total{result="failed"}[5m]))
+            / sum by (job, instance) (rate(meridian_redis_requests_total[5m])) > 0.01
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its Redis commands."
+          description: >-
+            Its `INFO errorstats` has the codes: OOM is a full disk, LOADING a node that is not
+            ready, TRYAGAIN a home that does not answer. Run `meridian cluster status`.
+
+      - alert: MeridianRedisSlowReads
+        expr: histogram_quantile(0.99, rate(meridian_redis_read_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: One Redis read in a hundred takes more than 0.5 s at {{ $labels.instance }}.
+          description: >-
+            Its `SLOWLOG GET` names the commands. Check the processor and the disk of the home, and
+            the round trip to it.
+
+      - alert: MeridianRedisSlowWrites
+        expr: histogram_quantile(0.99, rate(meridian_redis_write_seconds_bucket[5m])) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: One Redis write in a hundred takes more than 1 s at {{ $labels.instance }}.
+          description: >-
+            Its `SLOWLOG GET` names the commands. If the syncs of the home are slow too, use a
+            faster disk or write less.

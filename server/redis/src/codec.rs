@@ -1,18 +1,21 @@
 //! The parser of requests. A request is a list of byte strings, its words.
 //!
-//! - The only inline command is PING, and empty lines are skipped. Other text is an error, so a web
-//!   page cannot send commands.
+//! - A line of text is an [inline](crate::inline) command. A line of HTTP is an error, so a web page
+//!   cannot send commands.
 //! - A request is refused as soon as its lengths exceed a limit. Memory grows only with the bytes
 //!   that have arrived.
 
+use crate::inline;
 use meridian_core::types::plain::integer;
 
 /// Maximum size of a request, or of all requests of a MULTI, in bytes.
 pub const REQUEST_BYTES_MAX: usize = 16 << 20;
 /// Bytes that a word counts besides its content.
 const WORD_BYTES: usize = 16;
-/// Maximum length of a line with a number, or with an inline command.
+/// Maximum length of a line with a number.
 const LINE_BYTES_MAX: usize = 32;
+/// Maximum length of an inline command, as in Redis.
+const INLINE_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of words for which memory is reserved before they arrive.
 const RESERVED_WORDS_MAX: usize = 16;
 
@@ -37,9 +40,18 @@ pub enum ProtocolError {
     /// The request exceeds the limit.
     #[error("the command is too large: the limit is {0} bytes")]
     TooLarge(usize),
-    /// The bytes are not a list.
-    #[error("expected '*': inline commands are not supported, except PING")]
-    Inline,
+    /// An inline command is too long.
+    #[error("too big inline request")]
+    LongLine,
+    /// An inline command has a quote without its end.
+    #[error("unbalanced quotes in request")]
+    Quotes,
+    /// A request begins with a control character, as a TLS handshake does.
+    #[error("expected '*' or a command, got '{}'", .0.escape_ascii())]
+    NoText(u8),
+    /// A line is of an HTTP request.
+    #[error("this port speaks the Redis protocol, not HTTP")]
+    Http,
 }
 
 /// Returns the size of a request, as the limits count it.
@@ -57,6 +69,8 @@ pub struct Parser {
     lacking: usize,
     /// Size of the request, as far as it is known.
     size: usize,
+    /// Number of bytes of an inline command that have been searched for its end.
+    searched: usize,
 }
 
 impl Parser {
@@ -94,7 +108,10 @@ impl Parser {
                     self.words = Vec::with_capacity(count.min(RESERVED_WORDS_MAX));
                     self.missing = count;
                 }
-                Some(_) => match inline(input)? {
+                Some(other) if other.is_ascii_control() && !other.is_ascii_whitespace() => {
+                    return Err(ProtocolError::NoText(*other));
+                }
+                Some(_) => match self.inline(input, bytes_max)? {
                     Some(words) if words.is_empty() => {}
                     words => return Ok(words),
                 },
@@ -110,6 +127,23 @@ impl Parser {
     fn count(&mut self, bytes: usize, bytes_max: usize) -> Result<(), ProtocolError> {
         self.size = self.size.saturating_add(bytes);
         if self.size > bytes_max { Err(ProtocolError::TooLarge(bytes_max)) } else { Ok(()) }
+    }
+
+    /// Consumes a line of text, and returns its words; `None` if it is not complete.
+    fn inline(&mut self, input: &mut &[u8], bytes_max: usize) -> Result<Option<Words>, ProtocolError> {
+        let line_max = INLINE_BYTES_MAX.min(bytes_max);
+        let mut arrived = input.iter().take(line_max).skip(self.searched);
+        let Some(end) = arrived.position(|byte| *byte == b'\n') else {
+            self.searched = input.len();
+            return if input.len() < line_max { Ok(None) } else { Err(ProtocolError::LongLine) };
+        };
+        let (line, rest) = input.split_at(std::mem::take(&mut self.searched) + end);
+        *input = &rest[1..];
+        if inline::is_http(line) {
+            return Err(ProtocolError::Http);
+        }
+        let words = inline::words(line).ok_or(ProtocolError::Quotes)?;
+        if size(&words) > bytes_max { Err(ProtocolError::TooLarge(bytes_max)) } else { Ok(Some(words)) }
     }
 
     /// Moves bytes into the last word. Returns true if it is complete.
@@ -149,18 +183,6 @@ fn number(input: &mut &[u8], invalid: ProtocolError) -> Result<Option<i64>, Prot
     line(input, invalid)?.map(parse).transpose()
 }
 
-/// Consumes an empty line or a PING.
-fn inline(input: &mut &[u8]) -> Result<Option<Words>, ProtocolError> {
-    let is_ping =
-        |text: &[u8]| b"ping".get(..text.len()).is_some_and(|start| text.eq_ignore_ascii_case(start));
-    match line(input, ProtocolError::Inline)?.map(<[u8]>::trim_ascii) {
-        None if is_ping(input.trim_ascii()) => Ok(None),
-        Some([]) => Ok(Some(Vec::new())),
-        Some(text) if text.eq_ignore_ascii_case(b"ping") => Ok(Some(vec![text.to_vec()])),
-        _ => Err(ProtocolError::Inline),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -182,8 +204,11 @@ mod tests {
     fn bad_input_is_refused_before_the_rest_arrives() {
         let too_large = ProtocolError::TooLarge(REQUEST_BYTES_MAX);
         for (input, error) in [
-            (&b"POST"[..], ProtocolError::Inline),
-            (b"\x16\x03\x01", ProtocolError::Inline),
+            (&b"POST / HTTP/1.1\r\n"[..], ProtocolError::Http),
+            (b"host:localhost\r\n", ProtocolError::Http),
+            (b"\x16\x03\x01", ProtocolError::NoText(0x16)),
+            (b"SET k \"v\r\n", ProtocolError::Quotes),
+            (&vec![b'x'; INLINE_BYTES_MAX], ProtocolError::LongLine),
             (b"*x\r\n", ProtocolError::Count),
             (b"*9223372036854775807\r\n", too_large),
             (b"*1\r\n$16777217\r\n", too_large),

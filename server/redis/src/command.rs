@@ -45,6 +45,18 @@ impl Command {
         }
     }
 
+    /// Like [`Command::new`], for a command that a node sends.
+    ///
+    /// # Errors
+    /// Those of [`Command::new`].
+    pub fn of_node(database: u8, words: Words) -> Result<Command, Error> {
+        if database < DATABASES && words == [table::KEYSPACE.name.as_bytes()] {
+            Ok(Command { spec: &table::KEYSPACE, database, words })
+        } else {
+            Command::new(database, words)
+        }
+    }
+
     /// Returns the entry in the table.
     pub fn spec(&self) -> &'static Spec {
         self.spec
@@ -70,6 +82,7 @@ impl Command {
         let (keys, step) = match self.spec.keys {
             Keys::None | Keys::Database | Keys::Cursor => (&[][..], 1),
             Keys::One => (&self.words[1..2], 1),
+            Keys::Second => (self.words.get(2..3).unwrap_or_default(), 1),
             Keys::Two => (&self.words[1..3], 1),
             Keys::All => (&self.words[1..], 1),
             Keys::Pairs => (&self.words[1..], 2),
@@ -174,6 +187,17 @@ pub fn database(word: &[u8]) -> Result<u8, Error> {
     number.ok_or(Error::of("ERR DB index is out of range"))
 }
 
+/// Parses the arguments of WAIT: the number of nodes, and the timeout in milliseconds.
+///
+/// # Errors
+/// One of them is no number, or the timeout is negative.
+pub fn wait_arguments(words: &[Vec<u8>]) -> Result<(usize, u64), Error> {
+    let wanted = integer(&words[1])?.try_into().unwrap_or(0);
+    let timeout_ms =
+        integer(&words[2]).or(Err(Error::of("ERR timeout is not an integer or out of range")))?;
+    Ok((wanted, timeout_ms.try_into().or(Err(Error::of("ERR timeout is negative")))?))
+}
+
 /// Runs a command of a script. With spread data, the script has only the shard of its keys.
 fn from_script(
     call: &mut Call<'_>,
@@ -193,6 +217,8 @@ fn from_script(
     } else if spec.name == "select" {
         *database = self::database(&words[1])?;
         return Ok(Reply::OK);
+    } else if spec.name == "wait" {
+        return wait_arguments(&words).map(|_| Reply::Integer(0));
     } else if matches!(spec.action, Action::Write(_) | Action::Remove(_)) && script.is_read_only() {
         return Err(Error::of("ERR Write commands are not allowed from read-only scripts."));
     }

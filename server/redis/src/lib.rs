@@ -7,6 +7,7 @@ pub mod reply;
 pub mod output;
 pub mod glob;
 pub mod lua;
+mod inline;
 pub mod codec;
 pub mod error;
 pub mod terms;

@@ -2,10 +2,10 @@
 //! `docs/redis.md` is made from it.
 
 use crate::call::{Call, Name};
-use crate::commands::{flush, hashes, keys, others, scans, sets, strings};
+use crate::commands::{flush, hashes, keys, others, scans, sets, sizes, strings};
 use crate::error::Error;
 use crate::reply::Reply;
-use Flag::{BeforeAuth, Divisible, ForSubscriber, InMulti, InScript};
+use Flag::{AfterSwitch, BeforeAuth, Divisible, ForSubscriber, InMulti, InScript};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -40,6 +40,8 @@ pub enum Flag {
     BeforeAuth,
     /// It has the same result when its keys are divided among nodes.
     Divisible,
+    /// A home of the previous release lacks it, so it is refused until the version switch.
+    AfterSwitch,
 }
 
 /// The keys that a command uses.
@@ -49,6 +51,8 @@ pub enum Keys {
     None,
     /// The first argument.
     One,
+    /// The argument after the subcommand, if there is one.
+    Second,
     /// The first two arguments.
     Two,
     /// All arguments.
@@ -106,7 +110,7 @@ const fn connection(name: &'static str, arity: i8) -> Spec {
 }
 
 const fn subscription(name: &'static str, arity: i8) -> Spec {
-    connection(name, arity).with(ForSubscriber).without(InMulti)
+    connection(name, arity).with(ForSubscriber)
 }
 
 /// All commands, in groups with a title.
@@ -152,6 +156,7 @@ const KEYS: &[Spec] = &[
     remove("flushall", -1, Keys::Database, flush::flush),
     remove("flushdb", -1, Keys::Database, flush::flush),
     read("keys", 2, Keys::Database, scans::keys),
+    read("memory", -2, Keys::Second, sizes::memory).with(AfterSwitch),
     remove("persist", 2, Keys::One, keys::persist),
     remove("pexpire", -3, Keys::One, keys::expire),
     remove("pexpireat", -3, Keys::One, keys::expire),
@@ -214,15 +219,16 @@ const SCRIPTS: &[Spec] = &[
 ];
 
 const CHANNELS: &[Spec] = &[
-    subscription("psubscribe", -2),
+    subscription("psubscribe", -2).without(InMulti),
     command("publish", 3, Keys::None, Action::Publish(Runner(others::publish))).with(InScript),
     read("pubsub", -2, Keys::None, others::pubsub),
     subscription("punsubscribe", -1),
-    subscription("subscribe", -2),
+    subscription("subscribe", -2).without(InMulti),
     subscription("unsubscribe", -1),
 ];
 
 const SERVER: &[Spec] = &[
+    connection("asking", 1),
     connection("auth", -2).with(BeforeAuth).without(InMulti),
     connection("client", -2),
     connection("cluster", -2),
@@ -231,13 +237,21 @@ const SERVER: &[Spec] = &[
     read("echo", 2, Keys::None, others::ping),
     connection("hello", -1).with(BeforeAuth).without(InMulti),
     connection("info", -1),
+    connection("latency", -2),
     read("ping", -1, Keys::None, others::ping).with(ForSubscriber),
     connection("quit", -1).with(BeforeAuth).with(ForSubscriber),
+    connection("readonly", 1),
+    connection("readwrite", 1),
     connection("reset", 1).with(BeforeAuth).with(ForSubscriber),
+    connection("role", 1),
     connection("select", 2).with(InScript),
+    connection("slowlog", -2),
     read("time", 1, Keys::None, others::time),
-    connection("wait", 3).without(InMulti),
+    connection("wait", 3).with(InScript),
 ];
+
+/// The command with which a node gets the figures of a database for INFO. Clients cannot send it.
+pub static KEYSPACE: Spec = command("keyspace", 1, Keys::Database, Action::Read(Runner(sizes::keyspace)));
 
 /// Returns all commands.
 pub fn all() -> impl Iterator<Item = &'static Spec> {
@@ -297,8 +311,8 @@ mod tests {
         let subscriptions = "psubscribe punsubscribe subscribe unsubscribe";
         assert_eq!(names(|spec| spec.has(BeforeAuth)), "auth hello quit reset");
         assert_eq!(names(|spec| spec.has(ForSubscriber)), format!("{subscriptions} ping quit reset"));
-        assert_eq!(names(|spec| !spec.has(InMulti)), format!("{subscriptions} auth hello wait"));
+        assert_eq!(names(|spec| !spec.has(InMulti)), "psubscribe subscribe auth hello");
         let has_runner = |spec: &Spec| !matches!(spec.action, Action::Script | Action::Connection);
-        assert_eq!(names(|spec| spec.has(InScript) != has_runner(spec)), "watch select");
+        assert_eq!(names(|spec| spec.has(InScript) != has_runner(spec)), "watch select wait");
     }
 }

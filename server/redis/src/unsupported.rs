@@ -38,9 +38,8 @@ pub const REASONS: [(&str, &str); 9] = [
     ("shard channels are not supported: use PUBLISH and SUBSCRIBE", "spublish ssubscribe sunsubscribe"),
     (
         "administration is not supported on this port: use the command `meridian`",
-        "acl asking bgrewriteaof bgsave debug dump failover lastsave latency memory migrate module monitor \
-         object psync readonly readwrite replconf replicaof restore role save shutdown slaveof slowlog swapdb \
-         sync waitaof",
+        "acl bgrewriteaof bgsave debug dump failover lastsave migrate module monitor object psync replconf \
+         replicaof restore save shutdown slaveof swapdb sync waitaof",
     ),
     (
         "it is not supported by Meridian",

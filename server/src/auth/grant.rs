@@ -13,6 +13,8 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+/// The first words of the error for a request beyond a token's rate.
+pub const RATE_USED_UP: &str = "the rate of the token";
 pub use meridian_api::token::SECRET_PREFIX;
 
 /// Maximum length of a token's name, in bytes. A longer one is refused.
@@ -95,7 +97,7 @@ impl Grant {
             (used_ns <= now_ns + SECOND_NS).then_some(used_ns)
         });
         counted.map(drop).map_err(|_| {
-            let detail = format!("the rate of the token `{}` is {rate} a second: try again later", self.name);
+            let detail = format!("{RATE_USED_UP} `{}` is {rate} a second: try again later", self.name);
             Denial::new(Code::RateLimited, detail)
         })
     }

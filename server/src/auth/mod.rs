@@ -17,4 +17,4 @@ pub use caller::{Caller, Right};
 pub use denial::Denial;
 #[cfg(test)]
 pub(crate) use grant::Grant;
-pub use grant::{SECRET_PREFIX, check_name, check_new};
+pub use grant::{RATE_USED_UP, SECRET_PREFIX, check_name, check_new};

@@ -40,7 +40,9 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         | Resource::Watch(_)
         | Resource::Ticket(_) => Requirement::Keys,
         Resource::Bucket(_) if matches!(*method, Method::GET | Method::HEAD) => Requirement::Keys,
-        Resource::Metrics | Resource::Cluster | Resource::Convergence => Requirement::Right(Right::Monitor),
+        Resource::Metrics | Resource::Cluster | Resource::Load | Resource::Convergence => {
+            Requirement::Right(Right::Monitor)
+        }
         Resource::Links | Resource::Leaders if matches!(*method, Method::GET | Method::HEAD) => {
             Requirement::Right(Right::Monitor)
         }

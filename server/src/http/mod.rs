@@ -9,6 +9,7 @@
 //! Each runtime has one thread. It never writes to the database and never waits for the disk.
 
 mod admission;
+mod timing;
 mod answer;
 mod app;
 mod body;

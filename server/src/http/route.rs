@@ -49,6 +49,8 @@ pub(super) enum Resource<'a> {
     OpenApi,
     /// `/v1/cluster`
     Cluster,
+    /// `/v1/cluster/load`
+    Load,
     /// `/v1/cluster/convergence`
     Convergence,
     /// `/v1/cluster/members/{name}/remove` and `…/add`: the name as in the path.
@@ -144,6 +146,7 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
         "/v1/buckets" => Resource::Buckets,
         "/v1/cluster" => Resource::Cluster,
         "/v1/cluster/convergence" => Resource::Convergence,
+        "/v1/cluster/load" => Resource::Load,
         "/v1/cluster/recover" => Resource::Recover,
         "/v1/cluster/accept-loss" => Resource::AcceptLoss,
         "/v1/cluster/plan" => Resource::Plan(PlanAction::Show),

@@ -8,7 +8,7 @@ use super::route::{self, Resource};
 use super::routes::{
     backup, batch, buckets, cluster, contents, dashboard, inspect, kv, openapi, strong, tokens, watch,
 };
-use super::{admission, body, guard, proxies};
+use super::{admission, body, guard, proxies, timing};
 use crate::service::Service;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{
@@ -57,14 +57,8 @@ pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entr
         answer.headers_mut().entry(SERVED_BY).or_insert_with(|| app.served_by.clone());
         proxies::fit_head(&parts, &mut answer);
     }
-    // The time of a request that waits for a lock or an item says nothing about the node.
-    let may_wait =
-        || parts.uri.query().is_some_and(|query| query.split('&').any(|is| is.starts_with("wait=")));
-    if is_kv && !may_wait() {
-        let is_read = matches!(parts.method, Method::GET | Method::HEAD);
-        let seconds = if is_read { &metrics.read_seconds } else { &metrics.write_seconds };
-        seconds.record(began.elapsed().as_secs_f64());
-    }
+    let may_wait = parts.uri.query().is_some_and(|query| query.split('&').any(|is| is.starts_with("wait=")));
+    timing::count(&metrics.load, &exchange.caller, &parts.method, path, may_wait, began.elapsed());
     if !body.is_end_stream() && parts.version == Version::HTTP_2 {
         Box::pin(body::linger(&mut body)).await;
     } else if !body.is_end_stream() && !answer.headers().contains_key(CONNECTION) {
@@ -124,6 +118,7 @@ async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Ans
         Resource::Backup(part) => Box::pin(backup::respond(exchange, part)).await,
         Resource::Restore(action) => Box::pin(backup::restore(exchange, action, body)).await,
         Resource::Convergence => cluster::convergence(exchange).await,
+        Resource::Load => Box::pin(cluster::load(exchange)).await,
         Resource::Links => cluster::links(exchange, body).await,
         Resource::Cluster => cluster::status(exchange).await,
         Resource::Member(name, action) => cluster::change_member(exchange, name, action, body).await,

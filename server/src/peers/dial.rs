@@ -16,6 +16,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+/// The cause of an attempt that has run out of time.
+pub const NO_ANSWER: &str = "no answer over UDP (the port must be that of the node's --peer)";
 /// Maximum time to connect, including the handshake. It is many times a round trip between
 /// continents.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
@@ -97,9 +99,7 @@ impl PeersState {
                 table.addresses.record_cause(&address, Some(reason.text().into()));
                 return;
             }
-            Ok(Err(HandshakeError::Connection(ConnectionError::TimedOut))) | Err(_) => {
-                "no answer over UDP (the port must be that of the node's --peer)".into()
-            }
+            Ok(Err(HandshakeError::Connection(ConnectionError::TimedOut))) | Err(_) => NO_ANSWER.into(),
             Ok(Err(error)) => error.to_string(),
         };
         if table.addresses.record_cause(&address, Some(error.clone())) {

@@ -24,7 +24,7 @@ use super::endpoint::{OWN_REQUESTS_MAX, REQUESTS_MAX};
 use super::frame::{self, FRAME_BYTES_MAX};
 use super::hello::{CloseReason, PROTOCOL_PREVIOUS};
 use super::messages::{self, SendTerms};
-use super::{Member, PeersState, announce, detour, feed, inspect, status, topics, trust};
+use super::{Member, PeersState, announce, detour, feed, inspect, load, status, topics, trust};
 use crate::node::outbox::{Lane, Queues};
 use crate::node::published::{ReplicaSummary, ReplicaTable};
 use anyhow::Context as _;
@@ -223,6 +223,10 @@ async fn answer_request(
         inspect::REQUEST => inspect::answer(shared, send, receive).await,
         status::REQUEST => {
             status::answer(&shared, send).await;
+            Ok(())
+        }
+        load::REQUEST => {
+            load::answer(&shared, send, receive).await;
             Ok(())
         }
         announce::SETTLED => {

@@ -36,6 +36,7 @@ mod inspect;
 mod topics;
 mod transfers;
 mod link;
+mod load;
 mod members;
 mod messages;
 mod outdated;
@@ -55,6 +56,7 @@ pub use config::PeerConfig;
 pub use congestion::CongestionControl;
 #[cfg(any(test, fuzzing))]
 pub(crate) use decoders::DECODERS;
+pub use dial::NO_ANSWER;
 pub use endpoint::PEER_SILENCE_MAX;
 pub use hello::Build;
 pub use link::Vectors;
@@ -64,6 +66,7 @@ pub use status::{StatusDetails, StatusReport, StrongDetails, milliseconds};
 pub use table::{ConnectedNode, DataNode, PeerStatus, PeerView};
 
 use crate::disk::data_dir::DataDir;
+use crate::load::Sample;
 use crate::metrics::Metrics;
 use crate::node::clock;
 use crate::node::cold::ColdReaders;
@@ -283,6 +286,22 @@ impl Peers {
     /// The peer is not connected, or does not answer in time.
     pub async fn status(&self, peer: NodeId, time_max: Duration) -> Result<StatusReport, String> {
         self.ask(peer, time_max, |connection| async move { status::ask(&connection).await }).await
+    }
+
+    /// Asks a peer for the samples of its load that end after a time.
+    ///
+    /// # Errors
+    /// The peer is not connected, runs the previous release, or does not answer in time.
+    pub(crate) async fn load(
+        &self,
+        peer: NodeId,
+        since_ms: u64,
+        time_max: Duration,
+    ) -> Result<Vec<Sample>, String> {
+        if self.build(peer).is_some_and(|build| build.protocol == hello::PROTOCOL_PREVIOUS) {
+            return Err("it runs the previous release".into());
+        }
+        self.ask(peer, time_max, |connection| async move { load::ask(&connection, since_ms).await }).await
     }
 
     /// Asks a peer for what its replica stores for a key.

@@ -1,18 +1,19 @@
 //! A new connection: its slot, and its TLS handshake.
 
+use super::clients::Ends;
 use super::connection;
-use super::server::RedisServer;
+use super::server::{KEEPALIVE_TIME, RedisServer};
 use super::session::Session;
 use crate::net::{Accepted, Socket, Tls};
 use crate::service::Service;
 use rustix::net::sockopt;
+use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Idle time after which TCP checks that the client is still there.
-const KEEPALIVE_TIME: Duration = Duration::from_secs(300);
 /// Maximum time for the error of a connection that is refused.
 const REFUSAL_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -24,8 +25,10 @@ pub(crate) async fn serve(server: Arc<RedisServer>, service: Service, accepted: 
     {
         tracing::debug!(%error, "cannot set SO_KEEPALIVE");
     }
-    let permits = server.connections.try_acquire().and_then(|own| Ok((own, service.lasting.try_acquire()?)));
-    let slot = if permits.is_ok() { server.slots.take().await } else { None };
+    let Ok(own) = tcp.local_addr() else { return };
+    let ends = Ends { client: arrival.client, own, fd: tcp.as_raw_fd() };
+    let permit = service.lasting.try_acquire();
+    let slot = if permit.is_ok() { server.slots.take().await } else { None };
     let greeting_end = Instant::now() + server.greeting_time_max;
     let opened = tokio::select! {
         opened = Box::pin(open(&server, tls.as_deref(), tcp)) => opened,
@@ -35,6 +38,7 @@ pub(crate) async fn serve(server: Arc<RedisServer>, service: Service, accepted: 
     let Some(socket) = opened else { return };
     if slot.is_none() {
         service.metrics.connections_refused.increment(1);
+        server.refused.fetch_add(1, Ordering::Relaxed);
         if let Ok(_lingers) = server.slots.refused.try_acquire() {
             socket.close(b"-ERR max number of clients reached\r\n", REFUSAL_TIME_MAX).await;
         }
@@ -42,7 +46,7 @@ pub(crate) async fn serve(server: Arc<RedisServer>, service: Service, accepted: 
     }
     service.metrics.redis_connections.increment(1);
     server.wait_until_open().await;
-    connection::serve(socket, Session::new(&server, &service, arrival.client), greeting_end).await;
+    connection::serve(socket, Session::new(&server, &service, ends), greeting_end).await;
     service.metrics.redis_connections.decrement(1);
 }
 
@@ -50,7 +54,7 @@ pub(crate) async fn serve(server: Arc<RedisServer>, service: Service, accepted: 
 async fn open(server: &RedisServer, tls: Option<&Tls>, tcp: TcpStream) -> Option<Socket> {
     let Some(tls) = tls else { return Some(Socket::Plain(tcp)) };
     tcp.peek(&mut [0]).await.ok()?;
-    let handshake = timeout(server.greeting_time_max, tls.accept(tcp)).await.ok()?;
+    let handshake = timeout(server.greeting_time_max, tls.accept_any_protocol(tcp)).await.ok()?;
     match handshake.inspect_err(|error| tracing::debug!(%error, "a TLS handshake failed")).ok()? {
         plain @ Socket::Plain(_) if server.requires_tls => {
             plain.close(b"-ERR this port requires TLS: use rediss://\r\n", REFUSAL_TIME_MAX).await;

@@ -1,16 +1,18 @@
 //! One connection: it takes the requests that have arrived, runs them as a job, and sends the
 //! replies in their order. An unknown outcome closes it. An idle one stays.
 
+use super::clients::Activity;
 use super::dispatch::dispatch;
+use super::info;
 use super::link::ClientLink;
 use super::pipeline::Pipeline;
 use super::session::{self, Session};
 use super::subscriptions::Subscriptions;
+use super::tally::Tally;
 use crate::net::Socket;
 use crate::service::jobs::WrittenShards;
-use meridian_core::types::plain::integer;
 use meridian_redis::codec::{REQUEST_BYTES_MAX, Words};
-use meridian_redis::command::Command;
+use meridian_redis::command::{Command, wait_arguments};
 use meridian_redis::error::Error;
 use meridian_redis::job::{Job, Run, Unit};
 use meridian_redis::reply::{Protocol, Reply};
@@ -54,6 +56,7 @@ pub(super) async fn serve(socket: Socket, session: Session<'_>, greeting_end: In
         pipeline: Pipeline::default(),
         subscriptions: Subscriptions::default(),
         written: WrittenShards::default(),
+        tally: Tally::new(),
     };
     let unwelcome = connection.session.until_unwelcome(greeting_end);
     let end = tokio::select! {
@@ -61,6 +64,7 @@ pub(super) async fn serve(socket: Socket, session: Session<'_>, greeting_end: In
         Err(end) = connection.run() => end,
         () = unwelcome => End::Idle,
     };
+    connection.tally.record(&connection.session, connection.link.traffic);
     drop(connection.subscriptions);
     match end {
         End::Idle => connection.link.close_idle().await,
@@ -75,6 +79,7 @@ struct Connection<'a> {
     pipeline: Pipeline,
     subscriptions: Subscriptions,
     written: WrittenShards,
+    tally: Tally,
 }
 
 impl Connection<'_> {
@@ -83,6 +88,7 @@ impl Connection<'_> {
         let mut stopped = pin!(service.state.stopped());
         loop {
             self.take_requests().await?;
+            self.show_activity();
             self.subscriptions.settle().await;
             if self.link.has_ended() {
                 self.link.send_until(0).await?;
@@ -188,13 +194,15 @@ impl Connection<'_> {
         let mut replies = Vec::new().into_iter();
         loop {
             let protocol = self.session.protocol;
-            while let Some(reply) = self.pipeline.next_reply(&mut replies, &mut self.session) {
+            while let Some(reply) = self.next_reply(&mut replies) {
+                self.tally.answer(&reply, &self.session);
                 if reply.is_long() {
                     Box::pin(self.link.long_reply(reply, protocol)).await?;
                 } else {
                     self.link.reply(reply, protocol);
                 }
             }
+            self.record();
             if self.pipeline.units.is_empty() {
                 return Ok(());
             } else if self.link.unsent() > 0 {
@@ -207,6 +215,7 @@ impl Connection<'_> {
                     error = error.problem.detail,
                     "closing a Redis connection: the outcome is unknown"
                 );
+                self.tally.fail(&self.session);
                 End::Early
             })?;
             service.metrics.redis_commands.increment(ran.len() as u64);
@@ -215,16 +224,56 @@ impl Connection<'_> {
         }
     }
 
+    /// Takes the next reply of the pipeline.
+    fn next_reply(&mut self, replies: &mut impl Iterator<Item = Reply>) -> Option<Reply> {
+        let Connection { link, session, pipeline, subscriptions, .. } = self;
+        pipeline.next_reply(replies, |command| match command.spec().name {
+            name @ ("unsubscribe" | "punsubscribe") => {
+                let confirmations = subscriptions.unsubscribe(name == "punsubscribe", &command.words()[1..]);
+                let messages = subscriptions.take_all().into_iter().filter(|_| session.recheck().is_ok());
+                messages.for_each(|message| link.reply(message, session.protocol));
+                confirmations
+            }
+            _ => vec![session.answer(command).unwrap_or_else(Reply::from)],
+        })
+    }
+
+    /// Counts the requests that are answered.
+    fn record(&mut self) {
+        if self.tally.has_answers() {
+            self.tally.record(&self.session, mem::take(&mut self.link.traffic));
+        }
+    }
+
+    /// Updates the line of this connection in CLIENT LIST.
+    fn show_activity(&self) {
+        self.session.entry.client.state().activity = Activity {
+            last: self.tally.last,
+            database: self.session.database,
+            protocol: self.session.protocol,
+            channels: self.subscriptions.count() - self.subscriptions.patterns(),
+            patterns: self.subscriptions.patterns(),
+            queued: self.pipeline.queued(),
+            queued_bytes: self.pipeline.held(),
+            input_bytes: self.link.untaken(),
+            unsent_bytes: self.link.unsent(),
+        };
+    }
+
     /// Takes a request. A command on data only joins the pipeline.
     async fn take(&mut self, words: Words) -> Result<(), End> {
-        let command = Command::new(self.pipeline.database(&self.session), words);
+        let (database, units) = (self.pipeline.database(&self.session), self.pipeline.units.len());
+        self.tally.open(database, &words);
+        let command = Command::new(database, words).inspect(|command| self.tally.identify(command));
         let has_subscriptions = self.subscriptions.count() > 0;
         match command
             .and_then(|command| dispatch(command, &self.session, &mut self.pipeline, has_subscriptions))
         {
-            Ok(None) => {}
+            Ok(None) => self.pipeline.units.get(units).into_iter().for_each(|unit| self.tally.run_as(unit)),
             Ok(Some(command)) => {
                 self.finish().await?;
+                self.tally.restart();
+                self.show_activity();
                 Box::pin(self.answer(&command)).await?;
                 if self.link.unsent() > UNSENT_MESSAGE_BYTES_MAX {
                     self.relieve().await?;
@@ -253,23 +302,40 @@ impl Connection<'_> {
                 Err(error) => vec![error.into()],
             },
             "unsubscribe" | "punsubscribe" => {
-                let replies = self.subscriptions.unsubscribe(name == "punsubscribe", arguments);
-                // The messages among them may be newer than the last check of the token.
+                let confirmations = self.subscriptions.unsubscribe(name == "punsubscribe", arguments);
+                let messages = self.subscriptions.take_all();
+                // The messages may be newer than the last check of the token.
                 if let Err(error) = self.session.recheck() {
-                    self.link.reply(error.into(), self.session.protocol);
+                    self.reply(vec![error.into()]);
                     return Err(End::Early);
                 }
-                replies
+                messages.into_iter().chain(confirmations).collect()
             }
-            "auth" | "hello" if self.subscriptions.count() > 0 && !arguments.is_empty() => {
-                vec![Reply::error("ERR a subscriber cannot change its token or protocol: unsubscribe first")]
+            "auth" | "hello"
+                if self.subscriptions.count() > 0 && (name == "auth" || info::names(arguments, "auth")) =>
+            {
+                vec![Reply::error("ERR a subscriber cannot change its token: unsubscribe first")]
+            }
+            "info" => {
+                let server = self.session.server;
+                if info::wants(arguments, "Keyspace") && server.check_open().is_ok() {
+                    server.keyspace.refresh(service, info::names(arguments, "keyspace")).await;
+                }
+                vec![self.session.answer(command).unwrap_or_else(Reply::from)]
             }
             "ping" | "echo" => vec![self.ping(command)],
-            "wait" => vec![self.wait(arguments).await?.unwrap_or_else(Reply::from)],
+            "wait" => vec![self.wait(command).await?.unwrap_or_else(Reply::from)],
             _ => vec![self.session.answer(command).unwrap_or_else(Reply::from)],
         };
-        replies.into_iter().for_each(|reply| self.link.reply(reply, self.session.protocol));
+        self.reply(replies);
         if name == "quit" { Err(End::Early) } else { Ok(()) }
+    }
+
+    /// Adds the replies to such a command to the output.
+    fn reply(&mut self, replies: Vec<Reply>) {
+        self.tally.answer(replies.last().expect("each command has a reply"), &self.session);
+        self.record();
+        replies.into_iter().for_each(|reply| self.link.reply(reply, self.session.protocol));
     }
 
     /// Answers PING and ECHO without the home.
@@ -293,17 +359,12 @@ impl Connection<'_> {
     }
 
     /// Answers WAIT. It ends the connection if the client leaves or the node stops meanwhile.
-    async fn wait(&mut self, arguments: &[Vec<u8>]) -> Result<Result<Reply, Error>, End> {
-        let (wanted, timeout_ms) =
-            match (self.session.admit(), integer(&arguments[0]), integer(&arguments[1])) {
-                (Err(error), ..) => return Ok(Err(error)),
-                (_, None, _) => return Ok(Err(Error::NOT_INTEGER)),
-                (_, _, None) => return Ok(Err(Error::of("ERR timeout is not an integer or out of range"))),
-                (_, _, Some(..0)) => return Ok(Err(Error::of("ERR timeout is negative"))),
-                (_, Some(wanted), Some(timeout_ms)) => {
-                    (wanted.try_into().unwrap_or(0), timeout_ms.cast_unsigned())
-                }
-            };
+    async fn wait(&mut self, command: &Command) -> Result<Result<Reply, Error>, End> {
+        let (wanted, timeout_ms) = match self.session.admit().and_then(|_| wait_arguments(command.words())) {
+            Ok(arguments) => arguments,
+            Err(error) => return Ok(Err(error)),
+        };
+        let _waiting = self.session.server.waiting.clone();
         let deadline =
             Instant::now().checked_add(Duration::from_millis(timeout_ms)).filter(|_| timeout_ms > 0);
         let Connection { link, session: Session { service, .. }, written, .. } = self;

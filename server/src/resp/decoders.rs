@@ -50,5 +50,5 @@ fn check(bytes: &[u8]) -> bool {
 fn seeds() -> Vec<Vec<u8>> {
     let lines = ["SET k \0\r\n EX 10", "EVAL return 2 a b c", "MSET a 1 b 2", "RENAME a ", "unknown"];
     let requests = lines.map(|line| encode(&line.split(' ').map(Vec::from).collect()));
-    [&requests[..], &[requests.concat(), b"\r\n*0\r\nPING\r\n".into()]].concat()
+    [&requests[..], &[requests.concat(), b"\r\n*0\r\nPING\r\nSET 'a b' \"\\x41\\n\"\n".into()]].concat()
 }

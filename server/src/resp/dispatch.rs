@@ -1,6 +1,7 @@
 //! The way of a command: into the next job, into a MULTI, or to the connection itself.
 
 use super::pipeline::Pipeline;
+use super::scripts;
 use super::session::{NO_AUTH, Session};
 use meridian_redis::command::Command;
 use meridian_redis::error::Error;
@@ -25,12 +26,17 @@ pub(super) fn dispatch(
         return Err(format!("ERR Can't execute '{name}': {allowed}").into());
     } else if pipeline.is_in_multi() && !spec.has(Flag::InMulti) {
         return Err(Error::of("ERR Command not allowed inside a transaction"));
+    } else if spec.has(Flag::AfterSwitch) && !session.service.node.membership().version().is_switched() {
+        let reason = "not all nodes are upgraded yet, or one has --hold-version";
+        return Err(format!("ERR unsupported command '{name}': {reason}").into());
     }
     match name {
         "quit" | "reset" => return Ok(Some(command)),
-        // After a refusal that passes, the commands of a MULTI would run one by one.
-        "multi" if session.has_ended() => return Err(NO_AUTH),
-        "multi" => pipeline.multi(session.database),
+        "multi" => match session.recheck() {
+            Err(Error::Text(text)) if text.starts_with("NOAUTH") => return Err(NO_AUTH),
+            // After a refusal that passes, the commands of a MULTI would run one by one.
+            _ => pipeline.multi(session.database),
+        },
         "exec" => {
             session.recheck().inspect_err(|_| pipeline.discard())?;
             pipeline.exec();
@@ -45,7 +51,10 @@ pub(super) fn dispatch(
         }
         "watch" => pipeline.watch(session.admit().map(|_| command)),
         _ => {
-            let command = session.resolve_script(command, pipeline.scripts())?;
+            if name == "eval" {
+                session.recheck()?;
+            }
+            let command = scripts::resolve(&session.server.scripts, command, pipeline.scripts())?;
             let is_own = matches!(command.spec().action, Action::Connection);
             if is_own {
                 session.admit_own(&command)?;

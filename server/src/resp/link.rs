@@ -42,6 +42,8 @@ pub(super) struct ClientLink<'a> {
     has_ended: bool,
     output: Output,
     share: HeldBytes<'a>,
+    /// Number of bytes that were received and sent, and are not counted yet.
+    pub(super) traffic: [usize; 2],
 }
 
 /// The part of one connection in the bytes that all hold.
@@ -66,6 +68,7 @@ impl<'a> ClientLink<'a> {
             has_ended: false,
             output: Output::default(),
             share: HeldBytes { all: held_bytes, own: 0 },
+            traffic: [0; 2],
         }
     }
 
@@ -96,6 +99,11 @@ impl<'a> ClientLink<'a> {
     /// Returns the number of bytes that wait to be sent.
     pub(super) fn unsent(&self) -> usize {
         self.output.unsent()
+    }
+
+    /// Returns the number of bytes of requests that have arrived, and are not taken yet.
+    pub(super) fn untaken(&self) -> usize {
+        self.input.len() - self.parsed + self.parser.held()
     }
 
     /// True once the client has sent everything.
@@ -166,7 +174,10 @@ impl<'a> ClientLink<'a> {
         while self.unsent() > 0 {
             match ready!(Pin::new(&mut self.socket).poll_write(cx, self.output.front()))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                bytes => self.output.advance(bytes),
+                bytes => {
+                    self.output.advance(bytes);
+                    self.traffic[1] += bytes;
+                }
             }
         }
         Pin::new(&mut self.socket).poll_flush(cx)
@@ -183,7 +194,9 @@ impl<'a> ClientLink<'a> {
             self.parsed = 0;
         }
         self.input.reserve(BUFFER_BYTES);
-        self.has_ended = ready!(pin!(self.socket.read_buf(&mut self.input)).poll(cx))? == 0;
+        let bytes = ready!(pin!(self.socket.read_buf(&mut self.input)).poll(cx))?;
+        self.has_ended = bytes == 0;
+        self.traffic[0] += bytes;
         Poll::Ready(Ok(()))
     }
 }

@@ -3,16 +3,25 @@
 //!
 //! ```text
 //! accept --> connection (link: bytes) --> dispatch --> pipeline --> service
-//!                                                 \-> session (SELECT, AUTH, …)
+//!                |                                \-> session (SELECT, AUTH, INFO, …)
+//!                \-> tally --> metrics, logs, stats, slowlog
 //! ```
 //!
 //! The modules are listed in reading order: each uses only those above it.
 
+mod subcommands;
+mod stats;
+mod clients;
+mod slowlog;
+mod keyspace;
 mod server;
 mod link;
 mod subscriptions;
+mod info;
 mod about;
+mod scripts;
 mod session;
+mod tally;
 mod pipeline;
 mod dispatch;
 mod connection;

@@ -1,7 +1,8 @@
 //! The commands of a client that wait for their replies: those of the next job, and those of a
 //! MULTI before its EXEC.
 
-use super::session::{QueuedScripts, Session};
+use super::scripts::QueuedScripts;
+use super::session::Session;
 use meridian_core::codec::Encode as _;
 use meridian_core::name::Key;
 use meridian_core::plain_key::KeyMark;
@@ -84,6 +85,11 @@ impl Pipeline {
         self.multi.is_some()
     }
 
+    /// Returns the number of commands since MULTI.
+    pub(super) fn queued(&self) -> Option<usize> {
+        self.multi.as_ref().map(|multi| multi.commands.len() + multi.own.len())
+    }
+
     /// Returns the database of the next command.
     pub(super) fn database(&self, session: &Session<'_>) -> u8 {
         self.multi.as_ref().map_or(session.database, |multi| multi.database)
@@ -123,11 +129,12 @@ impl Pipeline {
         self.pending.push_back(pending);
     }
 
-    /// Takes the next reply. `replies` has those to the units that have run.
+    /// Takes the next reply. `replies` has those to the units that have run. `answer` runs a
+    /// command of a MULTI that the connection answers.
     pub(super) fn next_reply(
         &mut self,
         replies: &mut impl Iterator<Item = Reply>,
-        session: &mut Session<'_>,
+        mut answer: impl FnMut(&Command) -> Vec<Reply>,
     ) -> Option<Reply> {
         let of_unit =
             if let Pending::Ready(_) = self.pending.front()? { Reply::Null } else { replies.next()? };
@@ -140,9 +147,11 @@ impl Pipeline {
             (Pending::Exec(own), Reply::Array(replies)) => {
                 let mut all = Vec::new();
                 let mut replies = replies.into_iter();
+                let mut next = 0;
                 for (position, command) in own {
-                    all.extend(replies.by_ref().take(position - all.len()));
-                    all.push(session.answer(&command).unwrap_or_else(Reply::from));
+                    all.extend(replies.by_ref().take(position - next));
+                    all.extend(answer(&command));
+                    next = position + 1;
                 }
                 Reply::Array(all.into_iter().chain(replies).collect())
             }

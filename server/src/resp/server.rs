@@ -1,6 +1,11 @@
 //! The state that all Redis connections share.
 
+use super::clients::Clients;
+use super::keyspace::Keyspace;
+use super::slowlog::SlowLog;
+use super::stats::Stats;
 use crate::net::Slots;
+use crate::node::clock;
 use crate::service::Service;
 use meridian_redis::error::Error;
 use meridian_redis::lua::ScriptCache;
@@ -8,9 +13,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+/// Idle time after which TCP checks that the client is still there.
+pub(super) const KEEPALIVE_TIME: Duration = Duration::from_secs(300);
 /// Time between two attempts to open the databases while the node is not ready.
 const LOADING_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Time between two attempts after the cluster has refused.
@@ -28,14 +35,21 @@ pub(crate) struct RedisServer {
     pub(super) greeting_time_max: Duration,
     /// The slots of all clients.
     pub(super) slots: Arc<Slots>,
-    /// Permits for Redis connections.
-    pub(super) connections: Semaphore,
+    pub(super) clients: Clients,
+    /// A connection holds a clone of this while it runs WAIT.
+    pub(super) waiting: Arc<()>,
+    /// Number of connections that were refused at the limit.
+    pub(super) refused: AtomicU64,
     pub(super) connections_max: usize,
     /// Bytes of requests and replies that all connections hold.
     pub(super) held_bytes: AtomicUsize,
     pub(super) scripts: ScriptCache,
     pub(super) started: Instant,
-    last_id: AtomicU64,
+    /// The same time, in milliseconds since 1970.
+    pub(super) started_ms: u64,
+    pub(super) stats: Stats,
+    pub(super) slow_log: SlowLog,
+    pub(super) keyspace: Arc<Keyspace>,
     is_open: AtomicBool,
     /// The error of commands on data; `None` once the databases are open.
     refusal: watch::Sender<Option<Error>>,
@@ -55,22 +69,28 @@ impl RedisServer {
             requires_tls,
             greeting_time_max,
             slots,
-            connections: Semaphore::new(connections_max),
+            clients: Clients::default(),
+            waiting: Arc::default(),
+            refused: AtomicU64::new(0),
             connections_max,
             held_bytes: AtomicUsize::new(0),
             scripts: ScriptCache::default(),
             started: Instant::now(),
-            last_id: AtomicU64::new(0),
+            started_ms: clock::wall_ms(),
+            stats: Stats::default(),
+            slow_log: SlowLog::default(),
+            keyspace: Arc::default(),
             is_open: AtomicBool::new(false),
             refusal: watch::Sender::new(Some(Error::of("LOADING the node is starting"))),
         }
     }
 
-    /// Opens the databases, and then keeps the subscribers' home up to date.
+    /// Opens the databases, and then keeps the subscribers' home and the rate up to date.
     pub(crate) async fn supervise(&self, service: &Service) -> Infallible {
         self.open(service).await;
         loop {
             service.node.channels().set_home(service.home());
+            self.stats.measure_rate();
             sleep(HOME_CHECK_INTERVAL).await;
         }
     }
@@ -108,15 +128,5 @@ impl RedisServer {
     pub(super) async fn wait_until_open(&self) {
         let mut refusal = self.refusal.subscribe();
         let _still_closed = timeout(OPENING_TIME_MAX, refusal.wait_for(Option::is_none)).await.is_err();
-    }
-
-    /// Returns the number of open connections.
-    pub(super) fn connected(&self) -> usize {
-        self.connections_max - self.connections.available_permits()
-    }
-
-    /// Returns the id of a new connection.
-    pub(super) fn next_id(&self) -> i64 {
-        self.last_id.fetch_add(1, Ordering::Relaxed).cast_signed() + 1
     }
 }

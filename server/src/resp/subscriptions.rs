@@ -16,6 +16,8 @@ use std::sync::Arc;
 #[derive(Default)]
 pub(super) struct Subscriptions {
     topics: BTreeSet<Topic>,
+    /// Number of patterns among them.
+    patterns: usize,
     /// Set by the first subscription.
     receiver: Option<(Arc<Channels>, Arc<SubscriberInbox>)>,
     /// True if the peers may not know the last change.
@@ -44,7 +46,7 @@ impl Subscriptions {
                 replies.push(Reply::error(format!("ERR {error}")));
                 break;
             }
-            self.topics.insert(topic);
+            self.patterns += usize::from(self.topics.insert(topic) && is_pattern);
             replies.push(confirmation(kind, Reply::bulk(name.clone()), self.topics.len()));
         }
         self.has_changed = true;
@@ -54,7 +56,7 @@ impl Subscriptions {
     }
 
     /// Ends the subscriptions to some channels or patterns, or to all if there are no names.
-    /// Returns the messages that have arrived before, and then the confirmations.
+    /// Returns the confirmations. The messages that [wait](Subscriptions::take_all) go before them.
     pub(super) fn unsubscribe(&mut self, is_pattern: bool, names: &[Vec<u8>]) -> Vec<Reply> {
         let kind = if is_pattern { "punsubscribe" } else { "unsubscribe" };
         let ended: Vec<Topic> = if names.is_empty() {
@@ -68,6 +70,7 @@ impl Subscriptions {
                 && let Some((channels, inbox)) = &self.receiver
             {
                 channels.unsubscribe(topic, inbox);
+                self.patterns -= usize::from(is_pattern);
                 self.has_changed = true;
             }
             confirmations.push(confirmation(kind, Reply::bulk(&*topic.name), self.count()));
@@ -75,8 +78,12 @@ impl Subscriptions {
         if ended.is_empty() {
             confirmations.push(confirmation(kind, Reply::Null, self.count()));
         }
-        let earlier: Vec<_> = std::iter::from_fn(|| self.receiver.as_ref()?.1.take()).collect();
-        earlier.iter().map(message).chain(confirmations).collect()
+        confirmations
+    }
+
+    /// Takes the messages that have arrived.
+    pub(super) fn take_all(&mut self) -> Vec<Reply> {
+        std::iter::from_fn(|| self.receiver.as_ref()?.1.take()).map(|delivery| message(&delivery)).collect()
     }
 
     /// Ends all subscriptions, and drops the messages that wait.
@@ -85,6 +92,7 @@ impl Subscriptions {
         self.has_changed |= !self.topics.is_empty();
         mem::take(&mut self.topics).iter().for_each(|topic| channels.unsubscribe(topic, inbox));
         *inbox = Arc::default();
+        self.patterns = 0;
     }
 
     /// Waits a limited time until the peers know the changes so far. The client must get no
@@ -100,6 +108,11 @@ impl Subscriptions {
     /// Returns the number of channels and patterns.
     pub(super) fn count(&self) -> usize {
         self.topics.len()
+    }
+
+    /// Returns the number of patterns.
+    pub(super) fn patterns(&self) -> usize {
+        self.patterns
     }
 
     /// Waits for the next message. Returns `None` if the connection has lost a message, and must be

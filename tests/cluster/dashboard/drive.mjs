@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer, request } from "node:http";
+import { connect } from "node:net";
 import { stage } from "./stage.mjs";
 
 const [browser, directory, address] = process.argv.slice(2);
@@ -39,6 +40,7 @@ await stage({ browser, directory, address }, async (scene) => {
     [divergesAndMerges],
     [browsesKeys],
     [plotsTheLoadAlone],
+    [showsRedis],
     [runsNoStoredValue, /Trusted|sandboxed|Content Security Policy/],
     [worksBehindAProxyWithHostileNames],
     // The error depends on how far a request has got when its node is killed.
@@ -131,7 +133,8 @@ async function browsesKeys({ page, call }) {
     ["map", "/n: 9007199254740993"],
   ]) {
     await page.getByRole("link", { name: key }).click();
-    await sees(replica(page, "n2"), shown);
+    await sees(replica(page, "n1"), shown);
+    await sees(replica(page, "n2"), "Same as at n1");
   }
   await page.getByRole("link", { name: /^strong\.b/ }).click();
   await page.getByRole("link", { name: /^k register/ }).click();
@@ -142,17 +145,40 @@ async function browsesKeys({ page, call }) {
 async function plotsTheLoadAlone({ page, address, call }) {
   await page.goto(address);
   const plot = (text) => page.locator(`[aria-label="Requests per second"][aria-valuetext${text}]`);
-  await plot('$="reads 0, writes 0, batches, other 0, 5xx 0"').waitFor();
+  await plot('$="reads 0, writes 0, batches, other 0, failed 0"').waitFor();
   await call("GET", "v1/kv/b/map");
-  await plot('*="reads 0."').focus();
+  await plot('*="reads 0.2,"').focus();
   await page.keyboard.press("Home");
-  await plot('*="reads 0,"][aria-valuenow="0"').waitFor();
+  await plot('][aria-valuenow="0"').waitFor();
+  await page.keyboard.press("End");
   const log = readFileSync(`${directory}/dev/n1.log`, "utf8");
   const refusals = log.split("\n").filter((line) => line.includes("audit") && line.includes("refused"));
   assert(
     refusals.length > 0 && refusals.length <= 5,
     `only the first requests of two tokens are refused: ${refusals}`,
   );
+}
+
+/** Sends commands to another node than that of the page, before the page is opened. */
+async function showsRedis({ page, address, nodes, tokens }) {
+  await page.goto("about:blank");
+  const socket = connect(Number(nodes[1].redis.split(":").at(-1)), "127.0.0.1");
+  const slow = `EVAL "for i=1,3e6 do end" 1 '${HOSTILE}'`;
+  const commands = ["SET visits 5", "INCRBY visits 3", "HSET user visits 5", "HINCRBY user visits 1"];
+  socket.write([`AUTH ${tokens.admin}`, slow, ...commands, "QUIT\r\n"].join("\r\n"));
+  assert.match(Buffer.concat(await socket.toArray()).toString(), /:8\r\n:1\r\n:6\r\n/);
+  await page.goto(address);
+  await button(page, "1 hour").click();
+  await page.locator('[aria-label="Requests per second"][aria-valuetext*="writes 1,"]').waitFor();
+  const slowest = page.getByRole("table", { name: "Slowest requests" });
+  await sees(slowest.getByRole("row").filter({ hasText: "Redis" }), `redis-0/${HOSTILE}`);
+  for (const [key, value] of [
+    ["visits", "8"],
+    ["user", '{"visits":"6"}'],
+  ]) {
+    await page.goto(`${address}#keys?bucket=redis-0&key64=${Buffer.from(key).toString("base64url")}`);
+    await sees(page.getByRole("region", { name: "Value", exact: true }), value);
+  }
 }
 
 async function runsNoStoredValue({ page, address, call, tokens }) {
@@ -200,6 +226,7 @@ async function namesKilledNodes({ page, nodes }) {
   process.kill(nodes[2].pid, "SIGKILL");
   await page.getByRole("heading", { name: "n3 does not answer" }).waitFor();
   await sees(page, "meridian cluster remove n3");
+  await sees(page, "Without the requests at n3.");
   process.kill(nodes[0].pid, "SIGKILL");
   await page.getByRole("heading", { name: "n1 does not answer" }).waitFor();
   await page.getByRole("link", { name: "Open n2" }).waitFor();

@@ -255,6 +255,28 @@ tests:
           - {labels: '{alertname="MeridianSlowReads"}', value: 1}
           - {labels: '{alertname="MeridianSlowWrites"}', value: 1}
 
+  - name: Redis commands fail and are slow
+    interval: 1m
+    input_series:
+      - {series: 'up{job="meridian",instance="a"}', values: 1x60}
+      - {series: 'meridian_redis_requests_total{job="meridian",instance="a",result="ok"}', values: 0+980x60}
+      - {series: 'meridian_redis_requests_total{job="meridian",instance="a",result="failed"}', values: 0+20x60}
+      - {series: 'meridian_redis_read_seconds_bucket{job="meridian",instance="a",le="0.5"}', values: 0+980x60}
+      - {series: 'meridian_redis_read_seconds_bucket{job="meridian",instance="a",le="1"}', values: 0+1000x60}
+      - {series: 'meridian_redis_read_seconds_bucket{job="meridian",instance="a",le="5"}', values: 0+1000x60}
+      - {series: 'meridian_redis_read_seconds_bucket{job="meridian",instance="a",le="+Inf"}', values: 0+1000x60}
+      - {series: 'meridian_redis_write_seconds_bucket{job="meridian",instance="a",le="0.5"}', values: 0+980x60}
+      - {series: 'meridian_redis_write_seconds_bucket{job="meridian",instance="a",le="1"}', values: 0+980x60}
+      - {series: 'meridian_redis_write_seconds_bucket{job="meridian",instance="a",le="5"}', values: 0+1000x60}
+      - {series: 'meridian_redis_write_seconds_bucket{job="meridian",instance="a",le="+Inf"}', values: 0+1000x60}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="MeridianRedisErrors"}', value: 1}
+          - {labels: '{alertname="MeridianRedisSlowReads"}', value: 1}
+          - {labels: '{alertname="MeridianRedisSlowWrites"}', value: 1}
+
   - name: a busy cluster has a restart, and a few errors
     interval: 1m
     input_series:
@@ -268,6 +290,10 @@ tests:
       - {series: 'meridian_strong_unanswered_total{job="meridian",instance="a"}', values: 0 0 3x60}
       - {series: 'meridian_http_requests_total{job="meridian",instance="a",status="2xx"}', values: 0+999x60}
       - {series: 'meridian_http_requests_total{job="meridian",instance="a",status="5xx"}', values: 0+1x60}
+      - {series: 'meridian_redis_requests_total{job="meridian",instance="a",result="ok"}', values: 0+500x60}
+      - {series: 'meridian_redis_requests_total{job="meridian",instance="a",result="error"}', values: 0+300x60}
+      - {series: 'meridian_redis_requests_total{job="meridian",instance="a",result="refused"}', values: 0+199x60}
+      - {series: 'meridian_redis_requests_total{job="meridian",instance="a",result="failed"}', values: 0+1x60}
       - {series: 'meridian_http_read_seconds_bucket{job="meridian",instance="a",le="0.5"}', values: 0+999x60}
       - {series: 'meridian_http_read_seconds_bucket{job="meridian",instance="a",le="1"}', values: 0+999x60}
       - {series: 'meridian_http_read_seconds_bucket{job="meridian",instance="a",le="5"}', values: 0+1000x60}

@@ -59,6 +59,7 @@ Restore | - | 400 | POST /v1/restore/revision
 Restore | - | 400 | POST /v1/restore/token {}
 Metrics | monitor | 200 | GET /metrics
 Cluster | monitor | 200 | GET /v1/cluster
+Load | monitor | 200 | GET /v1/cluster/load
 Convergence | monitor | 200 | GET /v1/cluster/convergence
 Member | - | 404 | POST /v1/cluster/members/n9/remove
 Member | - | 200 | POST /v1/cluster/members/n2/add

@@ -58,6 +58,7 @@ pub use request::{
     StrongAnswer, StrongCall, StrongEntry, StrongError, StrongPage, StrongReply, StrongRequest, StrongValue,
 };
 use source::{CopySource, Fetcher};
+pub use store::KEY_BYTES;
 use waiters::ReplyAddress;
 pub use wire::{
     CallAttempt, CopyPart, CopyStatus, ForwardedCall, ForwardedCalls, StrongContent, StrongMessage, Verdict,

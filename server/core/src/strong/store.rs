@@ -21,7 +21,7 @@ use core::ops::ControlFlow;
 
 /// Bytes that count for a key beside its name and value, and for a lease. The leader has each
 /// lease in memory.
-const KEY_BYTES: u64 = 64;
+pub const KEY_BYTES: u64 = 64;
 const LEASE_BYTES: u64 = 256;
 /// Maximum size of the changes that end a lease, in bytes, because they are one revision. Further
 /// keys and items are refused.

@@ -6,6 +6,7 @@ pub(crate) mod strings;
 pub(crate) mod flush;
 pub(crate) mod hashes;
 pub(crate) mod sets;
+pub(crate) mod sizes;
 pub(crate) mod keys;
 mod cursors;
 pub(crate) mod scans;

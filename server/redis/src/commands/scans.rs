@@ -129,22 +129,25 @@ fn stored_count(call: &mut Call<'_>, shard: ShardId) -> Result<Option<usize>, Er
     })
 }
 
+/// Returns the number of keys in a shard that have a prefix.
+pub(super) fn count_keys(call: &mut Call<'_>, shard: ShardId, prefix: &[u8]) -> Result<usize, Error> {
+    if prefix.is_empty()
+        && let Some(stored) = stored_count(call, shard)?
+    {
+        return Ok(stored);
+    }
+    let mut count = 0;
+    visit_keys(call, shard, prefix, b"", &mut |_, plain_type, _| {
+        count += usize::from(plain_type.is_some());
+        Ok(true)
+    })?;
+    Ok(count)
+}
+
 pub(crate) fn dbsize(call: &mut Call<'_>, _: &[Name], _: &[Vec<u8>]) -> Outcome {
     let prefix = readable_prefix(call, b"*")?.unwrap_or_default();
-    let mut count = 0;
-    for shard in shards(call, ShardId(0)) {
-        if prefix.is_empty()
-            && let Some(stored) = stored_count(call, shard)?
-        {
-            count += stored;
-            continue;
-        }
-        visit_keys(call, shard, &prefix, b"", &mut |_, plain_type, _| {
-            count += usize::from(plain_type.is_some());
-            Ok(true)
-        })?;
-    }
-    Ok(Reply::count(count))
+    let counts = shards(call, ShardId(0)).map(|shard| count_keys(call, shard, &prefix));
+    counts.sum::<Result<_, _>>().map(Reply::count)
 }
 
 pub(crate) fn scan(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outcome {
@@ -197,7 +200,7 @@ pub(crate) fn scan(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outcom
 /// A function that is told about members, or fields with their values, while it returns true.
 type VisitItem<'a> = &'a mut dyn FnMut(&[u8], Option<FieldValue>, &mut Budget) -> Result<bool, Error>;
 
-fn visit_items(
+pub(super) fn visit_items(
     key: &PlainKey<'_>,
     from: Vec<u8>,
     budget: &mut Budget,

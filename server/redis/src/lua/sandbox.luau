@@ -232,7 +232,8 @@ local globals: any = {
     ipairs = ipairs, next = next, pairs = pairs, rawequal = rawequal, rawget = rawget,
     rawset = rawset, select = select, setmetatable = setmetatable, tonumber = tonumber,
     tostring = to_string, type = type, unpack = unpack,
-    bit = bit, cjson = cjson, math = maths, redis = redis, string = strings, table = tables,
+    bit = bit, cjson = cjson, math = maths, redis = redis, server = redis, string = strings,
+    table = tables,
 }
 globals._G = globals
 

@@ -55,6 +55,14 @@ pub(in crate::http) async fn convergence(exchange: &Exchange<'_>) -> Result<Answ
     Ok(json(&exchange.service.convergence(&exchange.caller, all).await?))
 }
 
+/// Answers with the load of all members in the last hour, or after the time `since_ms`.
+pub(in crate::http) async fn load(exchange: &Exchange<'_>) -> Result<Answer, ApiError> {
+    exchange.check_get()?;
+    let since_ms = exchange.parameters(&["since_ms"])?.text("since_ms")?.map_or(Ok(0), |text| text.parse());
+    let since_ms = since_ms.map_err(|_| invalid("`since_ms` must be a time in milliseconds since 1970"))?;
+    Ok(json(&exchange.service.cluster_load(&exchange.caller, since_ms).await?))
+}
+
 /// Removes a member, or lets a removed node join again.
 pub(in crate::http) async fn change_member(
     exchange: &Exchange<'_>,

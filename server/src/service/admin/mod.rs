@@ -9,6 +9,7 @@ mod leaders;
 mod placement;
 mod health;
 mod limits;
+mod load;
 mod advice;
 mod status;
 mod write_limits;
@@ -17,4 +18,4 @@ pub(crate) use inspect::KeyInspection;
 pub(crate) use members::MemberAction;
 pub(crate) use placement::PlanRequest;
 #[cfg(test)]
-pub(crate) use {placement::PlanReply, status::StatusReply};
+pub(crate) use {load::ClusterLoad, placement::PlanReply, status::StatusReply};

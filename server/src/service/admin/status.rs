@@ -6,6 +6,7 @@ use super::survey::{Survey, node};
 use super::{advice, leaders};
 use crate::auth::{Caller, Right};
 use crate::metrics;
+use crate::peers::NO_ANSWER;
 use crate::service::error::ServiceError;
 use crate::service::state::Service;
 use meridian_api::cluster::{Cluster, ClusterVersion, Member, Role, ShardHolders};
@@ -43,7 +44,15 @@ impl Service {
         // In a healthy cluster these are only outdated addresses of `--join`.
         if !problems.is_empty() {
             let is_new = |cause: &String| !problems.iter().any(|problem| problem.contains(cause));
-            warnings.extend(self.peers.unreached().into_iter().filter(is_new));
+            // A member that was connected has the right port, and a problem names it.
+            let is_of_lost = |cause: &String| {
+                let mut lost = survey.members.iter().filter(|member| member.unreachable_ms.is_some());
+                let words = || cause.split([' ', '(', ')']).map(|word| word.trim_end_matches(':'));
+                cause.ends_with(NO_ANSWER) && lost.any(|it| words().any(|word| word == it.address))
+            };
+            warnings.extend(
+                self.peers.unreached().into_iter().filter(|cause| is_new(cause) && !is_of_lost(cause)),
+            );
         }
         let version = version(self, &survey.members);
         let strong = strong::status(&survey);

@@ -39,7 +39,7 @@ wire! {
             command.words().len().put(out);
             command.words().iter().for_each(|word| word.put(out));
         },
-        |input| Command::new(input.bytes.u8()?, Wire::take(input)?).ok();
+        |input| Command::of_node(input.bytes.u8()?, Wire::take(input)?).ok();
     Watched:
         |watched, out| {
             out.push(watched.database);

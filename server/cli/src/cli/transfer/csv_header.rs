@@ -99,7 +99,7 @@ impl Sample<'_> {
         }
     }
 
-    /// Returns the first line that looks like a row of the same table as a later line, with no
+    /// Returns the first line that looks like the header of the same table as a later line, with no
     /// empty row between them.
     fn table_above(&self, header: FirstRow) -> Option<u64> {
         let mut empty =
@@ -113,7 +113,9 @@ impl Sample<'_> {
             let [one, other] = [*above, below].map(|row| self.cells(row));
             // A title may have a comma and a space.
             let is_prose = is_spaced(*above) && !is_spaced(below);
-            one.len() == other.len() && filled(&one) > (filled(&other) / 2).max(1) && !is_prose
+            // A line like `Account,4711` is no header either.
+            let has_number = one.iter().any(|cell| cell.first().is_some_and(u8::is_ascii_digit));
+            one.len() == other.len() && filled(&one) > (filled(&other) / 2).max(1) && !is_prose && !has_number
         };
         let mut above = self.readings().filter(|row| (last_empty + 1..header.line).contains(&row.line));
         above.find(is_alike).map(|row| row.line)

@@ -18,8 +18,8 @@ pub(super) const FORMAT_VERSION: u64 = 1;
 pub(super) const JSON: &str = "application/json";
 /// Maximum size of a record in a file: the largest value in base64 fits. A larger one is an error.
 pub(super) const RECORD_BYTES_MAX: usize = 12 << 20;
-/// Bytes that count for a strong key beside its names and its value.
-const STRONG_KEY_BYTES: usize = 66;
+/// Bytes that count for a strong key beside its names and its value. Its row has two more.
+const STRONG_KEY_BYTES: usize = meridian_core::strong::KEY_BYTES as usize + 2;
 /// Number of members, and their bytes, after which a set goes on in the next line or operation.
 const MEMBERS_MAX: (usize, usize) = (1_000, 256 << 10);
 

@@ -64,6 +64,7 @@ fn no_row_is_taken_for_the_header() {
         (format!("{rows}cy,email,phone\ndi,web,phone\n"), "line 4: 3 cells, but the header in line 1 has 2"),
         (format!("Smith, John\n{rows}"), "ada bob"),
         (format!("Exported,today\n\n{rows}"), "ada bob"),
+        (format!("Account,4711\n{rows}"), "ada bob"),
         ("email;a|b|email\nada;c\n".into(), "ada"),
         (
             "name,channel\nada,phone\nbob,email\ncy,post\n".into(),

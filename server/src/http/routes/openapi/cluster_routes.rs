@@ -46,6 +46,9 @@ pub(super) fn cluster() -> Vec<ApiOperation> {
         ApiOperation::new("get /v1/cluster/convergence", "getConvergence", "Compare all replicas")
             .takes("all.shards")
             .answers_json(200, "The result of the comparison.", "Convergence"),
+        ApiOperation::new("get /v1/cluster/load", "getLoad", "Show the load of all nodes in the last hour")
+            .takes("since_ms")
+            .answers_json(200, "The requests, their times, and the slowest ones.", "ClusterLoad"),
         member("post /v1/cluster/members/{name}/remove", "removeMember", "Remove a node from the cluster"),
         member("post /v1/cluster/members/{name}/add", "addMember", "Let a removed node join again"),
         change("post /v1/cluster/recover", "recover", "Elect a coordinator after most voters were lost")

@@ -183,6 +183,7 @@ fn of_cluster() -> Vec<FieldRow> {
             "Nodes and regions, like `n1,n2,region=us`; or `auto`.",
         ),
         ("above", named("Revision"), "The revision of the strong keys in the backup."),
+        ("since_ms", count(0), "Leaves out the points up to this time, in milliseconds since 1970."),
         ("if_epoch", count(0), "The `epoch` of a plan. The commit fails if the cluster has changed since."),
     ]
 }

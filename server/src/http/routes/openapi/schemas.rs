@@ -4,7 +4,7 @@ use super::shapes::{described, named, object, words};
 use crate::auth::Grant;
 use crate::http::routes::{batch, buckets, cluster, inspect, kv, operations, strong};
 use crate::line::ExportLine;
-use crate::service::admin::{PlanReply, StatusReply};
+use crate::service::admin::{ClusterLoad, PlanReply, StatusReply};
 use crate::service::request::LIMIT_MAX;
 use meridian_api::listing::{KeyEntry, KeyPage};
 use meridian_api::{self as api, contents, token};
@@ -59,6 +59,7 @@ fn answers() -> Value {
     types.subschema_for::<kv::read::CollectionPage<'_>>();
     types.subschema_for::<kv::write::ChangesView>();
     types.subschema_for::<ExportLine>();
+    types.subschema_for::<ClusterLoad>();
     types.subschema_for::<PlanReply>();
     types.subschema_for::<StatusReply>();
     types.take_definitions(true).into()

@@ -13,6 +13,7 @@ use crate::http::answer::{self, Answer, ApiError};
 use crate::http::app::App;
 use crate::http::consistency::SERVED_BY;
 use crate::http::routes::kv::{read, write};
+use crate::http::timing;
 use crate::net::{Arrival, ClientStream, Socket};
 use crate::service::request::{ReadCall, WantsValue, WriteCall};
 use bytes::{Buf, Bytes};
@@ -118,8 +119,7 @@ async fn respond(app: &App, arrival: Arrival, request: PlainRequest<'_>, output:
     let metrics = &service.metrics;
     metrics.shortcuts.increment(1);
     metrics.request(&method, output.status());
-    let seconds = if method == Method::GET { &metrics.read_seconds } else { &metrics.write_seconds };
-    seconds.record(began.elapsed().as_secs_f64());
+    timing::count(&metrics.load, &caller, &method, path, false, began.elapsed());
     body
 }
 

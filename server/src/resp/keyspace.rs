@@ -1,0 +1,113 @@
+//! The figures of the databases for INFO. They come from the homes.
+//!
+//! Libraries send INFO on each new connection. So one count runs at a time, its result serves for a
+//! while, and an INFO that does not name the section hardly waits for it.
+
+use crate::service::Service;
+use crate::service::jobs::WrittenShards;
+use meridian_core::name::DATABASES;
+use meridian_redis::command::Command;
+use meridian_redis::job::{Job, Unit};
+use meridian_redis::reply::Reply;
+use meridian_redis::table::KEYSPACE;
+use meridian_redis::terms::Terms;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::time::timeout;
+
+/// A result serves for this multiple of the time that its count took.
+const REST_FACTOR: u32 = 20;
+/// Maximum time for which a result serves.
+const REST_TIME_MAX: Duration = Duration::from_secs(10);
+/// Maximum time for which INFO waits for a count. Then it shows the one before.
+const WAIT_TIME_MAX: Duration = Duration::from_millis(250);
+/// The same for an INFO that names the section.
+const NAMED_WAIT_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// The last count.
+#[derive(Default)]
+pub(super) struct Keyspace {
+    last: Mutex<LastCount>,
+    counting: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct LastCount {
+    /// The beginning of the last attempt, and the time until which it serves.
+    times: Option<(Instant, Instant)>,
+    /// The result of the last attempt that has succeeded.
+    databases: Option<Vec<DatabaseFigures>>,
+}
+
+/// The figures of one database.
+#[derive(Clone, Copy, Default)]
+pub(super) struct DatabaseFigures {
+    pub(super) keys: i64,
+    pub(super) expiring: i64,
+    pub(super) mean_ttl_ms: i64,
+}
+
+impl Keyspace {
+    /// Returns the figures of all databases; `None` before the first count.
+    pub(super) fn databases(&self) -> Option<Vec<DatabaseFigures>> {
+        self.last().databases.clone()
+    }
+
+    /// Counts anew if the last count is old, or if the client has named the section.
+    pub(super) async fn refresh(self: &Arc<Self>, service: &Service, is_named: bool) {
+        let asked = Instant::now();
+        let is_needed = move |keyspace: &Keyspace| {
+            keyspace.last().times.is_none_or(|(began, until)| if is_named { began } else { until } < asked)
+        };
+        // Before the switch there are no stored counts, and a home may lack the command.
+        if !service.node.membership().version().is_switched() || !is_needed(self) {
+            return;
+        }
+        let (keyspace, service) = (self.clone(), service.clone());
+        let counted = tokio::spawn(async move {
+            let _alone = keyspace.counting.lock().await;
+            if is_needed(&keyspace) {
+                let began = Instant::now();
+                let databases = count(&service).await;
+                let mut last = keyspace.last();
+                last.times = Some((began, Instant::now() + REST_TIME_MAX.min(REST_FACTOR * began.elapsed())));
+                last.databases = databases.or_else(|| last.databases.take());
+            }
+        });
+        let _goes_on = timeout(if is_named { NAMED_WAIT_TIME_MAX } else { WAIT_TIME_MAX }, counted).await;
+    }
+
+    fn last(&self) -> MutexGuard<'_, LastCount> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Asks the homes. Returns `None` if one does not answer.
+async fn count(service: &Service) -> Option<Vec<DatabaseFigures>> {
+    let unit = |database| {
+        Unit::Command(Command::of_node(database, vec![KEYSPACE.name.into()]).expect("the command exists"))
+    };
+    let terms = Arc::new(Terms::unlimited(service.limits.value_bytes_max));
+    let mut job = Job { units: (0..DATABASES).map(unit).collect(), terms, shards: None };
+    let mut replies = Vec::new();
+    while !job.units.is_empty() {
+        replies.extend(service.run_job(&mut job, &mut WrittenShards::default()).await.ok()?);
+    }
+    replies.iter().map(figures).collect()
+}
+
+/// Adds up a reply, which has three numbers from each home.
+fn figures(reply: &Reply) -> Option<DatabaseFigures> {
+    let Reply::Array(numbers) = reply else { return None };
+    let mut all = DatabaseFigures::default();
+    let mut ttl_ms = 0.0;
+    for part in numbers.chunks(3) {
+        let [Reply::Integer(keys), Reply::Integer(expiring), Reply::Integer(mean_ms)] = part else {
+            return None;
+        };
+        all.keys += keys;
+        all.expiring += expiring;
+        ttl_ms += *expiring as f64 * *mean_ms as f64;
+    }
+    Some(DatabaseFigures { mean_ttl_ms: (ttl_ms / all.expiring.max(1) as f64) as i64, ..all })
+}
