@@ -15,7 +15,7 @@ use crate::bootstrap::{self, NoPeer, Startup};
 use crate::config::Config;
 use crate::disk::data_dir::{DamagedDb, DataDir, DataDirError};
 use crate::disk::reclaimer::Reclaimer;
-use crate::disk::rocks::Rocks;
+use crate::disk::rocks::{Rocks, Sizes};
 use crate::metrics::Metrics;
 use crate::net::{Listener, Slots, connections_allowed, runtime_count};
 use crate::node::clock;
@@ -160,8 +160,10 @@ fn open(
     core: &mut node::Config,
     run: OriginId,
 ) -> anyhow::Result<(Rocks, Node)> {
+    let sizes =
+        Sizes { renews_manifest: config.erase_step.is_some(), ..Sizes::with_cache(config.cache_bytes) };
     loop {
-        let opened = data_dir.open_database(config.cache_bytes).map_err(anyhow::Error::from);
+        let opened = data_dir.open_sized(sizes).map_err(anyhow::Error::from);
         let opened = opened.and_then(|rocks| {
             migration::migrate_rows(data_dir, &rocks, core, run)?;
             if data_dir.is_untagged()? {
@@ -333,7 +335,8 @@ impl Supervisor {
             metrics,
             state,
         );
-        let reclaimer = Reclaimer::start(rocks.clone(), data_dir.clone(), config.disk_reserve_bytes)?;
+        let reclaimer =
+            Reclaimer::start(rocks.clone(), data_dir.clone(), config.disk_reserve_bytes, config.erase_step)?;
         Ok(Supervisor {
             service,
             slots: Arc::new(Slots::new(connections_max)),

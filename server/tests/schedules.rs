@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 /// Number of schedules within which a reply before the sync must be detected.
 const SCHEDULES_PER_BUG: u64 = 50;
-const SIZES: Sizes = Sizes { cache_bytes: 1 << 20, memtables_bytes: 2 << 20 };
+const SIZES: Sizes = Sizes { cache_bytes: 1 << 20, memtables_bytes: 2 << 20, renews_manifest: false };
 
 #[test]
 fn schedules_on_rocksdb_run_exactly_as_in_memory() {

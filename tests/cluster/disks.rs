@@ -156,3 +156,64 @@ fn the_documented_restore_of_all_nodes_gives_a_healthy_cluster() {
         }
     }
 }
+
+/// Returns those of `texts` that are in a file of a node's database.
+fn on_disk<'a>(node: &NodeProcess, texts: &[&'a str]) -> Vec<&'a str> {
+    let files = fs::read_dir(node.data().join("db")).expect("a database");
+    // A compaction may delete a file meanwhile, and its rows may be in a file that is not listed.
+    let files: Result<Vec<Vec<u8>>, _> = files.map(|file| fs::read(file?.path())).collect();
+    let Ok(files) = files else { return texts.to_vec() };
+    let has = |text: &&str| files.iter().any(|file| file.windows(text.len()).any(|it| it == text.as_bytes()));
+    texts.iter().copied().filter(has).collect()
+}
+
+#[test]
+fn with_erase_after_old_values_leave_the_disks_also_while_a_node_is_away() {
+    let scratch = Scratch::new("disks-erased");
+    let mut cluster = Cluster::start_with(scratch.path(), 3, &["--shards=4", "--erase-after=8s"]).unwrap();
+    cluster.wait_voters(3, 3).unwrap();
+    cluster.nodes[0].command("strong/enable").unwrap();
+    // No two share four letters, so compression leaves them readable.
+    let old = ["Zq81xkPw7bT", "hV3nR0yLc5D", "mJ6uEa2GiW9", "Ko4sXf8QdYz", "tB7gNr1CvHe", "wU5pFl0AjSx"];
+    let [deleted, replaced, member, strong, item, field] = old;
+    let kept = "yM9cI3oDqTk";
+    let send = |cluster: &Cluster, method: &str, path: &str, body: &str| {
+        let ms = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis();
+        let key = format!("{:08x}-{:04x}-7000-8000-000000000000", ms >> 16, ms & 0xffff);
+        let headers = [("idempotency-key", &key[..])];
+        let headers = if path.contains("strong.") { &headers[..] } else { &[] };
+        let answer = cluster.nodes[0].request(method, path, headers, body.as_bytes()).unwrap();
+        assert!(answer.status < 300, "{method} {path}: {}", answer.text());
+    };
+    let lease =
+        cluster.request(0, "POST", "/v1/leases?timeout=30s", r#"{"ttl":"1m"}"#).unwrap().field("lease");
+    for (method, path, body) in [
+        ("PUT", "b/deleted", deleted.into()),
+        ("PUT", "b/replaced", replaced.into()),
+        ("POST", "b/set", format!(r#"{{"op":"add","members":["{member}"]}}"#)),
+        ("POST", "b/map", format!(r#"{{"path":["f"],"op":"set","value":"{field}"}}"#)),
+        ("PUT", "strong.b/k", strong.into()),
+        ("POST", "strong.b/q", format!(r#"{{"op":"push","value":"{item}"}}"#)),
+    ] {
+        send(&cluster, method, &format!("/v1/kv/{path}?timeout=30s"), &body);
+    }
+    send(&cluster, "POST", &format!("/v1/kv/strong.b/q?timeout=30s&lease={lease}"), r#"{"op":"take"}"#);
+    cluster.wait_converged().unwrap();
+    wait_until(|| on_disk(&cluster.nodes[1], &old) == old, || "the search finds nothing".into());
+    cluster.nodes[2].terminate().unwrap();
+    send(&cluster, "PUT", "/v1/kv/b/replaced", kept);
+    for key in ["b/deleted", "b/set", "b/map", "strong.b/k"] {
+        send(&cluster, "DELETE", &format!("/v1/kv/{key}?timeout=30s"), "");
+    }
+    cluster.nodes[0].prints(&["del", "strong.b", "--all", "--yes", "--timeout=30s"]);
+    let is_erased = |node: &NodeProcess| {
+        let left = || on_disk(node, &[&old[..], &[kept]].concat());
+        wait_until(|| left() == [kept], || format!("{} has {:?}", node.name(), left()));
+    };
+    cluster.nodes[..2].iter().for_each(is_erased);
+    cluster.nodes[2].restart().unwrap();
+    cluster.wait_converged().unwrap();
+    is_erased(&cluster.nodes[2]);
+    assert_eq!(cluster.nodes[2].get("/v1/kv/b/deleted").unwrap().status, 404);
+    assert_eq!(cluster.nodes[2].get("/v1/kv/b/replaced").unwrap().text(), kept);
+}

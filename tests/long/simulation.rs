@@ -124,6 +124,15 @@ fn runs_with_clients_of_redis_have_no_violation() {
 }
 
 #[test]
+fn runs_whose_nodes_erase_their_history_have_no_violation() {
+    let (figures, failures) = run_all(4, &Options { erase: true, nodes_max: 4, ..Options::default() });
+    println!("{figures}");
+    if let Some(failure) = failures.first() {
+        panic!("{failure}");
+    }
+}
+
+#[test]
 fn a_node_is_not_ready_while_a_shard_that_was_current_installs_a_repair() {
     if let Err(failure) = sim::run(9_600_388, &Options { nodes_max: 4, redis: true, ..Options::default() }) {
         panic!("{failure}");

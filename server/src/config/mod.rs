@@ -118,6 +118,9 @@ pub struct Config {
     pub log_keep_bytes: u64,
     /// Maximum size of the log, in bytes.
     pub log_bytes_max: u64,
+    /// A quarter of `erase-after`. The history has two such steps, the compaction may wait for one,
+    /// and take one.
+    pub erase_step: Option<Duration>,
     /// Maximum average number of bytes that repairs fetch per second.
     pub repair_bytes_per_second: Option<u64>,
     /// Maximum average number of bytes per second that a node fetches of shards which move to it.
@@ -298,6 +301,10 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         strong_bytes_max: one(given, "strong-bytes-max", parse::strong_bytes)?,
         log_keep_bytes: one(given, "log-keep-bytes", parse::parsed)?,
         log_bytes_max: one(given, "log-bytes-max", parse::parsed)?,
+        erase_step: maybe(given, "erase-after", |text| {
+            parse::duration(text).filter(|time| time.as_secs() > 0)
+        })?
+        .map(|time| time / 4),
         repair_bytes_per_second: maybe(given, "repair-bytes-per-second", parse::bytes_min_1)?,
         move_bytes_per_second: maybe(given, "move-bytes-per-second", parse::bytes_min_1)?,
         scrub_interval: one(given, "scrub-interval-hours", parse::hours)?,

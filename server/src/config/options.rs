@@ -206,6 +206,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "Maximum size of the change log; nodes that lack older changes are repaired",
         "a number of bytes",
     ),
+    OptionSpec::new("erase-after", "TIME", Kind::Text, None).describe(
+        "Time within which deleted and replaced values leave the disk; give all nodes the same (default: no limit)",
+        "a time from 1s to 36500d with one of the units s, m, h and d, like 7d",
+    ),
     OptionSpec::new("repair-bytes-per-second", "BYTES", Kind::Number, None)
         .describe("Maximum average rate at which a node catches up, joins and is repaired (default: no limit)", "a number of bytes, at least 1"),
     OptionSpec::new("move-bytes-per-second", "BYTES", Kind::Number, None).describe(

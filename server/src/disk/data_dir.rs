@@ -35,7 +35,7 @@ pub use error::{DAMAGED_DBS_MAX, DataDirError};
 #[cfg(any(test, fuzzing))]
 pub(crate) use synced::DECODERS;
 
-use crate::disk::rocks::Rocks;
+use crate::disk::rocks::{Rocks, Sizes};
 use error::{at, unreadable};
 use files::{exists, make_directory, read, read_text, sync_directory, write_new};
 use meridian_api::token::SECRET_PREFIX;
@@ -124,6 +124,14 @@ impl DataDir {
     /// An earlier run recorded damage, RocksDB cannot open the database, synced writes are missing,
     /// or the disk failed. No data was changed then.
     pub fn open_database(&self, cache_bytes: usize) -> Result<Rocks, DataDirError> {
+        self.open_sized(Sizes::with_cache(cache_bytes))
+    }
+
+    /// Opens the database like [`DataDir::open_database`], with other limits.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn open_sized(&self, sizes: Sizes) -> Result<Rocks, DataDirError> {
         let path = &self.path;
         let database = path.join("db");
         if let Some(found) = read(path, "DAMAGED")? {
@@ -145,10 +153,10 @@ impl DataDir {
             }
             Ok(_) => {
                 make_directory(&database)?;
-                Rocks::open(&database, cache_bytes).map_err(refused)?
+                Rocks::open_sized(&database, sizes).map_err(refused)?
             }
             Err(error) if error.is_damage && self.synced.is_missing() => {
-                let rocks = Rocks::open_before_damage(&database, cache_bytes).map_err(refused)?;
+                let rocks = Rocks::open_before_damage(&database, sizes).map_err(refused)?;
                 tracing::warn!(
                     "SYNCED was removed: dropped the write-ahead log from its damage on ({error})"
                 );

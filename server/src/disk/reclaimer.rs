@@ -3,6 +3,8 @@
 //! RocksDB compacts when enough bytes were written, and a deletion has hardly any. So this thread
 //! compacts a space when a good part of it is deleted, which costs a constant amount for each
 //! deleted byte. It is more patient while much is written, and less on a nearly full disk.
+//!
+//! With `erase-after`, it also rewrites all tables at regular times.
 
 use super::data_dir::DataDir;
 use super::rocks::{Rocks, SpaceUsage};
@@ -11,7 +13,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, TryRecvError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
-use std::{io, mem, panic};
+use std::{fs, io, mem, panic};
 
 /// Time between two looks at the database.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -30,6 +32,12 @@ const BESIDE_COMPACTION_BYTES: u64 = 128 << 20;
 /// The spaces, beginning with those that are quick to compact.
 const SPACES: [Space; 5] = [Space::Stage, Space::Log, Space::Meta, Space::Head, Space::Cell];
 
+/// The spaces in the order of an erasure. RocksDB's manifest names rows of the tables that were
+/// deleted last, so the spaces with members in their keys come first.
+const ERASED_SPACES: [Space; 5] = [Space::Stage, Space::Cell, Space::Head, Space::Log, Space::Meta];
+/// Time after which an erasure that has failed is tried again.
+const ERASE_RETRY_TIME: Duration = Duration::from_secs(60);
+
 /// A handle of the thread.
 pub struct Reclaimer {
     /// The thread ends when this is dropped.
@@ -38,11 +46,21 @@ pub struct Reclaimer {
 }
 
 impl Reclaimer {
-    /// Starts the thread. `reserve_bytes` is the configured reserve of the disk.
+    /// Starts the thread. `reserve_bytes` is the configured reserve of the disk. `erase_step` is the
+    /// time between two rewrites of all tables.
     ///
     /// # Errors
-    /// Fails if the system starts no thread.
-    pub fn start(rocks: Rocks, data_dir: Arc<DataDir>, reserve_bytes: u64) -> io::Result<Reclaimer> {
+    /// Fails if the system starts no thread, or cannot list the tables.
+    pub fn start(
+        rocks: Rocks,
+        data_dir: Arc<DataDir>,
+        reserve_bytes: u64,
+        erase_step: Option<Duration>,
+    ) -> io::Result<Reclaimer> {
+        let erasure = match erase_step {
+            Some(step) => Some((step, Instant::now() + step.saturating_sub(oldest_table_age(&data_dir)?))),
+            None => None,
+        };
         let (running, stopped) = mpsc::channel();
         let state = Reclaiming {
             rocks,
@@ -50,6 +68,7 @@ impl Reclaimer {
             reserve_bytes,
             last: Default::default(),
             was_full: false,
+            erasure,
             paused_until: Instant::now(),
         };
         let thread = thread::Builder::new().name("reclaimer".into()).spawn(move || state.run(&stopped))?;
@@ -95,17 +114,41 @@ struct Reclaiming {
     was_full: bool,
     /// The time until which a busy database is not compacted.
     paused_until: Instant,
+    /// The time between two rewrites of all tables, and the time of the next.
+    erasure: Option<(Duration, Instant)>,
 }
 
 impl Reclaiming {
     fn run(mut self, stopped: &Receiver<()>) {
         while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            if let Err(error) = self.look()
+            if let Err(error) = self.erase_if_due().and_then(|()| self.look())
                 && stopped.try_recv() == Err(TryRecvError::Empty)
             {
                 tracing::error!("cannot free the space of deleted data: {error:#}");
             }
         }
+    }
+
+    /// Rewrites all tables if that is due, so that no file has a row that was deleted before.
+    fn erase_if_due(&mut self) -> anyhow::Result<()> {
+        let began = Instant::now();
+        let Some((step, _)) = self.erasure.filter(|(_, due)| *due <= began) else { return Ok(()) };
+        self.erasure = Some((step, began + step.min(ERASE_RETRY_TIME)));
+        let needed_bytes = needed_reserve(&self.rocks, 0)? + NEXT_WAL_BYTES;
+        anyhow::ensure!(
+            self.data_dir.free_bytes()? >= needed_bytes,
+            "erase-after needs {needed_bytes} free bytes"
+        );
+        self.rocks.flush()?;
+        ERASED_SPACES.into_iter().for_each(|space| self.rocks.compact(space));
+        self.erasure = Some((step, began + step));
+        if began.elapsed() > step {
+            let time = began.elapsed();
+            tracing::warn!(
+                "erase-after is too short: rewriting all tables took {time:.0?}, more than a quarter of it"
+            );
+        }
+        Ok(())
     }
 
     fn look(&mut self) -> anyhow::Result<()> {
@@ -155,6 +198,20 @@ impl Reclaiming {
         }
         Ok(())
     }
+}
+
+/// Returns the age of the oldest table. The last erasure began at most that long ago.
+fn oldest_table_age(data_dir: &DataDir) -> io::Result<Duration> {
+    let mut oldest = Duration::ZERO;
+    for file in fs::read_dir(data_dir.path().join("db"))? {
+        let file = file?;
+        // RocksDB may have deleted the table meanwhile.
+        if let Some(Ok(found)) = file.path().extension().filter(|end| *end == "sst").map(|_| file.metadata())
+        {
+            oldest = oldest.max(found.modified()?.elapsed().unwrap_or_default());
+        }
+    }
+    Ok(oldest)
 }
 
 /// Returns the deleted bytes from which a space of this size is compacted.

@@ -107,9 +107,9 @@ impl Rocks {
     ///
     /// # Errors
     /// Other files are damaged, or tables have parts of later batches. No data was changed then.
-    pub fn open_before_damage(path: &Path, cache_bytes: usize) -> Result<Rocks, OpenError> {
+    pub fn open_before_damage(path: &Path, sizes: Sizes) -> Result<Rocks, OpenError> {
         Rocks::version_with(path, DBRecoveryMode::PointInTime)?;
-        Rocks::open_with(path, Sizes::with_cache(cache_bytes), DBRecoveryMode::PointInTime)
+        Rocks::open_with(path, sizes, DBRecoveryMode::PointInTime)
     }
 
     fn open_with(path: &Path, sizes: Sizes, recovery: DBRecoveryMode) -> Result<Rocks, OpenError> {

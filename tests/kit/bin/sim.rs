@@ -121,11 +121,14 @@ struct RunArgs {
     /// Add clients that run commands of Redis and publish messages.
     #[arg(long)]
     redis: bool,
+    /// Let the nodes erase their history every 20 s.
+    #[arg(long)]
+    erase: bool,
 }
 
 impl RunArgs {
     fn options(self, trace: bool) -> Options {
-        let RunArgs { hours, without, nodes_max, bug, only_history, strong, redis } = self;
+        let RunArgs { hours, without, nodes_max, bug, only_history, strong, redis, erase } = self;
         Options {
             hours,
             without,
@@ -135,6 +138,7 @@ impl RunArgs {
             only_history,
             strong,
             redis,
+            erase,
             trace,
         }
     }

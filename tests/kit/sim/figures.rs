@@ -232,6 +232,9 @@ impl fmt::Display for Failure {
         if options.redis {
             write!(f, " --redis")?;
         }
+        if options.erase {
+            write!(f, " --erase")?;
+        }
         options.without.iter().try_for_each(|kind| write!(f, " --without {kind}"))?;
         options.bug.iter().try_for_each(|bug| write!(f, " --bug {bug}"))
     }

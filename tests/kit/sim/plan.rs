@@ -124,6 +124,8 @@ pub struct Options {
     pub strong: bool,
     /// Adds clients of Redis.
     pub redis: bool,
+    /// Lets the nodes erase their history every 20 s, as `--erase-after` does.
+    pub erase: bool,
     /// Prints all events.
     pub trace: bool,
 }
@@ -139,6 +141,7 @@ impl Default for Options {
             only_history: false,
             strong: false,
             redis: false,
+            erase: false,
             trace: false,
         }
     }
@@ -197,7 +200,8 @@ impl Plan {
         let kinds: Vec<FaultKind> =
             drawn.into_iter().filter(|kind| !options.without.contains(kind)).collect();
         let is_tiny = rng.random();
-        let config = draw_config(rng, options.bug, is_tiny);
+        let erase_step_ms = options.erase.then_some(20_000);
+        let config = Config { erase_step_ms, ..draw_config(rng, options.bug, is_tiny) };
         let one_of = |choices: &[u64], rng: &mut ChaCha8Rng| one_of(rng, choices);
         let nodes = nodes.min(options.nodes_max);
         let gateways = usize::from(nodes > 1 && rng.random_ratio(1, 3));

@@ -100,6 +100,9 @@ pub struct Config {
     /// Maximum size of the logs, in bytes over all shards. Beyond it the oldest deltas are cut off,
     /// whoever lacks them.
     pub log_bytes_max: u64,
+    /// Time between two erasures of the history that is older than this, in
+    /// milliseconds; `None` if only sizes limit the history.
+    pub erase_step_ms: Option<u64>,
     /// The limits of the strong store.
     pub strong: StrongLimits,
     /// The planted bug of this node; none outside of tests.
@@ -155,6 +158,7 @@ impl Default for Config {
             scrub_interval_ms: 24 * 60 * 60 * 1_000,
             log_keep_bytes: 1 << 30,
             log_bytes_max: 4 << 30,
+            erase_step_ms: None,
             strong: StrongLimits::default(),
             planted: Planted::default(),
         }

@@ -105,6 +105,8 @@ pub struct Node {
     deltas_cut: u64,
     /// Number of shards that were due for a scrub since the clock's beginning, at the last tick.
     scrubs_due: Option<u64>,
+    /// Number of steps of erasure since 1970, at the last tick.
+    erasures_due: Option<u64>,
     room: Room,
     turn: Turn,
     fresh: FreshDeltas,
@@ -174,6 +176,7 @@ impl Node {
             sources: Sources::new(origin),
             deltas_cut: 0,
             scrubs_due: None,
+            erasures_due: None,
             room: Room::Enough,
             turn: Turn { batch, ..Turn::default() },
             fresh: FreshDeltas::default(),
@@ -330,6 +333,7 @@ impl Node {
         self.pull_due(now);
         self.repairs_due(step)?;
         self.scrub_due(now);
+        self.erase_due(step)?;
         self.readiness_due(now.mono_ms);
         Ok(())
     }

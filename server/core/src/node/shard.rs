@@ -47,6 +47,8 @@ pub(crate) struct Shard {
     /// The stamp of the oldest delta that could be cut off when the log was last cut, in
     /// milliseconds since 1970; 0 before that.
     pub(crate) log_oldest_ms: u64,
+    /// The stamp up to which all deltas are being cut off, in milliseconds since 1970.
+    pub(crate) erases_to_ms: Option<u64>,
     pub(crate) backlog: Backlog,
     /// The number of the last change of the replica in this run; 0 if it is empty.
     pub(crate) changed: u64,
@@ -96,6 +98,7 @@ impl Shard {
             retained_tried_at: None,
             is_log_long: false,
             log_oldest_ms: 0,
+            erases_to_ms: None,
             backlog: Backlog::default(),
             changed: u64::from(has_state),
             unconfirmed: 0,
@@ -229,7 +232,7 @@ impl Shard {
             Job::FirstCount => in_service && replica.is_in_first_count(),
             Job::Purge => in_service && !replica.range_tombstones().is_empty(),
             Job::TrimLog => in_service && replica.has_garbage(),
-            Job::CutLog => in_service && self.is_log_long,
+            Job::CutLog => in_service && (self.is_log_long || self.erases_to_ms.is_some()),
             Job::DeleteExpired => {
                 in_service
                     && self.purges.round.as_ref().is_some_and(PurgeRound::has_work)

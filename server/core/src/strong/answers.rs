@@ -20,6 +20,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Size from which the value of a taken item is left out of the stored answer, in bytes.
 const LARGE_VALUE_BYTES: usize = 256;
+/// Maximum number of answers that one round erases. The next rounds go on.
+const ERASED_MAX: usize = 1_000;
 
 /// The first answer to a request.
 pub(super) struct StoredAnswer {
@@ -80,29 +82,52 @@ pub(super) fn store(
 
 /// Deletes the oldest answers beyond a size.
 pub(super) fn cut(draft: &mut RoundDraft<'_>, bytes_max: u64) -> Result<(), StorageError> {
-    let mut totals = draft.totals;
-    if totals.answers_bytes <= bytes_max {
-        return Ok(());
+    if draft.totals.answers_bytes > bytes_max {
+        delete_oldest(draft, |bytes, _, _| bytes > bytes_max)?;
     }
+    Ok(())
+}
+
+/// Deletes answers up to a time, as a revision of its own. Returns true if more may be left.
+///
+/// A store with revisions gets one even without such answers, because voters keep the last round.
+pub(super) fn erase(draft: &mut RoundDraft<'_>, until_ms: u64) -> Result<bool, StorageError> {
+    if draft.revision() == 0 {
+        return Ok(false);
+    }
+    let deleted = delete_oldest(draft, |_, time_ms, deleted| time_ms <= until_ms && deleted < ERASED_MAX)?;
+    draft.write([rows::TOTALS].into(), Some(draft.totals.to_bytes()));
+    draft.end_request();
+    Ok(deleted == ERASED_MAX)
+}
+
+/// Deletes answers while `goes` accepts the bytes of all, the time of the oldest, and the number of
+/// those deleted so far. Returns that number.
+fn delete_oldest(
+    draft: &mut RoundDraft<'_>,
+    goes: impl Fn(u64, u64, usize) -> bool,
+) -> Result<usize, StorageError> {
+    let mut totals = draft.totals;
     let first = rows::answer_row(IdempotencyKey { time_ms: totals.answers_cut_ms, name: 0 });
     let mut oldest = Vec::new();
     draft.read(|area| {
         area.scan_sealed(&[rows::ANSWER], &first, &mut |row, sealed| {
+            let time_ms = rows::number_of_row(row).ok_or_else(|| area.corrupt(row))?;
+            if !goes(totals.answers_bytes, time_ms, oldest.len()) {
+                return Ok(ControlFlow::Break(()));
+            }
             let bytes = row.len() + area.unseal(row, sealed)?.len();
             totals.answers_bytes = totals.answers_bytes.saturating_sub(bytes as u64);
-            totals.answers_cut_ms = rows::number_of_row(row).ok_or_else(|| area.corrupt(row))?;
+            totals.answers_cut_ms = time_ms;
             oldest.push(row.to_vec());
-            Ok(if totals.answers_bytes > bytes_max {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            })
+            Ok(ControlFlow::Continue(()))
         })
     })?;
     assert!(totals.answers_cut_ms >= draft.totals.answers_cut_ms, "a refused key stays refused");
     draft.totals = totals;
+    let deleted = oldest.len();
     oldest.into_iter().for_each(|row| draft.write(row, None));
-    Ok(())
+    Ok(deleted)
 }
 
 /// Returns the row and the state of the item in the answer to a single take.

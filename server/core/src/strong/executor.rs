@@ -31,6 +31,8 @@ pub(super) struct Executor {
     /// The number of the proposal for whose commit they wait; `None` until it is made.
     proposal: Option<u64>,
     hands_over: bool,
+    /// The time up to which stored answers are being deleted, in milliseconds since 1970.
+    pub(super) erases_to_ms: Option<u64>,
 }
 
 impl Executor {
@@ -46,6 +48,7 @@ impl Executor {
             held_bytes: 0,
             proposal: None,
             hands_over: false,
+            erases_to_ms: None,
         }
     }
 
@@ -66,7 +69,7 @@ impl Executor {
     pub(super) fn has_work(&self, room: Room) -> bool {
         self.waiters.has_calls()
             || self.deadlines.is_loading()
-            || self.deadlines.is_due() && room.takes_write(true)
+            || (self.deadlines.is_due() || self.erases_to_ms.is_some()) && room.takes_write(true)
     }
 
     /// True if answers wait for a proposal.
@@ -83,6 +86,9 @@ impl Executor {
         assert!(self.held.is_empty(), "a round begins when the last one is answered");
         self.proposal = None;
         draft.read(|copy| self.deadlines.load(copy))?;
+        if let Some(until_ms) = self.erases_to_ms.take_if(|_| rules.room.takes_write(true)) {
+            self.erases_to_ms = answers::erase(&mut draft, until_ms)?.then_some(until_ms);
+        }
         while !draft.has_skipped() && draft.bytes() + self.held_bytes < rules.limits.round_bytes_max {
             if self.run_woken(&mut draft, rules)? || self.run_due(&mut draft, rules)? {
                 continue;

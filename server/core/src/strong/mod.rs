@@ -333,6 +333,13 @@ impl Strong {
         self.forward_here(step.now_ms);
     }
 
+    /// Lets the rounds go that the copy had at the last call. A leader also deletes the stored
+    /// answers up to a time, in milliseconds since 1970.
+    pub(crate) fn erase(&mut self, until_ms: u64) {
+        self.copy.age_history();
+        self.executor.iter_mut().for_each(|executor| executor.erases_to_ms = Some(until_ms));
+    }
+
     /// Deletes the oldest rounds beyond the limit of the history.
     pub(crate) fn cut_history(&mut self, step: &mut StrongStep<'_>) -> Result<(), StorageError> {
         self.copy.cut_history(step.disk, step.batch, &self.limits)

@@ -14,7 +14,7 @@ use crate::storage::{Batch, Overlay, Read, Space, StorageError, prefix_end};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
-/// Maximum number of rows of old copies that are deleted at once.
+/// Maximum number of rows of old copies, or of an old history, that are deleted at once.
 const GARBAGE_ROWS_MAX: usize = 512;
 
 /// The copy of this node, if it has one.
@@ -28,6 +28,9 @@ pub(super) struct OwnCopy {
     last_area: AreaId,
     /// The key on disk from which rows of old copies may be left.
     garbage: Option<Vec<u8>>,
+    /// The revision at the last erasure, and that at the one before. The history up to the second
+    /// is deleted.
+    erased: [Revision; 2],
     /// True if a copy with writes was given up in this turn.
     pub(super) is_dropped: bool,
 }
@@ -126,15 +129,24 @@ impl OwnCopy {
         self.set_header(batch, Some(header));
     }
 
-    /// Deletes the oldest rounds beyond the limit of the history.
+    /// Lets the rounds go that the copy had at the last call.
+    pub(super) fn age_history(&mut self) {
+        self.erased = [self.header.map_or(0, |header| header.revision), self.erased[0]];
+    }
+
+    /// Deletes the oldest rounds beyond the limit of the history, and those that are too old.
     pub(super) fn cut_history(
         &mut self,
         disk: &dyn Read,
         batch: &mut Batch,
         limits: &StrongLimits,
     ) -> Result<(), StorageError> {
+        let erased = self.erased[1];
+        let is_old = |header: &Header| header.history_cut < erased.min(header.revision);
         let is_long = |header: &Header| header.history_bytes > limits.history_bytes_max;
-        let Some(mut header) = self.header.filter(is_long) else { return Ok(()) };
+        let Some(mut header) = self.header.filter(|header| is_long(header) || is_old(header)) else {
+            return Ok(());
+        };
         let overlay = Overlay { disk, batch };
         let area = header.area(&overlay);
         let mut oldest = Vec::new();
@@ -147,10 +159,15 @@ impl OwnCopy {
                 header.history_cut =
                     rows::number_of_row(row).ok_or_else(|| area.corrupt(row))?.min(header.revision);
                 oldest.push(row.to_vec());
-                Ok(if is_long(&header) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+                let goes_on = is_long(&header) || is_old(&header) && oldest.len() < GARBAGE_ROWS_MAX;
+                Ok(if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
             },
         )?;
         oldest.iter().for_each(|row| header.area.write(batch, row, None));
+        if oldest.is_empty() {
+            // A recovery has raised the revision without a round.
+            header.history_cut = header.history_cut.max(erased.min(header.revision));
+        }
         header.history_from = header.history_from.max(header.history_cut);
         self.set_header(batch, Some(header));
         Ok(())

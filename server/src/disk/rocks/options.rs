@@ -22,6 +22,8 @@ const VERIFY_LOGS: &str = "track_and_verify_wals=true";
 /// Lets files take only the space that they use. Otherwise each new log file takes up to 64 MiB at
 /// once, which is more than a nearly full disk has for leases. (The bindings have no setter.)
 const NO_PREALLOCATION: &str = "allow_fallocate=false";
+/// Begins a new manifest with each change. (The bindings have no setter for the second option.)
+const NEW_MANIFESTS: &str = "max_manifest_file_size=1;max_manifest_space_amp_pct=0";
 /// Caches the last insert position of each origin in each shard, because the log only grows at
 /// those positions. 10 is the length of a shard and an origin in a key. (The bindings have no
 /// setter.)
@@ -71,7 +73,7 @@ const MEMTABLE_FILTER_RATIO: f64 = 1.0 / 128.0;
 const BLOCK_BYTES: usize = 16 << 10;
 const BLOOM_BITS: f64 = 10.0;
 
-/// Memory limits of a database.
+/// Limits of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
     /// Maximum bytes in the cache of blocks, indexes and filters, and in that of rows. At the
@@ -79,12 +81,15 @@ pub struct Sizes {
     pub cache_bytes: usize,
     /// Maximum bytes of all memtables together. At the limit the largest is flushed.
     pub memtables_bytes: usize,
+    /// True if RocksDB's manifest keeps no history. That has the first and last row of old tables.
+    pub renews_manifest: bool,
 }
 
 impl Sizes {
-    pub(super) fn with_cache(cache_bytes: usize) -> Sizes {
+    /// Returns the usual limits beside a cache of this size.
+    pub fn with_cache(cache_bytes: usize) -> Sizes {
         let memtables_bytes = (cache_bytes / 2).clamp(*MEMTABLES_BYTES.start(), *MEMTABLES_BYTES.end());
-        Sizes { cache_bytes, memtables_bytes }
+        Sizes { cache_bytes, memtables_bytes, renews_manifest: false }
     }
 
     pub(super) fn cache(self) -> Cache {
@@ -140,6 +145,9 @@ pub(super) fn database_options(
     let mut options = Options::default().get_options_from_string(NO_PREALLOCATION).map_err(open_error)?;
     if !lacks_logs(path)? {
         options = options.get_options_from_string(VERIFY_LOGS).map_err(open_error)?;
+    }
+    if sizes.renews_manifest {
+        options = options.get_options_from_string(NEW_MANIFESTS).map_err(open_error)?;
     }
     options.create_if_missing(true);
     options.create_missing_column_families(true);

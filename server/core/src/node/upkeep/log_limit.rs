@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 /// bytes. It is enough for feeds that are being read.
 const FULL_KEEP_BYTES: u64 = 4 << 20;
 /// Bytes after which a portion ends.
-const PORTION_BYTES: u64 = 4 << 20;
+pub(super) const PORTION_BYTES: u64 = 4 << 20;
 /// Number of slices into which the time since the oldest delta is divided. Within a slice deltas go
 /// in any order, so that portions are large.
 const SLICES: u64 = 16;

@@ -12,6 +12,7 @@
 
 pub(super) mod purge_round;
 pub(super) mod log_limit;
+pub(super) mod erase;
 pub(super) mod expire;
 
 use super::recovery::sources;
@@ -128,7 +129,10 @@ impl Node {
             }
             Job::Purge => node.purge(disk, shard),
             Job::TrimLog => node.trim_log(disk, shard),
-            Job::CutLog => node.cut_log(step, shard),
+            Job::CutLog => match node.shards[shard].erases_to_ms {
+                Some(until_ms) => node.erase_log(step, shard, until_ms),
+                None => node.cut_log(step, shard),
+            },
             Job::DeleteExpired => node.delete_expired(step, shard),
             Job::ForgetReceipts => node.forget_receipts(step, shard),
             Job::RecoverDeltas => node.recover_retained(step, shard),

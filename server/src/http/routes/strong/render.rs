@@ -10,6 +10,7 @@ use crate::service::strong::{StrongOptions, StrongServed};
 use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderName, HeaderValue};
 use meridian_api::error::Code;
+use meridian_api::session::TOKEN_BYTES_MAX;
 use meridian_api::{header, strong};
 use meridian_core::strong::{Revision, StrongAnswer, StrongError, StrongReply, StrongRequest};
 use serde::Serialize;
@@ -49,7 +50,7 @@ pub(super) async fn call(
         headers.insert(SERVED_BY, node);
     }
     // A client may replace its token with that of each answer.
-    if let Some(session) = exchange.parts.headers.get(SESSION) {
+    if let Some(session) = exchange.parts.headers.get(SESSION).filter(|it| it.len() <= TOKEN_BYTES_MAX) {
         headers.insert(SESSION, session.clone());
     }
     Ok(answer)
