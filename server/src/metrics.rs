@@ -166,6 +166,10 @@ metrics! {
     strong_bytes: Gauge = "meridian_strong_bytes",
         "Bytes of strong keys and leases in this node's copy";
     strong_bytes_max: Gauge = "meridian_strong_max_bytes", "Limit of the bytes of strong keys and leases";
+    backup_time: Gauge = "meridian_backup_time_seconds",
+        "Time of the newest scheduled backup through this node, in seconds since 1970; otherwise 0";
+    backup_due: Gauge = "meridian_backup_due_seconds",
+        "Time at which that backup is two intervals old, in seconds since 1970; 0 without a schedule";
     recovered: Counter = "meridian_recovered_deltas_total", "Deltas recovered from damaged databases";
     unreadable: Gauge = "meridian_unreadable_rows", "Unreadable rows in the logs of damaged databases";
 }

@@ -373,3 +373,85 @@ fn a_part_waits_for_its_client_longer_than_other_answers() {
     }
     assert!(io::read_to_string(part).unwrap().ends_with("{\"complete\":301}\n"));
 }
+
+/// Returns the folders that `backup list` shows, each with true if it is complete.
+fn listed(root: &str) -> Vec<(String, bool)> {
+    let lines = Program::meridian().args(["backup", "list", root]).run().expect("it lists");
+    let lines = lines.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+    lines.map(|line| (line["folder"].as_str().expect("a name").into(), line["complete"] == true)).collect()
+}
+
+#[test]
+fn a_compressed_backup_is_small_and_restores_and_its_damage_is_found() {
+    let scratch = Scratch::new("backup-compressed");
+    let (old, new) = (start(&scratch, "old", "1"), start(&scratch, "new", "2"));
+    summary(import(&old, &scratch, "b", &framed(RECORDS), &[]));
+    for key in 0..10 {
+        send(&old, "PUT", &format!("/v1/kv/b/long{key}"), &"a cart ".repeat(100_000));
+    }
+    let backup = folder(&scratch, "backup");
+    let saved = summary(old.cli(&["backup", "--compress", "--to", &backup]).output().unwrap());
+    assert!(saved["bytes"].as_u64().unwrap() < 100_000, "{saved}");
+    assert_eq!(summary(Program::meridian().args(["backup", "verify", &backup]).output().unwrap()), saved);
+    Program::new("sha256sum").words("--check SHA256SUMS").current_dir(&backup).run().unwrap();
+    assert_eq!(listed(&backup), [(backup.clone(), true)]);
+    summary(new.cli(&["restore", "--from", &backup]).output().unwrap());
+    assert!(new.prints(&["export", "b"]) == old.prints(&["export", "b"]));
+
+    let file = format!("{backup}/shard-000.jsonl.zst");
+    let whole = fs::read(&file).unwrap();
+    let flipped = [&whole[..100], &[!whole[100]], &whole[101..]].concat();
+    for bytes in [&whole[..whole.len() - 1], &flipped, &[&whole[..], b"x"].concat(), b""] {
+        fs::write(&file, bytes).unwrap();
+        refused(new.cli(&["restore", "--from", &backup, "--yes"]).output().unwrap(), "jsonl.zst is damaged");
+    }
+}
+
+#[test]
+fn a_schedule_outlasts_its_node_and_deletes_only_its_own_complete_backups() {
+    let scratch = Scratch::new("backup-series");
+    let mut node = start(&scratch, "node", "2");
+    send(&node, "PUT", "/v1/kv/b/k", "v");
+    let root = folder(&scratch, "all");
+    let inner = |name: &str| format!("{root}/{name}");
+    let add = |node: &NodeProcess, to: &str| {
+        let began = summary(node.cli(&["backup", "--keep=9", "--to", to]).output().unwrap())["began"].take();
+        format!("{to}/{}", began.as_str().unwrap().replace(':', "-"))
+    };
+    // These stay: one by hand, one of another cluster, a renamed one, and an incomplete one.
+    summary(node.cli(&["backup", "--to", &inner("2001-01-01T00-00-00Z")]).output().unwrap());
+    let foreign = add(&start(&scratch, "other", "1"), &root);
+    fs::rename(add(&node, &folder(&scratch, "aside")), inner("pinned")).unwrap();
+    fs::create_dir(inner("2002-01-01T00-00-00Z")).unwrap();
+    fs::write(inner("2002-01-01T00-00-00Z/backup.json"), "{}").unwrap();
+    let others = listed(&root);
+    assert!(others.len() == 4 && others.contains(&(foreign, true)) && !others[0].1, "{others:?}");
+
+    let mut schedule =
+        node.cli(&["backup", "--every=1s", "--keep=2", "--timeout=2s", "--to", &root]).start().unwrap();
+    let mut next = || serde_json::from_str::<Value>(&schedule.line().unwrap()).unwrap();
+    let first = next()["began"].as_str().unwrap().replace(':', "-");
+    (0..3).for_each(|_| assert_eq!(next()["keys"], 1));
+    node.terminate().unwrap();
+    schedule.wait_for_log("The next attempt");
+    node.restart().unwrap();
+    send(&node, "PUT", "/v1/kv/b/later", "v");
+    while !schedule.line().unwrap().contains(r#""keys":2"#) {}
+    node.wait_for_metric("meridian_backup_time_seconds", |time| time > 0);
+    schedule.signal(Signal::TERM).unwrap();
+    schedule.wait().unwrap();
+    let own = || -> Vec<_> { listed(&root).into_iter().filter(|folder| !others.contains(folder)).collect() };
+    assert!((2..=3).contains(&own().len()) && !fs::exists(inner(&first)).unwrap(), "{:?}", own());
+    assert!(own().iter().all(|(_, is_complete)| *is_complete) && listed(&root).len() == 4 + own().len());
+
+    // A start makes no backup that is not due, and tells the age of the newest.
+    let before = own();
+    let mut schedule = node.cli(&["backup", "--every=1h", "--keep=1", "--to", &root]).start().unwrap();
+    let metric = |name: &str| node.metric(&format!("meridian_backup_{name}_seconds")).unwrap();
+    wait_until(|| metric("due") == metric("time") + 7_200, || schedule.log());
+    schedule.kill().unwrap();
+    assert_eq!(own(), before);
+    for wrong in ["--keep=0", "--every=60", "--every=0s"] {
+        assert_eq!(node.cli(&["backup", wrong, "--to", &root]).output().unwrap().code(), Some(2), "{wrong}");
+    }
+}

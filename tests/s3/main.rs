@@ -4,8 +4,8 @@
 mod faults;
 mod proxy;
 
-use meridian_harness::{NodeProcess, Process, Program, Scratch, ports};
-use serde_json::json;
+use meridian_harness::{NodeProcess, Process, Program, Scratch, Signal, ports, wait_until};
+use serde_json::{Value, json};
 use std::fs;
 
 /// A server with the bucket `backups`. It ends when this is dropped.
@@ -90,4 +90,30 @@ fn a_backup_in_s3_is_verified_and_restored() {
     s3.shell("fs.rm /buckets/backups/shop/first/shard-002.jsonl");
     let error = cli(&["restore", "--from", "s3://backups/shop/first", "--yes", &endpoint]).fails().unwrap();
     assert!(error.contains("shard-002.jsonl is missing. Nothing was written"), "{error}");
+}
+
+#[test]
+fn a_schedule_keeps_its_newest_compressed_backups_in_s3() {
+    let scratch = Scratch::new("s3-series");
+    let s3 = Seaweed::start(&scratch);
+    let node = NodeProcess::start(scratch.path(), &["--shards=4"]).unwrap();
+    node.request("PUT", "/v1/kv/b/k", &[], b"v").unwrap();
+    let (root, endpoint) = ("s3://backups/all ü", format!("--endpoint={}", node.address()));
+    let cli = |words: &[&str]| s3.cli("dummy-secret", words);
+    cli(&["backup", "--to", &format!("{root}/by hand ü"), &endpoint]).run().unwrap();
+    let mut schedule =
+        cli(&["backup", "--to", root, "--every=3s", "--keep=1", "--compress", &endpoint]).start().unwrap();
+    let began =
+        [(); 2].map(|()| serde_json::from_str::<Value>(&schedule.line().unwrap()).unwrap()["began"].take());
+    let list = || cli(&["backup", "list", root]).run().unwrap();
+    wait_until(|| !list().contains(&began[0].as_str().unwrap().replace(':', "-")), list);
+    schedule.signal(Signal::TERM).unwrap();
+    schedule.wait().unwrap();
+    let lines: Vec<Value> = list().lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert_eq!(lines[0]["folder"], format!("{root}/by hand ü"));
+    let newest = lines.last().unwrap();
+    assert!(lines[0]["complete"] == true && newest["compressed"] == true, "{lines:?}");
+    let from = newest["folder"].as_str().unwrap();
+    cli(&["restore", "--from", from, "--bucket=b", "--into=c", &endpoint]).run().unwrap();
+    assert_eq!(node.get("/v1/kv/c/k").unwrap().text(), "v");
 }

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 pub const BACKUP: &str = "/v1/backup";
 /// Beginning of the path of a part.
 pub const PART_ROOT: &str = "/v1/backup/";
+/// Path at which a schedule of backups tells a node of its newest one.
+pub const LAST_BACKUP: &str = "/v1/backups/last";
 /// Path that lets the holders of each shard exchange what they have.
 pub const SETTLE: &str = "/v1/restore/settle";
 /// Path that raises the revision of the strong keys.
@@ -31,6 +33,9 @@ pub const SHARD_PART: &str = "shard-";
 pub struct BackupParts {
     /// The names of the parts.
     pub parts: Vec<String>,
+    /// The id of the cluster. It is empty from a node of an earlier release.
+    #[serde(default)]
+    pub cluster: String,
 }
 
 /// The result of an exchange between the holders of each shard.

@@ -226,6 +226,17 @@ groups:
             that differs rebuilds its data: check with `meridian cluster convergence`. The alert
             ends with a restart.
 
+      # A node forgets the time when it restarts, so the rule looks back.
+      - alert: MeridianBackupTooOld
+        expr: time() > (max by (job) (max_over_time(meridian_backup_due_seconds[15d])) > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The newest backup of {{ $labels.job }} is older than two of its intervals.
+          description: >-
+            Check that `meridian backup --every` runs, and read its errors. While a node is away, it
+            needs `--consistency quorum`. `meridian backup list` shows what there is.
+
   - name: meridian-strong-keys
     rules:
       # A node that is cut off sees this problem too, so half of the nodes must report it.

@@ -35,6 +35,7 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         | Resource::Delete(_)
         | Resource::Batch
         | Resource::Backup(_)
+        | Resource::LastBackup
         | Resource::Leases(_)
         | Resource::Inspect(..)
         | Resource::Watch(_)

@@ -1,7 +1,7 @@
 //! The paths of the API.
 
 use crate::service::admin::MemberAction;
-use meridian_api::backup::{BACKUP, PART_ROOT, RAISE, RESTORE_REDIS, RESTORE_TOKEN, SETTLE};
+use meridian_api::backup::{BACKUP, LAST_BACKUP, PART_ROOT, RAISE, RESTORE_REDIS, RESTORE_TOKEN, SETTLE};
 use meridian_api::batch::BATCH;
 use meridian_api::kv::{CONTENTS, DELETE_ROOT, WATCH_ROOT};
 use meridian_api::leaders::LEADERS;
@@ -67,6 +67,8 @@ pub(super) enum Resource<'a> {
     Plan(PlanAction),
     /// `/v1/backup` and `/v1/backup/{part}`: the part as in the path.
     Backup(Option<&'a str>),
+    /// `/v1/backups/last`
+    LastBackup,
     /// `/v1/restore/settle`, `/v1/restore/revision`, `/v1/restore/redis` and `/v1/restore/token`
     Restore(RestoreAction),
     /// `/v1/dev/links`
@@ -138,6 +140,7 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
         LEADERS => Resource::Leaders,
         LIMITS => Resource::Limits,
         BACKUP => Resource::Backup(None),
+        LAST_BACKUP => Resource::LastBackup,
         SETTLE => Resource::Restore(RestoreAction::Settle),
         RAISE => Resource::Restore(RestoreAction::Raise),
         RESTORE_REDIS => Resource::Restore(RestoreAction::Redis),

@@ -116,6 +116,7 @@ async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Ans
         Resource::Bucket(bucket) => Box::pin(buckets::respond(exchange, bucket, body)).await,
         Resource::Inspect(bucket, key) => inspect::respond(exchange, bucket, key).await,
         Resource::Backup(part) => Box::pin(backup::respond(exchange, part)).await,
+        Resource::LastBackup => backup::note_last(exchange),
         Resource::Restore(action) => Box::pin(backup::restore(exchange, action, body)).await,
         Resource::Convergence => cluster::convergence(exchange).await,
         Resource::Load => Box::pin(cluster::load(exchange)).await,

@@ -233,6 +233,18 @@ tests:
           - {labels: '{alertname="MeridianStrongKeysNearlyFull"}', value: 1}
           - {labels: '{alertname="MeridianStrongTooManyWaiters"}', value: 1}
 
+  - name: backups end, and the node that knew of the last one restarts
+    interval: 1m
+    input_series:
+      - {series: 'up{job="meridian",instance="a"}', values: 1x60}
+      - {series: 'meridian_backup_due_seconds{job="meridian",instance="a"}', values: 1200x9 1800x4 0x50}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
+      - expr: *firing
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="MeridianBackupTooOld"}', value: 1}
+
   - name: requests fail and are slow
     interval: 1m
     input_series:

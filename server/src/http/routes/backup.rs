@@ -57,6 +57,18 @@ fn lines(event: FeedEvent) -> Vec<u8> {
     (line.expect("a line is plain data") + "\n").into()
 }
 
+/// Takes note of a schedule of backups, and of its newest one.
+pub(in crate::http) fn note_last(exchange: &Exchange<'_>) -> Result<Answer, ApiError> {
+    if exchange.parts.method != Method::PUT {
+        return Err(ApiError::method("PUT"));
+    }
+    let mut parameters = exchange.parameters(&["every", "age"])?;
+    let every =
+        parameters.duration("every", None)?.ok_or_else(|| invalid("`every` must be a time, like 1h"))?;
+    exchange.service.note_backup(&exchange.caller, every, parameters.duration("age", None)?)?;
+    Ok(answer::no_content())
+}
+
 /// Answers a request of a restore.
 pub(in crate::http) async fn restore(
     exchange: &Exchange<'_>,

@@ -3,6 +3,7 @@
 use super::lines::produce;
 use crate::auth::Caller;
 use crate::line::ExportLine;
+use crate::node::clock;
 use crate::peers::PeerStatus;
 use crate::service::error::ServiceError;
 use crate::service::forward::frames::PeerCall;
@@ -63,7 +64,22 @@ impl Service {
         let mut list = BackupParts::default();
         let parts = self.all_parts().filter(|part| has_strong || !matches!(part, BackupPart::Strong));
         list.parts = parts.map(BackupPart::name).collect();
+        list.cluster = self.peers.cluster().to_string();
         Ok(list)
+    }
+
+    /// Shows in the metrics that backups are made `every` so often, and the age of the newest.
+    pub(crate) fn note_backup(
+        &self,
+        caller: &Caller,
+        every: Duration,
+        age: Option<Duration>,
+    ) -> Result<(), ServiceError> {
+        check_reads_all(caller)?;
+        let made_s = clock::wall_ms() as f64 / 1e3 - age.unwrap_or_default().as_secs_f64();
+        self.metrics.backup_time.set(if age.is_some() { made_s.round() } else { 0.0 });
+        self.metrics.backup_due.set((made_s + 2.0 * every.as_secs_f64()).round());
+        Ok(())
     }
 
     /// Returns the part with a name.

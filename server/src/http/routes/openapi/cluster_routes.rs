@@ -88,6 +88,9 @@ pub(super) fn backups() -> Vec<ApiOperation> {
                 json!({"application/jsonl": {"schema": named("BackupLine")}}),
             )
             .fails(&[PathNotFound, NotInRegion, LevelUnreachable, Quarantined, NoMajority, OutcomeUnknown]),
+        ApiOperation::new("put /v1/backups/last", "noteLastBackup", "Tell the metrics of the newest scheduled backup")
+            .takes("every age")
+            .answers(204, "Done.", Value::Null),
         ApiOperation::new("post /v1/restore/settle", "settle", "Let the holders of each shard exchange their data")
             .takes("consistency timeout")
             .answers_json(200, "The result.", "Settled")

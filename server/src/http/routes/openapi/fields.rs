@@ -22,7 +22,7 @@ pub(super) fn parameters() -> Map<String, Value> {
             let name = id.split('.').next();
             let mut parameter =
                 json!({"name": name, "in": place, "schema": schema, "description": description});
-            if place == "path" || matches!(id, "key64" | "above" | "order") {
+            if place == "path" || matches!(id, "key64" | "above" | "order" | "every") {
                 parameter["required"] = true.into();
             }
             all.insert(id.into(), parameter);
@@ -40,6 +40,7 @@ pub(super) fn parameters() -> Map<String, Value> {
         all[id]["example"] = example.into();
     }
     all["above"]["example"] = 21.into();
+    all["every"]["example"] = "1h".into();
     all
 }
 
@@ -183,6 +184,8 @@ fn of_cluster() -> Vec<FieldRow> {
             "Nodes and regions, like `n1,n2,region=us`; or `auto`.",
         ),
         ("above", named("Revision"), "The revision of the strong keys in the backup."),
+        ("every", named("Time"), "The interval of the backups."),
+        ("age", named("Time"), "The age of the newest backup, if there is one."),
         ("since_ms", count(0), "Leaves out the points up to this time, in milliseconds since 1970."),
         ("if_epoch", count(0), "The `epoch` of a plan. The commit fails if the cluster has changed since."),
     ]

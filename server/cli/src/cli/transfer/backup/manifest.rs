@@ -11,13 +11,15 @@ use crate::cli::{CliError, Environment};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
-use time::UtcDateTime;
+use std::time::Duration;
+use time::{Date, UtcDateTime};
 
 pub(super) const MANIFEST: &str = "backup.json";
 /// The checksums, in the format of `sha256sum`.
 pub(super) const CHECKSUMS: &str = "SHA256SUMS";
-/// Version of the format.
-const BACKUP_FORMAT: u64 = 1;
+/// Version of the format, without and with compression.
+const PLAIN_FORMAT: u64 = 1;
+const COMPRESSED_FORMAT: u64 = 2;
 
 /// The checksum of each file, by its name.
 pub(super) type Checksums = BTreeMap<String, String>;
@@ -36,20 +38,53 @@ pub(super) struct Manifest {
     /// The level at which the parts were read.
     pub(super) consistency: String,
     pub(super) parts: Vec<String>,
+    /// For a backup that `--every` or `--keep` has made: the id of its cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) series: Option<String>,
 }
 
 impl Manifest {
-    pub(super) fn new(consistency: String, parts: Vec<String>) -> Result<Manifest, CliError> {
+    pub(super) fn new(
+        consistency: String,
+        parts: Vec<String>,
+        is_compressed: bool,
+    ) -> Result<Manifest, CliError> {
         let now = UtcDateTime::now();
         let began = format!("{}T{:02}:{:02}:{:02}Z", now.date(), now.hour(), now.minute(), now.second());
         Ok(Manifest {
             id: random_text()?,
-            meridian_backup: BACKUP_FORMAT,
+            meridian_backup: if is_compressed { COMPRESSED_FORMAT } else { PLAIN_FORMAT },
             written_by: env!("CARGO_PKG_VERSION").into(),
             began,
             consistency,
             parts,
+            series: None,
         })
+    }
+
+    /// True if the files with parts are compressed.
+    pub(super) fn is_compressed(&self) -> bool {
+        self.meridian_backup == COMPRESSED_FORMAT
+    }
+
+    /// Returns the name of the file with a part.
+    pub(super) fn file_of(&self, part: &str) -> String {
+        format!("{part}.jsonl{}", if self.is_compressed() { ".zst" } else { "" })
+    }
+
+    /// Returns the name that the folder has in a series. Some file systems take no colon.
+    pub(super) fn folder(&self) -> String {
+        self.began.replace(':', "-")
+    }
+
+    /// Returns the time since the backup began; `None` if the time is invalid or lies ahead.
+    pub(super) fn age(&self) -> Option<Duration> {
+        let numbers =
+            self.began.trim_end_matches('Z').split(['-', 'T', ':']).map(|number| number.parse().ok());
+        let [year, rest @ ..]: [u16; 6] = numbers.collect::<Option<Vec<_>>>()?.try_into().ok()?;
+        let [month, day, hour, minute, second] = rest.map(|number| number as u8);
+        let date = Date::from_calendar_date(year.into(), month.try_into().ok()?, day).ok()?;
+        (UtcDateTime::now() - date.with_hms(hour, minute, second).ok()?.as_utc()).try_into().ok()
     }
 
     /// Reads the manifest and the checksums of a complete backup.
@@ -69,7 +104,7 @@ impl Manifest {
         let invalid = |error| format!("{MANIFEST} is invalid: {error}");
         let format =
             serde_json::from_slice::<serde_json::Value>(&bytes).map_err(invalid)?["meridian_backup"].take();
-        if format.as_u64().is_some_and(|format| format != BACKUP_FORMAT) {
+        if format.as_u64().is_some_and(|format| ![PLAIN_FORMAT, COMPRESSED_FORMAT].contains(&format)) {
             return Err(format!("{MANIFEST} has the format {format}: use a newer `meridian`"));
         }
         let manifest: Manifest = serde_json::from_slice(&bytes).map_err(invalid)?;
@@ -117,11 +152,6 @@ impl Manifest {
         };
         environment.write(text + "\n").map(drop)
     }
-}
-
-/// Returns the name of the file with a part.
-pub(super) fn file_of(part: &str) -> String {
-    format!("{part}.jsonl")
 }
 
 /// Returns the content of [`CHECKSUMS`].

@@ -40,12 +40,10 @@ pub(super) struct PartParser {
     lines: u64,
     has_bucket: bool,
     is_complete: bool,
-    digest: Context,
 }
 
 impl PartParser {
     pub(super) fn new() -> PartParser {
-        let digest = Context::new(&SHA256);
         PartParser {
             bytes: Vec::new(),
             begin: 0,
@@ -53,13 +51,11 @@ impl PartParser {
             lines: 0,
             has_bucket: false,
             is_complete: false,
-            digest,
         }
     }
 
     /// Takes the next bytes.
     pub(super) fn push(&mut self, bytes: &[u8]) {
-        self.digest.update(bytes);
         self.bytes.drain(..self.begin);
         (self.begin, self.searched) = (0, self.searched - self.begin);
         self.bytes.extend_from_slice(bytes);
@@ -86,12 +82,12 @@ impl PartParser {
         if is_long { Err(format!("line {} is too long", self.lines + 1)) } else { Ok(None) }
     }
 
-    /// Checks that the part has ended with its last line. Returns its SHA-256 in hexadecimal.
-    pub(super) fn finish(self) -> Result<String, String> {
+    /// Checks that the part has ended with its last line.
+    pub(super) fn finish(self) -> Result<(), String> {
         if !self.is_complete || self.begin < self.bytes.len() {
             return Err(format!("it breaks off after line {}", self.lines));
         }
-        Ok(hexadecimal(self.digest))
+        Ok(())
     }
 
     fn item(&mut self, line: ExportLine, text: Range<usize>) -> Result<Option<PartItem>, String> {
@@ -171,6 +167,7 @@ pub(super) fn checksum(bytes: &[u8]) -> String {
     hexadecimal(digest)
 }
 
-fn hexadecimal(digest: Context) -> String {
+/// Ends a checksum, and returns it in hexadecimal.
+pub(super) fn hexadecimal(digest: Context) -> String {
     digest.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -85,6 +85,51 @@ impl BackupPlace {
         Ok(BackupPlace { name, folder })
     }
 
+    /// Returns a folder in this one.
+    pub(super) fn inner(&self, name: &str) -> BackupPlace {
+        let folder = match &self.folder {
+            Folder::Directory(path) => Folder::Directory(path.join(name)),
+            Folder::S3(folder) => Folder::S3(folder.inner(name)),
+        };
+        BackupPlace { name: format!("{}/{name}", self.name.trim_end_matches('/')), folder }
+    }
+
+    /// Returns the sorted names of the folders in this one, and the bytes of its files. A folder
+    /// that does not exist is empty. Links are left out.
+    pub(super) async fn list(&self) -> io::Result<(Vec<String>, u64)> {
+        let (mut folders, mut bytes) = (Vec::new(), 0);
+        match &self.folder {
+            Folder::Directory(path) if !path.try_exists()? => {}
+            Folder::Directory(path) => {
+                for entry in fs::read_dir(path)? {
+                    let entry = entry?;
+                    if entry.file_type()?.is_dir() {
+                        folders
+                            .extend(entry.file_name().into_string().ok().filter(|name| name != "lost+found"));
+                    } else if entry.file_type()?.is_file() {
+                        bytes += entry.metadata()?.len();
+                    }
+                }
+            }
+            Folder::S3(folder) => (folders, bytes) = folder.list().await?,
+        }
+        folders.sort();
+        Ok((folders, bytes))
+    }
+
+    /// Deletes a directory, unless it has files or is gone.
+    pub(super) fn delete_if_empty(&self) -> io::Result<()> {
+        let Folder::Directory(path) = &self.folder else { return Ok(()) };
+        match fs::remove_dir(path) {
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::DirectoryNotEmpty) =>
+            {
+                Ok(())
+            }
+            deleted => deleted,
+        }
+    }
+
     /// Creates the folder, or checks that it is empty.
     pub(super) async fn prepare(&self) -> io::Result<()> {
         let is_empty = match &self.folder {

@@ -52,6 +52,19 @@ impl S3Folder {
         S3Folder { store, prefix, writes: RefCell::default(), uploads: OpenUploads::default() }
     }
 
+    pub(super) fn inner(&self, name: &str) -> S3Folder {
+        // The name is that of a listing, so it is not encoded again.
+        let prefix = ObjectPath::parse(format!("{}/{name}", self.prefix)).unwrap_or_else(|_| self.path(name));
+        S3Folder::new(self.store.clone(), prefix)
+    }
+
+    /// Returns the names of the folders in this one, and the bytes of its files.
+    pub(super) async fn list(&self) -> io::Result<(Vec<String>, u64)> {
+        let found = self.store.list_with_delimiter(Some(&self.prefix)).await?;
+        let folders = found.common_prefixes.iter().filter_map(|path| path.filename().map(String::from));
+        Ok((folders.collect(), found.objects.iter().map(|file| file.size).sum()))
+    }
+
     /// True if there are no files. A console makes a folder as an object with the folder's name.
     pub(super) async fn is_empty(&self) -> io::Result<bool> {
         let mut files =

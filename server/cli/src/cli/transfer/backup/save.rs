@@ -1,20 +1,22 @@
-//! `meridian backup`: fetches the parts of a backup from a cluster, and writes them as files.
+//! One backup: fetches the parts of a backup from a cluster, and writes them as files.
 
+use super::compression::Packer;
 use super::contents::BackupContents;
-use super::manifest::{CHECKSUMS, Checksums, MANIFEST, Manifest, file_of, format_checksums};
-use super::part::{PartItem, PartParser, checksum};
-use super::place::{self, BackupPlace, NewFile, is_missing, reason};
-use super::{s3, verify};
+use super::manifest::{CHECKSUMS, Checksums, MANIFEST, Manifest, format_checksums};
+use super::part::{PartItem, PartParser, checksum, hexadecimal};
+use super::place::{BackupPlace, NewFile, is_missing, reason};
+use super::s3;
 use crate::cli::args::{flag, one};
 use crate::cli::terminal::escape_line;
 use crate::cli::transfer::background::{progress, unless_interrupted};
 use crate::cli::{CliError, Environment, admin};
 use bytes::Bytes;
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{Arg, ArgMatches};
 use futures_util::{StreamExt as _, stream};
 use indicatif::ProgressBar;
 use meridian_api::backup::{BACKUP, BackupParts, PART_ROOT, TOKENS_PART};
 use meridian_client::{Client, Code, Download, Method, Request};
+use ring::digest::{Context, SHA256};
 use std::cell::RefCell;
 use std::io;
 use std::time::Duration;
@@ -34,6 +36,7 @@ const TAKEN: &str = "another backup has begun in this folder";
 struct NewBackup<'a> {
     client: &'a Client,
     place: &'a BackupPlace,
+    manifest: &'a Manifest,
     /// The query with the level.
     level: String,
     bar: ProgressBar,
@@ -41,26 +44,6 @@ struct NewBackup<'a> {
     described: Bytes,
     /// The other files that were begun.
     files: RefCell<Vec<String>>,
-}
-
-/// Returns the command-line definition.
-pub(in crate::cli) fn command() -> Command {
-    let without_tokens = Arg::new("without-tokens").long("without-tokens").action(ArgAction::SetTrue);
-    let command = Command::new("backup")
-        .about("Saves everything that a cluster stores, while it serves")
-        .args(place::arguments(Arg::new("PLACE").long("to").help("New or empty folder for the backup")))
-        .arg(level_argument("Nodes whose writes the backup must have; all needs every data node to be up"))
-        .arg(without_tokens.help("Leave out the access tokens, which only an administrator may read"))
-        .subcommand(verify::command())
-        .subcommand_negates_reqs(true)
-        .args_conflicts_with_subcommands(true);
-    admin::with_arguments(command).after_help(
-        "Examples:\n  \
-         meridian backup --to backups/monday\n  \
-         meridian backup --to s3://shop-backups/meridian/monday\n  \
-         meridian backup verify backups/monday\n\n\
-         S3 takes AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT_URL.",
-    )
 }
 
 /// Returns the option `--consistency`.
@@ -76,38 +59,41 @@ pub(super) fn level_query(matches: &ArgMatches) -> String {
     format!("?consistency={level}&timeout={}ms", (timeout / 3).as_millis().clamp(1, 60_000))
 }
 
-/// Runs the command.
-pub(in crate::cli) async fn run(
+/// Asks the cluster for its parts, and returns the manifest of a backup that begins now.
+pub(super) async fn describe(
     matches: &ArgMatches,
-    mut environment: Environment<'_>,
-) -> Result<(), CliError> {
-    if let Some(matches) = matches.subcommand_matches("verify") {
-        return verify::run(matches, environment).await;
-    }
-    let place = BackupPlace::of(matches)?;
-    let access = admin::access(matches, &environment).await?;
-    let list = access.client(matches, &environment)?.send(Request::new(Method::GET, BACKUP)).await?;
-    let BackupParts { mut parts, .. } =
+    environment: &Environment<'_>,
+    is_of_series: bool,
+) -> Result<Manifest, CliError> {
+    let client = admin::access(matches, environment).await?.client(matches, environment)?;
+    let list = client.send(Request::new(Method::GET, BACKUP)).await?;
+    let BackupParts { mut parts, cluster, .. } =
         serde_json::from_slice(&list.body).map_err(|_| CliError::unexpected_response())?;
     parts.retain(|part| part != TOKENS_PART || !flag(matches, "without-tokens"));
-    let manifest = Manifest::new(one(matches, "consistency").expect("it has a default"), parts)?;
-    if !manifest.has_valid_parts() {
-        return Err(CliError::unexpected_response());
-    }
+    let consistency = one(matches, "consistency").expect("it has a default");
+    let mut manifest = Manifest::new(consistency, parts, flag(matches, "compress"))?;
+    manifest.series = is_of_series.then_some(cluster);
+    manifest.has_valid_parts().then_some(manifest).ok_or_else(CliError::unexpected_response)
+}
+
+/// Makes a backup in an empty folder. After an error it deletes its files.
+pub(super) async fn save(
+    matches: &ArgMatches,
+    environment: &Environment<'_>,
+    place: &BackupPlace,
+    manifest: &Manifest,
+) -> Result<BackupContents, CliError> {
     let failed =
         |cause: String| CliError::Failed(escape_line(&format!("cannot back up to {}: {cause}", place.name)));
     place.prepare().await.map_err(|error| failed(reason(&error)))?;
     // A node may restart meanwhile.
-    let client = &access.patient_client(matches, &environment)?;
+    let client = &admin::access(matches, environment).await?.patient_client(matches, environment)?;
     let (level, bar) = (level_query(matches), progress("saved", None));
     let described = serde_json::to_vec_pretty(&manifest).expect("a manifest is plain data").into();
-    let backup = NewBackup { client, place: &place, level, bar, described, files: RefCell::default() };
-    let written = unless_interrupted(async { backup.write(&manifest).await.map_err(CliError::Failed) }).await;
+    let backup = NewBackup { client, place, manifest, level, bar, described, files: RefCell::default() };
+    let written = unless_interrupted(async { backup.write().await.map_err(CliError::Failed) }).await;
     match written.map_err(|error| error.to_string()) {
-        Ok(contents) => {
-            drop(backup);
-            manifest.print(&contents, environment.format(matches), &mut environment)
-        }
+        Ok(contents) => Ok(contents),
         Err(cause) => {
             let removed = unless_interrupted(async {
                 let removed = timeout(s3::RETRY_TIME, backup.remove()).await;
@@ -122,12 +108,12 @@ pub(in crate::cli) async fn run(
 }
 
 impl NewBackup<'_> {
-    async fn write(&self, manifest: &Manifest) -> Result<BackupContents, String> {
+    async fn write(&self) -> Result<BackupContents, String> {
         self.claim().await?;
         let mut sums = Checksums::from([(MANIFEST.into(), checksum(&self.described))]);
         let mut contents = BackupContents::default();
         let mut saved =
-            stream::iter(&manifest.parts).map(|part| self.save(part)).buffer_unordered(PARTS_AT_ONCE);
+            stream::iter(&self.manifest.parts).map(|part| self.save(part)).buffer_unordered(PARTS_AT_ONCE);
         while let Some((file, sum, part)) = saved.next().await.transpose()? {
             sums.insert(file, sum);
             contents.add(part);
@@ -166,7 +152,7 @@ impl NewBackup<'_> {
 
     /// Saves a part. Returns the name of its file, its checksum and its sums.
     async fn save(&self, part: &str) -> Result<(String, String, BackupContents), String> {
-        let file = file_of(part);
+        let file = self.manifest.file_of(part);
         let unwritten = |error| format!("cannot write {file}: {}", reason(&error));
         let mut attempt = 1;
         loop {
@@ -213,19 +199,29 @@ impl NewBackup<'_> {
         output: &mut NewFile<'_>,
     ) -> io::Result<Result<(String, BackupContents), String>> {
         let (mut parser, mut contents) = (PartParser::new(), BackupContents::default());
-        loop {
+        let (mut packer, mut digest) =
+            (self.manifest.is_compressed().then(Packer::default), Context::new(&SHA256));
+        let mut has_ended = false;
+        while !has_ended {
             let bytes = match download.next().await {
-                Ok(Some(bytes)) => bytes,
-                Ok(None) => return Ok(parser.finish().map(|sum| (sum, contents))),
+                Ok(bytes) => bytes,
                 Err(error) => return Ok(Err(error.to_string())),
             };
-            parser.push(&bytes);
-            contents.bytes += bytes.len() as u64;
+            has_ended = bytes.is_none();
+            parser.push(bytes.as_deref().unwrap_or_default());
             if let Err(cause) = self.count(file, &mut parser, &mut contents) {
                 return Ok(Err(cause));
             }
-            output.write(bytes).await?;
+            let stored: Bytes = match (bytes, &mut packer) {
+                (Some(bytes), Some(packer)) => packer.pack(&bytes)?.into(),
+                (Some(bytes), None) => bytes,
+                (None, _) => packer.take().map(Packer::finish).transpose()?.unwrap_or_default().into(),
+            };
+            digest.update(&stored);
+            contents.bytes += stored.len() as u64;
+            output.write(stored).await?;
         }
+        Ok(parser.finish().map(|()| (hexadecimal(digest), contents)))
     }
 
     fn count(

@@ -1,13 +1,15 @@
 //! `meridian backup verify`: reads a whole backup, and checks its lines and checksums.
 
+use super::compression::Unpacker;
 use super::contents::BackupContents;
-use super::manifest::{Checksums, Manifest, check_sum, file_of};
-use super::part::{PartItem, PartParser};
+use super::manifest::{Checksums, Manifest, check_sum};
+use super::part::{PartItem, PartParser, hexadecimal};
 use super::place::{self, BackupPlace};
 use crate::cli::terminal::escape_line;
 use crate::cli::transfer::background::progress;
 use crate::cli::{CliError, Environment};
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use ring::digest::{Context, SHA256};
 use std::io::ErrorKind;
 
 /// Number of bad files after which the others are not read.
@@ -73,7 +75,7 @@ impl VerifiedBackup {
 
     /// Returns the names of the files with parts.
     pub(super) fn files(&self) -> Vec<String> {
-        self.manifest.parts.iter().map(|part| file_of(part)).collect()
+        self.manifest.parts.iter().map(|part| self.manifest.file_of(part)).collect()
     }
 
     /// Passes on the items of a file, and then checks it. Returns its size.
@@ -84,7 +86,8 @@ impl VerifiedBackup {
     ) -> Result<u64, String> {
         let damaged = |cause| format!("{file} is damaged: {cause}");
         let mut parser = PartParser::new();
-        let mut offset = 0;
+        let mut unpacker = self.manifest.is_compressed().then(Unpacker::default);
+        let (mut offset, mut digest) = (0, Context::new(&SHA256));
         loop {
             let (bytes, has_more) =
                 self.place.read(file, offset).await.map_err(|error| match error.kind() {
@@ -92,12 +95,20 @@ impl VerifiedBackup {
                     _ => format!("cannot read {file}: {}", place::reason(&error)),
                 })?;
             offset += bytes.len() as u64;
-            parser.push(&bytes);
-            while let Some(item) = parser.next_item().map_err(damaged)? {
-                take(item).await?;
+            digest.update(&bytes);
+            let mut rest = &bytes[..];
+            while let Some(piece) = match &mut unpacker {
+                Some(unpacker) => unpacker.next_piece(&mut rest).map_err(damaged)?,
+                None => Some(std::mem::take(&mut rest).to_vec()).filter(|piece| !piece.is_empty()),
+            } {
+                parser.push(&piece);
+                while let Some(item) = parser.next_item().map_err(damaged)? {
+                    take(item).await?;
+                }
             }
             if !has_more {
-                return check_sum(&self.sums, file, &parser.finish().map_err(damaged)?).map(|()| offset);
+                parser.finish().map_err(damaged)?;
+                return check_sum(&self.sums, file, &hexadecimal(digest)).map(|()| offset);
             }
         }
     }
