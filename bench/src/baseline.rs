@@ -33,12 +33,14 @@ pub(crate) fn run(both: &BaselineOptions) -> anyhow::Result<()> {
             Ok((options.run_on_cluster(&servers::addresses(&cluster), Put), cluster))
         })
     })?;
-    report.race(|directory| {
-        pair::<Redis, _>(both, "SET at the Redis port", directory, |binary, directory| {
-            let node = servers::redis_node(binary, directory)?;
-            Ok((options.run(&[node.redis()], Put), node))
-        })
-    })?;
+    for (work, workload) in [("GET at the Redis port", Get), ("SET at the Redis port", Put)] {
+        report.race(|directory| {
+            pair::<Redis, _>(both, work, directory, |binary, directory| {
+                let node = servers::redis_node(binary, directory)?;
+                Ok((options.run(&[node.redis()], workload), node))
+            })
+        })?;
+    }
     report.detail("old_version", &*old);
     report.finish(&format!("The old binary is {old}. A ratio below 1 means that the new one is slower.\n"))
 }

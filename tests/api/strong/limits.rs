@@ -78,3 +78,15 @@ fn requests_beyond_those_that_may_wait_are_refused_until_clients_leave() {
     store.wait_for_waiting(0);
     store.expect(412, "PUT ~/k?wait=50ms 1|if-match: *");
 }
+
+#[test]
+fn a_session_token_is_repeated_unless_it_is_too_long_to_be_one() {
+    let store = Store::new("strong-session", &[]);
+    store.expect(204, "PUT ~/k v");
+    for (bytes, is_repeated) in [(6_144, true), (65_300, false)] {
+        let token = "A".repeat(bytes);
+        let answer =
+            store.node.request("GET", "/v1/kv/strong.b/k", &[("meridian-session", &token)], b"").unwrap();
+        assert_eq!((answer.text().as_str(), answer.header("meridian-session").is_some()), ("v", is_repeated));
+    }
+}

@@ -137,3 +137,23 @@ fn no_admin_token_in_a_path_reaches_the_log() {
         assert!(digits.len() == 32 && !node.log().contains(digits), "{}", node.log());
     }
 }
+
+#[test]
+fn a_command_at_the_socket_waits_until_one_of_16_connections_ends() {
+    use std::io::{ErrorKind, Read as _, Write as _};
+    let scratch = Scratch::new("socket-limit");
+    let node =
+        NodeProcess::start(scratch.path(), &["--shards=1", "--http-header-timeout-ms=600000"]).unwrap();
+    let ask = || {
+        let mut socket = std::os::unix::net::UnixStream::connect(node.data().join("admin.sock")).unwrap();
+        socket.write_all(b"GET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
+        socket
+    };
+    let mut open: Vec<_> = (0..17).map(|_| ask()).collect();
+    let mut last = open.pop().unwrap();
+    open.iter_mut().for_each(|socket| socket.read_exact(&mut [0]).unwrap());
+    last.set_nonblocking(true).unwrap();
+    assert_eq!(last.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+    open.pop();
+    wait_until(|| last.read(&mut [0]).is_ok_and(|bytes| bytes == 1), || "it still waits".into());
+}
