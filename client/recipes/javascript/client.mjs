@@ -3,6 +3,7 @@
 
 import { Buffer } from "node:buffer";
 import { randomUUID } from "node:crypto";
+import { setMaxListeners } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 
 /** A failed call. `outcome` says what became of a write: not_applied, applied or unknown. */
@@ -27,18 +28,23 @@ export class MeridianError extends Error {
 export class Answer {
   /**
    * @param {Response} response
-   * @param {string} text
+   * @param {string | Uint8Array} body
    */
-  constructor(response, text) {
+  constructor(response, body) {
     this.status = response.status;
+    /** @type {Headers} */
     this.headers = response.headers;
-    this.text = text;
+    this.bytes = typeof body === "string" ? new TextEncoder().encode(body) : body;
+  }
+
+  /** @returns {string} The body as text. */
+  get text() {
+    return new TextDecoder().decode(this.bytes);
   }
 
   /** @returns {any} The body: parsed if it is JSON, otherwise as text. */
   value() {
-    const isJson = /^[^;]*[/+]json\s*(;|$)/i.test(this.headers.get("content-type") ?? "");
-    return isJson ? JSON.parse(this.text) : this.text;
+    return isJson(this.headers.get("content-type") ?? "") ? decode(this.text) : this.text;
   }
 
   /** @returns {number} The revision of a strong key. */
@@ -85,6 +91,7 @@ export class Session {
 /**
  * @typedef {object} RequestOptions
  * @property {unknown} [body] A value that is sent as JSON.
+ * @property {Uint8Array} [bytes] A body that is sent as it is, with the content type in `headers`.
  * @property {Record<string, string>} [headers]
  * @property {number} [wait] The time for which a node may hold the request.
  * @property {number} [timeout] The time after which the call gives up, on top of `wait`.
@@ -97,22 +104,24 @@ export class Session {
  * your own certificate authority, start Node with `NODE_EXTRA_CA_CERTS=ca.pem`.
  */
 export class Client {
-  #endpoints;
   /** @type {Record<string, string>} */
   #headers;
 
   /** @param {string[]} endpoints */
   constructor(endpoints, { token = "", timeout = 10_000 } = {}) {
-    const isUrl = (/** @type {string} */ url) => /^https?:\/\/[^/@]+\/?$/.test(url);
+    const isUrl = (/** @type {string} */ url) => /^https?:\/\/[^/@?#]+\/?$/.test(url);
     if (!Array.isArray(endpoints) || endpoints.length === 0 || !endpoints.every(isUrl)) {
       throw new TypeError('invalid endpoints: use a list like ["http://127.0.0.1:7480"]');
     }
     if (!/^[!-~]*$/.test(token.trim())) {
       throw new TypeError("invalid token: it has spaces or characters that are not ASCII");
     }
-    this.#endpoints = [...new Set(endpoints.map((url) => new URL(url).origin))];
+    if (!(timeout > 0 && timeout < 2 ** 31) || typeof timeout !== "number") {
+      throw new TypeError("invalid timeout: use a number of milliseconds above 0");
+    }
+    this.endpoints = [...new Set(endpoints.map((url) => new URL(url).origin))];
     this.#headers = token.trim() ? { authorization: `Bearer ${token.trim()}` } : {};
-    this.endpoint = String(this.#endpoints[0]);
+    this.endpoint = String(this.endpoints[0]);
     this.timeout = timeout;
   }
 
@@ -126,17 +135,17 @@ export class Client {
    */
   async request(method, target, options = {}) {
     const { wait = 0, timeout = this.timeout, signal } = options;
-    const body = JSON.stringify(options.body);
+    const body = options.body === undefined ? options.bytes : encode(options.body);
     const headers = new Headers({ ...this.#headers, ...options.headers });
-    headers.set("content-type", "application/json");
+    if (!options.bytes) headers.set("content-type", "application/json");
     if (method !== "GET" && !options.repeatable) {
       // The same key for all attempts. It begins with the time in seconds, not milliseconds.
       headers.set("idempotency-key", `${Math.floor(Date.now() / 1000)}:${randomUUID()}`);
     }
     const waitEnd = performance.now() + wait;
     let outcome = "not_applied";
-    const untrusted = new Set();
-    for (let failures = 1; ; failures++) {
+    const failover = new Failover(this);
+    for (;;) {
       const endpoint = this.endpoint;
       const waitLeft = Math.max(0, Math.floor(waitEnd - performance.now()));
       const query = waitLeft ? `${target.includes("?") ? "&" : "?"}wait=${duration(waitLeft)}` : "";
@@ -145,19 +154,14 @@ export class Client {
       const limit = deadline(waitLeft + timeout / 3, signal);
       const init = { method, headers, body, signal: limit.signal };
       const result = await fetch(url, { ...init, redirect: "manual" })
-        .then(async (response) => new Answer(response, await response.text()))
-        .catch((cause) => {
-          if (isUntrusted(cause)) untrusted.add(endpoint);
-          // Waiting does not help then, but another node may have a valid certificate.
-          const temporary = untrusted.size < this.#endpoints.length;
-          return Object.assign(unreachable(endpoint, cause), { temporary });
-        })
+        .then(async (reply) => new Answer(reply, new Uint8Array(await reply.arrayBuffer())))
+        .catch((cause) => unreachable(endpoint, cause))
         .finally(limit.clear);
       if (result instanceof Answer && result.status < 300) return result;
       signal?.throwIfAborted();
       const error = result instanceof Answer ? result.error() : result;
       if (error.outcome !== "not_applied") outcome = error.outcome;
-      const delay = this.failOver(endpoint, error, failures);
+      const delay = failover.after(endpoint, error);
       if (!error.temporary || performance.now() + delay >= waitEnd + timeout) {
         throw Object.assign(error, { outcome });
       }
@@ -176,19 +180,21 @@ export class Client {
   requestIn(session, method, target, options = {}) {
     if (!session) return this.request(method, target, options);
     const send = async () => {
-      if (!/^[\w-]{1,6144}$/.test(session.token)) session.token = "";
+      let token = /^[\w-]{1,6144}$/.test(session.token) ? session.token : "";
       for (;;) {
-        const headers = { ...options.headers, "meridian-session": session.token };
+        const headers = { ...options.headers, "meridian-session": token };
         try {
           const answer = await this.request(method, target, { ...options, headers });
-          session.token = answer.headers.get("meridian-session") ?? session.token;
+          session.token = answer.headers.get("meridian-session") ?? token;
           return answer;
         } catch (error) {
           if (!(error instanceof MeridianError)) throw error;
-          if (error.code === "key_not_found") session.token = error.sessionToken ?? session.token;
-          const isUseless = session.token && ["session_lost", "bad_token"].includes(error.code);
+          const isMissing = ["key_not_found", "field_not_found"].includes(error.code);
+          if (isMissing) session.token = error.sessionToken ?? token;
+          const isUseless = token && ["session_lost", "bad_token"].includes(error.code);
           if (!isUseless || error.outcome !== "not_applied") throw error;
-          session.token = "";
+          // The session keeps its token for now: a context may be the bad one.
+          token = "";
         }
       }
     };
@@ -204,9 +210,9 @@ export class Client {
    */
   failOver(endpoint, error, failures) {
     if (error.code === "rate_limited") return 1000 + 100 * Math.random();
-    const count = this.#endpoints.length;
+    const count = this.endpoints.length;
     if (error.temporary && this.endpoint === endpoint) {
-      this.endpoint = String(this.#endpoints[(this.#endpoints.indexOf(endpoint) + 1) % count]);
+      this.endpoint = String(this.endpoints[(this.endpoints.indexOf(endpoint) + 1) % count]);
     }
     if (failures % count) return 0;
     return Math.min(1000, 25 * 2 ** (failures / count)) * (1 - Math.random() / 2);
@@ -224,24 +230,58 @@ export class Client {
   }
 }
 
+/** The failures of one call or watch since its last success. */
+export class Failover {
+  #client;
+  #failures = 0;
+  #untrusted = new Set();
+
+  /** @param {Client} client */
+  constructor(client) {
+    this.#client = client;
+  }
+
+  /**
+   * Counts a failure. The error becomes final if TLS fails at every node.
+   * @param {string} endpoint
+   * @param {MeridianError} error
+   * @returns {number} The time to wait before the next try.
+   */
+  after(endpoint, error) {
+    if (isUntrusted(error)) {
+      // Waiting does not help, but another node may have a valid certificate.
+      error.temporary = this.#untrusted.add(endpoint).size < this.#client.endpoints.length;
+    }
+    return this.#client.failOver(endpoint, error, ++this.#failures);
+  }
+}
+
 /**
- * Returns a signal that aborts after a time, or with another one. `clear` frees it.
+ * Returns a signal that aborts after a time, or with another one. `stop` ends the time, and
+ * `refresh` begins it again. `clear` frees the signal.
  * @param {number} time
  * @param {AbortSignal} [outer]
- * @returns {{signal: AbortSignal, refresh: () => void, clear: () => void}}
+ * @returns {{signal: AbortSignal, stop: () => void, refresh: () => void, clear: () => void}}
  */
 export function deadline(time, outer) {
   outer?.throwIfAborted();
   const controller = new AbortController();
   const abort = () => controller.abort(new Error("no answer in time"));
-  const timer = setTimeout(abort, time);
+  let timer = setTimeout(abort, time);
+  const stop = () => clearTimeout(timer);
+  const refresh = () => {
+    stop();
+    timer = setTimeout(abort, time);
+  };
+  // Many calls may share a signal. Node would take their listeners for a leak.
+  if (outer) setMaxListeners(Infinity, outer);
   outer?.addEventListener("abort", abort);
   const clear = () => {
-    clearTimeout(timer);
+    stop();
     outer?.removeEventListener("abort", abort);
     abort();
   };
-  return { signal: controller.signal, refresh: () => timer.refresh(), clear };
+  return { signal: controller.signal, stop, refresh, clear };
 }
 
 /**
@@ -252,17 +292,20 @@ export function deadline(time, outer) {
  */
 export function unreachable(endpoint, failure) {
   const cause = failure.cause ?? failure;
-  const outcome = cause.code === "ECONNREFUSED" || isUntrusted(failure) ? "not_applied" : "unknown";
+  const isUnsent = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN)$/.test(cause.code) || isUntrusted(failure);
+  const outcome = isUnsent ? "not_applied" : "unknown";
   const detail = `${endpoint}: ${cause.message || cause.code}`;
-  return new MeridianError("unreachable", detail, { outcome, temporary: true });
+  const error = new MeridianError("unreachable", detail, { outcome, temporary: true });
+  return Object.assign(error, { cause });
 }
 
 /**
  * @param {any} failure
- * @returns {boolean} True if `fetch` has refused the node's certificate.
+ * @returns {boolean} True if `fetch` has refused the certificate, or the port has no TLS.
  */
 function isUntrusted(failure) {
-  return /CERT|^UNABLE_TO_VERIFY/.test(failure.cause?.code ?? "");
+  const refusals = /CERT|^UNABLE_TO_VERIFY|^ERR_SSL_(WRONG_VERSION|PACKET_LENGTH)/;
+  return refusals.test(failure.cause?.code ?? "");
 }
 
 /**
@@ -290,7 +333,7 @@ export function except(code) {
  * Returns the address of a key. `key64` keeps `/`, `?` and `%`, and `..`, which `fetch` would
  * remove from a path.
  * @param {string} bucket
- * @param {string} key
+ * @param {string | Uint8Array} key
  * @param {Record<string, string>} [parameters]
  * @returns {string}
  */
@@ -315,12 +358,12 @@ export function checkBucket(bucket, { strong = false } = {}) {
 }
 
 /**
- * @param {string} text
- * @returns {string} The text as base64url.
+ * @param {string | Uint8Array} text
+ * @returns {string} The text or the bytes as base64url.
  */
 export function base64url(text) {
-  if (typeof text !== "string" || /\p{Surrogate}/u.test(text)) {
-    throw new TypeError("invalid key: use a string of whole Unicode characters");
+  if (typeof text === "string" ? /\p{Surrogate}/u.test(text) : !(text instanceof Uint8Array)) {
+    throw new TypeError("invalid key: use a string of whole Unicode characters, or a Uint8Array");
   }
   return Buffer.from(text).toString("base64url");
 }
@@ -330,5 +373,61 @@ export function base64url(text) {
  * @returns {string} The time in the form of the API.
  */
 export function duration(time) {
+  if (!Number.isFinite(time) || time < 0) {
+    throw new TypeError(`invalid time ${time}: use a number of milliseconds`);
+  }
   return `${Math.round(time)}ms`;
+}
+
+/**
+ * @param {string} type
+ * @returns {boolean} True for a content type of JSON.
+ */
+export function isJson(type) {
+  return /^[^;]*[/+]json\s*(;|$)/i.test(type);
+}
+
+/** The beginning of a string that stands for a number. It is random, so that no value has it. */
+const MARK = randomUUID();
+const MARKED = new RegExp(`"${MARK}([^"]*)"`, "g");
+
+/**
+ * Returns a value as JSON, with all digits of a BigInt. Refuses what JSON would lose.
+ * @param {unknown} value
+ * @returns {string}
+ */
+export function encode(value) {
+  const text = JSON.stringify(value, (_, part) => {
+    if (typeof part === "bigint") return MARK + part;
+    const isLost = part instanceof Map || part instanceof Set || part instanceof Promise;
+    if (isLost || part instanceof ArrayBuffer || ArrayBuffer.isView(part)) {
+      throw new TypeError(`invalid value: JSON cannot hold a ${part.constructor.name}`);
+    }
+    if (typeof part !== "number" || Math.abs(part) <= Number.MAX_SAFE_INTEGER) return part;
+    if (!Number.isFinite(part)) throw new TypeError(`invalid value: JSON cannot hold ${part}`);
+    // Such a number may have been rounded. With an exponent, nobody takes it for an exact integer.
+    return MARK + part.toExponential();
+  });
+  if (text === undefined) throw new TypeError(`invalid value: JSON cannot hold ${typeof value}`);
+  return text.replace(MARKED, "$1");
+}
+
+/**
+ * Parses JSON. An integer that a number cannot hold exactly becomes a BigInt.
+ * @param {string} text
+ * @returns {any}
+ */
+export function decode(text) {
+  // This also refuses what is not JSON.
+  const plain = JSON.parse(text);
+  if (!/\d{16}/.test(text)) return plain;
+  let isInString = false;
+  const marked = text.replace(/\\.|"|-?\d[\d.eE+-]*/g, (token) => {
+    if (token === '"') isInString = !isInString;
+    const isLarge = !isInString && /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token));
+    return isLarge ? `"${MARK}${token}"` : token;
+  });
+  return JSON.parse(marked, (_, part) =>
+    typeof part === "string" && part.startsWith(MARK) ? BigInt(part.slice(MARK.length)) : part,
+  );
 }

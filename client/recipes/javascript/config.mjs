@@ -4,11 +4,14 @@
 //   for await (const settings of watch(client, "strong.app")) console.log(settings.get("limit"));
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { Answer, MeridianError, base64url, checkBucket, deadline } from "./client.mjs";
-import { except, keyTarget, unreachable } from "./client.mjs";
+import { Answer, Failover, MeridianError, base64url, checkBucket, deadline } from "./client.mjs";
+import { decode, except, keyTarget, unreachable } from "./client.mjs";
 
 /** @typedef {import("./client.mjs").Client} Client */
-/** @typedef {{key: string, value?: unknown, content_type?: string, deleted?: boolean}} Change */
+/**
+ * @typedef {{kind: "change", change: any} | {kind: "bookmark", cursor: string} | {kind: "reset"}}
+ *   Report
+ */
 
 /** The time after which a silent node counts as failed. A node sends a bookmark every 5 s. */
 const SILENCE_MAX = 15_000;
@@ -60,32 +63,73 @@ export async function update(client, bucket, key, change) {
  * @returns {AsyncGenerator<Map<string, unknown>, void>}
  */
 export async function* watch(client, bucket, { prefix = "", signal } = {}) {
-  const path = `/v1/watch/${checkBucket(bucket, { strong: true })}?prefix64=${base64url(prefix)}`;
+  checkBucket(bucket, { strong: true });
   /** @type {Map<string, unknown>} */
   const keys = new Map();
-  let cursor = "start";
-  let failures = 0;
+  let isNew = true;
+  for await (const report of follow(client, bucket, prefix, "start", signal)) {
+    if (report.kind === "bookmark") {
+      if (isNew) yield new Map(keys);
+      isNew = false;
+    } else if (report.kind === "reset") {
+      keys.clear();
+      isNew = true;
+    } else if ("key" in report.change) {
+      const { key, value, content_type: type, deleted } = report.change;
+      if (deleted) keys.delete(key);
+      else keys.set(key, setting(value, type));
+      isNew = true;
+    }
+  }
+}
+
+/**
+ * Yields changes and bookmarks through outages, until `signal` aborts. After a reset, all keys that
+ * exist follow as changes. Changes of strong keys are kept back until their bookmark, so that none
+ * is repeated.
+ * @param {Client} client
+ * @param {string} bucket
+ * @param {string | Uint8Array} prefix
+ * @param {string} cursor
+ * @param {AbortSignal} [signal]
+ * @returns {AsyncGenerator<Report, void>}
+ */
+export async function* follow(client, bucket, prefix, cursor, signal) {
+  const path = `/v1/watch/${checkBucket(bucket)}?prefix64=${base64url(prefix)}`;
+  let failover = new Failover(client);
   while (!signal?.aborted) {
     const endpoint = client.endpoint;
+    const target = `${path}&since=${encodeURIComponent(cursor)}`;
+    /** @type {Report[]} */
+    const kept = [];
+    let isPartial = false;
     try {
-      for await (const batch of batches(client, endpoint, `${path}&since=${cursor}`, signal)) {
-        const isFirst = cursor === "start";
-        if (isFirst) keys.clear();
-        for (const { key, value, content_type: type, deleted } of batch.changes) {
-          if (deleted) keys.delete(key);
-          else keys.set(key, setting(value, type));
+      for await (const { event, id = "", data = "" } of events(client, endpoint, target, signal)) {
+        if (event === "bookmark") {
+          yield* kept.splice(0);
+          [cursor, isPartial, failover] = [id, false, new Failover(client)];
+          yield { kind: "bookmark", cursor };
+        } else if (event === "change" && bucket.startsWith("strong.")) {
+          kept.push({ kind: "change", change: decode(data) });
+        } else if (event === "change") {
+          isPartial = cursor === "start";
+          yield { kind: "change", change: decode(data) };
+        } else if (event === "end") {
+          // If the reason lasts, the next request gets it as its answer.
+          throw new MeridianError("ended", data, { temporary: true });
         }
-        cursor = batch.cursor;
-        failures = 0;
-        if (isFirst || batch.changes.length > 0) yield new Map(keys);
       }
     } catch (error) {
       if (signal?.aborted) return;
       if (!(error instanceof MeridianError)) throw error;
-      if (error.code === "cursor_too_old") cursor = "start";
-      else if (!error.temporary) throw error;
+      const delay = failover.after(endpoint, error);
+      if (!error.temporary && error.code !== "cursor_too_old") throw error;
       console.warn(`the watch of ${bucket} connects again: ${error.message}`);
-      await sleep(client.failOver(endpoint, error, ++failures));
+      if (isPartial || error.code === "cursor_too_old") {
+        cursor = "start";
+        yield { kind: "reset" };
+      }
+      await sleep(delay);
     }
   }
 }
@@ -101,41 +145,37 @@ function setting(value, type) {
 }
 
 /**
- * Yields the changes before each bookmark, with its cursor. It always ends with an error.
+ * Yields the fields of each event of one connection. It always ends with an error.
  * @param {Client} client
  * @param {string} endpoint
  * @param {string} target
  * @param {AbortSignal} [signal]
- * @returns {AsyncGenerator<{changes: Change[], cursor: string}, void>}
+ * @returns {AsyncGenerator<Record<string, string>, void>}
  */
-async function* batches(client, endpoint, target, signal) {
+async function* events(client, endpoint, target, signal) {
   const limit = deadline(SILENCE_MAX, signal);
   try {
     const response = await client.stream(endpoint, target, limit.signal);
     if (!response.ok || !response.body) throw new Answer(response, await response.text()).error();
-    /** @type {Change[]} */
-    let changes = [];
+    /** @type {Record<string, string>} */
+    let event = {};
     let rest = "";
     // A chunk can end within an event, and within a character.
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
-      limit.refresh();
-      const events = (rest + chunk.value).split("\n\n");
-      rest = events.pop() ?? "";
-      for (const lines of events.map((event) => event.split("\n"))) {
-        const field = (/** @type {string} */ name) =>
-          lines.find((line) => line.startsWith(`${name}: `))?.slice(name.length + 2) ?? "";
-        if (field("event") === "change") {
-          const change = JSON.parse(field("data"));
-          if ("key" in change) changes.push(change);
-        } else if (field("event") === "bookmark") {
-          yield { changes, cursor: field("id") };
-          changes = [];
-        } else if (field("event") === "end") {
-          // If the reason lasts, the next request gets it as its answer.
-          throw new MeridianError("ended", field("data"), { temporary: true });
-        }
+      // The time that the caller takes for the events is no silence of the node.
+      limit.stop();
+      const lines = chunk.value.split("\n");
+      lines[0] = rest + lines[0];
+      rest = lines.pop() ?? "";
+      for (const line of lines) {
+        const colon = line.indexOf(": ");
+        if (colon > 0) event[line.slice(0, colon)] = line.slice(colon + 2);
+        if (line) continue;
+        yield event;
+        event = {};
       }
+      limit.refresh();
     }
     throw new Error("the watch was closed");
   } catch (error) {

@@ -28,7 +28,7 @@ export class Lease {
   /** @type {ReturnType<typeof setTimeout>[]} */
   #timers = [];
 
-  /** A signal that aborts when the lease is lost or ended. */
+  /** @type {AbortSignal} A signal that aborts when the lease is lost or ended. */
   signal = this.#over.signal;
 
   /**
@@ -119,6 +119,9 @@ export class Lease {
  * @returns {Promise<{lease: Lease, got: T} | undefined>} `undefined` when `wait` is over.
  */
 export async function claim(client, { ttl = 15_000, wait = Infinity, signal }, attempt) {
+  if (typeof wait !== "number" || Number.isNaN(wait)) {
+    throw new TypeError(`invalid wait ${wait}: use a number of milliseconds`);
+  }
   const end = performance.now() + wait;
   for (;;) {
     signal?.throwIfAborted();

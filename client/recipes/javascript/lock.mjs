@@ -5,7 +5,7 @@
 //     await held.write({ "last-backup": "monday" });
 //   });
 
-import { MeridianError, checkBucket, except, keyTarget } from "./client.mjs";
+import { MeridianError, base64url, checkBucket, except, keyTarget } from "./client.mjs";
 import { claim } from "./lease.mjs";
 
 /**
@@ -24,28 +24,29 @@ import { claim } from "./lease.mjs";
  * @template T
  * @param {import("./client.mjs").Client} client
  * @param {string} bucket
- * @param {string} key
+ * @param {string | Uint8Array} key
  * @param {import("./lease.mjs").ClaimOptions & {value?: unknown}} options
  * @param {(held: Lock) => T | Promise<T>} work
  * @returns {Promise<T>}
  */
 export async function withLock(client, bucket, key, options, work) {
-  checkBucket(bucket, { strong: true });
+  const path = keyTarget(checkBucket(bucket, { strong: true }), key);
   const { value: body = "", signal } = options;
   const claimed = await claim(client, options, async (lease, wait) => {
-    const target = keyTarget(bucket, key, { lease: String(lease.id) });
+    const target = `${path}&lease=${lease.id}`;
     const headers = { "if-none-match": "*" };
     const sent = client.request("PUT", target, { body, headers, wait, signal });
     return (await sent.catch(except("condition_failed")))?.revision();
   });
-  const name = JSON.stringify(key);
+  const name = JSON.stringify(String(key));
   if (!claimed) throw new MeridianError("lock_held", `another holds ${name}`);
   const { lease, got: token } = claimed;
 
   /** @type {Lock["write"]} */
   const write = async (values) => {
+    if (values instanceof Map) throw new TypeError("invalid values: use an object, not a Map");
     const puts = Object.entries(values).map(([key, put]) => ({ bucket, key, put }));
-    const ops = [{ bucket, key, get: true, if_match: token }, ...puts];
+    const ops = [{ bucket, key64: base64url(key), get: true, if_match: token }, ...puts];
     const sent = client.request("POST", "/v1/batch", { body: { atomic: true, ops } });
     if (!(await sent.catch(except("condition_failed")))) {
       throw new MeridianError("lock_lost", `${name} is no longer held`);

@@ -1,8 +1,13 @@
-"""Requests to a Meridian cluster, with failover and safe retries. Every recipe needs this file."""
+"""Requests to a Meridian cluster, with failover and safe retries. Every recipe needs this file.
+
+The logic is written once, as coroutines, which the installable package also runs with asyncio.
+With `Client` they block and never suspend, so `finish` runs them without an event loop.
+"""
 
 import base64
 import http.client
 import json
+import math
 import random
 import re
 import selectors
@@ -10,14 +15,20 @@ import ssl
 import threading
 import time
 import uuid
+from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Generator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import urlencode, urlsplit
 
 ENDPOINT = r"https?://([\w.-]+|\[[0-9a-fA-F:.]+\])(:\d{1,5})?/?"
-NETWORK_ERRORS = (OSError, http.client.HTTPException)
+NETWORK_ERRORS = (OSError, EOFError, http.client.HTTPException)
+# The reasons of OpenSSL for a certificate that is not trusted, and for a port without TLS.
+TLS_REFUSALS = ("CERTIFICATE_VERIFY_FAILED", "WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
+
+T = TypeVar("T")
 
 
 class MeridianError(Exception):
@@ -31,6 +42,10 @@ class MeridianError(Exception):
         self.outcome = outcome
         self.temporary = temporary
         self.session_token: str | None = None
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Lets the error pass between processes."""
+        return type(self), (self.code, str(self).removeprefix(f"{self.code}: ")), vars(self)
 
 
 @dataclass
@@ -79,7 +94,162 @@ class Session:
     turn: threading.Lock = field(default_factory=threading.Lock, repr=False)
 
 
-class Client:
+class BaseClient(ABC):
+    """Failover, retries and sessions. A subclass does the input and output."""
+
+    def __init__(
+        self,
+        endpoints: Sequence[str],
+        token: str = "",
+        timeout: float = 10,
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
+        if not endpoints or not all(_is_endpoint(url) for url in endpoints):
+            raise ValueError('invalid endpoints: use a list like ["http://127.0.0.1:7480"]')
+        if not re.fullmatch(r"[!-~]*", token.strip()):
+            raise ValueError("invalid token: it has spaces or characters that are not ASCII")
+        if not 0 < timeout < math.inf:
+            raise ValueError(f"invalid timeout {timeout!r}: use a number of seconds above 0")
+        self.timeout = timeout
+        self.endpoint = endpoints[0]
+        self.endpoints = list(dict.fromkeys(endpoints))
+        self._headers = {"Authorization": f"Bearer {token.strip()}"} if token.strip() else {}
+        self._tls = tls
+
+    async def call(
+        self,
+        method: str,
+        target: str,
+        body: bytes | None = None,
+        *,
+        headers: Mapping[str, str] | None = None,
+        wait: float = 0,
+        timeout: float | None = None,
+        repeatable: bool = False,
+    ) -> Answer:
+        """Does the work of `Client.request`."""
+        headers = {"Content-Type": "application/json", **self._headers, **(headers or {})}
+        _check_head(method, target, headers)
+        if method != "GET" and not repeatable:
+            # The same key for all attempts. It begins with the time in seconds.
+            headers["Idempotency-Key"] = f"{int(time.time())}:{uuid.uuid4()}"
+        timeout = self.timeout if timeout is None else timeout
+        wait_end = time.monotonic() + wait
+        outcome = "not_applied"
+        failover = Failover(self)
+        while True:
+            endpoint = self.endpoint
+            wait_left = max(0, wait_end - time.monotonic())
+            separator = "&" if "?" in target else "?"
+            sent = f"{target}{separator}wait={duration(wait_left)}" if wait_left else target
+            # A node that hangs must leave time for the others.
+            patience = wait_left + timeout / 3
+            try:
+                answer = await self.exchange(endpoint, method, sent, body, headers, patience)
+                if answer.status < 300:
+                    return answer
+                error = answer.error()
+            except MeridianError as unsent:
+                error = unsent
+            except NETWORK_ERRORS as cause:
+                error = unreachable(endpoint, cause, "unknown")
+            if error.outcome != "not_applied":
+                outcome = error.outcome
+            delay = failover.after(endpoint, error)
+            if not error.temporary or time.monotonic() + delay >= wait_end + timeout:
+                error.outcome = outcome
+                raise error
+            await self.pause(delay)
+
+    async def call_in(
+        self,
+        session: Session | None,
+        method: str,
+        target: str,
+        body: bytes | None = None,
+        *,
+        headers: Mapping[str, str] | None = None,
+        repeatable: bool = False,
+    ) -> Answer:
+        """Does the work of `Client.request_in`."""
+        async with self.turn(session):
+            if session is None:
+                return await self.call(method, target, body, headers=headers, repeatable=repeatable)
+            is_token = re.fullmatch(r"[A-Za-z0-9_-]{1,6144}", session.token or "")
+            token = session.token if is_token else ""
+            while True:
+                headers = {**(headers or {}), "Meridian-Session": token}
+                try:
+                    answer = await self.call(
+                        method, target, body, headers=headers, repeatable=repeatable
+                    )
+                except MeridianError as error:
+                    if error.code in ("key_not_found", "field_not_found"):
+                        session.token = error.session_token or token
+                    is_useless = token and error.code in ("session_lost", "bad_token")
+                    if not is_useless or error.outcome != "not_applied":
+                        raise
+                    # The session keeps its token for now: a context may be the bad one.
+                    token = ""
+                else:
+                    session.token = answer.headers.get("Meridian-Session", token)
+                    return answer
+
+    def fail_over(self, endpoint: str, error: MeridianError, failures: int) -> float:
+        """Leaves an endpoint that has failed. Returns the seconds to wait before the next try."""
+        if error.code == "rate_limited":
+            return random.uniform(1, 1.1)
+        if error.temporary and self.endpoint == endpoint:
+            following = (self.endpoints.index(endpoint) + 1) % len(self.endpoints)
+            self.endpoint = self.endpoints[following]
+        rounds, rest = divmod(failures, len(self.endpoints))
+        return 0 if rest else random.uniform(0.5, 1) * min(1, 0.025 * 2.0 ** min(rounds, 6))
+
+    @abstractmethod
+    async def exchange(
+        self,
+        endpoint: str,
+        method: str,
+        target: str,
+        body: bytes | None,
+        headers: Mapping[str, str],
+        patience: float,
+    ) -> Answer:
+        """Sends a request once. Raises a network error, or `unreachable` if nothing was sent."""
+
+    @abstractmethod
+    def chunks(self, endpoint: str, target: str, silence: float) -> AsyncGenerator[bytes, None]:
+        """Yields an endless answer in parts. Fails after `silence` seconds without a byte."""
+
+    @abstractmethod
+    async def pause(self, seconds: float) -> None:
+        """Sleeps."""
+
+    @abstractmethod
+    def turn(self, session: Session | None) -> AbstractAsyncContextManager[None]:
+        """Waits until a call may begin, and keeps back the other calls of its session."""
+
+
+@dataclass
+class Failover:
+    """The failures of one call or watch since its last success."""
+
+    client: BaseClient
+    failures: int = 0
+    untrusted: set[str] = field(default_factory=set)
+
+    def after(self, endpoint: str, error: MeridianError) -> float:
+        """Returns the seconds before the next try. The error is final if TLS fails everywhere."""
+        cause = error.__cause__
+        if isinstance(cause, ssl.SSLError) and cause.reason in TLS_REFUSALS:
+            # Waiting does not help, but another node may have a valid certificate.
+            self.untrusted.add(endpoint)
+            error.temporary = len(self.untrusted) < len(self.client.endpoints)
+        self.failures += 1
+        return self.client.fail_over(endpoint, error, self.failures)
+
+
+class Client(BaseClient):
     """A client that threads can share. It uses the first endpoint until that one fails.
 
     A call gives up after `timeout` seconds. `tls` can name your own certificate authority:
@@ -93,15 +263,7 @@ class Client:
         timeout: float = 10,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        if not endpoints or not all(re.fullmatch(ENDPOINT, url) for url in endpoints):
-            raise ValueError('invalid endpoints: use a list like ["http://127.0.0.1:7480"]')
-        if not re.fullmatch(r"[!-~]*", token.strip()):
-            raise ValueError("invalid token: it has spaces or characters that are not ASCII")
-        self.timeout = timeout
-        self.endpoint = endpoints[0]
-        self._endpoints = list(dict.fromkeys(endpoints))
-        self._headers = {"Authorization": f"Bearer {token.strip()}"} if token.strip() else {}
-        self._tls = tls
+        super().__init__(endpoints, token, timeout, tls)
         self._idle = {url: deque[http.client.HTTPConnection]() for url in endpoints}
 
     def request(
@@ -120,43 +282,10 @@ class Client:
         A write is applied once, however often it is sent. `repeatable` saves the cluster that work
         if a second time does no harm. A node may hold the request for `wait` seconds.
         """
-        headers = {"Content-Type": "application/json", **(headers or {})}
-        if method != "GET" and not repeatable:
-            # The same key for all attempts. It begins with the time in seconds.
-            headers["Idempotency-Key"] = f"{int(time.time())}:{uuid.uuid4()}"
-        timeout = self.timeout if timeout is None else timeout
-        wait_end = time.monotonic() + wait
-        outcome = "not_applied"
-        failures = 0
-        untrusted: set[str] = set()
-        while True:
-            endpoint = self.endpoint
-            wait_left = max(0, wait_end - time.monotonic())
-            separator = "&" if "?" in target else "?"
-            query = f"{separator}wait={duration(wait_left)}" if wait_left else ""
-            # A node that hangs must leave time for the others.
-            patience = wait_left + timeout / 3
-            try:
-                answer = self._send(endpoint, method, target + query, body, headers, patience)
-                if answer.status < 300:
-                    return answer
-                error = answer.error()
-            except NETWORK_ERRORS as cause:
-                is_unsent = isinstance(cause, ConnectionRefusedError | ssl.SSLCertVerificationError)
-                fate = "not_applied" if is_unsent else "unknown"
-                error = MeridianError("unreachable", f"{endpoint}: {cause!r}", fate, True)
-                if isinstance(cause, ssl.SSLCertVerificationError):
-                    # Waiting does not help, but another node may have a valid certificate.
-                    untrusted.add(endpoint)
-                    error.temporary = len(untrusted) < len(self._endpoints)
-            if error.outcome != "not_applied":
-                outcome = error.outcome
-            failures += 1
-            delay = self.fail_over(endpoint, error, failures)
-            if not error.temporary or time.monotonic() + delay >= wait_end + timeout:
-                error.outcome = outcome
-                raise error
-            time.sleep(delay)
+        sent = self.call(
+            method, target, body, headers=headers, wait=wait, timeout=timeout, repeatable=repeatable
+        )
+        return finish(sent)
 
     def request_in(
         self,
@@ -169,37 +298,14 @@ class Client:
         repeatable: bool = False,
     ) -> Answer:
         """Sends a request in a session. A token that is damaged or lost begins a new session."""
-        if session is None:
-            return self.request(method, target, body, headers=headers, repeatable=repeatable)
-        with session.turn:
-            if not re.fullmatch(r"[A-Za-z0-9_-]{1,6144}", session.token):
-                session.token = ""
-            while True:
-                headers = {**(headers or {}), "Meridian-Session": session.token}
-                try:
-                    answer = self.request(
-                        method, target, body, headers=headers, repeatable=repeatable
-                    )
-                except MeridianError as error:
-                    if error.code == "key_not_found":
-                        session.token = error.session_token or session.token
-                    is_useless = session.token and error.code in ("session_lost", "bad_token")
-                    if not is_useless or error.outcome != "not_applied":
-                        raise
-                    session.token = ""
-                else:
-                    session.token = answer.headers.get("Meridian-Session", session.token)
-                    return answer
+        sent = self.call_in(session, method, target, body, headers=headers, repeatable=repeatable)
+        return finish(sent)
 
-    def fail_over(self, endpoint: str, error: MeridianError, failures: int) -> float:
-        """Leaves an endpoint that has failed. Returns the seconds to wait before the next try."""
-        if error.code == "rate_limited":
-            return random.uniform(1, 1.1)
-        if error.temporary and self.endpoint == endpoint:
-            following = (self._endpoints.index(endpoint) + 1) % len(self._endpoints)
-            self.endpoint = self._endpoints[following]
-        rounds, rest = divmod(failures, len(self._endpoints))
-        return 0 if rest else random.uniform(0.5, 1) * min(1, 0.025 * 2.0 ** min(rounds, 6))
+    def close(self) -> None:
+        """Closes the idle connections."""
+        for idle in self._idle.values():
+            while connection := _take(idle):
+                connection.close()
 
     def stream(self, endpoint: str, target: str, silence: float) -> http.client.HTTPResponse:
         """Opens an endless answer. Reading it fails after `silence` seconds without a byte."""
@@ -211,7 +317,7 @@ class Client:
             connection.close()
             raise
 
-    def _send(
+    async def exchange(
         self,
         endpoint: str,
         method: str,
@@ -221,10 +327,13 @@ class Client:
         patience: float,
     ) -> Answer:
         idle = self._idle[endpoint]
-        connection = _take(idle) or self._connect(endpoint, patience)
+        try:
+            connection = _take(idle) or self._connect(endpoint, patience)
+        except NETWORK_ERRORS as cause:
+            raise unreachable(endpoint, cause) from cause
         try:
             connection.sock.settimeout(patience)
-            connection.request(method, target, body, {**self._headers, **headers})
+            connection.request(method, target, body, headers)
             response = connection.getresponse()
             answer = Answer(response.status, response.headers, response.read())
         except BaseException:
@@ -233,6 +342,23 @@ class Client:
         if not response.will_close:
             idle.append(connection)
         return answer
+
+    async def chunks(
+        self, endpoint: str, target: str, silence: float
+    ) -> AsyncGenerator[bytes, None]:
+        with self.stream(endpoint, target, silence) as response:
+            if response.status != 200:
+                raise Answer(response.status, response.headers, response.read()).error()
+            while chunk := response.read1(1 << 16):
+                yield chunk
+
+    async def pause(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+    @asynccontextmanager
+    async def turn(self, session: Session | None) -> AsyncIterator[None]:
+        with session.turn if session else nullcontext():
+            yield
 
     def _connect(self, endpoint: str, timeout: float) -> http.client.HTTPConnection:
         url = urlsplit(endpoint)
@@ -261,7 +387,48 @@ def _take(idle: deque[http.client.HTTPConnection]) -> http.client.HTTPConnection
         connection.close()
 
 
-def key_target(bucket: str, key: str, **parameters: str | int) -> str:
+def _is_endpoint(url: str) -> bool:
+    match = re.fullmatch(ENDPOINT, url)
+    return match is not None and 0 < int((match[2] or ":80")[1:]) < 65536
+
+
+def _check_head(method: str, target: str, headers: Mapping[str, str]) -> None:
+    if not re.fullmatch(r"[A-Z]+ /[!-~]*", f"{method} {target}"):
+        raise ValueError(f"invalid request {method} {target!r}: percent-encode the target")
+    for name, value in headers.items():
+        if not re.fullmatch(r"[ -~]*", f"{name}{value}"):
+            raise ValueError(f"invalid header {name!r}: use printable ASCII")
+
+
+def finish(work: Awaitable[T]) -> T:
+    """Runs a coroutine that never suspends, and returns its result."""
+    try:
+        next(work.__await__())
+    except StopIteration as stop:
+        result: T = stop.value
+        return result
+    raise AssertionError("a blocking call was suspended")
+
+
+def iterate(items: AsyncGenerator[T, None]) -> Generator[T, None, None]:
+    """Yields the items of an asynchronous generator that never suspends."""
+    try:
+        while True:
+            yield finish(anext(items))
+    except StopAsyncIteration:
+        return
+    finally:
+        finish(items.aclose())
+
+
+def unreachable(endpoint: str, cause: Exception, outcome: str = "not_applied") -> MeridianError:
+    """Returns the error for a failure of the network."""
+    error = MeridianError("unreachable", f"{endpoint}: {cause!r}", outcome, temporary=True)
+    error.__cause__ = cause
+    return error
+
+
+def key_target(bucket: str, key: str | bytes, **parameters: str | int) -> str:
     """Returns the address of a key. `key64` keeps `/`, `?`, `%` and `..` as they are."""
     return f"/v1/kv/{check_bucket(bucket)}?{urlencode({'key64': base64url(key), **parameters})}"
 
@@ -275,16 +442,21 @@ def check_bucket(bucket: str, strong: bool = False) -> str:
     return bucket
 
 
-def base64url(text: str) -> str:
-    """Returns text as unpadded base64url."""
-    return base64.urlsafe_b64encode(text.encode()).decode().rstrip("=")
+def base64url(text: str | bytes) -> str:
+    """Returns text or bytes as unpadded base64url."""
+    if not isinstance(text, str | bytes):
+        raise TypeError(f"invalid key {text!r}: use str or bytes")
+    raw = text.encode() if isinstance(text, str) else text
+    return base64.urlsafe_b64encode(raw).decode().rstrip("=")
 
 
 def duration(seconds: float) -> str:
     """Returns a time in the form of the API."""
+    if not isinstance(seconds, int | float) or not 0 <= seconds < math.inf:
+        raise ValueError(f"invalid time {seconds!r}: use a number of seconds")
     return f"{round(seconds * 1000)}ms"
 
 
 def encode(value: object) -> bytes:
     """Returns a value as JSON."""
-    return json.dumps(value, allow_nan=False).encode()
+    return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()

@@ -8,19 +8,23 @@ for settings in watch(client, "strong.app"):  # in a thread of its own
 import json
 import logging
 import re
-import time
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import AsyncGenerator, Callable, Generator
+from contextlib import aclosing, closing
 from typing import Any
+from urllib.parse import urlencode
 
 from .client import (
     NETWORK_ERRORS,
-    Answer,
+    BaseClient,
     Client,
+    Failover,
     MeridianError,
     base64url,
     check_bucket,
     encode,
+    iterate,
     key_target,
+    unreachable,
 )
 
 # Seconds after which a silent node counts as failed. A node sends a bookmark every 5 s.
@@ -63,36 +67,66 @@ def watch(client: Client, bucket: str, prefix: str = "") -> Generator[dict[str, 
     It never shows half of a transaction, and goes on through outages. Keys that are not UTF-8 are
     left out.
     """
-    target = f"/v1/watch/{check_bucket(bucket, strong=True)}?prefix64={base64url(prefix)}"
     keys: dict[str, Any] = {}
-    cursor = "start"
-    failures = 0
+    is_new = True
+    events = follow(client, check_bucket(bucket, strong=True), prefix, "start")
+    with closing(iterate(events)) as stream:
+        for kind, change in stream:
+            if kind == "bookmark":
+                if is_new:
+                    yield dict(keys)
+                is_new = False
+            elif kind == "reset":
+                keys, is_new = {}, True
+            elif "key" in change:
+                is_new = True
+                if change.get("deleted"):
+                    keys.pop(change["key"], None)
+                else:
+                    keys[change["key"]] = _setting(change["value"], change.get("content_type", ""))
+
+
+async def follow(
+    client: BaseClient, bucket: str, prefix: str | bytes, cursor: str
+) -> AsyncGenerator[tuple[str, Any], None]:
+    """Yields ("change", its JSON), ("bookmark", a cursor) and ("reset", None), through outages.
+
+    After a reset, all keys that exist follow as changes. Changes of strong keys are kept back until
+    their bookmark, so that none is repeated.
+    """
+    path = f"/v1/watch/{check_bucket(bucket)}?prefix64={base64url(prefix)}"
+    failover = Failover(client)
     while True:
         endpoint = client.endpoint
+        target = f"{path}&{urlencode({'since': cursor})}"
+        kept: list[Any] = []
+        is_partial = False
         try:
-            for changes, bookmark in _batches(client, endpoint, f"{target}&since={cursor}"):
-                is_first = cursor == "start"
-                if is_first:
-                    keys.clear()
-                for change in changes:
-                    if change.get("deleted"):
-                        keys.pop(change["key"], None)
-                    else:
-                        keys[change["key"]] = _setting(
-                            change["value"], change.get("content_type", "")
-                        )
-                cursor = bookmark
-                failures = 0
-                if is_first or changes:
-                    yield dict(keys)
+            async with aclosing(_events(client, endpoint, target)) as events:
+                async for event in events:
+                    if event.get("event") == "bookmark":
+                        for change in kept:
+                            yield "change", change
+                        cursor, kept, is_partial = event["id"], [], False
+                        failover = Failover(client)
+                        yield "bookmark", cursor
+                    elif event.get("event") == "change" and bucket.startswith("strong."):
+                        kept.append(json.loads(event["data"]))
+                    elif event.get("event") == "change":
+                        is_partial = cursor == "start"
+                        yield "change", json.loads(event["data"])
+                    elif event.get("event") == "end":
+                        # If the reason lasts, the next request gets it as its answer.
+                        raise MeridianError("ended", event["data"], temporary=True)
         except MeridianError as error:
-            if error.code == "cursor_too_old":
-                cursor = "start"
-            elif not error.temporary:
+            delay = failover.after(endpoint, error)
+            if not error.temporary and error.code != "cursor_too_old":
                 raise
             log.warning("the watch of %s connects again: %s", bucket, error)
-            failures += 1
-            time.sleep(client.fail_over(endpoint, error, failures))
+            if is_partial or error.code == "cursor_too_old":
+                cursor = "start"
+                yield "reset", None
+            await client.pause(delay)
 
 
 def _setting(value: Any, content_type: str) -> Any:
@@ -101,31 +135,27 @@ def _setting(value: Any, content_type: str) -> Any:
     return json.loads(value) if is_text and re.fullmatch(SCALAR, value) else value
 
 
-def _batches(client: Client, endpoint: str, target: str) -> Iterator[tuple[list[Any], str]]:
-    """Yields the changes before each bookmark, with its cursor. It always ends with an error."""
-    changes: list[Any] = []
+async def _events(
+    client: BaseClient, endpoint: str, target: str
+) -> AsyncGenerator[dict[str, str], None]:
+    """Yields the fields of each event of one connection. It always ends with an error."""
     event: dict[str, str] = {}
+    rest = bytearray()
     try:
-        with client.stream(endpoint, target, SILENCE_MAX) as response:
-            if response.status != 200:
-                raise Answer(response.status, response.headers, response.read()).error()
-            # Lines are split as bytes: `str.splitlines` also splits at characters within values.
-            while (line := response.readline()).endswith(b"\n"):
-                name, _, text = line.decode().rstrip("\r\n").partition(":")
-                if line.strip():
-                    event[name] = text.removeprefix(" ")
+        async with aclosing(client.chunks(endpoint, target, SILENCE_MAX)) as chunks:
+            async for chunk in chunks:
+                rest += chunk
+                if b"\n" not in chunk:
                     continue
-                if event.get("event") == "change" and "key" in (
-                    change := json.loads(event["data"])
-                ):
-                    changes.append(change)
-                elif event.get("event") == "bookmark":
-                    yield changes, event["id"]
-                    changes = []
-                elif event.get("event") == "end":
-                    # If the reason lasts, the next request gets it as its answer.
-                    raise MeridianError("ended", event["data"], temporary=True)
-                event = {}
+                # Lines are split as bytes: `str.splitlines` also splits at characters in values.
+                *lines, rest = rest.split(b"\n")
+                for line in lines:
+                    name, _, text = line.decode().rstrip("\r").partition(":")
+                    if line.strip():
+                        event[name] = text.removeprefix(" ")
+                    else:
+                        yield event
+                        event = {}
     except NETWORK_ERRORS as cause:
-        raise MeridianError("unreachable", f"{endpoint}: {cause!r}", temporary=True) from cause
+        raise unreachable(endpoint, cause) from cause
     raise MeridianError("unreachable", f"{endpoint} has closed the watch", temporary=True)

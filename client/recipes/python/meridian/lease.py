@@ -4,74 +4,115 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Callable
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from .client import Client, MeridianError, duration, encode
+from .client import BaseClient, Client, MeridianError, duration, encode, finish
 
 # Seconds for which one request waits at a node. A node that hangs is noticed after this time.
 WAIT_MAX = 10
 
 T = TypeVar("T")
+AnyLease = TypeVar("AnyLease", bound="BaseLease")
 log = logging.getLogger(__name__)
 
 
-class Lease:
-    """A lease that a thread renews until `end`.
+class BaseLease(ABC):
+    """The rules of a lease. A subclass calls `_grant`, and runs `_renew` in the background.
 
     It counts as lost nine tenths of `ttl` after the last confirmed request was *sent*, which is
     before the cluster can end it. Keep `ttl` well above the 3 s that a change of leader may take.
     """
 
-    def __init__(self, client: Client, ttl: float) -> None:
-        sent = time.monotonic()
-        body = encode({"ttl": duration(ttl)})
-        self.id: int = client.request("POST", "/v1/leases", body).value()["lease"]
+    id: int
+
+    def __init__(self, client: BaseClient, ttl: float) -> None:
         self._client = client
         self._ttl = ttl
-        self._valid_until = sent + 0.9 * ttl
-        self._over = threading.Event()
-        threading.Thread(target=self._renew, args=(sent,), daemon=True).start()
+        self._confirmed = time.monotonic()
+        self._is_over = False
 
     @property
     def lost(self) -> bool:
         """True if another may have what the lease held. A lost lease stays lost."""
-        if time.monotonic() >= self._valid_until:
-            self._over.set()
-        return self._over.is_set()
+        if self._seconds_left() <= 0:
+            self._lose()
+        return self._is_over
 
-    def wait_lost(self, seconds: float = math.inf) -> bool:
-        """Sleeps until the lease is lost, or for this time. Returns `lost`."""
-        end = time.monotonic() + seconds
-        while not self.lost and time.monotonic() < end:
-            self._over.wait(min(end, self._valid_until) - time.monotonic())
-        return self.lost
-
-    def end(self) -> None:
+    async def revoke(self) -> None:
         """Ends the lease, which frees what it holds."""
-        self._over.set()
+        self._lose()
         try:
-            self._send("DELETE")
+            await self._send("DELETE")
         except MeridianError as error:
             log.warning("cannot end the lease %s, which will run out: %s", self.id, error)
 
-    def _renew(self, confirmed: float) -> None:
-        while not self.wait_lost(max(0.1, confirmed + self._ttl / 3 - time.monotonic())):
+    async def _grant(self) -> None:
+        answer = await self._client.call("POST", "/v1/leases", encode({"ttl": duration(self._ttl)}))
+        self.id = answer.value()["lease"]
+
+    async def _renew(self) -> None:
+        while not await self._wait(max(0.1, self._confirmed + self._ttl / 3 - time.monotonic())):
             sent = time.monotonic()
             try:
-                self._send("PUT")
+                await self._send("PUT")
             except MeridianError as error:
                 log.warning("cannot renew the lease %s: %s", self.id, error)
                 if not error.temporary:
-                    self._over.set()
+                    self._lose()
                 continue
             if not self.lost:
-                confirmed = sent
-                self._valid_until = sent + 0.9 * self._ttl
+                self._confirmed = sent
 
-    def _send(self, method: str) -> None:
+    async def _wait(self, seconds: float) -> bool:
+        end = time.monotonic() + seconds
+        while not self.lost and time.monotonic() < end:
+            await self._sleep(min(end - time.monotonic(), self._seconds_left()))
+        return self.lost
+
+    async def _send(self, method: str) -> None:
         timeout = min(self._client.timeout, self._ttl / 2)
-        self._client.request(method, f"/v1/leases/{self.id}", timeout=timeout, repeatable=True)
+        await self._client.call(method, f"/v1/leases/{self.id}", timeout=timeout, repeatable=True)
+
+    def _seconds_left(self) -> float:
+        return self._confirmed + 0.9 * self._ttl - time.monotonic()
+
+    def _lose(self) -> None:
+        self._is_over = True
+        self._wake()
+
+    @abstractmethod
+    async def _sleep(self, seconds: float) -> None:
+        """Sleeps for this time, or until `_wake`."""
+
+    @abstractmethod
+    def _wake(self) -> None:
+        """Ends every `_sleep`, also later ones."""
+
+
+class Lease(BaseLease):
+    """A lease that a thread renews until `end`."""
+
+    def __init__(self, client: Client, ttl: float) -> None:
+        super().__init__(client, ttl)
+        self._woken = threading.Event()
+        finish(self._grant())
+        threading.Thread(target=finish, args=(self._renew(),), daemon=True).start()
+
+    def wait_lost(self, seconds: float = math.inf) -> bool:
+        """Sleeps until the lease is lost, or for this time. Returns `lost`."""
+        return finish(self._wait(seconds))
+
+    def end(self) -> None:
+        """Ends the lease, which frees what it holds."""
+        finish(self.revoke())
+
+    async def _sleep(self, seconds: float) -> None:
+        self._woken.wait(seconds)
+
+    def _wake(self) -> None:
+        self._woken.set()
 
 
 def claim(
@@ -85,14 +126,34 @@ def claim(
 
     Returns None after `wait` seconds, or at most `WAIT_MAX` seconds after `stop` is set.
     """
+
+    async def grant() -> Lease:
+        return Lease(client, ttl)
+
+    async def once(lease: Lease, seconds: float) -> T | None:
+        return attempt(lease, seconds)
+
+    return finish(acquire(client, grant, wait, once, stop))
+
+
+async def acquire(
+    client: BaseClient,
+    grant: Callable[[], Awaitable[AnyLease]],
+    wait: float,
+    attempt: Callable[[AnyLease, float], Awaitable[T | None]],
+    stop: threading.Event | None,
+) -> tuple[AnyLease, T] | None:
+    """Does the work of `claim`, with the leases of `grant`."""
+    if math.isnan(wait):
+        raise ValueError("invalid wait: use a number of seconds")
     end = time.monotonic() + wait
     stop = stop or threading.Event()
     while not stop.is_set():
         lease = None
         try:
-            lease = Lease(client, ttl)
+            lease = await grant()
             while True:
-                got = attempt(lease, max(0, min(end - time.monotonic(), WAIT_MAX)))
+                got = await attempt(lease, max(0, min(end - time.monotonic(), WAIT_MAX)))
                 if lease.lost:
                     raise MeridianError("lease_lost", "the lease was not renewed", temporary=True)
                 if got is not None:
@@ -107,6 +168,6 @@ def claim(
         finally:
             # An attempt without an answer may have succeeded. Ending its lease undoes that.
             if lease:
-                lease.end()
-        stop.wait(0.1)
+                await lease.revoke()
+        await client.pause(0.1)
     return None

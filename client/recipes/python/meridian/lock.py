@@ -8,12 +8,21 @@ with lock(client, "strong.app", "backup") as held:
 
 import math
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from .client import Client, MeridianError, check_bucket, encode, key_target
-from .lease import Lease, claim
+from .client import (
+    BaseClient,
+    Client,
+    MeridianError,
+    base64url,
+    check_bucket,
+    encode,
+    finish,
+    key_target,
+)
+from .lease import AnyLease, BaseLease, Lease, acquire
 
 
 @dataclass
@@ -26,29 +35,20 @@ class Lock:
 
     client: Client
     bucket: str
-    key: str
+    key: str | bytes
     lease: Lease
     token: int
 
     def write(self, values: Mapping[str, object]) -> None:
         """Puts keys of the lock's bucket if the lock is still held, or fails with `lock_lost`."""
-        fence = {"bucket": self.bucket, "key": self.key, "get": True, "if_match": self.token}
-        puts = [{"bucket": self.bucket, "key": key, "put": value} for key, value in values.items()]
-        try:
-            self.client.request(
-                "POST", "/v1/batch", encode({"atomic": True, "ops": [fence, *puts]})
-            )
-        except MeridianError as error:
-            if error.code == "condition_failed":
-                raise MeridianError("lock_lost", f"{self.key!r} is no longer held") from error
-            raise
+        finish(write_fenced(self.client, self.bucket, self.key, self.token, values))
 
 
 @contextmanager
 def lock(
     client: Client,
     bucket: str,
-    key: str,
+    key: str | bytes,
     *,
     value: object = "",
     ttl: float = 15,
@@ -60,28 +60,62 @@ def lock(
     Fails with `lock_held` if another holds it for all of `wait`, or until `stop` is set. Fails with
     `lock_lost` at the end of the block if the lease was lost meanwhile.
     """
-    check_bucket(bucket, strong=True)
-    body = encode(value)
 
-    def put(lease: Lease, seconds: float) -> int | None:
-        target = key_target(bucket, key, lease=lease.id)
+    async def grant() -> Lease:
+        return Lease(client, ttl)
+
+    lease, token = finish(take(client, bucket, key, value, grant, wait, stop))
+    try:
+        yield Lock(client, bucket, key, lease, token)
+        check_kept(lease, key)
+    finally:
+        lease.end()
+
+
+async def take(
+    client: BaseClient,
+    bucket: str,
+    key: str | bytes,
+    value: object,
+    grant: Callable[[], Awaitable[AnyLease]],
+    wait: float,
+    stop: threading.Event | None = None,
+) -> tuple[AnyLease, int]:
+    """Waits for a lock. Returns its lease and its fencing token."""
+    target = key_target(check_bucket(bucket, strong=True), key)
+    body = encode(value)
+    absent = {"If-None-Match": "*"}
+
+    async def put(lease: AnyLease, seconds: float) -> int | None:
         try:
-            answer = client.request(
-                "PUT", target, body, headers={"If-None-Match": "*"}, wait=seconds
-            )
+            leased = f"{target}&lease={lease.id}"
+            return (await client.call("PUT", leased, body, headers=absent, wait=seconds)).revision()
         except MeridianError as error:
             if error.code == "condition_failed":
                 return None
             raise
-        return answer.revision()
 
-    claimed = claim(client, ttl, wait, put, stop)
+    claimed = await acquire(client, grant, wait, put, stop)
     if claimed is None:
         raise MeridianError("lock_held", f"another holds {key!r}")
-    lease, token = claimed
+    return claimed
+
+
+def check_kept(lease: BaseLease, key: str | bytes) -> None:
+    """Fails with `lock_lost` if the lease of a lock was lost."""
+    if lease.lost:
+        raise MeridianError("lock_lost", f"the lease of {key!r} was lost", "unknown")
+
+
+async def write_fenced(
+    client: BaseClient, bucket: str, key: str | bytes, token: int, values: Mapping[str, object]
+) -> None:
+    """Does the work of `Lock.write`."""
+    fence = {"bucket": bucket, "key64": base64url(key), "get": True, "if_match": token}
+    puts = [{"bucket": bucket, "key64": base64url(name), "put": values[name]} for name in values]
     try:
-        yield Lock(client, bucket, key, lease, token)
-        if lease.lost:
-            raise MeridianError("lock_lost", f"the lease of {key!r} was lost", "unknown")
-    finally:
-        lease.end()
+        await client.call("POST", "/v1/batch", encode({"atomic": True, "ops": [fence, *puts]}))
+    except MeridianError as error:
+        if error.code == "condition_failed":
+            raise MeridianError("lock_lost", f"{key!r} is no longer held") from error
+        raise
