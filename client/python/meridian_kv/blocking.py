@@ -1,0 +1,87 @@
+"""The client for programs without asyncio."""
+
+import functools
+import math
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
+from contextlib import AbstractContextManager
+from typing import ParamSpec, TypeVar
+
+from .calls import BaseBucket, Calls
+from .recipes import client as base
+from .recipes.client import Session, finish, iterate
+from .recipes.lock import Lock, lock
+from .values import Key, Level
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Client(base.Client):
+    """A client that threads can share. It uses the first endpoint until that one fails.
+
+    A call gives up after `timeout` seconds. `tls` can name your own certificate authority:
+    `ssl.create_default_context(cafile="ca.pem")`. Do not use a client on both sides of a fork.
+    """
+
+    def bucket(
+        self, name: str, *, level: Level = "local", session: Session | None = None
+    ) -> "Bucket":
+        """Returns a bucket whose calls have this level and belong to this session."""
+        return Bucket(self, name, level, session)
+
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def _blocking(call: Callable[P, Awaitable[T]]) -> Callable[P, T]:
+    @functools.wraps(call)
+    def run(*args: P.args, **kwargs: P.kwargs) -> T:
+        return finish(call(*args, **kwargs))
+
+    return run
+
+
+def _iterating(call: Callable[P, AsyncGenerator[T, None]]) -> Callable[P, Generator[T, None, None]]:
+    @functools.wraps(call)
+    def run(*args: P.args, **kwargs: P.kwargs) -> Generator[T, None, None]:
+        return iterate(call(*args, **kwargs))
+
+    return run
+
+
+class Bucket(BaseBucket):
+    """The keys of one bucket."""
+
+    client: Client
+
+    get = _blocking(Calls.get)
+    read = _blocking(Calls.read)
+    put = _blocking(Calls.put)
+    delete = _blocking(Calls.delete)
+    expire = _blocking(Calls.expire)
+    persist = _blocking(Calls.persist)
+    increment = _blocking(Calls.increment)
+    reset = _blocking(Calls.reset)
+    add = _blocking(Calls.add)
+    remove = _blocking(Calls.remove)
+    clear = _blocking(Calls.clear)
+    contains = _blocking(Calls.contains)
+    enable = _blocking(Calls.enable)
+    disable = _blocking(Calls.disable)
+    observe = _blocking(Calls.observe)
+    edit = _blocking(Calls.edit)
+    entries = _iterating(Calls.entries)
+    watch = _iterating(Calls.watch)
+
+    def lock(
+        self, key: Key, *, value: object = "", ttl: float = 15, wait: float = math.inf
+    ) -> AbstractContextManager[Lock]:
+        """Holds a lock in a strong bucket. It outlasts a program that has died by `ttl` seconds.
+
+        Fails with `lock_held` if another holds it for all of `wait`, and with `lock_lost` at the
+        end of the block if the lease was lost meanwhile.
+        """
+        return lock(self.client, self.name, key, value=value, ttl=ttl, wait=wait)

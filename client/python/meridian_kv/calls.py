@@ -1,0 +1,348 @@
+"""The calls of a bucket, which the blocking client and the one for asyncio share."""
+
+from collections.abc import AsyncGenerator, Iterable, Mapping
+from contextlib import aclosing
+from typing import Any, Literal, get_args
+from urllib.parse import urlencode
+
+from .recipes.client import (
+    Answer,
+    BaseClient,
+    MeridianError,
+    Session,
+    base64url,
+    check_bucket,
+    duration,
+    encode,
+)
+from .recipes.config import follow
+from .values import (
+    Edit,
+    Entry,
+    Event,
+    Extremum,
+    Key,
+    Level,
+    Path,
+    from_answer,
+    from_body,
+    from_listing,
+    integer,
+    listed_key,
+    member_list,
+    names,
+    to_body,
+)
+
+# Maximum number of keys, members or fields in a page. A node refuses more.
+PAGE_MAX = 1000
+# The parameters that are times, and those that travel as base64url.
+TIMES = ("ttl", "initial_ttl", "max_staleness", "timeout")
+KEYS = ("key64", "prefix64", "start64", "end64")
+MISSING = ("key_not_found", "field_not_found")
+
+
+class BaseBucket:
+    """A bucket with the level and the session of its calls."""
+
+    def __init__(
+        self, client: BaseClient, name: str, level: Level, session: Session | None
+    ) -> None:
+        if level not in get_args(Level):
+            raise ValueError(f"invalid level {level!r}: use one of {', '.join(get_args(Level))}")
+        if not isinstance(session, Session | None):
+            raise TypeError("invalid session: use Session() or Session(token)")
+        self.client = client
+        self.name = check_bucket(name)
+        self.level = level
+        self.session = session
+
+    async def _send(
+        self,
+        method: str,
+        query: Mapping[str, Any],
+        body: bytes | None = None,
+        headers: Mapping[str, str | None] | None = None,
+    ) -> Answer:
+        """Sends a request without the parameters and headers that are None."""
+        query = {
+            "consistency": None if self.level == "local" else self.level,
+            # The wait of a node for other nodes: usually 1 s, and always less than one attempt.
+            "timeout": min(max(self.client.timeout / 10, 1), self.client.timeout / 4, 60),
+            **query,
+        }
+        given = {
+            name: _parameter(name, value)
+            for name, value in query.items()
+            if value is not None or name == "key64"
+        }
+        target = f"/v1/kv/{self.name}?{urlencode(given)}"
+        sent = {name: value for name, value in (headers or {}).items() if value is not None}
+        answer = await self.client.call_in(self.session, method, target, body, headers=sent)
+        return answer.confirmed()
+
+    async def _post(self, key: Key, op: object, context: str | None = None, **query: Any) -> Answer:
+        headers = {"Meridian-Context": context}
+        return await self._send("POST", {"key64": key, **query}, encode(op), headers)
+
+    async def _set_expiry(self, key: Key, op: object) -> bool:
+        try:
+            await self._send("POST", {"key64": key}, encode(op), {"Prefer": "return=minimal"})
+        except MeridianError as error:
+            if error.code == "key_not_found":
+                return False
+            raise
+        return True
+
+    async def _read(self, key: Key, path: Path, **query: Any) -> Entry | None:
+        try:
+            answer, value = await self._fetch({"key64": key, **query}, names(path))
+        except MeridianError as error:
+            if error.code in MISSING:
+                return None
+            raise
+        return from_answer(key, answer, value)
+
+    async def _fetch(self, query: Mapping[str, Any], path: list[str]) -> tuple[Answer, Any]:
+        """Returns the first answer and the whole value, which may take many pages."""
+        query = {**query, "path": _pointer(path)}
+        try:
+            answer = await self._send("GET", query)
+            return answer, from_body(answer.body, answer.headers.get("Content-Type", ""))
+        except MeridianError as error:
+            if error.code != "page_required":
+                raise
+        paged = {**query, "limit": PAGE_MAX, "skip_large": True}
+        first = await self._send("GET", paged)
+        page = first.value()
+        value: Any = [] if "members" in page else {}
+        while True:
+            if "members" in page:
+                value.extend(page["members"])
+            else:
+                value.update(page["fields"])
+            if "skipped" in page:
+                try:
+                    field = await self._fetch({**query, "type": None}, [*path, page["skipped"]])
+                    value[page["skipped"]] = field[1]
+                except MeridianError as error:
+                    # The field was removed after its page was read.
+                    if error.code != "field_not_found":
+                        raise
+            if "next" not in page:
+                return first, value
+            page = (await self._send("GET", {**paged, "cursor": page["next"]})).value()
+
+
+class Calls(BaseBucket):
+    """The calls as coroutines. Their `self` is a `BaseBucket`, so the blocking one can wrap them.
+
+    `ttl` lets the key expire after so many seconds. `initial_ttl` does that only if the write
+    creates the key. With the `context` of a read, a write removes only what that read has seen.
+    """
+
+    async def get(self: BaseBucket, key: Key, *, path: Path = ()) -> Any:
+        """Returns the value of a key or of a map's field, or None if there is none."""
+        entry = await self._read(key, path)
+        return entry.value if entry else None
+
+    async def read(
+        self: BaseBucket,
+        key: Key,
+        *,
+        path: Path = (),
+        type: str | None = None,
+        max_staleness: float | None = None,
+        stale: bool = False,
+    ) -> Entry | None:
+        """Returns a value with its type, context, revision and expiry, or None.
+
+        `type` chooses one of a key's several types. `stale` reads a strong key without a majority.
+        """
+        query = {"type": type, "max_staleness": max_staleness, "stale": stale or None}
+        return await self._read(key, path, **query)
+
+    async def put(
+        self: BaseBucket,
+        key: Key,
+        value: object,
+        *,
+        ttl: float | None = None,
+        initial_ttl: float | None = None,
+        content_type: str | None = None,
+        type: Literal["register", "multi"] | None = None,
+        context: str | None = None,
+        overwrite: bool = False,
+        if_revision: int | None = None,
+        if_absent: bool = False,
+    ) -> int | None:
+        """Stores a str as text, bytes as they are, and anything else as JSON.
+
+        A multi that has a value needs a `context`, or `overwrite`. Only strong keys take
+        conditions, and return their new revision.
+        """
+        body, usual_type = to_body(value)
+        query = {"ttl": ttl, "initial_ttl": initial_ttl, "overwrite": overwrite or None}
+        headers = {
+            "Content-Type": content_type or usual_type,
+            "Meridian-Context": context,
+            "If-Match": _tag(if_revision),
+            "If-None-Match": "*" if if_absent else None,
+        }
+        answer = await self._send("PUT", {"key64": key, "type": type, **query}, body, headers)
+        return answer.revision() if "Meridian-Revision" in answer.headers else None
+
+    async def delete(
+        self: BaseBucket, key: Key, *, context: str | None = None, if_revision: int | None = None
+    ) -> None:
+        """Deletes a key of any type. A missing key is no error."""
+        headers = {"Meridian-Context": context, "If-Match": _tag(if_revision)}
+        await self._send("DELETE", {"key64": key}, None, headers)
+
+    async def expire(self: BaseBucket, key: Key, ttl: float) -> bool:
+        """Lets a key expire after `ttl` seconds. Returns False if there is no such key."""
+        return await self._set_expiry(key, {"op": "expire", "ttl": duration(ttl)})
+
+    async def persist(self: BaseBucket, key: Key) -> bool:
+        """Keeps a key from expiring. Returns False if there is no such key."""
+        return await self._set_expiry(key, {"op": "persist"})
+
+    async def increment(
+        self: BaseBucket,
+        key: Key,
+        by: int = 1,
+        *,
+        ttl: float | None = None,
+        initial_ttl: float | None = None,
+    ) -> int:
+        """Adds to a counter, and returns its new value."""
+        op = {"op": "increment", "by": integer(by)}
+        return int((await self._post(key, op, ttl=ttl, initial_ttl=initial_ttl)).value())
+
+    async def reset(self: BaseBucket, key: Key, *, context: str | None = None) -> None:
+        """Sets a counter to 0."""
+        await self._post(key, {"op": "reset"}, context)
+
+    async def add(
+        self: BaseBucket,
+        key: Key,
+        members: Iterable[str],
+        *,
+        ttl: float | None = None,
+        initial_ttl: float | None = None,
+    ) -> int:
+        """Adds up to 1,000 members to a set. Returns the number of new ones."""
+        op = {"op": "add", "members": member_list(members)}
+        return int((await self._post(key, op, ttl=ttl, initial_ttl=initial_ttl)).value()["added"])
+
+    async def remove(
+        self: BaseBucket, key: Key, members: Iterable[str], *, context: str | None = None
+    ) -> int:
+        """Removes up to 1,000 members from a set. Returns the number of those that it had."""
+        op = {"op": "remove", "members": member_list(members)}
+        return int((await self._post(key, op, context)).value()["removed"])
+
+    async def clear(self: BaseBucket, key: Key, *, context: str | None = None) -> None:
+        """Empties a set."""
+        await self._post(key, {"op": "clear"}, context)
+
+    async def contains(self: BaseBucket, key: Key, member: str, *, path: Path = ()) -> bool:
+        """Returns True if a set has the member."""
+        if not isinstance(member, str):
+            raise TypeError(f"invalid member {member!r}: use a str")
+        entry = await self._read(key, path, contains=member)
+        return entry is not None and entry.value is True
+
+    async def enable(
+        self: BaseBucket, key: Key, *, ttl: float | None = None, initial_ttl: float | None = None
+    ) -> None:
+        """Turns a flag on."""
+        await self._post(key, {"op": "enable"}, ttl=ttl, initial_ttl=initial_ttl)
+
+    async def disable(self: BaseBucket, key: Key, *, context: str | None = None) -> None:
+        """Turns a flag off."""
+        await self._post(key, {"op": "disable"}, context)
+
+    async def observe(
+        self: BaseBucket,
+        key: Key,
+        number: int,
+        *,
+        type: Extremum | None = None,
+        ttl: float | None = None,
+        initial_ttl: float | None = None,
+    ) -> int:
+        """Offers a number, and returns the highest so far, or the lowest if the key is a "min"."""
+        op = {"op": "observe", "value": integer(number)}
+        return int((await self._post(key, op, type=type, ttl=ttl, initial_ttl=initial_ttl)).value())
+
+    async def edit(
+        self: BaseBucket,
+        key: Key,
+        edit: Edit,
+        *,
+        ttl: float | None = None,
+        initial_ttl: float | None = None,
+        context: str | None = None,
+        overwrite: bool = False,
+    ) -> None:
+        """Changes the fields of a map, all together."""
+        if not isinstance(edit, Edit):
+            raise TypeError("invalid edit: use Edit().put(field, value)")
+        query = {"ttl": ttl, "initial_ttl": initial_ttl, "overwrite": overwrite or None}
+        await self._post(key, {"ops": edit.ops}, context, **query)
+
+    async def entries(
+        self: BaseBucket,
+        prefix: Key = "",
+        *,
+        start: Key | None = None,
+        end: Key | None = None,
+        reverse: bool = False,
+        values: bool = True,
+    ) -> AsyncGenerator[Entry, None]:
+        """Yields the keys from `start` to before `end` in byte order. This is not a snapshot."""
+        bounds = {"prefix64": prefix, "start64": start, "end64": end}
+        query = {**bounds, "reverse": reverse, "values": values, "limit": PAGE_MAX}
+        while True:
+            page = (await self._send("GET", query)).value()
+            for listed in page["keys"]:
+                yield from_listing(listed)
+            if "next" not in page:
+                return
+            query["cursor"] = page["next"]
+
+    async def watch(
+        self: BaseBucket, prefix: Key = "", *, since: str | int = "now"
+    ) -> AsyncGenerator[Event, None]:
+        """Yields changes without end, and resumes at another node if one fails.
+
+        `since` is "now", "start" for all keys first, a cursor, or a revision. "now" is the time of
+        the first event, which is a bookmark.
+        """
+        async with aclosing(follow(self.client, self.name, prefix, str(since))) as events:
+            async for kind, content in events:
+                if kind == "bookmark":
+                    yield Event("bookmark", cursor=content)
+                elif kind == "reset":
+                    yield Event("reset")
+                elif content.get("deleted"):
+                    yield Event("delete", listed_key(content))
+                else:
+                    yield Event("change", listed_key(content), from_listing(content))
+
+
+def _parameter(name: str, value: Any) -> str:
+    if name in KEYS:
+        return base64url(value)
+    if name in TIMES:
+        return duration(value)
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def _pointer(path: list[str]) -> str | None:
+    return "".join("/" + name.replace("~", "~0").replace("/", "~1") for name in path) or None
+
+
+def _tag(revision: int | None) -> str | None:
+    return None if revision is None else f'"{integer(revision)}"'
