@@ -1,0 +1,267 @@
+// Keys and values as a program sees them, and their forms in requests and answers.
+
+import { Buffer, isUtf8 } from "node:buffer";
+import { decode, encode, isJson } from "../../recipes/javascript/client.mjs";
+
+/** @typedef {string | Uint8Array} Key */
+/** @typedef {"local" | "region_quorum" | "quorum" | "all"} Level */
+
+/**
+ * A whole number. The client returns a BigInt only beyond `Number.MAX_SAFE_INTEGER`.
+ * @typedef {number | bigint} Integer
+ */
+
+/**
+ * The name of a map's field, or the names from the key down to a nested one.
+ * @typedef {string | string[]} Path
+ */
+
+/**
+ * A key with its value. The value of a multi is the array of its concurrent values.
+ * @typedef {object} Entry
+ * @property {Key} key Bytes only if the key is not UTF-8, or was given as bytes.
+ * @property {any} value It is `undefined` if a listing or a watch has left it out.
+ * @property {string} type
+ * @property {string} [contentType]
+ * @property {number} [expiresIn] The time until the key expires.
+ * @property {number} [revision] The revision of a strong key's last change.
+ * @property {string} [context] Everything that `read` has seen of a merging key. A write with it
+ *   removes only that.
+ */
+
+/**
+ * An event of a watch. A bookmark has a cursor for everything so far, which `watch` takes as
+ * `since`. A reset means: forget all keys. Those that exist follow as changes.
+ * @typedef {{kind: "change", key: Key, entry: Entry} | {kind: "delete", key: Key}
+ *   | {kind: "bookmark", cursor: string} | {kind: "reset"}} WatchEvent
+ */
+
+/** Changes to the fields of a map, which `Bucket.edit` applies together. */
+export class Edit {
+  /** @type {object[]} */
+  ops = [];
+
+  /**
+   * Sets a register or a multi to a JSON value.
+   * @param {Path} path
+   * @param {unknown} value
+   * @param {{type?: "multi"}} [options]
+   */
+  put(path, value, options = {}) {
+    return this.#add(path, { op: "set", value, ...checkOptions(options, ["type"]) });
+  }
+
+  /**
+   * Removes a field and everything below it.
+   * @param {Path} path
+   */
+  delete(path) {
+    return this.#add(path, { op: "remove" });
+  }
+
+  /**
+   * Adds to a counter.
+   * @param {Path} path
+   * @param {Integer} [by]
+   */
+  increment(path, by = 1) {
+    return this.#add(path, { op: "increment", by: integer(by) });
+  }
+
+  /**
+   * Sets a counter to 0.
+   * @param {Path} path
+   */
+  reset(path) {
+    return this.#add(path, { op: "reset" });
+  }
+
+  /**
+   * Adds members to a set.
+   * @param {Path} path
+   * @param {string[] | Set<string>} members
+   */
+  add(path, members) {
+    return this.#add(path, { op: "add", members: memberList(members) });
+  }
+
+  /**
+   * Removes members from a set.
+   * @param {Path} path
+   * @param {string[] | Set<string>} members
+   */
+  remove(path, members) {
+    return this.#add(path, { op: "remove", members: memberList(members) });
+  }
+
+  /**
+   * Empties a set.
+   * @param {Path} path
+   */
+  clear(path) {
+    return this.#add(path, { op: "clear" });
+  }
+
+  /**
+   * Turns a flag on.
+   * @param {Path} path
+   */
+  enable(path) {
+    return this.#add(path, { op: "enable" });
+  }
+
+  /**
+   * Turns a flag off.
+   * @param {Path} path
+   */
+  disable(path) {
+    return this.#add(path, { op: "disable" });
+  }
+
+  /**
+   * Offers a number to a maximum or minimum.
+   * @param {Path} path
+   * @param {Integer} number
+   * @param {{type?: "max" | "min"}} [options]
+   */
+  observe(path, number, options = {}) {
+    const op = { op: "observe", value: integer(number), ...checkOptions(options, ["type"]) };
+    return this.#add(path, op);
+  }
+
+  /**
+   * @param {Path} path
+   * @param {object} op
+   * @returns {this}
+   */
+  #add(path, op) {
+    this.ops.push({ path: names(path), ...op });
+    return this;
+  }
+}
+
+/**
+ * Returns options if all are known. A misspelt condition must not give a write without one.
+ * @template {object} T
+ * @param {T} options
+ * @param {string[]} known
+ * @returns {T}
+ */
+export function checkOptions(options, known) {
+  const advice = `use an object with ${known.join(", ")}`;
+  if (typeof options !== "object" || !options) throw new TypeError(`invalid options: ${advice}`);
+  const unknown = Object.keys(options).find((name) => !known.includes(name));
+  if (unknown !== undefined) throw new TypeError(`unknown option "${unknown}": ${advice}`);
+  return options;
+}
+
+/**
+ * @param {string} text
+ * @returns {string} The text, if UTF-8 can hold it.
+ */
+export function checkText(text) {
+  if (typeof text === "string" && !/\p{Surrogate}/u.test(text)) return text;
+  throw new TypeError("invalid text: use a string of whole Unicode characters");
+}
+
+/**
+ * @param {Path} path
+ * @returns {string[]} The names in the path.
+ */
+export function names(path) {
+  return (Array.isArray(path) ? path : [path]).map(checkText);
+}
+
+/**
+ * @param {string[] | Set<string>} members
+ * @returns {string[]}
+ */
+export function memberList(members) {
+  if (Array.isArray(members) || members instanceof Set) return [...members].map(checkText);
+  throw new TypeError("invalid members: use an array or a Set of strings");
+}
+
+/**
+ * @param {Integer} number
+ * @returns {Integer} The number, if it is whole and cannot have been rounded.
+ */
+export function integer(number) {
+  if (typeof number === "bigint" || Number.isSafeInteger(number)) return number;
+  throw new TypeError(`invalid number ${number}: use a safe integer or a BigInt`);
+}
+
+/**
+ * @param {unknown} value
+ * @returns {[Uint8Array, string]} The bytes and the content type with which a value is stored.
+ */
+export function toBody(value) {
+  // A copy, because every attempt must send the same bytes.
+  if (value instanceof Uint8Array) return [Buffer.from(value), "application/octet-stream"];
+  if (typeof value !== "string") return [Buffer.from(encode(value)), "application/json"];
+  return [Buffer.from(checkText(value)), "text/plain; charset=utf-8"];
+}
+
+/**
+ * @param {Uint8Array} bytes
+ * @param {string} type
+ * @returns {any} A stored value as JSON or text if it is valid as such, and otherwise as bytes.
+ */
+export function fromBody(bytes, type) {
+  if (!(isJson(type) || /^text\//i.test(type)) || !isUtf8(bytes)) return new Uint8Array(bytes);
+  const text = Buffer.from(bytes).toString();
+  try {
+    return isJson(type) ? decode(text) : text;
+  } catch (error) {
+    // A node does not check that a value has the content type that its writer has named.
+    if (error instanceof SyntaxError) return text;
+    throw error;
+  }
+}
+
+/**
+ * @param {Key} key
+ * @param {import("../../recipes/javascript/client.mjs").Answer} answer
+ * @param {unknown} value
+ * @returns {Entry} The entry for the answer to a read.
+ */
+export function fromAnswer(key, answer, value) {
+  const header = (/** @type {string} */ name) => answer.headers.get(name) ?? undefined;
+  const type = header("meridian-type") ?? "register";
+  const isSingle = ["register", "multi"].includes(type) && !header("meridian-siblings");
+  const expiresIn = header("meridian-expires-in");
+  return {
+    key,
+    value: type === "multi" && isSingle ? [value] : value,
+    type,
+    contentType: isSingle ? header("content-type") : undefined,
+    expiresIn: expiresIn ? Number(expiresIn) : undefined,
+    revision: header("meridian-revision") ? answer.revision() : undefined,
+    context: header("meridian-context"),
+  };
+}
+
+/**
+ * @param {any} listed
+ * @returns {Entry} The entry for a key in a listing or a watch.
+ */
+export function fromListing(listed) {
+  const { type, content_type: contentType, expires_in: expiresIn, revision } = listed;
+  let { value } = listed;
+  if (value !== undefined && contentType !== undefined) {
+    if (!isJson(contentType)) {
+      const isText = typeof value === "string";
+      const bytes = isText ? Buffer.from(value) : Buffer.from(value.base64, "base64");
+      value = fromBody(bytes, contentType);
+    }
+    if (type === "multi") value = [value];
+  }
+  return { key: listedKey(listed), value, type, contentType, expiresIn, revision };
+}
+
+/**
+ * @param {any} listed
+ * @returns {Key} The key of an entry in a listing or a watch.
+ */
+export function listedKey(listed) {
+  return listed.key ?? new Uint8Array(Buffer.from(listed.key64, "base64url"));
+}
