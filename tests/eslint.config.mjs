@@ -7,7 +7,7 @@ const globals = require("globals");
 const markup = ["innerHTML", "outerHTML", "insertAdjacentHTML", "srcdoc"];
 
 export default [
-  { ignores: ["target/", "tests/cluster/tls/limits.mjs"] },
+  { ignores: ["target/", "client/javascript/dist/", "tests/cluster/tls/limits.mjs"] },
   require("@eslint/js").configs.recommended,
   {
     rules: {

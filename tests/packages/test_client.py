@@ -1,0 +1,407 @@
+"""Tests the installed Python package. Those of `Calls` and `Faults` run with both clients."""
+
+import asyncio
+import json
+import os
+import pickle
+import ssl
+import subprocess
+import sys
+import threading
+import time
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+
+from blocked import Blocked
+from nodes import BINARY, PATIENCE, PORT, Nodes, pass_on, serve_once
+
+from meridian_kv import Client, Edit, MeridianError, Session, aio
+from meridian_kv.recipes.work_queue import Queue
+
+KEYS = [".", "..", "a/../b", "a//b/", "a?b#c%2F +&x=1", "%", "Åse\u2028\x85😀\n", b"\xff\x00/.."]
+VALUES = ["7", "", "\ufeffÅse\r\n", b"", b"text", b"\xfb\xff", 7, 2**64, 0.5, None, {"a": [True]}]
+SHARED = []
+
+
+def setUpModule():
+    nodes = Nodes()
+    unittest.addModuleCleanup(nodes.close)
+    SHARED.extend(nodes.dev(PORT))
+
+
+def changes(events, count):
+    """Returns the next events that are no bookmarks, as (kind, key, value)."""
+    deadline = time.monotonic() + PATIENCE
+    found = []
+    while len(found) < count:
+        event = next(events)
+        assert time.monotonic() < deadline, found
+        if event.kind != "bookmark":
+            found.append((event.kind, event.key, event.entry and event.entry.value))
+    return found
+
+
+class Base(unittest.TestCase):
+    def connect(self, endpoints, **options):
+        client = self.create(endpoints, **{"timeout": PATIENCE / 2, **options})
+        self.addCleanup(client.close)
+        return client
+
+    def create(self, endpoints, **options):
+        return Client(endpoints, **options)
+
+    def bucket(self, kind="", **options):
+        """Returns a bucket that only this test uses."""
+        return self.connect(SHARED).bucket(kind + self.id().lower()[-100:], **options)
+
+    def nodes(self):
+        nodes = Nodes()
+        self.addCleanup(nodes.close)
+        return nodes
+
+    def watch(self, bucket, *args, **options):
+        events = bucket.watch(*args, **options)
+        self.addCleanup(events.close)
+        return events
+
+    @contextmanager
+    def fails(self, code, outcome="not_applied"):
+        with self.assertRaises(MeridianError) as caught:
+            yield
+        error = pickle.loads(pickle.dumps(caught.exception))
+        self.assertEqual((error.code, error.outcome), (code, outcome), error)
+
+
+class Calls(Base):
+    def test_every_value_returns_from_a_read_a_listing_and_a_watch(self):
+        for bucket in self.bucket(), self.bucket("strong."):
+            for index, value in enumerate(VALUES):
+                bucket.put(f"{index:02}", value)
+                self.assertEqual(bucket.read(f"{index:02}").value, value)
+            self.assertEqual([entry.value for entry in bucket.entries()], VALUES)
+            watched = changes(self.watch(bucket, since="start"), len(VALUES))
+            self.assertEqual([value for _, _, value in sorted(watched)], VALUES)
+
+    def test_any_key_reaches_exactly_that_key(self):
+        bucket = self.bucket()
+        for index, key in enumerate(KEYS):
+            bucket.put(key, index)
+        listed = {entry.key: entry.value for entry in bucket.entries()}
+        self.assertEqual(listed, {key: index for index, key in enumerate(KEYS)})
+        self.assertEqual([entry.key for entry in bucket.entries(b"\xff")], [KEYS[-1]])
+        for index, key in enumerate(KEYS):
+            self.assertEqual(bucket.get(key), index)
+            bucket.delete(key)
+            self.assertIsNone(bucket.read(key))
+
+    def test_each_type_has_its_calls(self):
+        bucket = self.bucket()
+        self.assertEqual([bucket.increment("n"), bucket.increment("n", 2**63 - 2)], [1, 2**63 - 1])
+        bucket.reset("n")
+        self.assertEqual([bucket.add("s", {"a&b", "c"}), bucket.remove("s", ["c", "d"])], [2, 1])
+        asked = [("s", "a&b"), ("s", "c"), ("none", "c")]
+        self.assertEqual([bucket.contains(*pair) for pair in asked], [True, False, False])
+        self.assertEqual(bucket.get("s"), ["a&b"])
+        bucket.clear("s")
+        bucket.enable("f")
+        self.assertIs(bucket.get("f"), True)
+        bucket.disable("f")
+        self.assertEqual([bucket.observe("hi", n) for n in (5, 3)], [5, 5])
+        self.assertEqual([bucket.observe("lo", n, type="min") for n in (5, 3)], [5, 3])
+        self.assertEqual([entry.value for entry in bucket.entries()], [False, 5, 3, 0, []])
+        bucket.remove("none", ["a"])
+        self.assertIsNone(bucket.get("none"))
+        with self.fails("wrong_type"):
+            bucket.increment("s")
+
+    def test_a_multi_keeps_what_its_writer_has_not_read(self):
+        bucket = self.bucket()
+        bucket.put("m", ["draft"], type="multi")
+        seen = bucket.read("m")
+        self.assertEqual([seen.value, next(bucket.entries()).value], [[["draft"]]] * 2)
+        with self.fails("context_required"):
+            bucket.put("m", "blind")
+        bucket.put("m", "a", context=seen.context)
+        bucket.put("m", "b", context=seen.context)
+        bucket.delete("m", context=seen.context)
+        self.assertCountEqual(bucket.get("m"), ["a", "b"])
+        self.assertCountEqual(next(bucket.entries()).value, ["a", "b"])
+        bucket.put("m", "c", overwrite=True)
+        self.assertEqual(bucket.get("m"), ["c"])
+
+    def test_an_edit_changes_the_fields_of_a_map(self):
+        bucket = self.bucket()
+        edit = Edit().put(["a/~", ".."], "x").increment("n", 2).add("s", ["a", "b"]).enable("f")
+        bucket.edit("m", edit.observe("lo", 3, type="min").add("t", ["a"]))
+        self.assertEqual([bucket.get("m", path=p) for p in (["a/~", ".."], "n")], ["x", 2])
+        self.assertTrue(bucket.contains("m", "b", path="s"))
+        edit = Edit().delete("a/~").reset("n").remove("s", ["a"]).disable("f").clear("t")
+        bucket.edit("m", edit.observe("lo", 4))
+        self.assertEqual(bucket.get("m"), {"f": False, "lo": 3, "n": 0, "s": ["b"], "t": []})
+        self.assertIsNone(bucket.get("m", path="a/~"))
+
+    def test_keys_expire(self):
+        bucket = self.bucket()
+        bucket.put("k", 1, ttl=600)
+        bucket.increment("n", initial_ttl=600)
+        bucket.increment("n", initial_ttl=9000)
+        for entry in bucket.read("k"), *bucket.entries("n"):
+            self.assertAlmostEqual(entry.expires_in, 600, delta=PATIENCE)
+        self.assertEqual([bucket.persist("k"), bucket.expire("none", 1)], [True, False])
+        self.assertIsNone(bucket.read("k").expires_in)
+        self.assertTrue(bucket.expire("k", 9000))
+        self.assertGreater(bucket.read("k").expires_in, 8000)
+
+    def test_large_values_and_listings_arrive_whole(self):
+        bucket = self.bucket()
+        members = [f"{n:05}" for n in range(10_500)]
+        for first in range(0, len(members), 500):
+            bucket.add("set", members[first : first + 500])
+            bucket.edit(
+                "map", Edit().add("b", members[first : first + 500]).put("a", 1).put("c", 2)
+            )
+        self.assertEqual(bucket.get("set"), members)
+        self.assertEqual(bucket.get("map"), {"a": 1, "b": members, "c": 2})
+        self.assertFalse(next(bucket.entries("set")).has_value)
+        # Each of these fills a page.
+        large = {f"v{n}": os.urandom(1 << 20) for n in range(3)}
+        for key, value in large.items():
+            bucket.put(key, value)
+        self.assertEqual({entry.key: entry.value for entry in bucket.entries("v")}, large)
+        self.assertEqual(changes(self.watch(bucket, "v0", since="start"), 1)[0][2], large["v0"])
+        listed = bucket.entries(start="set", end="v2", reverse=True, values=False)
+        self.assertEqual([entry.key for entry in listed], ["v1", "v0", "set"])
+        with self.fails("value_too_large"):
+            bucket.put("v", bytes(20 << 20))
+
+    def test_a_strong_key_checks_conditions_and_a_watch_resumes_at_a_cursor(self):
+        bucket = self.bucket("strong.")
+        first = bucket.put("k", 1, if_absent=True)
+        cursor = next(self.watch(bucket)).cursor
+        with self.fails("condition_failed"):
+            bucket.put("k", 0, if_absent=True)
+        second = bucket.put("k", 2, if_revision=first)
+        self.assertEqual([bucket.read("k").revision, next(bucket.entries()).revision], [second] * 2)
+        with self.fails("condition_failed"):
+            bucket.put("k", 0, if_revision=first)
+        with self.fails("condition_failed"):
+            bucket.delete("k", if_revision=first)
+        bucket.delete("k", if_revision=second)
+        expected = [("change", "k", 2), ("delete", "k", None)]
+        self.assertEqual(changes(self.watch(bucket, since=cursor), 2), expected)
+        bucket.put("other", 3)
+        lost = self.watch(bucket, since=10**15)
+        self.assertEqual(changes(lost, 2), [("reset", None, None), ("change", "other", 3)])
+
+    def test_a_lock_has_one_holder_and_fences_its_writes(self):
+        bucket = self.bucket("strong.")
+        with bucket.lock(KEYS[-1], value="a") as first:
+            with self.fails("lock_held"), bucket.lock(KEYS[-1], wait=0.1):
+                pass
+            first.write({"..": 1})
+        with self.fails("lock_lost", "unknown"), bucket.lock(KEYS[-1], ttl=3, wait=0) as second:
+            self.assertGreater(second.token, first.token)
+            with self.fails("lock_lost"):
+                first.write({"..": 2})
+            with Client(SHARED) as other:
+                other.request("DELETE", f"/v1/leases/{second.lease.id}")
+            self.assertTrue(second.lease.wait_lost(PATIENCE))
+        self.assertEqual(bucket.get(".."), 1)
+
+    def test_bad_input_is_refused_and_writes_nothing(self):
+        session = Session()
+        bucket = self.bucket(session=session)
+        refusals = {
+            "invalid endpoints": lambda: self.create(["http://127.0.0.1:99999"]),
+            "invalid timeout": lambda: self.create(SHARED, timeout=0),
+            "invalid bucket": lambda: self.connect(SHARED).bucket("../tokens"),
+            "invalid level": lambda: self.bucket(level="most"),
+            "invalid session": lambda: self.bucket(session="token"),
+            "invalid key": lambda: bucket.delete(None),
+            "invalid time": lambda: bucket.put("k", 1, ttl="1m"),
+            "invalid header": lambda: bucket.put("k", 1, context="a\r\nb: c"),
+            "invalid number": lambda: bucket.increment("k", 1.5),
+            "invalid members": lambda: bucket.add("k", "abc"),
+            "JSON": lambda: bucket.put("k", float("nan")),
+            "key_empty": lambda: bucket.get(""),
+            "key_too_long": lambda: bucket.put("k" * 5000, 1),
+            "invalid_parameter": lambda: bucket.put("k", 1, ttl=0),
+            "not_an_integer": lambda: bucket.increment("k", 2**63),
+            "condition_needs_strong": lambda: bucket.put("k", 1, if_absent=True),
+            "bad_token": lambda: bucket.put("k", 1, context="damaged"),
+            "strong": lambda: bucket.lock("k").__enter__(),
+            "since|cursor": lambda: next(bucket.watch(since="a&b")),
+        }
+        bucket.get("k")
+        token = session.token
+        for text, call in refusals.items():
+            with self.assertRaisesRegex((TypeError, ValueError, MeridianError), text):
+                call()
+        self.assertTrue(token and session.token == token, "a bad context does not end the session")
+        self.assertEqual(list(bucket.entries()), [])
+
+    def test_a_write_that_misses_its_level_fails_and_is_not_repeated(self):
+        def answer(connection):
+            connection.recv(65536)
+            connection.sendall(b"HTTP/1.1 202 Accepted\r\nContent-Length: 2\r\n\r\n{}")
+
+        with serve_once(answer) as slow, self.fails("unconfirmed", "applied"):
+            self.connect([slow, *SHARED]).bucket("b", level="all").delete("k")
+
+    def test_a_broken_watch_shows_no_half_of_a_transaction_or_listing(self):
+        def stream(connection):
+            connection.recv(65536)
+            change = b'event: change\ndata: {"key":"old","type":"register","value":1}\n\n'
+            connection.sendall(b"HTTP/1.1 200 OK\r\n\r\n" + change)
+
+        repaired = [("change", "old", 1), ("reset", None, None)]
+        for bucket, before in (self.bucket(), repaired), (self.bucket("strong."), []):
+            bucket.put("new", 2)
+            with serve_once(stream) as broken:
+                events = self.watch(
+                    self.connect([broken, *SHARED]).bucket(bucket.name), since="start"
+                )
+                self.assertEqual(changes(events, len(before) + 1), [*before, ("change", "new", 2)])
+
+
+class Faults(Base):
+    def test_increments_a_watch_and_a_lock_survive_a_killed_node(self):
+        nodes = self.nodes()
+        endpoints = nodes.dev(PORT + 10)
+        counts = self.connect(endpoints).bucket("counts", level="quorum")
+        watches = [self.watch(self.connect(endpoints).bucket(b), "k") for b in ("b", "strong.b")]
+        self.assertEqual([next(events).kind for events in watches], ["bookmark"] * 2)
+        busy, killed = threading.Barrier(5), threading.Event()
+
+        def count():
+            counts.increment("n")
+            busy.wait(PATIENCE)
+            calls = [counts.increment("n") for _ in iter(killed.is_set, True)]
+            return 1 + len(calls) + len([counts.increment("n") for _ in range(20)])
+
+        def lose_the_answer(connection):
+            self.assertRegex(pass_on(connection, endpoints[0]), b"^HTTP/1.1 200")
+            nodes.kill(0)
+
+        with self.connect(endpoints).bucket("strong.b").lock("job", ttl=9) as held:
+            with ThreadPoolExecutor(4) as pool, serve_once(lose_the_answer) as lossy:
+                counted = [pool.submit(count) for _ in range(4)]
+                try:
+                    busy.wait(PATIENCE)
+                    self.connect([lossy, *endpoints]).bucket("counts", level="quorum").increment(
+                        "n"
+                    )
+                finally:
+                    killed.set()
+            held.write({"k1": 1, "k2": 2})
+            other = self.connect(endpoints[::-1])
+            other.bucket("b").put("k", 3)
+            self.assertEqual(changes(watches[0], 1), [("change", "k", 3)])
+            self.assertEqual(changes(watches[1], 2), [("change", "k1", 1), ("change", "k2", 2)])
+            with self.fails("lock_held"), other.bucket("strong.b").lock("job", wait=9):
+                pass
+        nodes.restart(0)
+        total = 1 + sum(future.result() for future in counted)
+        self.assertEqual(other.bucket("counts", level="all").get("n"), total)
+
+    def test_sessions_and_levels_avoid_a_node_that_is_cut_off_or_paused(self):
+        nodes = self.nodes()
+        n1, n2, n3 = nodes.dev(PORT + 10)
+        nodes.cut_off(2)
+        session = Session()
+        self.connect([n1]).bucket("b", level="quorum", session=session).put("k", 1)
+        self.assertIsNone(self.connect([n3]).bucket("b").get("k"))
+        for options in {"session": Session(session.token)}, {"level": "quorum"}:
+            self.assertEqual(self.connect([n3, n2]).bucket("b", **options).get("k"), 1)
+        with self.fails("session_ahead"):
+            self.connect([n3], timeout=8).bucket("b", session=session).get("k")
+        nodes.pause(0)
+        self.assertEqual(self.connect([n1, n2], timeout=6).bucket("b").increment("n"), 1)
+        with self.fails("unreachable", "unknown"):
+            self.connect([n1], timeout=0.5).bucket("b").increment("n")
+        with self.fails("unreachable"):
+            self.connect([f"http://127.0.0.1:{PORT + 50}"], timeout=0.5).bucket("b").increment("n")
+
+    def test_tls_and_a_token_are_checked_at_once(self):
+        nodes = self.nodes()
+        nodes.run("tls init --dir ca")
+        nodes.run("tls issue n1 --dir ca --out tls")
+        http, https, peer = (f"127.0.0.1:{PORT + 20 + n}" for n in range(3))
+        words = f"start --name n1 --data-dir n1 --tls-dir tls --http {http} --https {https}"
+        nodes.start([BINARY, *words.split(), "--peer", peer, "--require-token"], f"http://{http}")
+        created = nodes.run("token create t --allow read,write --bucket b --data-dir n1")
+        token = json.loads(created)["token"]
+        tls = ssl.create_default_context(cafile=nodes.directory / "ca/ca.pem")
+        bucket = self.connect([f"https://{https}"], token=token, tls=tls).bucket("b")
+        bucket.put("k", 1)
+        self.assertEqual(changes(self.watch(bucket, since="start"), 1), [("change", "k", 1)])
+        began = time.monotonic()
+        for code, address, options in [
+            ("unauthorized", https, {"tls": tls}),
+            ("unreachable", https, {"token": token}),
+            ("unreachable", http, {"token": token, "tls": tls}),
+        ]:
+            refused = self.connect([f"https://{address}"], **options).bucket("b")
+            with self.fails(code):
+                refused.put("k", 2)
+            with self.fails(code):
+                next(refused.watch())
+        self.assertLess(time.monotonic() - began, PATIENCE / 4)
+
+
+class WithAsyncio:
+    def create(self, endpoints, **options):
+        return Blocked(aio.Client(endpoints, **options))
+
+
+class AsyncCalls(WithAsyncio, Calls):
+    pass
+
+
+class AsyncFaults(WithAsyncio, Faults):
+    pass
+
+
+class Package(Base):
+    def test_the_readme_prints_what_it_says(self):
+        environment = {**os.environ, "MERIDIAN_ENDPOINTS": ",".join(SHARED)}
+        printed = subprocess.check_output([sys.executable, "readme.py"], env=environment, text=True)
+        self.assertEqual(printed, Path("readme.txt").read_text())
+
+    def test_a_recipe_takes_the_client(self):
+        queue, jobs = Queue(self.connect(SHARED), "strong.recipe", "q"), []
+        queue.push("a")
+        queue.work(jobs.append)
+        self.assertEqual([job.value for job in jobs], ["a"])
+
+
+class Tasks(unittest.IsolatedAsyncioTestCase):
+    async def test_many_calls_share_few_connections_and_a_session(self):
+        async with aio.Client(SHARED) as client:
+            files = len(os.listdir("/dev/fd"))
+            for bucket in client.bucket("many"), client.bucket("serial", session=Session()):
+                counts = await asyncio.gather(*(bucket.increment("n") for _ in range(200)))
+                self.assertEqual(max(counts), 200)
+            self.assertEqual(counts, list(range(1, 201)))
+            self.assertLessEqual(len(os.listdir("/dev/fd")), files + aio.CALLS_MAX)
+
+    async def test_a_cancelled_task_gives_up_its_lock_and_its_place(self):
+        async with aio.Client(SHARED) as client:
+            bucket = client.bucket("strong.cancelled")
+            entered = asyncio.Event()
+
+            async def hold():
+                async with bucket.lock("k", ttl=600) as held:
+                    entered.set()
+                    await held.lease.wait_lost()
+
+            tasks = [asyncio.create_task(hold()) for _ in range(3)]
+            await entered.wait()
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+            self.assertTrue(all(task.cancelled() for task in tasks))
+            async with bucket.lock("k", value="next", wait=PATIENCE):
+                self.assertEqual(await bucket.get("k"), "next")
