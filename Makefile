@@ -65,7 +65,7 @@ test-full: ## runs `make test` with its longest tests at their full size
 
 # The targets of `make test-all`. They run one after the other, because most need the whole machine.
 CHECKS ?= test-full upgrade-test semver redis-test redis-clients openapi-test backup-test s3-test \
-	expiry-test model mutants sim chaos drill fuzz install-test
+	expiry-test model mutants sim chaos drill fuzz install-test packages-test kubernetes-test
 .PHONY: test-all
 test-all: ## runs `make test-full` and every longer check, and says which failed
 	@failed=(); report=; \
@@ -279,6 +279,8 @@ $(addprefix $(PEERS_DIRECTORY)/usr/,bin/redis-server bin/etcd sbin/haproxy bin/p
 	for package in *.deb; do dpkg -x "$$package" "$(PEERS_DIRECTORY)"; done; rm -r "$@.packages"
 
 include tests/redis-clients/clients.mk
+include tests/packages/packages.mk
+include tests/kubernetes/kubernetes.mk
 
 TABLE_FAULTS = cut-off,alone,node-cut-off,killed,hangs,disk-lost,loss,slow,narrow,expiry,join,removal
 .PHONY: table
