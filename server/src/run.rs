@@ -461,7 +461,9 @@ impl Supervisor {
             Ok(statistics) => {
                 metrics.disk_used.set(statistics.disk_bytes as f64);
                 self.service.node.set_data_bytes(statistics.data_bytes);
-                huge_pages::allow_at(statistics.memtable_bytes + statistics.cache_bytes);
+                huge_pages::allow_at(
+                    statistics.data_bytes.max(statistics.memtable_bytes + statistics.cache_bytes),
+                );
                 metrics.memtable_bytes.set(statistics.memtable_bytes as f64);
                 metrics.cache_bytes.set(statistics.cache_bytes as f64);
                 metrics.background_errors.set(statistics.background_errors as f64);

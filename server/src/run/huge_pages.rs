@@ -1,11 +1,11 @@
-//! Transparent huge pages, only for a node with much in memory.
+//! Transparent huge pages, only for a node with much data.
 //!
 //! The allocator asks Linux for pages of 2 MiB. They make writes faster, but each thread uses only
 //! a part of its first ones, which would add half to the memory of a small node.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Bytes of memtables and caches from which a node uses huge pages.
+/// Bytes of data, or of memtables and caches, from which a node uses huge pages.
 const LARGE_BYTES: u64 = 32 << 20;
 
 /// True while this module has switched them off.
@@ -16,7 +16,7 @@ pub(super) fn hold_back() {
     ARE_HELD_BACK.store(switch(false), Ordering::Relaxed);
 }
 
-/// Allows huge pages again if memtables and caches take that many bytes.
+/// Allows huge pages again if the node has that many bytes.
 pub(super) fn allow_at(bytes: u64) {
     if bytes >= LARGE_BYTES && ARE_HELD_BACK.swap(false, Ordering::Relaxed) {
         switch(true);
