@@ -46,7 +46,8 @@ fn a_cluster_is_not_healthy_until_its_missing_copies_exist() {
 
     n2.kill().unwrap();
     reports(n1, "placement", "the move waits for n2");
-    reports(n1, "warnings", &n2.peer().to_string());
+    n1.wait_for_log("cannot connect to another node");
+    assert_eq!(n1.status().unwrap()["warnings"], serde_json::json!([]), "the port of n2 was right");
     n2.remove_option("--move-bytes-per-second");
     n2.restart().unwrap();
     reports_health(n1);

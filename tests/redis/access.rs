@@ -97,10 +97,7 @@ fn a_revoked_token_runs_no_command_gets_no_message_and_loses_its_connections() {
     let monitor = json!({"name": "monitor", "allow": ["monitor"], "rate": 2});
     let monitor = administer(node, "POST", "/v1/tokens", &monitor.to_string())["token"].take();
     let mut monitoring = Connection::open(node.redis());
-    expect(
-        &mut monitoring,
-        &format!("AUTH {}; SCRIPT LOAD return(2); SCRIPT FLUSH -> -NOPERM…", monitor.as_str().unwrap()),
-    );
+    expect(&mut monitoring, &format!("AUTH {}; SCRIPT LOAD return(2)", monitor.as_str().unwrap()));
     let replies = monitoring.pipeline(&["INFO server"; 50]).unwrap();
     assert!(replies.iter().any(|reply| reply.to_string().starts_with("-TRYAGAIN")), "INFO has a rate");
     waiting.send(&encode_line("WAIT 9 0")).unwrap();

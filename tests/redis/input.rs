@@ -71,7 +71,8 @@ fn inline_commands_are_split_as_in_redis_and_a_web_page_sends_none() {
 #[test]
 fn rare_commands_and_the_numbers_of_scripts_get_the_replies_of_redis_7_2() {
     let scratch = Scratch::new("redis-rare");
-    let connection = &mut start(&scratch, &[""]).nodes[0].redis_client();
+    let node = &start(&scratch, &[""]).nodes[0];
+    let connection = &mut node.redis_client();
     // The replies are those of Redis 7.2.11.
     let numbers = "19.99=19.99 1700000000.123=1700000000.123 1e17=100000000000000000 2^62=4611686018427387904 \
         2^63=9223372036854776000 1e19=1e+19 1.5e25=1.5e+25 1e-7=1e-7 1e-6=0.000001 0.00001234=1.234e-5 \

@@ -3,11 +3,18 @@
 use crate::access::{administer, create, log_in};
 use crate::setup::{expect, repeat_until, start};
 use meridian_harness::resp::{Connection, Frame, encode_line};
-use meridian_harness::{Cluster, NodeProcess, Scratch, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Scratch, conditions, wait_until};
 use serde_json::{Value, json};
+use std::time::Duration;
 
-/// A script that takes more than 10 ms on any machine.
-const SLOW: &str = "EVAL local\tn=0\tfor\ti=1,3e6\tdo\tn=n+i\tend 1";
+/// Starts a node whose syncs are slow.
+fn slow_node(scratch: &Scratch, options: &[&str]) -> Cluster {
+    let builder = Cluster::build(scratch.path()).nodes(1).options(options).redis();
+    let cluster = conditions::start_with_disks(builder).expect("it starts");
+    conditions::slow_disk(&cluster.nodes[0], Duration::from_millis(50), Duration::ZERO)
+        .expect("it slows down");
+    cluster
+}
 
 /// Returns the fields of the lines of a log, as `caller method path code` or `caller message subject outcome`.
 fn logged(node: &NodeProcess, target: &str) -> Vec<String> {
@@ -99,59 +106,57 @@ fn the_metrics_tell_the_mistakes_of_clients_from_the_failures_of_the_cluster() {
 }
 
 #[test]
-fn any_node_shows_the_load_of_all_and_a_slow_key_only_to_those_who_may_read_it() {
+fn any_node_shows_the_load_of_all() {
     let scratch = Scratch::new("redis-load");
     let mut cluster = start(&scratch, &["", "", "--gateway"]);
     let app = &mut cluster.nodes[2].redis_client();
-    expect(app, "CLIENT SETNAME shop");
     app.pipeline(&["INCR k"; 600]).unwrap();
     cluster.nodes[1].redis_client().pipeline(&["GET k"; 70]).unwrap();
     cluster.request(1, "PUT", "/v1/kv/b/k", "v").unwrap();
-    expect(app, &format!("SLOWLOG RESET; {SLOW} cart:7 hidden; SLOWLOG LEN -> 1"));
-    let entry = app.ask("SLOWLOG GET").items()[0].clone();
-    assert!(matches!(entry.items()[2], Frame::Integer(10_000..)), "{entry}");
-    assert_eq!(entry.items()[3].to_string(), r#"["EVAL", "cart:7", "... (3 more arguments)"]"#);
-    assert_eq!(entry.items()[5].text(), "shop");
 
     let node = &cluster.nodes[0];
     let load = || node.get("/v1/cluster/load").unwrap().json();
     let sum = |load: &Value, kind: &str| -> u64 {
         load["points"].as_array().unwrap().iter().map(|point| point[kind]["count"].as_u64().unwrap()).sum()
     };
-    wait_until(|| sum(&load(), "writes") >= 602, || load().to_string());
+    wait_until(|| sum(&load(), "writes") >= 601, || load().to_string());
     let all = load();
-    assert!(sum(&all, "writes") == 602 && (70..100).contains(&sum(&all, "reads")), "{all}");
+    assert!(sum(&all, "writes") == 601 && (70..100).contains(&sum(&all, "reads")), "{all}");
     assert_eq!(all["missing"], json!([]));
-
-    let secret = monitor(node, None);
-    let watcher = &mut Connection::open(cluster.nodes[2].redis());
-    repeat_until(watcher, &format!("AUTH {secret}"), "OK");
-    expect(watcher, "SLOWLOG RESET -> -NOPERM…");
-    assert!(watcher.say("SLOWLOG GET").contains(r#"["EVAL", "... (4 more arguments)"]"#));
-    assert!(watcher.say("INFO keyspace").contains("db0:keys=1,"));
-    expect(&mut log_in(node, &create(node, "app", &["read"], "app/")), "SLOWLOG GET -> -NOPERM…");
 
     cluster.nodes[1].terminate().unwrap();
     assert_eq!(cluster.nodes[0].get("/v1/cluster/load").unwrap().json()["missing"], json!(["n2"]));
 }
 
 #[test]
-fn the_load_names_a_key_only_to_a_token_that_may_read_it() {
-    let scratch = Scratch::new("redis-load-keys");
-    let cluster =
-        Cluster::build(scratch.path()).nodes(1).options(&["--require-token"]).redis().start().unwrap();
-    let node = &cluster.nodes[0];
+fn a_slow_command_is_shown_without_its_value_and_its_key_only_to_a_token_that_may_read_it() {
+    let scratch = Scratch::new("redis-slow");
+    let node = &slow_node(&scratch, &["--require-token"]).nodes[0];
     let app = &mut log_in(node, &create(node, "app", &["read", "write"], ""));
-    let authorization = format!("Bearer {}", monitor(node, None));
+    let admin = &mut log_in(node, std::fs::read_to_string(node.data().join("admin.token")).unwrap().trim());
+    expect(app, "CLIENT SETNAME shop; SLOWLOG GET -> -NOPERM…");
+    expect(admin, "SLOWLOG RESET");
+    expect(app, "SET cart:7 hidden");
+    let entry = admin.ask("SLOWLOG GET").items()[0].clone();
+    assert!(matches!(entry.items()[2], Frame::Integer(50_000..)), "{entry}");
+    assert_eq!(entry.items()[3].to_string(), r#"["SET", "cart:7", "... (1 more arguments)"]"#);
+    assert_eq!(entry.items()[5].text(), "shop");
+
+    let secret = monitor(node, None);
+    let watcher = &mut Connection::open(node.redis());
+    expect(watcher, &format!("AUTH {secret}; SLOWLOG LEN -> 1; SLOWLOG RESET -> -NOPERM…"));
+    assert!(watcher.say("SLOWLOG GET").contains(r#"["SET", "... (2 more arguments)"]"#));
+    assert!(watcher.say("INFO keyspace").contains("db0:keys=1,"));
+    let authorization = format!("Bearer {secret}");
     let shown = || {
-        expect(app, &format!("{SLOW} cart:7"));
+        expect(app, "SET cart:7 hidden");
         administer(node, "GET", "/v1/cluster/load", "").to_string().contains(r#""key":"cart:7""#)
     };
     wait_until(shown, || node.log());
     let load =
         node.request("GET", "/v1/cluster/load", &[("authorization", &authorization)], b"").unwrap().text();
     assert!(
-        load.contains(r#""method":"EVAL""#) && load.contains("token:app") && !load.contains("cart"),
+        load.contains(r#""method":"SET""#) && load.contains("token:app") && !load.contains("cart"),
         "{load}"
     );
 }

@@ -1,7 +1,6 @@
 //! The tools of Redis, HAProxy and the Prometheus exporter, with their usual settings.
 
 use crate::setup::{expect, numbered, spread, start};
-use meridian_harness::http::Client;
 use meridian_harness::redis_server::{program, unpacked};
 use meridian_harness::resp::Connection;
 use meridian_harness::{NodeProcess, Program, Scratch, ports, wait_until};
@@ -104,7 +103,8 @@ fn the_exporter_shows_true_figures_at_a_gateway() {
     let options = format!("-redis.addr redis://{} -web.listen-address {address}", gateway.redis());
     let mut exporter = tool("EXPORTER", "prometheus-redis-exporter").words(&options).start().unwrap();
     exporter.wait_listening(address).unwrap();
-    let scrape = || Client::connect(address).unwrap().request("GET", "/metrics", &[], b"").unwrap().text();
+    let scrape =
+        || Program::new("curl").words(&format!("-sS --noproxy * http://{address}/metrics")).run().unwrap();
     let expected = r#"up 1; db_keys{db="db0"} 2; db_keys_expiring{db="db0"} 1; db_keys{db="db3"} 1;
         keyspace_hits_total 2; keyspace_misses_total 2; commands_total{cmd="set"} 3; connected_clients 2;
         commands_failed_calls_total{cmd="sadd"} 1; errors_total{err="WRONGTYPE"} 1; blocked_clients 0"#;

@@ -142,15 +142,21 @@ async function browsesKeys({ page, call }) {
   assert.equal(await page.evaluate(() => window.ran), undefined);
 }
 
+/** Goes back through the plot of requests with the keyboard, until a point has this text. */
+async function readsOut(page, text) {
+  const plot = page.getByRole("slider", { name: "Requests per second" });
+  for (const end = Date.now() + 60_000; !text.test(await plot.getAttribute("aria-valuetext")); ) {
+    assert(Date.now() < end, `no point has ${text}`);
+    await plot.press((await plot.getAttribute("aria-valuenow")) === "0" ? "End" : "ArrowLeft");
+  }
+}
+
 async function plotsTheLoadAlone({ page, address, call }) {
   await page.goto(address);
   const plot = (text) => page.locator(`[aria-label="Requests per second"][aria-valuetext${text}]`);
   await plot('$="reads 0, writes 0, batches, other 0, failed 0"').waitFor();
   await call("GET", "v1/kv/b/map");
-  await plot('*="reads 0.2,"').focus();
-  await page.keyboard.press("Home");
-  await plot('][aria-valuenow="0"').waitFor();
-  await page.keyboard.press("End");
+  await readsOut(page, /reads 0.2, writes 0, batches, other 0,/);
   const log = readFileSync(`${directory}/dev/n1.log`, "utf8");
   const refusals = log.split("\n").filter((line) => line.includes("audit") && line.includes("refused"));
   assert(
@@ -163,13 +169,13 @@ async function plotsTheLoadAlone({ page, address, call }) {
 async function showsRedis({ page, address, nodes, tokens }) {
   await page.goto("about:blank");
   const socket = connect(Number(nodes[1].redis.split(":").at(-1)), "127.0.0.1");
-  const slow = `EVAL "for i=1,3e6 do end" 1 '${HOSTILE}'`;
+  const many = Array(500).fill(`INCR '${HOSTILE}'`);
   const commands = ["SET visits 5", "INCRBY visits 3", "HSET user visits 5", "HINCRBY user visits 1"];
-  socket.write([`AUTH ${tokens.admin}`, slow, ...commands, "QUIT\r\n"].join("\r\n"));
+  socket.write([`AUTH ${tokens.admin}`, ...many, ...commands, "QUIT\r\n"].join("\r\n"));
   assert.match(Buffer.concat(await socket.toArray()).toString(), /:8\r\n:1\r\n:6\r\n/);
   await page.goto(address);
   await button(page, "1 hour").click();
-  await page.locator('[aria-label="Requests per second"][aria-valuetext*="writes 1,"]').waitFor();
+  await readsOut(page, /writes \d\d/);
   const slowest = page.getByRole("table", { name: "Slowest requests" });
   await sees(slowest.getByRole("row").filter({ hasText: "Redis" }), `redis-0/${HOSTILE}`);
   for (const [key, value] of [

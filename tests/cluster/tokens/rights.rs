@@ -54,7 +54,7 @@ Bucket | - | 204 | PUT /v1/buckets/orders {}
 Bucket | - | 204 | DELETE /v1/buckets/orders
 Buckets | - | 200 | GET /v1/buckets
 Backup | - | 200 | GET /v1/backup/tokens
-LastBackup | any-bucket | 204 | PUT /v1/backups/last?every=1h
+LastBackup | - | 204 | PUT /v1/backups/last?every=1h
 Restore | - | 200 | POST /v1/restore/settle
 Restore | - | 400 | POST /v1/restore/revision
 Restore | - | 400 | POST /v1/restore/token {}

@@ -26,8 +26,8 @@ pub struct OperatorView {
     pub dashboard: String,
 }
 
-/// Watches the dashboard of a node in Chromium until its plots have values, which takes at least
-/// two seconds. Then reads the status, the metrics and the audit log.
+/// Watches the dashboard of a node in Chromium until its plots have values, which takes up to five
+/// seconds. Then reads the status, the metrics and the audit log.
 ///
 /// # Errors
 /// If the node does not answer, or the dashboard does not finish measuring.
@@ -60,7 +60,9 @@ fn watch_dashboard(node: &NodeProcess) -> Result<String> {
     loop {
         let answer = ask(&mut browser, read.clone())?;
         let text = answer["result"]["result"]["value"].as_str().unwrap_or_default();
-        if text.contains("needs a token") || text.contains("Load at") && !text.contains("Measuring") {
+        if text.contains("needs a token")
+            || text.contains("Load of the cluster") && !text.contains("Measuring")
+        {
             // The end of its input closes the browser, which then deletes its temporary files.
             browser.wait()?;
             return Ok(text.split_whitespace().collect::<Vec<_>>().join(" "));

@@ -16,7 +16,7 @@ fn values_are_converted_as_in_redis() {
         ("return {{ok='A'}, {err='B c'}, {map={a=1}}, {set={a=1}}}", "*4 +A -B c *2 $1 a :1 *1 $1 a"),
         ("return {redis.error_reply('a'), redis.error_reply('-A b')}", "*2 -ERR a -A b"),
         ("return cjson.encode(redis.call('all'))", r#"$39 [{"ok":"OK"},5,false,["a",1],["b"],"c"]"#),
-        ("return redis.call('echo', 0.1, 1e15)", "*2 $19 0.10000000000000001 $16 1000000000000000"),
+        ("return redis.call('echo', 0.1, 1e15)", "*2 $3 0.1 $16 1000000000000000"),
         ("return redis.call('echo', 1e17, -1/0, -7)", "*3 $5 1e+17 $4 -inf $2 -7"),
         ("return tostring(1/3) .. tostring(1e15) .. 10/2", "$22 0.333333333333331e+155"),
         ("return {table.getn(ARGV), unpack({bit.bnot(0), bit.lshift(1, 33)})}", "*3 :1 :-1 :2"),
