@@ -1,6 +1,9 @@
 //! Metrics of the node, and their export in the Prometheus text format, version 0.0.4.
 
+mod backups;
+
 use crate::load::{BOUNDS_SECONDS, Load};
+use backups::BackupTimes;
 use hyper::{Method, StatusCode};
 use meridian_api::cluster::Link;
 use meridian_core::health::Problem;
@@ -47,6 +50,7 @@ macro_rules! metrics {
             problems: [Gauge; Problem::KINDS.len()],
             /// The value of `certificate_expires`, because a gauge cannot be read.
             certificate_expiry_s: AtomicI64,
+            pub(crate) backups: BackupTimes,
             $(#[doc = $help] pub $field: $kind,)*
         }
 
@@ -62,6 +66,7 @@ macro_rules! metrics {
                     redis_requests: REDIS_RESULTS.map(|result| counter!(redis_requests, "result" => result)),
                     problems: Problem::KINDS.map(|kind| gauge!("meridian_problems", "kind" => kind)),
                     certificate_expiry_s: AtomicI64::new(i64::MAX),
+                    backups: BackupTimes::default(),
                     $($field: $kind::register($name, $help),)*
                 }
             }
@@ -166,10 +171,6 @@ metrics! {
     strong_bytes: Gauge = "meridian_strong_bytes",
         "Bytes of strong keys and leases in this node's copy";
     strong_bytes_max: Gauge = "meridian_strong_max_bytes", "Limit of the bytes of strong keys and leases";
-    backup_time: Gauge = "meridian_backup_time_seconds",
-        "Time of the newest scheduled backup through this node, in seconds since 1970; otherwise 0";
-    backup_due: Gauge = "meridian_backup_due_seconds",
-        "Time at which that backup is two intervals old, in seconds since 1970; 0 without a schedule";
     recovered: Counter = "meridian_recovered_deltas_total", "Deltas recovered from damaged databases";
     unreadable: Gauge = "meridian_unreadable_rows", "Unreadable rows in the logs of damaged databases";
 }
@@ -268,19 +269,19 @@ impl Metrics {
         self.repair_requests.increment(figures.requests);
     }
 
-    /// Counts an answered HTTP request.
-    pub fn request(&self, method: &Method, status: StatusCode) {
+    /// Counts an answered HTTP request. A probe that finds the node not ready has not failed.
+    pub fn request(&self, method: &Method, status: StatusCode, is_probe: bool) {
         let method = METHODS.iter().position(|name| *name == method.as_str()).unwrap_or(METHODS.len() - 1);
         let class = usize::from(status.as_u16() / 100).clamp(2, 5) - 2;
         self.requests[method * CLASSES.len() + class].increment(1);
-        if status.is_server_error() {
+        if status.is_server_error() && !is_probe {
             self.load.failed.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// Returns all metrics as text.
     pub fn render(&self) -> String {
-        let mut text = self.handle.render() + &self.load.render();
+        let mut text = self.handle.render() + &self.load.render() + &self.backups.render();
         for (former, name) in FORMER_NAMES {
             let lines = text.lines().filter(|line| line.split(' ').take(3).any(|word| word == name));
             let copy: String = lines.map(|line| line.replacen(name, former, 1) + "\n").collect();

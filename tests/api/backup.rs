@@ -408,6 +408,29 @@ fn a_compressed_backup_is_small_and_restores_and_its_damage_is_found() {
 }
 
 #[test]
+fn a_worse_backup_replaces_no_better_one() {
+    let scratch = Scratch::new("backup-worse");
+    let node = start(&scratch, "node", "2");
+    send(&node, "PUT", "/v1/kv/b/k", "v");
+    let root = folder(&scratch, "all");
+    let add = |options: &str| {
+        let began =
+            summary(node.cli(&["backup", "--to", &root]).words(options).output().unwrap())["began"].take();
+        format!("{root}/{}", began.as_str().unwrap().replace(':', "-"))
+    };
+    let (good, broken) = (add("--keep=2"), add("--keep=2"));
+    fs::remove_file(format!("{broken}/shard-001.jsonl")).unwrap();
+    let third = add("--keep=2");
+    assert_eq!(listed(&root), [(good, true), (broken, false), (third, true)]);
+    let full = (add("--keep=1"), true);
+    let partial = (add("--keep=1 --without-tokens"), true);
+    assert_eq!(listed(&root), [full.clone(), partial]);
+    send(&node, "DELETE", "/v1/kv/b/k", "");
+    add("--keep=1");
+    assert!(listed(&root).contains(&full), "an empty backup has replaced one with a key");
+}
+
+#[test]
 fn a_schedule_outlasts_its_node_and_deletes_only_its_own_complete_backups() {
     let scratch = Scratch::new("backup-series");
     let mut node = start(&scratch, "node", "2");
@@ -437,7 +460,8 @@ fn a_schedule_outlasts_its_node_and_deletes_only_its_own_complete_backups() {
     node.restart().unwrap();
     send(&node, "PUT", "/v1/kv/b/later", "v");
     while !schedule.line().unwrap().contains(r#""keys":2"#) {}
-    node.wait_for_metric("meridian_backup_time_seconds", |time| time > 0);
+    let gauge = |name: &str| format!("meridian_backup_{name}_seconds{{place=\"{root}\"}}");
+    wait_until(|| node.metric(&gauge("time")).is_ok_and(|time| time > 0), || schedule.log());
     schedule.signal(Signal::TERM).unwrap();
     schedule.wait().unwrap();
     let own = || -> Vec<_> { listed(&root).into_iter().filter(|folder| !others.contains(folder)).collect() };
@@ -447,7 +471,7 @@ fn a_schedule_outlasts_its_node_and_deletes_only_its_own_complete_backups() {
     // A start makes no backup that is not due, and tells the age of the newest.
     let before = own();
     let mut schedule = node.cli(&["backup", "--every=1h", "--keep=1", "--to", &root]).start().unwrap();
-    let metric = |name: &str| node.metric(&format!("meridian_backup_{name}_seconds")).unwrap();
+    let metric = |name: &str| node.metric(&gauge(name)).unwrap();
     wait_until(|| metric("due") == metric("time") + 7_200, || schedule.log());
     schedule.kill().unwrap();
     assert_eq!(own(), before);

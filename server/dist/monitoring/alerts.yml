@@ -228,11 +228,11 @@ groups:
 
       # A node forgets the time when it restarts, so the rule looks back.
       - alert: MeridianBackupTooOld
-        expr: time() > (max by (job) (max_over_time(meridian_backup_due_seconds[15d])) > 0)
+        expr: time() > (max by (job, place) (max_over_time(meridian_backup_due_seconds[15d])) > 0)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The newest backup of {{ $labels.job }} is older than two of its intervals.
+          summary: The newest backup of {{ $labels.job }} in {{ $labels.place }} is older than two of its intervals.
           description: >-
             Check that `meridian backup --every` runs, and read its errors. While a node is away, it
             needs `--consistency quorum`. `meridian backup list` shows what there is.

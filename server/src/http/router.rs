@@ -50,7 +50,7 @@ pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entr
     if is_kv || path.starts_with("/v1/inspect/") || path.starts_with(WATCH_ROOT) {
         answer::set_harmless(&mut answer);
     }
-    metrics.request(&parts.method, answer.status());
+    metrics.request(&parts.method, answer.status(), route::is_probe(path));
     if is_kv || path == BATCH || path == CONTENTS || path.starts_with(LEASES) || path.starts_with(DELETE_ROOT)
     {
         // The answer of another node has the header already.

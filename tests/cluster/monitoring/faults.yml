@@ -237,7 +237,8 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="meridian",instance="a"}', values: 1x60}
-      - {series: 'meridian_backup_due_seconds{job="meridian",instance="a"}', values: 1200x9 1800x4 0x50}
+      - {series: 'meridian_backup_due_seconds{job="meridian",instance="a",place="hourly"}', values: 1200x9 1800x4 stale}
+      - {series: 'meridian_backup_due_seconds{job="meridian",instance="a",place="daily"}', values: 172800x60}
     promql_expr_test:
       - {expr: *firing, eval_time: 30m, exp_samples: []}
       - expr: *firing

@@ -62,10 +62,11 @@ pub(in crate::http) fn note_last(exchange: &Exchange<'_>) -> Result<Answer, ApiE
     if exchange.parts.method != Method::PUT {
         return Err(ApiError::method("PUT"));
     }
-    let mut parameters = exchange.parameters(&["every", "age"])?;
+    let mut parameters = exchange.parameters(&["every", "age", "place"])?;
+    let place = parameters.text("place")?.unwrap_or_default();
     let every =
         parameters.duration("every", None)?.ok_or_else(|| invalid("`every` must be a time, like 1h"))?;
-    exchange.service.note_backup(&exchange.caller, every, parameters.duration("age", None)?)?;
+    exchange.service.note_backup(&exchange.caller, &place, every, parameters.duration("age", None)?)?;
     Ok(answer::no_content())
 }
 

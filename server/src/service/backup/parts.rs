@@ -72,13 +72,14 @@ impl Service {
     pub(crate) fn note_backup(
         &self,
         caller: &Caller,
+        place: &str,
         every: Duration,
         age: Option<Duration>,
     ) -> Result<(), ServiceError> {
         check_reads_all(caller)?;
-        let made_s = clock::wall_ms() as f64 / 1e3 - age.unwrap_or_default().as_secs_f64();
-        self.metrics.backup_time.set(if age.is_some() { made_s.round() } else { 0.0 });
-        self.metrics.backup_due.set((made_s + 2.0 * every.as_secs_f64()).round());
+        let made_s = (clock::wall_ms() / 1_000).saturating_sub(age.unwrap_or_default().as_secs());
+        let due_s = made_s.saturating_add(every.as_secs().saturating_mul(2));
+        self.metrics.backups.set(place, age.map_or(0, |_| made_s), due_s);
         Ok(())
     }
 

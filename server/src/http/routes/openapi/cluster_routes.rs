@@ -89,7 +89,7 @@ pub(super) fn backups() -> Vec<ApiOperation> {
             )
             .fails(&[PathNotFound, NotInRegion, LevelUnreachable, Quarantined, NoMajority, OutcomeUnknown]),
         ApiOperation::new("put /v1/backups/last", "noteLastBackup", "Tell the metrics of the newest scheduled backup")
-            .takes("every age")
+            .takes("every age place")
             .answers(204, "Done.", Value::Null),
         ApiOperation::new("post /v1/restore/settle", "settle", "Let the holders of each shard exchange their data")
             .takes("consistency timeout")

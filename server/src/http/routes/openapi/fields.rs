@@ -186,6 +186,7 @@ fn of_cluster() -> Vec<FieldRow> {
         ("above", named("Revision"), "The revision of the strong keys in the backup."),
         ("every", named("Time"), "The interval of the backups."),
         ("age", named("Time"), "The age of the newest backup, if there is one."),
+        ("place", json!({"type": "string"}), "The folder of the backups, for the label of the metrics."),
         ("since_ms", count(0), "Leaves out the points up to this time, in milliseconds since 1970."),
         ("if_epoch", count(0), "The `epoch` of a plan. The commit fails if the cluster has changed since."),
     ]

@@ -118,7 +118,7 @@ async fn respond(app: &App, arrival: Arrival, request: PlainRequest<'_>, output:
     }
     let metrics = &service.metrics;
     metrics.shortcuts.increment(1);
-    metrics.request(&method, output.status());
+    metrics.request(&method, output.status(), false);
     timing::count(&metrics.load, &caller, &method, path, false, began.elapsed());
     body
 }

@@ -1,4 +1,4 @@
-//! `meridian backup list`: the backups in a folder. It reads their descriptions, but not their data.
+//! `meridian backup list`: the backups in a folder. It reads only their descriptions.
 
 use super::manifest::Manifest;
 use super::place::{self, BackupPlace, reason};
@@ -8,6 +8,7 @@ use crate::cli::{CliError, Environment};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use futures_util::{StreamExt as _, stream};
 use serde_json::json;
+use std::collections::BTreeMap;
 
 /// Number of folders that are read at the same time.
 const FOLDERS_AT_ONCE: usize = 8;
@@ -16,9 +17,11 @@ const FOLDERS_AT_ONCE: usize = 8;
 pub(super) struct ListedFolder {
     pub(super) name: String,
     pub(super) place: BackupPlace,
-    bytes: u64,
-    /// The manifest of a complete backup, or the reason why the folder has none.
+    pub(super) bytes: u64,
+    /// The manifest of a backup that was complete, or the reason why the folder has none.
     pub(super) manifest: Result<Manifest, String>,
+    /// A file that the backup has lost since.
+    pub(super) missing: Option<String>,
 }
 
 /// Returns the command-line definition.
@@ -37,9 +40,7 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     let root = BackupPlace::of(matches)?;
     root.check().map_err(|cause| unlisted(&root, &cause))?;
     let mut folders = folders(&root).await?;
-    if let (Ok((manifest, _)), Ok((_, bytes))) = (Manifest::read(&root).await, root.list().await) {
-        folders.push(ListedFolder { name: ".".into(), place: root, bytes, manifest: Ok(manifest) });
-    }
+    folders.extend(Some(ListedFolder::read(".".into(), root).await).filter(|own| own.manifest.is_ok()));
     folders.sort_by_key(|folder| folder.manifest.as_ref().ok().map(|manifest| manifest.began.clone()));
     let text = match environment.format(matches) {
         Format::Json => folders.iter().map(ListedFolder::line).collect(),
@@ -62,12 +63,8 @@ pub(super) async fn folders(root: &BackupPlace) -> Result<Vec<ListedFolder>, Cli
     let (names, _) = root.list().await.map_err(|error| unlisted(root, &reason(&error)))?;
     let read = async |name: String| {
         let place = root.inner(&name);
-        let (bytes, manifest) = match place.list().await {
-            Ok((_, 0)) => return None,
-            Ok((_, bytes)) => (bytes, Manifest::read(&place).await.map(|(manifest, _)| manifest)),
-            Err(error) => (0, Err(reason(&error))),
-        };
-        Some(ListedFolder { name, place, bytes, manifest })
+        let is_empty = place.list().await.is_ok_and(|(_, files)| files.values().all(|bytes| *bytes == 0));
+        if is_empty { None } else { Some(ListedFolder::read(name, place).await) }
     };
     Ok(stream::iter(names).map(read).buffered(FOLDERS_AT_ONCE).filter_map(std::future::ready).collect().await)
 }
@@ -77,9 +74,25 @@ fn unlisted(place: &BackupPlace, cause: &str) -> CliError {
 }
 
 impl ListedFolder {
+    pub(super) async fn read(name: String, place: BackupPlace) -> ListedFolder {
+        let (files, manifest) = match place.list().await {
+            Ok((_, files)) => (files, Manifest::read(&place).await.map(|(manifest, _)| manifest)),
+            Err(error) => (BTreeMap::new(), Err(reason(&error))),
+        };
+        let mut wanted = manifest.iter().flat_map(|it| it.parts.iter().map(|part| it.file_of(part)));
+        let missing = wanted.find(|file| !files.contains_key(file));
+        ListedFolder { name, place, bytes: files.values().sum(), manifest, missing }
+    }
+
+    /// Returns the manifest of a complete backup, or the reason why the folder has none.
+    pub(super) fn complete(&self) -> Result<&Manifest, String> {
+        let manifest = self.manifest.as_ref()?;
+        self.missing.as_ref().map_or(Ok(manifest), |file| Err(format!("{file} is missing")))
+    }
+
     fn line(&self) -> String {
         let ListedFolder { place, bytes, .. } = self;
-        let line = match &self.manifest {
+        let line = match self.complete() {
             Ok(manifest) => json!({
                 "folder": place.name, "complete": true, "bytes": bytes, "began": manifest.began,
                 "consistency": manifest.consistency, "compressed": manifest.is_compressed(),
@@ -90,9 +103,9 @@ impl ListedFolder {
     }
 
     fn row(&self) -> Vec<Cell> {
-        let (began, state) = match &self.manifest {
+        let (began, state) = match self.complete() {
             Ok(manifest) => (&manifest.began[..], format!("complete, at the level {}", manifest.consistency)),
-            Err(cause) => ("", cause.clone()),
+            Err(cause) => ("", cause),
         };
         [&self.name, began, &format!("{:.1}", self.bytes as f64 / 1e6), &state].map(Cell::new).into()
     }

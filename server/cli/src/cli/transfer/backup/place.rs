@@ -8,6 +8,7 @@ use crate::cli::terminal::escape_line;
 use bytes::Bytes;
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
 use object_store::path::Path as ObjectPath;
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -94,10 +95,10 @@ impl BackupPlace {
         BackupPlace { name: format!("{}/{name}", self.name.trim_end_matches('/')), folder }
     }
 
-    /// Returns the sorted names of the folders in this one, and the bytes of its files. A folder
+    /// Returns the sorted names of the folders in this one, and the bytes of each file. A folder
     /// that does not exist is empty. Links are left out.
-    pub(super) async fn list(&self) -> io::Result<(Vec<String>, u64)> {
-        let (mut folders, mut bytes) = (Vec::new(), 0);
+    pub(super) async fn list(&self) -> io::Result<(Vec<String>, BTreeMap<String, u64>)> {
+        let (mut folders, mut files) = (Vec::new(), BTreeMap::new());
         match &self.folder {
             Folder::Directory(path) if !path.try_exists()? => {}
             Folder::Directory(path) => {
@@ -107,14 +108,14 @@ impl BackupPlace {
                         folders
                             .extend(entry.file_name().into_string().ok().filter(|name| name != "lost+found"));
                     } else if entry.file_type()?.is_file() {
-                        bytes += entry.metadata()?.len();
+                        files.insert(entry.file_name().to_string_lossy().into(), entry.metadata()?.len());
                     }
                 }
             }
-            Folder::S3(folder) => (folders, bytes) = folder.list().await?,
+            Folder::S3(folder) => (folders, files) = folder.list().await?,
         }
         folders.sort();
-        Ok((folders, bytes))
+        Ok((folders, files))
     }
 
     /// Deletes a directory, unless it has files or is gone.

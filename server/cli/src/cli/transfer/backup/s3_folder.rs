@@ -59,10 +59,12 @@ impl S3Folder {
     }
 
     /// Returns the names of the folders in this one, and the bytes of its files.
-    pub(super) async fn list(&self) -> io::Result<(Vec<String>, u64)> {
+    pub(super) async fn list(&self) -> io::Result<(Vec<String>, BTreeMap<String, u64>)> {
         let found = self.store.list_with_delimiter(Some(&self.prefix)).await?;
         let folders = found.common_prefixes.iter().filter_map(|path| path.filename().map(String::from));
-        Ok((folders.collect(), found.objects.iter().map(|file| file.size).sum()))
+        let files =
+            found.objects.iter().filter_map(|file| Some((file.location.filename()?.into(), file.size)));
+        Ok((folders.collect(), files.collect()))
     }
 
     /// True if there are no files. A console makes a folder as an object with the folder's name.

@@ -15,8 +15,9 @@ use crate::cli::{CliError, Environment, admin};
 use crate::signals::until_signal;
 use clap::{Arg, ArgMatches, value_parser};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use meridian_api::backup::LAST_BACKUP;
+use meridian_api::backup::{LAST_BACKUP, TOKENS_PART};
 use meridian_api::input;
+use meridian_api::kv::with_parameter;
 use meridian_client::{Code, Method, Request};
 use std::future::pending;
 use std::io;
@@ -32,6 +33,8 @@ const EVERY_ASSUMED: Duration = Duration::from_secs(86_400);
 /// The pauses after failed backups. Each is twice the one before, and at most the interval.
 const PAUSE_MIN: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// A backup is kept if it has this many times the bytes of the new one: data may have been lost.
+const SHRINKAGE_MAX: u64 = 10;
 /// Number of files that are deleted at the same time.
 const DELETES_AT_ONCE: usize = 16;
 
@@ -57,7 +60,7 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     // A start must not make a backup: a process that restarts often would replace all of them.
     let root = BackupPlace::of(matches)?;
     let next = save::describe(matches, &environment, true).await?;
-    let age = members(&root, &next).await?.iter().filter_map(|(_, manifest)| manifest.age()).min();
+    let age = members(&root, &next).await?.iter().filter_map(|it| it.complete().ok()?.age()).min();
     report(matches, &environment, age).await?;
     let mut wait = age.map_or(Duration::ZERO, |age| every.saturating_sub(age));
     let mut pause = PAUSE_MIN;
@@ -85,7 +88,12 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
 /// Makes and verifies a backup, and deletes those that are no longer kept.
 async fn add(matches: &ArgMatches, environment: &mut Environment<'_>) -> Result<(), CliError> {
     let root = BackupPlace::of(matches)?;
-    let manifest = save::describe(matches, environment, true).await?;
+    let mut manifest = save::describe(matches, environment, true).await?;
+    // The last backup may have begun within the same second.
+    if root.inner(&manifest.folder()).list().await.is_ok_and(|(_, files)| !files.is_empty()) {
+        sleep(EVERY_MIN).await;
+        manifest = save::describe(matches, environment, true).await?;
+    }
     let place = root.inner(&manifest.folder());
     let failed = |what: &str, place: &BackupPlace, cause: &str| {
         CliError::Failed(escape_line(&format!("cannot {what} {}: {cause}", place.name)))
@@ -115,9 +123,25 @@ async fn add(matches: &ArgMatches, environment: &mut Environment<'_>) -> Result<
         }
         let Some(keep) = one::<u32>(matches, "keep") else { return Ok(()) };
         let mut older = members(&root, &manifest).await?;
-        older.retain(|(_, other)| other.began < manifest.began);
-        for (place, old) in older.iter().rev().skip(keep as usize - 1).rev() {
-            delete(place, old).await.map_err(|error| failed("delete", place, &reason(&error)))?;
+        let bytes = ListedFolder::read(String::new(), root.inner(&manifest.folder())).await.bytes;
+        older.retain(|other| other.manifest.as_ref().is_ok_and(|other| other.began < manifest.began));
+        // A backup that has lost a file is not one of those that are kept.
+        for _ in 1..keep {
+            older.truncate(older.iter().rposition(|other| other.missing.is_none()).unwrap_or(0));
+        }
+        let has_keys = verified.contents.buckets.values().any(|saved| saved.keys > 0);
+        for ListedFolder { place, manifest: old, bytes: old_bytes, .. } in &older {
+            let old = old.as_ref().expect("a member of the series has a manifest");
+            let has_tokens = |manifest: &Manifest| manifest.parts.iter().any(|part| part == TOKENS_PART);
+            let cause = if has_tokens(old) && !has_tokens(&manifest) {
+                "it has the tokens, which the new one lacks"
+            } else if *old_bytes > if has_keys { bytes.saturating_mul(SHRINKAGE_MAX) } else { bytes } {
+                "the new one is empty or far smaller, so the cluster may have lost data"
+            } else {
+                delete(place, old).await.map_err(|error| failed("delete", place, &reason(&error)))?;
+                continue;
+            };
+            eprintln!("meridian: warning: {} is not deleted: {cause}", escape_line(&place.name));
         }
         Ok(())
     })
@@ -125,11 +149,12 @@ async fn add(matches: &ArgMatches, environment: &mut Environment<'_>) -> Result<
 }
 
 /// Returns the backups in the series of a manifest, oldest first.
-async fn members(root: &BackupPlace, of: &Manifest) -> Result<Vec<(BackupPlace, Manifest)>, CliError> {
-    let member = |ListedFolder { name, place, manifest, .. }| {
-        Some((place, manifest.ok().filter(|it: &Manifest| it.series == of.series && it.folder() == name)?))
-    };
-    Ok(list::folders(root).await?.into_iter().filter_map(member).collect())
+async fn members(root: &BackupPlace, of: &Manifest) -> Result<Vec<ListedFolder>, CliError> {
+    let mut folders = list::folders(root).await?;
+    folders.retain(|folder| {
+        folder.manifest.as_ref().is_ok_and(|it| it.series == of.series && it.folder() == folder.name)
+    });
+    Ok(folders)
 }
 
 /// Deletes the files of a backup. Its description goes last, so that the next run ends the job.
@@ -149,7 +174,8 @@ async fn report(
 ) -> Result<(), CliError> {
     let every = one::<Duration>(matches, "every").unwrap_or(EVERY_ASSUMED);
     let age = age.map(|age| format!("&age={}s", age.as_secs())).unwrap_or_default();
-    let request = Request::new(Method::PUT, format!("{LAST_BACKUP}?every={}s{age}", every.as_secs()));
+    let path = format!("{LAST_BACKUP}?every={}s{age}", every.as_secs());
+    let request = Request::new(Method::PUT, with_parameter(&path, "place", &BackupPlace::of(matches)?.name));
     let client = admin::access(matches, environment).await?.client(matches, environment)?;
     match client.send(request.repeatable(true)).await {
         Err(error) if error.code() == Some(Code::PathNotFound) => {
