@@ -14,8 +14,8 @@ import { bytesView } from "./values.js";
  * @returns {Promise<Value | undefined>}
  */
 export async function readValue(target, replicas) {
-  const hasCounter = replicas.some(({ head = [], fields = [] }) =>
-    [...head, ...fields].some((entry) => entry.type === "counter"),
+  const hasCounter = replicas.some(({ sum, fields = [] }) =>
+    sum !== undefined || fields.some((entry) => entry.type === "counter"),
   );
   if (!/^redis-(\d|1[0-5])\?/.test(target) || !hasCounter) return undefined;
   const page = replicas.some((replica) => replica.more) ? "&limit=100" : "";

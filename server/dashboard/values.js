@@ -41,7 +41,10 @@ const CHARACTERS_MAX = 4096;
  * @param {Replica} replica
  */
 export function typesOf(replica) {
-  return [...new Set(replica.head?.map((entry) => entry.type))].filter((type) => type !== "expiry");
+  const types = new Set(replica.head?.map((entry) => entry.type));
+  // The increments of a number in a bucket of Redis have no write of their own in the head.
+  if (replica.sum) types.add("counter");
+  return [...types].filter((type) => type !== "expiry");
 }
 
 /**

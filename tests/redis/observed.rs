@@ -16,7 +16,7 @@ fn slow_node(scratch: &Scratch, options: &[&str]) -> Cluster {
     cluster
 }
 
-/// Returns the fields of the lines of a log, as `caller method path code` or `caller message subject outcome`.
+/// Returns the lines of a log, as `caller method path code` or `caller message subject outcome`.
 fn logged(node: &NodeProcess, target: &str) -> Vec<String> {
     let lines: Vec<Value> = node.log().lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
     let describe = |line: &Value| {
@@ -73,7 +73,13 @@ fn refusals_and_flushes_are_audited_and_each_command_is_logged_without_its_value
     ];
     assert_eq!(audited, expected);
     let requests = logged(node, "request");
-    for line in ["SET redis-0/a\x1b\nb OK", "LPUSH redis-0 ERR", "GET redis-0/mdn_ OK", "EXEC redis-0 OK"] {
+    for line in [
+        "SET redis-0/a\x1b\nb OK",
+        "LPUSH redis-0 ERR",
+        "GET redis-0/mdn_ OK",
+        "FLUSHDB redis-0 QUEUED",
+        "EXEC redis-0 OK",
+    ] {
         assert!(requests.contains(&format!("token:app {line}")), "{line}: {requests:?}");
     }
     assert!(["hidden", &secret, "\x1b"].iter().all(|text| !node.log().contains(text)), "{}", node.log());
@@ -182,13 +188,26 @@ fn clients_are_listed_with_their_state_and_a_token_sees_only_its_own() {
     );
     wait_until(|| operator.say("INFO clients").contains("blocked_clients:1"), || "no client waits".into());
     let all = operator.ask("CLIENT LIST").text();
-    for fields in ["flags=P sub=1 psub=1", "flags=x multi=1 cmd=get", "cmd=wait", "user=token:app"] {
+    for fields in ["flags=P sub=1 psub=1", "flags=x multi=1 cmd=get", "flags=b cmd=wait", "user=token:app"] {
         assert_eq!(all.lines().filter(|line| has(line, fields)).count(), 1, "{fields}: {all}");
     }
     assert_eq!(operator.ask("CLIENT LIST TYPE pubsub").text().lines().count(), 1);
     assert!(operator.ask(&format!("CLIENT LIST ID {id}")).text().starts_with(&format!("id={id} ")));
     assert_eq!(app.ask("CLIENT LIST").text().lines().count(), 1);
     assert!(!app.say("INFO keyspace").contains("db0"), "the token does not read all of the database");
+    expect(operator, "GET -> -ERR…");
+    assert!(operator.say("INFO commandstats").contains("rejected_calls=1"));
+    let replies = operator.pipeline(&["MULTI", "SET new 1", "INFO keyspace", "EXEC"]).unwrap();
+    assert!(replies[3].to_string().contains("db3:keys=1,"), "{}", replies[3]);
+
+    let waiting_bytes = |operator: &mut Connection| -> u64 {
+        let line = operator.ask("CLIENT LIST TYPE pubsub").text();
+        line.split(' ').find_map(|field| field.strip_prefix("omem=")?.parse().ok()).expect("a number")
+    };
+    operator.pipeline(&[&*format!("PUBLISH a {}", "m".repeat(50_000)); 400]).unwrap();
+    assert!(waiting_bytes(operator) > 5_000_000);
+    (0..400).for_each(|_| drop(subscriber.receive().unwrap()));
+    wait_until(|| waiting_bytes(operator) == 0, || "the messages still count".into());
     expect(subscriber, "QUIT");
     wait_until(|| operator.ask("CLIENT LIST TYPE pubsub").text().is_empty(), || "it is still listed".into());
 }

@@ -1,7 +1,7 @@
 //! The parser of requests. A request is a list of byte strings, its words.
 //!
-//! - A line of text is an [inline](crate::inline) command. A line of HTTP is an error, so a web page
-//!   cannot send commands.
+//! - A line of text is an inline command. A line of HTTP is an error, so a web page cannot send
+//!   commands.
 //! - A request is refused as soon as its lengths exceed a limit. Memory grows only with the bytes
 //!   that have arrived.
 

@@ -46,8 +46,8 @@ pub struct Reclaimer {
 }
 
 impl Reclaimer {
-    /// Starts the thread. `reserve_bytes` is the configured reserve of the disk. `erase_step` is the
-    /// time between two rewrites of all tables.
+    /// Starts the thread. `reserve_bytes` is the configured reserve of the disk. `erase_step` is
+    /// the time between two rewrites of all tables.
     ///
     /// # Errors
     /// Fails if the system starts no thread, or cannot list the tables.

@@ -1,4 +1,4 @@
-//! The counts of a node's requests, and a sample of them for every few seconds. It is in memory only.
+//! The counts of a node's requests, and a sample of them for every few seconds, in memory.
 
 use super::latencies::{Distribution, Latencies};
 use serde::{Deserialize, Serialize};

@@ -2,13 +2,14 @@
 
 use super::subcommands::{bad_subcommand, subcommand};
 use crate::auth::{Caller, Right};
+use crate::node::channels::SubscriberInbox;
 use meridian_core::types::plain::integer;
 use meridian_redis::error::{Error, quoted};
 use meridian_redis::reply::{Protocol, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -36,6 +37,8 @@ pub(super) struct Client {
     pub(super) id: u64,
     pub(super) ends: Ends,
     opened: Instant,
+    /// Bytes of replies that the socket has not taken.
+    pub(super) unsent_bytes: AtomicUsize,
     state: Mutex<ClientState>,
 }
 
@@ -51,7 +54,7 @@ pub(super) struct ClientState {
 }
 
 /// The part of that state which any command may change.
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 pub(super) struct Activity {
     /// The last command, and its time.
     pub(super) last: Option<(&'static str, Instant)>,
@@ -63,7 +66,9 @@ pub(super) struct Activity {
     pub(super) queued: Option<usize>,
     pub(super) queued_bytes: usize,
     pub(super) input_bytes: usize,
-    pub(super) unsent_bytes: usize,
+    pub(super) inbox: Option<Arc<SubscriberInbox>>,
+    /// True during a WAIT.
+    pub(super) is_blocked: bool,
 }
 
 /// A connection's entry among the open ones. Dropping it removes the entry.
@@ -76,7 +81,8 @@ impl Clients {
     /// Adds a new connection.
     pub(super) fn open(&self, ends: Ends) -> OpenClient<'_> {
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
-        let client = Arc::new(Client { id, ends, opened: Instant::now(), state: Mutex::default() });
+        let (opened, unsent_bytes) = (Instant::now(), AtomicUsize::default());
+        let client = Arc::new(Client { id, ends, opened, unsent_bytes, state: Mutex::default() });
         self.lock().insert(id, client.clone());
         OpenClient { all: self, client }
     }
@@ -162,9 +168,12 @@ impl Client {
     /// Describes the connection with the fields of Redis 7.2. Buffers that Meridian lacks are 0.
     fn line(&self, ClientState { name, library, library_version, user, activity }: &ClientState) -> String {
         let Client { id, ends: Ends { client, own, fd }, opened, .. } = self;
-        let Activity { database, channels, patterns, queued_bytes, input_bytes, unsent_bytes, .. } = activity;
+        let Activity { database, channels, patterns, queued_bytes, input_bytes, inbox, .. } = activity;
+        let unsent_bytes =
+            self.unsent_bytes.load(Ordering::Relaxed) + inbox.as_ref().map_or(0, |inbox| inbox.bytes());
         let (command, active) = activity.last.unwrap_or(("NULL", *opened));
         let flags = match (activity.is_subscriber(), activity.queued) {
+            _ if activity.is_blocked => "b",
             (false, None) => "N",
             (false, Some(_)) => "x",
             (true, None) => "P",

@@ -18,6 +18,7 @@ use meridian_redis::job::{Job, Run, Unit};
 use meridian_redis::reply::{Protocol, Reply};
 use std::future::pending;
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::{io, mem};
 use tokio::task::yield_now;
@@ -105,10 +106,15 @@ impl Connection<'_> {
                     waited = Box::pin(self.wait_for_message()) => waited?,
                 }
             } else {
+                let client = &self.session.entry.client;
+                let show = |unsent| {
+                    client.unsent_bytes.store(unsent, Ordering::Relaxed);
+                    false
+                };
                 tokio::select! {
                     biased;
                     () = &mut stopped => return Err(End::Idle),
-                    exchanged = self.link.exchange(|_| false) => exchanged?,
+                    exchanged = self.link.exchange(show) => exchanged?,
                 }
             }
         }
@@ -133,13 +139,17 @@ impl Connection<'_> {
                 Err(denial) => denial,
             }
         };
+        let is_relieved = |unsent| {
+            session.entry.client.unsent_bytes.store(unsent, Ordering::Relaxed);
+            !has_room && unsent < UNSENT_MESSAGE_BYTES_MAX
+        };
         tokio::select! {
             biased;
             denial = denial => {
                 link.reply(session::refusal(&denial, "NOAUTH").into(), session.protocol);
                 return Err(End::Early);
             }
-            exchanged = link.exchange(|unsent| !has_room && unsent < UNSENT_MESSAGE_BYTES_MAX) => exchanged?,
+            exchanged = link.exchange(is_relieved) => exchanged?,
             message = message => {
                 let message = message.ok_or(End::Broken)?;
                 // The token may have ended during the wait. The next wait reports that.
@@ -220,6 +230,9 @@ impl Connection<'_> {
             })?;
             service.metrics.redis_commands.increment(ran.len() as u64);
             self.pipeline.units = job.units;
+            for info in self.pipeline.infos_of_exec() {
+                Box::pin(self.count_keys(info)).await;
+            }
             replies = ran.into_iter();
         }
     }
@@ -247,7 +260,9 @@ impl Connection<'_> {
 
     /// Updates the line of this connection in CLIENT LIST.
     fn show_activity(&self) {
-        self.session.entry.client.state().activity = Activity {
+        let client = &self.session.entry.client;
+        client.unsent_bytes.store(self.link.unsent(), Ordering::Relaxed);
+        client.state().activity = Activity {
             last: self.tally.last,
             database: self.session.database,
             protocol: self.session.protocol,
@@ -256,7 +271,8 @@ impl Connection<'_> {
             queued: self.pipeline.queued(),
             queued_bytes: self.pipeline.held(),
             input_bytes: self.link.untaken(),
-            unsent_bytes: self.link.unsent(),
+            inbox: self.subscriptions.inbox(),
+            is_blocked: false,
         };
     }
 
@@ -317,10 +333,7 @@ impl Connection<'_> {
                 vec![Reply::error("ERR a subscriber cannot change its token: unsubscribe first")]
             }
             "info" => {
-                let server = self.session.server;
-                if info::wants(arguments, "Keyspace") && server.check_open().is_ok() {
-                    server.keyspace.refresh(service, info::names(arguments, "keyspace")).await;
-                }
+                self.count_keys(command).await;
                 vec![self.session.answer(command).unwrap_or_else(Reply::from)]
             }
             "ping" | "echo" => vec![self.ping(command)],
@@ -329,6 +342,16 @@ impl Connection<'_> {
         };
         self.reply(replies);
         if name == "quit" { Err(End::Early) } else { Ok(()) }
+    }
+
+    /// Renews the count of the keys, if an INFO needs that.
+    fn count_keys(&self, info: &Command) -> impl Future<Output = ()> {
+        let (Session { server, service, .. }, arguments) = (&self.session, &info.words()[1..]);
+        async move {
+            if info::wants(arguments, "Keyspace") && server.check_open().is_ok() {
+                server.keyspace.refresh(service, info::names(arguments, "keyspace")).await;
+            }
+        }
     }
 
     /// Adds the replies to such a command to the output.
@@ -365,6 +388,7 @@ impl Connection<'_> {
             Err(error) => return Ok(Err(error)),
         };
         let _waiting = self.session.server.waiting.clone();
+        self.session.entry.client.state().activity.is_blocked = true;
         let deadline =
             Instant::now().checked_add(Duration::from_millis(timeout_ms)).filter(|_| timeout_ms > 0);
         let Connection { link, session: Session { service, .. }, written, .. } = self;

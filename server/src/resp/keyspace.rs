@@ -1,7 +1,7 @@
 //! The figures of the databases for INFO. They come from the homes.
 //!
 //! Libraries send INFO on each new connection. So one count runs at a time, its result serves for a
-//! while, and an INFO that does not name the section hardly waits for it.
+//! while, and an INFO that does not name the section hardly waits for any but the first.
 
 use crate::service::Service;
 use crate::service::jobs::WrittenShards;
@@ -21,7 +21,7 @@ const REST_FACTOR: u32 = 20;
 const REST_TIME_MAX: Duration = Duration::from_secs(10);
 /// Maximum time for which INFO waits for a count. Then it shows the one before.
 const WAIT_TIME_MAX: Duration = Duration::from_millis(250);
-/// The same for an INFO that names the section.
+/// The same for an INFO that names the section, and for the first count.
 const NAMED_WAIT_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The last count.
@@ -74,7 +74,9 @@ impl Keyspace {
                 last.databases = databases.or_else(|| last.databases.take());
             }
         });
-        let _goes_on = timeout(if is_named { NAMED_WAIT_TIME_MAX } else { WAIT_TIME_MAX }, counted).await;
+        // Without a count, the databases would look empty.
+        let waits = is_named || self.last().times.is_none();
+        let _goes_on = timeout(if waits { NAMED_WAIT_TIME_MAX } else { WAIT_TIME_MAX }, counted).await;
     }
 
     fn last(&self) -> MutexGuard<'_, LastCount> {

@@ -161,6 +161,12 @@ impl Pipeline {
 
     // -- transactions -----------------------------------------------------------------------------
 
+    /// Returns the INFO commands of an EXEC that waits for its reply. It is the last of a job.
+    pub(super) fn infos_of_exec(&self) -> impl Iterator<Item = &Command> {
+        let own = if let Some(Pending::Exec(own)) = self.pending.back() { &own[..] } else { &[] };
+        own.iter().map(|(_, command)| command).filter(|command| command.spec().name == "info")
+    }
+
     pub(super) fn multi(&mut self, database: u8) {
         if self.is_in_multi() {
             return self.reply(Error::of("ERR MULTI calls can not be nested"));

@@ -13,14 +13,14 @@ const RATE_TIME: Duration = Duration::from_secs(1);
 /// The counts of a port since its start.
 #[derive(Default)]
 pub(super) struct Stats {
-    stripes: [Stripe; STRIPES],
+    stripes: [CountsStripe; STRIPES],
     /// The end of the last measurement, the number of commands then, and their rate.
     rate: Mutex<Option<(Instant, u64, u64)>>,
 }
 
 #[derive(Default)]
 #[repr(align(128))]
-struct Stripe(Mutex<Counts>);
+struct CountsStripe(Mutex<Counts>);
 
 /// The counts of some connections.
 #[derive(Default)]
@@ -57,7 +57,7 @@ impl Stats {
     /// Returns the counts of all threads together.
     pub(super) fn all(&self) -> Counts {
         let mut all = Counts::default();
-        for counts in self.stripes.iter().map(Stripe::lock) {
+        for counts in self.stripes.iter().map(CountsStripe::lock) {
             all.requests += counts.requests;
             all.hits += counts.hits;
             all.misses += counts.misses;
@@ -90,7 +90,7 @@ impl Stats {
     }
 }
 
-impl Stripe {
+impl CountsStripe {
     fn lock(&self) -> MutexGuard<'_, Counts> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -115,6 +115,11 @@ impl Subscriptions {
         self.patterns
     }
 
+    /// Returns the messages that wait, from the first subscription on.
+    pub(super) fn inbox(&self) -> Option<Arc<SubscriberInbox>> {
+        self.receiver.as_ref().map(|(_, inbox)| inbox.clone())
+    }
+
     /// Waits for the next message. Returns `None` if the connection has lost a message, and must be
     /// closed. Nothing is lost if the future is dropped.
     pub(super) async fn next(&mut self) -> Option<Reply> {

@@ -16,7 +16,7 @@ use meridian_core::name::Bucket;
 use meridian_redis::command::Command;
 use meridian_redis::job::Unit;
 use meridian_redis::reply::Reply;
-use meridian_redis::table::{Keys, Spec};
+use meridian_redis::table::{self, Keys, Spec};
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -68,8 +68,10 @@ pub(super) struct Tally {
 
 /// One request.
 struct Note {
-    /// `None` if the command is unknown, or has a wrong number of arguments.
+    /// `None` if the command is unknown.
     spec: Option<&'static Spec>,
+    /// True if it is unknown, or has a wrong number of arguments.
+    is_malformed: bool,
     name: Range<usize>,
     key: Option<Range<usize>>,
     arguments: usize,
@@ -97,6 +99,7 @@ impl Tally {
         let name = self.keep(&words[0], NAME_BYTES_MAX);
         self.notes.push(Note {
             spec: None,
+            is_malformed: false,
             name,
             key: None,
             arguments: words.len() - 1,
@@ -150,10 +153,17 @@ impl Tally {
     pub(super) fn answer(&mut self, reply: &Reply, session: &Session<'_>) {
         let note = &mut self.notes[self.answered];
         self.answered += 1;
+        if note.spec.is_none() {
+            (note.spec, note.is_malformed) = (table::find(&self.texts[note.name.clone()]), true);
+        }
         let name = note.spec.map_or("", |spec| spec.name);
         let items = if let Reply::Array(items) = reply { items } else { std::slice::from_ref(reply) };
         let error = match (name, reply) {
             (_, Reply::Error(text)) => Some(text),
+            (_, Reply::Status(text)) if text == "QUEUED" && note.writes.is_none() => {
+                note.code = "QUEUED";
+                None
+            }
             ("exec", _) => {
                 items.iter().find_map(|it| if let Reply::Error(text) = it { Some(text) } else { None })
             }
@@ -287,7 +297,11 @@ fn count(counts: &mut Counts, notes: &[Note], time: Duration) {
             counts.misses += u64::from(note.lookups[1]);
             if note.verdict != Verdict::Ok {
                 *counts.errors.entry(note.code).or_default() += 1;
-                *if note.verdict == Verdict::Refused { &mut rejected } else { &mut failed } += 1;
+                *if note.verdict == Verdict::Refused || note.is_malformed {
+                    &mut rejected
+                } else {
+                    &mut failed
+                } += 1;
             }
         }
         let Some(spec) = alike[0].spec else { continue };

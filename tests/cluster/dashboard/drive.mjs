@@ -178,12 +178,13 @@ async function showsRedis({ page, address, nodes, tokens }) {
   await readsOut(page, /writes \d\d/);
   const slowest = page.getByRole("table", { name: "Slowest requests" });
   await sees(slowest.getByRole("row").filter({ hasText: "Redis" }), `redis-0/${HOSTILE}`);
-  for (const [key, value] of [
-    ["visits", "8"],
-    ["user", '{"visits":"6"}'],
+  for (const [key, value, part] of [
+    ["visits", "8", "3"],
+    ["user", '{"visits":"6"}', /visits: 1/],
   ]) {
     await page.goto(`${address}#keys?bucket=redis-0&key64=${Buffer.from(key).toString("base64url")}`);
     await sees(page.getByRole("region", { name: "Value", exact: true }), value);
+    await sees(replica(page, "n1"), part);
   }
 }
 

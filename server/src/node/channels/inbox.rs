@@ -105,7 +105,8 @@ impl SubscriberInbox {
         }
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    /// Returns the memory of the deliveries, in bytes.
+    pub fn bytes(&self) -> usize {
         self.lock().bytes
     }
 
