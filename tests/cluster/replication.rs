@@ -409,6 +409,12 @@ fn an_empty_node_is_not_ready_before_it_reaches_a_peer() {
         Some("nosniff"),
         "refusals have the security headers too"
     );
+    let failed = || -> u64 {
+        let load = second.get("/v1/cluster/load").unwrap().json();
+        load["points"].as_array().unwrap().iter().map(|point| point["failed"].as_u64().unwrap()).sum()
+    };
+    wait_until(|| failed() > 0, || "no request has failed".into());
+    assert_eq!(failed(), 1, "the write has failed, and the probe has not");
     let seen = second.get("/v1/cluster/convergence").unwrap();
     assert_eq!(seen.field("converged"), "false", "the node is connected to no peer: {}", seen.text());
     let seen = second.get("/v1/cluster").unwrap();

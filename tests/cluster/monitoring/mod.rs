@@ -25,6 +25,7 @@ fn a_healthy_cluster_serves_all_that_alerts_and_board_name_and_fires_no_alert() 
     let scratch = Scratch::new("monitoring");
     let cluster = Cluster::start(scratch.path(), 2)?;
     let node = &cluster.nodes[0];
+    assert_eq!(cluster.request(0, "PUT", "/v1/backups/last?every=1h&age=1m&place=hourly", "")?.status, 204);
     let scrape = || node.get("/metrics").expect("the node answers").text();
     let mut metrics = String::new();
     let is_settled = || {
