@@ -120,6 +120,16 @@ fn a_backup_outlasts_refusals_lost_answers_and_slow_uploads() {
     setup.backup("lossy", lossy).run().unwrap();
     setup.verify("lossy");
 
+    let has_hung = AtomicBool::new(false);
+    let hanging = move |head: &str| {
+        if head.starts_with("put ") && head.contains("/policies.jsonl ") && !has_hung.swap(true, SeqCst) {
+            thread::park_timeout(Duration::from_secs(600));
+        }
+        Fate::Pass
+    };
+    setup.backup("hanging", hanging).run().unwrap();
+    setup.verify("hanging");
+
     let uploads = Arc::new(AtomicUsize::new(0));
     let counted = uploads.clone();
     let slow = move |head: &str| {

@@ -24,8 +24,12 @@ use tokio::time::timeout;
 /// Maximum time for a connection, and for a request with its answer. Then it is repeated.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(120);
-/// Time for which a failed request is repeated. S3 answers 503 for a while when its load grows.
-pub(super) const RETRY_TIME: Duration = Duration::from_secs(120);
+/// Maximum time until the answer to a request of at most so many bytes begins.
+const SMALL_TIME_MAX: Duration = Duration::from_secs(20);
+const SMALL_BYTES_MAX: usize = 64 << 10;
+/// Time for which a failed request is repeated. S3 answers 503 for a while when its load grows. It
+/// is longer than a request may take, so that one without an answer is repeated too.
+pub(super) const RETRY_TIME: Duration = REQUEST_TIME_MAX.saturating_add(Duration::from_secs(5));
 /// The same until the server has answered once, so that a wrong address fails soon.
 const FIRST_RETRY_TIME: Duration = Duration::from_secs(3);
 /// The pauses between these attempts. Each is random, up to three times the last one.
@@ -115,7 +119,9 @@ impl S3Transport {
     }
 
     async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, Box<dyn Error + Send + Sync>> {
-        let (head, body) = self.client.request(request).await?.into_parts();
+        let is_small = request.body().content_length() <= SMALL_BYTES_MAX;
+        let time_max = if is_small { SMALL_TIME_MAX } else { REQUEST_TIME_MAX };
+        let (head, body) = timeout(time_max, self.client.request(request)).await??.into_parts();
         self.has_answered.store(true, Ordering::Relaxed);
         let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?.to_bytes();
         let mut answer = Response::from_parts(head, body.into());
