@@ -246,19 +246,25 @@ stalls: build ## measures slow reads, and writes beside large work, in 15 minute
 test: $(REDIS) $(HAPROXY) $(EXPORTER)
 test: export HAPROXY := $(HAPROXY)
 test: export EXPORTER := $(EXPORTER)
-test redis-test: export REDIS := $(REDIS)
+test: export REDIS := $(REDIS)
 
+# Meridian follows Redis 7.2. Without micromamba, the test takes Debian's 7.0 and leaves out what differs.
+REDIS_FOLLOWED ?= $(if $(MICROMAMBA),$(PEERS_DIRECTORY)/redis/bin/redis-server,$(REDIS))
 .PHONY: redis-test
+redis-test: export REDIS := $(REDIS_FOLLOWED)
 redis-test: export REDIS_COMMANDS = $(or $(COMMANDS),1000000)
 redis-test: export REDIS_SEED = $(or $(SEED),1)
-redis-test: $(REDIS) build ## compares the replies to a million random commands with Redis; takes COMMANDS and SEED
+redis-test: $(REDIS_FOLLOWED) build ## compares the replies to a million random commands with Redis; takes COMMANDS and SEED
 	$(SUITE) redis -- --nocapture like_redis
 
 .PHONY: redis-bench
 redis-bench: RESULT = $(TARGET_DIRECTORY)/bench/redis.json
-redis-bench: $(REDIS) $(VALKEY) $(KVROCKS) build ## compares the Redis port with Redis, Valkey and Kvrocks in 12 minutes, and writes RESULT=file
+redis-bench: $(REDIS) $(VALKEY) $(KVROCKS) build ## compares the Redis port with Redis, Valkey and Kvrocks in 14 minutes, and writes RESULT=file
 	$(RUN_PEERS) --parts redis-port,redis-region $(if $(VALKEY),--valkey "$(VALKEY)") $(if $(KVROCKS),--kvrocks "$(KVROCKS)") $(ARGS)
 	@echo "All figures: $(RESULT)"
+
+$(PEERS_DIRECTORY)/redis/bin/redis-server:
+	micromamba create --yes --quiet --prefix "$(PEERS_DIRECTORY)/redis" --channel conda-forge redis-server=7.2
 
 $(PEERS_DIRECTORY)/valkey/bin/valkey-server:
 	micromamba create --yes --quiet --prefix "$(PEERS_DIRECTORY)/valkey" --channel conda-forge valkey-server=9.1

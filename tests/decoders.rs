@@ -24,7 +24,7 @@ const MUTATIONS: u64 = 50_000;
 
 /// For each encoded type, a target that decodes it. A type that is only a part of others has the
 /// target of one of these.
-const TYPES: [(&str, &str); 76] = [
+const TYPES: [(&str, &str); 79] = [
     ("RepairResponse", "answer"),
     ("RepairRequest", "ask"),
     ("Cell<P>", "head-cell"),
@@ -44,6 +44,9 @@ const TYPES: [(&str, &str); 76] = [
     ("ContentType", "content-type"),
     ("Context", "context"),
     ("KeyCounts", "row-counts"),
+    ("Forest", "row-counts"),
+    ("Page", "row-counts"),
+    ("Placed", "row-counts"),
     ("KeyMark", "key-mark"),
     ("Delta", "delta"),
     ("Dot", "small-values"),
@@ -104,13 +107,16 @@ const TYPES: [(&str, &str); 76] = [
 ];
 
 /// For each kind of row, the constant in the row's key and the target.
-const KINDS_OF_ROWS: [(&str, &str); 31] = [
+const KINDS_OF_ROWS: [(&str, &str); 34] = [
     ("DOUBLE_KIND", "row-double"),
     ("FIELD_DOUBLE_KIND", "row-field-double"),
     ("FIELD_HEAD_KIND", "row-field-head"),
     ("FIELD_MEMBER_KIND", "row-field-member"),
     ("FIELD_SLOT_KIND", "row-field-slot"),
     ("FORMER", "row-slot"),
+    ("RANKED_HEAD_KIND", "row-ranked"),
+    ("RANKED_MEMBER_KIND", "row-ranked"),
+    ("RANKED_SLOT_KIND", "row-ranked"),
     ("RETAINED", "row-retained"),
     ("MEMBER_KIND", "row-member"),
     ("META_ANCHOR", "row-anchor"),

@@ -8,7 +8,7 @@ use crate::key::KeyRef;
 use crate::list::Keys;
 use crate::policy::{Policy, declared};
 use crate::request::{Answer, Method, Request};
-use crate::types::{Counter, Crdt, Flag, Map, Max, Min, Multi, Register, Set, register_value};
+use crate::types::{Counter, Crdt, Flag, Map, Max, Min, Multi, Register, Set, Sorted, register_value};
 use crate::value::Value;
 use crate::watch::Watch;
 use crdts::CvRDT;
@@ -49,6 +49,11 @@ impl Bucket {
     /// Returns a set of strings.
     pub fn set(&self, key: impl Into<Vec<u8>>) -> Set {
         Set::new(self.key_ref(key))
+    }
+
+    /// Returns a set whose members have scores.
+    pub fn sorted(&self, key: impl Into<Vec<u8>>) -> Sorted {
+        Sorted::new(self.key_ref(key))
     }
 
     /// Returns a flag.

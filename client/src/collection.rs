@@ -28,7 +28,7 @@ pub(crate) struct Reader<'a> {
 /// A page of a set or of a map.
 #[derive(Deserialize)]
 pub(crate) struct CollectionPage {
-    members: Option<Vec<String>>,
+    members: Option<Vec<Box<RawValue>>>,
     pub(crate) fields: Option<BTreeMap<String, Box<RawValue>>>,
     /// A field that the node has left out, because it needs pages of its own.
     skipped: Option<String>,

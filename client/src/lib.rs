@@ -13,8 +13,8 @@
 //!
 //! - **A handle names a key and its type.** `client.bucket("stats").counter("home")` sends nothing.
 //!   Handles are cheap to clone and can be stored. There is one for each type: [`Register`],
-//!   [`Multi`], [`Counter`], [`Set`], [`Flag`], [`Max`], [`Min`], [`Map`]. If the key has another
-//!   type, a call fails with [`Code::WrongType`]. A [`Crdt`] holds a type of your own.
+//!   [`Multi`], [`Counter`], [`Set`], [`Sorted`], [`Flag`], [`Max`], [`Min`], [`Map`]. If the key
+//!   has another type, a call fails with [`Code::WrongType`]. A [`Crdt`] holds a type of your own.
 //! - **A call is sent when it is awaited.** [`Call`] and [`Change`] implement `IntoFuture`, and
 //!   each can have its own timeout. They borrow nothing, so you can spawn them or pass many of them
 //!   to [`Client::all`], or send them in one request with [`Client::batch`].
@@ -78,6 +78,7 @@ pub use meridian_api::contents::BucketSize;
 pub use meridian_api::error::{Code, Outcome};
 pub use meridian_api::level::Unconfirmed;
 pub use meridian_api::name;
+pub use meridian_api::sorted::{MemberRank, Score, ScoredMember, SortedPage};
 pub use path::Path;
 pub use policy::{Policies, Policy};
 pub use request::{Answer, Method, Request};
@@ -85,6 +86,9 @@ pub use strong::{Job, Lease, Lock, Strong, Versioned};
 // For the command line, which also opens connections that are not HTTP. Not a part of the API.
 #[doc(hidden)]
 pub use tls::{config as tls_config, handshake_failure};
-pub use types::{Changes, Counter, Crdt, Flag, Handle, Map, Max, Min, Multi, Register, Set, Sibling, Type};
+pub use types::{
+    Changes, Counter, Crdt, Flag, Handle, Keep, Map, Max, Min, Multi, Ranks, Register, Set, Sibling, Sorted,
+    Type,
+};
 pub use value::Value;
 pub use watch::{KeyChange, Watch, WatchEvent};

@@ -8,6 +8,9 @@ import { count, fromBase64, hex, size, utf8, visible } from "./format.js";
  * @typedef {object} Entry
  * @property {string} type
  * @property {string} [path]
+ * @property {boolean} [ranked]
+ * @property {string} [decimal]
+ * @property {boolean} [spent]
  * @property {any} [value]
  * @property {string} [member]
  * @property {string} [content_type]
@@ -23,6 +26,7 @@ import { count, fromBase64, hex, size, utf8, visible } from "./format.js";
  * @property {string} [digest]
  * @property {Entry[]} [head]
  * @property {unknown} [sum]
+ * @property {Entry[]} [slots]
  * @property {{member: string}[]} [members]
  * @property {number} [member_count]
  * @property {Entry[]} [fields]
@@ -43,7 +47,8 @@ const CHARACTERS_MAX = 4096;
 export function typesOf(replica) {
   const types = new Set(replica.head?.map((entry) => entry.type));
   // The increments of a number in a bucket of Redis have no write of their own in the head.
-  if (replica.sum) types.add("counter");
+  if (replica.slots?.some((slot) => !slot.spent)) types.add("counter");
+  if (replica.fields?.some((entry) => entry.ranked && !entry.spent)) types.add("sorted");
   return [...types].filter((type) => type !== "expiry");
 }
 
@@ -103,7 +108,7 @@ export function bytesView(value, { content_type, bytes = 0, truncated, hlc }) {
  * @param {string} type
  * @param {Entry[]} entries
  */
-function typeView({ sum = 0, members = [], member_count = 0, uncounted, fields = [] }, type, entries) {
+function typeView({ sum = 0, slots = [], members = [], member_count = 0, uncounted, fields = [] }, type, entries) {
   if (type === "register" || type === "multi") {
     return entries
       .filter((entry) => entry.wins !== false)
@@ -120,8 +125,53 @@ function typeView({ sum = 0, members = [], member_count = 0, uncounted, fields =
       h("p.note", {}, note),
     ];
   }
+  if (type === "sorted") return [block(scoreLines(fields).join("\n") || "[]")];
   if (type === "map") return [block(fieldLines(fields).join("\n") || "{}")];
-  return [h("p.number", {}, type === "counter" ? JSON.stringify(sum) : merged(type, entries))];
+  const counted = () => withFractions(JSON.stringify(sum), slots);
+  return [h("p.number", {}, type === "counter" ? counted() : merged(type, entries))];
+}
+
+/**
+ * Returns a whole number plus the slots that count in decimals.
+ * @param {string} whole
+ * @param {Entry[]} slots
+ */
+function withFractions(whole, slots) {
+  const fine = slots.filter((slot) => slot.decimal && !slot.spent);
+  return fine.length ? rounded(fine.reduce((sum, slot) => sum + Number(slot.decimal), Number(whole))) : whole;
+}
+
+/**
+ * Hides the error of a sum of floats.
+ * @param {number} number
+ */
+function rounded(number) {
+  return `${Number(number.toPrecision(15))}`;
+}
+
+/**
+ * Returns a line for each member of a sorted set, highest score first.
+ * @param {Entry[]} entries
+ */
+function scoreLines(entries) {
+  /** @type {Map<string, number>} */
+  const scores = new Map();
+  for (const { ranked, spent, wins, path = "", decimal, value } of entries) {
+    if (!ranked || spent || wins === false) continue;
+    // The slot without a decimal takes back increments that several nodes took.
+    const ofSlot = () => Number(decimal ?? Number(JSON.stringify(value)) / 1e17);
+    const part = wins ? parseFloat(new TextDecoder().decode(bytesOf(value)).replace("inf", "Infinity")) : ofSlot();
+    const member = path.slice(1).replaceAll("~1", "/").replaceAll("~0", "~");
+    scores.set(member, (scores.get(member) ?? 0) + part);
+  }
+  return [...scores]
+    .sort(([, one], [, other]) => other - one)
+    .map(([member, score]) => `${visible(member.slice(0, 200))}: ${Number.isInteger(score) ? score : rounded(score)}`);
+}
+
+/** @param {string | {base64: string}} value */
+function bytesOf(value) {
+  return typeof value === "string" ? new TextEncoder().encode(value) : fromBase64(value.base64);
 }
 
 /**
@@ -131,7 +181,7 @@ function typeView({ sum = 0, members = [], member_count = 0, uncounted, fields =
 function fieldLines(entries) {
   /** @type {Map<string, Entry[]>} */
   const fields = new Map();
-  for (const entry of entries.filter(({ type }) => type !== "map" && type !== "expiry")) {
+  for (const entry of entries.filter(({ type, ranked }) => type !== "map" && type !== "expiry" && !ranked)) {
     const name = `${entry.type} ${entry.path}`;
     fields.set(name, [...(fields.get(name) ?? []), entry]);
   }
@@ -149,13 +199,13 @@ function merged(type, entries) {
   if (type === "set") return JSON.stringify(entries.flatMap((entry) => entry.member ?? []));
   if (type === "flag") return `${entries.some((entry) => entry.value)}`;
   const texts = entries
-    .filter((entry) => entry.wins !== false && "value" in entry)
+    .filter((entry) => entry.wins !== false && "value" in entry && !entry.decimal)
     .map((entry) => JSON.stringify(entry.value));
   if (type === "register" || type === "multi") {
     return texts.map((text) => (text.length > 200 ? `${text.slice(0, 200)}…` : text)).join(" | ");
   }
   const numbers = texts.map(BigInt).sort((one, other) => Number(one - other));
-  if (type === "counter") return `${numbers.reduce((sum, number) => sum + number, 0n)}`;
+  if (type === "counter") return withFractions(`${numbers.reduce((sum, number) => sum + number, 0n)}`, entries);
   return `${numbers.at(type === "max" ? -1 : 0)}`;
 }
 

@@ -14,6 +14,7 @@ mod openapi;
 mod readme;
 mod sdk;
 mod shortcut;
+mod sorted;
 mod strong;
 mod transfer;
 mod typed_input;

@@ -73,7 +73,10 @@ pub(crate) fn say(lab: &mut Lab, at: usize, lines: &str) -> String {
             Reply::Bulk(bytes) => vec![String::from_utf8(bytes).expect("text")],
             Reply::Integer(number) => vec![number.to_string()],
             Reply::Array(items) | Reply::Set(items) => items.into_iter().flat_map(words).collect(),
-            Reply::Map(pairs) => pairs.into_iter().flat_map(<[Reply; 2]>::from).flat_map(words).collect(),
+            Reply::Double(number) => vec![number],
+            Reply::Map(pairs) | Reply::Pairs(pairs) => {
+                pairs.into_iter().flat_map(<[Reply; 2]>::from).flat_map(words).collect()
+            }
             other => vec![format!("{other:?}")],
         }
     }

@@ -19,6 +19,7 @@ mod retries;
 mod scripts;
 mod sessions;
 mod slow_links;
+mod sorted;
 mod storage;
 mod strong;
 mod undo;

@@ -227,7 +227,13 @@ fn forged(shard: ShardId, name: &str, effects: impl Iterator<Item = Effect>) -> 
 fn a_counter_stops_at_the_largest_sum_and_can_be_reset() {
     let mut lab = Lab::new(1);
     let (total, amount) = (1 << 120, 1 << 120);
-    let increments = (1..=200).map(|birth| Effect::Increment { birth, previous: 0, total, amount });
+    let increments = (1..=200).map(|birth| Effect::Increment {
+        birth,
+        previous: 0,
+        total,
+        amount,
+        unit: Default::default(),
+    });
     lab.step(N1, Input::Message { from: NodeId(9), message: forged(SHARD, "hits", increments) });
     assert_eq!(lab.read(N1, "hits", None), i128::MAX.to_string());
     lab.write(N1, "hits", reset());

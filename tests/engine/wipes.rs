@@ -16,7 +16,7 @@ const LARGE: usize = 21_000;
 
 /// Checks that all nodes give these replies.
 #[track_caller]
-fn all_say(lab: &mut Lab, replies: &[(&str, &str)]) {
+pub(crate) fn all_say(lab: &mut Lab, replies: &[(&str, &str)]) {
     for at in 0..lab.members.len() {
         for (line, reply) in replies {
             assert_eq!(say(lab, at, line), *reply, "{line} at n{}", at + 1);
@@ -25,19 +25,19 @@ fn all_say(lab: &mut Lab, replies: &[(&str, &str)]) {
 }
 
 /// Runs a command at the first node for each number, which takes the place of `#`.
-fn fill(lab: &mut Lab, line: &str, numbers: Range<usize>) {
+pub(crate) fn fill(lab: &mut Lab, line: &str, numbers: Range<usize>) {
     let lines: Vec<_> = numbers.map(|number| line.replace('#', &number.to_string())).collect();
     lines.chunks(1_000).for_each(|lines| drop(measure(lab, 0, &lines.join(";"))));
 }
 
-fn restart(lab: &mut Lab, at: usize) {
+pub(crate) fn restart(lab: &mut Lab, at: usize) {
     let origin = lab.fresh_origin();
     lab.restart(at, origin).expect("the disk is whole");
     lab.name_members();
 }
 
 /// Lets the nodes purge all that they can, and compares them.
-fn settle(lab: &mut Lab) {
+pub(crate) fn settle(lab: &mut Lab) {
     lab.works = true;
     (0..3).for_each(|_| lab.purge());
     assert!((0..lab.members.len()).all(|at| lab.root(at).is_some() && lab.root(at) == lab.root(0)));

@@ -20,7 +20,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 69] = [
+pub const FAULTS: [(&str, Fault); 75] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -87,6 +87,12 @@ pub const FAULTS: [(&str, Fault); 69] = [
     ("wipe-keeps-totals", Fault::Engine(Bug::WipeKeepsTotals)),
     ("register-converted", Fault::Engine(Bug::RegisterConverted)),
     ("early-publication", Fault::Engine(Bug::EarlyPublication)),
+    ("increment-sets-score", Fault::Engine(Bug::IncrementSetsScore)),
+    ("increment-unrounded", Fault::Engine(Bug::IncrementUnrounded)),
+    ("score-keeps-increments", Fault::Engine(Bug::ScoreKeepsIncrements)),
+    ("later-score-wins", Fault::Engine(Bug::LaterScoreWins)),
+    ("repair-skips-order", Fault::Engine(Bug::RepairSkipsOrder)),
+    ("wipe-keeps-order", Fault::Engine(Bug::WipeKeepsOrder)),
     ("sync-skipped", Fault::SyncSkipped),
     ("sync-error-ignored", Fault::SyncErrorIgnored),
     ("feed-skips-repair", Fault::FeedSkipsRepair),
@@ -131,7 +137,16 @@ impl Fault {
         matches!(
             self,
             Fault::Engine(
-                Bug::RegisterConverted | Bug::UndoKeepsWrites | Bug::WipeKeepsTotals | Bug::EarlyPublication
+                Bug::RegisterConverted
+                    | Bug::UndoKeepsWrites
+                    | Bug::WipeKeepsTotals
+                    | Bug::EarlyPublication
+                    | Bug::IncrementSetsScore
+                    | Bug::IncrementUnrounded
+                    | Bug::ScoreKeepsIncrements
+                    | Bug::LaterScoreWins
+                    | Bug::RepairSkipsOrder
+                    | Bug::WipeKeepsOrder
             )
         )
     }

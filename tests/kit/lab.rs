@@ -20,6 +20,7 @@ use meridian_core::replica::Replica;
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::storage::{MemStorage, Space, Storage};
+use meridian_core::types::sorted::Scored;
 use meridian_core::types::{Refusal, Value};
 
 pub use crate::writes::{
@@ -464,6 +465,10 @@ pub fn in_words(value: &Value) -> String {
         Value::Multi(blobs) => {
             let values: Vec<_> = blobs.iter().map(|blob| String::from_utf8_lossy(&blob.value)).collect();
             values.join(" | ")
+        }
+        Value::Sorted(page) => {
+            let scored = |it: &Scored| format!("{}: {}", String::from_utf8_lossy(&it.member), it.score.get());
+            format!("[{}]", page.members.iter().map(scored).collect::<Vec<_>>().join(", "))
         }
         Value::Flag(enabled) => (if *enabled { "on" } else { "off" }).into(),
         Value::Max(number) | Value::Min(number) => number.to_string(),

@@ -37,3 +37,10 @@ pub mod transcript;
 pub mod manual;
 
 pub use meridian_harness::{checker, history, workload};
+
+use meridian_core::cell::Type;
+
+/// The types that the model and the histories know. Sorted sets have the oracles of
+/// [`sim`]'s Redis clients.
+pub const MODELLED_TYPES: [Type; 8] =
+    [Type::Register, Type::Counter, Type::Set, Type::Multi, Type::Flag, Type::Max, Type::Min, Type::Map];

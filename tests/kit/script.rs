@@ -55,6 +55,7 @@ use meridian_core::node::{Config, Input, Members, Operation, Reply, Room};
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::storage::Space;
 use meridian_core::types::Written;
+use meridian_core::types::sorted::SortedChange;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -303,7 +304,9 @@ fn said(written: Written) -> Option<String> {
     match written {
         Written::Done | Written::Put(_) => None,
         Written::Counter(sum) => Some(sum.to_string()),
-        Written::Set(change) => Some(format!("added {}, removed {}", change.added, change.removed)),
+        Written::Set(change) | Written::Sorted(SortedChange { change, .. }) => {
+            Some(format!("added {}, removed {}", change.added, change.removed))
+        }
         Written::Flag(enabled) => Some(if enabled { "on" } else { "off" }.into()),
         Written::Extremum(_, number) => Some(number.to_string()),
         Written::Map(fields) => Some(format!("changed {fields}")),

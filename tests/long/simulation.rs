@@ -2,8 +2,8 @@
 //! be noticed.
 
 use crate::planted;
-use meridian_core::cell::Type;
 use meridian_core::planted::Bug;
+use meridian_tests::MODELLED_TYPES;
 use meridian_tests::checker;
 use meridian_tests::faults::{FAULTS, Fault};
 use meridian_tests::history::History;
@@ -57,7 +57,7 @@ fn two_cluster_hours_have_no_violation() {
     // Only runs that are spent on strong keys end with the checker `leaders`.
     let missing = strong.counts().into_iter().filter(|(count, _)| *count == 0).map(|(_, name)| name);
     assert!(strong.answers > 10_000 && missing.eq(["handovers", "outages survived"]), "{strong}");
-    for (key_type, judged) in Type::ALL.iter().zip(figures.judged) {
+    for (key_type, judged) in MODELLED_TYPES.iter().zip(figures.judged) {
         println!("{key_type:?}: {judged}");
         let at_stake = [judged.kept, judged.gone, judged.deleted, judged.purged];
         assert!(at_stake.iter().all(|count| *count > 10), "too few judgements of a {key_type:?}: {judged}");

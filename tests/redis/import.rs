@@ -81,11 +81,12 @@ fn copies(arguments: &str, source: &mut Connection, target: &mut Connection) {
     let steps = format!(
         "SELECT 3; SET other 3 PXAT 4000000000000; SELECT 0; MSET {}; HSET hash a 1 b 2; HSET paged {}; \
          SADD parts {}; PEXPIREAT hash 4000000000001; PEXPIREAT parts 4000000000002; \
-         RPUSH list\x1b[2J 1; ZADD ranks 1 a; XADD log * a 1; SET {long} 1; SADD long {long}; \
+         RPUSH list\x1b[2J 1; ZADD ranks -inf a 0.1 {long} {}; XADD log * a 1; SET {long} 1; SADD long {long}; \
          SET large {large}; HSET half a 1 b {large}",
         numbered("key# #", 1500),
         numbered("field# #", 1500),
         numbered("m#", 21_000),
+        numbered("#.5 m#", 1500),
     );
     expect(source, &steps);
     source.call(&[&b"SADD"[..], b"\xff\0", b"\xfe", b""]);
@@ -100,20 +101,24 @@ fn copies(arguments: &str, source: &mut Connection, target: &mut Connection) {
             1,
             "skipped `list\\u{1b}[2J` of database 0: unsupported type: list",
         );
-        assert_eq!([&summary["imported"], &summary["skipped"]], [&json!(1505), &json!(7)]);
-        for name in ["`ranks`", "`log`", "kkk…`", "`long`", "`large`", "`half`"] {
+        assert_eq!([&summary["imported"], &summary["skipped"]], [&json!(1506), &json!(6)]);
+        for name in ["`log`", "kkk…`", "`long`", "`large`", "`half`"] {
             assert!(output.stderr.contains(name), "{}", output.stderr);
         }
         expect(target, "EXISTS large -> 0");
         let strings = format!("MGET {}", numbered("key#", 1500));
         let fields = format!("HMGET paged stale {}", numbered("field#", 1500));
         let times = ["PEXPIRETIME hash", "PEXPIRETIME parts", "PEXPIRETIME key1"];
-        for read in [&strings, &fields, "HGETALL hash", "SCARD parts"].into_iter().chain(times) {
+        for read in
+            [&strings, &fields, "HGETALL hash", "SCARD parts", "ZRANGE ranks 0 -1", "ZMSCORE ranks a m7"]
+                .into_iter()
+                .chain(times)
+        {
             assert_eq!(target.ask(read), source.ask(read), "{read:.30}");
         }
         let mut members = target.call(&[&b"SMEMBERS"[..], b"\xff\0"]).items().to_vec();
         members.sort();
         assert_eq!(members.iter().map(ToString::to_string).collect::<Vec<_>>(), [r#""""#, r#""\xfe""#]);
-        expect(target, "DBSIZE -> 1505; SELECT 3; PEXPIRETIME other -> 4000000000000; SELECT 0");
+        expect(target, "DBSIZE -> 1506; SELECT 3; PEXPIRETIME other -> 4000000000000; SELECT 0");
     }
 }

@@ -102,8 +102,8 @@ fn unsupported_commands_and_exceeded_limits_say_so_and_change_nothing() {
     let scratch = Scratch::new("redis-refused");
     let node = &start(&scratch, &[""]).nodes[0];
     let connection = &mut node.redis_client();
-    let refused = "LPUSH k v; BLPOP k 0; XADD k * f v; ZADD k 1 m; BZPOPMIN k 0; INCRBYFLOAT k 1.5; \
-        HINCRBYFLOAT k f 1.5; CLIENT TRACKING ON; CONFIG SET notify-keyspace-events KEA";
+    let refused = "LPUSH k v; BLPOP k 0; XADD k * f v; BZPOPMIN k 0; GEOADD k 1 1 m; \
+        CLIENT TRACKING ON; CONFIG SET notify-keyspace-events KEA";
     for command in refused.split("; ") {
         let reply = connection.say(command);
         assert!(reply.starts_with("-ERR") && reply.contains("support"), "{command}: {reply}");

@@ -5,7 +5,7 @@ use meridian_harness::Scratch;
 use meridian_harness::resp::{Connection, Frame, encode_line};
 
 /// The commands before a cut, on one side of it, later on the other side, and after it on both.
-const CASES: [[&str; 4]; 33] = [
+const CASES: [[&str; 4]; 43] = [
     // SET replaces any type and the TTL, and the last one wins.
     [
         "HSET s f 1; EXPIRE s 1000",
@@ -19,6 +19,17 @@ const CASES: [[&str; 4]; 33] = [
     ["SET ns 5; INCRBY ns 10", "INCRBY ns 3 -> 18", "SET ns 100", r#"GET ns -> "103""#],
     ["SET nd 5; INCRBY nd 10", "INCRBY nd 3 -> 18", "DEL nd -> 1", r#"GET nd -> "3""#],
     ["SET nt 5", "INCR nt -> 6", "SET nt text", r#"GET nt -> "text""#],
+    ["SET f 1.5", r#"INCRBYFLOAT f 0.1 -> "1.6""#, "INCRBYFLOAT f 0.2", r#"GET f -> "1.8""#],
+    ["HSET fi f 1", "HINCRBYFLOAT fi f 0.25", "HINCRBY fi f 2 -> 3", r#"HGET fi f -> "3.25""#],
+    // Scores merge like numbers, and the order follows them.
+    ["ZADD z 1 a 2 b", "ZADD z 9 a", "ZADD z 5 a 7 c", r#"ZRANGE z 0 -1 -> ["b", "a", "c"]"#],
+    ["ZADD zi 1 a 2 b", "ZINCRBY zi 0.6 a", "ZINCRBY zi 0.6 a", r#"ZSCORE zi a -> "2.2"; ZRANK zi a -> 1"#],
+    ["ZADD zr 4.1 a", "ZREM zr a -> 1", r#"ZINCRBY zr 2 a -> "6.1""#, r#"ZSCORE zr a -> "2""#],
+    ["ZINCRBY zs 5 a", "ZINCRBY zs 3 a", "ZADD zs 100 a", r#"ZSCORE zs a -> "103""#],
+    ["ZADD zg 1 a", "ZADD zg GT 9 a", "ZADD zg GT 5 a", r#"ZSCORE zg a -> "9""#],
+    ["ZADD zl 9 a", "ZADD zl LT 1 a", "ZADD zl LT 5 a", r#"ZSCORE zl a -> "1""#],
+    ["ZADD zp 1 a 2 b", r#"ZPOPMIN zp -> ["a", "1"]"#, r#"ZPOPMIN zp -> ["a", "1"]"#, "ZCARD zp -> 1"],
+    ["", "ZADD zt 1 a", "SADD zt m", "TYPE zt -> set; ZCARD zt -> -WRONGTYPE…"],
     // Conditions and counts are exact on each side, and each side may have a winner.
     [
         "",
@@ -116,7 +127,8 @@ fn concurrent_commands_merge_as_documented() {
 
     // The next write deletes the hidden types.
     let hidden_hash = || cluster.nodes[1].get("/v1/kv/redis-0/sh?type=map").unwrap();
-    assert_eq!(hidden_hash().status, 200);
+    expect(&mut databases[0][1], "INCR sh -> -ERR value is not an integer…");
+    assert_eq!(hidden_hash().status, 200, "a command that fails changes nothing");
     expect(&mut databases[0][0], "HDEL hs f -> 1; APPEND sh y -> 2");
     for (method, target, body) in [
         ("PUT", "multi?type=multi", "1"),

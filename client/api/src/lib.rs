@@ -14,6 +14,7 @@ pub mod limits;
 pub mod listing;
 pub mod name;
 pub mod session;
+pub mod sorted;
 pub mod strong;
 pub mod token;
 pub mod ttl;

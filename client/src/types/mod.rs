@@ -9,6 +9,7 @@ mod register;
 mod multi;
 mod crdt;
 mod map;
+mod sorted;
 
 pub use counter::Counter;
 pub use crdt::Crdt;
@@ -20,3 +21,4 @@ pub use multi::{Multi, Sibling};
 pub use register::Register;
 pub(crate) use register::value as register_value;
 pub use set::Set;
+pub use sorted::{Keep, Ranks, Sorted};

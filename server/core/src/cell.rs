@@ -15,7 +15,7 @@
 
 mod slot;
 
-pub use slot::{RunningTotal, Slot, SlotId, SlotSeen};
+pub use slot::{RunningTotal, Slot, SlotId, SlotSeen, SlotUnit};
 pub(crate) use slot::{SLOT_SEEN_BYTES_MIN, TOTAL_MAX, total};
 
 use crate::codec::{self, DecodeError, Encode, Reader};
@@ -50,16 +50,27 @@ pub enum Type {
     Min = 7,
     /// A map of fields. Each field has a type of its own, which may be a map.
     Map = 8,
+    /// A set whose members have scores, and are read in their order. Only a key can be one.
+    Sorted = 9,
 }
 
 impl Type {
     /// All types.
-    pub const ALL: [Type; 8] =
-        [Type::Register, Type::Counter, Type::Set, Type::Multi, Type::Flag, Type::Max, Type::Min, Type::Map];
+    pub const ALL: [Type; 9] = [
+        Type::Register,
+        Type::Counter,
+        Type::Set,
+        Type::Multi,
+        Type::Flag,
+        Type::Max,
+        Type::Min,
+        Type::Map,
+        Type::Sorted,
+    ];
 
-    /// True for all types but sets and maps.
+    /// True for all types but sets, maps and sorted sets.
     pub(crate) fn is_value(self) -> bool {
-        !matches!(self, Type::Set | Type::Map)
+        !matches!(self, Type::Set | Type::Map | Type::Sorted)
     }
 
     /// The precedence of types: a field that has several types is read as the first one in this
@@ -78,6 +89,7 @@ impl Type {
             Type::Max => "max",
             Type::Min => "min",
             Type::Map => "map",
+            Type::Sorted => "sorted",
         }
     }
 
@@ -118,6 +130,8 @@ pub enum Head {
     Min(i64),
     /// The key is a map. Each field has its own rows.
     Map,
+    /// The key is a sorted set. Each member has its own rows.
+    Sorted,
 }
 
 impl Head {
@@ -132,6 +146,7 @@ impl Head {
             Head::Max(_) => Type::Max,
             Head::Min(_) => Type::Min,
             Head::Map => Type::Map,
+            Head::Sorted => Type::Sorted,
         }
     }
 
@@ -154,7 +169,7 @@ impl Head {
             }
             Head::Flag(enabled) => out.push(u8::from(*enabled)),
             Head::Max(number) | Head::Min(number) => codec::put_signed(out, (*number).into()),
-            Head::Counter | Head::Set | Head::Map => {}
+            Head::Counter | Head::Set | Head::Map | Head::Sorted => {}
         }
     }
 
@@ -181,6 +196,7 @@ impl Head {
             Type::Counter => Head::Counter,
             Type::Set => Head::Set,
             Type::Map => Head::Map,
+            Type::Sorted => Head::Sorted,
         })
     }
 }
@@ -610,7 +626,7 @@ mod tests {
         fn slots_are_decoded_as_they_were_encoded(base: u32, more: u32, total in any::<i64>(), taken in any::<i64>()) {
             let base_mark = RunningTotal { seq: base.into(), total: taken.into() };
             let last = RunningTotal { seq: u64::from(base) + u64::from(more), total: total.into() };
-            let slot = Slot { base: base_mark, last, generation: Generation(more.into()) };
+            let slot = Slot { base: base_mark, last, generation: Generation(more.into()), ..Slot::default() };
             prop_assert_eq!(Slot::from_bytes(&slot.to_bytes()), Ok(slot));
         }
     }

@@ -13,6 +13,7 @@
 use crate::cell::{Cell, Sibling, Slot};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::expiry::Generation;
+use crate::order::Forest;
 use crate::storage::Space;
 use alloc::vec::Vec;
 use core::ops::AddAssign;
@@ -59,11 +60,15 @@ pub(crate) enum Counted {
     Nested,
     /// The key's own fields that have a head or a slot.
     Fields,
+    /// The heads of the members of a sorted set.
+    RankedHeads,
+    /// The slots of these members.
+    RankedSlots,
 }
 
 /// A number for each thing that is counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct GroupTotals([u64; 5]);
+pub(crate) struct GroupTotals([u64; 7]);
 
 impl GroupTotals {
     pub(crate) fn of(self, counted: Counted) -> u64 {
@@ -75,9 +80,14 @@ impl GroupTotals {
         self.of(Counted::Heads) + self.of(Counted::Slots) + self.of(Counted::Nested)
     }
 
+    /// Returns the number of rows of a sorted set.
+    pub(crate) fn ranked_rows(self) -> u64 {
+        self.of(Counted::RankedHeads) + self.of(Counted::RankedSlots)
+    }
+
     /// Returns the number of all rows.
     pub(crate) fn rows(self) -> u64 {
-        self.of(Counted::Members) + self.field_rows()
+        self.of(Counted::Members) + self.field_rows() + self.ranked_rows()
     }
 }
 
@@ -106,12 +116,19 @@ pub struct KeyCounts {
     pub(crate) has_index: bool,
     /// The groups, ascending by generation.
     groups: Vec<CountGroup>,
+    /// The order of the key's sorted set.
+    pub(crate) forest: Forest,
 }
 
 /// Maximum of a stored number, so that no sum of them overflows.
 const COUNT_MAX: u64 = 1 << 40;
 
 impl KeyCounts {
+    /// True if there is nothing to store.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rows == 0 && self.forest.trees.is_empty()
+    }
+
     /// Returns the totals of the generations from `floor` on.
     pub(crate) fn from(&self, floor: Generation) -> GroupTotals {
         let mut totals = GroupTotals::default();
@@ -157,6 +174,7 @@ impl KeyCounts {
     /// Counts the rows of the generations below one as dead.
     pub(crate) fn wipe(&mut self, below: Generation) {
         self.groups.retain(|group| group.generation >= below);
+        self.forest.wipe(below);
     }
 
     fn groups_from(&self, floor: Generation) -> impl Iterator<Item = &CountGroup> {
@@ -175,6 +193,7 @@ impl Encode for KeyCounts {
             out.push((*is_indexed).into());
             totals.0.iter().for_each(|number| codec::put_varint(out, *number));
         }
+        self.forest.encode(out);
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -183,7 +202,7 @@ impl Encode for KeyCounts {
         };
         let (rows, flushed, has_index) = (number(input)?, input.varint()?, input.flag()?);
         let mut groups = Vec::new();
-        for _ in 0..input.count(7)? {
+        for _ in 0..input.count(9)? {
             let (generation, is_indexed) = (Generation(input.varint()?), input.flag()?);
             let mut totals = GroupTotals::default();
             for own in &mut totals.0 {
@@ -192,7 +211,7 @@ impl Encode for KeyCounts {
             groups.push(CountGroup { generation, is_indexed, totals });
         }
         codec::ascending(&groups, |group| group.generation, "counts: generations ascend")?;
-        Ok(KeyCounts { rows, flushed, has_index, groups })
+        Ok(KeyCounts { rows, flushed, has_index, groups, forest: Forest::decode(input)? })
     }
 }
 

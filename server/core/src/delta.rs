@@ -9,6 +9,7 @@
 //! - everything that it kills or resets lies in its *past*: its deps, and the earlier deltas of its
 //!   own origin;
 //! - only the head of a key, and not that of a field, has an expiry time;
+//! - a member of a sorted set has only a register with a score, and fine slots;
 //! - all that it puts into a key has one generation;
 //! - it changes each cell at most once, in canonical order. [`Effect::Remove`] and
 //!   [`Effect::Clear`] come before the effects that put something back.
@@ -18,7 +19,7 @@ mod encoding;
 pub use encoding::FOOTPRINT_PER_BYTE_MAX;
 pub(crate) use encoding::{DELTA_BYTES_MIN, decode_changes, encode_changes};
 
-use crate::cell::{Sibling, SlotSeen};
+use crate::cell::{Head, Sibling, SlotSeen, SlotUnit};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::context::Seen;
 use crate::expiry::Generation;
@@ -27,6 +28,7 @@ use crate::id::{Dot, Seq};
 use crate::idempotency::ReceiptChange;
 use crate::name::{Bucket, Key, Member};
 use crate::path::{Path, ROOT};
+use crate::score::ScoreText;
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
 use core::mem::{size_of, size_of_val};
@@ -142,6 +144,8 @@ pub enum Effect {
         total: i128,
         /// The amount that is added.
         amount: i128,
+        /// The unit of the slot.
+        unit: SlotUnit,
     },
 }
 
@@ -247,6 +251,21 @@ impl Effect {
     /// True if the effect may need a range tombstone.
     pub(crate) fn removes_range(&self) -> bool {
         matches!(self, Effect::Purge { .. } | Effect::Remove { .. } | Effect::Clear { .. })
+    }
+
+    /// False if the effect gives a sorted set something other than scores, or makes a field one.
+    fn suits(&self, path: &Path) -> bool {
+        match self {
+            Effect::Head { put: Some(Sibling { head: Some(Head::Sorted), .. }), .. } => path.is_root(),
+            _ if !path.is_ranked() => true,
+            Effect::Remove { .. } => true,
+            _ if path.fields().is_empty() => false,
+            Effect::Head { put: Some(sibling), .. } => {
+                matches!(&sibling.head, Some(Head::Register(it)) if ScoreText::parse(&it.value).is_some())
+            }
+            Effect::Increment { unit, .. } => *unit == SlotUnit::Fine,
+            other => matches!(other, Effect::Head { .. } | Effect::Reset { .. } | Effect::Drop { .. }),
+        }
     }
 
     /// Adds what another effect removes from the same cell.
@@ -429,6 +448,9 @@ impl Delta {
         if is_about_expiry && !path.is_root() {
             return Err(DecodeError::Invalid("delta: a field expires"));
         }
+        if !effect.suits(path) {
+            return Err(DecodeError::Invalid("delta: effect does not suit its path"));
+        }
         // A decoded delta does not tell what its anchor covers.
         let may_have_seen = |dot| self.has_seen(dot) || self.deps.is_partly_unknown();
         let sound = match effect {
@@ -449,7 +471,7 @@ impl Delta {
                 codec::ascending(seen, |slot| slot.id, "delta: slots ascend")?;
                 seen.iter().all(|slot| may_have_seen(Dot::new(slot.id.origin, slot.last.seq)))
             }
-            Effect::Increment { birth, previous, total, amount } => match *previous {
+            Effect::Increment { birth, previous, total, amount, .. } => match *previous {
                 0 => *birth == self.dot.seq && total == amount,
                 previous => (1..=previous).contains(birth) && previous < self.dot.seq,
             },

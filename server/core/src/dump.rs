@@ -11,6 +11,7 @@ use crate::rows::{self, FieldName, KeyRef};
 use crate::storage::{Space, StorageError};
 use crate::types::counter::Slots;
 use crate::types::shown::ShownKey;
+use crate::types::sorted::{self, SortedPage};
 use crate::types::{Value, View, map, plain, set, single};
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
@@ -117,13 +118,19 @@ impl KeyDump<'_> {
             let is_conflict = is_in_conflict || index > 0;
             match key_type {
                 Type::Register | Type::Counter if view.is_plain => {
-                    let counted = if plain::base(head).is_some() { Slots::read(view)?.value() } else { 0 };
+                    let slots = if plain::adds_slots(head) { Slots::read(view)? } else { Slots::default() };
                     // No write can create a counter beyond 64 bits.
-                    let shown = if i64::try_from(counted).is_ok() { *key_type } else { Type::Register };
-                    self.pass(view, single::string(head, shown, counted), is_conflict)?;
+                    let value = match single::string(head, *key_type, &slots) {
+                        Value::Counter(sum) if i64::try_from(sum).is_err() => {
+                            single::string(head, Type::Register, &slots)
+                        }
+                        value => value,
+                    };
+                    self.pass(view, value, is_conflict)?;
                 }
                 Type::Set => self.members(view, is_conflict)?,
                 Type::Map => self.fields(view, is_conflict)?,
+                Type::Sorted => self.ranked(view, is_conflict)?,
                 Type::Counter => self.pass(view, Value::Counter(Slots::read(view)?.value()), is_conflict)?,
                 other => {
                     let value = map::head_value(head, *other).expect("the head has this type");
@@ -145,6 +152,17 @@ impl KeyDump<'_> {
                 return Ok(());
             }
         }
+    }
+
+    /// Passes on the members of a sorted set, in the order of their names.
+    fn ranked(&mut self, view: View<'_>, is_conflict: bool) -> Result<(), DumpEnd> {
+        let mut next = Some(Vec::new());
+        while let Some(from) = next {
+            let members;
+            (members, next) = sorted::members_from(view, &from, MEMBERS_AT_ONCE)?;
+            self.pass(view, Value::Sorted(SortedPage { members, ..SortedPage::default() }), is_conflict)?;
+        }
+        Ok(())
     }
 
     fn fields(&mut self, view: View<'_>, is_conflict: bool) -> Result<(), DumpEnd> {

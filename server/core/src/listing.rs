@@ -31,7 +31,6 @@ use crate::types::shown::ShownKey;
 use crate::types::{Failure, Refusal, Value, View, multi, plain, register, single};
 use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeSet, VecDeque};
-use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
@@ -231,12 +230,15 @@ fn show(
 ) -> Result<ListedKey, Failure> {
     let view = key.stored.view();
     let types = single::key_types(key.view(), head, types, None)?;
-    let is_number = view.is_plain && types == [Type::Register] && plain::base(head).is_some();
-    let counted = is_number.then(|| Slots::read(key.view())).transpose()?.map(|slots| slots.value());
-    let number = counted.and_then(|counted| single::sum(head, counted)).map(|sum| sum.to_string());
-    let register = one_value(head, &types);
-    let register =
-        register.map(|(content_type, bytes)| (content_type, number.as_ref().map_or(bytes, String::as_bytes)));
+    let is_string = view.is_plain && matches!(types[..], [Type::Register | Type::Counter]);
+    let slots = (is_string && plain::adds_slots(head)).then(|| Slots::read(key.view())).transpose()?;
+    let number = slots.map(|slots| single::string(head, types[0], &slots));
+    let (types, register) = match &number {
+        Some(Value::Register { content_type, bytes }) => {
+            (alloc::vec![Type::Register], Some((content_type, &bytes[..])))
+        }
+        _ => (types.clone(), one_value(head, &types)),
+    };
     let value = match (&types[..], register) {
         ([_], Some((content_type, bytes))) if values => {
             ListedValue::Value(Value::Register { content_type: content_type.clone(), bytes: bytes.to_vec() })

@@ -567,7 +567,13 @@ mod tests {
                 }));
                 effects.push(Effect::Reset { seen });
                 let amount = amount.into();
-                effects.push(Effect::Increment { birth: seq, previous: 0, total: amount, amount });
+                effects.push(Effect::Increment {
+                    birth: seq,
+                    previous: 0,
+                    total: amount,
+                    amount,
+                    unit: Default::default(),
+                });
                 effects
             },
         )
@@ -800,7 +806,7 @@ mod tests {
             refused(sound(alloc::vec![Effect::Clear { seen: Some(beyond) }])),
             "clears what it has not seen"
         );
-        let late = Effect::Increment { birth: 3, previous: 5, total: 2, amount: 1 };
+        let late = Effect::Increment { birth: 3, previous: 5, total: 2, amount: 1, unit: Default::default() };
         assert!(refused(sound(alloc::vec![late])), "follows itself");
         let mut own_deps = sound(alloc::vec![clear]);
         own_deps.deps = [Dot::new(AUTHOR, 4)].into_iter().collect();

@@ -2,6 +2,9 @@
 //!
 //! The empty path is the key itself. A field is structured like a key: it has a head, and may have
 //! members, slots and fields.
+//!
+//! The members of a sorted set are stored like the fields of a second map of the key. Their paths
+//! are *ranked*.
 
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::name::{MEMBER_BYTES_MAX, NameBytes, NameError, write_escaped};
@@ -52,10 +55,15 @@ impl Field {
 /// before the paths below it. Clones share the fields, because a delta repeats the same path for
 /// many effects.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Path(Option<Arc<[Field]>>);
+pub struct Path {
+    is_ranked: bool,
+    fields: Option<Arc<[Field]>>,
+}
 
 /// The path of the key itself.
-pub static ROOT: Path = Path(None);
+pub static ROOT: Path = Path { is_ranked: false, fields: None };
+/// The path above all members of a sorted set.
+pub static RANKED: Path = Path { is_ranked: true, fields: None };
 
 impl Path {
     /// Validates a path.
@@ -73,22 +81,32 @@ impl Path {
     }
 
     fn of(fields: &[Field]) -> Path {
-        Path((!fields.is_empty()).then(|| Arc::from(fields)))
+        Path { is_ranked: false, fields: (!fields.is_empty()).then(|| Arc::from(fields)) }
+    }
+
+    /// Returns the path of a member of a sorted set.
+    pub fn ranked(name: Field) -> Path {
+        Path { is_ranked: true, ..name.into() }
+    }
+
+    /// True for [`RANKED`], and for the paths below it.
+    pub fn is_ranked(&self) -> bool {
+        self.is_ranked
     }
 
     /// Returns the fields, outermost first.
     pub fn fields(&self) -> &[Field] {
-        self.0.as_deref().unwrap_or_default()
+        self.fields.as_deref().unwrap_or_default()
     }
 
     /// True if this is the path of the key itself.
     pub fn is_root(&self) -> bool {
-        self.0.is_none()
+        self.fields.is_none() && !self.is_ranked
     }
 
     /// True if `other` is this path or lies below it.
     pub fn leads_to(&self, other: &Path) -> bool {
-        other.fields().starts_with(self.fields())
+        self.is_ranked == other.is_ranked && other.fields().starts_with(self.fields())
     }
 
     /// Returns the paths of all maps that contain this field, outermost first.
@@ -104,31 +122,32 @@ impl Path {
 
 impl From<Field> for Path {
     fn from(field: Field) -> Path {
-        Path(Some(Arc::new([field])))
+        Path { is_ranked: false, fields: Some(Arc::new([field])) }
     }
 }
 
-/// Minimum number of bytes of an encoded field.
-const FIELD_BYTES_MIN: usize = 1;
+/// Added to the number of fields in the encoding of a ranked path.
+const IS_RANKED: usize = 64;
 
 impl Encode for Path {
     fn encode(&self, out: &mut Vec<u8>) {
-        codec::put_varint(out, self.fields().len() as u64);
+        codec::put_varint(out, (self.fields().len() + if self.is_ranked { IS_RANKED } else { 0 }) as u64);
         for field in self.fields() {
             codec::put_bytes(out, &field.0);
         }
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let count = input.count(FIELD_BYTES_MIN)?;
-        if count > DEPTH_MAX {
+        let first = usize::from(input.u8()?);
+        let (is_ranked, count) = (first & IS_RANKED != 0, first & !IS_RANKED);
+        if count > if is_ranked { 1 } else { DEPTH_MAX.min(input.left()) } {
             return Err(DecodeError::Invalid("path: too deep"));
         }
         let mut fields = codec::list_for(count);
         for _ in 0..count {
             fields.push(Field::from_bytes(input.bytes()?).map_err(|_| DecodeError::Invalid("field"))?);
         }
-        Path::new(fields).map_err(|_| DecodeError::Invalid("path: too long"))
+        Ok(Path { is_ranked, ..Path::new(fields).map_err(|_| DecodeError::Invalid("path: too long"))? })
     }
 }
 
@@ -142,7 +161,7 @@ impl fmt::Debug for Field {
 
 impl fmt::Debug for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("/")?;
+        f.write_str(if self.is_ranked { "ranked/" } else { "/" })?;
         for (index, field) in self.fields().iter().enumerate() {
             f.write_str(if index > 0 { "/" } else { "" })?;
             write_escaped(f, &field.0)?;

@@ -1,7 +1,7 @@
-//! Reading a [`plain`] key as one string, hash or set.
+//! Reading a [`plain`] key as one string, hash, set or sorted set.
 //!
-//! Concurrent writes may give a key several types. It shows a string before a hash, and a hash
-//! before a set. An empty hash or set is absent.
+//! Concurrent writes may give a key several types. It shows the first of them in that order. An
+//! empty hash or set is absent.
 
 use crate::cell::{Cell, Sibling, Type};
 use crate::codec::{self, DecodeError, Encode, Reader};
@@ -10,12 +10,14 @@ use crate::delta::{Change, Effect};
 use crate::expiry::ClusterTime;
 use crate::feed::{FeedPosition, FeedSource};
 use crate::name::{Bucket, Key, Member};
-use crate::path::Field;
+use crate::path::{Field, Path};
 use crate::rows::{self, KeyRef};
+use crate::score::{Score, ScoreText};
 use crate::storage::StorageError;
 use crate::types::counter::Slots;
 use crate::types::flat::{self, FieldValue, FlatPage};
 use crate::types::shown::ShownKey;
+use crate::types::sorted::{self, Ranking, Scored};
 use crate::types::{View, plain};
 use crate::version_vector::VersionVector;
 use alloc::collections::BTreeSet;
@@ -35,6 +37,8 @@ pub enum PlainType {
     Hash,
     /// A set with a member.
     Set,
+    /// A sorted set with a member.
+    Sorted,
     /// Another type.
     Other(Type),
 }
@@ -159,18 +163,20 @@ impl<'a> PlainKey<'a> {
             Some(count) => Ok(count > 0),
             None => key.members(b"", 1).map(|members| !members.is_empty()),
         };
+        let has_ranked = || match view.counts()? {
+            Some(counts) => Ok(counts.from(view.floor).ranked_rows() > 0),
+            None => key.scored(b"", 1).map(|(members, _)| !members.is_empty()),
+        };
         key.plain_type = if key.types.iter().copied().any(plain::is_string) {
             Some(PlainType::String)
         } else if key.types.contains(&Type::Map) && has_fields()? {
             Some(PlainType::Hash)
         } else if key.types.contains(&Type::Set) && has_members()? {
             Some(PlainType::Set)
+        } else if key.types.contains(&Type::Sorted) && has_ranked()? {
+            Some(PlainType::Sorted)
         } else {
-            key.types
-                .iter()
-                .find(|other| !matches!(other, Type::Map | Type::Set))
-                .copied()
-                .map(PlainType::Other)
+            key.types.iter().find(|other| other.is_value()).copied().map(PlainType::Other)
         };
         Ok(key)
     }
@@ -186,6 +192,7 @@ impl<'a> PlainKey<'a> {
         match self.plain_type {
             Some(PlainType::Hash) => self.shown.view().count(Counted::Fields),
             Some(PlainType::Set) => self.shown.view().count(Counted::Members),
+            Some(PlainType::Sorted) => Ok(Some(self.ranking()?.count())),
             _ => Ok(Some(0)),
         }
     }
@@ -196,6 +203,7 @@ impl<'a> PlainKey<'a> {
             Some(PlainType::String) => plain::is_string(stored),
             Some(PlainType::Hash) => stored == Type::Map,
             Some(PlainType::Set) => stored == Type::Set,
+            Some(PlainType::Sorted) => stored == Type::Sorted,
             Some(PlainType::Other(_)) => true,
             None => false,
         };
@@ -248,6 +256,22 @@ impl<'a> PlainKey<'a> {
         rows::last_member(view.disk, view.key_ref)
     }
 
+    /// Returns the score of a member of the sorted set; `None` if it lacks the member.
+    pub fn score(&self, member: &[u8]) -> Result<Option<Score>, StorageError> {
+        sorted::score(self.shown.view(), member)
+    }
+
+    /// Returns the sorted set in its order.
+    pub fn ranking(&self) -> Result<Ranking<'_>, StorageError> {
+        Ranking::open(self.shown.view())
+    }
+
+    /// Returns at most `limit` members of the sorted set in the order of their names, from a name
+    /// on, and the name at which further ones may follow.
+    pub fn scored(&self, from: &[u8], limit: usize) -> Result<(Vec<Scored>, Option<Vec<u8>>), StorageError> {
+        sorted::members_from(self.shown.view(), from, limit)
+    }
+
     /// Returns a mark by which later changes of the key can be found.
     pub fn mark(&self) -> KeyMark {
         KeyMark {
@@ -287,15 +311,25 @@ fn view_of<'a>(source: FeedSource<'a>, bucket: &'a Bucket, key: &'a Key) -> View
         .plain(true)
 }
 
-/// False for the purge of an absent key, and for adding members that the set has already.
+/// False for the purge of an absent key, and for adding members or scores that the key has already.
 fn is_noticed(change: &Change, existed: bool) -> bool {
-    let effects = || change.effects.iter().map(|(_, effect)| effect);
-    let is_added_again =
-        |effect: &Effect| matches!(effect, Effect::Member { put: true, kills, .. } if !kills.is_empty());
-    let is_of_head = |effect: &Effect| matches!(effect, Effect::Head { .. } | Effect::TakeTime { .. });
-    let only_adds_again =
-        effects().any(is_added_again) && effects().all(|it| is_added_again(it) || is_of_head(it));
-    if existed { !only_adds_again } else { effects().any(Effect::adds) }
+    let effects = || change.effects.iter();
+    let is_added_again = |(path, effect): &(Path, Effect)| match effect {
+        Effect::Member { put, kills, .. } => *put && !kills.is_empty(),
+        Effect::Head { put: Some(sibling), .. } if path.is_ranked() => {
+            sibling.bytes().and_then(|(_, text)| ScoreText::parse(text)).is_some_and(|text| text.is_again)
+        }
+        _ => false,
+    };
+    // A score is a head and a reset, and the head comes first.
+    let follows = |at: usize| {
+        let (path, effect) = &change.effects[at];
+        let is_of_key = path.is_root() && matches!(effect, Effect::Head { .. } | Effect::TakeTime { .. });
+        is_of_key || at > 0 && path.is_ranked() && change.effects[at - 1].0 == *path && !effect.adds()
+    };
+    let only_adds_again = effects().any(is_added_again)
+        && effects().enumerate().all(|(at, it)| is_added_again(it) || follows(at));
+    if existed { !only_adds_again } else { effects().any(|(_, effect)| effect.adds()) }
 }
 
 /// The state of a key and of its replica at one moment.

@@ -141,6 +141,18 @@ pub enum Bug {
     UndoKeepsWrites,
     /// Wipes: a slot with an increment that the wipe has not seen keeps its whole total.
     WipeKeepsTotals,
+    /// Sorted sets: an increment sets the score.
+    IncrementSetsScore,
+    /// Sorted sets: an increment adds its own amount, so the score differs from the reply.
+    IncrementUnrounded,
+    /// Sorted sets: a new score leaves the increments before it.
+    ScoreKeepsIncrements,
+    /// Sorted sets: of concurrent scores that keep the highest, the later one wins.
+    LaterScoreWins,
+    /// Sorted sets: a repair does not change the order.
+    RepairSkipsOrder,
+    /// Sorted sets: readers use the order of members that a wipe hides.
+    WipeKeepsOrder,
     /// Channels: a publication does not wait for the writes before it.
     EarlyPublication,
     /// Durability: a read of a damaged row answers that the key does not exist.

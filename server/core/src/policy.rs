@@ -150,7 +150,7 @@ fn operation(write: &Write) -> Option<&'static str> {
     Some(match write {
         Write::Put { .. } => "put",
         Write::Counter(ops) => match ops.first()? {
-            CounterOp::Increment(_) => "increment",
+            CounterOp::Increment(_) | CounterOp::Fraction(_) => "increment",
             CounterOp::Reset => return None,
         },
         Write::Set(ops) => match ops.first()? {
@@ -163,7 +163,7 @@ fn operation(write: &Write) -> Option<&'static str> {
             FlagOp::Disable => "disable",
         },
         Write::Observe(_) => "observe",
-        Write::Delete | Write::Map(_) | Write::Touch => return None,
+        Write::Delete | Write::Map(_) | Write::Sorted(_) | Write::Touch => return None,
     })
 }
 
@@ -187,7 +187,8 @@ mod tests {
         ] {
             let operation = operation(&write).unwrap();
             let (_, types) = OPERATIONS.iter().find(|(known, _)| *known == operation).unwrap();
-            let fitting: Vec<Type> = Type::ALL.into_iter().filter(|key_type| write.fits(*key_type)).collect();
+            let fitting: Vec<Type> =
+                Type::ALL.into_iter().filter(|is| *is != Type::Sorted && write.fits(*is)).collect();
             assert_eq!(types.to_vec(), fitting, "{operation}");
         }
         assert_eq!(operation(&Write::Delete), None);

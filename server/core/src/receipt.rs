@@ -145,11 +145,7 @@ mod tests {
         let id = |origin| SlotId { origin: OriginId(origin), birth: 1 };
         let double = Double { amount: 5, copies: alloc::vec![(id(1), 3), (id(2), 4)] };
         let excess = |resets: [Seq; 2]| {
-            let slot = |seq| Slot {
-                base: RunningTotal { seq, total: 0 },
-                last: RunningTotal::default(),
-                generation: Default::default(),
-            };
+            let slot = |seq| Slot { base: RunningTotal { seq, total: 0 }, ..Slot::default() };
             double.excess(&[(id(1), slot(resets[0])), (id(2), slot(resets[1]))])
         };
         assert_eq!(excess([0, 0]), Some(5), "two copies count, one is wanted");

@@ -3,16 +3,20 @@
 //! A rehearsal changes nothing, and may use an older state than the write. Its only purpose is that
 //! the disk's cache has the rows afterwards.
 
+use crate::decimal::Decimal;
 use crate::delta::{Delta, Effect};
 use crate::feed::FeedSource;
 use crate::hlc::Clock;
 use crate::id::OriginId;
 use crate::idempotency::ReceiptChange;
 use crate::name::{Bucket, Key};
+use crate::order_tree::Pages;
+use crate::path::Path;
 use crate::range_tombstones::{self, TombstoneScope};
 use crate::replica::write::{self, Author, WriteRequest, Written};
 use crate::replica::{Replica, ReplicaConfig, StoredReplica};
 use crate::rows::{self, HeadRow, KeyRef};
+use crate::score::{Place, Score, ScoreText};
 use crate::storage::{Read, Space, StorageError};
 use crate::types::shown::StoredKey;
 use crate::types::{Failure, View};
@@ -72,9 +76,12 @@ pub fn delta(source: FeedSource<'_>, delta: &Delta) -> Result<(), StorageError> 
         for (path, effect) in &change.effects {
             let key = root.at(path);
             // The count of fields depends on the head and the slots of each.
-            if !path.is_root() && view.counts()?.is_some() {
+            if !path.fields().is_empty() && view.counts()?.is_some() {
                 rows::get_head(disk, origins, key)?;
                 rows::slots(disk, key)?;
+            }
+            if path.is_ranked() {
+                places(view, path, effect)?;
             }
             match effect {
                 Effect::Head { put, .. } if path.is_root() => {
@@ -107,6 +114,28 @@ pub fn delta(source: FeedSource<'_>, delta: &Delta) -> Result<(), StorageError> 
     }
     if let Some(ReceiptChange::Add(request)) = delta.receipts {
         rows::get_receipts(disk, origins, source.shard, request.key)?;
+    }
+    Ok(())
+}
+
+/// Reads the pages at the place that a member has, and at the one that an effect gives it.
+fn places(view: View<'_>, path: &Path, effect: &Effect) -> Result<(), StorageError> {
+    let ([name], Some(counts)) = (path.fields(), view.counts()?) else { return Ok(()) };
+    let old = rows::get_placed(view.disk, &view.key_ref.all_parts(), name.as_bytes())?;
+    let new = match effect {
+        Effect::Head { put: Some(sibling), .. } => {
+            sibling.bytes().and_then(|(_, text)| ScoreText::parse(text)).map(|it| it.score)
+        }
+        Effect::Increment { amount, .. } => {
+            Score::new(old.last().map_or(0.0, |placed| placed.score.get()) + Decimal(*amount).to_float())
+        }
+        _ => None,
+    };
+    let pages = Pages::new(view.key_ref);
+    for score in old.iter().map(|placed| placed.score).chain(new) {
+        for tree in &counts.forest.trees {
+            pages.rank(view.disk, tree.root, &Place::named(score, name.as_bytes()))?;
+        }
     }
     Ok(())
 }

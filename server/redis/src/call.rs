@@ -16,9 +16,10 @@ use meridian_core::name::{Bucket, DATABASES, Key};
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::{Write, WriteRequest, Written};
 use meridian_core::rows::KeyRef;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Maximum number of rows that a command, MULTI or script touches in a transaction.
 pub(crate) const ROWS_MAX: usize = 100_000;
@@ -82,6 +83,8 @@ pub(crate) struct Call<'a> {
     pub(crate) has_written: bool,
     /// The deltas that the job has made.
     pub(crate) written: &'a mut Vec<(ShardId, Dot)>,
+    /// The types that keys do not show, by database and key. The next write to a key deletes them.
+    pub(crate) surplus: BTreeMap<(u8, Key), Vec<Type>>,
 }
 
 impl<'a> Call<'a> {
@@ -106,6 +109,7 @@ impl<'a> Call<'a> {
             messages,
             has_written: false,
             written,
+            surplus: BTreeMap::new(),
         }
     }
 
@@ -163,7 +167,8 @@ impl<'a> Call<'a> {
         self.read(name, |key, budget| is_of(key, wanted)?.then(|| read(key, budget)).transpose())
     }
 
-    /// Like [`Call::read_as`], before a write. Deletes the types that the key does not show.
+    /// Like [`Call::read_as`], before a write. That write deletes the types that the key does not
+    /// show, so a command that fails or has nothing to do leaves them.
     pub(crate) fn prepare<T>(
         &mut self,
         name: &Name,
@@ -173,10 +178,16 @@ impl<'a> Call<'a> {
         let (found, surplus) = self.read(name, |key, budget| {
             Ok((is_of(key, wanted)?.then(|| read(key, budget)).transpose()?, key.surplus()))
         })?;
-        for stored in surplus {
-            self.write(name, Write::Delete, Some(stored), Lifetime::Usual)?;
+        if !surplus.is_empty() {
+            self.surplus.insert((self.database, name.key.clone()), surplus);
         }
         Ok(found)
+    }
+
+    /// Returns a number for random choices. It differs for each write within a millisecond.
+    pub(crate) fn seed(&mut self, name: &Name) -> Result<u64, Error> {
+        let deltas = self.read_shard(name.shard, |source, _| Ok(source.reach.vector.deltas()))?;
+        Ok(xxh3_64_with_seed(&deltas.to_le_bytes(), self.now().0))
     }
 
     /// Returns true if a key exists.
@@ -193,6 +204,11 @@ impl<'a> Call<'a> {
         lifetime: Lifetime,
     ) -> Result<Written, Error> {
         check_script()?;
+        if !self.surplus.is_empty() {
+            for stored in self.surplus.remove(&(self.database, name.key.clone())).unwrap_or_default() {
+                self.write(name, Write::Delete, Some(stored), Lifetime::Usual)?;
+            }
+        }
         let key = KeyRef::key(name.shard, self.bucket(), &name.key);
         let written =
             self.writer().write(key, &WriteRequest { named, lifetime, ..WriteRequest::of(write) })?;

@@ -87,8 +87,17 @@ impl Command {
             Keys::All => (&self.words[1..], 1),
             Keys::Pairs => (&self.words[1..], 2),
             Keys::Counted => (self.script_keys().unwrap_or_default(), 1),
+            Keys::Numbered => (self.numbered(1), 1),
+            Keys::Stored => (self.numbered(2), 1),
         };
-        keys.iter().step_by(step)
+        let target = (self.spec.keys == Keys::Stored).then(|| &self.words[1]);
+        target.into_iter().chain(keys.iter().step_by(step))
+    }
+
+    /// Returns as many words as the one at an index says; none if it says no such number.
+    fn numbered(&self, at: usize) -> &[Vec<u8>] {
+        let count = integer(&self.words[at]).ok().and_then(|count| usize::try_from(count).ok());
+        count.and_then(|count| self.words[at + 1..].get(..count)).unwrap_or_default()
     }
 
     /// Returns the keys that EVAL or EVALSHA declares.

@@ -27,6 +27,8 @@ impl Error {
     pub const SYNTAX: Error = Error::of("ERR syntax error");
     /// The error for an argument or a value that must be an integer.
     pub const NOT_INTEGER: Error = Error::of("ERR value is not an integer or out of range");
+    /// The error for an argument or a value that must be a float.
+    pub const NOT_FLOAT: Error = Error::of("ERR value is not a valid float");
     /// The error for a key of another type.
     pub const WRONG_TYPE: Error =
         Error::of("WRONGTYPE Operation against a key holding the wrong kind of value");

@@ -3,6 +3,7 @@
 //!
 //! The modules are listed in reading order: each uses only those above it.
 
+mod float;
 pub mod reply;
 pub mod output;
 pub mod glob;

@@ -41,7 +41,13 @@ impl Output {
             Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
                 self.put_items(b'*', items, protocol);
             }
-            Reply::Map(pairs) => {
+            Reply::Double(text) if is_resp3 => self.put_line(b',', &text),
+            Reply::Double(text) => self.put_bulk(b'$', text.as_bytes()),
+            Reply::Pairs(pairs) if is_resp3 => {
+                self.put_number(b'*', pairs.len());
+                pairs.into_iter().for_each(|(one, other)| self.put_items(b'*', vec![one, other], protocol));
+            }
+            Reply::Map(pairs) | Reply::Pairs(pairs) => {
                 let (kind, length) = if is_resp3 { (b'%', pairs.len()) } else { (b'*', 2 * pairs.len()) };
                 self.put_number(kind, length);
                 for (name, value) in pairs {

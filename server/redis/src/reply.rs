@@ -1,5 +1,6 @@
 //! Replies to commands.
 
+use crate::float;
 use std::borrow::Cow;
 
 /// Number of items beyond which a reply is long. They take about a millisecond to encode.
@@ -40,6 +41,10 @@ pub enum Reply {
     Map(Vec<(Reply, Reply)>),
     /// A message that the client has not asked for.
     Push(Vec<Reply>),
+    /// A float as text. RESP2 and scripts get a string.
+    Double(String),
+    /// A list of pairs. RESP2 and scripts get their items in one list.
+    Pairs(Vec<(Reply, Reply)>),
 }
 
 impl Reply {
@@ -61,6 +66,11 @@ impl Reply {
         Reply::Bulk(bytes.into())
     }
 
+    /// Creates a float.
+    pub fn double(number: f64) -> Reply {
+        Reply::Double(float::format(number))
+    }
+
     /// Creates a number from a count.
     pub fn count(count: usize) -> Reply {
         Reply::Integer(count.try_into().unwrap_or(i64::MAX))
@@ -71,13 +81,13 @@ impl Reply {
         size_of::<Reply>()
             + match self {
                 Reply::Status(text) => text.len(),
-                Reply::Error(text) | Reply::Text(text) => text.len(),
+                Reply::Error(text) | Reply::Text(text) | Reply::Double(text) => text.len(),
                 Reply::Bulk(bytes) => bytes.len(),
                 Reply::Integer(_) | Reply::Null | Reply::NullArray => 0,
                 Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
                     items.iter().map(Reply::footprint).sum()
                 }
-                Reply::Map(pairs) => {
+                Reply::Map(pairs) | Reply::Pairs(pairs) => {
                     pairs.iter().map(|(name, value)| name.footprint() + value.footprint()).sum()
                 }
             }
@@ -89,7 +99,7 @@ impl Reply {
             Reply::Array(items) | Reply::Set(items) => {
                 items.len() > LONG_ITEMS || items.iter().any(Reply::is_long)
             }
-            Reply::Map(pairs) => 2 * pairs.len() > LONG_ITEMS,
+            Reply::Map(pairs) | Reply::Pairs(pairs) => 2 * pairs.len() > LONG_ITEMS,
             _ => false,
         }
     }

@@ -2,7 +2,8 @@
 //! `docs/redis.md` is made from it.
 
 use crate::call::{Call, Name};
-use crate::commands::{flush, hashes, keys, others, scans, sets, sizes, strings};
+use crate::commands::sorted::{combine, ranges, reads, writes};
+use crate::commands::{flush, fractions, hashes, keys, others, scans, sets, sizes, strings};
 use crate::error::Error;
 use crate::reply::Reply;
 use Flag::{AfterSwitch, BeforeAuth, Divisible, ForSubscriber, InMulti, InScript};
@@ -61,6 +62,10 @@ pub enum Keys {
     Pairs,
     /// As many arguments as the second one says.
     Counted,
+    /// As many arguments as the first one says.
+    Numbered,
+    /// The first argument, and as many as the second one says.
+    Stored,
     /// All keys of the database.
     Database,
     /// The keys at a cursor.
@@ -114,11 +119,12 @@ const fn subscription(name: &'static str, arity: i8) -> Spec {
 }
 
 /// All commands, in groups with a title.
-pub static GROUPS: [(&str, &[Spec]); 8] = [
+pub static GROUPS: [(&str, &[Spec]); 9] = [
     ("Strings", STRINGS),
     ("Keys", KEYS),
     ("Hashes", HASHES),
     ("Sets", SETS),
+    ("Sorted sets", SORTED_SETS),
     ("Transactions", TRANSACTIONS),
     ("Scripts", SCRIPTS),
     ("Publish and subscribe", CHANNELS),
@@ -136,6 +142,7 @@ const STRINGS: &[Spec] = &[
     write("getset", 3, Keys::One, strings::getset),
     write("incr", 2, Keys::One, strings::incr),
     write("incrby", 3, Keys::One, strings::incr),
+    write("incrbyfloat", 3, Keys::One, fractions::incrbyfloat).with(AfterSwitch),
     read("mget", -2, Keys::All, strings::mget).with(Divisible),
     write("mset", -3, Keys::Pairs, strings::mset).with(Divisible),
     write("msetnx", -3, Keys::Pairs, strings::msetnx),
@@ -177,6 +184,7 @@ const HASHES: &[Spec] = &[
     read("hget", 3, Keys::One, hashes::hget),
     read("hgetall", 2, Keys::One, hashes::hgetall),
     write("hincrby", 4, Keys::One, hashes::hincrby),
+    write("hincrbyfloat", 4, Keys::One, fractions::hincrbyfloat).with(AfterSwitch),
     read("hkeys", 2, Keys::One, hashes::hkeys),
     read("hlen", 2, Keys::One, hashes::hlen),
     read("hmget", -3, Keys::One, hashes::hmget),
@@ -201,6 +209,41 @@ const SETS: &[Spec] = &[
     remove("srem", -3, Keys::One, sets::sadd),
     read("sscan", -3, Keys::One, scans::scan_key),
     read("sunion", -2, Keys::All, sets::sunion),
+];
+
+const SORTED_SETS: &[Spec] = &[
+    write("zadd", -4, Keys::One, writes::zadd).with(AfterSwitch),
+    read("zcard", 2, Keys::One, reads::zcard).with(AfterSwitch),
+    read("zcount", 4, Keys::One, ranges::zcount).with(AfterSwitch),
+    read("zdiff", -3, Keys::Numbered, combine::combine).with(AfterSwitch),
+    write("zdiffstore", -4, Keys::Stored, combine::combine).with(AfterSwitch),
+    write("zincrby", 4, Keys::One, writes::zadd).with(AfterSwitch),
+    read("zinter", -3, Keys::Numbered, combine::combine).with(AfterSwitch),
+    read("zintercard", -3, Keys::Numbered, combine::combine).with(AfterSwitch),
+    write("zinterstore", -4, Keys::Stored, combine::combine).with(AfterSwitch),
+    read("zlexcount", 4, Keys::One, ranges::zcount).with(AfterSwitch),
+    remove("zmpop", -4, Keys::Numbered, writes::zmpop).with(AfterSwitch),
+    read("zmscore", -3, Keys::One, reads::zscore).with(AfterSwitch),
+    remove("zpopmax", -2, Keys::One, writes::zpop).with(AfterSwitch),
+    remove("zpopmin", -2, Keys::One, writes::zpop).with(AfterSwitch),
+    read("zrandmember", -2, Keys::One, reads::zrandmember).with(AfterSwitch),
+    read("zrange", -4, Keys::One, ranges::zrange).with(AfterSwitch),
+    read("zrangebylex", -4, Keys::One, ranges::zrange).with(AfterSwitch),
+    read("zrangebyscore", -4, Keys::One, ranges::zrange).with(AfterSwitch),
+    write("zrangestore", -5, Keys::Two, ranges::zrange).with(AfterSwitch),
+    read("zrank", -3, Keys::One, reads::zrank).with(AfterSwitch),
+    remove("zrem", -3, Keys::One, writes::zrem).with(AfterSwitch),
+    remove("zremrangebylex", 4, Keys::One, ranges::zremrange).with(AfterSwitch),
+    remove("zremrangebyrank", 4, Keys::One, ranges::zremrange).with(AfterSwitch),
+    remove("zremrangebyscore", 4, Keys::One, ranges::zremrange).with(AfterSwitch),
+    read("zrevrange", -4, Keys::One, ranges::zrange).with(AfterSwitch),
+    read("zrevrangebylex", -4, Keys::One, ranges::zrange).with(AfterSwitch),
+    read("zrevrangebyscore", -4, Keys::One, ranges::zrange).with(AfterSwitch),
+    read("zrevrank", -3, Keys::One, reads::zrank).with(AfterSwitch),
+    read("zscan", -3, Keys::One, scans::scan_key).with(AfterSwitch),
+    read("zscore", 3, Keys::One, reads::zscore).with(AfterSwitch),
+    read("zunion", -3, Keys::Numbered, combine::combine).with(AfterSwitch),
+    write("zunionstore", -4, Keys::Stored, combine::combine).with(AfterSwitch),
 ];
 
 const TRANSACTIONS: &[Spec] = &[
@@ -260,16 +303,16 @@ pub fn all() -> impl Iterator<Item = &'static Spec> {
 
 /// Returns the command with a name, in any case.
 pub fn find(name: &[u8]) -> Option<&'static Spec> {
-    static BY_NUMBER: LazyLock<BTreeMap<u128, &Spec>> = LazyLock::new(|| {
+    static BY_NUMBER: LazyLock<BTreeMap<(usize, u128), &Spec>> = LazyLock::new(|| {
         all().map(|spec| (number(spec.name.as_bytes()).expect("a short name"), spec)).collect()
     });
     BY_NUMBER.get(&number(name)?).copied()
 }
 
-/// Returns a short name as a number, which is the same in any case and quick to compare.
-fn number(name: &[u8]) -> Option<u128> {
+/// Returns a short name as numbers, which are the same in any case and quick to compare.
+fn number(name: &[u8]) -> Option<(usize, u128)> {
     let add = |number: u128, byte: &u8| number << 8 | u128::from(byte.to_ascii_lowercase());
-    (name.len() < size_of::<u128>()).then(|| name.iter().fold(1, add))
+    (name.len() <= size_of::<u128>()).then(|| (name.len(), name.iter().fold(0, add)))
 }
 
 impl Spec {

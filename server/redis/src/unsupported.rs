@@ -18,15 +18,11 @@ pub const REASONS: [(&str, &str); 9] = [
         "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid \
          xtrim",
     ),
+    ("blocking commands are not supported: use ZPOPMIN, ZPOPMAX or ZMPOP", "bzmpop bzpopmax bzpopmin"),
     (
-        "sorted sets are not supported",
-        "bzmpop bzpopmax bzpopmin geoadd geodist geohash geopos georadius georadiusbymember geosearch \
-         geosearchstore zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard zinterstore zlexcount \
-         zmpop zmscore zpopmax zpopmin zrandmember zrange zrangebylex zrangebyscore zrangestore zrank zrem \
-         zremrangebylex zremrangebyrank zremrangebyscore zrevrange zrevrangebylex zrevrangebyscore zrevrank \
-         zscan zscore zunion zunionstore",
+        "geographic indexes are not supported",
+        "geoadd geodist geohash geopos georadius georadiusbymember geosearch geosearchstore",
     ),
-    ("floating-point increments are not supported", "hincrbyfloat incrbyfloat"),
     (
         "bitmaps and HyperLogLogs are not supported",
         "bitcount bitfield bitfield_ro bitop bitpos getbit pfadd pfcount pfmerge setbit",

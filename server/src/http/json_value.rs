@@ -1,9 +1,11 @@
 //! Values as JSON.
 
 use meridian_api::name;
+use meridian_api::sorted::ScoredMember;
 use meridian_api::value::Embedded;
 use meridian_core::cell::Blob;
 use meridian_core::types::Value;
+use meridian_core::types::sorted::Scored;
 use serde::{Serialize, Serializer};
 
 /// A value in JSON: the bytes of a register or `multi` are embedded, several values of a `multi`
@@ -24,6 +26,7 @@ impl Serialize for JsonValue<'_> {
                 [one] => embedded(one).serialize(out),
                 several => out.collect_seq(several.iter().map(embedded)),
             },
+            Value::Sorted(page) => out.collect_seq(page.members.iter().map(scored)),
             Value::Flag(enabled) => out.serialize_bool(*enabled),
             Value::Max(number) | Value::Min(number) => out.serialize_i64(*number),
             Value::Map(fields) => out.collect_map(
@@ -31,6 +34,10 @@ impl Serialize for JsonValue<'_> {
             ),
         }
     }
+}
+
+pub(super) fn scored(Scored { member, score }: &Scored) -> ScoredMember {
+    ScoredMember::new(member, score.get())
 }
 
 fn embedded(blob: &Blob) -> Embedded<'_> {

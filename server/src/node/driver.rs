@@ -477,6 +477,7 @@ fn value_bytes(request: &Request) -> usize {
         match write {
             Write::Put { value, .. } => value.len(),
             Write::Map(ops) => ops.iter().map(|op| write_bytes(&op.write) + path_bytes(&op.path)).sum(),
+            Write::Sorted(ops) => ops.iter().filter_map(|op| op.member()).map(<[u8]>::len).sum(),
             _ => 0,
         }
     }

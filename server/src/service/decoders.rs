@@ -30,10 +30,12 @@ use meridian_core::plain_key::KeyMark;
 use meridian_core::policy::Policy;
 use meridian_core::replica::read::ReadResult;
 use meridian_core::replica::write::{Write, WriteRequest, Written};
+use meridian_core::score::{Keep, Score};
 use meridian_core::strong::{EntryChange, Precondition, StrongAnswer};
 use meridian_core::types::Value;
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::set::SetOp;
+use meridian_core::types::sorted::{Scored, SortedOp, SortedPage};
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Unit, Watched};
 use meridian_redis::reply::Reply;
@@ -75,6 +77,7 @@ fn calls() -> Vec<Vec<u8>> {
         Write::Set(vec![SetOp::Add(members()), SetOp::Clear]),
         Write::Observe(vec![i64::MIN]),
         Write::Touch,
+        Write::Sorted(vec![SortedOp::Score(b"m".into(), Score::ZERO, Some(Keep::Lowest)), SortedOp::Clear]),
     ];
     let operations = writes.map(|write| {
         let request = WriteRequest { write, context: Some(Context::default()), ..call.request.clone() };
@@ -124,7 +127,11 @@ fn job() -> Job {
 fn job_replies() -> Vec<Reply> {
     let texts = vec![Reply::OK, Reply::error("ERR"), Reply::Text("t".into()), Reply::bulk("b")];
     let pairs = vec![(Reply::Integer(-1), Reply::Null), (Reply::NullArray, Reply::Push(Vec::new()))];
-    vec![Reply::Array(vec![Reply::Set(texts)]), Reply::Map(pairs)]
+    vec![
+        Reply::Array(vec![Reply::Set(texts)]),
+        Reply::Map(pairs),
+        Reply::Pairs(vec![(Reply::Null, Reply::double(0.5))]),
+    ]
 }
 
 /// Returns a map with a field of each type.
@@ -138,6 +145,11 @@ fn value() -> Value {
         Value::Flag(true),
         Value::Max(1),
         Value::Min(-1),
+        Value::Sorted(SortedPage {
+            members: vec![Scored { member: b"m".into(), score: Score::ZERO }],
+            rank: Some(1),
+            count: 2,
+        }),
     ];
     Value::Map(values.map(|value| (Field::new(value.key_type().as_str()).expect("a field"), value)).into())
 }

@@ -11,11 +11,12 @@ use crate::node::published::Published;
 use meridian_api::error::Code;
 use meridian_core::cell::Type;
 use meridian_core::listing::{Entry, Position};
-use meridian_core::name::{Bucket, Key};
+use meridian_core::name::{Bucket, Key, MEMBER_BYTES_MAX};
 use meridian_core::node::{Operation, Reply, Request};
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::replica::write::Write;
 use meridian_core::types::Failure;
+use meridian_core::types::sorted::SortedOp;
 use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -119,6 +120,10 @@ pub(super) fn check_values(service: &Service, write: &Write) -> Result<(), Servi
     match write {
         Write::Put { value, .. } => check_value(service, value),
         Write::Map(ops) => ops.iter().try_for_each(|op| check_values(service, &op.write)),
+        Write::Sorted(ops) => {
+            let mut long = ops.iter().filter_map(SortedOp::member).filter(|it| it.len() > MEMBER_BYTES_MAX);
+            long.try_for_each(|member| check_value(service, member))
+        }
         _ => Ok(()),
     }
 }

@@ -227,6 +227,7 @@ pub(super) fn value_bytes(value: &Value) -> usize {
         Value::Map(fields) => {
             fields.iter().map(|(name, value)| STRING_BYTES + name.as_bytes().len() + value_bytes(value)).sum()
         }
+        Value::Sorted(page) => page.members.iter().map(|it| ENTRY_BYTES + it.member.len()).sum(),
         Value::Counter(_) | Value::Flag(_) | Value::Max(_) | Value::Min(_) => 1,
     }
 }

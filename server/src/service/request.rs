@@ -90,6 +90,11 @@ pub(crate) trait ServiceCall {
     fn is_repeatable(&self) -> bool {
         Self::IS_READ
     }
+
+    /// True if the previous release cannot decode the call.
+    fn needs_switch(&self) -> bool {
+        false
+    }
 }
 
 /// The data that a node must hold to answer a call.
@@ -132,6 +137,10 @@ impl ServiceCall for ReadCall {
     fn needs(&self) -> Needs<'_> {
         Needs::Key { bucket: &self.bucket, key: &self.key, can_be_kept: false }
     }
+
+    fn needs_switch(&self) -> bool {
+        self.request.needs_switch()
+    }
 }
 
 /// A write of one key.
@@ -172,6 +181,10 @@ impl ServiceCall for WriteCall {
         check_key(caller, &self.bucket, &self.key, false)
     }
 
+    fn needs_switch(&self) -> bool {
+        self.request.needs_switch()
+    }
+
     fn needs(&self) -> Needs<'_> {
         Needs::Key {
             bucket: &self.bucket,
@@ -197,6 +210,13 @@ impl ServiceCall for BatchCall {
     fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
         self.operations.iter().try_for_each(|Request { bucket, key, operation }| {
             check_key(caller, bucket, key, matches!(operation, Operation::Read(_)))
+        })
+    }
+
+    fn needs_switch(&self) -> bool {
+        self.operations.iter().any(|request| match &request.operation {
+            Operation::Read(request) => request.needs_switch(),
+            Operation::Write(request) => request.needs_switch(),
         })
     }
 

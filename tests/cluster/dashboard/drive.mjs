@@ -122,15 +122,18 @@ async function browsesKeys({ page, call }) {
   await call("PUT", "v1/kv/b?key64=_wA", new Uint8Array([0xff, 0xfe]));
   await call("PUT", "v1/kv/b/huge", "x".repeat(900_000));
   await call("POST", "v1/kv/b/map", '{"path":["n"],"op":"increment","by":9007199254740993}');
+  for (const op of [{ op: "score", value: 0.1 }, { op: "increment", by: 0.2 }])
+    await call("POST", "v1/kv/b/top", JSON.stringify({ ...op, member: `a/${HOSTILE}` }));
   await call("PUT", "v1/kv/strong.b/k?timeout=20s", HOSTILE);
   await tabTo(page, page.getByRole("link", { name: "Keys" }));
   await button(page, "Refresh the buckets").click();
-  await tabTo(page, page.getByRole("link", { name: /^b 4 keys/ }));
+  await tabTo(page, page.getByRole("link", { name: /^b 5 keys/ }));
   for (const [key, shown] of [
     [HOSTILE, HOSTILE],
     ["\\xff\\x00", "ff fe"],
     ["huge", /900 kB · only the beginning/],
     ["map", "/n: 9007199254740993"],
+    ["top", `a/${HOSTILE}: 0.3`],
   ]) {
     await page.getByRole("link", { name: key }).click();
     await sees(replica(page, "n1"), shown);

@@ -14,6 +14,7 @@ use meridian_core::types::{Refusal, Value};
 use meridian_core::version_vector::VersionVector;
 use meridian_harness::NodeProcess;
 use meridian_harness::http::Answer;
+use meridian_tests::MODELLED_TYPES;
 use meridian_tests::model::{self, Model, Vector, WriteEvent};
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
@@ -53,7 +54,7 @@ pub(super) enum Refused {
 impl History {
     /// Creates the history of a key that does not exist yet.
     pub(super) fn new(seed: u64, number: usize, nodes: usize, rng: &mut impl Rng) -> History {
-        let home = *Type::ALL.choose(rng).expect("some");
+        let home = *MODELLED_TYPES.choose(rng).expect("some");
         History {
             bucket: bucket(seed),
             name: format!("k/{number:02}"),
@@ -237,6 +238,7 @@ fn json(value: &Value) -> Json {
         _ => Json::from(String::from_utf8_lossy(bytes)),
     };
     match value {
+        Value::Sorted(_) => unreachable!("histories have no sorted sets"),
         Value::Register { content_type, bytes } => embedded(content_type.as_str(), bytes),
         Value::Multi(blobs) => {
             let mut all: Vec<Json> =

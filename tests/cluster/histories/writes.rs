@@ -10,6 +10,7 @@ use meridian_core::types::counter::CounterOp;
 use meridian_core::types::flag::FlagOp;
 use meridian_core::types::map::FieldWrite;
 use meridian_core::types::set::SetOp;
+use meridian_tests::MODELLED_TYPES;
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use serde_json::{Value as Json, json};
@@ -36,7 +37,7 @@ pub(super) fn random(
     seen: Option<(String, Context)>,
     rng: &mut impl Rng,
 ) -> Request {
-    let key_type = home.unwrap_or_else(|| *Type::ALL.choose(rng).expect("some"));
+    let key_type = home.unwrap_or_else(|| *MODELLED_TYPES.choose(rng).expect("some"));
     let write = if rng.random_ratio(1, 10) { Write::Delete } else { write_of(key_type, value, rng) };
     // The type must be named if the key is created with another type than the default.
     let other = matches!(key_type, Type::Multi | Type::Min);
@@ -66,6 +67,7 @@ pub(super) fn random(
 fn write_of(key_type: Type, value: u64, rng: &mut impl Rng) -> Write {
     let count = rng.random_range(1..=2);
     match key_type {
+        Type::Sorted => unreachable!("histories have no sorted sets"),
         Type::Register | Type::Multi => Write::Put {
             content_type: ContentType::new("text/plain").expect("a content type"),
             value: format!("v{value}").into_bytes(),
@@ -128,12 +130,14 @@ fn operations(write: &Write, path: Option<&Path>, named: Option<Type>) -> Vec<Js
         Write::Put { value, .. } => {
             vec![json!({ "op": "set", "value": serde_json::from_slice::<Json>(value).expect("JSON") })]
         }
+        Write::Sorted(_) => unreachable!("histories have no sorted sets"),
         Write::Touch => vec![json!({ "op": "persist" })],
         Write::Delete => vec![json!({ "op": "remove" })],
         Write::Counter(ops) => ops
             .iter()
             .map(|op| match op {
                 CounterOp::Increment(by) => json!({ "op": "increment", "by": by }),
+                CounterOp::Fraction(_) => unreachable!("histories have no fractions"),
                 CounterOp::Reset => json!({ "op": "reset" }),
             })
             .collect(),

@@ -31,7 +31,7 @@ struct RowKind {
     seeds: fn() -> Vec<Vec<u8>>,
 }
 
-const KINDS: [RowKind; 30] = [
+const KINDS: [RowKind; 31] = [
     RowKind { space: Space::Head, begins: b"", seeds: heads },
     RowKind { space: Space::Cell, begins: PART[0], seeds: || with_names(&[&slot_name()], slot_bodies()) },
     RowKind { space: Space::Cell, begins: PART[1], seeds: || with_names(&[b"m"], member_bodies()) },
@@ -82,12 +82,13 @@ const KINDS: [RowKind; 30] = [
     RowKind { space: Space::Meta, begins: b"\x14", seeds: counts },
     RowKind { space: Space::Meta, begins: b"\x15", seeds: wipes },
     RowKind { space: Space::Meta, begins: b"\x16", seeds: strangers },
+    RowKind { space: Space::Cell, begins: b"\0\x01b\0k\0", seeds: ranked },
 ];
 
 /// Memory for a row, which is written to a disk, read and written again.
 const MEMORY: u64 = 4 * FOOTPRINT_PER_BYTE_MAX as u64;
 
-pub(super) const TARGETS: [Target; 33] = [
+pub(super) const TARGETS: [Target; 34] = [
     target("row-head", check::<0>, seeds::<0>),
     target("row-slot", check::<1>, seeds::<1>),
     target("row-member", check::<2>, seeds::<2>),
@@ -118,6 +119,7 @@ pub(super) const TARGETS: [Target; 33] = [
     target("row-counts", check::<27>, seeds::<27>),
     target("row-wipe", check::<28>, seeds::<28>),
     target("row-strangers", check::<29>, seeds::<29>),
+    target("row-ranked", check::<30>, seeds::<30>),
     target("row-any", any, any_seeds),
     target("row-raw", raw, raw_seeds),
     target("row-canonical", canonical, canonical_seeds),
@@ -140,6 +142,7 @@ pub fn targets_of(space: Space) -> &'static [&'static str] {
             "row-double",
             "row-field-double",
             "row-receipts",
+            "row-ranked",
         ],
         Space::Log => &["row-delta"],
         Space::Meta => &[
@@ -354,12 +357,23 @@ fn receipt_bodies() -> Vec<Vec<u8>> {
 }
 
 fn slot_bodies() -> Vec<Vec<u8>> {
-    bytes_of(samples::slots())
+    bytes_of([samples::slots(), samples::fine_slots()].concat())
 }
 
 fn field_slots() -> Vec<Vec<u8>> {
     let names = PATHS.map(|path| [path, &slot_name()].concat());
     with_names(&[&names[0], &names[1]], slot_bodies())
+}
+
+/// Returns the rows of a sorted set's member, from their kind on.
+fn ranked() -> Vec<Vec<u8>> {
+    let name = |kind: u8, rest: &[u8]| [&[kind], PATHS[0], rest].concat();
+    [
+        with_names(&[&name(11, b"")], head_bodies()),
+        with_names(&[&name(12, &slot_name())], slot_bodies()),
+        with_names(&[&name(15, &[7; 20])], double_bodies()),
+    ]
+    .concat()
 }
 
 fn dot_name(delta: &Delta) -> Vec<u8> {
@@ -426,11 +440,15 @@ fn range_tombstones() -> Vec<Vec<u8>> {
 }
 
 fn counts() -> Vec<Vec<u8>> {
-    let of_key = numbers(&[9, 300, 1, 2, 0, 0, 3, 0, 0, 0, 0, 77, 1, 0, 2, 1, 1, 2]);
+    let groups = [9, 300, 1, 2, 0, 0, 3, 0, 0, 0, 0, 0, 0, 77, 1, 0, 2, 1, 1, 2, 5, 1];
+    let of_key = [numbers(&groups), numbers(&[4, 1, 0, 0, 78, 5])].concat();
+    let pages = vec![b"\0\x02\x01a\x02bc".into(), b"\x01\x02\0\x01\x03\x01b\x02\x02".into()];
     [
         with_names(&[b"\0\x01\0"], vec![b"\x01\x02ab".into(), b"\x02\0".into(), vec![3]]),
         with_names(&[b"\0\x01\x01redis-0\0"], vec![numbers(&[300])]),
         with_names(&[b"\0\x01\x02b\0k\0"], vec![of_key]),
+        with_names(&[b"\0\x01\x04b\0k\0\x01m"], vec![b"\x01\x03\xc0\x10\0\0\0\0\0\0".into()]),
+        with_names(&[b"\0\x01\x05b\0k\0\0\0\0\0\0\0\0\x03"], pages),
     ]
     .concat()
 }

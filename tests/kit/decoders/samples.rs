@@ -3,7 +3,9 @@
 //! This is one file because the larger values are made of the smaller ones.
 
 use super::strong;
-use meridian_core::cell::{Blob, Cell, Head, Register, RunningTotal, Sibling, Slot, SlotId, SlotSeen};
+use meridian_core::cell::{
+    Blob, Cell, Head, Register, RunningTotal, Sibling, Slot, SlotId, SlotSeen, SlotUnit,
+};
 use meridian_core::codec::Encode as _;
 use meridian_core::context::{Context, Seen};
 use meridian_core::coordinator::{
@@ -21,7 +23,7 @@ use meridian_core::inspect;
 use meridian_core::merkle::FANOUT;
 use meridian_core::message::{Message, PollId, PollScope, RepairRequestId, ReplicaReport, Report};
 use meridian_core::name::{Bucket, ContentType, Key, Member, ShardCount};
-use meridian_core::path::{Field, Path};
+use meridian_core::path::{Field, Path, RANKED};
 use meridian_core::publication::{ChannelMessage, Publication};
 use meridian_core::receipt::{Double, Receipt};
 use meridian_core::repair::{CanonicalRow, Leaves, RepairRefusal, RepairRequest, RepairResponse, RowKey};
@@ -93,9 +95,14 @@ pub fn slots() -> Vec<Slot> {
     vec![
         Slot::default(),
         Slot { last: mark(1, 5), ..Slot::default() },
-        Slot { base: mark(3, -9), last: mark(300, 1 << 40), generation: GENERATION },
+        Slot { base: mark(3, -9), last: mark(300, 1 << 40), generation: GENERATION, ..Slot::default() },
         Slot { base: mark(7, 1 << 120), last: mark(u64::MAX, -(1 << 120)), ..Slot::default() },
     ]
+}
+
+/// Returns slots that count fractions.
+pub fn fine_slots() -> Vec<Slot> {
+    slots().into_iter().map(|slot| Slot { unit: SlotUnit::Fine, ..slot }).collect()
 }
 
 /// Returns the slots of a context.
@@ -181,8 +188,8 @@ pub fn effects() -> Vec<Effect> {
         member(true, Vec::new()),
         member(false, kills.clone()),
         Effect::Reset { seen: slots_seen() },
-        Effect::Increment { birth: 6, previous: 0, total: -3, amount: -3 },
-        Effect::Increment { birth: 2, previous: 5, total: 1 << 70, amount: 300 },
+        Effect::Increment { birth: 6, previous: 0, total: -3, amount: -3, unit: SlotUnit::Whole },
+        Effect::Increment { birth: 2, previous: 5, total: 1 << 70, amount: 300, unit: SlotUnit::Whole },
     ];
     effects.extend(
         heads().into_iter().map(|head| Effect::Head { kills: kills.clone(), put: Some(head.into()) }),
@@ -206,6 +213,8 @@ pub fn effects_of_format_10() -> Vec<Effect> {
         Effect::Disable { dots: vec![dot(0, 5), dot(1, 3)] },
         Effect::Wipe { below: GENERATION, end: SlotEnd::Reset },
         Effect::Wipe { below: Generation::END, end: SlotEnd::Drop },
+        Effect::Head { kills: Vec::new(), put: Some(Head::Sorted.into()) },
+        Effect::Increment { birth: 6, previous: 0, total: 1 << 70, amount: 1 << 70, unit: SlotUnit::Fine },
     ]
 }
 
@@ -247,6 +256,13 @@ pub fn deltas() -> Vec<Delta> {
     for effect in effects_of_format_10() {
         deltas.push(delta(vec![change(b"k", vec![(Path::default(), effect)])]));
     }
+    let content_type = content_types().swap_remove(0);
+    let score = Head::Register(Register { hlc: Hlc(9 << 16), content_type, value: b"-12.5".into() });
+    let ranked = [Effect::Head { kills: Vec::new(), put: Some(score.into()) }].into_iter();
+    let ranked = ranked.chain(effects_of_format_10().pop());
+    let member = Path::ranked(Field::new("ada").expect("a valid name"));
+    deltas.push(delta(vec![change(b"k", ranked.map(|effect| (member.clone(), effect)).collect())]));
+    deltas.push(delta(vec![change(b"k", vec![(RANKED.clone(), pick(0))])]));
     deltas.push(Delta { flush: Some(Bucket::of_database(3)), ..delta(Vec::new()) });
     deltas
 }
@@ -257,7 +273,13 @@ fn keyed_request() -> KeyedRequest {
 
 /// Returns cells with receipts: an empty one, and one of a request with several copies.
 pub fn receipt_cells() -> Vec<Cell<Receipt>> {
-    let increment = |seq: u64| Effect::Increment { birth: 2, previous: seq - 1, total: 4, amount: 3 };
+    let increment = |seq: u64| Effect::Increment {
+        birth: 2,
+        previous: seq - 1,
+        total: 4,
+        amount: 3,
+        unit: SlotUnit::Whole,
+    };
     let receipt = |seq| {
         let effects = vec![(Path::default(), increment(seq)), (paths().swap_remove(1), increment(seq))];
         Receipt { body: 7, increments: vec![Change::new(bucket("b"), key(b"k"), effects)] }

@@ -42,7 +42,7 @@ pub(super) const TARGETS: [Target; 23] = [
     target("member-cell", canonical::<Cell<Generation>>, || bytes_of(samples::member_cells()), LISTS),
     target("receipt-cell", canonical::<Cell<Receipt>>, || bytes_of(samples::receipt_cells()), DELTAS),
     target("double", canonical::<Double>, || bytes_of(samples::doubles()), LISTS),
-    target("slot", canonical::<Slot>, || bytes_of(samples::slots()), LISTS),
+    target("slot", canonical::<Slot>, || bytes_of([samples::slots(), samples::fine_slots()].concat()), LISTS),
     target("slot-seen", canonical::<SlotSeen>, || bytes_of(samples::slots_seen()), LISTS),
     target("ask", canonical::<RepairRequest>, || bytes_of(samples::asks()), LISTS),
     target("answer", canonical::<RepairResponse>, || bytes_of(samples::answers()), LISTS),

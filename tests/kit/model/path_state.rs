@@ -147,6 +147,7 @@ impl PathState {
             }
             Type::Multi => Value::Multi(self.multi().map(|(_, blob)| blob.clone()).collect()),
             Type::Counter => Value::Counter(self.sum()),
+            Type::Sorted => unreachable!("the model has no sorted sets"),
             Type::Set => Value::Set(self.members.keys().cloned().collect()),
             Type::Flag => Value::Flag(self.is_on()),
             Type::Max => Value::Max(numbers.max().expect("a maximum has a number")),
@@ -255,6 +256,7 @@ impl PathState {
     ) -> Result<(PathChange, Written), Refusal> {
         let mut change = PathChange::default();
         let written = match write {
+            Write::Sorted(_) => unreachable!("the model has no sorted sets"),
             Write::Put { content_type, value } => {
                 let (content_type, value) = (content_type.clone(), value.clone());
                 let insists = author.overwrites || !author.has_context;
@@ -309,6 +311,7 @@ impl PathState {
         for op in ops {
             match op {
                 CounterOp::Increment(by) => amount += i128::from(*by),
+                CounterOp::Fraction(_) => unreachable!("the model has no fractions"),
                 CounterOp::Reset => {
                     amount = 0;
                     change.reset = self.seen_increments(author, of_field);

@@ -31,6 +31,7 @@ mod steps;
 pub use disk::Disk;
 pub use many::{run_many, run_many_on};
 
+use crate::MODELLED_TYPES;
 use crate::faults::Fault;
 use crate::model::{Model, Vector, WriteEvent};
 use meridian_core::cell::Type;
@@ -409,7 +410,7 @@ impl<D: Disk> Schedule<D> {
 /// Returns one to four keys. On most seeds each key has a type, so that most writes fit.
 fn draw_keys(rng: &mut ChaCha8Rng) -> Vec<(Key, Option<Type>)> {
     let types: Vec<Option<Type>> =
-        Type::ALL.into_iter().chain([Type::Map, Type::Map]).map(Some).chain([None, None]).collect();
+        MODELLED_TYPES.into_iter().chain([Type::Map, Type::Map]).map(Some).chain([None, None]).collect();
     let settled = rng.random_ratio(3, 4);
     let count = rng.random_range(1..=KEYS.len());
     let mut typed = |key: &&[u8]| {

@@ -1,6 +1,7 @@
 //! Random client requests of all types.
 
 use super::{Disk, Schedule};
+use crate::MODELLED_TYPES;
 use meridian_core::cell::Type;
 use meridian_core::expiry::{Lifetime, Ttl};
 use meridian_core::name::{ContentType, Member};
@@ -67,6 +68,7 @@ impl<D: Disk> Schedule<D> {
                 Write::Observe((0..count).map(|_| self.rng.random_range(-9..9)).collect())
             }
             Type::Set | Type::Map => Write::Set((0..count).map(|_| self.random_set_op()).collect()),
+            Type::Sorted => unreachable!("the model has no sorted sets"),
         }
     }
 
@@ -77,7 +79,7 @@ impl<D: Disk> Schedule<D> {
         }
         // Mostly each field has a type of its own, so that most writes fit.
         let sum: usize = path.fields().iter().map(|field| field.as_bytes().len()).sum();
-        let home = Type::ALL[sum % Type::ALL.len()];
+        let home = MODELLED_TYPES[sum % MODELLED_TYPES.len()];
         let key_type = if self.one_in(4) { self.any_type() } else { home };
         let named = (key_type == Type::Multi || key_type == Type::Min || self.one_in(8)).then_some(key_type);
         FieldWrite { path, named, write: self.random_update(key_type) }
@@ -107,7 +109,7 @@ impl<D: Disk> Schedule<D> {
     }
 
     fn any_type(&mut self) -> Type {
-        *Type::ALL.choose(&mut self.rng).expect("some")
+        *MODELLED_TYPES.choose(&mut self.rng).expect("some")
     }
 
     fn random_counter_op(&mut self) -> CounterOp {

@@ -1,4 +1,4 @@
-//! The stored counts: a reader that uses them gets the same answers as one that reads the rows.
+//! The stored counts and orders: a reader that uses them gets the same answers as one that reads the rows.
 
 use super::machine::Machine;
 use super::{Simulation, TICK_US};
@@ -44,7 +44,7 @@ impl Simulation {
 }
 
 /// Compares all keys of a replica, as they are now and with their expired lives. Returns the number
-/// of hashes and sets that had counts.
+/// of collections that had counts.
 fn compare(source: FeedSource<'_>) -> Result<Result<u64, String>, StorageError> {
     let uncounted = source.rows.range_tombstones.without_counts();
     let rows = &LiveRows { range_tombstones: &uncounted, ..*source.rows };
@@ -72,7 +72,8 @@ fn compare(source: FeedSource<'_>) -> Result<Result<u64, String>, StorageError> 
                     )));
                 }
                 counted += u64::from(
-                    stored.is_some() && matches!(plain_type, Some(PlainType::Hash | PlainType::Set)),
+                    stored.is_some()
+                        && matches!(plain_type, Some(PlainType::Hash | PlainType::Set | PlainType::Sorted)),
                 );
             }
         }
@@ -84,7 +85,14 @@ fn compare(source: FeedSource<'_>) -> Result<Result<u64, String>, StorageError> 
 fn look(source: FeedSource<'_>, bucket: &Bucket, key: &Key) -> Result<(u64, String), StorageError> {
     let plain = PlainKey::open(source, bucket, key)?;
     let (fields, members) = (plain.fields(b"", usize::MAX)?.0, plain.members(b"", usize::MAX)?);
+    let ranking = plain.ranking()?;
+    let mut ranked = Vec::new();
+    for place in ranking.places(0..u64::MAX)? {
+        ranked.push((ranking.rank(&place)?, ranking.member(&place)?));
+    }
+    let middle = ranking.places(ranking.count() / 3..ranking.count() / 2 + 1)?;
     let count = match plain.plain_type() {
+        Some(PlainType::Sorted) => ranked.len(),
         Some(PlainType::Hash) => fields.len(),
         Some(PlainType::Set) => members.len(),
         _ => 0,
@@ -95,5 +103,6 @@ fn look(source: FeedSource<'_>, bucket: &Bucket, key: &Key) -> Result<(u64, Stri
         Err(Failure::Storage(error)) => return Err(error),
         whole => whole.map(|found| found.value),
     };
-    Ok((count as u64, format!("{:?}", (plain.plain_type(), fields, members, plain.last_member()?, whole))))
+    let answers = (plain.plain_type(), fields, members, plain.last_member()?, ranked, middle, whole);
+    Ok((count as u64, format!("{answers:?}")))
 }

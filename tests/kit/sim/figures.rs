@@ -4,7 +4,7 @@ use super::damage::Cause;
 use super::expiring::Judged;
 use super::plan::{Options, SECOND};
 use super::strong::StrongFigures;
-use meridian_core::cell::Type;
+use crate::MODELLED_TYPES;
 use std::any::Any;
 use std::fmt;
 
@@ -40,7 +40,7 @@ pub struct Figures {
     /// Verdicts of "healthy" that were checked before the faults ended.
     pub healthy: u64,
     /// Judgements of keys that expire, for each [`Type`] in order.
-    pub judged: [Judged; Type::ALL.len()],
+    pub judged: [Judged; MODELLED_TYPES.len()],
     /// Requests for strong keys.
     pub strong: StrongFigures,
     /// Reads of Redis keys whose result depended on concurrent writes.

@@ -145,7 +145,8 @@ fn code(refusal: &Refusal) -> &'static str {
         Refusal::OriginsFull => "origins_full",
         Refusal::TypeConflict { .. } => "type_conflict",
         Refusal::WrongType { .. } | Refusal::TypeMisfit { .. } => "wrong_type",
-        Refusal::CounterOverflow => "not_an_integer",
+        Refusal::CounterOverflow | Refusal::ScoreUndefined => "not_an_integer",
+        Refusal::NotSwitched => "not_available",
         Refusal::ValueTooLarge => "value_too_large",
         Refusal::BatchTooLarge => "request_too_large",
         Refusal::TooManyOperations | Refusal::TooManyCounters => "too_many_operations",
@@ -160,6 +161,7 @@ fn wrote(written: Written, asked: &Asked) -> Ret {
         Written::Done | Written::Put(_) => (None, None),
         Written::Set(change) if matches!(asked, Asked::Add(_)) => (Some(change.added), None),
         Written::Set(change) => (Some(change.removed), None),
+        Written::Sorted(_) => unreachable!("histories have no sorted sets"),
         Written::Map(changed) => (Some(changed), None),
         Written::Counter(sum) => (None, Some(Seen::Number(sum))),
         Written::Flag(is_on) => (None, Some(Seen::Flag(is_on))),
@@ -173,6 +175,7 @@ fn seen(value: Option<&Value>) -> Seen {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     match value {
         None => Seen::Nothing,
+        Some(Value::Sorted(_)) => unreachable!("histories have no sorted sets"),
         Some(Value::Register { bytes, .. }) => Seen::Values(BTreeSet::from([text(bytes)])),
         Some(Value::Multi(blobs)) => Seen::Values(blobs.iter().map(|blob| text(&blob.value)).collect()),
         Some(Value::Set(members)) => Seen::Members(

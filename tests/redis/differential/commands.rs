@@ -1,7 +1,7 @@
 //! Random commands on few keys.
 //!
 //! No time is near the present, so no reply depends on a race. The documented limits are kept:
-//! keys have 1 to 4,096 bytes, and no key lives for 100 years.
+//! keys have 1 to 4,096 bytes, no key lives for 100 years, and no sum has more than 17 places.
 
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -28,6 +28,24 @@ const HASHES: &str = "HSET key field-value+, HSET key member number, HSETNX key 
 const SETS: &str = "SADD key member+, SADD near member+, SADD near member+, SREM key member+, \
     SMEMBERS key, SISMEMBER key member, SMISMEMBER key member+, SCARD key, SMOVE near near member, \
     SINTER near+, SUNION near+, SDIFF near+";
+const SORTED: &str = "ZADD key scored+, ZADD near scored+, ZADD near scored+, ZADD near scored+, \
+    ZADD key add-option+ scored+, ZADD key add-option? INCR scored, ZINCRBY key scored, ZINCRBY near scored, \
+    ZREM key member+, ZCARD key, ZSCORE key member, ZMSCORE key member+, ZCOUNT key bound bound, \
+    ZRANK key member WITHSCORE?, ZREVRANK key member WITHSCORE?, ZRANGE key rank rank range-option*, \
+    ZRANGE key bound bound BYSCORE range-option*, ZREVRANGE key rank rank WITHSCORES?, \
+    ZRANGEBYSCORE key bound bound range-option*, ZREVRANGEBYSCORE key bound bound range-option*, \
+    ZRANGESTORE near near rank rank range-option?, ZRANGESTORE near near bound bound BYSCORE range-option*, \
+    ZREMRANGEBYRANK key rank rank, ZREMRANGEBYSCORE key bound bound, ZPOPMIN key count?, ZPOPMAX key count?, \
+    ZMPOP inputs end pop-option?, ZUNION inputs join-option*, ZINTER inputs join-option*, \
+    ZDIFF inputs WITHSCORES?, ZUNIONSTORE near inputs join-option*, ZINTERSTORE near inputs join-option*, \
+    ZDIFFSTORE near inputs, ZINTERCARD inputs card-option?, ZRANDMEMBER key no-count WITHSCORES?";
+/// Forms that need a known start: ranges by name are only defined for equal scores, one member
+/// leaves no random choice, and short numbers have exact sums.
+const PREPARED: &str = "DEL same; ZADD same equal+ equal+; by-name, DEL same; ZADD same equal+ equal+; by-name, \
+    DEL same; ZADD same scored; ZRANDMEMBER same few?, SET same short KEEPTTL; INCRBYFLOAT same float; GET same, \
+    DEL same; INCRBYFLOAT same float; INCRBYFLOAT same float; INCR same, \
+    HSET same A short; HINCRBYFLOAT same A float; HINCRBYFLOAT same A float; HINCRBY same A 1, \
+    HDEL same B; HINCRBYFLOAT same B float";
 /// Rarer forms of several commands. EXISTS makes Redis drop a key that DBSIZE would still count.
 /// After SPOP, SMEMBERS shows what is left, and DEL makes both sides agree again.
 const SEQUENCES: &str = "SPOP same; SMEMBERS same; DEL same, SPOP same count; SMEMBERS same; DEL same, \
@@ -40,7 +58,7 @@ const SCRIPTING: &str = "EVAL script 1 near value, EVAL script 1 near value, EVA
     EVAL script wrong-count, EVALSHA sha 0, SCRIPT LOAD one, SCRIPT EXISTS sha+, SCRIPT FLUSH flush-option?";
 
 /// The placeholders that stand for one of several forms, separated by `|`.
-const CHOICES: [(&str, &str); 25] = [
+const CHOICES: [(&str, &str); 46] = [
     ("key-value", "key value"),
     ("near-value", "near value"),
     ("field-value", "member value"),
@@ -66,9 +84,38 @@ const CHOICES: [(&str, &str); 25] = [
     ("scan-option", "MATCH glob|Match glob|COUNT count|COUNT 2|TYPE type"),
     ("type", "STRING|Hash|Set|ZSET|NOSUCH"),
     ("channel", "A|B|AB|"),
+    ("scored", "score member"),
+    ("equal", "1 member"),
+    ("score", "plain|plain|plain|plain|plain|plain|inexact|inexact|inexact|INF|-INF|+Inf|no-score"),
+    ("plain", "0|1|1|2|3|-1|-2.5|0.5|1.25|1E3|100|4503599627370496"),
+    ("no-score", "NAN|X||blank|1E999|-0|--1"),
+    ("bound", "-INF|-INF|+INF|+INF|score|score|(1|(2|(0.5|(-INF|(INF|(X"),
+    ("rank", "0|0|0|-1|-1|-1|1|2|-2|100|-100|extreme|no-number"),
+    ("name", "-|-|last|last|[a|(a|[ab|(b|[1|(1|[|(|[ü|X"),
+    ("add-option", "NX|XX|GT|LT|CH|Ch"),
+    ("range-option", "WITHSCORES|WITHSCORES|Withscores|REV|LIMIT rank rank|LIMIT 1 2"),
+    ("inputs", "1 near|2 near near|2 near near|2 near near|3 near near near|0 near|X near|50 near"),
+    (
+        "join-option",
+        "WITHSCORES|WEIGHTS weight weight|WEIGHTS 2 0.5|AGGREGATE MIN|AGGREGATE Max|AGGREGATE SUM|AGGREGATE X",
+    ),
+    ("weight", "1|2|-1|0|INF|X"),
+    ("end", "MIN|MAX|Min|X"),
+    ("pop-option", "COUNT count"),
+    ("card-option", "LIMIT count"),
+    ("no-count", "0|no-number"),
+    ("few", "1|5|-3|2 WITHSCORES|-2 WITHSCORES"),
+    (
+        "by-name",
+        "ZRANGEBYLEX same name name range-option?|ZREVRANGEBYLEX same name name range-option?|\
+        ZRANGE same name name BYLEX range-option*|ZLEXCOUNT same name name|ZREMRANGEBYLEX same name name",
+    ),
+    ("short", "0|7|-3|1.5|10.50|5.0E3|X|"),
+    ("float", "1|-2|0.5|0.5|-0.25|2.0E2|0|INF|NAN|X|blank"),
 ];
-const NEAR: [&[u8]; 6] = [b"{t}a", b"{t}[*] /%", b"{t}b", b"{t}\xff\0\r\n", b"{t}ab", b"{t}"];
-const ELSEWHERE: [&[u8]; 6] = [b"a", &[b'k'; 4096], b"b", b"\0", b"ab", b"\xc3"];
+const NEAR: [&[u8]; 8] =
+    [b"{t}a", b"{t}[*] /%", b"{t}b", b"{t}\xff\0\r\n", b"{t}ab", b"{t}", b"{t}z", b"{t}\0"];
+const ELSEWHERE: [&[u8]; 8] = [b"a", &[b'k'; 4096], b"b", b"\0", b"ab", b"\xc3", b"z", b"z z"];
 const MEMBERS: [&[u8]; 11] =
     [b"a", b"b", b"ab", b"", b"1", b"\0", b"a\0", b"\xff\r\n", b"a.b/c", "ü*".as_bytes(), &[b'm'; 4096]];
 const VALUES: [&[u8]; 7] = [b"a", b"hello", b"", b"\0\xfe\r\n", b"{\"a\": 1}", b"7", &[b'v'; 20_000]];
@@ -103,28 +150,38 @@ pub(super) struct Generator {
     pub(super) rng: ChaCha8Rng,
     /// True while all keys must lie on one shard.
     pub(super) is_narrow: bool,
-    /// The third of the keys that the command uses. Otherwise most keys would be strings.
+    /// True for Redis 7.2 and later, which has the shortest form of a float, and WITHSCORE.
+    pub(super) is_recent: bool,
+    /// The quarter of the keys that the command uses. Otherwise most keys would be strings.
     family: Option<usize>,
     same: Vec<u8>,
 }
 
 impl Generator {
     pub(super) fn new(seed: u64) -> Generator {
-        Generator { rng: ChaCha8Rng::seed_from_u64(seed), is_narrow: false, family: None, same: Vec::new() }
+        Generator {
+            rng: ChaCha8Rng::seed_from_u64(seed),
+            is_narrow: false,
+            is_recent: false,
+            family: None,
+            same: Vec::new(),
+        }
     }
 
     /// Returns one command or a few. Some have too few or too many arguments.
     pub(super) fn commands(&mut self, may_script: bool) -> Vec<Words> {
-        let forms = match self.rng.random_range(0..100) {
+        let forms = match self.rng.random_range(0..140) {
             0..5 => SEQUENCES,
             5..9 if !self.is_narrow => WIDE,
             9..13 if may_script => SCRIPTING,
             13..40 => STRINGS,
             40..60 => HASHES,
             60..80 => SETS,
+            80..115 => SORTED,
+            115..120 => PREPARED,
             _ => ANY_TYPE,
         };
-        let family = [STRINGS, HASHES, SETS].iter().position(|family| *family == forms);
+        let family = [STRINGS, HASHES, SETS, SORTED].iter().position(|family| *family == forms);
         self.family = family.or((forms == SEQUENCES).then_some(2)).filter(|_| self.rng.random_bool(0.9));
         self.same = self.word("key");
         let form = self.pick(&forms.split(", ").collect::<Vec<_>>());
@@ -132,7 +189,10 @@ impl Generator {
         self.family = None;
         let first = &mut commands[0];
         match self.rng.random_range(0..60) {
+            _ if forms == PREPARED => {}
             0 => first.truncate(self.rng.random_range(1..=first.len())),
+            // Before 7.2, ZRANK has another error for a third argument.
+            1 if forms == SORTED && !self.is_recent => {}
             1 => first.push(b"{t}more".to_vec()),
             2..8 => first[0].make_ascii_lowercase(),
             _ => {}
@@ -151,6 +211,9 @@ impl Generator {
                 _ => 1..=1,
             };
             let name = word.trim_end_matches(['?', '*', '+']);
+            if name == "WITHSCORE" && !self.is_recent {
+                continue;
+            }
             // Short lists are more likely, because options exclude each other.
             for _ in 0..self.rng.random_range(times.clone()).min(self.rng.random_range(times) + 1) {
                 match CHOICES.iter().find(|(placeholder, _)| *placeholder == name) {
@@ -167,8 +230,8 @@ impl Generator {
     }
 
     fn key(&mut self, keys: &[&[u8]]) -> Vec<u8> {
-        let third = keys.len() / 3;
-        self.pick(self.family.map_or(keys, |family| &keys[family * third..][..third])).into()
+        let quarter = keys.len() / 4;
+        self.pick(self.family.map_or(keys, |family| &keys[family * quarter..][..quarter])).into()
     }
 
     fn word(&mut self, name: &str) -> Vec<u8> {
@@ -182,8 +245,12 @@ impl Generator {
             "glob" => (0..self.rng.random_range(0..4)).flat_map(|_| self.pick(&GLOBS).bytes()).collect(),
             "far" => self.rng.random_range(1_000_000..2_000_000_000_u64).to_string().into(),
             "far-ms" => self.rng.random_range(1_000_000_000..2_000_000_000_000_u64).to_string().into(),
+            // Large, so that no sum of them is near zero.
+            "inexact" if self.is_recent => self.rng.random_range(1e6..1e9_f64).to_string().into(),
+            "inexact" => self.rng.random_range(0..10).to_string().into(),
             "blank" => " 1".into(),
             "script" => self.pick(&SCRIPTS).into(),
+            "last" => "+".into(),
             "one" => ONE.into(),
             "sha" => self.pick(&SHAS).into(),
             literal => literal.into(),

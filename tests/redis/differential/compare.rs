@@ -1,4 +1,5 @@
-//! The only differences that replies may have: order, times and random picks.
+//! The only differences that replies may have: order, times, random picks, the sign of a score of
+//! zero, and the digits of one with which the same float can be written.
 
 use super::commands::Words;
 use meridian_harness::resp::Frame;
@@ -44,10 +45,29 @@ fn normalized(commands: &[Words], replies: &[Frame]) -> Vec<Frame> {
                 [Frame::Array(items) | Frame::Set(items), ..],
             ) => items.sort(),
             ("PUBSUB", [Frame::Array(items), ..]) if command[1] == b"CHANNELS" => items.sort(),
+            (name, [reply, ..]) if name.starts_with('Z') => shorten_scores(reply),
             _ => {}
         }
     }
     replies
+}
+
+/// Writes `-0` and long fractions in one way. Redis does not always find their shortest form.
+pub(super) fn shorten_scores(reply: &mut Frame) {
+    let shortened = |text: &str| {
+        let is_varying = text == "-0" || text.len() > 12 && text.contains('.');
+        text.parse::<f64>().ok().filter(|_| is_varying).map(|score| (score + 0.0).to_string())
+    };
+    match reply {
+        Frame::Bulk(text) => {
+            if let Some(short) = shortened(&String::from_utf8_lossy(text)) {
+                *text = short.into();
+            }
+        }
+        Frame::Other(',', text) => *text = shortened(text).unwrap_or(std::mem::take(text)),
+        Frame::Array(items) => items.iter_mut().for_each(shorten_scores),
+        _ => {}
+    }
 }
 
 /// Moves the members of SPOP to those that are left. Their number stays in the reply.

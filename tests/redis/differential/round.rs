@@ -1,7 +1,7 @@
 //! One round: two empty servers get the same commands in many ways, until they differ.
 
 use super::commands::{Generator, Words};
-use super::compare::difference;
+use super::compare::{difference, shorten_scores};
 use anyhow::{Context as _, Result, bail};
 use meridian_harness::resp::{Connection, Frame, encode};
 use rand::RngExt as _;
@@ -115,8 +115,8 @@ impl Round {
 
     /// Compares a whole iteration, as a set.
     fn scan(&mut self) -> Result<()> {
-        let mut command = self.generator.command("SCAN|HSCAN key|SSCAN key");
-        let (at, width) = (command.len(), if command[0] == b"HSCAN" { 2 } else { 1 });
+        let mut command = self.generator.command("SCAN|HSCAN key|SSCAN key|ZSCAN key");
+        let (at, width) = (command.len(), if b"HZ".contains(&command[0][0]) { 2 } else { 1 });
         command.extend(self.generator.command("0 scan-option*|0 scan-option?|0 scan-option?|0 MATCH|X"));
         let iterate = |connection: &mut Connection| {
             let (mut command, mut found) = (command.clone(), Vec::new());
@@ -126,6 +126,7 @@ impl Round {
                 let [Frame::Bulk(cursor), Frame::Array(items)] = &parts[..] else { bail!("{reply}") };
                 found.extend(items.chunks(width).map(|item| Frame::Array(item.to_vec())));
                 if cursor == b"0" {
+                    found.iter_mut().filter(|_| command[0] == b"ZSCAN").for_each(shorten_scores);
                     found.sort();
                     found.dedup();
                     return Ok(vec![Frame::Array(found)]);
@@ -167,6 +168,7 @@ impl Round {
                 let Frame::Bulk(key) = key else { bail!("{key} is no key") };
                 let names = ["TYPE", "GET", "HGETALL", "SMEMBERS", "PEXPIRETIME"];
                 reads.extend(names.map(|name| vec![name.into(), key.clone()]));
+                reads.push([b"ZRANGE", &key[..], b"0", b"-1", b"WITHSCORES"].map(Vec::from).into());
             }
             let replies = self.exchange(MAIN, &reads)?;
             self.check("final", &reads, &replies)?;
@@ -176,10 +178,9 @@ impl Round {
 
     /// Selects the protocol. The reply names the version, which is 7.0 in Debian's Redis.
     fn greet(&mut self, connection: usize) {
-        for side in &mut self.sides {
-            let reply = side[connection].say(self.protocol);
-            assert!(reply.contains("standalone"), "{reply}");
-        }
+        let replies = self.sides.each_mut().map(|side| side[connection].say(self.protocol));
+        assert!(replies.iter().all(|reply| reply.contains("standalone")), "{replies:?}");
+        self.generator.is_recent = !replies[0].contains("\"7.0.");
     }
 
     /// Sends a command of each form, and compares the replies.

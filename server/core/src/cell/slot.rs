@@ -1,5 +1,6 @@
 //! The slots of a counter: the increments of one origin, and how much of them was reset.
 
+use super::Payload as _;
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::expiry::Generation;
 use crate::id::{Dot, OriginId, Seq};
@@ -36,6 +37,16 @@ impl SlotId {
     }
 }
 
+/// The unit in which a slot counts. It is fixed by the first increment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum SlotUnit {
+    /// The number 1.
+    #[default]
+    Whole,
+    /// The last place of a [decimal](crate::decimal). Only used after the version switch.
+    Fine,
+}
+
 /// The increments that one origin made to a counter. The slot's value is `last − base`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Slot {
@@ -45,6 +56,8 @@ pub struct Slot {
     pub last: RunningTotal,
     /// The generation of the increments.
     pub generation: Generation,
+    /// The unit of the totals.
+    pub unit: SlotUnit,
 }
 
 impl Slot {
@@ -106,21 +119,29 @@ pub(crate) fn total(input: &mut Reader<'_>) -> Result<i128, DecodeError> {
     }
 }
 
+/// A slot begins with a mark if its generation follows, and with two if it is fine as well.
 impl Encode for Slot {
     fn encode(&self, out: &mut Vec<u8>) {
-        if self.generation != Generation::FIRST {
-            out.extend_from_slice(&codec::MARK);
-        }
+        let marks =
+            if self.unit == SlotUnit::Fine { 2 } else { usize::from(self.generation != Generation::FIRST) };
+        (0..marks).for_each(|_| out.extend_from_slice(&codec::MARK));
         self.base.encode(out);
         self.last.encode(out);
-        self.generation.encode_unless_first(out);
+        if marks > 0 {
+            codec::put_varint(out, self.generation.0);
+        }
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let is_marked = input.mark();
+        let unit = if is_marked && input.mark() { SlotUnit::Fine } else { SlotUnit::Whole };
         let base = RunningTotal::decode(input)?;
         let last = RunningTotal::decode(input)?;
-        Ok(Slot { base, last, generation: Generation::decode_if(is_marked, input)? })
+        let generation = match unit {
+            SlotUnit::Whole => Generation::decode_if(is_marked, input)?,
+            SlotUnit::Fine => Generation::decode_payload(true, input)?,
+        };
+        Ok(Slot { base, last, generation, unit })
     }
 }
 

@@ -1,7 +1,7 @@
 //! The encoding of deltas. In a message, a delta is written as the difference to the one before it.
 
 use super::{Change, Delta, Effect, SlotEnd, order_of};
-use crate::cell::{self, Head, SLOT_SEEN_BYTES_MIN, Sibling};
+use crate::cell::{self, Head, SLOT_SEEN_BYTES_MIN, Sibling, SlotUnit};
 use crate::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
 use crate::context::Seen;
 use crate::expiry::Generation;
@@ -250,6 +250,7 @@ mod tag {
     pub(super) const DROP: u8 = 14;
     pub(super) const DISABLE: u8 = 15;
     pub(super) const WIPE: u8 = 16;
+    pub(super) const INCREMENT_FINE: u8 = 17;
     /// Added to the tag if a path follows, which is the case if the path differs from the previous
     /// effect's.
     pub(super) const ELSEWHERE: u8 = 0x80;
@@ -320,8 +321,8 @@ fn encode_effect(effect: &Effect, elsewhere: Option<&Path>, hlc: Hlc, out: &mut 
             tag(tag::RESET);
             codec::put_list(out, seen);
         }
-        Effect::Increment { birth, previous, total, amount } => {
-            tag(tag::INCREMENT);
+        Effect::Increment { birth, previous, total, amount, unit } => {
+            tag(if *unit == SlotUnit::Fine { tag::INCREMENT_FINE } else { tag::INCREMENT });
             [birth, previous].into_iter().for_each(|seq| codec::put_varint(out, *seq));
             [total, amount].into_iter().for_each(|number| codec::put_signed(out, *number));
         }
@@ -364,11 +365,12 @@ fn decode_effect(at: &Path, hlc: Hlc, input: &mut Reader<'_>) -> Result<(Path, E
         tag::DISABLE => Effect::Disable { dots: input.list(DOT_BYTES_MIN)? },
         tag::DROP => Effect::Drop { births: input.list(DOT_BYTES_MIN)? },
         tag::RESET => Effect::Reset { seen: input.list(SLOT_SEEN_BYTES_MIN)? },
-        tag::INCREMENT => Effect::Increment {
+        kind @ (tag::INCREMENT | tag::INCREMENT_FINE) => Effect::Increment {
             birth: input.varint()?,
             previous: input.varint()?,
             total: cell::total(input)?,
             amount: cell::total(input)?,
+            unit: if kind == tag::INCREMENT { SlotUnit::Whole } else { SlotUnit::Fine },
         },
         tag => return Err(DecodeError::Tag { what: "effect", tag }),
     };

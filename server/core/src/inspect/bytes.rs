@@ -232,11 +232,12 @@ mod tests {
 
     fn sibling() -> impl Strategy<Value = (Dot, Sibling)> {
         let value = proptest::collection::vec(any::<u8>(), 0..20);
-        (0..4u64, 1..9u64, 0..9u64, value, 1..=8u8).prop_map(|(origin, seq, ms, value, kind)| {
+        (0..4u64, 1..9u64, 0..9u64, value, 1..=9u8).prop_map(|(origin, seq, ms, value, kind)| {
             let head = match Type::from_bytes(&[kind]).unwrap() {
                 Type::Register => register(ms, &value),
                 Type::Counter => Head::Counter,
                 Type::Set => Head::Set,
+                Type::Sorted => Head::Sorted,
                 Type::Multi => {
                     Head::Multi(Blob { content_type: ContentType::new("text/html").unwrap(), value })
                 }
@@ -262,7 +263,7 @@ mod tests {
                     slot: Slot {
                         base: RunningTotal::default(),
                         last: RunningTotal { seq, total: total.into() },
-                        generation: Default::default(),
+                        ..Slot::default()
                     },
                 };
                 let slots: Vec<SlotEntry> = slots.into_iter().map(slot).collect();

@@ -17,13 +17,13 @@ use crate::codec::Encode;
 use crate::expiry::Generation;
 use crate::id::Dot;
 use crate::name::Member;
-use crate::path::{Path, ROOT};
+use crate::path::{Path, RANKED, ROOT};
 use crate::replica::read::MEMBERS_READ_MAX;
 use crate::rows::{self, FieldRow};
 use crate::storage::StorageError;
 use crate::types::counter::Slots;
 use crate::types::shown::ShownKey;
-use crate::types::{View, map, register};
+use crate::types::{View, map, register, sorted};
 use crate::version_vector::VersionVector;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -85,7 +85,7 @@ pub struct KeyContent {
     pub head: Vec<SiblingEntry>,
     /// The slots of a counter, including spent ones.
     pub slots: Vec<SlotEntry>,
-    /// The sum of all slots, including those that are left out.
+    /// The sum of all slots but the fine ones, including those that are left out.
     pub sum: i128,
     /// The members of a set.
     pub members: Vec<MemberEntry>,
@@ -186,7 +186,7 @@ fn content(view: View<'_>) -> Result<Option<KeyContent>, StorageError> {
     let mut values = VALUES_SHOWN_BYTES_MAX;
     let mut shown = KeyContent {
         head: siblings(&head, &mut values),
-        sum: slots.iter().fold(0, |sum, (_, slot)| sum.saturating_add(slot.value())),
+        sum: Slots::of_field(slots.clone(), false).value(),
         more: head.siblings().len() > SHOWN_MAX || slots.len() > SHOWN_MAX,
         slots: slots.into_iter().take(SHOWN_MAX).map(|(id, slot)| SlotEntry { id, slot }).collect(),
         members: Vec::new(),
@@ -247,7 +247,7 @@ fn add_members(view: View<'_>, shown: &mut KeyContent, digest: &mut Digest) -> R
 /// then have no result.
 const FIELDS_READ_BYTES_MAX: usize = 64 << 20;
 
-/// Adds the rows of all fields. They are read by kind (heads, slots, members) and sorted by path.
+/// Adds the rows of all fields and ranked members. They are read by kind, and sorted by path.
 fn add_fields(
     view: View<'_>,
     shown: &mut KeyContent,
@@ -258,7 +258,7 @@ fn add_fields(
     let mut looked = 0;
     let mut room = FIELDS_SHOWN_BYTES_MAX;
     let mut full = false;
-    rows::scan_fields(view.disk, view.origins, view.key_ref, &mut |path, row| {
+    let mut visit = |path: Path, row: FieldRow| {
         if count == MEMBERS_READ_MAX || looked > FIELDS_READ_BYTES_MAX {
             shown.is_whole = false;
             return Ok(ControlFlow::Break(()));
@@ -269,7 +269,7 @@ fn add_fields(
         }
         digest.add(&path.to_bytes());
         digest.add_row(&row);
-        let pieces = if full { Vec::new() } else { pieces(row, &mut values) };
+        let pieces = if full { Vec::new() } else { pieces(&path, row, &mut values) };
         for piece in pieces {
             let bytes = path.footprint() + piece.bytes();
             full |= shown.fields.len() == SHOWN_MAX || bytes > room;
@@ -279,14 +279,23 @@ fn add_fields(
             }
         }
         Ok(ControlFlow::Continue(()))
-    })?;
+    };
+    for path in [&ROOT, &RANKED] {
+        rows::scan_fields(view.disk, view.origins, view.key_ref.at(path), &mut visit)?;
+    }
     shown.more |= full;
     shown.fields.sort_by(|a, b| a.name().cmp(&b.name()));
     Ok(())
 }
 
-fn pieces(row: FieldRow, values: &mut usize) -> Vec<Piece> {
+fn pieces(path: &Path, row: FieldRow, values: &mut usize) -> Vec<Piece> {
     match row {
+        FieldRow::Head(cell) if path.is_ranked() => {
+            let winner = sorted::winner(&cell).map(|(dot, _)| dot);
+            let piece =
+                |it: SiblingEntry| Piece::Sibling(SiblingEntry { wins: winner == Some(it.dot), ..it });
+            siblings(&cell, values).into_iter().map(piece).collect()
+        }
         FieldRow::Head(cell) => siblings(&cell, values).into_iter().map(Piece::Sibling).collect(),
         FieldRow::Slot(id, slot) => alloc::vec![Piece::Slot(SlotEntry { id, slot })],
         FieldRow::Member(member, cell) => alloc::vec![Piece::Member(MemberEntry { member, cell })],
@@ -587,9 +596,9 @@ mod tests {
         let slot = Slot {
             base: RunningTotal { seq: 2, total: 3 },
             last: RunningTotal { seq: 9, total: 10 },
-            generation: Default::default(),
+            ..Slot::default()
         };
-        let spent = Slot { base: slot.last, last: slot.last, generation: Default::default() };
+        let spent = Slot { base: slot.last, last: slot.last, ..Slot::default() };
         let slots = [(SlotId { origin: A, birth: 1 }, slot), (SlotId { origin: B, birth: 1 }, spent)];
         let counted = KeyRows::with([(dot(A, 1), Head::Counter)], &slots, &[]).inspect();
         assert_eq!(
@@ -609,7 +618,7 @@ mod tests {
         let slot = Slot {
             base: RunningTotal::default(),
             last: RunningTotal { seq: 9, total: 10 },
-            generation: Default::default(),
+            ..Slot::default()
         };
         let id = SlotId { origin: B, birth: 9 };
         let jazz = member("jazz", &[dot(A, 3)]);
@@ -743,7 +752,7 @@ mod tests {
         let spent = Slot {
             base: RunningTotal { seq: 1, total: 5 },
             last: RunningTotal { seq: 1, total: 5 },
-            generation: Default::default(),
+            ..Slot::default()
         };
         let counter = |slots: &[(SlotId, Slot)]| KeyRows::with([(dot(A, 1), Head::Counter)], slots, &[]);
         let plain = counter(&[]).applied(&[dot(A, 1)]).inspect();
@@ -776,7 +785,7 @@ mod tests {
         let slot = Slot {
             base: RunningTotal::default(),
             last: RunningTotal { seq: 7, total: 1 },
-            generation: Default::default(),
+            ..Slot::default()
         };
         let counted = KeyRows::with([], &[(SlotId { origin: B, birth: 1 }, slot)], &[]).applied(&[dot(B, 7)]);
         assert_eq!(dots(at_two.lacking(&[&counted.inspect()])), [dot(B, 7)], "an increment");

@@ -3,12 +3,13 @@
 use super::edit::Edit;
 use super::receipts::Receipts;
 use super::{Draft, Replica, ReplicaStatus};
-use crate::cell::{Cell, RunningTotal, Sibling, Slot, SlotId, SlotSeen};
+use crate::cell::{Cell, RunningTotal, Sibling, Slot, SlotId, SlotSeen, SlotUnit};
 use crate::context::Seen;
 use crate::delta::{Change, Delta, Effect, SlotEnd};
 use crate::expiry::Generation;
 use crate::id::{Dot, Seq};
 use crate::name::Member;
+use crate::path::{RANKED, ROOT};
 use crate::planted::Bug;
 use crate::range_tombstones::{self, RangeTombstone, TombstoneScope};
 use crate::rows::{self, HeadRow, KeyRef, Narrowed, OldCell, RowContent};
@@ -143,11 +144,15 @@ impl Replica {
             Effect::Purge { generations } => {
                 let past = self.removed(delta, &None);
                 cells.remove(self, TombstoneScope::Members, &past, generations)?;
-                cells.remove(self, TombstoneScope::Subtree, &past, generations)
+                for path in [&RANKED, &ROOT] {
+                    cells.key_ref.path = path;
+                    cells.remove(self, TombstoneScope::Subtree, &past, generations)?;
+                }
+                Ok(())
             }
             Effect::Reset { seen } => cells.reset(seen),
             Effect::Drop { births } => cells.drop_slots(births),
-            Effect::Increment { birth, total, .. } => cells.increment(*birth, *total),
+            Effect::Increment { birth, total, unit, .. } => cells.increment(*birth, *total, *unit),
         }
     }
 }
@@ -386,9 +391,9 @@ impl Cells<'_, '_, '_> {
 
     /// Sets the total of the author's slot. Only its first increment creates a slot, so one that
     /// was dropped stays away.
-    fn increment(&mut self, birth: Seq, total: i128) -> Result<(), StorageError> {
+    fn increment(&mut self, birth: Seq, total: i128, unit: SlotUnit) -> Result<(), StorageError> {
         let Dot { origin, seq } = self.dot;
-        let new = (birth == seq).then_some(Slot { generation: self.generation, ..Slot::default() });
+        let new = (birth == seq).then_some(Slot { generation: self.generation, unit, ..Slot::default() });
         self.slot(SlotId { origin, birth }, |slot| {
             Some(Slot { last: RunningTotal { seq, total }, ..slot.or(new)? })
         })

@@ -168,7 +168,7 @@ impl Edit<'_, '_> {
         are_complete.then(|| self.read(|rows| rows.counts(key))).transpose()
     }
 
-    /// Adds the changes of rows since the last call to the counts of their keys.
+    /// Adds the changes of rows since the last call to the counts and the order of their keys.
     pub(super) fn count_rows(&mut self) -> Result<(), StorageError> {
         let changes = core::mem::take(&mut self.tally.reweighed);
         let covered = changes.iter().filter(|change| self.coverage.has(Space::Cell, &change.row));
@@ -184,7 +184,7 @@ impl Edit<'_, '_> {
             self.count_changes(&mut counts, of_key)?.ok_or_else(|| rows::wrong_counts(key))?;
             rows::put_counts(self.draft.batch, row.key, &counts);
         }
-        Ok(())
+        self.reorder()
     }
 
     /// Counts the changes of one key. Returns `None` if the counts lack a row that was there.

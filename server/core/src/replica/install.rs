@@ -93,6 +93,9 @@ impl Replica {
                 increments.receipts.clear();
             }
             Receipts { edit, installs: true }.merge(increments)?;
+            if self.config.planted.has(Bug::RepairSkipsOrder) {
+                edit.tally.ranked.clear();
+            }
             edit.count_rows()?;
             for ((bucket, key), existed) in keys {
                 edit.finish_key(KeyRef::key(self.shard, &bucket, &key), existed)?;

@@ -23,6 +23,7 @@ mod first_count;
 mod install;
 mod purge;
 mod receipts;
+mod reorder;
 mod savepoint;
 mod survivors;
 mod upkeep;

@@ -9,6 +9,7 @@ use crate::path::{Field, Path};
 use crate::rows;
 use crate::types::counter::Slots;
 use crate::types::shown::ShownKey;
+use crate::types::sorted::{self, RankQuery};
 use crate::types::{Failure, Refusal, Value, View, choose, map, multi, plain, register, set, single};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -49,12 +50,26 @@ pub enum Part {
         /// Maximum number of members or fields.
         limit: usize,
     },
+    /// One member of a sorted set. The response has this member, or none.
+    Rank {
+        /// The member.
+        member: Vec<u8>,
+        /// True if the highest score has the rank 0.
+        is_descending: bool,
+    },
+    /// A page of a sorted set.
+    Ranks(RankQuery),
 }
 
 impl ReadRequest {
     /// Reads a complete key. `named` selects a type if the key has several.
     pub fn whole(named: Option<Type>) -> Self {
         ReadRequest { named, ..ReadRequest::default() }
+    }
+
+    /// True if the previous release does not know the request.
+    pub fn needs_switch(&self) -> bool {
+        self.named == Some(Type::Sorted) || matches!(self.part, Part::Rank { .. } | Part::Ranks(_))
     }
 }
 
@@ -110,12 +125,12 @@ pub fn read(view: View<'_>, request: &ReadRequest) -> Result<ReadResult, Failure
     found.shown = shown(&head, chosen);
     match (&request.part, chosen) {
         (Part::Whole, Type::Register | Type::Counter) if view.is_plain => {
-            found.value = Some(single::string(&head, chosen, slots.value()));
+            found.value = Some(single::string(&head, chosen, &slots));
             // The dot of the register does not identify a sum.
-            found.shown.retain(|_| slots.value() == 0);
+            found.shown.retain(|_| slots.value() == 0 && slots.fine().is_none());
         }
         (Part::Whole, Type::Counter) => found.value = Some(Value::Counter(slots.value())),
-        (Part::Whole, Type::Set | Type::Map) => found.value = Some(collection(view, chosen)?),
+        (Part::Whole, Type::Set | Type::Map | Type::Sorted) => found.value = Some(collection(view, chosen)?),
         (Part::Whole, other) => found.value = map::head_value(&head, other),
         (part, chosen) => read_part(view, part, chosen, &mut found)?,
     }
@@ -136,6 +151,11 @@ fn collection(view: View<'_>, key_type: Type) -> Result<Value, Failure> {
     if key_type == Type::Set {
         let (members, more) = set::members(view, &[], None, MEMBERS_READ_MAX)?;
         return if more { Err(required().into()) } else { Ok(Value::Set(members)) };
+    }
+    if key_type == Type::Sorted {
+        return Ok(Value::Sorted(
+            sorted::whole(view, MEMBERS_READ_MAX, MAP_BYTES_READ_MAX)?.ok_or_else(required)?,
+        ));
     }
     let tree = map::read(view, MAP_ROOM)?.ok_or_else(required)?;
     Ok(tree.value(Type::Map).expect("a map has a value"))
@@ -194,6 +214,17 @@ fn read_part(view: View<'_>, part: &Part, key_type: Type, found: &mut ReadResult
             let (fields, last) = map::page(view, prefix.as_bytes(), after.as_ref(), *limit, MAP_ROOM)?;
             found.next = last.map(|last| last.as_bytes().into());
             found.value = Some(Value::Map(fields));
+        }
+        (Part::Rank { member, is_descending }, Type::Sorted) => {
+            found.value = Some(Value::Sorted(sorted::rank(view, member, *is_descending)?));
+        }
+        (Part::Page { prefix, after, limit }, Type::Sorted) if prefix.is_empty() => {
+            let query = RankQuery { after: after.clone(), limit: *limit, ..RankQuery::default() };
+            read_part(view, &Part::Ranks(query), key_type, found)?;
+        }
+        (Part::Ranks(query), Type::Sorted) => {
+            let (page, next) = sorted::page(view, query)?;
+            (found.value, found.next) = (Some(Value::Sorted(page)), next);
         }
         (_, is) => return Err(Refusal::WrongType { is }.into()),
     }

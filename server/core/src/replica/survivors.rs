@@ -183,7 +183,7 @@ impl Survivors {
     /// Adds what an effect of a delta has written.
     fn add(&mut self, at: KeyRef<'_>, dot: Dot, effect: &Effect) {
         self.rows.extend(rows::written(at, effect));
-        if let Effect::Increment { birth, previous, total, amount } = *effect {
+        if let Effect::Increment { birth, previous, total, amount, .. } = *effect {
             let id = SlotId { origin: dot.origin, birth };
             self.rows.insert(at.slot(id));
             let before = RunningTotal { seq: previous, total: total.saturating_sub(amount) };

@@ -56,7 +56,9 @@ impl Replica {
             None => rows::put_key_count(edit.draft.batch, self.shard, bucket, 0),
             Some(key) => {
                 let mut counts = edit.read(|rows| rows.counts(key))?;
+                let forest = self.config.planted.has(Bug::WipeKeepsOrder).then(|| counts.forest.clone());
                 counts.wipe(below);
+                counts.forest = forest.unwrap_or(counts.forest);
                 rows::put_counts(edit.draft.batch, &key.all_parts(), &counts);
             }
         }
@@ -93,6 +95,7 @@ impl Replica {
         }
         for row in written.into_iter().filter(|row| wipe.covers(Space::Cell, row)) {
             edit.settle(|| (Space::Cell, row.clone()))?;
+            edit.tally.rank(&row);
             let weight = rows::get_content(&edit.rows(), edit.draft.origins, Space::Cell, &row)?.weight();
             if (Weight::Live(Generation::FIRST)..Weight::Live(wipe.row.below)).contains(&weight) {
                 edit.tally.weigh(Space::Cell, &row, Weight::Dead, weight);

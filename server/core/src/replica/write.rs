@@ -19,6 +19,7 @@ use crate::types::counter::{CounterOp, Slots};
 use crate::types::expiry::Life;
 use crate::types::map::ResetLimit;
 use crate::types::shown::ShownKey;
+use crate::types::sorted::{self, SortedOp};
 use crate::types::{
     Failure, Refusal, Stamp, Target, View, choose, expiry, extremum, map, plain, present, removed_heads,
     single, update,
@@ -60,6 +61,11 @@ impl WriteRequest {
             lifetime: Lifetime::Usual,
             keyed: None,
         }
+    }
+
+    /// True if the request is refused until the version switch.
+    pub fn needs_switch(&self) -> bool {
+        self.named == Some(Type::Sorted) || self.write.needs_switch()
     }
 }
 
@@ -116,12 +122,7 @@ pub fn prepare(
     if context.as_mut().is_some_and(|context| !replica.look_up_context(context)) {
         return Err(Refusal::ContextAhead.into());
     }
-    if write.size() > OPERATIONS_MAX {
-        return Err(Refusal::TooManyOperations.into());
-    }
-    if let Some(named) = named.filter(|named| !write.fits(*named)) {
-        return Err(Refusal::TypeMisfit { named }.into());
-    }
+    check(request, author.is_switched)?;
     let is_purging = replica.counted_tombstones() >= RANGE_TOMBSTONES_MAX;
     if is_purging && write.removes_ranges() {
         return Err(Refusal::Purging.into());
@@ -141,6 +142,8 @@ pub fn prepare(
     let converted = planted.has(Bug::RegisterConverted).then(|| key.converted(write)).flatten();
     let write = converted.as_ref().unwrap_or(write);
     let key_type = key.type_for(write, policy)?;
+    let removals = as_sorted(write, key_type);
+    let write = removals.as_ref().unwrap_or(write);
     let life = key.life(request, default_ttl)?;
     let generation = life.generation;
     let hlc = author.clock.stamp(author.wall_ms);
@@ -186,6 +189,25 @@ pub fn prepare(
     Ok(Some(PreparedWrite { delta: Some(delta), written, slots, expiry }))
 }
 
+/// Refuses a write that no key takes.
+fn check(request: &WriteRequest, is_switched: bool) -> Result<(), Refusal> {
+    let write = &request.write;
+    match request.named {
+        _ if write.size() > OPERATIONS_MAX => Err(Refusal::TooManyOperations),
+        Some(named) if !write.fits(named) => Err(Refusal::TypeMisfit { named }),
+        _ if !is_switched && request.needs_switch() => Err(Refusal::NotSwitched),
+        _ => Ok(()),
+    }
+}
+
+/// Returns removals from a set as those from a sorted set, if the key is one.
+fn as_sorted(write: &Write, key_type: Option<Type>) -> Option<Write> {
+    match (write, key_type) {
+        (Write::Set(ops), Some(Type::Sorted)) => SortedOp::of_removals(ops).map(Write::Sorted),
+        _ => None,
+    }
+}
+
 /// Returns the answer to a write that was applied before: the present state of the key, as after a
 /// write that changes nothing.
 ///
@@ -201,6 +223,7 @@ pub fn repeated(view: View<'_>, request: &WriteRequest) -> Result<PreparedWrite,
         (Write::Observe(numbers), Some(key_type)) => {
             Written::Extremum(key_type, extremum::update(&head, key_type, numbers).1)
         }
+        (Write::Sorted(ops), _) => Written::Sorted(sorted::present(view, ops)?),
         (Write::Delete, _) | (_, None) => Written::Done,
         (_, Some(key_type)) => present(view, &head, key_type, &slots),
     };
@@ -248,7 +271,8 @@ impl Existing<'_> {
     fn stays_headless(&self, request: &WriteRequest) -> bool {
         let Target { view, head, .. } = &self.target;
         let is_headless = head.is_empty() && self.shown.hidden.is_empty() && !self.types.is_empty();
-        let only_adds = matches!(request.write, Write::Counter(_) | Write::Set(_) | Write::Map(_));
+        let only_adds =
+            matches!(request.write, Write::Counter(_) | Write::Set(_) | Write::Map(_) | Write::Sorted(_));
         view.is_plain
             && is_headless
             && only_adds
@@ -365,6 +389,13 @@ impl Existing<'_> {
                 let (effects, changed) = map::write(&self.target, ops, stamp)?;
                 Ok((effects, Written::Map(changed)))
             }
+            (Write::Sorted(ops), _) => {
+                let (mut effects, change) = sorted::update(&self.target, ops, stamp, self.planted)?;
+                if ops.contains(&SortedOp::Clear) {
+                    delta::merge(&mut effects, self.delete_content(slots, &|taken| taken == Type::Sorted)?);
+                }
+                Ok((effects, Written::Sorted(change)))
+            }
             (write, Some(key_type)) => {
                 let (effects, written) = update(&self.target, key_type, write, slots, stamp)?;
                 let mut effects = effects.into_iter().map(|effect| (Path::default(), effect)).collect();
@@ -394,8 +425,8 @@ impl Existing<'_> {
         let at_root = |effect| (Path::default(), effect);
         match self.types[..] {
             [] => Ok(Vec::new()),
-            // Slots without a head count only beside an integer.
-            [Type::Register] if plain::base(head).or(plain::integer(value)).is_none() => Ok(Vec::new()),
+            // Slots without a head count only beside a number.
+            [Type::Register] if !plain::adds_slots(head) && !plain::is_number(value) => Ok(Vec::new()),
             [Type::Register] => Ok(Slots::read(*view)?.reset(*context).map(at_root).into_iter().collect()),
             _ => {
                 let kills = removed_heads(head, *context, |other| other != Type::Register);

@@ -16,6 +16,8 @@ pub(super) const COVERAGE: u8 = 0;
 pub(super) const OF_BUCKET: u8 = 1;
 pub(super) const OF_KEY: u8 = 2;
 const ENTRY: u8 = 3;
+pub(super) const PLACED: u8 = 4;
+pub(super) const PAGE: u8 = 5;
 
 /// A row of [`Space::Cell`] that its key counts.
 #[derive(Clone, Copy)]
@@ -39,7 +41,11 @@ impl<'a> CountedRow<'a> {
         let (counted, field) = match *kind {
             keys::MEMBER_KIND => (Counted::Members, None),
             keys::FIELD_MEMBER_KIND => (Counted::Nested, None),
-            keys::FIELD_SLOT_KIND if keys::slot_of(row) == Some(SlotId::EXCESS) => return None,
+            keys::FIELD_SLOT_KIND | keys::RANKED_SLOT_KIND if keys::slot_of(row) == Some(SlotId::EXCESS) => {
+                return None;
+            }
+            keys::RANKED_HEAD_KIND => (Counted::RankedHeads, None),
+            keys::RANKED_SLOT_KIND => (Counted::RankedSlots, None),
             keys::FIELD_SLOT_KIND => field().map_or((Counted::Nested, None), |it| (Counted::Slots, Some(it))),
             keys::FIELD_HEAD_KIND => field().map_or((Counted::Nested, None), |it| (Counted::Heads, Some(it))),
             _ => return None,
@@ -71,7 +77,7 @@ pub(super) fn entry(key: &[u8], generation: Generation, rest: &[u8]) -> Vec<u8> 
 }
 
 /// Returns the row of a kind for a name that begins with its shard.
-fn row(kind: u8, name: &[u8]) -> Vec<u8> {
+pub(super) fn row(kind: u8, name: &[u8]) -> Vec<u8> {
     let (shard, rest) = name.split_at(2);
     [&[META_COUNTS], shard, &[kind], rest].concat()
 }
@@ -82,9 +88,10 @@ pub(crate) fn get_counts(disk: &dyn Read, key: &[u8]) -> Result<KeyCounts, Stora
 }
 
 pub(crate) fn put_counts(batch: &mut Batch, key: &[u8], counts: &KeyCounts) {
-    match counts.rows {
-        0 => batch.delete(Space::Meta, row(OF_KEY, key)),
-        _ => put_row(batch, Space::Meta, row(OF_KEY, key), counts.to_bytes()),
+    if counts.is_empty() {
+        batch.delete(Space::Meta, row(OF_KEY, key));
+    } else {
+        put_row(batch, Space::Meta, row(OF_KEY, key), counts.to_bytes());
     }
 }
 

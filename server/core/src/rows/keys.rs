@@ -18,6 +18,13 @@ pub(super) const FIELD_MEMBER_KIND: u8 = 5;
 pub(super) const DOUBLE_KIND: u8 = 6;
 pub(super) const FIELD_DOUBLE_KIND: u8 = 7;
 pub(super) const FIELD_KINDS: [u8; 3] = [FIELD_HEAD_KIND, FIELD_SLOT_KIND, FIELD_MEMBER_KIND];
+/// Added to the kind in the rows of a sorted set's members.
+const IS_RANKED: u8 = 8;
+pub(super) const RANKED_HEAD_KIND: u8 = FIELD_HEAD_KIND | IS_RANKED;
+pub(super) const RANKED_SLOT_KIND: u8 = FIELD_SLOT_KIND | IS_RANKED;
+const RANKED_DOUBLE_KIND: u8 = FIELD_DOUBLE_KIND | IS_RANKED;
+/// The kind that the members of a member would have. No row has it.
+pub(super) const RANKED_MEMBER_KIND: u8 = FIELD_MEMBER_KIND | IS_RANKED;
 /// The byte after a field's escaped name: the path ends here, or another field follows. The rows of
 /// a field sort before the rows of the fields below it.
 pub(super) const PATH_END: u8 = 1;
@@ -114,11 +121,16 @@ impl<'a> KeyRef<'a> {
 
     /// Returns the prefix of the rows of one kind that belong to the key or field itself.
     fn parts(self, kind: u8) -> Vec<u8> {
+        self.with_path(kind, PATH_END)
+    }
+
+    /// Returns the prefix of a kind of rows with the path. `mark` follows its last field.
+    fn with_path(self, kind: u8, mark: u8) -> Vec<u8> {
         let mut row = self.all_parts();
-        row.push(kind);
-        if !self.path.is_root() {
+        row.push(if self.path.is_ranked() { kind | IS_RANKED } else { kind });
+        if !self.path.fields().is_empty() {
             put_path(&mut row, self.path);
-            row.push(PATH_END);
+            row.push(mark);
         }
         row
     }
@@ -172,25 +184,28 @@ impl<'a> KeyRef<'a> {
 
     /// Returns the prefix of the rows of one kind that belong to the fields below.
     pub(super) fn fields(self, kind: u8) -> Vec<u8> {
-        let mut row = self.all_parts();
-        row.push(kind);
-        if !self.path.is_root() {
-            put_path(&mut row, self.path);
-            row.push(PATH_ON);
-        }
-        row
+        self.with_path(kind, PATH_ON)
     }
 
     /// Returns the prefixes of all rows of the key's members and fields.
-    pub(crate) fn collections(self) -> [Vec<u8>; 5] {
-        let kinds = [MEMBER_KIND, FIELD_HEAD_KIND, FIELD_SLOT_KIND, FIELD_MEMBER_KIND, FIELD_DOUBLE_KIND];
+    pub(crate) fn collections(self) -> [Vec<u8>; 8] {
+        let kinds = [
+            MEMBER_KIND,
+            FIELD_HEAD_KIND,
+            FIELD_SLOT_KIND,
+            FIELD_MEMBER_KIND,
+            FIELD_DOUBLE_KIND,
+            RANKED_HEAD_KIND,
+            RANKED_SLOT_KIND,
+            RANKED_DOUBLE_KIND,
+        ];
         kinds.map(|kind| [&self.all_parts()[..], &[kind]].concat())
     }
 
     /// Returns the prefixes of the rows of one kind that belong to a field or to the fields below
     /// it. For the key itself, these are the rows of all its fields.
     pub(super) fn with_those_below(self, kind: u8) -> impl Iterator<Item = Vec<u8>> {
-        (!self.path.is_root()).then(|| self.parts(kind)).into_iter().chain([self.fields(kind)])
+        (!self.path.fields().is_empty()).then(|| self.parts(kind)).into_iter().chain([self.fields(kind)])
     }
 
     /// Returns the prefixes of all heads and members of a field and of the fields below it. For the
@@ -371,9 +386,14 @@ pub(crate) fn shard_of(error: &StorageError) -> Option<ShardId> {
 }
 
 /// Returns the kind of a row of [`Space::Cell`](crate::storage::Space::Cell): the byte after the
-/// escaped key.
+/// escaped key. The rows of a sorted set's members have the kinds of fields here.
 pub(super) fn part_kind(row: &[u8]) -> Option<u8> {
-    kind_and_rest(row)?.first().copied()
+    kind_and_rest(row)?.first().map(|kind| kind & !IS_RANKED)
+}
+
+/// True if a row of [`Space::Cell`] belongs to a member of a sorted set.
+pub(super) fn is_ranked(row: &[u8]) -> bool {
+    matches!(kind_and_rest(row), Some([kind, ..]) if kind & IS_RANKED != 0)
 }
 
 /// Divides the row of a key's own slot into the prefix of all these slots, and the rest. The prefix
@@ -438,11 +458,12 @@ pub(crate) fn location(space: Space, row: &[u8]) -> Option<(ShardId, Bucket, Key
             let (path, part) = match *kind {
                 SLOT_KIND | MEMBER_KIND | DOUBLE_KIND => (ROOT.clone(), part),
                 FIELD_HEAD_KIND | FIELD_SLOT_KIND | FIELD_MEMBER_KIND | FIELD_DOUBLE_KIND => {
-                    split_path(part)?
+                    split_path(part, false)?
                 }
+                RANKED_HEAD_KIND | RANKED_SLOT_KIND | RANKED_DOUBLE_KIND => split_path(part, true)?,
                 _ => return None,
             };
-            match *kind {
+            match *kind & !IS_RANKED {
                 SLOT_KIND | FIELD_SLOT_KIND if part.len() == 16 => {}
                 DOUBLE_KIND | FIELD_DOUBLE_KIND if part.len() == 20 => {}
                 MEMBER_KIND | FIELD_MEMBER_KIND => drop(Member::from_bytes(part).ok()?),
@@ -466,14 +487,15 @@ pub(crate) fn double_of(row: &[u8]) -> Option<KeyedRequest> {
 }
 
 /// Splits the path off the rest of a field's row. Returns the path and the bytes after it.
-pub(super) fn split_path(mut rest: &[u8]) -> Option<(Path, &[u8])> {
+pub(super) fn split_path(mut rest: &[u8], is_ranked: bool) -> Option<(Path, &[u8])> {
     let mut fields = Vec::new();
     loop {
         let (name, behind) = split_escaped(rest)?;
         fields.push(Field::from_bytes(&name).ok()?);
         match behind.split_first()? {
+            (&PATH_END, part) if is_ranked => return Some((Path::ranked(fields.pop()?), part)),
             (&PATH_END, part) => return Some((Path::new(fields).ok()?, part)),
-            (&PATH_ON, on) => rest = on,
+            (&PATH_ON, on) if !is_ranked => rest = on,
             _ => return None,
         }
     }
@@ -549,7 +571,7 @@ mod tests {
             for row in [&key_ref.head().1, &member, &slot] {
                 prop_assert_eq!(owner(Space::Cell, row), Some((ShardId(3), bucket.clone(), key.clone())));
                 let part = &row[key_ref.all_parts().len() + 1..];
-                prop_assert_eq!(split_path(part).map(|(path, _)| path), Some(path.clone()));
+                prop_assert_eq!(split_path(part, false).map(|(path, _)| path), Some(path.clone()));
             }
             prop_assert!(is_slot(&slot) && !is_slot(&member) && part_kind(&key_ref.head().1) == Some(FIELD_HEAD_KIND));
             let covers = |prefixes: Vec<Vec<u8>>, row: &[u8]| prefixes.iter().any(|prefix| row.starts_with(prefix));

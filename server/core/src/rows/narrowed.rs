@@ -42,7 +42,14 @@ impl Narrowed<'_> {
         let mark = keys::escaped_name(path).and_then(|name| path.get(name.len()..));
         let found = match (*kind, mark) {
             (keys::MEMBER_KIND, _) => shown.of(Counted::Members),
-            (keys::FIELD_HEAD_KIND, Some([keys::PATH_END])) => return ScanWay::Get,
+            (keys::FIELD_HEAD_KIND | keys::RANKED_HEAD_KIND, Some([keys::PATH_END])) => return ScanWay::Get,
+            (keys::RANKED_SLOT_KIND, Some([keys::PATH_END])) => {
+                let rows = shown.of(Counted::RankedSlots) + self.counts.dead();
+                return if rows == 0 { ScanWay::Nothing } else { ScanWay::Scan };
+            }
+            (keys::RANKED_HEAD_KIND | keys::RANKED_SLOT_KIND, Some(_)) | (keys::RANKED_MEMBER_KIND, _) => 0,
+            (keys::RANKED_HEAD_KIND, None) => shown.of(Counted::RankedHeads),
+            (keys::RANKED_SLOT_KIND, None) => shown.of(Counted::RankedSlots),
             (keys::FIELD_HEAD_KIND, Some([keys::PATH_ON, ..])) | (keys::FIELD_MEMBER_KIND, _) => nested,
             (keys::FIELD_HEAD_KIND, _) => shown.of(Counted::Heads) + nested,
             (keys::FIELD_SLOT_KIND, Some([mark, ..])) => {

@@ -5,6 +5,7 @@ use super::sealed::open_row;
 use crate::cell::Slot;
 use crate::codec::Encode;
 use crate::counts::{Counted, GroupTotals};
+use crate::path::RANKED;
 use crate::storage::{Read, Space, StorageError};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -18,12 +19,19 @@ pub(crate) struct Parts {
     pub(crate) members: bool,
     /// True if a field below has a head, a member, or a slot that is not spent.
     pub(crate) fields: bool,
+    /// True if there is a member of a sorted set.
+    pub(crate) ranked: bool,
 }
 
 impl Parts {
     /// True if there is any such row.
     pub(crate) fn any(self) -> bool {
-        self.slots || self.members || self.fields
+        self.slots || self.has_collection()
+    }
+
+    /// True if there is any such row besides the slots.
+    pub(crate) fn has_collection(self) -> bool {
+        self.members || self.fields || self.ranked
     }
 }
 
@@ -37,12 +45,22 @@ pub(crate) fn more_parts(disk: &dyn Read, key_ref: KeyRef<'_>, known: Parts) -> 
     let mut parts = Parts {
         slots: known.slots || any_row(disk, &key_ref.slots())?,
         members: known.members || any_row(disk, &key_ref.members())?,
-        fields: known.fields,
+        ..known
     };
+    for prefix in ranked_prefixes(key_ref) {
+        parts.ranked = parts.ranked || any_row(disk, &prefix)?;
+    }
     for kind in keys::FIELD_KINDS {
         parts.fields = parts.fields || any_row(disk, &key_ref.fields(kind))?;
     }
     Ok(parts)
+}
+
+/// Returns the prefixes of the heads and slots of a sorted set. A field has none.
+fn ranked_prefixes(key_ref: KeyRef<'_>) -> impl Iterator<Item = Vec<u8>> {
+    let kinds =
+        [keys::FIELD_HEAD_KIND, keys::FIELD_SLOT_KIND].into_iter().filter(move |_| key_ref.path.is_root());
+    kinds.map(move |kind| key_ref.at(&RANKED).fields(kind))
 }
 
 /// Like [`parts`], for a key with these counts.
@@ -52,7 +70,7 @@ pub(crate) fn counted_parts(
     totals: GroupTotals,
 ) -> Result<Parts, StorageError> {
     let (members, fields) = (totals.of(Counted::Members) > 0, totals.field_rows() > 0);
-    Ok(Parts { slots: has_slots(disk, key)?, members, fields })
+    Ok(Parts { slots: has_slots(disk, key)?, members, fields, ranked: totals.ranked_rows() > 0 })
 }
 
 /// True if a key or field has a slot that is not spent.
@@ -64,9 +82,10 @@ pub(crate) fn has_slots(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<bool, St
 pub(crate) fn look_at_parts(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<(), StorageError> {
     let fields = keys::FIELD_KINDS.map(|kind| key_ref.fields(kind));
     [key_ref.slots(), key_ref.members()]
-        .iter()
-        .chain(&fields)
-        .try_for_each(|prefix| any_row(disk, prefix).map(drop))
+        .into_iter()
+        .chain(fields)
+        .chain(ranked_prefixes(key_ref))
+        .try_for_each(|prefix| any_row(disk, &prefix).map(drop))
 }
 
 /// True if there is a row with this prefix, not counting spent slots.
@@ -85,7 +104,9 @@ pub(crate) fn any_beside(
     key: KeyRef<'_>,
     prefixes: &[Vec<u8>],
 ) -> Result<bool, StorageError> {
-    for kind in keys::SLOT_KIND..=keys::FIELD_MEMBER_KIND {
+    for kind in
+        (keys::SLOT_KIND..=keys::FIELD_MEMBER_KIND).chain([keys::RANKED_HEAD_KIND, keys::RANKED_SLOT_KIND])
+    {
         let prefix = [&key.all_parts()[..], &[kind]].concat();
         if !prefixes.contains(&prefix) && any_row(disk, &prefix)? {
             return Ok(true);

@@ -8,6 +8,7 @@ use crate::expiry::ClusterTime;
 use crate::id::{Dot, OriginId, ShardId};
 use crate::merkle::{CountProgress, Seed};
 use crate::name::{Bucket, ShardCount};
+use crate::order::PageId;
 use crate::path::ROOT;
 use crate::storage::{Batch, MemStorage, Read as _, Space, Storage as _, StorageError};
 use crate::version_vector::VersionVector;
@@ -97,10 +98,10 @@ fn part(key_ref: KeyRef<'_>, row: &[u8]) -> Result<Vec<u8>, StorageError> {
     let (kind, rest) = row.get(key_ref.all_parts().len()..).and_then(<[u8]>::split_first).ok_or_else(bad)?;
     let (path, rest) = match *kind {
         keys::SLOT_KIND | keys::MEMBER_KIND | keys::DOUBLE_KIND => (ROOT.clone(), rest),
-        _ => keys::split_path(rest).ok_or_else(bad)?,
+        _ => keys::split_path(rest, keys::is_ranked(row)).ok_or_else(bad)?,
     };
     let key_ref = key_ref.at(&path);
-    match *kind {
+    match keys::part_kind(row).ok_or_else(bad)? {
         keys::SLOT_KIND | keys::FIELD_SLOT_KIND => {
             let id = slot_id(rest).map_err(|_| bad())?;
             assert_eq!(slot_of(row), Some(id), "both decoders of a slot's key agree");
@@ -226,9 +227,24 @@ fn stored_count(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), 
             let count = Some(get_key_count(disk, shard, &bucket)?).filter(|count| *count > 0);
             put_key_count(batch, shard, &bucket, count.ok_or_else(bad)?);
         }
+        [counts::PLACED, name @ ..] => {
+            let end = name.iter().position(|byte| *byte == 1).ok_or_else(bad)?;
+            let (key, name) = ([&row[1..3], &name[..end]].concat(), &name[end + 1..]);
+            let placed = Some(get_placed(disk, &key, name)?).filter(|placed| !placed.is_empty());
+            put_placed(batch, &key, name, &placed.ok_or_else(bad)?);
+        }
+        [counts::PAGE, name @ ..] => {
+            let (name, id) = name.split_last_chunk().ok_or_else(bad)?;
+            let (key, id) = ([&row[1..3], name].concat(), PageId(u64::from_be_bytes(*id)));
+            put_page(batch, &key, id, &get_page(disk, &key, id)?.ok_or_else(bad)?);
+        }
         [counts::OF_KEY, name @ ..] => {
             let key = [&row[1..3], name].concat();
-            put_counts(batch, &key, &Some(get_counts(disk, &key)?).filter(|it| it.rows > 0).ok_or_else(bad)?);
+            put_counts(
+                batch,
+                &key,
+                &Some(get_counts(disk, &key)?).filter(|it| !it.is_empty()).ok_or_else(bad)?,
+            );
         }
         _ => return Err(bad()),
     }

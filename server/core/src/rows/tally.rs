@@ -1,5 +1,6 @@
 //! The changes that a step makes to the Merkle tree, to the size of the log and to the counts.
 
+use super::keys;
 use crate::counts::Weight;
 use crate::expiry::ClusterTime;
 use crate::merkle::{CountProgress, NodeIndex, Seed};
@@ -41,6 +42,8 @@ pub(crate) struct Tally {
     pub(crate) first_leftover: Option<Vec<u8>>,
     /// The changes that the counts do not have yet.
     pub(crate) reweighed: Vec<Reweighed>,
+    /// Rows of the members of sorted sets whose places may have changed.
+    pub(crate) ranked: Vec<Vec<u8>>,
 }
 
 impl Tally {
@@ -58,6 +61,7 @@ impl Tally {
             first_expiry: None,
             first_leftover: None,
             reweighed: Vec::new(),
+            ranked: Vec::new(),
         }
     }
 
@@ -87,6 +91,16 @@ impl Tally {
     pub(crate) fn weigh(&mut self, space: Space, row: &[u8], before: Weight, after: Weight) {
         if space == Space::Cell && before != after {
             self.reweighed.push(Reweighed { row: row.to_vec(), before, after, is_settled: false });
+        }
+        if space == Space::Cell {
+            self.rank(row);
+        }
+    }
+
+    /// Takes note that a row of [`Space::Cell`] may show another score.
+    pub(crate) fn rank(&mut self, row: &[u8]) {
+        if keys::is_ranked(row) {
+            self.ranked.push(row.to_vec());
         }
     }
 

@@ -10,13 +10,15 @@
 //! knows that it is spent.
 
 use super::{Refusal, Stamp, View, head_if_missing};
-use crate::cell::{Cell, Head, RunningTotal, Sibling, Slot, SlotId, SlotSeen, TOTAL_MAX};
+use crate::cell::{Cell, Head, RunningTotal, Sibling, Slot, SlotId, SlotSeen, SlotUnit, TOTAL_MAX};
 use crate::context::Context;
+use crate::decimal::Decimal;
 use crate::delta::Effect;
+use crate::expiry::Generation;
 use crate::id::Dot;
 use crate::receipt::Double;
-use crate::rows;
-use crate::storage::StorageError;
+use crate::rows::{self, KeyRef};
+use crate::storage::{Read, StorageError};
 use alloc::vec::Vec;
 
 /// One operation on a counter.
@@ -26,6 +28,8 @@ pub enum CounterOp {
     Increment(i64),
     /// Removes all increments that the client has seen.
     Reset,
+    /// Adds a decimal to a [plain](super::plain) number. It is the only operation of its write.
+    Fraction(Decimal),
 }
 
 /// The slots of a counter, as they were read or as a write leaves them.
@@ -55,11 +59,25 @@ impl Slots {
 
     /// Reads a counter that will be reset, to know its value afterwards.
     pub(crate) fn read_for_reset(view: View<'_>) -> Result<Slots, StorageError> {
-        let doubles = rows::doubles(view.disk, view.key_ref)?.into_iter().map(|(_, double)| double);
-        let slots = rows::slots(view.disk, view.key_ref)?;
-        let mut slots = Slots { slots, doubles: doubles.collect(), of_field: !view.key_ref.path.is_root() };
+        Slots::with_doubles(view.disk, view.key_ref, rows::slots(view.disk, view.key_ref)?)
+    }
+
+    /// Reads the increments that several nodes took, for the slots of a counter.
+    pub(crate) fn with_doubles(
+        disk: &dyn Read,
+        counter: KeyRef<'_>,
+        slots: Vec<(SlotId, Slot)>,
+    ) -> Result<Slots, StorageError> {
+        let doubles = rows::doubles(disk, counter)?.into_iter().map(|(_, double)| double);
+        let mut slots = Slots { slots, doubles: doubles.collect(), of_field: !counter.path.is_root() };
         slots.count_excess();
         Ok(slots)
+    }
+
+    /// Leaves out the slots below a generation.
+    pub(crate) fn hide_below(&mut self, floor: Generation) {
+        self.slots.retain(|(id, slot)| slot.generation >= floor || *id == SlotId::EXCESS);
+        self.count_excess();
     }
 
     /// Returns the slots, ascending.
@@ -67,9 +85,16 @@ impl Slots {
         self.slots
     }
 
-    /// Returns the value of the counter.
+    /// Returns the value of the counter, without its fine slots.
     pub(crate) fn value(&self) -> i128 {
-        self.slots.iter().fold(0, |sum, (_, slot)| sum.saturating_add(slot.value()))
+        let whole = self.slots.iter().filter(|(_, slot)| slot.unit == SlotUnit::Whole);
+        whole.fold(0, |sum, (_, slot)| sum.saturating_add(slot.value()))
+    }
+
+    /// Returns the sum of the fine slots; `None` if all are spent.
+    pub(crate) fn fine(&self) -> Option<Decimal> {
+        let fine = self.slots.iter().filter(|(_, slot)| slot.unit == SlotUnit::Fine && !slot.is_spent());
+        fine.map(|(_, slot)| Decimal(slot.value())).reduce(Decimal::plus)
     }
 
     /// Returns the totals that a client sees when it reads the counter.
@@ -141,25 +166,32 @@ impl Slots {
         (!births.is_empty()).then_some(Effect::Drop { births })
     }
 
-    /// Adds an increment to the latest slot that its origin has in its generation, or to a new one.
-    pub(super) fn increment(&mut self, stamp: Stamp, amount: i128) -> Result<Effect, Refusal> {
+    /// Adds an increment to the latest slot that its origin has with its generation and unit, or to
+    /// a new one.
+    pub(super) fn increment(
+        &mut self,
+        stamp: Stamp,
+        amount: i128,
+        unit: SlotUnit,
+    ) -> Result<Effect, Refusal> {
         let Dot { origin, seq } = stamp.dot;
         let generation = stamp.generation;
-        let own =
-            self.slots.iter().rposition(|(id, slot)| id.origin == origin && slot.generation == generation);
+        let own = self.slots.iter().rposition(|(id, slot)| {
+            id.origin == origin && (slot.generation, slot.unit) == (generation, unit)
+        });
         let index = own.unwrap_or_else(|| {
             let id = SlotId { origin, birth: seq };
             let index = self.slots.partition_point(|(other, _)| *other < id);
-            self.slots.insert(index, (id, Slot { generation, ..Slot::default() }));
+            self.slots.insert(index, (id, Slot { generation, unit, ..Slot::default() }));
             index
         });
         let (id, slot) = &mut self.slots[index];
         let total = slot.last.total.saturating_add(amount);
-        if total.abs() > TOTAL_MAX {
+        if total.unsigned_abs().max(amount.unsigned_abs()) > TOTAL_MAX.unsigned_abs() {
             return Err(Refusal::CounterOverflow);
         }
         let before = core::mem::replace(&mut slot.last, RunningTotal { seq, total });
-        Ok(Effect::Increment { birth: id.birth, previous: before.seq, total, amount })
+        Ok(Effect::Increment { birth: id.birth, previous: before.seq, total, amount, unit })
     }
 }
 
@@ -193,7 +225,7 @@ pub(crate) fn update(
     let only_removes = ops.iter().all(is_reset);
     if !only_removes && (amount != 0 || !head.has_type()) {
         effects.extend(slots.drop_spent(stamp));
-        effects.push(slots.increment(stamp, amount)?);
+        effects.push(slots.increment(stamp, amount, SlotUnit::Whole)?);
     }
     if !effects.is_empty() {
         effects.splice(0..0, head_if_missing(head, Head::Counter));
@@ -202,11 +234,11 @@ pub(crate) fn update(
 }
 
 impl CounterOp {
-    /// Returns the number that the operation adds.
+    /// Returns the whole number that the operation adds.
     pub(super) fn amount(self) -> i128 {
         match self {
             CounterOp::Increment(by) => by.into(),
-            CounterOp::Reset => 0,
+            CounterOp::Reset | CounterOp::Fraction(_) => 0,
         }
     }
 }

@@ -112,6 +112,7 @@ fn present(head: &Cell<Sibling>, key_type: Type) -> Head {
         Type::Counter => Some(Head::Counter),
         Type::Set => Some(Head::Set),
         Type::Map => Some(Head::Map),
+        Type::Sorted => Some(Head::Sorted),
         Type::Register => register::winner(head).map(|(_, register)| Head::Register(register.clone())),
         Type::Flag => flag::value(head).map(Head::Flag),
         Type::Max => extremum::value(head, key_type).map(Head::Max),

@@ -8,14 +8,16 @@ use super::flag::FlagOp;
 use super::map::{self, ResetLimit};
 use super::set::{self, SetOp};
 use super::shown::{ShownKey, StoredKey};
+use super::sorted::SortedOp;
 use super::{Failure, Write, removes_dot};
 use crate::cell::{Cell, Head, Sibling, Slot, SlotId};
 use crate::context::Context;
 use crate::delta::{self, Effect, SlotEnd};
 use crate::expiry::{ClusterTime, Generation};
 use crate::id::Dot;
-use crate::path::Path;
+use crate::path::{Path, RANKED};
 use crate::rows;
+use crate::score::name_of;
 use crate::storage::StorageError;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -50,8 +52,12 @@ pub(crate) fn deletion(
         let has_effect = end == SlotEnd::Drop || !slot.is_spent();
         id != SlotId::EXCESS && generations.contains(&slot.generation) && has_effect
     };
-    let (mut counters, is_complete) =
-        if is_wiped { (BTreeMap::new(), true) } else { map::counters(stored, room, takes)? };
+    let (mut counters, mut is_complete) = (BTreeMap::new(), true);
+    for view in [stored, stored.at(&RANKED)].into_iter().filter(|_| !is_wiped) {
+        let (mut more, fit) = map::counters(view, room, takes)?;
+        counters.append(&mut more);
+        is_complete &= fit;
+    }
     let mut own = rows::slots(stored.disk, stored.key_ref)?;
     own.retain(|(id, slot)| takes(*id, *slot));
     counters.extend((!own.is_empty()).then_some((Path::default(), own)));
@@ -67,13 +73,12 @@ pub(crate) fn deletion(
         let mut rest = alloc::vec![Effect::Head { kills: killed.map(|(dot, _)| *dot).collect(), put: None }];
         let parts = stored.parts()?;
         if is_wiped {
-            rest.extend(
-                (parts.members || parts.fields).then_some(Effect::Wipe { below: generations.end, end }),
-            );
+            rest.extend(parts.has_collection().then_some(Effect::Wipe { below: generations.end, end }));
         } else if generations == Generation::ALL {
             rest.extend(parts.members.then_some(Effect::Clear { seen: None }));
             rest.extend(parts.fields.then_some(Effect::Remove { seen: None }));
-        } else if parts.members || parts.fields {
+            effects.extend(parts.ranked.then(|| (RANKED.clone(), Effect::Remove { seen: None })));
+        } else if parts.has_collection() {
             rest.push(Effect::Purge { generations });
         }
         delta::merge(&mut effects, rest.into_iter().map(|effect| (Path::default(), effect)));
@@ -115,6 +120,19 @@ impl ShownKey<'_> {
                 let mut all = Vec::new();
                 for op in ops {
                     all.append(&mut self.reach(&op.path, &op.write, context, room)?);
+                }
+                return Ok(all);
+            }
+            Write::Sorted(ops) => {
+                let mut all = Vec::new();
+                for op in ops {
+                    if let SortedOp::Remove(member) = op {
+                        all.append(&mut map::removal(
+                            view.at(&Path::ranked(name_of(member))),
+                            context,
+                            room,
+                        )?);
+                    }
                 }
                 return Ok(all);
             }

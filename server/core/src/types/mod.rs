@@ -18,6 +18,7 @@ pub mod register;
 pub mod set;
 pub(crate) mod shown;
 pub(crate) mod single;
+pub mod sorted;
 
 pub use refusal::{Failure, Refusal};
 
@@ -40,6 +41,7 @@ use counter::{CounterOp, Slots};
 use flag::FlagOp;
 use map::FieldWrite;
 use set::{SetChange, SetOp};
+use sorted::{SortedChange, SortedOp, SortedPage};
 
 /// The value of a key or field.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +67,8 @@ pub enum Value {
     Min(i64),
     /// The fields of a map, in byte order.
     Map(Vec<(Field, Value)>),
+    /// Members of a sorted set.
+    Sorted(SortedPage),
 }
 
 impl Value {
@@ -79,6 +83,7 @@ impl Value {
             Value::Max(_) => Type::Max,
             Value::Min(_) => Type::Min,
             Value::Map(_) => Type::Map,
+            Value::Sorted(_) => Type::Sorted,
         }
     }
 
@@ -89,6 +94,7 @@ impl Value {
             Value::Set(members) => members.iter().map(|member| member.as_bytes().len()).sum(),
             Value::Multi(blobs) => blobs.iter().map(|blob| blob.value.len()).sum(),
             Value::Map(fields) => fields.iter().map(|(_, value)| value.bytes()).sum(),
+            Value::Sorted(page) => page.members.iter().map(|it| it.member.len()).sum(),
             Value::Counter(_) | Value::Flag(_) | Value::Max(_) | Value::Min(_) => 0,
         }
     }
@@ -118,6 +124,8 @@ pub enum Write {
     Map(Vec<FieldWrite>),
     /// Changes nothing but the expiry time of the key.
     Touch,
+    /// Updates a sorted set. The operations are applied together.
+    Sorted(Vec<SortedOp>),
 }
 
 impl Write {
@@ -130,6 +138,24 @@ impl Write {
             Write::Flag(ops) => ops.len(),
             Write::Observe(numbers) => numbers.len(),
             Write::Map(ops) => ops.iter().map(|op| op.write.size()).sum(),
+            Write::Sorted(ops) => ops.len(),
+        }
+    }
+
+    /// True if the write is refused until the version switch.
+    pub(crate) fn needs_switch(&self) -> bool {
+        match self {
+            Write::Map(ops) => ops.iter().any(|op| op.named == Some(Type::Sorted) || op.write.needs_switch()),
+            write => matches!(write, Write::Sorted(_)) || write.has_fraction(),
+        }
+    }
+
+    /// True if the write has a [`CounterOp::Fraction`].
+    pub fn has_fraction(&self) -> bool {
+        match self {
+            Write::Counter(ops) => ops.iter().any(|op| matches!(op, CounterOp::Fraction(_))),
+            Write::Map(ops) => ops.iter().any(|op| op.write.has_fraction()),
+            _ => false,
         }
     }
 
@@ -138,6 +164,7 @@ impl Write {
         match self {
             Write::Delete => true,
             Write::Set(ops) => ops.contains(&SetOp::Clear),
+            Write::Sorted(ops) => ops.contains(&SortedOp::Clear),
             Write::Map(ops) => ops.iter().any(|op| op.write.removes_ranges()),
             _ => false,
         }
@@ -150,6 +177,7 @@ impl Write {
             Write::Counter(ops) => ops.iter().all(|op| *op == CounterOp::Reset),
             Write::Set(ops) => ops.iter().all(|op| !matches!(op, SetOp::Add(_))),
             Write::Flag(ops) => ops.iter().all(|op| *op == FlagOp::Disable),
+            Write::Sorted(ops) => ops.iter().all(|op| matches!(op, SortedOp::Remove(_) | SortedOp::Clear)),
             Write::Put { .. } | Write::Observe(_) | Write::Map(_) | Write::Touch => false,
         }
     }
@@ -177,7 +205,8 @@ impl Write {
             Write::Put { .. } => matches!(key_type, Type::Register | Type::Multi),
             Write::Delete | Write::Touch => true,
             Write::Counter(_) => key_type == Type::Counter,
-            Write::Set(_) => key_type == Type::Set,
+            Write::Set(_) => key_type == Type::Set || key_type == Type::Sorted && self.only_removes(),
+            Write::Sorted(_) => key_type == Type::Sorted,
             Write::Flag(_) => key_type == Type::Flag,
             Write::Observe(_) => matches!(key_type, Type::Max | Type::Min),
             Write::Map(_) => key_type == Type::Map,
@@ -195,6 +224,7 @@ impl Write {
             Write::Flag(_) => Some(Type::Flag),
             Write::Observe(_) => Some(Type::Max),
             Write::Map(_) => Some(Type::Map),
+            Write::Sorted(_) => Some(Type::Sorted),
         }
     }
 }
@@ -217,6 +247,8 @@ pub enum Written {
     /// The number of operations that changed something in the map. Operations on the same field
     /// count as one.
     Map(u64),
+    /// The changes to the sorted set.
+    Sorted(SortedChange),
 }
 
 impl Written {
@@ -290,7 +322,7 @@ pub(crate) fn update(
             (effect.into_iter().collect(), Written::Extremum(key_type, number))
         }
         Write::Touch => (Vec::new(), present(*view, head, key_type, slots)),
-        Write::Delete | Write::Map(_) => unreachable!("deletes and map writes are handled elsewhere"),
+        Write::Delete | Write::Map(_) | Write::Sorted(_) => unreachable!("these writes have several paths"),
     })
 }
 
@@ -298,9 +330,10 @@ pub(crate) fn update(
 pub(crate) fn present(view: View<'_>, head: &Cell<Sibling>, key_type: Type, slots: &Slots) -> Written {
     match key_type {
         Type::Register | Type::Multi => Written::Put(key_type),
-        Type::Counter if view.is_plain => {
-            single::sum(head, slots.value()).map_or(Written::Put(Type::Register), Written::Counter)
-        }
+        Type::Counter if view.is_plain => match plain::number(head, slots) {
+            Some(plain::Number::Whole(sum)) => Written::Counter(sum),
+            _ => Written::Put(Type::Register),
+        },
         Type::Counter => Written::Counter(slots.value()),
         Type::Set => Written::Set(SetChange::default()),
         Type::Flag => Written::Flag(flag::value(head).unwrap_or_default()),
@@ -309,6 +342,7 @@ pub(crate) fn present(view: View<'_>, head: &Cell<Sibling>, key_type: Type, slot
             Written::Extremum(key_type, number.expect("the key has a number"))
         }
         Type::Map => Written::Map(0),
+        Type::Sorted => Written::Sorted(SortedChange::default()),
     }
 }
 
@@ -427,12 +461,10 @@ impl<'a> View<'a> {
                 || rows::head_row(self.disk, self.origins, self.key_ref)? == HeadRow::Placeholder)
         {
             types.extend(content_types(self.parts()?));
-        } else if self.is_plain
-            && !types.is_empty()
-            && types.iter().all(|is| matches!(is, Type::Map | Type::Set))
-        {
-            let [fields, members] = [Type::Map, Type::Set].map(|is| types.contains(&is));
-            match self.more_parts(Parts { slots: false, members, fields }) {
+        } else if self.is_plain && !types.is_empty() && !types.iter().any(|is| is.is_value()) {
+            let [fields, members, ranked] =
+                [Type::Map, Type::Set, Type::Sorted].map(|is| types.contains(&is));
+            match self.more_parts(Parts { slots: false, members, fields, ranked }) {
                 // As in a listing, content that hides too many rows was removed.
                 Err(StorageError::NotPurged) => {}
                 parts => types.extend(content_types(parts?)),
@@ -446,7 +478,12 @@ impl<'a> View<'a> {
 
 /// Returns the types that the content of a key or field implies.
 fn content_types(parts: Parts) -> impl Iterator<Item = Type> {
-    let found = [(parts.slots, Type::Counter), (parts.members, Type::Set), (parts.fields, Type::Map)];
+    let found = [
+        (parts.slots, Type::Counter),
+        (parts.members, Type::Set),
+        (parts.fields, Type::Map),
+        (parts.ranked, Type::Sorted),
+    ];
     found.into_iter().filter(|(there, _)| *there).map(|(_, key_type)| key_type)
 }
 

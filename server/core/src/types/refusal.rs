@@ -79,6 +79,14 @@ pub enum Refusal {
     /// The `Idempotency-Key` was used for another request.
     #[error("the Idempotency-Key was used for another request: send a new key")]
     KeyReused,
+    /// The write needs bytes that the previous release cannot read.
+    #[error(
+        "sorted sets and fractions need the version switch: not all nodes are upgraded yet, or one has --hold-version"
+    )]
+    NotSwitched,
+    /// An increment would add opposite infinities.
+    #[error("resulting score is not a number (NaN)")]
+    ScoreUndefined,
     /// The version vector has no room for the origin of this node.
     #[error("too many nodes have started while one was away: start it, or remove it from the cluster")]
     OriginsFull,

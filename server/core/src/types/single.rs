@@ -1,14 +1,16 @@
 //! A [plain](super::plain) key or field as the one type and value that it shows.
 
-use super::{Value, View, plain, register};
+use super::counter::Slots;
+use super::plain::{self, Number};
+use super::{Value, View, register};
 use crate::cell::{Cell, Sibling, Type};
 use crate::name::ContentType;
 use crate::storage::StorageError;
 use alloc::string::ToString as _;
 use alloc::vec::Vec;
 
-/// Reduces the types of a key to the one that it shows: a string, else a map, else a set. A reader
-/// who names another stored type gets them all.
+/// Reduces the types of a key to the one that it shows: a string, a map, a set, or else a sorted
+/// set. A reader who names another stored type gets them all.
 pub(crate) fn key_types(
     view: View<'_>,
     head: &Cell<Sibling>,
@@ -23,10 +25,11 @@ pub(crate) fn key_types(
         return Ok(types);
     }
     let parts = view.parts()?;
-    let filled = [(Type::Map, parts.fields), (Type::Set, parts.members)];
+    let filled = [(Type::Map, parts.fields), (Type::Set, parts.members), (Type::Sorted, parts.ranked)];
     let first = filled.into_iter().find(|(is, has_content)| *has_content && types.contains(is));
-    let other = || types.iter().copied().find(|is| !matches!(is, Type::Map | Type::Set));
-    Ok(alloc::vec![first.map(|(is, _)| is).or_else(other).unwrap_or(Type::Map)])
+    let empty = if types.contains(&Type::Map) { Type::Map } else { Type::Set };
+    let other = || types.iter().copied().find(|is| is.is_value());
+    Ok(alloc::vec![first.map(|(is, _)| is).or_else(other).unwrap_or(empty)])
 }
 
 /// Reduces the types of a plain field or key to one, if it has a string. A number can be read as a
@@ -43,21 +46,16 @@ pub(crate) fn field_types(head: &Cell<Sibling>, types: Vec<Type>, named: Option<
     alloc::vec![shown]
 }
 
-/// Returns the number of a plain key or field; `None` if its register is not an integer.
-pub(crate) fn sum(head: &Cell<Sibling>, counted: i128) -> Option<i128> {
-    plain::base(head).map(|base| counted.saturating_add(base.into()))
-}
-
-/// Returns a plain string as a register or as a counter. `counted` is the sum of its slots.
-pub(crate) fn string(head: &Cell<Sibling>, shown: Type, counted: i128) -> Value {
+/// Returns a plain string as a register or as a counter. A number with a fraction is a register.
+pub(crate) fn string(head: &Cell<Sibling>, shown: Type, slots: &Slots) -> Value {
     let register = register::winner(head).map(|(_, register)| register);
     let content_type = || {
         let json = || ContentType::new("application/json").expect("the content type is valid");
         register.map_or_else(json, |register| register.content_type.clone())
     };
-    let bytes = match sum(head, counted) {
-        Some(sum) if shown == Type::Counter => return Value::Counter(sum),
-        Some(sum) => sum.to_string().into_bytes(),
+    let bytes = match plain::number(head, slots) {
+        Some(Number::Whole(sum)) if shown == Type::Counter => return Value::Counter(sum),
+        Some(number) => number.to_string().into_bytes(),
         None => register.map(|register| register.value.clone()).expect("only a register hides the slots"),
     };
     Value::Register { content_type: content_type(), bytes }

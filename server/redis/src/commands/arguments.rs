@@ -9,6 +9,17 @@ pub(crate) fn integer(word: &[u8]) -> Result<i64, Error> {
     plain::integer(word).ok_or(Error::NOT_INTEGER)
 }
 
+/// Parses a float.
+pub(crate) fn float(word: &[u8]) -> Result<f64, Error> {
+    crate::float::parse(word).ok_or(Error::NOT_FLOAT)
+}
+
+/// Parses an integer that is not less than `min`. `error` is the error for any other word.
+pub(crate) fn count(word: &[u8], min: u64, error: &'static str) -> Result<u64, Error> {
+    let count = plain::integer(word).and_then(|count| u64::try_from(count).ok());
+    count.filter(|count| *count >= min).ok_or(Error::of(error))
+}
+
 /// True if a word is an option, in any case.
 pub(crate) fn is(word: &[u8], option: &str) -> bool {
     word.eq_ignore_ascii_case(option.as_bytes())

@@ -1,27 +1,23 @@
 //! The commands on hashes.
 
 use super::arguments::{self, integer, is};
-use super::values;
-use crate::call::{Budget, Call, Name, Outcome};
+use super::{fractions, values};
+use crate::call::{Call, Name, Outcome};
 use crate::error::Error;
 use crate::reply::Reply;
+use meridian_core::cell::Type;
 use meridian_core::expiry::Lifetime;
 use meridian_core::path::Field;
-use meridian_core::plain_key::{PlainKey, PlainType};
+use meridian_core::plain_key::PlainType;
 use meridian_core::replica::write::Write;
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::map::FieldWrite;
 use meridian_core::types::{Refusal, plain};
 use std::collections::BTreeSet;
 
-fn value(key: &PlainKey<'_>, field: &Field, budget: &mut Budget) -> Result<Option<Vec<u8>>, Error> {
-    budget.spend(1, 0)?;
-    key.field(field)?.map(|value| values::field_string(value, budget)).transpose()
-}
-
 fn read(call: &mut Call<'_>, name: &Name, field: &[u8]) -> Result<Option<Vec<u8>>, Error> {
     let field = Field::from_bytes(field)?;
-    Ok(call.read_as(name, PlainType::Hash, |key, budget| value(key, &field, budget))?.flatten())
+    Ok(call.read_as(name, PlainType::Hash, |key, budget| values::field(key, &field, budget))?.flatten())
 }
 
 fn parse_fields(words: &[Vec<u8>]) -> Result<Vec<Field>, Error> {
@@ -43,7 +39,7 @@ pub(crate) fn hstrlen(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> 
 pub(crate) fn hmget(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     let fields = parse_fields(&words[2..])?;
     let values = call.read_as(&keys[0], PlainType::Hash, |key, budget| {
-        fields.iter().map(|field| value(key, field, budget).map(Reply::from)).collect()
+        fields.iter().map(|field| values::field(key, field, budget).map(Reply::from)).collect()
     })?;
     Ok(Reply::Array(values.unwrap_or_else(|| vec![Reply::Null; fields.len()])))
 }
@@ -103,13 +99,20 @@ pub(crate) fn hdel(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
 pub(crate) fn hincrby(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     let amount = integer(&words[3])?;
     let field = Field::from_bytes(&words[2])?;
-    let old = call.prepare(&keys[0], PlainType::Hash, |key, budget| value(key, &field, budget))?.flatten();
+    let old =
+        call.prepare(&keys[0], PlainType::Hash, |key, budget| values::field(key, &field, budget))?.flatten();
     let old = old
         .map_or(Some(0), |old| plain::integer(&old))
         .ok_or(Error::of("ERR hash value is not an integer"))?;
     let sum = old.checked_add(amount).ok_or(Refusal::CounterOverflow)?;
     let write = Write::Counter(vec![CounterOp::Increment(amount)]);
-    let ops = vec![FieldWrite { path: field.into(), named: None, write }];
-    call.write(&keys[0], Write::Map(ops), None, Lifetime::Usual)?;
+    let ops = vec![FieldWrite { path: field.clone().into(), named: None, write }];
+    match call.write(&keys[0], Write::Map(ops), None, Lifetime::Usual) {
+        // Fractions have made a whole number of a register like `1.5`.
+        Err(Error::Refused(Refusal::WrongType { is: Type::Register })) => {
+            fractions::add(call, &keys[0], Some(field), old.to_string().as_bytes(), &words[3])?;
+        }
+        written => drop(written?),
+    }
     Ok(Reply::Integer(sum))
 }

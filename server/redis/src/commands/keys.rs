@@ -12,6 +12,7 @@ use meridian_core::path::Field;
 use meridian_core::plain_key::PlainType;
 use meridian_core::replica::write::Write;
 use meridian_core::types::set::SetOp;
+use meridian_core::types::sorted::Scored;
 
 /// Returns the name of a type. A type that Redis lacks has its own name.
 pub(crate) fn type_name(plain_type: PlainType) -> &'static str {
@@ -19,6 +20,7 @@ pub(crate) fn type_name(plain_type: PlainType) -> &'static str {
         PlainType::String => "string",
         PlainType::Hash => "hash",
         PlainType::Set => "set",
+        PlainType::Sorted => "zset",
         PlainType::Other(other) => other.as_str(),
     }
 }
@@ -108,6 +110,7 @@ enum Content {
     String(Vec<u8>),
     Hash(Vec<(Field, Vec<u8>)>),
     Set(Vec<Member>),
+    Sorted(Vec<Scored>),
 }
 
 /// Runs RENAME and RENAMENX.
@@ -123,17 +126,19 @@ pub(crate) fn rename(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
     let content = call.read(source, |key, budget| match key.plain_type() {
         Some(PlainType::Hash) => values::fields(key, budget).map(Content::Hash),
         Some(PlainType::Set) => values::members(key, budget).map(Content::Set),
+        Some(PlainType::Sorted) => values::scored(key, budget).map(Content::Sorted),
         _ => values::string(key, budget)?.map(Content::String).ok_or(Error::WRONG_TYPE),
     })?;
     let lifetime =
         expiry.and_then(|time| until(time.0.cast_signed(), call.now())).unwrap_or(Lifetime::Unlimited);
-    if !matches!(content, Content::String(_)) {
+    if matches!(content, Content::Hash(_) | Content::Set(_)) {
         values::delete(call, target)?;
     }
     match content {
         Content::String(value) => values::set(call, target, &value, lifetime)?,
         Content::Hash(fields) => values::set_fields(call, target, &fields, lifetime)?,
         Content::Set(members) => drop(values::change_members(call, target, &members, SetOp::Add, lifetime)?),
+        Content::Sorted(members) => drop(values::set_sorted(call, target, members, lifetime)?),
     }
     values::delete(call, source)?;
     reply(true)

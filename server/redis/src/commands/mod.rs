@@ -3,9 +3,11 @@
 pub(crate) mod arguments;
 pub(crate) mod values;
 pub(crate) mod strings;
+pub(crate) mod fractions;
 pub(crate) mod flush;
 pub(crate) mod hashes;
 pub(crate) mod sets;
+pub(crate) mod sorted;
 pub(crate) mod sizes;
 pub(crate) mod keys;
 mod cursors;

@@ -5,12 +5,15 @@ use super::cursors::Cursor;
 use super::{keys, values};
 use crate::call::{Budget, Call, Name, Outcome};
 use crate::error::Error;
+use crate::float;
 use crate::glob::{self, PATTERN_BYTES_MAX};
 use crate::reply::Reply;
 use meridian_core::id::ShardId;
 use meridian_core::name::Key;
 use meridian_core::plain_key::{PlainKey, PlainType};
+use meridian_core::score::name_of;
 use meridian_core::types::flat::FieldValue;
+use meridian_core::types::sorted::Scored;
 use std::ops::ControlFlow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -195,7 +198,7 @@ pub(crate) fn scan(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outcom
     Ok(step_reply(Cursor::START, found))
 }
 
-// -- hashes and sets ------------------------------------------------------------------------------
+// -- collections ----------------------------------------------------------------------------------
 
 /// A function that is told about members, or fields with their values, while it returns true.
 type VisitItem<'a> = &'a mut dyn FnMut(&[u8], Option<FieldValue>, &mut Budget) -> Result<bool, Error>;
@@ -210,17 +213,29 @@ pub(super) fn visit_items(
         values::visit_fields(key, from, budget, &mut |field, value, budget| {
             visit(field.as_bytes(), Some(value), budget)
         })
+    } else if key.plain_type() == Some(PlainType::Sorted) {
+        values::visit_scored(key, from, budget, &mut |Scored { member, score }, budget| {
+            visit(&member, Some(FieldValue::String(float::format(score.get()).into())), budget)
+        })
     } else {
         values::visit_members(key, from, budget, &mut |member, budget| visit(member.as_bytes(), None, budget))
     }
 }
 
-/// Runs HSCAN and SSCAN.
+/// Runs HSCAN, SSCAN and ZSCAN.
 pub(crate) fn scan_key(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     let cursor = Cursor::parse(&words[2])?;
     let scope = xxh3_64_with_seed(keys[0].key.as_bytes(), call.database.into());
     let cursor_at = |name: &[u8]| Cursor::of_name(ShardId(0), scope, name);
-    let wanted = if is(&words[0], "hscan") { PlainType::Hash } else { PlainType::Set };
+    let wanted = match words[0][0].to_ascii_lowercase() {
+        b'h' => PlainType::Hash,
+        b's' => PlainType::Set,
+        _ => PlainType::Sorted,
+    };
+    // A sorted set is read in the order of names, which a long member does not keep.
+    let place = |item: &[u8]| {
+        if wanted == PlainType::Sorted { name_of(item).as_bytes().to_vec() } else { item.to_vec() }
+    };
     let mut found = Vec::new();
     let mut next = Cursor::START;
     call.read_as(&keys[0], wanted, |key, budget| {
@@ -228,7 +243,7 @@ pub(crate) fn scan_key(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) ->
         let mut from = cursor.name();
         if from.is_none() {
             visit_items(key, Vec::new(), budget, &mut |name, _, _| {
-                from = (cursor_at(name) == cursor).then(|| name.to_vec());
+                from = (cursor_at(name) == cursor).then(|| place(name));
                 Ok(from.is_none())
             })?;
         }
@@ -236,7 +251,7 @@ pub(crate) fn scan_key(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) ->
         let bytes_before = budget.bytes;
         visit_items(key, from.unwrap_or_default(), budget, &mut |name, value, budget| {
             if left == 0 || bytes_before - budget.bytes > STEP_BYTES_MAX {
-                next = cursor_at(name).remember(name);
+                next = cursor_at(name).remember(&place(name));
                 return Ok(false);
             }
             left -= 1;

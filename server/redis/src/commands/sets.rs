@@ -111,9 +111,7 @@ pub(crate) fn spop(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
         _ => return Err(Error::SYNTAX),
     };
     call.may_read(name)?;
-    // The number of deltas differs for each pop within a millisecond.
-    let deltas = call.read_shard(name.shard, |source, _| Ok(source.reach.vector.deltas()))?;
-    let seed = xxh3_64_with_seed(&deltas.to_le_bytes(), call.now().0);
+    let seed = call.seed(name)?;
     let picked =
         call.prepare(name, PlainType::Set, |key, budget| pick(key, count.unwrap_or(1), seed, budget))?;
     let mut picked = picked.unwrap_or_default();

@@ -46,7 +46,7 @@ pub(crate) fn memory(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
 
 /// Returns the bytes of a value. Members and fields beyond `samples` count like the others.
 fn content_bytes(key: &PlainKey<'_>, samples: usize, budget: &mut Budget) -> Result<usize, Error> {
-    if !matches!(key.plain_type(), Some(PlainType::Hash | PlainType::Set)) {
+    if !matches!(key.plain_type(), Some(PlainType::Hash | PlainType::Set | PlainType::Sorted)) {
         return Ok(values::string(key, budget)?.map_or(0, |string| string.len()));
     }
     let (mut sampled, mut bytes) = (0, 0);

@@ -1,7 +1,7 @@
 //! The commands on strings and numbers.
 
 use super::arguments::{self, TimeForm, integer, is};
-use super::values;
+use super::{fractions, values};
 use crate::call::{Call, Name, Outcome};
 use crate::error::Error;
 use crate::reply::Reply;
@@ -202,10 +202,17 @@ fn add(call: &mut Call<'_>, name: &Name, amount: i64) -> Outcome {
     let written = match increment(call) {
         // The key has other types, which it may not show.
         Err(Error::Refused(Refusal::WrongType { .. } | Refusal::TypeConflict { .. })) => {
-            if let Some(old) = call.prepare(name, PlainType::String, values::string)?.flatten() {
-                plain::integer(&old).ok_or(Error::NOT_INTEGER)?;
+            let old = call.prepare(name, PlainType::String, values::string)?.flatten().unwrap_or(b"0".into());
+            let sum = plain::integer(&old).ok_or(Error::NOT_INTEGER)?.checked_add(amount);
+            match increment(call) {
+                // Fractions have made a whole number of a register like `1.5`.
+                Err(Error::Refused(Refusal::WrongType { .. })) => {
+                    let sum = sum.ok_or(Refusal::CounterOverflow)?;
+                    fractions::add(call, name, None, &old, amount.to_string().as_bytes())?;
+                    Written::Counter(sum.into())
+                }
+                written => written?,
             }
-            increment(call)?
         }
         written => written?,
     };

@@ -13,6 +13,8 @@ use meridian_core::types::Refusal;
 use meridian_core::types::flat::FieldValue;
 use meridian_core::types::map::FieldWrite;
 use meridian_core::types::set::{SetChange, SetOp};
+use meridian_core::types::sorted::{Ranking, Scored, SortedChange, SortedOp};
+use std::ops::Range;
 use std::sync::LazyLock;
 
 /// Number of members or fields that are read or written at once.
@@ -45,6 +47,16 @@ pub(crate) fn string(key: &PlainKey<'_>, budget: &mut Budget) -> Result<Option<V
     let string = key.string()?;
     budget.spend(0, string.as_ref().map_or(0, Vec::len))?;
     Ok(string)
+}
+
+/// Returns the string of a field; `None` if the hash lacks it.
+pub(crate) fn field(
+    key: &PlainKey<'_>,
+    field: &Field,
+    budget: &mut Budget,
+) -> Result<Option<Vec<u8>>, Error> {
+    budget.spend(1, 0)?;
+    key.field(field)?.map(|value| field_string(value, budget)).transpose()
 }
 
 /// Returns the string of a field.
@@ -100,6 +112,50 @@ pub(crate) fn visit_fields(
         let Some(next) = next else { return Ok(()) };
         from = next;
     }
+}
+
+/// Visits the members of a sorted set by name, like [`visit_members`].
+pub(crate) fn visit_scored(
+    key: &PlainKey<'_>,
+    from: Vec<u8>,
+    budget: &mut Budget,
+    visit: &mut dyn FnMut(Scored, &mut Budget) -> Result<bool, Error>,
+) -> Result<(), Error> {
+    let mut next = Some(from);
+    while let Some(from) = next {
+        let page;
+        (page, next) = key.scored(&from, PART)?;
+        budget.spend(page.len(), 0)?;
+        for scored in page {
+            if !visit(scored, budget)? {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the members of a sorted set with these ranks.
+pub(crate) fn ranked(
+    ranking: &Ranking<'_>,
+    ranks: Range<u64>,
+    budget: &mut Budget,
+) -> Result<Vec<Scored>, Error> {
+    let mut members = Vec::new();
+    for first in ranks.clone().step_by(16 * PART) {
+        for place in ranking.places(first..ranks.end.min(first + 16 * PART as u64))? {
+            let scored = ranking.member(&place)?;
+            budget.spend(1, 2 * ITEM_BYTES + scored.member.len())?;
+            members.push(scored);
+        }
+    }
+    Ok(members)
+}
+
+/// Returns all members of a sorted set.
+pub(crate) fn scored(key: &PlainKey<'_>, budget: &mut Budget) -> Result<Vec<Scored>, Error> {
+    let ranking = key.ranking()?;
+    ranked(&ranking, 0..ranking.count(), budget)
 }
 
 /// Returns the number of fields of a hash, or of members of a set.
@@ -169,16 +225,24 @@ fn replace(
         // Without stored counts there is no wipe, and one write resets only so many counters. No
         // limit stops a deletion halfway.
         let budget = std::mem::replace(&mut call.budget, Budget::new(usize::MAX, usize::MAX));
-        let mut fields = Vec::new();
+        let (mut fields, mut removals) = (Vec::new(), Vec::new());
         let visited = call.read(name, |key, budget| {
-            visit_fields(key, from, budget, &mut |field, _, _| {
+            visit_scored(key, Vec::new(), budget, &mut |scored, _| {
+                removals.push(SortedOp::Remove(scored.member));
+                Ok(removals.len() < meridian_core::types::map::RESETS_MAX)
+            })?;
+            visit_fields(key, from.clone(), budget, &mut |field, _, _| {
                 fields.push(field);
                 Ok(fields.len() < meridian_core::types::map::RESETS_MAX)
             })
         });
         call.budget = budget;
         visited?;
-        from = after(fields.last().ok_or(Refusal::TooManyCounters)?.as_bytes());
+        if fields.is_empty() && removals.is_empty() {
+            return Err(Refusal::TooManyCounters.into());
+        }
+        change_sorted(call, name, removals, Lifetime::Usual)?;
+        from = fields.last().map_or(from, |last| after(last.as_bytes()));
         remove_fields(call, name, &fields)?;
     }
 }
@@ -200,6 +264,43 @@ pub(crate) fn change_members(
         changed += added + removed;
     }
     Ok(changed as usize)
+}
+
+/// Writes a sorted set. Returns the number of members that it has gained or lost.
+pub(crate) fn change_sorted(
+    call: &mut Call<'_>,
+    name: &Name,
+    ops: Vec<SortedOp>,
+    lifetime: Lifetime,
+) -> Result<usize, Error> {
+    let (mut part, mut bytes, mut changed) = (Vec::new(), 0, 0);
+    let mut ops = ops.into_iter().peekable();
+    while let Some(op) = ops.next() {
+        bytes += op.member().map_or(0, <[u8]>::len);
+        part.push(op);
+        // A delta must fit into a message.
+        if part.len() == PART || bytes >= 1 << 20 || ops.peek().is_none() {
+            let written =
+                call.write(name, Write::Sorted(std::mem::take(&mut part)), Some(Type::Sorted), lifetime)?;
+            let Written::Sorted(SortedChange { change, .. }) = written else {
+                unreachable!("{written:?} is of no sorted set")
+            };
+            (bytes, changed) = (0, changed + change.added + change.removed);
+        }
+    }
+    Ok(changed as usize)
+}
+
+/// Replaces a key of any type by a sorted set. Returns the number of its members.
+pub(crate) fn set_sorted(
+    call: &mut Call<'_>,
+    name: &Name,
+    members: Vec<Scored>,
+    lifetime: Lifetime,
+) -> Result<usize, Error> {
+    delete(call, name)?;
+    let ops = members.into_iter().map(|Scored { member, score }| SortedOp::Score(member, score, None));
+    change_sorted(call, name, ops.collect(), lifetime)
 }
 
 /// Sets fields of a hash.

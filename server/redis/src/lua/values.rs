@@ -3,6 +3,7 @@
 use mlua::{Lua, Result, Table, Value};
 
 use super::limits::{DEPTH_MAX, OUTPUT_BYTES_MAX, check_limits, reach};
+use crate::float;
 use crate::reply::Reply;
 
 /// Converts a command's reply for the script.
@@ -17,12 +18,12 @@ pub(super) fn to_lua(lua: &Lua, reply: &Reply) -> Result<Value> {
         Reply::Error(text) => wrapped("err", text),
         Reply::Integer(number) => Ok(Value::Number(*number as f64)),
         Reply::Bulk(bytes) => string(lua, bytes),
-        Reply::Text(text) => string(lua, text.as_bytes()),
+        Reply::Text(text) | Reply::Double(text) => string(lua, text.as_bytes()),
         Reply::Null | Reply::NullArray => Ok(Value::Boolean(false)),
         Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
             list(lua, &mut items.iter().map(|item| to_lua(lua, item)))
         }
-        Reply::Map(pairs) => {
+        Reply::Map(pairs) | Reply::Pairs(pairs) => {
             let items = pairs.iter().flat_map(|(name, value)| [name, value]);
             list(lua, &mut items.map(|item| to_lua(lua, item)))
         }
@@ -54,8 +55,8 @@ pub(super) fn to_words(arguments: &Table, count: usize) -> std::result::Result<V
     for index in 1..=count {
         let word = match arguments.raw_get(index) {
             Ok(Value::String(text)) => text.as_bytes().to_vec(),
-            Ok(Value::Integer(number)) => shortest(number as f64).into_bytes(),
-            Ok(Value::Number(number)) => shortest(number).into_bytes(),
+            Ok(Value::Integer(number)) => float::format(number as f64).into_bytes(),
+            Ok(Value::Number(number)) => float::format(number).into_bytes(),
             _ => return Err(Reply::error("ERR Lua redis lib command arguments must be strings or integers")),
         };
         bytes += size_of::<Vec<u8>>() + word.len();
@@ -115,7 +116,7 @@ impl ReplySize {
             let text = match number {
                 _ if number.is_nan() => "nan".into(),
                 0.0 if number.is_sign_negative() => "-0".into(),
-                _ => shortest(number),
+                _ => float::format(number),
             };
             return Ok(Some(Reply::bulk(text)));
         }
@@ -180,25 +181,6 @@ pub(super) fn as_number(value: &Value) -> Option<f64> {
         Value::Number(number) => Some(*number),
         _ => None,
     }
-}
-
-/// Formats a number as Redis 7.2 does: whole numbers up to 2⁶² in full, others with the fewest
-/// digits that read back.
-fn shortest(number: f64) -> String {
-    if number.fract() == 0.0 && number.abs() <= (1_u64 << 62) as f64 {
-        return itoa::Buffer::new().format(number as i64).into();
-    }
-    let scientific = format!("{number:e}");
-    let Some((mantissa, Ok(exponent))) =
-        scientific.split_once('e').map(|(left, right)| (left, right.parse::<i32>()))
-    else {
-        let sign = if number.is_sign_negative() { "-" } else { "" };
-        return format!("{sign}{}", if number.is_nan() { "nan" } else { "inf" });
-    };
-    // The power of ten of the last digit.
-    let last = exponent + 1 - mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
-    let is_plain = if last >= 0 { last < 8 } else { last > -7 || exponent.abs() < 4 };
-    if is_plain { number.to_string() } else { format!("{mantissa}e{exponent:+}") }
 }
 
 /// Formats a number like C's `%g` with `digits` significant digits.

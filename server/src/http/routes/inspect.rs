@@ -9,7 +9,8 @@ use hyper::StatusCode;
 use meridian_api::kv::{KEY64, key64};
 use meridian_api::name::to_text;
 use meridian_api::value::Embedded;
-use meridian_core::cell::{Blob, Head, Register, RunningTotal, Type};
+use meridian_core::cell::{Blob, Head, Register, RunningTotal, SlotUnit, Type};
+use meridian_core::decimal::Decimal;
 use meridian_core::expiry::ClusterTime;
 use meridian_core::hlc::Hlc;
 use meridian_core::id::Dot;
@@ -77,7 +78,7 @@ struct ContentView<'a> {
     digest: String,
     head: Vec<SiblingView<'a>>,
     slots: Vec<SlotView>,
-    /// Sum of all slots, if there are any.
+    /// Sum of all slots without `decimal`, if there are any slots.
     #[serde(skip_serializing_if = "Option::is_none")]
     sum: Option<i128>,
     members: Vec<MemberView<'a>>,
@@ -144,6 +145,9 @@ enum PlainView {
 struct FieldView<'a> {
     /// The path as a JSON Pointer (RFC 6901).
     path: String,
+    /// The path names a member of a sorted set. Its score is a register plus its slots.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    ranked: bool,
     #[serde(flatten)]
     piece: PieceView<'a>,
 }
@@ -175,6 +179,9 @@ struct SlotView {
     base: MarkView,
     last: MarkView,
     value: i128,
+    /// The value as a decimal, if the totals are in units of 10⁻¹⁷.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decimal: Option<String>,
     spent: bool,
 }
 
@@ -285,7 +292,7 @@ fn sibling_view(shown: &SiblingEntry) -> SiblingView<'_> {
         }
         Head::Flag(enabled) => view.value = Some(PlainView::Flag(*enabled)),
         Head::Max(number) | Head::Min(number) => view.value = Some(PlainView::Number(*number)),
-        Head::Counter | Head::Set | Head::Map => {}
+        Head::Counter | Head::Set | Head::Map | Head::Sorted => {}
     }
     view
 }
@@ -311,7 +318,7 @@ fn field_view(shown: &FieldEntry) -> FieldView<'_> {
             PieceView::Member { key_type: Type::Set.as_str(), member: member_view(member) }
         }
     };
-    FieldView { path: pointer_text(&shown.path), piece }
+    FieldView { path: pointer_text(&shown.path), ranked: shown.path.is_ranked(), piece }
 }
 
 /// Removes the character at the end of a text that was cut off within it. Returns bytes that are
@@ -331,6 +338,7 @@ fn slot_view(shown: &SlotEntry) -> SlotView {
         base: mark(shown.slot.base),
         last: mark(shown.slot.last),
         value: shown.slot.value(),
+        decimal: (shown.slot.unit == SlotUnit::Fine).then(|| Decimal(shown.slot.value()).to_string()),
         spent: shown.slot.is_spent(),
     }
 }

@@ -1,11 +1,14 @@
 //! The body of a POST: one operation, or several that are applied together.
 
+mod sorted;
+
 use crate::http::answer::ApiError;
 use crate::http::names::{field, key_type, member};
 use crate::http::parameters::{text_of, time_to_live};
 use meridian_api::error::Code;
 use meridian_api::input;
 use meridian_api::value::{bytes_of, depth};
+use meridian_core::cell::Type;
 use meridian_core::expiry::Lifetime;
 use meridian_core::name::{ContentType, Member};
 use meridian_core::path::Path;
@@ -14,6 +17,7 @@ use meridian_core::types::counter::CounterOp;
 use meridian_core::types::flag::FlagOp;
 use meridian_core::types::map::FieldWrite;
 use meridian_core::types::set::SetOp;
+use meridian_core::types::sorted::SortedOp;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -21,7 +25,7 @@ use serde_json::value::RawValue;
 /// Maximum depth of a JSON value that `set` takes. A deeper one is refused.
 const DEPTH_MAX: usize = 127;
 
-const OPERATIONS: [&str; 11] = [
+const OPERATIONS: [&str; 12] = [
     "increment",
     "reset",
     "add",
@@ -31,6 +35,7 @@ const OPERATIONS: [&str; 11] = [
     "disable",
     "observe",
     "set",
+    "score",
     "expire",
     "persist",
 ];
@@ -62,6 +67,10 @@ struct JsonOperation<'a> {
     ttl: Option<&'a RawValue>,
     #[serde(default, deserialize_with = "given")]
     content_type: Option<String>,
+    #[serde(default, deserialize_with = "given")]
+    member: Option<String>,
+    #[serde(default, deserialize_with = "given")]
+    keep: Option<String>,
 }
 
 /// Deserializes a field that may be missing, but not `null`.
@@ -195,7 +204,15 @@ fn key_write(op: &JsonOperation<'_>) -> Result<Write, ApiError> {
     if op.leaf_type.is_some() {
         return Err(invalid("`type` requires `path`: use ?type= for the type of the key"));
     }
-    write(op)
+    let fields: &[&str] = match (&op.op[..], &op.member) {
+        ("score", _) => &["member", "value", "keep"],
+        ("increment", Some(_)) => &["member", "by"],
+        ("remove", Some(_)) => &["member"],
+        _ => return write(op),
+    };
+    check_fields(op, fields)?;
+    let sorted = sorted::operation(&op.op, op.member.as_deref(), op.value.or(op.by), op.keep.as_deref());
+    Ok(Write::Sorted(vec![sorted.map_err(|detail| invalid(&detail))?]))
 }
 
 /// Converts an operation on a field of a map.
@@ -203,6 +220,9 @@ fn field_write(op: &JsonOperation<'_>) -> Result<FieldWrite, ApiError> {
     let names = op.path.as_deref().unwrap_or_default();
     let path = Path::new(names.iter().map(|name| field(name)).collect::<Result<_, _>>()?)?;
     let named = op.leaf_type.as_deref().map(key_type).transpose()?;
+    if op.op == "score" || op.member.is_some() || named == Some(Type::Sorted) {
+        return Err(invalid("a sorted set cannot be a field of a map: give it a key of its own"));
+    }
     if op.op == "remove" && op.members.is_none() {
         if named.is_some() {
             return Err(invalid(
@@ -228,6 +248,8 @@ fn check_fields(op: &JsonOperation<'_>, known: &[&str]) -> Result<(), ApiError> 
         ("value", op.value.is_some()),
         ("ttl", op.ttl.is_some()),
         ("content_type", op.content_type.is_some()),
+        ("member", op.member.is_some()),
+        ("keep", op.keep.is_some()),
     ];
     match given.into_iter().find(|(field, given)| *given && !known.contains(field)) {
         Some(("ttl", _)) if op.op != "persist" => {
@@ -315,6 +337,13 @@ fn merge(ops: Vec<Write>) -> Result<Write, ApiError> {
             (Write::Set(all), Write::Set(more)) => all.extend(more),
             (Write::Flag(all), Write::Flag(more)) => all.extend(more),
             (Write::Observe(all), Write::Observe(more)) => all.extend(more),
+            (Write::Sorted(all), Write::Sorted(more)) => all.extend(more),
+            (Write::Sorted(all), Write::Set(more)) => {
+                all.extend(SortedOp::of_removals(&more).ok_or_else(several_types)?);
+            }
+            (Write::Set(first), Write::Sorted(more)) => {
+                all = Write::Sorted([SortedOp::of_removals(first).ok_or_else(several_types)?, more].concat());
+            }
             (put @ Write::Put { .. }, last @ Write::Put { .. }) => *put = last,
             _ => return Err(several_types()),
         }

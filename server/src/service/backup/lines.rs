@@ -6,6 +6,7 @@ use crate::service::reply::{Feed, FeedEvent};
 use crate::service::state::Service;
 use futures_util::{StreamExt as _, stream};
 use meridian_api::error::Code;
+use meridian_api::sorted::ScoredMember;
 use meridian_api::{name, ttl};
 use meridian_core::dump::DumpedValue;
 use meridian_core::name::{Bucket, Key};
@@ -93,6 +94,11 @@ impl PartLines {
             Value::Set(members) => {
                 raw(&members.iter().map(|member| name::to_text(member.as_bytes())).collect::<Vec<_>>())
             }
+            Value::Sorted(page) => raw(&page
+                .members
+                .iter()
+                .map(|it| ScoredMember::new(&it.member, it.score.get()))
+                .collect::<Vec<_>>()),
             Value::Flag(is_enabled) => raw(&is_enabled),
             Value::Max(number) | Value::Min(number) => raw(&number),
             Value::Map(_) => raw(&json!({})),

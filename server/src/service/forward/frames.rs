@@ -19,6 +19,7 @@ use meridian_api::session::Session;
 use meridian_core::cell::{Blob, Type};
 use meridian_core::codec::{DecodeError, Encode, put_bytes};
 use meridian_core::context::Context;
+use meridian_core::decimal::Decimal;
 use meridian_core::expiry::{Lifetime, Ttl};
 use meridian_core::feed::Selection;
 use meridian_core::hlc::Hlc;
@@ -30,12 +31,14 @@ use meridian_core::node::{Level, Operation, Request};
 use meridian_core::path::{Field, Path};
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::replica::write::{OPERATIONS_MAX, Write, WriteRequest, Written};
+use meridian_core::score::{Keep, Score};
 use meridian_core::strong::{EntryChange, Precondition, StrongAnswer, StrongEntry};
 use meridian_core::types::Value;
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::flag::FlagOp;
 use meridian_core::types::map::FieldWrite;
 use meridian_core::types::set::{SetChange, SetOp};
+use meridian_core::types::sorted::{PageOrder, RankQuery, Scored, SortedChange, SortedOp, SortedPage};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,6 +86,7 @@ wire_structs! {
     WriteRequest { write, named, context, overwrites, lifetime, keyed } if is_valid_write;
     FieldWrite { path, named, write } if is_valid_field;
     Query { prefix, start, end, delimiter, reverse, values, limit, after } if is_valid_query;
+    RankQuery { order, min, max, offset, after, limit };
     Selection { bucket, prefix };
     FeedCursor { unlisted, seen };
 }
@@ -100,13 +104,16 @@ wire_enums! {
     WantsValue { 1 Never, 2 OfRegister, 3 Always }
     Since { 1 Now, 2 Start, 3 Cursor(cursor) }
     Operation { 1 Read(request), 2 Write(request) }
-    Part { 1 Whole, 2 Member(member), 3 Page { prefix, after, limit } }
+    Part { 1 Whole, 2 Member(member), 3 Page { prefix, after, limit }, 4 Rank { member, is_descending }, 5 Ranks(query) }
     Lifetime { 1 Usual, 2 Ttl(ttl), 3 Unlimited, 4 Keep(initial) }
     Write {
         1 Put { content_type, value }, 2 Delete, 3 Counter(ops), 4 Set(ops), 5 Flag(ops),
-        6 Observe(numbers), 7 Map(ops), 8 Touch
+        6 Observe(numbers), 7 Map(ops), 8 Touch, 9 Sorted(ops)
     }
-    CounterOp { 1 Increment(by), 2 Reset }
+    CounterOp { 1 Increment(by), 2 Reset, 3 Fraction(by) }
+    SortedOp { 1 Score(member, score, keep), 2 Increment(member, by), 3 Advance(member, to), 4 Remove(member), 5 Clear }
+    PageOrder { 1 Ascending, 2 Descending, 3 ByName }
+    Keep { 1 Highest, 2 Lowest }
     SetOp { 1 Add(members), 2 Remove(members), 3 Clear }
     FlagOp { 1 Enable, 2 Disable }
 }
@@ -128,17 +135,19 @@ fn is_valid_batch(batch: &BatchCall) -> bool {
 }
 
 fn is_valid_read(request: &ReadRequest) -> bool {
-    !matches!(request.part, Part::Page { limit, .. } if limit > LIMIT_MAX)
+    let is_long = matches!(request.part, Part::Page { limit, .. } | Part::Ranks(RankQuery { limit, .. }) if limit > LIMIT_MAX);
+    !is_long && !request.path.is_ranked()
 }
 
 fn is_valid_write(request: &WriteRequest) -> bool {
-    (1..=OPERATIONS_MAX).contains(&request.write.size())
+    (1..=OPERATIONS_MAX).contains(&request.write.size()) && !request.write.has_fraction()
 }
 
 fn is_valid_field(field: &FieldWrite) -> bool {
     match &field.write {
+        _ if field.path.is_ranked() => false,
         Write::Delete => true,
-        Write::Map(_) | Write::Touch => false,
+        Write::Map(_) | Write::Sorted(_) | Write::Touch => false,
         write => !field.path.is_root() && write.size() > 0,
     }
 }
@@ -180,6 +189,9 @@ wire_structs! {
     EntryChange { revision, bucket, key, entry };
     ListedKey { key, types, register, expires_in_ms, value };
     SetChange { added, removed, more };
+    SortedChange { change, score };
+    SortedPage { members, rank, count };
+    Scored { member, score };
     Blob { content_type, value };
 }
 
@@ -194,11 +206,11 @@ wire_enums! {
     ListedValue { 1 Nothing, 2 Value(value), 3 PageRequired }
     Written {
         1 Done, 2 Put(key_type), 3 Counter(sum), 4 Set(change), 5 Flag(enabled),
-        6 Extremum(key_type, number), 7 Map(changed)
+        6 Extremum(key_type, number), 7 Map(changed), 8 Sorted(change)
     }
     Value {
         1 Register { content_type, bytes }, 2 Counter(sum), 3 Set(members), 4 Multi(blobs),
-        5 Flag(enabled), 6 Max(number), 7 Min(number), 8 Map(fields)
+        5 Flag(enabled), 6 Max(number), 7 Min(number), 8 Map(fields), 9 Sorted(page)
     }
 }
 
@@ -211,6 +223,8 @@ wire! {
     Field: |name, out| put_bytes(out, name.as_bytes()), |input| Field::from_bytes(input.bytes.bytes()?).ok();
     Position: |position, out| position.0.put(out), |input| Some(Position(Wire::take(input)?));
     NodeId: |node, out| out.extend(node.0.to_be_bytes()), |input| Some(NodeId(u128::from_be_bytes(input.bytes.array()?)));
+    Score: |score, out| out.extend(score.to_bytes()), |input| Score::from_bytes(input.bytes.array()?);
+    Decimal: |number, out| number.0.put(out), |input| Some(Decimal(Wire::take(input)?));
     Hlc: |hlc, out| hlc.0.put(out), |input| Some(Hlc(Wire::take(input)?));
     Ttl: |ttl, out| ttl.ms().put(out), |input| Ttl::from_ms(Wire::take(input)?);
     Duration:

@@ -84,6 +84,9 @@ impl Service {
     ) -> Result<Route, ServiceError> {
         call.check(caller)?;
         self.check_name()?;
+        if call.needs_switch() && !self.node.membership().version().is_switched() {
+            return Err(meridian_core::types::Refusal::NotSwitched.into());
+        }
         sessions::check(self, options)?;
         if options.shards.iter().flatten().any(|shard| !self.shards.contains(*shard) || !self.serves(*shard))
         {

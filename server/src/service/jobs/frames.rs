@@ -72,6 +72,7 @@ fn put_reply(reply: &Reply, out: &mut Vec<u8>) {
         Reply::Status(text) => put_text(b'+', text.as_bytes()),
         Reply::Error(text) => put_text(b'-', text.as_bytes()),
         Reply::Text(text) => put_text(b'=', text.as_bytes()),
+        Reply::Double(text) => put_text(b',', text.as_bytes()),
         Reply::Bulk(bytes) => put_text(b'$', bytes),
         Reply::Integer(number) => put_tagged(b':', number, out),
         Reply::Null => out.push(b'_'),
@@ -80,6 +81,7 @@ fn put_reply(reply: &Reply, out: &mut Vec<u8>) {
         Reply::Set(items) => put_tagged(b'~', items, out),
         Reply::Push(items) => put_tagged(b'>', items, out),
         Reply::Map(pairs) => put_tagged(b'%', pairs, out),
+        Reply::Pairs(pairs) => put_tagged(b'P', pairs, out),
     }
 }
 
@@ -99,6 +101,7 @@ fn take_reply(input: &mut WireInput<'_>, depth: usize) -> Result<Reply, DecodeEr
         b'+' => Reply::Status(String::take(input)?.into()),
         b'-' => Reply::Error(Wire::take(input)?),
         b'=' => Reply::Text(Wire::take(input)?),
+        b',' => Reply::Double(Wire::take(input)?),
         b'$' => Reply::Bulk(Wire::take(input)?),
         b':' => Reply::Integer(Wire::take(input)?),
         b'_' => Reply::Null,
@@ -106,10 +109,11 @@ fn take_reply(input: &mut WireInput<'_>, depth: usize) -> Result<Reply, DecodeEr
         b'*' => Reply::Array(items(input)?),
         b'~' => Reply::Set(items(input)?),
         b'>' => Reply::Push(items(input)?),
-        b'%' => {
+        tag @ (b'%' | b'P') => {
             let count = input.bytes.count(2)?;
             let pair = |_| Ok((take_reply(input, depth + 1)?, take_reply(input, depth + 1)?));
-            Reply::Map((0..count).map(pair).collect::<Result<_, _>>()?)
+            let pairs = (0..count).map(pair).collect::<Result<_, _>>()?;
+            if tag == b'%' { Reply::Map(pairs) } else { Reply::Pairs(pairs) }
         }
         tag => return Err(DecodeError::Tag { what: "reply", tag }),
     })

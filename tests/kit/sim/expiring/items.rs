@@ -3,6 +3,7 @@
 //! Each write adds a numbered *item*: a value, some members, or a power of 4. So a read names the
 //! writes that it shows, whatever the type of the key is.
 
+use crate::MODELLED_TYPES;
 use crate::writes::{add, clear, disable, enable, increment, observe, path, put, remove, reset};
 use meridian_core::cell::Type;
 use meridian_core::context::Context;
@@ -96,7 +97,8 @@ pub(super) struct Items {
 
 impl Items {
     pub(super) fn draw(rng: &mut ChaCha8Rng) -> Items {
-        let types: &[Type] = if rng.random() { &Type::ALL } else { &[Type::Counter, Type::Set, Type::Map] };
+        let types: &[Type] =
+            if rng.random() { &MODELLED_TYPES } else { &[Type::Counter, Type::Set, Type::Map] };
         let limiter = Usage::Limiter(one_of(rng, &TTLS_MS[..5]));
         Items {
             key_type: one_of(rng, types),
@@ -212,7 +214,7 @@ impl Items {
             Type::Flag => enable(),
             Type::Max => observe(item as i64),
             Type::Min => observe(-(item as i64)),
-            Type::Map => unreachable!("a map is no item"),
+            Type::Map | Type::Sorted => unreachable!("no item has this type"),
         }
     }
 
@@ -228,6 +230,7 @@ impl Items {
         let named = |bytes: &[u8]| bit(str::from_utf8(bytes).ok()?.split('.').next()?.parse().ok()?);
         let shown = match value {
             Value::Register { bytes, .. } => named(bytes)?,
+            Value::Sorted(_) => return None,
             Value::Multi(blobs) => blobs.iter().try_fold(0, |all, blob| Some(all | named(&blob.value)?))?,
             Value::Flag(is_on) => self.below(path) * Bits::from(*is_on),
             Value::Max(number) | Value::Min(number) => bit(number.unsigned_abs())?,

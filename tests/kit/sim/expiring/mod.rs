@@ -19,6 +19,7 @@ mod oracles;
 pub use oracles::Judged;
 
 use super::Simulation;
+use crate::MODELLED_TYPES;
 use items::{Bits, ITEMS_MAX, Intent, Items};
 use ledger::{KeyLedger, Moment, NEVER, Showing, TakenWrite, listed, seconds};
 use meridian_core::cell::Type;
@@ -294,6 +295,6 @@ impl ExpiringKey {
 
 impl super::Figures {
     fn judged_of(&mut self, key_type: Type) -> &mut Judged {
-        &mut self.judged[Type::ALL.iter().position(|other| *other == key_type).expect("all are listed")]
+        &mut self.judged[MODELLED_TYPES.iter().position(|other| *other == key_type).expect("all are listed")]
     }
 }

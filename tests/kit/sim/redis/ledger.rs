@@ -4,7 +4,8 @@
 //!   concurrent removals.
 //! - SET and DEL replace everything. Any write replaces those of other types.
 //! - A number is one of the concurrent values that were set, plus all remaining increments.
-//! - A key with several types shows a string before a hash, and a hash before a set.
+//! - If all of these values are scores that were set with GT, it is the highest.
+//! - A key with several types shows the first of string, hash, set and sorted set.
 //! - FLUSHDB is a DEL of each key.
 //! - A time to live survives concurrent writes that add to the key, and goes with a SET or DEL that
 //!   has seen it.
@@ -25,23 +26,27 @@ const WRITES_MAX: usize = 24;
 /// A time to live that outlasts each run, in seconds.
 const TTL_S: u64 = 1_000_000;
 
-/// The types, in the order in which a key shows them. A hash has one field.
+/// The types, in the order in which a key shows them. A hash has one field, and a sorted set one
+/// member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Shape {
     String,
     Hash,
     Set,
+    Sorted,
 }
 
-/// A command that writes.
+/// A command that writes. Numbers are in quarters, whose sums are exact as floats too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Edit {
-    /// SET or HSET.
+    /// SET, HSET or ZADD.
     Put(Shape, i64),
-    /// INCRBY or HINCRBY.
+    /// ZADD with GT.
+    Raise(i64),
+    /// INCRBY or HINCRBY, their forms for fractions, or ZINCRBY.
     Increment(Shape, i64),
-    /// HDEL.
-    DeleteField,
+    /// HDEL or ZREM.
+    DeleteField(Shape),
     /// SADD.
     Add(u8),
     /// SREM.
@@ -79,7 +84,7 @@ pub(super) struct RedisEdits {
 }
 
 impl Shape {
-    pub(super) const ALL: [Shape; 3] = [Shape::String, Shape::Hash, Shape::Set];
+    pub(super) const ALL: [Shape; 4] = [Shape::String, Shape::Hash, Shape::Set, Shape::Sorted];
 
     /// Returns the command that reads a key of this type.
     pub(super) fn read(self, key: &str) -> String {
@@ -87,18 +92,24 @@ impl Shape {
             Shape::String => format!("GET {key}"),
             Shape::Hash => format!("HGET {key} field"),
             Shape::Set => format!("SMEMBERS {key}"),
+            Shape::Sorted => format!("ZSCORE {key} member"),
         }
     }
 }
 
 impl Edit {
     pub(super) fn command(self, key: &str) -> String {
+        let float = |amount: i64| if amount % 4 == 0 { "" } else { "FLOAT" };
         match self {
-            Edit::Put(Shape::String, value) => format!("SET {key} {value}"),
-            Edit::Put(_, value) => format!("HSET {key} field {value}"),
-            Edit::Increment(Shape::String, amount) => format!("INCRBY {key} {amount}"),
-            Edit::Increment(_, amount) => format!("HINCRBY {key} field {amount}"),
-            Edit::DeleteField => format!("HDEL {key} field"),
+            Edit::Put(Shape::String, value) => format!("SET {key} {}", number(value)),
+            Edit::Put(Shape::Sorted, value) => format!("ZADD {key} {} member", number(value)),
+            Edit::Put(_, value) => format!("HSET {key} field {}", number(value)),
+            Edit::Raise(value) => format!("ZADD {key} GT {} member", number(value)),
+            Edit::Increment(Shape::String, by) => format!("INCRBY{} {key} {}", float(by), number(by)),
+            Edit::Increment(Shape::Sorted, by) => format!("ZINCRBY {key} {} member", number(by)),
+            Edit::Increment(_, by) => format!("HINCRBY{} {key} field {}", float(by), number(by)),
+            Edit::DeleteField(Shape::Sorted) => format!("ZREM {key} member"),
+            Edit::DeleteField(_) => format!("HDEL {key} field"),
             Edit::Add(member) => format!("SADD {key} {member}"),
             Edit::Remove(member) => format!("SREM {key} {member}"),
             Edit::Delete => format!("DEL {key}"),
@@ -108,22 +119,26 @@ impl Edit {
 
     fn shape(self) -> Option<Shape> {
         match self {
-            Edit::Put(shape, _) | Edit::Increment(shape, _) => Some(shape),
-            Edit::DeleteField => Some(Shape::Hash),
+            Edit::Put(shape, _) | Edit::Increment(shape, _) | Edit::DeleteField(shape) => Some(shape),
+            Edit::Raise(_) => Some(Shape::Sorted),
             Edit::Add(_) | Edit::Remove(_) => Some(Shape::Set),
             Edit::Delete | Edit::Expire => None,
         }
     }
 
-    /// True if both increment the same counter.
+    /// True if both increment the same counter in the same unit.
     fn is_like(self, other: Edit) -> bool {
-        matches!((self, other), (Edit::Increment(one, _), Edit::Increment(two, _)) if one == two)
+        let slot = |edit| match edit {
+            Edit::Increment(shape, by) => Some((shape, shape != Shape::Sorted && by % 4 == 0)),
+            _ => None,
+        };
+        slot(self).is_some() && slot(self) == slot(other)
     }
 
     fn replaces(self, earlier: Edit) -> bool {
         self != Edit::Expire && self.shape() != earlier.shape()
             || match self {
-                Edit::Put(..) | Edit::DeleteField | Edit::Delete => true,
+                Edit::Put(..) | Edit::Raise(_) | Edit::DeleteField(_) | Edit::Delete => true,
                 Edit::Remove(member) => earlier == Edit::Add(member),
                 Edit::Increment(..) | Edit::Add(_) | Edit::Expire => false,
             }
@@ -132,7 +147,7 @@ impl Edit {
 
 impl RedisEdits {
     pub(super) fn new(rng: &mut ChaCha8Rng) -> RedisEdits {
-        RedisEdits { shape: Shape::ALL.get(rng.random_range(0..5)).copied(), writes: Vec::new() }
+        RedisEdits { shape: Shape::ALL.get(rng.random_range(0..6)).copied(), writes: Vec::new() }
     }
 
     pub(super) fn takes_writes(&self) -> bool {
@@ -146,9 +161,15 @@ impl RedisEdits {
             (_, 10) => Edit::Expire,
             (Shape::Set, 1..=4) => Edit::Remove(rng.random_range(0..3)),
             (Shape::Set, _) => Edit::Add(rng.random_range(0..3)),
-            (Shape::Hash, 1) => Edit::DeleteField,
+            (Shape::Hash | Shape::Sorted, 1) => Edit::DeleteField(shape),
+            // The scores rise slowly, so that many of them are written.
+            (Shape::Sorted, 3..=6) => {
+                Edit::Raise(rng.random_range(1..9) * 1_000_000 + (self.writes.len() as i64) * 2_000_000)
+            }
+            (Shape::Sorted, 2) => Edit::Put(shape, rng.random_range(1..1_000_000)),
             (_, 1..=4) => Edit::Put(shape, rng.random_range(1..1_000) * 1_000_000),
-            _ => Edit::Increment(shape, rng.random_range(1..10_000)),
+            (_, 9) => Edit::Increment(shape, rng.random_range(1..10_000)),
+            _ => Edit::Increment(shape, rng.random_range(1..10_000) * 4),
         }
     }
 
@@ -205,7 +226,9 @@ impl RedisEdits {
         };
         let remaining = writes().filter(|(index, write)| !is_replaced(*index, write.edit));
         let remaining: Vec<_> = remaining
-            .filter(|(_, write)| matches!(write.edit, Edit::Put(..) | Edit::Increment(..) | Edit::Add(_)))
+            .filter(|(_, write)| {
+                matches!(write.edit, Edit::Put(..) | Edit::Raise(_) | Edit::Increment(..) | Edit::Add(_))
+            })
             .collect();
         let (late, kept): (Vec<&Applied>, _) =
             remaining.iter().map(|(_, write)| *write).partition(|write| self.is_late(write));
@@ -228,7 +251,13 @@ impl RedisEdits {
     pub(super) fn judge_time(&self, applied: u64, reply: &Reply) -> Result<bool, String> {
         let writes = || self.writes.iter().enumerate().filter(|(index, _)| applied >> index & 1 == 1);
         let keeps_time = |write: &Applied| {
-            let adds = matches!(write.edit, Edit::Increment(..) | Edit::Add(_) | Edit::Put(Shape::Hash, _));
+            let adds = matches!(
+                write.edit,
+                Edit::Increment(..)
+                    | Edit::Add(_)
+                    | Edit::Raise(_)
+                    | Edit::Put(Shape::Hash | Shape::Sorted, _)
+            );
             write.edit == Edit::Expire || adds && write.existed && self.shape.is_some()
         };
         let unseen_by = |expire: &Applied| {
@@ -257,6 +286,10 @@ impl RedisEdits {
     }
 }
 
+fn number(quarters: i64) -> f64 {
+    quarters as f64 / 4.0
+}
+
 /// True if these are replies to the reads of all types after the remaining writes.
 fn are_right(replies: &[Reply], edits: &[Edit]) -> bool {
     let shown = edits.iter().filter_map(|edit| edit.shape()).min();
@@ -269,19 +302,25 @@ fn are_right(replies: &[Reply], edits: &[Edit]) -> bool {
 /// Returns the replies that the read of a type may give after the remaining writes.
 fn allowed(shape: Shape, edits: &[Edit]) -> Vec<Reply> {
     let mut values = Vec::new();
+    let mut raised = Vec::new();
     let mut sum = None;
     let mut members = BTreeSet::new();
     for edit in edits.iter().filter(|edit| edit.shape() == Some(shape)) {
         match edit {
             Edit::Put(_, value) => values.push(*value),
+            Edit::Raise(value) => raised.push(*value),
             Edit::Increment(_, amount) => *sum.get_or_insert(0) += amount,
             Edit::Add(member) => drop(members.insert(*member)),
-            Edit::DeleteField | Edit::Remove(_) | Edit::Delete | Edit::Expire => {}
+            Edit::DeleteField(_) | Edit::Remove(_) | Edit::Delete | Edit::Expire => {}
         }
     }
-    let text = |number: i64| Reply::bulk(number.to_string());
+    values.extend(if values.is_empty() { raised.into_iter().max().into_iter().collect() } else { raised });
+    let text = |quarters: i64| match shape {
+        Shape::Sorted => Reply::double(number(quarters)),
+        _ => Reply::bulk(number(quarters).to_string()),
+    };
     if shape == Shape::Set {
-        vec![Reply::Set(members.into_iter().map(i64::from).map(text).collect())]
+        vec![Reply::Set(members.iter().map(u8::to_string).map(Reply::bulk).collect())]
     } else if values.is_empty() {
         vec![sum.map_or(Reply::Null, text)]
     } else {
@@ -299,17 +338,17 @@ mod tests {
         let dot = |node, seq| Dot::new(OriginId(node), seq);
         let wrong_type = || Reply::error("WRONGTYPE");
         let (kept, lost) = (
-            [Reply::bulk("3"), wrong_type(), wrong_type()],
-            [Reply::Null, Reply::Null, Reply::Set(Vec::new())],
+            [Reply::bulk("3"), wrong_type(), wrong_type(), wrong_type()],
+            [Reply::Null, Reply::Null, Reply::Set(Vec::new()), Reply::Null],
         );
         // The node that is given up, and whether the second increment has seen the deletion.
         for (removed, has_deletion, may_lose) in
             [(None, 0, false), (Some(2), 0, false), (Some(0), 1, false), (Some(0), 0, true)]
         {
             let mut key = RedisEdits { shape: None, writes: Vec::new() };
-            key.record(0, Edit::Increment(Shape::String, 5), [dot(0, 1); 2], 0, false);
+            key.record(0, Edit::Increment(Shape::String, 20), [dot(0, 1); 2], 0, false);
             key.record(1, Edit::Delete, [dot(1, 1); 2], 1, true);
-            key.record(0, Edit::Increment(Shape::String, 3), [dot(0, 2); 2], 1 | has_deletion << 1, true);
+            key.record(0, Edit::Increment(Shape::String, 12), [dot(0, 2); 2], 1 | has_deletion << 1, true);
             removed.into_iter().for_each(|node| key.give_up(node, &[dot(1, 1)].into_iter().collect()));
             assert!(key.judge(0b111, &kept).is_ok());
             assert_eq!(key.judge(0b111, &lost).is_ok(), may_lose, "{removed:?}, {has_deletion}");

@@ -1,6 +1,7 @@
 //! Clients of Redis, in runs with the option `redis`. They run commands at any node, as if each
 //! node were a home. `ledger` judges their reads, and `publications` their messages.
 
+mod boards;
 mod ledger;
 mod publications;
 
@@ -72,6 +73,9 @@ impl Simulation {
         }
         if self.rng.redis.random_ratio(1, 8) && !self.machines[at].is_nearly_full() {
             self.write_brief_key(at)?;
+        }
+        if self.rng.redis.random_ratio(1, 3) && !self.machines[at].is_nearly_full() {
+            self.write_board(at)?;
         }
         if self.rng.redis.random_ratio(1, 100) && self.figures.redis_flushes < FLUSHES_MAX {
             self.flush(at, self.shard_of_redis_key(key))?;

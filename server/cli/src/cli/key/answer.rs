@@ -5,6 +5,7 @@ use crate::cli::CliError;
 use crate::cli::args::KeyArg;
 use crate::cli::terminal::{Format, escape, escape_value, on_one_line};
 use meridian_api::kv::key64;
+use meridian_api::sorted::Score;
 use meridian_api::value::Embedded;
 use meridian_api::{header, strong};
 use meridian_client::Answer;
@@ -146,7 +147,11 @@ fn named(key: &KeyArg) -> JsonLine<'_> {
 }
 
 fn number(answer: &Answer) -> Result<&RawValue, CliError> {
-    let is_number = |json: &&RawValue| serde_json::from_str::<i128>(json.get()).is_ok();
+    let is_number = |json: &&RawValue| {
+        let is_score = answer.header(header::TYPE) == Some("sorted")
+            && serde_json::from_str::<Score>(json.get()).is_ok();
+        is_score || serde_json::from_str::<i128>(json.get()).is_ok()
+    };
     parsed(answer).filter(is_number).ok_or_else(|| unexpected("a number"))
 }
 

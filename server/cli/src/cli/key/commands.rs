@@ -2,13 +2,15 @@
 
 use crate::cli::args::{self, content_type, field, member, time_to_live, word};
 use crate::cli::connect;
+use clap::builder::NonEmptyStringValueParser;
 use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgGroup, Command, value_parser};
+use meridian_api::sorted::Score;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
 /// Returns the definitions.
-pub(in crate::cli) fn commands() -> [Command; 14] {
+pub(in crate::cli) fn commands() -> [Command; 15] {
     [
         put(),
         get(),
@@ -16,6 +18,7 @@ pub(in crate::cli) fn commands() -> [Command; 14] {
         inc(),
         add(),
         rem(),
+        score(),
         enable(),
         disable(),
         observe(),
@@ -75,6 +78,7 @@ fn get() -> Command {
         .arg(stale.help("Read a strong key from the node's own copy, which needs no majority and may be old"))
         .arg(raw.help("Print the exact bytes even on a terminal, including control characters"))
         .arg(contains.help("Print true if a set has MEMBER, and false otherwise"))
+        .args(ranks())
         .arg(staleness.help("Maximum age of what is printed, like 500ms; newer data is fetched if needed"))
         .after_help(
             "Examples:\n  \
@@ -83,6 +87,7 @@ fn get() -> Command {
              meridian get users/43 --path /address/city\n  \
              meridian get users/42 --consistency quorum\n  \
              meridian get users/42/tags --contains opera\n  \
+             meridian get games/top --order desc --limit 10\n  \
              meridian get pictures/ada > ada.png",
         )
 }
@@ -168,7 +173,7 @@ fn add() -> Command {
 }
 
 fn rem() -> Command {
-    verb("rem", "Removes members from a set").arg(some_members()).arg(context()).after_help(
+    verb("rem", "Removes members from a set or a sorted set").arg(some_members()).arg(context()).after_help(
         "Examples:\n  \
          meridian rem users/42/tags opera\n  \
          meridian rem users/43 opera --path /tags\n  \
@@ -177,11 +182,57 @@ fn rem() -> Command {
 }
 
 fn clear() -> Command {
-    verb("clear", "Removes all members of a set").arg(context()).after_help(
+    verb("clear", "Removes all members of a set or a sorted set").arg(context()).after_help(
         "Examples:\n  \
          meridian clear users/42/tags\n  \
          meridian clear users/43 --path /tags",
     )
+}
+
+fn score() -> Command {
+    let name = Arg::new("MEMBER").help("The member").required(true).allow_negative_numbers(true);
+    let number = Arg::new("SCORE").help("A number, inf or -inf").required(true).allow_hyphen_values(true);
+    let keep = Arg::new("keep").long("keep").value_name("WHICH").value_parser(["highest", "lowest"]);
+    let add = Arg::new("add").long("add").action(ArgAction::SetTrue).conflicts_with("keep");
+    whole_key("score", "Gives a member of a sorted set a score, and prints the one that it has then")
+        .args([
+            name.value_parser(NonEmptyStringValueParser::new()),
+            number.value_parser(parse_score),
+            ttl(),
+            initial_ttl(),
+        ])
+        .args([
+            keep.help("Keep the present score if it is better"),
+            add.help("Add SCORE to the present score"),
+        ])
+        .after_help(
+            "Examples:\n  \
+             meridian score games/top ada 12.5\n  \
+             meridian score games/top ada 0.5 --add\n  \
+             meridian score games/top bob 9 --keep highest",
+        )
+}
+
+fn parse_score(text: &str) -> Result<Score, &'static str> {
+    Score::parse(text).ok_or("expected a number like 12.5, inf or -inf")
+}
+
+/// Returns the options that read a part of a sorted set. They are sent as parameters.
+pub(super) fn ranks() -> [Arg; 6] {
+    let option = |name, value, help| {
+        Arg::new(name).long(name).value_name(value).help(help).conflicts_with_all(["path", "contains"])
+    };
+    let bound = |text: &str| parse_score(text).map(|_| text.to_owned());
+    let count = |text: &str| text.parse::<u64>().map(|count| count.to_string());
+    [
+        option("member", "MEMBER", "Print the score and the rank of a member of a sorted set")
+            .value_parser(NonEmptyStringValueParser::new()),
+        option("order", "ORDER", "Print a page of a sorted set in this order").value_parser(["asc", "desc"]),
+        option("min", "SCORE", "Leave out lower scores").allow_hyphen_values(true).value_parser(bound),
+        option("max", "SCORE", "Leave out higher scores").allow_hyphen_values(true).value_parser(bound),
+        option("offset", "N", "Skip N members of a sorted set").value_parser(count),
+        option("limit", "N", "Print a page of at most N members, up to 1000").value_parser(count),
+    ]
 }
 
 fn enable() -> Command {

@@ -5,10 +5,13 @@
 //! - The client may repeat a request, unless its effect would be doubled: an increment, or a value
 //!   of a `multi`.
 
+use super::commands;
 use crate::cli::CliError;
 use crate::cli::args::{DeleteArg, FieldArg, KeyArg, flag, one};
 use crate::config::VALUE_BYTES_LIMIT;
+use crate::line::raw;
 use clap::ArgMatches;
+use meridian_api::sorted::Score;
 use meridian_api::{header, kv, strong, ttl};
 use meridian_client::{Method, Request};
 use serde::Serialize;
@@ -34,7 +37,7 @@ pub(super) enum ResultKind {
     Value,
     /// Nothing but success.
     Done,
-    /// The new value of a counter, a `max` or a `min`.
+    /// The new value of a counter, a `max` or a `min`, or a score.
     Number,
     /// The new value of a flag.
     Bool,
@@ -120,7 +123,7 @@ fn with_condition(request: Request, key: &KeyArg, matches: &ArgMatches) -> Resul
 /// Returns the kind of an operation's result. For a field it is always the number of changes.
 fn operation_result(name: &str, has_field: bool) -> ResultKind {
     match name {
-        "inc" | "reset" | "observe" if !has_field => ResultKind::Number,
+        "inc" | "reset" | "observe" | "score" if !has_field => ResultKind::Number,
         "enable" | "disable" if !has_field => ResultKind::Bool,
         _ => ResultKind::ChangeCount,
     }
@@ -150,6 +153,11 @@ impl KeyOptions {
         }
         if let Some(member) = one::<String>(matches, "contains") {
             path = kv::with_parameter(&path, "contains", &member);
+        }
+        for name in commands::ranks().iter().map(|option| option.get_id().as_str()) {
+            path = one::<String>(matches, name)
+                .iter()
+                .fold(path, |path, it| kv::with_parameter(&path, name, it));
         }
         if flag(matches, "stale") {
             path = kv::with_parameter(&path, "stale", "true");
@@ -195,7 +203,11 @@ impl KeyOptions {
 #[derive(Default, Serialize)]
 struct Operation<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
-    by: Option<i64>,
+    by: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keep: Option<&'a String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    member: Option<&'a String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     members: Option<Vec<&'a String>>,
     op: &'a str,
@@ -219,7 +231,17 @@ fn operation<'a>(
     Ok(match name {
         "put" => Operation { op: "set", value: Some(json_value(matches, input)?), ..default },
         "del" => Operation { op: "remove", ..default },
-        "inc" => Operation { op: "increment", by: Some(one(matches, "BY").unwrap_or(1)), ..default },
+        "inc" => {
+            Operation { op: "increment", by: Some(raw(&one::<i64>(matches, "BY").unwrap_or(1))), ..default }
+        }
+        "score" => {
+            let (member, number) = (matches.get_one("MEMBER"), matches.get_one::<Score>("SCORE").map(raw));
+            if flag(matches, "add") {
+                Operation { op: "increment", member, by: number, ..default }
+            } else {
+                Operation { op: "score", member, value: number, keep: matches.get_one("keep"), ..default }
+            }
+        }
         "add" => Operation { op: "add", members: members(), ..default },
         "rem" => Operation { op: "remove", members: members(), ..default },
         "observe" => {

@@ -5,10 +5,12 @@ use crate::line::{ExportLine, is_json, raw};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use meridian_api::kv::{key_path, with_parameter};
+use meridian_api::name::from_text;
+use meridian_api::sorted::ScoredMember;
 use meridian_api::value::{DEPTH_MAX, Embedded, bytes_of, depth};
 use meridian_client::Code;
 use meridian_core::cell::{Type, VALUE_BYTES_MAX};
-use meridian_core::name::{Bucket, ContentType, Key};
+use meridian_core::name::{Bucket, ContentType, Key, MEMBER_BYTES_MAX};
 use meridian_core::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -48,6 +50,7 @@ pub(super) enum RecordValue {
     Bytes { content_type: String, bytes: Vec<u8> },
     Number(i64),
     Members(Vec<String>),
+    Scores(Vec<ScoredMember>),
     Flag(bool),
     EmptyMap,
 }
@@ -81,6 +84,7 @@ impl Record {
         let name = given.kind.take().ok_or("`type` is missing")?;
         let kind = Type::named(&name).ok_or_else(|| format!("unknown type `{name}`"))?;
         let content = match kind {
+            Type::Sorted if !given.path.is_empty() => return Err("a sorted set cannot be a field".into()),
             Type::Register | Type::Multi => take_bytes(&mut given)?,
             _ if given.text.is_some() || given.base64.is_some() || given.content_type.is_some() => {
                 return Err(format!("a {name} has no `text`, `base64` or `content_type`"));
@@ -132,7 +136,14 @@ impl Record {
 
     /// Returns the bytes that count for a node's limit of values.
     pub(super) fn value_bytes(&self) -> usize {
-        if let RecordValue::Bytes { bytes, .. } = &self.content { bytes.len() } else { 0 }
+        match &self.content {
+            RecordValue::Bytes { bytes, .. } => bytes.len(),
+            RecordValue::Scores(members) => {
+                let lengths = members.iter().map(|it| from_text(&it.member).len());
+                lengths.filter(|bytes| *bytes > MEMBER_BYTES_MAX).max().unwrap_or(0)
+            }
+            _ => 0,
+        }
     }
 
     /// Returns the bytes that the record counts as a strong key, without the name of its bucket.
@@ -147,7 +158,7 @@ impl Record {
 
     /// True if the value may have several records.
     pub(super) fn has_parts(&self) -> bool {
-        matches!(self.kind, Some(Type::Set | Type::Multi))
+        matches!(self.kind, Some(Type::Set | Type::Multi | Type::Sorted))
     }
 }
 
@@ -193,11 +204,11 @@ pub(super) fn set_fields(content_type: &str, bytes: &[u8]) -> String {
 }
 
 /// Divides members into parts that fit into a request.
-pub(super) fn parts(mut members: &[String]) -> impl Iterator<Item = &[String]> {
+pub(super) fn parts<T>(mut members: &[T], bytes_of: fn(&T) -> usize) -> impl Iterator<Item = &[T]> {
     std::iter::from_fn(move || {
         let mut bytes = 0;
-        let fits = |member: &&String| {
-            bytes += member.len();
+        let fits = |member: &&T| {
+            bytes += bytes_of(member);
             bytes <= MEMBERS_MAX.1
         };
         let count = members.iter().take(MEMBERS_MAX.0).take_while(fits).count();
@@ -242,6 +253,15 @@ fn typed_value(kind: Type, json: &str) -> Result<RecordValue, String> {
                 serde_json::from_str(json).map_err(|_| expected("a list of strings"))?;
             members.iter().try_for_each(|it| member(it).map(drop)).map_err(|error| error.to_string())?;
             Ok(RecordValue::Members(members))
+        }
+        Type::Sorted => {
+            let members = serde_json::from_str(json).ok();
+            let is_valid =
+                |it: &ScoredMember| !it.member.is_empty() && from_text(&it.member).len() <= VALUE_BYTES_MAX;
+            let members = members.filter(|members: &Vec<_>| members.iter().all(is_valid));
+            members
+                .map(RecordValue::Scores)
+                .ok_or_else(|| expected(r#"a list like [{"member":"a","score":1.5}]"#))
         }
         Type::Flag => json.parse().map(RecordValue::Flag).map_err(|_| expected("true or false")),
         Type::Map if json == "{}" => Ok(RecordValue::EmptyMap),

@@ -10,6 +10,7 @@ use crate::line::{ExportLine, raw};
 use meridian_api::header;
 use meridian_api::kv::{bucket_path, key64, with_parameter};
 use meridian_api::listing::{KeyEntry, KeyPage};
+use meridian_api::sorted::ScoredMember;
 use meridian_api::value::bytes_of;
 use meridian_client::{Answer, Client, Method, Request};
 use meridian_core::name::Bucket;
@@ -136,7 +137,10 @@ impl Walk {
         cursor: Option<String>,
         steps: &mut WalkSteps,
     ) -> Result<(), CliError> {
-        let path = with_parameter(&self.path_of(&line)?, "limit", "1000") + "&skip_large=true";
+        // In the order of scores, a member could move past the cursor.
+        let option =
+            if line.kind.as_deref() == Some("sorted") { "&order=member" } else { "&skip_large=true" };
+        let path = with_parameter(&self.path_of(&line)?, "limit", "1000") + option;
         let Some(answer) = self.get(at_cursor(path, cursor.as_deref())).await? else {
             return if line.kind.is_none() { self.whole(line, steps).await } else { Ok(()) };
         };
@@ -198,7 +202,13 @@ impl WalkSteps {
     fn value(&mut self, line: ExportLine, value: &RawValue) -> Result<(), CliError> {
         match line.kind.as_deref() {
             Some("set") if value.get() != "[]" => {
-                for part in parts(&parsed::<Vec<String>>(value.get().as_bytes())?) {
+                for part in parts(&parsed::<Vec<String>>(value.get().as_bytes())?, String::len) {
+                    self.line(&ExportLine { value: Some(raw(part)), ..line.clone() });
+                }
+            }
+            Some("sorted") if value.get() != "[]" => {
+                let members: Vec<ScoredMember> = parsed(value.get().as_bytes())?;
+                for part in parts(&members, |it| it.member.len()) {
                     self.line(&ExportLine { value: Some(raw(part)), ..line.clone() });
                 }
             }
@@ -228,7 +238,7 @@ impl WalkSteps {
 
     fn read_as(&mut self, line: ExportLine, kind: &str) {
         let line = Box::new(ExportLine { kind: Some(kind.into()), ..line });
-        self.read(if matches!(kind, "set" | "map") {
+        self.read(if matches!(kind, "set" | "map" | "sorted") {
             WalkRead::Page(line, None)
         } else {
             WalkRead::Whole(line)

@@ -10,6 +10,7 @@ use crate::cli::CliError;
 use crate::line::raw;
 use meridian_api::header;
 use meridian_api::kv::{key_path, key64, policy_path, with_parameter};
+use meridian_api::sorted::ScoredMember;
 use meridian_api::strong::is_strong;
 use meridian_client::{Client, Code, Method, Request};
 use meridian_core::cell::Type;
@@ -173,12 +174,13 @@ impl KeyWriter {
                 return self.create_empty(record, ops).await;
             }
             RecordValue::Members(members) => {
-                for part in parts(members) {
+                for part in parts(members, String::len) {
                     let add = op(&format!(r#""op":"add","members":{}"#, raw(part)));
                     self.post(LoadStage::Write, record, &add, part.len()).await?;
                 }
                 return Ok(());
             }
+            RecordValue::Scores(members) => return self.add_scores(record, members).await,
             RecordValue::EmptyMap => {
                 let field = [path, &[PLACEHOLDER.to_owned()][..]].concat();
                 let ops = [r#""op":"enable""#, r#""op":"remove""#].map(|op| operation(&field, None, op));
@@ -186,6 +188,23 @@ impl KeyWriter {
             }
         };
         self.post(LoadStage::Write, record, &ops, 1).await
+    }
+
+    async fn add_scores(&mut self, record: &Record, members: &[ScoredMember]) -> Result<(), CliError> {
+        let score = |it: &ScoredMember| {
+            format!(r#"{{"op":"score","member":{},"value":{}}}"#, raw(&it.member), raw(&it.score))
+        };
+        if members.is_empty() {
+            let remove = format!(r#"{{"op":"remove","member":"{PLACEHOLDER}"}}"#);
+            return self
+                .create_empty(record, [score(&ScoredMember::new(PLACEHOLDER.as_bytes(), 0.0)), remove])
+                .await;
+        }
+        for part in parts(members, |it| it.member.len()) {
+            let ops: Vec<String> = part.iter().map(score).collect();
+            self.post(LoadStage::Write, record, &ops.join(","), part.len()).await?;
+        }
+        Ok(())
     }
 
     async fn create_empty(&mut self, record: &Record, [add, remove]: [String; 2]) -> Result<(), CliError> {

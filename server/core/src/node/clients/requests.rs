@@ -19,10 +19,12 @@ use crate::replica::expire::PurgeList;
 use crate::replica::read::{self, ReadResult};
 use crate::replica::write::{self, Author, DefaultTtl, PreparedWrite, Write, WriteRequest, Written};
 use crate::rows::{self, KeyRef, Origins};
+use crate::score::NAMED_BYTES_MAX;
 use crate::storage::{Overlay, Read, StorageError};
 use crate::types::counter::CounterOp;
 use crate::types::flag::FlagOp;
 use crate::types::set::SetOp;
+use crate::types::sorted::SortedOp;
 use crate::types::{Failure, Refusal, View};
 use crate::version_vector::VersionVector;
 use alloc::collections::BTreeMap;
@@ -341,5 +343,9 @@ fn only_adds(write: &Write) -> bool {
         Write::Set(ops) => ops.iter().all(|op| matches!(op, SetOp::Add(_))),
         Write::Flag(ops) => ops.iter().all(|op| matches!(op, FlagOp::Enable)),
         Write::Map(ops) => ops.iter().all(|op| only_adds(&op.write)),
+        // A score replaces increments that this node does not know.
+        Write::Sorted(ops) => ops
+            .iter()
+            .all(|op| matches!(op, SortedOp::Increment(member, _) if member.len() <= NAMED_BYTES_MAX)),
     }
 }

@@ -5,12 +5,13 @@ use crate::cell::{Sibling, Type};
 use crate::counts::Counted;
 use crate::delta::{self, Effect, SlotEnd};
 use crate::expiry::Generation;
-use crate::path::Path;
+use crate::path::{Path, RANKED};
 use crate::rows::Parts;
 use crate::storage::StorageError;
 use crate::types::counter::Slots;
 use crate::types::map::ResetLimit;
 use crate::types::set::SetChange;
+use crate::types::sorted::{Ranking, SortedChange};
 use crate::types::{
     Failure, Target, Write, Written, choose, flat, map, partial_context, plain, removed_heads, removes_dot,
     set,
@@ -27,6 +28,9 @@ impl Existing<'_> {
         let (counted, removed) = match written {
             Written::Set(SetChange { removed: removed @ 1.., .. }) => (Counted::Members, removed),
             Written::Map(removed @ 1..) if write.deletes_only_fields() => (Counted::Fields, removed),
+            Written::Sorted(SortedChange { change: SetChange { removed: removed @ 1.., .. }, .. }) => {
+                return Ok(Ranking::open(view)?.count() <= removed);
+            }
             _ => return Ok(false),
         };
         Ok(match view.count(counted)? {
@@ -86,10 +90,11 @@ impl Existing<'_> {
             if head.is_empty() && self.types.is_empty() { Parts::default() } else { view.parts()? };
         let takes_all = (takes(Type::Set) || !parts.members)
             && (takes(Type::Map) || !parts.fields)
+            && (takes(Type::Sorted) || !parts.ranked)
             && partial_context(*view, *context).is_none();
-        if (parts.members || parts.fields) && takes_all && view.is_large(self.rows_max)? {
+        if parts.has_collection() && takes_all && view.is_large(self.rows_max)? {
             effects.push((Path::default(), Effect::Wipe { below: Generation::END, end: SlotEnd::Reset }));
-            (parts.members, parts.fields) = (false, false);
+            parts = Parts { slots: parts.slots, ..Parts::default() };
         }
         if takes(Type::Set) && parts.members {
             effects.extend(set::clear(*view, *context)?.map(|clear| (Path::default(), clear)));
@@ -106,8 +111,12 @@ impl Existing<'_> {
             };
             effects.extend(reset.map(|reset| (Path::default(), reset)));
         }
+        let room = &mut ResetLimit::default();
         if takes(Type::Map) && parts.fields {
-            effects.append(&mut map::removal(*view, *context, &mut ResetLimit::default())?);
+            effects.append(&mut map::removal(*view, *context, room)?);
+        }
+        if takes(Type::Sorted) && parts.ranked {
+            effects.append(&mut map::removal(view.at(&RANKED), *context, room)?);
         }
         Ok(effects)
     }

@@ -98,10 +98,10 @@ impl FieldTree {
 
     /// Returns the value of the field as one of its types.
     pub(crate) fn value(&self, key_type: Type) -> Option<Value> {
-        let counted = || Slots::of_field(self.slots.clone(), true).value();
+        let slots = || Slots::of_field(self.slots.clone(), true);
         Some(match key_type {
             _ if self.is_plain && plain::is_string(key_type) => {
-                single::string(&self.head, key_type, counted())
+                single::string(&self.head, key_type, &slots())
             }
             Type::Map => Value::Map(
                 self.fields
@@ -113,7 +113,7 @@ impl FieldTree {
                     .collect(),
             ),
             Type::Set => Value::Set(self.members.clone()),
-            Type::Counter => Value::Counter(counted()),
+            Type::Counter => Value::Counter(slots().value()),
             other => head_value(&self.head, other)?,
         })
     }
@@ -134,7 +134,7 @@ pub(crate) fn head_value(head: &Cell<Sibling>, key_type: Type) -> Option<Value> 
         Type::Flag => flag::value(head).map(Value::Flag),
         Type::Max => extremum::value(head, key_type).map(Value::Max),
         Type::Min => extremum::value(head, key_type).map(Value::Min),
-        Type::Counter | Type::Set | Type::Map => None,
+        Type::Counter | Type::Set | Type::Map | Type::Sorted => None,
     }
 }
 

@@ -22,7 +22,8 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 /// Fields of an operation that are the body of a POST. All others are parameters.
-const BODY_FIELDS: [&str; 7] = ["op", "ops", "by", "members", "value", "content_type", "path"];
+const BODY_FIELDS: [&str; 9] =
+    ["op", "ops", "by", "members", "value", "content_type", "path", "member", "keep"];
 
 /// The fields of a JSON object, in their order.
 pub(in crate::http) type Fields<'a> = Vec<(String, &'a RawValue)>;

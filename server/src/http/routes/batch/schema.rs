@@ -11,7 +11,8 @@ pub(in crate::http) fn all() -> Value {
     let text = json!({"type": "string"});
     let get = json!({
         "get": yes, "path": named("Pointer"), "contains": named("MemberName"), "member_prefix": text,
-        "limit": named("Limit"), "cursor": text,
+        "limit": named("Limit"), "cursor": text, "member": named("MemberName"), "order": words(&["asc", "desc", "member"]),
+        "min": named("Score"), "max": named("Score"), "offset": {"type": "integer", "format": "int64", "minimum": 0},
     });
     let attempts = json!({"type": "integer", "format": "int64", "minimum": 0});
     let attempts = described(attempts, "Stores a strong key as an item of a queue, as a restore does.");
@@ -19,7 +20,8 @@ pub(in crate::http) fn all() -> Value {
     let push = json!({"push": named("Value"), "content_type": named("ContentType")});
     let update = json!({
         "op": words(&[operations::schema::names(), &["push"]].concat()), "path": named("FieldPath"),
-        "by": {"type": "integer", "format": "int64"}, "members": named("Members"), "value": {},
+        "by": named("Score"), "member": named("MemberName"), "keep": words(&["highest", "lowest"]),
+        "members": named("Members"), "value": {},
         "content_type": named("ContentType"),
     });
     let updates = json!({"ops": list(named("Operation"), 1, OPERATIONS_MAX)});

@@ -3,6 +3,7 @@
 pub(in crate::http) mod list;
 pub(in crate::http) mod request;
 pub(in crate::http) mod read;
+mod sorted;
 pub(in crate::http) mod write;
 
 use crate::http::answer::{Answer, ApiError};

@@ -1,6 +1,7 @@
 //! GET and HEAD of a key: the whole value, one member, or a page of members or fields.
 
 use super::request::{KvRequest, SKIP_LARGE, refuse, set_context};
+use super::sorted;
 use crate::http::answer::{Answer, ApiError, JSON, KEY_TYPE, not_modified, with_body};
 use crate::http::consistency;
 use crate::http::exchange::Exchange;
@@ -23,6 +24,7 @@ use meridian_core::id::Dot;
 use meridian_core::name::ContentType;
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::types::Value;
+use meridian_core::types::sorted::{PageOrder, RankQuery};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use xxhash_rust::xxh3::xxh3_128;
@@ -130,7 +132,26 @@ pub(in crate::http) fn read_request(
     let limit = parameters.limit()?;
     let cursor = parameters.bytes("cursor");
     let is_page = prefix.is_some() || limit.is_some() || cursor.is_some();
-    let part = if let Some(member) = contains {
+    let after = |prefix: &str| {
+        let collection = Collection { key: &kv.key, path: &path, prefix };
+        let open = |cursor: &[u8]| service.tokens.open_page(&kv.bucket, &collection, cursor);
+        cursor.as_deref().filter(|cursor| !cursor.is_empty()).map(open).transpose()
+    };
+    let part = if let Some(part) = sorted::take(&mut parameters)? {
+        match part {
+            _ if contains.is_some() || prefix.is_some() => {
+                return Err(invalid("`contains` and `member_prefix` are not for a sorted set: use `member`"));
+            }
+            Part::Ranks(query) => {
+                let after = after(scope(&Part::Ranks(query.clone())))?;
+                Part::Ranks(RankQuery { after, limit: limit.unwrap_or(LIMIT_USUAL), ..query })
+            }
+            _ if is_page => {
+                return Err(invalid("`member` asks for one member: it excludes `limit` and `cursor`"));
+            }
+            part => part,
+        }
+    } else if let Some(member) = contains {
         if is_page {
             let detail = "`contains` asks for one member: it excludes `member_prefix`, `limit` and `cursor`";
             return Err(invalid(detail));
@@ -139,14 +160,20 @@ pub(in crate::http) fn read_request(
         Part::Member(member.map_err(|error| invalid(format!("invalid `contains`: {error}")))?)
     } else if is_page {
         let prefix = prefix.unwrap_or_default();
-        let collection = Collection { key: &kv.key, path: &path, prefix: &prefix };
-        let open = |cursor: Vec<u8>| service.tokens.open_page(&kv.bucket, &collection, &cursor);
-        let after = cursor.filter(|cursor| !cursor.is_empty()).map(open).transpose()?;
-        Part::Page { prefix, after, limit: limit.unwrap_or(LIMIT_USUAL) }
+        Part::Page { after: after(&prefix)?, prefix, limit: limit.unwrap_or(LIMIT_USUAL) }
     } else {
         Part::Whole
     };
     Ok(ReadRequest { named: kv.named, path, part })
+}
+
+/// Returns the text that ties the cursor of a sorted set to its order.
+fn scope(part: &Part) -> &'static str {
+    match part {
+        Part::Ranks(RankQuery { order: PageOrder::Descending, .. }) => "desc",
+        Part::Ranks(RankQuery { order: PageOrder::ByName, .. }) => "member",
+        _ => "",
+    }
 }
 
 /// Returns the error for a read that found nothing: the key is missing, or the field in its map.
@@ -170,6 +197,12 @@ pub(in crate::http) fn part_json(
 ) -> Result<Option<Box<RawValue>>, ApiError> {
     Ok(match (&request.part, value) {
         (Part::Member(_), Value::Set(found)) => Some(raw(&!found.is_empty())),
+        (Part::Whole, _) => None,
+        (part, Value::Sorted(page)) => {
+            let collection = Collection { key, path: &request.path, prefix: scope(part) };
+            let next = next.map(|last| service.tokens.page(bucket, &collection, &last));
+            Some(raw(&sorted::answer(part, page, next)))
+        }
         (Part::Page { prefix, .. }, _) => {
             let collection = Collection { key, path: &request.path, prefix };
             let skipped =

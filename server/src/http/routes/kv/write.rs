@@ -19,11 +19,13 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
 use meridian_api::error::Code;
 use meridian_api::level::Unconfirmed;
+use meridian_api::sorted::Score;
 use meridian_core::cell::Type;
 use meridian_core::name::ContentType;
 use meridian_core::replica::write::{Write, WriteRequest, Written};
 use meridian_core::types::Value;
 use meridian_core::types::set::SetChange;
+use meridian_core::types::sorted::SortedChange;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
@@ -191,6 +193,7 @@ fn written_answer(written: Written) -> Answer {
         Written::Set(_) => Type::Set,
         Written::Flag(_) => Type::Flag,
         Written::Map(_) => Type::Map,
+        Written::Sorted(_) => Type::Sorted,
     };
     let answer = written_json(written)
         .map_or_else(no_content, |body| with_body(StatusCode::OK, JSON, body.get().to_owned()));
@@ -202,7 +205,11 @@ pub(in crate::http) fn written_json(written: Written) -> Option<Box<RawValue>> {
     Some(match written {
         Written::Done | Written::Put(_) => return None,
         Written::Counter(sum) => raw(&sum),
-        Written::Set(SetChange { added, removed, more }) => raw(&ChangesView::Set { added, removed, more }),
+        Written::Sorted(SortedChange { score: Some(score), .. }) => raw(&Score(score.get())),
+        Written::Set(SetChange { added, removed, more })
+        | Written::Sorted(SortedChange { change: SetChange { added, removed, more }, .. }) => {
+            raw(&ChangesView::Set { added, removed, more })
+        }
         Written::Flag(enabled) => raw(&enabled),
         Written::Extremum(_, number) => raw(&number),
         Written::Map(changed) => raw(&ChangesView::Map { changed }),

@@ -118,6 +118,8 @@ fn unions() -> Value {
     let set = json!({"type": "array", "items": {"type": "string"}, "description": "A set, in byte order."});
     let map = json!({"type": "object", "additionalProperties": true, "description": "A map."});
     let stored = json!({"description": "A `register` or `multi`: any JSON that a client has stored."});
+    let rank = json!({"type": "integer", "format": "int64", "minimum": 0});
+    let members = json!({"type": "array", "items": named("ScoredMember"), "description": "A sorted set."});
     let event = |name: &str, description, required: &[&str], data: Value| {
         let data = json!({"type": "string", "contentMediaType": "application/json", "contentSchema": data});
         let fields = json!({
@@ -126,14 +128,23 @@ fn unions() -> Value {
         object(description, &[&["event", "data"], required].concat(), fields)
     };
     json!({
+        "ScoredMember": object(
+            "A member of a sorted set. It has its rank in a page.", &["member", "score"],
+            json!({"member": {"type": "string"}, "score": named("Score"), "rank": rank}),
+        ),
+        "SortedPage": object(
+            "A page of a sorted set. `count` is the number of members between `min` and `max`.", &["members", "count"],
+            json!({"members": members, "count": rank, "next": {"type": "string"}}),
+        ),
+        "MemberRank": object("The place of a member.", &["score", "rank"], json!({"score": named("Score"), "rank": rank})),
         "ReadResult": {
             "description": "The value of a key, or a part of it. `Meridian-Type` tells which form it has.",
             // Generated clients take the first form that fits, and any object fits a page.
-            "anyOf": [number, flag, set, map, named("CollectionPage"), stored],
+            "anyOf": [number, flag, set, members, map, named("CollectionPage"), named("SortedPage"), named("MemberRank"), stored],
         },
         "UpdateResult": {
             "description": "The new value, the changes of a set or map, or an item of a queue.",
-            "anyOf": [number, flag, named("Changes"), named("Taken"), named("Pushed"), set, map, stored],
+            "anyOf": [number, named("Score"), flag, named("Changes"), named("Taken"), named("Pushed"), set, members, map, stored],
         },
         "Event": {
             "description": "One server-sent event of a watch.",

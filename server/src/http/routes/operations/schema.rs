@@ -6,12 +6,25 @@ use meridian_core::replica::write::OPERATIONS_MAX;
 use serde_json::{Value, json};
 
 /// The names of the schemas of the operations on merging keys.
-const MERGING: [&str; 8] = ["Set", "Increment", "Add", "Remove", "Observe", "Switch", "Expire", "Persist"];
+const MERGING: [&str; 11] = [
+    "Set",
+    "Increment",
+    "Add",
+    "Remove",
+    "Observe",
+    "Switch",
+    "SetScore",
+    "IncrementScore",
+    "RemoveMember",
+    "Expire",
+    "Persist",
+];
 
 /// Returns the schemas by name.
 pub(in crate::http) fn all() -> Value {
     let number = json!({"type": "integer", "format": "int64"});
     let members = named("Members");
+    let member = named("MemberName");
     let ops = list(named("Operation"), 1, OPERATIONS_MAX);
     let path = list(named("MemberName"), 0, DEPTH_MAX);
     let push = json!({"op": words(&["push"]), "value": named("Value"), "content_type": named("ContentType")});
@@ -32,6 +45,18 @@ pub(in crate::http) fn all() -> Value {
         "Switch": on_field(
             "Resets a counter, clears a set, or switches a flag.",
             &["reset", "clear", "enable", "disable"], &[], json!({}),
+        ),
+        "Score": {"description": "A score of a sorted set.", "anyOf": [{"type": "number"}, words(&["inf", "-inf"])]},
+        "SetScore": object(
+            "Gives a member of a sorted set a score, unless `keep` keeps the present one.", &["op", "member", "value"],
+            json!({"op": words(&["score"]), "member": member, "value": named("Score"), "keep": words(&["highest", "lowest"])}),
+        ),
+        "IncrementScore": object(
+            "Adds to the score of a member of a sorted set: 1 by default.", &["op", "member"],
+            json!({"op": words(&["increment"]), "member": member, "by": named("Score")}),
+        ),
+        "RemoveMember": object(
+            "Removes one member of a sorted set.", &["op", "member"], json!({"op": words(&["remove"]), "member": member}),
         ),
         "Expire": object("Sets the time to live.", &["op", "ttl"], json!({"op": words(&["expire"]), "ttl": named("Time")})),
         "Persist": object("Removes the time to live.", &["op"], json!({"op": words(&["persist"])})),
@@ -66,6 +91,7 @@ fn every_operation_has_a_schema() {
     let mut described: Vec<&str> = words.flatten().filter_map(Value::as_str).collect();
     let mut known = names().to_vec();
     described.sort_unstable();
+    described.dedup();
     known.sort_unstable();
     assert_eq!(described, known);
 }

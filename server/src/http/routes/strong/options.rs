@@ -14,8 +14,20 @@ use meridian_core::strong::{LeaseId, Precondition};
 use std::time::Duration;
 
 /// The parameters that [`check_register`] refuses.
-pub(super) const MERGING_ONLY: [&str; 7] =
-    ["ttl", "initial_ttl", "path", "contains", "member_prefix", "limit", "cursor"];
+pub(super) const MERGING_ONLY: [&str; 12] = [
+    "ttl",
+    "initial_ttl",
+    "path",
+    "contains",
+    "member_prefix",
+    "limit",
+    "cursor",
+    "member",
+    "order",
+    "min",
+    "max",
+    "offset",
+];
 
 /// Takes the options out of a request. Any level is accepted, because `strong` meets them all.
 pub(super) fn take(exchange: &Exchange<'_>, parameters: &mut Parameters) -> Result<StrongOptions, ApiError> {

@@ -157,7 +157,7 @@ impl<'a> Copier<'a> {
         shape: Shape,
         has_parts: &mut bool,
     ) -> Result<Option<Sight<KeyWrite>>, String> {
-        let width = if shape == Shape::Hash { 2 } else { 1 };
+        let width = shape.width();
         let mut cursor = CURSOR_START.to_vec();
         let mut length = PAGE_LENGTH;
         let mut part = Vec::new();

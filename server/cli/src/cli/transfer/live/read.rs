@@ -21,6 +21,14 @@ pub(super) enum Shape {
     String,
     Hash,
     Set,
+    Sorted,
+}
+
+impl Shape {
+    /// Returns the number of items of each field or member in a page.
+    pub(super) fn width(self) -> usize {
+        if matches!(self, Shape::Hash | Shape::Sorted) { 2 } else { 1 }
+    }
 }
 
 /// The result of a look at a key.
@@ -33,7 +41,7 @@ pub(super) enum Sight<T> {
 
 /// A string, or a part of a hash or set.
 pub(super) struct Portion {
-    /// The value, or the members, or fields and values in turn.
+    /// The value, or the members, or fields and values in turn, or members and scores.
     pub(super) items: Vec<Vec<u8>>,
     pub(super) cursor: Vec<u8>,
     pub(super) expires_at_ms: Option<i64>,
@@ -78,7 +86,8 @@ impl<'a> KeyReader<'a> {
                 "string" => Sight::Present((Shape::String, 0)),
                 "hash" => Sight::Present((Shape::Hash, PAGE_BYTES_GUESS)),
                 "set" => Sight::Present((Shape::Set, PAGE_BYTES_GUESS)),
-                other => Sight::Unfit(format!("unsupported type: {}", other.replace("zset", "sorted set"))),
+                "zset" => Sight::Present((Shape::Sorted, PAGE_BYTES_GUESS)),
+                other => Sight::Unfit(format!("unsupported type: {other}")),
             });
         }
         let is_string = |sight: &Sight<_>| matches!(sight, Sight::Present((Shape::String, _)));
@@ -103,7 +112,11 @@ impl<'a> KeyReader<'a> {
         if shape == Shape::String {
             self.link.queue(&[b"GET", key]);
         } else {
-            let name = if shape == Shape::Hash { b"HSCAN" } else { b"SSCAN" };
+            let name = match shape {
+                Shape::Hash => b"HSCAN",
+                Shape::Sorted => b"ZSCAN",
+                Shape::Set | Shape::String => b"SSCAN",
+            };
             self.link.queue(&[name, key, cursor, b"COUNT", length.to_string().as_bytes()]);
         }
         if self.has_expiry_times {
@@ -150,8 +163,8 @@ fn take_portion(reply: &mut Reply, shape: Shape) -> Option<Sight<Portion>> {
         Reply::Bulk(value) => (CURSOR_START.to_vec(), vec![mem::take(value)]),
         page => take_page(page)?,
     };
-    let mut names = items.iter().step_by(if shape == Shape::Hash { 2 } else { 1 });
-    Some(if shape != Shape::String && names.any(|name| name.len() > MEMBER_BYTES_MAX) {
+    let mut names = items.iter().step_by(shape.width());
+    Some(if matches!(shape, Shape::Hash | Shape::Set) && names.any(|name| name.len() > MEMBER_BYTES_MAX) {
         Sight::Unfit("a field or member has more than 4,096 bytes".into())
     } else if items.iter().any(|item| item.len() > VALUE_BYTES_MAX) {
         Sight::Unfit(VALUE_TOO_LARGE.into())

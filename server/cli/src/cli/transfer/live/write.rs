@@ -30,9 +30,13 @@ impl KeyWrite {
             Shape::String => b"SET",
             Shape::Hash => b"HSET",
             Shape::Set => b"SADD",
+            Shape::Sorted => b"ZADD",
         };
         let mut add = vec![name, key];
         add.extend(items.iter().map(Vec::as_slice));
+        if shape == Shape::Sorted {
+            add[2..].chunks_mut(2).for_each(<[_]>::reverse);
+        }
         let time = expires_at_ms.map(|time| time.to_string().into_bytes());
         if shape == Shape::String {
             if let Some(time) = &time {

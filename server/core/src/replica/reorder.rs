@@ -1,0 +1,98 @@
+//! Keeping the [order](crate::order) of sorted sets equal to their rows.
+//!
+//! A member is placed anew from all its rows, whatever has changed them: a delta, a repair, a purge
+//! or the first count.
+
+use super::edit::Edit;
+use crate::counts::{Counted, Coverage};
+use crate::expiry::Generation;
+use crate::order::{Forest, Placed, Tree};
+use crate::order_tree::Pages;
+use crate::path::Path;
+use crate::rows::{self, KeyRef};
+use crate::score::{Place, Score};
+use crate::storage::{Read, Space, StorageError};
+use crate::types::sorted;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::ops::Range;
+
+impl Edit<'_, '_> {
+    /// Places the members whose rows have changed since the last call. The rows must be counted.
+    pub(super) fn reorder(&mut self) -> Result<(), StorageError> {
+        let changed = core::mem::take(&mut self.tally.ranked);
+        let mut keys: BTreeMap<_, BTreeSet<Path>> = BTreeMap::new();
+        for row in changed.into_iter().filter(|_| *self.coverage != Coverage::Nothing) {
+            let Some((_, bucket, key, path)) = rows::location(Space::Cell, &row) else {
+                return Err(StorageError::Corrupt { space: Space::Cell, key: row, why: "invalid key" });
+            };
+            keys.entry((bucket, key)).or_default().insert(path);
+        }
+        let shard = self.shard;
+        keys.iter()
+            .try_for_each(|((bucket, key), paths)| self.reorder_key(KeyRef::key(shard, bucket, key), paths))
+    }
+
+    fn reorder_key(&mut self, key: KeyRef<'_>, members: &BTreeSet<Path>) -> Result<(), StorageError> {
+        let mut counts = self.read(|rows| rows.counts(key))?;
+        let has_slots =
+            *self.coverage != Coverage::All || counts.from(Generation::FIRST).of(Counted::RankedSlots) > 0;
+        let (prefix, before) = (key.all_parts(), counts.forest.clone());
+        let mut pages = Pages::new(key);
+        for path in members {
+            let name = path.fields()[0].as_bytes();
+            let scores =
+                self.read(|rows| sorted::scores_by_floor(rows, rows.origins, key.at(path), has_slots))?;
+            let old = rows::get_placed(&self.rows(), &prefix, name)?;
+            let new = place(&self.rows(), &mut pages, &mut counts.forest, name, &old, scores)?;
+            if new != old {
+                rows::put_placed(self.draft.batch, &prefix, name, &new);
+            }
+        }
+        pages.write(self.draft.batch);
+        counts.forest.trees.retain(|tree| tree.len > 0);
+        if counts.forest != before {
+            rows::put_counts(self.draft.batch, &prefix, &counts);
+        }
+        Ok(())
+    }
+}
+
+/// Moves a member from its old places to those of its scores, and returns these.
+fn place(
+    disk: &dyn Read,
+    pages: &mut Pages<'_>,
+    forest: &mut Forest,
+    name: &[u8],
+    old: &[Placed],
+    mut scores: Vec<(Range<Generation>, Score)>,
+) -> Result<Vec<Placed>, StorageError> {
+    let mut new = Vec::new();
+    for placed in old {
+        let tree = forest.trees.iter_mut().find(|tree| tree.root == placed.root && tree.len > 0);
+        let tree = tree.ok_or_else(|| pages.wrong())?;
+        if let Some(at) =
+            scores.iter().position(|(floors, score)| (floors, *score) == (&tree.floors, placed.score))
+        {
+            scores.remove(at);
+            new.push(*placed);
+        } else {
+            // Nobody reads a wiped tree. Emptying it from the front touches the fewest pages.
+            let place = (!tree.floors.is_empty()).then(|| Place::named(placed.score, name));
+            pages.remove(disk, tree.root, place.as_ref())?;
+            tree.len -= 1;
+        }
+    }
+    for (floors, score) in scores {
+        let at = forest.trees.iter().position(|tree| tree.floors == floors).unwrap_or_else(|| {
+            let root = pages.plant(forest);
+            forest.trees.push(Tree { root, floors, len: 0 });
+            forest.trees.len() - 1
+        });
+        forest.trees[at].len += 1;
+        let root = forest.trees[at].root;
+        pages.insert(disk, forest, root, Place::named(score, name))?;
+        new.push(Placed { root, score });
+    }
+    Ok(new)
+}

@@ -1,0 +1,202 @@
+//! The commands on a range of ranks, scores or names.
+
+use super::{replies, writes};
+use crate::call::{Call, Name, Outcome};
+use crate::commands::arguments::{self, integer, is};
+use crate::commands::values;
+use crate::error::Error;
+use crate::reply::Reply;
+use meridian_core::expiry::Lifetime;
+use meridian_core::plain_key::PlainType;
+use meridian_core::score::{Place, Score};
+use meridian_core::types::sorted::Ranking;
+use std::ops::Range;
+
+/// The kind of the ends of a range.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum By {
+    Rank,
+    Score,
+    Name,
+}
+
+/// A range as a command gives it.
+enum Span<'a> {
+    /// The first and the last rank. Negative ones count from the end.
+    Ranks(i64, i64),
+    Places(Place, Place),
+    Names(NameBound<'a>, NameBound<'a>),
+}
+
+enum NameBound<'a> {
+    Start,
+    Before(&'a [u8]),
+    After(&'a [u8]),
+    End,
+}
+
+impl By {
+    /// Returns the kind that the name of a command implies.
+    fn of_command(name: &str) -> By {
+        match name {
+            _ if name.contains("lex") => By::Name,
+            _ if name.ends_with("score") || name == "zcount" => By::Score,
+            _ => By::Rank,
+        }
+    }
+
+    fn parse<'a>(self, min: &'a [u8], max: &'a [u8]) -> Result<Span<'a>, Error> {
+        Ok(match self {
+            By::Rank => Span::Ranks(integer(min)?, integer(max)?),
+            By::Score => Span::Places(score_bound(min, false)?, score_bound(max, true)?),
+            By::Name => Span::Names(name_bound(min, false)?, name_bound(max, true)?),
+        })
+    }
+}
+
+fn score_bound(word: &[u8], is_max: bool) -> Result<Place, Error> {
+    let number = word.strip_prefix(b"(").unwrap_or(word);
+    let is_excluded = number.len() < word.len();
+    let text = str::from_utf8(number).ok().map(|text| if text.is_empty() { "0" } else { text.trim_start() });
+    let score = text.and_then(|text| Score::new(text.parse().ok()?));
+    let score = score.ok_or(Error::of("ERR min or max is not a float"))?;
+    Ok(if is_excluded == is_max { Place::before(score) } else { Place::after(score) })
+}
+
+fn name_bound(word: &[u8], is_max: bool) -> Result<NameBound<'_>, Error> {
+    match word {
+        b"-" => Ok(NameBound::Start),
+        b"+" => Ok(NameBound::End),
+        [first @ (b'(' | b'['), name @ ..] if (*first == b'(') == is_max => Ok(NameBound::Before(name)),
+        [b'(' | b'[', name @ ..] => Ok(NameBound::After(name)),
+        _ => Err(Error::of("ERR min or max not valid string range item")),
+    }
+}
+
+impl Span<'_> {
+    /// Returns the ranks of the members in the range, counted from the lowest score.
+    fn ranks(&self, ranking: &Ranking<'_>, is_reversed: bool) -> Result<Range<u64>, Error> {
+        let all = ranking.count();
+        let (start, end) = match self {
+            Span::Ranks(first, last) => {
+                let index = |rank: i64| if rank < 0 { rank + all.cast_signed() } else { rank };
+                let [start, end] = [index(*first), index(*last).saturating_add(1)]
+                    .map(|it| it.max(0).cast_unsigned().min(all));
+                if is_reversed { (all - end, all - start) } else { (start, end) }
+            }
+            Span::Places(min, max) => (ranking.rank(min)?, ranking.rank(max)?),
+            Span::Names(min, max) => {
+                // As in Redis, all members must have the same score.
+                let Some(first) = ranking.places(0..1)?.pop() else { return Ok(0..0) };
+                let score = ranking.member(&first)?.score;
+                let rank = |bound: &NameBound<'_>| match bound {
+                    NameBound::Start => Ok(0),
+                    NameBound::Before(name) => ranking.rank(&Place::of(score, name)),
+                    NameBound::After(name) => ranking.rank(&Place::of(score, name).next()),
+                    NameBound::End => Ok(all),
+                };
+                (rank(min)?, rank(max)?)
+            }
+        };
+        Ok(start..end.max(start))
+    }
+}
+
+/// Runs ZCOUNT and ZLEXCOUNT.
+pub(crate) fn zcount(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    let span = By::of_command(&arguments::name(words)).parse(&words[2], &words[3])?;
+    let ranks = call.read_as(&keys[0], PlainType::Sorted, |key, _| span.ranks(&key.ranking()?, false))?;
+    Ok(Reply::Integer(ranks.map_or(0, |ranks| ranks.end - ranks.start).cast_signed()))
+}
+
+/// Runs ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX.
+pub(crate) fn zremrange(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    let span = By::of_command(&arguments::name(words)).parse(&words[2], &words[3])?;
+    let found = call.prepare(&keys[0], PlainType::Sorted, |key, budget| {
+        let ranking = key.ranking()?;
+        let ranks = span.ranks(&ranking, false)?;
+        // All members go with one small delta, however many they are.
+        let some = (ranks != (0..ranking.count())).then(|| values::ranked(&ranking, ranks, budget));
+        Ok((ranking.count(), some.transpose()?))
+    })?;
+    match found {
+        None => Ok(Reply::count(0)),
+        Some((all, None)) => values::delete(call, &keys[0]).map(|()| Reply::Integer(all.cast_signed())),
+        Some((_, Some(some))) => {
+            writes::remove(call, &keys[0], some.iter().map(|it| &it.member)).map(Reply::count)
+        }
+    }
+}
+
+/// The options of ZRANGE.
+struct RangeOptions {
+    by: By,
+    is_reversed: bool,
+    with_scores: bool,
+    offset: i64,
+    /// The number of members; a negative one for all.
+    limit: i64,
+}
+
+impl RangeOptions {
+    fn parse(name: &str, mut words: &[Vec<u8>]) -> Result<RangeOptions, Error> {
+        let is_general = matches!(name, "zrange" | "zrangestore");
+        let (by, is_reversed) = (By::of_command(name), name.starts_with("zrev"));
+        let mut options = RangeOptions { by, is_reversed, with_scores: false, offset: 0, limit: -1 };
+        while let Some(word) = words.split_off_first() {
+            match words {
+                _ if is(word, "withscores") && name != "zrangestore" => options.with_scores = true,
+                [offset, limit, rest @ ..] if is(word, "limit") => {
+                    (options.offset, options.limit, words) = (integer(offset)?, integer(limit)?, rest);
+                }
+                _ if is(word, "rev") && is_general && !options.is_reversed => options.is_reversed = true,
+                _ if is(word, "bylex") && is_general && options.by == By::Rank => options.by = By::Name,
+                _ if is(word, "byscore") && is_general && options.by == By::Rank => options.by = By::Score,
+                _ => return Err(Error::SYNTAX),
+            }
+        }
+        match options.by {
+            By::Rank if options.limit != -1 => Err(Error::of(
+                "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
+            )),
+            By::Rank => Ok(RangeOptions { offset: 0, ..options }),
+            By::Name if options.with_scores => {
+                Err(Error::of("ERR syntax error, WITHSCORES not supported in combination with BYLEX"))
+            }
+            By::Name | By::Score => Ok(options),
+        }
+    }
+
+    /// Returns the part of a range that LIMIT leaves.
+    fn cut(&self, Range { start, end }: Range<u64>) -> Range<u64> {
+        let skipped = self.offset.cast_unsigned().min(end - start);
+        let taken = self.limit.cast_unsigned().min(end - start - skipped);
+        if self.is_reversed {
+            end - skipped - taken..end - skipped
+        } else {
+            start + skipped..start + skipped + taken
+        }
+    }
+}
+
+/// Runs ZRANGE, its older forms, and ZRANGESTORE.
+pub(crate) fn zrange(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    let (source, [from, to, options @ ..]) = (&keys[keys.len() - 1], &words[1 + keys.len()..]) else {
+        unreachable!("the table asks for a range")
+    };
+    let options = RangeOptions::parse(&arguments::name(words), options)?;
+    let (min, max) = if options.is_reversed && options.by != By::Rank { (to, from) } else { (from, to) };
+    let span = options.by.parse(min, max)?;
+    call.may_read(source)?;
+    let members = call.read_as(source, PlainType::Sorted, |key, budget| {
+        let ranking = key.ranking()?;
+        values::ranked(&ranking, options.cut(span.ranks(&ranking, options.is_reversed)?), budget)
+    })?;
+    let mut members = members.unwrap_or_default();
+    if let [target, _] = keys {
+        return values::set_sorted(call, target, members, Lifetime::Unlimited).map(Reply::count);
+    } else if options.is_reversed {
+        members.reverse();
+    }
+    Ok(replies::members(members, options.with_scores))
+}

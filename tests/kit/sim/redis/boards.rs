@@ -1,0 +1,49 @@
+//! Leaderboards: sorted sets that fill several pages, expire and are deleted. The ledger does not
+//! follow them. The check of the counts compares their stored order with their rows.
+
+use super::Simulation;
+use meridian_redis::reply::Reply;
+use rand::RngExt;
+
+/// Number of different members.
+const PLAYERS: u32 = 60;
+
+impl Simulation {
+    /// Runs a command that changes a leaderboard. An increment must answer the score that it leaves,
+    /// and a deleted board must begin empty.
+    pub(super) fn write_board(&mut self, at: usize) -> Result<(), String> {
+        let rng = &mut self.rng.redis;
+        let key = if rng.random() { "board" } else { "round" };
+        let (kind, ttl_ms, count) =
+            (rng.random_range(0..20), rng.random_range(100..3_000), rng.random_range(1..20));
+        // Long names fill a page soon.
+        let mut player =
+            || (f64::from(rng.random_range(1..300)) / 10.0, format!("{:->90}", rng.random_range(0..PLAYERS)));
+        let (score, member) = player();
+        let line = match kind {
+            0 => format!("DEL {key}"),
+            1 | 2 if key == "round" => format!("PEXPIRE {key} {ttl_ms}"),
+            1..4 => format!("ZPOPMIN {key} {count}"),
+            4 => format!("ZREM {key} {member}"),
+            5..11 => (0..count)
+                .map(|_| player())
+                .fold(format!("ZADD {key}"), |line, (score, member)| format!("{line} {score} {member}")),
+            _ => format!("ZINCRBY {key} {score} {member}"),
+        };
+        let (read, right) = match self.run_redis(at, &line)? {
+            answered @ Reply::Double(_) => (format!("ZSCORE {key} {member}"), answered),
+            Reply::Integer(1) if kind == 0 => {
+                match self.run_redis(at, &format!("ZADD {key} {score} {member}"))? {
+                    Reply::Error(_) => return Ok(()),
+                    _ => (format!("ZCARD {key}"), Reply::Integer(1)),
+                }
+            }
+            _ => return Ok(()),
+        };
+        let reply = self.run_redis(at, &read)?;
+        if reply != right {
+            return Err(format!("after {line}, n{} answers {reply:?} to {read}, not {right:?}", at + 1));
+        }
+        Ok(())
+    }
+}
