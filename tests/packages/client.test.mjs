@@ -85,6 +85,25 @@ test("any key reaches exactly that key", async () => {
   }
 });
 
+test("a sorted set keeps scores in order", async () => {
+  const bucket = fresh();
+  await same(Promise.all([bucket.rank("z", "a"), bucket.ranks("z")]), [undefined, []]);
+  await same(bucket.score("z", "a&b", 0.1), 0.1);
+  await same(bucket.addScore("z", "a&b", 0.2), 0.3);
+  for (const score of [1e20, 5]) await same(bucket.score("z", "c", score, { keep: "highest" }), 1e20);
+  await same(bucket.score("z", "d", -Infinity), -Infinity);
+  await same(bucket.rank("z", "a&b", { reverse: true }), { member: "a&b", score: 0.3, rank: 1 });
+  const range = { min: -Infinity, max: 1e20, offset: 2 };
+  await same(bucket.ranks("z", range), [{ member: "c", score: 1e20, rank: 2 }]);
+  await same(bucket.remove("z", ["c", "x"]), 1);
+  const left = [{ member: "d", score: -Infinity }, { member: "a&b", score: 0.3 }];
+  await same(bucket.get("z"), left);
+  await same(bucket.entries().next().then(({ value }) => value.value), left);
+  await assert.rejects(bucket.score("z", "d", NaN), TypeError);
+  for (const number of [0, 1, 2]) await bucket.score("long", `${number}`.repeat(600_000), number);
+  await same(bucket.ranks("long").then((all) => all.map(({ rank }) => rank)), [0, 1, 2]);
+});
+
 test("each type has its calls", async () => {
   const bucket = fresh();
   await same(bucket.increment("n"), 1);

@@ -17,7 +17,7 @@ from pathlib import Path
 from blocked import Blocked
 from nodes import BINARY, PATIENCE, PORT, Nodes, pass_on, serve_once
 
-from meridian_kv import Client, Edit, MeridianError, Session, aio
+from meridian_kv import Client, Edit, MeridianError, Scored, Session, aio
 from meridian_kv.recipes.work_queue import Queue
 
 KEYS = [".", "..", "a/../b", "a//b/", "a?b#c%2F +&x=1", "%", "Åse\u2028\x85😀\n", b"\xff\x00/.."]
@@ -95,6 +95,24 @@ class Calls(Base):
             self.assertEqual(bucket.get(key), index)
             bucket.delete(key)
             self.assertIsNone(bucket.read(key))
+
+    def test_a_sorted_set_keeps_scores_in_order(self):
+        bucket, lowest = self.bucket(), float("-inf")
+        self.assertEqual([bucket.rank("z", "a"), bucket.ranks("z")], [None, []])
+        self.assertEqual(
+            [bucket.score("z", "a&b", 0.1), bucket.add_score("z", "a&b", 0.2)], [0.1, 0.3]
+        )
+        self.assertEqual([bucket.score("z", "c", n, keep="highest") for n in (1e20, 5)], [1e20] * 2)
+        self.assertEqual(bucket.score("z", "d", lowest), lowest)
+        self.assertEqual(bucket.rank("z", "a&b", reverse=True), Scored("a&b", 0.3, 1))
+        self.assertEqual(bucket.ranks("z", min=lowest, max=1e20, offset=2), [Scored("c", 1e20, 2)])
+        self.assertEqual([bucket.remove("z", ["c", "x"]), bucket.rank("z", "c")], [1, None])
+        left = [Scored("d", lowest), Scored("a&b", 0.3)]
+        self.assertEqual([bucket.get("z"), *(it.value for it in bucket.entries())], [left, left])
+        self.assertRaises(ValueError, bucket.score, "z", "d", float("nan"))
+        for number in range(3):
+            bucket.score("long", str(number) * 600_000, number)
+        self.assertEqual([it.rank for it in bucket.ranks("long", reverse=True)], [0, 1, 2])
 
     def test_each_type_has_its_calls(self):
         bucket = self.bucket()

@@ -6,7 +6,7 @@ import { encode, except, hasCode } from "../../recipes/javascript/client.mjs";
 import { follow } from "../../recipes/javascript/config.mjs";
 import { withLock } from "../../recipes/javascript/lock.mjs";
 import { Edit, checkOptions, checkText, fromAnswer, fromBody, fromListing } from "./values.mjs";
-import { integer, listedKey, memberList, names, toBody } from "./values.mjs";
+import { fromScore, integer, listedKey, memberList, names, toBody, toScore } from "./values.mjs";
 
 /** @typedef {import("../../recipes/javascript/client.mjs").Answer} Answer */
 /** @typedef {import("../../recipes/javascript/lease.mjs").ClaimOptions} ClaimOptions */
@@ -14,6 +14,7 @@ import { integer, listedKey, memberList, names, toBody } from "./values.mjs";
 /** @typedef {import("./values.mjs").Integer} Integer */
 /** @typedef {import("./values.mjs").Key} Key */
 /** @typedef {import("./values.mjs").Path} Path */
+/** @typedef {import("./values.mjs").Scored} Scored */
 
 /**
  * @typedef {object} BucketOptions
@@ -188,7 +189,7 @@ export class Bucket {
   }
 
   /**
-   * Removes up to 1,000 members from a set.
+   * Removes up to 1,000 members from a set or a sorted set.
    * @param {Key} key
    * @param {string[] | Set<string>} members
    * @param {Seen} [options]
@@ -200,7 +201,7 @@ export class Bucket {
   }
 
   /**
-   * Empties a set.
+   * Empties a set or a sorted set.
    * @param {Key} key
    * @param {Seen} [options]
    * @returns {Promise<void>}
@@ -218,6 +219,72 @@ export class Bucket {
   async contains(key, member, options = {}) {
     const query = { ...checkOptions(options, ["path"]), contains: checkText(member) };
     return (await this.#read(key, query))?.value === true;
+  }
+
+  /**
+   * Gives a member of a sorted set a score, unless `keep` prefers its own.
+   * @param {Key} key
+   * @param {string} member
+   * @param {number} score
+   * @param {Expiry & {keep?: "highest" | "lowest"}} [options]
+   * @returns {Promise<number>} The score that it has then.
+   */
+  async score(key, member, score, options = {}) {
+    const { keep, ...expiry } = checkOptions(options, [...EXPIRY, "keep"]);
+    const op = { op: "score", member: checkText(member), value: toScore(score), keep };
+    return fromScore(await this.#post(key, op, expiry, EXPIRY));
+  }
+
+  /**
+   * Adds to the score of a member.
+   * @param {Key} key
+   * @param {string} member
+   * @param {number} [by]
+   * @param {Expiry} [options]
+   * @returns {Promise<number>} The new score.
+   */
+  async addScore(key, member, by = 1, options = {}) {
+    const op = { op: "increment", member: checkText(member), by: toScore(by) };
+    return fromScore(await this.#post(key, op, options, EXPIRY));
+  }
+
+  /**
+   * Returns a member's score and rank. With `reverse`, the highest has rank 0.
+   * @param {Key} key
+   * @param {string} member
+   * @param {{reverse?: boolean}} [options]
+   * @returns {Promise<Scored | undefined>}
+   */
+  async rank(key, member, options = {}) {
+    const order = checkOptions(options, ["reverse"]).reverse ? "desc" : "asc";
+    const found = (await this.#read(key, { member: checkText(member), order }))?.value;
+    return found ? { member, score: fromScore(found.score), rank: found.rank } : undefined;
+  }
+
+  /**
+   * Returns up to `limit` members with scores from `min` to `max`, the lowest first.
+   * @param {Key} key
+   * @param {{reverse?: boolean, min?: number, max?: number, offset?: number, limit?: number}}
+   *   [options] The default limit is 100.
+   * @returns {Promise<Scored[]>}
+   */
+  async ranks(key, options = {}) {
+    checkOptions(options, ["reverse", "min", "max", "offset", "limit"]);
+    const { reverse, limit = 100, ...range } = options;
+    /** @type {Scored[]} */
+    const found = [];
+    /** @type {string | undefined} */
+    let cursor;
+    while (found.length < limit) {
+      const size = Math.min(limit - found.length, PAGE_MAX);
+      const query = { ...range, order: reverse ? "desc" : "asc", limit: size, cursor };
+      /** @type {{members: any[], next?: string} | undefined} */
+      const page = (await this.#read(key, query))?.value;
+      found.push(...(page?.members ?? []).map((it) => ({ ...it, score: fromScore(it.score) })));
+      cursor = page?.next;
+      if (!cursor) break;
+    }
+    return found;
   }
 
   /**
@@ -321,7 +388,7 @@ export class Bucket {
 
   /**
    * @param {Key} key
-   * @param {{path?: Path}} options
+   * @param {{path?: Path, [parameter: string]: unknown}} options
    * @returns {Promise<Entry | undefined>}
    */
   async #read(key, { path = [], ...query }) {

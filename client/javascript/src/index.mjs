@@ -10,6 +10,7 @@ export { Bucket };
 
 /** @typedef {import("./values.mjs").Entry} Entry */
 /** @typedef {import("./values.mjs").Level} Level */
+/** @typedef {import("./values.mjs").Scored} Scored */
 /** @typedef {import("./values.mjs").WatchEvent} WatchEvent */
 /** @typedef {import("../../recipes/javascript/lock.mjs").Lock} Lock */
 

@@ -36,6 +36,14 @@ import { decode, encode, isJson } from "../../recipes/javascript/client.mjs";
  *   | {kind: "bookmark", cursor: string} | {kind: "reset"}} WatchEvent
  */
 
+/**
+ * A member of a sorted set.
+ * @typedef {object} Scored
+ * @property {string} member
+ * @property {number} score
+ * @property {number} [rank] The number of members before it. Only `rank` and `ranks` tell it.
+ */
+
 /** Changes to the fields of a map, which `Bucket.edit` applies together. */
 export class Edit {
   /** @type {object[]} */
@@ -191,6 +199,32 @@ export function integer(number) {
 }
 
 /**
+ * @param {number} score
+ * @returns {number | string} The score as JSON holds it: an infinity is a string.
+ */
+export function toScore(score) {
+  if (Number.isFinite(score)) return score;
+  if (score === Infinity || score === -Infinity) return score > 0 ? "inf" : "-inf";
+  throw new TypeError(`invalid score ${score}: use a number`);
+}
+
+/**
+ * @param {number | bigint | string} json
+ * @returns {number} The score in an answer.
+ */
+export function fromScore(json) {
+  return Number(typeof json === "string" ? json.replace("inf", "Infinity") : json);
+}
+
+/**
+ * @param {any[]} listed
+ * @returns {Scored[]} The members of a sorted set, without the ranks of pages.
+ */
+function fromScored(listed) {
+  return listed.map(({ member, score }) => ({ member, score: fromScore(score) }));
+}
+
+/**
  * @param {unknown} value
  * @returns {[Uint8Array, string]} The bytes and the content type with which a value is stored.
  */
@@ -229,6 +263,7 @@ export function fromAnswer(key, answer, value) {
   const type = header("meridian-type") ?? "register";
   const isSingle = ["register", "multi"].includes(type) && !header("meridian-siblings");
   const expiresIn = header("meridian-expires-in");
+  if (type === "sorted" && Array.isArray(value)) value = fromScored(value);
   return {
     key,
     value: type === "multi" && isSingle ? [value] : value,
@@ -255,6 +290,7 @@ export function fromListing(listed) {
     }
     if (type === "multi") value = [value];
   }
+  if (value !== undefined && type === "sorted") value = fromScored(value);
   return { key: listedKey(listed), value, type, contentType, expiresIn, revision };
 }
 

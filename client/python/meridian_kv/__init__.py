@@ -3,7 +3,7 @@
 from .blocking import Bucket, Client
 from .recipes.client import MeridianError, Session
 from .recipes.lock import Lock
-from .values import Edit, Entry, Event, Level
+from .values import Edit, Entry, Event, Level, Scored
 
 __all__ = [
     "Bucket",
@@ -14,5 +14,6 @@ __all__ = [
     "Level",
     "Lock",
     "MeridianError",
+    "Scored",
     "Session",
 ]

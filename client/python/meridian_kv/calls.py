@@ -24,14 +24,17 @@ from .values import (
     Key,
     Level,
     Path,
+    Scored,
     from_answer,
     from_body,
     from_listing,
+    from_scored,
     integer,
     listed_key,
     member_list,
     names,
     to_body,
+    to_score,
 )
 
 # Maximum number of keys, members or fields in a page. A node refuses more.
@@ -238,12 +241,12 @@ class Calls(BaseBucket):
     async def remove(
         self: BaseBucket, key: Key, members: Iterable[str], *, context: str | None = None
     ) -> int:
-        """Removes up to 1,000 members from a set. Returns the number of those that it had."""
+        """Removes up to 1,000 members from a set or sorted set. Returns how many it had."""
         op = {"op": "remove", "members": member_list(members)}
         return int((await self._post(key, op, context)).value()["removed"])
 
     async def clear(self: BaseBucket, key: Key, *, context: str | None = None) -> None:
-        """Empties a set."""
+        """Empties a set or a sorted set."""
         await self._post(key, {"op": "clear"}, context)
 
     async def contains(self: BaseBucket, key: Key, member: str, *, path: Path = ()) -> bool:
@@ -252,6 +255,67 @@ class Calls(BaseBucket):
             raise TypeError(f"invalid member {member!r}: use a str")
         entry = await self._read(key, path, contains=member)
         return entry is not None and entry.value is True
+
+    async def score(
+        self: BaseBucket,
+        key: Key,
+        member: str,
+        score: float,
+        *,
+        keep: Literal["highest", "lowest"] | None = None,
+        ttl: float | None = None,
+        initial_ttl: float | None = None,
+    ) -> float:
+        """Gives a member of a sorted set a score, unless `keep` prefers its own. Returns it."""
+        op = {"op": "score", "member": member, "value": to_score(score)}
+        op |= {"keep": keep} if keep else {}
+        return float((await self._post(key, op, ttl=ttl, initial_ttl=initial_ttl)).value())
+
+    async def add_score(
+        self: BaseBucket,
+        key: Key,
+        member: str,
+        by: float = 1,
+        *,
+        ttl: float | None = None,
+        initial_ttl: float | None = None,
+    ) -> float:
+        """Adds to the score of a member, and returns the new one."""
+        op = {"op": "increment", "member": member, "by": to_score(by)}
+        return float((await self._post(key, op, ttl=ttl, initial_ttl=initial_ttl)).value())
+
+    async def rank(
+        self: BaseBucket, key: Key, member: str, *, reverse: bool = False
+    ) -> Scored | None:
+        """Returns a member's score and rank, or None. With `reverse`, the highest has rank 0."""
+        if not isinstance(member, str):
+            raise TypeError(f"invalid member {member!r}: use a str")
+        entry = await self._read(key, (), member=member, order="desc" if reverse else "asc")
+        return (
+            from_scored([{"member": member, **entry.value}])[0] if entry and entry.value else None
+        )
+
+    async def ranks(
+        self: BaseBucket,
+        key: Key,
+        *,
+        reverse: bool = False,
+        min: float | None = None,
+        max: float | None = None,
+        offset: int = 0,
+        limit: int = 100,
+    ) -> list[Scored]:
+        """Returns up to `limit` members with scores from `min` to `max`, the lowest first."""
+        query = {"order": "desc" if reverse else "asc", "min": min, "max": max, "offset": offset}
+        found: list[Scored] = []
+        cursor = None
+        while (left := limit - len(found)) > 0:
+            size = left if left < PAGE_MAX else PAGE_MAX
+            entry = await self._read(key, (), **query, limit=size, cursor=cursor)
+            found += from_scored(entry.value["members"]) if entry else []
+            if not (cursor := entry and entry.value.get("next")):
+                break
+        return found
 
     async def enable(
         self: BaseBucket, key: Key, *, ttl: float | None = None, initial_ttl: float | None = None

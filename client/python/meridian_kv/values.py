@@ -2,6 +2,7 @@
 
 import base64
 import json
+import math
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -48,6 +49,16 @@ class Event:
     key: Key | None = None
     entry: Entry | None = None
     cursor: str | None = None
+
+
+@dataclass(frozen=True)
+class Scored:
+    """A member of a sorted set."""
+
+    member: str
+    score: float
+    # The number of members before it. Only `rank` and `ranks` tell it.
+    rank: int | None = None
 
 
 class Edit:
@@ -123,6 +134,20 @@ def integer(number: int) -> int:
     return number
 
 
+def to_score(number: float) -> float | str:
+    """Returns a score as JSON holds it: an infinity is a string."""
+    if isinstance(number, bool) or not isinstance(number, int | float):
+        raise TypeError(f"invalid score {number!r}: use a float")
+    if math.isnan(number):
+        raise ValueError("invalid score nan: use a number or an infinity")
+    return float(number) if math.isfinite(number) else str(number)
+
+
+def from_scored(listed: Iterable[Mapping[str, Any]]) -> list[Scored]:
+    """Returns the members of a sorted set in an answer."""
+    return [Scored(it["member"], float(it["score"]), it.get("rank")) for it in listed]
+
+
 def to_body(value: object) -> tuple[bytes, str]:
     """Returns the bytes and the content type with which a value is stored."""
     if isinstance(value, str):
@@ -149,6 +174,8 @@ def from_answer(key: Key, answer: Answer, value: Any) -> Entry:
     kind = headers.get("Meridian-Type", "register")
     is_single = kind in ("register", "multi") and "Meridian-Siblings" not in headers
     expires_in = headers.get("Meridian-Expires-In")
+    if kind == "sorted" and isinstance(value, list):
+        value = [Scored(it.member, it.score) for it in from_scored(value)]
     return Entry(
         key,
         [value] if kind == "multi" and is_single else value,
@@ -170,6 +197,8 @@ def from_listing(listed: Mapping[str, Any]) -> Entry:
             value = from_body(body, content_type)
         if listed["type"] == "multi":
             value = [value]
+    elif "value" in listed and listed["type"] == "sorted":
+        value = from_scored(value)
     return Entry(
         listed_key(listed),
         value,
