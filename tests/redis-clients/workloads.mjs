@@ -16,6 +16,7 @@ import { Redis } from "ioredis";
 import { RedisStore as LimitStore } from "rate-limit-redis";
 import { RateLimiterRedis, RateLimiterRes } from "rate-limiter-flexible";
 import { createClient } from "redis";
+import { Leaderboard } from "redis-rank";
 import Redlock from "redlock";
 import { Server } from "socket.io";
 import { io } from "socket.io-client";
@@ -56,6 +57,26 @@ async function listen(t, server) {
   t.after(() => server.close().closeAllConnections());
   return `http://127.0.0.1:${server.address().port}`;
 }
+
+workload("redis-rank keeps the best, the latest and the added scores", async (t) => {
+  const clients = URLS.map((url) => ioRedis(t, url));
+  const boards = (updatePolicy, limitTopN) =>
+    clients.map((it) => new Leaderboard(it, updatePolicy, { sortPolicy: "high-to-low", updatePolicy, limitTopN }));
+  for (const [policy, score] of [["best", 7], ["replace", 2.25], ["aggregate", 9.25]]) {
+    const [a, b] = boards(policy);
+    await a.update([{ id: "ada", value: 7 }, { id: "bob", value: 1 }]);
+    await sees(() => b.count(), 2);
+    await b.updateOne("ada", 2.25);
+    await sees(() => a.top(1), [{ id: "ada", score, rank: 1 }]);
+    assert.deepEqual(await a.find("bob"), { id: "bob", score: 1, rank: 2 });
+    assert.equal((await b.around("bob", 1)).length, 2);
+    await b.clear();
+    await sees(() => a.count(), 0);
+  }
+  const [a, b] = boards("replace", 3);
+  await a.update([1, 2, 3, 4, 5].map((value) => ({ id: `p${value}`, value })));
+  await sees(async () => (await b.listByScore(0, 4)).map(({ id }) => id), ["p4", "p3"]);
+});
 
 workload("Keyv shares, expires, lists and clears values", async (t) => {
   const [a, b] = URLS.map((url) => createKeyv(url, { namespace: "keyv", throwOnErrors: true }));

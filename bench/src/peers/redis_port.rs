@@ -21,7 +21,7 @@ const TRIAL_REQUESTS: u64 = 20_000;
 /// Number of members from which SADD chooses. Redis writes nothing for one that it has already.
 const MEMBERS: u64 = 2_000_000_000;
 /// The commands that write.
-const WRITES: [&str; 4] = ["SET", "INCR", "HSET", "SADD"];
+const WRITES: [&str; 5] = ["SET", "INCR", "HSET", "SADD", "ZADD"];
 
 /// The name of a server, and its address if it is installed.
 type NamedServer<'a> = (&'a str, Option<SocketAddr>);

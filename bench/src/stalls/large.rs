@@ -57,13 +57,14 @@ pub(super) fn run(directory: &Path, options: &CeilingOptions) -> Result<Vec<Dist
     let (count, value) = (options.keys, &"v".repeat(options.value_bytes));
     let mut found = Vec::new();
     let removals = [
-        ("DEL of a hash", "HSET", "DEL large"),
-        ("DEL of an incremented hash", "HINCRBY", "DEL large"),
-        ("expiry of a hash", "HSET", "PEXPIRE large 1"),
-        ("expiry of an incremented hash", "HINCRBY", "PEXPIRE large 1"),
+        ("DEL of a hash", "HSET large field-# 7", "DEL large"),
+        ("DEL of an incremented hash", "HINCRBY large field-# 7", "DEL large"),
+        ("DEL of a sorted set", "ZINCRBY large # member-#", "DEL large"),
+        ("expiry of a hash", "HSET large field-# 7", "PEXPIRE large 1"),
+        ("expiry of an incremented hash", "HINCRBY large field-# 7", "PEXPIRE large 1"),
     ];
     for (work, write, removal) in removals {
-        fill(&cluster.nodes[0], count, |n| format!("{write} large field-{n} 7"))?;
+        fill(&cluster.nodes[0], count, |n| write.replace('#', &n.to_string()))?;
         found.push(disturb(cluster, work, || ask(&cluster.nodes[0], &[removal]))?);
     }
     fill(&cluster.nodes[0], count, |n| format!("SET key-{n} {value}"))?;
