@@ -38,14 +38,14 @@ const SORTED: &str = "ZADD key scored+, ZADD near scored+, ZADD near scored+, ZA
     ZREMRANGEBYRANK key rank rank, ZREMRANGEBYSCORE key bound bound, ZPOPMIN key count?, ZPOPMAX key count?, \
     ZMPOP inputs end pop-option?, ZUNION inputs join-option*, ZINTER inputs join-option*, \
     ZDIFF inputs WITHSCORES?, ZUNIONSTORE near inputs join-option*, ZINTERSTORE near inputs join-option*, \
-    ZDIFFSTORE near inputs, ZINTERCARD inputs card-option?, ZRANDMEMBER key no-count WITHSCORES?";
+    ZDIFFSTORE near inputs, ZINTERCARD inputs card-option?";
 /// Forms that need a known start: ranges by name are only defined for equal scores, one member
 /// leaves no random choice, and short numbers have exact sums.
 const PREPARED: &str = "DEL same; ZADD same equal+ equal+; by-name, DEL same; ZADD same equal+ equal+; by-name, \
     DEL same; ZADD same scored; ZRANDMEMBER same few?, SET same short KEEPTTL; INCRBYFLOAT same float; GET same, \
     DEL same; INCRBYFLOAT same float; INCRBYFLOAT same float; INCR same, \
     HSET same A short; HINCRBYFLOAT same A float; HINCRBYFLOAT same A float; HINCRBY same A 1, \
-    HDEL same B; HINCRBYFLOAT same B float";
+    HDEL same B; HINCRBYFLOAT same B float, ZRANDMEMBER key no-count WITHSCORES?";
 /// Rarer forms of several commands. EXISTS makes Redis drop a key that DBSIZE would still count.
 /// After SPOP, SMEMBERS shows what is left, and DEL makes both sides agree again.
 const SEQUENCES: &str = "SPOP same; SMEMBERS same; DEL same, SPOP same count; SMEMBERS same; DEL same, \
