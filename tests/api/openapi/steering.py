@@ -16,7 +16,7 @@ from schemathesis.core.failures import MalformedJson
 from schemathesis.openapi.checks import MalformedMediaType
 
 KEYS = ["42", "text", "multi", "counter", "set", "flag", "max", "min", "map", "bytes/1", "queue"]
-KEYS += ["no-json", "no-type"]
+KEYS += ["no-json", "no-type", "sorted"]
 # Only a node can make a valid one of these.
 OPAQUE = {"cursor", "ticket", "since", "Last-Event-ID", "Meridian-Context", "Meridian-Session"}
 # Without these parameters the operations are refused.
@@ -60,7 +60,7 @@ def aim(case, bucket, key, parameter):
     case.path_parameters = {
         name: known.get(name, value) for name, value in case.path_parameters.items()
     }
-    kept = {parameter, "key64", "above", "Authorization", "Content-Type"}
+    kept = {parameter, "key64", "above", "every", "Authorization", "Content-Type"}
     case.query = NEEDED.get(case.path, {}) | {
         name: value for name, value in case.query.items() if name in kept
     }

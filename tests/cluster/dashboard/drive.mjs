@@ -156,6 +156,8 @@ async function readsOut(page, text) {
 
 async function plotsTheLoadAlone({ page, address, call }) {
   await page.goto(address);
+  // A point has 5 s. The present one may have requests of the last step, and is not plotted yet.
+  await page.waitForTimeout(5_100 - (Date.now() % 5_000));
   const plot = (text) => page.locator(`[aria-label="Requests per second"][aria-valuetext${text}]`);
   await plot('$="reads 0, writes 0, batches, other 0, failed 0"').waitFor();
   await call("GET", "v1/kv/b/map");

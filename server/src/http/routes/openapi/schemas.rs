@@ -118,6 +118,7 @@ fn unions() -> Value {
     let set = json!({"type": "array", "items": {"type": "string"}, "description": "A set, in byte order."});
     let map = json!({"type": "object", "additionalProperties": true, "description": "A map."});
     let stored = json!({"description": "A `register` or `multi`: any JSON that a client has stored."});
+    let absent = json!({"type": "null", "description": "A member that the sorted set lacks."});
     let rank = json!({"type": "integer", "format": "int64", "minimum": 0});
     let members = json!({"type": "array", "items": named("ScoredMember"), "description": "A sorted set."});
     let event = |name: &str, description, required: &[&str], data: Value| {
@@ -140,7 +141,7 @@ fn unions() -> Value {
         "ReadResult": {
             "description": "The value of a key, or a part of it. `Meridian-Type` tells which form it has.",
             // Generated clients take the first form that fits, and any object fits a page.
-            "anyOf": [number, flag, set, members, map, named("CollectionPage"), named("SortedPage"), named("MemberRank"), stored],
+            "anyOf": [number, flag, set, members, map, named("CollectionPage"), named("SortedPage"), named("MemberRank"), absent, stored],
         },
         "UpdateResult": {
             "description": "The new value, the changes of a set or map, or an item of a queue.",
