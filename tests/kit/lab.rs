@@ -20,9 +20,9 @@ use meridian_core::replica::Replica;
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::storage::{MemStorage, Space, Storage};
-use meridian_core::types::sorted::Scored;
-use meridian_core::types::{Refusal, Value};
+use meridian_core::types::Refusal;
 
+pub use crate::words::in_words;
 pub use crate::writes::{
     add, clear, disable, enable, field, fields, increment, keyed, named, observe, path, persist, put, remove,
     reset, write_for, write_of,
@@ -449,37 +449,6 @@ impl Lab {
             }
             Reply::Refused(refusal) => refusal.to_string(),
             other => panic!("{name} was to be read: {other:?}"),
-        }
-    }
-}
-
-/// Returns a value as text.
-pub fn in_words(value: &Value) -> String {
-    match value {
-        Value::Register { bytes, .. } => String::from_utf8_lossy(bytes).into_owned(),
-        Value::Counter(sum) => sum.to_string(),
-        Value::Set(members) => {
-            let members: Vec<_> = members.iter().map(|it| String::from_utf8_lossy(it.as_bytes())).collect();
-            format!("{{{}}}", members.join(", "))
-        }
-        Value::Multi(blobs) => {
-            let values: Vec<_> = blobs.iter().map(|blob| String::from_utf8_lossy(&blob.value)).collect();
-            values.join(" | ")
-        }
-        Value::Sorted(page) => {
-            let scored = |it: &Scored| format!("{}: {}", String::from_utf8_lossy(&it.member), it.score.get());
-            format!("[{}]", page.members.iter().map(scored).collect::<Vec<_>>().join(", "))
-        }
-        Value::Flag(enabled) => (if *enabled { "on" } else { "off" }).into(),
-        Value::Max(number) | Value::Min(number) => number.to_string(),
-        Value::Map(fields) => {
-            let fields: Vec<String> = fields
-                .iter()
-                .map(|(name, value)| {
-                    format!("{}: {}", String::from_utf8_lossy(name.as_bytes()), in_words(value))
-                })
-                .collect();
-            format!("{{{}}}", fields.join(", "))
         }
     }
 }

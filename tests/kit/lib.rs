@@ -23,6 +23,7 @@ pub mod storage_suite;
 pub mod writes;
 pub mod seeds;
 pub mod trace;
+mod words;
 pub mod lab;
 pub mod script;
 pub mod model;

@@ -23,12 +23,12 @@ pub(crate) struct PageId(pub(crate) u64);
 pub(crate) struct Forest {
     /// The number of the next new page.
     pub(crate) next_page: PageId,
-    pub(crate) trees: Vec<Tree>,
+    pub(crate) trees: Vec<OrderTree>,
 }
 
 /// A tree that has members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Tree {
+pub(crate) struct OrderTree {
     /// The first page. It stays the same as long as the tree exists.
     pub(crate) root: PageId,
     /// The floors at which readers use the tree. A wipe leaves none, and its purge empties the
@@ -73,7 +73,7 @@ impl Forest {
 
     /// Takes note that the generations below one are gone. No floor hides them any more.
     pub(crate) fn wipe(&mut self, below: Generation) {
-        for Tree { floors, .. } in &mut self.trees {
+        for OrderTree { floors, .. } in &mut self.trees {
             if floors.end <= below {
                 *floors = Generation::FIRST..Generation::FIRST;
             } else if floors.start <= below {
@@ -115,7 +115,7 @@ impl Encode for Forest {
     fn encode(&self, out: &mut Vec<u8>) {
         codec::put_varint(out, self.next_page.0);
         codec::put_varint(out, self.trees.len() as u64);
-        for Tree { root, floors, len } in &self.trees {
+        for OrderTree { root, floors, len } in &self.trees {
             [root.0, floors.start.0, floors.end.0, *len]
                 .into_iter()
                 .for_each(|it| codec::put_varint(out, it));
@@ -127,7 +127,7 @@ impl Encode for Forest {
         for _ in 0..input.count(4)? {
             let root = PageId(number(input)?);
             let floors = Generation(input.varint()?)..Generation(input.varint()?);
-            forest.trees.push(Tree { root, floors, len: number(input)? });
+            forest.trees.push(OrderTree { root, floors, len: number(input)? });
         }
         Ok(forest)
     }

@@ -11,7 +11,7 @@ use crate::id::OriginId;
 use crate::idempotency::ReceiptChange;
 use crate::name::{Bucket, Key};
 use crate::order_tree::Pages;
-use crate::path::Path;
+use crate::path::{Path, RANKED};
 use crate::range_tombstones::{self, TombstoneScope};
 use crate::replica::write::{self, Author, WriteRequest, Written};
 use crate::replica::{Replica, ReplicaConfig, StoredReplica};
@@ -99,6 +99,9 @@ pub fn delta(source: FeedSource<'_>, delta: &Delta) -> Result<(), StorageError> 
                 Effect::Remove { .. } | Effect::Purge { .. } => {
                     removal(disk, key, TombstoneScope::Members)?;
                     removal(disk, key, TombstoneScope::Subtree)?;
+                    if matches!(effect, Effect::Purge { .. }) {
+                        removal(disk, root.at(&RANKED), TombstoneScope::Subtree)?;
+                    }
                 }
                 Effect::Increment { .. } => drop(rows::slots(disk, key)?),
                 Effect::Reset { .. } | Effect::Drop { .. } => {

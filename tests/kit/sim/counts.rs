@@ -1,4 +1,4 @@
-//! The stored counts and orders: a reader that uses them gets the same answers as one that reads the rows.
+//! The stored counts and orders: a reader that uses them gets the same answers as from the rows.
 
 use super::machine::Machine;
 use super::{Simulation, TICK_US};

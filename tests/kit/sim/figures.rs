@@ -39,7 +39,7 @@ pub struct Figures {
     pub watched: u64,
     /// Verdicts of "healthy" that were checked before the faults ended.
     pub healthy: u64,
-    /// Judgements of keys that expire, for each [`Type`] in order.
+    /// Judgements of keys that expire, for each of [`MODELLED_TYPES`].
     pub judged: [Judged; MODELLED_TYPES.len()],
     /// Requests for strong keys.
     pub strong: StrongFigures,

@@ -6,7 +6,7 @@
 use super::edit::Edit;
 use crate::counts::{Counted, Coverage};
 use crate::expiry::Generation;
-use crate::order::{Forest, Placed, Tree};
+use crate::order::{Forest, OrderTree, Placed};
 use crate::order_tree::Pages;
 use crate::path::Path;
 use crate::rows::{self, KeyRef};
@@ -86,7 +86,7 @@ fn place(
     for (floors, score) in scores {
         let at = forest.trees.iter().position(|tree| tree.floors == floors).unwrap_or_else(|| {
             let root = pages.plant(forest);
-            forest.trees.push(Tree { root, floors, len: 0 });
+            forest.trees.push(OrderTree { root, floors, len: 0 });
             forest.trees.len() - 1
         });
         forest.trees[at].len += 1;

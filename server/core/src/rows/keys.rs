@@ -1,5 +1,7 @@
 //! The keys of rows. Numbers are big-endian and names are escaped, so that rows sort by number and
 //! by name.
+//!
+//! This is one file because no two kinds of rows may have the same key, which shows side by side.
 
 use crate::cell::SlotId;
 use crate::id::{Dot, OriginId, ShardId};

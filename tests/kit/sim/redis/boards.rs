@@ -9,8 +9,8 @@ use rand::RngExt;
 const PLAYERS: u32 = 60;
 
 impl Simulation {
-    /// Runs a command that changes a leaderboard. An increment must answer the score that it leaves,
-    /// and a deleted board must begin empty.
+    /// Runs a command that changes a leaderboard. An increment must answer the score that it
+    /// leaves, and a deleted board must begin empty.
     pub(super) fn write_board(&mut self, at: usize) -> Result<(), String> {
         let rng = &mut self.rng.redis;
         let key = if rng.random() { "board" } else { "round" };

@@ -2,7 +2,7 @@
 
 use super::Scored;
 use super::member::{members_from, whole_member};
-use crate::order::Tree;
+use crate::order::OrderTree;
 use crate::order_tree::Pages;
 use crate::path::{Field, Path};
 use crate::score::{NAMED_BYTES_MAX, Place};
@@ -22,7 +22,7 @@ pub struct Ranking<'a> {
     view: View<'a>,
     pages: Pages<'a>,
     /// The trees of the key's floor.
-    trees: Vec<&'a Tree>,
+    trees: Vec<&'a OrderTree>,
     /// All places, if the key has no valid counts: before the first count, and while a range
     /// tombstone hides some of its rows.
     sorted: Vec<Place>,
