@@ -14,8 +14,8 @@ use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::rows::KeyRef;
 use meridian_core::storage::{Batch, Space, Storage};
+use meridian_core::types::View;
 use meridian_core::types::hidden::GENERATIONS_KEPT;
-use meridian_core::types::{Refusal, View};
 use meridian_tests::lab::{
     Lab, SHARD, add, bucket, clear, config, disable, enable, field, fields, increment, key, named, node_id,
     observe, path, persist, put, remove, reset, write_for, write_of,
@@ -227,7 +227,7 @@ fn a_large_map_is_purged_in_parts_beside_its_next_life() {
     nodes.now_ms += TTL_MS;
     assert_eq!(nodes.read(0, "k", None), "none");
     nodes.write(0, "k", field("f0-0", increment(7)));
-    assert_eq!(nodes.refused(0, "k", Operation::Read(ReadRequest::default())), Refusal::Purging);
+    assert_eq!(nodes.read(0, "k", None), "{f0-0: 7}");
     nodes.purge();
     nodes.reads("k", ["{f0-0: 7}", "{f0-0: 7}"]);
     assert_eq!([0, 1].map(|at| nodes.rows(at, Space::Cell).len()), [2, 2]);

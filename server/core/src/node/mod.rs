@@ -305,7 +305,11 @@ impl Node {
                 let request = self.channels.message(step.now.mono_ms, from, *message, &self.membership);
                 self.turn.outputs.extend(request);
             }
-            Message::Version(notice) => self.versions.hear(self.membership.map(), from, notice),
+            Message::Version(notice) => {
+                self.versions.hear(self.membership.map(), from, notice);
+                // A new node has no rows yet, and its peer's deltas follow.
+                self.first_counts_due();
+            }
             message => self.message(step, from, message)?,
         }
         Ok(())

@@ -10,16 +10,29 @@ use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
 impl Replica {
-    /// Begins the first count, if the replica has rows and has not begun it. Returns true then.
+    /// Begins the first count, if the replica has not begun it. Returns true then.
     pub(crate) fn begin_first_count(&mut self, batch: &mut Batch) -> bool {
-        let begins =
-            self.coverage == Coverage::Nothing && !self.vector.is_empty() && !self.is_out_of_service();
-        if begins {
+        if self.coverage != Coverage::Nothing || self.is_out_of_service() {
+            return false;
+        }
+        self.count_if_empty(batch);
+        if self.coverage == Coverage::Nothing {
             self.coverage = Coverage::Cells(Vec::new());
             rows::put_coverage(batch, self.shard, &self.coverage);
             batch.keep();
         }
-        begins
+        true
+    }
+
+    /// Ends the first count of a replica that has no rows yet. Those that arrive are then counted
+    /// at once: a large list cannot be used without its order.
+    pub(crate) fn count_if_empty(&mut self, batch: &mut Batch) {
+        if self.vector.is_empty() {
+            self.coverage = Coverage::All;
+            self.range_tombstones.is_counted = true;
+            rows::put_coverage(batch, self.shard, &self.coverage);
+            batch.keep();
+        }
     }
 
     /// True while the first count is under way.

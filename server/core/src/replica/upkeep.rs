@@ -277,6 +277,9 @@ impl Replica {
         draft.batch.keep();
         if all {
             self.finish_emptying(draft.batch);
+            if is_switched {
+                self.count_if_empty(draft.batch);
+            }
         }
         Ok(unread)
     }
