@@ -1,6 +1,6 @@
 //! Publish and subscribe across nodes.
 
-use crate::setup::{connect_all, expect, repeat_until, start};
+use crate::setup::{connect_all, expect, home, repeat_until, start};
 use meridian_harness::resp::Connection;
 use meridian_harness::{NodeProcess, Scratch};
 use std::time::{Duration, Instant};
@@ -162,4 +162,26 @@ fn a_confirmed_subscription_counts_at_other_nodes_and_a_slow_subscriber_is_close
     repeat_until(&mut publisher, "PUBSUB NUMSUB large", r#"["large", 1]"#);
     let received = std::iter::from_fn(|| slow.receive().ok()).count();
     assert!(received < 16 && slow.is_closed(), "{received} messages");
+}
+
+#[test]
+fn a_new_subscriber_gets_the_message_or_finds_the_write_before_it() {
+    let scratch = Scratch::new("redis-new-subscriber");
+    let cluster = start(&scratch, &["--shards=8"; 2]);
+    cluster.wait_healthy().expect("the nodes agree");
+    let first = home(&mut connect_all(&cluster)[0]);
+    let [mut writer, mut subscriber, mut reader] =
+        [first, 1 - first, 1 - first].map(|at| cluster.nodes[at].redis_client());
+    for round in 0..200 {
+        let lines = format!("MULTI\r\nSET k{round} v\r\nPUBLISH k{round} done\r\nEXEC\r\n");
+        writer.send(lines.as_bytes()).unwrap();
+        expect(&mut subscriber, &format!("SUBSCRIBE k{round}"));
+        let is_found = reader.say(&format!("GET k{round}")) != "nil";
+        let is_told = [(); 4].map(|()| writer.receive().unwrap())[3].to_string() == "[OK, 1]";
+        assert!(is_found || is_told, "round {round}");
+        if is_told {
+            expect_message(&mut subscriber, "done");
+        }
+        subscriber = cluster.nodes[1 - first].redis_client();
+    }
 }

@@ -4,8 +4,9 @@ use super::channels::Channels;
 use super::handle::{NodeHandle, QueueItem, RequestError};
 use super::replies::PendingReply;
 use meridian_core::id::NodeId;
-use meridian_redis::job::Run;
+use meridian_redis::job::{Job, Run};
 use meridian_redis::store::Audience;
+use meridian_redis::terms::Terms;
 
 /// A run after a step of the driver.
 pub(crate) type Stepped = Result<Box<Run>, (RequestError, Option<Box<Run>>)>;
@@ -21,6 +22,12 @@ impl NodeHandle {
         let (reply, receiver) = PendingReply::at(self.reply_queue);
         place.send(QueueItem::Job(run, reply));
         receiver.await.map_err(|_| (RequestError::Unknown, None))
+    }
+
+    /// Waits until readers see the writes of all steps so far, or until the node has stopped.
+    pub(crate) async fn await_steps(&self) {
+        let empty = Job { units: [].into(), terms: Terms::unlimited(0).into(), shards: None };
+        let _stopped = self.step_job(Box::new(Run::new(empty))).await;
     }
 }
 

@@ -88,6 +88,7 @@ pub(super) async fn hear(
 ) -> anyhow::Result<()> {
     let receiver = shared.node.channels().receiver(peer);
     send.set_priority(PRIORITY)?;
+    let mut awaited = 0;
     while let Some(length) = frame::read_length(&mut receive, FRAME_BYTES_MAX).await? {
         let bytes = frame::read_body(&mut receive, length).await?;
         let changes = TopicChanges::from_bytes(&bytes).context("invalid subscriptions")?;
@@ -97,6 +98,12 @@ pub(super) async fn hear(
             after = Some(if run == shared.handshake.run { number } else { 0 });
         }
         let later = receiver.apply(&changes, after).context("invalid subscriptions")?;
+        // A new subscriber misses the earlier messages, so it must be able to read their writes.
+        let publications = shared.node.channels().publications();
+        if publications != awaited && changes.counts.iter().any(|(_, count)| *count > 0) {
+            shared.node.await_steps().await;
+            awaited = publications;
+        }
         send.write_u64(changes.version).await?;
         if has_questions {
             send.write_u8(later.is_some().into()).await?;

@@ -100,6 +100,11 @@ impl Channels {
         peers.map(|(peer, _)| peer).collect()
     }
 
+    /// Returns the number of publications whose audience this node has chosen.
+    pub fn publications(&self) -> u64 {
+        self.lock().published.count()
+    }
+
     /// Returns the number of subscribers of a channel, without those of patterns.
     pub fn subscribers(&self, channel: &[u8]) -> usize {
         let tables = self.lock();
