@@ -107,15 +107,18 @@ const TYPES: [(&str, &str); 79] = [
 ];
 
 /// For each kind of row, the constant in the row's key and the target.
-const KINDS_OF_ROWS: [(&str, &str); 34] = [
+const KINDS_OF_ROWS: [(&str, &str); 37] = [
     ("DOUBLE_KIND", "row-double"),
+    ("ENTRY_KIND", "row-ranked"),
     ("FIELD_DOUBLE_KIND", "row-field-double"),
     ("FIELD_HEAD_KIND", "row-field-head"),
     ("FIELD_MEMBER_KIND", "row-field-member"),
     ("FIELD_SLOT_KIND", "row-field-slot"),
     ("FORMER", "row-slot"),
+    ("RANKED_DOUBLE_KIND", "row-ranked"),
     ("RANKED_HEAD_KIND", "row-ranked"),
-    ("RANKED_MEMBER_KIND", "row-ranked"),
+    ("ITEM_KIND", "row-ranked"),
+    ("SKETCH_KIND", "row-ranked"),
     ("RANKED_SLOT_KIND", "row-ranked"),
     ("RETAINED", "row-retained"),
     ("MEMBER_KIND", "row-member"),
@@ -321,8 +324,9 @@ fn encoded_type(line: &str) -> Option<String> {
 
 fn kind_of_row(line: &str) -> Option<String> {
     let (name, _) = line
-        .strip_prefix("pub(super) const ")
-        .or(line.strip_prefix("pub(crate) const "))?
+        .trim_start_matches("pub(super) ")
+        .trim_start_matches("pub(crate) ")
+        .strip_prefix("const ")?
         .split_once(": u8 = ")?;
     Some(name.to_owned()).filter(|name| !name.starts_with("PATH_"))
 }

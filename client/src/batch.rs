@@ -138,6 +138,8 @@ impl Batch {
         let body = body.expect("the operations are JSON");
         let request = Request::new(Method::POST, BATCH).header("content-type", "application/json").body(body);
         let request = request.repeatable(requests.iter().all(|request| request.is_repeatable));
+        let repeats = requests.iter().map(|request| request.repeats).max();
+        let request = Request { repeats: repeats.unwrap_or(request.repeats), ..request };
         let request = match level {
             Some(level) => with_level_timeout(request.parameter("consistency", level), timeout),
             None => request,

@@ -8,7 +8,9 @@ use crate::key::KeyRef;
 use crate::list::Keys;
 use crate::policy::{Policy, declared};
 use crate::request::{Answer, Method, Request};
-use crate::types::{Counter, Crdt, Flag, Map, Max, Min, Multi, Register, Set, Sorted, register_value};
+use crate::types::{
+    Counter, Crdt, Distinct, Flag, List, Map, Max, Min, Multi, Register, Set, Sorted, Stream, register_value,
+};
 use crate::value::Value;
 use crate::watch::Watch;
 use crdts::CvRDT;
@@ -54,6 +56,21 @@ impl Bucket {
     /// Returns a set whose members have scores.
     pub fn sorted(&self, key: impl Into<Vec<u8>>) -> Sorted {
         Sorted::new(self.key_ref(key))
+    }
+
+    /// Returns a list of values.
+    pub fn list(&self, key: impl Into<Vec<u8>>) -> List {
+        List::new(self.key_ref(key))
+    }
+
+    /// Returns a stream of entries.
+    pub fn stream(&self, key: impl Into<Vec<u8>>) -> Stream {
+        Stream::new(self.key_ref(key))
+    }
+
+    /// Returns an estimate of the number of distinct members.
+    pub fn distinct(&self, key: impl Into<Vec<u8>>) -> Distinct {
+        Distinct::new(self.key_ref(key))
     }
 
     /// Returns a flag.

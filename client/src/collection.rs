@@ -1,4 +1,4 @@
-//! Sets and maps that are too large for one answer: their pages are read and joined.
+//! Collections that are too large for one answer: their pages are read and joined.
 //!
 //! The result has the context of the first page. That covers no write which a later page lacks.
 
@@ -8,6 +8,7 @@ use crate::path::Path;
 use crate::request::{Answer, Method, Request};
 use futures_util::future::BoxFuture;
 use hyper::header::CONTENT_LENGTH;
+use meridian_api::elements::ListItem;
 use meridian_api::error::{Code, Outcome};
 use meridian_api::kv::{split_key_path, with_parameter};
 use serde::Deserialize;
@@ -25,10 +26,12 @@ pub(crate) struct Reader<'a> {
     bytes: usize,
 }
 
-/// A page of a set or of a map.
+/// A page of a collection.
 #[derive(Deserialize)]
 pub(crate) struct CollectionPage {
+    #[serde(alias = "entries")]
     members: Option<Vec<Box<RawValue>>>,
+    items: Option<Vec<ListItem>>,
     pub(crate) fields: Option<BTreeMap<String, Box<RawValue>>>,
     /// A field that the node has left out, because it needs pages of its own.
     skipped: Option<String>,
@@ -79,6 +82,9 @@ impl<'a> Reader<'a> {
         }
         let mut page: CollectionPage =
             serde_json::from_slice(&answer.body).map_err(|error| invalid(whole, error.to_string()))?;
+        if let Some(items) = page.items.take() {
+            page.members = Some(items.into_iter().map(|item| item.value).collect());
+        }
         if let Some(name) = page.skipped.take() {
             match self.join(&field_request(whole, &name)).await {
                 Ok((_, json)) => page.fields.get_or_insert_default().extend([(name, json)]),

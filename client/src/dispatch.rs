@@ -3,7 +3,7 @@
 use crate::endpoint::Endpoint;
 use crate::error::{Attempt, Error, Kind, total};
 use crate::health::Table;
-use crate::request::{Answer, Method, Request};
+use crate::request::{Answer, Method, Repeats, Request};
 use crate::retry::{is_safe_again, pause, rate_limit_pause};
 use crate::settings::Settings;
 use crate::transport::{Failure, ReadBody, Transport, after, unanswered};
@@ -133,7 +133,7 @@ impl Dispatcher {
     ) -> Result<Answer<B>, Error> {
         let began = Instant::now();
         let first = self.send_in_session(request, time_max).await?;
-        if !is_open(&first.body) || !self.may_repeat(request) {
+        if !is_open(&first.body) || !self.may_repeat(request) || request.repeats != Repeats::Anywhere {
             return Ok(first);
         }
         // If this fails, the first answer still has the results of the other parts.
@@ -258,7 +258,11 @@ impl Dispatcher {
         };
         let is_repeatable = self.may_repeat(request);
         let attempt_timeout = self.attempt_timeout(request).saturating_mul(2_u32.saturating_pow(round - 1));
-        let order = self.health().order();
+        let is_bound = |failure: &Failure| {
+            request.repeats != Repeats::Anywhere && failure.outcome != Outcome::NotApplied
+        };
+        let bound = failures.iter().find(|(_, failure)| is_bound(failure));
+        let order = bound.map_or_else(|| self.health().order(), |(index, _)| vec![*index]);
         for index in &order {
             let shortened = request.after_waiting(began.elapsed()).filter(|_| !failures.is_empty());
             let request = shortened.as_ref().unwrap_or(request);
@@ -276,10 +280,12 @@ impl Dispatcher {
                 Ok(answer) => return ControlFlow::Break(Some(answer)),
                 Err(failure) => failure,
             };
-            let is_final = !is_safe_again(is_repeatable, &failure);
+            let (is_final, stays) = (!is_safe_again(is_repeatable, &failure), is_bound(&failure));
             failures.push((*index, failure));
             if is_final || Instant::now() >= deadline {
                 return ControlFlow::Break(None);
+            } else if stays {
+                break;
             }
         }
         ControlFlow::Continue(())

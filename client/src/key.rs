@@ -6,6 +6,7 @@ use crate::error::Kind;
 use crate::request::{Answer, Method, Request};
 use crate::value::Value;
 use meridian_api::{kv, ttl};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::time::Duration;
@@ -65,8 +66,13 @@ impl KeyRef {
 
     /// Sends one operation or several as JSON.
     pub(crate) fn post<T: DeserializeOwned>(&self, body: &serde_json::Value, is_repeatable: bool) -> Call<T> {
-        let request = self.request(Method::POST, self.write_path(&[])).json(body).repeatable(is_repeatable);
-        Call::json(&self.dispatcher, request)
+        Call::json(&self.dispatcher, self.posting(body).repeatable(is_repeatable))
+    }
+
+    /// Returns the request for one operation or several.
+    pub(crate) fn posting(&self, body: &impl Serialize) -> Request {
+        let body = serde_json::to_vec(body).expect("an operation is JSON");
+        self.request(Method::POST, self.write_path(&[])).header("content-type", "application/json").body(body)
     }
 
     /// Makes the key expire after `ttl`, or never. Returns false if the key does not exist.

@@ -13,7 +13,8 @@
 //!
 //! - **A handle names a key and its type.** `client.bucket("stats").counter("home")` sends nothing.
 //!   Handles are cheap to clone and can be stored. There is one for each type: [`Register`],
-//!   [`Multi`], [`Counter`], [`Set`], [`Sorted`], [`Flag`], [`Max`], [`Min`], [`Map`]. If the key
+//!   [`Multi`], [`Counter`], [`Set`], [`Sorted`], [`List`], [`Stream`], [`Distinct`], [`Flag`],
+//!   [`Max`], [`Min`], [`Map`]. If the key
 //!   has another type, a call fails with [`Code::WrongType`]. A [`Crdt`] holds a type of your own.
 //! - **A call is sent when it is awaited.** [`Call`] and [`Change`] implement `IntoFuture`, and
 //!   each can have its own timeout. They borrow nothing, so you can spawn them or pass many of them
@@ -75,6 +76,7 @@ pub use error::{Attempt, Error, Kind};
 pub use list::{Entry, Fields, Keys, Members, Page};
 pub use meridian_api::cluster;
 pub use meridian_api::contents::BucketSize;
+pub use meridian_api::elements::{ListItem, ListPage, NamedValues, Removed, Stored, StreamEntry, StreamPage};
 pub use meridian_api::error::{Code, Outcome};
 pub use meridian_api::level::Unconfirmed;
 pub use meridian_api::name;
@@ -87,8 +89,8 @@ pub use strong::{Job, Lease, Lock, Strong, Versioned};
 #[doc(hidden)]
 pub use tls::{config as tls_config, handshake_failure};
 pub use types::{
-    Changes, Counter, Crdt, Flag, Handle, Keep, Map, Max, Min, Multi, Ranks, Register, Set, Sibling, Sorted,
-    Type,
+    Changes, Counter, Crdt, Distinct, End, Flag, Handle, Keep, List, Map, Max, Min, Multi, Ranks, Register,
+    Set, Sibling, Sorted, Span, Stream, Type,
 };
 pub use value::Value;
 pub use watch::{KeyChange, Watch, WatchEvent};

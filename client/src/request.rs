@@ -29,11 +29,22 @@ pub struct Request {
     pub(crate) body: Bytes,
     /// True if a second time leaves the same result. Otherwise the client adds an idempotency key.
     pub(crate) is_repeatable: bool,
+    /// The endpoints that may get the request again with that key.
+    pub(crate) repeats: Repeats,
     /// The time for one endpoint, if a lease depends on the request. Such a request needs no
     /// permit.
     pub(crate) urgency: Option<Duration>,
     /// The bucket and the key, if the request is known to be about no other.
     pub(crate) only_key: Option<(String, Vec<u8>)>,
+}
+
+/// The endpoints to which a request with an idempotency key is sent after it may have been applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Repeats {
+    Anywhere,
+    AtSameEndpoint,
+    /// The request gets no key.
+    Never,
 }
 
 impl Request {
@@ -56,6 +67,7 @@ impl Request {
             headers: Vec::new(),
             body: Bytes::new(),
             is_repeatable,
+            repeats: Repeats::Anywhere,
             urgency: None,
             only_key: None,
         }
@@ -91,6 +103,17 @@ impl Request {
         Request { is_repeatable, ..self }
     }
 
+    /// Lets only the endpoint that may have applied the request get it again. A push or an append
+    /// needs this, because two nodes would both add their element.
+    pub fn at_one_endpoint(self) -> Request {
+        Request { repeats: Repeats::AtSameEndpoint, ..self }
+    }
+
+    /// Never sends the request again after it may have been applied. A pop needs this.
+    pub fn at_most_once(self) -> Request {
+        Request { repeats: Repeats::Never, is_repeatable: false, ..self }
+    }
+
     /// True if the client may send the request again after it may have been applied.
     pub(crate) fn can_be_sent_again(&self) -> bool {
         self.is_repeatable || self.header_value(header::IDEMPOTENCY_KEY).is_some()
@@ -99,7 +122,7 @@ impl Request {
     /// Returns the request with a new `Idempotency-Key`; `None` if it needs none, or has one.
     pub(crate) fn with_key(&self) -> Option<Request> {
         let takes_key = self.names_key() || self.path == BATCH;
-        let needs_key = takes_key && !self.can_be_sent_again();
+        let needs_key = takes_key && !self.can_be_sent_again() && self.repeats != Repeats::Never;
         needs_key.then(|| self.clone().keyed())
     }
 

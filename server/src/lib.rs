@@ -27,6 +27,7 @@ pub mod peers;
 // -- clients --------------------------------------------------------------------------------------
 pub mod token;
 pub mod line;
+pub mod elements;
 pub mod auth;
 pub mod net;
 pub mod service;

@@ -3,6 +3,7 @@
 mod backup;
 mod cli;
 mod contents;
+mod elements;
 mod http_buckets;
 mod http_inspect;
 mod http_kv;

@@ -74,7 +74,7 @@ pub(crate) fn say(lab: &mut Lab, at: usize, lines: &str) -> String {
             Reply::Integer(number) => vec![number.to_string()],
             Reply::Array(items) | Reply::Set(items) => items.into_iter().flat_map(words).collect(),
             Reply::Double(number) => vec![number],
-            Reply::Map(pairs) | Reply::Pairs(pairs) => {
+            Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Keyed(pairs) => {
                 pairs.into_iter().flat_map(<[Reply; 2]>::from).flat_map(words).collect()
             }
             other => vec![format!("{other:?}")],

@@ -947,7 +947,9 @@ fn the_types_of_a_field_are_read_in_a_fixed_order() {
     let mut nodes = Lab::new(Type::PRECEDENCE.len());
     for (at, key_type) in Type::PRECEDENCE.into_iter().enumerate() {
         let (place, write) = match key_type {
-            Type::Sorted => unreachable!("no field is a sorted set"),
+            Type::Sorted | Type::List | Type::Stream | Type::Distinct => {
+                unreachable!("no field is a sorted set")
+            }
             Type::Map => ("home/city", put("oslo")),
             Type::Multi | Type::Register => ("home", put("rome")),
             Type::Set => ("home", add(&["jazz"])),

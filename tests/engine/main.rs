@@ -4,6 +4,7 @@ mod commands;
 mod consistency;
 mod costs;
 mod databases;
+mod elements;
 mod expiry;
 mod health;
 mod holders;

@@ -20,7 +20,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 75] = [
+pub const FAULTS: [(&str, Fault); 77] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -93,6 +93,8 @@ pub const FAULTS: [(&str, Fault); 75] = [
     ("later-score-wins", Fault::Engine(Bug::LaterScoreWins)),
     ("repair-skips-order", Fault::Engine(Bug::RepairSkipsOrder)),
     ("wipe-keeps-order", Fault::Engine(Bug::WipeKeepsOrder)),
+    ("item-without-dot", Fault::Engine(Bug::ItemWithoutDot)),
+    ("push-by-clock", Fault::Engine(Bug::PushByClock)),
     ("sync-skipped", Fault::SyncSkipped),
     ("sync-error-ignored", Fault::SyncErrorIgnored),
     ("feed-skips-repair", Fault::FeedSkipsRepair),
@@ -147,6 +149,8 @@ impl Fault {
                     | Bug::LaterScoreWins
                     | Bug::RepairSkipsOrder
                     | Bug::WipeKeepsOrder
+                    | Bug::ItemWithoutDot
+                    | Bug::PushByClock
             )
         )
     }

@@ -310,6 +310,9 @@ fn said(written: Written) -> Option<String> {
         Written::Flag(enabled) => Some(if enabled { "on" } else { "off" }.into()),
         Written::Extremum(_, number) => Some(number.to_string()),
         Written::Map(fields) => Some(format!("changed {fields}")),
+        Written::List(_) | Written::Stream(_) | Written::Distinct(_) => {
+            unreachable!("scripts lack this type")
+        }
     }
 }
 

@@ -20,6 +20,9 @@ pub fn in_words(value: &Value) -> String {
             let scored = |it: &Scored| format!("{}: {}", String::from_utf8_lossy(&it.member), it.score.get());
             format!("[{}]", page.members.iter().map(scored).collect::<Vec<_>>().join(", "))
         }
+        Value::List(page) => listed(page.items.iter().map(|item| &item.blob.value[..])),
+        Value::Stream(page) => listed(page.entries.iter().map(|entry| entry.fields.as_bytes())),
+        Value::Distinct(sketch) => format!("about {}", sketch.estimate()),
         Value::Flag(enabled) => (if *enabled { "on" } else { "off" }).into(),
         Value::Max(number) | Value::Min(number) => number.to_string(),
         Value::Map(fields) => {
@@ -32,4 +35,8 @@ pub fn in_words(value: &Value) -> String {
             format!("{{{}}}", fields.join(", "))
         }
     }
+}
+
+fn listed<'a>(values: impl Iterator<Item = &'a [u8]>) -> String {
+    format!("[{}]", values.map(String::from_utf8_lossy).collect::<Vec<_>>().join(", "))
 }

@@ -81,11 +81,14 @@ fn copies(arguments: &str, source: &mut Connection, target: &mut Connection) {
     let steps = format!(
         "SELECT 3; SET other 3 PXAT 4000000000000; SELECT 0; MSET {}; HSET hash a 1 b 2; HSET paged {}; \
          SADD parts {}; PEXPIREAT hash 4000000000001; PEXPIREAT parts 4000000000002; \
-         RPUSH list\x1b[2J 1; ZADD ranks -inf a 0.1 {long} {}; XADD log * a 1; SET {long} 1; SADD long {long}; \
+         XGROUP CREATE group\x1b[2J g 0 MKSTREAM; RPUSH list {}; PFADD seen a b; \
+         ZADD ranks -inf a 0.1 {long} {}; XADD log * a 1 a 2; XADD log * b 1; XTRIM log MAXLEN 1; XADD empty MAXLEN 0 7-1 a 1; \
+         SET {long} 1; SADD long {long}; \
          SET large {large}; HSET half a 1 b {large}",
         numbered("key# #", 1500),
         numbered("field# #", 1500),
         numbered("m#", 21_000),
+        numbered("#", 21_000),
         numbered("#.5 m#", 1500),
     );
     expect(source, &steps);
@@ -96,13 +99,9 @@ fn copies(arguments: &str, source: &mut Connection, target: &mut Connection) {
     );
     for _ in 0..2 {
         let output = import(arguments).output().expect("it runs");
-        let summary = check_end(
-            Ok(output.clone()),
-            1,
-            "skipped `list\\u{1b}[2J` of database 0: unsupported type: list",
-        );
-        assert_eq!([&summary["imported"], &summary["skipped"]], [&json!(1506), &json!(6)]);
-        for name in ["`log`", "kkk…`", "`long`", "`large`", "`half`"] {
+        let summary = check_end(Ok(output.clone()), 1, "skipped `group\\u{1b}[2J` of database 0: ");
+        assert_eq!([&summary["imported"], &summary["skipped"]], [&json!(1510), &json!(5)]);
+        for name in ["kkk…`", "`long`", "`large`", "`half`"] {
             assert!(output.stderr.contains(name), "{}", output.stderr);
         }
         expect(target, "EXISTS large -> 0");
@@ -112,6 +111,7 @@ fn copies(arguments: &str, source: &mut Connection, target: &mut Connection) {
         for read in
             [&strings, &fields, "HGETALL hash", "SCARD parts", "ZRANGE ranks 0 -1", "ZMSCORE ranks a m7"]
                 .into_iter()
+                .chain(["LRANGE list 0 -1", "XRANGE log - +", "XLEN empty", "PFCOUNT seen"])
                 .chain(times)
         {
             assert_eq!(target.ask(read), source.ask(read), "{read:.30}");
@@ -119,6 +119,9 @@ fn copies(arguments: &str, source: &mut Connection, target: &mut Connection) {
         let mut members = target.call(&[&b"SMEMBERS"[..], b"\xff\0"]).items().to_vec();
         members.sort();
         assert_eq!(members.iter().map(ToString::to_string).collect::<Vec<_>>(), [r#""""#, r#""\xfe""#]);
-        expect(target, "DBSIZE -> 1506; SELECT 3; PEXPIRETIME other -> 4000000000000; SELECT 0");
+        expect(
+            target,
+            "DBSIZE -> 1510; XADD empty 7-1 a 1 -> -ERR…; SELECT 3; PEXPIRETIME other -> 4000000000000; SELECT 0",
+        );
     }
 }

@@ -1,6 +1,7 @@
 //! The Redis protocol, on processes of the binary that ships.
 
 mod access;
+mod blocking;
 mod buckets;
 mod channels;
 mod differential;

@@ -51,7 +51,7 @@ fn refusals_and_flushes_are_audited_and_each_command_is_logged_without_its_value
     let app = &mut log_in(node, &secret);
     expect(&mut Connection::open(node.redis()), "GET k -> -NOAUTH…; AUTH hidden -> -WRONGPASS…");
     let steps = format!(
-        "SET a\x1b\nb hidden; LPUSH l hidden -> -ERR…; GET {secret}; FLUSHDB; MULTI; FLUSHDB; EXEC; SCRIPT FLUSH;
+        "SET a\x1b\nb hidden; GEOADD l 1 1 hidden -> -ERR…; GET {secret}; FLUSHDB; MULTI; FLUSHDB; EXEC; SCRIPT FLUSH;
         EVAL redis.call('select',1)redis.call('get','k') 0 -> -NOPERM…; SELECT 2; SET k hidden -> -NOPERM…"
     );
     expect(app, &steps);
@@ -75,7 +75,7 @@ fn refusals_and_flushes_are_audited_and_each_command_is_logged_without_its_value
     let requests = logged(node, "request");
     for line in [
         "SET redis-0/a\x1b\nb OK",
-        "LPUSH redis-0 ERR",
+        "GEOADD redis-0 ERR",
         "GET redis-0/mdn_ OK",
         "FLUSHDB redis-0 QUEUED",
         "EXEC redis-0 OK",

@@ -174,6 +174,10 @@ codes! {
     NoMajority = "no_majority", 503, "No majority";
     /// Strong keys and leases have used up their space.
     StrongFull = "strong_full", 507, "No room for strong keys";
+    /// The list has no item with this id.
+    ItemNotFound = "item_not_found", 404, "Item not found";
+    /// The id of a new entry is too low for its stream, or a list has no id left at that place.
+    IdUnavailable = "id_unavailable", 409, "Id not available";
 }
 
 /// Sorts codes by status. Codes with the same status keep their order.

@@ -15,6 +15,7 @@ pub mod listing;
 pub mod name;
 pub mod session;
 pub mod sorted;
+pub mod elements;
 pub mod strong;
 pub mod token;
 pub mod ttl;

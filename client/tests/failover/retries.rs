@@ -2,7 +2,7 @@
 
 use crate::node::{NOT_READY, NUMBER, Node, Reaction, WRONG_TYPE};
 use crate::{assert_failed, connect, count, impatient, increment, put, short};
-use meridian_client::{Builder, Code, Context, Kind, Outcome};
+use meridian_client::{Builder, Code, Context, End, Kind, Outcome};
 use std::time::{Duration, Instant};
 
 #[tokio::test]
@@ -128,6 +128,21 @@ async fn the_outcome_stays_unknown_if_one_attempt_may_have_been_applied() {
     assert_failed(&error, Outcome::Unknown, 2);
     assert_eq!(error.code(), Some(Code::WrongType));
     assert!(error.to_string().contains("it is not known whether it was applied"), "{error}");
+}
+
+#[tokio::test]
+async fn a_push_is_repeated_only_at_its_node_and_a_pop_never() {
+    let stored = Reaction::Answer(200, r#"{"id":"07","count":1}"#);
+    let first = Node::start(&[Reaction::Close, stored]).await;
+    let second = Node::start(&[stored]).await;
+    let list = |nodes: &[&Node]| connect(impatient(), nodes).bucket("b").list("k");
+    assert_eq!(list(&[&first, &second]).push(End::Back, "a").await.unwrap().count, Some(1));
+    assert_eq!((first.requests().len(), &first.keys()[0]), (2, &first.keys()[1]));
+
+    let broken = Node::start(&[Reaction::Close]).await;
+    let error = list(&[&broken, &second]).pop(End::Front, Duration::ZERO).await.expect_err("no answer");
+    assert_failed(&error, Outcome::Unknown, 1);
+    assert!(second.requests().is_empty());
 }
 
 #[tokio::test]

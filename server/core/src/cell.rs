@@ -23,6 +23,7 @@ use crate::expiry::{ClusterTime, Generation};
 use crate::hlc::Hlc;
 use crate::id::Dot;
 use crate::name::{CONTENT_TYPES, ContentType};
+use crate::path::PathKind;
 use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Range;
@@ -52,11 +53,17 @@ pub enum Type {
     Map = 8,
     /// A set whose members have scores, and are read in their order. Only a key can be one.
     Sorted = 9,
+    /// A list of values. Only a key can be one.
+    List = 10,
+    /// A log of entries with ascending ids. Only a key can be one.
+    Stream = 11,
+    /// An estimate of the number of distinct members. Only a key can be one.
+    Distinct = 12,
 }
 
 impl Type {
     /// All types.
-    pub const ALL: [Type; 9] = [
+    pub const ALL: [Type; 12] = [
         Type::Register,
         Type::Counter,
         Type::Set,
@@ -66,11 +73,25 @@ impl Type {
         Type::Min,
         Type::Map,
         Type::Sorted,
+        Type::List,
+        Type::Stream,
+        Type::Distinct,
     ];
 
-    /// True for all types but sets, maps and sorted sets.
+    /// True for all types but the collections.
     pub(crate) fn is_value(self) -> bool {
-        !matches!(self, Type::Set | Type::Map | Type::Sorted)
+        !matches!(self, Type::Set | Type::Map) && !self.is_flat()
+    }
+
+    /// True for the types whose elements have [flat paths](crate::path). No field has such a type,
+    /// and they need the version switch.
+    pub fn is_flat(self) -> bool {
+        self >= Type::Sorted
+    }
+
+    /// Returns the type of the collection into which the paths of a kind lead.
+    pub fn of_paths(kind: PathKind) -> Type {
+        [Type::Map, Type::Sorted, Type::List, Type::Stream, Type::Distinct][kind as usize]
     }
 
     /// The precedence of types: a field that has several types is read as the first one in this
@@ -90,6 +111,9 @@ impl Type {
             Type::Min => "min",
             Type::Map => "map",
             Type::Sorted => "sorted",
+            Type::List => "list",
+            Type::Stream => "stream",
+            Type::Distinct => "distinct",
         }
     }
 
@@ -132,6 +156,12 @@ pub enum Head {
     Map,
     /// The key is a sorted set. Each member has its own rows.
     Sorted,
+    /// The key is a list. Each item is a row.
+    List,
+    /// The key is a stream. Each entry is a row.
+    Stream,
+    /// The key is a HyperLogLog. Each of its parts is a row.
+    Distinct,
 }
 
 impl Head {
@@ -147,6 +177,9 @@ impl Head {
             Head::Min(_) => Type::Min,
             Head::Map => Type::Map,
             Head::Sorted => Type::Sorted,
+            Head::List => Type::List,
+            Head::Stream => Type::Stream,
+            Head::Distinct => Type::Distinct,
         }
     }
 
@@ -169,7 +202,13 @@ impl Head {
             }
             Head::Flag(enabled) => out.push(u8::from(*enabled)),
             Head::Max(number) | Head::Min(number) => codec::put_signed(out, (*number).into()),
-            Head::Counter | Head::Set | Head::Map | Head::Sorted => {}
+            Head::Counter
+            | Head::Set
+            | Head::Map
+            | Head::Sorted
+            | Head::List
+            | Head::Stream
+            | Head::Distinct => {}
         }
     }
 
@@ -197,6 +236,9 @@ impl Head {
             Type::Set => Head::Set,
             Type::Map => Head::Map,
             Type::Sorted => Head::Sorted,
+            Type::List => Head::List,
+            Type::Stream => Head::Stream,
+            Type::Distinct => Head::Distinct,
         })
     }
 }
@@ -361,7 +403,7 @@ impl Cell<Sibling> {
         self.heads().next().is_some()
     }
 
-    /// True if a sibling has a type that is no set or map.
+    /// True if a sibling has a type that is no collection.
     pub(crate) fn has_value(&self) -> bool {
         self.heads().any(|(_, head)| head.key_type().is_value())
     }

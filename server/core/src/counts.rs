@@ -14,6 +14,7 @@ use crate::cell::{Cell, Sibling, Slot};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::expiry::Generation;
 use crate::order::Forest;
+use crate::path::PathKind;
 use crate::storage::Space;
 use alloc::vec::Vec;
 use core::ops::AddAssign;
@@ -64,11 +65,25 @@ pub(crate) enum Counted {
     RankedHeads,
     /// The slots of these members.
     RankedSlots,
+    /// The items of a list.
+    Items,
+    /// The entries of a stream, and its state.
+    Entries,
+    /// The parts of a HyperLogLog.
+    SketchParts,
+}
+
+impl Counted {
+    /// Returns the thing that the heads of a collection's elements count as.
+    pub(crate) fn heads_of(kind: PathKind) -> Counted {
+        [Counted::Heads, Counted::RankedHeads, Counted::Items, Counted::Entries, Counted::SketchParts]
+            [kind as usize]
+    }
 }
 
 /// A number for each thing that is counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct GroupTotals([u64; 7]);
+pub(crate) struct GroupTotals([u64; 10]);
 
 impl GroupTotals {
     pub(crate) fn of(self, counted: Counted) -> u64 {
@@ -80,14 +95,25 @@ impl GroupTotals {
         self.of(Counted::Heads) + self.of(Counted::Slots) + self.of(Counted::Nested)
     }
 
-    /// Returns the number of rows of a sorted set.
-    pub(crate) fn ranked_rows(self) -> u64 {
-        self.of(Counted::RankedHeads) + self.of(Counted::RankedSlots)
+    /// Returns the number of rows of one flat collection.
+    pub(crate) fn rows_of(self, kind: PathKind) -> u64 {
+        self.of(Counted::heads_of(kind))
+            + if kind == PathKind::Sorted { self.of(Counted::RankedSlots) } else { 0 }
+    }
+
+    /// Returns the number of rows of all flat collections.
+    pub(crate) fn flat_rows(self) -> u64 {
+        self.0[Counted::RankedHeads as usize..].iter().sum()
+    }
+
+    /// Returns one bit for each thing whose number is not zero. Only these numbers are stored.
+    fn bits(self) -> u64 {
+        self.0.iter().rfold(0, |bits, number| bits << 1 | u64::from(*number > 0))
     }
 
     /// Returns the number of all rows.
     pub(crate) fn rows(self) -> u64 {
-        self.of(Counted::Members) + self.field_rows() + self.ranked_rows()
+        self.of(Counted::Members) + self.field_rows() + self.flat_rows()
     }
 }
 
@@ -116,7 +142,7 @@ pub struct KeyCounts {
     pub(crate) has_index: bool,
     /// The groups, ascending by generation.
     groups: Vec<CountGroup>,
-    /// The order of the key's sorted set.
+    /// The orders of the key's sorted set, list and stream.
     pub(crate) forest: Forest,
 }
 
@@ -191,7 +217,8 @@ impl Encode for KeyCounts {
         for CountGroup { generation, is_indexed, totals } in &self.groups {
             codec::put_varint(out, generation.0);
             out.push((*is_indexed).into());
-            totals.0.iter().for_each(|number| codec::put_varint(out, *number));
+            codec::put_varint(out, totals.bits());
+            totals.0.iter().filter(|number| **number > 0).for_each(|number| codec::put_varint(out, *number));
         }
         self.forest.encode(out);
     }
@@ -202,11 +229,15 @@ impl Encode for KeyCounts {
         };
         let (rows, flushed, has_index) = (number(input)?, input.varint()?, input.flag()?);
         let mut groups = Vec::new();
-        for _ in 0..input.count(9)? {
+        for _ in 0..input.count(3)? {
             let (generation, is_indexed) = (Generation(input.varint()?), input.flag()?);
             let mut totals = GroupTotals::default();
-            for own in &mut totals.0 {
+            let bits = input.varint()?;
+            for (_, own) in totals.0.iter_mut().enumerate().filter(|(at, _)| bits >> at & 1 == 1) {
                 *own = number(input)?;
+            }
+            if bits != totals.bits() {
+                return Err(DecodeError::Number);
             }
             groups.push(CountGroup { generation, is_indexed, totals });
         }

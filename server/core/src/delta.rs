@@ -9,17 +9,18 @@
 //! - everything that it kills or resets lies in its *past*: its deps, and the earlier deltas of its
 //!   own origin;
 //! - only the head of a key, and not that of a field, has an expiry time;
-//! - a member of a sorted set has only a register with a score, and fine slots;
+//! - an element has only a register of its kind; a member of a sorted set may have fine slots too;
 //! - all that it puts into a key has one generation;
 //! - it changes each cell at most once, in canonical order. [`Effect::Remove`] and
 //!   [`Effect::Clear`] come before the effects that put something back.
 
+mod elements;
 mod encoding;
 
 pub use encoding::FOOTPRINT_PER_BYTE_MAX;
 pub(crate) use encoding::{DELTA_BYTES_MIN, decode_changes, encode_changes};
 
-use crate::cell::{Head, Sibling, SlotSeen, SlotUnit};
+use crate::cell::{Sibling, SlotSeen, SlotUnit};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::context::Seen;
 use crate::expiry::Generation;
@@ -27,8 +28,7 @@ use crate::hlc::Hlc;
 use crate::id::{Dot, Seq};
 use crate::idempotency::ReceiptChange;
 use crate::name::{Bucket, Key, Member};
-use crate::path::{Path, ROOT};
-use crate::score::ScoreText;
+use crate::path::{Path, PathKind, ROOT};
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
 use core::mem::{size_of, size_of_val};
@@ -204,7 +204,12 @@ impl Change {
     /// increment. It may renew the heads of the set or map from which it removes.
     fn is_removal(&self) -> bool {
         let effects = || self.effects.iter().map(|(_, effect)| effect);
-        let adds_content = |effect: &Effect| match effect {
+        // A removal from a stream notes the last id in the element without a name.
+        let is_state = |path: &Path| {
+            path.kind() == PathKind::Stream && path.fields().iter().all(|it| it.as_bytes().is_empty())
+        };
+        let adds_content = |(path, effect): &(Path, Effect)| match effect {
+            _ if is_state(path) => false,
             Effect::Head { put: Some(sibling), .. } => sibling.bytes().is_some(),
             effect => effect.adds(),
         };
@@ -213,7 +218,7 @@ impl Change {
             Effect::TakeTime { .. } => false,
             effect => !effect.adds(),
         };
-        effects().any(removes) && !effects().any(adds_content)
+        effects().any(removes) && !self.effects.iter().any(adds_content)
     }
 
     /// Returns the sort key of a change.
@@ -251,21 +256,6 @@ impl Effect {
     /// True if the effect may need a range tombstone.
     pub(crate) fn removes_range(&self) -> bool {
         matches!(self, Effect::Purge { .. } | Effect::Remove { .. } | Effect::Clear { .. })
-    }
-
-    /// False if the effect gives a sorted set something other than scores, or makes a field one.
-    fn suits(&self, path: &Path) -> bool {
-        match self {
-            Effect::Head { put: Some(Sibling { head: Some(Head::Sorted), .. }), .. } => path.is_root(),
-            _ if !path.is_ranked() => true,
-            Effect::Remove { .. } => true,
-            _ if path.fields().is_empty() => false,
-            Effect::Head { put: Some(sibling), .. } => {
-                matches!(&sibling.head, Some(Head::Register(it)) if ScoreText::parse(&it.value).is_some())
-            }
-            Effect::Increment { unit, .. } => *unit == SlotUnit::Fine,
-            other => matches!(other, Effect::Head { .. } | Effect::Reset { .. } | Effect::Drop { .. }),
-        }
     }
 
     /// Adds what another effect removes from the same cell.
@@ -448,7 +438,7 @@ impl Delta {
         if is_about_expiry && !path.is_root() {
             return Err(DecodeError::Invalid("delta: a field expires"));
         }
-        if !effect.suits(path) {
+        if !elements::suits(effect, path) {
             return Err(DecodeError::Invalid("delta: effect does not suit its path"));
         }
         // A decoded delta does not tell what its anchor covers.

@@ -5,14 +5,17 @@ use crate::cell::{Cell, Sibling, Type};
 use crate::expiry::ClusterTime;
 use crate::id::ShardId;
 use crate::name::{Bucket, Key, Member};
-use crate::path::Path;
+use crate::path::{Path, PathKind};
 use crate::range_tombstones::LiveRows;
+use crate::replica::read;
 use crate::rows::{self, FieldName, KeyRef};
 use crate::storage::{Space, StorageError};
 use crate::types::counter::Slots;
+use crate::types::elements::Elements;
+use crate::types::ordered::{PAGE_BYTES_MAX, RankQuery};
 use crate::types::shown::ShownKey;
 use crate::types::sorted::{self, SortedPage};
-use crate::types::{Value, View, map, plain, set, single};
+use crate::types::{Value, View, distinct, map, plain, set, single};
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -131,6 +134,9 @@ impl KeyDump<'_> {
                 Type::Set => self.members(view, is_conflict)?,
                 Type::Map => self.fields(view, is_conflict)?,
                 Type::Sorted => self.ranked(view, is_conflict)?,
+                Type::List => self.elements(view, PathKind::List, is_conflict)?,
+                Type::Stream => self.elements(view, PathKind::Stream, is_conflict)?,
+                Type::Distinct => self.pass(view, Value::Distinct(distinct::read(view)?), is_conflict)?,
                 Type::Counter => self.pass(view, Value::Counter(Slots::read(view)?.value()), is_conflict)?,
                 other => {
                     let value = map::head_value(head, *other).expect("the head has this type");
@@ -163,6 +169,20 @@ impl KeyDump<'_> {
             self.pass(view, Value::Sorted(SortedPage { members, ..SortedPage::default() }), is_conflict)?;
         }
         Ok(())
+    }
+
+    /// Passes on the items of a list, or the entries of a stream.
+    fn elements(&mut self, view: View<'_>, kind: PathKind, is_conflict: bool) -> Result<(), DumpEnd> {
+        let all = Elements::open(view, kind)?;
+        let mut query = RankQuery { limit: MEMBERS_AT_ONCE, ..RankQuery::default() };
+        loop {
+            let value;
+            (value, query.after) = read::elements(&all, Type::of_paths(kind), &query, PAGE_BYTES_MAX)?;
+            self.pass(view, value, is_conflict)?;
+            if query.after.is_none() {
+                return Ok(());
+            }
+        }
     }
 
     fn fields(&mut self, view: View<'_>, is_conflict: bool) -> Result<(), DumpEnd> {

@@ -1,5 +1,5 @@
-//! The stored order of a sorted set: B+ trees whose inner pages have counts. They are local, like
-//! the [counts](crate::counts).
+//! The stored order of a sorted set, list or stream: B+ trees whose inner pages have counts. They
+//! are local, like the [counts](crate::counts).
 //!
 //! The score that a member shows depends on the [floor](crate::lives) of its key, which follows the
 //! clock. So each tree is valid for a range of floors, and a reader merges the trees of its floor.
@@ -7,6 +7,7 @@
 
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::expiry::Generation;
+use crate::path::PathKind;
 use crate::score::{Place, Score};
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -29,6 +30,8 @@ pub(crate) struct Forest {
 /// A tree that has members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OrderTree {
+    /// The collection of the members.
+    pub(crate) kind: PathKind,
     /// The first page. It stays the same as long as the tree exists.
     pub(crate) root: PageId,
     /// The floors at which readers use the tree. A wipe leaves none, and its purge empties the
@@ -38,7 +41,7 @@ pub(crate) struct OrderTree {
     pub(crate) len: u64,
 }
 
-/// A tree that has a member, and the member's score there.
+/// A tree that has a member, and the member's score there. It is 0 in a list or stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Placed {
     pub(crate) root: PageId,
@@ -115,8 +118,8 @@ impl Encode for Forest {
     fn encode(&self, out: &mut Vec<u8>) {
         codec::put_varint(out, self.next_page.0);
         codec::put_varint(out, self.trees.len() as u64);
-        for OrderTree { root, floors, len } in &self.trees {
-            [root.0, floors.start.0, floors.end.0, *len]
+        for OrderTree { kind, root, floors, len } in &self.trees {
+            [*kind as u64, root.0, floors.start.0, floors.end.0, *len]
                 .into_iter()
                 .for_each(|it| codec::put_varint(out, it));
         }
@@ -124,10 +127,11 @@ impl Encode for Forest {
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut forest = Forest { next_page: PageId(number(input)?), trees: Vec::new() };
-        for _ in 0..input.count(4)? {
+        for _ in 0..input.count(5)? {
+            let kind = PathKind::numbered(input.u8()?).ok_or(DecodeError::Number)?;
             let root = PageId(number(input)?);
             let floors = Generation(input.varint()?)..Generation(input.varint()?);
-            forest.trees.push(OrderTree { root, floors, len: number(input)? });
+            forest.trees.push(OrderTree { kind, root, floors, len: number(input)? });
         }
         Ok(forest)
     }

@@ -3,8 +3,8 @@
 //! The empty path is the key itself. A field is structured like a key: it has a head, and may have
 //! members, slots and fields.
 //!
-//! The members of a sorted set are stored like the fields of a second map of the key. Their paths
-//! are *ranked*.
+//! The *elements* of a sorted set, list, stream or HyperLogLog are stored like the fields of a
+//! further map of the key. Their paths are *flat*: they have a [kind](PathKind), and one name.
 
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::name::{MEMBER_BYTES_MAX, NameBytes, NameError, write_escaped};
@@ -56,14 +56,59 @@ impl Field {
 /// many effects.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Path {
-    is_ranked: bool,
+    kind: PathKind,
     fields: Option<Arc<[Field]>>,
 }
 
+/// The collection of a key into which a path leads. The numbers are used on disk and on the wire.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum PathKind {
+    /// The key itself, and the fields of its map.
+    #[default]
+    Map = 0,
+    /// The members of a sorted set.
+    Sorted = 1,
+    /// The items of a list.
+    List = 2,
+    /// The entries of a stream, and its state.
+    Stream = 3,
+    /// The parts of a HyperLogLog.
+    Distinct = 4,
+}
+
+impl PathKind {
+    /// The kinds of flat paths.
+    pub const FLAT: [PathKind; 4] = [PathKind::Sorted, PathKind::List, PathKind::Stream, PathKind::Distinct];
+
+    /// Returns the kind with a number.
+    pub(crate) fn numbered(number: u8) -> Option<PathKind> {
+        TOPS.get(usize::from(number)).map(Path::kind)
+    }
+
+    /// Returns the path above all others of this kind.
+    pub fn top(self) -> &'static Path {
+        &TOPS[self as usize]
+    }
+
+    /// Returns the path of an element.
+    pub fn element(self, name: Field) -> Path {
+        Path { kind: self, ..name.into() }
+    }
+}
+
 /// The path of the key itself.
-pub static ROOT: Path = Path { is_ranked: false, fields: None };
-/// The path above all members of a sorted set.
-pub static RANKED: Path = Path { is_ranked: true, fields: None };
+pub static ROOT: Path = top(PathKind::Map);
+static TOPS: [Path; 5] = [
+    top(PathKind::Map),
+    top(PathKind::Sorted),
+    top(PathKind::List),
+    top(PathKind::Stream),
+    top(PathKind::Distinct),
+];
+
+const fn top(kind: PathKind) -> Path {
+    Path { kind, fields: None }
+}
 
 impl Path {
     /// Validates a path.
@@ -81,17 +126,27 @@ impl Path {
     }
 
     fn of(fields: &[Field]) -> Path {
-        Path { is_ranked: false, fields: (!fields.is_empty()).then(|| Arc::from(fields)) }
+        Path { kind: PathKind::Map, fields: (!fields.is_empty()).then(|| Arc::from(fields)) }
     }
 
     /// Returns the path of a member of a sorted set.
     pub fn ranked(name: Field) -> Path {
-        Path { is_ranked: true, ..name.into() }
+        PathKind::Sorted.element(name)
     }
 
-    /// True for [`RANKED`], and for the paths below it.
+    /// Returns the collection into which the path leads.
+    pub fn kind(&self) -> PathKind {
+        self.kind
+    }
+
+    /// True if the path leads into a sorted set.
     pub fn is_ranked(&self) -> bool {
-        self.is_ranked
+        self.kind == PathKind::Sorted
+    }
+
+    /// True if the path leads into a collection other than the map.
+    pub fn is_flat(&self) -> bool {
+        self.kind != PathKind::Map
     }
 
     /// Returns the fields, outermost first.
@@ -101,12 +156,12 @@ impl Path {
 
     /// True if this is the path of the key itself.
     pub fn is_root(&self) -> bool {
-        self.fields.is_none() && !self.is_ranked
+        self.fields.is_none() && !self.is_flat()
     }
 
     /// True if `other` is this path or lies below it.
     pub fn leads_to(&self, other: &Path) -> bool {
-        self.is_ranked == other.is_ranked && other.fields().starts_with(self.fields())
+        self.kind == other.kind && other.fields().starts_with(self.fields())
     }
 
     /// Returns the paths of all maps that contain this field, outermost first.
@@ -122,32 +177,33 @@ impl Path {
 
 impl From<Field> for Path {
     fn from(field: Field) -> Path {
-        Path { is_ranked: false, fields: Some(Arc::new([field])) }
+        Path { kind: PathKind::Map, fields: Some(Arc::new([field])) }
     }
 }
 
-/// Added to the number of fields in the encoding of a ranked path.
-const IS_RANKED: usize = 64;
+/// The first byte of a flat path is this, plus twice its kind, plus its number of names.
+const FLAT: u8 = 64;
 
 impl Encode for Path {
     fn encode(&self, out: &mut Vec<u8>) {
-        codec::put_varint(out, (self.fields().len() + if self.is_ranked { IS_RANKED } else { 0 }) as u64);
+        out.push(self.fields().len() as u8 + if self.is_flat() { FLAT + 2 * self.kind as u8 } else { 0 });
         for field in self.fields() {
             codec::put_bytes(out, &field.0);
         }
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let first = usize::from(input.u8()?);
-        let (is_ranked, count) = (first & IS_RANKED != 0, first & !IS_RANKED);
-        if count > if is_ranked { 1 } else { DEPTH_MAX.min(input.left()) } {
+        let first = input.u8()?;
+        let flat = first.checked_sub(FLAT + 2).and_then(|rest| PathKind::numbered(1 + rest / 2));
+        let (kind, count) = flat.map_or((PathKind::Map, first.into()), |kind| (kind, (first % 2).into()));
+        if count > DEPTH_MAX.min(input.left()) {
             return Err(DecodeError::Invalid("path: too deep"));
         }
         let mut fields = codec::list_for(count);
         for _ in 0..count {
             fields.push(Field::from_bytes(input.bytes()?).map_err(|_| DecodeError::Invalid("field"))?);
         }
-        Ok(Path { is_ranked, ..Path::new(fields).map_err(|_| DecodeError::Invalid("path: too long"))? })
+        Ok(Path { kind, ..Path::new(fields).map_err(|_| DecodeError::Invalid("path: too long"))? })
     }
 }
 
@@ -161,7 +217,10 @@ impl fmt::Debug for Field {
 
 impl fmt::Debug for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.is_ranked { "ranked/" } else { "/" })?;
+        if self.is_flat() {
+            self.kind.fmt(f)?;
+        }
+        f.write_str("/")?;
         for (index, field) in self.fields().iter().enumerate() {
             f.write_str(if index > 0 { "/" } else { "" })?;
             write_escaped(f, &field.0)?;

@@ -1,7 +1,7 @@
-//! Reading a [`plain`] key as one string, hash, set or sorted set.
+//! Reading a [`plain`] key as one string, hash, set, sorted set, list, stream or HyperLogLog.
 //!
 //! Concurrent writes may give a key several types. It shows the first of them in that order. An
-//! empty hash or set is absent.
+//! empty hash, set or list is absent.
 
 use crate::cell::{Cell, Sibling, Type};
 use crate::codec::{self, DecodeError, Encode, Reader};
@@ -10,15 +10,17 @@ use crate::delta::{Change, Effect};
 use crate::expiry::ClusterTime;
 use crate::feed::{FeedPosition, FeedSource};
 use crate::name::{Bucket, Key, Member};
-use crate::path::{Field, Path};
+use crate::path::{Field, Path, PathKind};
 use crate::rows::{self, KeyRef};
 use crate::score::{Score, ScoreText};
+use crate::sketch::Sketch;
 use crate::storage::StorageError;
 use crate::types::counter::Slots;
+use crate::types::elements::Elements;
 use crate::types::flat::{self, FieldValue, FlatPage};
 use crate::types::shown::ShownKey;
 use crate::types::sorted::{self, Ranking, Scored};
-use crate::types::{View, plain};
+use crate::types::{View, distinct, plain};
 use crate::version_vector::VersionVector;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -39,6 +41,12 @@ pub enum PlainType {
     Set,
     /// A sorted set with a member.
     Sorted,
+    /// A list with an item.
+    List,
+    /// A stream.
+    Stream,
+    /// A HyperLogLog. It can be read as a string.
+    Distinct,
     /// Another type.
     Other(Type),
 }
@@ -163,9 +171,12 @@ impl<'a> PlainKey<'a> {
             Some(count) => Ok(count > 0),
             None => key.members(b"", 1).map(|members| !members.is_empty()),
         };
-        let has_ranked = || match view.counts()? {
-            Some(counts) => Ok(counts.from(view.floor).ranked_rows() > 0),
-            None => key.scored(b"", 1).map(|(members, _)| !members.is_empty()),
+        let first_flat = || match view.counts()? {
+            Some(counts) => {
+                Ok(PathKind::FLAT.into_iter().find(|kind| counts.from(view.floor).rows_of(*kind) > 0))
+            }
+            None if !key.scored(b"", 1)?.0.is_empty() => Ok(Some(PathKind::Sorted)),
+            None => view.parts().map(|parts| parts.flat_kinds().find(|kind| *kind != PathKind::Sorted)),
         };
         key.plain_type = if key.types.iter().copied().any(plain::is_string) {
             Some(PlainType::String)
@@ -173,8 +184,13 @@ impl<'a> PlainKey<'a> {
             Some(PlainType::Hash)
         } else if key.types.contains(&Type::Set) && has_members()? {
             Some(PlainType::Set)
-        } else if key.types.contains(&Type::Sorted) && has_ranked()? {
-            Some(PlainType::Sorted)
+        } else if key.types.iter().copied().any(Type::is_flat)
+            && let Some(kind) = first_flat()?.filter(|kind| key.types.contains(&Type::of_paths(*kind)))
+        {
+            Some(
+                [PlainType::Sorted, PlainType::List, PlainType::Stream, PlainType::Distinct]
+                    [kind as usize - 1],
+            )
         } else {
             key.types.iter().find(|other| other.is_value()).copied().map(PlainType::Other)
         };
@@ -186,13 +202,15 @@ impl<'a> PlainKey<'a> {
         self.plain_type
     }
 
-    /// Returns the number of fields of a hash, or of members of a set; `None` if they must be read
+    /// Returns the number of fields, members, items or entries; `None` if they must be read
     /// instead. It is 0 for other keys.
     pub fn items(&self) -> Result<Option<u64>, StorageError> {
         match self.plain_type {
             Some(PlainType::Hash) => self.shown.view().count(Counted::Fields),
             Some(PlainType::Set) => self.shown.view().count(Counted::Members),
             Some(PlainType::Sorted) => Ok(Some(self.ranking()?.count())),
+            Some(PlainType::List) => Ok(Some(self.list()?.count())),
+            Some(PlainType::Stream) => Ok(Some(self.stream()?.count())),
             _ => Ok(Some(0)),
         }
     }
@@ -204,6 +222,9 @@ impl<'a> PlainKey<'a> {
             Some(PlainType::Hash) => stored == Type::Map,
             Some(PlainType::Set) => stored == Type::Set,
             Some(PlainType::Sorted) => stored == Type::Sorted,
+            Some(PlainType::List) => stored == Type::List,
+            Some(PlainType::Stream) => stored == Type::Stream,
+            Some(PlainType::Distinct) => stored == Type::Distinct,
             Some(PlainType::Other(_)) => true,
             None => false,
         };
@@ -217,10 +238,11 @@ impl<'a> PlainKey<'a> {
 
     /// Returns the string; `None` if the key shows none.
     pub fn string(&self) -> Result<Option<Vec<u8>>, StorageError> {
-        if self.plain_type != Some(PlainType::String) {
-            return Ok(None);
+        match self.plain_type {
+            Some(PlainType::String) => plain::string(&self.head, || Slots::read(self.shown.view())),
+            Some(PlainType::Distinct) => Ok(Some(self.sketch()?.to_string_form())),
+            _ => Ok(None),
         }
-        plain::string(&self.head, || Slots::read(self.shown.view()))
     }
 
     /// Returns the value of a field; `None` if it does not exist.
@@ -270,6 +292,21 @@ impl<'a> PlainKey<'a> {
     /// on, and the name at which further ones may follow.
     pub fn scored(&self, from: &[u8], limit: usize) -> Result<(Vec<Scored>, Option<Vec<u8>>), StorageError> {
         sorted::members_from(self.shown.view(), from, limit)
+    }
+
+    /// Returns the items of the list.
+    pub fn list(&self) -> Result<Elements<'_>, StorageError> {
+        Elements::open(self.shown.view(), PathKind::List)
+    }
+
+    /// Returns the entries of the stream.
+    pub fn stream(&self) -> Result<Elements<'_>, StorageError> {
+        Elements::open(self.shown.view(), PathKind::Stream)
+    }
+
+    /// Returns the sketch of the HyperLogLog.
+    pub fn sketch(&self) -> Result<Sketch, StorageError> {
+        distinct::read(self.shown.view())
     }
 
     /// Returns a mark by which later changes of the key can be found.

@@ -153,6 +153,10 @@ pub enum Bug {
     RepairSkipsOrder,
     /// Sorted sets: readers use the order of members that a wipe hides.
     WipeKeepsOrder,
+    /// Lists: the id of an item names neither its delta nor its time.
+    ItemWithoutDot,
+    /// Lists: a push takes its place from the clock alone.
+    PushByClock,
     /// Channels: a publication does not wait for the writes before it.
     EarlyPublication,
     /// Durability: a read of a damaged row answers that the key does not exist.

@@ -163,7 +163,7 @@ fn operation(write: &Write) -> Option<&'static str> {
             FlagOp::Disable => "disable",
         },
         Write::Observe(_) => "observe",
-        Write::Delete | Write::Map(_) | Write::Sorted(_) | Write::Touch => return None,
+        _ => return None,
     })
 }
 
@@ -188,7 +188,7 @@ mod tests {
             let operation = operation(&write).unwrap();
             let (_, types) = OPERATIONS.iter().find(|(known, _)| *known == operation).unwrap();
             let fitting: Vec<Type> =
-                Type::ALL.into_iter().filter(|is| *is != Type::Sorted && write.fits(*is)).collect();
+                Type::ALL.into_iter().filter(|is| !is.is_flat() && write.fits(*is)).collect();
             assert_eq!(types.to_vec(), fitting, "{operation}");
         }
         assert_eq!(operation(&Write::Delete), None);

@@ -11,7 +11,7 @@ use crate::id::OriginId;
 use crate::idempotency::ReceiptChange;
 use crate::name::{Bucket, Key};
 use crate::order_tree::Pages;
-use crate::path::{Path, RANKED};
+use crate::path::{Path, PathKind};
 use crate::range_tombstones::{self, TombstoneScope};
 use crate::replica::write::{self, Author, WriteRequest, Written};
 use crate::replica::{Replica, ReplicaConfig, StoredReplica};
@@ -80,7 +80,7 @@ pub fn delta(source: FeedSource<'_>, delta: &Delta) -> Result<(), StorageError> 
                 rows::get_head(disk, origins, key)?;
                 rows::slots(disk, key)?;
             }
-            if path.is_ranked() {
+            if path.is_flat() {
                 places(view, path, effect)?;
             }
             match effect {
@@ -99,8 +99,9 @@ pub fn delta(source: FeedSource<'_>, delta: &Delta) -> Result<(), StorageError> 
                 Effect::Remove { .. } | Effect::Purge { .. } => {
                     removal(disk, key, TombstoneScope::Members)?;
                     removal(disk, key, TombstoneScope::Subtree)?;
-                    if matches!(effect, Effect::Purge { .. }) {
-                        removal(disk, root.at(&RANKED), TombstoneScope::Subtree)?;
+                    for kind in PathKind::FLAT.into_iter().filter(|_| matches!(effect, Effect::Purge { .. }))
+                    {
+                        removal(disk, root.at(kind.top()), TombstoneScope::Subtree)?;
                     }
                 }
                 Effect::Increment { .. } => drop(rows::slots(disk, key)?),
@@ -121,11 +122,12 @@ pub fn delta(source: FeedSource<'_>, delta: &Delta) -> Result<(), StorageError> 
     Ok(())
 }
 
-/// Reads the pages at the place that a member has, and at the one that an effect gives it.
+/// Reads the pages at the place that an element has, and at the one that an effect gives it.
 fn places(view: View<'_>, path: &Path, effect: &Effect) -> Result<(), StorageError> {
     let ([name], Some(counts)) = (path.fields(), view.counts()?) else { return Ok(()) };
-    let old = rows::get_placed(view.disk, &view.key_ref.all_parts(), name.as_bytes())?;
+    let old = rows::get_placed(view.disk, &view.key_ref.all_parts(), (path.kind(), name.as_bytes()))?;
     let new = match effect {
+        _ if !path.is_ranked() => Some(Score::ZERO),
         Effect::Head { put: Some(sibling), .. } => {
             sibling.bytes().and_then(|(_, text)| ScoreText::parse(text)).map(|it| it.score)
         }
@@ -136,8 +138,8 @@ fn places(view: View<'_>, path: &Path, effect: &Effect) -> Result<(), StorageErr
     };
     let pages = Pages::new(view.key_ref);
     for score in old.iter().map(|placed| placed.score).chain(new) {
-        for tree in &counts.forest.trees {
-            pages.rank(view.disk, tree.root, &Place::named(score, name.as_bytes()))?;
+        for tree in counts.forest.trees.iter().filter(|tree| tree.kind == path.kind()) {
+            pages.rank(view.disk, tree.root, &Place::of_element(tree.kind, score, name.as_bytes()))?;
         }
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! The scores of a sorted set, and the places that they give to its members.
 
-use crate::path::Field;
+use crate::path::{Field, PathKind};
 use alloc::format;
 use alloc::vec::Vec;
 use core::fmt;
@@ -116,7 +116,7 @@ pub fn name_of(member: &[u8]) -> Field {
     name.expect("the name is shorter than a field's limit")
 }
 
-/// A place in the order of a sorted set: a score and a name, or a bound between two members.
+/// A place in an order: a score and a name, an id, or a bound between two elements.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place(SmallVec<[u8; 32]>);
 
@@ -130,6 +130,11 @@ impl Place {
         let mut place = Place::from_bytes(&score.to_bytes());
         place.0.extend_from_slice(name);
         place
+    }
+
+    /// Returns the place of an element. Only a sorted set is in the order of scores.
+    pub(crate) fn of_element(kind: PathKind, score: Score, name: &[u8]) -> Place {
+        if kind == PathKind::Sorted { Place::named(score, name) } else { Place::from_bytes(name) }
     }
 
     /// Returns the bound before all members with a score.

@@ -182,7 +182,7 @@ impl WipedRows<'_> {
             return Ok(has_value.is_some());
         }
         let totals = self.counts(key)?.from(Generation::FIRST);
-        Ok(totals.of(Counted::Members) + totals.of(Counted::Fields) + totals.ranked_rows() > 0
+        Ok(totals.of(Counted::Members) + totals.of(Counted::Fields) + totals.flat_rows() > 0
             || rows::has_slots(self, key)?)
     }
 

@@ -18,6 +18,7 @@ use meridian_core::replica::write::{Write, WriteRequest, Written};
 use meridian_core::rows::KeyRef;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -60,7 +61,7 @@ impl Budget {
             "ERR too many rows: a write, MULTI or script may touch 100000 keys, members and fields",
         ))?;
         self.bytes = self.bytes.checked_sub(bytes).ok_or(Error::limit(
-            "ERR too much data: a command, MULTI or script may read and write 64 MiB, use SCAN, HSCAN or SSCAN",
+            "ERR too much data: a command, MULTI or script may read and write 64 MiB: read in parts, as with SCAN or LRANGE",
         ))?;
         Ok(())
     }
@@ -185,9 +186,15 @@ impl<'a> Call<'a> {
     }
 
     /// Returns a number for random choices. It differs for each write within a millisecond.
-    pub(crate) fn seed(&mut self, name: &Name) -> Result<u64, Error> {
-        let deltas = self.read_shard(name.shard, |source, _| Ok(source.reach.vector.deltas()))?;
+    pub(crate) fn seed(&mut self, shard: ShardId) -> Result<u64, Error> {
+        let deltas = self.read_shard(shard, |source, _| Ok(source.reach.vector.deltas()))?;
         Ok(xxh3_64_with_seed(&deltas.to_le_bytes(), self.now().0))
+    }
+
+    /// Like [`Call::seed`], for a read. It differs for each call.
+    pub(crate) fn fresh_seed(&mut self, shard: ShardId) -> Result<u64, Error> {
+        static CALLS: AtomicU64 = AtomicU64::new(0);
+        Ok(xxh3_64_with_seed(&CALLS.fetch_add(1, Ordering::Relaxed).to_le_bytes(), self.seed(shard)?))
     }
 
     /// Returns true if a key exists.
@@ -265,5 +272,6 @@ fn check_script() -> Result<(), Error> {
 
 /// Returns true if a key has a type, and false if it is absent.
 fn is_of(key: &PlainKey<'_>, wanted: PlainType) -> Result<bool, Error> {
-    key.plain_type().map_or(Ok(false), |is| if is == wanted { Ok(true) } else { Err(Error::WRONG_TYPE) })
+    let fits = |is| is == wanted || (is, wanted) == (PlainType::Distinct, PlainType::String);
+    key.plain_type().map_or(Ok(false), |is| if fits(is) { Ok(true) } else { Err(Error::WRONG_TYPE) })
 }

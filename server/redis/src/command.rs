@@ -3,6 +3,7 @@
 use crate::call::{self, Call, Name};
 use crate::codec::Words;
 use crate::commands::arguments::integer;
+use crate::commands::streams;
 use crate::error::Error;
 use crate::lua::{self, Script};
 use crate::reply::Reply;
@@ -13,10 +14,7 @@ use meridian_core::id::ShardId;
 use meridian_core::name::{DATABASES, Key, MEMBER_BYTES_MAX, ShardCount};
 use smallvec::SmallVec;
 
-/// The error for keys of several shards, where one node must decide.
-pub(crate) const CROSS_SLOT: Error = Error::of(
-    "CROSSSLOT Keys in request don't hash to the same slot: the data is spread, give the keys a common {tag}",
-);
+pub use crate::commands::arguments::database;
 
 /// The keys of a command. Most have one.
 type Names = SmallVec<[Name; 1]>;
@@ -50,10 +48,10 @@ impl Command {
     /// # Errors
     /// Those of [`Command::new`].
     pub fn of_node(database: u8, words: Words) -> Result<Command, Error> {
-        if database < DATABASES && words == [table::KEYSPACE.name.as_bytes()] {
-            Ok(Command { spec: &table::KEYSPACE, database, words })
-        } else {
-            Command::new(database, words)
+        let is_named = |spec: &&Spec| spec.takes(words.len()) && words[0] == spec.name.as_bytes();
+        match table::OF_NODES.iter().find(is_named).filter(|_| database < DATABASES) {
+            Some(spec) => Ok(Command { spec, database, words }),
+            None => Command::new(database, words),
         }
     }
 
@@ -88,7 +86,10 @@ impl Command {
             Keys::Pairs => (&self.words[1..], 2),
             Keys::Counted => (self.script_keys().unwrap_or_default(), 1),
             Keys::Numbered => (self.numbered(1), 1),
-            Keys::Stored => (self.numbered(2), 1),
+            Keys::Stored | Keys::Timed => (self.numbered(2), 1),
+            Keys::AllButFirst => (&self.words[2..], 1),
+            Keys::AllButLast => (&self.words[1..self.words.len() - 1], 1),
+            Keys::Streams => (streams::reads::keys(&self.words), 1),
         };
         let target = (self.spec.keys == Keys::Stored).then(|| &self.words[1]);
         target.into_iter().chain(keys.iter().step_by(step))
@@ -174,7 +175,8 @@ impl Command {
         let keys = self.script_keys()?;
         let script = Script::new(&self.words[1]);
         let (mut database, mut time_left, mut stop) = (self.database, call.script_time, None);
-        let mut run = |words| match from_script(call, &script, &mut database, shard, words) {
+        let is_read_only = script.is_read_only() || self.spec.name == "eval_ro";
+        let mut run = |words| match from_script(call, is_read_only, &mut database, shard, words) {
             Err(error) if error.undoes() => {
                 stop = Some(error);
                 None
@@ -185,15 +187,6 @@ impl Command {
         call.script_time = time_left;
         ran.map_err(|limit| stop.unwrap_or(Error::Limit(limit.into())))
     }
-}
-
-/// Parses the number of a database.
-///
-/// # Errors
-/// The word is no number, or there is no such database.
-pub fn database(word: &[u8]) -> Result<u8, Error> {
-    let number = u8::try_from(integer(word)?).ok().filter(|number| *number < DATABASES);
-    number.ok_or(Error::of("ERR DB index is out of range"))
 }
 
 /// Parses the arguments of WAIT: the number of nodes, and the timeout in milliseconds.
@@ -210,7 +203,7 @@ pub fn wait_arguments(words: &[Vec<u8>]) -> Result<(usize, u64), Error> {
 /// Runs a command of a script. With spread data, the script has only the shard of its keys.
 fn from_script(
     call: &mut Call<'_>,
-    script: &Script,
+    is_read_only: bool,
     database: &mut u8,
     shard: Option<ShardId>,
     words: Words,
@@ -228,7 +221,7 @@ fn from_script(
         return Ok(Reply::OK);
     } else if spec.name == "wait" {
         return wait_arguments(&words).map(|_| Reply::Integer(0));
-    } else if matches!(spec.action, Action::Write(_) | Action::Remove(_)) && script.is_read_only() {
+    } else if matches!(spec.action, Action::Write(_) | Action::Remove(_)) && is_read_only {
         return Err(Error::of("ERR Write commands are not allowed from read-only scripts."));
     }
     let command = Command { spec, database: *database, words };
@@ -237,7 +230,7 @@ fn from_script(
         if matches!(spec.keys, Keys::Database | Keys::Cursor)
             || names.iter().any(|name| Some(name.shard) != shard)
         {
-            return Err(CROSS_SLOT);
+            return Err(Error::CROSS_SLOT);
         }
     }
     command.run(call)

@@ -4,7 +4,7 @@
 //! MULTI after WATCH, and other commands on several keys need one shard.
 
 use crate::call;
-use crate::command::{CROSS_SLOT, Command};
+use crate::command::Command;
 use crate::commands::scans::cursor_shard;
 use crate::error::Error;
 use crate::job::Unit;
@@ -14,6 +14,7 @@ use crate::terms::Terms;
 use meridian_core::id::ShardId;
 use meridian_core::name::ShardCount;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The nodes among which jobs are divided. Each has a number, from 0.
 pub struct Divider<'a> {
@@ -77,7 +78,7 @@ impl Divider<'_> {
                                 .for_each(|(node, part)| divided.entry(node).or_default().push(part));
                             mergers.push(Ok(merger));
                         }
-                        Err(error) if error == CROSS_SLOT => return Err(error),
+                        Err(error) if error == Error::CROSS_SLOT => return Err(error),
                         Err(error) => mergers.push(Err(error)),
                     }
                 }
@@ -94,7 +95,7 @@ impl Divider<'_> {
                     .collect();
                 for command in &commands {
                     if matches!(command.spec().keys, Keys::Database | Keys::Cursor) {
-                        return Err(CROSS_SLOT);
+                        return Err(Error::CROSS_SLOT);
                     }
                     shards.extend(self.shards_of(command)?);
                 }
@@ -140,7 +141,7 @@ impl Divider<'_> {
 
     fn only_node(&self, shards: &[ShardId]) -> Result<usize, Error> {
         let is_one = shards.iter().all(|shard| *shard == shards[0]);
-        if is_one { Ok(self.node_of(shards.first().copied())) } else { Err(CROSS_SLOT) }
+        if is_one { Ok(self.node_of(shards.first().copied())) } else { Err(Error::CROSS_SLOT) }
     }
 
     /// Returns the node of a shard. That of the first shard takes commands without one.
@@ -189,6 +190,13 @@ impl CommandMerger {
             (None, [Reply::Array(_), _, ..]) => {
                 let mut values = self.nodes.into_iter().zip(parts.into_iter().map(items)).collect();
                 Reply::Array(self.key_nodes.iter().map(|node| take(&mut values, *node)).collect())
+            }
+            // RANDOMKEY has a key of each node that has one.
+            (None, [Reply::Bulk(_) | Reply::Null, _, ..]) => {
+                static TURNS: AtomicUsize = AtomicUsize::new(0);
+                parts.retain(|part| *part != Reply::Null);
+                let turn = TURNS.fetch_add(1, Ordering::Relaxed) % parts.len().max(1);
+                parts.into_iter().nth(turn).unwrap_or(Reply::Null)
             }
             (None, _) => parts.swap_remove(0),
         }

@@ -29,6 +29,12 @@ impl Error {
     pub const NOT_INTEGER: Error = Error::of("ERR value is not an integer or out of range");
     /// The error for an argument or a value that must be a float.
     pub const NOT_FLOAT: Error = Error::of("ERR value is not a valid float");
+    /// The error for a command that needs its key.
+    pub const NO_KEY: Error = Error::of("ERR no such key");
+    /// The error for keys of several shards, where one node must decide.
+    pub const CROSS_SLOT: Error = Error::of(
+        "CROSSSLOT Keys in request don't hash to the same slot: the data is spread, give the keys a common {tag}",
+    );
     /// The error for a key of another type.
     pub const WRONG_TYPE: Error =
         Error::of("WRONGTYPE Operation against a key holding the wrong kind of value");
@@ -46,10 +52,11 @@ impl Error {
     /// True if the error ends a MULTI or script, and undoes its writes. The other errors are those
     /// that Redis has too, where the earlier writes stay.
     pub fn undoes(&self) -> bool {
-        use Refusal::{CounterOverflow, TypeConflict, WrongType};
+        use Refusal::{CounterOverflow, EntryIdTooLow, TypeConflict, WrongType};
         !matches!(
             self,
-            Error::Text(_) | Error::Refused(CounterOverflow | TypeConflict { .. } | WrongType { .. })
+            Error::Text(_)
+                | Error::Refused(CounterOverflow | EntryIdTooLow | TypeConflict { .. } | WrongType { .. })
         )
     }
 
@@ -110,6 +117,9 @@ impl From<Error> for Reply {
             Error::Refused(Refusal::CounterOverflow) => {
                 Reply::error("ERR increment or decrement would overflow")
             }
+            Error::Refused(Refusal::EntryIdTooLow) => Reply::error(
+                "ERR The ID specified in XADD is equal or smaller than the target stream top item",
+            ),
             Error::Refused(Refusal::WrongType { .. } | Refusal::TypeConflict { .. }) => {
                 Error::WRONG_TYPE.into()
             }

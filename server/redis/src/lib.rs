@@ -19,6 +19,7 @@ mod commands;
 pub mod table;
 pub mod unsupported;
 pub mod command;
+pub mod blocking;
 pub mod job;
 pub mod division;
 #[cfg(test)]

@@ -43,11 +43,9 @@ impl Output {
             }
             Reply::Double(text) if is_resp3 => self.put_line(b',', &text),
             Reply::Double(text) => self.put_bulk(b'$', text.as_bytes()),
-            Reply::Pairs(pairs) if is_resp3 => {
-                self.put_number(b'*', pairs.len());
-                pairs.into_iter().for_each(|(one, other)| self.put_items(b'*', vec![one, other], protocol));
-            }
-            Reply::Map(pairs) | Reply::Pairs(pairs) => {
+            Reply::Pairs(pairs) if is_resp3 => self.put_pairs(pairs, protocol),
+            Reply::Keyed(pairs) if !is_resp3 => self.put_pairs(pairs, protocol),
+            Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Keyed(pairs) => {
                 let (kind, length) = if is_resp3 { (b'%', pairs.len()) } else { (b'*', 2 * pairs.len()) };
                 self.put_number(kind, length);
                 for (name, value) in pairs {
@@ -87,6 +85,11 @@ impl Output {
         let mut output = Output::default();
         output.push(reply, protocol);
         output.full.into_iter().flatten().chain(output.last).collect()
+    }
+
+    fn put_pairs(&mut self, pairs: Vec<(Reply, Reply)>, protocol: Protocol) {
+        self.put_number(b'*', pairs.len());
+        pairs.into_iter().for_each(|(one, other)| self.put_items(b'*', vec![one, other], protocol));
     }
 
     /// Appends a line. Line breaks become spaces, so that a client's text cannot end it.

@@ -45,6 +45,8 @@ pub enum Reply {
     Double(String),
     /// A list of pairs. RESP2 and scripts get their items in one list.
     Pairs(Vec<(Reply, Reply)>),
+    /// Keys and their values. RESP2 and scripts get a list of pairs.
+    Keyed(Vec<(Reply, Reply)>),
 }
 
 impl Reply {
@@ -87,7 +89,7 @@ impl Reply {
                 Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
                     items.iter().map(Reply::footprint).sum()
                 }
-                Reply::Map(pairs) | Reply::Pairs(pairs) => {
+                Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Keyed(pairs) => {
                     pairs.iter().map(|(name, value)| name.footprint() + value.footprint()).sum()
                 }
             }
@@ -100,6 +102,7 @@ impl Reply {
                 items.len() > LONG_ITEMS || items.iter().any(Reply::is_long)
             }
             Reply::Map(pairs) | Reply::Pairs(pairs) => 2 * pairs.len() > LONG_ITEMS,
+            Reply::Keyed(pairs) => pairs.iter().any(|(_, value)| value.is_long()),
             _ => false,
         }
     }

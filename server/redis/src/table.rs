@@ -3,10 +3,13 @@
 
 use crate::call::{Call, Name};
 use crate::commands::sorted::{combine, ranges, reads, writes};
-use crate::commands::{flush, fractions, hashes, keys, others, scans, sets, sizes, strings};
+use crate::commands::{
+    bitfields, bits, copies, distinct, flush, fractions, hashes, keys, lists, others, random, scans, sets,
+    sizes, streams, strings,
+};
 use crate::error::Error;
 use crate::reply::Reply;
-use Flag::{AfterSwitch, BeforeAuth, Divisible, ForSubscriber, InMulti, InScript};
+use Flag::{AfterSwitch, BeforeAuth, Blocks, Divisible, ForSubscriber, InMulti, InScript};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -43,6 +46,8 @@ pub enum Flag {
     Divisible,
     /// A home of the previous release lacks it, so it is refused until the version switch.
     AfterSwitch,
+    /// It may [wait](crate::blocking).
+    Blocks,
 }
 
 /// The keys that a command uses.
@@ -66,6 +71,14 @@ pub enum Keys {
     Numbered,
     /// The first argument, and as many as the second one says.
     Stored,
+    /// As many arguments as the second one says, after a timeout.
+    Timed,
+    /// All arguments after the first one.
+    AllButFirst,
+    /// All arguments before the last one.
+    AllButLast,
+    /// The first half of the arguments after STREAMS.
+    Streams,
     /// All keys of the database.
     Database,
     /// The keys at a cursor.
@@ -119,12 +132,16 @@ const fn subscription(name: &'static str, arity: i8) -> Spec {
 }
 
 /// All commands, in groups with a title.
-pub static GROUPS: [(&str, &[Spec]); 9] = [
+pub static GROUPS: [(&str, &[Spec]); 13] = [
     ("Strings", STRINGS),
     ("Keys", KEYS),
     ("Hashes", HASHES),
     ("Sets", SETS),
     ("Sorted sets", SORTED_SETS),
+    ("Lists", LISTS),
+    ("Streams", STREAMS),
+    ("Bitmaps", BITMAPS),
+    ("HyperLogLogs", HYPERLOGLOGS),
     ("Transactions", TRANSACTIONS),
     ("Scripts", SCRIPTS),
     ("Publish and subscribe", CHANNELS),
@@ -150,10 +167,13 @@ const STRINGS: &[Spec] = &[
     write("set", -3, Keys::One, strings::set),
     write("setex", 4, Keys::One, strings::setex),
     write("setnx", 3, Keys::One, strings::msetnx),
+    write("setrange", 4, Keys::One, strings::setrange).with(AfterSwitch),
     read("strlen", 2, Keys::One, strings::strlen),
+    read("substr", 4, Keys::One, strings::getrange).with(AfterSwitch),
 ];
 
 const KEYS: &[Spec] = &[
+    write("copy", -3, Keys::Two, copies::copy).with(AfterSwitch),
     read("dbsize", 1, Keys::Database, scans::dbsize),
     remove("del", -2, Keys::All, keys::del).with(Divisible),
     read("exists", -2, Keys::All, keys::exists).with(Divisible),
@@ -164,13 +184,15 @@ const KEYS: &[Spec] = &[
     remove("flushdb", -1, Keys::Database, flush::flush),
     read("keys", 2, Keys::Database, scans::keys),
     read("memory", -2, Keys::Second, sizes::memory).with(AfterSwitch),
+    write("move", 3, Keys::One, copies::move_key).with(AfterSwitch),
     remove("persist", 2, Keys::One, keys::persist),
     remove("pexpire", -3, Keys::One, keys::expire),
     remove("pexpireat", -3, Keys::One, keys::expire),
     read("pexpiretime", 2, Keys::One, keys::ttl),
     read("pttl", 2, Keys::One, keys::ttl),
-    write("rename", 3, Keys::Two, keys::rename),
-    write("renamenx", 3, Keys::Two, keys::rename),
+    read("randomkey", 1, Keys::Database, random::randomkey).with(AfterSwitch),
+    write("rename", 3, Keys::Two, copies::rename),
+    write("renamenx", 3, Keys::Two, copies::rename),
     read("scan", -2, Keys::Cursor, scans::scan),
     read("touch", -2, Keys::All, keys::exists).with(Divisible),
     read("ttl", 2, Keys::One, keys::ttl),
@@ -189,6 +211,7 @@ const HASHES: &[Spec] = &[
     read("hlen", 2, Keys::One, hashes::hlen),
     read("hmget", -3, Keys::One, hashes::hmget),
     write("hmset", -4, Keys::One, hashes::hset),
+    read("hrandfield", -2, Keys::One, random::draw).with(AfterSwitch),
     read("hscan", -3, Keys::One, scans::scan_key),
     write("hset", -4, Keys::One, hashes::hset),
     write("hsetnx", 4, Keys::One, hashes::hset),
@@ -199,19 +222,27 @@ const HASHES: &[Spec] = &[
 const SETS: &[Spec] = &[
     write("sadd", -3, Keys::One, sets::sadd),
     read("scard", 2, Keys::One, sets::scard),
-    read("sdiff", -2, Keys::All, sets::sinter),
-    read("sinter", -2, Keys::All, sets::sinter),
+    read("sdiff", -2, Keys::All, sets::combine),
+    write("sdiffstore", -3, Keys::All, sets::store).with(AfterSwitch),
+    read("sinter", -2, Keys::All, sets::combine),
+    read("sintercard", -3, Keys::Numbered, sets::sintercard).with(AfterSwitch),
+    write("sinterstore", -3, Keys::All, sets::store).with(AfterSwitch),
     read("sismember", 3, Keys::One, sets::sismember),
     read("smembers", 2, Keys::One, sets::smembers),
     read("smismember", -3, Keys::One, sets::smismember),
     write("smove", 4, Keys::Two, sets::smove),
     remove("spop", -2, Keys::One, sets::spop),
+    read("srandmember", -2, Keys::One, random::draw).with(AfterSwitch),
     remove("srem", -3, Keys::One, sets::sadd),
     read("sscan", -3, Keys::One, scans::scan_key),
-    read("sunion", -2, Keys::All, sets::sunion),
+    read("sunion", -2, Keys::All, sets::combine),
+    write("sunionstore", -3, Keys::All, sets::store).with(AfterSwitch),
 ];
 
 const SORTED_SETS: &[Spec] = &[
+    remove("bzmpop", -5, Keys::Timed, writes::zmpop).blocking(),
+    remove("bzpopmax", -3, Keys::AllButLast, writes::bzpop).blocking(),
+    remove("bzpopmin", -3, Keys::AllButLast, writes::bzpop).blocking(),
     write("zadd", -4, Keys::One, writes::zadd).with(AfterSwitch),
     read("zcard", 2, Keys::One, reads::zcard).with(AfterSwitch),
     read("zcount", 4, Keys::One, ranges::zcount).with(AfterSwitch),
@@ -246,6 +277,59 @@ const SORTED_SETS: &[Spec] = &[
     write("zunionstore", -4, Keys::Stored, combine::combine).with(AfterSwitch),
 ];
 
+const LISTS: &[Spec] = &[
+    remove("blmove", 6, Keys::Two, lists::ends::lmove).blocking(),
+    remove("blmpop", -5, Keys::Timed, lists::ends::lmpop).blocking(),
+    remove("blpop", -3, Keys::AllButLast, lists::ends::blpop).blocking(),
+    remove("brpop", -3, Keys::AllButLast, lists::ends::blpop).blocking(),
+    remove("brpoplpush", 4, Keys::Two, lists::ends::lmove).blocking(),
+    read("lindex", 3, Keys::One, lists::places::lindex).with(AfterSwitch),
+    write("linsert", 5, Keys::One, lists::search::linsert).with(AfterSwitch),
+    read("llen", 2, Keys::One, lists::places::llen).with(AfterSwitch),
+    remove("lmove", 5, Keys::Two, lists::ends::lmove).with(AfterSwitch),
+    remove("lmpop", -4, Keys::Numbered, lists::ends::lmpop).with(AfterSwitch),
+    remove("lpop", -2, Keys::One, lists::ends::lpop).with(AfterSwitch),
+    read("lpos", -3, Keys::One, lists::search::lpos).with(AfterSwitch),
+    write("lpush", -3, Keys::One, lists::ends::lpush).with(AfterSwitch),
+    write("lpushx", -3, Keys::One, lists::ends::lpush).with(AfterSwitch),
+    read("lrange", 4, Keys::One, lists::places::lrange).with(AfterSwitch),
+    remove("lrem", 4, Keys::One, lists::search::lrem).with(AfterSwitch),
+    write("lset", 4, Keys::One, lists::places::lset).with(AfterSwitch),
+    remove("ltrim", 4, Keys::One, lists::places::ltrim).with(AfterSwitch),
+    remove("rpop", -2, Keys::One, lists::ends::lpop).with(AfterSwitch),
+    remove("rpoplpush", 3, Keys::Two, lists::ends::lmove).with(AfterSwitch),
+    write("rpush", -3, Keys::One, lists::ends::lpush).with(AfterSwitch),
+    write("rpushx", -3, Keys::One, lists::ends::lpush).with(AfterSwitch),
+];
+
+const STREAMS: &[Spec] = &[
+    write("xadd", -5, Keys::One, streams::writes::xadd).with(AfterSwitch),
+    remove("xdel", -3, Keys::One, streams::writes::xdel).with(AfterSwitch),
+    read("xinfo", -2, Keys::Second, streams::info::xinfo).with(AfterSwitch),
+    read("xlen", 2, Keys::One, streams::reads::xlen).with(AfterSwitch),
+    read("xrange", -4, Keys::One, streams::reads::xrange).with(AfterSwitch),
+    read("xread", -4, Keys::Streams, streams::reads::xread).blocking(),
+    read("xrevrange", -4, Keys::One, streams::reads::xrange).with(AfterSwitch),
+    write("xsetid", -3, Keys::One, streams::writes::xsetid).with(AfterSwitch),
+    remove("xtrim", -4, Keys::One, streams::writes::xtrim).with(AfterSwitch),
+];
+
+const BITMAPS: &[Spec] = &[
+    read("bitcount", -2, Keys::One, bits::bitcount).with(AfterSwitch),
+    write("bitfield", -2, Keys::One, bitfields::bitfield).with(AfterSwitch),
+    read("bitfield_ro", -2, Keys::One, bitfields::bitfield).with(AfterSwitch),
+    write("bitop", -4, Keys::AllButFirst, bits::bitop).with(AfterSwitch),
+    read("bitpos", -3, Keys::One, bits::bitpos).with(AfterSwitch),
+    read("getbit", 3, Keys::One, bits::getbit).with(AfterSwitch),
+    write("setbit", 4, Keys::One, bits::setbit).with(AfterSwitch),
+];
+
+const HYPERLOGLOGS: &[Spec] = &[
+    write("pfadd", -2, Keys::One, distinct::pfadd).with(AfterSwitch),
+    read("pfcount", -2, Keys::All, distinct::pfcount).with(AfterSwitch),
+    write("pfmerge", -2, Keys::All, distinct::pfmerge).with(AfterSwitch),
+];
+
 const TRANSACTIONS: &[Spec] = &[
     connection("discard", 1),
     connection("exec", 1),
@@ -256,8 +340,10 @@ const TRANSACTIONS: &[Spec] = &[
 
 const SCRIPTS: &[Spec] = &[
     command("eval", -3, Keys::Counted, Action::Script),
-    // The connection turns it into EVAL.
+    command("eval_ro", -3, Keys::Counted, Action::Script).with(AfterSwitch),
+    // The connection turns these into the two above.
     command("evalsha", -3, Keys::Counted, Action::Connection),
+    command("evalsha_ro", -3, Keys::Counted, Action::Connection).with(AfterSwitch),
     connection("script", -2),
 ];
 
@@ -293,8 +379,15 @@ const SERVER: &[Spec] = &[
     connection("wait", 3).with(InScript),
 ];
 
-/// The command with which a node gets the figures of a database for INFO. Clients cannot send it.
-pub static KEYSPACE: Spec = command("keyspace", 1, Keys::Database, Action::Read(Runner(sizes::keyspace)));
+/// The name of the command with which a node gets the figures of a database for INFO.
+pub const KEYSPACE: &str = "keyspace";
+/// The name of the command with which a node gets the last ids of streams for XREAD.
+pub(crate) const LAST_IDS: &str = "lastids";
+/// The commands that only nodes send.
+pub(crate) static OF_NODES: [Spec; 2] = [
+    command(KEYSPACE, 1, Keys::Database, Action::Read(Runner(sizes::keyspace))),
+    command(LAST_IDS, -2, Keys::All, Action::Read(Runner(streams::reads::last_ids))),
+];
 
 /// Returns all commands.
 pub fn all() -> impl Iterator<Item = &'static Spec> {
@@ -334,6 +427,10 @@ impl Spec {
 
     const fn with(self, flag: Flag) -> Spec {
         Spec { flags: self.flags | (1 << flag as u8), ..self }
+    }
+
+    const fn blocking(self) -> Spec {
+        self.with(AfterSwitch).with(Blocks)
     }
 
     const fn without(self, flag: Flag) -> Spec {

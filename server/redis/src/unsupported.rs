@@ -7,41 +7,23 @@ use std::fmt::Write as _;
 const ARGUMENTS_BYTES_MAX: usize = 128;
 
 /// The reasons, each with the names of its commands.
-pub const REASONS: [(&str, &str); 9] = [
+pub const REASONS: [(&str, &str); 6] = [
     (
-        "lists are not supported, because two regions could pop the same item",
-        "blmove blmpop blpop brpop brpoplpush lindex linsert llen lmove lmpop lpop lpos lpush lpushx lrange \
-         lrem lset ltrim rpop rpoplpush rpush rpushx",
+        "consumer groups are not supported, because a group would skip entries that other regions deliver late",
+        "xack xautoclaim xclaim xgroup xpending xreadgroup",
     ),
-    (
-        "streams are not supported, because two regions could take the same entry",
-        "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid \
-         xtrim",
-    ),
-    ("blocking commands are not supported: use ZPOPMIN, ZPOPMAX or ZMPOP", "bzmpop bzpopmax bzpopmin"),
     (
         "geographic indexes are not supported",
         "geoadd geodist geohash geopos georadius georadiusbymember geosearch geosearchstore",
     ),
-    (
-        "bitmaps and HyperLogLogs are not supported",
-        "bitcount bitfield bitfield_ro bitop bitpos getbit pfadd pfcount pfmerge setbit",
-    ),
-    (
-        "functions and read-only scripts are not supported: use EVAL",
-        "eval_ro evalsha_ro fcall fcall_ro function",
-    ),
+    ("functions are not supported: use EVAL", "fcall fcall_ro function"),
     ("shard channels are not supported: use PUBLISH and SUBSCRIBE", "spublish ssubscribe sunsubscribe"),
     (
         "administration is not supported on this port: use the command `meridian`",
         "acl bgrewriteaof bgsave debug dump failover lastsave migrate module monitor object psync replconf \
          replicaof restore save shutdown slaveof swapdb sync waitaof",
     ),
-    (
-        "it is not supported by Meridian",
-        "copy hrandfield lcs move randomkey sdiffstore setrange sintercard sinterstore sort sort_ro srandmember \
-         substr sunionstore",
-    ),
+    ("it is not supported by Meridian: sort or compare in the client", "lcs sort sort_ro"),
 ];
 
 /// Returns the error for a command of Redis that Meridian lacks.

@@ -1,5 +1,6 @@
 //! Values as JSON.
 
+use crate::elements;
 use meridian_api::name;
 use meridian_api::sorted::ScoredMember;
 use meridian_api::value::Embedded;
@@ -27,6 +28,9 @@ impl Serialize for JsonValue<'_> {
                 several => out.collect_seq(several.iter().map(embedded)),
             },
             Value::Sorted(page) => out.collect_seq(page.members.iter().map(scored)),
+            Value::List(page) => out.collect_seq(page.items.iter().map(|item| embedded(&item.blob))),
+            Value::Stream(page) => out.collect_seq(page.entries.iter().map(elements::entry)),
+            Value::Distinct(sketch) => out.serialize_u64(sketch.estimate()),
             Value::Flag(enabled) => out.serialize_bool(*enabled),
             Value::Max(number) | Value::Min(number) => out.serialize_i64(*number),
             Value::Map(fields) => out.collect_map(

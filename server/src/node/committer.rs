@@ -8,6 +8,7 @@
 use crate::disk::data_dir::DataDir;
 use crate::disk::rocks::Rocks;
 use crate::metrics::Metrics;
+use crate::node::arrivals::{ElementWaits, LineName};
 use crate::node::channels::Channels;
 use crate::node::clock;
 use crate::node::membership::Membership;
@@ -51,6 +52,8 @@ pub struct WrittenTurn {
     pub messages: Vec<(NodeId, Message)>,
     /// Other outputs of the node, such as damaged rows or finished repairs.
     pub events: Vec<Output>,
+    /// The collections that have got elements. Their clients are woken after the sync.
+    pub grown: Vec<LineName>,
     /// True if the turn did only background work, with no request or message.
     pub is_background: bool,
 }
@@ -71,7 +74,8 @@ impl WrittenTurn {
             && self.answers.is_empty()
             && self.jobs.is_empty()
             && self.messages.is_empty()
-            && self.events.is_empty())
+            && self.events.is_empty()
+            && self.grown.is_empty())
     }
 }
 
@@ -141,6 +145,8 @@ pub struct Committer {
     pub membership: Arc<Membership>,
     /// Destination of publications.
     pub channels: Arc<Channels>,
+    /// The clients that wait for elements.
+    pub arrivals: Arc<ElementWaits>,
     /// Destinations of the other outputs.
     pub destinations: Destinations,
 }
@@ -192,6 +198,9 @@ impl Committer {
         }
         if !turn.messages.is_empty() {
             self.destinations.outbox.send(turn.messages);
+        }
+        if !turn.grown.is_empty() {
+            self.arrivals.wake(&turn.grown);
         }
         replies.merging.extend(turn.replies);
         replies.strong.extend(turn.answers);

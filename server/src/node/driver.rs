@@ -17,6 +17,7 @@
 use crate::disk::data_dir::{DataDir, Mark};
 use crate::disk::rocks::Rocks;
 use crate::metrics::Metrics;
+use crate::node::arrivals;
 use crate::node::bulk::BulkQueue;
 use crate::node::channels::Channels;
 use crate::node::clock::{self, ClusterLead};
@@ -133,6 +134,7 @@ pub fn start(
         metrics: metrics.clone(),
         membership: membership.clone(),
         channels: handle.channels().clone(),
+        arrivals: handle.arrivals.clone(),
         destinations,
     };
     let mut driver = Driver {
@@ -449,6 +451,7 @@ impl Driver {
             written.row_bytes =
                 turn.batch.iter().map(|(_, key, value)| key.len() + value.map_or(0, <[u8]>::len)).sum();
             written.has_changes = true;
+            written.grown = arrivals::written(&turn.batch);
             let origins = std::mem::replace(&mut self.origins, self.node.origins().len());
             staged.stage(turn.batch, ReplicaChanges::of(&self.node, turn.changed, origins))?;
         }
@@ -478,7 +481,7 @@ fn value_bytes(request: &Request) -> usize {
             Write::Put { value, .. } => value.len(),
             Write::Map(ops) => ops.iter().map(|op| write_bytes(&op.write) + path_bytes(&op.path)).sum(),
             Write::Sorted(ops) => ops.iter().filter_map(|op| op.member()).map(<[u8]>::len).sum(),
-            _ => 0,
+            other => other.element_values().map(<[u8]>::len).sum(),
         }
     }
     match &request.operation {

@@ -5,6 +5,7 @@
 //!   is applied. Beyond theirs no further messages are read from peers.
 //! - Reads of the published state do not need the driver.
 
+use crate::node::arrivals::ElementWaits;
 use crate::node::channels::Channels;
 use crate::node::clock::ClusterLead;
 use crate::node::membership::{CommandAnswer, Membership};
@@ -98,6 +99,8 @@ pub struct NodeHandle {
     pub(crate) news: watch::Sender<()>,
     membership: Arc<Membership>,
     channels: Arc<Channels>,
+    /// The clients that wait for elements.
+    pub(crate) arrivals: Arc<ElementWaits>,
     pub(crate) cluster_lead: Arc<ClusterLead>,
     /// The free space of the disk. The driver reads it in each turn.
     pub(crate) room: Arc<ArcSwap<Room>>,
@@ -128,6 +131,7 @@ impl NodeHandle {
                 news,
                 membership,
                 channels: Arc::default(),
+                arrivals: Arc::default(),
                 cluster_lead,
                 room,
                 data_bytes: Arc::default(),

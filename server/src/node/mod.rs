@@ -13,6 +13,7 @@ pub mod readiness;
 pub mod replies;
 pub mod membership;
 pub mod channels;
+pub mod arrivals;
 pub mod turn_queue;
 pub mod writer;
 pub mod committer;

@@ -87,14 +87,23 @@ fn describe(spec: &Spec) -> Reply {
         (Action::Script | Action::Connection, _) => &["noscript"],
     };
     let positions = match spec.keys {
-        Keys::None | Keys::Counted | Keys::Numbered | Keys::Database | Keys::Cursor => [0, 0, 0],
+        Keys::None
+        | Keys::Counted
+        | Keys::Numbered
+        | Keys::Timed
+        | Keys::Streams
+        | Keys::Database
+        | Keys::Cursor => [0, 0, 0],
         Keys::One | Keys::Stored => [1, 1, 1],
         Keys::Second => [2, 2, 1],
         Keys::Two => [1, 2, 1],
         Keys::All => [1, -1, 1],
+        Keys::AllButFirst => [2, -1, 1],
+        Keys::AllButLast => [1, -2, 1],
         Keys::Pairs => [1, -1, 2],
     };
-    let movable = matches!(spec.keys, Keys::Numbered | Keys::Stored).then_some(&"movablekeys");
+    let movable = matches!(spec.keys, Keys::Numbered | Keys::Stored | Keys::Timed | Keys::Streams)
+        .then_some(&"movablekeys");
     let flags = Reply::Set(flags.iter().chain(movable).map(|flag| Reply::status(flag)).collect());
     let head = [Reply::bulk(spec.name), Reply::Integer(spec.arity.into()), flags];
     let lists = std::iter::repeat_n(Reply::Set(Vec::new()), 4);

@@ -1,6 +1,7 @@
 //! One connection: it takes the requests that have arrived, runs them as a job, and sends the
 //! replies in their order. An unknown outcome closes it. An idle one stays.
 
+use super::blocking::{BlockingRun, Unanswered};
 use super::clients::Activity;
 use super::dispatch::dispatch;
 use super::info;
@@ -10,6 +11,7 @@ use super::session::{self, Session};
 use super::subscriptions::Subscriptions;
 use super::tally::Tally;
 use crate::net::Socket;
+use crate::service::error::ServiceError;
 use crate::service::jobs::WrittenShards;
 use meridian_redis::codec::{REQUEST_BYTES_MAX, Words};
 use meridian_redis::command::{Command, wait_arguments};
@@ -220,14 +222,8 @@ impl Connection<'_> {
             }
             let units = mem::take(&mut self.pipeline.units);
             let mut job = Job { units, terms: self.session.terms.clone(), shards: None };
-            let ran = service.run_job(&mut job, &mut self.written).await.map_err(|error| {
-                tracing::debug!(
-                    error = error.problem.detail,
-                    "closing a Redis connection: the outcome is unknown"
-                );
-                self.tally.fail(&self.session);
-                End::Early
-            })?;
+            let ran =
+                service.run_job(&mut job, &mut self.written).await.map_err(|error| self.give_up(&error))?;
             service.metrics.redis_commands.increment(ran.len() as u64);
             self.pipeline.units = job.units;
             for info in self.pipeline.infos_of_exec() {
@@ -235,6 +231,13 @@ impl Connection<'_> {
             }
             replies = ran.into_iter();
         }
+    }
+
+    /// Ends the connection after a job whose outcome is unknown.
+    fn give_up(&mut self, error: &ServiceError) -> End {
+        tracing::debug!(error = error.problem.detail, "closing a Redis connection: the outcome is unknown");
+        self.tally.fail(&self.session);
+        End::Early
     }
 
     /// Takes the next reply of the pipeline.
@@ -335,6 +338,15 @@ impl Connection<'_> {
             "info" => {
                 self.count_keys(command).await;
                 vec![self.session.answer(command).unwrap_or_else(Reply::from)]
+            }
+            _ if command.may_block() => {
+                let Connection { link, session, written, tally, .. } = self;
+                let reply = BlockingRun { link, session, written, tally }.reply(command).await;
+                service.metrics.redis_commands.increment(1);
+                vec![reply.map_err(|unanswered| match unanswered {
+                    Unanswered::Left => End::Idle,
+                    Unanswered::Unknown(error) => self.give_up(&error),
+                })?]
             }
             "ping" | "echo" => vec![self.ping(command)],
             "wait" => vec![self.wait(command).await?.unwrap_or_else(Reply::from)],

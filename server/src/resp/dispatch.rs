@@ -51,7 +51,7 @@ pub(super) fn dispatch(
         }
         "watch" => pipeline.watch(session.admit().map(|_| command)),
         _ => {
-            if name == "eval" {
+            if matches!(spec.action, Action::Script) {
                 session.recheck()?;
             }
             let command = scripts::resolve(&session.server.scripts, command, pipeline.scripts())?;
@@ -64,7 +64,10 @@ pub(super) fn dispatch(
             if pipeline.is_in_multi() {
                 command.check(&session.terms, session.service.shard_count())?;
                 pipeline.queue(command)?;
-            } else if is_own || matches!(name, "ping" | "echo") && pipeline.units.is_empty() {
+            } else if is_own
+                || command.may_block()
+                || matches!(name, "ping" | "echo") && pipeline.units.is_empty()
+            {
                 return Ok(Some(command));
             } else {
                 pipeline.push(command);

@@ -87,7 +87,7 @@ impl Keyspace {
 /// Asks the homes. Returns `None` if one does not answer.
 async fn count(service: &Service) -> Option<Vec<DatabaseFigures>> {
     let unit = |database| {
-        Unit::Command(Command::of_node(database, vec![KEYSPACE.name.into()]).expect("the command exists"))
+        Unit::Command(Command::of_node(database, vec![KEYSPACE.into()]).expect("the command exists"))
     };
     let terms = Arc::new(Terms::unlimited(service.limits.value_bytes_max));
     let mut job = Job { units: (0..DATABASES).map(unit).collect(), terms, shards: None };

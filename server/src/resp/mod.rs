@@ -24,6 +24,7 @@ mod session;
 mod tally;
 mod pipeline;
 mod dispatch;
+mod blocking;
 mod connection;
 mod accept;
 #[cfg(any(test, fuzzing))]

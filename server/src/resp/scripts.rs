@@ -22,13 +22,13 @@ pub(super) fn resolve(
         _ => scripts.get(sha).or_else(|| queued?.loaded.get(sha)),
     };
     match command.spec().name {
-        "eval" if command.script_keys().is_ok() => {
+        "eval" | "eval_ro" if command.script_keys().is_ok() => {
             scripts.insert(&Script::new(&words[1]));
         }
-        "evalsha" if let Some(script) = find(&words[1]) => {
+        name @ ("evalsha" | "evalsha_ro") if let Some(script) = find(&words[1]) => {
             let database = command.database();
             let mut words = command.into_words();
-            words.splice(..2, [b"eval".to_vec(), script.text().to_vec()]);
+            words.splice(..2, [name.replace("sha", "").into(), script.text().to_vec()]);
             return Command::new(database, words);
         }
         _ => {}

@@ -145,7 +145,7 @@ impl<'a> Session<'a> {
             "script" => scripts::answer(&server.scripts, caller, words),
             "slowlog" => server.slow_log.answer(caller, words),
             // A script that is there has become an EVAL.
-            "evalsha" => {
+            "evalsha" | "evalsha_ro" => {
                 command.script_keys().and(Err(Error::of("NOSCRIPT No matching script. Please use EVAL.")))
             }
             "unwatch" => Ok(Reply::OK),

@@ -9,19 +9,21 @@ use super::reply::{
     OperationReply, Precision, Reached, ReadReply, Served, WriteReply,
 };
 use super::request::{
-    BatchCall, BucketsCall, CallOptions, HomeCall, JobCall, ListCall, ReadCall, ReplicasCall, Since,
-    StaleCall, StrongWatchCall, TIMEOUT, WatchCall, WriteCall,
+    AwaitCall, BatchCall, BucketsCall, CallOptions, HomeCall, JobCall, ListCall, ReadCall, ReplicasCall,
+    Since, StaleCall, StrongWatchCall, TIMEOUT, WatchCall, WriteCall,
 };
 use crate::decoder::Decoder;
 use crate::node::published::SessionToken;
 use crate::token::FeedCursor;
 use meridian_api::session::Session;
+use meridian_core::awaited::Awaited;
 use meridian_core::cell::{Blob, Type};
 use meridian_core::codec::Encode as _;
 use meridian_core::context::Context;
 use meridian_core::feed::Selection;
 use meridian_core::hlc::Hlc;
 use meridian_core::id::{Dot, NodeId, OriginId, ShardId};
+use meridian_core::item_id::{End, ItemId};
 use meridian_core::listing::{Entry, ListedKey, ListedValue, Position, Query};
 use meridian_core::name::{Bucket, ContentType, Key, Member};
 use meridian_core::node::{Level, Operation, Request};
@@ -31,11 +33,15 @@ use meridian_core::policy::Policy;
 use meridian_core::replica::read::ReadResult;
 use meridian_core::replica::write::{Write, WriteRequest, Written};
 use meridian_core::score::{Keep, Score};
+use meridian_core::sketch::Sketch;
+use meridian_core::stream_entry::{EntryFields, EntryId};
 use meridian_core::strong::{EntryChange, Precondition, StrongAnswer};
 use meridian_core::types::Value;
 use meridian_core::types::counter::CounterOp;
+use meridian_core::types::list::{Item, ListOp, ListPage};
 use meridian_core::types::set::SetOp;
 use meridian_core::types::sorted::{Scored, SortedOp, SortedPage};
+use meridian_core::types::stream::{NewId, StreamEntry, StreamOp, StreamPage};
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Unit, Watched};
 use meridian_redis::reply::Reply;
@@ -68,6 +74,15 @@ fn members() -> Vec<Member> {
     [&b""[..], b"m", b"\xff"].map(|name| Member::from_bytes(name).expect("a member")).into()
 }
 
+fn item() -> Item {
+    let blob = Blob { content_type: ContentType::new("a/b").expect("a content type"), value: vec![1] };
+    Item { id: ItemId::imported(None, 7).expect("an id"), blob }
+}
+
+fn entry() -> StreamEntry {
+    StreamEntry { id: EntryId { ms: 7, seq: 1 }, fields: EntryFields::new(&["a", "b"]).expect("a pair") }
+}
+
 fn calls() -> Vec<Vec<u8>> {
     let bucket = Bucket::new("b").expect("a bucket");
     let policy = Policy { defaults: vec![("put", Type::Multi)], ttl: None };
@@ -78,6 +93,9 @@ fn calls() -> Vec<Vec<u8>> {
         Write::Observe(vec![i64::MIN]),
         Write::Touch,
         Write::Sorted(vec![SortedOp::Score(b"m".into(), Score::ZERO, Some(Keep::Lowest)), SortedOp::Clear]),
+        Write::List(vec![ListOp::Insert(item().id, End::Front, item().blob), ListOp::Trim(End::Back, 3)]),
+        Write::Stream(vec![StreamOp::Append(NewId::Within(7), entry().fields), StreamOp::Remove(entry().id)]),
+        Write::Distinct { added: Sketch::of([&b"m"[..]]), estimates: true },
     ];
     let operations = writes.map(|write| {
         let request = WriteRequest { write, context: Some(Context::default()), ..call.request.clone() };
@@ -100,6 +118,11 @@ fn calls() -> Vec<Vec<u8>> {
         PeerCall::BackupShard(ShardId(3)),
         PeerCall::BackupStrong(7),
         PeerCall::Settle,
+        PeerCall::Await(AwaitCall {
+            bucket: bucket.clone(),
+            keys: vec![(Key::new(b"k").expect("a key"), Awaited::EntryAfter(entry().id))],
+            since_ms: 9,
+        }),
         PeerCall::Job(JobCall { job: job(), rivals: vec![NodeId(7)] }),
         PeerCall::HomeJob(HomeCall { job: job(), may_pass_on: true }),
         PeerCall::Bundle(vec![encode(&HomeCall { job: job(), may_pass_on: false })]),
@@ -131,6 +154,7 @@ fn job_replies() -> Vec<Reply> {
         Reply::Array(vec![Reply::Set(texts)]),
         Reply::Map(pairs),
         Reply::Pairs(vec![(Reply::Null, Reply::double(0.5))]),
+        Reply::Keyed(vec![(Reply::bulk("k"), Reply::NullArray)]),
     ]
 }
 
@@ -150,6 +174,9 @@ fn value() -> Value {
             rank: Some(1),
             count: 2,
         }),
+        Value::List(ListPage { items: vec![item()], count: 2 }),
+        Value::Stream(StreamPage { entries: vec![entry()], count: 2, ..StreamPage::default() }.into()),
+        Value::Distinct(Sketch::of([&b"m"[..]])),
     ];
     Value::Map(values.map(|value| (Field::new(value.key_type().as_str()).expect("a field"), value)).into())
 }
@@ -186,7 +213,7 @@ fn answers() -> Vec<Vec<u8>> {
     vec![
         served(ReadReply { found: Found { read, lacks_field: false }, reached, staleness_ms: None }),
         served(WriteReply {
-            written,
+            written: written.clone(),
             value: None,
             context: Context::default(),
             expires_in_ms,

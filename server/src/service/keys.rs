@@ -11,6 +11,7 @@ use crate::auth::Caller;
 use crate::node::clock;
 use crate::node::handle::CopyWait;
 use crate::node::published::SessionToken;
+use meridian_core::cell::Type;
 use meridian_core::id::ShardId;
 use meridian_core::name::{Bucket, Key};
 use meridian_core::node::{Operation, Reply, Request};
@@ -143,7 +144,8 @@ impl Service {
             other => unreachable!("a write is not answered by {other:?}"),
         };
         if let Some(read) = &read
-            && (wants_value == WantsValue::Always || matches!(reply.written, Written::Put(_)))
+            && (wants_value == WantsValue::Always
+                || matches!(reply.written, Written::Put(Type::Register | Type::Multi)))
             && let Ok(ReadResult { value: value @ Some(_), context, expires_in_ms, .. }) =
                 local::read(self, read).await
         {

@@ -124,7 +124,7 @@ pub(super) fn check_values(service: &Service, write: &Write) -> Result<(), Servi
             let mut long = ops.iter().filter_map(SortedOp::member).filter(|it| it.len() > MEMBER_BYTES_MAX);
             long.try_for_each(|member| check_value(service, member))
         }
-        _ => Ok(()),
+        other => other.element_values().try_for_each(|value| check_value(service, value)),
     }
 }
 

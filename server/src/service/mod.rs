@@ -36,6 +36,7 @@ pub(crate) mod deletion;
 pub(crate) mod backup;
 mod databases;
 pub(crate) mod jobs;
+pub(crate) mod waiter;
 pub(crate) mod admin;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod decoders;

@@ -228,6 +228,11 @@ pub(super) fn value_bytes(value: &Value) -> usize {
             fields.iter().map(|(name, value)| STRING_BYTES + name.as_bytes().len() + value_bytes(value)).sum()
         }
         Value::Sorted(page) => page.members.iter().map(|it| ENTRY_BYTES + it.member.len()).sum(),
+        Value::List(page) => {
+            page.items.iter().map(|it| ENTRY_BYTES + it.id.as_bytes().len() + it.blob.value.len()).sum()
+        }
+        Value::Stream(page) => page.entries.iter().map(|it| ENTRY_BYTES + it.fields.as_bytes().len()).sum(),
+        Value::Distinct(sketch) => sketch.footprint(),
         Value::Counter(_) | Value::Flag(_) | Value::Max(_) | Value::Min(_) => 1,
     }
 }

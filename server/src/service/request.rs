@@ -5,6 +5,7 @@ use crate::auth::{Caller, Right};
 use crate::token::FeedCursor;
 use meridian_api::error::Code;
 use meridian_api::session::Session;
+use meridian_core::awaited::Awaited;
 use meridian_core::cell::Type;
 use meridian_core::feed::Selection;
 use meridian_core::id::{Dot, NodeId, ShardId};
@@ -178,6 +179,9 @@ impl ServiceCall for WriteCall {
     const IS_READ: bool = false;
 
     fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
+        if self.request.write.pops() {
+            check_key(caller, &self.bucket, &self.key, true)?;
+        }
         check_key(caller, &self.bucket, &self.key, false)
     }
 
@@ -369,6 +373,15 @@ pub(crate) struct HomeCall {
     pub(crate) may_pass_on: bool,
 }
 
+/// A wait until one of some keys has an element.
+#[derive(Clone)]
+pub(crate) struct AwaitCall {
+    pub(crate) bucket: Bucket,
+    pub(crate) keys: Vec<(Key, Awaited)>,
+    /// The cluster time at which the client began to wait.
+    pub(crate) since_ms: u64,
+}
+
 /// A wait until enough holders have some deltas.
 pub(crate) struct ReplicasCall {
     pub(crate) shards: Vec<(ShardId, Vec<Dot>)>,
@@ -435,12 +448,13 @@ pub(super) fn check_key(
 }
 
 /// True if a second time leaves the same result, as with an idempotency key. It does not for a put
-/// with a context or to a `multi`: the second value would stay beside the first.
+/// with a context or to a `multi`: the second value would stay beside the first. Nor does it for
+/// a push or an append at another node.
 fn is_repeatable(request: &WriteRequest) -> bool {
     let may_add_value = request.context.is_some() || request.named == Some(Type::Multi) || request.overwrites;
     match request.write {
         Write::Delete => true,
         Write::Put { .. } if !may_add_value => true,
-        _ => request.keyed.is_some(),
+        _ => request.keyed.is_some() && !request.write.adds_element(),
     }
 }

@@ -66,7 +66,8 @@ def details_are_described(ctx, response, case):
 
 def is_stored(response):
     """True if the body is what a client has stored, and so may be anything."""
-    return response.headers.get("meridian-type") in (["register"], ["multi"])
+    kind = response.headers.get("meridian-type")
+    return kind in (["register"], ["multi"]) or (kind == ["list"] and response.content[:1] == b"[")
 
 
 def is_whole_map(response):

@@ -88,7 +88,7 @@ fn what_strong_keys_lack_is_refused() {
         400 not_available GET /v1/inspect/strong.b/k
         400 not_available GET ~/k?stale=true&max_staleness=1s
         400 not_available POST /v1/batch {"ops":[{"bucket":"strong.b","key":"k","push":1}]}
-        400 unknown_operation POST ~/k {"op":"pop"}
+        400 unknown_operation POST ~/k {"op":"shift"}
         400 unknown_parameter PUT ~/k?stale=true 1
         400 unknown_parameter POST ~/k?lease=1 {"op":"push","value":1}
         400 unknown_parameter PUT /v1/kv/b/k?lease=1 1

@@ -67,7 +67,9 @@ pub(super) fn random(
 fn write_of(key_type: Type, value: u64, rng: &mut impl Rng) -> Write {
     let count = rng.random_range(1..=2);
     match key_type {
-        Type::Sorted => unreachable!("histories have no sorted sets"),
+        Type::Sorted | Type::List | Type::Stream | Type::Distinct => {
+            unreachable!("histories have no sorted sets")
+        }
         Type::Register | Type::Multi => Write::Put {
             content_type: ContentType::new("text/plain").expect("a content type"),
             value: format!("v{value}").into_bytes(),
@@ -130,7 +132,9 @@ fn operations(write: &Write, path: Option<&Path>, named: Option<Type>) -> Vec<Js
         Write::Put { value, .. } => {
             vec![json!({ "op": "set", "value": serde_json::from_slice::<Json>(value).expect("JSON") })]
         }
-        Write::Sorted(_) => unreachable!("histories have no sorted sets"),
+        Write::Sorted(_) | Write::List(_) | Write::Stream(_) | Write::Distinct { .. } => {
+            unreachable!("histories have no sorted sets")
+        }
         Write::Touch => vec![json!({ "op": "persist" })],
         Write::Delete => vec![json!({ "op": "remove" })],
         Write::Counter(ops) => ops

@@ -365,11 +365,17 @@ fn field_slots() -> Vec<Vec<u8>> {
     with_names(&[&names[0], &names[1]], slot_bodies())
 }
 
-/// Returns the rows of a sorted set's member, from their kind on.
+/// Returns the rows of a sorted set's member and of other elements, from their kind on.
 fn ranked() -> Vec<Vec<u8>> {
     let name = |kind: u8, rest: &[u8]| [&[kind], PATHS[0], rest].concat();
+    let element = |kind: u8, name: &[u8]| {
+        [&[kind], name, &PATHS[0][PATHS[0].iter().position(|byte| *byte == 0).expect("an end")..]].concat()
+    };
     [
-        with_names(&[&name(11, b"")], head_bodies()),
+        with_names(
+            &[&name(11, b""), &element(19, &[7; 24]), &element(27, &[7; 16]), &element(35, &[7])],
+            head_bodies(),
+        ),
         with_names(&[&name(12, &slot_name())], slot_bodies()),
         with_names(&[&name(15, &[7; 20])], double_bodies()),
     ]
@@ -440,8 +446,8 @@ fn range_tombstones() -> Vec<Vec<u8>> {
 }
 
 fn counts() -> Vec<Vec<u8>> {
-    let groups = [9, 300, 1, 2, 0, 0, 3, 0, 0, 0, 0, 0, 0, 77, 1, 0, 2, 1, 1, 2, 5, 1];
-    let of_key = [numbers(&groups), numbers(&[4, 1, 0, 0, 78, 5])].concat();
+    let groups = [9, 300, 1, 2, 0, 0, 1, 3, 77, 1, 0x3fe, 2, 1, 1, 2, 5, 1, 4, 4, 4];
+    let of_key = [numbers(&groups), numbers(&[4, 2, 1, 0, 0, 78, 5, 2, 1, 77, 78, 4])].concat();
     let pages = vec![b"\0\x02\x01a\x02bc".into(), b"\x01\x02\0\x01\x03\x01b\x02\x02".into()];
     [
         with_names(&[b"\0\x01\0"], vec![b"\x01\x02ab".into(), b"\x02\0".into(), vec![3]]),

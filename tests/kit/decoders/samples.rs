@@ -23,7 +23,7 @@ use meridian_core::inspect;
 use meridian_core::merkle::FANOUT;
 use meridian_core::message::{Message, PollId, PollScope, RepairRequestId, ReplicaReport, Report};
 use meridian_core::name::{Bucket, ContentType, Key, Member, ShardCount};
-use meridian_core::path::{Field, Path, RANKED};
+use meridian_core::path::{Field, Path, PathKind};
 use meridian_core::publication::{ChannelMessage, Publication};
 use meridian_core::receipt::{Double, Receipt};
 use meridian_core::repair::{CanonicalRow, Leaves, RepairRefusal, RepairRequest, RepairResponse, RowKey};
@@ -214,6 +214,9 @@ pub fn effects_of_format_10() -> Vec<Effect> {
         Effect::Wipe { below: GENERATION, end: SlotEnd::Reset },
         Effect::Wipe { below: Generation::END, end: SlotEnd::Drop },
         Effect::Head { kills: Vec::new(), put: Some(Head::Sorted.into()) },
+        Effect::Head { kills: Vec::new(), put: Some(Head::List.into()) },
+        Effect::Head { kills: Vec::new(), put: Some(Head::Stream.into()) },
+        Effect::Head { kills: Vec::new(), put: Some(Head::Distinct.into()) },
         Effect::Increment { birth: 6, previous: 0, total: 1 << 70, amount: 1 << 70, unit: SlotUnit::Fine },
     ]
 }
@@ -262,7 +265,18 @@ pub fn deltas() -> Vec<Delta> {
     let ranked = ranked.chain(effects_of_format_10().pop());
     let member = Path::ranked(Field::new("ada").expect("a valid name"));
     deltas.push(delta(vec![change(b"k", ranked.map(|effect| (member.clone(), effect)).collect())]));
-    deltas.push(delta(vec![change(b"k", vec![(RANKED.clone(), pick(0))])]));
+    deltas.push(delta(vec![change(b"k", vec![(PathKind::Sorted.top().clone(), pick(0))])]));
+    let names = [(PathKind::List, &[7; 24][..]), (PathKind::Stream, &[7; 16]), (PathKind::Distinct, &[7])];
+    for (kind, name) in names {
+        let element = kind.element(Field::from_bytes(name).expect("a valid name"));
+        let put = Register {
+            hlc: Hlc(9 << 16),
+            content_type: content_types().swap_remove(0),
+            value: if kind == PathKind::Distinct { vec![3, 1] } else { b"1:a,1:b,".into() },
+        };
+        let put = Effect::Head { kills: Vec::new(), put: Some(Head::Register(put).into()) };
+        deltas.push(delta(vec![change(b"k", vec![(element, put)])]));
+    }
     deltas.push(Delta { flush: Some(Bucket::of_database(3)), ..delta(Vec::new()) });
     deltas
 }

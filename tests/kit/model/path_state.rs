@@ -147,7 +147,7 @@ impl PathState {
             }
             Type::Multi => Value::Multi(self.multi().map(|(_, blob)| blob.clone()).collect()),
             Type::Counter => Value::Counter(self.sum()),
-            Type::Sorted => unreachable!("the model has no sorted sets"),
+            Type::Sorted | Type::List | Type::Stream | Type::Distinct => unreachable!("not in the model"),
             Type::Set => Value::Set(self.members.keys().cloned().collect()),
             Type::Flag => Value::Flag(self.is_on()),
             Type::Max => Value::Max(numbers.max().expect("a maximum has a number")),
@@ -256,7 +256,9 @@ impl PathState {
     ) -> Result<(PathChange, Written), Refusal> {
         let mut change = PathChange::default();
         let written = match write {
-            Write::Sorted(_) => unreachable!("the model has no sorted sets"),
+            Write::Sorted(_) | Write::List(_) | Write::Stream(_) | Write::Distinct { .. } => {
+                unreachable!("not in the model")
+            }
             Write::Put { content_type, value } => {
                 let (content_type, value) = (content_type.clone(), value.clone());
                 let insists = author.overwrites || !author.has_context;

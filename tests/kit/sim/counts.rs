@@ -91,7 +91,12 @@ fn look(source: FeedSource<'_>, bucket: &Bucket, key: &Key) -> Result<(u64, Stri
         ranked.push((ranking.rank(&place)?, ranking.member(&place)?));
     }
     let middle = ranking.places(ranking.count() / 3..ranking.count() / 2 + 1)?;
+    let (list, stream) = (plain.list()?, plain.stream()?);
+    let items: Vec<_> = list.places(0..u64::MAX)?.iter().map(|it| list.item(it)).collect::<Result<_, _>>()?;
+    let entries = stream.places(0..u64::MAX)?;
     let count = match plain.plain_type() {
+        Some(PlainType::List) => items.len(),
+        Some(PlainType::Stream) => entries.len(),
         Some(PlainType::Sorted) => ranked.len(),
         Some(PlainType::Hash) => fields.len(),
         Some(PlainType::Set) => members.len(),
@@ -104,5 +109,5 @@ fn look(source: FeedSource<'_>, bucket: &Bucket, key: &Key) -> Result<(u64, Stri
         whole => whole.map(|found| found.value),
     };
     let answers = (plain.plain_type(), fields, members, plain.last_member()?, ranked, middle, whole);
-    Ok((count as u64, format!("{answers:?}")))
+    Ok((count as u64, format!("{answers:?} {items:?} {entries:?} {:?}", plain.sketch()?)))
 }

@@ -111,7 +111,7 @@ pub(super) fn end(drawn: &Drawn<Context>, reply: &Reply) -> (End, Option<Context
             return (End::Fail { code: code(refusal).into() }, None);
         }
         Reply::Batch(replies) => return (End::Ok { ret: batch(drawn, replies), context: None }, None),
-        Reply::Written { written, context, .. } => (wrote(*written, &drawn.asked), context),
+        Reply::Written { written, context, .. } => (wrote(written, &drawn.asked), context),
         Reply::Read(found) => (Ret::Read(seen(found.value.as_ref())), &found.context),
     };
     (End::Ok { ret, context: Some(token(context)) }, Some(context.clone()))
@@ -124,7 +124,7 @@ fn batch(drawn: &Drawn<Context>, replies: &[Reply]) -> Ret {
     for (key, reply) in keys.zip(replies) {
         match reply {
             Reply::Read(found) => _ = parts.insert(key.clone(), seen(found.value.as_ref())),
-            Reply::Written { written, .. } => return wrote(*written, &drawn.asked),
+            Reply::Written { written, .. } => return wrote(written, &drawn.asked),
             other => unreachable!("{other:?} is no part of a batch"),
         }
     }
@@ -150,18 +150,22 @@ fn code(refusal: &Refusal) -> &'static str {
         Refusal::ValueTooLarge => "value_too_large",
         Refusal::BatchTooLarge => "request_too_large",
         Refusal::TooManyOperations | Refusal::TooManyCounters => "too_many_operations",
-        Refusal::KeyAhead => "idempotency_key_invalid",
+        Refusal::ItemMissing => "item_not_found",
+        Refusal::NoItemId | Refusal::EntryIdTooLow => "id_unavailable",
+        Refusal::KeyAhead | Refusal::PopKeyed => "idempotency_key_invalid",
         Refusal::KeyExpired => "idempotency_expired",
         Refusal::KeyReused => "idempotency_mismatch",
     }
 }
 
-fn wrote(written: Written, asked: &Asked) -> Ret {
-    let (changed, now) = match written {
+fn wrote(written: &Written, asked: &Asked) -> Ret {
+    let (changed, now) = match *written {
         Written::Done | Written::Put(_) => (None, None),
         Written::Set(change) if matches!(asked, Asked::Add(_)) => (Some(change.added), None),
         Written::Set(change) => (Some(change.removed), None),
-        Written::Sorted(_) => unreachable!("histories have no sorted sets"),
+        Written::Sorted(_) | Written::List(_) | Written::Stream(_) | Written::Distinct(_) => {
+            unreachable!("histories lack this type")
+        }
         Written::Map(changed) => (Some(changed), None),
         Written::Counter(sum) => (None, Some(Seen::Number(sum))),
         Written::Flag(is_on) => (None, Some(Seen::Flag(is_on))),
@@ -175,7 +179,9 @@ fn seen(value: Option<&Value>) -> Seen {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     match value {
         None => Seen::Nothing,
-        Some(Value::Sorted(_)) => unreachable!("histories have no sorted sets"),
+        Some(Value::Sorted(_) | Value::List(_) | Value::Stream(_) | Value::Distinct(_)) => {
+            unreachable!("histories lack this type")
+        }
         Some(Value::Register { bytes, .. }) => Seen::Values(BTreeSet::from([text(bytes)])),
         Some(Value::Multi(blobs)) => Seen::Values(blobs.iter().map(|blob| text(&blob.value)).collect()),
         Some(Value::Set(members)) => Seen::Members(

@@ -39,13 +39,36 @@ const SORTED: &str = "ZADD key scored+, ZADD near scored+, ZADD near scored+, ZA
     ZMPOP inputs end pop-option?, ZUNION inputs join-option*, ZINTER inputs join-option*, \
     ZDIFF inputs WITHSCORES?, ZUNIONSTORE near inputs join-option*, ZINTERSTORE near inputs join-option*, \
     ZDIFFSTORE near inputs, ZINTERCARD inputs card-option?";
+/// LSET gets no huge index, which Redis cuts to 32 bits.
+const LISTS: &str = "LPUSH key value+, RPUSH key value+, RPUSH near member+, RPUSH near member+, LPUSH near member+, \
+    LPUSHX key value+, RPUSHX key value, LPOP key count?, RPOP key count?, LLEN key, LINDEX key rank, \
+    LRANGE key rank rank, LRANGE key 0 -1, LSET key small member, LTRIM key rank rank, LREM key small member, \
+    LINSERT key side member member, LINSERT near side member value, LPOS key member position-option*, \
+    LMOVE near near hand hand, RPOPLPUSH near near, LMPOP inputs hand pop-option?";
+const STREAMS: &str = "XADD key next-id field-value+, XADD near next-id field-value, XADD near next-id field-value, \
+    XADD key trim? NOMKSTREAM? new-id field-value, XADD key trim next-id field-value, XLEN key, XDEL key old-id+, \
+    XRANGE key edge edge pop-option?, XREVRANGE key edge edge pop-option?, XRANGE key - last, XTRIM key trim, \
+    XREAD pop-option? STREAMS near read-id, XREAD STREAMS near near read-id read-id, XINFO STREAM key, \
+    XSETID key new-id state-option*, XINFO GROUPS key";
+const BITS: &str = "SETBIT key offset bit, GETBIT key offset, BITCOUNT key, BITCOUNT key small small unit?, \
+    BITPOS key bit small?, BITPOS key bit small small unit?, BITOP logic near near+, BITFIELD key field-op+, \
+    BITFIELD_RO key read-op*, SETRANGE key offset value, SUBSTR key small small";
+const SMALL: &str = "COPY near near REPLACE?, SINTERSTORE near near+, SUNIONSTORE near near+, SDIFFSTORE near near+, \
+    SINTERCARD inputs card-option?, SRANDMEMBER key all, HRANDFIELD key all";
+/// Forms for keys of two databases, which may lie on different nodes.
+const ACROSS: &str = "MOVE key database, COPY key key DB database REPLACE?";
 /// Forms that need a known start: ranges by name are only defined for equal scores, one member
-/// leaves no random choice, and short numbers have exact sums.
+/// leaves no random choice, and short numbers have exact sums. The bytes of a HyperLogLog may
+/// differ, so none is left.
 const PREPARED: &str = "DEL same; ZADD same equal+ equal+; by-name, DEL same; ZADD same equal+ equal+; by-name, \
     DEL same; ZADD same scored; ZRANDMEMBER same few?, SET same short KEEPTTL; INCRBYFLOAT same float; GET same, \
     DEL same; INCRBYFLOAT same float; INCRBYFLOAT same float; INCR same, \
     HSET same A short; HINCRBYFLOAT same A float; HINCRBYFLOAT same A float; HINCRBY same A 1, \
-    HDEL same B; HINCRBYFLOAT same B float, ZRANDMEMBER key no-count WITHSCORES?";
+    HDEL same B; HINCRBYFLOAT same B float, ZRANDMEMBER key no-count WITHSCORES?, \
+    PFADD {t}h member*; PFADD {t}i value+; PFCOUNT {t}h {t}i; PFMERGE {t}h {t}i; PFCOUNT {t}h; TYPE {t}h; DEL {t}h {t}i, \
+    DEL same; SADD same member; SRANDMEMBER same few-plain?, DEL same; HSET same field-value; HRANDFIELD same few-plain WITHVALUES?";
+/// Blocking commands that find something, and so do not wait.
+const BLOCKING: &str = "RPUSH {t}q value; blocking; DEL {t}q, ZADD {t}q 1 A; blocking-pop; DEL {t}q";
 /// Rarer forms of several commands. EXISTS makes Redis drop a key that DBSIZE would still count.
 /// After SPOP, SMEMBERS shows what is left, and DEL makes both sides agree again.
 const SEQUENCES: &str = "SPOP same; SMEMBERS same; DEL same, SPOP same count; SMEMBERS same; DEL same, \
@@ -55,10 +78,37 @@ const SEQUENCES: &str = "SPOP same; SMEMBERS same; DEL same, SPOP same count; SM
 const WIDE: &str = "KEYS glob, KEYS glob, KEYS glob, DBSIZE, DBSIZE, SELECT database, SELECT database, \
     FLUSHDB flush-option?, FLUSHALL flush-option?";
 const SCRIPTING: &str = "EVAL script 1 near value, EVAL script 1 near value, EVAL script 2 near near number, \
-    EVAL script wrong-count, EVALSHA sha 0, SCRIPT LOAD one, SCRIPT EXISTS sha+, SCRIPT FLUSH flush-option?";
+    EVAL_RO script 1 near value, EVAL script wrong-count, EVALSHA sha 0, SCRIPT LOAD one, SCRIPT EXISTS sha+, SCRIPT FLUSH flush-option?";
 
 /// The placeholders that stand for one of several forms, separated by `|`.
-const CHOICES: [(&str, &str); 46] = [
+const CHOICES: [(&str, &str); 69] = [
+    ("small", "0|0|1|2|5|-1|-1|-2|-9|100|X"),
+    ("all", "100|0|no-number"),
+    ("few-plain", "1|5|-3"),
+    ("side", "BEFORE|AFTER|After|X"),
+    ("hand", "LEFT|RIGHT|LEFT|Right|X"),
+    ("position-option", "RANK small|COUNT small|MAXLEN small"),
+    ("wait", "0|1|0.5|-1|X"),
+    (
+        "blocking",
+        "BLPOP {t}none {t}q wait|BRPOP {t}q wait|BLMOVE {t}q near hand hand wait|BRPOPLPUSH {t}q {t}q wait|\
+        BLMPOP wait 2 {t}none {t}q hand pop-option?",
+    ),
+    ("blocking-pop", "BZPOPMIN {t}none {t}q wait|BZPOPMAX {t}q wait|BZMPOP wait 1 {t}q end pop-option?"),
+    ("new-id", "next-id|next-id|next-id|old-id|0-0|0-*|1-2-3|X"),
+    ("edge", "-|-|last|last|old-id|old-id|(5-1|(0-0|(-|X"),
+    ("read-id", "0|0|old-id|$|X"),
+    ("trim", "MAXLEN count|MAXLEN = 3|MINID old-id|MINID = old-id|MAXLEN 2 LIMIT 1|MINID X"),
+    ("state-option", "ENTRIESADDED count|MAXDELETEDID old-id"),
+    ("offset", "0|1|7|8|9|100|4000|-1|X"),
+    ("bit", "0|1|1|2|X"),
+    ("unit", "BIT|Byte|X"),
+    ("logic", "AND|OR|XOR|Not|X"),
+    ("width", "u1|u4|u8|i8|i5|u63|i64|u64|i0|X"),
+    ("place", "0|3|8|#1|#3|100|-1"),
+    ("read-op", "GET width place"),
+    ("overflow", "WRAP|SAT|FAIL|Sat|X"),
+    ("field-op", "read-op|SET width place number|INCRBY width place number|OVERFLOW overflow"),
     ("key-value", "key value"),
     ("near-value", "near value"),
     ("field-value", "member value"),
@@ -113,9 +163,24 @@ const CHOICES: [(&str, &str); 46] = [
     ("short", "0|7|-3|1.5|10.50|5.0E3|X|"),
     ("float", "1|-2|0.5|0.5|-0.25|2.0E2|0|INF|NAN|X|blank"),
 ];
-const NEAR: [&[u8]; 8] =
-    [b"{t}a", b"{t}[*] /%", b"{t}b", b"{t}\xff\0\r\n", b"{t}ab", b"{t}", b"{t}z", b"{t}\0"];
-const ELSEWHERE: [&[u8]; 8] = [b"a", &[b'k'; 4096], b"b", b"\0", b"ab", b"\xc3", b"z", b"z z"];
+/// The forms that have two keys of each kind for themselves. Otherwise most keys would be strings.
+const FAMILIES: [&str; 6] = [STRINGS, HASHES, SETS, SORTED, LISTS, STREAMS];
+const NEAR: [&[u8]; 12] = [
+    b"{t}a",
+    b"{t}[*] /%",
+    b"{t}b",
+    b"{t}\xff\0\r\n",
+    b"{t}ab",
+    b"{t}",
+    b"{t}z",
+    b"{t}\0",
+    b"{t}l",
+    b"{t}l\0",
+    b"{t}x",
+    b"{t}\xc3",
+];
+const ELSEWHERE: [&[u8]; 12] =
+    [b"a", &[b'k'; 4096], b"b", b"\0", b"ab", b"\xc3", b"z", b"z z", b"l", &[b'l'; 4096], b"x", b"x\0\x01"];
 const MEMBERS: [&[u8]; 11] =
     [b"a", b"b", b"ab", b"", b"1", b"\0", b"a\0", b"\xff\r\n", b"a.b/c", "ü*".as_bytes(), &[b'm'; 4096]];
 const VALUES: [&[u8]; 7] = [b"a", b"hello", b"", b"\0\xfe\r\n", b"{\"a\": 1}", b"7", &[b'v'; 20_000]];
@@ -130,7 +195,9 @@ const SHAS: [&str; 4] = [
     "e0",
 ];
 /// Scripts without errors of the language itself: Luau has other texts for those.
-const SCRIPTS: [&str; 12] = [
+const SCRIPTS: [&str; 14] = [
+    "return cmsgpack.pack({1, -200, 2^40, 0.5, 0.1, true, {}, {a = ARGV[1]}}, 'b')",
+    "return {cmsgpack.unpack(cmsgpack.pack({ARGV[1], {7}}, 70000))}",
     "return {KEYS, ARGV, #(ARGV[1] or '')}",
     "return {1, 2.9, -2.9, true, false, 'a', {{}}, nil, 3}",
     "return {redis.status_reply('FINE'), {ok = 'A'}, {err = 'B c'}}",
@@ -152,17 +219,23 @@ pub(super) struct Generator {
     pub(super) is_narrow: bool,
     /// True for Redis 7.2 and later, which has the shortest form of a float, and WITHSCORE.
     pub(super) is_recent: bool,
-    /// The quarter of the keys that the command uses. Otherwise most keys would be strings.
+    /// True if the shards lie on different nodes.
+    is_spread: bool,
+    /// The milliseconds of the last id of an entry.
+    ms: u64,
+    /// The family whose keys the command uses.
     family: Option<usize>,
     same: Vec<u8>,
 }
 
 impl Generator {
-    pub(super) fn new(seed: u64) -> Generator {
+    pub(super) fn new(seed: u64, is_spread: bool) -> Generator {
         Generator {
             rng: ChaCha8Rng::seed_from_u64(seed),
             is_narrow: false,
             is_recent: false,
+            is_spread,
+            ms: 0,
             family: None,
             same: Vec::new(),
         }
@@ -170,7 +243,7 @@ impl Generator {
 
     /// Returns one command or a few. Some have too few or too many arguments.
     pub(super) fn commands(&mut self, may_script: bool) -> Vec<Words> {
-        let forms = match self.rng.random_range(0..140) {
+        let forms = match self.rng.random_range(0..230) {
             0..5 => SEQUENCES,
             5..9 if !self.is_narrow => WIDE,
             9..13 if may_script => SCRIPTING,
@@ -178,18 +251,29 @@ impl Generator {
             40..60 => HASHES,
             60..80 => SETS,
             80..115 => SORTED,
-            115..120 => PREPARED,
+            115..123 => PREPARED,
+            // Before 7.2, a script cannot call them.
+            123..125 if may_script || self.is_recent => BLOCKING,
+            125..160 => LISTS,
+            160..188 => STREAMS,
+            188..200 => BITS,
+            200..207 => SMALL,
+            207..210 if !self.is_spread => ACROSS,
             _ => ANY_TYPE,
         };
-        let family = [STRINGS, HASHES, SETS, SORTED].iter().position(|family| *family == forms);
+        let family = FAMILIES.iter().position(|family| *family == forms).or((forms == BITS).then_some(0));
         self.family = family.or((forms == SEQUENCES).then_some(2)).filter(|_| self.rng.random_bool(0.9));
         self.same = self.word("key");
-        let form = self.pick(&forms.split(", ").collect::<Vec<_>>());
+        // Before 7.2, XSETID takes an id below a deleted one.
+        let known = forms.split(", ").filter(|form| self.is_recent || !form.starts_with("XSETID"));
+        let form = self.pick(&known.collect::<Vec<_>>());
         let mut commands: Vec<Words> = form.split("; ").map(|form| self.command(form)).collect();
         self.family = None;
         let first = &mut commands[0];
         match self.rng.random_range(0..60) {
-            _ if forms == PREPARED => {}
+            _ if forms == PREPARED || forms == BLOCKING => {}
+            // Before 7.2, XREAD has another error for an odd number of arguments.
+            0 | 1 if first[0] == b"XREAD" && !self.is_recent => {}
             0 => first.truncate(self.rng.random_range(1..=first.len())),
             // Before 7.2, ZRANK has another error for a third argument.
             1 if forms == SORTED && !self.is_recent => {}
@@ -230,8 +314,7 @@ impl Generator {
     }
 
     fn key(&mut self, keys: &[&[u8]]) -> Vec<u8> {
-        let quarter = keys.len() / 4;
-        self.pick(self.family.map_or(keys, |family| &keys[family * quarter..][..quarter])).into()
+        self.pick(self.family.map_or(keys, |family| &keys[2 * family..][..2])).into()
     }
 
     fn word(&mut self, name: &str) -> Vec<u8> {
@@ -248,6 +331,11 @@ impl Generator {
             // Large, so that no sum of them is near zero.
             "inexact" if self.is_recent => self.rng.random_range(1e6..1e9_f64).to_string().into(),
             "inexact" => self.rng.random_range(0..10).to_string().into(),
+            "next-id" => {
+                self.ms += self.pick(&[0, 1, 1]);
+                (self.ms.to_string() + self.pick(&["", "-1", "-*", "-*"])).into()
+            }
+            "old-id" => (self.rng.random_range(0..=self.ms).to_string() + self.pick(&["", "-1"])).into(),
             "blank" => " 1".into(),
             "script" => self.pick(&SCRIPTS).into(),
             "last" => "+".into(),

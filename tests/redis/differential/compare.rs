@@ -1,5 +1,5 @@
-//! The only differences that replies may have: order, times, random picks, the sign of a score of
-//! zero, and the digits of one with which the same float can be written.
+//! The only differences that replies may have: order, times, random picks, the size of a stream's
+//! index, the sign of a score of zero, and the digits with which the same float can be written.
 
 use super::commands::Words;
 use meridian_harness::resp::Frame;
@@ -41,15 +41,24 @@ fn normalized(commands: &[Words], replies: &[Frame]) -> Vec<Frame> {
             ("HGETALL", [Frame::Map(pairs), ..]) => pairs.sort(),
             ("HGETALL", [Frame::Array(items), ..]) => items.as_chunks_mut::<2>().0.sort(),
             (
-                "KEYS" | "HKEYS" | "HVALS" | "SMEMBERS" | "SINTER" | "SUNION" | "SDIFF",
+                "KEYS" | "HKEYS" | "HVALS" | "SMEMBERS" | "SINTER" | "SUNION" | "SDIFF" | "SRANDMEMBER"
+                | "HRANDFIELD",
                 [Frame::Array(items) | Frame::Set(items), ..],
             ) => items.sort(),
+            ("XINFO", [Frame::Map(pairs), ..]) => pairs.retain(|(name, _)| !is_of_index(name)),
+            ("XINFO", [Frame::Array(items), ..]) => {
+                *items = items.chunks(2).filter(|pair| !is_of_index(&pair[0])).flatten().cloned().collect();
+            }
             ("PUBSUB", [Frame::Array(items), ..]) if command[1] == b"CHANNELS" => items.sort(),
             (name, [reply, ..]) if name.starts_with('Z') => shorten_scores(reply),
             _ => {}
         }
     }
     replies
+}
+
+fn is_of_index(name: &Frame) -> bool {
+    matches!(name, Frame::Bulk(name) if name.starts_with(b"radix-tree-"))
 }
 
 /// Writes `-0` and long fractions in one way. Redis does not always find their shortest form.

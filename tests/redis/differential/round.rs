@@ -30,7 +30,7 @@ impl Round {
         let sides = servers.map(|address| [address; 3].map(Connection::open));
         let protocol = if seed.is_multiple_of(2) { "HELLO 2" } else { "HELLO 3" };
         let mut round =
-            Round { generator: Generator::new(seed), is_spread, protocol, sides, history: vec![] };
+            Round { generator: Generator::new(seed, is_spread), is_spread, protocol, sides, history: vec![] };
         round.greet(MAIN);
         round.plain(MAIN, &["FLUSHALL", "SCRIPT FLUSH"])?;
         while round.history.len() < COMMANDS {
@@ -169,6 +169,8 @@ impl Round {
                 let names = ["TYPE", "GET", "HGETALL", "SMEMBERS", "PEXPIRETIME"];
                 reads.extend(names.map(|name| vec![name.into(), key.clone()]));
                 reads.push([b"ZRANGE", &key[..], b"0", b"-1", b"WITHSCORES"].map(Vec::from).into());
+                reads.push([b"LRANGE", &key[..], b"0", b"-1"].map(Vec::from).into());
+                reads.push([b"XRANGE", &key[..], b"-", b"+"].map(Vec::from).into());
             }
             let replies = self.exchange(MAIN, &reads)?;
             self.check("final", &reads, &replies)?;

@@ -17,7 +17,7 @@ use crate::codec::Encode;
 use crate::expiry::Generation;
 use crate::id::Dot;
 use crate::name::Member;
-use crate::path::{Path, RANKED, ROOT};
+use crate::path::{Path, PathKind, ROOT};
 use crate::replica::read::MEMBERS_READ_MAX;
 use crate::rows::{self, FieldRow};
 use crate::storage::StorageError;
@@ -247,7 +247,7 @@ fn add_members(view: View<'_>, shown: &mut KeyContent, digest: &mut Digest) -> R
 /// then have no result.
 const FIELDS_READ_BYTES_MAX: usize = 64 << 20;
 
-/// Adds the rows of all fields and ranked members. They are read by kind, and sorted by path.
+/// Adds the rows of all fields and elements. They are read by kind, and sorted by path.
 fn add_fields(
     view: View<'_>,
     shown: &mut KeyContent,
@@ -280,7 +280,7 @@ fn add_fields(
         }
         Ok(ControlFlow::Continue(()))
     };
-    for path in [&ROOT, &RANKED] {
+    for path in [&ROOT].into_iter().chain(PathKind::FLAT.map(PathKind::top)) {
         rows::scan_fields(view.disk, view.origins, view.key_ref.at(path), &mut visit)?;
     }
     shown.more |= full;

@@ -9,7 +9,7 @@ use crate::delta::{Change, Delta, Effect, SlotEnd};
 use crate::expiry::Generation;
 use crate::id::{Dot, Seq};
 use crate::name::Member;
-use crate::path::{RANKED, ROOT};
+use crate::path::{PathKind, ROOT};
 use crate::planted::Bug;
 use crate::range_tombstones::{self, RangeTombstone, TombstoneScope};
 use crate::rows::{self, HeadRow, KeyRef, Narrowed, OldCell, RowContent};
@@ -144,7 +144,7 @@ impl Replica {
             Effect::Purge { generations } => {
                 let past = self.removed(delta, &None);
                 cells.remove(self, TombstoneScope::Members, &past, generations)?;
-                for path in [&RANKED, &ROOT] {
+                for path in PathKind::FLAT.map(PathKind::top).into_iter().chain([&ROOT]) {
                     cells.key_ref.path = path;
                     cells.remove(self, TombstoneScope::Subtree, &past, generations)?;
                 }

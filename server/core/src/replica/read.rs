@@ -5,12 +5,17 @@ use crate::cell::{Cell, Sibling, Type};
 use crate::context::{Context, Seen};
 use crate::id::Dot;
 use crate::name::Member;
-use crate::path::{Field, Path};
+use crate::path::{Field, Path, PathKind};
 use crate::rows;
+use crate::storage::StorageError;
 use crate::types::counter::Slots;
+use crate::types::elements::Elements;
+use crate::types::ordered::{PAGE_BYTES_MAX, PageOrder, RankQuery};
 use crate::types::shown::ShownKey;
-use crate::types::sorted::{self, RankQuery};
-use crate::types::{Failure, Refusal, Value, View, choose, map, multi, plain, register, set, single};
+use crate::types::{
+    Failure, Refusal, Value, View, choose, distinct, list, map, multi, plain, register, set, single, sorted,
+    stream,
+};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -57,8 +62,10 @@ pub enum Part {
         /// True if the highest score has the rank 0.
         is_descending: bool,
     },
-    /// A page of a sorted set.
+    /// A page of a sorted set, list or stream.
     Ranks(RankQuery),
+    /// The registers of a HyperLogLog.
+    Registers,
 }
 
 impl ReadRequest {
@@ -69,7 +76,8 @@ impl ReadRequest {
 
     /// True if the previous release does not know the request.
     pub fn needs_switch(&self) -> bool {
-        self.named == Some(Type::Sorted) || matches!(self.part, Part::Rank { .. } | Part::Ranks(_))
+        self.named.is_some_and(Type::is_flat)
+            || matches!(self.part, Part::Rank { .. } | Part::Ranks(_) | Part::Registers)
     }
 }
 
@@ -130,7 +138,10 @@ pub fn read(view: View<'_>, request: &ReadRequest) -> Result<ReadResult, Failure
             found.shown.retain(|_| slots.value() == 0 && slots.fine().is_none());
         }
         (Part::Whole, Type::Counter) => found.value = Some(Value::Counter(slots.value())),
-        (Part::Whole, Type::Set | Type::Map | Type::Sorted) => found.value = Some(collection(view, chosen)?),
+        (Part::Whole | Part::Registers, Type::Distinct) => {
+            found.value = Some(Value::Distinct(distinct::read(view)?));
+        }
+        (Part::Whole, _) if !chosen.is_value() => found.value = Some(collection(view, chosen)?),
         (Part::Whole, other) => found.value = map::head_value(&head, other),
         (part, chosen) => read_part(view, part, chosen, &mut found)?,
     }
@@ -157,8 +168,30 @@ fn collection(view: View<'_>, key_type: Type) -> Result<Value, Failure> {
             sorted::whole(view, MEMBERS_READ_MAX, MAP_BYTES_READ_MAX)?.ok_or_else(required)?,
         ));
     }
+    if let Some(kind) =
+        [PathKind::List, PathKind::Stream].into_iter().find(|kind| Type::of_paths(*kind) == key_type)
+    {
+        let all = Some(Elements::open(view, kind)?).filter(|all| all.count() <= MEMBERS_READ_MAX as u64);
+        let query = RankQuery { limit: MEMBERS_READ_MAX, ..RankQuery::default() };
+        let (value, next) = elements(&all.ok_or_else(required)?, key_type, &query, MAP_BYTES_READ_MAX)?;
+        return if next.is_some() { Err(required().into()) } else { Ok(value) };
+    }
     let tree = map::read(view, MAP_ROOM)?.ok_or_else(required)?;
     Ok(tree.value(Type::Map).expect("a map has a value"))
+}
+
+/// Reads a page of a list or stream. Returns the position for the next one too.
+pub(crate) fn elements(
+    all: &Elements<'_>,
+    key_type: Type,
+    query: &RankQuery,
+    bytes_max: usize,
+) -> Result<(Value, Option<Vec<u8>>), StorageError> {
+    if key_type == Type::List {
+        list::page(all, query, bytes_max).map(|(page, next)| (Value::List(page), next))
+    } else {
+        stream::page(all, query, bytes_max).map(|(page, next)| (Value::Stream(page.into()), next))
+    }
 }
 
 /// Reads a field of a map.
@@ -218,13 +251,22 @@ fn read_part(view: View<'_>, part: &Part, key_type: Type, found: &mut ReadResult
         (Part::Rank { member, is_descending }, Type::Sorted) => {
             found.value = Some(Value::Sorted(sorted::rank(view, member, *is_descending)?));
         }
-        (Part::Page { prefix, after, limit }, Type::Sorted) if prefix.is_empty() => {
+        (Part::Page { prefix, after, limit }, Type::Sorted | Type::List | Type::Stream)
+            if prefix.is_empty() =>
+        {
             let query = RankQuery { after: after.clone(), limit: *limit, ..RankQuery::default() };
             read_part(view, &Part::Ranks(query), key_type, found)?;
         }
         (Part::Ranks(query), Type::Sorted) => {
             let (page, next) = sorted::page(view, query)?;
             (found.value, found.next) = (Some(Value::Sorted(page)), next);
+        }
+        (Part::Ranks(query @ RankQuery { min: None, max: None, order, .. }), Type::List | Type::Stream)
+            if *order != PageOrder::ByName =>
+        {
+            let kind = if key_type == Type::List { PathKind::List } else { PathKind::Stream };
+            let (value, next) = elements(&Elements::open(view, kind)?, key_type, query, PAGE_BYTES_MAX)?;
+            (found.value, found.next) = (Some(value), next);
         }
         (_, is) => return Err(Refusal::WrongType { is }.into()),
     }

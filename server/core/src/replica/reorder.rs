@@ -1,18 +1,18 @@
-//! Keeping the [order](crate::order) of sorted sets equal to their rows.
+//! Keeping the [order](crate::order) of collections equal to their rows.
 //!
-//! A member is placed anew from all its rows, whatever has changed them: a delta, a repair, a purge
-//! or the first count.
+//! An element is placed anew from all its rows, whatever has changed them: a delta, a repair, a
+//! purge or the first count.
 
 use super::edit::Edit;
 use crate::counts::{Counted, Coverage};
 use crate::expiry::Generation;
 use crate::order::{Forest, OrderTree, Placed};
 use crate::order_tree::Pages;
-use crate::path::Path;
+use crate::path::{Path, PathKind};
 use crate::rows::{self, KeyRef};
 use crate::score::{Place, Score};
 use crate::storage::{Read, Space, StorageError};
-use crate::types::sorted;
+use crate::types::{elements, sorted};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -40,9 +40,13 @@ impl Edit<'_, '_> {
         let (prefix, before) = (key.all_parts(), counts.forest.clone());
         let mut pages = Pages::new(key);
         for path in members {
-            let name = path.fields()[0].as_bytes();
-            let scores =
-                self.read(|rows| sorted::scores_by_floor(rows, rows.origins, key.at(path), has_slots))?;
+            let name = (path.kind(), path.fields()[0].as_bytes());
+            let scores = self.read(|rows| match path.kind() {
+                PathKind::Sorted => sorted::scores_by_floor(rows, rows.origins, key.at(path), has_slots),
+                _ => Ok(Vec::from_iter(
+                    elements::floors(rows, rows.origins, key.at(path))?.zip(Some(Score::ZERO)),
+                )),
+            })?;
             let old = rows::get_placed(&self.rows(), &prefix, name)?;
             let new = place(&self.rows(), &mut pages, &mut counts.forest, name, &old, scores)?;
             if new != old {
@@ -63,7 +67,7 @@ fn place(
     disk: &dyn Read,
     pages: &mut Pages<'_>,
     forest: &mut Forest,
-    name: &[u8],
+    (kind, name): (PathKind, &[u8]),
     old: &[Placed],
     mut scores: Vec<(Range<Generation>, Score)>,
 ) -> Result<Vec<Placed>, StorageError> {
@@ -78,20 +82,23 @@ fn place(
             new.push(*placed);
         } else {
             // Nobody reads a wiped tree. Emptying it from the front touches the fewest pages.
-            let place = (!tree.floors.is_empty()).then(|| Place::named(placed.score, name));
+            let place = (!tree.floors.is_empty()).then(|| Place::of_element(kind, placed.score, name));
             pages.remove(disk, tree.root, place.as_ref())?;
             tree.len -= 1;
         }
     }
     for (floors, score) in scores {
-        let at = forest.trees.iter().position(|tree| tree.floors == floors).unwrap_or_else(|| {
-            let root = pages.plant(forest);
-            forest.trees.push(OrderTree { root, floors, len: 0 });
-            forest.trees.len() - 1
-        });
+        let at =
+            forest.trees.iter().position(|tree| tree.kind == kind && tree.floors == floors).unwrap_or_else(
+                || {
+                    let root = pages.plant(forest);
+                    forest.trees.push(OrderTree { kind, root, floors, len: 0 });
+                    forest.trees.len() - 1
+                },
+            );
         forest.trees[at].len += 1;
         let root = forest.trees[at].root;
-        pages.insert(disk, forest, root, Place::named(score, name))?;
+        pages.insert(disk, forest, root, Place::of_element(kind, score, name))?;
         new.push(Placed { root, score });
     }
     Ok(new)

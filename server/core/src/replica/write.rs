@@ -2,6 +2,7 @@
 //! delta. Nothing is changed here.
 
 mod deletion;
+mod repetition;
 
 use super::{Replica, ReplicaConfig};
 use crate::cell::{SlotSeen, Type};
@@ -17,16 +18,18 @@ use crate::range_tombstones::RANGE_TOMBSTONES_MAX;
 use crate::storage::StorageError;
 use crate::types::counter::{CounterOp, Slots};
 use crate::types::expiry::Life;
+use crate::types::list::{self, ListChange};
 use crate::types::map::ResetLimit;
 use crate::types::shown::ShownKey;
 use crate::types::sorted::{self, SortedOp};
 use crate::types::{
-    Failure, Refusal, Stamp, Target, View, choose, expiry, extremum, map, plain, present, removed_heads,
-    single, update,
+    Failure, Refusal, Stamp, Target, View, choose, distinct, expiry, map, plain, removed_heads, single,
+    stream, update,
 };
 use alloc::vec::Vec;
 
 pub use crate::types::{Write, Written};
+pub use repetition::repeated;
 
 /// Maximum number of operations, including the members in them, of one write. A larger write is
 /// refused.
@@ -65,7 +68,7 @@ impl WriteRequest {
 
     /// True if the request is refused until the version switch.
     pub fn needs_switch(&self) -> bool {
-        self.named == Some(Type::Sorted) || self.write.needs_switch()
+        self.named.is_some_and(Type::is_flat) || self.write.needs_switch()
     }
 }
 
@@ -142,8 +145,8 @@ pub fn prepare(
     let converted = planted.has(Bug::RegisterConverted).then(|| key.converted(write)).flatten();
     let write = converted.as_ref().unwrap_or(write);
     let key_type = key.type_for(write, policy)?;
-    let removals = as_sorted(write, key_type);
-    let write = removals.as_ref().unwrap_or(write);
+    let retyped = key_type.and_then(|key_type| write.as_type(key_type));
+    let write = retyped.as_ref().unwrap_or(write);
     let life = key.life(request, default_ttl)?;
     let generation = life.generation;
     let hlc = author.clock.stamp(author.wall_ms);
@@ -157,7 +160,7 @@ pub fn prepare(
     } else if let Some(key_type) = key_type.filter(|_| key.sets_expiry(request, &effects)) {
         key.put_expiry(&mut effects, write, key_type, life, stamp);
     }
-    if view.is_plain && key.is_emptied(write, written)? {
+    if view.is_plain && key.is_emptied(write, &written)? {
         let kills = key.target.head.dots().collect();
         delta::merge(&mut effects, [(Path::default(), Effect::Head { kills, put: None })]);
     }
@@ -196,39 +199,9 @@ fn check(request: &WriteRequest, is_switched: bool) -> Result<(), Refusal> {
         _ if write.size() > OPERATIONS_MAX => Err(Refusal::TooManyOperations),
         Some(named) if !write.fits(named) => Err(Refusal::TypeMisfit { named }),
         _ if !is_switched && request.needs_switch() => Err(Refusal::NotSwitched),
+        _ if request.keyed.is_some() && write.pops() => Err(Refusal::PopKeyed),
         _ => Ok(()),
     }
-}
-
-/// Returns removals from a set as those from a sorted set, if the key is one.
-fn as_sorted(write: &Write, key_type: Option<Type>) -> Option<Write> {
-    match (write, key_type) {
-        (Write::Set(ops), Some(Type::Sorted)) => SortedOp::of_removals(ops).map(Write::Sorted),
-        _ => None,
-    }
-}
-
-/// Returns the answer to a write that was applied before: the present state of the key, as after a
-/// write that changes nothing.
-///
-/// # Errors
-/// Returns errors of the storage.
-pub fn repeated(view: View<'_>, request: &WriteRequest) -> Result<PreparedWrite, Failure> {
-    let (key, head) = ShownKey::open(view)?;
-    let view = key.view();
-    let found = head.heads().map(|(_, head)| head.key_type()).find(|is| request.write.fits(*is));
-    let key_type = found.or(request.write.default_type());
-    let slots = if key_type == Some(Type::Counter) { Slots::read(view)? } else { Slots::default() };
-    let written = match (&request.write, key_type) {
-        (Write::Observe(numbers), Some(key_type)) => {
-            Written::Extremum(key_type, extremum::update(&head, key_type, numbers).1)
-        }
-        (Write::Sorted(ops), _) => Written::Sorted(sorted::present(view, ops)?),
-        (Write::Delete, _) | (_, None) => Written::Done,
-        (_, Some(key_type)) => present(view, &head, key_type, &slots),
-    };
-    let exists = found.is_some() || view.is_plain && key_type == Some(Type::Counter) && head.has_type();
-    Ok(PreparedWrite { delta: None, written, slots: slots.seen(), expiry: head.expiry().filter(|_| exists) })
 }
 
 /// The present state of the key that is written.
@@ -271,8 +244,8 @@ impl Existing<'_> {
     fn stays_headless(&self, request: &WriteRequest) -> bool {
         let Target { view, head, .. } = &self.target;
         let is_headless = head.is_empty() && self.shown.hidden.is_empty() && !self.types.is_empty();
-        let only_adds =
-            matches!(request.write, Write::Counter(_) | Write::Set(_) | Write::Map(_) | Write::Sorted(_));
+        let only_adds = matches!(request.write, Write::Counter(_) | Write::Set(_) | Write::Map(_))
+            || request.write.is_flat();
         view.is_plain
             && is_headless
             && only_adds
@@ -395,6 +368,24 @@ impl Existing<'_> {
                     delta::merge(&mut effects, self.delete_content(slots, &|taken| taken == Type::Sorted)?);
                 }
                 Ok((effects, Written::Sorted(change)))
+            }
+            (Write::List(ops), _) => {
+                let (effects, change) =
+                    list::update(&self.target, self.shown.stored.view(), ops, stamp, self.planted)?;
+                Ok((effects, Written::List(change.into())))
+            }
+            (Write::Set(_), Some(Type::List)) => {
+                let mut effects = self.delete_content(slots, &|taken| taken == Type::List)?;
+                delta::sort(&mut effects);
+                Ok((effects, Written::List(ListChange::Removed(list::cleared(&self.target)?).into())))
+            }
+            (Write::Stream(ops), _) => {
+                let (effects, change) = stream::update(&self.target, self.shown.stored.view(), ops, stamp)?;
+                Ok((effects, Written::Stream(change)))
+            }
+            (Write::Distinct { added, estimates }, _) => {
+                let (effects, change) = distinct::update(&self.target, added, *estimates, stamp)?;
+                Ok((effects, Written::Distinct(change)))
             }
             (write, Some(key_type)) => {
                 let (effects, written) = update(&self.target, key_type, write, slots, stamp)?;

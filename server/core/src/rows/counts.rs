@@ -44,8 +44,8 @@ impl<'a> CountedRow<'a> {
             keys::FIELD_SLOT_KIND | keys::RANKED_SLOT_KIND if keys::slot_of(row) == Some(SlotId::EXCESS) => {
                 return None;
             }
-            keys::RANKED_HEAD_KIND => (Counted::RankedHeads, None),
             keys::RANKED_SLOT_KIND => (Counted::RankedSlots, None),
+            flat if keys::FLAT_KINDS.contains(&flat) => (Counted::heads_of(keys::split_kind(flat)?.1), None),
             keys::FIELD_SLOT_KIND => field().map_or((Counted::Nested, None), |it| (Counted::Slots, Some(it))),
             keys::FIELD_HEAD_KIND => field().map_or((Counted::Nested, None), |it| (Counted::Heads, Some(it))),
             _ => return None,

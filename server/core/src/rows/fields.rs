@@ -79,7 +79,7 @@ fn scan_field_kind(
     let mut visit_row = |row: &[u8], value: &[u8]| {
         let (path, part) = row
             .get(names..)
-            .and_then(|rest| keys::split_path(rest, key_ref.path.is_ranked()))
+            .and_then(|rest| keys::split_path(rest, key_ref.path.kind()))
             .ok_or_else(|| corrupt(Space::Cell, row, "invalid field in key"))?;
         let found = match kind {
             keys::FIELD_HEAD_KIND => FieldRow::Head(open_cell(origins, Space::Cell, row, value)?),

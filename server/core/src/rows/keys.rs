@@ -7,7 +7,7 @@ use crate::cell::SlotId;
 use crate::id::{Dot, OriginId, ShardId};
 use crate::idempotency::{IdempotencyKey, KeyedRequest};
 use crate::name::{Bucket, Key, Member, with_joined};
-use crate::path::{Field, Path, ROOT};
+use crate::path::{Field, Path, PathKind, ROOT};
 use crate::storage::{Space, StorageError};
 use alloc::vec::Vec;
 
@@ -20,13 +20,17 @@ pub(super) const FIELD_MEMBER_KIND: u8 = 5;
 pub(super) const DOUBLE_KIND: u8 = 6;
 pub(super) const FIELD_DOUBLE_KIND: u8 = 7;
 pub(super) const FIELD_KINDS: [u8; 3] = [FIELD_HEAD_KIND, FIELD_SLOT_KIND, FIELD_MEMBER_KIND];
-/// Added to the kind in the rows of a sorted set's members.
-const IS_RANKED: u8 = 8;
-pub(super) const RANKED_HEAD_KIND: u8 = FIELD_HEAD_KIND | IS_RANKED;
-pub(super) const RANKED_SLOT_KIND: u8 = FIELD_SLOT_KIND | IS_RANKED;
-const RANKED_DOUBLE_KIND: u8 = FIELD_DOUBLE_KIND | IS_RANKED;
-/// The kind that the members of a member would have. No row has it.
-pub(super) const RANKED_MEMBER_KIND: u8 = FIELD_MEMBER_KIND | IS_RANKED;
+/// The rows of elements have the kinds of fields, plus this times the kind of their path.
+const PATH_KIND_STEP: u8 = 8;
+const RANKED_HEAD_KIND: u8 = flat_kind(FIELD_HEAD_KIND, PathKind::Sorted);
+pub(super) const RANKED_SLOT_KIND: u8 = flat_kind(FIELD_SLOT_KIND, PathKind::Sorted);
+const RANKED_DOUBLE_KIND: u8 = flat_kind(FIELD_DOUBLE_KIND, PathKind::Sorted);
+const ITEM_KIND: u8 = flat_kind(FIELD_HEAD_KIND, PathKind::List);
+const ENTRY_KIND: u8 = flat_kind(FIELD_HEAD_KIND, PathKind::Stream);
+const SKETCH_KIND: u8 = flat_kind(FIELD_HEAD_KIND, PathKind::Distinct);
+/// The kinds of the heads and slots of elements.
+pub(super) const FLAT_KINDS: [u8; 5] =
+    [RANKED_HEAD_KIND, RANKED_SLOT_KIND, ITEM_KIND, ENTRY_KIND, SKETCH_KIND];
 /// The byte after a field's escaped name: the path ends here, or another field follows. The rows of
 /// a field sort before the rows of the fields below it.
 pub(super) const PATH_END: u8 = 1;
@@ -115,7 +119,7 @@ impl<'a> KeyRef<'a> {
 
     /// Returns the prefix of all rows in [`Space::Cell`] that belong to the key. The next byte is
     /// the kind. If it is `FF`, the row belongs to another key.
-    pub(crate) fn all_parts(self) -> Vec<u8> {
+    pub fn all_parts(self) -> Vec<u8> {
         let mut row = self.bucket_prefix();
         put_escaped(&mut row, self.key.as_bytes());
         row
@@ -129,7 +133,7 @@ impl<'a> KeyRef<'a> {
     /// Returns the prefix of a kind of rows with the path. `mark` follows its last field.
     fn with_path(self, kind: u8, mark: u8) -> Vec<u8> {
         let mut row = self.all_parts();
-        row.push(if self.path.is_ranked() { kind | IS_RANKED } else { kind });
+        row.push(flat_kind(kind, self.path.kind()));
         if !self.path.fields().is_empty() {
             put_path(&mut row, self.path);
             row.push(mark);
@@ -190,7 +194,7 @@ impl<'a> KeyRef<'a> {
     }
 
     /// Returns the prefixes of all rows of the key's members and fields.
-    pub(crate) fn collections(self) -> [Vec<u8>; 8] {
+    pub(crate) fn collections(self) -> [Vec<u8>; 11] {
         let kinds = [
             MEMBER_KIND,
             FIELD_HEAD_KIND,
@@ -200,6 +204,9 @@ impl<'a> KeyRef<'a> {
             RANKED_HEAD_KIND,
             RANKED_SLOT_KIND,
             RANKED_DOUBLE_KIND,
+            ITEM_KIND,
+            ENTRY_KIND,
+            SKETCH_KIND,
         ];
         kinds.map(|kind| [&self.all_parts()[..], &[kind]].concat())
     }
@@ -218,6 +225,15 @@ impl<'a> KeyRef<'a> {
             .flat_map(|kind| self.with_those_below(kind))
             .collect()
     }
+}
+
+const fn flat_kind(kind: u8, path: PathKind) -> u8 {
+    kind + PATH_KIND_STEP * path as u8
+}
+
+/// Divides the kind of a row into that of a field's row, and the kind of its path.
+pub(super) fn split_kind(kind: u8) -> Option<(u8, PathKind)> {
+    Some((kind % PATH_KIND_STEP, PathKind::numbered(kind / PATH_KIND_STEP)?))
 }
 
 fn put_bucket(row: &mut Vec<u8>, shard: ShardId, bucket: &Bucket) {
@@ -388,14 +404,22 @@ pub(crate) fn shard_of(error: &StorageError) -> Option<ShardId> {
 }
 
 /// Returns the kind of a row of [`Space::Cell`](crate::storage::Space::Cell): the byte after the
-/// escaped key. The rows of a sorted set's members have the kinds of fields here.
+/// escaped key. The rows of elements have the kinds of fields here.
 pub(super) fn part_kind(row: &[u8]) -> Option<u8> {
-    kind_and_rest(row)?.first().map(|kind| kind & !IS_RANKED)
+    Some(split_kind(*kind_and_rest(row)?.first()?)?.0)
 }
 
-/// True if a row of [`Space::Cell`] belongs to a member of a sorted set.
-pub(super) fn is_ranked(row: &[u8]) -> bool {
-    matches!(kind_and_rest(row), Some([kind, ..]) if kind & IS_RANKED != 0)
+/// Returns the collection to which a row of [`Space::Cell`] belongs.
+pub(super) fn path_kind(row: &[u8]) -> PathKind {
+    kind_and_rest(row).and_then(|rest| split_kind(*rest.first()?)).unwrap_or_default().1
+}
+
+/// Returns the [prefix](KeyRef::all_parts) of the key and the collection, if a row of
+/// [`Space::Cell`] is that of an element.
+pub fn element_owner(row: &[u8]) -> Option<(&[u8], PathKind)> {
+    let rest = kind_and_rest(row)?;
+    let (_, kind) = split_kind(*rest.first()?).filter(|(_, kind)| *kind != PathKind::Map)?;
+    Some((&row[..row.len() - rest.len()], kind))
 }
 
 /// Divides the row of a key's own slot into the prefix of all these slots, and the rest. The prefix
@@ -457,15 +481,18 @@ pub(crate) fn location(space: Space, row: &[u8]) -> Option<(ShardId, Bucket, Key
         Space::Cell => {
             let (key, part) = split_escaped(rest)?;
             let (kind, part) = part.split_first()?;
+            let (field_kind, path_kind) = split_kind(*kind)?;
             let (path, part) = match *kind {
                 SLOT_KIND | MEMBER_KIND | DOUBLE_KIND => (ROOT.clone(), part),
                 FIELD_HEAD_KIND | FIELD_SLOT_KIND | FIELD_MEMBER_KIND | FIELD_DOUBLE_KIND => {
-                    split_path(part, false)?
+                    split_path(part, path_kind)?
                 }
-                RANKED_HEAD_KIND | RANKED_SLOT_KIND | RANKED_DOUBLE_KIND => split_path(part, true)?,
+                flat if flat == RANKED_DOUBLE_KIND || FLAT_KINDS.contains(&flat) => {
+                    split_path(part, path_kind)?
+                }
                 _ => return None,
             };
-            match *kind & !IS_RANKED {
+            match field_kind {
                 SLOT_KIND | FIELD_SLOT_KIND if part.len() == 16 => {}
                 DOUBLE_KIND | FIELD_DOUBLE_KIND if part.len() == 20 => {}
                 MEMBER_KIND | FIELD_MEMBER_KIND => drop(Member::from_bytes(part).ok()?),
@@ -489,15 +516,16 @@ pub(crate) fn double_of(row: &[u8]) -> Option<KeyedRequest> {
 }
 
 /// Splits the path off the rest of a field's row. Returns the path and the bytes after it.
-pub(super) fn split_path(mut rest: &[u8], is_ranked: bool) -> Option<(Path, &[u8])> {
+pub(super) fn split_path(mut rest: &[u8], kind: PathKind) -> Option<(Path, &[u8])> {
+    let is_flat = kind != PathKind::Map;
     let mut fields = Vec::new();
     loop {
         let (name, behind) = split_escaped(rest)?;
         fields.push(Field::from_bytes(&name).ok()?);
         match behind.split_first()? {
-            (&PATH_END, part) if is_ranked => return Some((Path::ranked(fields.pop()?), part)),
+            (&PATH_END, part) if is_flat => return Some((kind.element(fields.pop()?), part)),
             (&PATH_END, part) => return Some((Path::new(fields).ok()?, part)),
-            (&PATH_ON, on) if !is_ranked => rest = on,
+            (&PATH_ON, on) if !is_flat => rest = on,
             _ => return None,
         }
     }
@@ -573,7 +601,7 @@ mod tests {
             for row in [&key_ref.head().1, &member, &slot] {
                 prop_assert_eq!(owner(Space::Cell, row), Some((ShardId(3), bucket.clone(), key.clone())));
                 let part = &row[key_ref.all_parts().len() + 1..];
-                prop_assert_eq!(split_path(part, false).map(|(path, _)| path), Some(path.clone()));
+                prop_assert_eq!(split_path(part, PathKind::Map).map(|(path, _)| path), Some(path.clone()));
             }
             prop_assert!(is_slot(&slot) && !is_slot(&member) && part_kind(&key_ref.head().1) == Some(FIELD_HEAD_KIND));
             let covers = |prefixes: Vec<Vec<u8>>, row: &[u8]| prefixes.iter().any(|prefix| row.starts_with(prefix));

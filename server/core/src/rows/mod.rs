@@ -96,7 +96,7 @@ pub(crate) use anchors::{delete_anchored, get_anchors, put_anchor, put_anchored}
 pub(crate) use buckets::scan_heads;
 pub use buckets::{buckets, next_bucket};
 pub use cells::VisitContent;
-pub use keys::{KeyRef, split_slot};
+pub use keys::{KeyRef, element_owner, split_slot};
 pub use origins::Origins;
 pub(crate) use origins::scan_origins_unchecked;
 

@@ -4,6 +4,7 @@ use super::counts::entry;
 use super::keys::{self, KeyRef};
 use crate::counts::{Counted, KeyCounts};
 use crate::expiry::Generation;
+use crate::path::PathKind;
 use crate::storage::{Look, Read, Space, StorageError, Visit, prefix_end};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -37,19 +38,22 @@ impl Narrowed<'_> {
     /// Chooses a way. `rest` is the part of the prefix after the key.
     fn way(&self, rest: Option<&[u8]>) -> ScanWay {
         let Some((kind, path)) = rest.and_then(<[u8]>::split_first) else { return ScanWay::Scan };
-        let shown = self.counts.from(self.floor);
+        let (field_kind, path_kind) = keys::split_kind(*kind).unwrap_or_default();
+        let (shown, is_flat) = (self.counts.from(self.floor), path_kind != PathKind::Map);
         let nested = shown.of(Counted::Nested);
         let mark = keys::escaped_name(path).and_then(|name| path.get(name.len()..));
         let found = match (*kind, mark) {
             (keys::MEMBER_KIND, _) => shown.of(Counted::Members),
-            (keys::FIELD_HEAD_KIND | keys::RANKED_HEAD_KIND, Some([keys::PATH_END])) => return ScanWay::Get,
+            (_, Some([keys::PATH_END])) if field_kind == keys::FIELD_HEAD_KIND => return ScanWay::Get,
             (keys::RANKED_SLOT_KIND, Some([keys::PATH_END])) => {
                 let rows = shown.of(Counted::RankedSlots) + self.counts.dead();
                 return if rows == 0 { ScanWay::Nothing } else { ScanWay::Scan };
             }
-            (keys::RANKED_HEAD_KIND | keys::RANKED_SLOT_KIND, Some(_)) | (keys::RANKED_MEMBER_KIND, _) => 0,
-            (keys::RANKED_HEAD_KIND, None) => shown.of(Counted::RankedHeads),
             (keys::RANKED_SLOT_KIND, None) => shown.of(Counted::RankedSlots),
+            (_, None) if is_flat && field_kind == keys::FIELD_HEAD_KIND => {
+                shown.of(Counted::heads_of(path_kind))
+            }
+            _ if is_flat && field_kind != keys::FIELD_DOUBLE_KIND => 0,
             (keys::FIELD_HEAD_KIND, Some([keys::PATH_ON, ..])) | (keys::FIELD_MEMBER_KIND, _) => nested,
             (keys::FIELD_HEAD_KIND, _) => shown.of(Counted::Heads) + nested,
             (keys::FIELD_SLOT_KIND, Some([mark, ..])) => {

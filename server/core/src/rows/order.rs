@@ -1,10 +1,11 @@
-//! Rows of the [order](crate::order) of sorted sets. They lie among the counts of their shard, and
+//! Rows of the [order](crate::order) of collections. They lie among the counts of their shard, and
 //! go with them. `key` is the prefix of a key's rows.
 
 use super::counts::{PAGE, PLACED, row};
 use super::sealed::{get_row, put_row};
 use crate::codec::{self, Encode};
 use crate::order::{Page, PageId, Placed};
+use crate::path::PathKind;
 use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::vec::Vec;
 
@@ -14,9 +15,9 @@ fn page_row(key: &[u8], id: PageId) -> Vec<u8> {
     row
 }
 
-/// Returns the row of a member. The byte before its name keeps it apart from the rest of a key.
-fn placed_row(key: &[u8], name: &[u8]) -> Vec<u8> {
-    [&row(PLACED, key)[..], &[1], name].concat()
+/// Returns the row of an element. Its kind keeps its name apart from the rest of a key.
+fn placed_row(key: &[u8], (kind, name): (PathKind, &[u8])) -> Vec<u8> {
+    [&row(PLACED, key)[..], &[kind as u8], name].concat()
 }
 
 pub(crate) fn get_page(disk: &dyn Read, key: &[u8], id: PageId) -> Result<Option<Page>, StorageError> {
@@ -33,12 +34,16 @@ pub(crate) fn put_page(batch: &mut Batch, key: &[u8], id: PageId, page: &Page) {
 }
 
 /// Reads the trees that have a member, with its score in each.
-pub(crate) fn get_placed(disk: &dyn Read, key: &[u8], name: &[u8]) -> Result<Vec<Placed>, StorageError> {
+pub(crate) fn get_placed(
+    disk: &dyn Read,
+    key: &[u8],
+    name: (PathKind, &[u8]),
+) -> Result<Vec<Placed>, StorageError> {
     let found = get_row(disk, Space::Meta, &placed_row(key, name), |input| input.list(Placed::BYTES_MIN))?;
     Ok(found.unwrap_or_default())
 }
 
-pub(crate) fn put_placed(batch: &mut Batch, key: &[u8], name: &[u8], placed: &[Placed]) {
+pub(crate) fn put_placed(batch: &mut Batch, key: &[u8], name: (PathKind, &[u8]), placed: &[Placed]) {
     if placed.is_empty() {
         return batch.delete(Space::Meta, placed_row(key, name));
     }

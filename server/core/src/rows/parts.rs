@@ -2,10 +2,10 @@
 
 use super::keys::{self, KeyRef};
 use super::sealed::open_row;
-use crate::cell::Slot;
+use crate::cell::{Slot, Type};
 use crate::codec::Encode;
 use crate::counts::{Counted, GroupTotals};
-use crate::path::RANKED;
+use crate::path::PathKind;
 use crate::storage::{Read, Space, StorageError};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -19,8 +19,8 @@ pub(crate) struct Parts {
     pub(crate) members: bool,
     /// True if a field below has a head, a member, or a slot that is not spent.
     pub(crate) fields: bool,
-    /// True if there is a member of a sorted set.
-    pub(crate) ranked: bool,
+    /// For each of [`PathKind::FLAT`], true if there is an element.
+    pub(crate) flat: [bool; 4],
 }
 
 impl Parts {
@@ -31,7 +31,29 @@ impl Parts {
 
     /// True if there is any such row besides the slots.
     pub(crate) fn has_collection(self) -> bool {
-        self.members || self.fields || self.ranked
+        self.collections().next().is_some()
+    }
+
+    /// Returns the parts that collections of these types would have.
+    pub(crate) fn of_types(types: &[Type]) -> Parts {
+        let [fields, members] = [Type::Map, Type::Set].map(|is| types.contains(&is));
+        Parts {
+            slots: false,
+            members,
+            fields,
+            flat: PathKind::FLAT.map(|kind| types.contains(&Type::of_paths(kind))),
+        }
+    }
+
+    /// Iterates over the flat collections that have rows.
+    pub(crate) fn flat_kinds(self) -> impl Iterator<Item = PathKind> {
+        PathKind::FLAT.into_iter().zip(self.flat).filter_map(|(kind, is_there)| is_there.then_some(kind))
+    }
+
+    /// Iterates over the types of the collections that have rows. A plain key shows the first one.
+    pub(crate) fn collections(self) -> impl Iterator<Item = Type> {
+        let older = [self.fields.then_some(Type::Map), self.members.then_some(Type::Set)];
+        older.into_iter().flatten().chain(self.flat_kinds().map(Type::of_paths))
     }
 }
 
@@ -47,8 +69,9 @@ pub(crate) fn more_parts(disk: &dyn Read, key_ref: KeyRef<'_>, known: Parts) -> 
         members: known.members || any_row(disk, &key_ref.members())?,
         ..known
     };
-    for prefix in ranked_prefixes(key_ref) {
-        parts.ranked = parts.ranked || any_row(disk, &prefix)?;
+    for (kind, prefix) in flat_prefixes(key_ref) {
+        let is_there = &mut parts.flat[kind as usize - 1];
+        *is_there = *is_there || any_row(disk, &prefix)?;
     }
     for kind in keys::FIELD_KINDS {
         parts.fields = parts.fields || any_row(disk, &key_ref.fields(kind))?;
@@ -56,11 +79,11 @@ pub(crate) fn more_parts(disk: &dyn Read, key_ref: KeyRef<'_>, known: Parts) -> 
     Ok(parts)
 }
 
-/// Returns the prefixes of the heads and slots of a sorted set. A field has none.
-fn ranked_prefixes(key_ref: KeyRef<'_>) -> impl Iterator<Item = Vec<u8>> {
+/// Returns the prefixes of the heads and slots of elements. A field has none.
+fn flat_prefixes(key_ref: KeyRef<'_>) -> impl Iterator<Item = (PathKind, Vec<u8>)> {
     let kinds =
-        [keys::FIELD_HEAD_KIND, keys::FIELD_SLOT_KIND].into_iter().filter(move |_| key_ref.path.is_root());
-    kinds.map(move |kind| key_ref.at(&RANKED).fields(kind))
+        keys::FLAT_KINDS.into_iter().filter(move |_| key_ref.path.is_root()).filter_map(keys::split_kind);
+    kinds.map(move |(of_field, kind)| (kind, key_ref.at(kind.top()).fields(of_field)))
 }
 
 /// Like [`parts`], for a key with these counts.
@@ -70,7 +93,12 @@ pub(crate) fn counted_parts(
     totals: GroupTotals,
 ) -> Result<Parts, StorageError> {
     let (members, fields) = (totals.of(Counted::Members) > 0, totals.field_rows() > 0);
-    Ok(Parts { slots: has_slots(disk, key)?, members, fields, ranked: totals.ranked_rows() > 0 })
+    Ok(Parts {
+        slots: has_slots(disk, key)?,
+        members,
+        fields,
+        flat: PathKind::FLAT.map(|kind| totals.rows_of(kind) > 0),
+    })
 }
 
 /// True if a key or field has a slot that is not spent.
@@ -84,7 +112,7 @@ pub(crate) fn look_at_parts(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<(), 
     [key_ref.slots(), key_ref.members()]
         .into_iter()
         .chain(fields)
-        .chain(ranked_prefixes(key_ref))
+        .chain(flat_prefixes(key_ref).map(|(_, prefix)| prefix))
         .try_for_each(|prefix| any_row(disk, &prefix).map(drop))
 }
 
@@ -104,9 +132,7 @@ pub(crate) fn any_beside(
     key: KeyRef<'_>,
     prefixes: &[Vec<u8>],
 ) -> Result<bool, StorageError> {
-    for kind in
-        (keys::SLOT_KIND..=keys::FIELD_MEMBER_KIND).chain([keys::RANKED_HEAD_KIND, keys::RANKED_SLOT_KIND])
-    {
+    for kind in (keys::SLOT_KIND..=keys::FIELD_MEMBER_KIND).chain(keys::FLAT_KINDS) {
         let prefix = [&key.all_parts()[..], &[kind]].concat();
         if !prefixes.contains(&prefix) && any_row(disk, &prefix)? {
             return Ok(true);

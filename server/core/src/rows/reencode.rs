@@ -9,6 +9,7 @@ use crate::id::{Dot, OriginId, ShardId};
 use crate::merkle::{CountProgress, Seed};
 use crate::name::{Bucket, ShardCount};
 use crate::order::PageId;
+use crate::path::PathKind;
 use crate::path::ROOT;
 use crate::storage::{Batch, MemStorage, Read as _, Space, Storage as _, StorageError};
 use crate::version_vector::VersionVector;
@@ -98,7 +99,7 @@ fn part(key_ref: KeyRef<'_>, row: &[u8]) -> Result<Vec<u8>, StorageError> {
     let (kind, rest) = row.get(key_ref.all_parts().len()..).and_then(<[u8]>::split_first).ok_or_else(bad)?;
     let (path, rest) = match *kind {
         keys::SLOT_KIND | keys::MEMBER_KIND | keys::DOUBLE_KIND => (ROOT.clone(), rest),
-        _ => keys::split_path(rest, keys::is_ranked(row)).ok_or_else(bad)?,
+        _ => keys::split_path(rest, keys::path_kind(row)).ok_or_else(bad)?,
     };
     let key_ref = key_ref.at(&path);
     match keys::part_kind(row).ok_or_else(bad)? {
@@ -228,8 +229,9 @@ fn stored_count(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), 
             put_key_count(batch, shard, &bucket, count.ok_or_else(bad)?);
         }
         [counts::PLACED, name @ ..] => {
-            let end = name.iter().position(|byte| *byte == 1).ok_or_else(bad)?;
-            let (key, name) = ([&row[1..3], &name[..end]].concat(), &name[end + 1..]);
+            let end = name.iter().position(|byte| (1..=3).contains(byte)).ok_or_else(bad)?;
+            let kind = PathKind::numbered(name[end]).ok_or_else(bad)?;
+            let (key, name) = ([&row[1..3], &name[..end]].concat(), (kind, &name[end + 1..]));
             let placed = Some(get_placed(disk, &key, name)?).filter(|placed| !placed.is_empty());
             put_placed(batch, &key, name, &placed.ok_or_else(bad)?);
         }

@@ -4,6 +4,7 @@ use super::keys;
 use crate::counts::Weight;
 use crate::expiry::ClusterTime;
 use crate::merkle::{CountProgress, NodeIndex, Seed};
+use crate::path::PathKind;
 use crate::storage::Space;
 use alloc::vec::Vec;
 use smallvec::SmallVec;
@@ -42,7 +43,7 @@ pub(crate) struct Tally {
     pub(crate) first_leftover: Option<Vec<u8>>,
     /// The changes that the counts do not have yet.
     pub(crate) reweighed: Vec<Reweighed>,
-    /// Rows of the members of sorted sets whose places may have changed.
+    /// Rows of the elements whose places may have changed.
     pub(crate) ranked: Vec<Vec<u8>>,
 }
 
@@ -97,9 +98,9 @@ impl Tally {
         }
     }
 
-    /// Takes note that a row of [`Space::Cell`] may show another score.
+    /// Takes note that a row of [`Space::Cell`] may have another place.
     pub(crate) fn rank(&mut self, row: &[u8]) {
-        if keys::is_ranked(row) {
+        if matches!(keys::path_kind(row), PathKind::Sorted | PathKind::List | PathKind::Stream) {
             self.ranked.push(row.to_vec());
         }
     }

@@ -38,7 +38,7 @@ pub(super) struct LeaderCall {
 }
 
 /// The row of a key, or the prefix of a queue's ready items, for whose change calls wait.
-pub(super) type Awaited = Vec<u8>;
+pub(super) type AwaitedName = Vec<u8>;
 
 /// The unanswered calls.
 #[derive(Clone, Debug, Default)]
@@ -47,11 +47,11 @@ pub(super) struct Waiters {
     next: VecDeque<LeaderCall>,
     next_bytes: usize,
     /// The waiting calls, in the order of their places.
-    lines: BTreeMap<Awaited, VecDeque<LeaderCall>>,
+    lines: BTreeMap<AwaitedName, VecDeque<LeaderCall>>,
     waiting: usize,
     waiting_bytes: usize,
     /// The lines whose key or queue has changed. They go before all other calls.
-    woken: BTreeSet<Awaited>,
+    woken: BTreeSet<AwaitedName>,
     /// Number of places that were given.
     places: u64,
     /// For the leases whose last wait has run out, a hash of its line and its place there. A
@@ -69,7 +69,7 @@ impl LeaderCall {
     }
 
     /// Returns the row for which a put or a take would wait.
-    pub(super) fn awaited(&self) -> Option<Awaited> {
+    pub(super) fn awaited(&self) -> Option<AwaitedName> {
         let KeyOperation { bucket, key, action, .. } = self.operation().filter(|_| self.call.wait_ms > 0)?;
         match action {
             KeyAction::Put { .. } => Some(rows::key_row(bucket, key.as_bytes())),
@@ -114,7 +114,7 @@ impl Waiters {
     }
 
     /// Returns the place for a call that may wait: the one that its lease has kept, or the last.
-    pub(super) fn place(&mut self, call: &LeaderCall, awaited: &Awaited) -> u64 {
+    pub(super) fn place(&mut self, call: &LeaderCall, awaited: &AwaitedName) -> u64 {
         self.places += 1;
         let kept = call.lease().and_then(|lease| self.kept_places.remove(&lease));
         kept.filter(|(line, _)| *line == xxh3_64(awaited)).map_or(self.places, |(_, place)| place)
@@ -157,7 +157,7 @@ impl Waiters {
     }
 
     /// Lets a call wait at its place. Returns false if too many wait.
-    pub(super) fn wait(&mut self, awaited: Awaited, call: LeaderCall, waiting_max: usize) -> bool {
+    pub(super) fn wait(&mut self, awaited: AwaitedName, call: LeaderCall, waiting_max: usize) -> bool {
         let fits = self.waiting < waiting_max && self.waiting_bytes < BYTES_MAX;
         if fits {
             self.waiting += 1;
@@ -180,14 +180,14 @@ impl Waiters {
     }
 
     /// Takes a line that was woken. Returns it with its calls.
-    pub(super) fn take_woken(&mut self) -> Option<(Awaited, &VecDeque<LeaderCall>)> {
+    pub(super) fn take_woken(&mut self) -> Option<(AwaitedName, &VecDeque<LeaderCall>)> {
         let awaited = self.woken.pop_first()?;
         let line = self.lines.get(&awaited).expect("a woken line has calls");
         Some((awaited, line))
     }
 
     /// Removes a call that has its answer from its line. The next one gets its turn.
-    pub(super) fn leave(&mut self, awaited: Awaited, position: usize) {
+    pub(super) fn leave(&mut self, awaited: AwaitedName, position: usize) {
         let line = self.lines.get_mut(&awaited).expect("the call is in a line");
         let call = line.remove(position).expect("the call is in its line");
         self.waiting -= 1;

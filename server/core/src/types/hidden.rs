@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::delta::{self, Effect, SlotEnd};
 use crate::expiry::{ClusterTime, Generation};
 use crate::id::Dot;
-use crate::path::{Path, RANKED};
+use crate::path::{Path, PathKind};
 use crate::rows;
 use crate::score::name_of;
 use crate::storage::StorageError;
@@ -53,7 +53,7 @@ pub(crate) fn deletion(
         id != SlotId::EXCESS && generations.contains(&slot.generation) && has_effect
     };
     let (mut counters, mut is_complete) = (BTreeMap::new(), true);
-    for view in [stored, stored.at(&RANKED)].into_iter().filter(|_| !is_wiped) {
+    for view in [stored, stored.at(PathKind::Sorted.top())].into_iter().filter(|_| !is_wiped) {
         let (mut more, fit) = map::counters(view, room, takes)?;
         counters.append(&mut more);
         is_complete &= fit;
@@ -77,7 +77,8 @@ pub(crate) fn deletion(
         } else if generations == Generation::ALL {
             rest.extend(parts.members.then_some(Effect::Clear { seen: None }));
             rest.extend(parts.fields.then_some(Effect::Remove { seen: None }));
-            effects.extend(parts.ranked.then(|| (RANKED.clone(), Effect::Remove { seen: None })));
+            effects
+                .extend(parts.flat_kinds().map(|kind| (kind.top().clone(), Effect::Remove { seen: None })));
         } else if parts.has_collection() {
             rest.push(Effect::Purge { generations });
         }

@@ -5,14 +5,18 @@
 //! for all types. `docs/types.md` explains the rules of each type with examples.
 
 pub mod counter;
+pub mod distinct;
+pub mod elements;
 pub(crate) mod expiry;
 pub mod extremum;
 pub mod flag;
 pub mod flat;
 pub mod hidden;
+pub mod list;
 pub mod map;
 pub mod multi;
 mod operation;
+pub mod ordered;
 pub mod plain;
 mod refusal;
 pub mod register;
@@ -20,6 +24,7 @@ pub mod set;
 pub(crate) mod shown;
 pub(crate) mod single;
 pub mod sorted;
+pub mod stream;
 
 pub use refusal::{Failure, Refusal};
 
@@ -34,15 +39,20 @@ use crate::name::{ContentType, Member};
 use crate::path::{Field, Path};
 use crate::range_tombstones::LiveRows;
 use crate::rows::{self, HeadRow, KeyRef, Origins, Parts};
+use crate::sketch::Sketch;
 use crate::storage::{Read, StorageError};
 use crate::version_vector::VersionVector;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::cell::OnceCell;
 use counter::{CounterOp, Slots};
+use distinct::DistinctChange;
 use flag::FlagOp;
+use list::{ListChange, ListOp, ListPage};
 use map::FieldWrite;
 use set::{SetChange, SetOp};
 use sorted::{SortedChange, SortedOp, SortedPage};
+use stream::{StreamChange, StreamOp, StreamPage};
 
 /// An operation of a client on a key or on a field of a map.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +80,17 @@ pub enum Write {
     Touch,
     /// Updates a sorted set. The operations are applied together.
     Sorted(Vec<SortedOp>),
+    /// Updates a list. The operations are applied together.
+    List(Vec<ListOp>),
+    /// Updates a stream. The operations are applied together.
+    Stream(Vec<StreamOp>),
+    /// Adds members to a HyperLogLog.
+    Distinct {
+        /// The sketch of the members.
+        added: Sketch,
+        /// True if the result is to have the new estimate, which needs all parts.
+        estimates: bool,
+    },
 }
 
 /// The value of a key or field.
@@ -98,6 +119,12 @@ pub enum Value {
     Map(Vec<(Field, Value)>),
     /// Members of a sorted set.
     Sorted(SortedPage),
+    /// Items of a list.
+    List(ListPage),
+    /// Entries of a stream.
+    Stream(Box<StreamPage>),
+    /// The sketch of a HyperLogLog.
+    Distinct(Sketch),
 }
 
 impl Value {
@@ -113,6 +140,9 @@ impl Value {
             Value::Min(_) => Type::Min,
             Value::Map(_) => Type::Map,
             Value::Sorted(_) => Type::Sorted,
+            Value::List(_) => Type::List,
+            Value::Stream(_) => Type::Stream,
+            Value::Distinct(_) => Type::Distinct,
         }
     }
 
@@ -124,17 +154,22 @@ impl Value {
             Value::Multi(blobs) => blobs.iter().map(|blob| blob.value.len()).sum(),
             Value::Map(fields) => fields.iter().map(|(_, value)| value.bytes()).sum(),
             Value::Sorted(page) => page.members.iter().map(|it| it.member.len()).sum(),
+            Value::List(page) => {
+                page.items.iter().map(|it| it.id.as_bytes().len() + it.blob.value.len()).sum()
+            }
+            Value::Stream(page) => page.entries.iter().map(|it| it.fields.as_bytes().len()).sum(),
+            Value::Distinct(sketch) => sketch.footprint(),
             Value::Counter(_) | Value::Flag(_) | Value::Max(_) | Value::Min(_) => 0,
         }
     }
 }
 
 /// The result of a write, as the client gets it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Written {
     /// The key was deleted.
     Done,
-    /// The value was stored in a key of this type.
+    /// The value was stored in a key of this type, or only its expiry time has changed.
     Put(Type),
     /// The new value of the counter.
     Counter(i128),
@@ -149,11 +184,17 @@ pub enum Written {
     Map(u64),
     /// The changes to the sorted set.
     Sorted(SortedChange),
+    /// The changes to the list.
+    List(Box<ListChange>),
+    /// The changes to the stream.
+    Stream(StreamChange),
+    /// The change to the HyperLogLog.
+    Distinct(DistinctChange),
 }
 
 impl Written {
     /// True if the result shows the complete value of the key.
-    pub(crate) fn shows_value(self) -> bool {
+    pub(crate) fn shows_value(&self) -> bool {
         matches!(self, Written::Counter(_) | Written::Flag(_) | Written::Extremum(..))
     }
 }
@@ -222,14 +263,14 @@ pub(crate) fn update(
             (effect.into_iter().collect(), Written::Extremum(key_type, number))
         }
         Write::Touch => (Vec::new(), present(*view, head, key_type, slots)),
-        Write::Delete | Write::Map(_) | Write::Sorted(_) => unreachable!("these writes have several paths"),
+        _ => unreachable!("the other writes have several paths"),
     })
 }
 
 /// Returns the result of a write that does not change the value.
 pub(crate) fn present(view: View<'_>, head: &Cell<Sibling>, key_type: Type, slots: &Slots) -> Written {
     match key_type {
-        Type::Register | Type::Multi => Written::Put(key_type),
+        Type::Register | Type::Multi | Type::List | Type::Stream | Type::Distinct => Written::Put(key_type),
         Type::Counter if view.is_plain => match plain::number(head, slots) {
             Some(plain::Number::Whole(sum)) => Written::Counter(sum),
             _ => Written::Put(Type::Register),
@@ -362,9 +403,7 @@ impl<'a> View<'a> {
         {
             types.extend(content_types(self.parts()?));
         } else if self.is_plain && !types.is_empty() && !types.iter().any(|is| is.is_value()) {
-            let [fields, members, ranked] =
-                [Type::Map, Type::Set, Type::Sorted].map(|is| types.contains(&is));
-            match self.more_parts(Parts { slots: false, members, fields, ranked }) {
+            match self.more_parts(Parts::of_types(&types)) {
                 // As in a listing, content that hides too many rows was removed.
                 Err(StorageError::NotPurged) => {}
                 parts => types.extend(content_types(parts?)),
@@ -378,13 +417,7 @@ impl<'a> View<'a> {
 
 /// Returns the types that the content of a key or field implies.
 fn content_types(parts: Parts) -> impl Iterator<Item = Type> {
-    let found = [
-        (parts.slots, Type::Counter),
-        (parts.members, Type::Set),
-        (parts.fields, Type::Map),
-        (parts.ranked, Type::Sorted),
-    ];
-    found.into_iter().filter(|(there, _)| *there).map(|(_, key_type)| key_type)
+    parts.slots.then_some(Type::Counter).into_iter().chain(parts.collections())
 }
 
 /// Chooses one of a key's types: the one that the client names, or the only one. `None` if the key

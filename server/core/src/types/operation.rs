@@ -3,30 +3,86 @@
 use super::Write;
 use super::counter::CounterOp;
 use super::flag::FlagOp;
+use super::list::ListOp;
 use super::map::FieldWrite;
 use super::set::SetOp;
 use super::sorted::SortedOp;
+use super::stream::StreamOp;
 use crate::cell::Type;
+use crate::item_id::End;
+use crate::name::Member;
+use crate::sketch::Sketch;
+use alloc::vec::Vec;
 
 impl Write {
     /// Returns the number of operations and of members in them.
     pub fn size(&self) -> usize {
         match self {
-            Write::Put { .. } | Write::Delete | Write::Touch => 1,
+            Write::Put { .. } | Write::Delete | Write::Touch | Write::Distinct { .. } => 1,
             Write::Counter(ops) => ops.len(),
             Write::Set(ops) => ops.iter().map(SetOp::size).sum(),
             Write::Flag(ops) => ops.len(),
             Write::Observe(numbers) => numbers.len(),
             Write::Map(ops) => ops.iter().map(|op| op.write.size()).sum(),
             Write::Sorted(ops) => ops.len(),
+            Write::List(ops) => ops.len(),
+            Write::Stream(ops) => ops.len(),
+        }
+    }
+
+    /// True if the write is one that only a [flat](Type::is_flat) type takes.
+    pub fn is_flat(&self) -> bool {
+        self.default_type().is_some_and(Type::is_flat)
+    }
+
+    /// True if the write takes an item from a list, and so shows its value.
+    pub fn pops(&self) -> bool {
+        matches!(self, Write::List(ops) if ops.iter().any(|op| matches!(op, ListOp::Pop(_))))
+    }
+
+    /// True if each node that takes the write adds an element of its own.
+    pub fn adds_element(&self) -> bool {
+        match self {
+            Write::List(ops) => ops.iter().any(|op| matches!(op, ListOp::Push(..) | ListOp::Insert(..))),
+            Write::Stream(ops) => ops.iter().any(|op| matches!(op, StreamOp::Append(..))),
+            _ => false,
+        }
+    }
+
+    /// Iterates over the values of the items and entries that the write stores.
+    pub fn element_values(&self) -> impl Iterator<Item = &[u8]> {
+        let items = if let Write::List(ops) = self { &ops[..] } else { &[] };
+        let entries = if let Write::Stream(ops) = self { &ops[..] } else { &[] };
+        items.iter().filter_map(ListOp::value).chain(entries.iter().filter_map(StreamOp::value))
+    }
+
+    /// Returns the write as one of another type, if that type has operations of the same names.
+    pub fn as_type(&self, key_type: Type) -> Option<Write> {
+        match (self, key_type) {
+            (Write::Set(ops), Type::Sorted) => SortedOp::of_removals(ops).map(Write::Sorted),
+            (Write::Set(ops), Type::Distinct) => {
+                let lists =
+                    ops.iter().map(|op| if let SetOp::Add(members) = op { Some(members) } else { None });
+                let members = lists.collect::<Option<Vec<_>>>()?.into_iter().flatten();
+                Some(Write::Distinct { added: Sketch::of(members.map(Member::as_bytes)), estimates: true })
+            }
+            (Write::List(ops), Type::Stream) => {
+                let trim = |op: &ListOp| {
+                    if let ListOp::Trim(End::Front, length) = op { Some(*length) } else { None }
+                };
+                ops.iter().map(|op| trim(op).map(StreamOp::Trim)).collect::<Option<_>>().map(Write::Stream)
+            }
+            _ => None,
         }
     }
 
     /// True if the write is refused until the version switch.
     pub(crate) fn needs_switch(&self) -> bool {
         match self {
-            Write::Map(ops) => ops.iter().any(|op| op.named == Some(Type::Sorted) || op.write.needs_switch()),
-            write => matches!(write, Write::Sorted(_)) || write.has_fraction(),
+            Write::Map(ops) => {
+                ops.iter().any(|op| op.named.is_some_and(Type::is_flat) || op.write.needs_switch())
+            }
+            write => write.is_flat() || write.has_fraction(),
         }
     }
 
@@ -58,7 +114,11 @@ impl Write {
             Write::Set(ops) => ops.iter().all(|op| !matches!(op, SetOp::Add(_))),
             Write::Flag(ops) => ops.iter().all(|op| *op == FlagOp::Disable),
             Write::Sorted(ops) => ops.iter().all(|op| matches!(op, SortedOp::Remove(_) | SortedOp::Clear)),
-            Write::Put { .. } | Write::Observe(_) | Write::Map(_) | Write::Touch => false,
+            Write::List(ops) => ops.iter().all(|op| op.value().is_none()),
+            Write::Stream(ops) => ops.iter().all(|op| matches!(op, StreamOp::Remove(_) | StreamOp::Trim(_))),
+            Write::Put { .. } | Write::Observe(_) | Write::Map(_) | Write::Touch | Write::Distinct { .. } => {
+                false
+            }
         }
     }
 
@@ -84,12 +144,9 @@ impl Write {
         match self {
             Write::Put { .. } => matches!(key_type, Type::Register | Type::Multi),
             Write::Delete | Write::Touch => true,
-            Write::Counter(_) => key_type == Type::Counter,
-            Write::Set(_) => key_type == Type::Set || key_type == Type::Sorted && self.only_removes(),
-            Write::Sorted(_) => key_type == Type::Sorted,
-            Write::Flag(_) => key_type == Type::Flag,
+            Write::Set(ops) if key_type == Type::List => ops.iter().all(|op| *op == SetOp::Clear),
             Write::Observe(_) => matches!(key_type, Type::Max | Type::Min),
-            Write::Map(_) => key_type == Type::Map,
+            write => write.default_type() == Some(key_type) || write.as_type(key_type).is_some(),
         }
     }
 
@@ -105,6 +162,9 @@ impl Write {
             Write::Observe(_) => Some(Type::Max),
             Write::Map(_) => Some(Type::Map),
             Write::Sorted(_) => Some(Type::Sorted),
+            Write::List(_) => Some(Type::List),
+            Write::Stream(_) => Some(Type::Stream),
+            Write::Distinct { .. } => Some(Type::Distinct),
         }
     }
 }

@@ -81,12 +81,24 @@ pub enum Refusal {
     KeyReused,
     /// The write needs bytes that the previous release cannot read.
     #[error(
-        "sorted sets and fractions need the version switch: not all nodes are upgraded yet, or one has --hold-version"
+        "this type or operation needs the version switch: not all nodes are upgraded yet, or one has --hold-version"
     )]
     NotSwitched,
     /// An increment would add opposite infinities.
     #[error("resulting score is not a number (NaN)")]
     ScoreUndefined,
+    /// The item that an operation names is not in the list.
+    #[error("the list has no item with this id: it was removed, or has not reached this node yet")]
+    ItemMissing,
+    /// The neighbours of a new item leave no id for it.
+    #[error("no id is left for an item at this place: too many were inserted around it, copy the list")]
+    NoItemId,
+    /// The id of a new entry is not higher than all that its stream has had.
+    #[error("the id must be higher than the last one of the stream")]
+    EntryIdTooLow,
+    /// A pop has an `Idempotency-Key`.
+    #[error("a pop takes no Idempotency-Key, because its item cannot be returned again: leave it out")]
+    PopKeyed,
     /// The version vector has no room for the origin of this node.
     #[error("too many nodes have started while one was away: start it, or remove it from the cluster")]
     OriginsFull,

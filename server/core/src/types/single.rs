@@ -9,8 +9,8 @@ use crate::storage::StorageError;
 use alloc::string::ToString as _;
 use alloc::vec::Vec;
 
-/// Reduces the types of a key to the one that it shows: a string, a map, a set, or else a sorted
-/// set. A reader who names another stored type gets them all.
+/// Reduces the types of a key to the one that it shows: a string, or else the first collection
+/// with content. A reader who names another stored type gets them all.
 pub(crate) fn key_types(
     view: View<'_>,
     head: &Cell<Sibling>,
@@ -24,12 +24,10 @@ pub(crate) fn key_types(
     if types.len() < 2 || named.is_some() {
         return Ok(types);
     }
-    let parts = view.parts()?;
-    let filled = [(Type::Map, parts.fields), (Type::Set, parts.members), (Type::Sorted, parts.ranked)];
-    let first = filled.into_iter().find(|(is, has_content)| *has_content && types.contains(is));
-    let empty = if types.contains(&Type::Map) { Type::Map } else { Type::Set };
+    let first = view.parts()?.collections().find(|is| types.contains(is));
+    let empty = if types.contains(&Type::Map) { Type::Map } else { types[0] };
     let other = || types.iter().copied().find(|is| is.is_value());
-    Ok(alloc::vec![first.map(|(is, _)| is).or_else(other).unwrap_or(empty)])
+    Ok(alloc::vec![first.or_else(other).unwrap_or(empty)])
 }
 
 /// Reduces the types of a plain field or key to one, if it has a string. A number can be read as a

@@ -7,20 +7,18 @@ use crate::error::{Error, quoted};
 use crate::reply::Reply;
 use meridian_core::codec::Encode as _;
 use meridian_core::expiry::{ClusterTime, Lifetime};
-use meridian_core::name::Member;
-use meridian_core::path::Field;
 use meridian_core::plain_key::PlainType;
 use meridian_core::replica::write::Write;
-use meridian_core::types::set::SetOp;
-use meridian_core::types::sorted::Scored;
 
 /// Returns the name of a type. A type that Redis lacks has its own name.
 pub(crate) fn type_name(plain_type: PlainType) -> &'static str {
     match plain_type {
-        PlainType::String => "string",
+        PlainType::String | PlainType::Distinct => "string",
         PlainType::Hash => "hash",
         PlainType::Set => "set",
         PlainType::Sorted => "zset",
+        PlainType::List => "list",
+        PlainType::Stream => "stream",
         PlainType::Other(other) => other.as_str(),
     }
 }
@@ -103,43 +101,4 @@ pub(crate) fn persist(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outc
         call.write(&keys[0], Write::Touch, None, Lifetime::Unlimited)?;
     }
     Ok(expires.into())
-}
-
-/// The whole value of a key.
-enum Content {
-    String(Vec<u8>),
-    Hash(Vec<(Field, Vec<u8>)>),
-    Set(Vec<Member>),
-    Sorted(Vec<Scored>),
-}
-
-/// Runs RENAME and RENAMENX.
-pub(crate) fn rename(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
-    let [source, target] = keys else { unreachable!("RENAME has two keys") };
-    let spares_target = is(&words[0], "renamenx");
-    let reply = |is_renamed: bool| Ok(if spares_target { is_renamed.into() } else { Reply::OK });
-    call.may_read(source)?;
-    let expiry = expiry(call, source)?.ok_or(Error::of("ERR no such key"))?;
-    if source.key == target.key || spares_target && call.exists(target)? {
-        return reply(false);
-    }
-    let content = call.read(source, |key, budget| match key.plain_type() {
-        Some(PlainType::Hash) => values::fields(key, budget).map(Content::Hash),
-        Some(PlainType::Set) => values::members(key, budget).map(Content::Set),
-        Some(PlainType::Sorted) => values::scored(key, budget).map(Content::Sorted),
-        _ => values::string(key, budget)?.map(Content::String).ok_or(Error::WRONG_TYPE),
-    })?;
-    let lifetime =
-        expiry.and_then(|time| until(time.0.cast_signed(), call.now())).unwrap_or(Lifetime::Unlimited);
-    if matches!(content, Content::Hash(_) | Content::Set(_)) {
-        values::delete(call, target)?;
-    }
-    match content {
-        Content::String(value) => values::set(call, target, &value, lifetime)?,
-        Content::Hash(fields) => values::set_fields(call, target, &fields, lifetime)?,
-        Content::Set(members) => drop(values::change_members(call, target, &members, SetOp::Add, lifetime)?),
-        Content::Sorted(members) => drop(values::set_sorted(call, target, members, lifetime)?),
-    }
-    values::delete(call, source)?;
-    reply(true)
 }

@@ -78,7 +78,7 @@ pub(super) fn shards<'a>(call: &Call<'a>, first: ShardId) -> impl Iterator<Item 
 
 /// Returns the prefix of the keys that may match a pattern, and that the client may read. Returns
 /// `None` if there are no such keys.
-fn readable_prefix(call: &Call<'_>, pattern: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+pub(super) fn readable_prefix(call: &Call<'_>, pattern: &[u8]) -> Result<Option<Vec<u8>>, Error> {
     let allowed = &call.terms.prefix[..];
     call.terms.check(call.database, allowed, false)?;
     let wanted = glob::prefix(pattern);

@@ -1,6 +1,6 @@
 //! The commands on sets.
 
-use super::arguments::{integer, is};
+use super::arguments::{self, integer, is};
 use super::values;
 use crate::call::{Budget, Call, Name, Outcome};
 use crate::error::Error;
@@ -9,12 +9,11 @@ use meridian_core::expiry::Lifetime;
 use meridian_core::name::Member;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::types::set::SetOp;
-use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Number of members, besides those that it pops, among which SPOP chooses. In a larger set they
 /// are neighbours at a random position.
-const CANDIDATES: usize = 256;
+pub(super) const CANDIDATES: usize = 256;
 
 fn parse_members(words: &[Vec<u8>]) -> Result<Vec<Member>, Error> {
     words.iter().map(|word| Ok(Member::from_bytes(word)?)).collect()
@@ -81,23 +80,52 @@ pub(crate) fn smove(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Ou
     Ok(is_member.into())
 }
 
-pub(crate) fn sunion(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
-    let mut union = BTreeSet::new();
-    for name in keys {
-        union.extend(members(call, name)?);
-    }
-    Ok(reply(union))
+/// Runs SUNION, SINTER and SDIFF.
+pub(crate) fn combine(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    combined(call, keys, &arguments::name(words)).map(reply)
 }
 
-/// Runs SINTER and SDIFF.
-pub(crate) fn sinter(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
-    let keeps_common = is(&words[0], "sinter");
+/// Runs SUNIONSTORE, SINTERSTORE and SDIFFSTORE.
+pub(crate) fn store(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    keys[1..].iter().try_for_each(|source| call.may_read(source))?;
+    let members = combined(call, &keys[1..], &arguments::name(words))?;
+    values::delete(call, &keys[0])?;
+    values::change_members(call, &keys[0], &members, SetOp::Add, Lifetime::Unlimited)
+        .map(|_| Reply::count(members.len()))
+}
+
+pub(crate) fn sintercard(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    arguments::count(&words[1], 1, "ERR numkeys should be greater than 0")?;
+    if keys.is_empty() {
+        return Err(Error::of("ERR Number of keys can't be greater than number of args"));
+    }
+    let mut limit = 0;
+    for option in words[2 + keys.len()..].chunks(2) {
+        limit = match option {
+            [name, word] if is(name, "limit") => {
+                arguments::count(word, 0, "ERR LIMIT can't be negative")? as usize
+            }
+            _ => return Err(Error::SYNTAX),
+        };
+    }
+    let count = combined(call, keys, "sinter")?.len();
+    Ok(Reply::count(if limit > 0 { count.min(limit) } else { count }))
+}
+
+/// Returns the union, intersection or difference, as the name of the command says.
+fn combined(call: &mut Call<'_>, keys: &[Name], command: &str) -> Result<Vec<Member>, Error> {
     let mut kept = members(call, &keys[0])?;
     for name in &keys[1..] {
-        let mut is_common = has(call, name, &kept)?.into_iter();
-        kept.retain(|_| is_common.next() == Some(keeps_common));
+        if command.starts_with("sunion") {
+            kept.append(&mut members(call, name)?);
+        } else {
+            let mut is_common = has(call, name, &kept)?.into_iter();
+            kept.retain(|_| is_common.next() == Some(command.starts_with("sinter")));
+        }
     }
-    Ok(reply(kept))
+    kept.sort();
+    kept.dedup();
+    Ok(kept)
 }
 
 pub(crate) fn spop(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
@@ -111,7 +139,7 @@ pub(crate) fn spop(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
         _ => return Err(Error::SYNTAX),
     };
     call.may_read(name)?;
-    let seed = call.seed(name)?;
+    let seed = call.seed(name.shard)?;
     let picked =
         call.prepare(name, PlainType::Set, |key, budget| pick(key, count.unwrap_or(1), seed, budget))?;
     let mut picked = picked.unwrap_or_default();

@@ -1,13 +1,16 @@
 //! The size of a key, and the figures of a database.
 
 use super::arguments::{integer, is};
-use super::{scans, values};
+use super::{elements, scans, values};
 use crate::call::{Budget, Call, Name, Outcome};
 use crate::error::{Error, quoted};
 use crate::reply::Reply;
 use meridian_core::id::ShardId;
+use meridian_core::item_id::End;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::types::flat::FieldValue;
+use meridian_core::types::list::Item;
+use meridian_core::types::stream::StreamEntry;
 use std::ops::ControlFlow;
 
 /// Minimum number of members or fields from which the size of a key is estimated.
@@ -46,15 +49,42 @@ pub(crate) fn memory(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
 
 /// Returns the bytes of a value. Members and fields beyond `samples` count like the others.
 fn content_bytes(key: &PlainKey<'_>, samples: usize, budget: &mut Budget) -> Result<usize, Error> {
-    if !matches!(key.plain_type(), Some(PlainType::Hash | PlainType::Set | PlainType::Sorted)) {
-        return Ok(values::string(key, budget)?.map_or(0, |string| string.len()));
-    }
     let (mut sampled, mut bytes) = (0, 0);
-    scans::visit_items(key, Vec::new(), budget, &mut |name, value, _| {
-        sampled += 1;
-        bytes += name.len() + if let Some(FieldValue::String(string)) = value { string.len() } else { 0 };
+    let mut sample = |size: usize| {
+        (sampled, bytes) = (sampled + 1, bytes + size);
         Ok(sampled < samples)
-    })?;
+    };
+    let mut sample_element = |item: Item| sample(item.id.as_bytes().len() + item.blob.value.len());
+    match key.plain_type() {
+        Some(PlainType::Hash | PlainType::Set | PlainType::Sorted) => {
+            scans::visit_items(key, Vec::new(), budget, &mut |name, value, _| {
+                sample(
+                    name.len() + if let Some(FieldValue::String(string)) = value { string.len() } else { 0 },
+                )
+            })?;
+        }
+        Some(PlainType::List) => elements::visit(
+            &key.list()?,
+            0..u64::MAX,
+            End::Front,
+            budget,
+            elements::item,
+            &mut sample_element,
+        )?,
+        Some(PlainType::Stream) => {
+            let mut sample_entry =
+                |entry: StreamEntry| sample(size_of_val(&entry.id) + entry.fields.as_bytes().len());
+            elements::visit(
+                &key.stream()?,
+                0..u64::MAX,
+                End::Front,
+                budget,
+                elements::entry,
+                &mut sample_entry,
+            )?;
+        }
+        _ => return Ok(values::string(key, budget)?.map_or(0, |string| string.len())),
+    }
     let count = if sampled < samples { sampled } else { values::count(key, budget)? };
     Ok((bytes as f64 * count as f64 / sampled.max(1) as f64).round() as usize)
 }

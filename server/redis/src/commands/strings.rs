@@ -14,7 +14,7 @@ use meridian_core::types::{Refusal, plain};
 /// The lifetime of a write that leaves the expiry time as it is.
 const KEEP: Lifetime = Lifetime::Keep(None);
 
-fn read(call: &mut Call<'_>, name: &Name) -> Result<Option<Vec<u8>>, Error> {
+pub(super) fn read(call: &mut Call<'_>, name: &Name) -> Result<Option<Vec<u8>>, Error> {
     Ok(call.read_as(name, PlainType::String, values::string)?.flatten())
 }
 
@@ -24,10 +24,22 @@ fn read_old(call: &mut Call<'_>, name: &Name) -> Result<Option<Vec<u8>>, Error> 
     read(call, name)
 }
 
-fn write(call: &mut Call<'_>, name: &Name, value: &[u8], lifetime: Lifetime) -> Result<(), Error> {
+pub(super) fn write(call: &mut Call<'_>, name: &Name, value: &[u8], lifetime: Lifetime) -> Result<(), Error> {
     call.terms.check_value(value.len())?;
     call.budget.spend(1, value.len())?;
     values::set(call, name, value, lifetime)
+}
+
+/// Reads a string for a write that changes a part of it, and returns the lifetime of that write.
+pub(super) fn read_for_change(call: &mut Call<'_>, name: &Name) -> Result<(Vec<u8>, Lifetime), Error> {
+    Ok(read(call, name)?.map_or((Vec::new(), Lifetime::Unlimited), |old| (old, KEEP)))
+}
+
+/// Appends zeros to a string that is shorter than `length`.
+pub(super) fn extend(call: &Call<'_>, string: &mut Vec<u8>, length: usize) -> Result<(), Error> {
+    call.terms.check_value(length)?;
+    string.resize(length.max(string.len()), 0);
+    Ok(())
 }
 
 pub(crate) fn get(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
@@ -178,10 +190,20 @@ fn new_values<'a>(
 }
 
 pub(crate) fn append(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
-    let old = read(call, &keys[0])?;
-    let lifetime = if old.is_some() { KEEP } else { Lifetime::Unlimited };
-    let value = [old.as_deref().unwrap_or_default(), &words[2]].concat();
+    let (mut value, lifetime) = read_for_change(call, &keys[0])?;
+    value.extend_from_slice(&words[2]);
     write(call, &keys[0], &value, lifetime)?;
+    Ok(Reply::count(value.len()))
+}
+
+pub(crate) fn setrange(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    let offset = usize::try_from(integer(&words[2])?).or(Err(Error::of("ERR offset is out of range")))?;
+    let (mut value, lifetime) = read_for_change(call, &keys[0])?;
+    if let part @ [_, ..] = &words[3][..] {
+        extend(call, &mut value, offset + part.len())?;
+        value[offset..][..part.len()].copy_from_slice(part);
+        write(call, &keys[0], &value, lifetime)?;
+    }
     Ok(Reply::count(value.len()))
 }
 

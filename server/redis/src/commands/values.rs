@@ -3,7 +3,7 @@
 
 use crate::call::{Budget, Call, Name};
 use crate::error::Error;
-use meridian_core::cell::Type;
+use meridian_core::cell::{Blob, Type};
 use meridian_core::expiry::Lifetime;
 use meridian_core::name::{ContentType, Member};
 use meridian_core::path::Field;
@@ -20,7 +20,7 @@ use std::sync::LazyLock;
 /// Number of members or fields that are read or written at once.
 const PART: usize = 250;
 /// Bytes that a member or field counts besides its content.
-const ITEM_BYTES: usize = 8;
+pub(super) const ITEM_BYTES: usize = 8;
 
 static TEXT: LazyLock<ContentType> = LazyLock::new(|| content_type("text/plain; charset=utf-8"));
 static BINARY: LazyLock<ContentType> = LazyLock::new(|| content_type("application/octet-stream"));
@@ -29,10 +29,15 @@ fn content_type(text: &str) -> ContentType {
     ContentType::new(text).expect("the content type is valid")
 }
 
-/// Returns the write of a string, with a content type for readers over HTTP.
-fn put(value: &[u8]) -> Write {
+/// Returns a string with a content type for readers over HTTP.
+pub(crate) fn blob(value: &[u8]) -> Blob {
     let content_type = if str::from_utf8(value).is_ok() { &TEXT } else { &BINARY };
-    Write::Put { content_type: ContentType::clone(content_type), value: value.to_vec() }
+    Blob { content_type: ContentType::clone(content_type), value: value.to_vec() }
+}
+
+fn put(value: &[u8]) -> Write {
+    let Blob { content_type, value } = blob(value);
+    Write::Put { content_type, value }
 }
 
 /// Returns the first name after a name.

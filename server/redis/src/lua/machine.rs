@@ -7,10 +7,10 @@ use std::time::Duration;
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{Error, Function, Lua, LuaOptions, Result, StdLib, Table, Value, VmState};
 
-use super::json;
 use super::limits::{self, MEMORY_BYTES_MAX, check_limits, failure, reach};
 use super::script::{Script, sha1_hex};
 use super::values::{list, string, to_lua, to_reply, to_words};
+use super::{json, msgpack};
 use crate::reply::Reply;
 
 /// Maximum memory of a state between two scripts. A larger state is replaced, so that compiled
@@ -22,9 +22,14 @@ const REHEARSAL_BYTES_MAX: [usize; 2] = [4 << 20, 1 << 20];
 /// A function that `sandbox.luau` calls. It raises the error as a string.
 type Native = fn(&Lua, &Value) -> Result<Value>;
 
-const NATIVES: [(&str, Native); 6] = [
+const NATIVES: [(&str, Native); 8] = [
     ("encode", json::encode),
     ("decode", |lua, text| json::decode(lua, &bytes_of(text)?)),
+    ("pack", |lua, values| msgpack::pack(lua, table_of(values)?)),
+    ("unpack", |lua, input| {
+        let input = table_of(input)?;
+        msgpack::unpack(lua, &bytes_of(&input.raw_get("text")?)?, input.raw_get("limit")?)
+    }),
     ("sha1hex", |lua, text| string(lua, sha1_hex(&bytes_of(text)?).as_bytes())),
     ("log", log),
     ("reach", |_, text| Err(reach(String::from_utf8_lossy(&bytes_of(text)?)))),

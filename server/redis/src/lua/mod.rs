@@ -6,6 +6,7 @@ mod checkpoints;
 mod script;
 mod values;
 mod json;
+mod msgpack;
 mod machine;
 #[cfg(test)]
 mod tests;

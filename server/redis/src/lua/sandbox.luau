@@ -150,6 +150,40 @@ setmetatable(cjson, refusing("cjson.", [[new decode_invalid_numbers decode_max_d
     encode_invalid_numbers encode_keep_buffer encode_max_depth encode_number_precision
     encode_sparse_array]]))
 
+-- The library `cmsgpack`.
+
+local cmsgpack = {}
+
+function cmsgpack.pack(...: any): string
+    if select("#", ...) == 0 then
+        error("bad argument #0 to 'pack' (MessagePack pack needs input.)", 2)
+    end
+    return checked(native.pack({ n = select("#", ...), ... }))
+end
+
+-- Returns the offset of the rest or -1, and at most `limit` values.
+function cmsgpack.unpack_limit(text: any, limit: any, offset: any): ...any
+    limit, offset = tonumber(limit or ""), tonumber(offset or 0)
+    if not is_text(text) or not limit or not offset then
+        error("bad argument to 'unpack' (a string and numbers are expected)", 2)
+    end
+    text = to_string(text)
+    if not (limit >= 0 and offset >= 0 and offset <= #text) then
+        error("Invalid request to unpack: the limit is negative, or the offset lies outside", 2)
+    end
+    local rest = if offset == 0 then text else sub(text, offset + 1)
+    local found = checked(native.unpack({ text = rest, limit = math.min(limit, #text) // 1 }))
+    return if found.left == 0 then -1 else #text - found.left, unpack(found, 1, found.n)
+end
+
+function cmsgpack.unpack_one(text: any, offset: any): ...any
+    return cmsgpack.unpack_limit(text, 1, offset)
+end
+
+function cmsgpack.unpack(text: any): ...any
+    return select(2, cmsgpack.unpack_limit(text, math.huge))
+end
+
 -- The library `bit`. Unlike those of `bit32`, its results have a sign.
 
 local bit: any = {}
@@ -232,8 +266,8 @@ local globals: any = {
     ipairs = ipairs, next = next, pairs = pairs, rawequal = rawequal, rawget = rawget,
     rawset = rawset, select = select, setmetatable = setmetatable, tonumber = tonumber,
     tostring = to_string, type = type, unpack = unpack,
-    bit = bit, cjson = cjson, math = maths, redis = redis, server = redis, string = strings,
-    table = tables,
+    bit = bit, cjson = cjson, cmsgpack = cmsgpack, math = maths, redis = redis, server = redis,
+    string = strings, table = tables,
 }
 globals._G = globals
 
@@ -252,13 +286,13 @@ function globals.xpcall(run: any, handle: any, ...: any): ...any
     return unless_limit(xpcall(run, handle_unless_limit, ...))
 end
 
-setmetatable(inputs, refusing("", "cmsgpack struct coroutine load loadstring collectgarbage gcinfo",
+setmetatable(inputs, refusing("", "struct coroutine load loadstring collectgarbage gcinfo",
     function(name: any)
         error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 3)
     end))
 
 setmetatable(globals, { __index = inputs, __metatable = false })
-for _, shared in { globals, bit, cjson, maths, redis, strings, tables, getmetatable("") } do
+for _, shared in { globals, bit, cjson, cmsgpack, maths, redis, strings, tables, getmetatable("") } do
     native.freeze(shared)
 end
 

@@ -41,7 +41,7 @@ fn errors_name_the_script_and_the_line() {
         ("redis.call('echo', {})", "arguments must be strings or integers"),
         ("return (", "ERR Error compiling script (new function): user_script:1: "),
         ("\x06\x03\0\0\x01", "ERR Error compiling script"),
-        ("cmsgpack.pack(1)", "cmsgpack is not supported"),
+        ("struct.pack(1)", "struct is not supported"),
         ("redis.setresp(3)", "redis.setresp is not supported"),
     ]);
     assert!(Script::new(b"#!lua flags=allow-oom,no-writes\n").is_read_only());
@@ -61,12 +61,15 @@ fn json_is_that_of_cjson() {
         (r#"cjson.decode('"\\ud800"')"#, "invalid unicode escape code at character 2"),
         ("cjson.encode({[50]=1})", "excessively sparse array"),
         ("cjson.encode(0/0)", "must not be NaN or Inf"),
+        (r"cmsgpack.unpack('\221\255\255\255\255\1')", "Missing bytes in input."),
+        (r"cmsgpack.unpack('\193')", "Bad data format in input."),
+        (r"cmsgpack.unpack('\129\192\1')", "table index is nil"),
     ]);
 }
 
 #[test]
 fn a_script_leaves_nothing_for_the_next() {
-    for table in ["_G", "redis", "cjson", "bit", "math", "table", "string", "getmetatable('')"] {
+    for table in ["_G", "redis", "cjson", "cmsgpack", "bit", "math", "table", "string", "getmetatable('')"] {
         expect_errors(&[
             (&format!("{table}.a = 1"), "Attempt to modify a readonly table"),
             (&format!("rawset({table}, 'a', 1)"), "Attempt to modify a readonly table"),
@@ -122,6 +125,8 @@ fn memory_and_nesting_are_limited() {
         ("local t = {} t[1] = t return t", "reached lua stack limit"),
         ("local t = {} t.a = t cjson.encode(t)", "excessive nesting"),
         ("cjson.decode(('['):rep(1e5))", "too many nested data structures"),
+        (r"cmsgpack.unpack(('\145'):rep(1e5))", "too many nested data structures"),
+        ("local t = {('x'):rep(1e6)} for i = 2, 9 do t[i] = t end cmsgpack.pack(t)", "the result is longer"),
         (&format!("{shared} return t"), "the reply is larger"),
         (&format!("{shared} cjson.encode(t)"), "the text is longer"),
         ("local s = ('a'):rep(6e6) redis.call(s, s, s)", "the command is larger"),

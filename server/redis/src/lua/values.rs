@@ -23,6 +23,12 @@ pub(super) fn to_lua(lua: &Lua, reply: &Reply) -> Result<Value> {
         Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
             list(lua, &mut items.iter().map(|item| to_lua(lua, item)))
         }
+        Reply::Keyed(pairs) => list(
+            lua,
+            &mut pairs
+                .iter()
+                .map(|(key, value)| list(lua, &mut [key, value].map(|it| to_lua(lua, it)).into_iter())),
+        ),
         Reply::Map(pairs) | Reply::Pairs(pairs) => {
             let items = pairs.iter().flat_map(|(name, value)| [name, value]);
             list(lua, &mut items.map(|item| to_lua(lua, item)))

@@ -17,7 +17,10 @@ use meridian_core::id::Dot;
 use meridian_core::inspect::{
     FieldEntry, Finding, Inspection, KeyContent, MemberEntry, Piece, SHOWN_MAX, SiblingEntry, SlotEntry,
 };
+use meridian_core::item_id::ItemId;
 use meridian_core::name::ContentType;
+use meridian_core::path::{Field, PathKind};
+use meridian_core::stream_entry::EntryId;
 use serde::Serialize;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -145,9 +148,10 @@ enum PlainView {
 struct FieldView<'a> {
     /// The path as a JSON Pointer (RFC 6901).
     path: String,
-    /// The path names a member of a sorted set. Its score is a register plus its slots.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    ranked: bool,
+    /// The type of the collection, unless it is a map. The path then names a member of a sorted
+    /// set, the id of an item or entry, or a part of a HyperLogLog. The state of a stream has `/`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    of: Option<&'static str>,
     #[serde(flatten)]
     piece: PieceView<'a>,
 }
@@ -292,7 +296,8 @@ fn sibling_view(shown: &SiblingEntry) -> SiblingView<'_> {
         }
         Head::Flag(enabled) => view.value = Some(PlainView::Flag(*enabled)),
         Head::Max(number) | Head::Min(number) => view.value = Some(PlainView::Number(*number)),
-        Head::Counter | Head::Set | Head::Map | Head::Sorted => {}
+        Head::Counter | Head::Set | Head::Map | Head::Sorted | Head::List | Head::Stream | Head::Distinct => {
+        }
     }
     view
 }
@@ -318,7 +323,15 @@ fn field_view(shown: &FieldEntry) -> FieldView<'_> {
             PieceView::Member { key_type: Type::Set.as_str(), member: member_view(member) }
         }
     };
-    FieldView { path: pointer_text(&shown.path), ranked: shown.path.is_ranked(), piece }
+    let (kind, name) = (shown.path.kind(), shown.path.fields().first().map_or(&[][..], Field::as_bytes));
+    let id = match kind {
+        PathKind::Map | PathKind::Sorted => None,
+        PathKind::List => ItemId::from_bytes(name).map(|id| id.to_string()),
+        PathKind::Stream => Some(EntryId::from_bytes(name).map(|id| id.to_string()).unwrap_or_default()),
+        PathKind::Distinct => name.first().map(u8::to_string),
+    };
+    let path = id.map_or_else(|| pointer_text(&shown.path), |id| format!("/{id}"));
+    FieldView { path, of: shown.path.is_flat().then(|| Type::of_paths(kind).as_str()), piece }
 }
 
 /// Removes the character at the end of a text that was cut off within it. Returns bytes that are

@@ -1,16 +1,18 @@
 //! The body of a POST: one operation, or several that are applied together.
 
+mod json;
+mod elements;
 mod sorted;
 
 use crate::http::answer::ApiError;
 use crate::http::names::{field, key_type, member};
 use crate::http::parameters::{text_of, time_to_live};
+use json::{JsonOperation, invalid};
 use meridian_api::error::Code;
 use meridian_api::input;
-use meridian_api::value::{bytes_of, depth};
 use meridian_core::cell::Type;
 use meridian_core::expiry::Lifetime;
-use meridian_core::name::{ContentType, Member};
+use meridian_core::name::Member;
 use meridian_core::path::Path;
 use meridian_core::replica::write::{OPERATIONS_MAX, Write};
 use meridian_core::types::counter::CounterOp;
@@ -18,14 +20,12 @@ use meridian_core::types::flag::FlagOp;
 use meridian_core::types::map::FieldWrite;
 use meridian_core::types::set::SetOp;
 use meridian_core::types::sorted::SortedOp;
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
-/// Maximum depth of a JSON value that `set` takes. A deeper one is refused.
-const DEPTH_MAX: usize = 127;
+pub(super) use json::value_of;
 
-const OPERATIONS: [&str; 12] = [
+const OPERATIONS: [&str; 19] = [
     "increment",
     "reset",
     "add",
@@ -36,6 +36,13 @@ const OPERATIONS: [&str; 12] = [
     "observe",
     "set",
     "score",
+    "push",
+    "pop",
+    "insert",
+    "replace",
+    "trim",
+    "append",
+    "restore",
     "expire",
     "persist",
 ];
@@ -46,48 +53,6 @@ const OPERATIONS: [&str; 12] = [
 struct OperationList<'a> {
     #[serde(borrow)]
     ops: Vec<&'a RawValue>,
-}
-
-/// One operation. `op` decides which of the other fields it takes.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct JsonOperation<'a> {
-    op: String,
-    #[serde(borrow, default, deserialize_with = "given")]
-    by: Option<&'a RawValue>,
-    #[serde(default, deserialize_with = "given_members")]
-    members: Option<Vec<String>>,
-    #[serde(borrow, default, deserialize_with = "given")]
-    value: Option<&'a RawValue>,
-    #[serde(default, deserialize_with = "given_path")]
-    path: Option<Vec<String>>,
-    #[serde(default, deserialize_with = "given_type", rename = "type")]
-    leaf_type: Option<String>,
-    #[serde(borrow, default, deserialize_with = "given")]
-    ttl: Option<&'a RawValue>,
-    #[serde(default, deserialize_with = "given")]
-    content_type: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    member: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    keep: Option<String>,
-}
-
-/// Deserializes a field that may be missing, but not `null`.
-fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
-    T::deserialize(from).map(Some)
-}
-
-fn given_members<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
-    given(from).map_err(|error| D::Error::custom(format!(r#"`members` must be like ["a","1"]: {error}"#)))
-}
-
-fn given_path<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
-    given(from).map_err(|error| D::Error::custom(format!(r#"`path` must be like ["home","city"]: {error}"#)))
-}
-
-fn given_type<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
-    given(from).map_err(|error| D::Error::custom(format!(r#"`type` must be like "multi": {error}"#)))
 }
 
 /// Parses the body of a POST. Returns the write, and the expiry time that it gives to the key.
@@ -109,6 +74,10 @@ pub(in crate::http) fn parse(body: &[u8]) -> Result<(Write, Lifetime), ApiError>
         count if count == ops.len() => Write::Map(ops.iter().map(field_write).collect::<Result<_, _>>()?),
         _ => return Err(several_types()),
     };
+    check_size([write.size()].into_iter())?;
+    if write.pops() && write.size() > 1 {
+        return Err(invalid("`pop` cannot be combined with other operations on the list"));
+    }
     Ok((write, lifetime))
 }
 
@@ -162,7 +131,7 @@ fn read(body: &[u8]) -> Result<Vec<JsonOperation<'_>>, ApiError> {
 }
 
 /// Operations that version 1 of the API has for features that do not exist yet.
-const RESERVED: [&str; 5] = ["create", "transfer", "insert", "move", "delete"];
+const RESERVED: [&str; 4] = ["create", "transfer", "move", "delete"];
 
 /// Parses one operation.
 fn operation(text: &str) -> Result<JsonOperation<'_>, ApiError> {
@@ -195,14 +164,14 @@ fn object<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, ApiError> {
     serde_json::from_str(text).map_err(|error| invalid(&format!("invalid operation: {error}")))
 }
 
-fn invalid(detail: &str) -> ApiError {
-    ApiError::new(Code::BodyInvalid, detail)
-}
-
 /// Converts an operation on the key itself.
 fn key_write(op: &JsonOperation<'_>) -> Result<Write, ApiError> {
-    if op.leaf_type.is_some() {
+    if op.leaf_type.is_some() && op.op != "restore" {
         return Err(invalid("`type` requires `path`: use ?type= for the type of the key"));
+    }
+    if let Some(fields) = elements::fields_of(op) {
+        check_fields(op, fields)?;
+        return elements::write(op);
     }
     let fields: &[&str] = match (&op.op[..], &op.member) {
         ("score", _) => &["member", "value", "keep"],
@@ -220,8 +189,14 @@ fn field_write(op: &JsonOperation<'_>) -> Result<FieldWrite, ApiError> {
     let names = op.path.as_deref().unwrap_or_default();
     let path = Path::new(names.iter().map(|name| field(name)).collect::<Result<_, _>>()?)?;
     let named = op.leaf_type.as_deref().map(key_type).transpose()?;
-    if op.op == "score" || op.member.is_some() || named == Some(Type::Sorted) {
-        return Err(invalid("a sorted set cannot be a field of a map: give it a key of its own"));
+    if op.op == "score"
+        || op.member.is_some()
+        || elements::fields_of(op).is_some()
+        || named.is_some_and(Type::is_flat)
+    {
+        return Err(invalid(
+            "a sorted set, list, stream or distinct cannot be a field of a map: give it a key of its own",
+        ));
     }
     if op.op == "remove" && op.members.is_none() {
         if named.is_some() {
@@ -250,6 +225,12 @@ fn check_fields(op: &JsonOperation<'_>, known: &[&str]) -> Result<(), ApiError> 
         ("content_type", op.content_type.is_some()),
         ("member", op.member.is_some()),
         ("keep", op.keep.is_some()),
+        ("id", op.id.is_some()),
+        ("end", op.end.is_some()),
+        ("after", op.after.is_some()),
+        ("before", op.before.is_some()),
+        ("length", op.length.is_some()),
+        ("fields", op.fields.is_some()),
     ];
     match given.into_iter().find(|(field, given)| *given && !known.contains(field)) {
         Some(("ttl", _)) if op.op != "persist" => {
@@ -291,22 +272,6 @@ fn write(op: &JsonOperation<'_>) -> Result<Write, ApiError> {
     })
 }
 
-/// Returns the value of a `put` or `set`. It is stored as JSON, unless `content_type` is another
-/// type. Then it is a string or `{"base64":"…"}`, as [values in answers](meridian_api::value) are.
-pub(super) fn value_of(
-    value: &RawValue,
-    content_type: Option<&str>,
-) -> Result<(ContentType, Vec<u8>), ApiError> {
-    let content_type = ContentType::new(content_type.unwrap_or("application/json"))?;
-    if depth(value.get()) > DEPTH_MAX {
-        return Err(invalid(&format!("the value is nested too deeply: the limit is {DEPTH_MAX}")));
-    }
-    let value = bytes_of(content_type.as_str(), value).ok_or_else(|| {
-        invalid("the value must be a string or {\"base64\":\"…\"} if `content_type` is not a type of JSON")
-    })?;
-    Ok((content_type, value))
-}
-
 fn integer(field: &str, number: &RawValue) -> Result<i64, ApiError> {
     let text = number.get();
     if !text.starts_with(|first: char| first == '-' || first.is_ascii_digit()) {
@@ -344,6 +309,15 @@ fn merge(ops: Vec<Write>) -> Result<Write, ApiError> {
             (Write::Set(first), Write::Sorted(more)) => {
                 all = Write::Sorted([SortedOp::of_removals(first).ok_or_else(several_types)?, more].concat());
             }
+            (Write::List(all), Write::List(more)) => all.extend(more),
+            (Write::Stream(all), more) => match more.as_type(Type::Stream).unwrap_or(more) {
+                Write::Stream(more) => all.extend(more),
+                _ => return Err(several_types()),
+            },
+            (first @ Write::List(_), Write::Stream(more)) => match first.as_type(Type::Stream) {
+                Some(Write::Stream(first)) => all = Write::Stream([first, more].concat()),
+                _ => return Err(several_types()),
+            },
             (put @ Write::Put { .. }, last @ Write::Put { .. }) => *put = last,
             _ => return Err(several_types()),
         }

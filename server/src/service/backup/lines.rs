@@ -1,5 +1,6 @@
 //! The lines of a part. A thread makes them from a snapshot, as fast as the client reads.
 
+use crate::elements;
 use crate::line::{ExportLine, raw};
 use crate::service::error::ServiceError;
 use crate::service::reply::{Feed, FeedEvent};
@@ -99,6 +100,9 @@ impl PartLines {
                 .iter()
                 .map(|it| ScoredMember::new(&it.member, it.score.get()))
                 .collect::<Vec<_>>()),
+            Value::List(page) => raw(&page.items.iter().map(elements::item).collect::<Vec<_>>()),
+            Value::Stream(page) => raw(&elements::stream_page(&page, None)),
+            Value::Distinct(sketch) => raw(&elements::registers(&sketch)),
             Value::Flag(is_enabled) => raw(&is_enabled),
             Value::Max(number) | Value::Min(number) => raw(&number),
             Value::Map(_) => raw(&json!({})),

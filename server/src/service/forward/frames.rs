@@ -11,8 +11,9 @@ use crate::service::reply::{
     Precision, Reached, ReadReply, Served, WriteReply,
 };
 use crate::service::request::{
-    BatchCall, BucketsCall, CallOptions, Consistency, HomeCall, JobCall, LIMIT_MAX, ListCall, ReadCall,
-    ReplicasCall, ShardSet, Since, StaleCall, StrongWatchCall, TIMEOUT_MAX, WantsValue, WatchCall, WriteCall,
+    AwaitCall, BatchCall, BucketsCall, CallOptions, Consistency, HomeCall, JobCall, LIMIT_MAX, ListCall,
+    ReadCall, ReplicasCall, ShardSet, Since, StaleCall, StrongWatchCall, TIMEOUT_MAX, WantsValue, WatchCall,
+    WriteCall,
 };
 use crate::token::FeedCursor;
 use meridian_api::session::Session;
@@ -37,8 +38,9 @@ use meridian_core::types::Value;
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::flag::FlagOp;
 use meridian_core::types::map::FieldWrite;
+use meridian_core::types::ordered::{PageOrder, RankQuery};
 use meridian_core::types::set::{SetChange, SetOp};
-use meridian_core::types::sorted::{PageOrder, RankQuery, Scored, SortedChange, SortedOp, SortedPage};
+use meridian_core::types::sorted::{Scored, SortedChange, SortedOp, SortedPage};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,6 +66,8 @@ pub(in crate::service) enum PeerCall {
     HomeJob(HomeCall),
     /// The encodings of several [`HomeCall`]s. Each is decoded and answered by itself.
     Bundle(Vec<Vec<u8>>),
+    /// The answer is true if the client is released. The stream then holds its place.
+    Await(AwaitCall),
 }
 
 // -- calls ----------------------------------------------------------------------------------------
@@ -79,6 +83,7 @@ wire_structs! {
     WatchCall { selection, since };
     JobCall { job, rivals };
     HomeCall { job, may_pass_on };
+    AwaitCall { bucket, keys, since_ms };
     ReplicasCall { shards, wanted, timeout };
     StrongWatchCall { selection, current, after };
     Request { bucket, key, operation };
@@ -96,7 +101,7 @@ wire_enums! {
         1 Read(call), 2 Write(call), 3 Batch(call), 4 List(call), 5 Watch(call), 6 Stale(call),
         7 StrongWatch(call), 8 MisnamedBucket, 9 Buckets(call), 10 BackupShard(shard),
         11 BackupStrong(revision), 12 Settle, 13 Job(call), 14 Replicas(call),
-        15 HomeJob(call), 16 Bundle(calls)
+        15 HomeJob(call), 16 Bundle(calls), 17 Await(call)
     }
     StaleCall { 1 Get(bucket, key, precondition), 2 List(call) }
     Precondition { 1 None, 2 Revision(revision), 3 Exists, 4 Absent }
@@ -104,11 +109,12 @@ wire_enums! {
     WantsValue { 1 Never, 2 OfRegister, 3 Always }
     Since { 1 Now, 2 Start, 3 Cursor(cursor) }
     Operation { 1 Read(request), 2 Write(request) }
-    Part { 1 Whole, 2 Member(member), 3 Page { prefix, after, limit }, 4 Rank { member, is_descending }, 5 Ranks(query) }
+    Part { 1 Whole, 2 Member(member), 3 Page { prefix, after, limit }, 4 Rank { member, is_descending }, 5 Ranks(query), 6 Registers }
     Lifetime { 1 Usual, 2 Ttl(ttl), 3 Unlimited, 4 Keep(initial) }
     Write {
         1 Put { content_type, value }, 2 Delete, 3 Counter(ops), 4 Set(ops), 5 Flag(ops),
-        6 Observe(numbers), 7 Map(ops), 8 Touch, 9 Sorted(ops)
+        6 Observe(numbers), 7 Map(ops), 8 Touch, 9 Sorted(ops), 10 List(ops), 11 Stream(ops),
+        12 Distinct { added, estimates }
     }
     CounterOp { 1 Increment(by), 2 Reset, 3 Fraction(by) }
     SortedOp { 1 Score(member, score, keep), 2 Increment(member, by), 3 Advance(member, to), 4 Remove(member), 5 Clear }
@@ -131,12 +137,13 @@ fn is_valid_batch(batch: &BatchCall) -> bool {
         Operation::Read(_) => 1,
         Operation::Write(request) => request.write.size(),
     };
-    batch.operations.iter().map(size).sum::<usize>() <= OPERATIONS_MAX
+    let pops = |request: &Request| matches!(&request.operation, Operation::Write(it) if it.write.pops());
+    batch.operations.iter().map(size).sum::<usize>() <= OPERATIONS_MAX && !batch.operations.iter().any(pops)
 }
 
 fn is_valid_read(request: &ReadRequest) -> bool {
     let is_long = matches!(request.part, Part::Page { limit, .. } | Part::Ranks(RankQuery { limit, .. }) if limit > LIMIT_MAX);
-    !is_long && !request.path.is_ranked()
+    !is_long && !request.path.is_flat()
 }
 
 fn is_valid_write(request: &WriteRequest) -> bool {
@@ -145,9 +152,9 @@ fn is_valid_write(request: &WriteRequest) -> bool {
 
 fn is_valid_field(field: &FieldWrite) -> bool {
     match &field.write {
-        _ if field.path.is_ranked() => false,
+        write if field.path.is_flat() || write.is_flat() => false,
         Write::Delete => true,
-        Write::Map(_) | Write::Sorted(_) | Write::Touch => false,
+        Write::Map(_) | Write::Touch => false,
         write => !field.path.is_root() && write.size() > 0,
     }
 }
@@ -206,11 +213,13 @@ wire_enums! {
     ListedValue { 1 Nothing, 2 Value(value), 3 PageRequired }
     Written {
         1 Done, 2 Put(key_type), 3 Counter(sum), 4 Set(change), 5 Flag(enabled),
-        6 Extremum(key_type, number), 7 Map(changed), 8 Sorted(change)
+        6 Extremum(key_type, number), 7 Map(changed), 8 Sorted(change), 9 List(change), 10 Stream(change),
+        11 Distinct(change)
     }
     Value {
         1 Register { content_type, bytes }, 2 Counter(sum), 3 Set(members), 4 Multi(blobs),
-        5 Flag(enabled), 6 Max(number), 7 Min(number), 8 Map(fields), 9 Sorted(page)
+        5 Flag(enabled), 6 Max(number), 7 Min(number), 8 Map(fields), 9 Sorted(page), 10 List(page),
+        11 Stream(page), 12 Distinct(sketch)
     }
 }
 

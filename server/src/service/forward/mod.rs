@@ -2,6 +2,7 @@
 
 pub(super) mod wire;
 pub(super) mod frames;
+mod elements;
 pub(super) mod remote;
 pub(super) mod bundle;
 pub(super) mod routing;

@@ -129,6 +129,10 @@ async fn answer(
         PeerCall::Replicas(call) => {
             encode(service, Ok(Served::new(Ok(service.count_replicas(call).await), None)))
         }
+        PeerCall::Await(call) => {
+            let held = service.wait_for_peer(&call).await?;
+            return Ok((wire::encode(&Served::new(Ok(held.is_some()), None)).into(), held));
+        }
         PeerCall::BackupShard(shard) => {
             return service.backup_shard(caller, options, shard).await.map(opened);
         }

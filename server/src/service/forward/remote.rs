@@ -160,7 +160,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Sends a call, and returns the first frame of the answer with its stream.
-    pub(super) async fn exchange<T: Wire>(
+    pub(in crate::service) async fn exchange<T: Wire>(
         self,
         frame: &[u8],
     ) -> Result<(Served<T>, CallStream), ServiceError> {

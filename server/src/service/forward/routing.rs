@@ -85,6 +85,8 @@ impl Service {
         call.check(caller)?;
         self.check_name()?;
         if call.needs_switch() && !self.node.membership().version().is_switched() {
+            // A node that is still joining has yet to hear of the switch.
+            self.check_ready()?;
             return Err(meridian_core::types::Refusal::NotSwitched.into());
         }
         sessions::check(self, options)?;

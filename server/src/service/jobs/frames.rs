@@ -82,6 +82,7 @@ fn put_reply(reply: &Reply, out: &mut Vec<u8>) {
         Reply::Push(items) => put_tagged(b'>', items, out),
         Reply::Map(pairs) => put_tagged(b'%', pairs, out),
         Reply::Pairs(pairs) => put_tagged(b'P', pairs, out),
+        Reply::Keyed(pairs) => put_tagged(b'K', pairs, out),
     }
 }
 
@@ -109,11 +110,15 @@ fn take_reply(input: &mut WireInput<'_>, depth: usize) -> Result<Reply, DecodeEr
         b'*' => Reply::Array(items(input)?),
         b'~' => Reply::Set(items(input)?),
         b'>' => Reply::Push(items(input)?),
-        tag @ (b'%' | b'P') => {
+        tag @ (b'%' | b'P' | b'K') => {
             let count = input.bytes.count(2)?;
             let pair = |_| Ok((take_reply(input, depth + 1)?, take_reply(input, depth + 1)?));
             let pairs = (0..count).map(pair).collect::<Result<_, _>>()?;
-            if tag == b'%' { Reply::Map(pairs) } else { Reply::Pairs(pairs) }
+            match tag {
+                b'%' => Reply::Map(pairs),
+                b'P' => Reply::Pairs(pairs),
+                _ => Reply::Keyed(pairs),
+            }
         }
         tag => return Err(DecodeError::Tag { what: "reply", tag }),
     })

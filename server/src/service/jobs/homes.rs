@@ -16,7 +16,7 @@ use crate::peers::{Fitness, PEER_SILENCE_MAX, Settlement};
 use crate::service::local;
 use crate::service::state::Service;
 use futures_util::future::join;
-use meridian_core::id::NodeId;
+use meridian_core::id::{NodeId, ShardId};
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::{Arc, Weak};
@@ -48,6 +48,12 @@ impl Service {
     /// node does, and for spread data.
     pub(crate) fn home(&self) -> Option<NodeId> {
         self.homes.routes.load().whole.first().map(|home| home.id).filter(|home| *home != self.peers.own())
+    }
+
+    /// Returns the node that runs the jobs for a shard.
+    pub(in crate::service) fn home_of(&self, shard: ShardId) -> Option<NodeId> {
+        let routes = self.homes.routes.load();
+        routes.of(routes.is_divided().then_some(shard)).first().map(|home| home.id)
     }
 
     /// Returns the name of the node that runs all jobs; an empty one if there is none.

@@ -32,7 +32,7 @@ impl Service {
     }
 
     /// Returns the permits of a new watcher.
-    pub(in crate::service) fn admit_watcher(&self) -> Result<[OwnedSemaphorePermit; 2], ServiceError> {
+    pub(crate) fn admit_watcher(&self) -> Result<[OwnedSemaphorePermit; 2], ServiceError> {
         let refused = |detail| move |_| ServiceError::new(Code::Overloaded, detail);
         let watcher = self.watchers.clone().try_acquire_owned();
         let watcher = watcher.map_err(refused("too many clients watch this node: use another node"))?;

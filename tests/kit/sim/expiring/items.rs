@@ -214,7 +214,7 @@ impl Items {
             Type::Flag => enable(),
             Type::Max => observe(item as i64),
             Type::Min => observe(-(item as i64)),
-            Type::Map | Type::Sorted => unreachable!("no item has this type"),
+            other => unreachable!("no item has the type {other:?}"),
         }
     }
 
@@ -230,7 +230,7 @@ impl Items {
         let named = |bytes: &[u8]| bit(str::from_utf8(bytes).ok()?.split('.').next()?.parse().ok()?);
         let shown = match value {
             Value::Register { bytes, .. } => named(bytes)?,
-            Value::Sorted(_) => return None,
+            Value::Sorted(_) | Value::List(_) | Value::Stream(_) | Value::Distinct(_) => return None,
             Value::Multi(blobs) => blobs.iter().try_fold(0, |all, blob| Some(all | named(&blob.value)?))?,
             Value::Flag(is_on) => self.below(path) * Bits::from(*is_on),
             Value::Max(number) | Value::Min(number) => bit(number.unsigned_abs())?,

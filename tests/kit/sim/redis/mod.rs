@@ -4,6 +4,7 @@
 mod boards;
 mod ledger;
 mod publications;
+mod queues;
 
 use super::Simulation;
 use super::machine::{Machine, index_of, node_id};
@@ -36,6 +37,8 @@ pub(super) struct RedisClients {
     /// The keys that clients write now.
     written: [Option<usize>; KEYS],
     announcements: Announcements,
+    /// The lists and streams. Clients write the last one.
+    queues: Vec<queues::QueueEdits>,
 }
 
 impl Simulation {
@@ -77,6 +80,9 @@ impl Simulation {
         if self.rng.redis.random_ratio(1, 3) && !self.machines[at].is_nearly_full() {
             self.write_board(at)?;
         }
+        if self.rng.redis.random() && !self.machines[at].is_nearly_full() {
+            self.use_queues(at)?;
+        }
         if self.rng.redis.random_ratio(1, 100) && self.figures.redis_flushes < FLUSHES_MAX {
             self.flush(at, self.shard_of_redis_key(key))?;
         }
@@ -105,7 +111,7 @@ impl Simulation {
                 }
             }
         }
-        Ok(())
+        self.check_queues()
     }
 
     /// Tells the ledger of the removed nodes whose grace has ended at a node.
@@ -161,7 +167,10 @@ impl Simulation {
     fn write_brief_key(&mut self, at: usize) -> Result<(), String> {
         let rng = &mut self.rng.redis;
         let (item, ttl_ms) = (rng.random_range(0..8), rng.random_range(100..3_000));
-        let (key, write) = match rng.random_range(0..4) {
+        let (key, write) = match rng.random_range(0..7) {
+            4 => ("recent", format!("LPUSH recent {item} {item:->200}")),
+            5 => ("events", format!("XADD events MAXLEN 5 * n {item}")),
+            6 => ("seen", format!("PFADD seen {item}")),
             0 => ("visits", format!("SADD visits {item}")),
             1 => ("hits", "INCR hits".into()),
             2 => ("scores", format!("HSET scores {item} 1")),
@@ -275,7 +284,11 @@ impl Simulation {
 }
 
 fn command<'a>(words: impl Iterator<Item = &'a str>) -> Command {
-    Command::new(0, words.map(|word| word.as_bytes().to_vec()).collect()).expect("a valid command")
+    command_in(0, words)
+}
+
+fn command_in<'a>(database: u8, words: impl Iterator<Item = &'a str>) -> Command {
+    Command::new(database, words.map(|word| word.as_bytes().to_vec()).collect()).expect("a valid command")
 }
 
 /// One subscriber of every channel at this node, and one at each of these others.

@@ -4,6 +4,7 @@ use super::request::ResultKind;
 use crate::cli::CliError;
 use crate::cli::args::KeyArg;
 use crate::cli::terminal::{Format, escape, escape_value, on_one_line};
+use meridian_api::elements::{ListItem, Removed, Stored};
 use meridian_api::kv::key64;
 use meridian_api::sorted::Score;
 use meridian_api::value::Embedded;
@@ -46,6 +47,8 @@ struct JsonLine<'a> {
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     kind: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Embedded<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     added: Option<u64>,
@@ -53,6 +56,8 @@ struct JsonLine<'a> {
     removed: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     changed: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    count: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     more: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -66,7 +71,7 @@ struct JsonLine<'a> {
     revision: Option<u64>,
 }
 
-/// Response to a change of a set or a map.
+/// Response to a change of a collection.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum ChangeCount {
@@ -80,6 +85,7 @@ enum ChangeCount {
     Fields {
         changed: u64,
     },
+    Elements(Removed),
 }
 
 fn json_line(result: ResultKind, key: &KeyArg, answer: &Answer) -> Result<String, CliError> {
@@ -87,7 +93,19 @@ fn json_line(result: ResultKind, key: &KeyArg, answer: &Answer) -> Result<String
     let content_type = answer.header("content-type");
     let context = answer.header(header::CONTEXT);
     let expires_in = answer.header(header::EXPIRES_IN).and_then(|ms| ms.parse().ok());
+    let item = (result == ResultKind::Item).then(|| item(answer)).transpose()?;
     let line = match result {
+        ResultKind::Item => JsonLine {
+            id: item.as_ref().map(|item| item.id.clone()),
+            value: item.as_ref().map(|item| Embedded::Json(&item.value)),
+            content_type: item
+                .as_ref()
+                .map(|item| item.content_type.as_deref().unwrap_or("application/json")),
+            ..named
+        },
+        ResultKind::Stored => {
+            stored(answer).map(|Stored { id, count, .. }| JsonLine { id, count, ..named })?
+        }
         ResultKind::Value => JsonLine {
             kind: answer.header(header::TYPE),
             value: Some(Embedded::of(content_type, &answer.body)),
@@ -105,6 +123,9 @@ fn json_line(result: ResultKind, key: &KeyArg, answer: &Answer) -> Result<String
                 JsonLine { added: Some(added), removed: Some(removed), more: more.then_some(true), ..named }
             }
             ChangeCount::Fields { changed } => JsonLine { changed: Some(changed), ..named },
+            ChangeCount::Elements(Removed { removed, count, more, .. }) => {
+                JsonLine { removed: Some(removed), count: Some(count), more: more.then_some(true), ..named }
+            }
         },
     };
     Ok(serde_json::to_string(&line).expect("strings, numbers and checked JSON can be written"))
@@ -113,6 +134,8 @@ fn json_line(result: ResultKind, key: &KeyArg, answer: &Answer) -> Result<String
 fn text(result: ResultKind, key: &KeyArg, answer: &Answer) -> Result<Vec<u8>, CliError> {
     let text = match result {
         ResultKind::Value => escape_value(&answer.body),
+        ResultKind::Item => escape_value(&item_bytes(answer)?),
+        ResultKind::Stored => escape(stored(answer)?.id.as_deref().unwrap_or("ok")),
         ResultKind::Done => {
             revision(key, answer).map_or("ok".into(), |revision| format!("ok, revision {revision}"))
         }
@@ -125,6 +148,9 @@ fn text(result: ResultKind, key: &KeyArg, answer: &Answer) -> Result<Vec<u8>, Cl
                 format!("added {added}, removed {removed}{more}")
             }
             ChangeCount::Fields { changed } => format!("changed {changed}"),
+            ChangeCount::Elements(Removed { removed, count, .. }) => {
+                format!("removed {removed}, left {count}")
+            }
         },
     };
     Ok(text.into_bytes())
@@ -158,6 +184,19 @@ fn number(answer: &Answer) -> Result<&RawValue, CliError> {
 fn boolean(answer: &Answer) -> Result<&RawValue, CliError> {
     let is_boolean = |json: &&RawValue| matches!(json.get(), "true" | "false");
     parsed(answer).filter(is_boolean).ok_or_else(|| unexpected("true or false"))
+}
+
+fn item(answer: &Answer) -> Result<ListItem, CliError> {
+    serde_json::from_slice(&answer.body).map_err(|_| unexpected("an item"))
+}
+
+/// Returns the value of the item that a pop has taken.
+pub(super) fn item_bytes(answer: &Answer) -> Result<Vec<u8>, CliError> {
+    item(answer)?.bytes().ok_or_else(|| unexpected("an item"))
+}
+
+fn stored(answer: &Answer) -> Result<Stored, CliError> {
+    serde_json::from_slice(&answer.body).map_err(|_| unexpected("an id"))
 }
 
 fn change_count(answer: &Answer) -> Result<ChangeCount, CliError> {

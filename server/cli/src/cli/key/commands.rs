@@ -7,10 +7,12 @@ use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser}
 use clap::{Arg, ArgAction, ArgGroup, Command, value_parser};
 use meridian_api::sorted::Score;
 use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 /// Returns the definitions.
-pub(in crate::cli) fn commands() -> [Command; 15] {
+pub(in crate::cli) fn commands() -> [Command; 19] {
+    let [push, pop, trim, append] = of_elements();
     [
         put(),
         get(),
@@ -19,6 +21,10 @@ pub(in crate::cli) fn commands() -> [Command; 15] {
         add(),
         rem(),
         score(),
+        push,
+        pop,
+        trim,
+        append,
         enable(),
         disable(),
         observe(),
@@ -32,23 +38,30 @@ pub(in crate::cli) fn commands() -> [Command; 15] {
 
 // -- values ---------------------------------------------------------------------------------------
 
-fn put() -> Command {
+/// Returns the arguments that give a value.
+fn value() -> [Arg; 3] {
     let value = Arg::new("VALUE").help("The value, or - to read it from standard input");
     let file = Arg::new("file").long("file").value_name("FILE").help("Read the value from FILE");
     let content_type_help =
         "Content type of the value [default: text/plain if it is UTF-8, else application/octet-stream]";
     let content_type =
         Arg::new("content-type").long("content-type").value_name("TYPE").value_parser(content_type);
+    [
+        value
+            .value_parser(value_parser!(OsString))
+            .allow_negative_numbers(true)
+            .required_unless_present("file"),
+        file.value_parser(value_parser!(PathBuf)).conflicts_with("VALUE"),
+        content_type.help(content_type_help),
+    ]
+}
+
+fn put() -> Command {
     let overwrite = Arg::new("overwrite").long("overwrite").action(ArgAction::SetTrue);
     let if_absent = Arg::new("if-absent").long("if-absent").action(ArgAction::SetTrue);
     verb("put", "Stores a value under a key, and replaces the previous one").alias("set")
+        .args(value())
         .args([
-            value
-                .value_parser(value_parser!(OsString))
-                .allow_negative_numbers(true)
-                .required_unless_present("file"),
-            file.value_parser(value_parser!(PathBuf)).conflicts_with("VALUE"),
-            content_type.help(content_type_help),
             overwrite.help("Replace all values of a `multi`, including those that no --context covers").conflicts_with("path"),
             context(),
             ttl(),
@@ -79,6 +92,7 @@ fn get() -> Command {
         .arg(raw.help("Print the exact bytes even on a terminal, including control characters"))
         .arg(contains.help("Print true if a set has MEMBER, and false otherwise"))
         .args(ranks())
+        .arg(wait("Wait up to TIME, at most 60s, for entries of a stream").requires("after"))
         .arg(staleness.help("Maximum age of what is printed, like 500ms; newer data is fetched if needed"))
         .after_help(
             "Examples:\n  \
@@ -164,12 +178,15 @@ fn observe() -> Command {
 // -- sets and flags -------------------------------------------------------------------------------
 
 fn add() -> Command {
-    verb("add", "Adds members to a set").args([some_members(), ttl(), initial_ttl()]).after_help(
-        "Examples:\n  \
+    verb("add", "Adds members to a set, or counts them with --type distinct")
+        .args([some_members(), ttl(), initial_ttl()])
+        .after_help(
+            "Examples:\n  \
          meridian add users/42/tags opera jazz\n  \
          meridian add users/43 opera --path /tags\n  \
+         meridian add stats/visitors ada --type distinct\n  \
          meridian add users/42/tags -- -odd-member",
-    )
+        )
 }
 
 fn rem() -> Command {
@@ -182,7 +199,7 @@ fn rem() -> Command {
 }
 
 fn clear() -> Command {
-    verb("clear", "Removes all members of a set or a sorted set").arg(context()).after_help(
+    verb("clear", "Empties a set, a sorted set or a list").arg(context()).after_help(
         "Examples:\n  \
          meridian clear users/42/tags\n  \
          meridian clear users/43 --path /tags",
@@ -217,8 +234,9 @@ fn parse_score(text: &str) -> Result<Score, &'static str> {
     Score::parse(text).ok_or("expected a number like 12.5, inf or -inf")
 }
 
-/// Returns the options that read a part of a sorted set. They are sent as parameters.
-pub(super) fn ranks() -> [Arg; 6] {
+/// Returns the options that read a part of a sorted set, list or stream. They are sent as
+/// parameters.
+pub(super) fn ranks() -> [Arg; 7] {
     let option = |name, value, help| {
         Arg::new(name).long(name).value_name(value).help(help).conflicts_with_all(["path", "contains"])
     };
@@ -227,11 +245,13 @@ pub(super) fn ranks() -> [Arg; 6] {
     [
         option("member", "MEMBER", "Print the score and the rank of a member of a sorted set")
             .value_parser(NonEmptyStringValueParser::new()),
-        option("order", "ORDER", "Print a page of a sorted set in this order").value_parser(["asc", "desc"]),
+        option("order", "ORDER", "Print a page of a sorted set, list or stream in this order")
+            .value_parser(["asc", "desc"]),
         option("min", "SCORE", "Leave out lower scores").allow_hyphen_values(true).value_parser(bound),
         option("max", "SCORE", "Leave out higher scores").allow_hyphen_values(true).value_parser(bound),
-        option("offset", "N", "Skip N members of a sorted set").value_parser(count),
-        option("limit", "N", "Print a page of at most N members, up to 1000").value_parser(count),
+        option("after", "ID", "Print a page of a list or stream after this id").value_parser(word),
+        option("offset", "N", "Skip N members, items or entries").value_parser(count),
+        option("limit", "N", "Print a page of at most N of them, up to 1000").value_parser(count),
     ]
 }
 
@@ -249,6 +269,61 @@ fn disable() -> Command {
          meridian disable users/42/newsletter\n  \
          meridian disable users/43 --path /newsletter",
     )
+}
+
+// -- lists and streams ------------------------------------------------------------------------------
+
+fn of_elements() -> [Command; 4] {
+    let switch = |name, help| Arg::new(name).long(name).help(help).action(ArgAction::SetTrue);
+    let place =
+        |name, help| Arg::new(name).long(name).value_name("ID").help(help).value_parser(word).group("place");
+    let push =
+        whole_key("push", "Adds an item at the back of a list, and prints its id").args(value()).args([
+            switch("front", "Add it at the front").group("place"),
+            place("after", "Add it after the item with this id"),
+            place("before", "Add it before the item with this id"),
+            ttl(),
+            initial_ttl(),
+        ]);
+    let pop = whole_key("pop", "Removes the first item of a list, and prints its value")
+        .args([switch("back", "Take the last item"), wait("Wait up to TIME, at most 60s, for an item")]);
+    let length = Arg::new("LENGTH").help("Number of items or entries to keep").required(true);
+    let trim = whole_key("trim", "Removes the first items of a list, or the oldest entries of a stream")
+        .args([length.value_parser(value_parser!(u64)), switch("back", "Remove the last items of a list")]);
+    let fields = Arg::new("FIELD").help("One or more fields, like level=warn").required(true).num_args(1..);
+    let append = whole_key("append", "Adds an entry to a stream, and prints its id").args([
+        fields.value_parser(OsStringValueParser::new().try_map(|text| named_value(&text))),
+        ttl(),
+        initial_ttl(),
+    ]);
+    [
+        push.after_help(
+            "Examples:\n  \
+             meridian push jobs/mail ada\n  \
+             meridian push jobs/mail '{\"to\":\"bob\"}' --content-type application/json --front",
+        ),
+        pop.after_help(
+            "The exit code is 1 if the list is empty. Pops at different nodes may get the same item.\n\n\
+             Examples:\n  \
+             meridian pop jobs/mail\n  \
+             meridian pop jobs/mail --wait 30s",
+        ),
+        trim.after_help("Examples:\n  meridian trim logs/app 1000\n  meridian trim feeds/7 100 --back"),
+        append.after_help(
+            "Examples:\n  \
+             meridian append logs/app level=warn 'text=disk is slow'\n  \
+             meridian get logs/app --after 0 --wait 30s",
+        ),
+    ]
+}
+
+fn wait(help: &'static str) -> Arg {
+    Arg::new("wait").long("wait").value_name("TIME").help(help).value_parser(time_to_live)
+}
+
+fn named_value(text: &OsString) -> Result<(Vec<u8>, Vec<u8>), &'static str> {
+    let mut parts = text.as_bytes().splitn(2, |byte| *byte == b'=').map(<[u8]>::to_vec);
+    parts.next().zip(parts.next()).ok_or("expected NAME=VALUE")
 }
 
 // -- expiry ---------------------------------------------------------------------------------------

@@ -2,6 +2,7 @@
 
 mod answer;
 mod commands;
+mod elements;
 mod request;
 
 pub(super) use commands::{commands, consistency};
@@ -10,7 +11,10 @@ pub(super) use request::value;
 use super::args::flag;
 use super::{CliError, Environment, connect, contents};
 use clap::ArgMatches;
+use meridian_api::elements::Removed;
+use meridian_api::header;
 use meridian_api::level::Unconfirmed;
+use meridian_client::{Answer, Client, Request};
 use request::ResultKind;
 
 /// Runs the command `name`.
@@ -23,7 +27,14 @@ pub(super) async fn run(
     let mut call = request::call(name, matches, environment.input)?;
     let is_delete = name == "del" && !matches.contains_id("path");
     let advice = if is_delete { contents::pattern_advice(&client, &call.key).await } else { None };
-    let mut answer = client.send_paged(call.request).await?;
+    let mut answer = if name == "trim" {
+        trim(&client, call.request).await?
+    } else {
+        client.send_paged(call.request).await?
+    };
+    if name == "add" && answer.header(header::TYPE) == Some("distinct") {
+        call.result = ResultKind::Number;
+    }
     if let Some(advice) = advice {
         eprintln!("{advice}");
     }
@@ -38,11 +49,34 @@ pub(super) async fn run(
             call.result = ResultKind::Done;
         }
     }
-    // In a pipe `get` writes the value byte for byte, and nothing else.
+    // In a pipe `get` and `pop` write the value byte for byte, and nothing else.
     let is_piped = environment.terminal.is_none() && !flag(matches, "json");
+    if name == "pop" && answer.body.is_empty() {
+        return Err(CliError::Failed("the list is empty".into()));
+    }
+    if name == "pop" && is_piped {
+        return environment.write_exact(&answer::item_bytes(&answer)?).map(|_| ());
+    }
     if name == "get" && (is_piped || flag(matches, "raw")) {
         return environment.write_exact(&answer.body).map(|_| ());
     }
     let output = answer::format(call.result, &call.key, &answer, environment.format(matches))?;
     environment.write(output).map(|_| ())
+}
+
+/// Repeats a trim until it is complete. The last answer gets the sum of all removals.
+async fn trim(client: &Client, request: Request) -> Result<Answer, CliError> {
+    let mut sum = 0;
+    loop {
+        let mut answer = client.send_paged(request.clone()).await?;
+        let Ok(Removed { removed, count, more, .. }) = serde_json::from_slice(&answer.body) else {
+            return Ok(answer);
+        };
+        sum += removed;
+        if !more {
+            answer.body =
+                serde_json::to_vec(&Removed::new(sum, count, false)).expect("numbers can be written").into();
+            return Ok(answer);
+        }
+    }
 }

@@ -3,9 +3,9 @@
 //! - `put`, `get` and `del` send a PUT, GET or DELETE. With `--path` a write is an operation on a
 //!   field, sent by POST.
 //! - The client may repeat a request, unless its effect would be doubled: an increment, or a value
-//!   of a `multi`.
+//!   of a `multi`. It repeats a push or an append only at the same node, and a pop never.
 
-use super::commands;
+use super::{commands, elements};
 use crate::cli::CliError;
 use crate::cli::args::{DeleteArg, FieldArg, KeyArg, flag, one};
 use crate::config::VALUE_BYTES_LIMIT;
@@ -43,6 +43,10 @@ pub(super) enum ResultKind {
     Bool,
     /// The number of members or fields that changed.
     ChangeCount,
+    /// The id of a new item or entry.
+    Stored,
+    /// The item that was taken from a list.
+    Item,
     /// The response itself, which is JSON.
     Json,
 }
@@ -62,7 +66,7 @@ struct KeyOptions {
     context: Option<String>,
     /// The time to live, with its parameter.
     ttl: Option<(&'static str, Duration)>,
-    /// Parameters that set the consistency level.
+    /// Parameters that set the consistency level and the wait.
     level: Vec<(&'static str, String)>,
 }
 
@@ -76,6 +80,7 @@ pub(super) fn call(name: &str, matches: &ArgMatches, input: &mut dyn Read) -> Re
     if !level.is_empty() && time_max < Duration::from_secs(1) {
         level.push(("timeout", format!("{}ms", time_max.as_millis())));
     }
+    level.extend(one(matches, "wait").map(|wait| ("wait", ttl::format(wait))));
     let key = match one(matches, "KEY") {
         Some(DeleteArg::Key(key)) => key,
         _ => one(matches, "KEY").expect("clap requires it"),
@@ -96,6 +101,15 @@ pub(super) fn call(name: &str, matches: &ArgMatches, input: &mut dyn Read) -> Re
         "expire" | "persist" => {
             let request = options.operation(operation(name, matches, input)?);
             (request.header("prefer", "return=minimal"), ResultKind::Done)
+        }
+        _ if elements::NAMES.contains(&name) => {
+            let pushed = (name == "push").then(|| value(matches, input)).transpose()?;
+            let request = options.post(options.path(), elements::body(name, matches, pushed)?);
+            match name {
+                "pop" => (request.at_most_once(), ResultKind::Item),
+                "trim" => (request, ResultKind::ChangeCount),
+                _ => (request.at_one_endpoint(), ResultKind::Stored),
+            }
         }
         "del" if !has_field => (Request::new(Method::DELETE, options.path()), ResultKind::Done),
         _ => (options.operation(operation(name, matches, input)?), operation_result(name, has_field)),
@@ -192,8 +206,11 @@ impl KeyOptions {
             None => (self.path(), operation),
         };
         let body = serde_json::to_vec(&operation).expect("strings, numbers and checked JSON can be written");
-        let request = Request::new(Method::POST, self.with_ttl(path)).header("content-type", JSON);
-        request.body(body)
+        self.post(path, body)
+    }
+
+    fn post(&self, path: String, body: Vec<u8>) -> Request {
+        Request::new(Method::POST, self.with_ttl(path)).header("content-type", JSON).body(body)
     }
 }
 

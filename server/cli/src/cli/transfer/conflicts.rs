@@ -82,7 +82,7 @@ async fn has_any(
 ) -> Result<bool, CliError> {
     for (path, kind) in places {
         let mut target = value_path(bucket, key.as_bytes(), kind.map(Type::as_str), path);
-        if matches!(kind, Some(Type::Set | Type::Map | Type::Sorted)) {
+        if matches!(kind, Some(Type::Set | Type::Map | Type::Sorted | Type::List | Type::Stream)) {
             target += "&limit=1&skip_large=true";
         }
         match client.send(Request::new(Method::GET, target)).await {

@@ -1,9 +1,11 @@
 //! The records that an import or a restore makes of all its formats.
 
+use crate::elements::restored;
 use crate::http::{field, member};
 use crate::line::{ExportLine, is_json, raw};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use meridian_api::elements::{ListItem, StreamEntry, StreamPage};
 use meridian_api::kv::{key_path, with_parameter};
 use meridian_api::name::from_text;
 use meridian_api::sorted::ScoredMember;
@@ -47,10 +49,17 @@ pub(super) struct Record {
 /// The value in a record.
 #[derive(Debug)]
 pub(super) enum RecordValue {
-    Bytes { content_type: String, bytes: Vec<u8> },
+    Bytes {
+        content_type: String,
+        bytes: Vec<u8>,
+    },
     Number(i64),
     Members(Vec<String>),
     Scores(Vec<ScoredMember>),
+    Items(Vec<ListItem>),
+    Entries(StreamPage),
+    /// The JSON of a HyperLogLog.
+    Registers(String),
     Flag(bool),
     EmptyMap,
 }
@@ -84,7 +93,9 @@ impl Record {
         let name = given.kind.take().ok_or("`type` is missing")?;
         let kind = Type::named(&name).ok_or_else(|| format!("unknown type `{name}`"))?;
         let content = match kind {
-            Type::Sorted if !given.path.is_empty() => return Err("a sorted set cannot be a field".into()),
+            _ if kind.is_flat() && !given.path.is_empty() => {
+                return Err(format!("a field cannot have the type {name}"));
+            }
             Type::Register | Type::Multi => take_bytes(&mut given)?,
             _ if given.text.is_some() || given.base64.is_some() || given.content_type.is_some() => {
                 return Err(format!("a {name} has no `text`, `base64` or `content_type`"));
@@ -142,6 +153,10 @@ impl Record {
                 let lengths = members.iter().map(|it| from_text(&it.member).len());
                 lengths.filter(|bytes| *bytes > MEMBER_BYTES_MAX).max().unwrap_or(0)
             }
+            RecordValue::Items(items) => {
+                items.iter().filter_map(ListItem::bytes).map(|it| it.len()).max().unwrap_or(0)
+            }
+            RecordValue::Entries(page) => page.entries.iter().map(entry_bytes).max().unwrap_or(0),
             _ => 0,
         }
     }
@@ -158,7 +173,7 @@ impl Record {
 
     /// True if the value may have several records.
     pub(super) fn has_parts(&self) -> bool {
-        matches!(self.kind, Some(Type::Set | Type::Multi | Type::Sorted))
+        matches!(self.kind, Some(Type::Set | Type::Multi | Type::Sorted | Type::List | Type::Stream))
     }
 }
 
@@ -201,6 +216,12 @@ pub(super) fn set_fields(content_type: &str, bytes: &[u8]) -> String {
         // Escapes could make a string six times as long.
         format!(r#"{named},"value":{{"base64":"{}"}}"#, BASE64_STANDARD.encode(bytes))
     }
+}
+
+/// Returns the bytes that an entry counts as a value.
+pub(super) fn entry_bytes(entry: &StreamEntry) -> usize {
+    let words = entry.fields.0.iter().flat_map(|(name, value)| [name.len(), value.len()]);
+    words.map(|bytes| bytes.to_string().len() + bytes + ":,".len()).sum()
 }
 
 /// Divides members into parts that fit into a request.
@@ -262,6 +283,17 @@ fn typed_value(kind: Type, json: &str) -> Result<RecordValue, String> {
             members
                 .map(RecordValue::Scores)
                 .ok_or_else(|| expected(r#"a list like [{"member":"a","score":1.5}]"#))
+        }
+        Type::List | Type::Stream | Type::Distinct => {
+            if restored(kind, json)?.element_values().any(|value| value.len() > VALUE_BYTES_MAX) {
+                return Err("an item or entry has more than 8 MiB: no node takes that".into());
+            }
+            let checked = "the value was parsed before";
+            Ok(match kind {
+                Type::List => RecordValue::Items(serde_json::from_str(json).expect(checked)),
+                Type::Stream => RecordValue::Entries(serde_json::from_str(json).expect(checked)),
+                _ => RecordValue::Registers(json.into()),
+            })
         }
         Type::Flag => json.parse().map(RecordValue::Flag).map_err(|_| expected("true or false")),
         Type::Map if json == "{}" => Ok(RecordValue::EmptyMap),

@@ -24,6 +24,7 @@ mod send;
 mod siblings;
 mod source;
 mod walk;
+mod restoring;
 mod writer;
 
 #[cfg(test)]

@@ -214,7 +214,11 @@ fn idempotency_key() -> Result<String, CliError> {
 
 /// Returns 128 random bits in base64url.
 pub(super) fn random_text() -> Result<String, CliError> {
+    random_bytes().map(|random| key64(&random))
+}
+
+pub(super) fn random_bytes() -> Result<[u8; 16], CliError> {
     let mut random = [0; 16];
     SystemRandom::new().fill(&mut random).map_err(|_| CliError::Failed("cannot get random bytes".into()))?;
-    Ok(key64(&random))
+    Ok(random)
 }

@@ -7,6 +7,7 @@ use super::format::{JSON, is_absent, now_ms, parts, value_path};
 use super::siblings;
 use crate::cli::CliError;
 use crate::line::{ExportLine, raw};
+use meridian_api::elements::StreamPage;
 use meridian_api::header;
 use meridian_api::kv::{bucket_path, key64, with_parameter};
 use meridian_api::listing::{KeyEntry, KeyPage};
@@ -51,13 +52,15 @@ pub(super) enum WalkRead {
     Page(Box<ExportLine>, Option<String>),
 }
 
-/// A page of a set or map.
+/// A page of a collection.
 #[derive(Deserialize)]
 struct PartPage<'a> {
     #[serde(borrow)]
     members: Option<&'a RawValue>,
     #[serde(borrow)]
     fields: Option<&'a RawValue>,
+    #[serde(borrow)]
+    items: Option<&'a RawValue>,
     skipped: Option<String>,
     next: Option<String>,
 }
@@ -138,15 +141,32 @@ impl Walk {
         steps: &mut WalkSteps,
     ) -> Result<(), CliError> {
         // In the order of scores, a member could move past the cursor.
-        let option =
-            if line.kind.as_deref() == Some("sorted") { "&order=member" } else { "&skip_large=true" };
-        let path = with_parameter(&self.path_of(&line)?, "limit", "1000") + option;
+        let options = match line.kind.as_deref() {
+            Some("sorted") => "&limit=1000&order=member",
+            Some("distinct") => "&registers=true",
+            _ => "&limit=1000&skip_large=true",
+        };
+        let path = self.path_of(&line)? + options;
         let Some(answer) = self.get(at_cursor(path, cursor.as_deref())).await? else {
             return if line.kind.is_none() { self.whole(line, steps).await } else { Ok(()) };
         };
         let typed = typed(&line, &answer)?;
         let page: PartPage<'_> = parsed(&answer.body)?;
-        let value = page.members.or(page.fields).ok_or_else(CliError::unexpected_response)?;
+        let whole = match typed.kind.as_deref() {
+            Some("distinct") => Some(parsed(&answer.body)?),
+            Some("stream") => {
+                let mut entries: StreamPage = parsed(&answer.body)?;
+                entries.next = None;
+                Some(raw(&entries))
+            }
+            _ => None,
+        };
+        let value = whole
+            .as_deref()
+            .or(page.members)
+            .or(page.fields)
+            .or(page.items)
+            .ok_or_else(CliError::unexpected_response)?;
         let is_only_page = cursor.is_none() && page.next.is_none() && page.skipped.is_none();
         if is_only_page || !matches!(value.get(), "[]" | "{}") {
             steps.value(typed.clone(), value)?;
@@ -192,7 +212,7 @@ impl WalkSteps {
                     None => self.read_as(line, kind),
                 }
             }
-            ("multi", _) | (_, None) => self.read_as(line, kind),
+            ("multi" | "list" | "stream" | "distinct", _) | (_, None) => self.read_as(line, kind),
             (_, Some(value)) => self.value(line, value)?,
         }
         Ok(())
@@ -238,7 +258,7 @@ impl WalkSteps {
 
     fn read_as(&mut self, line: ExportLine, kind: &str) {
         let line = Box::new(ExportLine { kind: Some(kind.into()), ..line });
-        self.read(if matches!(kind, "set" | "map" | "sorted") {
+        self.read(if matches!(kind, "set" | "map" | "sorted" | "list" | "stream" | "distinct") {
             WalkRead::Page(line, None)
         } else {
             WalkRead::Whole(line)

@@ -5,6 +5,7 @@
 
 use super::background::{Background, Spawned, joined};
 use super::format::{JSON, Record, RecordValue, in_batch, now_ms, parts, set_fields};
+use super::restoring::LastIds;
 use super::send::{BatchSender, DELETE, Load, LoadOperation, LoadStage};
 use crate::cli::CliError;
 use crate::line::raw;
@@ -55,6 +56,7 @@ pub(super) struct KeyWriter {
     load_waits: bool,
     /// A context from before the siblings that are being written.
     context: Option<String>,
+    last_ids: LastIds,
 }
 
 impl KeyWriter {
@@ -76,6 +78,7 @@ impl KeyWriter {
             is_key_open: false,
             load_waits: false,
             context: None,
+            last_ids: LastIds::default(),
         };
         writer.begin_bucket(bucket).await.map(|()| writer)
     }
@@ -112,7 +115,7 @@ impl KeyWriter {
             return self.push_item(record).await;
         }
         if begins_key {
-            self.is_key_open = false;
+            (self.is_key_open, self.last_ids) = (false, LastIds::default());
             if self.load.size >= LOAD_USUAL.0 || self.load.bytes >= LOAD_USUAL.1 {
                 self.flush().await?;
             }
@@ -181,6 +184,12 @@ impl KeyWriter {
                 return Ok(());
             }
             RecordValue::Scores(members) => return self.add_scores(record, members).await,
+            RecordValue::Items(_) | RecordValue::Entries(_) | RecordValue::Registers(_) => {
+                for (op, size) in self.last_ids.operations(record)? {
+                    self.post(LoadStage::Write, record, &op, size).await?;
+                }
+                return Ok(());
+            }
             RecordValue::EmptyMap => {
                 let field = [path, &[PLACEHOLDER.to_owned()][..]].concat();
                 let ops = [r#""op":"enable""#, r#""op":"remove""#].map(|op| operation(&field, None, op));

@@ -23,8 +23,10 @@ use crate::score::NAMED_BYTES_MAX;
 use crate::storage::{Overlay, Read, StorageError};
 use crate::types::counter::CounterOp;
 use crate::types::flag::FlagOp;
+use crate::types::list::ListOp;
 use crate::types::set::SetOp;
 use crate::types::sorted::SortedOp;
+use crate::types::stream::{NewId, StreamOp};
 use crate::types::{Failure, Refusal, View};
 use crate::version_vector::VersionVector;
 use alloc::collections::BTreeMap;
@@ -181,7 +183,7 @@ impl Node {
         request: &WriteRequest,
         copy: Dot,
     ) -> Result<Reply, Failure> {
-        let made = self.with_view(step, key, |view| write::repeated(view, request))?;
+        let made = self.with_view(step, key, |view| write::repeated(view, request, copy))?;
         let applied = AppliedWrite { dot: copy, before: self.shards[key.shard].replica.vector().clone() };
         let mut reply = self.written(step, key.shard, request, made, Some(&applied));
         if let Reply::Written { is_repeated, .. } = &mut reply {
@@ -337,12 +339,14 @@ impl Policies<'_> {
 /// does not know what the key holds.
 fn only_adds(write: &Write) -> bool {
     match write {
-        Write::Put { .. } | Write::Observe(_) => true,
+        Write::Put { .. } | Write::Observe(_) | Write::Distinct { .. } => true,
         Write::Delete | Write::Touch => false,
         Write::Counter(ops) => ops.iter().all(|op| matches!(op, CounterOp::Increment(_))),
         Write::Set(ops) => ops.iter().all(|op| matches!(op, SetOp::Add(_))),
         Write::Flag(ops) => ops.iter().all(|op| matches!(op, FlagOp::Enable)),
         Write::Map(ops) => ops.iter().all(|op| only_adds(&op.write)),
+        Write::List(ops) => ops.iter().all(|op| matches!(op, ListOp::Push(..))),
+        Write::Stream(ops) => ops.iter().all(|op| matches!(op, StreamOp::Append(NewId::Chosen, _))),
         // A score replaces increments that this node does not know.
         Write::Sorted(ops) => ops
             .iter()

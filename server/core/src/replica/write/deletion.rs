@@ -5,10 +5,12 @@ use crate::cell::{Sibling, Type};
 use crate::counts::Counted;
 use crate::delta::{self, Effect, SlotEnd};
 use crate::expiry::Generation;
-use crate::path::{Path, RANKED};
+use crate::path::{Path, PathKind};
 use crate::rows::Parts;
 use crate::storage::StorageError;
 use crate::types::counter::Slots;
+use crate::types::elements::{Elements, Removal};
+use crate::types::list::ListChange;
 use crate::types::map::ResetLimit;
 use crate::types::set::SetChange;
 use crate::types::sorted::{Ranking, SortedChange};
@@ -20,16 +22,23 @@ use alloc::vec::Vec;
 
 impl Existing<'_> {
     /// True if a write has removed all members or fields, and the key has nothing else.
-    pub(super) fn is_emptied(&self, write: &Write, written: Written) -> Result<bool, StorageError> {
+    pub(super) fn is_emptied(&self, write: &Write, written: &Written) -> Result<bool, StorageError> {
         let Target { view, context, .. } = self.target;
         if self.types.len() != 1 || self.target.head.is_empty() || context.is_some() || !write.is_removal() {
             return Ok(false);
         }
-        let (counted, removed) = match written {
+        let (counted, removed) = match *written {
             Written::Set(SetChange { removed: removed @ 1.., .. }) => (Counted::Members, removed),
             Written::Map(removed @ 1..) if write.deletes_only_fields() => (Counted::Fields, removed),
             Written::Sorted(SortedChange { change: SetChange { removed: removed @ 1.., .. }, .. }) => {
                 return Ok(Ranking::open(view)?.count() <= removed);
+            }
+            Written::List(ref change) => {
+                return Ok(match **change {
+                    ListChange::Popped(Some(_)) => Elements::open(view, PathKind::List)?.count() == 1,
+                    ListChange::Removed(Removal { removed, count, .. }) => removed > 0 && count == 0,
+                    _ => false,
+                });
             }
             _ => return Ok(false),
         };
@@ -88,10 +97,7 @@ impl Existing<'_> {
         // Without a head and without a placeholder, the key has no content.
         let mut parts =
             if head.is_empty() && self.types.is_empty() { Parts::default() } else { view.parts()? };
-        let takes_all = (takes(Type::Set) || !parts.members)
-            && (takes(Type::Map) || !parts.fields)
-            && (takes(Type::Sorted) || !parts.ranked)
-            && partial_context(*view, *context).is_none();
+        let takes_all = parts.collections().all(takes) && partial_context(*view, *context).is_none();
         if parts.has_collection() && takes_all && view.is_large(self.rows_max)? {
             effects.push((Path::default(), Effect::Wipe { below: Generation::END, end: SlotEnd::Reset }));
             parts = Parts { slots: parts.slots, ..Parts::default() };
@@ -115,8 +121,8 @@ impl Existing<'_> {
         if takes(Type::Map) && parts.fields {
             effects.append(&mut map::removal(*view, *context, room)?);
         }
-        if takes(Type::Sorted) && parts.ranked {
-            effects.append(&mut map::removal(view.at(&RANKED), *context, room)?);
+        for kind in parts.flat_kinds().filter(|kind| takes(Type::of_paths(*kind))) {
+            effects.append(&mut map::removal(view.at(kind.top()), *context, room)?);
         }
         Ok(effects)
     }

@@ -76,7 +76,7 @@ impl<'a> Plan<'a> {
             match write {
                 Write::Delete => plan.remove(path),
                 Write::Map(_) | Write::Touch => return Err(Refusal::TypeMisfit { named: Type::Map }),
-                Write::Sorted(_) => return Err(Refusal::WrongType { is: Type::Map }),
+                write if write.is_flat() => return Err(Refusal::WrongType { is: Type::Map }),
                 _ if path.is_root() => return Err(Refusal::WrongType { is: Type::Map }),
                 write => plan.write(path, *named, write)?,
             }

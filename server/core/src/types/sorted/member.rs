@@ -5,18 +5,16 @@ use crate::cell::{Cell, Head, Sibling, SlotId};
 use crate::decimal::Decimal;
 use crate::expiry::Generation;
 use crate::id::Dot;
-use crate::path::{Path, RANKED};
+use crate::path::{Path, PathKind};
 use crate::rows::{self, FieldRow, KeyRef, Origins};
 use crate::score::{Keep, NAMED_BYTES_MAX, Score, ScoreText, name_of};
 use crate::storage::{Read, StorageError};
 use crate::types::View;
 use crate::types::counter::Slots;
+use crate::types::ordered::PAGE_BYTES_MAX;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, Range};
-
-/// Bytes of members after which a page ends.
-pub(super) const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// Returns the write whose score a member has.
 pub(crate) fn winner(head: &Cell<Sibling>) -> Option<(Dot, ScoreText<'_>)> {
@@ -105,7 +103,7 @@ pub(crate) type NamedPage = (Vec<Scored>, Option<Vec<u8>>);
 /// long. It needs no stored order.
 pub(crate) fn members_from(view: View<'_>, from: &[u8], limit: usize) -> Result<NamedPage, StorageError> {
     let mut paths = BTreeSet::new();
-    let all = view.key_ref.at(&RANKED);
+    let all = view.key_ref.at(PathKind::Sorted.top());
     for of_slots in [false, true] {
         rows::scan_fields_from(view.disk, view.origins, all, of_slots, from, &mut |path, row| {
             if paths.len() > limit && paths.last().is_some_and(|last| path > *last) {

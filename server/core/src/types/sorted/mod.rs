@@ -15,7 +15,7 @@ mod write;
 
 pub(crate) use member::{members_from, score, scores_by_floor, winner};
 pub use ranking::Ranking;
-pub use read::{PageOrder, RankQuery, SortedPage};
+pub use read::SortedPage;
 pub(crate) use read::{page, rank, whole};
 pub(crate) use write::{present, update};
 

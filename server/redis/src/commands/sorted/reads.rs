@@ -2,21 +2,14 @@
 
 use super::replies;
 use crate::call::{Call, Name, Outcome};
-use crate::commands::arguments::{self, integer, is};
+use crate::commands::arguments::{self, Draw, is};
 use crate::commands::values;
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::plain_key::PlainType;
 use meridian_core::score::Place;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-/// Maximum number of members that ZRANDMEMBER draws with repetitions.
-const DRAWS_MAX: u64 = 100_000;
-
-/// Number of calls of ZRANDMEMBER. It keeps those of one millisecond apart.
-static CALLS: AtomicU64 = AtomicU64::new(0);
 
 pub(crate) fn zcard(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
     Ok(Reply::count(call.read_as(&keys[0], PlainType::Sorted, values::count)?.unwrap_or(0)))
@@ -59,17 +52,8 @@ pub(crate) fn zrank(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Ou
 }
 
 pub(crate) fn zrandmember(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
-    let count = words.get(2).map(|word| integer(word)).transpose()?;
-    let with_scores = match words.get(3..).unwrap_or_default() {
-        [] => false,
-        [option] if is(option, "withscores") => true,
-        _ => return Err(Error::SYNTAX),
-    };
-    let (wanted, repeats) = count.map_or((1, false), |count| (count.unsigned_abs(), count < 0));
-    if repeats && wanted > DRAWS_MAX {
-        return Err(Error::limit("ERR value is out of range: the limit is 100000 members"));
-    }
-    let seed = xxh3_64_with_seed(&CALLS.fetch_add(1, Ordering::Relaxed).to_le_bytes(), call.seed(&keys[0])?);
+    let Draw { is_single, wanted, repeats, with_values } = Draw::parse(words, Some("withscores"))?;
+    let seed = call.fresh_seed(keys[0].shard)?;
     let drawn = call.read_as(&keys[0], PlainType::Sorted, |key, budget| {
         let ranking = key.ranking()?;
         let all = ranking.count();
@@ -89,9 +73,5 @@ pub(crate) fn zrandmember(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>])
         Ok(drawn)
     })?;
     let mut drawn = drawn.unwrap_or_default();
-    Ok(if count.is_some() {
-        replies::members(drawn, with_scores)
-    } else {
-        drawn.pop().map(|it| it.member).into()
-    })
+    Ok(if is_single { drawn.pop().map(|it| it.member).into() } else { replies::members(drawn, with_values) })
 }

@@ -2,7 +2,7 @@
 
 use super::replies;
 use crate::call::{Call, Name, Outcome};
-use crate::commands::arguments::{count, float, is};
+use crate::commands::arguments::{count, float, is, multi_pop, timeout};
 use crate::commands::values;
 use crate::error::Error;
 use crate::reply::Reply;
@@ -100,23 +100,23 @@ pub(crate) fn zpop(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
     })
 }
 
-pub(crate) fn zmpop(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
-    count(&words[1], 1, "ERR numkeys should be greater than 0")?;
-    let ([_, ..], [end, options @ ..]) = (keys, &words[2 + keys.len()..]) else { return Err(Error::SYNTAX) };
-    if !is(end, "min") && !is(end, "max") {
-        return Err(Error::SYNTAX);
-    }
-    let mut wanted = None;
-    for option in options.chunks(2) {
-        wanted = match option {
-            [name, word] if is(name, "count") && wanted.is_none() => {
-                Some(count(word, 1, "ERR count should be greater than 0")?)
-            }
-            _ => return Err(Error::SYNTAX),
-        };
-    }
+/// Runs BZPOPMIN and BZPOPMAX.
+pub(crate) fn bzpop(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    timeout(&words[words.len() - 1])?;
     for name in keys {
-        let popped = pop(call, name, wanted.unwrap_or(1), is(end, "max"))?;
+        if let Some((member, score)) = pop(call, name, 1, is(&words[0], "bzpopmax"))?.pop().map(replies::pair)
+        {
+            return Ok(Reply::Array(vec![Reply::bulk(name.key.as_bytes()), member, score]));
+        }
+    }
+    Ok(Reply::NullArray)
+}
+
+/// Runs ZMPOP and BZMPOP.
+pub(crate) fn zmpop(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    let (end, wanted) = multi_pop(words, keys.len(), ["min", "max"])?;
+    for name in keys {
+        let popped = pop(call, name, wanted, end == 1)?;
         if !popped.is_empty() {
             let pairs =
                 popped.into_iter().map(|it| Reply::Array(<[Reply; 2]>::from(replies::pair(it)).into()));

@@ -172,7 +172,7 @@ async fn results(
                     read_result(service, &call, *found, &mut share).unwrap_or_else(failed)
                 }
                 (Place::Write, OperationReply::Written(written)) => {
-                    let value = write::written_json(written);
+                    let value = write::written_json(&written);
                     OperationResult {
                         status: if value.is_some() { 200 } else { 204 },
                         value,

@@ -8,6 +8,7 @@ use crate::http::consistency;
 use crate::http::json_fields::JsonFields;
 use crate::http::parameters::{Parameters, text_of};
 use crate::http::routes::kv::request::{KvRequest, SKIP_LARGE, check_overwrite, kv_request, parameters_of};
+use crate::http::routes::kv::waiting::WAIT;
 use crate::http::routes::operations;
 use hyper::Method;
 use meridian_api::error::Code;
@@ -22,8 +23,23 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 /// Fields of an operation that are the body of a POST. All others are parameters.
-const BODY_FIELDS: [&str; 9] =
-    ["op", "ops", "by", "members", "value", "content_type", "path", "member", "keep"];
+const BODY_FIELDS: [&str; 15] = [
+    "op",
+    "ops",
+    "by",
+    "members",
+    "value",
+    "content_type",
+    "path",
+    "member",
+    "keep",
+    "id",
+    "end",
+    "after",
+    "before",
+    "length",
+    "fields",
+];
 
 /// The fields of a JSON object, in their order.
 pub(in crate::http) type Fields<'a> = Vec<(String, &'a RawValue)>;
@@ -118,6 +134,11 @@ fn parse_one(bucket: Bucket, key: Key, mut fields: Fields<'_>) -> Result<BatchOp
         (Method::PUT, Some(Write::Put { content_type, value }), fields)
     } else {
         let ((write, named), rest) = post(fields)?;
+        if write.pops() {
+            return Err(invalid(
+                "a batch cannot pop, because it may be sent again: use a request of its own",
+            ));
+        }
         lifetime = named;
         (Method::POST, Some(write), rest)
     };
@@ -146,9 +167,10 @@ fn post(fields: Fields<'_>) -> Result<((Write, Lifetime), Fields<'_>), ApiError>
     if !has("op") && !has("ops") {
         return Err(invalid("an operation requires one of `get`, `put`, `delete`, `op` and `ops`"));
     }
+    let is_op = |op| fields.iter().any(|(name, value)| name == "op" && input::word(&text_of(value)) == op);
     // With a path, `type` is the type of the field. `ttl` is a parameter of other operations.
-    let names_field = has("path");
-    let expires = fields.iter().any(|(name, value)| name == "op" && input::word(&text_of(value)) == "expire");
+    let names_field = has("path") || is_op("restore");
+    let expires = is_op("expire");
     let is_in_body =
         |name: &str| BODY_FIELDS.contains(&name) || names_field && name == "type" || expires && name == "ttl";
     let (body, rest): (Vec<_>, Vec<_>) = fields.into_iter().partition(|(name, _)| is_in_body(name));
@@ -161,7 +183,10 @@ fn post(fields: Fields<'_>) -> Result<((Write, Lifetime), Fields<'_>), ApiError>
 fn parameters(fields: Fields<'_>, method: &Method) -> Result<Parameters, ApiError> {
     let pairs = fields.into_iter().map(|(name, value)| (name.into_bytes(), text_of(value).into_bytes()));
     let known = parameters_of(method)?.iter().filter(|name| !consistency::PARAMETERS.contains(name));
-    Parameters::of(pairs, &known.copied().filter(|name| *name != SKIP_LARGE).collect::<Vec<_>>())
+    Parameters::of(
+        pairs,
+        &known.copied().filter(|name| ![SKIP_LARGE, WAIT].contains(name)).collect::<Vec<_>>(),
+    )
 }
 
 pub(in crate::http) fn check_true(name: &str, value: &RawValue) -> Result<(), ApiError> {

@@ -13,16 +13,19 @@ pub(in crate::http) fn all() -> Value {
         "get": yes, "path": named("Pointer"), "contains": named("MemberName"), "member_prefix": text,
         "limit": named("Limit"), "cursor": text, "member": named("MemberName"), "order": words(&["asc", "desc", "member"]),
         "min": named("Score"), "max": named("Score"), "offset": {"type": "integer", "format": "int64", "minimum": 0},
+        "after": named("ElementId"), "registers": {"type": "boolean"},
     });
     let attempts = json!({"type": "integer", "format": "int64", "minimum": 0});
     let attempts = described(attempts, "Stores a strong key as an item of a queue, as a restore does.");
     let put = json!({"put": named("Value"), "content_type": named("ContentType"), "attempts": attempts});
     let push = json!({"push": named("Value"), "content_type": named("ContentType")});
     let update = json!({
-        "op": words(&[operations::schema::names(), &["push"]].concat()), "path": named("FieldPath"),
+        "op": words(operations::schema::names()), "path": named("FieldPath"),
         "by": named("Score"), "member": named("MemberName"), "keep": words(&["highest", "lowest"]),
         "members": named("Members"), "value": {},
-        "content_type": named("ContentType"),
+        "content_type": named("ContentType"), "id": named("ElementId"), "after": named("ElementId"),
+        "before": named("ElementId"), "end": words(&["front", "back"]), "fields": named("EntryFields"),
+        "length": {"type": "integer", "format": "int64", "minimum": 0},
     });
     let updates = json!({"ops": list(named("Operation"), 1, OPERATIONS_MAX)});
     let entry = any_of(&["BatchGet", "BatchPut", "BatchDelete", "BatchUpdate", "BatchUpdates", "BatchPush"]);

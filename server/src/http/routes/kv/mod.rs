@@ -2,6 +2,7 @@
 
 pub(in crate::http) mod list;
 pub(in crate::http) mod request;
+pub(in crate::http) mod waiting;
 pub(in crate::http) mod read;
 mod sorted;
 pub(in crate::http) mod write;
@@ -34,6 +35,6 @@ pub(in crate::http) async fn respond(
         read::respond(exchange, options, kv, parameters).await
     } else {
         // Without the box, reads would take more memory.
-        Box::pin(write::respond(exchange, options, kv, body)).await
+        Box::pin(write::respond(exchange, options, kv, parameters, body)).await
     }
 }

@@ -1,7 +1,8 @@
 //! GET and HEAD of a key: the whole value, one member, or a page of members or fields.
 
 use super::request::{KvRequest, SKIP_LARGE, refuse, set_context};
-use super::sorted;
+use super::{sorted, waiting};
+use crate::elements;
 use crate::http::answer::{Answer, ApiError, JSON, KEY_TYPE, not_modified, with_body};
 use crate::http::consistency;
 use crate::http::exchange::Exchange;
@@ -18,15 +19,18 @@ use meridian_api::error::Code;
 use meridian_api::header;
 use meridian_api::kv::with_parameter;
 use meridian_api::name::to_text;
+use meridian_core::awaited::Awaited;
 use meridian_core::cell::Type;
 use meridian_core::codec::Encode as _;
 use meridian_core::id::Dot;
 use meridian_core::name::ContentType;
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
+use meridian_core::stream_entry::EntryId;
 use meridian_core::types::Value;
-use meridian_core::types::sorted::{PageOrder, RankQuery};
+use meridian_core::types::ordered::{PageOrder, RankQuery};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
+use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_128;
 
 const SIBLINGS: HeaderName = HeaderName::from_static(header::SIBLINGS);
@@ -59,12 +63,43 @@ pub(super) async fn respond(
 ) -> Result<Answer, ApiError> {
     let Exchange { service, caller, parts, .. } = exchange;
     let skips_large = parameters.flag(SKIP_LARGE)?;
+    let wait = waiting::take(&mut parameters)?;
     let call = match read_request(service, &kv, parameters) {
         Ok(request) => ReadCall { bucket: kv.bucket, key: kv.key, request },
         Err(error) => return refuse(service, options, &kv, error),
     };
-    let served = service.read(caller, options, &call).await?;
+    let served = match wait {
+        None => service.read(caller, options, &call).await?,
+        Some(wait) => Box::pin(read_later(exchange, options, &call, wait)).await?,
+    };
     Ok(answer(service, &parts.headers, &call, skips_large, served))
+}
+
+/// Reads a stream as soon as it has entries after an id, or when the time is up.
+async fn read_later(
+    exchange: &Exchange<'_>,
+    options: CallOptions,
+    call: &ReadCall,
+    wait: Duration,
+) -> Result<Served<ReadReply>, ApiError> {
+    let after = match &call.request.part {
+        Part::Ranks(RankQuery { order: PageOrder::Ascending, after: Some(id), .. }) => {
+            EntryId::from_bytes(id)
+        }
+        _ => None,
+    };
+    let awaited = after.filter(|_| call.request.named == Some(Type::Stream)).ok_or_else(waiting::unfit)?;
+    let read = || exchange.service.read(&exchange.caller, options.clone(), call);
+    let is_empty =
+        |reply: &ReadReply| reply.found.read.value.as_ref().is_none_or(|it| Awaited::served(it) == 0);
+    Ok(waiting::repeat(
+        exchange,
+        (&call.bucket, &call.key, Awaited::EntryAfter(awaited)),
+        wait,
+        read,
+        is_empty,
+    )
+    .await?)
 }
 
 /// Returns the answer to a read that the service has served.
@@ -137,13 +172,25 @@ pub(in crate::http) fn read_request(
         let open = |cursor: &[u8]| service.tokens.open_page(&kv.bucket, &collection, cursor);
         cursor.as_deref().filter(|cursor| !cursor.is_empty()).map(open).transpose()
     };
-    let part = if let Some(part) = sorted::take(&mut parameters)? {
+    let (anchor, anchor_type) = anchor(&mut parameters)?.unzip();
+    let ordered = sorted::take(&mut parameters)?.or(anchor_type.map(|_| Part::Ranks(RankQuery::default())));
+    let part = if parameters.flag("registers")? {
+        let is_alone = ordered.is_none() && contains.is_none() && !is_page;
+        is_alone
+            .then_some(Part::Registers)
+            .ok_or_else(|| invalid("`registers` excludes pages and members"))?
+    } else if let Some(part) = ordered {
         match part {
             _ if contains.is_some() || prefix.is_some() => {
-                return Err(invalid("`contains` and `member_prefix` are not for a sorted set: use `member`"));
+                return Err(invalid(
+                    "`contains` and `member_prefix` are for sets and maps, which have no order",
+                ));
+            }
+            Part::Rank { .. } | Part::Ranks(RankQuery { offset: 1.., .. }) if anchor.is_some() => {
+                return Err(invalid("`after` excludes `member` and `offset`"));
             }
             Part::Ranks(query) => {
-                let after = after(scope(&Part::Ranks(query.clone())))?;
+                let after = after(scope(&Part::Ranks(query.clone())))?.or(anchor);
                 Part::Ranks(RankQuery { after, limit: limit.unwrap_or(LIMIT_USUAL), ..query })
             }
             _ if is_page => {
@@ -164,10 +211,24 @@ pub(in crate::http) fn read_request(
     } else {
         Part::Whole
     };
-    Ok(ReadRequest { named: kv.named, path, part })
+    if kv.named.zip(anchor_type).is_some_and(|(named, implied)| named != implied) {
+        return Err(invalid("`after` is not an id of the type that `type` names"));
+    }
+    Ok(ReadRequest { named: kv.named.or(anchor_type), path, part })
 }
 
-/// Returns the text that ties the cursor of a sorted set to its order.
+/// Takes the parameter `after`: the id of an item or an entry, and the type that it implies.
+fn anchor(parameters: &mut Parameters) -> Result<Option<(Vec<u8>, Type)>, ApiError> {
+    let Some(text) = parameters.text("after")? else { return Ok(None) };
+    let item = elements::item_id(text.trim()).map(|id| (id.as_bytes().to_vec(), Type::List));
+    let anchor =
+        item.or_else(|_| elements::entry_id(text.trim()).map(|id| (id.to_bytes().into(), Type::Stream)));
+    anchor
+        .map(Some)
+        .map_err(|_| invalid("`after` must be the id of an item or an entry, or 0 for a whole stream"))
+}
+
+/// Returns the text that ties a cursor to its order.
 fn scope(part: &Part) -> &'static str {
     match part {
         Part::Ranks(RankQuery { order: PageOrder::Descending, .. }) => "desc",
@@ -195,14 +256,17 @@ pub(in crate::http) fn part_json(
     next: Option<Vec<u8>>,
     skips_large: bool,
 ) -> Result<Option<Box<RawValue>>, ApiError> {
+    let ordered_cursor = || {
+        let collection = Collection { key, path: &request.path, prefix: scope(&request.part) };
+        next.as_ref().map(|last| service.tokens.page(bucket, &collection, last))
+    };
     Ok(match (&request.part, value) {
         (Part::Member(_), Value::Set(found)) => Some(raw(&!found.is_empty())),
         (Part::Whole, _) => None,
-        (part, Value::Sorted(page)) => {
-            let collection = Collection { key, path: &request.path, prefix: scope(part) };
-            let next = next.map(|last| service.tokens.page(bucket, &collection, &last));
-            Some(raw(&sorted::answer(part, page, next)))
-        }
+        (part, Value::Sorted(page)) => Some(raw(&sorted::answer(part, page, ordered_cursor()))),
+        (_, Value::List(page)) => Some(raw(&elements::list_page(page, ordered_cursor()))),
+        (_, Value::Stream(page)) => Some(raw(&elements::stream_page(page, ordered_cursor()))),
+        (_, Value::Distinct(sketch)) => Some(raw(&elements::registers(sketch))),
         (Part::Page { prefix, .. }, _) => {
             let collection = Collection { key, path: &request.path, prefix };
             let skipped =

@@ -115,9 +115,14 @@ pub(in crate::http) fn parameters_of(method: &Method) -> Result<&'static [&'stat
             "min",
             "max",
             "offset",
+            "after",
+            "registers",
+            "wait",
         ]),
         Method::PUT => Ok(&["type", KEY64, "consistency", "timeout", "overwrite", "ttl", "initial_ttl"]),
-        Method::POST => Ok(&["type", KEY64, "consistency", "timeout", "overwrite", "ttl", "initial_ttl"]),
+        Method::POST => {
+            Ok(&["type", KEY64, "consistency", "timeout", "overwrite", "ttl", "initial_ttl", "wait"])
+        }
         Method::DELETE => Ok(&["type", KEY64, "consistency", "timeout"]),
         Method::PATCH => Err(ApiError::new(Code::NotAvailable, "PATCH is not supported in this version")),
         _ => Err(ApiError::method("GET, HEAD, PUT, POST, DELETE")),

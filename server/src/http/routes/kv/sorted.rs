@@ -8,7 +8,8 @@ use meridian_api::name::from_text;
 use meridian_api::sorted::{self as json, MemberRank};
 use meridian_core::replica::read::Part;
 use meridian_core::score::Score;
-use meridian_core::types::sorted::{PageOrder, RankQuery, SortedPage};
+use meridian_core::types::ordered::{PageOrder, RankQuery};
+use meridian_core::types::sorted::SortedPage;
 use serde::Serialize;
 
 /// The answer to a read of a part.
@@ -20,7 +21,7 @@ pub(super) enum SortedPart {
     Page(json::SortedPage),
 }
 
-/// Takes the parameters that only a sorted set has. A page lacks its limit and its cursor.
+/// Takes the parameters that only ordered types have. A page lacks its limit and its cursor.
 pub(super) fn take(parameters: &mut Parameters) -> Result<Option<Part>, ApiError> {
     let order = parameters.text("order")?.map(|order| match &input::word(&order)[..] {
         "asc" => Ok(PageOrder::Ascending),
@@ -29,7 +30,7 @@ pub(super) fn take(parameters: &mut Parameters) -> Result<Option<Part>, ApiError
         _ => Err(invalid("`order` must be `asc`, `desc` or `member`")),
     });
     let offset = parameters.text("offset")?.map(|text| text.trim().parse::<u64>());
-    let offset = offset.transpose().map_err(|_| invalid("`offset` must be a number of members"))?;
+    let offset = offset.transpose().map_err(|_| invalid("`offset` must be a whole number from 0"))?;
     let (min, max) = (bound(parameters, "min")?, bound(parameters, "max")?);
     let (has_order, order) = (order.is_some(), order.transpose()?.unwrap_or_default());
     let is_descending = order == PageOrder::Descending;

@@ -2,10 +2,13 @@
 
 use super::read::{raw, value_answer};
 use super::request::{KvRequest, check_overwrite, refuse, set_context};
+use super::waiting;
+use crate::elements;
 use crate::http::answer::{Answer, ApiError, JSON, KEY_TYPE, json, no_content, with_body};
 use crate::http::exchange::Exchange;
 use crate::http::idempotency::{self, DUPLICATE};
 use crate::http::json_value::JsonValue;
+use crate::http::parameters::Parameters;
 use crate::http::routes::operations;
 use crate::http::{body, consistency};
 use crate::net::budget::Share;
@@ -17,15 +20,20 @@ use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, StatusCode};
+use meridian_api::elements::{Removed, Stored};
 use meridian_api::error::Code;
 use meridian_api::level::Unconfirmed;
 use meridian_api::sorted::Score;
+use meridian_core::awaited::Awaited;
 use meridian_core::cell::Type;
 use meridian_core::name::ContentType;
 use meridian_core::replica::write::{Write, WriteRequest, Written};
 use meridian_core::types::Value;
+use meridian_core::types::elements::Removal;
+use meridian_core::types::list::ListChange;
 use meridian_core::types::set::SetChange;
 use meridian_core::types::sorted::SortedChange;
+use meridian_core::types::stream::StreamChange;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
@@ -54,6 +62,7 @@ pub(super) async fn respond(
     exchange: &Exchange<'_>,
     options: CallOptions,
     mut kv: KvRequest,
+    mut parameters: Parameters,
     body: &mut Incoming,
 ) -> Result<Answer, ApiError> {
     let Exchange { service, caller, parts, .. } = exchange;
@@ -62,14 +71,25 @@ pub(super) async fn respond(
         Err(error) => return refuse(service, options, &kv, error),
     };
     let is_post = parts.method == Method::POST;
-    let preference = if is_post { preference(&parts.headers) } else { None };
+    // Any other answer to a pop would lose its item.
+    let preference = if is_post && !request.write.pops() { preference(&parts.headers) } else { None };
     let wants_value = match preference {
         Some(Preference::Representation) => WantsValue::Always,
         None if is_post => WantsValue::OfRegister,
         _ => WantsValue::Never,
     };
-    let call = WriteCall { bucket: kv.bucket.clone(), key: kv.key.clone(), request, wants_value };
-    let served = service.write(caller, options, call).await?;
+    let call = |request| WriteCall { bucket: kv.bucket.clone(), key: kv.key.clone(), request, wants_value };
+    let served = match waiting::take(&mut parameters)? {
+        None => service.write(caller, options, call(request)).await?,
+        Some(_) if !request.write.pops() => return refuse(service, options, &kv, waiting::unfit()),
+        Some(wait) => {
+            let pop = || service.write(caller, options.clone(), call(request.clone()));
+            let is_empty =
+                |reply: &WriteReply| reply.written == Written::List(ListChange::Popped(None).into());
+            Box::pin(waiting::repeat(exchange, (&kv.bucket, &kv.key, Awaited::Item), wait, pop, is_empty))
+                .await?
+        }
+    };
     Ok(answer(service, &kv, preference, served))
 }
 
@@ -127,7 +147,7 @@ fn render(
             Some(Unconfirmed { acks, wanted, value: None })
         }
         Reached::Unconfirmed { acks, wanted } => {
-            let value = value.as_ref().map_or_else(|| written_json(written), body_json);
+            let value = value.as_ref().map_or_else(|| written_json(&written), body_json);
             Some(Unconfirmed { acks, wanted, value })
         }
         Reached::Local | Reached::Level { .. } => None,
@@ -139,7 +159,7 @@ fn render(
                 value_answer(service, value).map_err(|error| ServiceError::from(error.problem).applied())?;
             if preference.is_some() { preferred(answer, "return=representation") } else { answer }
         }
-        None => written_answer(written),
+        None => written_answer(&written),
     };
     if let Some(unconfirmed) = unconfirmed {
         let (accepted, body) = json(&unconfirmed).into_parts();
@@ -185,8 +205,8 @@ pub(in crate::http) fn named_type(declared: &[u8]) -> Result<Option<ContentType>
 }
 
 /// Returns the answer that tells what a write has changed.
-fn written_answer(written: Written) -> Answer {
-    let key_type = match written {
+fn written_answer(written: &Written) -> Answer {
+    let key_type = match *written {
         Written::Done => return no_content(),
         Written::Put(key_type) | Written::Extremum(key_type, _) => key_type,
         Written::Counter(_) => Type::Counter,
@@ -194,6 +214,9 @@ fn written_answer(written: Written) -> Answer {
         Written::Flag(_) => Type::Flag,
         Written::Map(_) => Type::Map,
         Written::Sorted(_) => Type::Sorted,
+        Written::List(_) => Type::List,
+        Written::Stream(_) => Type::Stream,
+        Written::Distinct(_) => Type::Distinct,
     };
     let answer = written_json(written)
         .map_or_else(no_content, |body| with_body(StatusCode::OK, JSON, body.get().to_owned()));
@@ -201,8 +224,9 @@ fn written_answer(written: Written) -> Answer {
 }
 
 /// Returns the JSON that tells what a write has changed; `None` if there is nothing to tell.
-pub(in crate::http) fn written_json(written: Written) -> Option<Box<RawValue>> {
-    Some(match written {
+pub(in crate::http) fn written_json(written: &Written) -> Option<Box<RawValue>> {
+    let removed = |Removal { removed, count, more }| raw(&Removed::new(removed, count, more));
+    Some(match *written {
         Written::Done | Written::Put(_) => return None,
         Written::Counter(sum) => raw(&sum),
         Written::Sorted(SortedChange { score: Some(score), .. }) => raw(&Score(score.get())),
@@ -210,6 +234,16 @@ pub(in crate::http) fn written_json(written: Written) -> Option<Box<RawValue>> {
         | Written::Sorted(SortedChange { change: SetChange { added, removed, more }, .. }) => {
             raw(&ChangesView::Set { added, removed, more })
         }
+        Written::List(ref change) => match &**change {
+            ListChange::Stored { id, count } => {
+                raw(&Stored::new(id.as_ref().map(ToString::to_string), Some(*count)))
+            }
+            ListChange::Popped(item) => raw(&elements::item(item.as_ref()?)),
+            ListChange::Removed(removal) => removed(*removal),
+        },
+        Written::Stream(StreamChange::Appended(id)) => raw(&Stored::new(id.map(|id| id.to_string()), None)),
+        Written::Stream(StreamChange::Removed(removal)) => removed(removal),
+        Written::Distinct(change) => raw(&change.estimate?),
         Written::Flag(enabled) => raw(&enabled),
         Written::Extremum(_, number) => raw(&number),
         Written::Map(changed) => raw(&ChangesView::Map { changed }),

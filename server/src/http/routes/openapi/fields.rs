@@ -132,11 +132,13 @@ fn of_keys() -> Vec<FieldRow> {
         (
             "order.sorted",
             words(&["asc", "desc", "member"]),
-            "The order of a sorted set. With `desc`, the highest score comes first. `member` goes by name.",
+            "The order of a sorted set, list or stream. `member` goes through a sorted set by name.",
         ),
         ("min", named("Score"), "Reads a page of a sorted set from this score on."),
         ("max", named("Score"), "Reads a page of a sorted set up to this score."),
-        ("offset", count(0), "Skips this many members of a sorted set, unless there is a cursor."),
+        ("offset", count(0), "Skips this many members, items or entries, unless there is a cursor."),
+        ("after.element", named("ElementId"), "Reads a page of a list or stream after this id."),
+        ("registers", flag(), "Reads the registers of a `distinct` instead of its estimate."),
         ("skip_large", flag(), "Skips a field that is too large for a page, and names it in `skipped`."),
         ("overwrite", flag(), "Replaces all values that the node has, whatever the context."),
         ("ttl", named("Time"), "The time to live of a merging key: `1ms` to `36500d`."),
@@ -145,7 +147,7 @@ fn of_keys() -> Vec<FieldRow> {
         (
             "wait",
             named("Time"),
-            "Holds a `take` or a PUT with a condition until it can succeed: at most `60s`.",
+            "Holds a `pop`, a `take`, a PUT with a condition, or a read of a stream until it succeeds: at most `60s`.",
         ),
     ]
 }

@@ -18,7 +18,8 @@ const RETRY: &[Code] = &[IdempotencyKeyInvalid, IdempotencyExpired, IdempotencyM
 /// The errors of a request that carries values.
 const VALUE: &[Code] = &[LeaseNotFound, ValueTooLarge, ContextTooOld, ContextRequired, StrongFull];
 /// The errors of the operations in a body.
-const OPERATION: &[Code] = &[UnknownOperation, KeyNotFound, TooManyOperations, NotAnInteger];
+const OPERATION: &[Code] =
+    &[UnknownOperation, KeyNotFound, ItemNotFound, IdUnavailable, TooManyOperations, NotAnInteger];
 
 const READ_HEADERS: &str = "ETag Meridian-Consistency Meridian-Context Meridian-Expires-In Meridian-Hidden \
     Meridian-Revision Meridian-Served-By Meridian-Session Meridian-Siblings Meridian-Staleness Meridian-Type";
@@ -34,7 +35,7 @@ pub(super) fn keys() -> Vec<ApiOperation> {
     let bytes = json!({"schema": {"type": "string", "format": "binary"}});
     let get = ApiOperation::new("get /v1/kv/{bucket}/{key}", "getKey", "Read a key")
         .takes("type path contains member_prefix limit cursor skip_large consistency timeout max_staleness stale")
-        .takes("member order.sorted min max offset")
+        .takes("member order.sorted min max offset after.element registers wait")
         .takes("Meridian-Session If-Match If-None-Match.read")
         .with_headers(READ_HEADERS)
         .answers(

@@ -58,6 +58,9 @@ fn answers() -> Value {
     types.subschema_for::<inspect::InspectView<'_>>();
     types.subschema_for::<kv::read::CollectionPage<'_>>();
     types.subschema_for::<kv::write::ChangesView>();
+    types.subschema_for::<meridian_api::elements::Stored>();
+    types.subschema_for::<meridian_api::elements::Removed>();
+    types.subschema_for::<meridian_api::elements::Registers>();
     types.subschema_for::<ExportLine>();
     types.subschema_for::<ClusterLoad>();
     types.subschema_for::<PlanReply>();
@@ -112,15 +115,16 @@ fn scalars() -> Value {
 
 /// Returns the schemas of answers whose form depends on the type of the key, and of events.
 fn unions() -> Value {
-    let number =
-        json!({"type": "integer", "description": "A counter, `max` or `min`. A counter can exceed 64 bits."});
+    let number = json!({"type": "integer", "description": "A counter, `max`, `min` or `distinct`. A counter can exceed 64 bits."});
     let flag = json!({"type": "boolean", "description": "A flag, or the answer to `contains`."});
     let set = json!({"type": "array", "items": {"type": "string"}, "description": "A set, in byte order."});
     let map = json!({"type": "object", "additionalProperties": true, "description": "A map."});
-    let stored = json!({"description": "A `register` or `multi`: any JSON that a client has stored."});
+    let stored = json!({"description": "A `register`, `multi` or list: any JSON that a client has stored."});
     let absent = json!({"type": "null", "description": "A member that the sorted set lacks."});
     let rank = json!({"type": "integer", "format": "int64", "minimum": 0});
     let members = json!({"type": "array", "items": named("ScoredMember"), "description": "A sorted set."});
+    let text = json!({"type": "string"});
+    let entries = json!({"type": "array", "items": named("StreamEntry"), "description": "A stream."});
     let event = |name: &str, description, required: &[&str], data: Value| {
         let data = json!({"type": "string", "contentMediaType": "application/json", "contentSchema": data});
         let fields = json!({
@@ -137,15 +141,30 @@ fn unions() -> Value {
             "A page of a sorted set. `count` is the number of members between `min` and `max`.", &["members", "count"],
             json!({"members": members, "count": rank, "next": {"type": "string"}}),
         ),
+        "ListItem": object(
+            "An item of a list. It has a content type unless its value is JSON.", &["id", "value"],
+            json!({"id": text, "value": {}, "content_type": text}),
+        ),
+        "ListPage": object(
+            "A page of a list, which has `count` items.", &["items", "count"],
+            json!({"items": {"type": "array", "items": named("ListItem")}, "count": rank, "next": text}),
+        ),
+        "StreamEntry": object("An entry of a stream.", &["id", "fields"], json!({"id": text, "fields": named("EntryFields")})),
+        "StreamPage": object(
+            "A page of a stream, which has `count` entries, and has had `removed` more.", &["entries", "count", "last_id", "removed"],
+            json!({"entries": entries, "count": rank, "last_id": text, "deleted_id": text, "removed": rank, "next": text}),
+        ),
         "MemberRank": object("The place of a member.", &["score", "rank"], json!({"score": named("Score"), "rank": rank})),
         "ReadResult": {
             "description": "The value of a key, or a part of it. `Meridian-Type` tells which form it has.",
             // Generated clients take the first form that fits, and any object fits a page.
-            "anyOf": [number, flag, set, members, map, named("CollectionPage"), named("SortedPage"), named("MemberRank"), absent, stored],
+            "anyOf": [number, flag, set, members, entries, map, named("CollectionPage"), named("SortedPage"), named("MemberRank"),
+                named("ListPage"), named("StreamPage"), named("Registers"), absent, stored],
         },
         "UpdateResult": {
             "description": "The new value, the changes of a set or map, or an item of a queue.",
-            "anyOf": [number, named("Score"), flag, named("Changes"), named("Taken"), named("Pushed"), set, members, map, stored],
+            "anyOf": [number, named("Score"), flag, named("Changes"), named("Taken"), named("Pushed"),
+                named("ListItem"), named("Removed"), named("Stored"), set, members, entries, map, stored],
         },
         "Event": {
             "description": "One server-sent event of a watch.",

@@ -6,7 +6,7 @@ use meridian_core::replica::write::OPERATIONS_MAX;
 use serde_json::{Value, json};
 
 /// The names of the schemas of the operations on merging keys.
-const MERGING: [&str; 11] = [
+const MERGING: [&str; 19] = [
     "Set",
     "Increment",
     "Add",
@@ -16,6 +16,14 @@ const MERGING: [&str; 11] = [
     "SetScore",
     "IncrementScore",
     "RemoveMember",
+    "Push",
+    "Pop",
+    "Insert",
+    "Replace",
+    "RemoveById",
+    "Trim",
+    "Append",
+    "Restore",
     "Expire",
     "Persist",
 ];
@@ -27,8 +35,7 @@ pub(in crate::http) fn all() -> Value {
     let member = named("MemberName");
     let ops = list(named("Operation"), 1, OPERATIONS_MAX);
     let path = list(named("MemberName"), 0, DEPTH_MAX);
-    let push = json!({"op": words(&["push"]), "value": named("Value"), "content_type": named("ContentType")});
-    json!({
+    let mut all = json!({
         "Members": list(named("MemberName"), 1, OPERATIONS_MAX),
         "FieldPath": described(path, "A field of a map, from the key down. Only `remove` takes an empty path."),
         "Set": on_field(
@@ -47,6 +54,11 @@ pub(in crate::http) fn all() -> Value {
             &["reset", "clear", "enable", "disable"], &[], json!({}),
         ),
         "Score": {"description": "A score of a sorted set.", "anyOf": [{"type": "number"}, words(&["inf", "-inf"])]},
+        "ElementId": {"type": "string", "description": "The id of an item of a list, or of an entry of a stream.", "examples": ["0"]},
+        "EntryFields": {
+            "type": "object", "minProperties": 1, "additionalProperties": true, "examples": [{"level": "warn"}],
+            "description": "The fields of an entry. Each value is a string, or `{\"base64\":\"…\"}`.",
+        },
         "SetScore": object(
             "Gives a member of a sorted set a score, unless `keep` keeps the present one.", &["op", "member", "value"],
             json!({"op": words(&["score"]), "member": member, "value": named("Score"), "keep": words(&["highest", "lowest"])}),
@@ -60,15 +72,79 @@ pub(in crate::http) fn all() -> Value {
         ),
         "Expire": object("Sets the time to live.", &["op", "ttl"], json!({"op": words(&["expire"]), "ttl": named("Time")})),
         "Persist": object("Removes the time to live.", &["op"], json!({"op": words(&["persist"])})),
-        "Push": object("Adds an item to a queue in a strong bucket.", &["op", "value"], push),
         "TakeOrRelease": object(
             "Takes the oldest item of a queue with `?lease=`, or returns an item with `If-Match`.",
             &["op"], json!({"op": words(&["take", "release"])}),
         ),
         "Operation": any_of(&MERGING),
         "Operations": object("Operations that apply together: all for one type, or all with a `path`.", &["ops"], json!({"ops": ops})),
-        "Update": any_of(&[&MERGING[..], &["Operations", "Push", "TakeOrRelease"]].concat()),
-    })
+        "Update": any_of(&[&MERGING[..], &["Operations", "TakeOrRelease"]].concat()),
+    });
+    for (name, op, description, required, mut fields) in on_elements() {
+        fields["op"] = words(&[op]);
+        all[name] = object(description, &[&["op"], required].concat(), fields);
+    }
+    all
+}
+
+/// Returns the operations on lists and streams: the name of the schema, that of the operation, the
+/// description, the required fields, and all fields.
+fn on_elements() -> [(&'static str, &'static str, &'static str, &'static [&'static str], Value); 8] {
+    let (id, end) = (named("ElementId"), words(&["front", "back"]));
+    let (value, content_type) = (named("Value"), named("ContentType"));
+    let length = json!({"type": "integer", "format": "int64", "minimum": 0});
+    [
+        (
+            "Push",
+            "push",
+            "Adds an item to a list, by default at its back, or to a queue in a strong bucket.",
+            &["value"],
+            json!({"value": value, "content_type": content_type, "end": end}),
+        ),
+        ("Pop", "pop", "Takes an item from a list, by default at its front.", &[], json!({"end": end})),
+        (
+            "Insert",
+            "insert",
+            "Adds an item to a list, `after` or `before` another one.",
+            &["value"],
+            json!({"value": value, "content_type": content_type, "after": id, "before": id}),
+        ),
+        (
+            "Replace",
+            "replace",
+            "Gives an item of a list another value.",
+            &["id", "value"],
+            json!({"id": id, "value": value, "content_type": content_type}),
+        ),
+        (
+            "RemoveById",
+            "remove",
+            "Removes an item of a list, or an entry of a stream.",
+            &["id"],
+            json!({"id": id}),
+        ),
+        (
+            "Trim",
+            "trim",
+            "Removes up to 1,000 items or entries, by default at the front, until `length` are left.",
+            &["length"],
+            json!({"length": length, "end": end}),
+        ),
+        (
+            "Append",
+            "append",
+            "Adds an entry to a stream.",
+            &["fields"],
+            json!({"fields": named("EntryFields"), "id": id}),
+        ),
+        (
+            "Restore",
+            "restore",
+            "Stores the `value` of a line of an export, with its ids.",
+            &["type", "value"],
+            json!({"type": words(&["list", "stream", "distinct"]), "value": {}}),
+        ),
+    ]
 }
 
 /// Returns the names of the operations that the parser knows.

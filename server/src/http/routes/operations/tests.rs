@@ -1,8 +1,10 @@
 //! Valid and invalid operations.
 
+use super::json::DEPTH_MAX;
 use super::*;
 use meridian_core::cell::Type;
 use meridian_core::expiry::Ttl;
+use meridian_core::name::ContentType;
 
 fn code(body: &str) -> Code {
     parse(body.as_bytes()).expect_err(body).problem.code

@@ -3,18 +3,18 @@
 use crate::http::answer::{ApiError, CONTEXT};
 use crate::http::exchange::Exchange;
 use crate::http::parameters::{Parameters, invalid};
+use crate::http::routes::kv::waiting;
 use crate::http::{consistency, idempotency, names};
 use crate::service::error::ServiceError;
 use crate::service::strong::StrongOptions;
 use hyper::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use meridian_api::error::Code;
-use meridian_api::strong::{WAIT_MAX, revision_of};
+use meridian_api::strong::revision_of;
 use meridian_core::cell::Type;
 use meridian_core::strong::{LeaseId, Precondition};
-use std::time::Duration;
 
 /// The parameters that [`check_register`] refuses.
-pub(super) const MERGING_ONLY: [&str; 12] = [
+pub(super) const MERGING_ONLY: [&str; 14] = [
     "ttl",
     "initial_ttl",
     "path",
@@ -27,6 +27,8 @@ pub(super) const MERGING_ONLY: [&str; 12] = [
     "min",
     "max",
     "offset",
+    "after",
+    "registers",
 ];
 
 /// Takes the options out of a request. Any level is accepted, because `strong` meets them all.
@@ -45,9 +47,9 @@ pub(super) fn take(exchange: &Exchange<'_>, parameters: &mut Parameters) -> Resu
             "`timeout` must be more than 0: a strong request needs the time to reach a majority",
         ));
     }
-    let wait = parameters.duration("wait", Some(Duration::from_secs(1)))?.unwrap_or_default();
-    if wait > WAIT_MAX {
-        return Err(invalid("`wait` must be at most 60s; a number without a unit is seconds"));
+    let wait = waiting::take(parameters)?.unwrap_or_default();
+    if parts.method.is_safe() && !wait.is_zero() {
+        return Err(invalid("a read of a strong key cannot wait: use a watch"));
     }
     let rule = service.node.membership().version().keys;
     let key = if parts.method.is_safe() { None } else { idempotency::key(rule, parts)? };

@@ -17,9 +17,11 @@ const PIPELINE_BYTES: usize = 2 << 20;
 /// in parts. Both leave room below the limits of the target.
 const PART_BYTES_MAX: usize = 15 << 20;
 const PART_LENGTH_MAX: usize = 20_000;
+/// Number of items in a page of a long list. One page is consistent even while the list changes.
+const LIST_PAGE_LENGTH: usize = 100_000;
 /// Allowance for the bytes that frame or hold an item.
 const ITEM_OVERHEAD_BYTES: usize = 48;
-/// Number of times that a key is read while its type changes. Then it is skipped.
+/// Number of times that a key is read while it changes. Then it is skipped.
 const ATTEMPTS_MAX: usize = 5;
 /// Number of skipped keys that are remembered. After that a key may be named again.
 const NAMED_MAX: usize = 1 << 20;
@@ -112,9 +114,9 @@ impl<'a> Copier<'a> {
     fn copy_requested(&mut self, requested: &[(&[u8], Shape)]) -> Result<(), String> {
         let mut others = Vec::new();
         for &(key, shape) in requested {
-            match self.source.receive(shape)? {
+            match self.source.receive()? {
                 Ok(Sight::Present(portion)) if is_whole(&portion) => {
-                    self.queue(KeyWrite::put(key, shape, &portion.items, true, portion.expires_at_ms))?;
+                    self.queue(KeyWrite::put(key, shape, &portion.items, 0, portion.expires_at_ms))?;
                 }
                 Ok(Sight::Gone) => self.leave_out(key, None, false)?,
                 _ => others.push(key),
@@ -145,12 +147,12 @@ impl<'a> Copier<'a> {
             }
             return if *has_parts { self.flush() } else { Ok(()) };
         }
-        self.leave_out(key, Some("its type keeps changing"), *has_parts)?;
+        self.leave_out(key, Some("it keeps changing while it is read"), *has_parts)?;
         self.flush()
     }
 
     /// Writes all parts of a key but the last one, which it returns. Returns `None` if the type has
-    /// changed.
+    /// changed, or if the items of a list have moved between two pages.
     fn copy_pages(
         &mut self,
         key: &[u8],
@@ -159,16 +161,17 @@ impl<'a> Copier<'a> {
     ) -> Result<Option<Sight<KeyWrite>>, String> {
         let width = shape.width();
         let mut cursor = CURSOR_START.to_vec();
-        let mut length = PAGE_LENGTH;
+        let mut length = if shape == Shape::List { LIST_PAGE_LENGTH } else { PAGE_LENGTH };
+        let length_max = if shape == Shape::Stream { PAGE_LENGTH } else { width * PART_LENGTH_MAX };
         let mut part = Vec::new();
         let mut bytes = 0;
-        let mut is_first = true;
+        let (mut written, mut overlap) = (0, None);
         loop {
             if !self.is_change && self.target.settings.stops_within(Duration::ZERO) {
                 return Err("interrupted".into());
             }
             self.source.request(key, shape, &cursor, length);
-            let portion = match self.source.receive(shape)? {
+            let portion = match self.source.receive()? {
                 Ok(Sight::Present(portion)) => portion,
                 Ok(Sight::Gone) => return Ok(Some(Sight::Gone)),
                 Ok(Sight::Unfit(reason)) => return Ok(Some(Sight::Unfit(reason))),
@@ -179,14 +182,19 @@ impl<'a> Copier<'a> {
                 }
                 Err(Reread::PageTooLarge) => return Ok(Some(Sight::Unfit("a value is too large".into()))),
             };
-            for entry in portion.items.chunks(width) {
-                if bytes + size(entry) > PART_BYTES_MAX || part.len() == width * PART_LENGTH_MAX {
+            if overlap.is_some() && portion.items.first() != overlap.as_ref() {
+                return Ok(None);
+            }
+            let repeated = usize::from(overlap.is_some());
+            overlap = portion.items.last().filter(|_| shape == Shape::List).cloned();
+            for entry in portion.items[repeated..].chunks(width) {
+                if bytes + size(entry) > PART_BYTES_MAX || part.len() == length_max {
                     *has_parts = true;
-                    let write = KeyWrite::put(key, shape, &mem::take(&mut part), is_first, None);
+                    let write = KeyWrite::put(key, shape, &part, written, None);
                     if let Some(error) = send(&mut self.target, slice::from_ref(&write))?.remove(0) {
                         return Ok(Some(Sight::Unfit(refused(&error))));
                     }
-                    is_first = false;
+                    written += mem::take(&mut part).len();
                     bytes = 0;
                 }
                 bytes += size(entry);
@@ -194,7 +202,7 @@ impl<'a> Copier<'a> {
             }
             cursor = portion.cursor;
             if cursor == CURSOR_START {
-                let last = KeyWrite::put(key, shape, &part, is_first, portion.expires_at_ms);
+                let last = KeyWrite::put(key, shape, &part, written, portion.expires_at_ms);
                 return Ok(Some(Sight::Present(last)));
             }
         }

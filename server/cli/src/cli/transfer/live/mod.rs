@@ -6,6 +6,7 @@
 mod copy;
 mod follow;
 mod link;
+mod streams;
 mod read;
 mod url;
 mod write;

@@ -1,8 +1,10 @@
 //! Reading of keys from the source. Nothing here writes.
 
 use super::link::{Link, TOO_LARGE, first_error};
+use super::streams::{self, EntryPage, HAS_GROUPS};
 use meridian_core::name::{KEY_BYTES_MAX, MEMBER_BYTES_MAX};
 use meridian_redis::reply::Reply;
+use std::collections::VecDeque;
 use std::mem;
 
 /// Maximum size of a value with any `value-bytes-max`. A key with a larger one is skipped.
@@ -22,6 +24,8 @@ pub(super) enum Shape {
     Hash,
     Set,
     Sorted,
+    List,
+    Stream,
 }
 
 impl Shape {
@@ -39,10 +43,11 @@ pub(super) enum Sight<T> {
     Unfit(String),
 }
 
-/// A string, or a part of a hash or set.
+/// A string, or a part of a collection.
 pub(super) struct Portion {
     /// The value, or the members, or fields and values in turn, or members and scores.
     pub(super) items: Vec<Vec<u8>>,
+    /// The place of the next page. That of a list begins with the last item of this one.
     pub(super) cursor: Vec<u8>,
     pub(super) expires_at_ms: Option<i64>,
 }
@@ -57,12 +62,14 @@ pub(super) struct KeyReader<'a> {
     pub(super) link: Link<'a>,
     /// False before Redis 7, which added PEXPIRETIME.
     has_expiry_times: bool,
+    /// The type of each page that was requested, and for a list the index of its first item.
+    requested: VecDeque<(Shape, usize)>,
 }
 
 impl<'a> KeyReader<'a> {
     pub(super) fn new(mut link: Link<'a>) -> Result<KeyReader<'a>, String> {
         let has_expiry_times = matches!(link.try_call(&[b"PEXPIRETIME", b"key"])?, Reply::Integer(_));
-        Ok(KeyReader { link, has_expiry_times })
+        Ok(KeyReader { link, has_expiry_times, requested: VecDeque::new() })
     }
 
     /// Returns the next cursor and a page of keys.
@@ -87,6 +94,8 @@ impl<'a> KeyReader<'a> {
                 "hash" => Sight::Present((Shape::Hash, PAGE_BYTES_GUESS)),
                 "set" => Sight::Present((Shape::Set, PAGE_BYTES_GUESS)),
                 "zset" => Sight::Present((Shape::Sorted, PAGE_BYTES_GUESS)),
+                "list" => Sight::Present((Shape::List, PAGE_BYTES_GUESS)),
+                "stream" => Sight::Present((Shape::Stream, PAGE_BYTES_GUESS)),
                 other => Sight::Unfit(format!("unsupported type: {other}")),
             });
         }
@@ -109,15 +118,20 @@ impl<'a> KeyReader<'a> {
     /// Queues the commands that read a page and the expiry time in one step.
     pub(super) fn request(&mut self, key: &[u8], shape: Shape, cursor: &[u8], length: usize) {
         self.link.queue(&[b"MULTI"]);
-        if shape == Shape::String {
-            self.link.queue(&[b"GET", key]);
-        } else {
-            let name = match shape {
-                Shape::Hash => b"HSCAN",
-                Shape::Sorted => b"ZSCAN",
-                Shape::Set | Shape::String => b"SSCAN",
-            };
-            self.link.queue(&[name, key, cursor, b"COUNT", length.to_string().as_bytes()]);
+        let first = str::from_utf8(cursor)
+            .ok()
+            .and_then(|it| it.parse().ok())
+            .filter(|_| shape == Shape::List)
+            .unwrap_or(0);
+        let [count, last] = [length, first + length].map(|number| number.to_string().into_bytes());
+        self.requested.push_back((shape, first));
+        match shape {
+            Shape::String => self.link.queue(&[b"GET", key]),
+            Shape::Hash => self.link.queue(&[b"HSCAN", key, cursor, b"COUNT", &count]),
+            Shape::Set => self.link.queue(&[b"SSCAN", key, cursor, b"COUNT", &count]),
+            Shape::Sorted => self.link.queue(&[b"ZSCAN", key, cursor, b"COUNT", &count]),
+            Shape::List => self.link.queue(&[b"LRANGE", key, cursor, &last]),
+            Shape::Stream => self.link.queue(&[b"XRANGE", key, cursor, b"+", b"COUNT", &count]),
         }
         if self.has_expiry_times {
             self.link.queue(&[b"PEXPIRETIME", key]);
@@ -125,12 +139,21 @@ impl<'a> KeyReader<'a> {
             self.link.queue(&[b"PTTL", key]);
             self.link.queue(&[b"TIME"]);
         }
+        match shape {
+            Shape::List => self.link.queue(&[b"LLEN", key]),
+            Shape::Stream => self.link.queue(&[b"XINFO", b"STREAM", key]),
+            _ => {}
+        }
         self.link.queue(&[b"EXEC"]);
     }
 
     /// Reads the replies to the oldest [`KeyReader::request`].
-    pub(super) fn receive(&mut self, shape: Shape) -> Result<Result<Sight<Portion>, Reread>, String> {
-        for _ in 0..if self.has_expiry_times { 3 } else { 4 } {
+    pub(super) fn receive(&mut self) -> Result<Result<Sight<Portion>, Reread>, String> {
+        let (shape, first) = self.requested.pop_front().expect("a page was requested");
+        for _ in 0..3
+            + usize::from(!self.has_expiry_times)
+            + usize::from(matches!(shape, Shape::List | Shape::Stream))
+        {
             if let Reply::Error(error) = self.link.receive()? {
                 return Err(self.link.failed(&error));
             }
@@ -139,7 +162,7 @@ impl<'a> KeyReader<'a> {
         match first_error(&reply) {
             Some(TOO_LARGE) => Ok(Err(Reread::PageTooLarge)),
             Some(error) if error.starts_with("WRONGTYPE") => Ok(Err(Reread::TypeChanged)),
-            _ => take_portion(&mut reply, shape).map(Ok).ok_or_else(|| self.link.unexpected(&reply)),
+            _ => take_portion(&mut reply, shape, first).map(Ok).ok_or_else(|| self.link.unexpected(&reply)),
         }
     }
 }
@@ -150,8 +173,10 @@ pub(super) fn is_valid_key(key: &[u8]) -> bool {
 }
 
 /// Takes the contents of the reply to EXEC. Returns `None` if it has another form.
-fn take_portion(reply: &mut Reply, shape: Shape) -> Option<Sight<Portion>> {
+fn take_portion(reply: &mut Reply, shape: Shape, first: usize) -> Option<Sight<Portion>> {
     let Reply::Array(replies) = reply else { return None };
+    let facts =
+        replies.split_off(replies.len().checked_sub(matches!(shape, Shape::List | Shape::Stream).into())?);
     let [value, Reply::Integer(expiry_ms), clock @ ..] = &mut replies[..] else { return None };
     let expires_at_ms = match (*expiry_ms, clock) {
         (-2, _) => return Some(Sight::Gone),
@@ -159,9 +184,19 @@ fn take_portion(reply: &mut Reply, shape: Shape) -> Option<Sight<Portion>> {
         (time, []) => Some(time),
         (left, [now, ..]) => Some(left.saturating_add(milliseconds(now)?)),
     };
-    let (cursor, items) = match value {
-        Reply::Bulk(value) => (CURSOR_START.to_vec(), vec![mem::take(value)]),
-        page => take_page(page)?,
+    let cursor = |next: Option<String>| next.map_or(CURSOR_START.to_vec(), String::into_bytes);
+    let (cursor, items) = match (value, facts.first()) {
+        (Reply::Bulk(value), None) => (cursor(None), vec![mem::take(value)]),
+        (page, None) => take_page(page)?,
+        (page, Some(Reply::Integer(length))) => {
+            let items = take_strings(page)?;
+            let end = first + items.len();
+            (cursor((end < *length as usize).then(|| (end - 1).to_string())), items)
+        }
+        (page, Some(info)) => match streams::page(page, info)? {
+            EntryPage::Items(items, next) => (cursor(next), items),
+            EntryPage::HasGroups => return Some(Sight::Unfit(HAS_GROUPS.into())),
+        },
     };
     let mut names = items.iter().step_by(shape.width());
     Some(if matches!(shape, Shape::Hash | Shape::Set) && names.any(|name| name.len() > MEMBER_BYTES_MAX) {

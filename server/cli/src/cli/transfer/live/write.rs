@@ -1,7 +1,8 @@
-//! Writing of keys to the target. Every write can be repeated.
+//! Writing of keys to the target. Every write can be repeated, but for later parts of a stream.
 
 use super::link::{Link, encode, first_error, is_temporary};
 use super::read::Shape;
+use super::streams;
 use std::time::Instant;
 
 /// The commands that change one key in one step.
@@ -18,12 +19,12 @@ impl KeyWrite {
         KeyWrite::of(key, None, &[&[b"DEL", key]])
     }
 
-    /// Replaces the key with the items if `is_first`, and else adds them.
+    /// Adds items to the `written` ones before them. The first ones replace the key.
     pub(super) fn put(
         key: &[u8],
         shape: Shape,
         items: &[Vec<u8>],
-        is_first: bool,
+        written: usize,
         expires_at_ms: Option<i64>,
     ) -> KeyWrite {
         let name: &[u8] = match shape {
@@ -31,6 +32,7 @@ impl KeyWrite {
             Shape::Hash => b"HSET",
             Shape::Set => b"SADD",
             Shape::Sorted => b"ZADD",
+            Shape::List | Shape::Stream => b"RPUSH",
         };
         let mut add = vec![name, key];
         add.extend(items.iter().map(Vec::as_slice));
@@ -46,9 +48,18 @@ impl KeyWrite {
         }
         let delete = [b"DEL", key];
         let expire = [b"PEXPIREAT", key, time.as_deref().unwrap_or_default()];
+        // An earlier attempt may have pushed these items.
+        let last = written.saturating_sub(1).to_string();
+        let undo = [b"LTRIM", key, b"0", last.as_bytes()];
+        let entries: Vec<_> =
+            items.iter().filter(|_| shape == Shape::Stream).map(|it| streams::command(it, key)).collect();
+        let appends: Vec<Vec<_>> =
+            entries.iter().map(|words| words.iter().map(Vec::as_slice).collect()).collect();
         let mut commands: Vec<&[&[u8]]> = vec![&[b"MULTI"]];
-        commands.extend(is_first.then_some(&delete[..]));
-        commands.extend((!items.is_empty()).then_some(&add[..]));
+        commands.extend((written == 0).then_some(&delete[..]));
+        commands.extend((written > 0 && shape == Shape::List).then_some(&undo[..]));
+        commands.extend((!items.is_empty() && shape != Shape::Stream).then_some(&add[..]));
+        commands.extend(appends.iter().map(Vec::as_slice));
         commands.extend(time.is_some().then_some(&expire[..]));
         commands.push(&[b"EXEC"]);
         KeyWrite::of(key, Some(shape), &commands)

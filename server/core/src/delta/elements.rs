@@ -1,0 +1,42 @@
+//! The effects that the elements of flat collections may have.
+
+use super::Effect;
+use crate::cell::{Head, Sibling, SlotUnit};
+use crate::item_id::ItemId;
+use crate::path::{Path, PathKind};
+use crate::score::ScoreText;
+use crate::sketch::Sketch;
+use crate::stream_entry::{EntryFields, EntryId, StreamState};
+
+/// False if an effect gives a flat collection something other than its elements, or makes a field
+/// such a collection.
+pub(super) fn suits(effect: &Effect, path: &Path) -> bool {
+    match (effect, path.fields()) {
+        (Effect::Head { put: Some(Sibling { head: Some(head), .. }), .. }, _)
+            if head.key_type().is_flat() =>
+        {
+            path.is_root()
+        }
+        _ if !path.is_flat() => true,
+        (Effect::Remove { .. }, _) | (Effect::Head { put: None, .. }, [_]) => true,
+        (Effect::Head { put: Some(Sibling { head: Some(Head::Register(register)), .. }), .. }, [name]) => {
+            is_element(path.kind(), name.as_bytes(), &register.value)
+        }
+        (
+            Effect::Increment { unit: SlotUnit::Fine, .. } | Effect::Reset { .. } | Effect::Drop { .. },
+            [_],
+        ) => path.is_ranked(),
+        _ => false,
+    }
+}
+
+fn is_element(kind: PathKind, name: &[u8], value: &[u8]) -> bool {
+    match (kind, name) {
+        (PathKind::Sorted, _) => ScoreText::parse(value).is_some(),
+        (PathKind::List, _) => ItemId::is_valid(name),
+        (PathKind::Stream, []) => StreamState::parse(value).is_some(),
+        (PathKind::Stream, _) => EntryId::from_bytes(name).is_some() && EntryFields::is_valid(value),
+        (PathKind::Distinct, [number]) => Sketch::from_part(*number, value).is_some(),
+        (PathKind::Distinct | PathKind::Map, _) => false,
+    }
+}

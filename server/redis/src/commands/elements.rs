@@ -1,0 +1,156 @@
+//! Reading and writing lists and streams of any length, as [`super::values`] does for other types.
+
+use super::values::ITEM_BYTES;
+use crate::call::{Budget, Call, Name};
+use crate::error::Error;
+use meridian_core::cell::{Blob, Type};
+use meridian_core::expiry::Lifetime;
+use meridian_core::item_id::End;
+use meridian_core::replica::write::{OPERATIONS_MAX, Write, Written};
+use meridian_core::score::Place;
+use meridian_core::types::elements::{Elements, TRIMMED_MAX};
+use meridian_core::types::list::{Item, ListChange, ListOp};
+use meridian_core::types::stream::{StreamEntry, StreamOp};
+use std::ops::Range;
+
+/// Number of places that are read first, and at most at once. A search often ends near its start.
+const PLACES_AT_ONCE: [u64; 2] = [12, 128];
+/// Bytes of values after which a write ends. A delta must fit into a message.
+const PART_BYTES: usize = 1 << 20;
+
+/// A function that reads an element, and counts it.
+pub(super) type ReadElement<T> = fn(&Elements<'_>, &Place, &mut Budget) -> Result<T, Error>;
+
+pub(super) fn item(list: &Elements<'_>, place: &Place, budget: &mut Budget) -> Result<Item, Error> {
+    let item = list.item(place)?;
+    budget.spend(1, ITEM_BYTES + item.blob.value.len()).map(|()| item)
+}
+
+pub(super) fn entry(stream: &Elements<'_>, place: &Place, budget: &mut Budget) -> Result<StreamEntry, Error> {
+    let entry = stream.entry(place)?;
+    let items = 3 + 2 * entry.fields.pairs().count();
+    budget.spend(1, items * ITEM_BYTES + entry.fields.as_bytes().len()).map(|()| entry)
+}
+
+/// Visits the elements with these ranks from one end of them on, while `visit` returns true.
+pub(super) fn visit<T>(
+    all: &Elements<'_>,
+    mut ranks: Range<u64>,
+    from: End,
+    budget: &mut Budget,
+    read: ReadElement<T>,
+    visit: &mut dyn FnMut(T) -> Result<bool, Error>,
+) -> Result<(), Error> {
+    ranks.end = ranks.end.min(all.count());
+    let mut step_max = PLACES_AT_ONCE[0];
+    while !ranks.is_empty() {
+        let step = step_max.min(ranks.end - ranks.start);
+        step_max = PLACES_AT_ONCE[1];
+        let first = if from == End::Front { ranks.start } else { ranks.end - step };
+        let mut places = all.places(first..first + step)?;
+        if from == End::Front {
+            ranks.start += step;
+        } else {
+            ranks.end -= step;
+            places.reverse();
+        }
+        for place in &places {
+            if !visit(read(all, place, budget)?)? {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the elements with these ranks, from one end of them on.
+pub(super) fn range<T>(
+    all: &Elements<'_>,
+    ranks: Range<u64>,
+    from: End,
+    budget: &mut Budget,
+    read: ReadElement<T>,
+) -> Result<Vec<T>, Error> {
+    let mut found = Vec::new();
+    visit(all, ranks, from, budget, read, &mut |element| {
+        found.push(element);
+        Ok(true)
+    })?;
+    Ok(found)
+}
+
+/// Writes a list. Returns the result of the last operations, if there are any.
+pub(super) fn change_list(
+    call: &mut Call<'_>,
+    name: &Name,
+    ops: impl IntoIterator<Item = ListOp>,
+    lifetime: Lifetime,
+) -> Result<Option<ListChange>, Error> {
+    let mut last = None;
+    for part in parts(ops, ListOp::value) {
+        let written = call.write(name, Write::List(part), Some(Type::List), lifetime)?;
+        let Written::List(change) = written else { unreachable!("{written:?} is of no list") };
+        last = Some(*change);
+    }
+    Ok(last)
+}
+
+/// Adds items at an end. Returns the length of the list.
+pub(super) fn push(
+    call: &mut Call<'_>,
+    name: &Name,
+    end: End,
+    values: impl IntoIterator<Item = Blob>,
+    lifetime: Lifetime,
+) -> Result<u64, Error> {
+    let change = change_list(call, name, values.into_iter().map(|value| ListOp::Push(end, value)), lifetime)?;
+    Ok(if let Some(ListChange::Stored { count, .. }) = change { count } else { 0 })
+}
+
+/// Writes a stream. Returns the result of each part.
+pub(super) fn change_stream(
+    call: &mut Call<'_>,
+    name: &Name,
+    ops: impl IntoIterator<Item = StreamOp>,
+    lifetime: Lifetime,
+) -> Result<Vec<Written>, Error> {
+    parts(ops, StreamOp::value)
+        .map(|part| call.write(name, Write::Stream(part), Some(Type::Stream), lifetime))
+        .collect()
+}
+
+/// Removes elements at an end of a list or stream that has `count`, until `length` are left. The
+/// caller has counted the work.
+pub(super) fn trim(
+    call: &mut Call<'_>,
+    name: &Name,
+    of: Type,
+    end: End,
+    mut count: u64,
+    length: u64,
+) -> Result<(), Error> {
+    while count > length {
+        count = length.max(count.saturating_sub(TRIMMED_MAX));
+        call.write(name, Write::List(vec![ListOp::Trim(end, count)]), Some(of), Lifetime::Usual)?;
+    }
+    Ok(())
+}
+
+/// Divides operations into those of several writes.
+fn parts<T>(
+    ops: impl IntoIterator<Item = T>,
+    value: fn(&T) -> Option<&[u8]>,
+) -> impl Iterator<Item = Vec<T>> {
+    let mut ops = ops.into_iter();
+    std::iter::from_fn(move || {
+        let (mut part, mut bytes) = (Vec::new(), 0);
+        while part.len() < OPERATIONS_MAX
+            && bytes < PART_BYTES
+            && let Some(op) = ops.next()
+        {
+            bytes += value(&op).map_or(0, <[u8]>::len);
+            part.push(op);
+        }
+        (!part.is_empty()).then_some(part)
+    })
+}

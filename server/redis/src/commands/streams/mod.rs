@@ -1,0 +1,6 @@
+//! The commands on streams.
+
+mod forms;
+pub(crate) mod reads;
+pub(crate) mod info;
+pub(crate) mod writes;

@@ -1,0 +1,103 @@
+//! A command that waits: it runs, and while it finds nothing, it runs again after each release.
+
+use super::link::ClientLink;
+use super::session::Session;
+use super::tally::Tally;
+use crate::service::error::ServiceError;
+use crate::service::jobs::WrittenShards;
+use crate::service::waiter::{WaitAt, Waiter};
+use meridian_core::name::Bucket;
+use meridian_redis::blocking::Blocked;
+use meridian_redis::command::Command;
+use meridian_redis::job::{Job, Unit};
+use meridian_redis::reply::Reply;
+use std::future::pending;
+use std::io;
+use tokio::time::{Instant, sleep_until};
+
+/// The reason why a command gets no reply.
+pub(super) enum Unanswered {
+    /// The client has ended, or the node stops. The command has taken nothing.
+    Left,
+    /// The outcome of a run is unknown.
+    Unknown(ServiceError),
+}
+
+/// The parts of a connection that such a command needs.
+pub(super) struct BlockingRun<'a, 'c> {
+    pub(super) link: &'a mut ClientLink<'c>,
+    pub(super) session: &'a Session<'c>,
+    pub(super) written: &'a mut WrittenShards,
+    pub(super) tally: &'a mut Tally,
+}
+
+impl BlockingRun<'_, '_> {
+    /// Returns the reply. The time of the wait does not count for the command.
+    pub(super) async fn reply(&mut self, command: &Command) -> Result<Reply, Unanswered> {
+        let began = Instant::now();
+        let mut command = command.clone();
+        self.tally.run_as(&Unit::Command(command.clone()));
+        if let Some(query) = command.last_ids() {
+            match self.run(&query).await? {
+                Reply::Array(ids) => command = command.with_last_ids(ids),
+                error => return Ok(error),
+            }
+        }
+        let reply = self.run(&command).await?;
+        let Some(Blocked { timeout, keys }) = command.blocked(&reply) else { return Ok(reply) };
+        let deadline = timeout.and_then(|timeout| began.checked_add(timeout));
+        let mut waiter =
+            Waiter::new(self.session.service, WaitAt::Home, Bucket::of_database(command.database()), keys);
+        let _waiting = self.session.server.waiting.clone();
+        self.session.entry.client.state().activity.is_blocked = true;
+        loop {
+            let is_released = self.wait(&mut waiter, deadline).await?;
+            self.tally.restart();
+            if let Err(error) = self.session.recheck() {
+                return Ok(error.into());
+            } else if !is_released {
+                return Ok(Reply::NullArray);
+            }
+            match self.run(&command).await? {
+                // A client that waits anyway need not notice a change of the home.
+                Reply::Error(text) if text.starts_with("TRYAGAIN") => {}
+                Reply::Null | Reply::NullArray => {}
+                reply => return Ok(reply),
+            }
+        }
+    }
+
+    /// Returns true at a release, and false at the deadline. Earlier replies are sent meanwhile.
+    async fn wait(&mut self, waiter: &mut Waiter<'_>, deadline: Option<Instant>) -> Result<bool, Unanswered> {
+        let left = async {
+            while !self.link.has_ended() && self.link.count_memory(0) {
+                self.link.exchange(|_| false).await?;
+            }
+            io::Result::Ok(())
+        };
+        let timed_out = async {
+            match deadline {
+                Some(deadline) => sleep_until(deadline).await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = left => Err(Unanswered::Left),
+            () = self.session.service.state.stopped() => Err(Unanswered::Left),
+            () = timed_out => Ok(false),
+            () = waiter.released() => Ok(true),
+        }
+    }
+
+    async fn run(&mut self, command: &Command) -> Result<Reply, Unanswered> {
+        let mut job = Job {
+            units: [Unit::Command(command.clone())].into(),
+            terms: self.session.terms.clone(),
+            shards: None,
+        };
+        let replies =
+            self.session.service.run_job(&mut job, self.written).await.map_err(Unanswered::Unknown)?;
+        Ok(replies.into_iter().next().expect("a job runs at least one unit"))
+    }
+}

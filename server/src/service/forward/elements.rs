@@ -1,0 +1,42 @@
+//! The encoding of lists, streams and HyperLogLogs in [frames](super::frames).
+
+use super::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
+use meridian_core::awaited::Awaited;
+use meridian_core::codec::{DecodeError, put_bytes};
+use meridian_core::item_id::{End, ItemId};
+use meridian_core::sketch::Sketch;
+use meridian_core::stream_entry::{EntryFields, EntryId, StreamState};
+use meridian_core::types::distinct::DistinctChange;
+use meridian_core::types::elements::Removal;
+use meridian_core::types::list::{Item, ListChange, ListOp, ListPage};
+use meridian_core::types::stream::{NewId, StreamChange, StreamEntry, StreamOp, StreamPage};
+
+wire_structs! {
+    EntryId { ms, seq };
+    StreamState { last, deleted, removed };
+    Removal { removed, count, more };
+    Item { id, blob };
+    ListPage { items, count };
+    StreamEntry { id, fields };
+    StreamPage { entries, count, state };
+    DistinctChange { is_changed, estimate };
+}
+
+wire_enums! {
+    End { 1 Front, 2 Back }
+    Awaited { 1 Item, 2 Member, 3 EntryAfter(id) }
+    ListOp {
+        1 Push(end, blob), 2 Pop(end), 3 Insert(id, end, blob), 4 Replace(id, blob), 5 Restore(id, blob),
+        6 Remove(id), 7 Trim(end, length)
+    }
+    ListChange { 1 Stored { id, count }, 2 Popped(item), 3 Removed(removal) }
+    NewId { 1 Chosen, 2 Within(ms), 3 Given(id) }
+    StreamOp { 1 Append(id, fields), 2 Restore(id, fields), 3 Remove(id), 4 Trim(length), 5 SetState(state) }
+    StreamChange { 1 Appended(id), 2 Removed(removal) }
+}
+
+wire! {
+    ItemId: |id, out| put_bytes(out, id.as_bytes()), |input| ItemId::from_bytes(input.bytes.bytes()?);
+    EntryFields: |fields, out| put_bytes(out, fields.as_bytes()), |input| EntryFields::from_bytes(Wire::take(input)?);
+    Sketch: |sketch, out| sketch.to_string_form().put(out), |input| Sketch::from_string_form(input.bytes.bytes()?);
+}

@@ -1,0 +1,170 @@
+//! Lists, streams and HyperLogLogs: HTTP, the Rust client, the command line, and files.
+
+use meridian_client::{Client, Code, End, Span};
+use meridian_harness::{NodeProcess, Scratch};
+use meridian_tests::bench::Bench;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const FEED: &str = "/v1/kv/app/feed";
+const LOG: &str = "/v1/kv/app/log";
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Adds 11,000 numbers to a list and to a stream.
+fn fill(node: &NodeProcess) {
+    for first in (0..11_000).step_by(1_000) {
+        let numbers = first..first + 1_000;
+        let pushes: Vec<_> = numbers.clone().map(|n| json!({"op": "push", "value": n})).collect();
+        let appends: Vec<_> = numbers.map(|n| json!({"op": "append", "fields": {"n": n}})).collect();
+        for (key, ops) in [(FEED, pushes), (LOG, appends)] {
+            let answer = node.request("POST", key, &[], json!({ "ops": ops }).to_string().as_bytes());
+            assert_eq!(answer.expect("the node answers").status, 200);
+        }
+    }
+}
+
+#[test]
+fn items_are_added_and_taken_by_end_and_by_id() {
+    let bench = Bench::new("list");
+    let post = |body: Value| bench.with("POST", FEED, &[], body.to_string()).json();
+    assert_eq!(bench.with("POST", &format!("{FEED}?wait=20ms"), &[], r#"{"op":"pop"}"#).status, 204);
+    let b = post(json!({"op": "push", "value": "b"}))["id"].clone();
+    let a = post(json!({"op": "push", "value": {"a": 1}, "end": "front"}))["id"].clone();
+    assert_eq!(post(json!({"op": "insert", "after": a, "value": null}))["count"], 3);
+    assert_eq!(post(json!({"op": "replace", "id": b, "value": 2})), json!({"id": b, "count": 3}));
+    let context =
+        bench.reads(FEED, "list", r#"[{"a":1},null,2]"#).header("meridian-context").unwrap().to_owned();
+    let last = json!({"items": [{"id": b, "value": 2}], "count": 3});
+    assert_eq!(bench.get(&format!("{FEED}?offset=2")).json(), last);
+
+    for body in [
+        r#"{"op":"push"}"#,
+        r#"{"op":"push","value":1,"end":"middle"}"#,
+        r#"{"op":"push","value":1,"path":["a"]}"#,
+        r#"{"op":"insert","value":1}"#,
+        r#"{"op":"insert","after":"x","value":1}"#,
+        r#"{"op":"trim","length":-1}"#,
+        r#"{"ops":[{"op":"push","value":1},{"op":"append","fields":{"a":"b"}}]}"#,
+        r#"{"op":"append","fields":{"a":"b"}}"#,
+        r#"{"op":"add","members":["a"]}"#,
+    ] {
+        let answer = bench.with("POST", FEED, &[], body);
+        assert!((400..500).contains(&answer.status), "{body}: {}", answer.text());
+    }
+    for query in ["after=x", "wait=1s", "after=0&wait=2m"] {
+        bench.refused("GET", &format!("{FEED}?{query}"), "", (400, "invalid_parameter"));
+    }
+    assert_eq!(post(json!({"op": "pop"})), json!({"id": a, "value": {"a": 1}}));
+    let replace = json!({"op": "replace", "id": a, "value": 1}).to_string();
+    bench.refused("POST", FEED, &replace, (404, "item_not_found"));
+    post(json!({"op": "push", "value": "new"}));
+    let cleared = bench.with("POST", FEED, &[("meridian-context", &context)], r#"{"op":"clear"}"#);
+    assert_eq!(cleared.json(), json!({"removed": 2, "count": 1}));
+    bench.reads(FEED, "list", r#"["new"]"#);
+}
+
+#[test]
+fn a_stream_uses_no_id_twice_and_a_member_counts_once() {
+    let bench = Bench::new("stream");
+    let append = r#"{"op":"append","id":"7-1","fields":{"b":1,"a":{"base64":"/w=="},"b":"x"}}"#;
+    bench.post(LOG, append, r#"{"id":"7-1"}"#);
+    bench.reads(LOG, "stream", r#"[{"id":"7-1","fields":{"b":"1","a":{"base64":"/w=="},"b":"x"}}]"#);
+    bench.post(LOG, r#"{"op":"remove","id":"7-1"}"#, r#"{"removed":1,"count":0}"#);
+    bench.refused("POST", LOG, append, (409, "id_unavailable"));
+    assert_eq!(bench.get(&format!("{LOG}?after=0&wait=20ms")).json()["entries"], json!([]));
+
+    let day = "/v1/kv/app/day";
+    bench.post(&format!("{day}?type=distinct"), r#"{"op":"add","members":["ada","bob"]}"#, "2");
+    bench.post(day, r#"{"op":"add","members":["bob","cy"]}"#, "3");
+    bench.reads(day, "distinct", "3");
+}
+
+#[test]
+fn a_node_that_stops_sends_a_waiting_client_to_another_one() {
+    let scratch = Scratch::new("elements-stop");
+    let mut node = NodeProcess::start(scratch.path(), &[]).unwrap();
+    let mut client = node.client().unwrap();
+    client
+        .send(format!("GET {LOG}?after=0&wait=60s HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())
+        .unwrap();
+    node.wait_for_metric("meridian_watchers", |count| count == 1);
+    assert!(node.terminate().unwrap().success());
+    assert_eq!(client.answer(false).unwrap().field("code"), "not_ready");
+}
+
+#[tokio::test]
+async fn the_client_waits_for_elements_and_reads_all_pages() {
+    let scratch = Scratch::new("elements-client");
+    let node = NodeProcess::start(scratch.path(), &[]).unwrap();
+    let app = Client::connect([node.url()]).unwrap().bucket("app");
+    let (feed, log) = (app.list("feed"), app.stream("log"));
+    assert!(feed.pop(End::Front, Duration::ZERO).await.unwrap().is_none());
+    let (popped, followed, pushed, appended) = tokio::join!(
+        feed.pop(End::Front, PATIENCE),
+        log.follow("0", PATIENCE),
+        feed.push(End::Back, "é"),
+        log.append([("level", "warn")]),
+    );
+    let (popped, followed) = (popped.unwrap().unwrap(), followed.unwrap().entries.remove(0));
+    assert_eq!((popped.bytes(), Some(popped.id)), (Some("é".into()), pushed.unwrap().id));
+    assert_eq!(
+        (followed.fields.text("level"), Some(&followed.id)),
+        (Some("warn"), appended.unwrap().id.as_ref())
+    );
+    assert_eq!(log.remove(&followed.id).await.unwrap().removed, 1);
+
+    fill(&node);
+    assert!(feed.get().await.unwrap().unwrap().into_iter().eq((0..11_000).map(Value::from)));
+    let entries = log.get().await.unwrap().unwrap();
+    assert!(entries.iter().map(|it| it.fields.text("n").unwrap().parse::<u32>().unwrap()).eq(0..11_000));
+    let last = feed.page(&Span::descending().limit(2)).await.unwrap().items.remove(1);
+    feed.insert(End::Back, &last.id, "between").await.unwrap();
+    assert_eq!(feed.page(&Span::ascending().after(&last.id)).await.unwrap().items.len(), 2);
+    assert!(feed.trim(End::Front, 5).await.unwrap().more);
+    assert_eq!(feed.clear().await.unwrap().removed, 10_001);
+    assert_eq!(feed.replace(&last.id, "late").await.unwrap_err().code(), Some(Code::ItemNotFound));
+}
+
+#[test]
+fn elements_come_back_from_an_export_and_from_a_backup() {
+    let scratch = Scratch::new("elements-files");
+    let [old, new] = ["old", "new"].map(|name| NodeProcess::start(&scratch.path().join(name), &[]).unwrap());
+    let prints = |node: &NodeProcess, line: &str| node.prints(&line.split(' ').collect::<Vec<_>>());
+    for line in [
+        "push app/few b --ttl 1h",
+        "push app/few a --front",
+        "push app/few [1] --content-type application/json",
+    ] {
+        assert!(prints(&old, line).contains(r#""id":"#));
+    }
+    assert_eq!(prints(&old, "pop app/few --wait 1s"), "a");
+    assert_eq!(prints(&old, "add app/day ada bob --type distinct"), r#"{"key":"app/day","value":2}"#);
+    for line in ["push app/none a", "clear app/none", "append app/empty a=b=c d=", "trim app/empty 0"] {
+        prints(&old, line);
+    }
+    fill(&old);
+    assert_eq!(prints(&old, "trim app/log 8500"), r#"{"key":"app/log","removed":2500,"count":8500}"#);
+
+    let [file, backup] = ["app.jsonl", "backup"].map(|name| scratch.path().join(name).display().to_string());
+    std::fs::write(&file, prints(&old, "export app")).unwrap();
+    prints(&old, &format!("backup --to {backup}"));
+    for _ in 0..2 {
+        prints(&new, &format!("restore --from {backup} --yes"));
+        prints(&new, &format!("import copy {file}"));
+    }
+    for bucket in ["app", "copy"] {
+        for target in [
+            "few?offset=0",
+            "none",
+            "empty?offset=0",
+            "day?registers=true",
+            "feed?offset=10990",
+            "log?offset=8490",
+        ] {
+            let [copy, right] = [(&new, bucket), (&old, "app")]
+                .map(|(node, bucket)| node.get(&format!("/v1/kv/{bucket}/{target}")).unwrap().json());
+            assert!(copy == right && right.get("code").is_none(), "{bucket}/{target}: {copy:.200}");
+        }
+        assert!(new.get(&format!("/v1/kv/{bucket}/few")).unwrap().header("meridian-expires-in").is_some());
+    }
+}
