@@ -15,7 +15,7 @@ import { bytesView } from "./values.js";
  */
 export async function readValue(target, replicas) {
   const hasCounter = replicas.some(({ sum, fields = [] }) =>
-    sum !== undefined || fields.some((entry) => entry.type === "counter" && !entry.ranked),
+    sum !== undefined || fields.some((entry) => entry.type === "counter" && !entry.of),
   );
   if (!/^redis-(\d|1[0-5])\?/.test(target) || !hasCounter) return undefined;
   const page = replicas.some((replica) => replica.more) ? "&limit=100" : "";

@@ -8,7 +8,7 @@ import { count, fromBase64, hex, size, utf8, visible } from "./format.js";
  * @typedef {object} Entry
  * @property {string} type
  * @property {string} [path]
- * @property {boolean} [ranked]
+ * @property {string} [of]
  * @property {string} [decimal]
  * @property {boolean} [spent]
  * @property {any} [value]
@@ -48,7 +48,7 @@ export function typesOf(replica) {
   const types = new Set(replica.head?.map((entry) => entry.type));
   // The increments of a number in a bucket of Redis have no write of their own in the head.
   if (replica.slots?.some((slot) => !slot.spent)) types.add("counter");
-  if (replica.fields?.some((entry) => entry.ranked && !entry.spent)) types.add("sorted");
+  for (const { of, spent } of replica.fields ?? []) if (of && !spent) types.add(of);
   return [...types].filter((type) => type !== "expiry");
 }
 
@@ -126,6 +126,8 @@ function typeView({ sum = 0, slots = [], members = [], member_count = 0, uncount
     ];
   }
   if (type === "sorted") return [block(scoreLines(fields).join("\n") || "[]")];
+  if (type === "list" || type === "stream") return [block(elementLines(type, fields).join("\n") || "[]")];
+  if (type === "distinct") return [block(`${count(registersIn(fields), "part")} of a HyperLogLog`)];
   if (type === "map") return [block(fieldLines(fields).join("\n") || "{}")];
   const counted = () => withFractions(JSON.stringify(sum), slots);
   return [h("p.number", {}, type === "counter" ? counted() : merged(type, entries))];
@@ -156,8 +158,8 @@ function rounded(number) {
 function scoreLines(entries) {
   /** @type {Map<string, number>} */
   const scores = new Map();
-  for (const { ranked, spent, wins, path = "", decimal, value } of entries) {
-    if (!ranked || spent || wins === false) continue;
+  for (const { of, spent, wins, path = "", decimal, value } of entries) {
+    if (of !== "sorted" || spent || wins === false) continue;
     // The slot without a decimal takes back increments that several nodes took.
     const ofSlot = () => Number(decimal ?? Number(JSON.stringify(value)) / 1e17);
     const part = wins ? parseFloat(new TextDecoder().decode(bytesOf(value)).replace("inf", "Infinity")) : ofSlot();
@@ -167,6 +169,47 @@ function scoreLines(entries) {
   return [...scores]
     .sort(([, one], [, other]) => other - one)
     .map(([member, score]) => `${visible(member.slice(0, 200))}: ${Number.isInteger(score) ? score : rounded(score)}`);
+}
+
+/**
+ * Returns a line for each item of a list or entry of a stream, in their order.
+ * @param {string} type
+ * @param {Entry[]} entries
+ */
+function elementLines(type, entries) {
+  const text = (/** @type {Uint8Array} */ bytes) => visible((utf8(bytes) ?? hex(bytes)).slice(0, 200));
+  return entries
+    .filter(({ of, wins, path }) => of === type && wins !== false && path !== "/")
+    .map((entry) => {
+      const value = stored(entry);
+      const bytes = typeof value === "string" ? bytesOf(value) : value;
+      if (type === "list") return text(bytes);
+      const words = netstrings(bytes).map((word, at) => (at % 2 ? "=" : " ") + text(word));
+      return `${entry.path?.slice(1)}${words.join("")}`;
+    });
+}
+
+/**
+ * Splits the names and values of an entry, which are stored like `5:level,4:warn,`.
+ * @param {Uint8Array} bytes The entry, or its beginning.
+ */
+function netstrings(bytes) {
+  const words = [];
+  for (let at = 0, colon; (colon = bytes.indexOf(0x3a, at)) > at; ) {
+    const end = colon + 1 + Number(new TextDecoder().decode(bytes.subarray(at, colon)));
+    if (!(end > colon)) break;
+    words.push(bytes.subarray(colon + 1, end));
+    at = end + 1;
+  }
+  return words;
+}
+
+/**
+ * Counts the parts of a HyperLogLog that have a value.
+ * @param {Entry[]} entries
+ */
+function registersIn(entries) {
+  return new Set(entries.filter(({ of }) => of === "distinct").map(({ path }) => path)).size;
 }
 
 /** @param {string | {base64: string}} value */
@@ -181,7 +224,7 @@ function bytesOf(value) {
 function fieldLines(entries) {
   /** @type {Map<string, Entry[]>} */
   const fields = new Map();
-  for (const entry of entries.filter(({ type, ranked }) => type !== "map" && type !== "expiry" && !ranked)) {
+  for (const entry of entries.filter(({ type, of }) => type !== "map" && type !== "expiry" && !of)) {
     const name = `${entry.type} ${entry.path}`;
     fields.set(name, [...(fields.get(name) ?? []), entry]);
   }

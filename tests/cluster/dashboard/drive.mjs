@@ -124,16 +124,22 @@ async function browsesKeys({ page, call }) {
   await call("POST", "v1/kv/b/map", '{"path":["n"],"op":"increment","by":9007199254740993}');
   for (const op of [{ op: "score", value: 0.1 }, { op: "increment", by: 0.2 }])
     await call("POST", "v1/kv/b/top", JSON.stringify({ ...op, member: `a/${HOSTILE}` }));
+  await call("POST", "v1/kv/b/feed", JSON.stringify({ op: "push", value: HOSTILE, content_type: "text/plain" }));
+  await call("POST", "v1/kv/b/journal", JSON.stringify({ op: "append", id: "7-1", fields: { "a:": HOSTILE } }));
+  await call("POST", "v1/kv/b/visitors?type=distinct", '{"op":"add","members":["ada"]}');
   await call("PUT", "v1/kv/strong.b/k?timeout=20s", HOSTILE);
   await tabTo(page, page.getByRole("link", { name: "Keys" }));
   await button(page, "Refresh the buckets").click();
-  await tabTo(page, page.getByRole("link", { name: /^b 5 keys/ }));
+  await tabTo(page, page.getByRole("link", { name: /^b 8 keys/ }));
   for (const [key, shown] of [
     [HOSTILE, HOSTILE],
     ["\\xff\\x00", "ff fe"],
     ["huge", /900 kB · only the beginning/],
     ["map", "/n: 9007199254740993"],
     ["top", `a/${HOSTILE}: 0.3`],
+    ["feed", HOSTILE],
+    ["journal", `7-1 a:=${HOSTILE}`],
+    ["visitors", "1 part of a HyperLogLog"],
   ]) {
     await page.getByRole("link", { name: key }).click();
     await sees(replica(page, "n1"), shown);
