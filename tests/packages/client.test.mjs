@@ -104,6 +104,27 @@ test("a sorted set keeps scores in order", async () => {
   await same(bucket.ranks("long").then((all) => all.map(({ rank }) => rank)), [0, 1, 2]);
 });
 
+test("lists and streams keep their elements in order", async () => {
+  const [bucket, bytes, ids] = [fresh(), new Uint8Array([255]), []];
+  const values = ["é", bytes, { base64: "x" }, null];
+  await same(Promise.all([bucket.pop("l"), bucket.items("l")]), [undefined, []]);
+  for (const value of values) ids.push(await bucket.push("l", value));
+  await same(bucket.items("l"), ids.map((id, at) => ({ id, value: values[at] })));
+  await bucket.push("l", "first", { front: true });
+  await bucket.replace("l", await bucket.push("l", 1, { after: ids[0] }), 2);
+  for (const existed of [true, false]) await same(bucket.discard("l", ids[1]), existed);
+  await same(bucket.pop("l", { back: true }), { id: ids[3], value: null });
+  await same(bucket.trim("l", 3, { back: true }), 1);
+  await same(bucket.get("l"), ["first", "é", 2]);
+  const waits = [bucket.pop("jobs", { wait: 30_000 }), bucket.items("log", { after: "0", wait: 30_000 })];
+  const [job, entry] = [await bucket.push("jobs", "a"), await bucket.append("log", { n: 1, b: bytes })];
+  await same(Promise.all(waits), [{ id: job, value: "a" }, [{ id: entry, value: { n: "1", b: bytes } }]]);
+  await same(bucket.items("log", { after: entry, wait: 50 }), []);
+  for (const number of [0, 1, 2]) await bucket.append("long", { n: `${number}`.repeat(900_000) });
+  await same(bucket.items("long", { reverse: true }).then((all) => all.map(({ value }) => value.n[0])), [..."210"]);
+  await same(bucket.addDistinct("d", ["a", "b", "a"]), 2);
+});
+
 test("each type has its calls", async () => {
   const bucket = fresh();
   await same(bucket.increment("n"), 1);
@@ -266,6 +287,24 @@ test("a write that misses its level fails and is not repeated", async () => {
   const [slow] = await serveOnce((peer) => peer.once("data", () => peer.end(answer)));
   const bucket = at(slow, ...SHARED).bucket("b", { level: "all" });
   await fails(bucket.delete("k"), "unconfirmed", "applied");
+});
+
+test("a pop that misses its level returns its item", async () => {
+  const body = '{"acks":1,"wanted":3,"value":{"id":"07","value":1}}';
+  const head = `HTTP/1.1 202 Accepted\r\nContent-Type: application/json\r\nContent-Length: ${body.length}`;
+  const [slow] = await serveOnce((peer) => peer.once("data", () => peer.end(`${head}\r\n\r\n${body}`)));
+  await same(at(slow).bucket("b", { level: "all" }).pop("l"), { id: "07", value: 1 });
+});
+
+test("a push or pop without an answer goes to no other node", async () => {
+  const bucket = fresh();
+  await bucket.push("l", "a");
+  for (const call of [(it) => it.push("l", "b"), (it) => it.pop("l")]) {
+    const [lossy] = await serveOnce((peer) => peer.once("data", () => peer.end()));
+    const client = new Client([lossy, ...SHARED], { timeout: 1000 });
+    await fails(call(client.bucket(bucket.name)), "unreachable", "unknown");
+  }
+  await same(bucket.get("l"), ["a"]);
 });
 
 test("a broken watch shows no half of a transaction or listing", async () => {

@@ -17,7 +17,7 @@ from pathlib import Path
 from blocked import Blocked
 from nodes import BINARY, PATIENCE, PORT, Nodes, pass_on, serve_once
 
-from meridian_kv import Client, Edit, MeridianError, Scored, Session, aio
+from meridian_kv import Client, Edit, Item, MeridianError, Scored, Session, aio
 from meridian_kv.recipes.work_queue import Queue
 
 KEYS = [".", "..", "a/../b", "a//b/", "a?b#c%2F +&x=1", "%", "Åse\u2028\x85😀\n", b"\xff\x00/.."]
@@ -113,6 +113,30 @@ class Calls(Base):
         for number in range(3):
             bucket.score("long", str(number) * 600_000, number)
         self.assertEqual([it.rank for it in bucket.ranks("long", reverse=True)], [0, 1, 2])
+
+    def test_lists_and_streams_keep_their_elements_in_order(self):
+        bucket, values = self.bucket(), ["é", b"\xff", {"base64": "x"}, None]
+        self.assertEqual([bucket.pop("l"), bucket.items("l")], [None, []])
+        ids = [bucket.push("l", value) for value in values]
+        self.assertEqual(bucket.items("l"), list(map(Item, ids, values)))
+        bucket.push("l", "first", front=True)
+        bucket.replace("l", bucket.push("l", 1, after=ids[0]), 2)
+        self.assertEqual([bucket.discard("l", ids[1]) for _ in "ab"], [True, False])
+        self.assertEqual(
+            [bucket.pop("l", back=True).value, bucket.trim("l", 3, back=True)], [None, 1]
+        )
+        self.assertEqual(bucket.get("l"), ["first", "é", 2])
+        with ThreadPoolExecutor() as pool:
+            popped = pool.submit(bucket.pop, "jobs", wait=PATIENCE)
+            followed = pool.submit(bucket.items, "log", after="0", wait=PATIENCE)
+            job, entry = bucket.push("jobs", "a"), bucket.append("log", {"n": 1, "b": b"\xff"})
+        self.assertEqual(popped.result(), Item(job, "a"))
+        self.assertEqual(followed.result(), [Item(entry, {"n": "1", "b": b"\xff"})])
+        self.assertEqual(bucket.items("log", after=entry, wait=0.05), [])
+        for number in range(3):
+            bucket.append("long", {"n": str(number) * 900_000})
+        self.assertEqual([it.value["n"][0] for it in bucket.items("long", reverse=True)], [*"210"])
+        self.assertEqual([bucket.add_distinct("d", ["a", "b", "a"]), bucket.get("d")], [2, 2])
 
     def test_each_type_has_its_calls(self):
         bucket = self.bucket()
@@ -267,6 +291,27 @@ class Calls(Base):
 
         with serve_once(answer) as slow, self.fails("unconfirmed", "applied"):
             self.connect([slow, *SHARED]).bucket("b", level="all").delete("k")
+
+    def test_a_pop_that_misses_its_level_returns_its_item(self):
+        def answer(connection):
+            connection.recv(65536)
+            body = b'{"acks":1,"wanted":3,"value":{"id":"07","value":1}}'
+            head = b"HTTP/1.1 202 Accepted\r\nContent-Type: application/json\r\nContent-Length: %d"
+            connection.sendall(head % len(body) + b"\r\n\r\n" + body)
+
+        with serve_once(answer) as slow:
+            self.assertEqual(self.connect([slow]).bucket("b", level="all").pop("l"), Item("07", 1))
+
+    def test_a_push_or_pop_without_an_answer_goes_to_no_other_node(self):
+        bucket = self.bucket()
+        bucket.push("l", "a")
+        for call in (lambda it: it.push("l", "b"), lambda it: it.pop("l")):
+            with (
+                serve_once(lambda peer: peer.recv(65536)) as lossy,
+                self.fails("unreachable", "unknown"),
+            ):
+                call(self.connect([lossy, *SHARED], timeout=1).bucket(bucket.name))
+        self.assertEqual(bucket.get("l"), ["a"])
 
     def test_a_broken_watch_shows_no_half_of_a_transaction_or_listing(self):
         def stream(connection):

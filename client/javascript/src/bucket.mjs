@@ -1,17 +1,16 @@
 // The calls of a bucket.
 
-import { Buffer } from "node:buffer";
-import { Session, base64url, checkBucket, duration } from "../../recipes/javascript/client.mjs";
-import { encode, except, hasCode } from "../../recipes/javascript/client.mjs";
+import { Session, checkBucket, duration } from "../../recipes/javascript/client.mjs";
 import { follow } from "../../recipes/javascript/config.mjs";
 import { withLock } from "../../recipes/javascript/lock.mjs";
-import { Edit, checkOptions, checkText, fromAnswer, fromBody, fromListing } from "./values.mjs";
-import { fromScore, integer, listedKey, memberList, names, toBody, toScore } from "./values.mjs";
+import { PAGE_MAX, Requests } from "./requests.mjs";
+import { Edit, checkOptions, checkText, fromItem, fromListing, fromScore } from "./values.mjs";
+import { integer, listedKey, memberList, toBody, toItem, toScore, toText } from "./values.mjs";
 
-/** @typedef {import("../../recipes/javascript/client.mjs").Answer} Answer */
 /** @typedef {import("../../recipes/javascript/lease.mjs").ClaimOptions} ClaimOptions */
 /** @typedef {import("./values.mjs").Entry} Entry */
 /** @typedef {import("./values.mjs").Integer} Integer */
+/** @typedef {import("./values.mjs").Item} Item */
 /** @typedef {import("./values.mjs").Key} Key */
 /** @typedef {import("./values.mjs").Path} Path */
 /** @typedef {import("./values.mjs").Scored} Scored */
@@ -34,40 +33,14 @@ import { fromScore, integer, listedKey, memberList, names, toBody, toScore } fro
  * @property {string} [context] The context of a read. The write removes only what that has seen.
  */
 
-/** Maximum number of keys, members or fields in a page. A node refuses more. */
-const PAGE_MAX = 1000;
 const LEVELS = ["local", "region_quorum", "quorum", "all"];
 const EXPIRY = ["ttl", "initialTtl"];
-const SWITCHES = ["ifAbsent", "overwrite", "reverse", "stale", "values"];
-
-/**
- * The options that a request has under another name or in another form.
- * @type {Record<string, [name: string, form: (value: any) => string]>}
- */
-const PARAMETERS = {
-  key: ["key64", base64url],
-  prefix: ["prefix64", base64url],
-  start: ["start64", base64url],
-  end: ["end64", base64url],
-  ttl: ["ttl", duration],
-  initialTtl: ["initial_ttl", duration],
-  maxStaleness: ["max_staleness", duration],
-  timeout: ["timeout", duration],
-};
-
-/** @type {typeof PARAMETERS} */
-const HEADERS = {
-  context: ["meridian-context", String],
-  contentType: ["content-type", String],
-  prefer: ["prefer", String],
-  ifRevision: ["if-match", (revision) => `"${integer(revision)}"`],
-  ifAbsent: ["if-none-match", () => "*"],
-};
 
 /** The keys of one bucket. */
 export class Bucket {
   #client;
   #options;
+  #requests;
 
   /**
    * @param {import("../../recipes/javascript/client.mjs").Client} client
@@ -85,6 +58,7 @@ export class Bucket {
     this.name = checkBucket(name);
     this.#client = client;
     this.#options = { ...options, level };
+    this.#requests = new Requests(client, this.name, this.#options);
   }
 
   /**
@@ -94,7 +68,7 @@ export class Bucket {
    * @returns {Promise<any>}
    */
   async get(key, options = {}) {
-    return (await this.#read(key, checkOptions(options, ["path"])))?.value;
+    return (await this.#requests.read(key, checkOptions(options, ["path"])))?.value;
   }
 
   /**
@@ -105,7 +79,7 @@ export class Bucket {
    * @returns {Promise<Entry | undefined>}
    */
   async read(key, options = {}) {
-    return this.#read(key, checkOptions(options, ["path", "type", "maxStaleness", "stale"]));
+    return this.#requests.read(key, checkOptions(options, ["path", "type", "maxStaleness", "stale"]));
   }
 
   /**
@@ -122,7 +96,7 @@ export class Bucket {
     checkOptions(options, [...EXPIRY, ...known]);
     const [bytes, usualType] = toBody(value);
     const contentType = options.contentType ?? usualType;
-    const answer = await this.#send("PUT", { ...options, key, contentType }, bytes);
+    const answer = await this.#requests.send("PUT", { ...options, key, contentType }, bytes);
     return answer.headers.has("meridian-revision") ? answer.revision() : undefined;
   }
 
@@ -133,7 +107,7 @@ export class Bucket {
    * @returns {Promise<void>}
    */
   async delete(key, options = {}) {
-    await this.#send("DELETE", { ...checkOptions(options, ["context", "ifRevision"]), key });
+    await this.#requests.send("DELETE", { ...checkOptions(options, ["context", "ifRevision"]), key });
   }
 
   /**
@@ -143,7 +117,7 @@ export class Bucket {
    * @returns {Promise<boolean>} False if there is no such key.
    */
   async expire(key, ttl) {
-    return this.#setExpiry(key, { op: "expire", ttl: duration(ttl) });
+    return this.#requests.setExpiry(key, { op: "expire", ttl: duration(ttl) });
   }
 
   /**
@@ -152,7 +126,7 @@ export class Bucket {
    * @returns {Promise<boolean>} False if there is no such key.
    */
   async persist(key) {
-    return this.#setExpiry(key, { op: "persist" });
+    return this.#requests.setExpiry(key, { op: "persist" });
   }
 
   /**
@@ -163,7 +137,7 @@ export class Bucket {
    * @returns {Promise<Integer>} The new value.
    */
   async increment(key, by = 1, options = {}) {
-    return this.#post(key, { op: "increment", by: integer(by) }, options, EXPIRY);
+    return this.#requests.post(key, { op: "increment", by: integer(by) }, options, EXPIRY);
   }
 
   /**
@@ -173,7 +147,7 @@ export class Bucket {
    * @returns {Promise<void>}
    */
   async reset(key, options = {}) {
-    await this.#post(key, { op: "reset" }, options, ["context"]);
+    await this.#requests.post(key, { op: "reset" }, options, ["context"]);
   }
 
   /**
@@ -185,7 +159,20 @@ export class Bucket {
    */
   async add(key, members, options = {}) {
     const op = { op: "add", members: memberList(members) };
-    return (await this.#post(key, op, options, EXPIRY)).added;
+    return (await this.#requests.post(key, op, options, EXPIRY)).added;
+  }
+
+  /**
+   * Counts up to 1,000 members.
+   * @param {Key} key
+   * @param {string[] | Set<string>} members
+   * @param {Expiry} [options]
+   * @returns {Promise<number>} The estimated number of all different ones.
+   */
+  async addDistinct(key, members, options = {}) {
+    const query = { ...checkOptions(options, EXPIRY), type: "distinct" };
+    const op = { op: "add", members: memberList(members) };
+    return this.#requests.post(key, op, query, [...EXPIRY, "type"]);
   }
 
   /**
@@ -197,17 +184,17 @@ export class Bucket {
    */
   async remove(key, members, options = {}) {
     const op = { op: "remove", members: memberList(members) };
-    return (await this.#post(key, op, options, ["context"])).removed;
+    return (await this.#requests.post(key, op, options, ["context"])).removed;
   }
 
   /**
-   * Empties a set or a sorted set.
+   * Empties a set, a sorted set or a list.
    * @param {Key} key
    * @param {Seen} [options]
    * @returns {Promise<void>}
    */
   async clear(key, options = {}) {
-    await this.#post(key, { op: "clear" }, options, ["context"]);
+    await this.#requests.post(key, { op: "clear" }, options, ["context"]);
   }
 
   /**
@@ -218,7 +205,7 @@ export class Bucket {
    */
   async contains(key, member, options = {}) {
     const query = { ...checkOptions(options, ["path"]), contains: checkText(member) };
-    return (await this.#read(key, query))?.value === true;
+    return (await this.#requests.read(key, query))?.value === true;
   }
 
   /**
@@ -232,7 +219,7 @@ export class Bucket {
   async score(key, member, score, options = {}) {
     const { keep, ...expiry } = checkOptions(options, [...EXPIRY, "keep"]);
     const op = { op: "score", member: checkText(member), value: toScore(score), keep };
-    return fromScore(await this.#post(key, op, expiry, EXPIRY));
+    return fromScore(await this.#requests.post(key, op, expiry, EXPIRY));
   }
 
   /**
@@ -245,7 +232,7 @@ export class Bucket {
    */
   async addScore(key, member, by = 1, options = {}) {
     const op = { op: "increment", member: checkText(member), by: toScore(by) };
-    return fromScore(await this.#post(key, op, options, EXPIRY));
+    return fromScore(await this.#requests.post(key, op, options, EXPIRY));
   }
 
   /**
@@ -257,7 +244,7 @@ export class Bucket {
    */
   async rank(key, member, options = {}) {
     const order = checkOptions(options, ["reverse"]).reverse ? "desc" : "asc";
-    const found = (await this.#read(key, { member: checkText(member), order }))?.value;
+    const found = (await this.#requests.read(key, { member: checkText(member), order }))?.value;
     return found ? { member, score: fromScore(found.score), rank: found.rank } : undefined;
   }
 
@@ -279,10 +266,117 @@ export class Bucket {
       const size = Math.min(limit - found.length, PAGE_MAX);
       const query = { ...range, order: reverse ? "desc" : "asc", limit: size, cursor };
       /** @type {{members: any[], next?: string} | undefined} */
-      const page = (await this.#read(key, query))?.value;
+      const page = (await this.#requests.read(key, query))?.value;
       found.push(...(page?.members ?? []).map((it) => ({ ...it, score: fromScore(it.score) })));
       cursor = page?.next;
       if (!cursor) break;
+    }
+    return found;
+  }
+
+  /**
+   * Adds an item to a list: at the back, at the front, or beside an id.
+   * @param {Key} key
+   * @param {unknown} value
+   * @param {Expiry & {front?: boolean, after?: string, before?: string}} [options]
+   * @returns {Promise<string | undefined>} Its id, unless a repeated call comes too late for that.
+   */
+  async push(key, value, options = {}) {
+    checkOptions(options, [...EXPIRY, "front", "after", "before"]);
+    const { front, after, before, ...expiry } = options;
+    const op = (after ?? before) === undefined ? "push" : "insert";
+    const place = { end: front ? "front" : undefined, after, before };
+    return this.#requests.store(key, { op, ...place, ...toItem(value) }, expiry);
+  }
+
+  /**
+   * Takes the first item of a list, or the last. It is never repeated, so an item is lost with its
+   * answer. It returns the item even if too few nodes have the removal yet.
+   * @param {Key} key
+   * @param {{back?: boolean, wait?: number}} [options] `wait` is at most a minute.
+   * @returns {Promise<Item | undefined>}
+   */
+  async pop(key, options = {}) {
+    const { back, wait } = checkOptions(options, ["back", "wait"]);
+    const op = { op: "pop", end: back ? "back" : "front" };
+    const item = await this.#requests.take(key, op, wait);
+    return item ? fromItem(item) : undefined;
+  }
+
+  /**
+   * Gives an item another value. Fails with `item_not_found` if it is gone.
+   * @param {Key} key
+   * @param {string} id
+   * @param {unknown} value
+   * @returns {Promise<void>}
+   */
+  async replace(key, id, value) {
+    await this.#requests.post(key, { op: "replace", id, ...toItem(value) }, {}, []);
+  }
+
+  /**
+   * Removes an item or an entry.
+   * @param {Key} key
+   * @param {string} id
+   * @returns {Promise<boolean>} False if there is none with this id.
+   */
+  async discard(key, id) {
+    return (await this.#requests.post(key, { op: "remove", id }, {}, [])).removed > 0;
+  }
+
+  /**
+   * Removes the first items or entries, or the last items, until `length` are left.
+   * @param {Key} key
+   * @param {number} length
+   * @param {{back?: boolean}} [options]
+   * @returns {Promise<number>} The number of removed ones.
+   */
+  async trim(key, length, options = {}) {
+    const end = checkOptions(options, ["back"]).back ? "back" : undefined;
+    const op = { op: "trim", length: integer(length), end };
+    for (let sum = 0; ; ) {
+      const { removed, more } = await this.#requests.post(key, op, {}, []);
+      sum += removed;
+      if (!more) return sum;
+    }
+  }
+
+  /**
+   * Adds an entry to a stream. Numbers are stored as text.
+   * @param {Key} key
+   * @param {Record<string, string | number | Uint8Array>} fields
+   * @param {Expiry} [options]
+   * @returns {Promise<string | undefined>} Its id, as for `push`.
+   */
+  async append(key, fields, options = {}) {
+    const pairs = Object.entries(fields).map(([name, value]) => [name, toText(value)]);
+    const op = { op: "append", fields: Object.fromEntries(pairs) };
+    return this.#requests.store(key, op, checkOptions(options, EXPIRY));
+  }
+
+  /**
+   * Returns up to `limit` items of a list or entries of a stream. With `after`, which is an id or
+   * "0", it waits up to `wait` for entries.
+   * @param {Key} key
+   * @param {{reverse?: boolean, after?: string, offset?: number, limit?: number, wait?: number}}
+   *   [options] The default limit is 100.
+   * @returns {Promise<Item[]>}
+   */
+  async items(key, options = {}) {
+    checkOptions(options, ["reverse", "after", "offset", "limit", "wait"]);
+    const { reverse, limit = 100, ...range } = options;
+    /** @type {Item[]} */
+    const found = [];
+    /** @type {object | undefined} */
+    let query = { ...range, order: reverse ? "desc" : "asc" };
+    while (query && found.length < limit) {
+      const size = Math.min(limit - found.length, PAGE_MAX);
+      const entry = await this.#requests.read(key, { ...query, limit: size });
+      if (!entry) break;
+      const listed = entry.value.items ?? entry.value.entries;
+      if (!listed) throw new TypeError(`the key is a ${entry.type}, not a list or a stream`);
+      found.push(...listed.map(fromItem));
+      query = entry.value.next && { ...query, cursor: entry.value.next, wait: undefined };
     }
     return found;
   }
@@ -294,7 +388,7 @@ export class Bucket {
    * @returns {Promise<void>}
    */
   async enable(key, options = {}) {
-    await this.#post(key, { op: "enable" }, options, EXPIRY);
+    await this.#requests.post(key, { op: "enable" }, options, EXPIRY);
   }
 
   /**
@@ -304,7 +398,7 @@ export class Bucket {
    * @returns {Promise<void>}
    */
   async disable(key, options = {}) {
-    await this.#post(key, { op: "disable" }, options, ["context"]);
+    await this.#requests.post(key, { op: "disable" }, options, ["context"]);
   }
 
   /**
@@ -315,7 +409,7 @@ export class Bucket {
    * @returns {Promise<Integer>} The highest number so far, or the lowest if the key is a "min".
    */
   async observe(key, number, options = {}) {
-    return this.#post(key, { op: "observe", value: integer(number) }, options, [...EXPIRY, "type"]);
+    return this.#requests.post(key, { op: "observe", value: integer(number) }, options, [...EXPIRY, "type"]);
   }
 
   /**
@@ -327,7 +421,7 @@ export class Bucket {
    */
   async edit(key, edit, options = {}) {
     if (!(edit instanceof Edit)) throw new TypeError("invalid edit: use new Edit().put(…)");
-    await this.#post(key, { ops: edit.ops }, options, [...EXPIRY, "context", "overwrite"]);
+    await this.#requests.post(key, { ops: edit.ops }, options, [...EXPIRY, "context", "overwrite"]);
   }
 
   /**
@@ -342,7 +436,7 @@ export class Bucket {
     do {
       const query = { ...options, prefix, values, limit: PAGE_MAX, cursor };
       /** @type {{keys: unknown[], next?: string}} */
-      const page = (await this.#send("GET", query)).value();
+      const page = (await this.#requests.send("GET", query)).value();
       yield* page.keys.map(fromListing);
       cursor = page.next;
     } while (cursor);
@@ -384,101 +478,5 @@ export class Bucket {
     checkOptions(options, ["value", "ttl", "wait", "signal"]);
     const { signal = this.#options.signal } = options;
     return withLock(this.#client, this.name, key, { ...options, signal }, work);
-  }
-
-  /**
-   * @param {Key} key
-   * @param {{path?: Path, [parameter: string]: unknown}} options
-   * @returns {Promise<Entry | undefined>}
-   */
-  async #read(key, { path = [], ...query }) {
-    const found = await this.#fetch({ ...query, key }, names(path))
-      .catch(except("key_not_found"))
-      .catch(except("field_not_found"));
-    return found && fromAnswer(key, found.answer, found.value);
-  }
-
-  /**
-   * Returns the first answer and the whole value, which may take many pages.
-   * @param {object} query
-   * @param {string[]} path
-   * @returns {Promise<{answer: Answer, value: unknown}>}
-   */
-  async #fetch(query, path) {
-    const pointer = path.map((name) => `/${name.replaceAll("~", "~0").replaceAll("/", "~1")}`);
-    const whole = { ...query, path: pointer.join("") || undefined };
-    try {
-      const answer = await this.#send("GET", whole);
-      return { answer, value: fromBody(answer.bytes, answer.headers.get("content-type") ?? "") };
-    } catch (error) {
-      if (!hasCode(error, "page_required")) throw error;
-    }
-    const paged = { ...whole, limit: PAGE_MAX, skip_large: true };
-    const answer = await this.#send("GET", paged);
-    const parts = [];
-    for (let page = answer.value(); ; ) {
-      parts.push(...(page.members ?? Object.entries(page.fields)));
-      if (page.skipped !== undefined) {
-        // The field may have been removed after its page was read.
-        const sent = this.#fetch({ ...query, type: undefined }, [...path, page.skipped]);
-        const field = await sent.catch(except("field_not_found"));
-        if (field) parts.push([page.skipped, field.value]);
-      }
-      if (!page.next) return { answer, value: page.members ? parts : Object.fromEntries(parts) };
-      page = (await this.#send("GET", { ...paged, cursor: page.next })).value();
-    }
-  }
-
-  /**
-   * @param {Key} key
-   * @param {object} body
-   * @returns {Promise<boolean>}
-   */
-  async #setExpiry(key, body) {
-    const sent = this.#send("POST", { key, prefer: "return=minimal" }, Buffer.from(encode(body)));
-    return (await sent.catch(except("key_not_found"))) !== undefined;
-  }
-
-  /**
-   * @param {Key} key
-   * @param {object} body
-   * @param {object} options
-   * @param {string[]} known The names of the options that the call takes.
-   * @returns {Promise<any>}
-   */
-  async #post(key, body, options, known) {
-    const query = { ...checkOptions(options, known), key };
-    return (await this.#send("POST", query, Buffer.from(encode(body)))).value();
-  }
-
-  /**
-   * Sends a request without the options that are `undefined`, or switches that are off.
-   * @param {string} method
-   * @param {object} options
-   * @param {Uint8Array} [bytes]
-   * @returns {Promise<Answer>}
-   */
-  async #send(method, options, bytes) {
-    const { level, session, signal } = this.#options;
-    const { timeout } = this.#client;
-    const all = {
-      consistency: level === "local" ? undefined : level,
-      // The wait of a node for other nodes: usually 1 s, and always less than one attempt.
-      timeout: Math.min(Math.max(timeout / 10, 1000), timeout / 4, 60_000),
-      ...options,
-    };
-    const query = new URLSearchParams();
-    /** @type {Record<string, string>} */
-    const headers = { "content-type": "application/json" };
-    for (const [option, value] of Object.entries(all)) {
-      const isOff = SWITCHES.includes(option) ? !value : value === undefined && option !== "key";
-      if (isOff) continue;
-      const [name, form] = HEADERS[option] ?? PARAMETERS[option] ?? [option, String];
-      if (option in HEADERS) headers[name] = form(value);
-      else query.set(name, form(value));
-    }
-    const target = `/v1/kv/${this.name}?${query}`;
-    const request = { bytes, headers, signal };
-    return (await this.#client.requestIn(session, method, target, request)).confirmed();
   }
 }

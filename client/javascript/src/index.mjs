@@ -9,6 +9,7 @@ export { Edit } from "./values.mjs";
 export { Bucket };
 
 /** @typedef {import("./values.mjs").Entry} Entry */
+/** @typedef {import("./values.mjs").Item} Item */
 /** @typedef {import("./values.mjs").Level} Level */
 /** @typedef {import("./values.mjs").Scored} Scored */
 /** @typedef {import("./values.mjs").WatchEvent} WatchEvent */

@@ -44,6 +44,11 @@ import { decode, encode, isJson } from "../../recipes/javascript/client.mjs";
  * @property {number} [rank] The number of members before it. Only `rank` and `ranks` tell it.
  */
 
+/**
+ * An item of a list, or an entry of a stream, whose value is an object of its fields.
+ * @typedef {{id: string, value: any}} Item
+ */
+
 /** Changes to the fields of a map, which `Bucket.edit` applies together. */
 export class Edit {
   /** @type {object[]} */
@@ -283,11 +288,7 @@ export function fromListing(listed) {
   const { type, content_type: contentType, expires_in: expiresIn, revision } = listed;
   let { value } = listed;
   if (value !== undefined && contentType !== undefined) {
-    if (!isJson(contentType)) {
-      const isText = typeof value === "string";
-      const bytes = isText ? Buffer.from(value) : Buffer.from(value.base64, "base64");
-      value = fromBody(bytes, contentType);
-    }
+    value = fromEmbedded(value, contentType);
     if (type === "multi") value = [value];
   }
   if (value !== undefined && type === "sorted") value = fromScored(value);
@@ -300,4 +301,42 @@ export function fromListing(listed) {
  */
 export function listedKey(listed) {
   return listed.key ?? new Uint8Array(Buffer.from(listed.key64, "base64url"));
+}
+
+/**
+ * @param {unknown} value
+ * @returns {object} The fields of an operation that stores an item, with the types of `toBody`.
+ */
+export function toItem(value) {
+  const [, type] = toBody(value);
+  return isJson(type) ? { value } : { value: toText(value), content_type: type };
+}
+
+/**
+ * @param {unknown} value
+ * @returns {unknown} Bytes in the form that JSON holds, and anything else as it is.
+ */
+export function toText(value) {
+  return value instanceof Uint8Array ? { base64: Buffer.from(value).toString("base64") } : value;
+}
+
+/**
+ * @param {any} listed
+ * @returns {Item} An item or an entry in an answer.
+ */
+export function fromItem({ id, value, content_type: type = "application/json", fields }) {
+  if (!fields) return { id, value: fromEmbedded(value, type) };
+  const pairs = Object.entries(fields).map(([name, it]) => [name, fromEmbedded(it, "text/plain")]);
+  return { id, value: Object.fromEntries(pairs) };
+}
+
+/**
+ * @param {any} value
+ * @param {string} type
+ * @returns {any} A stored value that an answer holds as JSON.
+ */
+function fromEmbedded(value, type) {
+  if (isJson(type)) return value;
+  const isText = typeof value === "string";
+  return fromBody(isText ? Buffer.from(value) : Buffer.from(value.base64, "base64"), type);
 }

@@ -3,7 +3,7 @@
 from .blocking import Bucket, Client
 from .recipes.client import MeridianError, Session
 from .recipes.lock import Lock
-from .values import Edit, Entry, Event, Level, Scored
+from .values import Edit, Entry, Event, Item, Level, Scored
 
 __all__ = [
     "Bucket",
@@ -11,6 +11,7 @@ __all__ = [
     "Edit",
     "Entry",
     "Event",
+    "Item",
     "Level",
     "Lock",
     "MeridianError",

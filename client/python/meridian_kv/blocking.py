@@ -6,7 +6,8 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from contextlib import AbstractContextManager
 from typing import ParamSpec, TypeVar
 
-from .calls import BaseBucket, Calls
+from .base import BaseBucket
+from .calls import Calls
 from .recipes import client as base
 from .recipes.client import Session, finish, iterate
 from .recipes.lock import Lock, lock
@@ -66,6 +67,7 @@ class Bucket(BaseBucket):
     increment = _blocking(Calls.increment)
     reset = _blocking(Calls.reset)
     add = _blocking(Calls.add)
+    add_distinct = _blocking(Calls.add_distinct)
     remove = _blocking(Calls.remove)
     clear = _blocking(Calls.clear)
     contains = _blocking(Calls.contains)
@@ -73,6 +75,13 @@ class Bucket(BaseBucket):
     add_score = _blocking(Calls.add_score)
     rank = _blocking(Calls.rank)
     ranks = _blocking(Calls.ranks)
+    push = _blocking(Calls.push)
+    pop = _blocking(Calls.pop)
+    replace = _blocking(Calls.replace)
+    discard = _blocking(Calls.discard)
+    trim = _blocking(Calls.trim)
+    append = _blocking(Calls.append)
+    items = _blocking(Calls.items)
     enable = _blocking(Calls.enable)
     disable = _blocking(Calls.disable)
     observe = _blocking(Calls.observe)

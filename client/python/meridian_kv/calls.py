@@ -1,20 +1,12 @@
 """The calls of a bucket, which the blocking client and the one for asyncio share."""
 
-from collections.abc import AsyncGenerator, Iterable, Mapping
+from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
-from typing import Any, Literal, get_args
-from urllib.parse import urlencode
+from typing import Any, Literal
 
-from .recipes.client import (
-    Answer,
-    BaseClient,
-    MeridianError,
-    Session,
-    base64url,
-    check_bucket,
-    duration,
-    encode,
-)
+from .base import PAGE_MAX, BaseBucket
+from .elements import ElementCalls
+from .recipes.client import duration
 from .recipes.config import follow
 from .values import (
     Edit,
@@ -22,122 +14,19 @@ from .values import (
     Event,
     Extremum,
     Key,
-    Level,
     Path,
     Scored,
-    from_answer,
-    from_body,
     from_listing,
     from_scored,
     integer,
     listed_key,
     member_list,
-    names,
     to_body,
     to_score,
 )
 
-# Maximum number of keys, members or fields in a page. A node refuses more.
-PAGE_MAX = 1000
-# The parameters that are times, and those that travel as base64url.
-TIMES = ("ttl", "initial_ttl", "max_staleness", "timeout")
-KEYS = ("key64", "prefix64", "start64", "end64")
-MISSING = ("key_not_found", "field_not_found")
 
-
-class BaseBucket:
-    """A bucket with the level and the session of its calls."""
-
-    def __init__(
-        self, client: BaseClient, name: str, level: Level, session: Session | None
-    ) -> None:
-        if level not in get_args(Level):
-            raise ValueError(f"invalid level {level!r}: use one of {', '.join(get_args(Level))}")
-        if not isinstance(session, Session | None):
-            raise TypeError("invalid session: use Session() or Session(token)")
-        self.client = client
-        self.name = check_bucket(name)
-        self.level = level
-        self.session = session
-
-    async def _send(
-        self,
-        method: str,
-        query: Mapping[str, Any],
-        body: bytes | None = None,
-        headers: Mapping[str, str | None] | None = None,
-    ) -> Answer:
-        """Sends a request without the parameters and headers that are None."""
-        query = {
-            "consistency": None if self.level == "local" else self.level,
-            # The wait of a node for other nodes: usually 1 s, and always less than one attempt.
-            "timeout": min(max(self.client.timeout / 10, 1), self.client.timeout / 4, 60),
-            **query,
-        }
-        given = {
-            name: _parameter(name, value)
-            for name, value in query.items()
-            if value is not None or name == "key64"
-        }
-        target = f"/v1/kv/{self.name}?{urlencode(given)}"
-        sent = {name: value for name, value in (headers or {}).items() if value is not None}
-        answer = await self.client.call_in(self.session, method, target, body, headers=sent)
-        return answer.confirmed()
-
-    async def _post(self, key: Key, op: object, context: str | None = None, **query: Any) -> Answer:
-        headers = {"Meridian-Context": context}
-        return await self._send("POST", {"key64": key, **query}, encode(op), headers)
-
-    async def _set_expiry(self, key: Key, op: object) -> bool:
-        try:
-            await self._send("POST", {"key64": key}, encode(op), {"Prefer": "return=minimal"})
-        except MeridianError as error:
-            if error.code == "key_not_found":
-                return False
-            raise
-        return True
-
-    async def _read(self, key: Key, path: Path, **query: Any) -> Entry | None:
-        try:
-            answer, value = await self._fetch({"key64": key, **query}, names(path))
-        except MeridianError as error:
-            if error.code in MISSING:
-                return None
-            raise
-        return from_answer(key, answer, value)
-
-    async def _fetch(self, query: Mapping[str, Any], path: list[str]) -> tuple[Answer, Any]:
-        """Returns the first answer and the whole value, which may take many pages."""
-        query = {**query, "path": _pointer(path)}
-        try:
-            answer = await self._send("GET", query)
-            return answer, from_body(answer.body, answer.headers.get("Content-Type", ""))
-        except MeridianError as error:
-            if error.code != "page_required":
-                raise
-        paged = {**query, "limit": PAGE_MAX, "skip_large": True}
-        first = await self._send("GET", paged)
-        page = first.value()
-        value: Any = [] if "members" in page else {}
-        while True:
-            if "members" in page:
-                value.extend(page["members"])
-            else:
-                value.update(page["fields"])
-            if "skipped" in page:
-                try:
-                    field = await self._fetch({**query, "type": None}, [*path, page["skipped"]])
-                    value[page["skipped"]] = field[1]
-                except MeridianError as error:
-                    # The field was removed after its page was read.
-                    if error.code != "field_not_found":
-                        raise
-            if "next" not in page:
-                return first, value
-            page = (await self._send("GET", {**paged, "cursor": page["next"]})).value()
-
-
-class Calls(BaseBucket):
+class Calls(ElementCalls):
     """The calls as coroutines. Their `self` is a `BaseBucket`, so the blocking one can wrap them.
 
     `ttl` lets the key expire after so many seconds. `initial_ttl` does that only if the write
@@ -238,6 +127,19 @@ class Calls(BaseBucket):
         op = {"op": "add", "members": member_list(members)}
         return int((await self._post(key, op, ttl=ttl, initial_ttl=initial_ttl)).value()["added"])
 
+    async def add_distinct(
+        self: BaseBucket,
+        key: Key,
+        members: Iterable[str],
+        *,
+        ttl: float | None = None,
+        initial_ttl: float | None = None,
+    ) -> int:
+        """Counts up to 1,000 members. Returns the estimated number of all different ones."""
+        op = {"op": "add", "members": member_list(members)}
+        answer = await self._post(key, op, type="distinct", ttl=ttl, initial_ttl=initial_ttl)
+        return int(answer.value())
+
     async def remove(
         self: BaseBucket, key: Key, members: Iterable[str], *, context: str | None = None
     ) -> int:
@@ -246,7 +148,7 @@ class Calls(BaseBucket):
         return int((await self._post(key, op, context)).value()["removed"])
 
     async def clear(self: BaseBucket, key: Key, *, context: str | None = None) -> None:
-        """Empties a set or a sorted set."""
+        """Empties a set, a sorted set or a list."""
         await self._post(key, {"op": "clear"}, context)
 
     async def contains(self: BaseBucket, key: Key, member: str, *, path: Path = ()) -> bool:
@@ -394,18 +296,6 @@ class Calls(BaseBucket):
                     yield Event("delete", listed_key(content))
                 else:
                     yield Event("change", listed_key(content), from_listing(content))
-
-
-def _parameter(name: str, value: Any) -> str:
-    if name in KEYS:
-        return base64url(value)
-    if name in TIMES:
-        return duration(value)
-    return str(value).lower() if isinstance(value, bool) else str(value)
-
-
-def _pointer(path: list[str]) -> str | None:
-    return "".join("/" + name.replace("~", "~0").replace("/", "~1") for name in path) or None
 
 
 def _tag(revision: int | None) -> str | None:

@@ -61,6 +61,14 @@ class Scored:
     rank: int | None = None
 
 
+@dataclass(frozen=True)
+class Item:
+    """An item of a list, or an entry of a stream, whose value is a dict of its fields."""
+
+    id: str
+    value: Any
+
+
 class Edit:
     """Changes to the fields of a map, which `Bucket.edit` applies together."""
 
@@ -157,6 +165,29 @@ def to_body(value: object) -> tuple[bytes, str]:
     return encode(value), "application/json"
 
 
+def to_item(value: object) -> dict[str, object]:
+    """Returns the fields of an operation that stores an item, with the types of `to_body`."""
+    if isinstance(value, str | bytes | bytearray | memoryview):
+        return {"value": to_text(value), "content_type": to_body(value)[1]}
+    return {"value": value}
+
+
+def to_text(value: object) -> object:
+    """Returns bytes in the form that JSON holds, and anything else as it is."""
+    if isinstance(value, bytes | bytearray | memoryview):
+        return {"base64": base64.b64encode(value).decode()}
+    return value
+
+
+def from_item(listed: Mapping[str, Any]) -> Item:
+    """Returns an item or an entry in an answer."""
+    if "fields" not in listed:
+        content_type = listed.get("content_type", "application/json")
+        return Item(listed["id"], _embedded(listed["value"], content_type))
+    fields = listed["fields"].items()
+    return Item(listed["id"], {name: _embedded(value, "text/plain") for name, value in fields})
+
+
 def from_body(body: bytes, content_type: str) -> Any:
     """Returns a stored value as JSON or text if it is valid as such, and otherwise as bytes."""
     if _is_json(content_type):
@@ -192,9 +223,7 @@ def from_listing(listed: Mapping[str, Any]) -> Entry:
     value: Any = listed.get("value")
     content_type = listed.get("content_type")
     if "value" in listed and content_type is not None:
-        if not _is_json(content_type):
-            body = value.encode() if isinstance(value, str) else _unbase64(value["base64"])
-            value = from_body(body, content_type)
+        value = _embedded(value, content_type)
         if listed["type"] == "multi":
             value = [value]
     elif "value" in listed and listed["type"] == "sorted":
@@ -213,6 +242,13 @@ def from_listing(listed: Mapping[str, Any]) -> Entry:
 def listed_key(listed: Mapping[str, Any]) -> Key:
     """Returns the key of an entry in a listing or a watch."""
     return str(listed["key"]) if "key" in listed else _unbase64(listed["key64"])
+
+
+def _embedded(value: Any, content_type: str) -> Any:
+    if _is_json(content_type):
+        return value
+    body = value.encode() if isinstance(value, str) else _unbase64(value["base64"])
+    return from_body(body, content_type)
 
 
 def _is_json(content_type: str) -> bool:

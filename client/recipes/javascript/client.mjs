@@ -96,6 +96,8 @@ export class Session {
  * @property {number} [wait] The time for which a node may hold the request.
  * @property {number} [timeout] The time after which the call gives up, on top of `wait`.
  * @property {boolean} [repeatable] True for a write that does no harm a second time.
+ * @property {"anywhere" | "same_node" | "never"} [resend] Where it is sent again after it may have
+ *   been applied. Two nodes would both add an item.
  * @property {AbortSignal} [signal]
  */
 
@@ -134,24 +136,25 @@ export class Client {
    * @returns {Promise<Answer>}
    */
   async request(method, target, options = {}) {
-    const { wait = 0, timeout = this.timeout, signal } = options;
+    const { wait = 0, timeout = this.timeout, resend = "anywhere", signal } = options;
     const body = options.body === undefined ? options.bytes : encode(options.body);
     const headers = new Headers({ ...this.#headers, ...options.headers });
     if (!options.bytes) headers.set("content-type", "application/json");
-    if (method !== "GET" && !options.repeatable) {
+    if (method !== "GET" && !options.repeatable && resend !== "never") {
       // The same key for all attempts. It begins with the time in seconds, not milliseconds.
       headers.set("idempotency-key", `${Math.floor(Date.now() / 1000)}:${randomUUID()}`);
     }
     const waitEnd = performance.now() + wait;
     let outcome = "not_applied";
     const failover = new Failover(this);
+    let pinned = "";
     for (;;) {
-      const endpoint = this.endpoint;
+      const endpoint = pinned || this.endpoint;
       const waitLeft = Math.max(0, Math.floor(waitEnd - performance.now()));
       const query = waitLeft ? `${target.includes("?") ? "&" : "?"}wait=${duration(waitLeft)}` : "";
       const url = endpoint + target + query;
       // A node that hangs must leave time for the others.
-      const limit = deadline(waitLeft + timeout / 3, signal);
+      const limit = deadline(waitLeft + timeout / (resend === "never" ? 1 : 3), signal);
       const init = { method, headers, body, signal: limit.signal };
       const result = await fetch(url, { ...init, redirect: "manual" })
         .then(async (reply) => new Answer(reply, new Uint8Array(await reply.arrayBuffer())))
@@ -161,8 +164,10 @@ export class Client {
       signal?.throwIfAborted();
       const error = result instanceof Answer ? result.error() : result;
       if (error.outcome !== "not_applied") outcome = error.outcome;
+      if (outcome !== "not_applied" && resend !== "anywhere") pinned = endpoint;
       const delay = failover.after(endpoint, error);
-      if (!error.temporary || performance.now() + delay >= waitEnd + timeout) {
+      const isFinal = !error.temporary || (pinned && resend === "never");
+      if (isFinal || performance.now() + delay >= waitEnd + timeout) {
         throw Object.assign(error, { outcome });
       }
       await sleep(delay);

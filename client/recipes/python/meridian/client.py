@@ -20,7 +20,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Generator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 from urllib.parse import urlencode, urlsplit
 
 ENDPOINT = r"https?://([\w.-]+|\[[0-9a-fA-F:.]+\])(:\d{1,5})?/?"
@@ -29,6 +29,8 @@ NETWORK_ERRORS = (OSError, EOFError, http.client.HTTPException)
 TLS_REFUSALS = ("CERTIFICATE_VERIFY_FAILED", "WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
 
 T = TypeVar("T")
+# Where a request is sent again after it may have been applied. Two nodes would both add an item.
+Resend = Literal["anywhere", "same_node", "never"]
 
 
 class MeridianError(Exception):
@@ -126,24 +128,26 @@ class BaseClient(ABC):
         wait: float = 0,
         timeout: float | None = None,
         repeatable: bool = False,
+        resend: Resend = "anywhere",
     ) -> Answer:
         """Does the work of `Client.request`."""
         headers = {"Content-Type": "application/json", **self._headers, **(headers or {})}
         _check_head(method, target, headers)
-        if method != "GET" and not repeatable:
+        if method != "GET" and not repeatable and resend != "never":
             # The same key for all attempts. It begins with the time in seconds.
             headers["Idempotency-Key"] = f"{int(time.time())}:{uuid.uuid4()}"
         timeout = self.timeout if timeout is None else timeout
         wait_end = time.monotonic() + wait
         outcome = "not_applied"
         failover = Failover(self)
+        pinned = None
         while True:
-            endpoint = self.endpoint
+            endpoint = pinned or self.endpoint
             wait_left = max(0, wait_end - time.monotonic())
             separator = "&" if "?" in target else "?"
             sent = f"{target}{separator}wait={duration(wait_left)}" if wait_left else target
             # A node that hangs must leave time for the others.
-            patience = wait_left + timeout / 3
+            patience = wait_left + timeout / (1 if resend == "never" else 3)
             try:
                 answer = await self.exchange(endpoint, method, sent, body, headers, patience)
                 if answer.status < 300:
@@ -155,8 +159,10 @@ class BaseClient(ABC):
                 error = unreachable(endpoint, cause, "unknown")
             if error.outcome != "not_applied":
                 outcome = error.outcome
+                pinned = None if resend == "anywhere" else endpoint
             delay = failover.after(endpoint, error)
-            if not error.temporary or time.monotonic() + delay >= wait_end + timeout:
+            is_final = not error.temporary or (pinned and resend == "never")
+            if is_final or time.monotonic() + delay >= wait_end + timeout:
                 error.outcome = outcome
                 raise error
             await self.pause(delay)
@@ -169,20 +175,18 @@ class BaseClient(ABC):
         body: bytes | None = None,
         *,
         headers: Mapping[str, str] | None = None,
-        repeatable: bool = False,
+        **options: Any,
     ) -> Answer:
-        """Does the work of `Client.request_in`."""
+        """Does the work of `Client.request_in`. It takes the options of `call`."""
         async with self.turn(session):
             if session is None:
-                return await self.call(method, target, body, headers=headers, repeatable=repeatable)
+                return await self.call(method, target, body, headers=headers, **options)
             is_token = re.fullmatch(r"[A-Za-z0-9_-]{1,6144}", session.token or "")
             token = session.token if is_token else ""
             while True:
                 headers = {**(headers or {}), "Meridian-Session": token}
                 try:
-                    answer = await self.call(
-                        method, target, body, headers=headers, repeatable=repeatable
-                    )
+                    answer = await self.call(method, target, body, headers=headers, **options)
                 except MeridianError as error:
                     if error.code in ("key_not_found", "field_not_found"):
                         session.token = error.session_token or token
