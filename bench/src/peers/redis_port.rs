@@ -21,7 +21,9 @@ const TRIAL_REQUESTS: u64 = 20_000;
 /// Number of members from which SADD chooses. Redis writes nothing for one that it has already.
 const MEMBERS: u64 = 2_000_000_000;
 /// The commands that write.
-const WRITES: [&str; 5] = ["SET", "INCR", "HSET", "SADD", "ZADD"];
+const WRITES: [&str; 7] = ["SET", "INCR", "HSET", "SADD", "ZADD", "LPUSH", "XADD"];
+/// Number of items that one command adds to the list of LPOP.
+const REFILL_ITEMS: u64 = 100;
 
 /// The name of a server, and its address if it is installed.
 type NamedServer<'a> = (&'a str, Option<SocketAddr>);
@@ -61,7 +63,7 @@ pub(super) fn one_node(
         eprintln!("Loading: {name}");
         address.iter().try_for_each(|address| load.prepare(*address, peers.load_time))?;
     }
-    let single = WRITES.into_iter().chain(["GET"]).map(|command| CommandLoad { command, ..load });
+    let single = WRITES.into_iter().chain(["LPOP", "GET"]).map(|command| CommandLoad { command, ..load });
     let pipelined = ["SET", "INCR", "GET"].map(|command| CommandLoad { command, pipeline: PIPELINE, ..load });
     single.chain(pipelined).map(|load| load.race("", &servers)).collect()
 }
@@ -141,13 +143,23 @@ impl<'a> CommandLoad<'a> {
     fn measure(self, address: SocketAddr, requests: u64) -> anyhow::Result<Heat> {
         let CeilingOptions { connections, keys, value_bytes, .. } = *self.options;
         let keys = if self.command == "SADD" { MEMBERS } else { keys };
-        let program = unpacked(self.program)
-            .words(&format!("--csv -h {} -p {} -t {}", address.ip(), address.port(), self.command))
-            .words(&format!(
-                "-c {connections} -r {keys} -d {value_bytes} -P {} -n {requests}",
-                self.pipeline
-            ));
-        heat(&program.run()?)
+        let program =
+            || unpacked(self.program).words(&format!("--csv -h {} -p {}", address.ip(), address.port()));
+        let value = format!(" {}", "x".repeat(value_bytes));
+        if self.command == "LPOP" {
+            // Each pop must find an item.
+            let (pushes, items) = (requests.div_ceil(REFILL_ITEMS), value.repeat(REFILL_ITEMS as usize));
+            program().words(&format!("-c 1 -n {pushes} RPUSH mylist{items}")).run()?;
+        }
+        // Before 7.2 the program has no test for XADD.
+        let test = if self.command == "XADD" {
+            format!("XADD mystream * myfield{value}")
+        } else {
+            format!("-t {}", self.command)
+        };
+        let load =
+            format!("-c {connections} -r {keys} -d {value_bytes} -P {} -n {requests} {test}", self.pipeline);
+        heat(&program().words(&load).run()?)
     }
 }
 
