@@ -3,25 +3,34 @@
 # Topologies of tests/redis-clients/main.rs, like `real_redis one_region`. Without it, all.
 TOPOLOGIES ?=
 CLIENTS = $(TOOLS)/redis-clients
+CLIENT_LISTS = requirements.txt requirements-arq.txt package.json package-lock.json
+# The release of Debian pins these. They are installed in the system, and start no server.
+CLIENT_PACKAGES = ruby-sidekiq php-cli php-redis php-symfony-cache php-symfony-lock
 
 # Node looks for packages beside the file that imports them.
 .PHONY: redis-clients .redis-libraries
 redis-clients: export CLIENTS := $(CLIENTS)
 redis-clients: export REDIS := $(REDIS)
-redis-clients: $(REDIS) .redis-libraries build ## runs libraries for Redis from PyPI and npm on two nodes
-	cp tests/redis-clients/workloads.mjs "$(CLIENTS)/node/"
+redis-clients: $(REDIS) .redis-libraries build ## runs libraries for Redis from PyPI, npm and Debian on two nodes
+	cp tests/redis-clients/workloads.mjs tests/redis-clients/queues/bull.mjs "$(CLIENTS)/node/"
 	$(SUITE) redis_clients -- --nocapture --test-threads 1 $(TOPOLOGIES)
 
+# pip compiles the modules, because the tests start many workers.
 .redis-libraries:
-	@cd tests/redis-clients; cat requirements.txt package.json package-lock.json | cmp -s - "$(CLIENTS)/installed" || { \
+	@[[ $$(dpkg-query --show --showformat '$${db:Status-Status}\n' $(CLIENT_PACKAGES) 2>&1 | sort -u) == installed ]] || { \
+		echo "Installing Debian's $(CLIENT_PACKAGES)."; \
+		$(APT_INSTALL) $(CLIENT_PACKAGES); \
+	}
+	@cd tests/redis-clients; cat $(CLIENT_LISTS) | cmp -s - "$(CLIENTS)/installed" || { \
 		echo "Installing the libraries of tests/redis-clients in $(CLIENTS)."; \
 		python3 -c 'import ensurepip' 2>/dev/null || { $(APT_INSTALL) python3-venv; }; \
 		command -v npm >/dev/null || { $(APT_INSTALL) npm; }; \
 		node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)' || { echo "The libraries need Node 20 or later" >&2; exit 1; }; \
 		mkdir -p "$(CLIENTS)/node"; rm -f "$(CLIENTS)/installed"; \
-		python3 -m venv --clear "$(CLIENTS)/python"; \
-		"$(CLIENTS)/python/bin/pip" install --quiet --no-compile --disable-pip-version-check --requirement requirements.txt; \
+		venv() { python3 -m venv --clear "$$1"; "$$1/bin/pip" install --quiet --disable-pip-version-check --requirement "$$2"; }; \
+		venv "$(CLIENTS)/python" requirements.txt; \
+		venv "$(CLIENTS)/arq" requirements-arq.txt; \
 		cp package.json package-lock.json "$(CLIENTS)/node/"; \
 		(cd "$(CLIENTS)/node"; npm ci --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel error); \
-		cat requirements.txt package.json package-lock.json >"$(CLIENTS)/installed"; \
+		cat $(CLIENT_LISTS) >"$(CLIENTS)/installed"; \
 	}

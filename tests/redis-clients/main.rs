@@ -1,4 +1,4 @@
-//! Libraries for Redis from PyPI and npm, on each topology. `make redis-clients` runs them.
+//! Libraries for Redis from PyPI, npm and Debian, on each topology. `make redis-clients` runs them.
 //!
 //! A workload gets two addresses in `REDIS_A` and `REDIS_B`. With `REDIS_LAG=0` it may not wait
 //! between a write at one and a read at the other.
@@ -42,7 +42,7 @@ fn run_on_nodes(regions: [&str; 2], options: &[&str], lag_seconds: u64) -> Resul
     run_workloads([0, 1].map(|at| cluster.nodes[at].redis()), lag_seconds).with_context(logs)
 }
 
-/// Runs the workloads of both languages. A read may wait `lag_seconds` for a write.
+/// Runs all workloads. A read may wait `lag_seconds` for a write.
 fn run_workloads([first, second]: [SocketAddr; 2], lag_seconds: u64) -> Result<()> {
     let installed = std::env::var_os("CLIENTS").context("no libraries: use `make redis-clients`")?;
     let installed = PathBuf::from(installed);

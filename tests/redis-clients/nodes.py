@@ -7,6 +7,8 @@ import unittest
 URLS = [f"redis://{os.environ[name]}" for name in ("REDIS_A", "REDIS_B")]
 LAG_SECONDS = float(os.environ["REDIS_LAG"])
 IS_ONE_REDIS = LAG_SECONDS == 0
+# Queues and locks need one home, so where each region has its own, both sides use the first node.
+ONE_HOME_URLS = URLS if IS_ONE_REDIS else [URLS[0]] * 2
 # Allowance for a time to live of one second, or for a message.
 PATIENCE_SECONDS = 10
 
