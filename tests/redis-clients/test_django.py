@@ -1,14 +1,17 @@
 """Django's own cache, django-redis and Channels, with one server of the site at each node."""
 
 import asyncio
+from unittest import IsolatedAsyncioTestCase
 
 import django
+from channels.exceptions import ChannelFull
 from channels.layers import channel_layers
+from channels_redis.core import RedisChannelLayer
 from django.conf import settings
 from django.contrib.sessions.backends.cache import SessionStore
 from django.core.cache import caches
 from django.test import override_settings
-from nodes import LAG_SECONDS, PATIENCE_SECONDS, URLS, Workload
+from nodes import LAG_SECONDS, ONE_HOME_URLS, PATIENCE_SECONDS, URLS, Workload
 from redis.asyncio import Redis
 
 BACKENDS = [
@@ -146,3 +149,40 @@ class Channels(Workload):
         self.assertEqual(await b.receive(there), {"type": "direct", "bytes": b"\xff"})
         await a.flush()
         await b.flush()
+
+
+class QueuedChannels(IsolatedAsyncioTestCase):
+    """The default layer, which keeps the messages of a channel in a sorted set."""
+
+    async def asyncSetUp(self):
+        self.a, self.b = (RedisChannelLayer([f"{url}/8"], capacity=20) for url in ONE_HOME_URLS)
+        self.addAsyncCleanup(self.a.flush)
+        self.addAsyncCleanup(self.b.close_pools)
+
+    async def receive(self, layer, channel, count):
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            return [await layer.receive(channel) for _ in range(count)]
+
+    async def test_a_message_reaches_a_group_and_a_single_consumer(self):
+        a, b = self.a, self.b
+        here, there = await a.new_channel(), await b.new_channel()
+        await a.group_add("room", here)
+        await b.group_add("room", there)
+        messages = [{"type": "chat", "number": n} for n in range(20)]
+        waiting = asyncio.gather(self.receive(a, here, 20), self.receive(b, there, 20))
+        for message in messages:
+            await a.group_send("room", message)
+        self.assertEqual(await waiting, [messages, messages])
+        await b.group_discard("room", there)
+        await a.group_send("room", {"type": "missed"})
+        direct = {"type": "direct", "bytes": b"\xff" * 100_000}
+        await a.send(there, direct)
+        self.assertEqual(await self.receive(b, there, 1), [direct])
+
+    async def test_a_channel_keeps_messages_up_to_its_capacity(self):
+        messages = [{"type": "task", "number": n} for n in range(20)]
+        for message in messages:
+            await self.a.send("tasks", message)
+        with self.assertRaises(ChannelFull):
+            await self.a.send("tasks", {"type": "excess"})
+        self.assertEqual(await self.receive(self.b, "tasks", 20), messages)

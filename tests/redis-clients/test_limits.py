@@ -1,11 +1,16 @@
-"""The rate limits of `limits`, and the lock of redis-py."""
+"""The rate limits of `limits`, and the locks of redis-py and python-redis-lock."""
 
 from concurrent.futures import ThreadPoolExecutor
 
+import redis_lock
 from limits import parse
 from limits.storage import storage_from_string
-from limits.strategies import FixedWindowRateLimiter, SlidingWindowCounterRateLimiter
-from nodes import IS_ONE_REDIS, URLS, Workload
+from limits.strategies import (
+    FixedWindowRateLimiter,
+    MovingWindowRateLimiter,
+    SlidingWindowCounterRateLimiter,
+)
+from nodes import IS_ONE_REDIS, ONE_HOME_URLS, PATIENCE_SECONDS, URLS, Workload
 from redis import Redis
 from redis.exceptions import LockNotOwnedError
 
@@ -67,6 +72,11 @@ class SlidingWindow(LimitPromises, Workload):
     opens_with_set = True
 
 
+class MovingWindow(LimitPromises, Workload):
+    strategy = MovingWindowRateLimiter
+    opens_with_set = False
+
+
 class Lock(Workload):
     def setUp(self):
         self.a, self.b = (self.enterContext(Redis.from_url(f"{url}/5")) for url in URLS)
@@ -100,3 +110,34 @@ class Lock(Workload):
         with ThreadPoolExecutor(6) as pool:
             list(pool.map(deposit, clients * 30))
         self.sees(lambda: self.b.get("balance"), b"60")
+
+
+class BlockingLock(Workload):
+    """python-redis-lock, whose waiters block on a list."""
+
+    def setUp(self):
+        self.a, self.b = (
+            self.enterContext(Redis.from_url(f"{url}/9", socket_timeout=PATIENCE_SECONDS))
+            for url in ONE_HOME_URLS
+        )
+
+    def test_a_waiter_times_out_while_the_lock_is_held(self):
+        mine, theirs = (redis_lock.Lock(client, "job", expire=60) for client in (self.a, self.b))
+        self.assertTrue(mine.acquire(blocking=False))
+        self.assertFalse(theirs.acquire(timeout=1))
+        self.assertEqual(theirs.get_owner_id(), mine.id)
+        self.assertRaises(redis_lock.NotAcquired, theirs.release)
+        mine.extend(600)
+        self.assertGreater(self.b.ttl("lock:job"), 60)
+        redis_lock.reset_all(self.a)
+        self.assertTrue(theirs.acquire(blocking=False))
+
+    def test_each_release_wakes_a_waiter(self):
+        # A waiter that misses its signal blocks for longer than its socket allows.
+        def deposit(client):
+            with redis_lock.Lock(client, "account", expire=60):
+                client.set("balance", int(client.get("balance") or 0) + 1)
+
+        with ThreadPoolExecutor(6) as pool:
+            list(pool.map(deposit, [self.a, self.b] * 30))
+        self.assertEqual(self.b.get("balance"), b"60")
