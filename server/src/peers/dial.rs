@@ -12,7 +12,7 @@ use quinn::{ConnectError, Connection, ConnectionError, Incoming, TransportErrorC
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -77,6 +77,7 @@ impl PeersState {
     }
 
     async fn attempt(self: Arc<Self>, target: Target) {
+        let began = Instant::now();
         let outcome = timeout(HANDSHAKE_TIME_MAX, self.connect(&target)).await;
         let mut table = self.table();
         if let Some(attempts) = table.attempts.get_mut(&target) {
@@ -84,6 +85,9 @@ impl PeersState {
             if *attempts == 0 {
                 table.attempts.remove(&target);
             }
+        }
+        if matches!(outcome, Ok(Ok(()))) {
+            table.dialed = Some(Instant::now());
         }
         let address = target.label();
         let error = match outcome {
@@ -97,6 +101,12 @@ impl PeersState {
             // A refusal has been logged.
             Ok(Err(HandshakeError::Refused(reason))) => {
                 table.addresses.record_cause(&address, Some(reason.text().into()));
+                return;
+            }
+            // A later attempt may have reached this peer. If not, the next one reports it.
+            Ok(Err(HandshakeError::Connection(ConnectionError::TimedOut))) | Err(_)
+                if table.dialed > Some(began) =>
+            {
                 return;
             }
             Ok(Err(HandshakeError::Connection(ConnectionError::TimedOut))) | Err(_) => NO_ANSWER.into(),

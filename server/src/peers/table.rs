@@ -151,6 +151,8 @@ pub(super) struct PeerTable {
     preferred: Option<NodeId>,
     /// Numbers of attempts to connect that are under way, by address.
     pub(super) attempts: BTreeMap<Target, usize>,
+    /// The time at which the last attempt has succeeded.
+    pub(super) dialed: Option<Instant>,
     /// Peers with which this node has begun a handshake.
     pub(super) handshakes: BTreeSet<NodeId>,
     pub(super) claim_answers: ClaimAnswers,
@@ -168,6 +170,7 @@ impl PeerTable {
             addresses: Addresses::default(),
             preferred: None,
             attempts: BTreeMap::new(),
+            dialed: None,
             handshakes: BTreeSet::new(),
             claim_answers,
             conflict: None,
