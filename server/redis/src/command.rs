@@ -4,6 +4,7 @@ use crate::call::{self, Call, Name};
 use crate::codec::Words;
 use crate::commands::arguments::integer;
 use crate::commands::streams;
+use crate::commands::streams::info;
 use crate::error::Error;
 use crate::lua::{self, Script};
 use crate::reply::Reply;
@@ -36,11 +37,13 @@ impl Command {
         let name = words.first().filter(|_| database < DATABASES).ok_or(Error::SYNTAX)?;
         let unknown = || unsupported::refusal(name).unwrap_or_else(|| unsupported::unknown(&words));
         let spec = table::find(name).ok_or_else(unknown)?;
-        if spec.takes(words.len()) {
-            Ok(Command { spec, database, words })
-        } else {
-            Err(Error::arity(spec.name))
+        if !spec.takes(words.len()) {
+            return Err(Error::arity(spec.name));
         }
+        if spec.name == "xinfo" {
+            info::check_arity(&words)?;
+        }
+        Ok(Command { spec, database, words })
     }
 
     /// Like [`Command::new`], for a command that a node sends.
@@ -212,7 +215,7 @@ fn from_script(
     let unknown =
         || unsupported::refusal(name).unwrap_or(Error::of("ERR Unknown Redis command called from script"));
     let spec = table::find(name).ok_or_else(unknown)?;
-    if !spec.takes(words.len()) {
+    if !spec.takes(words.len()) || spec.name == "xinfo" && info::check_arity(&words).is_err() {
         return Err(Error::of("ERR Wrong number of args calling Redis command from script"));
     } else if !spec.has(Flag::InScript) {
         return Err(Error::of("ERR This Redis command is not allowed from script"));

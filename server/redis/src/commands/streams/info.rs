@@ -12,13 +12,18 @@ use meridian_core::plain_key::{PlainKey, PlainType};
 /// Number of entries that FULL shows without COUNT.
 const FULL_ENTRIES: u64 = 10;
 
-pub(crate) fn xinfo(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+/// Checks the number of words of a subcommand, which Redis does before it queues a command.
+pub(crate) fn check_arity(words: &[Vec<u8>]) -> Result<(), Error> {
     let subcommand = quoted(&words[1]).to_ascii_lowercase();
     match (&subcommand[..], words.len()) {
-        ("stream", 3..) | ("groups", 3) | ("consumers", 4) => {}
-        ("stream" | "groups" | "consumers", _) => return Err(Error::arity(&format!("xinfo|{subcommand}"))),
-        _ => return Err(format!("ERR unknown subcommand '{}'. Try XINFO STREAM.", quoted(&words[1])).into()),
+        ("stream", 3..) | ("groups", 3) | ("consumers", 4) => Ok(()),
+        ("stream" | "groups" | "consumers", _) => Err(Error::arity(&format!("xinfo|{subcommand}"))),
+        _ => Err(format!("ERR unknown subcommand '{}'. Try XINFO STREAM.", quoted(&words[1])).into()),
     }
+}
+
+pub(crate) fn xinfo(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    let subcommand = quoted(&words[1]).to_ascii_lowercase();
     let found = call.read_as(&keys[0], PlainType::Stream, |key, budget| match &subcommand[..] {
         "stream" => describe(key, full_entries(&words[3..])?, budget),
         "groups" => Ok(Reply::Array(Vec::new())),
