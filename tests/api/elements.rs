@@ -84,10 +84,9 @@ fn a_node_that_stops_sends_a_waiting_client_to_another_one() {
     let scratch = Scratch::new("elements-stop");
     let mut node = NodeProcess::start(scratch.path(), &[]).unwrap();
     let mut client = node.client().unwrap();
-    client
-        .send(format!("GET {LOG}?after=0&wait=60s HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())
-        .unwrap();
-    node.wait_for_metric("meridian_watchers", |count| count == 1);
+    let head = format!("POST {FEED}?wait=60s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 12\r\n\r\n");
+    client.send((head + r#"{"op":"pop"}"#).as_bytes()).unwrap();
+    node.wait_for_metric("meridian_http_bytes_in_flight", |bytes| bytes > 0);
     assert!(node.terminate().unwrap().success());
     assert_eq!(client.answer(false).unwrap().field("code"), "not_ready");
 }
