@@ -274,6 +274,8 @@ impl Generator {
             _ if forms == PREPARED || forms == BLOCKING => {}
             // Before 7.2, XREAD has another error for an odd number of arguments.
             0 | 1 if first[0] == b"XREAD" && !self.is_recent => {}
+            // Without a count, these pick at random.
+            0 if first[0][1..].starts_with(b"RAND") => {}
             0 => first.truncate(self.rng.random_range(1..=first.len())),
             // Before 7.2, ZRANK has another error for a third argument.
             1 if forms == SORTED && !self.is_recent => {}

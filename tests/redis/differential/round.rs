@@ -105,9 +105,10 @@ impl Round {
         self.plain(MAIN, &["WATCH key+"])?;
         let writer = self.generator.pick(&[OTHER, OTHER, MAIN]);
         let mut commands = self.some(3, true);
-        // A documented difference: SET with a time in the past leaves an absent key absent, and
-        // only Redis counts that as a change.
-        commands.retain(|command| !sets_expired_key(command));
+        // Documented differences: only Redis counts it as a change if SET with a time in the past
+        // leaves a key absent, or LTRIM removes nothing. Only Meridian counts XSETID.
+        let is_named = |command: &Words, name: &str| command[0].eq_ignore_ascii_case(name.as_bytes());
+        commands.retain(|it| !(sets_expired_key(it) || is_named(it, "LTRIM") || is_named(it, "XSETID")));
         self.send(writer, &commands)?;
         self.plain(MAIN, &["PING|PING|PING|WATCH key|UNWATCH"])?;
         self.multi()
