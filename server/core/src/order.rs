@@ -8,7 +8,7 @@
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::expiry::Generation;
 use crate::path::PathKind;
-use crate::score::{Place, Score};
+use crate::score::Score;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -48,24 +48,29 @@ pub(crate) struct Placed {
     pub(crate) score: Score,
 }
 
-/// A page of a tree.
+/// A page of a tree. Its items stay encoded, because a write changes only one or two of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Page {
-    pub(crate) is_inner: bool,
+    is_inner: bool,
+    /// Number of items.
+    len: usize,
     /// The items, ascending by place.
-    pub(crate) items: Vec<PageItem>,
+    bytes: Vec<u8>,
 }
 
 /// A member in a leaf, or a child of an inner page.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PageItem {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PageItem<'a> {
     /// The member's place, or the bound at which the child begins. The first child has all earlier
     /// places too.
-    pub(crate) place: Place,
+    pub(crate) place: &'a [u8],
     pub(crate) child: PageId,
     /// Number of members.
     pub(crate) count: u64,
 }
+
+/// The bytes that an item takes in its page.
+pub(crate) type ItemSpan = Range<usize>;
 
 impl Forest {
     /// Returns the number of a new page.
@@ -86,22 +91,80 @@ impl Forest {
     }
 }
 
-impl PageItem {
+impl<'a> PageItem<'a> {
     /// Creates the item of a leaf.
-    pub(crate) fn member(place: Place) -> PageItem {
+    pub(crate) fn member(place: &'a [u8]) -> Self {
         PageItem { place, child: PageId::default(), count: 1 }
+    }
+
+    #[inline]
+    fn decode(input: &mut Reader<'a>, is_inner: bool) -> Result<Self, DecodeError> {
+        let place = input.bytes()?;
+        if !is_inner {
+            return Ok(PageItem::member(place));
+        }
+        Ok(PageItem { place, child: PageId(number(input)?), count: number(input)? })
     }
 }
 
 impl Page {
-    /// Returns the number of members in the page and below it.
-    pub(crate) fn count(&self) -> u64 {
-        self.items.iter().map(|item| item.count).sum()
+    /// Creates a page. One without items is a leaf.
+    pub(crate) fn new(is_inner: bool, items: &[PageItem<'_>]) -> Page {
+        Page { is_inner, ..Page::default() }.with(0..0, items)
     }
 
-    /// Returns the index of the child to which a place belongs.
-    pub(crate) fn child_at(&self, place: &Place) -> usize {
-        self.items.partition_point(|item| item.place <= *place).saturating_sub(1)
+    pub(crate) fn is_inner(&self) -> bool {
+        self.is_inner
+    }
+
+    /// Returns the number of items.
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Returns the number of bytes of the items.
+    pub(crate) fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Returns the number of members in the page and below it.
+    pub(crate) fn count(&self) -> u64 {
+        self.items().map(|(_, item)| item.count).sum()
+    }
+
+    /// Iterates over the items in their order.
+    pub(crate) fn items(&self) -> impl Iterator<Item = (ItemSpan, PageItem<'_>)> {
+        let mut input = Reader::new(&self.bytes);
+        (0..self.len).map(move |_| {
+            let start = self.size() - input.left();
+            let item = PageItem::decode(&mut input, self.is_inner).expect("a page has valid items");
+            (start..self.size() - input.left(), item)
+        })
+    }
+
+    /// Returns the last item that is not after a place, or else the first one. In an inner page,
+    /// that is the child to which the place belongs.
+    pub(crate) fn item_at(&self, place: &[u8]) -> Option<(ItemSpan, PageItem<'_>)> {
+        let mut items = self.items();
+        let first = items.next()?;
+        Some(items.take_while(|(_, item)| item.place <= place).last().unwrap_or(first))
+    }
+
+    /// Returns the page with `new` in the place of one item, or of an empty span between two.
+    pub(crate) fn with(&self, span: ItemSpan, new: &[PageItem<'_>]) -> Page {
+        let added: usize = new.iter().map(|item| item.place.len() + 16).sum();
+        let mut bytes = Vec::with_capacity(self.size() + added);
+        bytes.extend_from_slice(&self.bytes[..span.start]);
+        for PageItem { place, child, count } in new {
+            codec::put_bytes(&mut bytes, place);
+            if self.is_inner {
+                codec::put_varint(&mut bytes, child.0);
+                codec::put_varint(&mut bytes, *count);
+            }
+        }
+        bytes.extend_from_slice(&self.bytes[span.end..]);
+        let len = self.len + new.len() - usize::from(!span.is_empty());
+        Page { is_inner: self.is_inner && len > 0, len, bytes }
     }
 }
 
@@ -151,30 +214,19 @@ impl Encode for Placed {
 
 impl Encode for Page {
     fn encode(&self, out: &mut Vec<u8>) {
-        out.reserve(self.items.iter().map(|item| item.place.as_bytes().len() + 8).sum());
+        out.reserve(self.size() + 8);
         out.push(self.is_inner.into());
-        codec::put_varint(out, self.items.len() as u64);
-        for PageItem { place, child, count } in &self.items {
-            codec::put_bytes(out, place.as_bytes());
-            if self.is_inner {
-                codec::put_varint(out, child.0);
-                codec::put_varint(out, *count);
-            }
-        }
+        codec::put_varint(out, self.len as u64);
+        out.extend_from_slice(&self.bytes);
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let is_inner = input.flag()?;
-        let count = Some(input.count(1)?).filter(|count| (1..=4096).contains(count));
-        let count = count.ok_or(DecodeError::Invalid("page: number of items"))?;
-        let mut items = Vec::with_capacity(count + 1);
-        for _ in 0..count {
-            let mut item = PageItem::member(Place::from_bytes(input.bytes()?));
-            if is_inner {
-                (item.child, item.count) = (PageId(number(input)?), number(input)?);
-            }
-            items.push(item);
-        }
-        Ok(Page { is_inner, items })
+        let len = Some(input.count(1)?).filter(|len| (1..=4096).contains(len));
+        let len = len.ok_or(DecodeError::Invalid("page: number of items"))?;
+        let bytes = input.take(input.left())?;
+        let mut items = Reader::new(bytes);
+        (0..len).try_for_each(|_| PageItem::decode(&mut items, is_inner).map(drop))?;
+        items.finish().map(|()| Page { is_inner, len, bytes: bytes.to_vec() })
     }
 }

@@ -14,10 +14,12 @@ use core::ops::Range;
 
 /// Number of bytes beyond which a page is split.
 const PAGE_BYTES_MAX: usize = 1024;
-/// Bytes that an item takes besides its place, about.
-const ITEM_BYTES: usize = 4;
 /// Minimum number of items of a page that is split. So long members do not make a tree deep.
 const SPLIT_ITEMS_MIN: usize = 8;
+
+/// The second half of a page that was split: the bound at its beginning, its number, and the number
+/// of its members.
+type SplitOff = (Place, PageId, u64);
 
 /// The pages of one key, with the changes that are not written yet.
 pub(crate) struct Pages<'a> {
@@ -34,14 +36,19 @@ impl<'a> Pages<'a> {
 
     /// Returns the number of members of a tree before a place.
     pub(crate) fn rank(&self, disk: &dyn Read, root: PageId, place: &Place) -> Result<u64, StorageError> {
-        let mut page = self.get(disk, root)?;
-        let mut rank = 0;
-        while page.is_inner {
-            let at = page.child_at(place);
-            rank += page.items[..at].iter().map(|item| item.count).sum::<u64>();
-            page = self.get(disk, page.items[at].child)?;
+        let (mut id, mut rank, place) = (root, 0, place.as_bytes());
+        loop {
+            let page = self.get(disk, id)?;
+            let items = page.items().map(|(_, item)| item);
+            if !page.is_inner() {
+                return Ok(rank + items.take_while(|item| item.place < place).count() as u64);
+            }
+            let mut skipped = 0;
+            for (_, item) in items.enumerate().take_while(|(at, item)| *at == 0 || item.place <= place) {
+                rank += skipped;
+                (id, skipped) = (item.child, item.count);
+            }
         }
-        Ok(rank + page.items.partition_point(|item| item.place < *place) as u64)
     }
 
     /// Appends the places with these ranks below a page to `found`.
@@ -54,12 +61,14 @@ impl<'a> Pages<'a> {
     ) -> Result<(), StorageError> {
         let page = self.get(disk, id)?;
         let mut first = 0;
-        for PageItem { place, child, count } in &page.items {
-            let within = ranks.start.saturating_sub(first)..ranks.end.saturating_sub(first).min(*count);
-            if !within.is_empty() && page.is_inner {
-                self.collect(disk, *child, within, found)?;
+        for (_, PageItem { place, child, count }) in page.items() {
+            let within = ranks.start.saturating_sub(first)..ranks.end.saturating_sub(first).min(count);
+            if first >= ranks.end {
+                break;
+            } else if !within.is_empty() && page.is_inner() {
+                self.collect(disk, child, within, found)?;
             } else if !within.is_empty() {
-                found.push(place.clone());
+                found.push(Place::from_bytes(place));
             }
             first += count;
         }
@@ -81,41 +90,54 @@ impl<'a> Pages<'a> {
         root: PageId,
         place: Place,
     ) -> Result<(), StorageError> {
-        if let Some(right) = self.insert_below(disk, forest, root, place)? {
+        if let Some((bound, right, count)) = self.insert_below(disk, forest, root, place.as_bytes())? {
             let (child, left) = (forest.new_page(), self.take(disk, root)?);
-            let items = alloc::vec![PageItem { place: Place::default(), child, count: left.count() }, right];
-            self.changed.extend([(child, left), (root, Page { is_inner: true, items })]);
+            let items = [
+                PageItem { place: &[], child, count: left.count() },
+                PageItem { place: bound.as_bytes(), child: right, count },
+            ];
+            self.changed.extend([(child, left), (root, Page::new(true, &items))]);
         }
         Ok(())
     }
 
-    /// Adds a place below a page. If that is split, returns the item of its second half.
+    /// Adds a place below a page, which may be split.
     fn insert_below(
         &mut self,
         disk: &dyn Read,
         forest: &mut Forest,
         id: PageId,
-        place: Place,
-    ) -> Result<Option<PageItem>, StorageError> {
-        let mut page = self.take(disk, id)?;
-        if page.is_inner {
-            let at = page.child_at(&place);
-            let right = self.insert_below(disk, forest, page.items[at].child, place)?;
-            let moved = right.as_ref().map_or(0, |right| right.count);
-            page.items[at].count =
-                (page.items[at].count + 1).checked_sub(moved).ok_or_else(|| self.wrong())?;
-            page.items.splice(at + 1..at + 1, right);
-        } else {
-            let at = page.items.binary_search_by(|item| item.place.cmp(&place)).err();
-            page.items.insert(at.ok_or_else(|| self.wrong())?, PageItem::member(place));
-        }
-        let right = split(&mut page).map(|(place, right)| {
-            let item = PageItem { place, child: forest.new_page(), count: right.count() };
-            self.changed.insert(item.child, right);
-            item
-        });
-        self.changed.insert(id, page);
-        Ok(right)
+        place: &[u8],
+    ) -> Result<Option<SplitOff>, StorageError> {
+        let old = self.take(disk, id)?;
+        let page = match old.item_at(place) {
+            None => Page::new(false, &[PageItem::member(place)]),
+            Some((span, item)) if old.is_inner() => {
+                let split = self.insert_below(disk, forest, item.child, place)?;
+                let moved = split.as_ref().map_or(0, |(.., count)| *count);
+                let count = (item.count + 1).checked_sub(moved).ok_or_else(|| self.wrong())?;
+                let left = PageItem { count, ..item };
+                match &split {
+                    None => old.with(span, &[left]),
+                    Some((bound, child, _)) => old.with(
+                        span,
+                        &[left, PageItem { place: bound.as_bytes(), child: *child, count: moved }],
+                    ),
+                }
+            }
+            Some((_, item)) if item.place == place => return Err(self.wrong()),
+            Some((span, item)) => {
+                let at = if item.place < place { span.end } else { span.start };
+                old.with(at..at, &[PageItem::member(place)])
+            }
+        };
+        let Some((left, bound, right)) = split(&page) else {
+            self.changed.insert(id, page);
+            return Ok(None);
+        };
+        let (child, count) = (forest.new_page(), right.count());
+        self.changed.extend([(id, left), (child, right)]);
+        Ok(Some((bound, child, count)))
     }
 
     /// Removes a place below a page, or without one the first.
@@ -125,23 +147,20 @@ impl<'a> Pages<'a> {
         id: PageId,
         place: Option<&Place>,
     ) -> Result<(), StorageError> {
-        let mut page = self.take(disk, id)?;
-        let at = place.map_or(0, |place| page.child_at(place));
-        let item = page.items.get_mut(at).ok_or_else(|| self.wrong())?;
-        if page.is_inner {
+        let old = self.take(disk, id)?;
+        let found = place.map_or_else(|| old.items().next(), |place| old.item_at(place.as_bytes()));
+        let (span, item) = found.ok_or_else(|| self.wrong())?;
+        if old.is_inner() {
             self.remove(disk, item.child, place)?;
-        } else if place.is_some_and(|place| *place != item.place) {
+        } else if place.is_some_and(|place| place.as_bytes() != item.place) {
             return Err(self.wrong());
         }
-        item.count = item.count.saturating_sub(1);
-        if item.count == 0 {
-            page.items.remove(at);
-        }
-        match page.items.first_mut() {
-            // The first child takes all earlier places, so that the bounds stay in order.
-            Some(first) if page.is_inner => first.place = Place::default(),
-            Some(_) => {}
-            None => page.is_inner = false,
+        let left = (item.count > 1).then(|| PageItem { count: item.count - 1, ..item });
+        let mut page = old.with(span, left.as_slice());
+        // The first child takes all earlier places, so that the bounds stay in order.
+        let bounded = page.items().next().filter(|(_, first)| page.is_inner() && !first.place.is_empty());
+        if let Some((span, first)) = bounded {
+            page = page.with(span, &[PageItem { place: &[], ..first }]);
         }
         self.changed.insert(id, page);
         Ok(())
@@ -170,19 +189,19 @@ impl<'a> Pages<'a> {
     }
 }
 
-/// Takes the second half from a page that is too large. Returns it with the bound at its beginning.
-fn split(page: &mut Page) -> Option<(Place, Page)> {
-    let bytes: usize = page.items.iter().map(|item| ITEM_BYTES + item.place.as_bytes().len()).sum();
-    if bytes <= PAGE_BYTES_MAX || page.items.len() < SPLIT_ITEMS_MIN {
+/// Returns the halves of a page that is too large, and the bound between them.
+fn split(page: &Page) -> Option<(Page, Place, Page)> {
+    if page.size() <= PAGE_BYTES_MAX || page.len() < SPLIT_ITEMS_MIN {
         return None;
     }
-    let mut items = page.items.split_off(page.items.len() / 2);
-    let bound = if page.is_inner {
-        core::mem::take(&mut items[0].place)
+    let mut items: Vec<_> = page.items().map(|(_, item)| item).collect();
+    let (left, right) = items.split_at_mut(page.len() / 2);
+    let bound = if page.is_inner() {
+        Place::from_bytes(core::mem::take(&mut right[0].place))
     } else {
-        items[0].place.shortened(&page.items.last()?.place)
+        Place::from_bytes(right[0].place).shortened(&Place::from_bytes(left.last()?.place))
     };
-    Some((bound, Page { is_inner: page.is_inner, items }))
+    Some((Page::new(page.is_inner(), left), bound, Page::new(page.is_inner(), right)))
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ pub(crate) fn get_page(disk: &dyn Read, key: &[u8], id: PageId) -> Result<Option
 
 /// Writes a page, or deletes an empty one.
 pub(crate) fn put_page(batch: &mut Batch, key: &[u8], id: PageId, page: &Page) {
-    if page.items.is_empty() {
+    if page.len() == 0 {
         batch.delete(Space::Meta, page_row(key, id));
     } else {
         put_row(batch, Space::Meta, page_row(key, id), page.to_bytes());

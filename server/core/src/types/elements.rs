@@ -207,9 +207,18 @@ impl<'a> ElementsEdit<'a> {
 
     /// Removes elements at an end until `length` are left.
     pub(super) fn trim(&mut self, end: End, length: u64) -> Result<(), StorageError> {
-        while self.result.count > length && self.result.removed < TRIMMED_MAX {
-            let id = self.outer(end)?.ok_or_else(|| self.before.wrong())?;
-            self.set(id.as_bytes(), None, None)?.then_some(()).ok_or_else(|| self.before.wrong())?;
+        let wanted =
+            self.result.count.saturating_sub(length).min(TRIMMED_MAX.saturating_sub(self.result.removed));
+        if wanted > 0 {
+            let all = self.before.count();
+            let read = all.min(wanted + self.changed.len() as u64);
+            let mut ids = self.before.places(if end == End::Front { 0..read } else { all - read..all })?;
+            ids.retain(|id| !self.changed.contains_key(id));
+            ids.extend(self.written((Bound::Unbounded, Bound::Unbounded)));
+            ids.sort_by(|one, other| if end == End::Front { one.cmp(other) } else { other.cmp(one) });
+            for id in ids.get(..wanted as usize).ok_or_else(|| self.before.wrong())? {
+                self.set(id.as_bytes(), None, None)?.then_some(()).ok_or_else(|| self.before.wrong())?;
+            }
         }
         self.result.more |= self.result.count > length;
         Ok(())

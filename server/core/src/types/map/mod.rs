@@ -21,6 +21,7 @@ use super::{
 };
 use crate::cell::{Cell, Head, Sibling, Slot, SlotId, Type};
 use crate::context::Context;
+use crate::counts::Counted;
 use crate::delta::{self, Effect};
 use crate::path::Path;
 use crate::rows::{self, FieldRow};
@@ -327,6 +328,10 @@ pub(crate) fn removal(
 
 /// True if there is a head or a member in the field or below it.
 fn any_below(view: View<'_>) -> Result<bool, StorageError> {
+    let path = view.key_ref.path;
+    if path.fields().is_empty() && view.count(Counted::heads_of(path.kind()))? > Some(0) {
+        return Ok(true);
+    }
     let mut any = false;
     rows::scan_fields(view.disk, view.origins, view.key_ref, &mut |_, row| {
         any = !matches!(row, FieldRow::Slot(..));
