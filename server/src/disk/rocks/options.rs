@@ -68,7 +68,7 @@ const INFO_LOG_BYTES_MAX: usize = 1 << 20;
 const HEAD_BLOCK_BYTES: usize = 4 << 10;
 /// Number of heads in a block that share the beginnings of their keys. A read steps through them.
 const HEAD_RESTART_ROWS: i32 = 4;
-/// Part of a memtable of heads that is a bloom filter: about 12 bits for a row of 100 bytes.
+/// Part of a memtable that is a bloom filter: about 12 bits for a row of 100 bytes.
 const MEMTABLE_FILTER_RATIO: f64 = 1.0 / 128.0;
 const BLOCK_BYTES: usize = 16 << 10;
 const BLOOM_BITS: f64 = 10.0;
@@ -227,7 +227,8 @@ fn family_options(space: Space, sizes: Sizes, cache: &Cache) -> Options {
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
     blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-    if matches!(space, Space::Head | Space::Cell | Space::Meta) {
+    let is_read_by_key = matches!(space, Space::Head | Space::Cell | Space::Meta);
+    if is_read_by_key {
         blocks.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
         blocks.set_bloom_filter(BLOOM_BITS, false);
         blocks.set_whole_key_filtering(true);
@@ -238,6 +239,8 @@ fn family_options(space: Space, sizes: Sizes, cache: &Cache) -> Options {
     if space == Space::Head {
         blocks.set_block_size(HEAD_BLOCK_BYTES);
         blocks.set_block_restart_interval(HEAD_RESTART_ROWS);
+    }
+    if is_read_by_key {
         options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
         options.set_memtable_whole_key_filtering(true);
     }
