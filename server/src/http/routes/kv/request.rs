@@ -17,6 +17,7 @@ use meridian_core::expiry::Lifetime;
 use meridian_core::idempotency::KeyedRequest;
 use meridian_core::name::{Bucket, Key};
 use meridian_core::replica::write::{Write, WriteRequest};
+use std::sync::LazyLock;
 
 /// The parameter with which a page of a map skips a field that is too large for it.
 pub(in crate::http) const SKIP_LARGE: &str = "skip_large";
@@ -92,33 +93,34 @@ pub(in crate::http) fn check_overwrite(kv: &KvRequest, write: &Write) -> Result<
     Ok(())
 }
 
+/// The parameters that choose a part of a collection.
+pub(in crate::http) const PART_PARAMETERS: [&str; 12] = [
+    "path",
+    "contains",
+    "member_prefix",
+    "limit",
+    "cursor",
+    "member",
+    "order",
+    "min",
+    "max",
+    "offset",
+    "after",
+    "registers",
+];
+
+static READ_PARAMETERS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    [&["type", KEY64, "consistency", "timeout", "max_staleness"][..], &PART_PARAMETERS, &[SKIP_LARGE, "wait"]]
+        .concat()
+});
+
 /// Returns the parameters that a method takes.
 ///
 /// # Errors
 /// 405 if keys do not take the method.
 pub(in crate::http) fn parameters_of(method: &Method) -> Result<&'static [&'static str], ApiError> {
     match *method {
-        Method::GET | Method::HEAD => Ok(&[
-            "type",
-            KEY64,
-            "consistency",
-            "timeout",
-            "max_staleness",
-            "path",
-            "contains",
-            "member_prefix",
-            "limit",
-            "cursor",
-            SKIP_LARGE,
-            "member",
-            "order",
-            "min",
-            "max",
-            "offset",
-            "after",
-            "registers",
-            "wait",
-        ]),
+        Method::GET | Method::HEAD => Ok(&READ_PARAMETERS),
         Method::PUT => Ok(&["type", KEY64, "consistency", "timeout", "overwrite", "ttl", "initial_ttl"]),
         Method::POST => {
             Ok(&["type", KEY64, "consistency", "timeout", "overwrite", "ttl", "initial_ttl", "wait"])

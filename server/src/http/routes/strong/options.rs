@@ -3,6 +3,7 @@
 use crate::http::answer::{ApiError, CONTEXT};
 use crate::http::exchange::Exchange;
 use crate::http::parameters::{Parameters, invalid};
+use crate::http::routes::kv::request::PART_PARAMETERS;
 use crate::http::routes::kv::waiting;
 use crate::http::{consistency, idempotency, names};
 use crate::service::error::ServiceError;
@@ -12,24 +13,11 @@ use meridian_api::error::Code;
 use meridian_api::strong::revision_of;
 use meridian_core::cell::Type;
 use meridian_core::strong::{LeaseId, Precondition};
+use std::sync::LazyLock;
 
 /// The parameters that [`check_register`] refuses.
-pub(super) const MERGING_ONLY: [&str; 14] = [
-    "ttl",
-    "initial_ttl",
-    "path",
-    "contains",
-    "member_prefix",
-    "limit",
-    "cursor",
-    "member",
-    "order",
-    "min",
-    "max",
-    "offset",
-    "after",
-    "registers",
-];
+pub(super) static MERGING_ONLY: LazyLock<Vec<&str>> =
+    LazyLock::new(|| [&["ttl", "initial_ttl"][..], &PART_PARAMETERS].concat());
 
 /// Takes the options out of a request. Any level is accepted, because `strong` meets them all.
 pub(super) fn take(exchange: &Exchange<'_>, parameters: &mut Parameters) -> Result<StrongOptions, ApiError> {
