@@ -86,6 +86,8 @@ metrics! {
     redis_home: Gauge = "meridian_redis_home", "1 if this node is a home of Redis commands, otherwise 0";
     redis_commands: Counter = "meridian_redis_commands_total",
         "Redis commands on data that this node has answered; a MULTI counts as one";
+    waiting_clients: Gauge = "meridian_waiting_clients",
+        "Clients of this node, over HTTP or Redis, that wait for an element of a list, sorted set or stream";
     turns: Counter = "meridian_turns_total", "Turns of the driver with at least one request";
     turn_requests: Histogram = "meridian_turn_requests", "Requests in a turn of the driver";
     sync_seconds: Histogram = "meridian_sync_seconds", "Seconds for a sync of the write-ahead log";

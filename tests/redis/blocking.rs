@@ -10,6 +10,7 @@ use std::thread;
 fn wait_for_blocked(node: &NodeProcess, count: usize) {
     let (mut connection, line) = (node.redis_client(), format!("blocked_clients:{count}\\r"));
     wait_until(|| connection.say("INFO clients").contains(&line), || format!("no {line}"));
+    node.wait_for_metric("meridian_waiting_clients", |waiting| waiting == count as u64);
 }
 
 /// Sends a command that finds nothing. It is the node's `count`th client that waits.

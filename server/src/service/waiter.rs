@@ -15,6 +15,7 @@ use meridian_core::awaited::Awaited;
 use meridian_core::id::NodeId;
 use meridian_core::name::{Bucket, Key};
 use meridian_core::rows::KeyRef;
+use metrics::Gauge;
 use std::any::Any;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -65,6 +66,7 @@ impl<'a> Waiter<'a> {
     /// Waits until the client should try again. That may still find nothing.
     pub(crate) async fn released(&mut self) {
         let Waiter { service, call, at, held } = self;
+        let _counted = CountedWait::new(&service.metrics.waiting_clients);
         if held.take().is_some() {
             sleep(MISS_PAUSE).await;
         }
@@ -88,6 +90,22 @@ impl<'a> Waiter<'a> {
                 Err(_) => sleep(RETRY_PAUSE).await,
             }
         }
+    }
+}
+
+/// A wait in the metric, until it ends or is cancelled.
+struct CountedWait<'a>(&'a Gauge);
+
+impl<'a> CountedWait<'a> {
+    fn new(gauge: &'a Gauge) -> Self {
+        gauge.increment(1);
+        CountedWait(gauge)
+    }
+}
+
+impl Drop for CountedWait<'_> {
+    fn drop(&mut self) {
+        self.0.decrement(1);
     }
 }
 
