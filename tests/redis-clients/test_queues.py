@@ -162,6 +162,14 @@ class BullMQ(QueuePromises, Workload):
     work = 'node "$CLIENTS/node/bull.mjs" bullmq work'
     final_counts = (("completed", 2), ("failed", 1))
 
+    def test_many_tasks_are_cleaned_and_drained(self):
+        for delay in (0, 0, 0, 60):
+            self.assertEqual(self.call("enqueueMany", 250, delay), 250)
+        self.assertEqual(self.call("clean", "wait", 500), 500)
+        self.assertEqual(self.call("counts"), {"waiting": 250, "delayed": 250})
+        self.call("drain")
+        self.assertEqual(self.call("counts"), {})
+
 
 class Bull(BullMQ):
     produce = 'node "$CLIENTS/node/bull.mjs" bull produce'

@@ -63,8 +63,9 @@ fn after_a_kill_each_multi_is_whole_or_absent() {
 fn other_clients_write_between_endless_scripts() {
     const SCRIPTS: usize = 12;
     let scratch = Scratch::new("redis-endless");
-    let node = &start(&scratch, &[""]).nodes[0];
+    let node = &start(&scratch, &["--redis-script-timeout-ms=200"]).nodes[0];
     let (mut stuck, mut other) = (node.redis_client(), node.redis_client());
+    expect(&mut other, r#"CONFIG GET lua-time-limit -> ["lua-time-limit", "200"]"#);
     let endless = "redis.call('INCR', 'undone') while true do pcall(function() while true do end end) end";
     stuck
         .send(&[encode(&["INCR", "begun"]), encode(&["EVAL", endless, "0"])].concat().repeat(SCRIPTS))
@@ -80,7 +81,10 @@ fn other_clients_write_between_endless_scripts() {
     for begun in 1..=SCRIPTS {
         assert_eq!(stuck.receive().unwrap(), Frame::Integer(begun as i64));
         let reply = stuck.receive().unwrap().to_string();
-        assert!(reply.starts_with("-ERR the script ran longer"), "{reply}");
+        assert!(
+            reply.starts_with("-ERR the script ran longer than 200 ms (--redis-script-timeout-ms)"),
+            "{reply}"
+        );
     }
     expect(&mut stuck, "EXISTS undone -> 0; EVAL return(1) 0 -> 1");
 }
@@ -116,7 +120,7 @@ fn a_limit_undoes_a_multi_or_script_and_an_error_does_not() {
     let writes = ["SET text new EX 100", "INCR count", "DEL set", "HSET hash f v", "PUBLISH news undone"];
     let calls = writes.map(|line| format!("redis.call('{}')", line.replace(' ', "', '"))).join(" ");
     for (limit, text) in [
-        ("while true do end", "ran longer"),
+        ("while true do end", "ran longer than 400 ms"),
         ("string.rep('a', 1e8)", "not enough memory"),
         ("redis.call('SET', 'k', string.rep('a', 2e6))", "value too large"),
         ("redis.call('GET', string.rep('a', 5e3))", "key too long"),

@@ -4,7 +4,7 @@
 //! writes.
 
 use crate::error::Error;
-use crate::lua;
+use crate::lua::{self, ScriptTime};
 use crate::reply::Reply;
 use crate::store::{Audience, Store, Writer};
 use crate::terms::Terms;
@@ -19,7 +19,6 @@ use meridian_core::rows::KeyRef;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Maximum number of rows that a command, MULTI or script touches in a transaction.
@@ -76,8 +75,7 @@ pub(crate) struct Call<'a> {
     pub(crate) shards: Option<&'a BTreeSet<ShardId>>,
     pub(crate) database: u8,
     pub(crate) budget: Budget,
-    /// The time that scripts may still take.
-    pub(crate) script_time: Duration,
+    pub(crate) script_time: ScriptTime,
     /// The channel and the payload of each message that is published if the writes are kept.
     pub(crate) messages: Vec<(Vec<u8>, Vec<u8>)>,
     /// True after the first write.
@@ -96,9 +94,9 @@ impl<'a> Call<'a> {
         terms: &'a Terms,
         shards: Option<&'a BTreeSet<ShardId>>,
         budget: Budget,
+        script_time: ScriptTime,
         written: &'a mut Vec<(ShardId, Dot)>,
     ) -> Self {
-        let (script_time, messages) = (lua::TIME_MAX, Vec::new());
         Call {
             store,
             audience,
@@ -107,7 +105,7 @@ impl<'a> Call<'a> {
             database: 0,
             budget,
             script_time,
-            messages,
+            messages: Vec::new(),
             has_written: false,
             written,
             surplus: BTreeMap::new(),

@@ -177,7 +177,7 @@ impl Command {
     fn run_script(&self, call: &mut Call<'_>, shard: Option<ShardId>) -> Result<Reply, Error> {
         let keys = self.script_keys()?;
         let script = Script::new(&self.words[1]);
-        let (mut database, mut time_left, mut stop) = (self.database, call.script_time, None);
+        let (mut database, mut time, mut stop) = (self.database, call.script_time, None);
         let is_read_only = script.is_read_only() || self.spec.name == "eval_ro";
         let mut run = |words| match from_script(call, is_read_only, &mut database, shard, words) {
             Err(error) if error.undoes() => {
@@ -186,8 +186,8 @@ impl Command {
             }
             outcome => Some(outcome.unwrap_or_else(Reply::from)),
         };
-        let ran = lua::run(&script, keys, &self.words[3 + keys.len()..], &mut time_left, &mut run);
-        call.script_time = time_left;
+        let ran = lua::run(&script, keys, &self.words[3 + keys.len()..], &mut time, &mut run);
+        call.script_time = time;
         ran.map_err(|limit| stop.unwrap_or(Error::Limit(limit.into())))
     }
 }

@@ -10,7 +10,7 @@ use crate::codec;
 use crate::command::Command;
 use crate::commands::flush::Flush;
 use crate::error::Error;
-use crate::lua;
+use crate::lua::{self, ScriptTime};
 use crate::rehearsal::Rehearsal;
 use crate::reply::Reply;
 use crate::store::{Audience, Store};
@@ -144,6 +144,8 @@ pub struct Run {
     pub replies: Vec<Reply>,
     /// The deltas that they have made, in their order.
     pub written: Vec<(ShardId, Dot)>,
+    /// Maximum time of the scripts of one unit.
+    pub script_time_max: Duration,
     /// The writes that have run. Memory is freed faster by the thread that has allocated it.
     spent: Vec<Unit>,
     reply_bytes: usize,
@@ -162,6 +164,7 @@ impl Run {
             replies: Vec::with_capacity(job.units.len()),
             job,
             written,
+            script_time_max: lua::TIME_USUAL,
             spent,
             reply_bytes: 0,
             flush: None,
@@ -188,7 +191,7 @@ impl Run {
         let mut bytes = 0;
         let mut script_time = Duration::ZERO;
         while rows < STEP_ROWS_MAX && bytes < STEP_BYTES_MAX && self.reply_bytes < REPLY_BYTES_MAX {
-            let Run { job: Job { units, terms, shards }, written, flush, .. } = self;
+            let Run { job: Job { units, terms, shards }, written, flush, script_time_max, .. } = self;
             let Some(unit) = units.front().filter(|unit| is_transaction || !unit.writes()) else { break };
             // A read that exceeds its rows runs again with more.
             let (rows_max, longer) = match length.take() {
@@ -197,13 +200,13 @@ impl Run {
                 Some(Next::LongRead) => (ROWS_MAX, Some(Next::LongestRead)),
                 _ => (STEP_ROWS_MAX, Some(Next::LongRead)),
             };
-            let budget = Budget::new(rows_max, BYTES_MAX);
-            let mut call = Call::new(store, audience, terms, shards.as_ref(), budget, written);
+            let (budget, time) = (Budget::new(rows_max, BYTES_MAX), ScriptTime::new(*script_time_max));
+            let mut call = Call::new(store, audience, terms, shards.as_ref(), budget, time, written);
             let outcome = run_unit(unit, flush, &mut call);
             // A write costs about as much as a few reads.
             rows += (rows_max - call.budget.rows).saturating_add(if call.has_written { 3 } else { 1 });
             bytes += unit.size();
-            script_time += lua::TIME_MAX.saturating_sub(call.script_time);
+            script_time += call.script_time.taken;
             match outcome {
                 _ if longer.is_some() && call.budget.is_exceeded => self.decided = longer,
                 Err(error) if error.passing_refusal().is_some() && !call.has_written => {
@@ -235,7 +238,7 @@ impl Run {
         let Job { units, terms, shards } = &self.job;
         let (store, written) = (&mut Rehearsal(snapshot), &mut Vec::new());
         let (mut rows, mut bytes, mut flush) = (0, 0, self.flush.clone());
-        let mut script_time = REHEARSAL_TIME_MAX;
+        let mut script_time = ScriptTime::new(REHEARSAL_TIME_MAX);
         for unit in units {
             if is_brief
                 && unit.commands().iter().any(|command| matches!(command.spec().action, Action::Script))
@@ -244,8 +247,7 @@ impl Run {
             }
             let rows_max = if unit.writes() && !is_brief { ROWS_MAX } else { STEP_ROWS_MAX };
             let budget = Budget::new(rows_max, BYTES_MAX);
-            let mut call =
-                Call { script_time, ..Call::new(store, audience, terms, shards.as_ref(), budget, written) };
+            let mut call = Call::new(store, audience, terms, shards.as_ref(), budget, script_time, written);
             let outcome = lua::rehearse(|| step_unit(unit, &mut flush, &mut call));
             if call.budget.is_exceeded {
                 return false;

@@ -62,6 +62,8 @@ pub struct Config {
     pub redis: Option<SocketAddr>,
     /// The nodes whose Redis commands run on one node.
     pub redis_home: HomeScope,
+    /// Maximum processor time of a Redis script.
+    pub redis_script_timeout: Duration,
     /// Refuses Redis clients without TLS. Only set with `https`.
     pub redis_requires_tls: bool,
     /// Address for peers: loopback, unless `tls_dir` is set.
@@ -269,6 +271,7 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         https_key: maybe(given, "https-key", parse::directory)?,
         redis: maybe(given, "redis", parse::parsed)?,
         redis_home: one(given, "redis-home", parse::home_scope)?,
+        redis_script_timeout: one(given, "redis-script-timeout-ms", parse::script_time)?,
         redis_requires_tls: one(given, "redis-require-tls", parse::parsed)?,
         peer: one(given, "peer", parse::parsed)?,
         advertise: maybe(given, "advertise", parse::host_and_port)?,

@@ -116,6 +116,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "Where Redis commands run: at this node (node), at one node per region (region), or at one node for all (cluster)",
         "node, region or cluster",
     ),
+    OptionSpec::new("redis-script-timeout-ms", "MS", Kind::Number, Some("400")).describe(
+        "Maximum processor time of a Redis script, for which the node's other writes wait; give every data node the same",
+        "a number of milliseconds from 1 to 10000",
+    ),
     OptionSpec::new("redis-require-tls", "BOOL", Kind::Switch, Some("false"))
         .describe("Refuse Redis clients without TLS; needs --https", "true or false"),
     OptionSpec::new("peer", "ADDR", Kind::Text, Some("127.0.0.1:7481")).describe(

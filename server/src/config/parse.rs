@@ -94,6 +94,11 @@ pub(super) fn milliseconds(text: &str) -> Option<Duration> {
     ms.map(Duration::from_millis)
 }
 
+/// Parses the time of a script. The node writes nothing else for that long.
+pub(super) fn script_time(text: &str) -> Option<Duration> {
+    milliseconds(text).filter(|time| time.as_millis() <= 10_000)
+}
+
 pub(super) fn shards(text: &str) -> Option<ShardCount> {
     text.parse().ok().and_then(ShardCount::new)
 }

@@ -3,14 +3,15 @@
 use super::server::{KEEPALIVE_TIME, RedisServer};
 use super::slowlog;
 use super::subcommands::{bad_subcommand, subcommand};
+use crate::service::Service;
 use meridian_core::name::DATABASES;
 use meridian_redis::codec::REQUEST_BYTES_MAX;
 use meridian_redis::error::Error;
+use meridian_redis::glob;
 use meridian_redis::reply::Reply;
 use meridian_redis::table::{self, Action, Keys, Spec};
-use meridian_redis::{glob, lua};
 
-pub(super) fn config(server: &RedisServer, words: &[Vec<u8>]) -> Result<Reply, Error> {
+pub(super) fn config(server: &RedisServer, service: &Service, words: &[Vec<u8>]) -> Result<Reply, Error> {
     let (name, patterns) = subcommand(words);
     if name == "set" {
         return Err(Error::of(
@@ -19,15 +20,16 @@ pub(super) fn config(server: &RedisServer, words: &[Vec<u8>]) -> Result<Reply, E
     } else if name != "get" || patterns.is_empty() {
         return Err(bad_subcommand(words, &["get"]));
     }
+    let script_ms = service.limits.script_time_max.as_millis();
     let settings = [
         ("appendfsync", "always".into()),
         ("appendonly", "yes".into()),
-        ("busy-reply-threshold", lua::TIME_MAX.as_millis().to_string()),
+        ("busy-reply-threshold", script_ms.to_string()),
         ("cluster-enabled", "no".into()),
         ("databases", DATABASES.to_string()),
         ("latency-monitor-threshold", "0".into()),
         ("latency-tracking", "no".into()),
-        ("lua-time-limit", lua::TIME_MAX.as_millis().to_string()),
+        ("lua-time-limit", script_ms.to_string()),
         ("maxclients", server.connections_max.to_string()),
         ("maxmemory", "0".into()),
         ("maxmemory-policy", "noeviction".into()),

@@ -150,7 +150,7 @@ impl<'a> Session<'a> {
             }
             "unwatch" => Ok(Reply::OK),
             "info" => Ok(info::reply(&Sources { server, service, caller }, &words[1..])),
-            "config" => about::config(server, words),
+            "config" => about::config(server, self.service, words),
             "command" => about::command(words),
             "latency" => about::latency(words),
             "role" => {

@@ -89,6 +89,7 @@ pub(super) fn service_limits(config: &Config, connections_max: usize) -> Service
         bytes_in_flight_max: config.http_bytes_in_flight_max,
         value_bytes_max: config.value_bytes_max,
         transfer_time_max: config.http_body_timeout,
+        script_time_max: config.redis_script_timeout,
     }
 }
 

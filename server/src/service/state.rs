@@ -242,6 +242,8 @@ pub struct ServiceLimits {
     pub value_bytes_max: usize,
     /// Maximum time for the bytes of a peer's call or answer. Then the call fails.
     pub transfer_time_max: Duration,
+    /// Maximum processor time of a script. Then it is stopped and undone.
+    pub script_time_max: Duration,
 }
 
 impl ServiceLimits {

@@ -46,6 +46,18 @@ const functions = {
     const job = await queue.getJob(id);
     return finished(job).catch(async (error) => ((await job.isFailed()) ? "failed" : Promise.reject(error)));
   },
+  async enqueueMany(count, delay) {
+    const job = (_, number) => ({ name: "task", data: { name: `task-${number}` }, opts: { delay: delay * 1000 } });
+    return (await queue.addBulk(Array.from({ length: count }, job))).length;
+  },
+  async clean(status, limit) {
+    const cleaned = library === "bullmq" ? queue.clean(0, limit, status) : queue.clean(0, status, limit);
+    return (await cleaned).length;
+  },
+  async drain() {
+    await (library === "bullmq" ? queue.drain(true) : queue.empty());
+    return null;
+  },
   async counts() {
     return Object.fromEntries(Object.entries(await queue.getJobCounts()).filter(([, count]) => count));
   },

@@ -9,8 +9,9 @@ use std::time::Duration;
 use mlua::{Error, Result};
 use rustix::time::{ClockId, clock_gettime};
 
-/// Maximum time of a script, or of all scripts of a MULTI. The node writes nothing else meanwhile.
-pub const TIME_MAX: Duration = Duration::from_millis(250);
+/// Maximum time of a script, or of all scripts of a MULTI, unless the node is configured otherwise.
+/// The node writes nothing else meanwhile.
+pub const TIME_USUAL: Duration = Duration::from_millis(400);
 /// Maximum memory of the Lua state.
 pub(super) const MEMORY_BYTES_MAX: usize = 64 << 20;
 /// Maximum size of a reply, a command or a JSON text. They need a limit of their own, because a
@@ -31,20 +32,40 @@ thread_local! {
     static CHECK_AT: Cell<Duration> = const { Cell::new(Duration::MAX) };
     /// The thread's time at which the script must end.
     static END: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    /// The limit of time, for the message.
+    static TIME_MAX: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     /// The message of the limit that the script has reached.
     static REACHED: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Runs a script that has some time left, and subtracts the time that it takes.
+/// The time of scripts that share a limit.
+#[derive(Clone, Copy, Debug)]
+pub struct ScriptTime {
+    /// The limit.
+    pub max: Duration,
+    /// The time that they have taken so far.
+    pub taken: Duration,
+}
+
+impl ScriptTime {
+    /// Returns the time before the first script.
+    pub fn new(max: Duration) -> ScriptTime {
+        ScriptTime { max, taken: Duration::ZERO }
+    }
+}
+
+/// Runs a script, and adds the time that it takes.
 ///
 /// # Errors
 /// Returns the message of the limit that the script has reached.
-pub(super) fn within<T>(time_left: &mut Duration, run: impl FnOnce() -> T) -> std::result::Result<T, String> {
-    END.set(thread_time() + *time_left);
-    CHECK_AT.set(read(WALL) + *time_left);
+pub(super) fn within<T>(time: &mut ScriptTime, run: impl FnOnce() -> T) -> std::result::Result<T, String> {
+    let left = time.max.saturating_sub(time.taken);
+    TIME_MAX.set(time.max);
+    END.set(thread_time() + left);
+    CHECK_AT.set(read(WALL) + left);
     let result = run();
     CHECK_AT.set(Duration::MAX);
-    *time_left = END.get().saturating_sub(thread_time());
+    time.taken = time.max.saturating_sub(END.get().saturating_sub(thread_time()));
     REACHED.take().map_or(Ok(result), Err)
 }
 
@@ -65,7 +86,8 @@ pub fn reached_limit() -> Option<String> {
     }
     let left = END.get().saturating_sub(thread_time());
     if left.is_zero() {
-        reach(format!("the script ran longer than {} ms", TIME_MAX.as_millis()));
+        let ms = TIME_MAX.get().as_millis();
+        reach(format!("the script ran longer than {ms} ms (--redis-script-timeout-ms)"));
     }
     let reached = REACHED.with_borrow(Clone::clone);
     if reached.is_none() {

@@ -2,12 +2,11 @@
 
 use std::cell::Cell;
 use std::collections::HashMap;
-use std::time::Duration;
 
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{Error, Function, Lua, LuaOptions, Result, StdLib, Table, Value, VmState};
 
-use super::limits::{self, MEMORY_BYTES_MAX, check_limits, failure, reach};
+use super::limits::{self, MEMORY_BYTES_MAX, ScriptTime, check_limits, failure, reach};
 use super::script::{Script, sha1_hex};
 use super::values::{list, string, to_lua, to_reply, to_words};
 use super::{json, msgpack};
@@ -53,7 +52,7 @@ pub fn rehearse<T>(run: impl FnOnce() -> T) -> T {
 /// A function that runs the command of a `redis.call`. It returns `None` to stop the script.
 type RunCall<'a> = &'a mut dyn FnMut(Vec<Vec<u8>>) -> Option<Reply>;
 
-/// Runs a script and returns its reply, which may be an error. Subtracts its time from `time_left`.
+/// Runs a script and returns its reply, which may be an error. Adds its time to `time`.
 ///
 /// # Errors
 /// Returns the text of an error if the script has reached a limit, or `call` has stopped it.
@@ -61,7 +60,7 @@ pub fn run(
     script: &Script,
     keys: &[Vec<u8>],
     arguments: &[Vec<u8>],
-    time_left: &mut Duration,
+    time: &mut ScriptTime,
     call: RunCall<'_>,
 ) -> std::result::Result<Reply, String> {
     let machine = MACHINE.take().map_or_else(Machine::new, Ok);
@@ -74,7 +73,7 @@ pub fn run(
         .map_err(|error| format!("ERR cannot start Lua: {}", message(&error)))?;
     // The sandbox catches the errors of the script. Only those of limits get past it.
     let run = || machine.run(script, keys, arguments, call).map_err(|error| reach(message(&error))).ok();
-    let reply = limits::within(time_left, run);
+    let reply = limits::within(time, run);
     if machine.lua.used_memory() + machine.text_bytes <= idle_bytes_max {
         MACHINE.set(Some(machine));
     }

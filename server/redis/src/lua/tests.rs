@@ -104,12 +104,12 @@ fn an_endless_script_is_stopped() {
     ] {
         let began = limits::thread_time();
         assert_eq!(
-            eval(text, TIME_MAX / 5),
-            "-ERR the script ran longer than 250 ms script: SHA.",
+            eval(text, Duration::from_millis(50)),
+            "-ERR the script ran longer than 50 ms (--redis-script-timeout-ms) script: SHA.",
             "{text:.200}"
         );
         let time = limits::thread_time().saturating_sub(began);
-        assert!(time < 4 * TIME_MAX, "it has worked for {time:?}: {text:.200}");
+        assert!(time < Duration::from_secs(1), "it has worked for {time:?}: {text:.200}");
         expect(&[("return 1", ":1")]);
     }
 }
@@ -149,7 +149,8 @@ fn a_script_cannot_catch_a_limit() {
     ] {
         for form in ["pcall(F)", "xpcall(F, function() return 1 end)", "pcall(pcall, F)"] {
             let text = form.replace('F', &format!("function() return {cause} end")) + " redis.call('panic')";
-            let ran = run(&Script::new(text.as_bytes()), &[], &[], &mut { PATIENCE }, &mut command);
+            let ran =
+                run(&Script::new(text.as_bytes()), &[], &[], &mut ScriptTime::new(PATIENCE), &mut command);
             assert!(ran.is_err(), "{text}: {ran:?}");
         }
     }
@@ -166,11 +167,11 @@ fn a_script_cannot_catch_a_panic() {
 #[test]
 fn time_in_which_the_thread_waits_does_not_count() {
     let (_sender, never) = channel::<()>();
-    let mut wait = |_| never.recv_timeout(2 * TIME_MAX).err().map(|_| Reply::OK);
-    let mut time_left = TIME_MAX;
-    let ran = run(&Script::new(b"redis.call('wait') return 1"), &[], &[], &mut time_left, &mut wait);
+    let mut time = ScriptTime::new(Duration::from_millis(250));
+    let mut wait = move |_| never.recv_timeout(2 * time.max).err().map(|_| Reply::OK);
+    let ran = run(&Script::new(b"redis.call('wait') return 1"), &[], &[], &mut time, &mut wait);
     assert_eq!(ran, Ok(Reply::Integer(1)));
-    assert!(!time_left.is_zero() && time_left < TIME_MAX, "{time_left:?}");
+    assert!(!time.taken.is_zero() && time.taken < time.max, "{time:?}");
 }
 
 #[test]
@@ -203,9 +204,9 @@ fn expect_errors(cases: &[(&str, &str)]) {
 }
 
 /// Returns the reply in RESP2, on one line.
-fn eval(text: &str, mut time: Duration) -> String {
+fn eval(text: &str, time: Duration) -> String {
     let script = Script::new(text.as_bytes());
-    let reply = run(&script, &[b"k".into()], &[b"a".into()], &mut time, &mut command);
+    let reply = run(&script, &[b"k".into()], &[b"a".into()], &mut ScriptTime::new(time), &mut command);
     String::from_utf8(Output::encode(reply.unwrap_or_else(Reply::Error), Protocol::Resp2))
         .unwrap()
         .replace("\r\n", " ")

@@ -50,6 +50,7 @@ impl Service {
         let rest =
             Job { units: mem::take(&mut job.units), terms: job.terms.clone(), shards: job.shards.take() };
         let mut run = Box::new(Run::new(rest));
+        run.script_time_max = self.limits.script_time_max;
         let refusal = loop {
             match run.next() {
                 Next::Read => {
