@@ -1,9 +1,14 @@
 //! Nodes find each other by names, and refuse a copy of a node that runs.
 
-use meridian_harness::{Cluster, NodeProcess, Program, Scratch, copy_directory, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Program, Scratch, copy_directory, ports, wait_until};
 use serde_json::Value;
 use std::fs;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
 
 /// Prepares a node that joins the name `all`, and looks names up in its own directory.
 fn prepare(directory: &Path, number: usize) -> NodeProcess {
@@ -90,4 +95,48 @@ fn timed_a_copy_of_a_running_node_acknowledges_no_write() {
     cluster.nodes[1].terminate().unwrap();
     copy.wait_ready().unwrap();
     assert_eq!(copy.get("/v1/kv/t/k").unwrap().text(), "original");
+}
+
+/// Passes datagrams between a client and a node, but none of the client's first attempt to connect.
+/// Returns the time of the node's first answer.
+fn relay_later_attempts(socket: &UdpSocket, node: SocketAddr, is_done: &AtomicBool) -> Option<Instant> {
+    socket.set_read_timeout(Some(Duration::from_millis(100))).expect("the time is valid");
+    let (mut buffer, mut client, mut first, mut answered) = ([0; 2_048], node, None, None);
+    while !is_done.load(Ordering::Relaxed) {
+        let Ok((length, from)) = socket.recv_from(&mut buffer) else { continue };
+        if from == node {
+            answered.get_or_insert_with(Instant::now);
+        } else {
+            client = from;
+            // Until it is answered, an attempt keeps the connection id at this place (RFC 9000).
+            let id = buffer[6..14].to_vec();
+            if *first.get_or_insert_with(|| id.clone()) == id {
+                continue;
+            }
+        }
+        socket.send_to(&buffer[..length], if from == node { client } else { node }).expect("loopback works");
+    }
+    answered
+}
+
+#[test]
+fn an_attempt_that_a_later_one_has_overtaken_reports_no_timeout() {
+    let scratch = Scratch::new("overtaken");
+    let lossy = UdpSocket::bind(ports::unused().unwrap()).unwrap();
+    let address = lossy.local_addr().unwrap();
+    let [mut first, mut joining] = [("n1", "advertise"), ("n2", "join")].map(|(name, option)| {
+        let options = ["--shards=4", &format!("--{option}={address}")];
+        Cluster::build(scratch.path()).prepare_node(name, &options).unwrap()
+    });
+    first.restart().unwrap();
+    let is_done = Arc::new(AtomicBool::new(false));
+    let (peer, ends) = (first.peer(), is_done.clone());
+    let relay = thread::spawn(move || relay_later_attempts(&lossy, peer, &ends));
+    joining.restart().unwrap();
+    first.terminate().unwrap();
+    joining.wait_for_log("cannot connect to another node");
+    let warned = Instant::now();
+    is_done.store(true, Ordering::Relaxed);
+    // Only an attempt that has begun after the connection may warn, and it waits for 3 s.
+    assert!(warned - relay.join().unwrap().unwrap() >= Duration::from_secs(3), "{}", joining.log());
 }

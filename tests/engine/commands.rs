@@ -83,6 +83,18 @@ pub(crate) fn say(lab: &mut Lab, at: usize, lines: &str) -> String {
     words(measure(lab, at, lines).0).join(" ")
 }
 
+/// Checks that the costs of commands on many elements exceed those on few only by the pages of
+/// three more levels of the order.
+#[track_caller]
+pub(crate) fn assert_logarithmic(lines: &[&str], few: &[[usize; 4]], many: &[[usize; 4]]) {
+    for ((line, few), many) in lines.iter().zip(few).zip(many) {
+        let ([reads, scans, scanned, written], levels) = (*few, 3);
+        let limit = [reads + 3 * levels, scans, scanned, written + 2 * levels];
+        assert!(many.iter().zip(limit).all(|(cost, limit)| *cost <= limit), "{line}: {few:?}, {many:?}");
+        assert!(scanned <= 4, "{line}: {few:?}");
+    }
+}
+
 /// Returns nodes that have counted their rows, and do background work only when they are told to.
 pub(crate) fn counted(count: usize, config: Config) -> Lab {
     let mut lab = Lab::with(count, config);

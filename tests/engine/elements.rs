@@ -1,8 +1,12 @@
 //! Lists, streams and HyperLogLogs: what their commands cost, and how concurrent writes merge.
 
-use crate::commands::{counted, measure, say};
+use crate::commands::{assert_logarithmic, counted, measure, say};
 use crate::wipes::{all_say, fill, restart, settle};
-use meridian_tests::lab::{Lab, config};
+use meridian_core::node::{Config, Input, Operation};
+use meridian_core::replica::read::ReadRequest;
+use meridian_core::types::Refusal;
+use meridian_redis::reply::Reply;
+use meridian_tests::lab::{Lab, SHARD, add, config};
 
 #[test]
 fn commands_take_a_few_more_reads_for_2_000_times_the_items_and_none_for_earlier_pops() {
@@ -30,12 +34,7 @@ fn commands_take_a_few_more_reads_for_2_000_times_the_items_and_none_for_earlier
         say(lab, 0, "LSET l 1 stuck");
         commands.map(|line| measure(lab, 0, line).1)
     });
-    for ((line, few), many) in commands.into_iter().zip(few).zip(many) {
-        let ([reads, scans, scanned, written], levels) = (few, 3);
-        let limit = [reads + 3 * levels, scans, scanned, written + 2 * levels];
-        assert!(many.iter().zip(limit).all(|(cost, limit)| *cost <= limit), "{line}: {few:?}, {many:?}");
-        assert!(scanned <= 4, "{line}: {few:?}");
-    }
+    assert_logarithmic(&commands, &few, &many);
 }
 
 #[test]
@@ -50,6 +49,38 @@ fn a_new_shard_orders_a_list_from_its_first_item_and_a_large_trim_costs_what_it_
         assert!(cost.iter().all(|count| *count < cost_max), "{line}: {cost:?}");
     }
     assert_eq!(say(lab, 0, "LRANGE l 0 -1"), "20997 20998 20999");
+}
+
+#[test]
+fn a_replaced_or_rebuilt_replica_has_the_order_of_a_list_as_soon_as_it_serves() {
+    // The replica pulls the deltas, gets the rows by a repair, or is emptied before that.
+    for (repair_empty_min, is_damaged) in [(u64::MAX, false), (1, false), (1, true)] {
+        let lab = &mut counted(2, Config { repair_empty_min, install_rows_max: 100, ..config() });
+        lab.write(0, "tags", add(&["a"]));
+        fill(lab, "RPUSH l #", 0..3_000);
+        lab.exchange_all();
+        if is_damaged {
+            lab.damage_cell(1);
+            assert_eq!(lab.refused(1, "tags", Operation::Read(ReadRequest::default())), Refusal::Quarantined);
+            let origin = lab.fresh_origin();
+            lab.step(1, Input::Rebuild { shard: SHARD, origin });
+        } else {
+            lab.wipe(1);
+        }
+        let serves = |lab: &Lab| !lab.replica(1).is_out_of_service() && lab.vector(1) == lab.vector(0);
+        for round in 0.. {
+            assert!(round < 1_000, "the replica does not come back");
+            lab.tick_all(100);
+            lab.exchange_all();
+            if serves(lab) {
+                break;
+            }
+            (0..2).for_each(|at| lab.work_once(at));
+        }
+        let (reply, cost) = measure(lab, 1, "LINDEX l 1500");
+        assert_eq!(reply, Reply::bulk("1500"));
+        assert!(cost.iter().all(|count| *count < 10), "{repair_empty_min}, {is_damaged}: {cost:?}");
+    }
 }
 
 #[test]

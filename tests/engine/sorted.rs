@@ -1,6 +1,6 @@
 //! Sorted sets: what their commands cost, and their order through deletions and expiry.
 
-use crate::commands::{counted, measure, say};
+use crate::commands::{assert_logarithmic, counted, measure, say};
 use crate::wipes::{all_say, fill, restart, settle};
 use meridian_core::storage::Space;
 use meridian_tests::lab::config;
@@ -31,12 +31,7 @@ fn commands_take_a_few_more_reads_for_10_000_times_the_members_and_none_for_earl
         all_say(lab, &[("ZCARD z", &size.to_string()), ("ZRANGE z 0 0", &format!("m{size}"))]);
         commands.map(|line| measure(lab, 0, line).1)
     });
-    for ((line, few), many) in commands.into_iter().zip(few).zip(many) {
-        let ([reads, scans, scanned, written], levels) = (few, 3);
-        let limit = [reads + 3 * levels, scans, scanned, written + 2 * levels];
-        assert!(many.iter().zip(limit).all(|(cost, limit)| *cost <= limit), "{line}: {few:?}, {many:?}");
-        assert!(scanned <= 4, "{line}: {few:?}");
-    }
+    assert_logarithmic(&commands, &few, &many);
 }
 
 #[test]

@@ -39,6 +39,18 @@ fn large_sets_and_hashes_are_written_read_renamed_and_deleted() {
 }
 
 #[test]
+fn a_trim_may_not_both_remove_and_keep_more_than_100_000_items() {
+    let scratch = Scratch::new("redis-trim");
+    let cluster = start(&scratch, &[""]);
+    let connection = &mut cluster.nodes[0].redis_client();
+    let push = format!("RPUSH l {}", numbered("#", COUNT));
+    (0..20).for_each(|_| expect(connection, &push));
+    expect(connection, "EXPIREAT l 4000000000; LTRIM l 105000 -1 -> -ERR too many rows: a trim may…");
+    expect(connection, r#"LLEN l -> 210000; LTRIM l 21001 -1; LLEN l -> 188999; LINDEX l 0 -> "1""#);
+    expect(connection, r#"LTRIM l 5 6; LRANGE l 0 -1 -> ["6", "7"]; EXPIRETIME l -> 4000000000"#);
+}
+
+#[test]
 fn many_keys_are_written_counted_and_flushed() {
     let scratch = Scratch::new("redis-many");
     let cluster = start(&scratch, &[""]);

@@ -109,5 +109,5 @@ fn look(source: FeedSource<'_>, bucket: &Bucket, key: &Key) -> Result<(u64, Stri
         whole => whole.map(|found| found.value),
     };
     let answers = (plain.plain_type(), fields, members, plain.last_member()?, ranked, middle, whole);
-    Ok((count as u64, format!("{answers:?} {items:?} {entries:?} {:?}", plain.sketch()?)))
+    Ok((count as u64, format!("{answers:?} {items:?} {entries:?}")))
 }
