@@ -259,8 +259,8 @@ redis-test: $(REDIS_FOLLOWED) build ## compares the replies to a million random 
 
 .PHONY: redis-bench
 redis-bench: RESULT = $(TARGET_DIRECTORY)/bench/redis.json
-redis-bench: $(REDIS) $(VALKEY) $(KVROCKS) build ## compares the Redis port with Redis, Valkey and Kvrocks in 14 minutes, and writes RESULT=file
-	$(RUN_PEERS) --parts redis-port,redis-region $(if $(VALKEY),--valkey "$(VALKEY)") $(if $(KVROCKS),--kvrocks "$(KVROCKS)") $(ARGS)
+redis-bench: $(REDIS) $(VALKEY) $(KVROCKS) build ## compares the Redis port with Redis, Valkey and Kvrocks in 17 minutes, and writes RESULT=file
+	$(RUN_PEERS) --parts redis-port,redis-region,redis-types $(if $(VALKEY),--valkey "$(VALKEY)") $(if $(KVROCKS),--kvrocks "$(KVROCKS)") $(ARGS)
 	@echo "All figures: $(RESULT)"
 
 $(PEERS_DIRECTORY)/redis/bin/redis-server:

@@ -203,6 +203,8 @@ pub(crate) enum Part {
     RedisPort,
     /// The Redis ports of a region of three nodes, with the same program.
     RedisRegion,
+    /// Commands on sorted sets, lists and streams beside SET at one node, with the same program.
+    RedisTypes,
 }
 
 impl PeerOptions {

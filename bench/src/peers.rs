@@ -55,6 +55,7 @@ pub(crate) fn run(peers: &PeerOptions) -> anyhow::Result<()> {
             Part::ManyKeys => many_keys::run(options, directory, peers.many_keys),
             Part::RedisPort => redis_port::one_node(peers, directory, redis_path),
             Part::RedisRegion => redis_port::region(options, directory, redis_path),
+            Part::RedisTypes => redis_port::types(peers, directory, redis_path),
         })?;
     }
     let [redis, etcd] = [&redis, &etcd].map(|program| program.as_ref().map(|found| &*found.version));

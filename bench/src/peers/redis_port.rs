@@ -1,5 +1,5 @@
 //! The Redis port under the load of `redis-benchmark`: one node beside Redis, Valkey and Kvrocks,
-//! and a region of three nodes.
+//! a region of three nodes, and the ordered types beside SET.
 
 use crate::options::{CeilingOptions, PeerOptions};
 use crate::race::servers;
@@ -88,6 +88,22 @@ pub(super) fn region(
     let servers = [("through another node", Some(other)), ("at the home", Some(home))];
     let loads = ["GET", "SET"].map(|command| CommandLoad { command, ..load });
     loads.into_iter().map(|load| load.race(", three nodes", &servers)).collect()
+}
+
+/// Measures the commands on ordered types in the same rounds as SET.
+pub(super) fn types(
+    peers: &PeerOptions,
+    directory: &Path,
+    redis: Option<&Path>,
+) -> anyhow::Result<Vec<Standing>> {
+    let options = &peers.common;
+    let load = CommandLoad { program: &benchmark(redis)?, options, command: "SET", pipeline: 1 };
+    let node = servers::redis_node(&options.bin, directory)?;
+    load.prepare(node.redis(), peers.load_time)?;
+    let entrant = |command| CommandLoad { command, ..load }.entrant((command, Some(node.redis())));
+    let entrants = ["SET", "ZADD", "LPUSH", "LPOP", "XADD"].map(entrant);
+    let entrants = entrants.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+    Ok(vec![race::run("ordered types", options.rounds, &entrants)?])
 }
 
 /// Returns the `redis-benchmark` beside a Redis.
