@@ -9,7 +9,6 @@ use meridian_core::id::NodeId;
 use meridian_core::message::Message;
 use meridian_core::node::Input;
 use quinn::{ConnectError, Connection, ConnectionError, Incoming, TransportErrorCode};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -21,12 +20,6 @@ pub const NO_ANSWER: &str = "no answer over UDP (the port must be that of the no
 /// Maximum time to connect, including the handshake. It is many times a round trip between
 /// continents.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
-/// Maximum number of simultaneous attempts to connect to an address. At the limit no new one is
-/// made. A new attempt is made while older ones may still succeed.
-const ATTEMPTS_MAX: usize = 8;
-/// Maximum number of such further attempts that begin together, over all addresses. The others
-/// wait: the cause may be a busy processor, and each attempt would take more of it.
-const FURTHER_ATTEMPTS_MAX: usize = 3;
 
 /// Error of an attempt to connect.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +64,7 @@ impl PeersState {
             self.merge_members(&mut table, &unlisted);
         }
         let targets = self.search(&mut table);
-        for target in begin_attempts(targets, &mut table.attempts) {
+        for target in table.attempts.begin(targets) {
             tokio::spawn(self.clone().attempt(target));
         }
     }
@@ -80,15 +73,7 @@ impl PeersState {
         let began = Instant::now();
         let outcome = timeout(HANDSHAKE_TIME_MAX, self.connect(&target)).await;
         let mut table = self.table();
-        if let Some(attempts) = table.attempts.get_mut(&target) {
-            *attempts -= 1;
-            if *attempts == 0 {
-                table.attempts.remove(&target);
-            }
-        }
-        if matches!(outcome, Ok(Ok(()))) {
-            table.dialed = Some(Instant::now());
-        }
+        let reached = table.attempts.end(&target, matches!(outcome, Ok(Ok(()))).then(Instant::now));
         let address = target.label();
         let error = match outcome {
             Ok(
@@ -103,9 +88,9 @@ impl PeersState {
                 table.addresses.record_cause(&address, Some(reason.text().into()));
                 return;
             }
-            // A later attempt may have reached this peer. If not, the next one reports it.
+            // A later attempt has reached this address.
             Ok(Err(HandshakeError::Connection(ConnectionError::TimedOut))) | Err(_)
-                if table.dialed > Some(began) =>
+                if reached > Some(began) =>
             {
                 return;
             }
@@ -314,20 +299,6 @@ fn refusal(error: &ConnectionError) -> Option<CloseReason> {
     CloseReason::ALL.into_iter().find(|reason| reason.code() == closed.error_code)
 }
 
-/// Returns the targets that get a new attempt, and adds those to the numbers of `open` ones.
-fn begin_attempts<T: Ord + Clone>(mut targets: Vec<T>, open: &mut BTreeMap<T, usize>) -> Vec<T> {
-    targets.sort_by_key(|target| open.get(target).copied());
-    let mut further = 0;
-    targets.retain(|target| {
-        let attempts = open.entry(target.clone()).or_default();
-        further += usize::from(*attempts > 0);
-        let begins = *attempts == 0 || *attempts < ATTEMPTS_MAX && further <= FURTHER_ATTEMPTS_MAX;
-        *attempts += usize::from(begins);
-        begins
-    });
-    targets
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -340,15 +311,5 @@ mod tests {
         };
         assert!(closed(TransportErrorCode::CONNECTION_REFUSED).is_of_stop());
         assert!(!closed(TransportErrorCode::crypto(rustls::AlertDescription::UnknownCA.into())).is_of_stop());
-    }
-
-    #[test]
-    fn slow_handshakes_do_not_multiply_and_delay_no_first_attempt() {
-        let open = &mut BTreeMap::new();
-        assert_eq!(begin_attempts((0..29).collect(), open).len(), 29);
-        assert_eq!(begin_attempts((0..29).collect(), open), [0, 1, 2]);
-        assert_eq!(begin_attempts((0..30).collect(), open), [29, 3, 4, 5]);
-        let rounds = (0..20).map(|_| begin_attempts(vec![40, 41, 42], open).len());
-        assert_eq!(rounds.sum::<usize>(), 3 * ATTEMPTS_MAX, "a few are all tried in each round");
     }
 }

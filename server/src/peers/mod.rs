@@ -17,6 +17,7 @@
 
 mod addresses;
 mod announce;
+mod attempts;
 mod call;
 mod claim;
 mod compression;

@@ -2,7 +2,8 @@
 //! replaced or refused.
 
 use super::PEER_SILENCE_MAX;
-use super::addresses::{Addresses, Target};
+use super::addresses::Addresses;
+use super::attempts::Attempts;
 use super::claim::ClaimAnswers;
 use super::hello::{Build, CloseReason, PROTOCOL_PREVIOUS};
 use super::members::{Member, Members};
@@ -149,10 +150,7 @@ pub(super) struct PeerTable {
     pub(super) addresses: Addresses,
     /// Data node that was the first choice for forwarded requests the last time.
     preferred: Option<NodeId>,
-    /// Numbers of attempts to connect that are under way, by address.
-    pub(super) attempts: BTreeMap<Target, usize>,
-    /// The time at which the last attempt has succeeded.
-    pub(super) dialed: Option<Instant>,
+    pub(super) attempts: Attempts,
     /// Peers with which this node has begun a handshake.
     pub(super) handshakes: BTreeSet<NodeId>,
     pub(super) claim_answers: ClaimAnswers,
@@ -169,8 +167,7 @@ impl PeerTable {
             lost: BTreeMap::new(),
             addresses: Addresses::default(),
             preferred: None,
-            attempts: BTreeMap::new(),
-            dialed: None,
+            attempts: Attempts::default(),
             handshakes: BTreeSet::new(),
             claim_answers,
             conflict: None,
