@@ -3,6 +3,8 @@
 use meridian_client::{Client, Code, End, Span};
 use meridian_harness::{NodeProcess, Scratch};
 use meridian_tests::bench::Bench;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -64,6 +66,49 @@ fn items_are_added_and_taken_by_end_and_by_id() {
 }
 
 #[test]
+fn the_operations_of_one_write_act_one_after_the_other() {
+    let (bench, mut rng) = (Bench::new("list-operations"), ChaCha8Rng::seed_from_u64(1));
+    // The items have an id once they were read.
+    let mut items: Vec<Value> = Vec::new();
+    for write in 0..200 {
+        let mut ops = Vec::new();
+        for value in (10 * write..).take(rng.random_range(1..10)) {
+            let (at, is_front) = (rng.random_range(0..=items.len()), rng.random());
+            let (end, item) = (if is_front { "front" } else { "back" }, json!({ "value": value }));
+            ops.push(match (rng.random_range(0..10), items.get(at).and_then(|it| it.get("id")).cloned()) {
+                (0, _) => {
+                    let length = items.len().saturating_sub(rng.random_range(0..5));
+                    items.drain(if is_front { 0..items.len() - length } else { length..items.len() });
+                    json!({"op": "trim", "end": end, "length": length})
+                }
+                (1, Some(id)) => {
+                    items.remove(at);
+                    json!({"op": "remove", "id": id})
+                }
+                (2, Some(id)) => {
+                    items[at]["value"] = value.into();
+                    json!({"op": "replace", "id": id, "value": value})
+                }
+                (3, Some(id)) => {
+                    items.insert(at + 1, item);
+                    json!({"op": "insert", "after": id, "value": value})
+                }
+                _ => {
+                    items.insert(if is_front { 0 } else { items.len() }, item);
+                    json!({"op": "push", "end": end, "value": value})
+                }
+            });
+        }
+        let body = json!({ "ops": ops }).to_string();
+        assert_eq!(bench.with("POST", FEED, &[], &body).status, 200, "{body}");
+        let stored = bench.get(&format!("{FEED}?offset=0&limit=1000")).json()["items"].take();
+        let stored: Vec<Value> = serde_json::from_value(stored).unwrap();
+        assert!(stored.iter().map(|it| &it["value"]).eq(items.iter().map(|it| &it["value"])), "{body}");
+        items = stored;
+    }
+}
+
+#[test]
 fn a_stream_uses_no_id_twice_and_a_member_counts_once() {
     let bench = Bench::new("stream");
     let append = r#"{"op":"append","id":"7-1","fields":{"b":1,"a":{"base64":"/w=="},"b":"x"}}"#;
@@ -86,7 +131,7 @@ fn a_node_that_stops_sends_a_waiting_client_to_another_one() {
     let mut client = node.client().unwrap();
     let head = format!("POST {FEED}?wait=60s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 12\r\n\r\n");
     client.send((head + r#"{"op":"pop"}"#).as_bytes()).unwrap();
-    node.wait_for_metric("meridian_http_bytes_in_flight", |bytes| bytes > 0);
+    node.wait_for_metric("meridian_waiting_clients", |waiting| waiting == 1);
     assert!(node.terminate().unwrap().success());
     assert_eq!(client.answer(false).unwrap().field("code"), "not_ready");
 }

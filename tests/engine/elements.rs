@@ -2,14 +2,15 @@
 
 use crate::commands::{assert_logarithmic, counted, measure, say};
 use crate::wipes::{all_say, fill, restart, settle};
-use meridian_core::node::{Config, Input, Operation};
+use meridian_core::node::{Config, Input, Operation, Output};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::types::Refusal;
+use meridian_harness::sized;
 use meridian_redis::reply::Reply;
 use meridian_tests::lab::{Lab, SHARD, add, config};
 
 #[test]
-fn commands_take_a_few_more_reads_for_2_000_times_the_items_and_none_for_earlier_pops() {
+fn commands_take_a_few_more_reads_for_far_more_items_and_none_for_earlier_pops() {
     let commands = [
         "LLEN l",
         "LPUSH l a",
@@ -21,7 +22,7 @@ fn commands_take_a_few_more_reads_for_2_000_times_the_items_and_none_for_earlier
         "RPOP l",
         "LREM l 1 stuck",
     ];
-    let [few, many] = [25, 50_000].map(|size: usize| {
+    let [few, many] = [25, sized(50_000, 1_000_000)].map(|size: usize| {
         let lab = &mut counted(1, config());
         let step = size.min(200);
         for first in (0..2 * size).step_by(step) {
@@ -77,6 +78,8 @@ fn a_replaced_or_rebuilt_replica_has_the_order_of_a_list_as_soon_as_it_serves() 
             }
             (0..2).for_each(|at| lab.work_once(at));
         }
+        let is_repaired = lab.news.iter().any(|news| matches!(news, (1, Output::Repaired { .. })));
+        assert_eq!(is_repaired, repair_empty_min == 1);
         let (reply, cost) = measure(lab, 1, "LINDEX l 1500");
         assert_eq!(reply, Reply::bulk("1500"));
         assert!(cost.iter().all(|count| *count < 10), "{repair_empty_min}, {is_damaged}: {cost:?}");

@@ -3,10 +3,11 @@
 use crate::commands::{assert_logarithmic, counted, measure, say};
 use crate::wipes::{all_say, fill, restart, settle};
 use meridian_core::storage::Space;
+use meridian_harness::sized;
 use meridian_tests::lab::config;
 
 #[test]
-fn commands_take_a_few_more_reads_for_10_000_times_the_members_and_none_for_earlier_pops() {
+fn commands_take_a_few_more_reads_for_far_more_members_and_none_for_earlier_pops() {
     let commands = [
         "ZCARD z",
         "ZADD z 0.5 new",
@@ -18,7 +19,7 @@ fn commands_take_a_few_more_reads_for_10_000_times_the_members_and_none_for_earl
         "ZPOPMIN z",
         "ZPOPMAX z",
     ];
-    let [few, many] = [10, 100_000].map(|size: usize| {
+    let [few, many] = [10, sized(100_000, 1_000_000)].map(|size: usize| {
         let lab = &mut counted(1, config());
         let step = size.min(200);
         for first in (0..2 * size).step_by(step) {

@@ -99,6 +99,15 @@ fn the_expiry_grace_is_a_time_with_a_unit() {
 }
 
 #[test]
+fn a_script_gets_at_most_ten_seconds() {
+    assert_eq!(config(&["--redis-script-timeout-ms=10000"], &[]).redis_script_timeout.as_secs(), 10);
+    for wrong in ["10001", "0", "1s"] {
+        let words = error(&["--redis-script-timeout-ms", wrong], &[]);
+        assert!(words.contains("--redis-script-timeout-ms") && words.contains("10000"), "{words}");
+    }
+}
+
+#[test]
 fn the_congestion_control_is_bbr_or_cubic() {
     assert_eq!(config(&[], &[]).congestion_control, CongestionControl::Bbr);
     assert_eq!(config(&["--congestion-control", "cubic"], &[]).congestion_control, CongestionControl::Cubic);

@@ -104,14 +104,27 @@ impl Round {
         self.generator.is_narrow = self.is_spread;
         self.plain(MAIN, &["WATCH key+"])?;
         let writer = self.generator.pick(&[OTHER, OTHER, MAIN]);
-        let mut commands = self.some(3, true);
-        // Documented differences: only Redis counts it as a change if SET with a time in the past
-        // leaves a key absent, or LTRIM removes nothing. Only Meridian counts XSETID.
-        let is_named = |command: &Words, name: &str| command[0].eq_ignore_ascii_case(name.as_bytes());
-        commands.retain(|it| !(sets_expired_key(it) || is_named(it, "LTRIM") || is_named(it, "XSETID")));
-        self.send(writer, &commands)?;
+        for command in self.some(3, true) {
+            // Documented differences: only Redis counts it as a change if SET with a time in the past
+            // leaves a key absent, or LTRIM removes nothing. Only Meridian counts XSETID.
+            let is_xsetid = command[0].eq_ignore_ascii_case(b"XSETID");
+            if !(sets_expired_key(&command) || is_xsetid || self.trims_nothing(writer, &command)) {
+                self.send(writer, &[command])?;
+            }
+        }
         self.plain(MAIN, &["PING|PING|PING|WATCH key|UNWATCH"])?;
         self.multi()
+    }
+
+    /// Asks Redis if a command is an LTRIM that keeps all items of a list.
+    fn trims_nothing(&mut self, connection: usize, command: &Words) -> bool {
+        if command.len() != 4 || !command[0].eq_ignore_ascii_case(b"LTRIM") {
+            return false;
+        }
+        let redis = &mut self.sides[0][connection];
+        let kept = redis.call(&[b"LRANGE", &command[1][..], &command[2], &command[3]]);
+        matches!(&kept, Frame::Array(items) if !items.is_empty())
+            && kept == redis.call(&[b"LRANGE", &command[1][..], b"0", b"-1"])
     }
 
     /// Compares a whole iteration, as a set.
