@@ -73,3 +73,16 @@ fn a_set_that_has_expired_begins_empty() {
     settle(lab);
     all_say(lab, &replies);
 }
+
+#[test]
+fn an_intersection_is_counted_only_up_to_its_limit() {
+    let lab = &mut counted(1, config());
+    fill(lab, "ZADD z # m#", 0..900);
+    fill(lab, "ZADD some # m#", 500..1_500);
+    let reads = |lab: &mut _, line| measure(lab, 0, line).1[0];
+    assert!(5 * reads(lab, "ZINTERCARD 2 z z LIMIT 5") < reads(lab, "SET k v; ZINTERCARD 2 z z"));
+    all_say(
+        lab,
+        &[("SET k v; ZINTERCARD 2 z some", "400"), ("SET k v; ZINTERCARD 2 z some LIMIT 300", "300")],
+    );
+}

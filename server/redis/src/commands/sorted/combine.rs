@@ -13,6 +13,11 @@ use meridian_core::plain_key::PlainType;
 use meridian_core::score::Score;
 use meridian_core::types::sorted::Scored;
 use std::collections::BTreeMap;
+use std::ops::Range;
+
+const ALL_RANKS: Range<u64> = 0..u64::MAX;
+/// Number of members that ZINTERCARD reads before it looks at its limit.
+const COUNTED_AT_ONCE: u64 = 128;
 
 /// One of the keys that are combined.
 struct Operand<'a> {
@@ -45,10 +50,13 @@ pub(crate) fn combine(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> 
         // The order of a sum of floats is that of Redis.
         operands.sort_by_key(|operand| operand.size);
     }
-    let mut found: BTreeMap<Vec<u8>, f64> = operands[0].members(call)?.into_iter().collect();
+    if name == "zintercard" {
+        return count_common(call, &operands, options.limit).map(Reply::count);
+    }
+    let mut found: BTreeMap<Vec<u8>, f64> = operands[0].members(call, ALL_RANKS)?.into_iter().collect();
     for operand in &operands[1..] {
         if name.starts_with("zunion") {
-            for (member, score) in operand.members(call)? {
+            for (member, score) in operand.members(call, ALL_RANKS)? {
                 found
                     .entry(member)
                     .and_modify(|sum| *sum = (options.aggregate)(*sum, score))
@@ -63,10 +71,6 @@ pub(crate) fn combine(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> 
             score.is_none() == is_difference
         });
     }
-    if name == "zintercard" {
-        let limit = usize::try_from(options.limit).ok().filter(|limit| *limit > 0);
-        return Ok(Reply::count(found.len().min(limit.unwrap_or(usize::MAX))));
-    }
     let scored = |(member, score)| Scored { member, score: Score::new(score).unwrap_or(Score::ZERO) };
     let mut members: Vec<Scored> = found.into_iter().map(scored).collect();
     members.sort_by_key(|scored| scored.score);
@@ -74,6 +78,22 @@ pub(crate) fn combine(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> 
         [target] => values::set_sorted(call, target, members, Lifetime::Unlimited).map(Reply::count),
         _ => Ok(replies::members(members, options.with_scores)),
     }
+}
+
+/// Counts the members of the first operand that all others have, up to a limit unless it is 0.
+fn count_common(call: &mut Call<'_>, operands: &[Operand<'_>], limit: u64) -> Result<usize, Error> {
+    let limit = usize::try_from(limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+    let (mut read, mut count) = (0, 0);
+    while read < operands[0].size && count < limit {
+        let mut common = operands[0].members(call, read as u64..read as u64 + COUNTED_AT_ONCE)?;
+        read += common.len().max(1);
+        for operand in &operands[1..] {
+            let mut scores = operand.scores(call, common.iter().map(|(member, _)| member))?.into_iter();
+            common.retain(|_| scores.next().flatten().is_some());
+        }
+        count += common.len();
+    }
+    Ok(count.min(limit))
 }
 
 /// Returns 0 for NaN, as Redis does for the sum of opposite infinities.
@@ -126,8 +146,8 @@ impl<'a> Operand<'a> {
         Ok(Operand { name, size, weight: 1.0 })
     }
 
-    /// Returns all members with their weighted scores.
-    fn members(&self, call: &mut Call<'_>) -> Result<Vec<(Vec<u8>, f64)>, Error> {
+    /// Returns the members with these ranks, or all of a set, with their weighted scores.
+    fn members(&self, call: &mut Call<'_>, ranks: Range<u64>) -> Result<Vec<(Vec<u8>, f64)>, Error> {
         call.read(self.name, |key, budget| {
             Ok(match key.plain_type() {
                 Some(PlainType::Set) => values::members(key, budget)?
@@ -136,7 +156,11 @@ impl<'a> Operand<'a> {
                     .collect(),
                 Some(PlainType::Sorted) => {
                     let weighted = |it: Scored| (it.member, or_zero(it.score.get() * self.weight));
-                    values::scored(key, budget)?.into_iter().map(weighted).collect()
+                    let ranking = key.ranking()?;
+                    values::ranked(&ranking, ranks.start..ranks.end.min(ranking.count()), budget)?
+                        .into_iter()
+                        .map(weighted)
+                        .collect()
                 }
                 _ => Vec::new(),
             })
