@@ -118,7 +118,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     ),
     OptionSpec::new("redis-script-timeout-ms", "MS", Kind::Number, Some("400")).describe(
         "Maximum processor time of a Redis script, for which the node's other writes wait; give every data node the same",
-        "a number of milliseconds from 1 to 10000",
+        "a number of milliseconds from 1 to 2000",
     ),
     OptionSpec::new("redis-require-tls", "BOOL", Kind::Switch, Some("false"))
         .describe("Refuse Redis clients without TLS; needs --https", "true or false"),
