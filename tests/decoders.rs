@@ -10,6 +10,7 @@ use meridian_core::delta::Effect;
 use meridian_core::delta_log::Rest;
 use meridian_core::inspect::{FieldEntry, Finding, Inspection, Piece};
 use meridian_core::message::Message;
+use meridian_core::promise::PromiseContent;
 use meridian_core::publication::ChannelMessage;
 use meridian_core::repair::{Leaves, RepairRefusal, RepairRequest, RepairResponse};
 use meridian_core::storage::Space;
@@ -24,7 +25,7 @@ const MUTATIONS: u64 = 50_000;
 
 /// For each encoded type, a target that decodes it. A type that is only a part of others has the
 /// target of one of these.
-const TYPES: [(&str, &str); 79] = [
+const TYPES: [(&str, &str); 80] = [
     ("RepairResponse", "answer"),
     ("RepairRequest", "ask"),
     ("Cell<P>", "head-cell"),
@@ -99,6 +100,7 @@ const TYPES: [(&str, &str); 79] = [
     ("ForwardedCall", "message-strong"),
     ("(CallAttempt, Verdict)", "message-strong"),
     ("ChannelMessage", "message-channel"),
+    ("PromiseMessage", "message-promise"),
     ("Proposal", "message-coordinator"),
     ("Header", "row-strong-header"),
     ("StoredAnswer", "row-strong"),
@@ -241,8 +243,14 @@ fn the_samples_have_every_message() {
             ChannelMessage::Await { .. } => 19,
             ChannelMessage::Applied { .. } => 20,
         },
+        Message::Promise(message) => match message.content {
+            PromiseContent::Ask => 24,
+            PromiseContent::Promise { .. } => 25,
+            PromiseContent::Redirect(_) => 26,
+            PromiseContent::Release { .. } => 27,
+        },
     };
-    check_all(&samples::messages(), message, 24);
+    check_all(&samples::messages(), message, 28);
 }
 
 #[test]

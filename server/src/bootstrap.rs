@@ -409,10 +409,10 @@ impl DeltaSender<'_> {
         DeltaSender { node, own, runtime: Handle::current(), memory, batch: Vec::new(), bytes: 0 }
     }
 
-    /// Adds a delta to the batch, and first sends the batch if it is full.
+    /// Adds a delta to the batch, and first sends the batch if it is full. A unit is not divided.
     fn add(&mut self, shard: ShardId, delta: Delta) {
         let size = delta.size();
-        if self.bytes + size > BATCH_BYTES_MAX {
+        if self.bytes + size > BATCH_BYTES_MAX && !delta.continues {
             self.send(shard);
         }
         self.bytes += size;

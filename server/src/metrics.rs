@@ -84,6 +84,7 @@ metrics! {
         "GETs and PUTs of keys that took the shortcut, which needs less processor time";
     redis_connections: Gauge = "meridian_redis_connections", "Open connections of Redis clients";
     redis_home: Gauge = "meridian_redis_home", "1 if this node is a home of Redis commands, otherwise 0";
+    queue_homes: Gauge = "meridian_queue_homes", "Queue databases whose home this node is";
     redis_commands: Counter = "meridian_redis_commands_total",
         "Redis commands on data that this node has answered; a MULTI counts as one";
     waiting_clients: Gauge = "meridian_waiting_clients",

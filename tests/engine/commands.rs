@@ -12,7 +12,7 @@ use meridian_redis::terms::Terms;
 use meridian_tests::lab::{Lab, config};
 use std::sync::Arc;
 
-struct Nobody;
+pub(crate) struct Nobody;
 
 impl Audience for Nobody {
     fn receivers(&self, _: &[u8]) -> usize {

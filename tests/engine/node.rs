@@ -218,7 +218,16 @@ fn forged(shard: ShardId, name: &str, effects: impl Iterator<Item = Effect>) -> 
         let changes =
             vec![Change { bucket: bucket(), key: key(name), effects, generation: Default::default() }];
         let (dot, deps) = (Dot::new(OriginId(9), seq), VersionVector::default());
-        Arc::new(Delta { dot, deps, hlc: Hlc(1), receipts: None, flush: None, changes })
+        Arc::new(Delta {
+            dot,
+            deps,
+            hlc: Hlc(1),
+            receipts: None,
+            flush: None,
+            continues: false,
+            is_of_removal: false,
+            changes,
+        })
     });
     Message::Fresh { shard, deltas: deltas.collect() }
 }

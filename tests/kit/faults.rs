@@ -20,7 +20,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 77] = [
+pub const FAULTS: [(&str, Fault); 82] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -95,6 +95,11 @@ pub const FAULTS: [(&str, Fault); 77] = [
     ("wipe-keeps-order", Fault::Engine(Bug::WipeKeepsOrder)),
     ("item-without-dot", Fault::Engine(Bug::ItemWithoutDot)),
     ("push-by-clock", Fault::Engine(Bug::PushByClock)),
+    ("promise-to-two", Fault::Engine(Bug::PromiseToTwo)),
+    ("promise-after-start", Fault::Engine(Bug::PromiseAfterStart)),
+    ("home-lacks-writes", Fault::Engine(Bug::HomeLacksWrites)),
+    ("home-confirms-alone", Fault::Engine(Bug::HomeConfirmsAlone)),
+    ("unit-divided", Fault::Engine(Bug::UnitDivided)),
     ("sync-skipped", Fault::SyncSkipped),
     ("sync-error-ignored", Fault::SyncErrorIgnored),
     ("feed-skips-repair", Fault::FeedSkipsRepair),
@@ -155,11 +160,31 @@ impl Fault {
         )
     }
 
+    /// Returns true if only clients of a queue database show the bug.
+    pub fn is_of_queues(self) -> bool {
+        matches!(
+            self,
+            Fault::Engine(
+                Bug::PromiseToTwo
+                    | Bug::PromiseAfterStart
+                    | Bug::HomeLacksWrites
+                    | Bug::HomeConfirmsAlone
+                    | Bug::UnitDivided
+            )
+        )
+    }
+
     /// Returns true if the simulator notices the bug. The others need a write in the moment in
-    /// which a copy is given up, or two coordinators that decide in the same epoch. That is too
-    /// rare there.
+    /// which a copy is given up, two coordinators that decide in the same epoch, or a lagging
+    /// replica or a restart at a fail-over. That is too rare there: tests of the engine have them.
     pub fn is_for_simulator(self) -> bool {
-        !matches!(self, Fault::Engine(Bug::GrownCopyDeleted | Bug::FormerHolderConfirms))
+        use Bug::{FormerHolderConfirms, GrownCopyDeleted, HomeLacksWrites, PromiseAfterStart, UnitDivided};
+        !matches!(
+            self,
+            Fault::Engine(
+                GrownCopyDeleted | FormerHolderConfirms | HomeLacksWrites | PromiseAfterStart | UnitDivided
+            )
+        )
     }
 
     /// Returns true if the schedules can notice the bug. Their disks are never full, and never fail
@@ -199,7 +224,7 @@ impl Fault {
                         | Bug::FilledTooEarly
                 )
         );
-        !is_other && !self.is_strong() && !self.is_redis()
+        !is_other && !self.is_strong() && !self.is_redis() && !self.is_of_queues()
     }
 }
 

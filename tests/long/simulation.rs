@@ -92,7 +92,10 @@ fn assert_noticed(bug: Fault, sound: &Options) {
 
 #[test]
 fn planted_bugs_are_noticed() {
-    for (_, bug) in FAULTS.into_iter().filter(|(_, bug)| bug.is_for_simulator() && !bug.is_strong()) {
+    for (_, bug) in FAULTS
+        .into_iter()
+        .filter(|(_, bug)| bug.is_for_simulator() && !bug.is_strong() && !bug.is_of_queues())
+    {
         // Few runs have the moment in which a missing copy shows.
         let hours = if bug == Fault::Engine(Bug::FilledTooEarly) { 0.03 } else { 0.01 };
         assert_noticed(bug, &Options { hours, redis: bug.is_redis(), ..Options::default() });
@@ -121,6 +124,27 @@ fn runs_with_clients_of_redis_have_no_violation() {
         figures.redis_flushes > 20 && figures.redis_times > 20 && figures.counted > 100,
         "too few: {figures}"
     );
+}
+
+#[test]
+fn runs_with_clients_of_a_queue_database_have_no_violation() {
+    let (figures, failures) =
+        run_all(8, &Options { hours: 0.02, nodes_max: 5, queues: true, ..Options::default() });
+    println!("{figures}");
+    if let Some(failure) = failures.first() {
+        panic!("{failure}");
+    }
+    assert!(figures.queue_answers > 500 && figures.queue_homes > 10, "too few events: {figures}");
+}
+
+#[test]
+fn planted_bugs_of_queue_databases_are_noticed() {
+    use FaultKind::{BitFlip, Clock, Clone, FullDisk, Members, OldImage, Shards, Wipe};
+    let without = vec![FullDisk, Wipe, OldImage, Clone, BitFlip, Clock, Members, Shards];
+    let sound = Options { hours: 0.01, nodes_max: 3, queues: true, without, ..Options::default() };
+    for (_, bug) in FAULTS.into_iter().filter(|(_, bug)| bug.is_for_simulator() && bug.is_of_queues()) {
+        assert_noticed(bug, &sound);
+    }
 }
 
 #[test]

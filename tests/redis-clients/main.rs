@@ -34,27 +34,49 @@ fn one_home() -> Result<()> {
     run_on_nodes(["eu", "us"], &["--redis-home=cluster"], 0)
 }
 
+/// Runs the task queues on a queue database, with producers and workers in different regions.
+#[test]
+fn queue_database() -> Result<()> {
+    let scratch = Scratch::new("clients-queues");
+    let cluster = Cluster::build(scratch.path()).regions(&["eu", "us", "ap"]).redis().start()?;
+    cluster.wait_healthy()?;
+    let queues = python()?.words("test_queues").env("QUEUE_DATABASE", "16");
+    run(queues, [0, 1].map(|at| cluster.nodes[at].redis()), 0).with_context(|| logs(&cluster))
+}
+
+fn logs(cluster: &Cluster) -> String {
+    cluster.nodes.iter().map(|node| node.log()).collect()
+}
+
 fn run_on_nodes(regions: [&str; 2], options: &[&str], lag_seconds: u64) -> Result<()> {
     let scratch = Scratch::new("clients");
     let cluster = Cluster::build(scratch.path()).regions(&regions).options(options).redis().start()?;
     cluster.wait_healthy()?;
-    let logs = || cluster.nodes.iter().map(|node| node.log()).collect::<String>();
-    run_workloads([0, 1].map(|at| cluster.nodes[at].redis()), lag_seconds).with_context(logs)
+    run_workloads([0, 1].map(|at| cluster.nodes[at].redis()), lag_seconds).with_context(|| logs(&cluster))
 }
 
 /// Runs all workloads. A read may wait `lag_seconds` for a write.
-fn run_workloads([first, second]: [SocketAddr; 2], lag_seconds: u64) -> Result<()> {
-    let installed = std::env::var_os("CLIENTS").context("no libraries: use `make redis-clients`")?;
-    let installed = PathBuf::from(installed);
-    let python = Program::new(installed.join("python/bin/python")).words("-B -m unittest --verbose");
+fn run_workloads(addresses: [SocketAddr; 2], lag_seconds: u64) -> Result<()> {
     let node = Program::new("node").words("--test-reporter=spec workloads.mjs");
-    for program in [python.current_dir(WORKLOADS), node.current_dir(installed.join("node"))] {
-        let output = program
-            .envs([("REDIS_A", first.to_string()), ("REDIS_B", second.to_string())])
-            .env("REDIS_LAG", lag_seconds.to_string())
-            .output()?;
-        println!("{}{}", output.stdout, output.stderr);
-        anyhow::ensure!(output.status.success(), "the workloads ended with {}", output.status);
-    }
+    run(python()?, addresses, lag_seconds)?;
+    run(node.current_dir(installed()?.join("node")), addresses, lag_seconds)
+}
+
+fn installed() -> Result<PathBuf> {
+    std::env::var_os("CLIENTS").map(PathBuf::from).context("no libraries: use `make redis-clients`")
+}
+
+fn python() -> Result<Program> {
+    let python = Program::new(installed()?.join("python/bin/python"));
+    Ok(python.words("-B -m unittest --verbose").current_dir(WORKLOADS))
+}
+
+fn run(program: Program, [first, second]: [SocketAddr; 2], lag_seconds: u64) -> Result<()> {
+    let output = program
+        .envs([("REDIS_A", first.to_string()), ("REDIS_B", second.to_string())])
+        .env("REDIS_LAG", lag_seconds.to_string())
+        .output()?;
+    println!("{}{}", output.stdout, output.stderr);
+    anyhow::ensure!(output.status.success(), "the workloads ended with {}", output.status);
     Ok(())
 }

@@ -24,7 +24,8 @@ from tempfile import TemporaryDirectory
 from nodes import ONE_HOME_URLS, Workload
 from redis import Redis
 
-PRODUCER_URL, WORKER_URL = (f"{url}/7" for url in ONE_HOME_URLS)
+DATABASE = os.environ.get("QUEUE_DATABASE", "7")
+PRODUCER_URL, WORKER_URL = (f"{url}/{DATABASE}" for url in ONE_HOME_URLS)
 # Allowance for the start of a worker, and for a library to notice a lost one.
 TASK_SECONDS = 40
 # The libraries log many errors of the server and go on.

@@ -51,6 +51,18 @@ fn a_trim_may_not_both_remove_and_keep_more_than_100_000_items() {
 }
 
 #[test]
+fn a_trim_that_keeps_more_than_10_mib_removes_the_others_one_by_one() {
+    let scratch = Scratch::new("redis-trim-bytes");
+    let cluster = start(&scratch, &[""]);
+    let connection = &mut cluster.nodes[0].redis_client();
+    let (push, large) =
+        (format!("RPUSH l {}", numbered("#", COUNT)), format!("RPUSH l {}", "v".repeat(1 << 20)));
+    [&push; 12].into_iter().chain([&large; 11]).for_each(|line| expect(connection, line));
+    expect(connection, "LTRIM l -11 -1 -> -ERR too many rows: a trim may…; LTRIM l 63000 -1; LTRIM l -11 -1");
+    expect(connection, "LLEN l -> 11");
+}
+
+#[test]
 fn many_keys_are_written_counted_and_flushed() {
     let scratch = Scratch::new("redis-many");
     let cluster = start(&scratch, &[""]);

@@ -13,6 +13,7 @@ mod input;
 mod large;
 mod merging;
 mod observed;
+mod queue_databases;
 mod setup;
 mod slow_home;
 mod spread;

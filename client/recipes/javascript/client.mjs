@@ -353,7 +353,7 @@ export function keyTarget(bucket, key, parameters = {}) {
  */
 export function checkBucket(bucket, { strong = false } = {}) {
   const invalid = `invalid bucket ${JSON.stringify(bucket)}`;
-  if (typeof bucket !== "string" || !/^[a-z0-9-][a-z0-9._-]{0,127}$/.test(bucket)) {
+  if (typeof bucket !== "string" || !/^([a-z0-9-][a-z0-9._-]{0,127}|queue:(1[6-9]|2[0-9]|3[01]))$/.test(bucket)) {
     throw new TypeError(`${invalid}: use a-z, 0-9, ".", "_" and "-"`);
   }
   if (strong && !bucket.startsWith("strong.")) {

@@ -1,8 +1,8 @@
 //! Deltas: the atomic change that one client request made to one shard.
 //!
-//! A delta is `{dot, deps, hlc, receipts, flush, changes}`. Its dot names it. Its `deps` are the
-//! deltas that its author had applied. Removes and resets are deltas as well and use up a sequence
-//! number, so version vectors are enough to tell which deltas a replica lacks.
+//! A delta is `{dot, deps, hlc, receipts, flush, changes}`, with two marks. Its dot names it. Its
+//! `deps` are the deltas that its author had applied. Removes and resets are deltas as well and use
+//! up a sequence number, so version vectors are enough to tell which deltas a replica lacks.
 //!
 //! Rules, checked when a delta is decoded:
 //! - it changes a key or the receipts of requests, or flushes a database;
@@ -18,7 +18,7 @@ mod elements;
 mod encoding;
 
 pub use encoding::FOOTPRINT_PER_BYTE_MAX;
-pub(crate) use encoding::{DELTA_BYTES_MIN, decode_changes, encode_changes};
+pub(crate) use encoding::{decode_changes, decode_deltas, encode_changes, encode_deltas};
 
 use crate::cell::{Sibling, SlotSeen, SlotUnit};
 use crate::codec::{self, DecodeError, Encode, Reader};
@@ -49,6 +49,12 @@ pub struct Delta {
     /// The database from which the delta removes everything in its past, before the changes. Only
     /// made after the version switch.
     pub flush: Option<Bucket>,
+    /// True if the delta must be applied together with the one before it of the same origin. Only
+    /// set after the version switch.
+    pub continues: bool,
+    /// True if the delta adds data for a command that frees as much, like the push of a move. Only
+    /// set after the version switch.
+    pub is_of_removal: bool,
     /// The changed keys, ascending by bucket and key.
     pub changes: Vec<Change>,
 }
@@ -340,6 +346,11 @@ fn vector_footprint(vector: &VersionVector) -> usize {
 }
 
 impl Delta {
+    /// Creates a delta that only changes keys, and has no marks.
+    pub(crate) fn new(dot: Dot, deps: VersionVector, hlc: Hlc, changes: Vec<Change>) -> Delta {
+        Delta { dot, deps, hlc, receipts: None, flush: None, continues: false, is_of_removal: false, changes }
+    }
+
     /// Returns all deltas that the author had applied when it made this one.
     pub fn past(&self) -> VersionVector {
         let mut past = self.deps.clone();
@@ -349,9 +360,20 @@ impl Delta {
         past
     }
 
-    /// True if the delta only removes data or sets expiry times. A nearly full disk takes it.
+    /// True if the delta only removes data or sets expiry times, or belongs to a command that does.
+    /// A nearly full disk takes it.
     pub fn is_removal(&self) -> bool {
-        self.changes.iter().all(Change::is_removal)
+        self.is_of_removal || self.changes.iter().all(Change::is_removal)
+    }
+
+    /// True if both deltas change one and the same key.
+    pub(crate) fn has_key_of(&self, other: &Delta) -> bool {
+        matches!((&self.changes[..], &other.changes[..]), ([one], [other]) if one.name() == other.name())
+    }
+
+    /// True if the delta puts nothing, not even an expiry time.
+    pub(crate) fn only_removes(&self) -> bool {
+        self.changes.iter().flat_map(|change| &change.effects).all(|(_, effect)| !effect.adds())
     }
 
     /// True if the delta has a [wipe](crate::wipes).

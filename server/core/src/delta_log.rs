@@ -164,7 +164,7 @@ impl Reach<'_> {
 }
 
 /// Returns deltas that a peer with the version vector `have` lacks: as many as fit into
-/// `bytes_max`, but at least one if the log has any.
+/// `bytes_max`, but at least one if the log has any. A unit is not divided.
 ///
 /// # Errors
 /// [`StorageError`] when a row is damaged, or the log has a hole.
@@ -197,7 +197,7 @@ pub fn missing(
                     return ControlFlow::Break(());
                 }
                 bytes += delta.size();
-                if bytes > bytes_max && !found.deltas.is_empty() {
+                if bytes > bytes_max && !found.deltas.is_empty() && !delta.continues {
                     found.rest = Rest::More;
                     return ControlFlow::Break(());
                 }

@@ -69,7 +69,7 @@ pub fn shard(
 ) -> Result<(), DumpEnd> {
     let mut last = None;
     while let Some(bucket) = rows::next_bucket(rows.disk, shard, last.as_ref())? {
-        let is_plain = has_databases && bucket.database().is_some();
+        let is_plain = has_databases && bucket.database().is_some() || bucket.is_queue();
         let mut keys = keys_after(rows, shard, &bucket, None)?;
         while let Some(last_key) = keys.last() {
             for key in &keys {

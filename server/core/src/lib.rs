@@ -69,6 +69,7 @@ pub mod strong;
 
 // -- the node -------------------------------------------------------------------------------------
 pub mod publication;
+pub mod promise;
 pub mod message;
 pub mod report_stream;
 pub mod node;

@@ -15,13 +15,15 @@
 //! | 10 | `Strong` | calls for the leader and its answers, committed rounds, or the state of a copy | see the module `strong` |
 //! | 11 | `Relay` | a `Fresh` for all holders in the receiver's region | none; a `Fresh` to the others |
 //! | 12 | `Channel` | a client's publication, or a question whether it may be delivered | see the module `publication` |
+//! | 13 | `Promise` | a request to be the home of queue databases, its answer, or its end | see the module `promise` |
 
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::coordinator::CoordinatorMessage;
-use crate::delta::{DELTA_BYTES_MIN, Delta};
+use crate::delta::{Delta, decode_deltas, encode_deltas};
 use crate::delta_log::Rest;
 use crate::id::{OriginId, ShardId};
 use crate::idempotency::KeyTimes;
+use crate::promise::PromiseMessage;
 use crate::publication::ChannelMessage;
 use crate::repair::{RepairRequest, RepairResponse};
 use crate::strong::{StrongContent, StrongMessage};
@@ -105,6 +107,8 @@ pub enum Message {
     Strong(Box<StrongMessage>),
     /// A message about a publication.
     Channel(Box<ChannelMessage>),
+    /// A message about the home of queue databases. Only sent after the version switch.
+    Promise(PromiseMessage),
 }
 
 /// The id of a poll.
@@ -180,7 +184,7 @@ pub struct RepairRequestId {
 }
 
 impl Message {
-    /// Returns the shard of the message; `None` if it is about the whole cluster.
+    /// Returns the shard of the message; `None` if it is about no replica.
     pub fn shard(&self) -> Option<ShardId> {
         match self {
             Message::Fresh { shard, .. }
@@ -194,6 +198,7 @@ impl Message {
             | Message::Coordinator(_)
             | Message::Version(_)
             | Message::Strong(_)
+            | Message::Promise(_)
             | Message::Channel(_) => None,
         }
     }
@@ -203,7 +208,7 @@ impl Message {
         match self {
             Message::Coordinator(message) => !message.follows_rounds(),
             Message::Strong(message) => matches!(message.content, StrongContent::Heartbeat { .. }),
-            Message::Version(_) => true,
+            Message::Version(_) | Message::Promise(_) => true,
             _ => false,
         }
     }
@@ -226,6 +231,7 @@ const VERSION: u8 = 9;
 const STRONG: u8 = 10;
 const RELAY: u8 = 11;
 const CHANNEL: u8 = 12;
+const PROMISE: u8 = 13;
 /// Minimum number of bytes of an encoded [`ReplicaReport`].
 const REPLICA_REPORT_BYTES_MIN: usize = 4;
 
@@ -290,6 +296,10 @@ impl Encode for Message {
                 out.push(STRONG);
                 message.encode(out);
             }
+            Message::Promise(message) => {
+                out.push(PROMISE);
+                message.encode(out);
+            }
             Message::Channel(message) => {
                 out.push(CHANNEL);
                 message.encode(out);
@@ -309,6 +319,7 @@ impl Encode for Message {
             }
             REPORT => return Report::decode(input).map(Message::Report),
             VERSION => return VersionNotice::decode(input).map(Message::Version),
+            PROMISE => return PromiseMessage::decode(input).map(Message::Promise),
             STRONG => return Ok(Message::Strong(Box::new(StrongMessage::decode(input)?))),
             CHANNEL => return Ok(Message::Channel(Box::new(ChannelMessage::decode(input)?))),
             COORDINATOR => {
@@ -477,24 +488,6 @@ impl Encode for RepairRequestId {
     }
 }
 
-fn encode_deltas(deltas: &[Arc<Delta>], out: &mut Vec<u8>) {
-    codec::put_varint(out, deltas.len() as u64);
-    let mut previous = None;
-    for delta in deltas {
-        delta.encode_after(previous, out);
-        previous = Some(delta.as_ref());
-    }
-}
-
-fn decode_deltas(input: &mut Reader<'_>) -> Result<Vec<Arc<Delta>>, DecodeError> {
-    let mut deltas: Vec<Arc<Delta>> = Vec::new();
-    for _ in 0..input.count(DELTA_BYTES_MIN)? {
-        let delta = Delta::decode_after(deltas.last().map(AsRef::as_ref), input)?;
-        deltas.push(Arc::new(delta));
-    }
-    Ok(deltas)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -602,7 +595,16 @@ mod tests {
                         generation: Default::default()
                     }];
                     let hlc = Hlc(hlc.wrapping_add(index as u64));
-                    Arc::new(Delta { dot, deps: deps.clone(), hlc, receipts: None, flush: None, changes })
+                    Arc::new(Delta {
+                        dot,
+                        deps: deps.clone(),
+                        hlc,
+                        receipts: None,
+                        flush: None,
+                        continues: false,
+                        is_of_removal: false,
+                        changes,
+                    })
                 })
             };
             deps.into_iter().enumerate().map(delta).collect::<Vec<_>>()
@@ -760,6 +762,8 @@ mod tests {
                 hlc: Hlc(0),
                 receipts: None,
                 flush: None,
+                continues: false,
+                is_of_removal: false,
                 changes,
             })
         };
@@ -779,6 +783,8 @@ mod tests {
                 hlc: Hlc(1),
                 receipts: None,
                 flush: None,
+                continues: false,
+                is_of_removal: false,
                 changes: alloc::vec![Change {
                     bucket,
                     key,

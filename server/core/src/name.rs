@@ -19,8 +19,10 @@ pub const MEMBER_BYTES_MAX: usize = 4096;
 /// Maximum length of a content type, in bytes. A longer one is refused.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 255;
 
-/// Number of databases of the Redis protocol. Each is a bucket.
+/// Number of databases of the Redis protocol that merge. Each is a bucket.
 pub const DATABASES: u8 = 16;
+/// Number of these and of the queue databases, which follow them.
+pub const DATABASES_ALL: u8 = 32;
 
 /// The bytes of a key, member or field. A short name takes no allocation.
 pub(crate) type NameBytes = SmallVec<[u8; 24]>;
@@ -54,7 +56,7 @@ pub enum NameError {
 }
 
 /// The name of a bucket: 1 to 128 of the characters `a-z 0-9 . _ -`. It does not begin with `.` or
-/// `_`.
+/// `_`. Only the names of the queue databases have a colon.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Bucket(Cow<'static, str>);
 
@@ -66,9 +68,11 @@ const TOKENS: &str = "_tokens";
 /// The system bucket that has a key once the cluster serves Redis.
 const FEATURES: &str = "_features";
 /// The buckets of the databases. Their clones take no memory.
-const DATABASE_NAMES: [&str; DATABASES as usize] = [
+const DATABASE_NAMES: [&str; DATABASES_ALL as usize] = [
     "redis-0", "redis-1", "redis-2", "redis-3", "redis-4", "redis-5", "redis-6", "redis-7", "redis-8",
-    "redis-9", "redis-10", "redis-11", "redis-12", "redis-13", "redis-14", "redis-15",
+    "redis-9", "redis-10", "redis-11", "redis-12", "redis-13", "redis-14", "redis-15", "queue:16",
+    "queue:17", "queue:18", "queue:19", "queue:20", "queue:21", "queue:22", "queue:23", "queue:24",
+    "queue:25", "queue:26", "queue:27", "queue:28", "queue:29", "queue:30", "queue:31",
 ];
 
 impl Bucket {
@@ -87,17 +91,21 @@ impl Bucket {
         Bucket(TOKENS.into())
     }
 
-    /// Returns the bucket `redis-N` of a database below [`DATABASES`].
+    /// Returns the bucket `redis-N` or `queue:N` of a database below [`DATABASES_ALL`].
     pub fn of_database(number: u8) -> Self {
-        assert!(number < DATABASES, "there is no database {number}");
+        assert!(number < DATABASES_ALL, "there is no database {number}");
         Bucket(DATABASE_NAMES[usize::from(number)].into())
     }
 
     /// Returns the number of the database, if this bucket has the name of one.
     pub fn database(&self) -> Option<u8> {
-        let digits =
-            self.0.strip_prefix("redis-").filter(|digits| *digits == "0" || !digits.starts_with('0'))?;
-        digits.parse().ok().filter(|number| *number < DATABASES)
+        let digits = self.0.strip_prefix("redis-").or_else(|| self.0.strip_prefix("queue:"))?;
+        digits.parse().ok().filter(|number| DATABASE_NAMES.get(usize::from(*number)) == Some(&self.as_str()))
+    }
+
+    /// True for the bucket of a queue database.
+    pub fn is_queue(&self) -> bool {
+        self.0.starts_with("queue:")
     }
 
     /// True for the system's own buckets. They have no policies.
@@ -124,7 +132,7 @@ impl Bucket {
     pub fn new(name: &str) -> Result<Self, NameError> {
         let allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'.' | b'_' | b'-');
         let fits = !name.is_empty() && name.len() <= BUCKET_BYTES_MAX && !name.starts_with(['.', '_']);
-        if fits && name.bytes().all(allowed) {
+        if fits && name.bytes().all(allowed) || DATABASE_NAMES.contains(&name) {
             Ok(Bucket(Cow::Owned(name.into())))
         } else {
             Err(NameError::Bucket)
@@ -302,16 +310,24 @@ impl ShardCount {
 
     /// Returns the shard of a key: the low bits of `xxh3_64(tag)` if the key has a
     /// hash tag, else of `xxh3_64(bucket ‖ 00 ‖ key)`. The system's own buckets lie
-    /// in the system shard. The result is the same on every node and must never change.
+    /// in the system shard, and a queue database in one shard. The result is the same on every node
+    /// and must never change.
     pub fn shard_of(self, bucket: &Bucket, key: &Key) -> ShardId {
         if bucket.is_system() {
             return self.system();
+        } else if bucket.is_queue() {
+            return self.shard_of_queue(bucket);
         }
         let hash = match key.hash_tag().filter(|_| self.hashes_tags) {
             Some(tag) => xxh3::xxh3_64(tag),
             None => with_joined(&[bucket.0.as_bytes(), &[0], &key.0], xxh3::xxh3_64),
         };
         ShardId((hash % u64::from(self.count)) as u16)
+    }
+
+    /// Returns the shard of a queue database: the low bits of `xxh3_64(bucket)`.
+    pub fn shard_of_queue(self, bucket: &Bucket) -> ShardId {
+        ShardId((xxh3::xxh3_64(bucket.0.as_bytes()) % u64::from(self.count)) as u16)
     }
 }
 
@@ -358,10 +374,12 @@ mod tests {
 
     #[test]
     fn bucket_names_are_as_documented() {
-        for good in ["a", "users", "a.b_c-9", "0", &"x".repeat(128)] {
+        for good in ["a", "users", "a.b_c-9", "0", "queue:16", "queue:31", &"x".repeat(128)] {
             assert!(Bucket::new(good).is_ok(), "{good}");
         }
-        for bad in ["", ".a", "_a", "A", "a b", "a/b", "ä", &"x".repeat(129)] {
+        for bad in
+            ["", ".a", "_a", "A", "a b", "a/b", "ä", "queue:15", "queue:32", "queue:016", &"x".repeat(129)]
+        {
             assert_eq!(Bucket::new(bad), Err(NameError::Bucket), "{bad}");
         }
         assert_eq!(Bucket::new(POLICIES), Err(NameError::Bucket));
@@ -398,6 +416,11 @@ mod tests {
         assert_eq!(
             [shard("users", b"{43}"), shard("users", b"{{43}}"), shard("users", b"{\xff\0}")],
             [208, 177, 231]
+        );
+        // A queue database lies in one shard, whatever its keys.
+        assert_eq!(
+            [shard("queue:16", b"{42}"), shard("queue:16", b"a"), shard("queue:31", b"a")],
+            [152, 152, 178]
         );
         // Without a closed tag that has content, the whole key decides.
         assert_eq!([shard("users", b"{}{42}"), shard("users", b"}{44"), shard("stats", b"{}")], [64, 60, 99]);

@@ -7,6 +7,10 @@ use crate::delta::Delta;
 use crate::id::{Dot, OriginId};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
+use smallvec::SmallVec;
+
+/// Deltas that are applied together. Most are alone.
+pub type DeltaUnit = SmallVec<[Arc<Delta>; 1]>;
 
 /// Maximum size of the deltas parked for one shard, in bytes of memory. A further delta is not
 /// parked, and is pulled later.
@@ -15,19 +19,19 @@ pub const PARKED_BYTES_MAX: usize = 4 << 20;
 /// The parked deltas of one shard.
 #[derive(Clone, Debug, Default)]
 pub struct Parking {
-    deltas: BTreeMap<Dot, (Arc<Delta>, usize)>,
+    deltas: BTreeMap<Dot, (DeltaUnit, usize)>,
     bytes: usize,
 }
 
 impl Parking {
-    /// Parks a delta, unless all parked deltas would then take more than `bytes_max`.
-    pub fn park(&mut self, delta: Arc<Delta>, bytes_max: usize) {
-        let size = delta.footprint();
-        if self.deltas.contains_key(&delta.dot) || self.bytes + size > bytes_max {
+    /// Parks a unit, unless all parked deltas would then take more than `bytes_max`.
+    pub fn park(&mut self, unit: DeltaUnit, bytes_max: usize) {
+        let (first, size) = (unit[0].dot, unit.iter().map(|delta| delta.footprint()).sum::<usize>());
+        if self.deltas.contains_key(&first) || self.bytes + size > bytes_max {
             return;
         }
         self.bytes += size;
-        self.deltas.insert(delta.dot, (delta, size));
+        self.deltas.insert(first, (unit, size));
     }
 
     /// Returns the first parked delta of each origin, ascending by origin.
@@ -36,14 +40,14 @@ impl Parking {
             let next_origin = Dot::new(OriginId(dot.origin.0.checked_add(1)?), 0);
             self.deltas.range(next_origin..).next()
         })
-        .map(|(_, (delta, _))| delta)
+        .map(|(_, (unit, _))| &unit[0])
     }
 
-    /// Removes a delta and returns it.
-    pub fn take(&mut self, dot: Dot) -> Option<Arc<Delta>> {
-        let (delta, size) = self.deltas.remove(&dot)?;
+    /// Removes the unit that begins with a delta, and returns it.
+    pub fn take(&mut self, dot: Dot) -> Option<DeltaUnit> {
+        let (unit, size) = self.deltas.remove(&dot)?;
         self.bytes -= size;
-        Some(delta)
+        Some(unit)
     }
 
     /// Returns the approximate size of the parked deltas, in bytes of memory.
@@ -61,27 +65,29 @@ mod tests {
     use crate::path::Path;
     use crate::version_vector::VersionVector;
 
-    fn delta(origin: u64, seq: u64) -> Arc<Delta> {
+    fn delta(origin: u64, seq: u64) -> DeltaUnit {
         let change = Change {
             bucket: Bucket::new("b").unwrap(),
             key: Key::new(b"k").unwrap(),
             effects: alloc::vec![(Path::default(), Effect::Clear { seen: None })],
             generation: Default::default(),
         };
-        Arc::new(Delta {
+        smallvec::smallvec![Arc::new(Delta {
             dot: Dot::new(OriginId(origin), seq),
             deps: VersionVector::default(),
             hlc: Hlc(0),
             receipts: None,
             flush: None,
+            continues: false,
+            is_of_removal: false,
             changes: alloc::vec![change],
-        })
+        })]
     }
 
     #[test]
     fn what_does_not_fit_is_turned_away_and_what_is_there_stays() {
         let mut parking = Parking::default();
-        let size = delta(1, 1).footprint();
+        let size = delta(1, 1)[0].footprint();
         for seq in [2, 3, 4, 3] {
             parking.park(delta(1, seq), 2 * size);
         }

@@ -157,6 +157,16 @@ pub enum Bug {
     ItemWithoutDot,
     /// Lists: a push takes its place from the clock alone.
     PushByClock,
+    /// Queue databases: a holder promises a second run.
+    PromiseToTwo,
+    /// Queue databases: a holder promises at once after its start.
+    PromiseAfterStart,
+    /// Queue databases: a new home serves without the writes of the earlier one.
+    HomeLacksWrites,
+    /// Queue databases: a home answers before a majority has a write.
+    HomeConfirmsAlone,
+    /// Queue databases: the deltas of a unit replicate one by one.
+    UnitDivided,
     /// Channels: a publication does not wait for the writes before it.
     EarlyPublication,
     /// Durability: a read of a damaged row answers that the key does not exist.

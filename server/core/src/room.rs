@@ -84,8 +84,10 @@ impl Backlog {
     }
 }
 
-/// Drops the first delta that would add data, and all after it.
+/// Drops the first unit that would add data, and all after it.
 pub(crate) fn keep_removals(deltas: &mut Vec<Arc<Delta>>, applied: &VersionVector) {
-    let count = deltas.iter().take_while(|delta| delta.is_removal() || applied.covers(delta.dot)).count();
+    let fits =
+        |unit: &&[Arc<Delta>]| unit.iter().all(|delta| delta.is_removal() || applied.covers(delta.dot));
+    let count = deltas.chunk_by(|_, next| next.continues).take_while(fits).map(<[_]>::len).sum();
     deltas.truncate(count);
 }

@@ -319,6 +319,8 @@ mod tests {
             hlc: Hlc(seq),
             receipts: None,
             flush: None,
+            continues: false,
+            is_of_removal: false,
             changes: vec![change],
         }
     }

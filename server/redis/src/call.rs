@@ -12,7 +12,7 @@ use meridian_core::cell::Type;
 use meridian_core::expiry::{ClusterTime, Lifetime};
 use meridian_core::feed::FeedSource;
 use meridian_core::id::{Dot, ShardId};
-use meridian_core::name::{Bucket, DATABASES, Key};
+use meridian_core::name::{Bucket, DATABASES, DATABASES_ALL, Key};
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::{Write, WriteRequest, Written};
 use meridian_core::rows::KeyRef;
@@ -26,7 +26,8 @@ pub(crate) const ROWS_MAX: usize = 100_000;
 /// Maximum number of bytes that it reads and writes. A snapshot has this limit too.
 pub(crate) const BYTES_MAX: usize = 64 << 20;
 
-static BUCKETS: LazyLock<Vec<Bucket>> = LazyLock::new(|| (0..DATABASES).map(Bucket::of_database).collect());
+static BUCKETS: LazyLock<Vec<Bucket>> =
+    LazyLock::new(|| (0..DATABASES_ALL).map(Bucket::of_database).collect());
 
 /// The result of a command.
 pub(crate) type Outcome = Result<Reply, Error>;
@@ -74,6 +75,8 @@ pub(crate) struct Call<'a> {
     /// The shards for which this node answers if the data is spread; otherwise `None`.
     pub(crate) shards: Option<&'a BTreeSet<ShardId>>,
     pub(crate) database: u8,
+    /// The queue database of the unit, which may then use no other database.
+    pub(crate) queue: Option<u8>,
     pub(crate) budget: Budget,
     pub(crate) script_time: ScriptTime,
     /// The channel and the payload of each message that is published if the writes are kept.
@@ -103,6 +106,7 @@ impl<'a> Call<'a> {
             terms,
             shards,
             database: 0,
+            queue: None,
             budget,
             script_time,
             messages: Vec::new(),
@@ -118,6 +122,11 @@ impl<'a> Call<'a> {
 
     pub(crate) fn now(&self) -> ClusterTime {
         self.store.now()
+    }
+
+    /// Checks that the unit may use a queue database, or with `None` the other databases.
+    pub(crate) fn check_queue(&self, queue: Option<u8>) -> Result<(), Error> {
+        if queue == self.queue { Ok(()) } else { Err(Error::CROSS_QUEUE) }
     }
 
     /// Checks that the client may read a key, for a write that shows the old value.
@@ -261,6 +270,11 @@ impl<'a> Call<'a> {
 /// Returns the bucket of a database.
 pub(crate) fn bucket(database: u8) -> &'static Bucket {
     &BUCKETS[usize::from(database)]
+}
+
+/// Returns the number of a database if it is a queue database.
+pub(crate) fn queue(database: u8) -> Option<u8> {
+    (database >= DATABASES).then_some(database)
 }
 
 /// Fails if the command is one of a script that has reached a limit.

@@ -12,7 +12,7 @@ use crate::table::{self, Action, Flag, Keys, Runner, Spec};
 use crate::terms::Terms;
 use crate::unsupported;
 use meridian_core::id::ShardId;
-use meridian_core::name::{DATABASES, Key, MEMBER_BYTES_MAX, ShardCount};
+use meridian_core::name::{DATABASES_ALL, Key, MEMBER_BYTES_MAX, ShardCount};
 use smallvec::SmallVec;
 
 pub use crate::commands::arguments::database;
@@ -34,7 +34,7 @@ impl Command {
     /// # Errors
     /// The command is unknown or unsupported, or has a wrong number of words.
     pub fn new(database: u8, words: Words) -> Result<Command, Error> {
-        let name = words.first().filter(|_| database < DATABASES).ok_or(Error::SYNTAX)?;
+        let name = words.first().filter(|_| database < DATABASES_ALL).ok_or(Error::SYNTAX)?;
         let unknown = || unsupported::refusal(name).unwrap_or_else(|| unsupported::unknown(&words));
         let spec = table::find(name).ok_or_else(unknown)?;
         if !spec.takes(words.len()) {
@@ -52,7 +52,7 @@ impl Command {
     /// Those of [`Command::new`].
     pub fn of_node(database: u8, words: Words) -> Result<Command, Error> {
         let is_named = |spec: &&Spec| spec.takes(words.len()) && words[0] == spec.name.as_bytes();
-        match table::OF_NODES.iter().find(is_named).filter(|_| database < DATABASES) {
+        match table::OF_NODES.iter().find(is_named).filter(|_| database < DATABASES_ALL) {
             Some(spec) => Ok(Command { spec, database, words }),
             None => Command::new(database, words),
         }
@@ -66,6 +66,12 @@ impl Command {
     /// Returns the number of the database.
     pub fn database(&self) -> u8 {
         self.database
+    }
+
+    /// Returns the queue database whose home must run the command. FLUSHALL leaves these databases
+    /// alone, and any holder has their figures for INFO.
+    pub(crate) fn queue(&self) -> Option<u8> {
+        call::queue(self.database).filter(|_| !matches!(self.spec.name, "flushall" | table::KEYSPACE))
     }
 
     /// Returns the name and the arguments.
@@ -147,6 +153,9 @@ impl Command {
 
     /// Returns the keys, if their shards are served and the disk has room for the command.
     pub(crate) fn admit(&self, call: &mut Call<'_>) -> Result<Names, Error> {
+        if self.spec.keys != Keys::None {
+            call.check_queue(self.queue())?;
+        }
         let names = self.names(call.terms, call.store.shards())?;
         names.iter().try_for_each(|name| call.store.check(name.shard))?;
         let is_removal = matches!(self.spec.action, Action::Remove(_));
@@ -164,6 +173,9 @@ impl Command {
     pub(crate) fn run(&self, call: &mut Call<'_>) -> Result<Reply, Error> {
         let names = self.admit(call)?;
         call.database = self.database;
+        if let Action::Write(_) | Action::Remove(_) = self.spec.action {
+            call.writer().set_removal(matches!(self.spec.action, Action::Remove(_)));
+        }
         match self.spec.action {
             Action::Read(Runner(run))
             | Action::Write(Runner(run))

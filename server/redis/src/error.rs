@@ -35,6 +35,10 @@ impl Error {
     pub const CROSS_SLOT: Error = Error::of(
         "CROSSSLOT Keys in request don't hash to the same slot: the data is spread, give the keys a common {tag}",
     );
+    /// The error for a unit that leaves its queue database, or enters one.
+    pub const CROSS_QUEUE: Error = Error::limit(
+        "ERR a command, MULTI or script cannot use a queue database (16 to 31) and another database",
+    );
     /// The error for a key of another type.
     pub const WRONG_TYPE: Error =
         Error::of("WRONGTYPE Operation against a key holding the wrong kind of value");
@@ -63,9 +67,9 @@ impl Error {
     /// Returns the refusal, if a later attempt or another node may run the command.
     pub fn passing_refusal(&self) -> Option<&Refusal> {
         match self {
-            Error::Refused(refusal @ (Refusal::Moved | Refusal::Purging | Refusal::Quarantined)) => {
-                Some(refusal)
-            }
+            Error::Refused(
+                refusal @ (Refusal::Moved | Refusal::NoHome | Refusal::Purging | Refusal::Quarantined),
+            ) => Some(refusal),
             _ => None,
         }
     }
@@ -123,9 +127,9 @@ impl From<Error> for Reply {
             Error::Refused(Refusal::WrongType { .. } | Refusal::TypeConflict { .. }) => {
                 Error::WRONG_TYPE.into()
             }
-            Error::Refused(refusal @ (Refusal::Moved | Refusal::Purging | Refusal::Quarantined)) => {
-                Reply::error(format!("TRYAGAIN {refusal}"))
-            }
+            Error::Refused(
+                refusal @ (Refusal::Moved | Refusal::NoHome | Refusal::Purging | Refusal::Quarantined),
+            ) => Reply::error(format!("TRYAGAIN {refusal}")),
             Error::Refused(refusal) => Reply::error(format!("ERR {refusal}")),
             Error::Storage(error) => Reply::error(format!("ERR {error}")),
         }

@@ -83,6 +83,16 @@ impl Unit {
         self.commands().iter().any(|command| command.spec().writes())
     }
 
+    /// Returns the queue database whose home must run the unit.
+    pub fn queue(&self) -> Option<u8> {
+        let first = self.commands().iter().find(|command| command.spec().keys != Keys::None);
+        match (first, self) {
+            (Some(command), _) => command.queue(),
+            (None, Unit::Multi(_, watched)) => call::queue(watched.first()?.database),
+            (None, Unit::Command(_)) => None,
+        }
+    }
+
     /// Returns the size of the requests.
     pub fn size(&self) -> usize {
         self.commands().iter().map(|command| codec::size(command.words())).sum()
@@ -95,6 +105,7 @@ impl Unit {
         };
         commands.iter().try_for_each(|command| command.admit(call).map(drop))?;
         for Watched { database, key, mark } in watched {
+            call.check_queue(call::queue(*database))?;
             let bucket = call::bucket(*database);
             let shard = call.store.shards().shard_of(bucket, key);
             if call.read_shard(shard, |source, _| {
@@ -149,6 +160,8 @@ pub struct Run {
     /// The writes that have run. Memory is freed faster by the thread that has allocated it.
     spent: Vec<Unit>,
     reply_bytes: usize,
+    /// True if its writes to a queue database have done more than remove.
+    has_added: bool,
     /// The state of the first unit, if it is a FLUSHDB or FLUSHALL that goes in steps.
     flush: Option<Flush>,
     /// The next step, if the last one has decided it.
@@ -167,6 +180,7 @@ impl Run {
             script_time_max: lua::TIME_USUAL,
             spent,
             reply_bytes: 0,
+            has_added: false,
             flush: None,
             decided: None,
         }
@@ -220,10 +234,17 @@ impl Run {
                 break;
             }
         }
+        self.has_added |= store.writer().is_some_and(|writer| writer.has_added());
         if self.written.len() > WRITTEN_MAX {
             self.written = Vec::from_iter(self.written.drain(..).collect::<BTreeMap<_, _>>());
         }
         bytes
+    }
+
+    /// True if the replies from a queue database must wait until a majority has what they show.
+    /// Those of a run that only removes do not: a lost pop repeats a task, a lost reply loses it.
+    pub fn needs_copies(&self) -> bool {
+        self.has_added || self.written.is_empty()
     }
 
     /// Takes back [`Next::Refused`], because its cause has gone.
@@ -285,6 +306,7 @@ fn run_unit(unit: &Unit, flush: &mut Option<Flush>, call: &mut Call<'_>) -> Resu
 }
 
 fn step_unit(unit: &Unit, flush: &mut Option<Flush>, call: &mut Call<'_>) -> Result<Option<Reply>, Error> {
+    call.queue = unit.queue();
     match unit {
         Unit::Command(command)
             if command.spec().keys == Keys::Database

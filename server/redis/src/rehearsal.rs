@@ -41,6 +41,8 @@ impl Writer for Rehearsal<'_> {
         Room::Enough
     }
 
+    fn set_removal(&mut self, _: bool) {}
+
     fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal> {
         let mut result = None;
         self.0.read(key.shard, &mut |source| {
@@ -67,6 +69,10 @@ impl Writer for Rehearsal<'_> {
     fn keep(&mut self) {}
 
     fn undo(&mut self) {}
+
+    fn has_added(&self) -> bool {
+        false
+    }
 
     fn last_dot(&self, _: ShardId) -> Option<Dot> {
         None

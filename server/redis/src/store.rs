@@ -36,6 +36,9 @@ pub trait Writer {
     /// Returns the free space of the disk.
     fn room(&self) -> Room;
 
+    /// Says if the next writes belong to a command that a nearly full disk takes.
+    fn set_removal(&mut self, is_removal: bool);
+
     /// Writes a key.
     fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal>;
 
@@ -50,6 +53,9 @@ pub trait Writer {
 
     /// Undoes the writes that are not kept.
     fn undo(&mut self);
+
+    /// True if kept writes to a queue database have done more than remove.
+    fn has_added(&self) -> bool;
 
     /// Returns the last delta that this node has made in a shard.
     fn last_dot(&self, shard: ShardId) -> Option<Dot>;
@@ -104,6 +110,10 @@ impl Writer for Transaction<'_> {
         self.room()
     }
 
+    fn set_removal(&mut self, is_removal: bool) {
+        self.set_removal(is_removal);
+    }
+
     fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal> {
         self.write(key, request)
     }
@@ -122,6 +132,10 @@ impl Writer for Transaction<'_> {
 
     fn undo(&mut self) {
         self.undo();
+    }
+
+    fn has_added(&self) -> bool {
+        self.has_added()
     }
 
     fn last_dot(&self, shard: ShardId) -> Option<Dot> {

@@ -2,15 +2,15 @@
 //! which runs a script can check each of its accesses.
 
 use crate::error::Error;
-use meridian_core::name::Bucket;
+use meridian_core::name::{Bucket, DATABASES};
 
 /// The rights and limits of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Terms {
     /// The databases that the client may read, one bit for each.
-    pub reads: u16,
+    pub reads: u32,
     /// The databases that it may write.
-    pub writes: u16,
+    pub writes: u32,
     /// The prefix of the keys and channels that it may use.
     pub prefix: Vec<u8>,
     /// Maximum size of a value, in bytes.
@@ -20,7 +20,13 @@ pub struct Terms {
 impl Terms {
     /// Returns the terms of a client that may use all keys.
     pub fn unlimited(value_bytes_max: usize) -> Terms {
-        Terms { reads: u16::MAX, writes: u16::MAX, prefix: Vec::new(), value_bytes_max }
+        Terms { reads: u32::MAX, writes: u32::MAX, prefix: Vec::new(), value_bytes_max }
+    }
+
+    /// Returns the terms without the queue databases, as the previous release reads them.
+    pub fn without_queues(&self) -> Terms {
+        let merging = (1 << DATABASES) - 1;
+        Terms { reads: self.reads & merging, writes: self.writes & merging, ..self.clone() }
     }
 
     /// Checks the right to read or write all keys of a database that begin with `start`.

@@ -14,6 +14,7 @@ use crate::node::clock;
 use crate::node::membership::Membership;
 use crate::node::outbox::{self, Outbox};
 use crate::node::published::Published;
+use crate::node::queue_homes::HomeStates;
 use crate::node::replies::{Answered, PendingReply, Replies, ReplyRouter};
 use crate::node::stalls::Stalls;
 use crate::node::turn_queue::QueueShare;
@@ -147,6 +148,8 @@ pub struct Committer {
     pub channels: Arc<Channels>,
     /// The clients that wait for elements.
     pub arrivals: Arc<ElementWaits>,
+    /// Destination of the homes of the queue databases.
+    pub queue_homes: Arc<HomeStates>,
     /// Destinations of the other outputs.
     pub destinations: Destinations,
 }
@@ -225,11 +228,7 @@ impl Committer {
         match event {
             Output::Quarantined { shard, error } => {
                 tracing::error!(%shard, %error, "replica quarantined: a row is damaged");
-                if self.rocks.corruptions() > 0 {
-                    self.data_dir
-                        .mark_damaged(&error.to_string())
-                        .context("cannot write the file DAMAGED")?;
-                }
+                self.mark_if_corrupt(&error.to_string())?;
             }
             Output::OriginShared { shard, dot, from } => {
                 anyhow::bail!(
@@ -258,10 +257,7 @@ impl Committer {
                 self.metrics.deltas_lost.increment(lost);
             }
             Output::Unread { shard, deltas } => {
-                if self.rocks.corruptions() > 0 {
-                    let found = format!("{deltas} deltas of {shard:?} are unreadable");
-                    self.data_dir.mark_damaged(&found).context("cannot write the file DAMAGED")?;
-                }
+                self.mark_if_corrupt(&format!("{deltas} deltas of {shard:?} are unreadable"))?;
                 tracing::error!(%shard, deltas, "unreadable deltas in the log: the log now starts after them");
                 self.metrics.deltas_unreadable.increment(deltas as u64);
             }
@@ -273,23 +269,31 @@ impl Committer {
                 tracing::info!(epoch = map.epoch, members = map.members.len(), "the cluster map has changed");
                 self.membership.set_map(map);
             }
+            Output::Home { shard, state } => {
+                self.queue_homes.set(shard, state);
+                self.metrics.queue_homes.set(self.queue_homes.count_own() as f64);
+            }
             Output::Published(publication) => self.channels.deliver(&publication),
             Output::PublicationDropped(lost) => self.channels.close_missed(Some(&lost.channel), u64::MAX),
             Output::Freshness(freshness) => self.membership.set_freshness(freshness),
             Output::Commanded { id, answer } => self.membership.commands().answer(id, answer),
             Output::StrongDamaged { error } => {
                 tracing::error!(%error, "a row of the strong keys is damaged");
-                if self.rocks.corruptions() > 0 {
-                    self.data_dir
-                        .mark_damaged(&error.to_string())
-                        .context("cannot write the file DAMAGED")?;
-                }
+                self.mark_if_corrupt(&error.to_string())?;
             }
             Output::Reply { .. }
             | Output::Send { .. }
             | Output::Waited { .. }
             | Output::StrongAnswer { .. }
             | Output::StrongDropped => unreachable!("these were separated before"),
+        }
+        Ok(())
+    }
+
+    /// Marks the data directory as damaged if RocksDB has found a corruption too.
+    fn mark_if_corrupt(&self, found: &str) -> anyhow::Result<()> {
+        if self.rocks.corruptions() > 0 {
+            self.data_dir.mark_damaged(found).context("cannot write the file DAMAGED")?;
         }
         Ok(())
     }

@@ -135,6 +135,7 @@ pub fn start(
         membership: membership.clone(),
         channels: handle.channels().clone(),
         arrivals: handle.arrivals.clone(),
+        queue_homes: handle.queue_homes.clone(),
         destinations,
     };
     let mut driver = Driver {
@@ -296,7 +297,7 @@ impl Driver {
     /// replies to `waiting`.
     fn steps(
         &mut self,
-        now: Now,
+        mut now: Now,
         disk: &TurnDisk<'_>,
         first: QueueItem,
         queue: &mut mpsc::Receiver<QueueItem>,
@@ -345,6 +346,8 @@ impl Driver {
                 }
                 QueueItem::Input(input, permits) => {
                     bytes += permits.memory.map_or(0, |memory| memory.num_permits());
+                    // A promise or a report must not count from a time before it was sent.
+                    now = Self::now();
                     if !self.is_of_other_version(&input) {
                         self.node.step(now, disk, *input)?;
                     }

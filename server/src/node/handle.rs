@@ -10,6 +10,7 @@ use crate::node::channels::Channels;
 use crate::node::clock::ClusterLead;
 use crate::node::membership::{CommandAnswer, Membership};
 use crate::node::published::Published;
+use crate::node::queue_homes::HomeStates;
 use crate::node::replies::{PendingReply, ReplyQueue};
 use crate::node::stalls::Stalls;
 use arc_swap::ArcSwap;
@@ -102,6 +103,8 @@ pub struct NodeHandle {
     /// The clients that wait for elements.
     pub(crate) arrivals: Arc<ElementWaits>,
     pub(crate) cluster_lead: Arc<ClusterLead>,
+    /// The homes of the queue databases.
+    pub(crate) queue_homes: Arc<HomeStates>,
     /// The free space of the disk. The driver reads it in each turn.
     pub(crate) room: Arc<ArcSwap<Room>>,
     data_bytes: Arc<AtomicU64>,
@@ -122,6 +125,7 @@ impl NodeHandle {
         let room = Arc::new(ArcSwap::from_pointee(Room::Enough));
         let membership = Arc::default();
         let cluster_lead = Arc::default();
+        let queue_homes = Arc::new(HomeStates::new(published.load().replicas.count()));
         let (news, _) = watch::channel(());
         (
             NodeHandle {
@@ -133,6 +137,7 @@ impl NodeHandle {
                 channels: Arc::default(),
                 arrivals: Arc::default(),
                 cluster_lead,
+                queue_homes,
                 room,
                 data_bytes: Arc::default(),
                 stalls: Arc::default(),

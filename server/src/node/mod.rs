@@ -14,6 +14,7 @@ pub mod replies;
 pub mod membership;
 pub mod channels;
 pub mod arrivals;
+pub mod queue_homes;
 pub mod turn_queue;
 pub mod writer;
 pub mod committer;

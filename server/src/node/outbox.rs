@@ -29,7 +29,7 @@ pub struct Outbox {
 /// except that rounds and polls share it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
-    /// Heartbeats, elections and cluster maps.
+    /// Heartbeats, elections, promises and cluster maps.
     Coordinator,
     /// Calls and rounds of strong keys, and what must follow them.
     Rounds,
@@ -67,7 +67,9 @@ impl Lane {
         match message {
             Message::Strong(message) if message.is_bulk() => Lane::Bulk,
             _ if message.is_urgent() => Lane::Coordinator,
-            Message::Coordinator(_) | Message::Version(_) | Message::Strong(_) => Lane::Rounds,
+            Message::Coordinator(_) | Message::Version(_) | Message::Strong(_) | Message::Promise(_) => {
+                Lane::Rounds
+            }
             Message::Fresh { .. } | Message::Relay { .. } | Message::Channel(_) => Lane::Fresh,
             Message::Poll { scope: PollScope::Shards(_), .. } => Lane::Fresh,
             Message::Poll { .. } | Message::Report(_) | Message::Pull { .. } => Lane::Polls,
@@ -167,7 +169,7 @@ pub fn footprint(message: &Message) -> usize {
             deltas.as_slice()
         }
         Message::Pull { have, .. } => return size_of::<Message>() + vector_bytes(have),
-        Message::Poll { .. } | Message::Version(_) => return size_of::<Message>(),
+        Message::Poll { .. } | Message::Version(_) | Message::Promise(_) => return size_of::<Message>(),
         Message::Report(report) => {
             let replicas = report.replicas.iter();
             let bytes = replicas.map(|replica| size_of::<ReplicaReport>() + vector_bytes(&replica.vector));

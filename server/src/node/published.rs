@@ -20,6 +20,7 @@ use meridian_core::listing::{self, Entry, ListedKey, Position, Query, Replicas};
 use meridian_core::name::{Bucket, Key, ShardCount};
 use meridian_core::node::Node;
 use meridian_core::range_tombstones::{LiveRows, RangeTombstones};
+use meridian_core::replica::ReplicaStatus;
 use meridian_core::replica::read::{self, ReadRequest, ReadResult};
 use meridian_core::rows::{self, KeyRef, Origins};
 use meridian_core::types::{Failure, Refusal, View};
@@ -53,6 +54,8 @@ impl SessionToken {
 #[derive(Clone)]
 struct ReplicaView {
     summary: ReplicaSummary,
+    /// True if it is out of service only because it installs a large repair.
+    is_installing: bool,
     /// The last truncated delta of each origin.
     low: VersionVector,
     /// The newest of the applied deltas.
@@ -165,6 +168,11 @@ impl ReplicaTable {
         self.at(shard).summary.in_service
     }
 
+    /// Returns the number of replicas that install a large repair, and are not damaged.
+    pub fn installing(&self) -> usize {
+        self.all().filter(|replica| replica.is_installing).count()
+    }
+
     /// Returns the shards whose replicas are out of service.
     pub fn out_of_service(&self) -> impl Iterator<Item = ShardId> {
         let shards = self.count.shards().zip(self.summaries());
@@ -190,6 +198,7 @@ impl ReplicaTable {
 fn replica_view(node: &Node, shard: ShardId) -> ReplicaView {
     let replica = node.replica(shard).expect("a node has a replica of every shard");
     ReplicaView {
+        is_installing: matches!(replica.status(), ReplicaStatus::Installing { had: None, .. }),
         summary: ReplicaSummary::of(replica),
         low: replica.low().clone(),
         frontier: replica.frontier().clone(),
@@ -338,7 +347,7 @@ impl Published {
     /// # Errors
     /// As [`databases::is_marked`].
     pub fn is_plain(&self, bucket: &Bucket) -> Result<bool, Failure> {
-        Ok(bucket.database().is_some() && self.has_databases()?)
+        Ok(bucket.is_queue() || bucket.database().is_some() && self.has_databases()?)
     }
 
     /// Returns the shard of a key.

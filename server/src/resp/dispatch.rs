@@ -63,7 +63,7 @@ pub(super) fn dispatch(
             }
             if pipeline.is_in_multi() {
                 command.check(&session.terms, session.service.shard_count())?;
-                pipeline.queue(command)?;
+                pipeline.queue(command, session)?;
             } else if is_own
                 || command.may_block()
                 || matches!(name, "ping" | "echo") && pipeline.units.is_empty()

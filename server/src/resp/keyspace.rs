@@ -5,7 +5,7 @@
 
 use crate::service::Service;
 use crate::service::jobs::WrittenShards;
-use meridian_core::name::DATABASES;
+use meridian_core::name::DATABASES_ALL;
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Unit};
 use meridian_redis::reply::Reply;
@@ -90,7 +90,7 @@ async fn count(service: &Service) -> Option<Vec<DatabaseFigures>> {
         Unit::Command(Command::of_node(database, vec![KEYSPACE.into()]).expect("the command exists"))
     };
     let terms = Arc::new(Terms::unlimited(service.limits.value_bytes_max));
-    let mut job = Job { units: (0..DATABASES).map(unit).collect(), terms, shards: None };
+    let mut job = Job { units: (0..DATABASES_ALL).map(unit).collect(), terms, shards: None };
     let mut replies = Vec::new();
     while !job.units.is_empty() {
         replies.extend(service.run_job(&mut job, &mut WrittenShards::default()).await.ok()?);

@@ -8,7 +8,7 @@ use super::{about, scripts};
 use crate::auth::{Caller, Denial, Right};
 use crate::service::Service;
 use meridian_api::error::Code;
-use meridian_core::name::{Bucket, DATABASES};
+use meridian_core::name::{Bucket, DATABASES_ALL};
 use meridian_core::types::plain::integer;
 use meridian_redis::command::{Command, database, wait_arguments};
 use meridian_redis::error::{Error, quoted};
@@ -138,7 +138,7 @@ impl<'a> Session<'a> {
             "auth" => self.authenticate(&words[words.len() - 1]).map(|()| Reply::OK),
             "hello" => self.hello(&words[1..]),
             "select" => {
-                self.database = database(&words[1])?;
+                self.database = self.selected(&words[1])?;
                 Ok(Reply::OK)
             }
             "client" => self.entry.answer(caller, words),
@@ -163,6 +163,19 @@ impl<'a> Session<'a> {
             }
             other => unreachable!("{other} is answered elsewhere"),
         }
+    }
+
+    /// Parses the argument of SELECT.
+    pub(super) fn selected(&self, word: &[u8]) -> Result<u8, Error> {
+        let number = database(word)?;
+        if number >= self.service.databases() {
+            // A node that is still joining has yet to hear of the switch.
+            self.server.check_open()?;
+            return Err(Error::of(
+                "ERR DB index is out of range: not all nodes are upgraded yet, or one has --hold-version",
+            ));
+        }
+        Ok(number)
     }
 
     fn authenticate(&mut self, token: &[u8]) -> Result<(), Error> {
@@ -244,7 +257,7 @@ fn terms(service: &Service, caller: Option<&Caller>) -> Arc<Terms> {
         let is_allowed = |number: &u8| {
             caller.is_some_and(|caller| caller.may(right(&Bucket::of_database(*number), prefix)).is_ok())
         };
-        (0..DATABASES).filter(is_allowed).fold(0, |bits, number| bits | 1 << number)
+        (0..DATABASES_ALL).filter(is_allowed).fold(0, |bits, number| bits | 1 << number)
     };
     Arc::new(Terms {
         reads: databases(|bucket, prefix| Right::Read(bucket, prefix)),

@@ -55,7 +55,8 @@ pub(super) async fn stop(service: &Service, listener: Listener, is_planned: bool
     }
 }
 
-/// Waits until another voter leads, if this node has led. Its vote may be needed for that.
+/// Waits until another voter leads, if this node has led. Its vote may be needed for that. Also
+/// waits until it is the home of no queue database.
 async fn hand_over_office(service: &Service) {
     let (membership, own) = (service.node.membership(), service.peers.own());
     let has_led = membership.coordinator() == Some(own);
@@ -65,7 +66,8 @@ async fn hand_over_office(service: &Service) {
         let can_elect = |map: &ClusterMap| map.can_decide(|node| node == own || peers.contains(&node));
         membership.map().is_some_and(|map| map.voters().count() > 1 && can_elect(&map))
     };
-    while has_led && has_successor() && membership.coordinator().is_none_or(|leader| leader == own) {
+    let leads = || has_led && has_successor() && membership.coordinator().is_none_or(|leader| leader == own);
+    while leads() || service.node.queue_homes.count_own() > 0 {
         sleep(CHECK_INTERVAL).await;
     }
 }

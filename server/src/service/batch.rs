@@ -11,6 +11,7 @@ use super::error::ServiceError;
 use super::forward::frames::PeerCall;
 use super::forward::remote::call_frame;
 use super::forward::routing::{AskHere, AskPeer, Route};
+use super::queues::OwnTenure;
 use super::reply::{BatchReply, Found, OperationReply, Reached, Served, value_bytes};
 use super::request::{BatchCall, CallOptions, Consistency, ReadCall, ServiceCall as _, ShardSet};
 use super::state::Service;
@@ -19,9 +20,10 @@ use crate::auth::Caller;
 use crate::net::budget::Share;
 use crate::node::published::Published;
 use futures_util::FutureExt as _;
+use futures_util::future::join_all;
 use meridian_api::error::{Code, Outcome};
 use meridian_core::id::ShardId;
-use meridian_core::node::{AtomicBatch, BatchError, Operation, Reply, Request};
+use meridian_core::node::{AtomicBatch, BatchError, Level, Operation, Reply, Request};
 use meridian_core::replica::read::ReadResult;
 use meridian_core::types::Failure;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +42,7 @@ impl Service {
         call: BatchCall,
     ) -> Result<Served<BatchReply>, ServiceError> {
         match self.route(caller, &options, &call).await? {
-            Route::Here => self.batch_here(options, call).await,
+            Route::Here => self.batch_as_holder(options, call).await,
             Route::Divided => Ok(self.batch_divided(&options, &call).await),
             Route::Forward(nodes) => {
                 let count = call.operations.len();
@@ -61,7 +63,7 @@ impl Service {
             let operations = positions(part).into_iter().map(|at| operations[at].clone()).collect();
             BatchCall { operations, is_atomic: false }
         };
-        let here: &AskHere<'_, _> = &|part| self.batch_here(options.clone(), call(&part)).boxed();
+        let here: &AskHere<'_, _> = &|part| self.batch_as_holder(options.clone(), call(&part)).boxed();
         let peer: &AskPeer<'_, _> = &|attempt, part| {
             let frame = call_frame(&options.part(part.clone()), &PeerCall::Batch(call(&part)));
             async move { attempt.ask(&frame).await }.boxed()
@@ -79,21 +81,100 @@ impl Service {
         let session = sessions::merged(self, options, &parts);
         let mut replies = BTreeMap::new();
         for (part, served) in parts {
-            let positions = positions(&part);
-            let answered = served.result.and_then(|reply| check_count(reply, positions.len()));
-            let failed = |error: ServiceError| {
-                positions.iter().map(|_| OperationReply::Failed(error.clone())).collect()
-            };
-            for (at, reply) in positions.iter().zip(answered.map_or_else(failed, |part| part.operations)) {
+            for (at, reply) in part_replies(positions(&part), served) {
                 // The second node may have refused what the first one has applied.
-                if !has_failed(&reply) || !replies.contains_key(at) {
-                    replies.insert(*at, reply);
+                if !has_failed(&reply) || !replies.contains_key(&at) {
+                    replies.insert(at, reply);
                 }
             }
         }
         assert_eq!(replies.len(), operations.len(), "each operation has one reply");
         let operations = replies.into_values().collect();
         Served::new(Ok(BatchReply { operations, reached: Reached::Local }), Some(session))
+    }
+
+    /// Answers a batch for shards of this node. The home of each queue database to which it writes
+    /// gets the operations for its shard.
+    async fn batch_as_holder(
+        &self,
+        options: CallOptions,
+        call: BatchCall,
+    ) -> Result<Served<BatchReply>, ServiceError> {
+        let queues = self.written_queues(&call);
+        let Some(first) = queues.first() else { return self.batch_here(options, call).await };
+        if call.is_atomic {
+            return Ok(Box::pin(self.batch_at_home(*first, &options, call)).await);
+        }
+        let mut parts: BTreeMap<Option<ShardId>, (Vec<usize>, Vec<Request>)> = BTreeMap::new();
+        for (position, request) in call.operations.into_iter().enumerate() {
+            let shard = self.shard_of(&request.bucket, &request.key);
+            let part = parts
+                .entry((request.bucket.is_queue() && queues.contains(&shard)).then_some(shard))
+                .or_default();
+            part.0.push(position);
+            part.1.push(request);
+        }
+        let options = &options;
+        let answers = join_all(parts.into_iter().map(|(queue, (positions, operations))| async move {
+            let call = BatchCall { operations, is_atomic: false };
+            let served = match queue {
+                Some(shard) => self.batch_at_home(shard, options, call).await,
+                None => self.batch_here(options.clone(), call).await.unwrap_or_else(Served::from),
+            };
+            (positions, served)
+        }));
+        let answers = answers.await;
+        let session = sessions::merged(self, options, &answers);
+        let replies: BTreeMap<_, _> =
+            answers.into_iter().flat_map(|(positions, served)| part_replies(positions, served)).collect();
+        let operations = replies.into_values().collect();
+        Ok(Served::new(Ok(BatchReply { operations, reached: Reached::Local }), Some(session)))
+    }
+
+    /// Returns the shards of the queue databases to which a batch writes.
+    fn written_queues(&self, call: &BatchCall) -> ShardSet {
+        let writes = call
+            .operations
+            .iter()
+            .filter(|it| it.bucket.is_queue() && matches!(it.operation, Operation::Write(_)));
+        writes.map(|request| self.shard_of(&request.bucket, &request.key)).collect()
+    }
+
+    async fn batch_at_home(
+        &self,
+        shard: ShardId,
+        options: &CallOptions,
+        call: BatchCall,
+    ) -> Served<BatchReply> {
+        let frame = || call_frame(options, &PeerCall::HomeBatch(call.clone()));
+        let here = |tenure| self.batch_as_home(tenure, options.clone(), call.clone());
+        self.at_queue_home(shard, frame, here)
+            .await
+            .and_then(|reply| check_count(reply, call.operations.len()))
+    }
+
+    /// Answers a batch that writes to a queue database for another holder.
+    pub(super) async fn batch_for_holder(
+        &self,
+        options: CallOptions,
+        call: BatchCall,
+    ) -> Result<Served<BatchReply>, ServiceError> {
+        let shard = self.written_queues(&call).pop_first().ok_or_else(ServiceError::not_served)?;
+        self.batch_as_home(self.own_tenure(shard).await?, options, call).await
+    }
+
+    async fn batch_as_home(
+        &self,
+        tenure: OwnTenure,
+        mut options: CallOptions,
+        call: BatchCall,
+    ) -> Result<Served<BatchReply>, ServiceError> {
+        options.consistency.level.take_if(|level| *level != Level::All);
+        let reaches_quorum = call.is_atomic && options.consistency.level.is_none();
+        let served = self.batch_here(options, call).await?;
+        self.confirm(tenure).await?;
+        let reached = reaches_quorum.then(|| self.reached_in_queue(tenure.shard));
+        Ok(served.and_then(|reply| Ok(BatchReply { reached: reached.unwrap_or(reply.reached), ..reply })))
     }
 
     async fn batch_here(
@@ -124,6 +205,18 @@ impl Service {
         let session = sessions::after_all(self, options.session, &shards);
         Ok(Served { share: run.share, ..Served::new(Ok(reply), Some(session)) })
     }
+}
+
+/// Returns the reply to each operation of a part of a batch, with its position.
+fn part_replies(
+    positions: Vec<usize>,
+    served: Served<BatchReply>,
+) -> impl Iterator<Item = (usize, OperationReply)> {
+    let answered = served.result.and_then(|reply| check_count(reply, positions.len()));
+    let failed =
+        |error: ServiceError| positions.iter().map(|_| OperationReply::Failed(error.clone())).collect();
+    let replies: Vec<_> = answered.map_or_else(failed, |part| part.operations);
+    positions.into_iter().zip(replies)
 }
 
 fn has_failed(reply: &OperationReply) -> bool {

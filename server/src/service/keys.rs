@@ -2,7 +2,9 @@
 
 use super::error::ServiceError;
 use super::forward::frames::PeerCall;
+use super::forward::remote::call_frame;
 use super::forward::routing::Route;
+use super::queues::OwnTenure;
 use super::reply::{Found, Reached, ReadReply, Served, WriteReply};
 use super::request::{CallOptions, Consistency, ReadCall, WantsValue, WriteCall, check_key};
 use super::state::Service;
@@ -14,7 +16,7 @@ use crate::node::published::SessionToken;
 use meridian_core::cell::Type;
 use meridian_core::id::ShardId;
 use meridian_core::name::{Bucket, Key};
-use meridian_core::node::{Operation, Reply, Request};
+use meridian_core::node::{Level, Operation, Reply, Request};
 use meridian_core::replica::read::{ReadRequest, ReadResult};
 use meridian_core::replica::write::Written;
 use std::sync::Arc;
@@ -68,11 +70,49 @@ impl Service {
             return Ok(Box::pin(self.forward_call(&options, nodes, PeerCall::Write(call), |_| true)).await);
         }
         let shard = self.shard_of(&call.bucket, &call.key);
+        if call.bucket.is_queue() {
+            let frame = || call_frame(&options, &PeerCall::HomeWrite(call.clone()));
+            let here = |tenure| self.write_as_home(tenure, options.clone(), call.clone());
+            return Ok(Box::pin(self.at_queue_home(shard, frame, here)).await);
+        }
         // Otherwise this node keeps the write for holders that it cannot reach.
         let is_served = self.serves(shard);
         let consistency =
             if is_served { sessions::catch_up(self, &options, shard).await? } else { options.consistency };
         let result = self.write_here(shard, is_served, &consistency, call).await;
+        Ok(Served::new(result, Some(sessions::after(self, options.session, shard))))
+    }
+
+    /// Writes a key of a queue database for another holder.
+    pub(super) async fn write_for_holder(
+        &self,
+        options: CallOptions,
+        call: WriteCall,
+    ) -> Result<Served<WriteReply>, ServiceError> {
+        let shard = call.bucket.is_queue().then(|| self.shard_of(&call.bucket, &call.key));
+        self.write_as_home(self.own_tenure(shard.ok_or_else(ServiceError::not_served)?).await?, options, call)
+            .await
+    }
+
+    /// Writes a key of a queue database, and waits for a majority unless it is a pop.
+    async fn write_as_home(
+        &self,
+        tenure: OwnTenure,
+        options: CallOptions,
+        call: WriteCall,
+    ) -> Result<Served<WriteReply>, ServiceError> {
+        let (shard, pops) = (self.shard_of(&call.bucket, &call.key), call.request.write.pops());
+        let mut consistency = sessions::catch_up(self, &options, shard).await?;
+        consistency.level.take_if(|level| *level != Level::All);
+        let mut result = self.write_here(shard, true, &consistency, call).await;
+        if let Ok(reply) = &mut result
+            && !pops
+        {
+            self.confirm(tenure).await?;
+            if consistency.level.is_none() {
+                reply.reached = self.reached_in_queue(shard);
+            }
+        }
         Ok(Served::new(result, Some(sessions::after(self, options.session, shard))))
     }
 

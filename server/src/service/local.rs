@@ -105,8 +105,11 @@ pub(super) fn check_policy(
     write: &Write,
 ) -> Result<(), ServiceError> {
     let name = String::from_utf8_lossy(key.as_bytes());
-    let is_of_database = *bucket == Bucket::policies() && Bucket::new(&name)?.database().is_some();
-    if is_of_database && *write != Write::Delete && has_databases(service)? {
+    let named = (*bucket == Bucket::policies()).then(|| Bucket::new(&name)).transpose()?;
+    if let Some(database) = named.filter(|named| named.database().is_some())
+        && *write != Write::Delete
+        && (database.is_queue() || has_databases(service)?)
+    {
         let detail = format!(
             "`{name}` is a database of Redis, and takes no policy: give keys a time to live with ?ttl= or EXPIRE"
         );

@@ -24,6 +24,7 @@ mod local;
 mod levels;
 mod sessions;
 pub(crate) mod forward;
+mod queues;
 mod keys;
 mod batch;
 mod list;

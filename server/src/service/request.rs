@@ -140,11 +140,12 @@ impl ServiceCall for ReadCall {
     }
 
     fn needs_switch(&self) -> bool {
-        self.request.needs_switch()
+        self.request.needs_switch() || self.bucket.is_queue()
     }
 }
 
 /// A write of one key.
+#[derive(Clone)]
 pub(crate) struct WriteCall {
     pub(crate) bucket: Bucket,
     pub(crate) key: Key,
@@ -186,14 +187,14 @@ impl ServiceCall for WriteCall {
     }
 
     fn needs_switch(&self) -> bool {
-        self.request.needs_switch()
+        self.request.needs_switch() || self.bucket.is_queue()
     }
 
     fn needs(&self) -> Needs<'_> {
         Needs::Key {
             bucket: &self.bucket,
             key: &self.key,
-            can_be_kept: !matches!(self.request.write, Write::Delete),
+            can_be_kept: !matches!(self.request.write, Write::Delete) && !self.bucket.is_queue(),
         }
     }
 
@@ -203,6 +204,7 @@ impl ServiceCall for WriteCall {
 }
 
 /// Many operations in one call. Each is a call of its own, unless the batch is atomic.
+#[derive(Clone)]
 pub(crate) struct BatchCall {
     pub(crate) operations: Vec<Request>,
     pub(crate) is_atomic: bool,
@@ -219,6 +221,7 @@ impl ServiceCall for BatchCall {
 
     fn needs_switch(&self) -> bool {
         self.operations.iter().any(|request| match &request.operation {
+            _ if request.bucket.is_queue() => true,
             Operation::Read(request) => request.needs_switch(),
             Operation::Write(request) => request.needs_switch(),
         })
@@ -261,6 +264,10 @@ impl ServiceCall for ListCall {
 
     fn needs(&self) -> Needs<'_> {
         if self.bucket.is_system() { Needs::System } else { Needs::Shards }
+    }
+
+    fn needs_switch(&self) -> bool {
+        self.bucket.is_queue()
     }
 }
 
@@ -351,6 +358,10 @@ impl ServiceCall for WatchCall {
 
     fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
         Ok(caller.may(Right::Read(&self.selection.bucket, &self.selection.prefix))?)
+    }
+
+    fn needs_switch(&self) -> bool {
+        self.selection.bucket.is_queue()
     }
 
     fn needs(&self) -> Needs<'_> {

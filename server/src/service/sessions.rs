@@ -121,10 +121,10 @@ pub(super) fn after_all(service: &Service, session: Option<Session>, shards: &Sh
 }
 
 /// Returns the session after a call that several nodes have answered.
-pub(super) fn merged<T>(
+pub(super) fn merged<K, T>(
     service: &Service,
     options: &CallOptions,
-    parts: &[(ShardSet, Served<T>)],
+    parts: &[(K, Served<T>)],
 ) -> Arc<SessionToken> {
     let sent = options.session.clone().unwrap_or_else(|| Session::new(cluster(service)));
     let mut merged = sent.clone();

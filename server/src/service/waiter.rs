@@ -128,6 +128,7 @@ impl Service {
     fn node_for_wait(&self, at: WaitAt, AwaitCall { bucket, keys, .. }: &AwaitCall) -> Option<NodeId> {
         let shard = self.shard_of(bucket, &keys.first()?.0);
         match at {
+            WaitAt::Home if bucket.is_queue() => self.known_queue_home(shard).or_else(|| self.home_of(shard)),
             WaitAt::Home => self.home_of(shard),
             WaitAt::Holder if self.serves(shard) && !self.forwards() => Some(self.peers.own()),
             WaitAt::Holder => self

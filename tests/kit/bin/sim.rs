@@ -121,6 +121,9 @@ struct RunArgs {
     /// Add clients that run commands of Redis and publish messages.
     #[arg(long)]
     redis: bool,
+    /// Add clients of a queue database.
+    #[arg(long)]
+    queues: bool,
     /// Let the nodes erase their history every 20 s.
     #[arg(long)]
     erase: bool,
@@ -128,7 +131,7 @@ struct RunArgs {
 
 impl RunArgs {
     fn options(self, trace: bool) -> Options {
-        let RunArgs { hours, without, nodes_max, bug, only_history, strong, redis, erase } = self;
+        let RunArgs { hours, without, nodes_max, bug, only_history, strong, redis, queues, erase } = self;
         Options {
             hours,
             without,
@@ -138,6 +141,7 @@ impl RunArgs {
             only_history,
             strong,
             redis,
+            queues,
             erase,
             trace,
         }

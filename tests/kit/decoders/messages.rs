@@ -20,12 +20,19 @@ const VERSION: u8 = 9;
 const STRONG: u8 = 10;
 const RELAY: u8 = 11;
 const CHANNEL: u8 = 12;
+const PROMISE: u8 = 13;
 
 /// Memory for deltas, which are read, written and read again.
 const DELTAS: u64 = 3 * FOOTPRINT_PER_BYTE_MAX as u64;
 const LISTS: u64 = 64;
 
-pub(super) const TARGETS: [Target; 13] = [
+pub(super) const TARGETS: [Target; 14] = [
+    Target {
+        name: "message-promise",
+        check: check::<PROMISE>,
+        seeds: seeds::<PROMISE>,
+        memory_per_byte: LISTS,
+    },
     Target {
         name: "message-channel",
         check: check::<CHANNEL>,
@@ -81,6 +88,7 @@ pub fn target_of(message: &Message) -> &'static str {
         Message::Version(_) => "message-version",
         Message::Strong(_) => "message-strong",
         Message::Channel(_) => "message-channel",
+        Message::Promise(_) => "message-promise",
     }
 }
 

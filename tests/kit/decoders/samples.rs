@@ -24,6 +24,7 @@ use meridian_core::merkle::FANOUT;
 use meridian_core::message::{Message, PollId, PollScope, RepairRequestId, ReplicaReport, Report};
 use meridian_core::name::{Bucket, ContentType, Key, Member, ShardCount};
 use meridian_core::path::{Field, Path, PathKind};
+use meridian_core::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use meridian_core::publication::{ChannelMessage, Publication};
 use meridian_core::receipt::{Double, Receipt};
 use meridian_core::repair::{CanonicalRow, Leaves, RepairRefusal, RepairRequest, RepairResponse, RowKey};
@@ -229,6 +230,8 @@ pub fn deltas() -> Vec<Delta> {
         hlc: Hlc(9 << 16),
         receipts: None,
         flush: None,
+        continues: false,
+        is_of_removal: false,
         changes,
     };
     let change = |key_name: &[u8], effects| Change::new(bucket("b"), key(key_name), effects);
@@ -278,6 +281,12 @@ pub fn deltas() -> Vec<Delta> {
         deltas.push(delta(vec![change(b"k", vec![(element, put)])]));
     }
     deltas.push(Delta { flush: Some(Bucket::of_database(3)), ..delta(Vec::new()) });
+    deltas.push(Delta {
+        flush: Some(Bucket::of_database(16)),
+        continues: true,
+        is_of_removal: true,
+        ..delta(Vec::new())
+    });
     deltas
 }
 
@@ -437,7 +446,21 @@ pub fn messages() -> Vec<Message> {
     }
     messages.extend(strong::messages().into_iter().map(|message| Message::Strong(Box::new(message))));
     messages.extend(channel_messages().map(|message| Message::Channel(Box::new(message))));
+    messages.extend(promise_messages().map(Message::Promise));
     messages
+}
+
+fn promise_messages() -> [PromiseMessage; 5] {
+    let request =
+        PromiseRequest { run: ORIGINS[0], asked_ms: 300, holders_since: 2, deltas: 70_000, is_home: true };
+    let contents = [
+        PromiseContent::Ask,
+        PromiseContent::Promise { is_fit: true },
+        PromiseContent::Redirect(NodeId(7)),
+        PromiseContent::Release { successor: None },
+        PromiseContent::Release { successor: Some(NodeId(u128::MAX)) },
+    ];
+    contents.map(|content| PromiseMessage { shard: ShardId(200), request, content })
 }
 
 fn channel_messages() -> [ChannelMessage; 3] {

@@ -51,6 +51,10 @@ pub struct Figures {
     pub redis_flushes: u64,
     /// Reads of a Redis key that had to keep a time to live against a concurrent write.
     pub redis_times: u64,
+    /// Requests to a queue database that a majority has confirmed.
+    pub queue_answers: u64,
+    /// Answers that came from another home than the one before.
+    pub queue_homes: u64,
     /// Hashes and sets whose stored counts were compared with their rows.
     pub counted: u64,
     /// Nodes that were restarted to allow the version switch.
@@ -126,6 +130,8 @@ impl Figures {
         self.redis_messages += other.redis_messages;
         self.redis_flushes += other.redis_flushes;
         self.redis_times += other.redis_times;
+        self.queue_answers += other.queue_answers;
+        self.queue_homes += other.queue_homes;
         self.counted += other.counted;
         self.upgrades += other.upgrades;
         self.excused.iter_mut().zip(other.excused).for_each(|(sum, more)| *sum += more);
@@ -191,6 +197,7 @@ impl fmt::Display for Figures {
             "{} flushes, {} kept times, {} counts; ",
             self.redis_flushes, self.redis_times, self.counted
         )?;
+        write!(f, "queue database: {} answers, {} homes; ", self.queue_answers, self.queue_homes)?;
         write!(f, "{messages} messages, {dropped} lost; {faults} faults, {replaced} disks replaced; ")?;
         write!(f, "{full} crashes by full disks, {refused} writes refused by nearly full disks; ")?;
         write!(
@@ -231,6 +238,9 @@ impl fmt::Display for Failure {
         }
         if options.redis {
             write!(f, " --redis")?;
+        }
+        if options.queues {
+            write!(f, " --queues")?;
         }
         if options.erase {
             write!(f, " --erase")?;

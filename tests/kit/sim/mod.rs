@@ -12,7 +12,7 @@
 //!   listings;
 //! - `expiring`: keys that expire, and the promises about them;
 //! - `strong`: strong keys, leases, locks and queues, and the promises about them;
-//! - `redis`: commands and messages of Redis, and the promises about them;
+//! - `redis`: commands and messages of Redis, queue databases, and the promises about them;
 //! - `members`: the cluster map, and an operator who changes it;
 //! - `promises`: the age of data, and reads and writes with the level `quorum`;
 //! - `regions`: reads and writes with the level `region_quorum`;

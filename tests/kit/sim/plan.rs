@@ -124,6 +124,8 @@ pub struct Options {
     pub strong: bool,
     /// Adds clients of Redis.
     pub redis: bool,
+    /// Adds clients of a queue database.
+    pub queues: bool,
     /// Lets the nodes erase their history every 20 s, as `--erase-after` does.
     pub erase: bool,
     /// Prints all events.
@@ -141,6 +143,7 @@ impl Default for Options {
             only_history: false,
             strong: false,
             redis: false,
+            queues: false,
             erase: false,
             trace: false,
         }

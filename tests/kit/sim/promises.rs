@@ -24,6 +24,8 @@ pub(super) struct Promises {
     /// By shard: deltas that a majority had, the time at which that was known, and the maps.
     copied: BTreeMap<ShardId, Vec<(u64, Lineage, Dot)>>,
     waits: BTreeMap<RequestId, OpenWait>,
+    /// Number of times that a disk has lost writes.
+    pub(super) losses: u64,
 }
 
 /// A write that a node has acknowledged.
@@ -58,6 +60,19 @@ impl Simulation {
         if self.rng.rest.random_ratio(1, 4) {
             self.begin_wait(at, shard, Some(dot));
         }
+    }
+
+    /// Takes note that a majority had a delta, by the word of a node.
+    pub(super) fn note_copied(&mut self, shard: ShardId, lineage: Lineage, dot: Dot) {
+        self.promises.copied.entry(shard).or_default().push((self.now_us, lineage, dot));
+    }
+
+    /// True if a node's reads at `quorum` must show a delta, which some node still lacks.
+    pub(super) fn is_promised(&self, at: usize, shard: ShardId, dot: Dot) -> bool {
+        let map = self.machines[at].map();
+        let mut copied = self.promises.copied.get(&shard).into_iter().flatten();
+        copied.any(|(_, lineage, copied)| (*lineage, *copied) == (map.lineage, dot))
+            && map.members.keys().any(|node| self.machines[index_of(*node)].has(shard, dot))
     }
 
     /// Begins a read with a level now and then.
@@ -209,6 +224,7 @@ impl Simulation {
 
     /// Forgets what a node had acknowledged, because its disk has lost some of it.
     pub(super) fn forget_promises(&mut self, at: usize) {
+        self.promises.losses += 1;
         self.count_loss_in_region(at);
         self.forget_keyed_increments(at);
         self.forget_expiring_writes();

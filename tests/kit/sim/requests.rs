@@ -135,7 +135,7 @@ fn batch(drawn: &Drawn<Context>, replies: &[Reply]) -> Ret {
 fn code(refusal: &Refusal) -> &'static str {
     match refusal {
         Refusal::Quarantined | Refusal::PolicyUnread => "quarantined",
-        Refusal::Moved => "not_ready",
+        Refusal::Moved | Refusal::NoHome => "not_ready",
         Refusal::Purging => "overloaded",
         Refusal::ContextRequired => "context_required",
         Refusal::KeyMissing => "key_not_found",
@@ -148,7 +148,7 @@ fn code(refusal: &Refusal) -> &'static str {
         Refusal::CounterOverflow | Refusal::ScoreUndefined => "not_an_integer",
         Refusal::NotSwitched => "not_available",
         Refusal::ValueTooLarge => "value_too_large",
-        Refusal::BatchTooLarge => "request_too_large",
+        Refusal::BatchTooLarge | Refusal::UnitTooLarge => "request_too_large",
         Refusal::TooManyOperations | Refusal::TooManyCounters => "too_many_operations",
         Refusal::ItemMissing => "item_not_found",
         Refusal::NoItemId | Refusal::EntryIdTooLow => "id_unavailable",

@@ -84,6 +84,7 @@ impl Simulation {
             self.machines[at].step(now_us, Input::Round)?;
         }
         self.use_redis(at, has_tick)?;
+        self.use_queue_database(at, has_tick)?;
         let visit = self.visit(at, has_tick)?;
         self.follow_startup(at);
         if has_tick {
@@ -223,6 +224,7 @@ impl Simulation {
                 Output::Reply { id, reply } => self.answer(at, id, &reply)?,
                 Output::Send { to, message } => self.send(at, index_of(to), &message),
                 Output::Published(publication) => self.check_publication(at, &publication)?,
+                Output::Home { state, .. } => self.hear_of_home(at, state)?,
                 Output::Waited { id, waited } if !self.options.only_history => {
                     self.check_waited(at, id, waited)?;
                 }
@@ -349,11 +351,15 @@ impl Simulation {
         self.figures.cut += turn.batch.iter().filter(is_cut).count() as u64;
         for output in &turn.outputs {
             self.trace(|_| format!("n{}: {output:.300?}", at + 1));
+            if self.options.queues {
+                self.follow_queue_database(at, output);
+            }
             match output {
                 Output::Reply { .. }
                 | Output::Send { .. }
                 | Output::RepairAborted { .. }
                 | Output::Map(_)
+                | Output::Home { .. }
                 | Output::Published(_)
                 | Output::PublicationDropped(_)
                 | Output::Freshness(_)

@@ -129,7 +129,7 @@ const CHOICES: [(&str, &str); 69] = [
     ("no-number", "9223372036854775808|-9223372036854775809|1.5|1e3|+1|01|-0|-|0x10|X||blank"),
     ("count", "0|1|2|3|100|-1|no-number"),
     ("wrong-count", "-1|1|no-number"),
-    ("database", "0|0|0|0|0|1|1|15|16|-1|no-number"),
+    ("database", "0|0|0|0|0|1|1|15|32|-1|no-number"),
     ("flush-option", "SYNC|ASYNC|Async"),
     ("scan-option", "MATCH glob|Match glob|COUNT count|COUNT 2|TYPE type"),
     ("type", "STRING|Hash|Set|ZSET|NOSUCH"),

@@ -105,8 +105,8 @@ impl Round {
         self.plain(MAIN, &["WATCH key+"])?;
         let writer = self.generator.pick(&[OTHER, OTHER, MAIN]);
         for command in self.some(3, true) {
-            // Documented differences: only Redis counts it as a change if SET with a time in the past
-            // leaves a key absent, or LTRIM removes nothing. Only Meridian counts XSETID.
+            // Documented differences: only Redis counts it as a change if SET with a time in the
+            // past leaves a key absent, or LTRIM removes nothing. Only Meridian counts XSETID.
             let is_xsetid = command[0].eq_ignore_ascii_case(b"XSETID");
             if !(sets_expired_key(&command) || is_xsetid || self.trims_nothing(writer, &command)) {
                 self.send(writer, &[command])?;

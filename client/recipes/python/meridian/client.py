@@ -439,7 +439,7 @@ def key_target(bucket: str, key: str | bytes, **parameters: str | int) -> str:
 
 def check_bucket(bucket: str, strong: bool = False) -> str:
     """Returns the name of a bucket if it is valid, and that of a strong one if `strong` is set."""
-    if not re.fullmatch(r"[a-z0-9-][a-z0-9._-]{0,127}", bucket):
+    if not re.fullmatch(r"[a-z0-9-][a-z0-9._-]{0,127}|queue:(1[6-9]|2[0-9]|3[01])", bucket):
         raise ValueError(f"invalid bucket {bucket!r}: use a-z, 0-9, '.', '_' and '-'")
     if strong and not bucket.startswith("strong."):
         raise ValueError(f"invalid bucket {bucket!r}: the name must begin with 'strong.'")

@@ -11,12 +11,13 @@ use crate::idempotency::{IdempotencyKey, KeyedRequest, ReceiptChange};
 use crate::name::{Bucket, Key, Member};
 use crate::path::{Path, ROOT};
 use crate::version_vector::VersionVector;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// Minimum number of encoded bytes of an effect, of a change, and of a delta in a message.
 const EFFECT_BYTES_MIN: usize = 2;
 const CHANGE_BYTES_MIN: usize = 5 + EFFECT_BYTES_MIN;
-pub(crate) const DELTA_BYTES_MIN: usize = 4 + CHANGE_BYTES_MIN;
+const DELTA_BYTES_MIN: usize = 4 + CHANGE_BYTES_MIN;
 
 /// Maximum number of origins in the deps of a delta that is written as a difference. Decoding
 /// copies all of them.
@@ -34,6 +35,10 @@ const ADDS_RECEIPT: u8 = 2;
 const FORGETS: u8 = 4;
 /// Added to the first byte if the delta flushes a database.
 const FLUSHES: u8 = 8;
+/// Added to the first byte if the delta continues a unit, or belongs to a removal.
+const CONTINUES: u8 = 16;
+const OF_REMOVAL: u8 = 32;
+const FLAGS: u8 = ADDS_RECEIPT | FORGETS | FLUSHES | CONTINUES | OF_REMOVAL;
 /// The byte before the generation of a change. It cannot be the number of effects, which follows.
 const HAS_GENERATION: u8 = 0;
 
@@ -46,7 +51,10 @@ impl Delta {
             Some(ReceiptChange::Add(_)) => ADDS_RECEIPT,
             Some(ReceiptChange::Forget(_)) => FORGETS,
         };
-        let flags = receipts | if self.flush.is_some() { FLUSHES } else { 0 };
+        let marks =
+            [(self.flush.is_some(), FLUSHES), (self.continues, CONTINUES), (self.is_of_removal, OF_REMOVAL)];
+        let flags =
+            marks.into_iter().fold(receipts, |flags, (is_set, flag)| flags | if is_set { flag } else { 0 });
         match previous.filter(|previous| self.follows(previous)) {
             Some(previous) => {
                 out.push(FOLLOWS | flags);
@@ -75,7 +83,7 @@ impl Delta {
     /// Returns [`DecodeError`] if the bytes are not a delta, or if it breaks a rule of this module.
     pub fn decode_after(previous: Option<&Delta>, input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let first = input.u8()?;
-        let (dot, hlc, deps) = match (first & !(ADDS_RECEIPT | FORGETS | FLUSHES), previous) {
+        let (dot, hlc, deps) = match (first & !FLAGS, previous) {
             (FULL, _) => (Dot::decode(input)?, Hlc(input.u64()?), VersionVector::decode(input)?),
             (FOLLOWS, Some(previous)) => {
                 let seq = previous.dot.seq.checked_add(1).ok_or(DecodeError::Number)?;
@@ -95,14 +103,15 @@ impl Delta {
         };
         let flush = (first & FLUSHES != 0).then(|| decode_bucket(input)).transpose()?;
         let changes = decode_changes(hlc, input)?;
-        let delta = Delta { dot, deps, hlc, receipts, flush, changes };
+        let [continues, is_of_removal] = [CONTINUES, OF_REMOVAL].map(|flag| first & flag != 0);
+        let delta = Delta { dot, deps, hlc, receipts, flush, continues, is_of_removal, changes };
         delta.check()?;
         Ok(delta)
     }
 
     /// Decodes only the dot and the timestamp of a delta that is written in full.
     pub(crate) fn decode_stamp(input: &mut Reader<'_>) -> Result<(Dot, Hlc), DecodeError> {
-        match input.u8()? & !(ADDS_RECEIPT | FORGETS | FLUSHES) {
+        match input.u8()? & !FLAGS {
             FULL => Ok((Dot::decode(input)?, Hlc(input.u64()?))),
             tag => Err(DecodeError::Tag { what: "delta", tag }),
         }
@@ -114,6 +123,26 @@ impl Delta {
             && self.deps.len() <= FOLLOWS_ORIGINS_MAX
             && self.deps.has_grown_from(&previous.deps)
     }
+}
+
+/// Encodes the deltas of a message.
+pub(crate) fn encode_deltas(deltas: &[Arc<Delta>], out: &mut Vec<u8>) {
+    codec::put_varint(out, deltas.len() as u64);
+    let mut previous = None;
+    for delta in deltas {
+        delta.encode_after(previous, out);
+        previous = Some(delta.as_ref());
+    }
+}
+
+/// Decodes what [`encode_deltas`] wrote.
+pub(crate) fn decode_deltas(input: &mut Reader<'_>) -> Result<Vec<Arc<Delta>>, DecodeError> {
+    let mut deltas: Vec<Arc<Delta>> = Vec::new();
+    for _ in 0..input.count(DELTA_BYTES_MIN)? {
+        let delta = Delta::decode_after(deltas.last().map(AsRef::as_ref), input)?;
+        deltas.push(Arc::new(delta));
+    }
+    Ok(deltas)
 }
 
 /// Encodes the changes of a delta with this timestamp.

@@ -39,7 +39,7 @@ pub(super) fn move_to_system_shard(
     for (seq, change) in (1..).zip(changes) {
         let dot = Dot::new(origin, seq);
         let deps = VersionVector::default();
-        let delta = Delta { dot, deps, hlc, receipts: None, flush: None, changes: alloc::vec![change] };
+        let delta = Delta::new(dot, deps, hlc, alloc::vec![change]);
         assert!(delta.is_valid(), "invalid delta: {delta:?}");
         replica.apply(&mut Draft { disk, batch, origins: &mut origins }, &delta)?;
     }

@@ -20,11 +20,13 @@ mod config;
 mod stored;
 mod seam;
 mod shard;
+mod savepoint;
 mod cluster;
 mod replication;
 mod recovery;
 mod upkeep;
 mod clients;
+mod queues;
 
 use crate::coordinator::Coordinator;
 use crate::delta::Delta;
@@ -32,7 +34,7 @@ use crate::hlc::Clock;
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::message::Message;
 use crate::planted::PLANTED_BUGS;
-use crate::replica::{Draft, Replica, ReplicaConfig, ReplicaStatus};
+use crate::replica::{Draft, Replica, ReplicaConfig};
 use crate::rows::{self, KeyRef, Origins};
 use crate::storage::{Batch, Disk, Overlay, Read, StorageError};
 use crate::strong::Strong;
@@ -49,6 +51,7 @@ pub use clients::operation::{Operation, Reply, Request};
 use clients::receipts::KeyWindow;
 use clients::requests::DefaultTtls;
 pub use clients::transaction::Transaction;
+use clients::unit::OpenUnit;
 use clients::waits::Waits;
 use cluster::cluster_time::ClusterClock;
 pub use cluster::members::Members;
@@ -57,6 +60,8 @@ pub use cluster::readiness::Lack;
 use cluster::readiness::Readiness;
 pub use cluster::version::Versions;
 pub use config::Config;
+use queues::QueueHomes;
+pub use queues::tenure::{HomeState, Tenure};
 use recovery::repairs::Repairs;
 use recovery::sources::Sources;
 use replication::catch_up::CatchUp;
@@ -97,6 +102,9 @@ pub struct Node {
     early_polls: EarlyPolls,
     waits: Waits,
     channels: Channels,
+    homes: QueueHomes,
+    /// The writes that a transaction has not kept yet, after the version switch.
+    unit: Option<OpenUnit>,
     /// The time of the last step, in milliseconds.
     stepped_ms: u64,
     repairs: Repairs,
@@ -149,6 +157,8 @@ impl Node {
         let membership = Membership::new(&config, coordinator, rows::get_strangers(disk)?);
         let key_window = KeyWindow::new(config.key_window_ms, rows::get_floor(disk)?);
         let mut node = Node {
+            homes: QueueHomes::new(config.shards, origin),
+            unit: None,
             config,
             origin,
             clock: Clock::default(),
@@ -254,8 +264,15 @@ impl Node {
                 let waited_ms = self.polls.waited_ms(now, peer);
                 self.coordinate(|coordinator| coordinator.delayed(peer, waited_ms));
             }
-            Input::SlowSyncs(ms) => self.tell_strong(step, |strong, _| strong.set_slow_sync(ms))?,
-            Input::Retire => self.decide_with(step, Coordinator::retire)?,
+            Input::SlowSyncs(ms) => {
+                self.homes.has_slow_disk = ms > 0;
+                self.tell_strong(step, |strong, _| strong.set_slow_sync(ms))?;
+            }
+            Input::Retire => {
+                self.homes.is_stopping = true;
+                self.decide_with(step, Coordinator::retire)?;
+            }
+            Input::WantHome(shard) => self.homes.want(shard, now.mono_ms),
             Input::Room(room) => {
                 self.tell_strong(step, |strong, _| strong.set_room(room))?;
                 self.set_room(step, room)?;
@@ -305,6 +322,7 @@ impl Node {
                 let request = self.channels.message(step.now.mono_ms, from, *message, &self.membership);
                 self.turn.outputs.extend(request);
             }
+            Message::Promise(message) => self.hear_promise(from, message),
             Message::Version(notice) => {
                 self.versions.hear(self.membership.map(), from, notice);
                 // A new node has no rows yet, and its peer's deltas follow.
@@ -333,6 +351,7 @@ impl Node {
         self.poll_due(now)?;
         self.early_polls.forget_old(now);
         self.waits_due(now);
+        self.advance_homes(true);
         self.catch_up.forget_caught_up(&self.shards, &self.membership);
         self.pull_due(now);
         self.repairs_due(step)?;
@@ -446,33 +465,6 @@ impl Node {
     /// Lists the jobs that a shard needs. To be called after each change of the shard.
     fn update_jobs(&mut self, shard: ShardId) {
         self.jobs.update(shard, &self.shards[shard]);
-    }
-
-    /// Takes the replica with a damaged row out of service, and returns all other errors. A damaged
-    /// row of the log takes nothing out of service, because the cells are intact: the log then
-    /// begins after it.
-    fn quarantine(&mut self, shard: ShardId, error: StorageError) -> Result<(), StorageError> {
-        if let StorageError::Io(_) = error {
-            return Err(error);
-        }
-        let Node { shards, turn, .. } = self;
-        let state = &mut shards[shard];
-        if let Some(dot) = rows::damaged_delta(&error, shard)
-            && !state.replica.is_out_of_service()
-            && state.replica.cut_over(&mut turn.batch, dot)
-        {
-            turn.changed.insert(shard);
-            turn.outputs.push(Output::Unread { shard, deltas: 1 });
-        } else if !matches!(state.replica.status(), ReplicaStatus::Quarantined | ReplicaStatus::Ruined) {
-            if let Some(repair) = state.quarantine(&mut turn.batch) {
-                turn.outputs.push(repair.close(shard));
-            }
-            self.turn.changed.insert(shard);
-            self.turn.outputs.push(Output::Quarantined { shard, error });
-            self.end_purge(shard);
-        }
-        self.update_jobs(shard);
-        Ok(())
     }
 
     /// Applies a delta that the gate let through.

@@ -1,6 +1,6 @@
 //! The interface between a node and its shell: inputs, outputs, turns, and errors of an opening.
 
-use super::{AtomicBatch, Freshness, Members, Reply, Request, Wait, Waited};
+use super::{AtomicBatch, Freshness, HomeState, Members, Reply, Request, Wait, Waited};
 use crate::coordinator::{ClusterCommand, ClusterError, ClusterMap};
 use crate::delta::Delta;
 use crate::id::{Dot, NodeId, OriginId, RequestId, ShardId};
@@ -101,7 +101,7 @@ pub enum Input {
     /// Much data is crossing the link between the leader and a voter, of which this node is one and
     /// the peer the other. So both run, and answers that are late are only delayed.
     Transferring(NodeId),
-    /// The node is about to stop. It hands its office over if it leads, and goes on voting.
+    /// The node is about to stop. It hands its office and its homes over, and goes on voting.
     Retire,
     /// Deltas that an older database of this node still had. They are applied like a peer's, but
     /// with or without room, because no peer will send them again.
@@ -120,6 +120,8 @@ pub enum Input {
         /// The condition and the time limit.
         wait: Wait,
     },
+    /// A client needs the home of the queue databases of a shard. It counts for a minute.
+    WantHome(ShardId),
     /// A command of an operator about the members of the cluster.
     Command {
         /// Comes back with the answer.
@@ -189,6 +191,15 @@ pub enum Output {
         id: RequestId,
         /// The result.
         waited: Waited,
+    },
+    /// The knowledge about the home of a shard's queue databases, after each change. All data that
+    /// it speaks of was published with this turn or an earlier one. It must be known to clients
+    /// before the turn's messages leave.
+    Home {
+        /// The shard.
+        shard: ShardId,
+        /// The knowledge.
+        state: HomeState,
     },
     /// The answer to a command of an operator.
     Commanded {
@@ -276,11 +287,13 @@ impl Output {
     /// True if the output may leave before its turn is durable, because it says nothing about this
     /// node's disk: a client's call on its way to the leader, or the leader's answer at a node with
     /// a slow disk. With a fast disk the answer waits, so that a stale read usually sees its write.
+    /// Most messages about promises are early too.
     pub fn is_early(&self) -> bool {
         match self {
             Output::Send { message: Message::Strong(message), .. } => {
                 matches!(message.content, StrongContent::Calls(_))
             }
+            Output::Send { message: Message::Promise(message), .. } => message.is_early(),
             Output::StrongAnswer { is_early, .. } => *is_early,
             _ => false,
         }

@@ -247,7 +247,7 @@ pub(crate) fn deletion(
     }
     let deps = replica.vector().without(author.origin);
     let hlc = author.clock.stamp(author.wall_ms);
-    let delta = Delta { dot: replica.next_dot(), deps, hlc, receipts: None, flush: None, changes };
+    let delta = Delta::new(replica.next_dot(), deps, hlc, changes);
     assert!(delta.is_valid(), "invalid delta: {delta:?}");
     Ok(Some(delta))
 }

@@ -187,7 +187,7 @@ pub fn prepare(
     };
     let deps = replica.vector().without(author.origin);
     let receipts = request.keyed.map(ReceiptChange::Add);
-    let delta = Delta { dot: stamp.dot, deps, hlc: stamp.hlc, receipts, flush: None, changes };
+    let delta = Delta { receipts, ..Delta::new(stamp.dot, deps, stamp.hlc, changes) };
     assert!(delta.is_valid(), "invalid delta: {delta:?}");
     Ok(Some(PreparedWrite { delta: Some(delta), written, slots, expiry }))
 }

@@ -64,6 +64,12 @@ pub enum Refusal {
     /// Other nodes hold the shard of the key.
     #[error("the key has just moved to other nodes: send the request again")]
     Moved,
+    /// The write is to a queue database, and this node is not its home.
+    #[error("the queue database has no home at the moment: it needs a majority of its holders")]
+    NoHome,
+    /// A command, MULTI or script writes too much to a queue database.
+    #[error("too much data: a command, MULTI or script may write 16 MiB to a queue database")]
+    UnitTooLarge,
     /// The write creates a key, and the replica that stores the bucket's policy is out of service.
     #[error("cannot read the bucket's policy: name the type with ?type=, or use another node")]
     PolicyUnread,

@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use meridian_core::expiry::{ClusterTime, Lifetime, TTL_MS_MAX, Ttl};
-use meridian_core::name::DATABASES;
+use meridian_core::name::DATABASES_ALL;
 use meridian_core::types::plain;
 use std::ops::Range;
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub(crate) fn ranks(start: i64, stop: i64, count: u64) -> Range<u64> {
 /// # Errors
 /// The word is no number, or there is no such database.
 pub fn database(word: &[u8]) -> Result<u8, Error> {
-    let number = u8::try_from(integer(word)?).ok().filter(|number| *number < DATABASES);
+    let number = u8::try_from(integer(word)?).ok().filter(|number| *number < DATABASES_ALL);
     number.ok_or(Error::of("ERR DB index is out of range"))
 }
 

@@ -21,6 +21,8 @@ use std::ops::Range;
 
 /// Maximum number of elements that a trim removes one by one, if it could store the rest instead.
 const TRIMMED_SINGLY_MAX: u64 = 20_000;
+/// Maximum bytes of the rest that a trim stores anew. Its deltas must be one unit.
+const REWRITTEN_BYTES_MAX: usize = 10 << 20;
 
 pub(super) enum Content {
     String(Vec<u8>),
@@ -101,16 +103,27 @@ pub(super) fn keep_only(
 ) -> Result<(), Error> {
     let length = kept.end - kept.start;
     let removed = count - length;
-    if removed.min(length) > call.budget.rows as u64 {
-        return Err(Error::limit(
-            "ERR too many rows: a trim may remove or keep 100000 elements: trim in steps",
-        ));
+    let is_shorter = removed > TRIMMED_SINGLY_MAX.min(call.budget.rows as u64) && length <= removed;
+    if is_shorter && length < call.budget.rows as u64 || length == 0 && of == Type::List {
+        let (rest, expiry) = call.read(name, |key, budget| {
+            let mut limited = Budget::new(budget.rows, budget.bytes.min(REWRITTEN_BYTES_MAX));
+            let before = limited;
+            match Content::read(key, kept.clone(), &mut limited) {
+                Err(_) if limited.is_exceeded => Ok((None, None)),
+                rest => {
+                    budget.spend(before.rows - limited.rows, before.bytes - limited.bytes)?;
+                    Ok((Some(rest?), key.expiry()))
+                }
+            }
+        })?;
+        if let Some(rest) = rest {
+            return rest.store(call, name, expiry);
+        }
     }
-    let is_rewritten = removed > TRIMMED_SINGLY_MAX.min(call.budget.rows as u64) && length <= removed;
-    if is_rewritten || length == 0 && of == Type::List {
-        let (rest, expiry) =
-            call.read(name, |key, budget| Ok((Content::read(key, kept, budget)?, key.expiry())))?;
-        return rest.store(call, name, expiry);
+    if removed > call.budget.rows as u64 {
+        return Err(Error::limit(
+            "ERR too many rows: a trim may remove 100000 elements, or keep as many with 10 MiB: trim in steps",
+        ));
     }
     call.budget.spend(removed as usize, 0)?;
     elements::trim(call, name, of, End::Back, count, kept.end)?;

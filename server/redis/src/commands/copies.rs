@@ -47,6 +47,7 @@ fn copy_to(call: &mut Call<'_>, source: &Name, to: u8, target: &Name, replaces: 
     if to == call.database && source.key == target.key {
         return Err(Error::of("ERR source and destination objects are the same"));
     }
+    call.check_queue(call::queue(to))?;
     call.may_read(source)?;
     call.terms.check(to, target.key.as_bytes(), true)?;
     let target =

@@ -72,7 +72,9 @@ type VisitKey<'a> = &'a mut dyn FnMut(&Key, Option<PlainType>, &mut Budget) -> R
 /// Returns the shards from `first` on for which this node answers.
 pub(super) fn shards<'a>(call: &Call<'a>, first: ShardId) -> impl Iterator<Item = ShardId> + use<'a> {
     let answered = call.shards;
-    let all = (first.0..call.store.shards().get()).map(ShardId);
+    let (count, bucket) = (call.store.shards(), call.bucket());
+    let queue = bucket.is_queue().then(|| count.shard_of_queue(bucket));
+    let all = (first.0..count.get()).map(ShardId).filter(move |shard| queue.is_none_or(|it| it == *shard));
     all.filter(move |shard| answered.is_none_or(|answered| answered.contains(shard)))
 }
 

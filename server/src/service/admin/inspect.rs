@@ -8,6 +8,7 @@ use crate::service::state::Service;
 use meridian_api::cluster::Role;
 use meridian_core::inspect::{Inspection, agree};
 use meridian_core::name::{Bucket, Key};
+use meridian_core::types::Refusal;
 use std::collections::BTreeMap;
 
 /// The answers of the data nodes that hold a key.
@@ -31,6 +32,9 @@ impl Service {
         caller.may(Right::Read(bucket, key.as_bytes()))?;
         let shard = self.shard_of(bucket, key);
         let membership = self.node.membership();
+        if bucket.is_queue() && !membership.version().is_switched() {
+            return Err(Refusal::NotSwitched.into());
+        }
         let mut holders = self.peers.view();
         holders.retain(|PeerView { member, .. }| {
             let node = member.node();

@@ -68,6 +68,9 @@ pub(in crate::service) enum PeerCall {
     Bundle(Vec<Vec<u8>>),
     /// The answer is true if the client is released. The stream then holds its place.
     Await(AwaitCall),
+    /// A write or a batch that only the home of its queue database may answer.
+    HomeWrite(WriteCall),
+    HomeBatch(BatchCall),
 }
 
 // -- calls ----------------------------------------------------------------------------------------
@@ -101,7 +104,7 @@ wire_enums! {
         1 Read(call), 2 Write(call), 3 Batch(call), 4 List(call), 5 Watch(call), 6 Stale(call),
         7 StrongWatch(call), 8 MisnamedBucket, 9 Buckets(call), 10 BackupShard(shard),
         11 BackupStrong(revision), 12 Settle, 13 Job(call), 14 Replicas(call),
-        15 HomeJob(call), 16 Bundle(calls), 17 Await(call)
+        15 HomeJob(call), 16 Bundle(calls), 17 Await(call), 18 HomeWrite(call), 19 HomeBatch(call)
     }
     StaleCall { 1 Get(bucket, key, precondition), 2 List(call) }
     Precondition { 1 None, 2 Revision(revision), 3 Exists, 4 Absent }

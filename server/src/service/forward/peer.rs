@@ -120,6 +120,12 @@ async fn answer(
         PeerCall::Batch(call) => {
             encode(service, service.batch(caller, options, call).await).map_err(ServiceError::applied)
         }
+        PeerCall::HomeWrite(call) => {
+            encode(service, service.write_for_holder(options, call).await).map_err(ServiceError::applied)
+        }
+        PeerCall::HomeBatch(call) => {
+            encode(service, service.batch_for_holder(options, call).await).map_err(ServiceError::applied)
+        }
         PeerCall::Stale(call) => encode(service, Ok(Served::new(service.read_stale_here(call).await, None))),
         PeerCall::MisnamedBucket => encode(service, Ok(Served::new(service.misnamed_bucket().await, None))),
         PeerCall::Settle => encode(service, Ok(Served::new(service.settle(caller, options).await, None))),

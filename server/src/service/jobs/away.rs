@@ -15,6 +15,7 @@ use crate::service::state::{HomeScope, Service};
 use futures_util::future::try_join_all;
 use meridian_api::error::{Code, Outcome};
 use meridian_core::id::{NodeId, ShardId};
+use meridian_core::name::Bucket;
 use meridian_redis::division::Divider;
 use meridian_redis::job::{Job, Unit};
 use meridian_redis::reply::Reply;
@@ -44,16 +45,29 @@ impl Service {
         job: &mut Job,
         written: &mut WrittenShards,
     ) -> Result<Vec<Reply>, ServiceError> {
-        match self.run_at_home(job, written).await? {
-            Some(replies) => Ok(replies),
-            None => Box::pin(self.run_divided(job, written)).await,
-        }
+        // Each queue database has a home of its own.
+        let queue = job.units.front().and_then(Unit::queue);
+        let other = job.units.iter().position(|unit| unit.queue() != queue);
+        let mut later = other.map(|at| job.units.split_off(at)).unwrap_or_default();
+        let replies = if let Some(database) = queue {
+            Box::pin(self.run_queue_job(database, job, written)).await?
+        } else if let Some(replies) = self.run_at_home(job, written).await? {
+            replies
+        } else {
+            Box::pin(self.run_divided(job, written)).await?
+        };
+        job.units.append(&mut later);
+        Ok(replies)
     }
 
     /// Runs the job of another node if this node is its home, or passes it on to the home.
     pub(in crate::service) async fn run_as_home(&self, call: HomeCall) -> Result<JobReply, ServiceError> {
         let HomeCall { mut job, may_pass_on } = call;
         let routes = self.homes.routes.load_full();
+        if let Some(database) = job.units.front().and_then(Unit::queue) {
+            let shard = self.shards.shard_of_queue(&Bucket::of_database(database));
+            return Box::pin(self.run_as_holder(shard, &mut job, may_pass_on)).await;
+        }
         match routes.of(first_shard(&job)).first() {
             Some(home) if may_pass_on && home.id != self.peers.own() && !home.is_previous => {
                 let call = |job| PeerCall::HomeJob(HomeCall { job, may_pass_on: false });
@@ -134,7 +148,13 @@ impl Service {
             } else if stands_in || home.is_previous {
                 // If all homes are cut off from each other, the first one must do.
                 let rivals = if is_first_try { self.rivals(home.id, homes) } else { Vec::new() };
-                Box::pin(self.run_at(home.id, job, |job| PeerCall::Job(JobCall { job, rivals }))).await
+                let call = |job: Job| {
+                    PeerCall::Job(JobCall {
+                        job: Job { terms: job.terms.without_queues().into(), ..job },
+                        rivals,
+                    })
+                };
+                Box::pin(self.run_at(home.id, job, call)).await
             } else {
                 let call = |job| PeerCall::HomeJob(HomeCall { job, may_pass_on: true });
                 Box::pin(self.run_at(home.id, job, call)).await
@@ -171,7 +191,7 @@ impl Service {
     }
 
     /// Runs units of a job at another node, like [`Service::run_here`]. `call` wraps the job.
-    async fn run_at(
+    pub(super) async fn run_at(
         &self,
         home: NodeId,
         job: &mut Job,

@@ -3,7 +3,7 @@
 use crate::service::forward::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
 use crate::service::reply::JobReply;
 use meridian_core::codec::{DecodeError, Encode, put_bytes};
-use meridian_core::name::DATABASES;
+use meridian_core::name::DATABASES_ALL;
 use meridian_core::plain_key::KeyMark;
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Unit, Watched};
@@ -25,7 +25,7 @@ wire_enums! {
 }
 
 wire! {
-    u16: |value, out| u64::from(*value).put(out), |input| u64::take(input)?.try_into().ok();
+    u32: |value, out| u64::from(*value).put(out), |input| u64::take(input)?.try_into().ok();
     Arc<Terms>: |terms, out| Terms::put(terms, out), |input| Some(Arc::new(Wire::take(input)?));
     VecDeque<Unit>:
         |units, out| {
@@ -49,7 +49,7 @@ wire! {
         |input| {
             let database = input.bytes.u8()?;
             let watched = Watched { database, key: Wire::take(input)?, mark: KeyMark::decode(&mut input.bytes)? };
-            (database < DATABASES).then_some(watched)
+            (database < DATABASES_ALL).then_some(watched)
         };
     JobReply:
         |ran, out| {

@@ -8,6 +8,7 @@ use crate::node::published::Published;
 use crate::peers::ReachedNode;
 use crate::service::error::ServiceError;
 use crate::service::local::{self, ANSWER_TIME_MAX};
+use crate::service::queues::OwnTenure;
 use crate::service::reply::JobReply;
 use crate::service::request::JobCall;
 use crate::service::state::Service;
@@ -16,7 +17,7 @@ use meridian_core::expiry::ClusterTime;
 use meridian_core::id::ShardId;
 use meridian_core::name::ShardCount;
 use meridian_core::types::{Failure, Refusal};
-use meridian_redis::job::{Job, Next, Run};
+use meridian_redis::job::{Job, Next, Run, Unit};
 use meridian_redis::store::{ReadReplica, Store, Writer};
 use std::mem;
 use std::sync::Arc;
@@ -47,6 +48,27 @@ impl Service {
     pub(super) async fn run_here(&self, job: &mut Job, may_stand_in: bool) -> Result<JobReply, ServiceError> {
         // The next home waits until this is dropped.
         let _duties = self.admit_job(job, may_stand_in).await?;
+        Ok(self.run_units(job).await?.0)
+    }
+
+    /// Runs units of a job for a queue database, like [`Service::run_here`].
+    pub(super) async fn run_in_queue(
+        &self,
+        job: &mut Job,
+        tenure: OwnTenure,
+    ) -> Result<JobReply, ServiceError> {
+        // Reads can run again at the next home.
+        let reads = (!job.units.iter().any(Unit::writes)).then(|| job.units.clone());
+        let (reply, needs_copies) = self.run_units(job).await?;
+        if needs_copies && let Err(error) = self.confirm(tenure).await {
+            job.units = reads.ok_or(error)?;
+            return Err(Refusal::NoHome.into());
+        }
+        Ok(reply)
+    }
+
+    /// Does the work of [`Service::run_here`]. Returns the value of [`Run::needs_copies`] too.
+    async fn run_units(&self, job: &mut Job) -> Result<(JobReply, bool), ServiceError> {
         let rest =
             Job { units: mem::take(&mut job.units), terms: job.terms.clone(), shards: job.shards.take() };
         let mut run = Box::new(Run::new(rest));
@@ -83,9 +105,10 @@ impl Service {
                 Next::Refused(refusal) => break Some(refusal.into()),
             }
         };
+        let needs_copies = run.needs_copies();
         let Run { job: rest, replies, written, .. } = *run;
         *job = rest;
-        refusal.filter(|_| replies.is_empty()).map_or(Ok(JobReply { replies, written }), Err)
+        refusal.filter(|_| replies.is_empty()).map_or(Ok((JobReply { replies, written }, needs_copies)), Err)
     }
 
     /// Waits until this node may run a job.

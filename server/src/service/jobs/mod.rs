@@ -16,6 +16,7 @@ mod handover;
 mod homes;
 mod here;
 mod away;
+mod queues;
 mod replicas;
 
 pub(crate) use written::WrittenShards;

@@ -2,6 +2,7 @@
 //! node were a home. `ledger` judges their reads, and `publications` their messages.
 
 mod boards;
+mod homes;
 mod ledger;
 mod publications;
 mod queues;
@@ -39,6 +40,7 @@ pub(super) struct RedisClients {
     announcements: Announcements,
     /// The lists and streams. Clients write the last one.
     queues: Vec<queues::QueueEdits>,
+    homes: homes::QueueClients,
 }
 
 impl Simulation {

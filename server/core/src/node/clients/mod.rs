@@ -6,6 +6,7 @@ pub(super) mod operation;
 pub(super) mod completeness;
 pub(super) mod waits;
 pub(super) mod channels;
+pub(super) mod unit;
 pub(super) mod receipts;
 pub(super) mod requests;
 pub(super) mod batch;

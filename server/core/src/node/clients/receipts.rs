@@ -168,12 +168,13 @@ impl Node {
             return Ok(());
         };
         let delta = Delta {
-            flush: None,
-            dot: replica.next_dot(),
-            deps: replica.vector().without(replica.author()),
-            hlc: self.clock.stamp(step.now.wall_ms),
             receipts: Some(ReceiptChange::Forget(*last)),
-            changes: Vec::new(),
+            ..Delta::new(
+                replica.next_dot(),
+                replica.vector().without(replica.author()),
+                self.clock.stamp(step.now.wall_ms),
+                Vec::new(),
+            )
         };
         self.apply(step, &delta, shard)?;
         self.fresh.push(shard, delta);

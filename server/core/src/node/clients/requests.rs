@@ -122,8 +122,8 @@ impl Node {
 
     /// True if a bucket is a database of Redis, whose keys are plain.
     pub(crate) fn is_plain(&self, step: Step<'_>, bucket: &Bucket) -> Result<bool, Failure> {
-        if bucket.database().is_none() {
-            return Ok(false);
+        if bucket.database().is_none() || bucket.is_queue() {
+            return Ok(bucket.is_queue());
         }
         let system = self.config.shards.system();
         let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
@@ -197,8 +197,12 @@ impl Node {
         &mut self,
         step: Step<'_>,
         shard: ShardId,
-        delta: Delta,
+        mut delta: Delta,
     ) -> Result<AppliedWrite, StorageError> {
+        if let Some(unit) = &mut self.unit {
+            unit.add(&mut delta, self.fresh.last());
+            delta.continues &= !self.config.planted.has(Bug::UnitDivided);
+        }
         let applied = AppliedWrite { dot: delta.dot, before: self.shards[shard].replica.vector().clone() };
         self.apply(step, &delta, shard)?;
         // No other job can follow from a write.
@@ -244,6 +248,9 @@ impl Node {
         request: &WriteRequest,
         is_plain: bool,
     ) -> Result<Option<PreparedWrite>, Failure> {
+        if key.bucket.is_queue() && !self.homes.admits(key.shard, step.now.mono_ms) {
+            return Err(Refusal::NoHome.into());
+        }
         let now = self.cluster_time(step.now);
         let default_ttl = if is_plain { Ok(None) } else { self.default_ttl(step, key.bucket, request)? };
         let replica = &self.shards[key.shard].replica;

@@ -3,14 +3,15 @@
 //!
 //! Nothing else runs meanwhile, and a turn is one batch. So a transaction is isolated, and durable
 //! as a whole. Each write is an ordinary delta, which can be undone until the caller keeps it: no
-//! reader or peer has seen it by then. Peers may show a part of the kept writes for a while.
+//! reader or peer has seen it by then. Peers may show a part of the kept writes for a while,
+//! but never a part of a [unit](super::unit).
 
 use crate::delta::Delta;
 use crate::expiry::ClusterTime;
 use crate::feed::FeedSource;
-use crate::hlc::Clock;
 use crate::id::{Dot, NodeId, ShardId};
 use crate::name::{Bucket, ShardCount};
+use crate::node::savepoint::BeforeWrites;
 use crate::node::seam::Now;
 use crate::node::{Node, Room, Step};
 use crate::planted::Bug;
@@ -19,7 +20,6 @@ use crate::rows::KeyRef;
 use crate::storage::{Disk, Overlay, StorageError};
 use crate::types::{Failure, Refusal};
 use alloc::vec::Vec;
-use smallvec::SmallVec;
 
 /// A transaction under way.
 pub struct Transaction<'a> {
@@ -29,18 +29,9 @@ pub struct Transaction<'a> {
     failure: Option<StorageError>,
     /// The state before the writes that are not kept yet, if there are any.
     before: Option<BeforeWrites>,
-}
-
-/// The state of the node to which a transaction can return. The batch and the written replicas have
-/// savepoints of their own.
-struct BeforeWrites {
-    clock: Clock,
-    origins: usize,
-    applied: u64,
-    /// Number of fresh deltas.
-    fresh: usize,
-    /// The written shards, ascending.
-    shards: SmallVec<[ShardId; 8]>,
+    /// True if kept writes to a queue database have done more than remove.
+    has_added: bool,
+    is_of_removal: bool,
 }
 
 impl Node {
@@ -57,8 +48,14 @@ impl Node {
     ) -> Result<T, StorageError> {
         self.stepped_ms = now.mono_ms;
         self.agree_on_time(now);
-        let mut transaction =
-            Transaction { node: self, step: Step { now, disk }, failure: None, before: None };
+        let mut transaction = Transaction {
+            node: self,
+            step: Step { now, disk },
+            failure: None,
+            before: None,
+            has_added: false,
+            is_of_removal: false,
+        };
         let result = run(&mut transaction);
         transaction.keep();
         transaction.failure.map_or(Ok(result), Err)
@@ -114,16 +111,27 @@ impl Transaction<'_> {
         read(source).map_err(|error| self.refuse(shard, error.into()))
     }
 
+    /// Says if the next writes belong to a command that a nearly full disk takes. Peers with such a
+    /// disk then take all of them, also the push of a move and the rest of a trim.
+    pub fn set_removal(&mut self, is_removal: bool) {
+        self.is_of_removal = is_removal;
+    }
+
     /// Writes a key. The policy of its bucket does not apply.
     ///
     /// # Errors
     /// Those of [`Transaction::check`], and the refusals of a write. Nothing is written then. A
-    /// damaged row acts as in [`Transaction::read`].
+    /// damaged row acts as in [`Transaction::read`]. [`Refusal::UnitTooLarge`] undoes the writes
+    /// that are not kept too.
     pub fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal> {
         self.check(key.shard)?;
         assert!(request.keyed.is_none(), "a transaction has no idempotency keys");
-        self.save(key.shard);
+        self.save(key.shard, key.bucket);
         let applied = self.node.apply_write(self.step, key, request, true);
+        if applied.is_ok() && self.node.unit.is_some_and(|unit| unit.is_too_large()) {
+            self.undo();
+            return Err(Refusal::UnitTooLarge);
+        }
         applied.map(|(made, _)| made.written).map_err(|failure| self.refuse(key.shard, failure))
     }
 
@@ -142,16 +150,17 @@ impl Transaction<'_> {
     pub fn flush(&mut self, shard: ShardId, database: &Bucket) -> Result<(), Refusal> {
         self.check(shard)?;
         let replica = &self.node.shards[shard].replica;
-        if replica.vector().is_empty() || shard == self.shards().system() {
+        if database.is_queue() && !self.node.homes.admits(shard, self.step.now.mono_ms) {
+            return Err(Refusal::NoHome);
+        } else if replica.vector().is_empty() || shard == self.shards().system() {
             return Ok(());
         } else if !replica.has_room_for(replica.author()) {
             return Err(Refusal::OriginsFull);
         }
         let (dot, deps) = (replica.next_dot(), replica.vector().without(replica.author()));
-        self.save(shard);
+        self.save(shard, database);
         let hlc = self.node.clock.stamp(self.step.now.wall_ms);
-        let delta =
-            Delta { dot, deps, hlc, receipts: None, flush: Some(database.clone()), changes: Vec::new() };
+        let delta = Delta { flush: Some(database.clone()), ..Delta::new(dot, deps, hlc, Vec::new()) };
         assert!(self.can_flush() && delta.is_valid(), "invalid flush: {delta:?}");
         let applied = self.node.apply_new(self.step, shard, delta);
         applied.map(drop).map_err(|error| self.refuse(shard, error.into()))
@@ -165,6 +174,11 @@ impl Transaction<'_> {
     /// Undoes the writes that are not kept.
     pub fn undo(&mut self) {
         self.end_savepoints(self.node.config.planted.has(Bug::UndoKeepsWrites));
+    }
+
+    /// True if kept writes to a queue database have done more than remove.
+    pub fn has_added(&self) -> bool {
+        self.has_added
     }
 
     /// Returns the last delta that this node has made in a shard.
@@ -183,31 +197,19 @@ impl Transaction<'_> {
         self.node.publish(self.step.now, channel, payload, to);
     }
 
-    /// Sets the savepoints that a write to a shard needs.
-    fn save(&mut self, shard: ShardId) {
-        let Node { turn, clock, origins, applied, shards, fresh, .. } = &mut *self.node;
-        let before = self.before.get_or_insert_with(|| {
-            turn.batch.set_savepoint();
-            let (origins, fresh) = (origins.len(), fresh.count());
-            BeforeWrites { clock: *clock, origins, applied: *applied, fresh, shards: SmallVec::new() }
-        });
-        if let Err(at) = before.shards.binary_search(&shard) {
-            shards[shard].replica.set_savepoint();
-            before.shards.insert(at, shard);
+    /// Sets the savepoints that a write to a bucket needs.
+    fn save(&mut self, shard: ShardId, bucket: &Bucket) {
+        self.before.get_or_insert_with(|| BeforeWrites::new(self.node)).save(&mut self.node.shards, shard);
+        if self.node.versions.own().is_switched() {
+            let unit = self.node.unit.get_or_insert_default();
+            (unit.is_of_queue, unit.is_of_removal) = (bucket.is_queue(), self.is_of_removal);
         }
     }
 
     fn end_savepoints(&mut self, keeps: bool) {
         let Some(before) = self.before.take() else { return };
-        let node = &mut *self.node;
-        node.turn.batch.end_savepoint(keeps);
-        before.shards.iter().for_each(|shard| node.shards[*shard].replica.end_savepoint(keeps));
-        if !keeps {
-            (node.clock, node.applied) = (before.clock, before.applied);
-            node.origins.truncate(before.origins);
-            node.fresh.truncate(before.fresh);
-            before.shards.into_iter().for_each(|shard| node.update_jobs(shard));
-        }
+        self.has_added |= self.node.unit.take().is_some_and(|unit| unit.adds) && keeps;
+        before.end(self.node, keeps);
     }
 
     fn refuse(&mut self, shard: ShardId, failure: Failure) -> Refusal {

@@ -40,14 +40,16 @@ pub(crate) enum Waiter {
     FormerHolder,
     /// The purge of this node.
     Purge,
+    /// This node as the home of queue databases, when its replica had this many deltas.
+    Home(u64),
     /// A request.
     Request(RequestId),
 }
 
 impl Waiter {
-    /// Returns the range of the requests that wait for a shard.
+    /// Returns the range of the waits for a shard on which clients depend.
     fn requests(shard: ShardId) -> RangeInclusive<(ShardId, Waiter)> {
-        (shard, Waiter::Request(RequestId(0)))..=(shard, Waiter::Request(RequestId(u64::MAX)))
+        (shard, Waiter::Home(0))..=(shard, Waiter::Request(RequestId(u64::MAX)))
     }
 
     /// Returns the range of all that waits for a shard.
@@ -88,6 +90,8 @@ enum WaitEnd {
     /// Enough holders have everything that this former holder had when it asked.
     HandedOver(VersionVector),
     Purge,
+    /// The number in [`Waiter::Home`], and true if the condition is met.
+    Home(u64, bool),
 }
 
 /// A holder's answer about one shard.
@@ -112,6 +116,12 @@ impl Waits {
         if self.open.remove(&(shard, Waiter::Purge)).is_some() {
             self.count_purge_end();
         }
+    }
+
+    /// Ends the waits of a home without a result.
+    pub(crate) fn forget_home(&mut self, shard: ShardId) {
+        let of_home = (shard, Waiter::Home(0))..=(shard, Waiter::Home(u64::MAX));
+        self.open.extract_if(of_home, |_, _| true).for_each(drop);
     }
 
     /// Forgets the answers of the holders of a shard, because it has other holders now.
@@ -185,7 +195,9 @@ impl Waits {
                 until if until.is_regional() && !is_in_region => false,
                 Condition::Copied(wanted, _) | Condition::Replicated(wanted, _) => vector.includes(wanted),
                 // A node that lags would never catch up with a holder's later answers.
-                Condition::Newest(_) if *waiter == Waiter::Purge => !open.holders.contains(&from),
+                Condition::Newest(_) if matches!(waiter, Waiter::Purge | Waiter::Home(_)) => {
+                    !open.holders.contains(&from)
+                }
                 Condition::Newest(_) | Condition::Arrived(_) => true,
             };
             if counts {
@@ -220,6 +232,7 @@ impl Waits {
                     ends.push(WaitEnd::HandedOver(asked.clone()));
                 }
                 (Waiter::FormerHolder, _) => {}
+                (Waiter::Home(deltas), _) => ends.push(WaitEnd::Home(*deltas, is_met)),
                 (Waiter::Purge, _) => has_purge_ended = true,
             }
             true
@@ -376,6 +389,7 @@ impl Node {
             let changed: Vec<ShardId> = self.turn.changed.iter().copied().collect();
             changed.into_iter().for_each(|shard| self.end_waits(shard, None));
         }
+        self.advance_homes(false);
         self.waits.send_poll(&self.membership, &mut self.turn.outputs);
     }
 
@@ -416,6 +430,7 @@ impl Node {
                 WaitEnd::Request(id, waited) => self.turn.outputs.push(Output::Waited { id, waited }),
                 WaitEnd::HandedOver(asked) => self.give_up_copy(shard, &asked),
                 WaitEnd::Purge => self.advance_purge(shard),
+                WaitEnd::Home(deltas, is_met) => self.homes.waited(shard, deltas, is_met, self.stepped_ms),
             }
         }
     }

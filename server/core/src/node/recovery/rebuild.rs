@@ -27,6 +27,33 @@ use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
 impl Node {
+    /// Takes the replica with a damaged row out of service, and returns all other errors. A damaged
+    /// row of the log takes nothing out of service, because the cells are intact: the log then
+    /// begins after it.
+    pub(crate) fn quarantine(&mut self, shard: ShardId, error: StorageError) -> Result<(), StorageError> {
+        if let StorageError::Io(_) = error {
+            return Err(error);
+        }
+        let Node { shards, turn, .. } = self;
+        let state = &mut shards[shard];
+        if let Some(dot) = rows::damaged_delta(&error, shard)
+            && !state.replica.is_out_of_service()
+            && state.replica.cut_over(&mut turn.batch, dot)
+        {
+            turn.changed.insert(shard);
+            turn.outputs.push(Output::Unread { shard, deltas: 1 });
+        } else if !matches!(state.replica.status(), ReplicaStatus::Quarantined | ReplicaStatus::Ruined) {
+            if let Some(repair) = state.quarantine(&mut turn.batch) {
+                turn.outputs.push(repair.close(shard));
+            }
+            self.turn.changed.insert(shard);
+            self.turn.outputs.push(Output::Quarantined { shard, error });
+            self.end_purge(shard);
+        }
+        self.update_jobs(shard);
+        Ok(())
+    }
+
     /// Allows the rebuild of a quarantined replica. From the moment it is emptied, this node makes
     /// its deltas of the shard under `origin`, which must never have been used.
     pub(crate) fn rebuild(&mut self, now: Now, shard: ShardId, origin: OriginId) {
@@ -81,11 +108,16 @@ impl Node {
     /// Applies a portion of the retained deltas. When no further one can be applied, a replica that
     /// is rebuilt returns to service.
     pub(crate) fn recover_retained(&mut self, step: Step<'_>, shard: ShardId) -> Result<(), StorageError> {
-        let mut limit = ScanLimit::rows(self.config.portion_rows);
+        let (mut limit, mut is_over) = (ScanLimit::rows(self.config.portion_rows), false);
         loop {
             let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
             let mut bytes = 0;
-            match self.shards[shard].replica.next_retained(rows, &self.origins)? {
+            let next = self.shards[shard].replica.next_retained(rows, &self.origins)?;
+            // A portion does not end within a unit.
+            if is_over && !matches!(&next, Some(RetainedDelta::Ready(delta)) if delta.continues) {
+                return Ok(());
+            }
+            match next {
                 Some(RetainedDelta::Ready(mut delta)) => {
                     self.shards[shard].replica.look_up(&mut delta);
                     bytes = delta.size();
@@ -100,9 +132,7 @@ impl Node {
                 }
                 None => return self.end_recovery(step.disk, shard),
             }
-            if limit.count(bytes).is_break() {
-                return Ok(());
-            }
+            is_over = is_over || limit.count(bytes).is_break();
         }
     }
 

@@ -6,8 +6,10 @@ use crate::delta::Delta;
 use crate::delta_log::{self, Rest};
 use crate::id::{NodeId, ShardId};
 use crate::message::{Message, PollScope};
+use crate::node::savepoint::BeforeWrites;
 use crate::node::shard::Shard;
 use crate::node::{Node, Now, Output, Step};
+use crate::parking::DeltaUnit;
 use crate::planted::Bug;
 use crate::replica::Gate;
 use crate::room::{Room, keep_removals};
@@ -16,6 +18,7 @@ use crate::storage::{Disk, Overlay, StorageError};
 use crate::version_vector::VersionVector;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::iter;
 
 impl Node {
     /// Takes note of the free space of the disk. When there is room again, what had to wait is
@@ -129,6 +132,7 @@ impl Node {
             | Message::Coordinator(_)
             | Message::Version(_)
             | Message::Strong(_)
+            | Message::Promise(_)
             | Message::Channel(_) => {
                 unreachable!("the message has a shard")
             }
@@ -200,36 +204,65 @@ impl Node {
         shard: ShardId,
         deltas: Vec<Arc<Delta>>,
     ) -> Result<(), StorageError> {
-        for delta in deltas {
-            if !self.belongs(shard, &delta) {
+        let mut deltas = deltas.into_iter().peekable();
+        while let Some(first) = deltas.next() {
+            let origin = first.dot.origin;
+            let mut unit: DeltaUnit = [first].into();
+            unit.extend(iter::from_fn(|| deltas.next_if(|next| next.continues && next.dot.origin == origin)));
+            if let Some(delta) = unit.iter().find(|delta| !self.belongs(shard, delta)) {
                 self.turn.outputs.push(Output::Misplaced { shard, dot: delta.dot, from });
                 continue;
             }
-            if delta.dot.origin == self.shards[shard].replica.author() {
-                self.check_own(step.disk, from, shard, &delta)?;
+            if origin == self.shards[shard].replica.author() {
+                unit.iter().try_for_each(|delta| self.check_own(step.disk, from, shard, delta))?;
                 continue;
             }
-            self.observe(step.now, &delta);
+            unit.iter().for_each(|delta| self.observe(step.now, delta));
             let state = &mut self.shards[shard];
-            match state.replica.gate(&delta) {
-                Gate::Ready => self.apply_received(step, shard, delta)?,
-                Gate::Blocked => state.parking.park(delta, self.config.parked_bytes_max),
-                Gate::NeedsRepair => self.want_repair(step.now, shard, from),
-                Gate::Duplicate | Gate::Full => {}
+            let gate = match state.replica.gate(&unit[0]) {
+                Gate::Ready => self.apply_received(step, shard, unit)?,
+                Gate::Blocked => {
+                    state.parking.park(unit, self.config.parked_bytes_max);
+                    continue;
+                }
+                gate => gate,
+            };
+            if gate == Gate::NeedsRepair {
+                self.want_repair(step.now, shard, from);
             }
         }
         self.apply_parked(step, shard)
     }
 
-    /// Applies a decoded delta that the gate let through.
+    /// Applies a decoded unit whose first delta the gate let through. If the gate stops another
+    /// one, nothing is applied, and its verdict is returned.
     fn apply_received(
         &mut self,
         step: Step<'_>,
         shard: ShardId,
-        mut delta: Arc<Delta>,
-    ) -> Result<(), StorageError> {
-        self.shards[shard].replica.look_up(Arc::make_mut(&mut delta));
-        self.apply(step, &delta, shard)
+        unit: DeltaUnit,
+    ) -> Result<Gate, StorageError> {
+        let before = (unit.len() > 1).then(|| {
+            let mut before = BeforeWrites::new(self);
+            before.save(&mut self.shards, shard);
+            before
+        });
+        let mut outcome = Ok(Gate::Ready);
+        for (index, mut delta) in unit.into_iter().enumerate() {
+            let replica = &self.shards[shard].replica;
+            let gate = if index == 0 { Gate::Ready } else { replica.gate(&delta) };
+            outcome = if gate == Gate::Ready {
+                replica.look_up(Arc::make_mut(&mut delta));
+                self.apply(step, &delta, shard).map(|()| gate)
+            } else {
+                Ok(gate)
+            };
+            if outcome != Ok(Gate::Ready) {
+                break;
+            }
+        }
+        before.into_iter().for_each(|before| before.end(self, outcome == Ok(Gate::Ready)));
+        outcome
     }
 
     /// True if all keys of a delta lie in the shard for which it came.
@@ -276,9 +309,10 @@ impl Node {
                 return Ok(());
             };
             drop(fronts);
-            let delta = parking.take(dot).expect("the delta was found just now");
+            let unit = parking.take(dot).expect("the delta was found just now");
             if gate == Gate::Ready {
-                self.apply_received(step, shard, delta)?;
+                // A unit that needs a repair is pulled again, from a peer that can be its source.
+                self.apply_received(step, shard, unit)?;
             }
         }
         Ok(())

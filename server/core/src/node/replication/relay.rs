@@ -59,6 +59,11 @@ impl FreshDeltas {
         self.0.len()
     }
 
+    /// Returns the newest delta.
+    pub(crate) fn last(&self) -> Option<&Delta> {
+        self.0.last().map(|(_, delta)| delta)
+    }
+
     /// Drops the deltas after the first `count`, because they were undone.
     pub(crate) fn truncate(&mut self, count: usize) {
         self.0.truncate(count);

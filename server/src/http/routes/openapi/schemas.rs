@@ -80,10 +80,11 @@ fn requests() -> Value {
 
 /// Returns the schemas of the names and numbers that parameters and bodies share.
 fn scalars() -> Value {
-    let bucket = format!("^[a-z0-9-][a-z0-9._-]{{0,{}}}$", BUCKET_BYTES_MAX - 1);
+    let bucket =
+        format!("^([a-z0-9-][a-z0-9._-]{{0,{}}}|queue:(1[6-9]|2[0-9]|3[01]))$", BUCKET_BYTES_MAX - 1);
     let count = json!({"type": "integer", "format": "int64", "minimum": 0});
     json!({
-        "Bucket": {"type": "string", "pattern": bucket, "description": "A bucket. Those named `strong.…` hold strong keys."},
+        "Bucket": {"type": "string", "pattern": bucket, "description": "A bucket. Those named `strong.…` hold strong keys, and `queue:16` to `queue:31` are queue databases."},
         "Name": {
             "type": "string", "minLength": 1, "maxLength": KEY_BYTES_MAX,
             "description": "A key. The limit counts bytes of UTF-8.",

@@ -153,8 +153,10 @@ fn with_sides(mut targets: Targets, backup: &VerifiedBackup) -> Result<Targets, 
     for (bucket, target) in &mut targets {
         let SavedBucket { unwritable: 1.., layers, .. } = backup.contents.buckets[bucket] else { continue };
         let name = target.bucket.as_str();
+        // Only queue databases have a colon.
+        let stem = name.replace(':', "-");
         let names =
-            (1..).map(|number| format!("{name}.conflict-{number}")).filter(|name| !taken.contains(name));
+            (1..).map(|number| format!("{stem}.conflict-{number}")).filter(|name| !taken.contains(name));
         let sides = names.take(layers).map(|name| Bucket::new(&name)).collect::<Result<_, _>>();
         target.sides = sides
             .map_err(|_| format!("`{name}` is too long for --keep-conflicts: give it --bucket and --into"))?;

@@ -1,0 +1,187 @@
+//! A node's attempt to be the home, from its first request until it gives the promises back.
+//!
+//! ```text
+//!   Candidate -- a majority has promised --> TakingOver -- has their writes --> Serving --> Leaving
+//! ```
+//!
+//! A claim whose promises run out has ended. So no other node was the home during a claim.
+
+use super::promiser::PROMISE_MS;
+use super::tenure::Tenure;
+use crate::id::NodeId;
+use crate::node::clients::level::Level;
+use crate::promise::PromiseRequest;
+use alloc::collections::{BTreeMap, BTreeSet};
+
+/// Time after a request for which a home relies on the promises, in milliseconds. A candidate gives
+/// up after as long. The rest of a promise allows for clocks that differ.
+pub(super) const TENURE_MS: u64 = PROMISE_MS - 1_000;
+/// Time between two requests of a home, and of a node that lacks promises, in milliseconds.
+const RENEW_MS: u64 = 500;
+const RETRY_MS: u64 = 100;
+/// Maximum number of open waits for copies. Further deltas share the next one.
+const WAITS_MAX: usize = 64;
+
+/// The state of a claim.
+#[derive(Clone, Debug)]
+pub(super) struct Claim {
+    /// The time of the first request, in milliseconds.
+    pub(super) began_ms: u64,
+    /// The last request.
+    pub(super) request: PromiseRequest,
+    /// The last promise of each holder: the time of its request, and true if the holder is fit.
+    promises: BTreeMap<NodeId, (u64, bool)>,
+    /// The end of the claim unless more promises arrive, in milliseconds.
+    until_ms: u64,
+    phase: ClaimPhase,
+    /// Number of open waits, and the number of deltas that the last wait for copies covers.
+    waits: usize,
+    awaited: Option<u64>,
+    confirmed: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ClaimPhase {
+    Candidate,
+    TakingOver,
+    Serving,
+    /// The home begins no request, and waits for the copies of the others until this time.
+    Leaving(u64),
+}
+
+/// A wait that a home needs.
+pub(super) enum HomeWait {
+    /// Until it has what a majority has.
+    Newest,
+    /// Until a majority has what it has.
+    Copied,
+}
+
+impl Claim {
+    /// Begins with a first request.
+    pub(super) fn new(request: PromiseRequest) -> Claim {
+        Claim {
+            began_ms: request.asked_ms,
+            request,
+            promises: BTreeMap::new(),
+            until_ms: request.asked_ms + TENURE_MS,
+            phase: ClaimPhase::Candidate,
+            waits: 0,
+            awaited: None,
+            confirmed: None,
+        }
+    }
+
+    pub(super) fn is_home(&self) -> bool {
+        self.phase != ClaimPhase::Candidate
+    }
+
+    pub(super) fn has_run_out(&self, now_ms: u64) -> bool {
+        now_ms >= self.until_ms
+    }
+
+    pub(super) fn admits(&self, now_ms: u64) -> bool {
+        self.tenure().is_some_and(|tenure| tenure.admits(now_ms))
+    }
+
+    /// Returns the tenure, once the home has served.
+    pub(super) fn tenure(&self) -> Option<Tenure> {
+        let is_open = self.phase == ClaimPhase::Serving;
+        let tenure =
+            Tenure { id: self.began_ms, until_ms: self.until_ms, is_open, confirmed: self.confirmed };
+        (is_open || matches!(self.phase, ClaimPhase::Leaving(_))).then_some(tenure)
+    }
+
+    /// Returns the next request, if one is due.
+    pub(super) fn ask(&mut self, holders_since: u64, deltas: u64, now_ms: u64) -> Option<PromiseRequest> {
+        let is_safe = self.is_home() && self.until_ms >= now_ms + TENURE_MS - 2 * RENEW_MS;
+        if holders_since != self.request.holders_since {
+            self.promises.clear();
+        } else if now_ms < self.request.asked_ms + if is_safe { RENEW_MS } else { RETRY_MS } {
+            return None;
+        }
+        let is_home = self.is_home();
+        self.request = PromiseRequest { asked_ms: now_ms, holders_since, deltas, is_home, ..self.request };
+        Some(self.request)
+    }
+
+    /// Counts a promise. Each of the `electorates` must have a majority.
+    pub(super) fn count(
+        &mut self,
+        from: NodeId,
+        request: PromiseRequest,
+        is_fit: bool,
+        electorates: &[BTreeSet<NodeId>],
+        now_ms: u64,
+    ) {
+        assert!(!self.has_run_out(now_ms), "a promise renews a claim that has ended");
+        let is_asked = (self.began_ms..=self.request.asked_ms).contains(&request.asked_ms);
+        if !is_asked || request.holders_since != self.request.holders_since {
+            return;
+        }
+        let known = self.promises.entry(from).or_insert((request.asked_ms, is_fit));
+        *known = (*known).max((request.asked_ms, is_fit));
+        let has_majorities = |asked_ms: &u64| {
+            let has_promised =
+                |node: &&NodeId| self.promises.get(node).is_some_and(|(at_ms, _)| at_ms >= asked_ms);
+            electorates
+                .iter()
+                .all(|nodes| nodes.iter().filter(has_promised).count() >= Level::Quorum.of(nodes.len()))
+        };
+        if let Some(asked_ms) =
+            self.promises.values().map(|(asked_ms, _)| *asked_ms).filter(has_majorities).max()
+        {
+            self.until_ms = self.until_ms.max(asked_ms + TENURE_MS);
+            if !self.is_home() {
+                self.phase = ClaimPhase::TakingOver;
+            }
+        }
+    }
+
+    /// Iterates over the holders that have promised lately, each with true if it is fit.
+    pub(super) fn supporters(&self, now_ms: u64) -> impl Iterator<Item = (NodeId, bool)> {
+        let recent = self.promises.iter().filter(move |(_, (asked_ms, _))| now_ms < asked_ms + 2 * RENEW_MS);
+        recent.map(|(node, (_, is_fit))| (*node, *is_fit))
+    }
+
+    /// Begins to leave, or goes on with it. Returns true when no reply waits any more, or has
+    /// waited too long.
+    pub(super) fn leave(&mut self, deltas: u64, now_ms: u64) -> bool {
+        if self.phase == ClaimPhase::Serving {
+            self.phase = ClaimPhase::Leaving(now_ms + TENURE_MS);
+        }
+        !matches!(self.phase, ClaimPhase::Leaving(until_ms) if now_ms < until_ms && self.confirmed < Some(deltas))
+    }
+
+    pub(super) fn is_leaving(&self) -> bool {
+        matches!(self.phase, ClaimPhase::Leaving(_))
+    }
+
+    /// Returns the wait to begin for a replica with this many deltas, and counts it as open.
+    pub(super) fn next_wait(&mut self, deltas: u64) -> Option<HomeWait> {
+        let wait = match self.phase {
+            ClaimPhase::Candidate => None,
+            ClaimPhase::TakingOver => (self.waits == 0).then_some(HomeWait::Newest),
+            _ if self.awaited >= Some(deltas) || self.waits == WAITS_MAX => None,
+            _ => {
+                self.awaited = Some(deltas);
+                Some(HomeWait::Copied)
+            }
+        };
+        self.waits += usize::from(wait.is_some());
+        wait
+    }
+
+    /// Takes the end of a wait that began with this many deltas.
+    pub(super) fn waited(&mut self, deltas: u64, is_met: bool, now_ms: u64) {
+        self.waits = self.waits.checked_sub(1).expect("each wait of a claim is counted");
+        if !is_met || self.has_run_out(now_ms) {
+            return;
+        }
+        if self.phase == ClaimPhase::TakingOver {
+            self.phase = ClaimPhase::Serving;
+        } else {
+            self.confirmed = self.confirmed.max(Some(deltas));
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! The choice of one shard's home. Only the promises make it safe: these rules make it quick.
+//!
+//! - A holder stands while it has clients, reaches a majority, and has promised no other node.
+//! - A candidate makes way for a home, and for a candidate that comes earlier in the order of
+//!   leaders, or has a lower id.
+//! - A home hands over to a fit holder if it is unfit itself, or comes later in the order of
+//!   leaders. It also leaves when it stops, loses the shard, or has had no client for a while.
+
+use super::claim::{Claim, TENURE_MS};
+use super::promiser::Promiser;
+use super::tenure::{HomeState, Tenure};
+use crate::id::{NodeId, OriginId, ShardId};
+use crate::message::Message;
+use crate::node::Output;
+use crate::node::clients::level::Level;
+use crate::node::cluster::membership::Membership;
+use crate::planted::Planted;
+use crate::promise::{PromiseContent, PromiseMessage, PromiseRequest};
+use alloc::vec::Vec;
+
+/// Time after a client's request for which a home is wanted, in milliseconds.
+const WANTED_MS: u64 = 60_000;
+/// Time between two claims, in milliseconds, and more for each holder with a lower id.
+const REST_MS: u64 = 100;
+/// Time for which the other holders leave the role to a successor, in milliseconds.
+const SUCCESSION_MS: u64 = 1_000;
+
+/// The facts about this node as a holder of one shard.
+pub(super) struct HolderFacts<'a> {
+    pub(super) shard: ShardId,
+    pub(super) own: NodeId,
+    pub(super) now_ms: u64,
+    /// Number of deltas that the replica has applied.
+    pub(super) deltas: u64,
+    /// True if the replica counts for consistency levels.
+    pub(super) is_complete: bool,
+    /// True if this node can run the requests for the shard.
+    pub(super) can_serve: bool,
+    /// True if the disk is fast and has room, and the node has caught up since its start.
+    pub(super) is_well: bool,
+    pub(super) membership: &'a Membership,
+    pub(super) planted: Planted,
+}
+
+/// This node's part in the choice.
+#[derive(Clone, Debug)]
+pub(super) struct HomeElection {
+    run: OriginId,
+    promiser: Promiser,
+    pub(super) claim: Option<Claim>,
+    /// The end of the time in which clients need a home, and of that in which this node does not
+    /// stand, in milliseconds.
+    wanted_until_ms: u64,
+    rests_until_ms: u64,
+    /// The home that a peer has named, and the time until which that counts.
+    named: Option<(NodeId, u64)>,
+    /// The last tenure that has ended.
+    ended: Tenure,
+    /// The state that the shell knows.
+    told: HomeState,
+}
+
+impl HomeElection {
+    pub(super) fn new(run: OriginId) -> HomeElection {
+        let (promiser, ended, told) = Default::default();
+        HomeElection {
+            run,
+            promiser,
+            claim: None,
+            wanted_until_ms: 0,
+            rests_until_ms: 0,
+            named: None,
+            ended,
+            told,
+        }
+    }
+
+    pub(super) fn want(&mut self, now_ms: u64) {
+        self.wanted_until_ms = now_ms + WANTED_MS;
+    }
+
+    pub(super) fn is_in_use(&self, now_ms: u64) -> bool {
+        self.claim.is_some() || now_ms < self.wanted_until_ms
+    }
+
+    /// Begins, renews or ends the claim, if that is due.
+    pub(super) fn advance(&mut self, facts: &HolderFacts<'_>, outputs: &mut Vec<Output>) {
+        self.look(facts, outputs);
+        let HolderFacts { now_ms, deltas, .. } = *facts;
+        let holders_since = facts.membership.holders_since(facts.shard);
+        let is_wanted = now_ms < self.wanted_until_ms;
+        let request = if let Some(claim) = &mut self.claim {
+            let successor = facts.successor(claim);
+            let leaves = claim.is_leaving() || successor.is_some() || !facts.can_serve || !is_wanted;
+            if leaves && claim.leave(deltas, now_ms) {
+                return self.end_claim(facts, successor.filter(|_| is_wanted), outputs);
+            }
+            claim.ask(holders_since, deltas, now_ms)
+        } else {
+            let is_free = now_ms >= self.rests_until_ms && self.promiser.given(now_ms).is_none();
+            let request =
+                PromiseRequest { run: self.run, asked_ms: now_ms, holders_since, deltas, is_home: false };
+            self.claim = (is_wanted && is_free && facts.can_stand()).then(|| Claim::new(request));
+            self.claim.as_ref().map(|claim| claim.request)
+        };
+        if let Some(request) = request {
+            facts.tell_holders(request, PromiseContent::Ask, outputs);
+            if let Some(PromiseContent::Promise { .. }) = self.answer(facts, facts.own, request) {
+                self.count(facts, facts.own, request, false);
+            }
+        }
+    }
+
+    /// Takes a peer's message.
+    pub(super) fn hear(
+        &mut self,
+        facts: &HolderFacts<'_>,
+        from: NodeId,
+        PromiseMessage { request, content, .. }: PromiseMessage,
+        outputs: &mut Vec<Output>,
+    ) {
+        self.look(facts, outputs);
+        let now_ms = facts.now_ms;
+        match content {
+            PromiseContent::Ask => {
+                let is_better = request.is_home || facts.rank(from) < facts.rank(facts.own);
+                if is_better && self.claim.as_ref().is_some_and(|claim| !claim.is_home()) {
+                    self.end_claim(facts, None, outputs);
+                }
+                if request.is_home {
+                    self.named = Some((from, now_ms + TENURE_MS));
+                }
+                outputs.extend(
+                    self.answer(facts, from, request).map(|answer| facts.send(from, request, answer)),
+                );
+            }
+            PromiseContent::Promise { is_fit } if request.run == self.run => {
+                self.count(facts, from, request, is_fit);
+            }
+            PromiseContent::Promise { .. } => {}
+            PromiseContent::Redirect(home) => self.named = Some((home, now_ms + TENURE_MS)),
+            PromiseContent::Release { successor } => {
+                if self.promiser.release(request, now_ms) {
+                    self.named.take_if(|(home, _)| *home == from);
+                    self.follow(facts, successor);
+                }
+            }
+        }
+    }
+
+    /// Returns the state for the shell, if it has changed.
+    pub(super) fn news(&mut self, own: NodeId, now_ms: u64) -> Option<HomeState> {
+        let promised = self.promiser.given(now_ms).map(|given| given.to);
+        let named = self.named.filter(|(_, until_ms)| now_ms < *until_ms).map(|(home, _)| home);
+        let is_home = self.claim.as_ref().is_some_and(Claim::is_home);
+        let other = promised.into_iter().chain(named).find(|node| *node != own && !is_home);
+        let state =
+            HomeState { other, tenure: self.claim.as_ref().and_then(Claim::tenure).unwrap_or(self.ended) };
+        (core::mem::replace(&mut self.told, state) != state).then_some(state)
+    }
+
+    /// Takes note of the time and of the replica. Each step begins with this.
+    fn look(&mut self, facts: &HolderFacts<'_>, outputs: &mut Vec<Output>) {
+        self.promiser
+            .look(facts.is_complete.then(|| facts.membership.holders_since(facts.shard)), facts.now_ms);
+        // A replica that is rebuilt counts its deltas anew.
+        let is_lost = |claim: &Claim| facts.deltas < claim.request.deltas || !facts.membership.is_admitted();
+        if self.claim.as_ref().is_some_and(|claim| claim.has_run_out(facts.now_ms) || is_lost(claim)) {
+            self.end_claim(facts, None, outputs);
+        }
+    }
+
+    /// Returns the answer to a request, if there is one.
+    fn answer(
+        &mut self,
+        facts: &HolderFacts<'_>,
+        from: NodeId,
+        request: PromiseRequest,
+    ) -> Option<PromiseContent> {
+        let before = self.promiser.given(facts.now_ms);
+        let is_alone = facts.membership.data_nodes().next().is_none();
+        if !self.promiser.promise(from, request, facts.now_ms, is_alone, facts.planted) {
+            let of_home = before.filter(|given| given.request.is_home && given.to != from);
+            return of_home.map(|given| PromiseContent::Redirect(given.to));
+        }
+        // The deltas that came before the last request have had time to arrive.
+        let is_current = before.is_some_and(|given| facts.deltas >= given.request.deltas);
+        Some(PromiseContent::Promise { is_fit: is_current && facts.is_well && facts.can_stand() })
+    }
+
+    fn count(&mut self, facts: &HolderFacts<'_>, from: NodeId, request: PromiseRequest, is_fit: bool) {
+        if let Some(claim) = &mut self.claim {
+            claim.count(from, request, is_fit, &facts.membership.electorates(facts.shard), facts.now_ms);
+        }
+    }
+
+    /// Gives the promises back.
+    fn end_claim(&mut self, facts: &HolderFacts<'_>, successor: Option<NodeId>, outputs: &mut Vec<Output>) {
+        let claim = self.claim.take().expect("only a claim ends");
+        self.ended =
+            claim.tenure().map_or(self.ended, |tenure| Tenure { until_ms: 0, is_open: false, ..tenure });
+        self.promiser.release(claim.request, facts.now_ms);
+        facts.tell_holders(claim.request, PromiseContent::Release { successor }, outputs);
+        self.rests_until_ms =
+            facts.now_ms + REST_MS * (1 + facts.membership.holders_before(facts.shard) as u64);
+        self.follow(facts, successor);
+    }
+
+    /// Lets the node that a home has named follow it.
+    fn follow(&mut self, facts: &HolderFacts<'_>, successor: Option<NodeId>) {
+        if successor == Some(facts.own) {
+            self.want(facts.now_ms);
+        } else if let Some(successor) = successor {
+            self.rests_until_ms = self.rests_until_ms.max(facts.now_ms + SUCCESSION_MS);
+            self.named = Some((successor, facts.now_ms + SUCCESSION_MS));
+        }
+    }
+}
+
+impl HolderFacts<'_> {
+    /// True if this node could become the home.
+    fn can_stand(&self) -> bool {
+        let is_reached = |node: &&NodeId| **node == self.own || self.membership.is_connected(**node);
+        let electorates = self.membership.electorates(self.shard);
+        self.can_serve
+            && self.is_complete
+            && electorates
+                .iter()
+                .all(|nodes| nodes.iter().filter(is_reached).count() >= Level::Quorum.of(nodes.len()))
+    }
+
+    /// Returns the holder to which a home should hand over now.
+    fn successor(&self, claim: &Claim) -> Option<NodeId> {
+        let fit = claim.supporters(self.now_ms).filter(|(_, is_fit)| *is_fit && claim.tenure().is_some());
+        let best = fit.map(|(node, _)| node).min_by_key(|node| self.rank(*node))?;
+        (!self.can_serve || !self.is_well || self.rank(best).0 < self.rank(self.own).0).then_some(best)
+    }
+
+    /// Returns the sort key of a candidate. Lower ones go first.
+    fn rank(&self, node: NodeId) -> (usize, NodeId) {
+        (self.membership.map().map_or(0, |map| map.preference(node)), node)
+    }
+
+    fn tell_holders(&self, request: PromiseRequest, content: PromiseContent, outputs: &mut Vec<Output>) {
+        let holders = self.membership.connected_holders(self.shard);
+        outputs.extend(holders.into_iter().map(|to| self.send(to, request, content)));
+    }
+
+    fn send(&self, to: NodeId, request: PromiseRequest, content: PromiseContent) -> Output {
+        let message = PromiseMessage { shard: self.shard, request, content };
+        Output::Send { to, message: Message::Promise(message) }
+    }
+}

@@ -1,0 +1,47 @@
+//! The state to which a node returns if several deltas are undone.
+
+use super::Node;
+use super::shard::Shards;
+use crate::hlc::Clock;
+use crate::id::ShardId;
+use smallvec::SmallVec;
+
+/// The state of the node before some writes. The batch and the written replicas have savepoints of
+/// their own.
+pub(crate) struct BeforeWrites {
+    clock: Clock,
+    origins: usize,
+    applied: u64,
+    /// Number of fresh deltas.
+    fresh: usize,
+    /// The written shards, ascending.
+    shards: SmallVec<[ShardId; 8]>,
+}
+
+impl BeforeWrites {
+    pub(crate) fn new(node: &mut Node) -> BeforeWrites {
+        node.turn.batch.set_savepoint();
+        let (origins, fresh) = (node.origins.len(), node.fresh.count());
+        BeforeWrites { clock: node.clock, origins, applied: node.applied, fresh, shards: SmallVec::new() }
+    }
+
+    /// Sets the savepoint that a write to a shard needs.
+    pub(crate) fn save(&mut self, shards: &mut Shards, shard: ShardId) {
+        if let Err(at) = self.shards.binary_search(&shard) {
+            shards[shard].replica.set_savepoint();
+            self.shards.insert(at, shard);
+        }
+    }
+
+    /// Keeps or undoes the writes.
+    pub(crate) fn end(self, node: &mut Node, keeps: bool) {
+        node.turn.batch.end_savepoint(keeps);
+        self.shards.iter().for_each(|shard| node.shards[*shard].replica.end_savepoint(keeps));
+        if !keeps {
+            (node.clock, node.applied) = (self.clock, self.applied);
+            node.origins.truncate(self.origins);
+            node.fresh.truncate(self.fresh);
+            self.shards.into_iter().for_each(|shard| node.update_jobs(shard));
+        }
+    }
+}

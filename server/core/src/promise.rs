@@ -1,0 +1,108 @@
+//! The messages with which the holders of a shard choose the home of its queue databases.
+
+use crate::codec::{self, DecodeError, Encode, Reader};
+use crate::id::{NodeId, OriginId, ShardId};
+
+/// A message about the home of a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PromiseMessage {
+    /// The shard.
+    pub shard: ShardId,
+    /// The request that the message makes, answers or takes back.
+    pub request: PromiseRequest,
+    /// The content.
+    pub content: PromiseContent,
+}
+
+/// A node's request for promises.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PromiseRequest {
+    /// The run that asks.
+    pub run: OriginId,
+    /// The time of the request, in milliseconds of that run's monotonic clock.
+    pub asked_ms: u64,
+    /// The epoch since which levels count the same holders, as far as that run knows.
+    pub holders_since: u64,
+    /// Number of deltas that its replica has applied.
+    pub deltas: u64,
+    /// True if the run is the home already.
+    pub is_home: bool,
+}
+
+/// The content of a [`PromiseMessage`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PromiseContent {
+    /// The sender asks for a promise.
+    Ask,
+    /// The sender promises to support no other run for a while.
+    Promise {
+        /// True if the sender could be the next home.
+        is_fit: bool,
+    },
+    /// The sender has promised another node, which is the home.
+    Redirect(NodeId),
+    /// The sender gives back the promises for this request and all earlier ones.
+    Release {
+        /// The holder that should be the next home.
+        successor: Option<NodeId>,
+    },
+}
+
+impl PromiseMessage {
+    /// True if the message may leave before its turn is durable. Those that let a new home begin
+    /// must wait, until this node's clients know that it is none any more.
+    pub fn is_early(&self) -> bool {
+        match self.content {
+            PromiseContent::Ask | PromiseContent::Redirect(_) => true,
+            PromiseContent::Promise { .. } => self.request.is_home,
+            PromiseContent::Release { .. } => false,
+        }
+    }
+}
+
+const ASK: u8 = 1;
+const PROMISE: u8 = 2;
+const REDIRECT: u8 = 3;
+const RELEASE: u8 = 4;
+
+impl Encode for PromiseMessage {
+    fn encode(&self, out: &mut alloc::vec::Vec<u8>) {
+        let PromiseRequest { run, asked_ms, holders_since, deltas, is_home } = self.request;
+        codec::put_varint(out, self.shard.0.into());
+        out.extend(run.0.to_be_bytes());
+        [asked_ms, holders_since, deltas].into_iter().for_each(|number| codec::put_varint(out, number));
+        out.push(is_home.into());
+        match self.content {
+            PromiseContent::Ask => out.push(ASK),
+            PromiseContent::Promise { is_fit } => out.extend([PROMISE, is_fit.into()]),
+            PromiseContent::Redirect(home) => {
+                out.push(REDIRECT);
+                out.extend(home.0.to_be_bytes());
+            }
+            PromiseContent::Release { successor } => {
+                out.extend([RELEASE, successor.is_some().into()]);
+                out.extend(successor.iter().flat_map(|node| node.0.to_be_bytes()));
+            }
+        }
+    }
+
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let node = |input: &mut Reader<'_>| input.array().map(|bytes| NodeId(u128::from_be_bytes(bytes)));
+        let shard = ShardId(u16::try_from(input.varint()?).map_err(|_| DecodeError::Number)?);
+        let request = PromiseRequest {
+            run: OriginId(input.u64()?),
+            asked_ms: input.varint()?,
+            holders_since: input.varint()?,
+            deltas: input.varint()?,
+            is_home: input.flag()?,
+        };
+        let content = match input.u8()? {
+            ASK => PromiseContent::Ask,
+            PROMISE => PromiseContent::Promise { is_fit: input.flag()? },
+            REDIRECT => PromiseContent::Redirect(node(input)?),
+            RELEASE => PromiseContent::Release { successor: input.flag()?.then(|| node(input)).transpose()? },
+            tag => return Err(DecodeError::Tag { what: "message about a promise", tag }),
+        };
+        Ok(PromiseMessage { shard, request, content })
+    }
+}

@@ -1,0 +1,78 @@
+//! The homes of the queue databases, as all threads see them.
+
+use super::clock;
+use meridian_core::id::ShardId;
+use meridian_core::name::{Bucket, DATABASES, DATABASES_ALL, ShardCount};
+use meridian_core::node::HomeState;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::watch;
+
+/// Minimum time between two notes to the driver that a home is needed, in milliseconds.
+const WANT_INTERVAL_MS: u64 = 250;
+
+/// The shards that have queue databases.
+pub struct HomeStates(BTreeMap<ShardId, KnownHome>);
+
+/// The home of one shard.
+#[derive(Default)]
+pub(crate) struct KnownHome {
+    /// The newest state that is durable.
+    pub(crate) state: watch::Sender<HomeState>,
+    /// The buckets of its databases, for the log.
+    names: Vec<String>,
+    /// The time of the next note that it is needed, in milliseconds.
+    next_want_ms: AtomicU64,
+}
+
+impl HomeStates {
+    pub(crate) fn new(shards: ShardCount) -> HomeStates {
+        let mut homes = BTreeMap::<_, KnownHome>::new();
+        for bucket in (DATABASES..DATABASES_ALL).map(Bucket::of_database) {
+            homes.entry(shards.shard_of_queue(&bucket)).or_default().names.push(bucket.as_str().into());
+        }
+        HomeStates(homes)
+    }
+
+    /// Returns the home of a shard that has a queue database.
+    pub(crate) fn of(&self, shard: ShardId) -> &KnownHome {
+        &self.0[&shard]
+    }
+
+    /// Returns the number of queue databases whose home this node is, or still hands over.
+    pub(crate) fn count_own(&self) -> usize {
+        self.0
+            .values()
+            .filter(|home| home.state.borrow().tenure.until_ms > 0)
+            .map(|home| home.names.len())
+            .sum()
+    }
+
+    /// Publishes a state, and logs the beginning and the end of a tenure.
+    pub(super) fn set(&self, shard: ShardId, state: HomeState) {
+        let KnownHome { state: known, names, .. } = self.of(shard);
+        let (before, tenure) = (known.send_replace(state).tenure, state.tenure);
+        if before.until_ms > 0 && (tenure.until_ms == 0 || tenure.id != before.id) {
+            if before.is_open && before.until_ms <= clock::mono_ms() {
+                tracing::warn!(
+                    "no longer the home of {}: a majority has not answered in time",
+                    names.join(", ")
+                );
+            } else {
+                tracing::info!("no longer the home of {}", names.join(", "));
+            }
+        }
+        if tenure.id != before.id {
+            tracing::info!("this node is the home of {}", names.join(", "));
+        }
+    }
+}
+
+impl KnownHome {
+    /// Returns true if it is time to tell the driver again that clients need this home.
+    pub(crate) fn is_want_due(&self) -> bool {
+        let now_ms = clock::mono_ms();
+        let next = |due_ms| (now_ms >= due_ms).then_some(now_ms + WANT_INTERVAL_MS);
+        self.next_want_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+    }
+}

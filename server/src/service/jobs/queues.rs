@@ -1,0 +1,92 @@
+//! Sending a job to the home of its queue database.
+
+use super::written::WrittenShards;
+use crate::service::error::ServiceError;
+use crate::service::forward::frames::PeerCall;
+use crate::service::queues::{QueueHome, SEARCH_TIME};
+use crate::service::reply::JobReply;
+use crate::service::request::HomeCall;
+use crate::service::state::Service;
+use meridian_api::error::{Code, Outcome};
+use meridian_core::id::ShardId;
+use meridian_core::name::Bucket;
+use meridian_core::types::Refusal;
+use meridian_redis::job::Job;
+use meridian_redis::reply::Reply;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Time after which a holder that finds no home also asks the other holders. They may reach more.
+const ALONE_TIME: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(25);
+
+impl Service {
+    /// Does the work of [`Service::run_job`] for the units of one queue database.
+    pub(super) async fn run_queue_job(
+        &self,
+        database: u8,
+        job: &mut Job,
+        written: &mut WrittenShards,
+    ) -> Result<Vec<Reply>, ServiceError> {
+        let (shard, began) = (self.shards.shard_of_queue(&Bucket::of_database(database)), Instant::now());
+        for attempt in 0.. {
+            // A node that stops waits until this is dropped.
+            let routes = self.homes.routes.load_full();
+            let asks_others = !self.serves(shard) || began.elapsed() > ALONE_TIME && attempt % 2 == 1;
+            let holders = routes.of(Some(shard)).iter().filter(|holder| holder.id != self.peers.own());
+            let turn = if self.serves(shard) { attempt / 2 } else { attempt };
+            let ran = match holders.cycle().nth(turn).filter(|_| asks_others) {
+                Some(holder) => {
+                    self.run_at(holder.id, job, |job| PeerCall::HomeJob(HomeCall { job, may_pass_on: true }))
+                        .await
+                }
+                None => self.run_as_holder(shard, job, true).await,
+            };
+            drop(routes);
+            match ran {
+                Ok(JobReply { replies, written: deltas }) => {
+                    written.add(deltas);
+                    return Ok(replies);
+                }
+                Err(error) if error.problem.outcome != Outcome::NotApplied => return Err(error),
+                Err(error) if began.elapsed() >= SEARCH_TIME => {
+                    let is_of_home = error.problem.code == Code::NotReady;
+                    let detail = if is_of_home { Refusal::NoHome.to_string() } else { error.problem.detail };
+                    return Ok(job
+                        .units
+                        .drain(..)
+                        .map(|_| Reply::error(format!("TRYAGAIN {detail}")))
+                        .collect());
+                }
+                Err(_) => sleep(RETRY_INTERVAL).await,
+            }
+        }
+        unreachable!("the search ends in time")
+    }
+
+    /// Runs a job if this node is the home. Otherwise passes it on, if it `may_pass_on`.
+    pub(super) async fn run_as_holder(
+        &self,
+        shard: ShardId,
+        job: &mut Job,
+        may_pass_on: bool,
+    ) -> Result<JobReply, ServiceError> {
+        if !self.serves(shard) {
+            return Err(ServiceError::not_served());
+        }
+        if !self.homes.has_served.load(Ordering::Relaxed) {
+            self.homes.has_served.store(true, Ordering::Relaxed);
+        }
+        match self.queue_home(shard).await? {
+            QueueHome::Here(tenure) => {
+                self.check_ready()?;
+                self.run_in_queue(job, tenure).await
+            }
+            QueueHome::At(home) if may_pass_on => {
+                self.run_at(home, job, |job| PeerCall::HomeJob(HomeCall { job, may_pass_on: false })).await
+            }
+            QueueHome::At(_) => Err(Refusal::NoHome.into()),
+        }
+    }
+}

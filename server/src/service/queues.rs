@@ -1,0 +1,134 @@
+//! The way of a call to the home of a queue database, and the wait for a majority there.
+//!
+//! Only holders know the home. Other nodes send their calls to a holder, which passes them on.
+
+use super::error::ServiceError;
+use super::forward::remote::Attempt;
+use super::forward::wire::Wire;
+use super::reply::{Reached, Served};
+use super::state::Service;
+use crate::node::clock;
+use meridian_api::error::{Code, Outcome};
+use meridian_core::id::{NodeId, ShardId};
+use meridian_core::node::{HomeState, Input, Level};
+use meridian_core::types::Refusal;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Time for which a call looks for the home. It is longer than a fail-over.
+pub(super) const SEARCH_TIME: Duration = Duration::from_secs(5);
+/// Time between two attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(25);
+/// Maximum time for which a node waits for a home to be chosen, before it refuses an attempt.
+const CHOICE_TIME_MAX: Duration = Duration::from_millis(500);
+/// Maximum time for which a reply waits for a majority. Then the outcome is unknown.
+const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The home of a queue database.
+pub(super) enum QueueHome {
+    /// This node, in a tenure.
+    Here(OwnTenure),
+    /// Another node.
+    At(NodeId),
+}
+
+/// The tenure in which a call has begun at this node.
+#[derive(Clone, Copy)]
+pub(super) struct OwnTenure {
+    pub(super) shard: ShardId,
+    id: u64,
+}
+
+impl Service {
+    /// Returns the home of a shard that this node holds, and lets one be chosen if there is none.
+    ///
+    /// # Errors
+    /// This node knows of none.
+    pub(super) async fn queue_home(&self, shard: ShardId) -> Result<QueueHome, ServiceError> {
+        let known = self.node.queue_homes.of(shard);
+        if known.is_want_due() {
+            self.node.try_send(Input::WantHome(shard));
+        }
+        let home = |state: &HomeState| {
+            let own = OwnTenure { shard, id: state.tenure.id };
+            state
+                .tenure
+                .admits(clock::mono_ms())
+                .then_some(QueueHome::Here(own))
+                .or(state.other.map(QueueHome::At))
+        };
+        let (mut states, mut found) = (known.state.subscribe(), None);
+        let chosen = states.wait_for(|state| {
+            found = home(state);
+            found.is_some()
+        });
+        drop(timeout(CHOICE_TIME_MAX, chosen).await);
+        found.ok_or_else(|| Refusal::NoHome.into())
+    }
+
+    /// Returns the home of a shard, if this node knows it.
+    pub(super) fn known_queue_home(&self, shard: ShardId) -> Option<NodeId> {
+        let state = *self.node.queue_homes.of(shard).state.borrow();
+        state.tenure.admits(clock::mono_ms()).then(|| self.peers.own()).or(state.other)
+    }
+
+    /// Returns the tenure in which a call of a peer may run here.
+    pub(super) async fn own_tenure(&self, shard: ShardId) -> Result<OwnTenure, ServiceError> {
+        match self.queue_home(shard).await? {
+            QueueHome::Here(tenure) => Ok(tenure),
+            QueueHome::At(_) => Err(Refusal::NoHome.into()),
+        }
+    }
+
+    /// Waits until a majority has all that this node shows now.
+    ///
+    /// # Errors
+    /// The tenure has ended before that, so another home may have decided otherwise.
+    pub(super) async fn confirm(&self, OwnTenure { shard, id }: OwnTenure) -> Result<(), ServiceError> {
+        let deltas = self.node.with_published(|published| published.replicas.vector(shard).deltas());
+        let (mut states, mut verdict) = (self.node.queue_homes.of(shard).state.subscribe(), None);
+        let decided = states.wait_for(|state| {
+            verdict = state.tenure.confirms(id, deltas);
+            verdict.is_some()
+        });
+        drop(timeout(CONFIRMATION_TIME_MAX, decided).await);
+        if verdict != Some(true) {
+            let detail = "a majority has not confirmed the home of the queue database: read the key to see the outcome";
+            return Err(ServiceError::new(Code::OutcomeUnknown, detail));
+        }
+        Ok(())
+    }
+
+    /// Returns the level of a call that is confirmed.
+    pub(super) fn reached_in_queue(&self, shard: ShardId) -> Reached {
+        let (own, region) = (self.peers.own(), &self.state.region);
+        let acks =
+            self.node.membership().reachable(own, region, shard, Level::Quorum, clock::mono_ms()).wanted;
+        Reached::Level { level: Level::Quorum, acks }
+    }
+
+    /// Has the home answer a call: by `here` if it is this node, and otherwise by a `frame`.
+    pub(super) async fn at_queue_home<T: Wire, F: Future<Output = Result<Served<T>, ServiceError>>>(
+        &self,
+        shard: ShardId,
+        frame: impl Fn() -> Vec<u8>,
+        here: impl Fn(OwnTenure) -> F,
+    ) -> Served<T> {
+        let deadline = Instant::now() + SEARCH_TIME;
+        loop {
+            let served = match self.queue_home(shard).await {
+                Ok(QueueHome::Here(tenure)) => here(tenure).await.unwrap_or_else(Served::from),
+                Ok(QueueHome::At(home)) => Attempt::at_home(self, home).ask(&frame()).await,
+                Err(error) => error.into(),
+            };
+            let passes = |error: &ServiceError| {
+                error.problem.code == Code::NotReady && error.problem.outcome == Outcome::NotApplied
+            };
+            if !served.result.as_ref().is_err_and(passes) || Instant::now() >= deadline || !self.serves(shard)
+            {
+                return served;
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! The homes of queue databases. The simulator checks them under faults.
+
+use meridian_core::codec::Encode as _;
+use meridian_core::message::Message;
+use meridian_core::node::{Config, HomeState, Input, Now, Output};
+use meridian_core::planted::{Bug, Planted};
+use meridian_core::types::Refusal;
+use meridian_redis::command::Command;
+use meridian_redis::job::{Job, Next, Run, Unit};
+use meridian_redis::terms::Terms;
+use meridian_tests::lab::{Lab, SHARD, config, node_id};
+
+fn state(lab: &Lab, at: usize) -> HomeState {
+    let of_node = |(from, output): &(usize, Output)| match output {
+        Output::Home { state, .. } if *from == at => Some(*state),
+        _ => None,
+    };
+    lab.news.iter().rev().find_map(of_node).unwrap_or_default()
+}
+
+fn homes(lab: &Lab) -> Vec<usize> {
+    (0..lab.members.len()).filter(|at| state(lab, *at).tenure.admits(lab.now_ms)).collect()
+}
+
+/// Lets time pass, while some nodes hear nothing and are not heard.
+fn pass(lab: &mut Lab, ms: u64, silent: &[usize]) {
+    let most = pass_losing(lab, ms, |from, to, _| silent.contains(&from) || silent.contains(&to));
+    assert!(most <= 1, "two homes before {} ms", lab.now_ms);
+}
+
+/// Lets time pass, while some messages are lost. Returns the highest number of homes at one time.
+fn pass_losing(lab: &mut Lab, ms: u64, is_lost: impl Fn(usize, usize, Message) -> bool) -> usize {
+    let mut most = 0;
+    for _ in 0..ms / 100 {
+        lab.tick_all(100);
+        for to in (0..8).flat_map(|_| 0..lab.members.len()).collect::<Vec<_>>() {
+            let mut messages = lab.take_messages(to);
+            messages
+                .retain(|(from, bytes)| !is_lost(*from, to, Message::from_bytes(bytes).expect("a message")));
+            lab.deliver(to, messages);
+        }
+        most = most.max(homes(lab).len());
+    }
+    most
+}
+
+/// Returns nodes that all have clients, and of which the first is the home.
+fn with_home(count: usize, bug: Option<Bug>) -> Lab {
+    let mut lab = Lab::with(count, Config { planted: bug.map(Planted::bug).unwrap_or_default(), ..config() });
+    lab.step_ms = 0;
+    lab.name_members();
+    crate::commands::say(&mut lab, 0, "SET other 1");
+    pass(&mut lab, 4_000, &[]);
+    (0..count).for_each(|at| drop(lab.step(at, Input::WantHome(SHARD))));
+    pass(&mut lab, 500, &[]);
+    assert_eq!(homes(&lab), [0]);
+    lab
+}
+
+/// Runs commands, which `;` separates, as a job for the database 16.
+fn run(lab: &mut Lab, at: usize, lines: &str) -> Run {
+    let unit = |line: &str| {
+        Unit::Command(Command::new(16, line.split_whitespace().map(Vec::from).collect()).expect("a command"))
+    };
+    let mut run = Run::new(Job {
+        units: lines.split(';').map(unit).collect(),
+        terms: Terms::unlimited(1 << 20).into(),
+        shards: None,
+    });
+    let (now, member) = (Now { mono_ms: lab.now_ms, wall_ms: lab.now_ms }, &mut lab.members[at]);
+    member
+        .node
+        .transaction(now, &member.disk, |it| run.step(it, &crate::commands::Nobody))
+        .expect("the disk works");
+    lab.step(at, Input::Round);
+    run
+}
+
+#[test]
+fn only_the_home_writes_and_only_a_job_that_removes_is_answered_at_once() {
+    let lab = &mut with_home(3, None);
+    assert_eq!(run(lab, 1, "RPUSH l a").next(), Next::Refused(Refusal::NoHome));
+    assert_eq!(state(lab, 1).other, Some(node_id(0)));
+    assert!(
+        run(lab, 0, "RPUSH l a b c d; ZADD z 1 a 2 b; SADD s a b; HSET h a 1 b 2; SET k v; EXPIRE l 99")
+            .needs_copies()
+    );
+    for line in ["LPOP l", "ZPOPMIN z", "SPOP s", "HDEL h a", "GETDEL k"] {
+        assert!(!run(lab, 0, line).needs_copies(), "{line}");
+    }
+    for line in ["LLEN l", "LPOP none", "EXPIRE l 999", "LMOVE l m LEFT LEFT", "LPOP l; SET k v"] {
+        assert!(run(lab, 0, line).needs_copies(), "{line}");
+    }
+}
+
+#[test]
+fn a_home_that_is_cut_off_confirms_nothing_and_another_follows_within_four_seconds() {
+    let lab = &mut with_home(5, None);
+    run(lab, 0, "RPUSH l a");
+    let (id, deltas) = (state(lab, 0).tenure.id, lab.replica(0).vector().deltas());
+    pass(lab, 1_000, &[0]);
+    assert_eq!(state(lab, 0).tenure.confirms(id, deltas), None);
+    pass(lab, 3_000, &[0]);
+    assert_eq!(homes(lab), [1]);
+    pass(lab, 4_000, &[]);
+    assert_eq!((homes(lab), lab.vector(0)), (vec![1], lab.vector(1)));
+    assert_eq!(state(lab, 0).tenure.confirms(id, deltas), Some(false));
+}
+
+#[test]
+fn a_home_that_stops_or_is_slow_confirms_its_writes_and_hands_over_at_once() {
+    for input in [Input::Retire, Input::SlowSyncs(400)] {
+        let lab = &mut with_home(3, None);
+        pass(lab, 1_000, &[]);
+        run(lab, 0, "RPUSH l a");
+        let (id, deltas) = (state(lab, 0).tenure.id, lab.replica(0).vector().deltas());
+        lab.step(0, input);
+        pass(lab, 200, &[]);
+        assert_eq!((homes(lab), state(lab, 0).tenure.confirms(id, deltas)), (vec![1], Some(true)));
+        pass(lab, 5_000, &[]);
+        assert_eq!(homes(lab), [1]);
+    }
+}
+
+#[test]
+fn a_database_without_clients_has_no_home() {
+    let lab = &mut with_home(3, None);
+    pass(lab, 61_000, &[]);
+    assert_eq!((homes(lab), state(lab, 1).other), (vec![], None));
+}
+
+#[test]
+fn a_holder_that_has_forgotten_its_promise_helps_no_second_home() {
+    for bug in [None, Some(Bug::PromiseAfterStart)] {
+        let lab = &mut with_home(3, bug);
+        pass(lab, 4_000, &[1]);
+        crate::wipes::restart(lab, 2);
+        let most = pass_losing(lab, 5_000, |from, to, _| from == 0 || to == 0);
+        assert_eq!((most, homes(lab)), (1 + usize::from(bug.is_some()), vec![1]));
+    }
+}
+
+#[test]
+fn a_new_home_serves_only_with_the_confirmed_writes() {
+    for bug in [None, Some(Bug::HomeLacksWrites)] {
+        let lab = &mut with_home(3, bug);
+        run(lab, 0, "RPUSH l a");
+        pass(lab, 500, &[1]);
+        let tenure = state(lab, 0).tenure;
+        assert_eq!(tenure.confirms(tenure.id, lab.replica(0).vector().deltas()), Some(true));
+        pass_losing(lab, 5_000, |from, to, it| from == 0 || to == 0 || matches!(it, Message::Missing { .. }));
+        assert_eq!(homes(lab).iter().any(|home| lab.vector(*home) != lab.vector(0)), bug.is_some());
+        pass(lab, 10_000, &[0]);
+        assert_eq!((homes(lab).len(), lab.vector(1)), (1, lab.vector(0)));
+    }
+}

@@ -1,0 +1,54 @@
+//! Deltas that replicate together, also to a slow or full peer.
+
+use crate::commands::{counted, say};
+use crate::wipes::{all_say, fill};
+use meridian_core::name::ShardCount;
+use meridian_core::node::{Config, Input, Room};
+use meridian_core::planted::{Bug, Planted};
+use meridian_tests::lab::config;
+
+#[test]
+fn a_key_that_is_stored_anew_is_never_absent_at_a_peer_that_pulls_in_small_parts() {
+    assert_eq!(pulled_states(Planted::default()), ["1: a b", "2: a b", "2: b c"]);
+    assert!(pulled_states(Planted::bug(Bug::UnitDivided)).contains(&"2: ".into()));
+}
+
+/// Returns the states that a peer shows while it pulls a MULTI.
+fn pulled_states(planted: Planted) -> Vec<String> {
+    let lab = &mut counted(2, Config { pull_bytes_max: 1, planted, ..config() });
+    say(lab, 0, "RPUSH l a b");
+    lab.exchange_all();
+    say(lab, 0, "SET other 2; DEL l; RPUSH l b; RPUSH l c; SET last 1");
+    drop(lab.take_messages(1));
+    let mut shown = Vec::new();
+    while say(lab, 1, "EXISTS last") == "0" {
+        assert!(shown.len() < 100, "the peer does not catch up");
+        lab.tick_all(100);
+        lab.carry(1, 0);
+        lab.carry(0, 1);
+        shown.push(format!("{}: {}", say(lab, 1, "GET other"), say(lab, 1, "LRANGE l 0 -1")));
+    }
+    shown.dedup();
+    shown
+}
+
+#[test]
+fn a_full_peer_takes_both_halves_of_a_move_and_of_a_large_trim() {
+    let lab = &mut counted(2, Config { shards: ShardCount::new(8).unwrap(), ..config() });
+    fill(lab, "RPUSH l #", 0..21_000);
+    lab.exchange_all();
+    (0..2).for_each(|at| drop(lab.step(at, Input::Room(Room::Removals))));
+    for line in ["LTRIM l -4 -1", "LMOVE l taken LEFT RIGHT", "LMOVE l {l}taken LEFT RIGHT", "LPOP l"] {
+        say(lab, 0, line);
+        lab.exchange_all();
+    }
+    all_say(
+        lab,
+        &[("LRANGE l 0 -1", "20999"), ("LRANGE taken 0 -1", "20996"), ("LRANGE {l}taken 0 -1", "20997")],
+    );
+    // A deletion that only makes way for more data waits with it.
+    lab.step(0, Input::Room(Room::Enough));
+    say(lab, 0, "DEL l; RPUSH l new");
+    lab.exchange_all();
+    assert_eq!(say(lab, 1, "LRANGE l 0 -1"), "20999");
+}

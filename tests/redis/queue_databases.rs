@@ -1,0 +1,206 @@
+//! The databases 16 to 31: one home for all regions.
+
+use crate::setup::{connect_all, expect, repeat_until, spread, start};
+use meridian_harness::resp::{Connection, Frame, encode, encode_line};
+use meridian_harness::{Cluster, Scratch, conditions, wait_until};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread;
+
+const REGIONS: [&str; 3] = ["--shards=8 --region=eu", "--shards=8 --region=us", "--shards=8 --region=ap"];
+
+fn connect(cluster: &Cluster) -> Vec<Connection> {
+    let mut connections = connect_all(cluster);
+    connections.iter_mut().for_each(|connection| repeat_until(connection, "SELECT 16", "OK"));
+    connections
+}
+
+fn home(cluster: &Cluster) -> usize {
+    let find = || {
+        cluster.nodes.iter().position(|node| node.metric("meridian_queue_homes").is_ok_and(|count| count > 0))
+    };
+    wait_until(|| find().is_some(), || "the database has no home".into());
+    find().expect("the home stays")
+}
+
+#[test]
+fn all_nodes_show_one_database_with_spread_data_and_over_http() {
+    let scratch = Scratch::new("queue-spread");
+    let cluster = spread(&scratch);
+    let mut connections = connect(&cluster);
+    for (count, at) in (1..).zip(0..connections.len()) {
+        let connection = &mut connections[at];
+        expect(
+            connection,
+            &format!("INCR n -> {count}; MULTI; RPUSH a x; LMOVE a b LEFT LEFT; EXEC; LLEN b -> {count}"),
+        );
+        let pushed = cluster.request(at, "POST", "/v1/kv/queue:16/h", r#"{"op":"push","value":1}"#).unwrap();
+        assert_eq!((pushed.status, &pushed.json()["count"]), (200, &json!(count)), "{}", pushed.text());
+        assert_eq!(pushed.header("meridian-consistency"), Some("quorum; acks=2"));
+        let ops = ["queue:16", "plain", "queue:17"]
+            .map(|bucket| json!({"bucket": bucket, "key": "k", "put": count}));
+        let batch = cluster.request(at, "POST", "/v1/batch", &json!({ "ops": ops }).to_string()).unwrap();
+        assert!(batch.status == 200 && !batch.text().contains("code"), "{}", batch.text());
+        expect(
+            &mut connections[(at + 1) % 4],
+            &format!(r#"GET k -> "{count}"; LLEN h -> {count}; DBSIZE -> 4"#),
+        );
+    }
+    let [waiting, writer, ..] = &mut connections[..] else { unreachable!() };
+    waiting.send(&encode_line("BLPOP one other 0")).unwrap();
+    expect(writer, "RPUSH other job");
+    assert_eq!(waiting.receive().unwrap().to_string(), r#"["other", "job"]"#);
+    expect(
+        writer,
+        r#"FLUSHALL; KEYS * -> ["b", "h", "k", "n"]; CONFIG GET databases -> ["databases", "32"]"#,
+    );
+    assert!(writer.say("INFO keyspace").contains("db16:keys=4,"));
+    expect(writer, "FLUSHDB; DBSIZE -> 0; SELECT 17; DBSIZE -> 1");
+}
+
+#[test]
+fn a_unit_keeps_to_its_database_and_to_16_mib() {
+    let scratch = Scratch::new("queue-limits");
+    let cluster = start(&scratch, &[""]);
+    let connection = &mut connect(&cluster)[0];
+    let crosses = "-> -ERR a command, MULTI or script cannot use a queue database…";
+    expect(
+        connection,
+        &format!("SET k v; MOVE k 0 {crosses}; COPY k k DB 17 {crosses}; SELECT 32 -> -ERR DB index…"),
+    );
+    expect(
+        connection,
+        &format!("MULTI; DEL k; SELECT 0; SET k w; EXEC {crosses}; SELECT 16; WATCH k; SELECT 0"),
+    );
+    expect(connection, &format!("MULTI; SET k w; EXEC {crosses}; EXISTS k -> 0; SELECT 16"));
+    for (script, error) in [
+        (
+            "redis.call('DEL', 'k') redis.call('SELECT', 0) redis.call('GET', 'k')",
+            "cannot use a queue database",
+        ),
+        (
+            "redis.call('DEL', 'k') for i = 1, 17 do redis.call('SET', i, string.rep('v', 2^20)) end",
+            "may write 16 MiB",
+        ),
+    ] {
+        let reply = connection.call(&["EVAL", script, "0"]).to_string();
+        assert!(reply.contains(error), "{reply}");
+    }
+    expect(connection, r#"KEYS * -> ["k"]"#);
+    let policy = cluster.nodes[0].request_as_admin("PUT", "/v1/buckets/queue:16", r#"{"ttl":"1h"}"#).unwrap();
+    assert_eq!(policy.field("code"), "bucket_invalid");
+}
+
+#[test]
+fn there_is_no_queue_database_before_the_version_switch() {
+    let scratch = Scratch::new("queue-held");
+    let cluster = start(&scratch, &["--hold-version"]);
+    let connection = &mut cluster.nodes[0].redis_client();
+    expect(connection, "SELECT 16 -> -ERR DB index is out of range: not all nodes are upgraded…");
+    expect(
+        connection,
+        r#"MULTI; SELECT 16; SET k v; EXEC; GET k -> "v"; CONFIG GET databases -> ["databases", "16"]"#,
+    );
+    for (method, target) in
+        [("PUT", "/v1/kv/queue:16/k"), ("GET", "/v1/kv/queue:16/k"), ("GET", "/v1/kv/queue:16")]
+    {
+        assert_eq!(
+            cluster.nodes[0].request(method, target, &[], b"").unwrap().field("code"),
+            "not_available",
+            "{target}"
+        );
+    }
+}
+
+#[test]
+fn a_lock_has_one_holder_through_a_cut_and_a_minority_is_told_to_try_again() {
+    let scratch = Scratch::new("queue-cut");
+    let cluster = start(&scratch, &REGIONS);
+    cluster.wait_healthy().unwrap();
+    let mut connections = connect(&cluster);
+    repeat_until(&mut connections[0], "SET held first NX EX 600", "OK");
+    let old = home(&cluster);
+    let [one, other] = [1, 2].map(|step| (old + step) % 3);
+    // A third node reaches both ends.
+    cluster.cut(old, &[one]).unwrap();
+    cluster.nodes[one].wait_connected(1).unwrap();
+    expect(&mut connections[one], "SET held second NX -> nil");
+    cluster.cut_off(old).unwrap();
+    cluster.wait_alone(old).unwrap();
+    repeat_until(&mut connections[other], "SET free second NX", "OK");
+    expect(&mut connections[one], "SET held second NX -> nil; SET free third NX -> nil");
+    expect(
+        &mut connections[old],
+        "SET free first NX -> -TRYAGAIN the queue database has no home…; SELECT 0; SET merges 1",
+    );
+    cluster.heal(old).unwrap();
+    cluster.wait_converged().unwrap();
+    expect(&mut connections[old], r#"SELECT 16; MGET held free -> ["first", "second"]"#);
+}
+
+#[test]
+fn producers_in_three_regions_get_each_number_once_through_restarts_new_disks_and_a_kill() {
+    let scratch = Scratch::new("queue-producers");
+    let mut cluster = start(&scratch, &REGIONS);
+    cluster.wait_healthy().unwrap();
+    let addresses: Vec<_> = cluster.nodes.iter().map(|node| node.redis()).collect();
+    let (is_done, answers) = (&AtomicBool::new(false), &AtomicUsize::new(0));
+    let add = "local n = redis.call('INCR', 'n') redis.call('RPUSH', 'jobs', ARGV[1]) return n";
+    let produce = |(producer, address)| {
+        let (mut answered, mut job) = (Vec::new(), 0);
+        let mut add_until_error = || -> anyhow::Result<()> {
+            let mut connection = Connection::try_open(address)?;
+            anyhow::ensure!(
+                connection.pipeline(&["SELECT 16"])?[0].to_string() == "OK",
+                "the node is loading"
+            );
+            while !is_done.load(Ordering::Relaxed) {
+                job += 1;
+                let name = format!("{producer}-{job}");
+                connection.send(&encode(&["EVAL", add, "0", &name]))?;
+                if let Frame::Integer(number) = connection.receive()? {
+                    answered.push((number, name));
+                    answers.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+            Ok(())
+        };
+        while !is_done.load(Ordering::Relaxed) {
+            wait_until(
+                || is_done.load(Ordering::Relaxed) || std::net::TcpStream::connect(address).is_ok(),
+                || "no node".into(),
+            );
+            let _broken = add_until_error();
+        }
+        answered
+    };
+    let answered: Vec<_> = thread::scope(|scope| {
+        let producers: Vec<_> =
+            (0..).zip(addresses).map(|it: (u8, _)| scope.spawn(move || produce(it))).collect();
+        let faults = scope.spawn(|| {
+            let goes_on = || {
+                let before = answers.load(Ordering::Relaxed);
+                wait_until(|| answers.load(Ordering::Relaxed) > before + 50, || "no job is added".into());
+            };
+            goes_on();
+            conditions::restart_in_turn(&mut cluster).unwrap();
+            goes_on();
+            conditions::replace_disks(&mut cluster).unwrap();
+            goes_on();
+            let killed = home(&cluster);
+            cluster.nodes[killed].kill().unwrap();
+            goes_on();
+            cluster.nodes[killed].restart().unwrap();
+        });
+        let ended = faults.join();
+        is_done.store(true, Ordering::Relaxed);
+        ended.unwrap();
+        producers.into_iter().flat_map(|producer| producer.join().unwrap()).collect()
+    });
+    let numbers: BTreeSet<_> = answered.iter().map(|(number, _)| number).collect();
+    assert_eq!(numbers.len(), answered.len(), "a number was given twice");
+    let jobs: BTreeSet<_> =
+        connect(&cluster)[0].ask("LRANGE jobs 0 -1").items().iter().map(Frame::text).collect();
+    assert_eq!(answered.iter().find(|(_, job)| !jobs.contains(job)), None, "an answered job is lost");
+}
