@@ -43,6 +43,8 @@ pub struct StatusDetails {
     pub is_admitted: bool,
     /// Number of its shards that its disk never had completely.
     pub incomplete_shards: usize,
+    /// Number of its shards that are out of service while a large repair is installed.
+    pub installing_shards: usize,
     /// True if its copy of the strong keys is missing or old.
     pub lacks_strong_keys: bool,
     /// The most origins that one of its replicas lists.
@@ -123,6 +125,7 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
         map_hash,
         is_admitted,
         incomplete_shards,
+        installing_shards: shared.node.published().replicas.installing(),
         lacks_strong_keys,
         lost_shards: membership.readiness().lost_shards(),
         not_serving: membership.readiness().reason().or(refusal),

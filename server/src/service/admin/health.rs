@@ -58,7 +58,7 @@ fn health(
     let standing = details.map(|details| Standing {
         map_hash: details.map_hash,
         is_admitted: details.is_admitted,
-        incomplete_shards: details.incomplete_shards,
+        incomplete_shards: details.incomplete_shards.max(details.installing_shards),
         lacks_strong_keys: details.lacks_strong_keys,
         origins: details.origins,
     });
@@ -83,7 +83,25 @@ fn health(
         is_disk_full: status.disk_full,
         is_certificate_expired: details.certificate_left_s.is_some_and(i64::is_negative),
         disk_wait_ms: details.disk_wait_ms,
-        damaged_shards: status.out_of_service,
+        damaged_shards: status.out_of_service.saturating_sub(details.installing_shards),
         lost_shards: details.lost_shards,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_shard_that_installs_a_repair_is_incomplete_and_not_damaged() {
+        let status = json!({"links": [], "unconfirmed": 0, "out_of_service": 3, "copying": false,
+            "disk_full": false, "data_bytes": 0});
+        let member = json!({"name": "n1", "id": uuid::Uuid::nil(), "region": "eu", "role": "data", "address": "",
+            "state": "", "voter": true, "shards": 3, "status": status});
+        let details = StatusDetails { installing_shards: 2, ..StatusDetails::default() };
+        let health =
+            health(&serde_json::from_value(member).unwrap(), Some(&details), &BTreeMap::new()).unwrap();
+        assert_eq!((health.damaged_shards, health.standing.unwrap().incomplete_shards), (1, 2));
+    }
 }
