@@ -38,7 +38,7 @@ fn an_import_copies_a_live_redis_and_follows_its_changes() {
         (format!("{reader} --to redis://{from}"), 1, "the same server"),
         (format!("{reader} --to redis://{}", cluster.nodes[0].address()), 1, "check the port"),
         (format!("redis://{} --to redis://{from}", cluster.nodes[0].redis()), 1, "it is a Meridian node"),
-        (format!("{reader}/0 {to}/16"), 1, "cannot use database 16"),
+        (format!("{reader}/0 {to}/32"), 1, "cannot use database 32"),
         (format!("{reader}/first {to}"), 2, "the database is not a number"),
         (format!("{reader} {reader}"), 2, "--to redis://NODE"),
     ] {
