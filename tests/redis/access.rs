@@ -47,7 +47,10 @@ fn check_prefix(app: &mut Connection) {
     }
     expect(app, r#"KEYS app/* -> ["app/k"]; GET app/k -> "1""#);
     assert_eq!(scan(slice::from_mut(app), "SCAN CURSOR MATCH app/*"), ["app/k"]);
-    expect(app, "SELECT 1; GET app/k -> -NOPERM…; SET app/k 1 -> -NOPERM…; KEYS app/* -> -NOPERM…; SELECT 0");
+    expect(app, "SELECT 1; GET app/k -> -NOPERM…; SET app/k 1 -> -NOPERM…; KEYS app/* -> -NOPERM…");
+    // A MULTI that has failed still checks each command in its own database.
+    expect(app, "MULTI; GET app/k -> -NOPERM…; GET app/k -> -NOPERM…; SELECT 0; GET app/k -> QUEUED");
+    expect(app, "EXEC -> -EXECABORT…; SELECT 0");
 }
 
 #[test]

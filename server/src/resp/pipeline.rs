@@ -113,7 +113,7 @@ impl Pipeline {
     /// Adds the error of a command that was not taken. A MULTI fails with it.
     pub(super) fn refuse(&mut self, error: Error) {
         if let Some(multi) = &mut self.multi {
-            *multi = Queued { has_failed: true, ..Queued::default() };
+            *multi = Queued { has_failed: true, database: multi.database, ..Queued::default() };
         }
         self.reply(error);
     }
@@ -184,11 +184,11 @@ impl Pipeline {
         if let Some(multi) = self.multi.as_mut().filter(|_| command.spec().name == "script") {
             multi.scripts.note(command.words())?;
         }
+        if let Some(multi) = self.multi.as_mut().filter(|_| command.spec().name == "select") {
+            multi.database = session.selected(&command.words()[1]).unwrap_or(multi.database);
+        }
         if let Some(multi) = self.multi.as_mut().filter(|multi| !multi.has_failed) {
             multi.size += size;
-            if command.spec().name == "select" {
-                multi.database = session.selected(&command.words()[1]).unwrap_or(multi.database);
-            }
             if let Action::Connection = command.spec().action {
                 multi.own.push((multi.own.len() + multi.commands.len(), command));
             } else {
