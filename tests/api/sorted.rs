@@ -111,6 +111,12 @@ fn sets_come_back_from_an_export_and_from_a_backup() {
         prints(&old, line);
     }
     prints(&old, &format!("score games/few {} 5e-324", "long".repeat(2_000)));
+    // As text, this member would take 6 MiB.
+    let zeros = json!({"op": "score", "member": meridian_api::name::to_text(&vec![0; 1 << 20]), "value": 1});
+    assert_eq!(
+        old.request("POST", "/v1/kv/games/few", &[], zeros.to_string().as_bytes()).unwrap().status,
+        200
+    );
     for first in (0..11_000).step_by(1_000) {
         assert_eq!(
             old.request("POST", TOP, &[], numbered(first..first + 1_000).as_bytes()).unwrap().status,

@@ -182,11 +182,8 @@ impl<N: Into<Vec<u8>>, V: Into<Vec<u8>>> FromIterator<(N, V)> for NamedValues {
 
 /// Embeds a value. A long text goes into base64 if its escapes would take more room.
 fn compact<'a>(content_type: Option<&str>, bytes: &'a [u8]) -> Embedded<'a> {
-    let escape_bytes = |byte: &u8| if *byte < b' ' { 5 } else { usize::from(b"\"\\".contains(byte)) };
     match Embedded::of(content_type, bytes) {
-        Embedded::Text(_)
-            if bytes.len() > 64 << 10 && bytes.iter().map(escape_bytes).sum::<usize>() > bytes.len() / 3 =>
-        {
+        Embedded::Text(_) if bytes.len() > 64 << 10 && name::is_shorter_in_base64(bytes) => {
             Embedded::Bytes { base64: BASE64_STANDARD.encode(bytes) }
         }
         embedded => embedded,
