@@ -30,6 +30,7 @@ fn an_import_copies_a_live_redis_and_follows_its_changes() {
     let (from, to) = (server.address(), format!("--to redis://{}", cluster.nodes[0].redis()));
     expect(&mut source, READER);
     copies(&format!("redis://{from} {to}"), &mut source, &mut target);
+    assert_eq!(cluster.nodes[0].get("/v1/kv/redis-0/seen").unwrap().text().trim(), "2");
 
     let reader = format!("redis://reader:hidden%40%25%2F@{from}");
     for (arguments, code, message) in [
@@ -78,13 +79,14 @@ fn an_import_copies_a_live_redis_and_follows_its_changes() {
 /// Imports keys of all types and sizes twice.
 fn copies(arguments: &str, source: &mut Connection, target: &mut Connection) {
     let (long, large) = ("k".repeat(4097), "v".repeat((1 << 20) + 1));
+    let part = &large[..600_000];
     let steps = format!(
         "SELECT 3; SET other 3 PXAT 4000000000000; SELECT 0; MSET {}; HSET hash a 1 b 2; HSET paged {}; \
          SADD parts {}; PEXPIREAT hash 4000000000001; PEXPIREAT parts 4000000000002; \
          XGROUP CREATE group\x1b[2J g 0 MKSTREAM; RPUSH list {}; PFADD seen a b; \
          ZADD ranks -inf a 0.1 {long} {}; XADD log * a 1 a 2; XADD log * b 1; XTRIM log MAXLEN 1; XADD empty MAXLEN 0 7-1 a 1; \
          SET {long} 1; SADD long {long}; \
-         SET large {large}; HSET half a 1 b {large}",
+         SET large {large}; HSET half a 1 b {large}; XADD wide * a {part} b {part}",
         numbered("key# #", 1500),
         numbered("field# #", 1500),
         numbered("m#", 21_000),
@@ -100,8 +102,8 @@ fn copies(arguments: &str, source: &mut Connection, target: &mut Connection) {
     for _ in 0..2 {
         let output = import(arguments).output().expect("it runs");
         let summary = check_end(Ok(output.clone()), 1, "skipped `group\\u{1b}[2J` of database 0: ");
-        assert_eq!([&summary["imported"], &summary["skipped"]], [&json!(1510), &json!(5)]);
-        for name in ["kkk…`", "`long`", "`large`", "`half`"] {
+        assert_eq!([&summary["imported"], &summary["skipped"]], [&json!(1510), &json!(6)]);
+        for name in ["kkk…`", "`long`", "`large`", "`half`", "`wide`"] {
             assert!(output.stderr.contains(name), "{}", output.stderr);
         }
         expect(target, "EXISTS large -> 0");

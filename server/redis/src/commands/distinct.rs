@@ -1,4 +1,4 @@
-//! The commands on HyperLogLogs. They also take a string in which Redis has kept one, as an import
+//! The commands on HyperLogLogs. They also take a string in which Redis has kept one, as SET
 //! leaves it. The first write turns that into a HyperLogLog that merges.
 
 use super::content::Content;
@@ -33,15 +33,20 @@ fn union(call: &mut Call<'_>, keys: &[Name]) -> Result<Sketch, Error> {
     Ok(all)
 }
 
-/// Adds the members of a sketch to a key. Returns true if that changes it.
-fn add(call: &mut Call<'_>, name: &Name, added: Sketch) -> Result<bool, Error> {
+/// Adds the members of a sketch to a key. Returns true if that changes it. If it `converts`, a
+/// string becomes a HyperLogLog also without a change.
+fn add(call: &mut Call<'_>, name: &Name, added: Sketch, converts: bool) -> Result<bool, Error> {
     let string = call.prepare(name, PlainType::String, |key, budget| {
         let is_string = key.plain_type() == Some(PlainType::String);
         is_string.then(|| Ok((sketch(key, budget)?, key.expiry()))).transpose()
     })?;
     if let Some((old, expiry)) = string.flatten() {
-        let new = Some(Sketch::union([old.clone(), added])).filter(|new| *new != old);
-        return new.map_or(Ok(false), |new| Content::Distinct(new).store(call, name, expiry).map(|()| true));
+        let new = Sketch::union([old.clone(), added]);
+        let is_changed = new != old;
+        if is_changed || converts {
+            Content::Distinct(new).store(call, name, expiry)?;
+        }
+        return Ok(is_changed);
     }
     let written =
         call.write(name, Write::Distinct { added, estimates: false }, Some(Type::Distinct), Lifetime::Usual)?;
@@ -50,7 +55,7 @@ fn add(call: &mut Call<'_>, name: &Name, added: Sketch) -> Result<bool, Error> {
 
 pub(crate) fn pfadd(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     call.budget.spend(words.len().min(SKETCH_ROWS), 0)?;
-    add(call, &keys[0], Sketch::of(words[2..].iter().map(Vec::as_slice))).map(Reply::from)
+    add(call, &keys[0], Sketch::of(words[2..].iter().map(Vec::as_slice)), false).map(Reply::from)
 }
 
 pub(crate) fn pfcount(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
@@ -59,5 +64,5 @@ pub(crate) fn pfcount(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outc
 
 pub(crate) fn pfmerge(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
     let all = union(call, keys)?;
-    add(call, &keys[0], all).map(|_| Reply::OK)
+    add(call, &keys[0], all, true).map(|_| Reply::OK)
 }

@@ -3,6 +3,7 @@
 use super::link::{Link, encode, first_error, is_temporary};
 use super::read::Shape;
 use super::streams;
+use meridian_core::sketch::Sketch;
 use std::time::Instant;
 
 /// The commands that change one key in one step.
@@ -40,13 +41,16 @@ impl KeyWrite {
             add[2..].chunks_mut(2).for_each(<[_]>::reverse);
         }
         let time = expires_at_ms.map(|time| time.to_string().into_bytes());
-        if shape == Shape::String {
+        let is_sketch = shape == Shape::String && Sketch::from_string_form(&items[0]).is_some();
+        if shape == Shape::String && !is_sketch {
             if let Some(time) = &time {
                 add.extend_from_slice(&[b"PXAT", time]);
             }
             return KeyWrite::of(key, Some(shape), &[&add]);
         }
         let delete = [b"DEL", key];
+        // HTTP clients can use a HyperLogLog only after this.
+        let convert = [b"PFMERGE", key];
         let expire = [b"PEXPIREAT", key, time.as_deref().unwrap_or_default()];
         // An earlier attempt may have pushed these items.
         let last = written.saturating_sub(1).to_string();
@@ -60,6 +64,7 @@ impl KeyWrite {
         commands.extend((written > 0 && shape == Shape::List).then_some(&undo[..]));
         commands.extend((!items.is_empty() && shape != Shape::Stream).then_some(&add[..]));
         commands.extend(appends.iter().map(Vec::as_slice));
+        commands.extend(is_sketch.then_some(&convert[..]));
         commands.extend(time.is_some().then_some(&expire[..]));
         commands.push(&[b"EXEC"]);
         KeyWrite::of(key, Some(shape), &commands)
@@ -84,7 +89,7 @@ pub(super) fn send(target: &mut Link<'_>, writes: &[KeyWrite]) -> Result<Vec<Opt
             errors[place] = None;
             for _ in 0..writes[place].command_count {
                 let reply = target.receive()?;
-                errors[place] = errors[place].take().or_else(|| first_error(&reply).map(String::from));
+                errors[place] = errors[place].take().or_else(|| first_error(&reply).map(cause));
             }
         }
         let sent = open.len();
@@ -101,4 +106,9 @@ pub(super) fn send(target: &mut Link<'_>, writes: &[KeyWrite]) -> Result<Vec<Opt
         Some(error) => Err(target.failed(error)),
         None => Ok(errors),
     }
+}
+
+/// Returns an error, or for a MULTI that was undone, the error of its command.
+fn cause(error: &str) -> String {
+    error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error).into()
 }
