@@ -44,6 +44,14 @@ pub(crate) fn measure(lab: &mut Lab, at: usize, lines: &str) -> (Reply, [usize; 
 
 /// Like [`measure`], also with the number of allocations.
 fn measure_all(lab: &mut Lab, at: usize, lines: &str) -> ((Reply, [usize; 4]), u64) {
+    let (Reply::Array(mut replies), cost, allocations) = attempt(lab, at, lines) else {
+        panic!("{lines:.80} has failed")
+    };
+    ((replies.pop().expect("a reply"), cost), allocations)
+}
+
+/// Like [`measure_all`], with the reply to the whole MULTI, which may be an error.
+pub(crate) fn attempt(lab: &mut Lab, at: usize, lines: &str) -> (Reply, [usize; 4], u64) {
     let command = |line: &str| Command::new(0, line.split_whitespace().map(|word| word.into()).collect());
     let unit =
         Unit::Multi(lines.split(';').map(|line| command(line).expect("a command")).collect(), Vec::new());
@@ -60,9 +68,9 @@ fn measure_all(lab: &mut Lab, at: usize, lines: &str) -> ((Reply, [usize; 4]), u
     assert_eq!(run.next(), Next::End, "{lines:.80}");
     let (cost, written) = (disk.cost.get(), member.node.clone().end_turn().batch.len());
     lab.step(at, Input::Round);
-    let Some(Reply::Array(mut replies)) = run.replies.pop() else { panic!("{lines:.80} has failed") };
     (
-        (replies.pop().expect("a reply"), [cost.gets, cost.scans, cost.rows_visited, written]),
+        run.replies.pop().expect("a reply"),
+        [cost.gets, cost.scans, cost.rows_visited, written],
         allocations.count_total,
     )
 }

@@ -6,19 +6,22 @@
 
 use crate::delta::Delta;
 use crate::id::Dot;
+use crate::name::DATABASES_ALL;
 use crate::version_vector::VersionVector;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// Free bytes below which not even removals are written, unless the reserve is small.
 const REMOVALS_BYTES_MIN: u64 = 16 << 20;
+/// Time for which a worker counts as busy after it has taken a task, in milliseconds.
+const WORK_MS: u64 = 60_000;
 
 /// The free space of the disk, by the changes that it allows. More space sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Room {
     /// All changes.
     Enough,
-    /// Removals, and the deltas of peers that a removal waits for.
+    /// Removals, the writes of workers, and the deltas of peers that a removal waits for.
     Low,
     /// Only removals.
     Removals,
@@ -55,6 +58,34 @@ impl Room {
         } else {
             self
         }
+    }
+}
+
+/// For each database, the time until which a worker counts as busy, in milliseconds.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct BusyWorkers([u64; DATABASES_ALL as usize]);
+
+/// The workers of one database, at one moment.
+pub struct Workers<'a> {
+    until_ms: &'a mut u64,
+    now_ms: u64,
+}
+
+impl BusyWorkers {
+    pub(crate) fn of(&mut self, database: u8, now_ms: u64) -> Workers<'_> {
+        Workers { until_ms: &mut self.0[usize::from(database)], now_ms }
+    }
+}
+
+impl Workers<'_> {
+    /// Takes note that one of them has taken a task.
+    pub fn note_task(self) {
+        *self.until_ms = self.now_ms + WORK_MS;
+    }
+
+    /// True if one of them may have to write.
+    pub fn are_busy(self) -> bool {
+        self.now_ms < *self.until_ms
     }
 }
 

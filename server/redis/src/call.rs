@@ -16,6 +16,8 @@ use meridian_core::name::{Bucket, DATABASES, DATABASES_ALL, Key};
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::{Write, WriteRequest, Written};
 use meridian_core::rows::KeyRef;
+use meridian_core::types::elements::Removal;
+use meridian_core::types::list::ListChange;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,6 +27,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub(crate) const ROWS_MAX: usize = 100_000;
 /// Maximum number of bytes that it reads and writes. A snapshot has this limit too.
 pub(crate) const BYTES_MAX: usize = 64 << 20;
+/// Maximum number of rows that a trim counts before its elements.
+const TRIM_READS_MAX: usize = 3;
 
 static BUCKETS: LazyLock<Vec<Bucket>> =
     LazyLock::new(|| (0..DATABASES_ALL).map(Bucket::of_database).collect());
@@ -51,6 +55,23 @@ pub(crate) struct Budget {
 impl Budget {
     pub(crate) fn new(rows: usize, bytes: usize) -> Budget {
         Budget { rows, bytes, is_exceeded: false }
+    }
+
+    /// Fails at once if work that is counted piece by piece would exceed the limit of rows.
+    pub(crate) fn expect(&mut self, rows: u64) -> Result<(), Error> {
+        if rows > self.rows as u64 { self.spend(rows as usize, 0) } else { Ok(()) }
+    }
+
+    /// Counts the elements that a trim removes or keeps. They may be as many as the limit of rows,
+    /// although the command has read its key before.
+    pub(crate) fn spend_on_trim(&mut self, elements: u64) -> Result<(), Error> {
+        if elements > self.rows.saturating_add(TRIM_READS_MAX).min(ROWS_MAX) as u64 {
+            self.is_exceeded = true;
+            return Err(Error::limit(
+                "ERR too many rows: a trim may remove 100000 elements, or keep as many: trim in steps",
+            ));
+        }
+        self.spend((elements as usize).min(self.rows), 0)
     }
 
     /// Counts work, unless it exceeds a limit.
@@ -83,6 +104,8 @@ pub(crate) struct Call<'a> {
     pub(crate) messages: Vec<(Vec<u8>, Vec<u8>)>,
     /// True after the first write.
     pub(crate) has_written: bool,
+    /// True after a write has taken an element from a list or a sorted set.
+    pub(crate) has_taken: bool,
     /// The deltas that the job has made.
     pub(crate) written: &'a mut Vec<(ShardId, Dot)>,
     /// The types that keys do not show, by database and key. The next write to a key deletes them.
@@ -111,6 +134,7 @@ impl<'a> Call<'a> {
             script_time,
             messages: Vec::new(),
             has_written: false,
+            has_taken: false,
             written,
             surplus: BTreeMap::new(),
         }
@@ -227,6 +251,7 @@ impl<'a> Call<'a> {
         let written =
             self.writer().write(key, &WriteRequest { named, lifetime, ..WriteRequest::of(write) })?;
         self.note_write(name.shard);
+        self.has_taken |= takes_element(&written);
         Ok(written)
     }
 
@@ -275,6 +300,18 @@ pub(crate) fn bucket(database: u8) -> &'static Bucket {
 /// Returns the number of a database if it is a queue database.
 pub(crate) fn queue(database: u8) -> Option<u8> {
     (database >= DATABASES).then_some(database)
+}
+
+/// True if a write has taken an element from a list or a sorted set.
+fn takes_element(written: &Written) -> bool {
+    match written {
+        Written::List(change) => matches!(
+            **change,
+            ListChange::Popped(Some(_)) | ListChange::Removed(Removal { removed: 1.., .. })
+        ),
+        Written::Sorted(sorted) => sorted.change.removed > 0,
+        _ => false,
+    }
 }
 
 /// Fails if the command is one of a script that has reached a limit.

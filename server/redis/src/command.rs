@@ -8,6 +8,7 @@ use crate::commands::streams::info;
 use crate::error::Error;
 use crate::lua::{self, Script};
 use crate::reply::Reply;
+use crate::room;
 use crate::table::{self, Action, Flag, Keys, Runner, Spec};
 use crate::terms::Terms;
 use crate::unsupported;
@@ -158,13 +159,9 @@ impl Command {
         }
         let names = self.names(call.terms, call.store.shards())?;
         names.iter().try_for_each(|name| call.store.check(name.shard))?;
-        let is_removal = matches!(self.spec.action, Action::Remove(_));
-        if (is_removal || matches!(self.spec.action, Action::Write(_)))
-            && !call.writer().room().takes_write(is_removal)
-        {
-            // A script that has begun to write is undone.
-            let text = "OOM command not allowed while the disk is nearly full: delete keys";
-            return Err(if call.has_written { Error::limit(text) } else { Error::of(text) });
+        if let Action::Write(_) | Action::Remove(_) = self.spec.action {
+            let is_removal = room::admit(self.spec, self.database, call)?;
+            call.writer().set_removal(is_removal);
         }
         Ok(names)
     }
@@ -173,10 +170,16 @@ impl Command {
     pub(crate) fn run(&self, call: &mut Call<'_>) -> Result<Reply, Error> {
         let names = self.admit(call)?;
         call.database = self.database;
-        if let Action::Write(_) | Action::Remove(_) = self.spec.action {
-            call.writer().set_removal(matches!(self.spec.action, Action::Remove(_)));
-        }
         match self.spec.action {
+            Action::Remove(Runner(run)) if self.spec.has(Flag::Blocks) => {
+                let reply = run(call, &names, &self.words)?;
+                if call.has_taken
+                    && let Some(workers) = call.writer().workers(self.database)
+                {
+                    workers.note_task();
+                }
+                Ok(reply)
+            }
             Action::Read(Runner(run))
             | Action::Write(Runner(run))
             | Action::Remove(Runner(run))

@@ -18,6 +18,7 @@ mod call;
 mod commands;
 pub mod table;
 pub mod unsupported;
+mod room;
 pub mod command;
 pub mod blocking;
 pub mod job;

@@ -8,6 +8,7 @@ use meridian_core::name::{Bucket, ShardCount};
 use meridian_core::node::Room;
 use meridian_core::rehearsal;
 use meridian_core::replica::write::{WriteRequest, Written};
+use meridian_core::room::Workers;
 use meridian_core::rows::KeyRef;
 use meridian_core::types::{Failure, Refusal};
 
@@ -39,6 +40,10 @@ impl Store for Rehearsal<'_> {
 impl Writer for Rehearsal<'_> {
     fn room(&self) -> Room {
         Room::Enough
+    }
+
+    fn workers(&mut self, _: u8) -> Option<Workers<'_>> {
+        None
     }
 
     fn set_removal(&mut self, _: bool) {}

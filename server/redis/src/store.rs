@@ -6,6 +6,7 @@ use meridian_core::id::{Dot, NodeId, ShardId};
 use meridian_core::name::{Bucket, ShardCount};
 use meridian_core::node::{Room, Transaction};
 use meridian_core::replica::write::{WriteRequest, Written};
+use meridian_core::room::Workers;
 use meridian_core::rows::KeyRef;
 use meridian_core::storage::StorageError;
 use meridian_core::types::Refusal;
@@ -35,6 +36,9 @@ pub trait Store {
 pub trait Writer {
     /// Returns the free space of the disk.
     fn room(&self) -> Room;
+
+    /// Returns the workers of a database; `None` in a rehearsal.
+    fn workers(&mut self, database: u8) -> Option<Workers<'_>>;
 
     /// Says if the next writes belong to a command that a nearly full disk takes.
     fn set_removal(&mut self, is_removal: bool);
@@ -108,6 +112,10 @@ impl Store for Transaction<'_> {
 impl Writer for Transaction<'_> {
     fn room(&self) -> Room {
         self.room()
+    }
+
+    fn workers(&mut self, database: u8) -> Option<Workers<'_>> {
+        Some(self.workers(database))
     }
 
     fn set_removal(&mut self, is_removal: bool) {

@@ -351,13 +351,15 @@ impl NodeHandle {
     }
 
     /// Sets the free space of the disk, with which the node's next turn begins. Returns true if
-    /// [`NodeHandle::has_room`] changes.
+    /// that begins or ends the refusal of writes, or of removals.
     pub fn set_room(&self, room: Room) -> bool {
         let before = *self.room.swap(Arc::new(room));
         if before != room {
             self.wake();
         }
-        (before == Room::Enough) != (room == Room::Enough)
+        [false, true]
+            .into_iter()
+            .any(|is_removal| before.takes_write(is_removal) != room.takes_write(is_removal))
     }
 
     /// Wakes an idle driver, so that it looks at the clock. A busy one does so anyway.

@@ -14,7 +14,13 @@ pub(super) fn check(service: &Service, rocks: &Rocks, free: u64, reserve_bytes: 
     let full = room != Room::Enough;
     service.metrics.disk_full.set(f64::from(u8::from(full)));
     if service.node.set_room(room) {
-        if full {
+        if room == Room::None {
+            tracing::error!(
+                free,
+                reserve,
+                "the disk is nearly full: not even deletes are accepted, free some space on it"
+            );
+        } else if full {
             tracing::error!(
                 free,
                 reserve,

@@ -35,6 +35,7 @@ use crate::id::{NodeId, OriginId, ShardId};
 use crate::message::Message;
 use crate::planted::PLANTED_BUGS;
 use crate::replica::{Draft, Replica, ReplicaConfig};
+use crate::room::BusyWorkers;
 use crate::rows::{self, KeyRef, Origins};
 use crate::storage::{Batch, Disk, Overlay, Read, StorageError};
 use crate::strong::Strong;
@@ -103,6 +104,7 @@ pub struct Node {
     waits: Waits,
     channels: Channels,
     homes: QueueHomes,
+    workers: BusyWorkers,
     /// The writes that a transaction has not kept yet, after the version switch.
     unit: Option<OpenUnit>,
     /// The time of the last step, in milliseconds.
@@ -159,6 +161,7 @@ impl Node {
         let mut node = Node {
             homes: QueueHomes::new(config.shards, origin),
             unit: None,
+            workers: BusyWorkers::default(),
             config,
             origin,
             clock: Clock::default(),

@@ -16,6 +16,7 @@ use crate::node::seam::Now;
 use crate::node::{Node, Room, Step};
 use crate::planted::Bug;
 use crate::replica::write::{WriteRequest, Written};
+use crate::room::Workers;
 use crate::rows::KeyRef;
 use crate::storage::{Disk, Overlay, StorageError};
 use crate::types::{Failure, Refusal};
@@ -78,6 +79,11 @@ impl Transaction<'_> {
         self.node.room
     }
 
+    /// Returns the workers of a database.
+    pub fn workers(&mut self, database: u8) -> Workers<'_> {
+        self.node.workers.of(database, self.step.now.mono_ms)
+    }
+
     /// Checks that this node reads and writes a shard.
     ///
     /// # Errors
@@ -112,7 +118,7 @@ impl Transaction<'_> {
     }
 
     /// Says if the next writes belong to a command that a nearly full disk takes. Peers with such a
-    /// disk then take all of them, also the push of a move and the rest of a trim.
+    /// disk then take all of them, also the push of a move.
     pub fn set_removal(&mut self, is_removal: bool) {
         self.is_of_removal = is_removal;
     }
