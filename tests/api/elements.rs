@@ -164,8 +164,9 @@ async fn the_client_waits_for_elements_and_reads_all_pages() {
     let last = feed.page(&Span::descending().limit(2)).await.unwrap().items.remove(1);
     feed.insert(End::Back, &last.id, "between").await.unwrap();
     assert_eq!(feed.page(&Span::ascending().after(&last.id)).await.unwrap().items.len(), 2);
-    assert!(feed.trim(End::Front, 5).await.unwrap().more);
-    assert_eq!(feed.clear().await.unwrap().removed, 10_001);
+    assert!(feed.trim(End::Front, 5_000).await.unwrap().more);
+    assert_eq!(feed.trim(End::Front, 5).await.unwrap().removed, 9_996);
+    assert_eq!(feed.clear().await.unwrap().removed, 5);
     assert_eq!(feed.replace(&last.id, "late").await.unwrap_err().code(), Some(Code::ItemNotFound));
 }
 

@@ -1,6 +1,6 @@
 //! Lists, streams and HyperLogLogs: what their commands cost, and how concurrent writes merge.
 
-use crate::commands::{assert_logarithmic, counted, measure, say};
+use crate::commands::{assert_logarithmic, attempt, counted, measure, say};
 use crate::wipes::{all_say, fill, restart, settle};
 use meridian_core::node::{Config, Input, Operation, Output};
 use meridian_core::replica::read::ReadRequest;
@@ -8,6 +8,8 @@ use meridian_core::types::Refusal;
 use meridian_harness::sized;
 use meridian_redis::reply::Reply;
 use meridian_tests::lab::{Lab, SHARD, add, config};
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
 
 #[test]
 fn commands_take_a_few_more_reads_for_far_more_items_and_none_for_earlier_pops() {
@@ -50,6 +52,113 @@ fn a_new_shard_orders_a_list_from_its_first_item_and_a_large_trim_costs_what_it_
         assert!(cost.iter().all(|count| *count < cost_max), "{line}: {cost:?}");
     }
     assert_eq!(say(lab, 0, "LRANGE l 0 -1"), "20997 20998 20999");
+}
+
+#[test]
+fn a_large_trim_undoes_nothing_that_another_node_does_at_the_same_time() {
+    let lab = &mut counted(2, config());
+    fill(lab, "RPUSH l #; RPUSH gone #; XADD x #-1 f v", 0..21_000);
+    lab.exchange_all();
+    say(lab, 1, "LSET l 0 early; LREM l 1 11; LSET l 11 twelve; RPUSH l new; DEL gone; XDEL x 20998-1");
+    lab.tick_all(1_000);
+    for line in ["LTRIM l 10 13", "LTRIM gone 0 1", "XTRIM x MAXLEN 3"] {
+        let cost = measure(lab, 0, line).1;
+        assert!(cost.iter().all(|count| *count < 60), "{line}: {cost:?}");
+    }
+    lab.exchange_all();
+    restart(lab, 1);
+    let replies = [
+        ("LRANGE l 0 -1", "early 10 twelve 13 new"),
+        ("LLEN l", "5"),
+        ("EXISTS gone", "0"),
+        ("XRANGE x - +", "20997-1 f v 20999-1 f v"),
+        ("DBSIZE", "3"),
+    ];
+    all_say(lab, &replies);
+    settle(lab);
+    all_say(lab, &replies);
+}
+
+#[test]
+fn large_trims_may_follow_each_other_before_their_rows_are_purged() {
+    let lab = &mut counted(2, config());
+    fill(lab, "RPUSH l #; XADD x #-1 f v", 0..3_000);
+    say(lab, 0, "LTRIM l 1500 1501; LPUSH l front; RPUSH l back; XTRIM x MAXLEN 0");
+    // The next trim spares a range with all rows that the first one hides.
+    fill(lab, "RPUSH l #", 0..3_000);
+    say(lab, 0, "LTRIM l 0 4");
+    lab.exchange_all();
+    let replies = [("LRANGE l 0 -1", "front 1500 1501 back 0"), ("XLEN x", "0"), ("EXISTS x", "1")];
+    all_say(lab, &replies);
+    settle(lab);
+    all_say(lab, &replies);
+    assert_eq!(say(lab, 1, "XADD x 2999-* f v"), "2999-2");
+    assert!(say(lab, 1, "XINFO STREAM x").contains("entries-added 3001"));
+
+    // Frequent trims do not pile up wipes.
+    lab.works = false;
+    (0..5).for_each(|_| drop(say(lab, 0, &format!("RPUSH l {}; LTRIM l -5 -1", "v ".repeat(1_500)))));
+    assert_eq!(lab.replica(0).range_tombstones().len(), 1);
+}
+
+#[test]
+fn trims_that_wipe_merge_like_those_that_remove_elements_one_by_one() {
+    let lines = [
+        "RPUSH l # # # # # #",
+        "LPUSH l # # #",
+        "LPOP l",
+        "LSET l -1 #",
+        "LTRIM l 1 2",
+        "LTRIM l -1 -1",
+        "XADD x @-1 f #; XADD x @-2 f #; XADD x @-3 f #",
+        "XTRIM x MAXLEN 1",
+        "ZADD z # m# # m# # m# # m# # m# # m#",
+        "ZINCRBY z 0.# m#; ZINCRBY z # m#; ZINCRBY z # m#",
+        "ZREM z m#",
+        "ZREMRANGEBYRANK z 0 -3",
+        "ZREMRANGEBYSCORE z 1 7",
+    ];
+    let reads = ["LRANGE l 0 -1", "XINFO STREAM x FULL", "ZRANGE z 0 -1 WITHSCORES", "ZSCAN z 0", "DBSIZE"];
+    let mut wiped = 0;
+    for seed in 0..30 {
+        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
+        let mut labs = [1, 1_000].map(|removal_rows_max| counted(2, Config { removal_rows_max, ..config() }));
+        for step in 1..100 {
+            let (at, event) = (rng.random_range(0..2), rng.random_range(0..8));
+            let line = lines[rng.random_range(0..lines.len())].replace('@', &step.to_string());
+            let line: String =
+                line.chars().map(|it| if it == '#' { rng.random_range('0'..='9') } else { it }).collect();
+            let [shown, right] = labs.each_mut().map(|lab| {
+                lab.now_ms += 1;
+                match event {
+                    0 => lab.exchange_all(),
+                    1 => (0..20).for_each(|_| lab.work_once(at)),
+                    _ => {}
+                }
+                (say(lab, at, &line), reads.map(|read| say(lab, at, read)))
+            });
+            assert_eq!(shown, right, "seed {seed}, step {step}: {line}");
+            wiped += usize::from(!labs[0].replica(at).range_tombstones().is_empty());
+        }
+        settle(&mut labs[0]);
+    }
+    assert!(wiped > 1_000, "{wiped}");
+}
+
+#[test]
+fn a_leaderboard_of_any_size_is_cut_to_its_best_and_larger_work_is_refused_before_it_begins() {
+    let lab = &mut counted(1, config());
+    for first in (0..100_250).step_by(250) {
+        let members: String = (first..first + 250).map(|number| format!(" {number} m{number}")).collect();
+        say(lab, 0, &format!("ZADD z {members}; RPUSH l {}", "v ".repeat(250)));
+    }
+    for line in ["ZPOPMIN z 100001", "LPOP l 100001", "RENAME l other", "LREM l 0 v"] {
+        let (reply, cost, _) = attempt(lab, 0, line);
+        assert!(format!("{reply:?}").contains("too many rows") && cost[0] < 20, "{line}: {cost:?}");
+    }
+    let (reply, cost) = measure(lab, 0, "ZREMRANGEBYRANK z 0 -3");
+    assert!(reply == Reply::Integer(100_248) && cost.iter().all(|count| *count < 60), "{cost:?}");
+    all_say(lab, &[("ZRANGE z 0 -1", "m100248 m100249"), ("ZSCORE z m7", "Null")]);
 }
 
 #[test]

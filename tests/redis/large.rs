@@ -46,20 +46,23 @@ fn a_trim_may_not_both_remove_and_keep_more_than_100_000_items() {
     let push = format!("RPUSH l {}", numbered("#", COUNT));
     (0..20).for_each(|_| expect(connection, &push));
     expect(connection, "EXPIREAT l 4000000000; LTRIM l 105000 -1 -> -ERR too many rows: a trim may…");
-    expect(connection, r#"LLEN l -> 210000; LTRIM l 21001 -1; LLEN l -> 188999; LINDEX l 0 -> "1""#);
+    expect(connection, r#"LLEN l -> 210000; LTRIM l 1 -2001; LLEN l -> 207999; LINDEX l 0 -> "1""#);
+    expect(
+        connection,
+        r#"LTRIM l 0 100000 -> -ERR too many rows: a trim may…; LTRIM l 0 99999; LLEN l -> 100000"#,
+    );
     expect(connection, r#"LTRIM l 5 6; LRANGE l 0 -1 -> ["6", "7"]; EXPIRETIME l -> 4000000000"#);
 }
 
 #[test]
-fn a_trim_that_keeps_more_than_10_mib_removes_the_others_one_by_one() {
+fn a_large_trim_may_keep_items_of_any_size() {
     let scratch = Scratch::new("redis-trim-bytes");
     let cluster = start(&scratch, &[""]);
     let connection = &mut cluster.nodes[0].redis_client();
     let (push, large) =
         (format!("RPUSH l {}", numbered("#", COUNT)), format!("RPUSH l {}", "v".repeat(1 << 20)));
-    [&push; 12].into_iter().chain([&large; 11]).for_each(|line| expect(connection, line));
-    expect(connection, "LTRIM l -11 -1 -> -ERR too many rows: a trim may…; LTRIM l 63000 -1; LTRIM l -11 -1");
-    expect(connection, "LLEN l -> 11");
+    [&push; 12].into_iter().chain([&large; 17]).for_each(|line| expect(connection, line));
+    expect(connection, "LTRIM l -17 -1; LLEN l -> 17");
 }
 
 #[test]

@@ -71,7 +71,7 @@ impl List {
         Change::new(self.0.post(&json!({"op": "remove", "id": id}), true))
     }
 
-    /// Removes up to 1,000 items at an end until `length` are left. Call it again while the result
+    /// Removes items at an end until `length` are left. Call it again while the result
     /// has [`more`](Removed::more).
     pub fn trim(&self, end: End, length: u64) -> Call<Removed> {
         self.0.post(&json!({"op": "trim", "end": end, "length": length}), true)

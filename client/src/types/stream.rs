@@ -38,7 +38,7 @@ impl Stream {
         Change::new(self.0.post(&json!({"op": "remove", "id": id}), true))
     }
 
-    /// Removes up to 1,000 of the oldest entries until `length` are left. Call it again while the
+    /// Removes the oldest entries until `length` are left. Call it again while the
     /// result has [`more`](Removed::more).
     pub fn trim(&self, length: u64) -> Call<Removed> {
         self.0.post(&json!({"op": "trim", "length": length}), true)

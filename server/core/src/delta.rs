@@ -16,12 +16,14 @@
 
 mod elements;
 mod encoding;
+mod wipe;
 
 pub use encoding::FOOTPRINT_PER_BYTE_MAX;
 pub(crate) use encoding::{decode_changes, decode_deltas, encode_changes, encode_deltas};
+pub use wipe::{SlotEnd, Spared};
 
 use crate::cell::{Sibling, SlotSeen, SlotUnit};
-use crate::codec::{self, DecodeError, Encode, Reader};
+use crate::codec::{self, DecodeError, Encode};
 use crate::context::Seen;
 use crate::expiry::Generation;
 use crate::hlc::Hlc;
@@ -82,6 +84,8 @@ pub enum Effect {
         below: Generation,
         /// The way in which the slots end.
         end: SlotEnd,
+        /// The elements that stay as they are. Only a wipe of all generations has them.
+        spared: Option<Spared>,
     },
     /// Kills the members and fields of the key that lie in the delta's past and have one of these
     /// generations. For all generations, [`Effect::Remove`] and [`Effect::Clear`] do that.
@@ -153,32 +157,6 @@ pub enum Effect {
         /// The unit of the slot.
         unit: SlotUnit,
     },
-}
-
-/// The way in which a deletion ends the slots of counters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SlotEnd {
-    /// Concurrent increments survive.
-    Reset,
-    /// The rows go, and concurrent increments with them.
-    Drop,
-}
-
-impl SlotEnd {
-    /// Encodes the way together with the first generation that stays.
-    pub(crate) fn encode_with(self, below: Generation, out: &mut Vec<u8>) {
-        out.push((self == SlotEnd::Drop).into());
-        codec::put_varint(out, below.0);
-    }
-
-    /// Decodes what [`SlotEnd::encode_with`] wrote.
-    pub(crate) fn decode_with(input: &mut Reader<'_>) -> Result<(SlotEnd, Generation), DecodeError> {
-        let end = if input.flag()? { SlotEnd::Drop } else { SlotEnd::Reset };
-        let below = Generation(input.varint()?);
-        (Generation::FIRST < below && below <= Generation::END)
-            .then_some((end, below))
-            .ok_or(DecodeError::Number)
-    }
 }
 
 impl Change {
@@ -279,7 +257,10 @@ impl Effect {
                 seen.sort_by_key(|slot| (slot.id, core::cmp::Reverse(slot.last.seq)));
                 seen.dedup_by_key(|slot| slot.id);
             }
-            (Effect::Wipe { below, end }, Effect::Wipe { below: other, end: too }) if end == too => {
+            (
+                Effect::Wipe { below, end, spared: None },
+                Effect::Wipe { below: other, end: too, spared: None },
+            ) if end == too => {
                 *below = (*below).max(*other);
             }
             (effect, removal) => assert_eq!(effect, removal, "two effects on one cell"),
@@ -331,7 +312,8 @@ impl Effect {
                 Effect::TakeTime { dots } | Effect::Disable { dots } | Effect::Drop { births: dots } => {
                     size_of_val(dots.as_slice())
                 }
-                Effect::Wipe { .. } | Effect::Purge { .. } | Effect::Increment { .. } => 0,
+                Effect::Wipe { spared, .. } => spared.as_ref().map_or(0, Spared::footprint),
+                Effect::Purge { .. } | Effect::Increment { .. } => 0,
             }
     }
 }
@@ -466,6 +448,7 @@ impl Delta {
         // A decoded delta does not tell what its anchor covers.
         let may_have_seen = |dot| self.has_seen(dot) || self.deps.is_partly_unknown();
         let sound = match effect {
+            Effect::Wipe { below, spared: Some(_), .. } => *below == Generation::END,
             Effect::Wipe { below, .. } => *below > Generation::FIRST,
             Effect::Purge { generations } => !generations.is_empty() && *generations != Generation::ALL,
             Effect::Head { kills, .. }

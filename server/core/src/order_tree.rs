@@ -3,7 +3,8 @@
 //! Pages are read by their numbers, so no operation steps over a deletion marker. A page is split
 //! when it is too large, goes when it is empty, and is never merged.
 
-use crate::order::{Forest, Page, PageId, PageItem};
+use crate::delta::Spared;
+use crate::order::{Forest, ItemSpan, OrderTree, Page, PageId, PageItem};
 use crate::rows::{self, KeyRef};
 use crate::score::Place;
 use crate::storage::{Batch, Read, StorageError};
@@ -16,9 +17,11 @@ use core::ops::Range;
 const PAGE_BYTES_MAX: usize = 1024;
 /// Minimum number of items of a page that is split. So long members do not make a tree deep.
 const SPLIT_ITEMS_MIN: usize = 8;
+/// Number of items in each page of a tree that is built at once.
+const BUILT_ITEMS: usize = 24;
 
-/// The second half of a page that was split: the bound at its beginning, its number, and the number
-/// of its members.
+/// A new page, like the second half of one that was split: the bound at its beginning, its number,
+/// and the number of its members.
 type SplitOff = (Place, PageId, u64);
 
 /// The pages of one key, with the changes that are not written yet.
@@ -75,11 +78,55 @@ impl<'a> Pages<'a> {
         Ok(())
     }
 
+    /// Returns the places that a wipe spares in a list or stream, for each tree that has some.
+    pub(crate) fn spared<'f>(
+        &self,
+        disk: &dyn Read,
+        forest: &'f Forest,
+        Spared { kind, names }: &Spared,
+    ) -> Result<Vec<(&'f OrderTree, Vec<Place>)>, StorageError> {
+        let [first, last] = [0, 1].map(|at| Place::from_bytes(names[at].as_bytes()));
+        let (end, mut found) = (last.next(), Vec::new());
+        for tree in forest.trees.iter().filter(|tree| tree.kind == *kind && !tree.floors.is_empty()) {
+            let mut places = Vec::new();
+            let ranks = self.rank(disk, tree.root, &first)?..self.rank(disk, tree.root, &end)?;
+            self.collect(disk, tree.root, ranks, &mut places)?;
+            found.extend((!places.is_empty()).then_some((tree, places)));
+        }
+        Ok(found)
+    }
+
     /// Begins a tree without members, and returns its root.
     pub(crate) fn plant(&mut self, forest: &mut Forest) -> PageId {
         let root = forest.new_page();
         self.changed.insert(root, Page::default());
         root
+    }
+
+    /// Builds a tree of ascending places, at least one, and returns its root.
+    pub(crate) fn build(&mut self, forest: &mut Forest, places: &[Place]) -> PageId {
+        let mut add = |is_inner, mut items: Vec<PageItem<'_>>| -> SplitOff {
+            let (bound, id) = (Place::from_bytes(items[0].place), forest.new_page());
+            if is_inner {
+                items[0].place = &[];
+            }
+            self.changed.insert(id, Page::new(is_inner, &items));
+            (bound, id, items.iter().map(|item| item.count).sum())
+        };
+        let leaves =
+            places.chunks(BUILT_ITEMS).map(|leaf| leaf.iter().map(|it| PageItem::member(it.as_bytes())));
+        let mut level: Vec<_> = leaves.map(|items| add(false, items.collect())).collect();
+        while level.len() > 1 {
+            let pages = level.chunks(BUILT_ITEMS).map(|children| {
+                children.iter().map(|(bound, child, count)| PageItem {
+                    place: bound.as_bytes(),
+                    child: *child,
+                    count: *count,
+                })
+            });
+            level = pages.map(|items| add(true, items.collect())).collect();
+        }
+        level[0].1
     }
 
     /// Adds a place to a tree.
@@ -140,29 +187,36 @@ impl<'a> Pages<'a> {
         Ok(Some((bound, child, count)))
     }
 
-    /// Removes a place below a page, or without one the first.
-    pub(crate) fn remove(
+    /// Removes the first `count` places below a page.
+    pub(crate) fn remove_first(
         &mut self,
         disk: &dyn Read,
         id: PageId,
-        place: Option<&Place>,
+        mut count: u64,
     ) -> Result<(), StorageError> {
+        while count > 0 {
+            let old = self.take(disk, id)?;
+            let (span, item) = old.items().next().ok_or_else(|| self.wrong())?;
+            let removed = count.min(item.count);
+            if old.is_inner() {
+                self.remove_first(disk, item.child, removed)?;
+            }
+            self.changed.insert(id, without(&old, span, item, removed));
+            count -= removed;
+        }
+        Ok(())
+    }
+
+    /// Removes a place below a page.
+    pub(crate) fn remove(&mut self, disk: &dyn Read, id: PageId, place: &Place) -> Result<(), StorageError> {
         let old = self.take(disk, id)?;
-        let found = place.map_or_else(|| old.items().next(), |place| old.item_at(place.as_bytes()));
-        let (span, item) = found.ok_or_else(|| self.wrong())?;
+        let (span, item) = old.item_at(place.as_bytes()).ok_or_else(|| self.wrong())?;
         if old.is_inner() {
             self.remove(disk, item.child, place)?;
-        } else if place.is_some_and(|place| place.as_bytes() != item.place) {
+        } else if place.as_bytes() != item.place {
             return Err(self.wrong());
         }
-        let left = (item.count > 1).then(|| PageItem { count: item.count - 1, ..item });
-        let mut page = old.with(span, left.as_slice());
-        // The first child takes all earlier places, so that the bounds stay in order.
-        let bounded = page.items().next().filter(|(_, first)| page.is_inner() && !first.place.is_empty());
-        if let Some((span, first)) = bounded {
-            page = page.with(span, &[PageItem { place: &[], ..first }]);
-        }
-        self.changed.insert(id, page);
+        self.changed.insert(id, without(&old, span, item, 1));
         Ok(())
     }
 
@@ -187,6 +241,15 @@ impl<'a> Pages<'a> {
     pub(crate) fn wrong(&self) -> StorageError {
         rows::wrong_counts(self.key)
     }
+}
+
+/// Returns a page after one of its items has lost some members.
+fn without(old: &Page, span: ItemSpan, item: PageItem<'_>, removed: u64) -> Page {
+    let left = (item.count > removed).then(|| PageItem { count: item.count - removed, ..item });
+    let page = old.with(span, left.as_slice());
+    // The first child takes all earlier places, so that the bounds stay in order.
+    let bounded = page.items().next().filter(|(_, first)| page.is_inner() && !first.place.is_empty());
+    bounded.map(|(span, first)| page.with(span, &[PageItem { place: &[], ..first }])).unwrap_or(page)
 }
 
 /// Returns the halves of a page that is too large, and the bound between them.
@@ -230,7 +293,7 @@ mod tests {
                     pages.insert(disk, &mut forest, root, place(number)).unwrap();
                 } else {
                     model.remove(&place(number));
-                    pages.remove(disk, root, Some(&place(number))).unwrap();
+                    pages.remove(disk, root, &place(number)).unwrap();
                 }
                 let rank = model.range(..place(number / 2)).count() as u64;
                 prop_assert_eq!(pages.rank(disk, root, &place(number / 2)).unwrap(), rank);
@@ -240,7 +303,16 @@ mod tests {
             }
             pages.write(&mut batch);
             let mut pages = Pages::new(key);
-            model.iter().for_each(|_| pages.remove(&Overlay { disk, batch: &batch }, root, None).unwrap());
+            let (rows, all) = (&Overlay { disk, batch: &batch }, Vec::from_iter(model));
+            if !all.is_empty() {
+                let (built, half) = (pages.build(&mut forest, &all), all.len() / 2);
+                pages.remove_first(rows, built, half as u64).unwrap();
+                for (rank, place) in all[half..].iter().enumerate().rev() {
+                    prop_assert_eq!(pages.rank(rows, built, place).unwrap(), rank as u64);
+                    pages.remove(rows, built, place).unwrap();
+                }
+            }
+            pages.remove_first(rows, root, all.len() as u64).unwrap();
             pages.write(&mut batch);
             prop_assert!(batch.iter().all(|(_, _, value)| value.is_none()));
         }

@@ -4,7 +4,7 @@
 //! the disk's cache has the rows afterwards.
 
 use crate::decimal::Decimal;
-use crate::delta::{Delta, Effect};
+use crate::delta::{Delta, Effect, Spared};
 use crate::feed::FeedSource;
 use crate::hlc::Clock;
 use crate::id::OriginId;
@@ -20,6 +20,7 @@ use crate::score::{Place, Score, ScoreText};
 use crate::storage::{Read, Space, StorageError};
 use crate::types::shown::StoredKey;
 use crate::types::{Failure, View};
+use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
 /// Number of rows that a removal reads before it writes a range tombstone instead, unless the node
@@ -94,7 +95,7 @@ pub fn delta(source: FeedSource<'_>, delta: &Delta) -> Result<(), StorageError> 
                     view.counts()?;
                     rows::get_member(disk, origins, key, member)?;
                 }
-                Effect::Wipe { .. } => drop(view.counts()?),
+                Effect::Wipe { spared, .. } => wipe(view, spared.as_ref())?,
                 Effect::Clear { .. } => removal(disk, key, TombstoneScope::Members)?,
                 Effect::Remove { .. } | Effect::Purge { .. } => {
                     removal(disk, key, TombstoneScope::Members)?;
@@ -118,6 +119,25 @@ pub fn delta(source: FeedSource<'_>, delta: &Delta) -> Result<(), StorageError> 
     }
     if let Some(ReceiptChange::Add(request)) = delta.receipts {
         rows::get_receipts(disk, origins, source.shard, request.key)?;
+    }
+    Ok(())
+}
+
+/// Reads the counts, and the rows or pages that the spared elements need.
+fn wipe(view: View<'_>, spared: Option<&Spared>) -> Result<(), StorageError> {
+    let Some((counts, spared)) = view.counts()?.zip(spared) else { return Ok(()) };
+    if spared.kind == PathKind::Sorted {
+        for name in &*spared.names {
+            let path = Path::ranked(name.clone());
+            rows::get_head(view.disk, view.origins, view.key_ref.at(&path))?;
+            rows::slots(view.disk, view.key_ref.at(&path))?;
+            rows::get_placed(view.disk, &view.key_ref.all_parts(), (spared.kind, name.as_bytes()))?;
+        }
+        return Ok(());
+    }
+    let pages = Pages::new(view.key_ref);
+    for (tree, places) in pages.spared(view.disk, &counts.forest, spared)? {
+        pages.collect(view.disk, tree.root, 0..places.len() as u64, &mut Vec::new())?;
     }
     Ok(())
 }

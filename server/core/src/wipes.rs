@@ -10,10 +10,12 @@
 //! - So a replica must know the deltas that the wipe has not seen. It reads them in its log. If
 //!   they are not there, or too many, it gets the result of the wipe by a repair instead.
 //! - A row is *settled* before it is changed: what the wipes hide is deleted from it.
+//! - The wipe of a trim *spares* some elements. Their rows do not change, so concurrent
+//!   removals still reach them.
 
 use crate::cell::{Slot, SlotId};
 use crate::counts::{Counted, KeyCounts};
-use crate::delta::SlotEnd;
+use crate::delta::{SlotEnd, Spared};
 use crate::expiry::Generation;
 use crate::id::{Dot, ShardId};
 use crate::lists::RareList;
@@ -45,14 +47,17 @@ impl Wipe {
 
     /// True if a row is in the range.
     pub(crate) fn covers(&self, space: Space, row: &[u8]) -> bool {
+        let is_spared =
+            |spared: &Spared| rows::location(space, row).is_some_and(|(.., path)| spared.has(&path));
         self.ranges.iter().any(|(own, prefix)| *own == space && row.starts_with(prefix))
+            && !self.row.spared.as_ref().is_some_and(is_spared)
     }
 
     /// True if a later wipe hides all that this one does.
     fn is_replaced_by(&self, later: &Wipe) -> bool {
         let (own, other) = (&self.row, &later.row);
         let has_more = own.below <= other.below && other.seen.includes(own.seen.vector());
-        self.ranges == later.ranges && own.end == other.end && has_more
+        self.ranges == later.ranges && own.end == other.end && has_more && other.spared.is_none()
     }
 
     /// Returns what is left of a slot.

@@ -463,8 +463,12 @@ fn wipes() -> Vec<Vec<u8>> {
     let body = |key: &[u8], seen: usize, end: &[u64]| {
         [b"\x07redis-0", key, &samples::seen()[seen].to_bytes(), &numbers(end)].concat()
     };
+    let of_trim = body(b"\x01\x02k\0", 2, &[0, 1 << 48, 1, 1, 2, 1, 5, 1, 7]);
     let name = [&[0, 1][..], &[0; 7], &[9], &[0, 0, 0, 2]].concat();
-    with_names(&[&name], vec![body(b"\0", 1, &[0, 1 << 48]), body(b"\x01\x02k\0", 2, &[1, 300])])
+    with_names(
+        &[&name],
+        vec![body(b"\0", 1, &[0, 1 << 48, 0]), body(b"\x01\x02k\0", 2, &[1, 300, 0]), of_trim],
+    )
 }
 
 fn staged() -> Vec<Vec<u8>> {

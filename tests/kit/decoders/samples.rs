@@ -12,7 +12,7 @@ use meridian_core::coordinator::{
     Ballot, BallotContent, ClusterCommand, ClusterMap, ClusterMember, CoordinatorMessage, Copies, Holders,
     LeaderEntry, Lineage, MapStamp, NextHolders, Placement, Proposal, Role, Site, VoterId, VoterState,
 };
-use meridian_core::delta::{Change, Delta, Effect, SlotEnd};
+use meridian_core::delta::{Change, Delta, Effect, SlotEnd, Spared};
 use meridian_core::delta_log::Rest;
 use meridian_core::expiry::{ClusterTime, Generation};
 use meridian_core::frontier::Frontier;
@@ -210,10 +210,12 @@ pub fn effects_of_lives() -> Vec<Effect> {
 
 /// Returns the effects that came with format 10.
 pub fn effects_of_format_10() -> Vec<Effect> {
+    let spared =
+        Spared { kind: PathKind::Stream, names: ["a", "b"].map(|id| Field::new(id).expect("a name")).into() };
     vec![
         Effect::Disable { dots: vec![dot(0, 5), dot(1, 3)] },
-        Effect::Wipe { below: GENERATION, end: SlotEnd::Reset },
-        Effect::Wipe { below: Generation::END, end: SlotEnd::Drop },
+        Effect::Wipe { below: GENERATION, end: SlotEnd::Reset, spared: None },
+        Effect::Wipe { below: Generation::END, end: SlotEnd::Drop, spared: Some(spared) },
         Effect::Head { kills: Vec::new(), put: Some(Head::Sorted.into()) },
         Effect::Head { kills: Vec::new(), put: Some(Head::List.into()) },
         Effect::Head { kills: Vec::new(), put: Some(Head::Stream.into()) },

@@ -28,7 +28,7 @@ impl Model {
             for (path, effect) in effects {
                 match effect {
                     Effect::Drop { births } => event.at(path).dropped.extend(births),
-                    Effect::Wipe { below, end: SlotEnd::Drop } => {
+                    Effect::Wipe { below, end: SlotEnd::Drop, .. } => {
                         let wiped = entry.only(Generation::FIRST..*below).paths;
                         for (field, state) in wiped.iter().filter(|(path, _)| !path.is_root()) {
                             event.at(field).dropped.extend(&state.slots);

@@ -1,6 +1,6 @@
 //! The encoding of deltas. In a message, a delta is written as the difference to the one before it.
 
-use super::{Change, Delta, Effect, SlotEnd, order_of};
+use super::{Change, Delta, Effect, SlotEnd, Spared, order_of};
 use crate::cell::{self, Head, SLOT_SEEN_BYTES_MIN, Sibling, SlotUnit};
 use crate::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
 use crate::context::Seen;
@@ -301,9 +301,10 @@ fn encode_effect(effect: &Effect, elsewhere: Option<&Path>, hlc: Hlc, out: &mut 
                 encode_sibling(sibling, hlc, out);
             }
         }
-        Effect::Wipe { below, end } => {
+        Effect::Wipe { below, end, spared } => {
             tag(tag::WIPE);
             end.encode_with(*below, out);
+            codec::put_option(out, spared.as_ref(), |out, spared| spared.encode(out));
         }
         Effect::Purge { generations } => {
             tag(tag::PURGE);
@@ -388,7 +389,10 @@ fn decode_effect(at: &Path, hlc: Hlc, input: &mut Reader<'_>) -> Result<(Path, E
             let member = Member::from_bytes(input.bytes()?).map_err(|_| DecodeError::Invalid("member"))?;
             Effect::Member { member, kills: input.list(DOT_BYTES_MIN)?, put: kind == tag::MEMBER_PUT }
         }
-        tag::WIPE => SlotEnd::decode_with(input).map(|(end, below)| Effect::Wipe { below, end })?,
+        tag::WIPE => {
+            let (end, below) = SlotEnd::decode_with(input)?;
+            Effect::Wipe { below, end, spared: input.option(Spared::decode)? }
+        }
         tag::PURGE => Effect::Purge { generations: Generation::decode_range(input)? },
         tag::TAKE_TIME => Effect::TakeTime { dots: input.list(DOT_BYTES_MIN)? },
         tag::DISABLE => Effect::Disable { dots: input.list(DOT_BYTES_MIN)? },

@@ -61,7 +61,7 @@ impl Replica {
     ) -> Result<(), StorageError> {
         edit.draft.origins.number(edit.draft.batch, delta.dot.origin);
         if let Some(bucket) = &delta.flush {
-            self.wipe(edit, delta, (bucket, None), Generation::END, SlotEnd::Reset)?;
+            self.wipe(edit, delta, (bucket, None), Generation::END, SlotEnd::Reset, None)?;
         }
         for change in &delta.changes {
             self.change_key(edit, tombstones, delta, change)?;
@@ -138,8 +138,9 @@ impl Replica {
             Effect::Remove { seen } => {
                 cells.remove(self, TombstoneScope::Subtree, &self.removed(delta, seen), &Generation::ALL)
             }
-            Effect::Wipe { below, end } => {
-                self.wipe(cells.edit, delta, (cells.key_ref.bucket, Some(cells.key_ref.key)), *below, *end)
+            Effect::Wipe { below, end, spared } => {
+                let name = (cells.key_ref.bucket, Some(cells.key_ref.key));
+                self.wipe(cells.edit, delta, name, *below, *end, spared.as_ref())
             }
             Effect::Purge { generations } => {
                 let past = self.removed(delta, &None);

@@ -4,12 +4,13 @@
 //! purge or the first count.
 
 use super::edit::Edit;
-use crate::counts::{Counted, Coverage};
+use crate::counts::{Counted, Coverage, Weight};
+use crate::delta::Spared;
 use crate::expiry::Generation;
 use crate::order::{Forest, OrderTree, Placed};
 use crate::order_tree::Pages;
-use crate::path::{Path, PathKind};
-use crate::rows::{self, KeyRef};
+use crate::path::{Field, Path, PathKind};
+use crate::rows::{self, KeyRef, Reweighed};
 use crate::score::{Place, Score};
 use crate::storage::{Read, Space, StorageError};
 use crate::types::{elements, sorted};
@@ -31,6 +32,40 @@ impl Edit<'_, '_> {
         let shard = self.shard;
         keys.iter()
             .try_for_each(|((bucket, key), paths)| self.reorder_key(KeyRef::key(shard, bucket, key), paths))
+    }
+
+    /// Moves the items or entries that a wipe spares from the trees `before` it into new ones, and
+    /// has them counted again. The trees tell their generations, so no value is read.
+    pub(super) fn keep_range(
+        &mut self,
+        key: KeyRef<'_>,
+        spared: &Spared,
+        before: &Forest,
+        forest: &mut Forest,
+    ) -> Result<(), StorageError> {
+        let (prefix, mut pages) = (key.all_parts(), Pages::new(key));
+        for (tree, places) in pages.spared(&self.rows(), before, spared)? {
+            let len = places.len() as u64;
+            pages.remove_first(&self.rows(), tree.root, len)?;
+            forest.trees.iter_mut().filter(|old| old.root == tree.root).for_each(|old| old.len -= len);
+            let root = pages.build(forest, &places);
+            forest.trees.push(OrderTree { root, len, ..tree.clone() });
+            let after = Weight::Live(Generation(tree.floors.end.0 - 1));
+            for id in places.iter().map(Place::as_bytes) {
+                rows::put_placed(
+                    self.draft.batch,
+                    &prefix,
+                    (tree.kind, id),
+                    &[Placed { root, score: Score::ZERO }],
+                );
+                let (_, row) =
+                    key.at(&tree.kind.element(Field::from_bytes(id).map_err(|_| pages.wrong())?)).head();
+                self.tally.reweighed.push(Reweighed { row, before: Weight::Dead, after, is_settled: false });
+            }
+        }
+        pages.write(self.draft.batch);
+        forest.trees.retain(|tree| tree.len > 0);
+        Ok(())
     }
 
     fn reorder_key(&mut self, key: KeyRef<'_>, members: &BTreeSet<Path>) -> Result<(), StorageError> {
@@ -82,8 +117,11 @@ fn place(
             new.push(*placed);
         } else {
             // Nobody reads a wiped tree. Emptying it from the front touches the fewest pages.
-            let place = (!tree.floors.is_empty()).then(|| Place::of_element(kind, placed.score, name));
-            pages.remove(disk, tree.root, place.as_ref())?;
+            if tree.floors.is_empty() {
+                pages.remove_first(disk, tree.root, 1)?;
+            } else {
+                pages.remove(disk, tree.root, &Place::of_element(kind, placed.score, name))?;
+            }
             tree.len -= 1;
         }
     }

@@ -62,16 +62,16 @@ impl Replica {
         if gate != Gate::NeedsRepair {
             return Ok(gate == Gate::Ready);
         }
-        let flush = delta.flush.iter().map(|bucket| (bucket, None, Generation::END, SlotEnd::Reset));
+        let flush = delta.flush.iter().map(|bucket| (bucket, None, Generation::END, SlotEnd::Reset, None));
         let of_keys = delta.changes.iter().filter_map(|change| match change.effects[..] {
-            [(_, Effect::Wipe { below, end }), ..] => {
-                Some((&change.bucket, Some(change.key.clone()), below, end))
+            [(_, Effect::Wipe { below, end, ref spared }), ..] => {
+                Some((&change.bucket, Some(change.key.clone()), below, end, spared.clone()))
             }
             _ => None,
         });
-        for (bucket, key, below, end) in flush.chain(of_keys) {
+        for (bucket, key, below, end, spared) in flush.chain(of_keys) {
             let seen = Seen::all_of(&self.past_of(delta));
-            let row = WipeRow { name: (0, 0), bucket: bucket.clone(), key, seen, below, end };
+            let row = WipeRow { name: (0, 0), bucket: bucket.clone(), key, seen, below, end, spared };
             if self.survivors(disk, origins, &Wipe::new(self.shard, row))?.is_none() {
                 return Ok(false);
             }

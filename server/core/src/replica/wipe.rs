@@ -6,10 +6,11 @@ use super::receipts::Receipts;
 use super::survivors::Survivors;
 use super::{Draft, Replica};
 use crate::context::Seen;
-use crate::counts::{Coverage, Weight};
-use crate::delta::{Delta, SlotEnd};
+use crate::counts::{Counted, Coverage, Weight};
+use crate::delta::{Delta, SlotEnd, Spared};
 use crate::expiry::Generation;
 use crate::name::{Bucket, Key};
+use crate::path::{Field, Path, PathKind};
 use crate::planted::Bug;
 use crate::rows::{self, KeyRef, RowContent, WipeRow};
 use crate::storage::{Space, StorageError};
@@ -35,12 +36,21 @@ impl Replica {
         (bucket, key): (&Bucket, Option<&Key>),
         below: Generation,
         end: SlotEnd,
+        spared: Option<&Spared>,
     ) -> Result<(), StorageError> {
         let seen = Seen::all_of(&self.past_of(delta));
         let number = self.vector.deltas().wrapping_add(1);
         let last = edit.wipes.all().last().map(|wipe| wipe.row.name).filter(|name| name.0 == number);
         let name = (number, last.map_or(0, |(_, place)| place + 1));
-        let row = WipeRow { name, bucket: bucket.clone(), key: key.cloned(), seen, below, end };
+        let row = WipeRow {
+            name,
+            bucket: bucket.clone(),
+            key: key.cloned(),
+            seen,
+            below,
+            end,
+            spared: spared.cloned(),
+        };
         edit.count_rows()?;
         if !self.config.planted.has(Bug::TombstoneForgotten) {
             rows::put_wipe(edit.draft.batch, self.shard, &row);
@@ -56,10 +66,20 @@ impl Replica {
             None => rows::put_key_count(edit.draft.batch, self.shard, bucket, 0),
             Some(key) => {
                 let mut counts = edit.read(|rows| rows.counts(key))?;
-                let forest = self.config.planted.has(Bug::WipeKeepsOrder).then(|| counts.forest.clone());
+                let before = counts.forest.clone();
+                let has_slots = self.coverage != Coverage::All
+                    || counts.from(Generation::FIRST).of(Counted::RankedSlots) > 0;
                 counts.wipe(below);
-                counts.forest = forest.unwrap_or(counts.forest);
+                if self.config.planted.has(Bug::WipeKeepsOrder) {
+                    counts.forest = before;
+                } else if let Some(spared) = spared.filter(|it| it.kind != PathKind::Sorted) {
+                    edit.keep_range(key, spared, &before, &mut counts.forest)?;
+                }
                 rows::put_counts(edit.draft.batch, &key.all_parts(), &counts);
+                if let Some(spared) = spared.filter(|it| it.kind == PathKind::Sorted) {
+                    keep_members(edit, key, &spared.names, has_slots)?;
+                }
+                edit.count_rows()?;
             }
         }
         for (name, survivors) in survivors {
@@ -94,12 +114,7 @@ impl Replica {
             Receipts { edit, installs: false }.recount(key.at(path))?;
         }
         for row in written.into_iter().filter(|row| wipe.covers(Space::Cell, row)) {
-            edit.settle(|| (Space::Cell, row.clone()))?;
-            edit.tally.rank(&row);
-            let weight = rows::get_content(&edit.rows(), edit.draft.origins, Space::Cell, &row)?.weight();
-            if (Weight::Live(Generation::FIRST)..Weight::Live(wipe.row.below)).contains(&weight) {
-                edit.tally.weigh(Space::Cell, &row, Weight::Dead, weight);
-            }
+            count_again(edit, &row, wipe.row.below)?;
         }
         edit.count_rows()
     }
@@ -136,6 +151,37 @@ impl Replica {
         self.wipe_progress = WipeProgress { name, range, from: next.unwrap_or_default() };
         Ok(())
     }
+}
+
+/// Counts the members of a sorted set again that a wipe spares.
+fn keep_members(
+    edit: &mut Edit<'_, '_>,
+    key: KeyRef<'_>,
+    names: &[Field],
+    has_slots: bool,
+) -> Result<(), StorageError> {
+    for path in names.iter().cloned().map(Path::ranked) {
+        let member = key.at(&path);
+        count_again(edit, &member.head().1, Generation::END)?;
+        if has_slots {
+            edit.settle_counter(member)?;
+            for (id, _) in rows::slots(&edit.rows(), member)? {
+                count_again(edit, &member.slot(id), Generation::END)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Settles a row that stays, and counts it again after a wipe of the generations `below`.
+fn count_again(edit: &mut Edit<'_, '_>, row: &[u8], below: Generation) -> Result<(), StorageError> {
+    edit.settle(|| (Space::Cell, row.to_vec()))?;
+    edit.tally.rank(row);
+    let weight = rows::get_content(&edit.rows(), edit.draft.origins, Space::Cell, row)?.weight();
+    if (Weight::Live(Generation::FIRST)..Weight::Live(below)).contains(&weight) {
+        edit.tally.weigh(Space::Cell, row, Weight::Dead, weight);
+    }
+    Ok(())
 }
 
 /// Settles a row. `stored` is its content at the beginning of the portion.

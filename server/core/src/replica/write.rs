@@ -24,7 +24,7 @@ use crate::types::shown::ShownKey;
 use crate::types::sorted::{self, SortedOp};
 use crate::types::{
     Failure, Refusal, Stamp, Target, View, choose, distinct, expiry, map, plain, removed_heads, single,
-    stream, update,
+    stream, trim, update,
 };
 use alloc::vec::Vec;
 
@@ -357,6 +357,9 @@ impl Existing<'_> {
         slots: &mut Slots,
         stamp: Stamp,
     ) -> Result<(Vec<(Path, Effect)>, Written), Failure> {
+        if let Some(trimmed) = trim::by_wipe(&self.target, write, self.rows_max, stamp)? {
+            return Ok(trimmed);
+        }
         match (write, key_type) {
             (Write::Map(ops), _) => {
                 let (effects, changed) = map::write(&self.target, ops, stamp)?;

@@ -4,7 +4,7 @@ use super::keys::{self, META_WIPE};
 use super::sealed::{corrupt, open_row, put_row};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::context::Seen;
-use crate::delta::SlotEnd;
+use crate::delta::{SlotEnd, Spared};
 use crate::expiry::Generation;
 use crate::id::ShardId;
 use crate::name::{Bucket, Key};
@@ -26,6 +26,8 @@ pub(crate) struct WipeRow {
     /// The first generation that stays.
     pub(crate) below: Generation,
     pub(crate) end: SlotEnd,
+    /// The elements of the key that stay.
+    pub(crate) spared: Option<Spared>,
 }
 
 fn row(shard: ShardId, (deltas, place): (u64, u32)) -> Vec<u8> {
@@ -38,6 +40,7 @@ pub(crate) fn put_wipe(batch: &mut Batch, shard: ShardId, wipe: &WipeRow) {
     codec::put_option(&mut body, wipe.key.as_ref(), |out, key| codec::put_bytes(out, key.as_bytes()));
     wipe.seen.encode(&mut body);
     wipe.end.encode_with(wipe.below, &mut body);
+    codec::put_option(&mut body, wipe.spared.as_ref(), |out, spared| spared.encode(out));
     put_row(batch, Space::Meta, row(shard, wipe.name), body);
 }
 
@@ -66,5 +69,5 @@ fn decode(name: (u64, u32), input: &mut Reader<'_>) -> Result<WipeRow, DecodeErr
     let key = input.option(|input| Key::new(input.bytes()?).map_err(|_| DecodeError::Invalid("key")))?;
     let seen = Seen::decode(input)?;
     let (end, below) = SlotEnd::decode_with(input)?;
-    Ok(WipeRow { name, bucket, key, seen, below, end })
+    Ok(WipeRow { name, bucket, key, seen, below, end, spared: input.option(Spared::decode)? })
 }

@@ -17,7 +17,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow, Deref, Range};
 
-/// Maximum number of elements that the trims of one write remove. The result says if more are left.
+/// Maximum number of elements that the trims of one write remove one by one. The result says if
+/// more are left.
 pub const TRIMMED_MAX: u64 = 1_000;
 
 /// The result of a write that only removes elements.

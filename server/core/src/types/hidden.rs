@@ -73,7 +73,11 @@ pub(crate) fn deletion(
         let mut rest = alloc::vec![Effect::Head { kills: killed.map(|(dot, _)| *dot).collect(), put: None }];
         let parts = stored.parts()?;
         if is_wiped {
-            rest.extend(parts.has_collection().then_some(Effect::Wipe { below: generations.end, end }));
+            rest.extend(parts.has_collection().then_some(Effect::Wipe {
+                below: generations.end,
+                end,
+                spared: None,
+            }));
         } else if generations == Generation::ALL {
             rest.extend(parts.members.then_some(Effect::Clear { seen: None }));
             rest.extend(parts.fields.then_some(Effect::Remove { seen: None }));

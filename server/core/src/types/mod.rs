@@ -25,6 +25,7 @@ pub(crate) mod shown;
 pub(crate) mod single;
 pub mod sorted;
 pub mod stream;
+pub(crate) mod trim;
 
 pub use refusal::{Failure, Refusal};
 

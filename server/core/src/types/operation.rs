@@ -113,7 +113,9 @@ impl Write {
             Write::Counter(ops) => ops.iter().all(|op| *op == CounterOp::Reset),
             Write::Set(ops) => ops.iter().all(|op| !matches!(op, SetOp::Add(_))),
             Write::Flag(ops) => ops.iter().all(|op| *op == FlagOp::Disable),
-            Write::Sorted(ops) => ops.iter().all(|op| matches!(op, SortedOp::Remove(_) | SortedOp::Clear)),
+            Write::Sorted(ops) => ops
+                .iter()
+                .all(|op| matches!(op, SortedOp::Remove(_) | SortedOp::Clear | SortedOp::WipeRanks(..))),
             Write::List(ops) => ops.iter().all(|op| op.value().is_none()),
             Write::Stream(ops) => ops.iter().all(|op| matches!(op, StreamOp::Remove(_) | StreamOp::Trim(_))),
             Write::Put { .. } | Write::Observe(_) | Write::Map(_) | Write::Touch | Write::Distinct { .. } => {

@@ -41,7 +41,7 @@ pub enum Refusal {
     #[error("the counter would overflow a 64-bit integer")]
     CounterOverflow,
     /// The collection has more members or fields than one response may have.
-    #[error("the {} is too large for one response: read it in pages with ?limit=", of.as_str())]
+    #[error("the {} is too large for one response: read it in pages with ?limit=", if *of == Type::Sorted { "sorted set" } else { of.as_str() })]
     PageRequired {
         /// The type of the collection.
         of: Type,

@@ -19,10 +19,8 @@ use meridian_core::types::sorted::Scored;
 use meridian_core::types::stream::{StreamEntry, StreamOp};
 use std::ops::Range;
 
-/// Maximum number of elements that a trim removes one by one, if it could store the rest instead.
-const TRIMMED_SINGLY_MAX: u64 = 20_000;
-/// Maximum bytes of the rest that a trim stores anew. Its deltas must be one unit.
-const REWRITTEN_BYTES_MAX: usize = 10 << 20;
+/// The ranks of all elements.
+const ALL: Range<u64> = 0..u64::MAX;
 
 pub(super) enum Content {
     String(Vec<u8>),
@@ -35,21 +33,19 @@ pub(super) enum Content {
 }
 
 impl Content {
-    /// Reads a key that exists. Of a list or stream, only the elements with these ranks are kept.
-    pub(super) fn read(key: &PlainKey<'_>, ranks: Range<u64>, budget: &mut Budget) -> Result<Content, Error> {
+    /// Reads a key that exists.
+    pub(super) fn read(key: &PlainKey<'_>, budget: &mut Budget) -> Result<Content, Error> {
         match key.plain_type() {
             Some(PlainType::Hash) => values::fields(key, budget).map(Content::Hash),
             Some(PlainType::Set) => values::members(key, budget).map(Content::Set),
             Some(PlainType::Sorted) => values::scored(key, budget).map(Content::Sorted),
             Some(PlainType::List) => {
-                elements::range(&key.list()?, ranks, End::Front, budget, elements::item).map(Content::List)
+                elements::range(&key.list()?, ALL, End::Front, budget, elements::item).map(Content::List)
             }
             Some(PlainType::Stream) => {
                 let stream = key.stream()?;
-                let (entries, state) =
-                    (elements::range(&stream, ranks, End::Front, budget, elements::entry)?, stream.state()?);
-                let removed = state.removed.saturating_add(stream.count() - entries.len() as u64);
-                Ok(Content::Stream(entries, StreamState { removed, ..state }))
+                let entries = elements::range(&stream, ALL, End::Front, budget, elements::entry)?;
+                Ok(Content::Stream(entries, stream.state()?))
             }
             Some(PlainType::Distinct) => Ok(Content::Distinct(key.sketch()?)),
             _ => values::string(key, budget)?.map(Content::String).ok_or(Error::WRONG_TYPE),
@@ -90,42 +86,4 @@ impl Content {
                 .map(drop),
         }
     }
-}
-
-/// Keeps only the elements with these ranks of a list or stream that has `count`. If very many
-/// must go and fewer stay, the key is deleted, and the rest is stored anew.
-pub(super) fn keep_only(
-    call: &mut Call<'_>,
-    name: &Name,
-    of: Type,
-    count: u64,
-    kept: Range<u64>,
-) -> Result<(), Error> {
-    let length = kept.end - kept.start;
-    let removed = count - length;
-    let is_shorter = removed > TRIMMED_SINGLY_MAX.min(call.budget.rows as u64) && length <= removed;
-    if is_shorter && length < call.budget.rows as u64 || length == 0 && of == Type::List {
-        let (rest, expiry) = call.read(name, |key, budget| {
-            let mut limited = Budget::new(budget.rows, budget.bytes.min(REWRITTEN_BYTES_MAX));
-            let before = limited;
-            match Content::read(key, kept.clone(), &mut limited) {
-                Err(_) if limited.is_exceeded => Ok((None, None)),
-                rest => {
-                    budget.spend(before.rows - limited.rows, before.bytes - limited.bytes)?;
-                    Ok((Some(rest?), key.expiry()))
-                }
-            }
-        })?;
-        if let Some(rest) = rest {
-            return rest.store(call, name, expiry);
-        }
-    }
-    if removed > call.budget.rows as u64 {
-        return Err(Error::limit(
-            "ERR too many rows: a trim may remove 100000 elements, or keep as many with 10 MiB: trim in steps",
-        ));
-    }
-    call.budget.spend(removed as usize, 0)?;
-    elements::trim(call, name, of, End::Back, count, kept.end)?;
-    elements::trim(call, name, of, End::Front, kept.end, length)
 }

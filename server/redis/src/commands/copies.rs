@@ -59,7 +59,7 @@ fn copy_to(call: &mut Call<'_>, source: &Name, to: u8, target: &Name, replaces: 
         return Ok(false);
     }
     let (content, expiry) =
-        call.read(source, |key, budget| Ok((Content::read(key, 0..u64::MAX, budget)?, key.expiry())))?;
+        call.read(source, |key, budget| Ok((Content::read(key, budget)?, key.expiry())))?;
     in_database(call, to, |call| content.store(call, target, expiry)).map(|()| true)
 }
 

@@ -1,6 +1,6 @@
 //! Reading and writing lists and streams of any length, as [`super::values`] does for other types.
 
-use super::values::ITEM_BYTES;
+use super::values::{self, ITEM_BYTES};
 use crate::call::{Budget, Call, Name};
 use crate::error::Error;
 use meridian_core::cell::{Blob, Type};
@@ -10,7 +10,7 @@ use meridian_core::replica::write::{OPERATIONS_MAX, Write, Written};
 use meridian_core::score::Place;
 use meridian_core::types::elements::{Elements, TRIMMED_MAX};
 use meridian_core::types::list::{Item, ListChange, ListOp};
-use meridian_core::types::stream::{StreamEntry, StreamOp};
+use meridian_core::types::stream::{StreamChange, StreamEntry, StreamOp};
 use std::ops::Range;
 
 /// Number of places that are read first, and at most at once. A search often ends near its start.
@@ -71,6 +71,7 @@ pub(super) fn range<T>(
     budget: &mut Budget,
     read: ReadElement<T>,
 ) -> Result<Vec<T>, Error> {
+    budget.expect(ranks.end.min(all.count()).saturating_sub(ranks.start))?;
     let mut found = Vec::new();
     visit(all, ranks, from, budget, read, &mut |element| {
         found.push(element);
@@ -117,6 +118,38 @@ pub(super) fn change_stream(
     parts(ops, StreamOp::value)
         .map(|part| call.write(name, Write::Stream(part), Some(Type::Stream), lifetime))
         .collect()
+}
+
+/// Keeps only the elements with these ranks of a list or stream that has `count`.
+pub(super) fn keep_only(
+    call: &mut Call<'_>,
+    name: &Name,
+    of: Type,
+    count: u64,
+    kept: Range<u64>,
+) -> Result<(), Error> {
+    let length = kept.end - kept.start;
+    let removed = count - length;
+    if removed == 0 {
+        return Ok(());
+    } else if length == 0 && of == Type::List {
+        return values::delete(call, name);
+    }
+    // A trim that keeps fewer elements than it removes is usually done with one write.
+    let least = removed.min(length.max(TRIMMED_MAX));
+    call.budget.spend_on_trim(least)?;
+    let back = (kept.end < count).then_some(ListOp::Trim(End::Back, kept.end));
+    let trims = back.into_iter().chain([ListOp::Trim(End::Front, length)]).collect();
+    let left = match call.write(name, Write::List(trims), Some(of), Lifetime::Usual)? {
+        Written::List(change) if let ListChange::Removed(removal) = *change => removal.count,
+        Written::Stream(StreamChange::Removed(removal)) => removal.count,
+        written => unreachable!("{written:?} is of no trim"),
+    };
+    if left > length {
+        call.budget.spend_on_trim(removed - least)?;
+    }
+    trim(call, name, of, End::Back, left, kept.end)?;
+    trim(call, name, of, End::Front, left.min(kept.end), length)
 }
 
 /// Removes elements at an end of a list or stream that has `count`, until `length` are left. The

@@ -146,6 +146,7 @@ pub(crate) fn ranked(
     ranks: Range<u64>,
     budget: &mut Budget,
 ) -> Result<Vec<Scored>, Error> {
+    budget.expect(ranks.end.min(ranking.count()).saturating_sub(ranks.start))?;
     let mut members = Vec::new();
     for first in ranks.clone().step_by(16 * PART) {
         for place in ranking.places(first..ranks.end.min(first + 16 * PART as u64))? {

@@ -120,7 +120,7 @@ wire_enums! {
         12 Distinct { added, estimates }
     }
     CounterOp { 1 Increment(by), 2 Reset, 3 Fraction(by) }
-    SortedOp { 1 Score(member, score, keep), 2 Increment(member, by), 3 Advance(member, to), 4 Remove(member), 5 Clear }
+    SortedOp { 1 Score(member, score, keep), 2 Increment(member, by), 3 Advance(member, to), 4 Remove(member), 5 Clear, 6 WipeRanks(first, end) }
     PageOrder { 1 Ascending, 2 Descending, 3 ByName }
     Keep { 1 Highest, 2 Lowest }
     SetOp { 1 Add(members), 2 Remove(members), 3 Clear }

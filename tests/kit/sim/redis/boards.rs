@@ -28,6 +28,7 @@ impl Simulation {
             5..11 => (0..count)
                 .map(|_| player())
                 .fold(format!("ZADD {key}"), |line, (score, member)| format!("{line} {score} {member}")),
+            11 => return self.trim_board(at, key, count as usize / 2),
             _ => format!("ZINCRBY {key} {score} {member}"),
         };
         let (read, right) = match self.run_redis(at, &line)? {
@@ -45,5 +46,23 @@ impl Simulation {
             return Err(format!("after {line}, n{} answers {reply:?} to {read}, not {right:?}", at + 1));
         }
         Ok(())
+    }
+
+    /// Removes all members but the lowest and some of the highest, which must keep their scores.
+    fn trim_board(&mut self, at: usize, key: &str, highest: usize) -> Result<(), String> {
+        let (read, line) =
+            (format!("ZRANGE {key} 0 -1 WITHSCORES"), format!("ZREMRANGEBYRANK {key} 1 -{}", highest + 1));
+        let Reply::Pairs(mut left) = self.run_redis(at, &read)? else { return Ok(()) };
+        if let Reply::Integer(_) = self.run_redis(at, &line)?
+            && left.len() > highest
+        {
+            left.drain(1..left.len() - highest);
+        }
+        match self.run_redis(at, &read)? {
+            Reply::Pairs(shown) if shown != left => {
+                Err(format!("after {line}, n{} shows {shown:?}, not {left:?}", at + 1))
+            }
+            _ => Ok(()),
+        }
     }
 }

@@ -66,7 +66,10 @@ impl QueueEdits {
             (_, 10) => (format!("LPOP {key}"), 0..1, vec![]),
             (_, 11) => (format!("RPOP {key}"), left.len() - 1..left.len(), vec![]),
             (_, 12) => (format!("LREM {key} 1 {}", shown[at].name), at..at + 1, vec![]),
-            (_, 13) => (format!("LTRIM {key} 0 {at}"), at + 1..left.len(), vec![]),
+            (_, 13) => {
+                let first = if rng.random() { 0 } else { rng.random_range(0..=at) };
+                return (format!("LTRIM {key} {first} {at}"), left[first..=at].to_vec(), None);
+            }
             _ => return (format!("LSET {key} {at} {}.{new}", left[at]), left, Some(shown[at].number)),
         };
         left.splice(gone, added);

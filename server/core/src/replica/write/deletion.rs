@@ -99,7 +99,10 @@ impl Existing<'_> {
             if head.is_empty() && self.types.is_empty() { Parts::default() } else { view.parts()? };
         let takes_all = parts.collections().all(takes) && partial_context(*view, *context).is_none();
         if parts.has_collection() && takes_all && view.is_large(self.rows_max)? {
-            effects.push((Path::default(), Effect::Wipe { below: Generation::END, end: SlotEnd::Reset }));
+            effects.push((
+                Path::default(),
+                Effect::Wipe { below: Generation::END, end: SlotEnd::Reset, spared: None },
+            ));
             parts = Parts { slots: parts.slots, ..Parts::default() };
         }
         if takes(Type::Set) && parts.members {

@@ -36,6 +36,9 @@ pub enum SortedOp {
     Remove(Vec<u8>),
     /// Removes all members.
     Clear,
+    /// Removes the members from one rank up to another, if it is the only operation of its write
+    /// and a [wipe](crate::wipes) can do that. Otherwise it does nothing.
+    WipeRanks(u64, u64),
 }
 
 /// The result of a write to a sorted set.
@@ -64,7 +67,7 @@ impl SortedOp {
             | SortedOp::Increment(member, _)
             | SortedOp::Advance(member, _)
             | SortedOp::Remove(member) => Some(member),
-            SortedOp::Clear => None,
+            SortedOp::Clear | SortedOp::WipeRanks(..) => None,
         }
     }
 

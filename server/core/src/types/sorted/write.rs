@@ -38,7 +38,7 @@ pub(crate) fn update(
     let mut edits = BTreeMap::new();
     let mut score = None;
     for op in &ops[clear.map_or(0, |at| at + 1)..] {
-        let member = op.member().expect("no clear follows the last one");
+        let Some(member) = op.member() else { continue };
         let edit = match edits.entry(member) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(MemberEdit::read(*view, member, clear.map(|_| *context))?),
@@ -168,7 +168,7 @@ impl<'a> MemberEdit<'a> {
                 let to = Score::new(before + by.get()).ok_or(Refusal::ScoreUndefined)?;
                 self.add(Decimal::of_float(by.get()), to);
             }
-            SortedOp::Remove(_) | SortedOp::Clear => self.remove(context),
+            SortedOp::Remove(_) | SortedOp::Clear | SortedOp::WipeRanks(..) => self.remove(context),
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use crate::call::{Budget, Call, Name, Outcome};
 use crate::commands::arguments::{integer, ranks};
-use crate::commands::{content, elements, values};
+use crate::commands::{elements, values};
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::cell::Type;
@@ -53,7 +53,7 @@ pub(crate) fn lset(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
 pub(crate) fn ltrim(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     let (start, stop) = (integer(&words[2])?, integer(&words[3])?);
     if let Some(count) = call.prepare(&keys[0], PlainType::List, |key, _| Ok(key.list()?.count()))? {
-        content::keep_only(call, &keys[0], Type::List, count, ranks(start, stop, count))?;
+        elements::keep_only(call, &keys[0], Type::List, count, ranks(start, stop, count))?;
     }
     Ok(Reply::OK)
 }

@@ -23,6 +23,9 @@ impl Search<'_> {
     /// Returns the index and the id of each match.
     fn run(&self, key: &PlainKey<'_>, budget: &mut Budget) -> Result<Vec<(u64, ItemId)>, Error> {
         let (list, mut found, mut compared) = (key.list()?, Vec::new(), 0);
+        if self.matches == 0 && self.compared == 0 {
+            budget.expect(list.count())?;
+        }
         elements::visit(&list, 0..u64::MAX, self.from, budget, elements::item, &mut |Item { id, blob }| {
             let index = if self.from == End::Front { compared } else { list.count() - 1 - compared };
             found.extend((blob.value == self.value).then_some((index, id)));

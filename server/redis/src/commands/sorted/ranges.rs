@@ -1,7 +1,7 @@
 //! The commands on a range of ranks, scores or names.
 
 use super::{replies, writes};
-use crate::call::{Call, Name, Outcome};
+use crate::call::{Budget, Call, Name, Outcome};
 use crate::commands::arguments::{self, integer, is};
 use crate::commands::values;
 use crate::error::Error;
@@ -9,7 +9,7 @@ use crate::reply::Reply;
 use meridian_core::expiry::Lifetime;
 use meridian_core::plain_key::PlainType;
 use meridian_core::score::{Place, Score};
-use meridian_core::types::sorted::Ranking;
+use meridian_core::types::sorted::{Ranking, SortedOp};
 use std::ops::Range;
 
 /// The kind of the ends of a range.
@@ -112,20 +112,43 @@ pub(crate) fn zcount(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
 /// Runs ZREMRANGEBYRANK, ZREMRANGEBYSCORE and ZREMRANGEBYLEX.
 pub(crate) fn zremrange(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     let span = By::of_command(&arguments::name(words)).parse(&words[2], &words[3])?;
-    let found = call.prepare(&keys[0], PlainType::Sorted, |key, budget| {
+    let name = &keys[0];
+    let found = call.prepare(name, PlainType::Sorted, |key, _| {
         let ranking = key.ranking()?;
-        let ranks = span.ranks(&ranking, false)?;
-        // All members go with one small delta, however many they are.
-        let some = (ranks != (0..ranking.count())).then(|| values::ranked(&ranking, ranks, budget));
-        Ok((ranking.count(), some.transpose()?))
+        Ok((ranking.count(), span.ranks(&ranking, false)?))
     })?;
-    match found {
-        None => Ok(Reply::count(0)),
-        Some((all, None)) => values::delete(call, &keys[0]).map(|()| Reply::Integer(all.cast_signed())),
-        Some((_, Some(some))) => {
-            writes::remove(call, &keys[0], some.iter().map(|it| &it.member)).map(Reply::count)
-        }
+    let Some((all, ranks)) = found.filter(|(_, ranks)| !ranks.is_empty()) else { return Ok(Reply::count(0)) };
+    let removed = ranks.end - ranks.start;
+    if removed == all {
+        values::delete(call, name)?;
+    } else if !wipe(call, name, all, &ranks)? {
+        let members = call.read(name, |key, budget| {
+            budget.spend_on_trim(removed)?;
+            let uncounted = &mut Budget::new(usize::MAX, budget.bytes);
+            values::ranked(&key.ranking()?, ranks, uncounted).inspect(|_| budget.bytes = uncounted.bytes)
+        })?;
+        writes::remove(call, name, members.iter().map(|it| &it.member))?;
     }
+    Ok(Reply::count(removed as usize))
+}
+
+/// Tries to remove most of `all` members with one write, which costs what it keeps.
+fn wipe(call: &mut Call<'_>, name: &Name, all: u64, ranks: &Range<u64>) -> Result<bool, Error> {
+    let (kept, rows) = (all - (ranks.end - ranks.start), call.budget.rows);
+    if 2 * kept > all {
+        return Ok(false);
+    }
+    call.budget.spend_on_trim(kept)?;
+    let is_done = values::change_sorted(
+        call,
+        name,
+        vec![SortedOp::WipeRanks(ranks.start, ranks.end)],
+        Lifetime::Usual,
+    )? > 0;
+    if !is_done {
+        call.budget.rows = rows;
+    }
+    Ok(is_done)
 }
 
 /// The options of ZRANGE.

@@ -3,7 +3,7 @@
 use super::forms::{self, INVALID_ID, place};
 use crate::call::{Call, Name, Outcome};
 use crate::commands::arguments::{integer, is};
-use crate::commands::{content, elements};
+use crate::commands::elements;
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::cell::Type;
@@ -101,7 +101,7 @@ impl<'a> TrimOptions<'a> {
         let (count, surplus) = found.unwrap_or_default();
         let limit = self.limit.or(self.is_loose.then_some(LIMIT_USUAL)).filter(|limit| *limit > 0);
         let removed = surplus.min(limit.unwrap_or(u64::MAX));
-        content::keep_only(call, name, Type::Stream, count, removed..count).map(|()| removed)
+        elements::keep_only(call, name, Type::Stream, count, removed..count).map(|()| removed)
     }
 }
 

@@ -126,7 +126,7 @@ fn on_elements() -> [(&'static str, &'static str, &'static str, &'static [&'stat
         (
             "Trim",
             "trim",
-            "Removes up to 1,000 items or entries, by default at the front, until `length` are left.",
+            "Removes items or entries, by default at the front, until `length` are left. It may stop after 1,000.",
             &["length"],
             json!({"length": length, "end": end}),
         ),
