@@ -273,7 +273,10 @@ impl Startup {
         let consent = format!("run `meridian cluster accept-loss` on {name}");
         match hindrance {
             Hindrance::Copying => {
-                "it is still fetching the cluster's data: try again later, or use another node".into()
+                let kib = self.service.node.data_bytes() >> 10;
+                format!(
+                    "it is still fetching the cluster's data, and has {kib} KiB: try again later, or use another node"
+                )
             }
             Hindrance::Refused => "another process has its name: stop one of the two".into(),
             Hindrance::Lost { shards } => format!(
