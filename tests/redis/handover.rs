@@ -1,9 +1,9 @@
 //! A home that stops, returns, or loses a link, while the clients of the other nodes go on.
 
 use crate::setup::{self, connect_all, expect, home};
-use meridian_harness::conditions::{SLOW_SYNC, slow_disk, start_with_disks};
+use meridian_harness::conditions::{SLOW_SYNC, fill_disk, slow_disk, start_with_disks};
 use meridian_harness::links::Bottleneck;
-use meridian_harness::resp::Connection;
+use meridian_harness::resp::{Connection, encode_line};
 use meridian_harness::{Cluster, Scratch, wait_until};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -135,6 +135,23 @@ fn a_region_has_one_home_while_one_link_is_cut_and_when_a_cut_off_home_returns()
 }
 
 #[test]
+fn a_popped_element_reaches_its_client_although_the_link_to_the_home_fails() {
+    let scratch = Scratch::new("redis-popped");
+    let (cluster, first, [other, _]) = start(&scratch);
+    let mut workers = [(); 3].map(|()| cluster.nodes[other].redis_client());
+    expect(&mut workers[0], "RPUSH tasks a; RPUSH jobs b; ZADD ranks 1 c");
+    // The commands still reach the home.
+    cluster.links().change(|from, to, link| link.is_cut = (from, to) == (first, other));
+    for (worker, line) in
+        workers.iter_mut().zip(["BLPOP tasks 0", "LMOVE jobs taken LEFT LEFT", "ZPOPMIN ranks"])
+    {
+        worker.send(&encode_line(line)).unwrap();
+    }
+    let replies = workers.map(|mut worker| worker.receive().unwrap().to_string());
+    assert_eq!(replies, [r#"["tasks", "a"]"#, r#""b""#, r#"["c", "1"]"#]);
+}
+
+#[test]
 fn two_data_centres_keep_one_home_through_their_witness() {
     let scratch = Scratch::new("redis-witness");
     let places = ["--region=a", "--region=b", "--region=c --witness"];
@@ -160,6 +177,22 @@ fn a_home_with_a_slow_disk_hands_its_role_over() {
         slow_disk(&cluster.nodes[first], SLOW_SYNC, Duration::ZERO).unwrap();
         wait_for_home(&cluster, &[first, others[0], others[1]], |home| home != first);
     });
+}
+
+#[test]
+fn a_home_with_a_full_disk_hands_its_role_over() {
+    let scratch = Scratch::new("redis-full-home");
+    let (cluster, first, others) = start(&scratch);
+    let connection = &mut cluster.nodes[first].redis_client();
+    expect(connection, "RPUSH tasks a");
+    let disk = fill_disk(&cluster.nodes[first], 250 << 20).unwrap();
+    wait_for_home(&cluster, &[first, others[0], others[1]], |home| home != first);
+    expect(connection, "RPUSH tasks b -> 2");
+    count_during(&mut connect_all(&cluster), || {
+        disk.heal().unwrap();
+        wait_for_home(&cluster, &[first, others[0], others[1]], |home| home == first);
+    });
+    expect(connection, r#"LRANGE tasks 0 -1 -> ["a", "b"]"#);
 }
 
 #[test]

@@ -9,8 +9,8 @@ use super::reply::{
     OperationReply, Precision, Reached, ReadReply, Served, WriteReply,
 };
 use super::request::{
-    AwaitCall, BatchCall, BucketsCall, CallOptions, HomeCall, JobCall, ListCall, ReadCall, ReplicasCall,
-    Since, StaleCall, StrongWatchCall, TIMEOUT, WatchCall, WriteCall,
+    AwaitCall, BatchCall, BucketsCall, CallOptions, HomeCall, JobCall, ListCall, PopId, ReadCall,
+    ReplicasCall, Since, StaleCall, StrongWatchCall, TIMEOUT, WatchCall, WriteCall,
 };
 use crate::decoder::Decoder;
 use crate::node::published::SessionToken;
@@ -124,8 +124,9 @@ fn calls() -> Vec<Vec<u8>> {
             since_ms: 9,
         }),
         PeerCall::Job(JobCall { job: job(), rivals: vec![NodeId(7)] }),
-        PeerCall::HomeJob(HomeCall { job: job(), may_pass_on: true }),
-        PeerCall::Bundle(vec![encode(&HomeCall { job: job(), may_pass_on: false })]),
+        PeerCall::HomeJob(HomeCall { pop: Some(PopId(7)), ..HomeCall::new(job(), true) }),
+        PeerCall::Popped(PopId(7)),
+        PeerCall::Bundle(vec![encode(&HomeCall::new(job(), false))]),
         PeerCall::Replicas(ReplicasCall {
             shards: vec![(ShardId(3), vec![Dot::new(OriginId(7), 1)])],
             wanted: 2,

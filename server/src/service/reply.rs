@@ -66,6 +66,7 @@ pub(crate) enum Reached {
 }
 
 /// The result of the first units of a Redis job.
+#[derive(Clone)]
 pub(crate) struct JobReply {
     /// The reply to each of them.
     pub(crate) replies: Vec<meridian_redis::reply::Reply>,

@@ -16,8 +16,9 @@ use meridian_core::policy::{self, Policy};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::strong::{Precondition, Revision};
-use meridian_redis::job::Job;
+use meridian_redis::job::{Job, Unit};
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 /// Time for which a call waits for its level if it does not say so.
@@ -382,6 +383,21 @@ pub(crate) struct HomeCall {
     pub(crate) job: Job,
     /// True if a receiver that knows another home sends the job there.
     pub(crate) may_pass_on: bool,
+    /// The name under which the receiver keeps the reply, if the job pops or moves elements.
+    pub(crate) pop: Option<PopId>,
+}
+
+/// The random name of one attempt of a job.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct PopId(pub(super) u64);
+
+impl HomeCall {
+    /// Creates an attempt.
+    pub(super) fn new(job: Job, may_pass_on: bool) -> HomeCall {
+        let mut names = job.units.iter().flat_map(Unit::commands).map(|command| command.spec().name);
+        let pops = names.any(|name| name.contains("pop") || name.ends_with("lmove"));
+        HomeCall { job, may_pass_on, pop: pops.then(|| PopId(RandomState::new().hash_one(()))) }
+    }
 }
 
 /// A wait until one of some keys has an element.

@@ -12,8 +12,8 @@ use crate::service::reply::{
 };
 use crate::service::request::{
     AwaitCall, BatchCall, BucketsCall, CallOptions, Consistency, HomeCall, JobCall, LIMIT_MAX, ListCall,
-    ReadCall, ReplicasCall, ShardSet, Since, StaleCall, StrongWatchCall, TIMEOUT_MAX, WantsValue, WatchCall,
-    WriteCall,
+    PopId, ReadCall, ReplicasCall, ShardSet, Since, StaleCall, StrongWatchCall, TIMEOUT_MAX, WantsValue,
+    WatchCall, WriteCall,
 };
 use crate::token::FeedCursor;
 use meridian_api::session::Session;
@@ -71,6 +71,8 @@ pub(in crate::service) enum PeerCall {
     /// A write or a batch that only the home of its queue database may answer.
     HomeWrite(WriteCall),
     HomeBatch(BatchCall),
+    /// The answer is the reply to an earlier [`HomeCall`], once more.
+    Popped(PopId),
 }
 
 // -- calls ----------------------------------------------------------------------------------------
@@ -85,7 +87,7 @@ wire_structs! {
     BucketsCall { only, prefix, after, limit } if has_valid_limit;
     WatchCall { selection, since };
     JobCall { job, rivals };
-    HomeCall { job, may_pass_on };
+    HomeCall { job, may_pass_on, pop };
     AwaitCall { bucket, keys, since_ms };
     ReplicasCall { shards, wanted, timeout };
     StrongWatchCall { selection, current, after };
@@ -104,7 +106,8 @@ wire_enums! {
         1 Read(call), 2 Write(call), 3 Batch(call), 4 List(call), 5 Watch(call), 6 Stale(call),
         7 StrongWatch(call), 8 MisnamedBucket, 9 Buckets(call), 10 BackupShard(shard),
         11 BackupStrong(revision), 12 Settle, 13 Job(call), 14 Replicas(call),
-        15 HomeJob(call), 16 Bundle(calls), 17 Await(call), 18 HomeWrite(call), 19 HomeBatch(call)
+        15 HomeJob(call), 16 Bundle(calls), 17 Await(call), 18 HomeWrite(call), 19 HomeBatch(call),
+        20 Popped(id)
     }
     StaleCall { 1 Get(bucket, key, precondition), 2 List(call) }
     Precondition { 1 None, 2 Revision(revision), 3 Exists, 4 Absent }
@@ -237,6 +240,7 @@ wire! {
     NodeId: |node, out| out.extend(node.0.to_be_bytes()), |input| Some(NodeId(u128::from_be_bytes(input.bytes.array()?)));
     Score: |score, out| out.extend(score.to_bytes()), |input| Score::from_bytes(input.bytes.array()?);
     Decimal: |number, out| number.0.put(out), |input| Some(Decimal(Wire::take(input)?));
+    PopId: |id, out| id.0.put(out), |input| Some(PopId(Wire::take(input)?));
     Hlc: |hlc, out| hlc.0.put(out), |input| Some(Hlc(Wire::take(input)?));
     Ttl: |ttl, out| ttl.ms().put(out), |input| Ttl::from_ms(Wire::take(input)?);
     Duration:

@@ -131,6 +131,7 @@ async fn answer(
         PeerCall::Settle => encode(service, Ok(Served::new(service.settle(caller, options).await, None))),
         PeerCall::Job(call) => encode_job(service, service.run_for_peer(call).await).await,
         PeerCall::HomeJob(call) => encode_job(service, service.run_as_home(call).await).await,
+        PeerCall::Popped(id) => encode_job(service, service.popped_reply(id)).await,
         PeerCall::Bundle(_) => Err(unread()),
         PeerCall::Replicas(call) => {
             encode(service, Ok(Served::new(Ok(service.count_replicas(call).await), None)))

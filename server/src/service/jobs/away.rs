@@ -3,6 +3,7 @@
 use super::here::first_shard;
 use super::ranking;
 use super::written::WrittenShards;
+use crate::node::clock;
 use crate::peers::ReachedNode;
 use crate::service::error::ServiceError;
 use crate::service::forward::bundle::JOB_BYTES_MAX;
@@ -10,7 +11,7 @@ use crate::service::forward::frames::PeerCall;
 use crate::service::forward::remote::{Attempt, call_frame};
 use crate::service::forward::wire::{self, Wire};
 use crate::service::reply::JobReply;
-use crate::service::request::{CallOptions, HomeCall, JobCall};
+use crate::service::request::{CallOptions, HomeCall, JobCall, PopId};
 use crate::service::state::{HomeScope, Service};
 use futures_util::future::try_join_all;
 use meridian_api::error::{Code, Outcome};
@@ -62,7 +63,19 @@ impl Service {
 
     /// Runs the job of another node if this node is its home, or passes it on to the home.
     pub(in crate::service) async fn run_as_home(&self, call: HomeCall) -> Result<JobReply, ServiceError> {
-        let HomeCall { mut job, may_pass_on } = call;
+        let reply = self.run_or_pass_on(call.job, call.may_pass_on).await?;
+        if let Some(id) = call.pop {
+            self.homes.popped.keep(id, &reply, clock::mono_ms());
+        }
+        Ok(reply)
+    }
+
+    /// Returns a reply of [`Service::run_as_home`] again.
+    pub(in crate::service) fn popped_reply(&self, id: PopId) -> Result<JobReply, ServiceError> {
+        self.homes.popped.get(id).ok_or_else(|| ServiceError::unanswered(false))
+    }
+
+    async fn run_or_pass_on(&self, mut job: Job, may_pass_on: bool) -> Result<JobReply, ServiceError> {
         let routes = self.homes.routes.load_full();
         if let Some(database) = job.units.front().and_then(Unit::queue) {
             let shard = self.shards.shard_of_queue(&Bucket::of_database(database));
@@ -70,7 +83,7 @@ impl Service {
         }
         match routes.of(first_shard(&job)).first() {
             Some(home) if may_pass_on && home.id != self.peers.own() && !home.is_previous => {
-                let call = |job| PeerCall::HomeJob(HomeCall { job, may_pass_on: false });
+                let call = |job| PeerCall::HomeJob(HomeCall::new(job, false));
                 Box::pin(self.run_at(home.id, &mut job, call)).await
             }
             _ => self.run_here(&mut job, false).await,
@@ -156,7 +169,7 @@ impl Service {
                 };
                 Box::pin(self.run_at(home.id, job, call)).await
             } else {
-                let call = |job| PeerCall::HomeJob(HomeCall { job, may_pass_on: true });
+                let call = |job| PeerCall::HomeJob(HomeCall::new(job, true));
                 Box::pin(self.run_at(home.id, job, call)).await
             };
             let goes_on = |error: &ServiceError| match error.problem.code {
@@ -207,10 +220,15 @@ impl Service {
             }
             _ => None,
         };
-        let answer = match encoded.filter(|encoded| encoded.len() <= JOB_BYTES_MAX) {
+        let mut answer = match encoded.filter(|encoded| encoded.len() <= JOB_BYTES_MAX) {
             Some(encoded) => self.ask_in_bundle(home, encoded).await,
             None => Box::pin(self.ask_home(home, &call_frame(&CallOptions::default(), &call))).await,
         };
+        if let PeerCall::HomeJob(HomeCall { pop: Some(id), .. }) = call
+            && answer.as_ref().is_err_and(|error| error.problem.outcome != Outcome::NotApplied)
+        {
+            answer = Box::pin(self.fetch_popped(home, id)).await.or(answer);
+        }
         if let PeerCall::Job(JobCall { job: sent, .. }) | PeerCall::HomeJob(HomeCall { job: sent, .. }) = call
         {
             job.units = sent.units;
@@ -225,6 +243,23 @@ impl Service {
         }
         job.units.drain(..reply.replies.len());
         Ok(reply)
+    }
+
+    /// Asks a home for a reply that was lost, as long as any way to it is known.
+    async fn fetch_popped(&self, home: NodeId, id: PopId) -> Result<JobReply, ServiceError> {
+        let (frame, deadline) =
+            (call_frame(&CallOptions::default(), &PeerCall::Popped(id)), Instant::now() + RETRY_TIME);
+        loop {
+            let answer = self.ask_home(home, &frame).await;
+            let is_unsent = answer.as_ref().is_err_and(|error| error.problem.outcome == Outcome::NotApplied);
+            if !is_unsent
+                || Instant::now() >= deadline
+                || !self.peers.reached().iter().any(|node| node.id == home)
+            {
+                return answer;
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
     }
 
     /// Sends a call to a node, and waits for its answer as long as they are connected. A slow home

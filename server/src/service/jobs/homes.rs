@@ -19,6 +19,7 @@ use futures_util::future::join;
 use meridian_core::id::{NodeId, ShardId};
 use std::convert::Infallible;
 use std::future::pending;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -28,6 +29,9 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two checks whether older jobs have ended.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
+/// Time after which a home with a full disk makes way, in milliseconds. Disks often fill up
+/// together, and the next home must have room for its last writes.
+const FULL_MS: u64 = 2_000;
 /// Time for which a node with a full disk lacks writes until it counts as stuck, in milliseconds.
 /// It still takes removals, which arrive sooner.
 const STUCK_MS: u64 = 2_000;
@@ -128,6 +132,7 @@ impl Service {
     async fn next_ranking(&self, known: Option<&Ranking>, fitness: Fitness) -> Ranking {
         loop {
             self.peers.announce(fitness);
+            self.homes.popped.forget_old(clock::mono_ms());
             if let Some(ranking) = self.ranking().filter(|ranking| Some(ranking) != known) {
                 return ranking;
             }
@@ -158,9 +163,13 @@ impl Service {
             is_ready,
             has_room: self.node.has_room(),
             is_stuck: false,
-            has_slow_disk: self.node.has_slow_disk(),
+            has_poor_disk: self.node.has_slow_disk(),
         };
-        if !ranking.has_room {
+        if ranking.has_room {
+            self.homes.had_room_ms.store(clock::mono_ms(), Ordering::Relaxed);
+        } else {
+            ranking.has_poor_disk |=
+                clock::mono_ms() > self.homes.had_room_ms.load(Ordering::Relaxed) + FULL_MS;
             let freshness = self.node.membership().freshness();
             let is_stuck = ranking.rivals().filter_map(|rival| freshness.peers.get(&rival.id)).any(|peer| {
                 peer.lacking > 0 && peer.behind_ms(clock::mono_ms()).is_none_or(|ms| ms > STUCK_MS)

@@ -9,6 +9,7 @@
 //! applied is never sent again.
 
 mod frames;
+mod popped;
 pub(super) mod view;
 mod written;
 mod ranking;

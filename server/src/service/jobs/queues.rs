@@ -38,8 +38,7 @@ impl Service {
             let turn = if self.serves(shard) { attempt / 2 } else { attempt };
             let ran = match holders.cycle().nth(turn).filter(|_| asks_others) {
                 Some(holder) => {
-                    self.run_at(holder.id, job, |job| PeerCall::HomeJob(HomeCall { job, may_pass_on: true }))
-                        .await
+                    self.run_at(holder.id, job, |job| PeerCall::HomeJob(HomeCall::new(job, true))).await
                 }
                 None => self.run_as_holder(shard, job, true).await,
             };
@@ -84,7 +83,7 @@ impl Service {
                 self.run_in_queue(job, tenure).await
             }
             QueueHome::At(home) if may_pass_on => {
-                self.run_at(home, job, |job| PeerCall::HomeJob(HomeCall { job, may_pass_on: false })).await
+                self.run_at(home, job, |job| PeerCall::HomeJob(HomeCall::new(job, false))).await
             }
             QueueHome::At(_) => Err(Refusal::NoHome.into()),
         }

@@ -31,8 +31,8 @@ pub(super) struct Ranking {
     pub(super) has_room: bool,
     /// True if it does not, and this node has lacked writes of a rival for a while.
     pub(super) is_stuck: bool,
-    /// True if the syncs of the disk are slow, or were a short while ago.
-    pub(super) has_slow_disk: bool,
+    /// True if the syncs of the disk were slow lately, or if it has been full for a while.
+    pub(super) has_poor_disk: bool,
 }
 
 impl Ranking {
@@ -53,7 +53,7 @@ impl Ranking {
             Fitness::Behind
         } else if 2 * self.rivals().count() < self.rival_count() {
             Fitness::Minority
-        } else if self.has_slow_disk {
+        } else if self.has_poor_disk {
             Fitness::Slow
         } else {
             Fitness::Current

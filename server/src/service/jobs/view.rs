@@ -2,11 +2,12 @@
 //!
 //! A job holds the view with which it began. So a view that nobody holds has no job left.
 
+use super::popped::PoppedReplies;
 use crate::peers::{Fitness, ReachedNode};
 use arc_swap::ArcSwap;
 use meridian_core::id::{NodeId, ShardId};
 use std::collections::BTreeSet;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 /// The present views.
 #[derive(Default)]
@@ -17,6 +18,9 @@ pub(in crate::service) struct Homes {
     pub(super) duties: ArcSwap<Duties>,
     /// True once this node has run a job.
     pub(super) has_served: AtomicBool,
+    /// The last time at which the disk had room, in milliseconds.
+    pub(super) had_room_ms: AtomicU64,
+    pub(super) popped: PoppedReplies,
 }
 
 /// The nodes that can run jobs, each list with the home first.

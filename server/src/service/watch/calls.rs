@@ -35,7 +35,8 @@ impl Service {
     pub(crate) fn admit_watcher(&self) -> Result<[OwnedSemaphorePermit; 2], ServiceError> {
         let refused = |detail| move |_| ServiceError::new(Code::Overloaded, detail);
         let watcher = self.watchers.clone().try_acquire_owned();
-        let watcher = watcher.map_err(refused("too many clients watch this node: use another node"))?;
+        let watcher =
+            watcher.map_err(refused("too many clients watch or wait at this node: use another node"))?;
         let lasting = self.lasting.clone().try_acquire_owned();
         Ok([
             watcher,
