@@ -25,7 +25,7 @@ const MUTATIONS: u64 = 50_000;
 
 /// For each encoded type, a target that decodes it. A type that is only a part of others has the
 /// target of one of these.
-const TYPES: [(&str, &str); 80] = [
+const TYPES: [(&str, &str); 81] = [
     ("RepairResponse", "answer"),
     ("RepairRequest", "ask"),
     ("Cell<P>", "head-cell"),
@@ -77,6 +77,7 @@ const TYPES: [(&str, &str); 80] = [
     ("Slot", "slot"),
     ("SlotSeen", "slot-seen"),
     ("SlotEntry", "inspection"),
+    ("Spared", "row-wipe"),
     ("Type", "small-values"),
     ("Version", "row-version"),
     ("VersionNotice", "message-version"),
