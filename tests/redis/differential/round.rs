@@ -104,14 +104,20 @@ impl Round {
         self.generator.is_narrow = self.is_spread;
         self.plain(MAIN, &["WATCH key+"])?;
         let writer = self.generator.pick(&[OTHER, OTHER, MAIN]);
+        // SPOP is compared together with the command after it.
+        let mut unsent = Vec::new();
         for command in self.some(3, true) {
+            if command[0].eq_ignore_ascii_case(b"LTRIM") {
+                self.send(writer, &std::mem::take(&mut unsent))?;
+            }
             // Documented differences: only Redis counts it as a change if SET with a time in the
             // past leaves a key absent, or LTRIM removes nothing. Only Meridian counts XSETID.
             let is_xsetid = command[0].eq_ignore_ascii_case(b"XSETID");
             if !(sets_expired_key(&command) || is_xsetid || self.trims_nothing(writer, &command)) {
-                self.send(writer, &[command])?;
+                unsent.push(command);
             }
         }
+        self.send(writer, &unsent)?;
         self.plain(MAIN, &["PING|PING|PING|WATCH key|UNWATCH"])?;
         self.multi()
     }
