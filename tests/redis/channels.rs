@@ -1,8 +1,9 @@
 //! Publish and subscribe across nodes.
 
 use crate::setup::{connect_all, expect, home, repeat_until, start};
+use meridian_harness::conditions::{slow_disk, start_with_disks};
 use meridian_harness::resp::Connection;
-use meridian_harness::{NodeProcess, Scratch};
+use meridian_harness::{Cluster, NodeProcess, Scratch};
 use std::time::{Duration, Instant};
 
 /// Time after which a message no longer waits for its write.
@@ -183,5 +184,32 @@ fn a_new_subscriber_gets_the_message_or_finds_the_write_before_it() {
             expect_message(&mut subscriber, "done");
         }
         subscriber = cluster.nodes[1 - first].redis_client();
+    }
+}
+
+#[test]
+fn a_subscriber_need_not_await_its_confirmation_to_read_the_key_of_its_channel() {
+    let scratch = Scratch::new("redis-unconfirmed");
+    let builder = Cluster::build(scratch.path()).nodes(2).options(&["--shards=8"]).redis();
+    let cluster = start_with_disks(builder).unwrap();
+    cluster.wait_healthy().unwrap();
+    let first = home(&mut connect_all(&cluster)[0]);
+    // The disk is not so slow that the home would hand over.
+    slow_disk(&cluster.nodes[first], Duration::from_millis(40), Duration::ZERO).unwrap();
+    for round in 0..10 {
+        let [mut writer, mut subscriber, mut reader] =
+            [first, 1 - first, 1 - first].map(|at| cluster.nodes[at].redis_client());
+        writer
+            .send(format!("MULTI\r\nSET k{round} v\r\nPUBLISH k{round} done\r\nEXEC\r\n").as_bytes())
+            .unwrap();
+        // The second subscription arrives while the first one waits for the home.
+        for channel in ["other", "k"] {
+            expect(&mut reader, "EXISTS none");
+            subscriber.send(format!("SUBSCRIBE {channel}{round}\r\n").as_bytes()).unwrap();
+        }
+        expect(&mut reader, "EXISTS none");
+        let is_found = reader.say(&format!("GET k{round}")) != "nil";
+        let is_told = [(); 4].map(|()| writer.receive().unwrap())[3].to_string() == "[OK, 1]";
+        assert!(is_found || is_told, "round {round}");
     }
 }

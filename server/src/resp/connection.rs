@@ -11,6 +11,7 @@ use super::session::{self, Session};
 use super::subscriptions::Subscriptions;
 use super::tally::Tally;
 use crate::net::Socket;
+use crate::node::channels::CONFIRMATION_TIME_MAX;
 use crate::service::error::ServiceError;
 use crate::service::jobs::WrittenShards;
 use meridian_redis::codec::{REQUEST_BYTES_MAX, Words};
@@ -92,7 +93,9 @@ impl Connection<'_> {
         loop {
             self.take_requests().await?;
             self.show_activity();
-            self.subscriptions.settle().await;
+            if self.subscriptions.is_unsettled() {
+                Box::pin(self.settle()).await?;
+            }
             if self.link.has_ended() {
                 self.link.send_until(0).await?;
                 return Err(End::Idle);
@@ -120,6 +123,26 @@ impl Connection<'_> {
                 }
             }
         }
+    }
+
+    /// Waits until the peers know the subscriptions. For a limited time it takes further requests
+    /// meanwhile, because a client may rely on a subscription before its confirmation.
+    async fn settle(&mut self) -> Result<(), End> {
+        let began = Instant::now();
+        while began.elapsed() < CONFIRMATION_TIME_MAX
+            && !self.link.has_ended()
+            && self.link.count_memory(self.pipeline.held())
+        {
+            tokio::select! {
+                biased;
+                () = self.subscriptions.settle() => break,
+                received = self.link.receive() => received?,
+            }
+            self.take_requests().await?;
+            self.show_activity();
+        }
+        self.subscriptions.settle().await;
+        Ok(())
     }
 
     /// Waits for bytes of the client, or for a message.
@@ -221,6 +244,11 @@ impl Connection<'_> {
                 self.relieve().await?;
             }
             let units = mem::take(&mut self.pipeline.units);
+            // Celery subscribes to the name of a result's key, and reads that key at once.
+            let keys = units.iter().flat_map(Unit::commands).flat_map(Command::keys);
+            if service.node.channels().has_unconfirmed(keys) {
+                Box::pin(service.node.channels().confirmed()).await;
+            }
             let mut job = Job { units, terms: self.session.terms.clone(), shards: None };
             let ran =
                 service.run_job(&mut job, &mut self.written).await.map_err(|error| self.give_up(&error))?;

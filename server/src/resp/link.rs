@@ -136,6 +136,11 @@ impl<'a> ClientLink<'a> {
         .await
     }
 
+    /// Waits for bytes of the client, and sends nothing.
+    pub(super) async fn receive(&mut self) -> io::Result<()> {
+        poll_fn(|cx| self.poll_receive(cx)).await
+    }
+
     /// Sends what the socket takes now, and waits while too many replies are unsent.
     pub(super) async fn relieve(&mut self) -> io::Result<()> {
         self.exchange(|_| true).await?;

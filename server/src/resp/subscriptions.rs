@@ -98,11 +98,17 @@ impl Subscriptions {
     /// Waits a limited time until the peers know the changes so far. The client must get no
     /// confirmation before, and no later command may run. The changes of a pipeline share one wait.
     pub(super) async fn settle(&mut self) {
-        if mem::take(&mut self.has_changed)
+        if self.has_changed
             && let Some((channels, _)) = &self.receiver
         {
             Box::pin(channels.confirmed()).await;
         }
+        self.has_changed = false;
+    }
+
+    /// True if the peers may not know the last change.
+    pub(super) fn is_unsettled(&self) -> bool {
+        self.has_changed
     }
 
     /// Returns the number of channels and patterns.

@@ -1,16 +1,14 @@
 //! Both ends of the exchange of subscriptions with a peer. Each lasts as long as its connection.
 
-use super::Channels;
 use super::changes::{TopicChanges, Untold};
 use super::missed::{LastArrival, LaterChannels};
 use super::topics::{TooManyTopics, Topics};
+use super::{CONFIRMATION_TIME_MAX, Channels};
 use crate::node::clock;
 use meridian_core::id::NodeId;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::coop::consume_budget;
-
-/// Maximum time for which a client waits until the peers know its subscriptions.
-const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The source of the changes that one peer must get.
 pub struct TopicSender<'a> {
@@ -42,6 +40,24 @@ impl Channels {
         let mut tables = self.lock();
         tables.ends += 1;
         TopicReceiver { channels: self, key: (peer, tables.ends) }
+    }
+
+    /// True if one of these channels has a new subscription that a connected peer may not know.
+    pub fn has_unconfirmed<'a>(&self, channels: impl Iterator<Item = &'a Vec<u8>>) -> bool {
+        let is_new = |since_ms| {
+            since_ms > 0
+                && Duration::from_millis(clock::mono_ms().saturating_sub(since_ms)) < CONFIRMATION_TIME_MAX
+        };
+        if !is_new(self.subscribed_ms.load(Ordering::Relaxed)) {
+            return false;
+        }
+        let tables = self.lock();
+        let known = tables.untold.values().map(|untold| untold.confirmed).min().unwrap_or(tables.version);
+        let subscribed = channels.filter_map(|channel| tables.own.of_channel(channel));
+        known < tables.version
+            && subscribed
+                .flat_map(|subscribers| subscribers.values())
+                .any(|it| it.version > known && is_new(it.since_ms))
     }
 
     /// Waits until all connected peers know the present subscriptions, but at most a second.

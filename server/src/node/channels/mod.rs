@@ -17,8 +17,9 @@ use meridian_core::publication::Publication;
 use missed::{Arrivals, PublishedChannels};
 pub use missed::{LastArrival, LaterChannels};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::sync::watch;
 use topics::Topics;
 pub use topics::{TooManyTopics, Topic};
@@ -28,6 +29,8 @@ const UNREAD_BYTES_MAX: usize = 256 << 20;
 /// Maximum number of peers whose last publications are known. At the limit those that are not
 /// connected are forgotten: when one returns, all its publications count as missed.
 const ARRIVALS_MAX: usize = 1_024;
+/// Maximum time for which a client waits until the peers know its subscriptions.
+pub const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The subscriptions that this node knows.
 #[derive(Default)]
@@ -39,6 +42,8 @@ pub struct Channels {
     /// Announces that a peer has confirmed changes, or is gone.
     confirmations: watch::Sender<()>,
     home: ArcSwapOption<NodeId>,
+    /// Time of the last subscription, in milliseconds; 0 before the first one.
+    subscribed_ms: AtomicU64,
 }
 
 #[derive(Default)]
@@ -62,6 +67,8 @@ struct Subscriber {
     inbox: Arc<SubscriberInbox>,
     /// Time of the monotonic clock at which it began, in milliseconds.
     since_ms: u64,
+    /// The first version of the own subscriptions that has it.
+    version: u64,
 }
 
 impl Tables {
@@ -128,7 +135,9 @@ impl Channels {
     /// The topic is new, and the node has too many.
     pub fn subscribe(&self, topic: &Topic, inbox: &Arc<SubscriberInbox>) -> Result<(), TooManyTopics> {
         let mut tables = self.lock();
-        let subscriber = Subscriber { inbox: inbox.clone(), since_ms: clock::mono_ms() };
+        let subscriber =
+            Subscriber { inbox: inbox.clone(), since_ms: clock::mono_ms(), version: tables.version + 1 };
+        self.subscribed_ms.store(subscriber.since_ms, Ordering::Relaxed);
         tables.own.entry(topic)?.entry(Arc::as_ptr(inbox).addr()).or_insert(subscriber);
         self.announce(tables, topic);
         Ok(())
