@@ -39,8 +39,8 @@ fn large_sets_and_hashes_are_written_read_renamed_and_deleted() {
 }
 
 #[test]
-fn a_trim_may_not_both_remove_and_keep_more_than_100_000_items() {
-    let scratch = Scratch::new("redis-trim");
+fn timed_a_trim_may_not_both_remove_and_keep_more_than_100_000_items() {
+    let scratch = Scratch::alone("redis-trim");
     let cluster = start(&scratch, &[""]);
     let connection = &mut cluster.nodes[0].redis_client();
     let push = format!("RPUSH l {}", numbered("#", COUNT));
