@@ -8,6 +8,7 @@ is written to `GROUP.times` there, and the next run starts the longest tests fir
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -35,6 +36,8 @@ COMPUTING = {
 # A test that takes longer hangs. It is killed, and fails. Computing tests get only the processor
 # time that the build and the other tests leave.
 SECONDS_MAX = {"computing": 3600, "waiting": 1200, "timed": 1200, "quiet": 1200}
+# The lines in which a test, or a script that it runs, says why it has failed.
+REASON = re.compile(r"^(?:.* panicked at .*\n|\w*Error\b|\S+: Timeout ).*", re.MULTILINE)
 
 
 @dataclass(frozen=True)
@@ -113,6 +116,9 @@ def finish(running: Running, status: int) -> bool:
         print(output if ONLY else "", end="", flush=True)
         return True
     print(f"---- {running.test} failed with exit code {running.process.returncode} ----\n{output}")
+    # A backtrace or a log may have pushed the reason far up.
+    for reason in REASON.findall(output)[:5]:
+        print(f"Reason: {reason[:500]}")
     print(f"Run it again: make test ONLY={running.test}", flush=True)
     return False
 

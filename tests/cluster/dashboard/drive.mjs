@@ -151,12 +151,14 @@ async function browsesKeys({ page, call }) {
   assert.equal(await page.evaluate(() => window.ran), undefined);
 }
 
-/** Goes back through the plot of requests with the keyboard, until a point has this text. */
-async function readsOut(page, text) {
+/** Goes back through the points since a time with the keyboard, until one has this text. */
+async function readsOut(page, sinceMs, text) {
+  let back = 0;
   const plot = page.getByRole("slider", { name: "Requests per second" });
   for (const end = Date.now() + 60_000; !text.test(await plot.getAttribute("aria-valuetext")); ) {
     assert(Date.now() < end, `no point has ${text}`);
-    await plot.press((await plot.getAttribute("aria-valuenow")) === "0" ? "End" : "ArrowLeft");
+    back = back * 5_000 > Date.now() - sinceMs ? 0 : back + 1;
+    await plot.press(back === 0 ? "End" : "ArrowLeft");
   }
 }
 
@@ -166,8 +168,9 @@ async function plotsTheLoadAlone({ page, address, call }) {
   await page.waitForTimeout(5_100 - (Date.now() % 5_000));
   const plot = (text) => page.locator(`[aria-label="Requests per second"][aria-valuetext${text}]`);
   await plot('$="reads 0, writes 0, batches, other 0, failed 0"').waitFor();
+  const sentMs = Date.now();
   await call("GET", "v1/kv/b/map");
-  await readsOut(page, /reads 0.2, writes 0, batches, other 0,/);
+  await readsOut(page, sentMs, /reads 0.2, writes 0, batches, other 0,/);
   const log = readFileSync(`${directory}/dev/n1.log`, "utf8");
   const refusals = log.split("\n").filter((line) => line.includes("audit") && line.includes("refused"));
   assert(
@@ -182,11 +185,12 @@ async function showsRedis({ page, address, nodes, tokens }) {
   const socket = connect(Number(nodes[1].redis.split(":").at(-1)), "127.0.0.1");
   const many = Array(500).fill(`INCR '${HOSTILE}'`);
   const commands = ["SET visits 5", "INCRBY visits 3", "HSET user visits 5", "HINCRBY user visits 1"];
+  const sentMs = Date.now();
   socket.write([`AUTH ${tokens.admin}`, ...many, ...commands, "QUIT\r\n"].join("\r\n"));
   assert.match(Buffer.concat(await socket.toArray()).toString(), /:8\r\n:1\r\n:6\r\n/);
   await page.goto(address);
   await button(page, "1 hour").click();
-  await readsOut(page, /writes \d\d/);
+  await readsOut(page, sentMs, /writes \d\d/);
   const slowest = page.getByRole("table", { name: "Slowest requests" });
   await sees(slowest.getByRole("row").filter({ hasText: "Redis" }), `redis-0/${HOSTILE}`);
   for (const [key, value, part] of [
