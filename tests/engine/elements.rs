@@ -95,10 +95,26 @@ fn large_trims_may_follow_each_other_before_their_rows_are_purged() {
     assert_eq!(say(lab, 1, "XADD x 2999-* f v"), "2999-2");
     assert!(say(lab, 1, "XINFO STREAM x").contains("entries-added 3001"));
 
-    // Frequent trims do not pile up wipes.
+    // A smaller trim is cheap too, but frequent trims do not pile up wipes.
     lab.works = false;
-    (0..5).for_each(|_| drop(say(lab, 0, &format!("RPUSH l {}; LTRIM l -5 -1", "v ".repeat(1_500)))));
-    assert_eq!(lab.replica(0).range_tombstones().len(), 1);
+    fill(lab, "RPUSH l #", 0..6_000);
+    say(lab, 0, "LTRIM l 0 1999");
+    let (_, cost) = measure(lab, 0, "LTRIM l 0 1");
+    assert!(cost.iter().all(|count| *count < 100), "{cost:?}");
+    (0..8).for_each(|_| drop(say(lab, 0, &format!("RPUSH l {}; LTRIM l -5 -1", "v ".repeat(1_500)))));
+    assert_eq!(lab.replica(0).range_tombstones().len(), 4);
+}
+
+#[test]
+fn a_sorted_set_that_keeps_more_than_4_mib_of_names_is_trimmed_member_by_member() {
+    let lab = &mut counted(2, config());
+    fill(lab, "ZADD z 0 #", 0..4_500);
+    fill(lab, &format!("ZADD z 1 {}#", "m".repeat(1_000)), 0..4_250);
+    lab.works = false;
+    assert_eq!(say(lab, 0, "ZREMRANGEBYSCORE z 0 0"), "4500");
+    assert_eq!(lab.replica(0).range_tombstones().len(), 0);
+    lab.exchange_all();
+    all_say(lab, &[("ZCARD z", "4250"), ("ZCOUNT z 1 1", "4250")]);
 }
 
 #[test]

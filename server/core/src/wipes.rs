@@ -107,6 +107,14 @@ impl Wipes {
         newest.map(|wipe| wipe.row.name.0)
     }
 
+    /// Returns the number of wipes of a key, without those of its whole bucket.
+    pub(crate) fn count_of(&self, key: KeyRef<'_>) -> usize {
+        self.0
+            .iter()
+            .filter(|it| it.row.key.as_ref() == Some(key.key) && it.row.bucket == *key.bucket)
+            .count()
+    }
+
     /// Iterates over the wipes that have a row in their range.
     pub(crate) fn covering(&self, space: Space, row: &[u8]) -> impl Iterator<Item = &Wipe> {
         self.0.iter().filter(move |wipe| wipe.covers(space, row))

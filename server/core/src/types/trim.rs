@@ -20,6 +20,9 @@ use core::ops::Range;
 const SPARED_MAX: u64 = 100_000;
 /// Maximum bytes of the names of the members that it keeps in a sorted set. Its delta has them.
 const NAMES_BYTES_MAX: usize = 4 << 20;
+/// Number of a key's wipes that may wait for their purge, however small they are. A further trim is
+/// a wipe only if it removes more rows than are still to be purged.
+const UNPURGED_MAX: usize = 4;
 /// Number of members that are read at once.
 const READ_AT_ONCE: u64 = 1_000;
 
@@ -108,7 +111,8 @@ fn suits(
     let Some(counts) = view.counts()? else { return Ok(false) };
     let is_alone = counts.from(Generation::FIRST).rows() == counts.from(view.floor).rows_of(kind);
     // These wipes do not replace each other, so frequent trims must not run ahead of the purge.
-    let removed_min = counts.dead().min(SPARED_MAX).max(rows_max as u64);
+    let is_ahead = view.rows.wiped().wipes.count_of(view.key_ref) >= UNPURGED_MAX;
+    let removed_min = if is_ahead { counts.dead().min(SPARED_MAX) } else { 0 }.max(rows_max as u64);
     Ok(removed > removed_min && count <= count_max && is_alone)
 }
 
