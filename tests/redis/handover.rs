@@ -138,17 +138,18 @@ fn a_region_has_one_home_while_one_link_is_cut_and_when_a_cut_off_home_returns()
 fn a_popped_element_reaches_its_client_although_the_link_to_the_home_fails() {
     let scratch = Scratch::new("redis-popped");
     let (cluster, first, [other, _]) = start(&scratch);
-    let mut workers = [(); 3].map(|()| cluster.nodes[other].redis_client());
-    expect(&mut workers[0], "RPUSH tasks a; RPUSH jobs b; ZADD ranks 1 c");
+    let mut workers = [(); 4].map(|()| cluster.nodes[other].redis_client());
+    expect(&mut workers[0], "RPUSH tasks a; RPUSH jobs b; ZADD ranks 1 c; RPUSH mails d");
     // The commands still reach the home.
     cluster.links().change(|from, to, link| link.is_cut = (from, to) == (first, other));
+    let script = "EVAL return(redis.call('lpop',KEYS[1])) 1 mails";
     for (worker, line) in
-        workers.iter_mut().zip(["BLPOP tasks 0", "LMOVE jobs taken LEFT LEFT", "ZPOPMIN ranks"])
+        workers.iter_mut().zip(["BLPOP tasks 0", "LMOVE jobs taken LEFT LEFT", "ZPOPMIN ranks", script])
     {
         worker.send(&encode_line(line)).unwrap();
     }
     let replies = workers.map(|mut worker| worker.receive().unwrap().to_string());
-    assert_eq!(replies, [r#"["tasks", "a"]"#, r#""b""#, r#"["c", "1"]"#]);
+    assert_eq!(replies, [r#"["tasks", "a"]"#, r#""b""#, r#"["c", "1"]"#, r#""d""#]);
 }
 
 #[test]

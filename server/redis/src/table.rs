@@ -9,7 +9,7 @@ use crate::commands::{
 };
 use crate::error::Error;
 use crate::reply::Reply;
-use Flag::{AfterSwitch, BeforeAuth, Blocks, Divisible, ForSubscriber, InMulti, InScript};
+use Flag::{AfterSwitch, BeforeAuth, Blocks, Divisible, ForSubscriber, InMulti, InScript, Takes};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -48,6 +48,8 @@ pub enum Flag {
     AfterSwitch,
     /// It may [wait](crate::blocking).
     Blocks,
+    /// Its reply may have the only copy of something that it has removed.
+    Takes,
 }
 
 /// The keys that a command uses.
@@ -123,6 +125,10 @@ const fn remove(name: &'static str, arity: i8, keys: Keys, run: RunCommand) -> S
     command(name, arity, keys, Action::Remove(Runner(run))).with(InScript)
 }
 
+const fn take(name: &'static str, arity: i8, keys: Keys, run: RunCommand) -> Spec {
+    remove(name, arity, keys, run).with(Takes)
+}
+
 const fn connection(name: &'static str, arity: i8) -> Spec {
     command(name, arity, Keys::None, Action::Connection)
 }
@@ -153,7 +159,7 @@ const STRINGS: &[Spec] = &[
     write("decr", 2, Keys::One, strings::decr),
     write("decrby", 3, Keys::One, strings::decr),
     read("get", 2, Keys::One, strings::get),
-    remove("getdel", 2, Keys::One, strings::getdel),
+    take("getdel", 2, Keys::One, strings::getdel),
     remove("getex", -2, Keys::One, strings::getex),
     read("getrange", 4, Keys::One, strings::getrange),
     write("getset", 3, Keys::One, strings::getset),
@@ -231,7 +237,7 @@ const SETS: &[Spec] = &[
     read("smembers", 2, Keys::One, sets::smembers),
     read("smismember", -3, Keys::One, sets::smismember),
     write("smove", 4, Keys::Two, sets::smove),
-    remove("spop", -2, Keys::One, sets::spop),
+    take("spop", -2, Keys::One, sets::spop),
     read("srandmember", -2, Keys::One, random::draw).with(AfterSwitch),
     remove("srem", -3, Keys::One, sets::sadd),
     read("sscan", -3, Keys::One, scans::scan_key),
@@ -240,9 +246,9 @@ const SETS: &[Spec] = &[
 ];
 
 const SORTED_SETS: &[Spec] = &[
-    remove("bzmpop", -5, Keys::Timed, writes::zmpop).blocking(),
-    remove("bzpopmax", -3, Keys::AllButLast, writes::bzpop).blocking(),
-    remove("bzpopmin", -3, Keys::AllButLast, writes::bzpop).blocking(),
+    take("bzmpop", -5, Keys::Timed, writes::zmpop).blocking(),
+    take("bzpopmax", -3, Keys::AllButLast, writes::bzpop).blocking(),
+    take("bzpopmin", -3, Keys::AllButLast, writes::bzpop).blocking(),
     write("zadd", -4, Keys::One, writes::zadd).with(AfterSwitch),
     read("zcard", 2, Keys::One, reads::zcard).with(AfterSwitch),
     read("zcount", 4, Keys::One, ranges::zcount).with(AfterSwitch),
@@ -253,10 +259,10 @@ const SORTED_SETS: &[Spec] = &[
     read("zintercard", -3, Keys::Numbered, combine::combine).with(AfterSwitch),
     write("zinterstore", -4, Keys::Stored, combine::combine).with(AfterSwitch),
     read("zlexcount", 4, Keys::One, ranges::zcount).with(AfterSwitch),
-    remove("zmpop", -4, Keys::Numbered, writes::zmpop).with(AfterSwitch),
+    take("zmpop", -4, Keys::Numbered, writes::zmpop).with(AfterSwitch),
     read("zmscore", -3, Keys::One, reads::zscore).with(AfterSwitch),
-    remove("zpopmax", -2, Keys::One, writes::zpop).with(AfterSwitch),
-    remove("zpopmin", -2, Keys::One, writes::zpop).with(AfterSwitch),
+    take("zpopmax", -2, Keys::One, writes::zpop).with(AfterSwitch),
+    take("zpopmin", -2, Keys::One, writes::zpop).with(AfterSwitch),
     read("zrandmember", -2, Keys::One, reads::zrandmember).with(AfterSwitch),
     read("zrange", -4, Keys::One, ranges::zrange).with(AfterSwitch),
     read("zrangebylex", -4, Keys::One, ranges::zrange).with(AfterSwitch),
@@ -278,17 +284,17 @@ const SORTED_SETS: &[Spec] = &[
 ];
 
 const LISTS: &[Spec] = &[
-    remove("blmove", 6, Keys::Two, lists::ends::lmove).blocking(),
-    remove("blmpop", -5, Keys::Timed, lists::ends::lmpop).blocking(),
-    remove("blpop", -3, Keys::AllButLast, lists::ends::blpop).blocking(),
-    remove("brpop", -3, Keys::AllButLast, lists::ends::blpop).blocking(),
-    remove("brpoplpush", 4, Keys::Two, lists::ends::lmove).blocking(),
+    take("blmove", 6, Keys::Two, lists::ends::lmove).blocking(),
+    take("blmpop", -5, Keys::Timed, lists::ends::lmpop).blocking(),
+    take("blpop", -3, Keys::AllButLast, lists::ends::blpop).blocking(),
+    take("brpop", -3, Keys::AllButLast, lists::ends::blpop).blocking(),
+    take("brpoplpush", 4, Keys::Two, lists::ends::lmove).blocking(),
     read("lindex", 3, Keys::One, lists::places::lindex).with(AfterSwitch),
     write("linsert", 5, Keys::One, lists::search::linsert).with(AfterSwitch),
     read("llen", 2, Keys::One, lists::places::llen).with(AfterSwitch),
-    remove("lmove", 5, Keys::Two, lists::ends::lmove).with(AfterSwitch),
-    remove("lmpop", -4, Keys::Numbered, lists::ends::lmpop).with(AfterSwitch),
-    remove("lpop", -2, Keys::One, lists::ends::lpop).with(AfterSwitch),
+    take("lmove", 5, Keys::Two, lists::ends::lmove).with(AfterSwitch),
+    take("lmpop", -4, Keys::Numbered, lists::ends::lmpop).with(AfterSwitch),
+    take("lpop", -2, Keys::One, lists::ends::lpop).with(AfterSwitch),
     read("lpos", -3, Keys::One, lists::search::lpos).with(AfterSwitch),
     write("lpush", -3, Keys::One, lists::ends::lpush).with(AfterSwitch),
     write("lpushx", -3, Keys::One, lists::ends::lpush).with(AfterSwitch),
@@ -296,8 +302,8 @@ const LISTS: &[Spec] = &[
     remove("lrem", 4, Keys::One, lists::search::lrem).with(AfterSwitch),
     write("lset", 4, Keys::One, lists::places::lset).with(AfterSwitch),
     remove("ltrim", 4, Keys::One, lists::places::ltrim).with(AfterSwitch),
-    remove("rpop", -2, Keys::One, lists::ends::lpop).with(AfterSwitch),
-    remove("rpoplpush", 3, Keys::Two, lists::ends::lmove).with(AfterSwitch),
+    take("rpop", -2, Keys::One, lists::ends::lpop).with(AfterSwitch),
+    take("rpoplpush", 3, Keys::Two, lists::ends::lmove).with(AfterSwitch),
     write("rpush", -3, Keys::One, lists::ends::lpush).with(AfterSwitch),
     write("rpushx", -3, Keys::One, lists::ends::lpush).with(AfterSwitch),
 ];
@@ -339,7 +345,7 @@ const TRANSACTIONS: &[Spec] = &[
 ];
 
 const SCRIPTS: &[Spec] = &[
-    command("eval", -3, Keys::Counted, Action::Script),
+    command("eval", -3, Keys::Counted, Action::Script).with(Takes),
     command("eval_ro", -3, Keys::Counted, Action::Script).with(AfterSwitch),
     // The connection turns these into the two above.
     command("evalsha", -3, Keys::Counted, Action::Connection),

@@ -17,6 +17,7 @@ use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::strong::{Precondition, Revision};
 use meridian_redis::job::{Job, Unit};
+use meridian_redis::table::Flag;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
@@ -383,7 +384,7 @@ pub(crate) struct HomeCall {
     pub(crate) job: Job,
     /// True if a receiver that knows another home sends the job there.
     pub(crate) may_pass_on: bool,
-    /// The name under which the receiver keeps the reply, if the job pops or moves elements.
+    /// The name under which the receiver keeps the reply, if the job may pop or move elements.
     pub(crate) pop: Option<PopId>,
 }
 
@@ -394,8 +395,7 @@ pub(crate) struct PopId(pub(super) u64);
 impl HomeCall {
     /// Creates an attempt.
     pub(super) fn new(job: Job, may_pass_on: bool) -> HomeCall {
-        let mut names = job.units.iter().flat_map(Unit::commands).map(|command| command.spec().name);
-        let pops = names.any(|name| name.contains("pop") || name.ends_with("lmove"));
+        let pops = job.units.iter().flat_map(Unit::commands).any(|command| command.spec().has(Flag::Takes));
         HomeCall { job, may_pass_on, pop: pops.then(|| PopId(RandomState::new().hash_one(()))) }
     }
 }
