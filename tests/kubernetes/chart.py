@@ -169,6 +169,7 @@ class Chart(unittest.TestCase):
         self.assertEqual(spec["imagePullSecrets"], [{"name": "registry"}])
         self.assertIn({"key": "database", "operator": "Exists"}, spec["tolerations"])
         self.assertRegex(self.shell("kubectl get pvc data-cache-0"), " fast ")
+        self.assertRegex(self.shell("kubectl describe service cache"), "Affinity: +ClientIP")
 
     def test_bad_values_are_refused_by_name(self) -> None:
         self.cluster.shell(f"helm lint --strict {CHART}", CHECKOUT)

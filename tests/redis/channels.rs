@@ -3,7 +3,7 @@
 use crate::setup::{connect_all, expect, home, repeat_until, start};
 use meridian_harness::conditions::{slow_disk, start_with_disks};
 use meridian_harness::resp::Connection;
-use meridian_harness::{Cluster, NodeProcess, Scratch};
+use meridian_harness::{Cluster, NodeProcess, Scratch, Signal, wait_until};
 use std::time::{Duration, Instant};
 
 /// Time after which a message no longer waits for its write.
@@ -199,16 +199,24 @@ fn a_subscriber_need_not_await_its_confirmation_to_read_the_key_of_its_channel()
     for round in 0..10 {
         let [mut writer, mut subscriber, mut reader] =
             [first, 1 - first, 1 - first].map(|at| cluster.nodes[at].redis_client());
-        writer
-            .send(format!("MULTI\r\nSET k{round} v\r\nPUBLISH k{round} done\r\nEXEC\r\n").as_bytes())
-            .unwrap();
-        // The second subscription arrives while the first one waits for the home.
-        for channel in ["other", "k"] {
-            expect(&mut reader, "EXISTS none");
-            subscriber.send(format!("SUBSCRIBE {channel}{round}\r\n").as_bytes()).unwrap();
-        }
+        let [earlier, key] = ["a", "b"].map(|task| format!("result-of-{task}{round}"));
+        expect(&mut subscriber, &format!("SUBSCRIBE {earlier}"));
+        writer.send(format!("MULTI\r\nSET {key} v\r\nPUBLISH {key} done\r\nEXEC\r\n").as_bytes()).unwrap();
         expect(&mut reader, "EXISTS none");
-        let is_found = reader.say(&format!("GET k{round}")) != "nil";
+        if round % 2 == 0 {
+            // The next subscription arrives while this one waits for the home.
+            subscriber.send(b"SUBSCRIBE other\r\n").unwrap();
+            expect(&mut reader, "EXISTS none");
+        }
+        // The node finds the reader's socket ready first, although its command is the later one.
+        let process = cluster.nodes[1 - first].process().unwrap();
+        process.signal(Signal::STOP).unwrap();
+        wait_until(|| process.is_suspended().unwrap(), String::new);
+        reader.send(b"GET ").unwrap();
+        subscriber.send(format!("SUBSCRIBE {key}\r\n").as_bytes()).unwrap();
+        reader.send(format!("{key}\r\n").as_bytes()).unwrap();
+        process.signal(Signal::CONT).unwrap();
+        let is_found = reader.receive().unwrap().to_string() != "nil";
         let is_told = [(); 4].map(|()| writer.receive().unwrap())[3].to_string() == "[OK, 1]";
         assert!(is_found || is_told, "round {round}");
     }

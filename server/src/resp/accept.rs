@@ -45,6 +45,7 @@ pub(crate) async fn serve(server: Arc<RedisServer>, service: Service, accepted: 
         return;
     }
     service.metrics.redis_connections.increment(1);
+    server.barrier.add_thread();
     server.wait_until_open().await;
     connection::serve(socket, Session::new(&server, &service, ends), greeting_end).await;
     service.metrics.redis_connections.decrement(1);

@@ -1,6 +1,7 @@
 //! One connection: it takes the requests that have arrived, runs them as a job, and sends the
 //! replies in their order. An unknown outcome closes it. An idle one stays.
 
+use super::barrier::SubscriptionBarrier;
 use super::blocking::{BlockingRun, Unanswered};
 use super::clients::Activity;
 use super::dispatch::dispatch;
@@ -141,8 +142,16 @@ impl Connection<'_> {
             self.take_requests().await?;
             self.show_activity();
         }
-        self.subscriptions.settle().await;
+        self.pause_until_settled().await;
         Ok(())
+    }
+
+    /// Waits until the peers know the subscriptions, and takes no request meanwhile.
+    async fn pause_until_settled(&mut self) {
+        if self.subscriptions.is_unsettled() {
+            let _paused = self.session.server.barrier.paused.clone();
+            self.subscriptions.settle().await;
+        }
     }
 
     /// Waits for bytes of the client, or for a message.
@@ -214,7 +223,7 @@ impl Connection<'_> {
 
     /// Sends replies while the client takes them, once the peers know its subscriptions.
     async fn relieve(&mut self) -> io::Result<()> {
-        self.subscriptions.settle().await;
+        self.pause_until_settled().await;
         self.link.relieve().await
     }
 
@@ -244,12 +253,10 @@ impl Connection<'_> {
                 self.relieve().await?;
             }
             let units = mem::take(&mut self.pipeline.units);
-            // Celery subscribes to the name of a result's key, and reads that key at once.
-            let keys = units.iter().flat_map(Unit::commands).flat_map(Command::keys);
-            if service.node.channels().has_unconfirmed(keys) {
-                Box::pin(service.node.channels().confirmed()).await;
-            }
             let mut job = Job { units, terms: self.session.terms.clone(), shards: None };
+            if SubscriptionBarrier::concerns(service.node.channels(), &job) {
+                Box::pin(self.session.server.barrier.wait(service.node.channels(), &job)).await;
+            }
             let ran =
                 service.run_job(&mut job, &mut self.written).await.map_err(|error| self.give_up(&error))?;
             service.metrics.redis_commands.increment(ran.len() as u64);

@@ -14,6 +14,7 @@ mod stats;
 mod clients;
 mod slowlog;
 mod keyspace;
+mod barrier;
 mod server;
 mod link;
 mod subscriptions;

@@ -1,5 +1,6 @@
 //! The state that all Redis connections share.
 
+use super::barrier::SubscriptionBarrier;
 use super::clients::Clients;
 use super::keyspace::Keyspace;
 use super::slowlog::SlowLog;
@@ -36,6 +37,7 @@ pub(crate) struct RedisServer {
     /// The slots of all clients.
     pub(super) slots: Arc<Slots>,
     pub(super) clients: Clients,
+    pub(super) barrier: SubscriptionBarrier,
     /// A connection holds a clone of this while it runs WAIT.
     pub(super) waiting: Arc<()>,
     /// Number of connections that were refused at the limit.
@@ -70,6 +72,7 @@ impl RedisServer {
             greeting_time_max,
             slots,
             clients: Clients::default(),
+            barrier: SubscriptionBarrier::default(),
             waiting: Arc::default(),
             refused: AtomicU64::new(0),
             connections_max,

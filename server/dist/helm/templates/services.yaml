@@ -24,4 +24,6 @@ spec:
     - {name: https, port: 7443, targetPort: https}
     {{- if .Values.redis.enabled }}
     - {name: redis, port: 6379, targetPort: redis}
+  # Celery needs the connections of one client at one node.
+  sessionAffinity: ClientIP
     {{- end }}

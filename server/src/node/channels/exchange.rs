@@ -6,7 +6,6 @@ use super::topics::{TooManyTopics, Topics};
 use super::{CONFIRMATION_TIME_MAX, Channels};
 use crate::node::clock;
 use meridian_core::id::NodeId;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::coop::consume_budget;
 
@@ -45,12 +44,8 @@ impl Channels {
     /// True if one of these channels has a new subscription that a connected peer may not know.
     pub fn has_unconfirmed<'a>(&self, channels: impl Iterator<Item = &'a Vec<u8>>) -> bool {
         let is_new = |since_ms| {
-            since_ms > 0
-                && Duration::from_millis(clock::mono_ms().saturating_sub(since_ms)) < CONFIRMATION_TIME_MAX
+            Duration::from_millis(clock::mono_ms().saturating_sub(since_ms)) < CONFIRMATION_TIME_MAX
         };
-        if !is_new(self.subscribed_ms.load(Ordering::Relaxed)) {
-            return false;
-        }
         let tables = self.lock();
         let known = tables.untold.values().map(|untold| untold.confirmed).min().unwrap_or(tables.version);
         let subscribed = channels.filter_map(|channel| tables.own.of_channel(channel));
@@ -62,7 +57,7 @@ impl Channels {
 
     /// Waits until all connected peers know the present subscriptions, but at most a second.
     pub async fn confirmed(&self) {
-        let version = self.lock().version;
+        let version = self.version();
         let mut confirmations = self.confirmations.subscribe();
         let is_known = |(): &()| self.lock().untold.values().all(|untold| untold.confirmed >= version);
         let _late = tokio::time::timeout(CONFIRMATION_TIME_MAX, confirmations.wait_for(is_known)).await;
@@ -136,6 +131,7 @@ impl TopicReceiver<'_> {
             *topics = Topics::default();
         }
         for (topic, count) in &changes.counts {
+            self.channels.shapes.add(&topic.name);
             match count {
                 0 => topics.remove(topic),
                 count => *topics.entry(topic)? = *count as usize,

@@ -4,6 +4,7 @@ mod inbox;
 mod topics;
 mod changes;
 mod missed;
+mod shapes;
 pub(crate) mod exchange;
 
 use crate::node::clock;
@@ -16,8 +17,9 @@ use meridian_core::id::{Dot, NodeId};
 use meridian_core::publication::Publication;
 use missed::{Arrivals, PublishedChannels};
 pub use missed::{LastArrival, LaterChannels};
+use shapes::ChannelShapes;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -42,8 +44,7 @@ pub struct Channels {
     /// Announces that a peer has confirmed changes, or is gone.
     confirmations: watch::Sender<()>,
     home: ArcSwapOption<NodeId>,
-    /// Time of the last subscription, in milliseconds; 0 before the first one.
-    subscribed_ms: AtomicU64,
+    shapes: ChannelShapes,
 }
 
 #[derive(Default)]
@@ -129,6 +130,16 @@ impl Channels {
         self.distinct(true).len()
     }
 
+    /// True if one of these names looks like a channel that has had a subscriber. Takes no lock.
+    pub fn resemble<'a>(&self, names: impl Iterator<Item = &'a Vec<u8>>) -> bool {
+        self.shapes.has_any(names)
+    }
+
+    /// Returns the number of changes of the subscriptions at this node.
+    pub fn version(&self) -> u64 {
+        self.lock().version
+    }
+
     /// Adds a subscription.
     ///
     /// # Errors
@@ -137,7 +148,7 @@ impl Channels {
         let mut tables = self.lock();
         let subscriber =
             Subscriber { inbox: inbox.clone(), since_ms: clock::mono_ms(), version: tables.version + 1 };
-        self.subscribed_ms.store(subscriber.since_ms, Ordering::Relaxed);
+        self.shapes.add(&topic.name);
         tables.own.entry(topic)?.entry(Arc::as_ptr(inbox).addr()).or_insert(subscriber);
         self.announce(tables, topic);
         Ok(())
