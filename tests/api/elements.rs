@@ -1,7 +1,8 @@
 //! Lists, streams and HyperLogLogs: HTTP, the Rust client, the command line, and files.
 
 use meridian_client::{Client, Code, End, Span};
-use meridian_harness::{NodeProcess, Scratch};
+use meridian_harness::conditions::{slow_disk, start_with_disks};
+use meridian_harness::{Cluster, NodeProcess, Scratch};
 use meridian_tests::bench::Bench;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -212,4 +213,17 @@ fn elements_come_back_from_an_export_and_from_a_backup() {
         }
         assert!(new.get(&format!("/v1/kv/{bucket}/few")).unwrap().header("meridian-expires-in").is_some());
     }
+}
+
+#[test]
+fn the_command_line_finishes_a_trim_whose_steps_do_not_reach_their_level() {
+    let scratch = Scratch::new("elements-unconfirmed");
+    let cluster = start_with_disks(Cluster::build(scratch.path()).nodes(2).options(&["--shards=1"])).unwrap();
+    cluster.wait_healthy().unwrap();
+    fill(&cluster.nodes[0]);
+    cluster.wait_converged().unwrap();
+    slow_disk(&cluster.nodes[1], Duration::from_secs(60), Duration::ZERO).unwrap();
+    let output = cluster.nodes[0].cli(&["trim", "app/feed", "9500", "--consistency=all"]).output().unwrap();
+    assert!(output.stderr.contains("1 of 2 nodes have the write"), "{}", output.stderr);
+    assert_eq!(output.stdout.trim(), r#"{"key":"app/feed","removed":1500,"count":9500}"#);
 }

@@ -27,18 +27,15 @@ pub(super) async fn run(
     let mut call = request::call(name, matches, environment.input)?;
     let is_delete = name == "del" && !matches.contains_id("path");
     let advice = if is_delete { contents::pattern_advice(&client, &call.key).await } else { None };
-    let mut answer = if name == "trim" {
-        trim(&client, call.request).await?
-    } else {
-        client.send_paged(call.request).await?
-    };
+    let (answer, unconfirmed) =
+        if name == "trim" { trim(&client, call.request).await? } else { send(&client, call.request).await? };
     if name == "add" && answer.header(header::TYPE) == Some("distinct") {
         call.result = ResultKind::Number;
     }
     if let Some(advice) = advice {
         eprintln!("{advice}");
     }
-    if let Some(Unconfirmed { acks, wanted, .. }) = answer.take_unconfirmed() {
+    if let Some(Unconfirmed { acks, wanted, .. }) = unconfirmed {
         if acks == 0 {
             eprintln!("applied: the nodes that hold the key cannot be reached, and get the write later");
         } else {
@@ -64,19 +61,26 @@ pub(super) async fn run(
     environment.write(output).map(|_| ())
 }
 
+/// Returns the answer to a request, and the details if it has not reached its level.
+async fn send(client: &Client, request: Request) -> Result<(Answer, Option<Unconfirmed>), CliError> {
+    let mut answer = client.send_paged(request).await?;
+    let unconfirmed = answer.take_unconfirmed();
+    Ok((answer, unconfirmed))
+}
+
 /// Repeats a trim until it is complete. The last answer gets the sum of all removals.
-async fn trim(client: &Client, request: Request) -> Result<Answer, CliError> {
+async fn trim(client: &Client, request: Request) -> Result<(Answer, Option<Unconfirmed>), CliError> {
     let mut sum = 0;
     loop {
-        let mut answer = client.send_paged(request.clone()).await?;
+        let (mut answer, unconfirmed) = send(client, request.clone()).await?;
         let Ok(Removed { removed, count, more, .. }) = serde_json::from_slice(&answer.body) else {
-            return Ok(answer);
+            return Ok((answer, unconfirmed));
         };
         sum += removed;
         if !more {
             answer.body =
                 serde_json::to_vec(&Removed::new(sum, count, false)).expect("numbers can be written").into();
-            return Ok(answer);
+            return Ok((answer, unconfirmed));
         }
     }
 }
