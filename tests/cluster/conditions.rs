@@ -125,6 +125,8 @@ fn a_full_disk_refuses_writes_until_it_is_healed() -> Result<()> {
         let disk = conditions::fill_disk(full, 100 << 20)?;
         wait_until(|| put(full) == 507, || full.log());
         assert_eq!(put(other), 204);
+        conditions::fill_disk(full, 10 << 20)?;
+        full.wait_for_log("not even deletes are accepted");
         disk.heal()?;
         wait_until(|| put(full) == 204, || full.log());
 

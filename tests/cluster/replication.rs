@@ -394,6 +394,20 @@ fn a_node_with_a_nearly_full_disk_postpones_the_writes_of_peers() {
 }
 
 #[test]
+fn a_node_that_is_still_fetching_says_how_much_it_has() {
+    let scratch = Scratch::new("cluster-fetching");
+    let mut cluster = Cluster::build(scratch.path()).nodes(2).prepare().unwrap();
+    let [first, second] = &mut cluster.nodes[..] else { unreachable!() };
+    first.restart().unwrap();
+    assert_eq!(first.request("PUT", "/v1/kv/b/k", &[], b"v").unwrap().status, 204);
+    second.join(first);
+    // Without room on its disk, it does not finish.
+    second.add_option("--disk-reserve-bytes", "9000000000000000000");
+    second.restart_unready().unwrap();
+    second.wait_for("/readyz", "still fetching the cluster's data, and has ");
+}
+
+#[test]
 fn an_empty_node_is_not_ready_before_it_reaches_a_peer() {
     let scratch = Scratch::new("cluster-wait");
     let mut cluster = Cluster::build(scratch.path()).nodes(2).prepare().unwrap();
