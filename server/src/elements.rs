@@ -1,5 +1,6 @@
 //! Lists, streams and HyperLogLogs between core and JSON: for answers, backups and imports.
 
+use crate::saved_stream;
 use meridian_api::elements::{self as json, ListItem, NamedValues, Registers};
 use meridian_api::value::{DEPTH_MAX, depth};
 use meridian_core::cell::{Blob, Type};
@@ -10,7 +11,7 @@ use meridian_core::sketch::Sketch;
 use meridian_core::stream_entry::{EntryFields, EntryId, StreamState};
 use meridian_core::types::list::{Item, ListOp, ListPage};
 use meridian_core::types::stream::{StreamEntry, StreamOp, StreamPage};
-use serde::de::DeserializeOwned;
+use serde_json::from_str;
 
 pub(crate) fn item(Item { id, blob }: &Item) -> ListItem {
     ListItem::new(id.to_string(), blob.content_type.as_str(), &blob.value)
@@ -50,9 +51,8 @@ pub(crate) fn entry_id(text: &str) -> Result<EntryId, String> {
     EntryId::parse(text, 0).ok_or_else(|| "the id of an entry must be like 1798272829337-52".into())
 }
 
-pub(crate) fn entry_fields(NamedValues(pairs): &NamedValues) -> Result<EntryFields, String> {
-    let words: Vec<&[u8]> = pairs.iter().flat_map(|(name, value)| [&name[..], value]).collect();
-    EntryFields::new(&words).ok_or_else(|| "an entry needs at least one field".into())
+pub(crate) fn entry_fields(fields: &NamedValues) -> Result<EntryFields, String> {
+    saved_stream::stored(fields).ok_or_else(|| "an entry needs at least one field".into())
 }
 
 /// Returns the write that stores the value in a line of an export.
@@ -61,10 +61,13 @@ pub(crate) fn entry_fields(NamedValues(pairs): &NamedValues) -> Result<EntryFiel
 /// The reason why the value is not one of this type.
 pub fn restored(key_type: Type, value: &str) -> Result<Write, String> {
     match key_type {
-        Type::List => restored_items(&parsed::<Vec<ListItem>>(value, r#"[{"value":"a"}]"#)?),
-        Type::Stream => restored_entries(&parsed(value, r#"{"entries":[{"id":"1-1","fields":{"a":"b"}}]}"#)?),
+        Type::List => restored_items(&parsed::<Vec<ListItem>>(from_str(value), r#"[{"value":"a"}]"#)?),
+        Type::Stream => restored_entries(&parsed(
+            saved_stream::decode(value),
+            r#"{"entries":[{"id":"1-1","fields":{"a":"b"}}]}"#,
+        )?),
         Type::Distinct => {
-            let string = parsed::<Registers>(value, r#"{"registers":"SFlMTA…"}"#)?.bytes();
+            let string = parsed::<Registers>(from_str(value), r#"{"registers":"SFlMTA…"}"#)?.bytes();
             let added = string.and_then(|it| Sketch::from_string_form(&it));
             Ok(Write::Distinct {
                 added: added.ok_or("`registers` is not a HyperLogLog in base64")?,
@@ -75,8 +78,8 @@ pub fn restored(key_type: Type, value: &str) -> Result<Write, String> {
     }
 }
 
-fn parsed<T: DeserializeOwned>(value: &str, example: &str) -> Result<T, String> {
-    serde_json::from_str(value).map_err(|error| format!("the value must be like {example}: {error}"))
+fn parsed<T>(result: serde_json::Result<T>, example: &str) -> Result<T, String> {
+    result.map_err(|error| format!("the value must be like {example}: {error}"))
 }
 
 fn restored_items(items: &[ListItem]) -> Result<Write, String> {

@@ -27,6 +27,7 @@ pub mod peers;
 // -- clients --------------------------------------------------------------------------------------
 pub mod token;
 pub mod line;
+pub mod saved_stream;
 pub mod elements;
 pub mod auth;
 pub mod net;

@@ -39,8 +39,8 @@ fn large_sets_and_hashes_are_written_read_renamed_and_deleted() {
 }
 
 #[test]
-fn timed_a_trim_may_not_both_remove_and_keep_more_than_100_000_items() {
-    let scratch = Scratch::alone("redis-trim");
+fn a_trim_may_not_both_remove_and_keep_more_than_100_000_items() {
+    let scratch = Scratch::new("redis-trim");
     let cluster = start(&scratch, &[""]);
     let connection = &mut cluster.nodes[0].redis_client();
     let push = format!("RPUSH l {}", numbered("#", COUNT));
@@ -137,5 +137,23 @@ fn large_replies_through_another_node_do_not_count_as_bodies_of_http() {
         let replies = connection.pipeline(&["INCR count", &read]).unwrap();
         assert_eq!((&replies[0], replies[1].items().len()), (&Frame::Integer(count), 5));
         assert!(replies[1].items().iter().all(|item| item.text() == value));
+    }
+}
+
+#[test]
+fn an_entry_whose_json_exceeds_a_request_comes_back_from_a_backup_and_an_export() {
+    let scratch = Scratch::new("redis-bulky-entry");
+    let cluster = start(&scratch, &["--shards=1"]);
+    let (node, zeros) = (&cluster.nodes[0], "\0".repeat(60_000));
+    let connection = &mut node.redis_client();
+    expect(connection, &format!("XADD log 1-1 a b; XADD log 2-1 {}", numbered(&format!("f# {zeros}"), 16)));
+    let entries = connection.ask("XRANGE log - +");
+    let [file, backup] = ["log.jsonl", "backup"].map(|name| scratch.path().join(name).display().to_string());
+    std::fs::write(&file, node.prints(&["export", "redis-0"])).unwrap();
+    node.prints(&["backup", "--to", &backup]);
+    for command in [&["restore", "--from", &backup, "--yes"][..], &["import", "redis-0", &file]] {
+        expect(connection, "DEL log -> 1");
+        node.prints(command);
+        assert!(connection.ask("XRANGE log - +") == entries, "{command:?}");
     }
 }

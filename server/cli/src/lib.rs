@@ -2,7 +2,7 @@
 //!
 //! They are a crate of their own because no node runs them. So they can be optimized for size.
 
-use meridian_server::{auth, config, disk, elements, http, identity, line};
+use meridian_server::{auth, config, disk, elements, http, identity, line, saved_stream};
 
 mod signals;
 pub mod dev;

@@ -2,6 +2,7 @@
 
 use crate::elements;
 use crate::line::{ExportLine, raw};
+use crate::saved_stream;
 use crate::service::error::ServiceError;
 use crate::service::reply::{Feed, FeedEvent};
 use crate::service::state::Service;
@@ -101,7 +102,7 @@ impl PartLines {
                 .map(|it| ScoredMember::new(&it.member, it.score.get()))
                 .collect::<Vec<_>>()),
             Value::List(page) => raw(&page.items.iter().map(elements::item).collect::<Vec<_>>()),
-            Value::Stream(page) => raw(&elements::stream_page(&page, None)),
+            Value::Stream(page) => saved_stream::encode(&elements::stream_page(&page, None)),
             Value::Distinct(sketch) => raw(&elements::registers(&sketch)),
             Value::Flag(is_enabled) => raw(&is_enabled),
             Value::Max(number) | Value::Min(number) => raw(&number),

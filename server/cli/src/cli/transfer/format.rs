@@ -3,6 +3,7 @@
 use crate::elements::restored;
 use crate::http::{field, member};
 use crate::line::{ExportLine, is_json, raw};
+use crate::saved_stream;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use meridian_api::elements::{ListItem, StreamEntry, StreamPage};
@@ -291,7 +292,7 @@ fn typed_value(kind: Type, json: &str) -> Result<RecordValue, String> {
             let checked = "the value was parsed before";
             Ok(match kind {
                 Type::List => RecordValue::Items(serde_json::from_str(json).expect(checked)),
-                Type::Stream => RecordValue::Entries(serde_json::from_str(json).expect(checked)),
+                Type::Stream => RecordValue::Entries(saved_stream::decode(json).expect(checked)),
                 _ => RecordValue::Registers(json.into()),
             })
         }

@@ -6,6 +6,7 @@ use super::send::random_bytes;
 use crate::cli::CliError;
 use crate::elements::NOT_ASCENDING;
 use crate::line::raw;
+use crate::saved_stream;
 use meridian_api::elements::{ListItem, StreamPage};
 use meridian_core::item_id::ItemId;
 use meridian_core::stream_entry::EntryId;
@@ -44,7 +45,7 @@ impl LastIds {
                     (page.last_id.clone(), page.deleted_id.clone(), page.removed);
                 let store = |part: &[_]| {
                     rest.entries = part.to_vec();
-                    (op(raw(&rest).get()), part.len() + 1)
+                    (op(saved_stream::encode(&rest).get()), part.len() + 1)
                 };
                 parts.chain(page.entries.is_empty().then_some(&[][..])).map(store).collect()
             }

@@ -7,7 +7,7 @@ use super::format::{JSON, is_absent, now_ms, parts, value_path};
 use super::siblings;
 use crate::cli::CliError;
 use crate::line::{ExportLine, raw};
-use meridian_api::elements::StreamPage;
+use crate::saved_stream;
 use meridian_api::header;
 use meridian_api::kv::{bucket_path, key64, with_parameter};
 use meridian_api::listing::{KeyEntry, KeyPage};
@@ -154,11 +154,7 @@ impl Walk {
         let page: PartPage<'_> = parsed(&answer.body)?;
         let whole = match typed.kind.as_deref() {
             Some("distinct") => Some(parsed(&answer.body)?),
-            Some("stream") => {
-                let mut entries: StreamPage = parsed(&answer.body)?;
-                entries.next = None;
-                Some(raw(&entries))
-            }
+            Some("stream") => Some(saved_stream::encode(&parsed(&answer.body)?)),
             _ => None,
         };
         let value = whole
