@@ -181,14 +181,18 @@ fn a_home_with_a_slow_disk_hands_its_role_over() {
 }
 
 #[test]
-fn a_home_with_a_full_disk_hands_its_role_over() {
-    let scratch = Scratch::new("redis-full-home");
+fn timed_a_home_with_a_full_disk_hands_its_role_over() {
+    let scratch = Scratch::alone("redis-full-home");
     let (cluster, first, others) = start(&scratch);
     let connection = &mut cluster.nodes[first].redis_client();
     expect(connection, "RPUSH tasks a");
     let disk = fill_disk(&cluster.nodes[first], 250 << 20).unwrap();
-    wait_for_home(&cluster, &[first, others[0], others[1]], |home| home != first);
+    cluster.nodes[first].wait_for_metric("meridian_disk_full", |is_full| is_full == 1);
+    let other = &mut cluster.nodes[others[0]].redis_client();
+    other.send(&encode_line("SET k v")).unwrap();
     expect(connection, "RPUSH tasks b -> 2");
+    assert_eq!(other.receive().unwrap().to_string(), "OK");
+    wait_for_home(&cluster, &[first, others[0], others[1]], |home| home != first);
     count_during(&mut connect_all(&cluster), || {
         disk.heal().unwrap();
         wait_for_home(&cluster, &[first, others[0], others[1]], |home| home == first);

@@ -2,6 +2,7 @@
 
 use super::view::Duties;
 use crate::disk::rocks;
+use crate::node::clock;
 use crate::node::handle::RequestError;
 use crate::node::jobs::Stepped;
 use crate::node::published::Published;
@@ -123,7 +124,7 @@ impl Service {
                 self.peers.doubt_homes();
                 return Err(ServiceError::new(Code::NotReady, "the nodes do not agree on the home yet"));
             }
-            if !duties.is_taking_over {
+            if !duties.is_taking_over && !self.holds_for_deputy(job) {
                 // A store would make all threads share a cache line that changes.
                 if !self.homes.has_served.load(Ordering::Relaxed) {
                     self.homes.has_served.store(true, Ordering::Relaxed);
@@ -133,6 +134,13 @@ impl Service {
             drop(duties);
             Box::pin(sleep(TAKEOVER_CHECK_INTERVAL)).await;
         }
+    }
+
+    /// True if a job writes, and a node with room on its disk is about to take over from this one.
+    fn holds_for_deputy(&self, job: &Job) -> bool {
+        !self.node.has_room()
+            && clock::mono_ms() < self.homes.holds_until_ms.load(Ordering::Relaxed)
+            && job.units.iter().any(Unit::writes)
     }
 
     /// Does a step of a run on the newest snapshot.

@@ -32,6 +32,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 /// Time after which a home with a full disk makes way, in milliseconds. Disks often fill up
 /// together, and the next home must have room for its last writes.
 const FULL_MS: u64 = 2_000;
+/// Maximum time for which writes wait for that, in milliseconds. Then those that add data get OOM.
+const HOLD_MS_MAX: u64 = 2 * FULL_MS;
 /// Time for which a node with a full disk lacks writes until it counts as stuck, in milliseconds.
 /// It still takes removals, which arrive sooner.
 const STUCK_MS: u64 = 2_000;
@@ -176,6 +178,8 @@ impl Service {
             });
             ranking.is_stuck = is_stuck;
         }
+        let until_ms = self.homes.had_room_ms.load(Ordering::Relaxed) + HOLD_MS_MAX;
+        self.homes.holds_until_ms.store(if ranking.has_deputy() { until_ms } else { 0 }, Ordering::Relaxed);
         Some(ranking)
     }
 

@@ -66,6 +66,11 @@ impl Ranking {
             && self.rivals().all(|rival| rival.fitness <= Fitness::Behind)
     }
 
+    /// True if another node would take the role of this one, if its disk were poor.
+    pub(super) fn has_deputy(&self) -> bool {
+        self.scope != HomeScope::Node && self.rivals().any(|rival| rival.fitness == Fitness::Current)
+    }
+
     /// Returns the reached nodes with which this node shares a home.
     pub(super) fn rivals(&self) -> impl Iterator<Item = &ReachedNode> {
         self.reached.iter().filter(|node| self.is_rival(node.id))

@@ -20,6 +20,9 @@ pub(in crate::service) struct Homes {
     pub(super) has_served: AtomicBool,
     /// The last time at which the disk had room, in milliseconds.
     pub(super) had_room_ms: AtomicU64,
+    /// The time until which writes wait for another home if the disk is full, in milliseconds; 0 if
+    /// no node would take over.
+    pub(super) holds_until_ms: AtomicU64,
     pub(super) popped: PoppedReplies,
 }
 
