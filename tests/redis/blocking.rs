@@ -1,6 +1,6 @@
 //! Commands that wait for an element, at the home and through other nodes.
 
-use crate::setup::{connect_all, expect, home, start};
+use crate::setup::{connect_all, expect, home, numbered, repeat_until, start};
 use meridian_harness::resp::{Connection, encode_line};
 use meridian_harness::{NodeProcess, Scratch, wait_until};
 use std::collections::BTreeSet;
@@ -80,4 +80,30 @@ fn workers_at_other_nodes_get_each_task_once_while_the_home_stops() {
     expect(producer, "RPUSH q end end end");
     let tasks = workers.map(|worker| worker.join().unwrap()).concat();
     assert_eq!((tasks.len(), tasks.iter().collect::<BTreeSet<_>>().len()), (203, 201));
+}
+
+#[test]
+fn timed_a_node_that_stops_lets_its_workers_record_the_tasks_that_they_have_popped() {
+    let scratch = Scratch::alone("redis-last-tasks");
+    let mut cluster = start(&scratch, &["--shards=1"]);
+    let node = &mut cluster.nodes[0];
+    let observer = &mut node.redis_client();
+    expect(observer, &format!("RPUSH tasks {}", numbered("#", 5_000)));
+    thread::scope(|scope| {
+        for _ in 0..8 {
+            let [mut taker, mut recorder] = [(); 2].map(|()| node.redis_client());
+            scope.spawn(move || {
+                while let Ok(reply) = taker.send(&encode_line("BRPOP tasks 0")).and_then(|()| taker.receive())
+                {
+                    expect(&mut recorder, &format!("SADD taken {}", reply.items()[1].text()));
+                }
+            });
+        }
+        repeat_until(observer, "SISMEMBER taken 4900", "1");
+        assert!(node.terminate().unwrap().success());
+    });
+    node.restart().unwrap();
+    let [left, taken] =
+        ["LLEN tasks", "SCARD taken"].map(|line| node.redis_client().say(line).parse::<u32>().unwrap());
+    assert!(left > 0 && left + taken == 5_000, "{left} tasks are left, and {taken} recorded");
 }

@@ -11,6 +11,7 @@ use meridian_redis::blocking::Blocked;
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Unit};
 use meridian_redis::reply::Reply;
+use meridian_redis::table::Flag;
 use std::future::pending;
 use std::io;
 use tokio::time::{Instant, sleep_until};
@@ -19,6 +20,8 @@ use tokio::time::{Instant, sleep_until};
 pub(super) enum Unanswered {
     /// The client has ended, or the node stops. The command has taken nothing.
     Left,
+    /// The node is about to stop, and gives out no more elements.
+    Stopping,
     /// The outcome of a run is unknown.
     Unknown(ServiceError),
 }
@@ -91,6 +94,8 @@ impl BlockingRun<'_, '_> {
     }
 
     async fn run(&mut self, command: &Command) -> Result<Reply, Unanswered> {
+        let (pops, takes) = (&self.session.service.state.pops, command.spec().has(Flag::Takes));
+        let _attempt = takes.then(|| pops.enter().ok_or(Unanswered::Stopping)).transpose()?;
         let mut job = Job {
             units: [Unit::Command(command.clone())].into(),
             terms: self.session.terms.clone(),
@@ -98,6 +103,10 @@ impl BlockingRun<'_, '_> {
         };
         let replies =
             self.session.service.run_job(&mut job, self.written).await.map_err(Unanswered::Unknown)?;
-        Ok(replies.into_iter().next().expect("a job runs at least one unit"))
+        let reply = replies.into_iter().next().expect("a job runs at least one unit");
+        if takes && !matches!(reply, Reply::Null | Reply::NullArray | Reply::Error(_)) {
+            pops.note_task();
+        }
+        Ok(reply)
     }
 }

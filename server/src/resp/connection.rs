@@ -374,21 +374,31 @@ impl Connection<'_> {
                 self.count_keys(command).await;
                 vec![self.session.answer(command).unwrap_or_else(Reply::from)]
             }
-            _ if command.may_block() => {
-                let Connection { link, session, written, tally, .. } = self;
-                let reply = BlockingRun { link, session, written, tally }.reply(command).await;
-                service.metrics.redis_commands.increment(1);
-                vec![reply.map_err(|unanswered| match unanswered {
-                    Unanswered::Left => End::Idle,
-                    Unanswered::Unknown(error) => self.give_up(&error),
-                })?]
-            }
+            _ if command.may_block() => vec![self.block(command).await?],
             "ping" | "echo" => vec![self.ping(command)],
             "wait" => vec![self.wait(command).await?.unwrap_or_else(Reply::from)],
             _ => vec![self.session.answer(command).unwrap_or_else(Reply::from)],
         };
         self.reply(replies);
         if name == "quit" { Err(End::Early) } else { Ok(()) }
+    }
+
+    /// Answers a command that may wait for an element.
+    async fn block(&mut self, command: &Command) -> Result<Reply, End> {
+        let Connection { link, session, written, tally, .. } = self;
+        let reply = BlockingRun { link, session, written, tally }.reply(command).await;
+        session.service.metrics.redis_commands.increment(1);
+        match reply {
+            Ok(reply) => Ok(reply),
+            Err(Unanswered::Left) => Err(End::Idle),
+            // A client that was closed now would connect to this node again.
+            Err(Unanswered::Stopping) => {
+                link.relieve().await?;
+                session.service.state.stopped().await;
+                Err(End::Idle)
+            }
+            Err(Unanswered::Unknown(error)) => Err(self.give_up(&error)),
+        }
     }
 
     /// Renews the count of the keys, if an INFO needs that.

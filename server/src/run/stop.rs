@@ -12,6 +12,8 @@ use meridian_core::version_vector::VersionVector;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+/// Maximum time for which the node goes on serving for the workers that have just popped a task.
+const WORKERS_TIME_MAX: Duration = Duration::from_millis(1_500);
 /// Maximum time for open requests. Then their connections are closed.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(7);
 /// Maximum time from the signal until the node gives up handing over its writes.
@@ -38,6 +40,9 @@ struct Undelivered {
 /// Waits for open requests. After a signal, also hands the node's duties over to its peers.
 pub(super) async fn stop(service: &Service, listener: Listener, is_planned: bool) {
     let deadline = Instant::now() + HANDOVER_TIME_MAX;
+    if is_planned && timeout(WORKERS_TIME_MAX, service.state.pops.close()).await.is_err() {
+        tracing::warn!("workers may not have recorded their last tasks within {WORKERS_TIME_MAX:?}");
+    }
     service.state.stop();
     tracing::info!("stopping: waiting for open requests");
     let retire = async {

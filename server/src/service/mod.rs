@@ -19,6 +19,7 @@ pub(crate) mod error;
 pub(crate) mod reply;
 pub(crate) mod request;
 mod waiting_jobs;
+mod pop_gate;
 mod state;
 mod local;
 mod levels;

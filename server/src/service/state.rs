@@ -2,6 +2,7 @@
 
 use super::error::ServiceError;
 use super::jobs::view::Homes;
+use super::pop_gate::PopGate;
 use super::request::ShardSet;
 use super::waiting_jobs::WaitingJobs;
 use super::watch::recent::Recent;
@@ -274,6 +275,7 @@ pub struct State {
     pub(crate) served_by: String,
     pub(super) region: String,
     pub(super) home_scope: HomeScope,
+    pub(crate) pops: PopGate,
     started: Instant,
     /// The time at which the node began to stop.
     stopping: watch::Sender<Option<Instant>>,
@@ -296,6 +298,7 @@ impl State {
             served_by,
             region: region.into(),
             home_scope,
+            pops: PopGate::default(),
             started: Instant::now(),
             stopping,
         }
