@@ -3,7 +3,7 @@
 use crate::setup::{connect_all, expect, home, repeat_until, start};
 use meridian_harness::conditions::{slow_disk, start_with_disks};
 use meridian_harness::resp::Connection;
-use meridian_harness::{Cluster, NodeProcess, Scratch, Signal, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Scratch};
 use std::time::{Duration, Instant};
 
 /// Time after which a message no longer waits for its write.
@@ -166,19 +166,21 @@ fn a_confirmed_subscription_counts_at_other_nodes_and_a_slow_subscriber_is_close
 }
 
 #[test]
-fn a_new_subscriber_gets_the_message_or_finds_the_write_before_it() {
-    let scratch = Scratch::new("redis-new-subscriber");
+fn timed_a_new_subscriber_gets_the_message_or_finds_the_write_before_it() {
+    let scratch = Scratch::alone("redis-new-subscriber");
     let cluster = start(&scratch, &["--shards=8"; 2]);
     cluster.wait_healthy().expect("the nodes agree");
     let first = home(&mut connect_all(&cluster)[0]);
     let [mut writer, mut subscriber, mut reader] =
         [first, 1 - first, 1 - first].map(|at| cluster.nodes[at].redis_client());
     for round in 0..200 {
-        let lines = format!("MULTI\r\nSET k{round} v\r\nPUBLISH k{round} done\r\nEXEC\r\n");
+        // In some rounds the subscription arrives between PUBLISH and the end of its transaction.
+        let spin = format!(r#"EVAL "for i = 1, {} do end" 0"#, round % 4 * 200_000);
+        let lines = format!("MULTI\r\nSET k{round} v\r\nPUBLISH k{round} done\r\n{spin}\r\nEXEC\r\n");
         writer.send(lines.as_bytes()).unwrap();
         expect(&mut subscriber, &format!("SUBSCRIBE k{round}"));
         let is_found = reader.say(&format!("GET k{round}")) != "nil";
-        let is_told = [(); 4].map(|()| writer.receive().unwrap())[3].to_string() == "[OK, 1]";
+        let is_told = [(); 5].map(|()| writer.receive().unwrap())[4].to_string() == "[OK, 1, nil]";
         assert!(is_found || is_told, "round {round}");
         if is_told {
             expect_message(&mut subscriber, "done");
@@ -188,8 +190,8 @@ fn a_new_subscriber_gets_the_message_or_finds_the_write_before_it() {
 }
 
 #[test]
-fn a_subscriber_need_not_await_its_confirmation_to_read_the_key_of_its_channel() {
-    let scratch = Scratch::new("redis-unconfirmed");
+fn timed_a_subscriber_need_not_await_its_confirmation_to_read_the_key_of_its_channel() {
+    let scratch = Scratch::alone("redis-unconfirmed");
     let builder = Cluster::build(scratch.path()).nodes(2).options(&["--shards=8"]).redis();
     let cluster = start_with_disks(builder).unwrap();
     cluster.wait_healthy().unwrap();
@@ -209,13 +211,11 @@ fn a_subscriber_need_not_await_its_confirmation_to_read_the_key_of_its_channel()
             expect(&mut reader, "EXISTS none");
         }
         // The node finds the reader's socket ready first, although its command is the later one.
-        let process = cluster.nodes[1 - first].process().unwrap();
-        process.signal(Signal::STOP).unwrap();
-        wait_until(|| process.is_suspended().unwrap(), String::new);
+        cluster.nodes[1 - first].freeze().unwrap();
         reader.send(b"GET ").unwrap();
         subscriber.send(format!("SUBSCRIBE {key}\r\n").as_bytes()).unwrap();
         reader.send(format!("{key}\r\n").as_bytes()).unwrap();
-        process.signal(Signal::CONT).unwrap();
+        cluster.nodes[1 - first].go_on().unwrap();
         let is_found = reader.receive().unwrap().to_string() != "nil";
         let is_told = [(); 4].map(|()| writer.receive().unwrap())[3].to_string() == "[OK, 1]";
         assert!(is_found || is_told, "round {round}");

@@ -67,11 +67,6 @@ impl Default for LastArrival {
 }
 
 impl PublishedChannels {
-    /// Returns the number of publications so far.
-    pub(super) fn count(&self) -> u64 {
-        self.last.number
-    }
-
     /// Records the next publication.
     pub(super) fn record(&mut self, channel: &[u8], mono_ms: u64) {
         let published = PublishedAt { number: self.last.number + 1, mono_ms };

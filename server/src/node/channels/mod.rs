@@ -59,6 +59,8 @@ struct Tables {
     untold: BTreeMap<(NodeId, u64), Untold>,
     /// Number of senders and receivers so far.
     ends: u64,
+    /// The value of [`Channels::publications`].
+    counted: u64,
     published: PublishedChannels,
     arrivals: BTreeMap<NodeId, Arrivals>,
 }
@@ -89,9 +91,10 @@ impl Tables {
 }
 
 impl Channels {
-    /// Returns the number of subscriptions that match a channel, at all nodes.
+    /// Counts the subscriptions that match the channel of a message, at all nodes.
     pub fn receivers(&self, channel: &[u8]) -> usize {
-        let tables = self.lock();
+        let mut tables = self.lock();
+        tables.counted += 1;
         let own = tables.own.matching(channel).map(|(_, inboxes)| inboxes.len());
         let others =
             tables.of_peers().flat_map(|(_, topics)| topics.matching(channel).map(|(_, count)| count));
@@ -108,9 +111,10 @@ impl Channels {
         peers.map(|(peer, _)| peer).collect()
     }
 
-    /// Returns the number of publications whose audience this node has chosen.
+    /// Returns the number of messages whose receivers this node has counted. That happens at
+    /// PUBLISH, before the end of its transaction or script.
     pub fn publications(&self) -> u64 {
-        self.lock().published.count()
+        self.lock().counted
     }
 
     /// Returns the number of subscribers of a channel, without those of patterns.
