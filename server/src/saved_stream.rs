@@ -63,7 +63,7 @@ pub fn decode(json: &str) -> serde_json::Result<StreamPage> {
 }
 
 /// Returns fields as they are stored; `None` if there are none.
-pub(crate) fn stored(NamedValues(pairs): &NamedValues) -> Option<EntryFields> {
+pub fn stored(NamedValues(pairs): &NamedValues) -> Option<EntryFields> {
     EntryFields::new(&Vec::from_iter(pairs.iter().flat_map(|(name, value)| [name, value])))
 }
 

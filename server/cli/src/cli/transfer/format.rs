@@ -221,8 +221,7 @@ pub(super) fn set_fields(content_type: &str, bytes: &[u8]) -> String {
 
 /// Returns the bytes that an entry counts as a value.
 pub(super) fn entry_bytes(entry: &StreamEntry) -> usize {
-    let words = entry.fields.0.iter().flat_map(|(name, value)| [name.len(), value.len()]);
-    words.map(|bytes| bytes.to_string().len() + bytes + ":,".len()).sum()
+    saved_stream::stored(&entry.fields).map_or(0, |fields| fields.as_bytes().len())
 }
 
 /// Divides members into parts that fit into a request.
