@@ -4,9 +4,11 @@
 
 use meridian_api::session::{DeltaName, Session};
 use meridian_client::{Level, Replicated};
-use meridian_harness::conditions::{fill_disk, start_with_disks};
+use meridian_harness::conditions::{fill_disk, narrow_links, start_with_disks};
 use meridian_harness::http::Client;
 use meridian_harness::{Cluster, NodeProcess, Program, Scratch, ports, wait_until};
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -396,15 +398,19 @@ fn a_node_with_a_nearly_full_disk_postpones_the_writes_of_peers() {
 #[test]
 fn a_node_that_is_still_fetching_says_how_much_it_has() {
     let scratch = Scratch::new("cluster-fetching");
-    let mut cluster = Cluster::build(scratch.path()).nodes(2).prepare().unwrap();
+    let mut cluster = Cluster::build(scratch.path()).nodes(2).links(1).start().unwrap();
+    narrow_links(&mut cluster, Some(1)).unwrap();
     let [first, second] = &mut cluster.nodes[..] else { unreachable!() };
-    first.restart().unwrap();
-    assert_eq!(first.request("PUT", "/v1/kv/b/k", &[], b"v").unwrap().status, 204);
-    second.join(first);
-    // Without room on its disk, it does not finish.
-    second.add_option("--disk-reserve-bytes", "9000000000000000000");
+    let mut random = ChaCha8Rng::seed_from_u64(1);
+    let value: Vec<u8> = (0..256 << 10).map(|_| random.random()).collect();
+    for key in 0..160 {
+        assert_eq!(first.request("PUT", &format!("/v1/kv/b/{key}"), &[], &value).unwrap().status, 204);
+    }
+    std::fs::remove_dir_all(second.data()).unwrap();
     second.restart_unready().unwrap();
-    second.wait_for("/readyz", "still fetching the cluster's data, and has ");
+    let answer = || second.get("/readyz").unwrap().text();
+    let kib = || answer().split_once("data, and has ")?.1.split_once(" KiB")?.0.parse::<u64>().ok();
+    wait_until(|| kib().is_some_and(|kib| (512..40 << 10).contains(&kib)), answer);
 }
 
 #[test]

@@ -138,18 +138,19 @@ fn a_region_has_one_home_while_one_link_is_cut_and_when_a_cut_off_home_returns()
 fn a_popped_element_reaches_its_client_although_the_link_to_the_home_fails() {
     let scratch = Scratch::new("redis-popped");
     let (cluster, first, [other, _]) = start(&scratch);
-    let mut workers = [(); 4].map(|()| cluster.nodes[other].redis_client());
-    expect(&mut workers[0], "RPUSH tasks a; RPUSH jobs b; ZADD ranks 1 c; RPUSH mails d");
+    let mut workers = [(); 5].map(|()| cluster.nodes[other].redis_client());
+    expect(&mut workers[0], "RPUSH tasks a; RPUSH jobs b; ZADD ranks 1 c; RPUSH mails d; RPUSH notes e");
+    let script = "return(redis.call('lpop',KEYS[1]))";
+    let digest = workers[0].call(&["SCRIPT", "LOAD", script]).text().to_owned();
     // The commands still reach the home.
     cluster.links().change(|from, to, link| link.is_cut = (from, to) == (first, other));
-    let script = "EVAL return(redis.call('lpop',KEYS[1])) 1 mails";
-    for (worker, line) in
-        workers.iter_mut().zip(["BLPOP tasks 0", "LMOVE jobs taken LEFT LEFT", "ZPOPMIN ranks", script])
-    {
+    let scripts = [format!("EVAL {script} 1 mails"), format!("EVALSHA {digest} 1 notes")];
+    let lines = ["BLPOP tasks 0", "LMOVE jobs taken LEFT LEFT", "ZPOPMIN ranks", &scripts[0], &scripts[1]];
+    for (worker, line) in workers.iter_mut().zip(lines) {
         worker.send(&encode_line(line)).unwrap();
     }
     let replies = workers.map(|mut worker| worker.receive().unwrap().to_string());
-    assert_eq!(replies, [r#"["tasks", "a"]"#, r#""b""#, r#"["c", "1"]"#, r#""d""#]);
+    assert_eq!(replies, [r#"["tasks", "a"]"#, r#""b""#, r#"["c", "1"]"#, r#""d""#, r#""e""#]);
 }
 
 #[test]

@@ -85,6 +85,11 @@ fn haproxy_uses_the_nodes_that_run_as_documented() {
         let is_checked = || node.redis_client().say("INFO commandstats").contains("cmdstat_quit");
         wait_until(is_checked, || haproxy.log());
     }
+    let port = |_| {
+        let info = Connection::open(address).ask("INFO server");
+        info.text().lines().find(|line| line.starts_with("tcp_port:")).unwrap().to_owned()
+    };
+    assert!((0..8).map(port).all(|later| later == port(0)), "a client reaches several nodes");
     cluster.nodes[0].terminate().unwrap();
     haproxy.wait_for_log("Server meridian/n1 is DOWN");
     (1..=4).for_each(|count| expect(&mut Connection::open(address), &format!("INCR k -> {count}")));

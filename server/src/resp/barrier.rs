@@ -72,3 +72,82 @@ fn read_keys(job: &Job) -> impl Iterator<Item = &Vec<u8>> {
     let commands = job.units.iter().flat_map(Unit::commands);
     commands.filter(|command| !command.spec().writes()).flat_map(Command::keys)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::channels::{CONFIRMATION_TIME_MAX, Topic};
+    use meridian_core::id::NodeId;
+    use meridian_redis::terms::Terms;
+    use std::io::Write as _;
+    use std::os::unix::net::UnixStream;
+    use std::sync::mpsc;
+    use std::time::Instant;
+    use tokio::io::AsyncReadExt as _;
+
+    fn get(key: &[u8]) -> Job {
+        let command = Command::new(0, vec![b"GET".to_vec(), key.to_vec()]).unwrap();
+        Job { units: [Unit::Command(command)].into(), terms: Terms::unlimited(0).into(), shards: None }
+    }
+
+    fn subscribe(channels: &Channels, name: &[u8]) {
+        channels.subscribe(&Topic { is_pattern: false, name: name.into() }, &Arc::default()).unwrap();
+    }
+
+    #[test]
+    fn a_read_waits_for_a_subscription_that_has_arrived_at_another_thread() {
+        let (barrier, channels) = (&SubscriptionBarrier::default(), &Arc::new(Channels::default()));
+        let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        thread::scope(|scope| {
+            let (mut client, socket) = UnixStream::pair().unwrap();
+            let (ready, is_ready) = mpsc::channel();
+            socket.set_nonblocking(true).unwrap();
+            let serve = async move {
+                barrier.add_thread();
+                let channels = channels.clone();
+                let connection = tokio::spawn(async move {
+                    let mut socket = tokio::net::UnixStream::from_std(socket).unwrap();
+                    ready.send(()).unwrap();
+                    while let Ok(name) = socket.read_u8().await {
+                        subscribe(&channels, &[name]);
+                    }
+                });
+                connection.await.unwrap();
+            };
+            scope.spawn(move || runtime().block_on(serve));
+            is_ready.recv().unwrap();
+            runtime().block_on(async {
+                barrier.add_thread();
+                for name in 0..=255 {
+                    client.write_all(&[name]).unwrap();
+                    barrier.wait(channels, &get(&[name])).await;
+                    assert_eq!(channels.subscribers(&[name]), 1, "channel {name}");
+                }
+            });
+        });
+    }
+
+    #[tokio::test]
+    async fn a_read_waits_for_a_connection_that_takes_nothing_until_its_confirmation() {
+        let (barrier, channels) = (SubscriptionBarrier::default(), Channels::default());
+        let _silent_peer = channels.sender(NodeId(1));
+        subscribe(&channels, b"earlier");
+        let job = get(b"later");
+        assert!(futures_util::FutureExt::now_or_never(barrier.wait(&channels, &job)).is_some());
+        let (_paused, began) = (barrier.paused.clone(), Instant::now());
+        barrier.wait(&channels, &job).await;
+        assert!(began.elapsed() >= CONFIRMATION_TIME_MAX);
+    }
+
+    #[tokio::test]
+    async fn only_keys_that_look_like_a_channel_of_some_node_wait() {
+        let (here, peer) = (Channels::default(), Channels::default());
+        subscribe(&peer, b"result-of-1");
+        assert!(!SubscriptionBarrier::concerns(&here, &get(b"result-of-2")));
+        let (changes, _) = peer.sender(NodeId(1)).next().await;
+        here.receiver(NodeId(2)).apply(&changes, None).unwrap();
+        let keys = ["result-of-2", "result-of-22", "session-one"];
+        let waits = keys.map(|key| SubscriptionBarrier::concerns(&here, &get(key.as_bytes())));
+        assert_eq!(waits, [true, false, false]);
+    }
+}
