@@ -2,8 +2,10 @@
 
 use crate::saved_stream;
 use meridian_api::elements::{self as json, ListItem, NamedValues, Registers};
+use meridian_api::name::{from_text, to_text};
 use meridian_api::value::{DEPTH_MAX, depth};
 use meridian_core::cell::{Blob, Type};
+use meridian_core::group_record::{Consumer, GroupFact, GroupName, GroupRecord, PendingEntry};
 use meridian_core::item_id::{End, ItemId};
 use meridian_core::name::ContentType;
 use meridian_core::replica::write::Write;
@@ -28,14 +30,35 @@ pub(crate) fn list_page(ListPage { items, count }: &ListPage, next: Option<Strin
 }
 
 pub(crate) fn stream_page(
-    StreamPage { entries, count, state }: &StreamPage,
+    StreamPage { entries, count, state, groups }: &StreamPage,
     next: Option<String>,
 ) -> json::StreamPage {
     let mut page = json::StreamPage::default();
     (page.entries, page.count, page.next) = (entries.iter().map(entry).collect(), *count, next);
     (page.last_id, page.removed) = (Some(state.last.to_string()), state.removed);
     page.deleted_id = (state.deleted != EntryId::ZERO).then(|| state.deleted.to_string());
+    page.groups = groups.iter().map(record).collect();
     page
+}
+
+fn record(GroupRecord { group, fact }: &GroupRecord) -> json::GroupRecord {
+    let text = |name: &GroupName| to_text(name.as_bytes()).into();
+    let group = text(group);
+    match *fact {
+        GroupFact::Cursor(id) => json::GroupRecord::Cursor { group, delivered_id: id.to_string() },
+        GroupFact::Consumer(Consumer { ref name, seen_ms, active_ms }) => {
+            json::GroupRecord::Consumer { group, consumer: text(name), seen_ms, active_ms }
+        }
+        GroupFact::Pending(PendingEntry { id, ref consumer, delivered_ms, deliveries }) => {
+            json::GroupRecord::Pending {
+                group,
+                consumer: text(consumer),
+                id: id.to_string(),
+                delivered_ms,
+                deliveries,
+            }
+        }
+    }
 }
 
 pub(crate) fn registers(sketch: &Sketch) -> Registers {
@@ -119,6 +142,9 @@ fn restored_entries(page: &json::StreamPage) -> Result<Write, String> {
         last = Some(entry_id(&entry.id)?).filter(|id| *id > last).ok_or(NOT_ASCENDING)?;
         ops.push(StreamOp::Restore(last, entry_fields(&entry.fields)?));
     }
+    for record in &page.groups {
+        ops.push(StreamOp::Record(restored_record(record.clone())?));
+    }
     let id = |text: &Option<String>| text.as_deref().map_or(Ok(EntryId::ZERO), entry_id);
     ops.push(StreamOp::SetState(StreamState {
         last: id(&page.last_id)?,
@@ -126,4 +152,23 @@ fn restored_entries(page: &json::StreamPage) -> Result<Write, String> {
         removed: page.removed,
     }));
     Ok(Write::Stream(ops))
+}
+
+fn restored_record(record: json::GroupRecord) -> Result<GroupRecord, String> {
+    let name = |text: String| {
+        GroupName::new(&from_text(&text)).ok_or("the name of a group or consumer has at most 1,024 bytes")
+    };
+    let (group, fact) = match record {
+        json::GroupRecord::Cursor { group, delivered_id } => {
+            (group, GroupFact::Cursor(entry_id(&delivered_id)?))
+        }
+        json::GroupRecord::Consumer { group, consumer, seen_ms, active_ms } => {
+            (group, GroupFact::Consumer(Consumer { name: name(consumer)?, seen_ms, active_ms }))
+        }
+        json::GroupRecord::Pending { group, consumer, id, delivered_ms, deliveries } => {
+            let (id, consumer) = (entry_id(&id)?, name(consumer)?);
+            (group, GroupFact::Pending(PendingEntry { id, consumer, delivered_ms, deliveries }))
+        }
+    };
+    Ok(GroupRecord { group: name(group)?, fact })
 }

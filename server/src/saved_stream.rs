@@ -6,7 +6,7 @@
 use crate::line::raw;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use meridian_api::elements::{NamedValues, StreamEntry, StreamPage};
+use meridian_api::elements::{GroupRecord, NamedValues, StreamEntry, StreamPage};
 use meridian_core::stream_entry::EntryFields;
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
@@ -26,6 +26,8 @@ struct SavedStream {
     deleted_id: Option<String>,
     #[serde(default)]
     removed: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    groups: Vec<GroupRecord>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -45,6 +47,7 @@ pub fn encode(page: &StreamPage) -> Box<RawValue> {
         last_id: page.last_id.clone(),
         deleted_id: page.deleted_id.clone(),
         removed: page.removed,
+        groups: page.groups.clone(),
     })
 }
 
@@ -53,9 +56,10 @@ pub fn encode(page: &StreamPage) -> Box<RawValue> {
 /// # Errors
 /// The text has another form.
 pub fn decode(json: &str) -> serde_json::Result<StreamPage> {
-    let SavedStream { entries, count, last_id, deleted_id, removed } = serde_json::from_str(json)?;
+    let SavedStream { entries, count, last_id, deleted_id, removed, groups } = serde_json::from_str(json)?;
     let mut page = StreamPage::default();
     (page.count, page.last_id, page.deleted_id, page.removed) = (count, last_id, deleted_id, removed);
+    page.groups = groups;
     for SavedEntry { id, fields } in entries {
         page.entries.push(StreamEntry::new(id, decode_fields(fields.get())?));
     }

@@ -99,9 +99,54 @@ pub struct StreamPage {
     /// Number of entries that were removed.
     #[serde(default)]
     pub removed: u64,
+    /// Records of the stream's consumer groups, with `groups=true`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<GroupRecord>,
     /// The cursor of the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+}
+
+/// A fact about a consumer group: its cursor, one of its consumers, or a pending entry. Times are
+/// milliseconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(
+    untagged,
+    expecting = "a record of a group needs the fields of a cursor, a consumer or a pending entry"
+)]
+pub enum GroupRecord {
+    /// An entry that was delivered, and is not acknowledged.
+    Pending {
+        /// The name of the group.
+        group: String,
+        /// The name of the consumer that has got it last.
+        consumer: String,
+        /// The id of the entry.
+        id: String,
+        /// The time of the last delivery.
+        delivered_ms: u64,
+        /// Number of deliveries.
+        deliveries: u64,
+    },
+    /// A consumer.
+    Consumer {
+        /// The name of the group.
+        group: String,
+        /// The name of the consumer.
+        consumer: String,
+        /// The time at which it last asked for entries.
+        seen_ms: u64,
+        /// The time at which it last got one; 0 if it never has.
+        active_ms: u64,
+    },
+    /// The group itself.
+    Cursor {
+        /// The name of the group.
+        group: String,
+        /// The last id that it has delivered.
+        delivered_id: String,
+    },
 }
 
 /// The registers of a HyperLogLog.

@@ -91,7 +91,7 @@ impl Type {
 
     /// Returns the type of the collection into which the paths of a kind lead.
     pub fn of_paths(kind: PathKind) -> Type {
-        [Type::Map, Type::Sorted, Type::List, Type::Stream, Type::Distinct][kind as usize]
+        [Type::Map, Type::Sorted, Type::List, Type::Stream, Type::Distinct, Type::Stream][kind as usize]
     }
 
     /// The precedence of types: a field that has several types is read as the first one in this

@@ -71,19 +71,27 @@ pub(crate) enum Counted {
     Entries,
     /// The parts of a HyperLogLog.
     SketchParts,
+    /// The records of a stream's consumer groups, and their index.
+    Records,
 }
 
 impl Counted {
     /// Returns the thing that the heads of a collection's elements count as.
     pub(crate) fn heads_of(kind: PathKind) -> Counted {
-        [Counted::Heads, Counted::RankedHeads, Counted::Items, Counted::Entries, Counted::SketchParts]
-            [kind as usize]
+        [
+            Counted::Heads,
+            Counted::RankedHeads,
+            Counted::Items,
+            Counted::Entries,
+            Counted::SketchParts,
+            Counted::Records,
+        ][kind as usize]
     }
 }
 
 /// A number for each thing that is counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct GroupTotals([u64; 10]);
+pub(crate) struct GroupTotals([u64; 11]);
 
 impl GroupTotals {
     pub(crate) fn of(self, counted: Counted) -> u64 {
@@ -201,6 +209,17 @@ impl KeyCounts {
     pub(crate) fn wipe(&mut self, below: Generation) {
         self.groups.retain(|group| group.generation >= below);
         self.forest.wipe(below);
+    }
+
+    /// Like [`KeyCounts::wipe`], but leaves the consumer groups of a stream.
+    pub(crate) fn wipe_entries(&mut self, below: Generation) {
+        for CountGroup { totals, .. } in self.groups.iter_mut().filter(|group| group.generation < below) {
+            totals.0[..Counted::Records as usize].fill(0);
+        }
+        self.groups.retain(|group| group.totals != GroupTotals::default());
+        let mut kept = self.forest.trees.extract_if(.., |tree| tree.kind == PathKind::Group).collect();
+        self.forest.wipe(below);
+        self.forest.trees.append(&mut kept);
     }
 
     fn groups_from(&self, floor: Generation) -> impl Iterator<Item = &CountGroup> {

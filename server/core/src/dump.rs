@@ -135,7 +135,7 @@ impl KeyDump<'_> {
                 Type::Map => self.fields(view, is_conflict)?,
                 Type::Sorted => self.ranked(view, is_conflict)?,
                 Type::List => self.elements(view, PathKind::List, is_conflict)?,
-                Type::Stream => self.elements(view, PathKind::Stream, is_conflict)?,
+                Type::Stream => self.stream(view, is_conflict)?,
                 Type::Distinct => self.pass(view, Value::Distinct(distinct::read(view)?), is_conflict)?,
                 Type::Counter => self.pass(view, Value::Counter(Slots::read(view)?.value()), is_conflict)?,
                 other => {
@@ -183,6 +183,20 @@ impl KeyDump<'_> {
                 return Ok(());
             }
         }
+    }
+
+    /// Passes on the entries of a stream, and then its consumer groups.
+    fn stream(&mut self, view: View<'_>, is_conflict: bool) -> Result<(), DumpEnd> {
+        self.elements(view, PathKind::Stream, is_conflict)?;
+        let mut next = Some(Vec::new());
+        while let Some(after) = next {
+            let page;
+            (page, next) = read::group_records(view, Some(&after), MEMBERS_AT_ONCE)?;
+            if !page.groups.is_empty() {
+                self.pass(view, Value::Stream(page.into()), is_conflict)?;
+            }
+        }
+        Ok(())
     }
 
     fn fields(&mut self, view: View<'_>, is_conflict: bool) -> Result<(), DumpEnd> {

@@ -24,6 +24,7 @@ pub mod decimal;
 pub mod score;
 pub mod item_id;
 pub mod stream_entry;
+pub mod group_record;
 pub mod sketch;
 mod lists;
 pub mod version_vector;

@@ -74,11 +74,14 @@ pub enum PathKind {
     Stream = 3,
     /// The parts of a HyperLogLog.
     Distinct = 4,
+    /// The records of a stream's consumer groups.
+    Group = 5,
 }
 
 impl PathKind {
     /// The kinds of flat paths.
-    pub const FLAT: [PathKind; 4] = [PathKind::Sorted, PathKind::List, PathKind::Stream, PathKind::Distinct];
+    pub const FLAT: [PathKind; 5] =
+        [PathKind::Sorted, PathKind::List, PathKind::Stream, PathKind::Distinct, PathKind::Group];
 
     /// Returns the kind with a number.
     pub(crate) fn numbered(number: u8) -> Option<PathKind> {
@@ -98,12 +101,13 @@ impl PathKind {
 
 /// The path of the key itself.
 pub static ROOT: Path = top(PathKind::Map);
-static TOPS: [Path; 5] = [
+static TOPS: [Path; 6] = [
     top(PathKind::Map),
     top(PathKind::Sorted),
     top(PathKind::List),
     top(PathKind::Stream),
     top(PathKind::Distinct),
+    top(PathKind::Group),
 ];
 
 const fn top(kind: PathKind) -> Path {

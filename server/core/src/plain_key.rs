@@ -18,6 +18,7 @@ use crate::storage::StorageError;
 use crate::types::counter::Slots;
 use crate::types::elements::Elements;
 use crate::types::flat::{self, FieldValue, FlatPage};
+use crate::types::groups::Groups;
 use crate::types::shown::ShownKey;
 use crate::types::sorted::{self, Ranking, Scored};
 use crate::types::{View, distinct, plain};
@@ -188,8 +189,13 @@ impl<'a> PlainKey<'a> {
             && let Some(kind) = first_flat()?.filter(|kind| key.types.contains(&Type::of_paths(*kind)))
         {
             Some(
-                [PlainType::Sorted, PlainType::List, PlainType::Stream, PlainType::Distinct]
-                    [kind as usize - 1],
+                [
+                    PlainType::Sorted,
+                    PlainType::List,
+                    PlainType::Stream,
+                    PlainType::Distinct,
+                    PlainType::Stream,
+                ][kind as usize - 1],
             )
         } else {
             key.types.iter().find(|other| other.is_value()).copied().map(PlainType::Other)
@@ -304,6 +310,11 @@ impl<'a> PlainKey<'a> {
         Elements::open(self.shown.view(), PathKind::Stream)
     }
 
+    /// Returns the consumer groups of the stream.
+    pub fn groups(&self) -> Result<Groups<'_>, StorageError> {
+        Groups::open(self.shown.view())
+    }
+
     /// Returns the sketch of the HyperLogLog.
     pub fn sketch(&self) -> Result<Sketch, StorageError> {
         distinct::read(self.shown.view())
@@ -348,7 +359,8 @@ fn view_of<'a>(source: FeedSource<'a>, bucket: &'a Bucket, key: &'a Key) -> View
         .plain(true)
 }
 
-/// False for the purge of an absent key, and for adding members or scores that the key has already.
+/// False for the purge of an absent key, for adding members or scores that the key has already, and
+/// for a change of consumer groups.
 fn is_noticed(change: &Change, existed: bool) -> bool {
     let effects = || change.effects.iter();
     let is_added_again = |(path, effect): &(Path, Effect)| match effect {
@@ -366,7 +378,12 @@ fn is_noticed(change: &Change, existed: bool) -> bool {
     };
     let only_adds_again = effects().any(is_added_again)
         && effects().enumerate().all(|(at, it)| is_added_again(it) || follows(at));
-    if existed { !only_adds_again } else { effects().any(|(_, effect)| effect.adds()) }
+    let is_record = |(path, effect): &(Path, Effect)| {
+        path.kind() == PathKind::Group && matches!(effect, Effect::Head { .. })
+    };
+    let is_of_groups =
+        effects().any(is_record) && effects().enumerate().all(|(at, it)| is_record(it) || follows(at));
+    if existed { !only_adds_again && !is_of_groups } else { effects().any(|(_, effect)| effect.adds()) }
 }
 
 /// The state of a key and of its replica at one moment.

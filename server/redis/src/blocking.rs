@@ -7,6 +7,7 @@ use crate::commands::streams::reads::{ReadOptions, Since};
 use crate::reply::Reply;
 use crate::table::{Flag, Keys, LAST_IDS};
 use meridian_core::awaited::Awaited;
+use meridian_core::group_record::GroupName;
 use meridian_core::name::Key;
 use std::time::Duration;
 
@@ -34,23 +35,26 @@ impl Command {
             .filter(|_| matches!(reply, Reply::Null | Reply::NullArray))
             .map(|key| Key::new(key).ok());
         if self.spec().keys == Keys::Streams {
-            let ReadOptions { block, ids, .. } = ReadOptions::parse(words).ok()?;
-            let after = ids
-                .iter()
-                .map(|id| if let Ok(Since::After(id)) = Since::parse(id) { Some(id) } else { None });
-            let keys = after.map(|id| Some((keys.next()??, Awaited::EntryAfter(id?))));
+            let ReadOptions { block, ids, member, .. } = ReadOptions::parse(words).ok()?;
+            let awaited = |id| match (member, Since::parse(id)) {
+                (Some([group, _]), _) => GroupName::new(group).map(Awaited::Undelivered),
+                (None, Ok(Since::After(id))) => Some(Awaited::EntryAfter(id)),
+                (None, _) => None,
+            };
+            let keys = ids.iter().map(|id| Some((keys.next()??, awaited(id)?)));
             return Some(Blocked { timeout: block?, keys: keys.collect::<Option<_>>()? });
         }
         let awaited = if name.starts_with("bz") { Awaited::Member } else { Awaited::Item };
         let sources = if self.spec().keys == Keys::Two { 1 } else { usize::MAX };
-        let keys: Vec<_> = keys.take(sources).map(|key| Some((key?, awaited))).collect::<Option<_>>()?;
+        let keys: Vec<_> =
+            keys.take(sources).map(|key| Some((key?, awaited.clone()))).collect::<Option<_>>()?;
         let word = if self.spec().keys == Keys::Timed { &words[1] } else { words.last()? };
         Some(Blocked { timeout: timeout(word).ok()?, keys }).filter(|blocked| !blocked.keys.is_empty())
     }
 
     /// Returns the command that reads the ids for which `$` stands in an XREAD, if it has one.
     pub fn last_ids(&self) -> Option<Command> {
-        let options = ReadOptions::parse(self.words()).ok().filter(|_| self.spec().keys == Keys::Streams)?;
+        let options = ReadOptions::parse(self.words()).ok().filter(|_| self.spec().name == "xread")?;
         let words = [LAST_IDS.into()].into_iter().chain(self.keys().cloned()).collect();
         Command::of_node(self.database(), words).ok().filter(|_| options.ids.iter().any(|id| is(id, "$")))
     }

@@ -104,8 +104,10 @@ pub(crate) struct Call<'a> {
     pub(crate) messages: Vec<(Vec<u8>, Vec<u8>)>,
     /// True after the first write.
     pub(crate) has_written: bool,
-    /// True after a write has taken an element from a list or a sorted set.
+    /// True after a write has taken an element from a list or a sorted set, or delivered an entry.
     pub(crate) has_taken: bool,
+    /// Number of records that earlier steps of an XGROUP have removed.
+    pub(crate) shed: usize,
     /// The deltas that the job has made.
     pub(crate) written: &'a mut Vec<(ShardId, Dot)>,
     /// The types that keys do not show, by database and key. The next write to a key deletes them.
@@ -135,6 +137,7 @@ impl<'a> Call<'a> {
             messages: Vec::new(),
             has_written: false,
             has_taken: false,
+            shed: 0,
             written,
             surplus: BTreeMap::new(),
         }

@@ -41,9 +41,7 @@ impl Command {
         if !spec.takes(words.len()) {
             return Err(Error::arity(spec.name));
         }
-        if spec.name == "xinfo" {
-            info::check_arity(&words)?;
-        }
+        info::check_arity(spec.name, &words)?;
         Ok(Command { spec, database, words })
     }
 
@@ -230,7 +228,7 @@ fn from_script(
     let unknown =
         || unsupported::refusal(name).unwrap_or(Error::of("ERR Unknown Redis command called from script"));
     let spec = table::find(name).ok_or_else(unknown)?;
-    if !spec.takes(words.len()) || spec.name == "xinfo" && info::check_arity(&words).is_err() {
+    if !spec.takes(words.len()) || info::check_arity(spec.name, &words).is_err() {
         return Err(Error::of("ERR Wrong number of args calling Redis command from script"));
     } else if !spec.has(Flag::InScript) {
         return Err(Error::of("ERR This Redis command is not allowed from script"));

@@ -9,6 +9,7 @@ use crate::call::{self, BYTES_MAX, Budget, Call, ROWS_MAX};
 use crate::codec;
 use crate::command::Command;
 use crate::commands::flush::Flush;
+use crate::commands::streams::groups;
 use crate::error::Error;
 use crate::lua::{self, ScriptTime};
 use crate::rehearsal::Rehearsal;
@@ -164,6 +165,8 @@ pub struct Run {
     has_added: bool,
     /// The state of the first unit, if it is a FLUSHDB or FLUSHALL that goes in steps.
     flush: Option<Flush>,
+    /// Number of records that it has removed, if it is an XGROUP that goes in steps.
+    shed: usize,
     /// The next step, if the last one has decided it.
     decided: Option<Next>,
 }
@@ -182,6 +185,7 @@ impl Run {
             reply_bytes: 0,
             has_added: false,
             flush: None,
+            shed: 0,
             decided: None,
         }
     }
@@ -205,7 +209,7 @@ impl Run {
         let mut bytes = 0;
         let mut script_time = Duration::ZERO;
         while rows < STEP_ROWS_MAX && bytes < STEP_BYTES_MAX && self.reply_bytes < REPLY_BYTES_MAX {
-            let Run { job: Job { units, terms, shards }, written, flush, script_time_max, .. } = self;
+            let Run { job: Job { units, terms, shards }, written, flush, shed, script_time_max, .. } = self;
             let Some(unit) = units.front().filter(|unit| is_transaction || !unit.writes()) else { break };
             // A read that exceeds its rows runs again with more.
             let (rows_max, longer) = match length.take() {
@@ -216,7 +220,9 @@ impl Run {
             };
             let (budget, time) = (Budget::new(rows_max, BYTES_MAX), ScriptTime::new(*script_time_max));
             let mut call = Call::new(store, audience, terms, shards.as_ref(), budget, time, written);
+            call.shed = *shed;
             let outcome = run_unit(unit, flush, &mut call);
+            *shed = call.shed;
             // A write costs about as much as a few reads.
             rows += (rows_max - call.budget.rows).saturating_add(if call.has_written { 3 } else { 1 });
             bytes += unit.size();
@@ -286,13 +292,13 @@ impl Run {
 
     fn finish(&mut self, reply: Reply) {
         self.spent.extend(self.job.units.pop_front().filter(Unit::writes));
-        self.flush = None;
+        (self.flush, self.shed) = (None, 0);
         self.reply_bytes += reply.footprint();
         self.replies.push(reply);
     }
 }
 
-/// Runs a unit, and keeps or undoes its writes. Returns `None` after a step of a flush that has
+/// Runs a unit, and keeps or undoes its writes. Returns `None` after a step of a command that has
 /// more to delete. A flush keeps each step, so that its repetition gets further.
 fn run_unit(unit: &Unit, flush: &mut Option<Flush>, call: &mut Call<'_>) -> Result<Option<Reply>, Error> {
     let written = call.written.len();
@@ -320,6 +326,11 @@ fn step_unit(unit: &Unit, flush: &mut Option<Flush>, call: &mut Call<'_>) -> Res
                 None => flush.insert(Flush::begin(call, command.words())?),
             };
             Ok(flush.step(call)?.then_some(Reply::OK))
+        }
+        Unit::Command(command) if command.spec().name == "xgroup" => {
+            let key = &command.admit(call)?[0];
+            call.database = command.database();
+            if groups::shed(call, key, command.words())? { Ok(None) } else { unit.run(call).map(Some) }
         }
         unit => unit.run(call).map(Some),
     }

@@ -94,7 +94,7 @@ pub enum Action {
     Read(Runner),
     /// It may add data.
     Write(Runner),
-    /// It only removes data or changes an expiry time, so a nearly full disk takes it.
+    /// It removes data, changes an expiry time or drains a stream, so a nearly full disk takes it.
     Remove(Runner),
     /// It needs a transaction, and writes no key.
     Publish(Runner),
@@ -309,12 +309,18 @@ const LISTS: &[Spec] = &[
 ];
 
 const STREAMS: &[Spec] = &[
+    remove("xack", -4, Keys::One, streams::deliveries::xack).with(AfterSwitch),
     write("xadd", -5, Keys::One, streams::writes::xadd).with(AfterSwitch),
+    take("xautoclaim", -6, Keys::One, streams::claims::xautoclaim).with(AfterSwitch),
+    take("xclaim", -6, Keys::One, streams::claims::xclaim).with(AfterSwitch),
     remove("xdel", -3, Keys::One, streams::writes::xdel).with(AfterSwitch),
+    remove("xgroup", -2, Keys::Second, streams::groups::xgroup).with(AfterSwitch),
     read("xinfo", -2, Keys::Second, streams::info::xinfo).with(AfterSwitch),
     read("xlen", 2, Keys::One, streams::reads::xlen).with(AfterSwitch),
+    read("xpending", -3, Keys::One, streams::pending::xpending).with(AfterSwitch),
     read("xrange", -4, Keys::One, streams::reads::xrange).with(AfterSwitch),
     read("xread", -4, Keys::Streams, streams::reads::xread).blocking(),
+    take("xreadgroup", -7, Keys::Streams, streams::deliveries::xreadgroup).blocking(),
     read("xrevrange", -4, Keys::One, streams::reads::xrange).with(AfterSwitch),
     write("xsetid", -3, Keys::One, streams::writes::xsetid).with(AfterSwitch),
     remove("xtrim", -4, Keys::One, streams::writes::xtrim).with(AfterSwitch),

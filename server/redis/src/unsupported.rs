@@ -7,11 +7,7 @@ use std::fmt::Write as _;
 const ARGUMENTS_BYTES_MAX: usize = 128;
 
 /// The reasons, each with the names of its commands.
-pub const REASONS: [(&str, &str); 6] = [
-    (
-        "consumer groups are not supported, because a group would skip entries that other regions deliver late",
-        "xack xautoclaim xclaim xgroup xpending xreadgroup",
-    ),
+pub const REASONS: [(&str, &str); 5] = [
     (
         "geographic indexes are not supported",
         "geoadd geodist geohash geopos georadius georadiusbymember geosearch geosearchstore",

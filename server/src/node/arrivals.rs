@@ -4,6 +4,7 @@
 //! cancelled or moved to another node at any time, and no element is lost with it. A released
 //! client keeps its place until it has tried, so that one element releases one client.
 
+use meridian_core::awaited::Awaited;
 use meridian_core::path::PathKind;
 use meridian_core::rows;
 use meridian_core::storage::{Batch, Space};
@@ -28,8 +29,9 @@ struct WaitingLines {
     joined: u64,
 }
 
-#[derive(Default)]
 struct LineMember {
+    /// The elements that the client will take. Only clients with the same value compete.
+    taken: Option<Awaited>,
     woken: Notify,
     is_released: AtomicBool,
 }
@@ -52,9 +54,17 @@ pub(super) fn written(batch: &Batch) -> Vec<LineName> {
 }
 
 impl ElementWaits {
-    /// Puts a client into lines. `since_ms` is the cluster time at which it began to wait.
-    pub(crate) fn join(self: &Arc<Self>, names: Vec<LineName>, since_ms: u64) -> LinePlace {
-        let (mut lines, member) = (self.lines(), Arc::<LineMember>::default());
+    /// Puts a client into lines, in all of which it awaits the same kind of element. `since_ms` is
+    /// the cluster time at which it began to wait.
+    pub(crate) fn join(
+        self: &Arc<Self>,
+        names: Vec<LineName>,
+        awaited: Option<&Awaited>,
+        since_ms: u64,
+    ) -> LinePlace {
+        let taken = awaited.filter(|awaited| awaited.is_taken()).cloned();
+        let member = Arc::new(LineMember { taken, woken: Notify::new(), is_released: false.into() });
+        let mut lines = self.lines();
         lines.joined += 1;
         let ticket = (since_ms, lines.joined);
         for name in &names {
@@ -63,14 +73,18 @@ impl ElementWaits {
         LinePlace { arrivals: self.clone(), names, ticket, member }
     }
 
-    /// Lets the clients look who are next for these collections, or all who read a stream.
+    /// Lets the clients look who are next for these collections or their groups, and all readers.
     pub(super) fn wake(&self, names: &[LineName]) {
         let lines = self.lines();
         for (name, line) in names.iter().filter_map(|name| lines.by_name.get_key_value(name)) {
             let waiting = line.values().filter(|member| !member.is_released.load(Ordering::Relaxed));
-            waiting
-                .take(if name.1 == PathKind::Stream { usize::MAX } else { 1 })
-                .for_each(|it| it.woken.notify_one());
+            let mut served = Vec::new();
+            for member in waiting.take(if name.1 == PathKind::Stream { usize::MAX } else { 1 }) {
+                if member.taken.as_ref().is_none_or(|taken| !served.contains(&taken)) {
+                    served.extend(&member.taken);
+                    member.woken.notify_one();
+                }
+            }
         }
     }
 
@@ -84,9 +98,9 @@ impl LinePlace {
     /// is not released yet. Nobody is before the reader of a stream.
     pub(crate) fn ahead(&self, index: usize) -> Option<u64> {
         let (lines, name) = (self.arrivals.lines(), &self.names[index]);
-        let before = lines.by_name[name].range(..self.ticket).take_while(|_| name.1 != PathKind::Stream);
+        let before = lines.by_name[name].range(..self.ticket).take_while(|_| self.member.taken.is_some());
         before
-            .into_iter()
+            .filter(|(_, member)| member.taken == self.member.taken)
             .try_fold(0, |count, (_, member)| member.is_released.load(Ordering::Relaxed).then_some(count + 1))
     }
 
@@ -102,9 +116,9 @@ impl LinePlace {
     }
 
     fn wake_next(&self) {
-        let taken: Vec<_> =
-            self.names.iter().filter(|(_, kind)| *kind != PathKind::Stream).cloned().collect();
-        self.arrivals.wake(&taken);
+        if self.member.taken.is_some() {
+            self.arrivals.wake(&self.names);
+        }
     }
 }
 
@@ -133,7 +147,8 @@ mod tests {
     #[test]
     fn a_line_wakes_its_oldest_client_and_the_next_one_when_that_goes() {
         let (arrivals, names) = (Arc::<ElementWaits>::default(), vec![(b"k".to_vec(), PathKind::List); 2]);
-        let [late, early, last] = [7, 5, 7].map(|since_ms| arrivals.join(names.clone(), since_ms));
+        let [late, early, last] =
+            [7, 5, 7].map(|since_ms| arrivals.join(names.clone(), Some(&Awaited::Item), since_ms));
         let is_woken = |place: &LinePlace| place.woken().now_or_never().is_some();
         arrivals.wake(&names[..1]);
         assert_eq!([&early, &late, &last].map(is_woken), [true, false, false]);

@@ -21,6 +21,7 @@ use meridian_core::cell::{Blob, Type};
 use meridian_core::codec::Encode as _;
 use meridian_core::context::Context;
 use meridian_core::feed::Selection;
+use meridian_core::group_record::{Consumer, GroupFact, GroupName, GroupRecord, PendingEntry};
 use meridian_core::hlc::Hlc;
 use meridian_core::id::{Dot, NodeId, OriginId, ShardId};
 use meridian_core::item_id::{End, ItemId};
@@ -79,6 +80,16 @@ fn item() -> Item {
     Item { id: ItemId::imported(None, 7).expect("an id"), blob }
 }
 
+fn records() -> [GroupRecord; 3] {
+    let (id, name) = (entry().id, || GroupName::new(b"g").expect("a name"));
+    let facts = [
+        GroupFact::Cursor(id),
+        GroupFact::Consumer(Consumer { name: name(), seen_ms: 300, active_ms: 0 }),
+        GroupFact::Pending(PendingEntry { id, consumer: name(), delivered_ms: 300, deliveries: 2 }),
+    ];
+    facts.map(|fact| GroupRecord { group: name(), fact })
+}
+
 fn entry() -> StreamEntry {
     StreamEntry { id: EntryId { ms: 7, seq: 1 }, fields: EntryFields::new(&["a", "b"]).expect("a pair") }
 }
@@ -95,6 +106,7 @@ fn calls() -> Vec<Vec<u8>> {
         Write::Sorted(vec![SortedOp::Score(b"m".into(), Score::ZERO, Some(Keep::Lowest)), SortedOp::Clear]),
         Write::List(vec![ListOp::Insert(item().id, End::Front, item().blob), ListOp::Trim(End::Back, 3)]),
         Write::Stream(vec![StreamOp::Append(NewId::Within(7), entry().fields), StreamOp::Remove(entry().id)]),
+        Write::Stream(records().map(StreamOp::Record).into()),
         Write::Distinct { added: Sketch::of([&b"m"[..]]), estimates: true },
     ];
     let operations = writes.map(|write| {
@@ -176,7 +188,15 @@ fn value() -> Value {
             count: 2,
         }),
         Value::List(ListPage { items: vec![item()], count: 2 }),
-        Value::Stream(StreamPage { entries: vec![entry()], count: 2, ..StreamPage::default() }.into()),
+        Value::Stream(
+            StreamPage {
+                entries: vec![entry()],
+                count: 2,
+                groups: records().into(),
+                ..StreamPage::default()
+            }
+            .into(),
+        ),
         Value::Distinct(Sketch::of([&b"m"[..]])),
     ];
     Value::Map(values.map(|value| (Field::new(value.key_type().as_str()).expect("a field"), value)).into())

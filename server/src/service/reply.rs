@@ -6,6 +6,7 @@ use crate::node::published::SessionToken;
 use crate::token::FeedCursor;
 use futures_util::stream::BoxStream;
 use meridian_core::context::Context;
+use meridian_core::group_record::GroupRecord;
 use meridian_core::hlc::Hlc;
 use meridian_core::id::{Dot, ShardId};
 use meridian_core::listing::{Entry, ListedKey, ListedValue, Position};
@@ -232,7 +233,10 @@ pub(super) fn value_bytes(value: &Value) -> usize {
         Value::List(page) => {
             page.items.iter().map(|it| ENTRY_BYTES + it.id.as_bytes().len() + it.blob.value.len()).sum()
         }
-        Value::Stream(page) => page.entries.iter().map(|it| ENTRY_BYTES + it.fields.as_bytes().len()).sum(),
+        Value::Stream(page) => {
+            let entries = page.entries.iter().map(|it| ENTRY_BYTES + it.fields.as_bytes().len());
+            entries.chain(page.groups.iter().map(GroupRecord::footprint)).sum()
+        }
         Value::Distinct(sketch) => sketch.footprint(),
         Value::Counter(_) | Value::Flag(_) | Value::Max(_) | Value::Min(_) => 1,
     }

@@ -158,7 +158,8 @@ impl Service {
         let name = |(key, awaited): &(Key, Awaited)| {
             (KeyRef::key(self.shard_of(bucket, key), bucket, key).all_parts(), awaited.kind())
         };
-        let place = self.node.arrivals.join(keys.iter().map(name).collect(), *since_ms);
+        let place =
+            self.node.arrivals.join(keys.iter().map(name).collect(), keys.first().map(|it| &it.1), *since_ms);
         let mut has_yielded = false;
         loop {
             let mut fewest_ahead = None;
@@ -167,7 +168,7 @@ impl Service {
                 let read = ReadCall { bucket: bucket.clone(), key: key.clone(), request: awaited.request() };
                 // A key of another type has nothing, and so has one that cannot be read now.
                 let found = local::read(self, &read).await.ok().and_then(|found| found.value);
-                if found.is_some_and(|found| Awaited::served(&found) > ahead) {
+                if awaited.served(found.as_ref()) > ahead {
                     fewest_ahead = Some(ahead.min(fewest_ahead.unwrap_or(ahead)));
                 }
             }

@@ -93,10 +93,10 @@ fn look(source: FeedSource<'_>, bucket: &Bucket, key: &Key) -> Result<(u64, Stri
     let middle = ranking.places(ranking.count() / 3..ranking.count() / 2 + 1)?;
     let (list, stream) = (plain.list()?, plain.stream()?);
     let items: Vec<_> = list.places(0..u64::MAX)?.iter().map(|it| list.item(it)).collect::<Result<_, _>>()?;
-    let entries = stream.places(0..u64::MAX)?;
+    let entries = (stream.places(0..u64::MAX)?, plain.groups()?.records(0..u64::MAX)?);
     let count = match plain.plain_type() {
         Some(PlainType::List) => items.len(),
-        Some(PlainType::Stream) => entries.len(),
+        Some(PlainType::Stream) => entries.0.len(),
         Some(PlainType::Sorted) => ranked.len(),
         Some(PlainType::Hash) => fields.len(),
         Some(PlainType::Set) => members.len(),

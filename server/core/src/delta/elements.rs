@@ -2,6 +2,7 @@
 
 use super::Effect;
 use crate::cell::{Head, Sibling, SlotUnit};
+use crate::group_record;
 use crate::item_id::ItemId;
 use crate::path::{Path, PathKind};
 use crate::score::ScoreText;
@@ -36,6 +37,7 @@ fn is_element(kind: PathKind, name: &[u8], value: &[u8]) -> bool {
         (PathKind::List, _) => ItemId::is_valid(name),
         (PathKind::Stream, []) => StreamState::parse(value).is_some(),
         (PathKind::Stream, _) => EntryId::from_bytes(name).is_some() && EntryFields::is_valid(value),
+        (PathKind::Group, _) => group_record::is_element(name, value),
         (PathKind::Distinct, [number]) => Sketch::from_part(*number, value).is_some(),
         (PathKind::Distinct | PathKind::Map, _) => false,
     }

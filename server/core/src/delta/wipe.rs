@@ -32,7 +32,8 @@ impl SlotEnd {
     }
 }
 
-/// The part of a sorted set, list or stream that a large trim leaves.
+/// The part of a sorted set, list or stream that a large trim leaves. A stream keeps its consumer
+/// groups too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spared {
     /// The collection.
@@ -45,7 +46,7 @@ impl Spared {
     /// True if a path is that of one of the elements.
     pub(crate) fn has(&self, path: &Path) -> bool {
         match path.fields() {
-            _ if path.kind() != self.kind => false,
+            _ if path.kind() != self.kind => (self.kind, path.kind()) == (PathKind::Stream, PathKind::Group),
             [name] if path.is_ranked() => self.names.binary_search(name).is_ok(),
             [id] => self.names[0] <= *id && *id <= self.names[1],
             _ => false,
@@ -77,7 +78,7 @@ impl Encode for Spared {
                 PathKind::List | PathKind::Stream => {
                     names.len() < 2 && names.last() <= Some(&name) && !name.as_bytes().is_empty()
                 }
-                PathKind::Map | PathKind::Distinct => false,
+                PathKind::Map | PathKind::Distinct | PathKind::Group => false,
             };
             names.push(follows.then_some(name).ok_or(INVALID)?);
         }

@@ -3,6 +3,7 @@
 
 use crate::cell::{Cell, Sibling, Type};
 use crate::context::{Context, Seen};
+use crate::group_record::GroupName;
 use crate::id::Dot;
 use crate::name::Member;
 use crate::path::{Field, Path, PathKind};
@@ -10,8 +11,10 @@ use crate::rows;
 use crate::storage::StorageError;
 use crate::types::counter::Slots;
 use crate::types::elements::Elements;
+use crate::types::groups::Groups;
 use crate::types::ordered::{PAGE_BYTES_MAX, PageOrder, RankQuery};
 use crate::types::shown::ShownKey;
+use crate::types::stream::StreamPage;
 use crate::types::{
     Failure, Refusal, Value, View, choose, distinct, list, map, multi, plain, register, set, single, sorted,
     stream,
@@ -66,6 +69,16 @@ pub enum Part {
     Ranks(RankQuery),
     /// The registers of a HyperLogLog.
     Registers,
+    /// A page of the records of a stream's consumer groups.
+    Groups {
+        /// The position that the previous page has returned.
+        after: Option<Vec<u8>>,
+        /// Maximum number of records.
+        limit: usize,
+    },
+    /// The entries of a stream that a group has not delivered. The response has only their count,
+    /// and no value without such a group.
+    Undelivered(GroupName),
 }
 
 impl ReadRequest {
@@ -77,7 +90,7 @@ impl ReadRequest {
     /// True if the previous release does not know the request.
     pub fn needs_switch(&self) -> bool {
         self.named.is_some_and(Type::is_flat)
-            || matches!(self.part, Part::Rank { .. } | Part::Ranks(_) | Part::Registers)
+            || !matches!(self.part, Part::Whole | Part::Member(_) | Part::Page { .. })
     }
 }
 
@@ -194,6 +207,17 @@ pub(crate) fn elements(
     }
 }
 
+/// Like [`elements`], for the records of a stream's consumer groups.
+pub(crate) fn group_records(
+    view: View<'_>,
+    after: Option<&[u8]>,
+    limit: usize,
+) -> Result<(StreamPage, Option<Vec<u8>>), StorageError> {
+    let (stream, (groups, next)) =
+        (Elements::open(view, PathKind::Stream)?, Groups::open(view)?.page(after, limit)?);
+    Ok((StreamPage { entries: Vec::new(), count: stream.count(), state: stream.state()?, groups }, next))
+}
+
 /// Reads a field of a map.
 fn read_field(view: View<'_>, request: &ReadRequest, mut found: ReadResult) -> Result<ReadResult, Failure> {
     let view = view.at(&request.path);
@@ -267,6 +291,16 @@ fn read_part(view: View<'_>, part: &Part, key_type: Type, found: &mut ReadResult
             let kind = if key_type == Type::List { PathKind::List } else { PathKind::Stream };
             let (value, next) = elements(&Elements::open(view, kind)?, key_type, query, PAGE_BYTES_MAX)?;
             (found.value, found.next) = (Some(value), next);
+        }
+        (Part::Groups { after, limit }, Type::Stream) => {
+            let (page, next) = group_records(view, after.as_deref(), *limit)?;
+            (found.value, found.next) = (Some(Value::Stream(page.into())), next);
+        }
+        (Part::Undelivered(group), Type::Stream) => {
+            if let Some(cursor) = Groups::open(view)?.cursor(group)? {
+                let count = Elements::open(view, PathKind::Stream)?.count_after(cursor)?;
+                found.value = Some(Value::Stream(StreamPage { count, ..StreamPage::default() }.into()));
+            }
         }
         (_, is) => return Err(Refusal::WrongType { is }.into()),
     }

@@ -69,7 +69,11 @@ impl Replica {
                 let before = counts.forest.clone();
                 let has_slots = self.coverage != Coverage::All
                     || counts.from(Generation::FIRST).of(Counted::RankedSlots) > 0;
-                counts.wipe(below);
+                if spared.is_some_and(|it| it.kind == PathKind::Stream) {
+                    counts.wipe_entries(below);
+                } else {
+                    counts.wipe(below);
+                }
                 if self.config.planted.has(Bug::WipeKeepsOrder) {
                     counts.forest = before;
                 } else if let Some(spared) = spared.filter(|it| it.kind != PathKind::Sorted) {

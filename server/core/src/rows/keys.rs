@@ -28,9 +28,10 @@ const RANKED_DOUBLE_KIND: u8 = flat_kind(FIELD_DOUBLE_KIND, PathKind::Sorted);
 const ITEM_KIND: u8 = flat_kind(FIELD_HEAD_KIND, PathKind::List);
 const ENTRY_KIND: u8 = flat_kind(FIELD_HEAD_KIND, PathKind::Stream);
 const SKETCH_KIND: u8 = flat_kind(FIELD_HEAD_KIND, PathKind::Distinct);
+const GROUP_KIND: u8 = flat_kind(FIELD_HEAD_KIND, PathKind::Group);
 /// The kinds of the heads and slots of elements.
-pub(super) const FLAT_KINDS: [u8; 5] =
-    [RANKED_HEAD_KIND, RANKED_SLOT_KIND, ITEM_KIND, ENTRY_KIND, SKETCH_KIND];
+pub(super) const FLAT_KINDS: [u8; 6] =
+    [RANKED_HEAD_KIND, RANKED_SLOT_KIND, ITEM_KIND, ENTRY_KIND, SKETCH_KIND, GROUP_KIND];
 /// The byte after a field's escaped name: the path ends here, or another field follows. The rows of
 /// a field sort before the rows of the fields below it.
 pub(super) const PATH_END: u8 = 1;
@@ -194,7 +195,7 @@ impl<'a> KeyRef<'a> {
     }
 
     /// Returns the prefixes of all rows of the key's members and fields.
-    pub(crate) fn collections(self) -> [Vec<u8>; 11] {
+    pub(crate) fn collections(self) -> [Vec<u8>; 12] {
         let kinds = [
             MEMBER_KIND,
             FIELD_HEAD_KIND,
@@ -207,6 +208,7 @@ impl<'a> KeyRef<'a> {
             ITEM_KIND,
             ENTRY_KIND,
             SKETCH_KIND,
+            GROUP_KIND,
         ];
         kinds.map(|kind| [&self.all_parts()[..], &[kind]].concat())
     }

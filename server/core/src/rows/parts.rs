@@ -20,7 +20,7 @@ pub(crate) struct Parts {
     /// True if a field below has a head, a member, or a slot that is not spent.
     pub(crate) fields: bool,
     /// For each of [`PathKind::FLAT`], true if there is an element.
-    pub(crate) flat: [bool; 4],
+    pub(crate) flat: [bool; PathKind::FLAT.len()],
 }
 
 impl Parts {

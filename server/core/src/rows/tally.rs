@@ -100,7 +100,10 @@ impl Tally {
 
     /// Takes note that a row of [`Space::Cell`] may have another place.
     pub(crate) fn rank(&mut self, row: &[u8]) {
-        if matches!(keys::path_kind(row), PathKind::Sorted | PathKind::List | PathKind::Stream) {
+        if matches!(
+            keys::path_kind(row),
+            PathKind::Sorted | PathKind::List | PathKind::Stream | PathKind::Group
+        ) {
             self.ranked.push(row.to_vec());
         }
     }

@@ -64,10 +64,14 @@ impl<'a> Elements<'a> {
 
     /// Returns the value of an element that exists.
     pub(super) fn value(&self, id: &[u8]) -> Result<Blob, StorageError> {
+        self.find(id)?.ok_or_else(|| self.wrong())
+    }
+
+    /// Returns the value of an element, if it exists.
+    pub(super) fn find(&self, id: &[u8]) -> Result<Option<Blob>, StorageError> {
         let head = self.view.at(&self.path(id)?).head()?;
-        let (_, Register { content_type, value, .. }) =
-            register::winner(&head).ok_or_else(|| self.wrong())?;
-        Ok(Blob { content_type: content_type.clone(), value: value.clone() })
+        Ok(register::winner(&head)
+            .map(|(_, it)| Blob { content_type: it.content_type.clone(), value: it.value.clone() }))
     }
 
     /// Returns the path of an element.

@@ -11,6 +11,7 @@ pub(crate) mod expiry;
 pub mod extremum;
 pub mod flag;
 pub mod flat;
+pub mod groups;
 pub mod hidden;
 pub mod list;
 pub mod map;

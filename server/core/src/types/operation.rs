@@ -117,7 +117,9 @@ impl Write {
                 .iter()
                 .all(|op| matches!(op, SortedOp::Remove(_) | SortedOp::Clear | SortedOp::WipeRanks(..))),
             Write::List(ops) => ops.iter().all(|op| op.value().is_none()),
-            Write::Stream(ops) => ops.iter().all(|op| matches!(op, StreamOp::Remove(_) | StreamOp::Trim(_))),
+            Write::Stream(ops) => ops
+                .iter()
+                .all(|op| matches!(op, StreamOp::Remove(_) | StreamOp::Trim(_) | StreamOp::Forget(_))),
             Write::Put { .. } | Write::Observe(_) | Write::Map(_) | Write::Touch | Write::Distinct { .. } => {
                 false
             }

@@ -8,9 +8,10 @@
 
 use super::elements::{Elements, ElementsEdit, Removal, replacement};
 use super::ordered::{RankQuery, RankWindow};
-use super::{Failure, Refusal, Stamp, Target, View, head_if_missing};
+use super::{Failure, Refusal, Stamp, Target, View, groups, head_if_missing};
 use crate::cell::{Blob, Cell, Head, Sibling, VALUE_BYTES_MAX};
 use crate::delta::{self, Effect};
+use crate::group_record::GroupRecord;
 use crate::item_id::End;
 use crate::name::ContentType;
 use crate::path::{Path, PathKind};
@@ -43,6 +44,10 @@ pub enum StreamOp {
     Trim(u64),
     /// Replaces the state.
     SetState(StreamState),
+    /// Stores a record of a consumer group.
+    Record(GroupRecord),
+    /// Removes the record that has the name of this one.
+    Forget(GroupRecord),
 }
 
 impl StreamOp {
@@ -50,7 +55,7 @@ impl StreamOp {
     pub fn value(&self) -> Option<&[u8]> {
         match self {
             StreamOp::Append(_, fields) | StreamOp::Restore(_, fields) => Some(fields.as_bytes()),
-            StreamOp::Remove(_) | StreamOp::Trim(_) | StreamOp::SetState(_) => None,
+            _ => None,
         }
     }
 }
@@ -82,6 +87,8 @@ pub struct StreamPage {
     pub count: u64,
     /// The state of the stream.
     pub state: StreamState,
+    /// Records of its consumer groups, if they were asked for.
+    pub groups: Vec<GroupRecord>,
 }
 
 impl Elements<'_> {
@@ -93,6 +100,17 @@ impl Elements<'_> {
         let fields = EntryFields::from_bytes(self.value(place.as_bytes())?.value);
         let (id, fields) = EntryId::from_bytes(place.as_bytes()).zip(fields).ok_or_else(|| self.wrong())?;
         Ok(StreamEntry { id, fields })
+    }
+
+    /// Returns the entry with an id, if the stream has it.
+    pub fn find_entry(&self, id: EntryId) -> Result<Option<StreamEntry>, StorageError> {
+        let parse = |blob: Blob| EntryFields::from_bytes(blob.value).ok_or_else(|| self.wrong());
+        Ok(self.find(&id.to_bytes())?.map(parse).transpose()?.map(|fields| StreamEntry { id, fields }))
+    }
+
+    /// Returns the number of entries after an id.
+    pub fn count_after(&self, id: EntryId) -> Result<u64, StorageError> {
+        Ok(self.count() - self.rank(&Place::from_bytes(&id.to_bytes()).next())?)
     }
 
     /// Returns the id of the entry at an end of a stream.
@@ -121,7 +139,7 @@ pub(crate) fn page(
     let size = |entry: &StreamEntry| entry.fields.as_bytes().len();
     let RankWindow { elements: entries, count, next, .. } =
         stream.window(query, bytes_max, |it| stream.entry(it), size)?;
-    Ok((StreamPage { entries, count, state: stream.state()? }, next))
+    Ok((StreamPage { entries, count, state: stream.state()?, groups: Vec::new() }, next))
 }
 
 /// Turns the operations of one write into effects. `stored` has the hidden rows too.
@@ -135,7 +153,7 @@ pub(crate) fn update(
     let state_path = edit.before.path(&[])?;
     let old_state = view.at(&state_path).head()?;
     let mut state = edit.before.state_with(&old_state)?;
-    let (mut appended, mut is_set) = (None, false);
+    let (mut appended, mut is_set, mut records) = (None, false, Vec::new());
     for op in ops {
         match op {
             _ if op.value().is_some_and(|value| value.len() > VALUE_BYTES_MAX) => {
@@ -163,6 +181,8 @@ pub(crate) fn update(
             }
             StreamOp::Remove(_) => {}
             StreamOp::Trim(length) => edit.trim(End::Front, *length)?,
+            StreamOp::Record(record) => records.push((record, true)),
+            StreamOp::Forget(record) => records.push((record, false)),
             StreamOp::SetState(new) => {
                 let last = edit.outer(End::Back)?.and_then(|place| EntryId::from_bytes(place.as_bytes()));
                 (state, is_set) =
@@ -172,6 +192,9 @@ pub(crate) fn update(
     }
     let result = edit.result;
     let mut effects = edit.finish(stamp)?;
+    if !records.is_empty() {
+        effects.append(&mut groups::update(*view, stored, &records, stamp)?);
+    }
     if is_set || result.removed > 0 {
         state.removed = state.removed.saturating_add(result.removed);
         effects.push((state_path, replacement(&old_state, Some(text(&state.to_bytes())), stamp)));

@@ -12,6 +12,7 @@ use crate::expiry::Generation;
 use crate::item_id::End;
 use crate::path::{Field, Path, PathKind};
 use crate::storage::StorageError;
+use crate::stream_entry::EntryId;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -55,7 +56,12 @@ pub(crate) fn by_wipe(
             .and_then(|it| Field::from_bytes(it.as_bytes()).ok())
             .ok_or_else(|| all.wrong())
     };
-    let ids = if count > 0 { alloc::vec![id(kept.start)?, id(kept.end - 1)?] } else { Vec::new() };
+    let ids = match (count, kind) {
+        (1.., _) => alloc::vec![id(kept.start)?, id(kept.end - 1)?],
+        (0, PathKind::List) => Vec::new(),
+        // No entry has this id, so only the consumer groups are spared.
+        (0, _) => alloc::vec![Field::from_bytes(&EntryId::ZERO.to_bytes()).expect("an id is short"); 2],
+    };
     let mut effects = wipe(kind, ids);
     if kind == PathKind::List {
         return Ok(Some((effects, Written::List(ListChange::Removed(result).into()))));
@@ -109,7 +115,9 @@ fn suits(
 ) -> Result<bool, StorageError> {
     let count_max = removed.min(if view.is_plain { SPARED_MAX } else { TRIMMED_MAX });
     let Some(counts) = view.counts()? else { return Ok(false) };
-    let is_alone = counts.from(Generation::FIRST).rows() == counts.from(view.floor).rows_of(kind);
+    let shown = counts.from(view.floor);
+    let records = if kind == PathKind::Stream { shown.rows_of(PathKind::Group) } else { 0 };
+    let is_alone = counts.from(Generation::FIRST).rows() == shown.rows_of(kind) + records;
     // These wipes do not replace each other, so frequent trims must not run ahead of the purge.
     let is_ahead = view.rows.wiped().wipes.count_of(view.key_ref) >= UNPURGED_MAX;
     let removed_min = if is_ahead { counts.dead().min(SPARED_MAX) } else { 0 }.max(rows_max as u64);

@@ -6,6 +6,7 @@ use crate::call::{Budget, Call, Name};
 use crate::error::Error;
 use meridian_core::cell::Type;
 use meridian_core::expiry::{ClusterTime, Lifetime};
+use meridian_core::group_record::GroupRecord;
 use meridian_core::item_id::End;
 use meridian_core::name::Member;
 use meridian_core::path::Field;
@@ -28,7 +29,7 @@ pub(super) enum Content {
     Set(Vec<Member>),
     Sorted(Vec<Scored>),
     List(Vec<Item>),
-    Stream(Vec<StreamEntry>, StreamState),
+    Stream(Vec<StreamEntry>, StreamState, Vec<GroupRecord>),
     Distinct(Sketch),
 }
 
@@ -45,7 +46,9 @@ impl Content {
             Some(PlainType::Stream) => {
                 let stream = key.stream()?;
                 let entries = elements::range(&stream, ALL, End::Front, budget, elements::entry)?;
-                Ok(Content::Stream(entries, stream.state()?))
+                let groups = key.groups()?;
+                budget.spend(groups.all()?.count(), 0)?;
+                Ok(Content::Stream(entries, stream.state()?, groups.records(groups.all()?)?))
             }
             Some(PlainType::Distinct) => Ok(Content::Distinct(key.sketch()?)),
             _ => values::string(key, budget)?.map(Content::String).ok_or(Error::WRONG_TYPE),
@@ -76,8 +79,9 @@ impl Content {
                 let ops = items.into_iter().map(|Item { id, blob }| ListOp::Restore(id, blob));
                 elements::change_list(call, name, ops, lifetime).map(drop)
             }
-            Content::Stream(entries, state) => {
+            Content::Stream(entries, state, records) => {
                 let ops = entries.into_iter().map(|StreamEntry { id, fields }| StreamOp::Restore(id, fields));
+                let ops = ops.chain(records.into_iter().map(StreamOp::Record));
                 elements::change_stream(call, name, ops.chain([StreamOp::SetState(state)]), lifetime)
                     .map(drop)
             }

@@ -27,7 +27,11 @@ pub(super) fn item(list: &Elements<'_>, place: &Place, budget: &mut Budget) -> R
 }
 
 pub(super) fn entry(stream: &Elements<'_>, place: &Place, budget: &mut Budget) -> Result<StreamEntry, Error> {
-    let entry = stream.entry(place)?;
+    counted(stream.entry(place)?, budget)
+}
+
+/// Counts an entry that was read.
+pub(super) fn counted(entry: StreamEntry, budget: &mut Budget) -> Result<StreamEntry, Error> {
     let items = 3 + 2 * entry.fields.pairs().count();
     budget.spend(1, items * ITEM_BYTES + entry.fields.as_bytes().len()).map(|()| entry)
 }

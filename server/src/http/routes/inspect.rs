@@ -12,6 +12,7 @@ use meridian_api::value::Embedded;
 use meridian_core::cell::{Blob, Head, Register, RunningTotal, SlotUnit, Type};
 use meridian_core::decimal::Decimal;
 use meridian_core::expiry::ClusterTime;
+use meridian_core::group_record::{self, GroupName};
 use meridian_core::hlc::Hlc;
 use meridian_core::id::Dot;
 use meridian_core::inspect::{
@@ -328,6 +329,12 @@ fn field_view(shown: &FieldEntry) -> FieldView<'_> {
         PathKind::Map | PathKind::Sorted => None,
         PathKind::List => ItemId::from_bytes(name).map(|id| id.to_string()),
         PathKind::Stream => Some(EntryId::from_bytes(name).map(|id| id.to_string()).unwrap_or_default()),
+        PathKind::Group => group_record::split_name(name).map(|(group, consumer, id)| {
+            let part = |name: GroupName| names::pointer_name(&to_text(name.as_bytes())).to_string();
+            let consumer = consumer.map(|name| format!("/consumers/{}", part(name))).unwrap_or_default();
+            let id = id.map(|id| format!("/pending/{id}")).unwrap_or_default();
+            format!("groups/{}{consumer}{id}", part(group))
+        }),
         PathKind::Distinct => name.first().map(u8::to_string),
     };
     let path = id.map_or_else(|| pointer_text(&shown.path), |id| format!("/{id}"));

@@ -3,6 +3,7 @@
 use super::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
 use meridian_core::awaited::Awaited;
 use meridian_core::codec::{DecodeError, put_bytes};
+use meridian_core::group_record::{Consumer, GroupFact, GroupName, GroupRecord, PendingEntry};
 use meridian_core::item_id::{End, ItemId};
 use meridian_core::sketch::Sketch;
 use meridian_core::stream_entry::{EntryFields, EntryId, StreamState};
@@ -18,25 +19,33 @@ wire_structs! {
     Item { id, blob };
     ListPage { items, count };
     StreamEntry { id, fields };
-    StreamPage { entries, count, state };
+    StreamPage { entries, count, state, groups };
+    GroupRecord { group, fact };
+    Consumer { name, seen_ms, active_ms };
+    PendingEntry { id, consumer, delivered_ms, deliveries };
     DistinctChange { is_changed, estimate };
 }
 
 wire_enums! {
     End { 1 Front, 2 Back }
-    Awaited { 1 Item, 2 Member, 3 EntryAfter(id) }
+    Awaited { 1 Item, 2 Member, 3 EntryAfter(id), 4 Undelivered(group) }
+    GroupFact { 1 Cursor(id), 2 Consumer(consumer), 3 Pending(entry) }
     ListOp {
         1 Push(end, blob), 2 Pop(end), 3 Insert(id, end, blob), 4 Replace(id, blob), 5 Restore(id, blob),
         6 Remove(id), 7 Trim(end, length)
     }
     ListChange { 1 Stored { id, count }, 2 Popped(item), 3 Removed(removal) }
     NewId { 1 Chosen, 2 Within(ms), 3 Given(id) }
-    StreamOp { 1 Append(id, fields), 2 Restore(id, fields), 3 Remove(id), 4 Trim(length), 5 SetState(state) }
+    StreamOp {
+        1 Append(id, fields), 2 Restore(id, fields), 3 Remove(id), 4 Trim(length), 5 SetState(state),
+        6 Record(record), 7 Forget(record)
+    }
     StreamChange { 1 Appended(id), 2 Removed(removal) }
 }
 
 wire! {
     ItemId: |id, out| put_bytes(out, id.as_bytes()), |input| ItemId::from_bytes(input.bytes.bytes()?);
+    GroupName: |name, out| put_bytes(out, name.as_bytes()), |input| GroupName::new(input.bytes.bytes()?);
     EntryFields: |fields, out| put_bytes(out, fields.as_bytes()), |input| EntryFields::from_bytes(Wire::take(input)?);
     Sketch: |sketch, out| sketch.to_string_form().put(out), |input| Sketch::from_string_form(input.bytes.bytes()?);
 }

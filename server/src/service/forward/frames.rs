@@ -115,7 +115,10 @@ wire_enums! {
     WantsValue { 1 Never, 2 OfRegister, 3 Always }
     Since { 1 Now, 2 Start, 3 Cursor(cursor) }
     Operation { 1 Read(request), 2 Write(request) }
-    Part { 1 Whole, 2 Member(member), 3 Page { prefix, after, limit }, 4 Rank { member, is_descending }, 5 Ranks(query), 6 Registers }
+    Part {
+        1 Whole, 2 Member(member), 3 Page { prefix, after, limit }, 4 Rank { member, is_descending }, 5 Ranks(query),
+        6 Registers, 7 Groups { after, limit }, 8 Undelivered(group)
+    }
     Lifetime { 1 Usual, 2 Ttl(ttl), 3 Unlimited, 4 Keep(initial) }
     Write {
         1 Put { content_type, value }, 2 Delete, 3 Counter(ops), 4 Set(ops), 5 Flag(ops),

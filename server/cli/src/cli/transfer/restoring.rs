@@ -39,15 +39,19 @@ impl LastIds {
                 for id in page.entries.iter().map(|entry| EntryId::parse(&entry.id, 0)) {
                     self.entry = Some(id.filter(|id| Some(*id) > self.entry).ok_or_else(unordered)?);
                 }
-                let parts = page.entries.chunks(ENTRIES_MAX).flat_map(|chunk| parts(chunk, entry_bytes));
+                let entries = page.entries.chunks(ENTRIES_MAX).flat_map(|chunk| parts(chunk, entry_bytes));
+                let groups =
+                    page.groups.chunks(ENTRIES_MAX).flat_map(|chunk| parts(chunk, |it| raw(it).get().len()));
                 let mut rest = StreamPage::default();
                 (rest.last_id, rest.deleted_id, rest.removed) =
                     (page.last_id.clone(), page.deleted_id.clone(), page.removed);
-                let store = |part: &[_]| {
-                    rest.entries = part.to_vec();
-                    (op(saved_stream::encode(&rest).get()), part.len() + 1)
+                let mut store = |entries: &[_], groups: &[_]| {
+                    (rest.entries, rest.groups) = (entries.to_vec(), groups.to_vec());
+                    (op(saved_stream::encode(&rest).get()), entries.len() + groups.len() + 1)
                 };
-                parts.chain(page.entries.is_empty().then_some(&[][..])).map(store).collect()
+                let mut all: Vec<_> = entries.map(|part| store(part, &[])).collect();
+                all.extend(groups.map(|part| store(&[], part)));
+                if all.is_empty() { vec![store(&[], &[])] } else { all }
             }
             RecordValue::Registers(json) => vec![(op(json), 1)],
             _ => Vec::new(),

@@ -8,6 +8,7 @@ use super::siblings;
 use crate::cli::CliError;
 use crate::line::{ExportLine, raw};
 use crate::saved_stream;
+use meridian_api::elements::StreamPage;
 use meridian_api::header;
 use meridian_api::kv::{bucket_path, key64, with_parameter};
 use meridian_api::listing::{KeyEntry, KeyPage};
@@ -50,6 +51,8 @@ pub(super) enum WalkRead {
     Whole(Box<ExportLine>),
     /// The page of a set or map at this cursor. A field without a type may be neither.
     Page(Box<ExportLine>, Option<String>),
+    /// The page of a stream's consumer groups at this cursor.
+    Groups(Box<ExportLine>, Option<String>),
 }
 
 /// A page of a collection.
@@ -76,6 +79,7 @@ impl Walk {
             WalkRead::Keys(cursor) => self.keys(cursor, &mut steps).await?,
             WalkRead::Whole(line) => self.whole(*line, &mut steps).await?,
             WalkRead::Page(line, cursor) => self.page(*line, cursor, &mut steps).await?,
+            WalkRead::Groups(line, cursor) => self.groups(line, cursor, &mut steps).await?,
         }
         Ok(steps.0)
     }
@@ -172,8 +176,28 @@ impl Walk {
         }
         if page.next.is_some() {
             steps.read(WalkRead::Page(Box::new(typed), page.next));
+        } else if typed.kind.as_deref() == Some("stream") {
+            steps.read(WalkRead::Groups(Box::new(typed), None));
         }
         steps.hidden(&line, &answer);
+        Ok(())
+    }
+
+    async fn groups(
+        &self,
+        line: Box<ExportLine>,
+        cursor: Option<String>,
+        steps: &mut WalkSteps,
+    ) -> Result<(), CliError> {
+        let path = at_cursor(self.path_of(&line)? + "&groups=true&limit=1000", cursor.as_deref());
+        let Some(answer) = self.get(path).await? else { return Ok(()) };
+        let page: StreamPage = parsed(&answer.body)?;
+        if !page.groups.is_empty() {
+            steps.value((*line).clone(), &saved_stream::encode(&page))?;
+        }
+        if page.next.is_some() {
+            steps.read(WalkRead::Groups(line, page.next));
+        }
         Ok(())
     }
 

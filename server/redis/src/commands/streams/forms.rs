@@ -13,6 +13,31 @@ pub(super) fn id(word: &[u8], seq: u64) -> Result<EntryId, Error> {
     str::from_utf8(word).ok().and_then(|text| EntryId::parse(text, seq)).ok_or(INVALID_ID)
 }
 
+/// Like [`id`], but takes `-` and `+` too.
+pub(super) fn id_or_end(word: &[u8], seq: u64) -> Result<EntryId, Error> {
+    match word {
+        b"-" => Ok(EntryId::ZERO),
+        b"+" => Ok(EntryId::MAX),
+        _ => id(word, seq),
+    }
+}
+
+/// Parses the start of a range.
+pub(super) fn first_id(word: &[u8]) -> Result<EntryId, Error> {
+    let [b'(', excluded @ ..] = word else { return id_or_end(word, 0) };
+    id(excluded, 0)?.shifted(1).ok_or(Error::of("ERR invalid start ID for the interval"))
+}
+
+/// Parses the end of a range.
+pub(super) fn last_id(word: &[u8]) -> Result<EntryId, Error> {
+    let [b'(', excluded @ ..] = word else { return id_or_end(word, u64::MAX) };
+    id(excluded, u64::MAX)?.shifted(-1).ok_or(Error::of("ERR invalid end ID for the interval"))
+}
+
+pub(super) fn number(number: u64) -> Reply {
+    Reply::Integer(number.try_into().unwrap_or(i64::MAX))
+}
+
 pub(super) fn place(id: EntryId) -> Place {
     Place::from_bytes(&id.to_bytes())
 }

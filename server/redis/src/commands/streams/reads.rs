@@ -19,8 +19,7 @@ pub(crate) fn xlen(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome
 pub(crate) fn xrange(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     let from = if is(&words[0], "xrange") { End::Front } else { End::Back };
     let (low, high) = if from == End::Front { (&words[2], &words[3]) } else { (&words[3], &words[2]) };
-    let low = bound(low, 0, 1)?.ok_or(Error::of("ERR invalid start ID for the interval"))?;
-    let high = bound(high, u64::MAX, -1)?.ok_or(Error::of("ERR invalid end ID for the interval"))?;
+    let (low, high) = (forms::first_id(low)?, forms::last_id(high)?);
     let mut wanted = u64::MAX;
     for option in words[4..].chunks(2) {
         wanted = match option {
@@ -45,22 +44,16 @@ pub(crate) fn xrange(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
     })
 }
 
-/// Parses an end of a range. An excluded id is shifted `inwards`; `None` if there is no id there.
-fn bound(word: &[u8], seq: u64, inwards: i8) -> Result<Option<EntryId>, Error> {
-    match word {
-        b"-" => Ok(Some(EntryId::ZERO)),
-        b"+" => Ok(Some(EntryId::MAX)),
-        [b'(', excluded @ ..] => Ok(forms::id(excluded, seq)?.shifted(inwards)),
-        _ => forms::id(word, seq).map(Some),
-    }
-}
-
-/// The arguments of XREAD.
+/// The arguments of XREAD and XREADGROUP.
 pub(crate) struct ReadOptions<'a> {
     /// Maximum number of entries of each stream.
-    wanted: u64,
+    pub(super) wanted: u64,
     /// The timeout, if there is a BLOCK. It is `None` for a wait without an end.
     pub(crate) block: Option<Option<Duration>>,
+    /// The group and the consumer.
+    pub(crate) member: Option<[&'a [u8]; 2]>,
+    /// False after NOACK.
+    pub(super) needs_ack: bool,
     keys: &'a [Vec<u8>],
     pub(crate) ids: &'a [Vec<u8>],
 }
@@ -68,8 +61,25 @@ pub(crate) struct ReadOptions<'a> {
 impl<'a> ReadOptions<'a> {
     pub(crate) fn parse(words: &'a [Vec<u8>]) -> Result<Self, Error> {
         let (mut wanted, mut block, mut rest) = (u64::MAX, None, &words[1..]);
+        let (is_of_group, mut member, mut needs_ack) = (is(&words[0], "xreadgroup"), None, true);
+        let check_group = |option| {
+            let error = || {
+                format!("ERR The {option} option is only supported by XREADGROUP. You called XREAD instead.")
+            };
+            is_of_group.then_some(()).ok_or_else(error)
+        };
         loop {
             match rest {
+                [name, group, consumer, later @ ..] if is(name, "group") => {
+                    check_group("GROUP")?;
+                    (member, rest) = (Some([&group[..], consumer]), later);
+                    continue;
+                }
+                [name, later @ ..] if is(name, "noack") => {
+                    check_group("NOACK")?;
+                    (needs_ack, rest) = (false, later);
+                    continue;
+                }
                 [name, word, ..] if is(name, "count") => {
                     wanted = integer(word)?.try_into().ok().filter(|count| *count > 0).unwrap_or(u64::MAX);
                 }
@@ -81,9 +91,13 @@ impl<'a> ReadOptions<'a> {
                 }
                 [name, lists @ ..] if is(name, "streams") && !lists.is_empty() => {
                     let (keys, ids) = lists.split_at(lists.len() / 2);
-                    let error = "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.";
+                    let error = if is_of_group {
+                        "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>' must be specified."
+                    } else {
+                        "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified."
+                    };
                     return (keys.len() == ids.len())
-                        .then_some(ReadOptions { wanted, block, keys, ids })
+                        .then_some(ReadOptions { wanted, block, member, needs_ack, keys, ids })
                         .ok_or(Error::of(error));
                 }
                 _ => return Err(Error::SYNTAX),

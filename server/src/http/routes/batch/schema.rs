@@ -13,7 +13,7 @@ pub(in crate::http) fn all() -> Value {
         "get": yes, "path": named("Pointer"), "contains": named("MemberName"), "member_prefix": text,
         "limit": named("Limit"), "cursor": text, "member": named("MemberName"), "order": words(&["asc", "desc", "member"]),
         "min": named("Score"), "max": named("Score"), "offset": {"type": "integer", "format": "int64", "minimum": 0},
-        "after": named("ElementId"), "registers": {"type": "boolean"},
+        "after": named("ElementId"), "registers": {"type": "boolean"}, "groups": {"type": "boolean"},
     });
     let attempts = json!({"type": "integer", "format": "int64", "minimum": 0});
     let attempts = described(attempts, "Stores a strong key as an item of a queue, as a restore does.");

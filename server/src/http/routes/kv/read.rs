@@ -33,6 +33,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_128;
 
+const GROUPS: &str = "groups";
 const SIBLINGS: HeaderName = HeaderName::from_static(header::SIBLINGS);
 const HIDDEN: HeaderName = HeaderName::from_static(header::HIDDEN);
 
@@ -90,8 +91,7 @@ async fn read_later(
     };
     let awaited = after.filter(|_| call.request.named == Some(Type::Stream)).ok_or_else(waiting::unfit)?;
     let read = || exchange.service.read(&exchange.caller, options.clone(), call);
-    let is_empty =
-        |reply: &ReadReply| reply.found.read.value.as_ref().is_none_or(|it| Awaited::served(it) == 0);
+    let is_empty = |reply: &ReadReply| !matches!(&reply.found.read.value, Some(Value::Stream(page)) if !page.entries.is_empty());
     Ok(waiting::repeat(
         exchange,
         (&call.bucket, &call.key, Awaited::EntryAfter(awaited)),
@@ -174,7 +174,13 @@ pub(in crate::http) fn read_request(
     };
     let (anchor, anchor_type) = anchor(&mut parameters)?.unzip();
     let ordered = sorted::take(&mut parameters)?.or(anchor_type.map(|_| Part::Ranks(RankQuery::default())));
-    let part = if parameters.flag("registers")? {
+    let reads_registers = parameters.flag("registers")?;
+    let part = if parameters.flag(GROUPS)? {
+        if ordered.is_some() || contains.is_some() || prefix.is_some() || reads_registers {
+            return Err(invalid("`groups` goes only with `limit` and `cursor`"));
+        }
+        Part::Groups { after: after(GROUPS)?, limit: limit.unwrap_or(LIMIT_USUAL) }
+    } else if reads_registers {
         let is_alone = ordered.is_none() && contains.is_none() && !is_page;
         is_alone
             .then_some(Part::Registers)
@@ -233,6 +239,7 @@ fn scope(part: &Part) -> &'static str {
     match part {
         Part::Ranks(RankQuery { order: PageOrder::Descending, .. }) => "desc",
         Part::Ranks(RankQuery { order: PageOrder::ByName, .. }) => "member",
+        Part::Groups { .. } => GROUPS,
         _ => "",
     }
 }

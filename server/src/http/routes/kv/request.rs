@@ -94,7 +94,7 @@ pub(in crate::http) fn check_overwrite(kv: &KvRequest, write: &Write) -> Result<
 }
 
 /// The parameters that choose a part of a collection.
-pub(in crate::http) const PART_PARAMETERS: [&str; 12] = [
+pub(in crate::http) const PART_PARAMETERS: [&str; 13] = [
     "path",
     "contains",
     "member_prefix",
@@ -107,6 +107,7 @@ pub(in crate::http) const PART_PARAMETERS: [&str; 12] = [
     "offset",
     "after",
     "registers",
+    "groups",
 ];
 
 static READ_PARAMETERS: LazyLock<Vec<&str>> = LazyLock::new(|| {

@@ -138,6 +138,7 @@ fn of_keys() -> Vec<FieldRow> {
         ("max", named("Score"), "Reads a page of a sorted set up to this score."),
         ("offset", count(0), "Skips this many members, items or entries, unless there is a cursor."),
         ("after.element", named("ElementId"), "Reads a page of a list or stream after this id."),
+        ("groups", flag(), "Reads a page of the consumer groups of a `stream` instead of its entries."),
         ("registers", flag(), "Reads the registers of a `distinct` instead of its estimate."),
         ("skip_large", flag(), "Skips a field that is too large for a page, and names it in `skipped`."),
         ("overwrite", flag(), "Replaces all values that the node has, whatever the context."),

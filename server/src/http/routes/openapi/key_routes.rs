@@ -35,7 +35,7 @@ pub(super) fn keys() -> Vec<ApiOperation> {
     let bytes = json!({"schema": {"type": "string", "format": "binary"}});
     let get = ApiOperation::new("get /v1/kv/{bucket}/{key}", "getKey", "Read a key")
         .takes("type path contains member_prefix limit cursor skip_large consistency timeout max_staleness stale")
-        .takes("member order.sorted min max offset after.element registers wait")
+        .takes("member order.sorted min max offset after.element registers groups wait")
         .takes("Meridian-Session If-Match If-None-Match.read")
         .with_headers(READ_HEADERS)
         .answers(

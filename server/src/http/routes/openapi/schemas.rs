@@ -40,6 +40,7 @@ fn answers() -> Value {
     types.subschema_for::<api::cluster::MembersChange>();
     types.subschema_for::<api::error::Problem>();
     types.subschema_for::<api::leaders::Leaders>();
+    types.subschema_for::<api::elements::GroupRecord>();
     types.subschema_for::<api::level::Unconfirmed>();
     types.subschema_for::<api::limits::WriteLimits>();
     types.subschema_for::<api::strong::Granted>();
@@ -153,7 +154,8 @@ fn unions() -> Value {
         "StreamEntry": object("An entry of a stream.", &["id", "fields"], json!({"id": text, "fields": named("EntryFields")})),
         "StreamPage": object(
             "A page of a stream, which has `count` entries, and has had `removed` more.", &["entries", "count", "last_id", "removed"],
-            json!({"entries": entries, "count": rank, "last_id": text, "deleted_id": text, "removed": rank, "next": text}),
+            json!({"entries": entries, "count": rank, "last_id": text, "deleted_id": text, "removed": rank, "next": text,
+                "groups": {"type": "array", "items": named("GroupRecord")}}),
         ),
         "MemberRank": object("The place of a member.", &["score", "rank"], json!({"score": named("Score"), "rank": rank})),
         "ReadResult": {

@@ -2,9 +2,11 @@
 
 use super::link::Link;
 use super::read::{CURSOR_START, KeyReader, PAGE_LENGTH, Portion, Reread, Shape, Sight, is_valid_key};
+use super::streams;
 use super::write::{KeyWrite, send};
 use crate::cli::terminal::{escape_bytes, escape_line};
 use indicatif::ProgressBar;
+use meridian_core::name::DATABASES;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,6 +29,8 @@ const ATTEMPTS_MAX: usize = 5;
 const NAMED_MAX: usize = 1 << 20;
 /// Number of bytes of a key that a message shows.
 const SHOWN_BYTES_MAX: usize = 200;
+const NEEDS_QUEUE: &str =
+    "it has consumer groups, which need a queue database: use --to redis://HOST:PORT/16";
 
 /// The numbers of keys. `updated` and `deleted` count the changes that were followed.
 #[derive(Default, Serialize)]
@@ -53,6 +57,8 @@ pub(super) struct Copier<'a> {
     unsent_bytes: usize,
     /// Hashes of the keys that were named as skipped.
     named: BTreeSet<u64>,
+    /// Databases and names of the streams that were copied with consumer groups.
+    with_groups: BTreeSet<(u32, Vec<u8>)>,
 }
 
 impl<'a> Copier<'a> {
@@ -73,6 +79,7 @@ impl<'a> Copier<'a> {
             unsent: Vec::new(),
             unsent_bytes: 0,
             named: BTreeSet::new(),
+            with_groups: BTreeSet::new(),
         }
     }
 
@@ -109,6 +116,14 @@ impl<'a> Copier<'a> {
             self.flush()?;
         }
         Ok(())
+    }
+
+    /// Copies the streams with consumer groups again. Redis does not announce their deliveries.
+    pub(super) fn copy_groups(&mut self) -> Result<(), String> {
+        mem::take(&mut self.with_groups).into_iter().try_for_each(|(database, key)| {
+            self.select(database)?;
+            self.copy(&[key], true)
+        })
     }
 
     fn copy_requested(&mut self, requested: &[(&[u8], Shape)]) -> Result<(), String> {
@@ -171,7 +186,7 @@ impl<'a> Copier<'a> {
                 return Err("interrupted".into());
             }
             self.source.request(key, shape, &cursor, length);
-            let portion = match self.source.receive()? {
+            let mut portion = match self.source.receive()? {
                 Ok(Sight::Present(portion)) => portion,
                 Ok(Sight::Gone) => return Ok(Some(Sight::Gone)),
                 Ok(Sight::Unfit(reason)) => return Ok(Some(Sight::Unfit(reason))),
@@ -182,6 +197,13 @@ impl<'a> Copier<'a> {
                 }
                 Err(Reread::PageTooLarge) => return Ok(Some(Sight::Unfit("a value is too large".into()))),
             };
+            if portion.has_groups && self.target_database.unwrap_or(self.database) < DATABASES.into() {
+                return Ok(Some(Sight::Unfit(NEEDS_QUEUE.into())));
+            } else if portion.has_groups && portion.cursor == CURSOR_START {
+                let Some(groups) = streams::groups(&mut self.source.link, key)? else { return Ok(None) };
+                portion.items.extend(groups);
+                self.with_groups.insert((self.database, key.into()));
+            }
             if overlap.is_some() && portion.items.first() != overlap.as_ref() {
                 return Ok(None);
             }
@@ -266,7 +288,10 @@ impl<'a> Copier<'a> {
 /// True if a first page is the whole key, and fits into one MULTI.
 fn is_whole(portion: &Portion) -> bool {
     let Portion { items, cursor, .. } = portion;
-    cursor == CURSOR_START && items.len() <= PART_LENGTH_MAX && size(items) <= PART_BYTES_MAX
+    cursor == CURSOR_START
+        && !portion.has_groups
+        && items.len() <= PART_LENGTH_MAX
+        && size(items) <= PART_BYTES_MAX
 }
 
 fn size(items: &[Vec<u8>]) -> usize {

@@ -197,7 +197,7 @@ impl LiveImport {
                 checked = Instant::now();
             }
             if is_last {
-                return Ok(());
+                return copier.copy_groups();
             }
         }
     }

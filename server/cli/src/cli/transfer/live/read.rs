@@ -1,7 +1,7 @@
 //! Reading of keys from the source. Nothing here writes.
 
 use super::link::{Link, TOO_LARGE, first_error};
-use super::streams::{self, EntryPage, HAS_GROUPS};
+use super::streams;
 use meridian_core::name::{KEY_BYTES_MAX, MEMBER_BYTES_MAX};
 use meridian_redis::reply::Reply;
 use std::collections::VecDeque;
@@ -50,6 +50,8 @@ pub(super) struct Portion {
     /// The place of the next page. That of a list begins with the last item of this one.
     pub(super) cursor: Vec<u8>,
     pub(super) expires_at_ms: Option<i64>,
+    /// True for a stream with consumer groups, which must be read after its last page.
+    pub(super) has_groups: bool,
 }
 
 /// The reason why a page has to be read in another way.
@@ -193,10 +195,7 @@ fn take_portion(reply: &mut Reply, shape: Shape, first: usize) -> Option<Sight<P
             let end = first + items.len();
             (cursor((end < *length as usize).then(|| (end - 1).to_string())), items)
         }
-        (page, Some(info)) => match streams::page(page, info)? {
-            EntryPage::Items(items, next) => (cursor(next), items),
-            EntryPage::HasGroups => return Some(Sight::Unfit(HAS_GROUPS.into())),
-        },
+        (page, Some(info)) => streams::page(page, info).map(|(items, next)| (cursor(next), items))?,
     };
     let mut names = items.iter().step_by(shape.width());
     Some(if matches!(shape, Shape::Hash | Shape::Set) && names.any(|name| name.len() > MEMBER_BYTES_MAX) {
@@ -204,7 +203,12 @@ fn take_portion(reply: &mut Reply, shape: Shape, first: usize) -> Option<Sight<P
     } else if items.iter().any(|item| item.len() > VALUE_BYTES_MAX) {
         Sight::Unfit(VALUE_TOO_LARGE.into())
     } else {
-        Sight::Present(Portion { items, cursor, expires_at_ms })
+        Sight::Present(Portion {
+            items,
+            cursor,
+            expires_at_ms,
+            has_groups: facts.iter().any(streams::has_groups),
+        })
     })
 }
 
