@@ -2,12 +2,12 @@
 
 use crate::commands::{assert_logarithmic, attempt, counted, measure, say};
 use crate::wipes::{all_say, fill, restart, settle};
-use meridian_core::node::{Config, Input, Operation, Output};
+use meridian_core::node::{Config, Input, Members, Operation, Output};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::types::Refusal;
 use meridian_harness::sized;
 use meridian_redis::reply::Reply;
-use meridian_tests::lab::{Lab, SHARD, add, config};
+use meridian_tests::lab::{Lab, SHARD, add, config, node_id};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
@@ -246,4 +246,21 @@ fn a_large_deletion_leaves_a_concurrent_push_and_an_expired_list_begins_empty() 
     all_say(lab, &replies);
     settle(lab);
     all_say(lab, &replies);
+}
+
+#[test]
+fn two_regions_choose_different_sequences_for_one_millisecond() {
+    let lab = &mut counted(2, config());
+    assert_eq!(say(lab, 0, "XADD near 5-* f v"), "5-0");
+    for at in 0..2 {
+        let regions = [(node_id(0), "eu".into()), (node_id(1), "us".into())].into();
+        lab.step(
+            at,
+            Input::Members(Members { regions, ..Members::everywhere(node_id(at), [node_id(1 - at)]) }),
+        );
+        assert!(say(lab, at, "XADD x 5-* f v; XADD x 5-* f v").starts_with("5-"));
+        assert!(say(lab, at, "XADD x 4-* f v").contains("equal or smaller"));
+    }
+    lab.exchange_all();
+    all_say(lab, &[("XLEN x", "4")]);
 }

@@ -83,5 +83,9 @@ impl Writer for Rehearsal<'_> {
         None
     }
 
+    fn has_other_regions(&self) -> bool {
+        false
+    }
+
     fn publish(&mut self, _: Vec<u8>, _: Vec<u8>, _: Vec<NodeId>) {}
 }

@@ -64,6 +64,9 @@ pub trait Writer {
     /// Returns the last delta that this node has made in a shard.
     fn last_dot(&self, shard: ShardId) -> Option<Dot>;
 
+    /// True if a data node lies in another region.
+    fn has_other_regions(&self) -> bool;
+
     /// Sends a message to the subscribers at this node and at some others.
     fn publish(&mut self, channel: Vec<u8>, payload: Vec<u8>, to: Vec<NodeId>);
 }
@@ -148,6 +151,10 @@ impl Writer for Transaction<'_> {
 
     fn last_dot(&self, shard: ShardId) -> Option<Dot> {
         self.last_dot(shard)
+    }
+
+    fn has_other_regions(&self) -> bool {
+        self.has_other_regions()
     }
 
     fn publish(&mut self, channel: Vec<u8>, payload: Vec<u8>, to: Vec<NodeId>) {

@@ -27,6 +27,8 @@ pub enum NewId {
     Chosen,
     /// The next one in this millisecond.
     Within(u64),
+    /// One in this millisecond that no other node chooses.
+    OwnWithin(u64),
     /// This one.
     Given(EntryId),
 }
@@ -166,6 +168,7 @@ pub(crate) fn update(
                         state.last.shifted(1).filter(|id| id.ms == ms)
                     }
                     NewId::Within(ms) => Some(EntryId { ms, seq: 0 }),
+                    NewId::OwnWithin(ms) => state.last.next_of(stamp.dot.origin, ms).filter(|id| id.ms == ms),
                     NewId::Given(id) => Some(id),
                 };
                 state.last = id.filter(|id| *id > state.last).ok_or(Refusal::EntryIdTooLow)?;

@@ -35,7 +35,7 @@ wire_enums! {
         6 Remove(id), 7 Trim(end, length)
     }
     ListChange { 1 Stored { id, count }, 2 Popped(item), 3 Removed(removal) }
-    NewId { 1 Chosen, 2 Within(ms), 3 Given(id) }
+    NewId { 1 Chosen, 2 Within(ms), 3 Given(id), 4 OwnWithin(ms) }
     StreamOp {
         1 Append(id, fields), 2 Restore(id, fields), 3 Remove(id), 4 Trim(length), 5 SetState(state),
         6 Record(record), 7 Forget(record)

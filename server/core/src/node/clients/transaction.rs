@@ -141,6 +141,11 @@ impl Transaction<'_> {
         applied.map(|(made, _)| made.written).map_err(|failure| self.refuse(key.shard, failure))
     }
 
+    /// True if a data node lies in another region, where clients may write the same keys.
+    pub fn has_other_regions(&self) -> bool {
+        self.node.membership.data_nodes().any(|peer| self.node.membership.other_region(peer).is_some())
+    }
+
     /// True after the version switch, from which on there is [`Transaction::flush`].
     pub fn can_flush(&self) -> bool {
         self.node.versions.own().is_switched()

@@ -121,6 +121,12 @@ pub(crate) fn xadd(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
     if id == NewId::Given(EntryId::ZERO) {
         return Err(Error::of("ERR The ID specified in XADD must be greater than 0-0"));
     }
+    let id = match id {
+        NewId::Within(ms) if call.queue.is_none() && call.writer().has_other_regions() => {
+            NewId::OwnWithin(ms)
+        }
+        id => id,
+    };
     call.terms.check_value(fields.as_bytes().len())?;
     call.budget.spend(1, fields.as_bytes().len())?;
     if call.prepare(name, PlainType::Stream, |_, _| Ok(()))?.is_none() && options.needs_stream {
