@@ -126,6 +126,24 @@ fn a_revoked_token_runs_no_command_gets_no_message_and_loses_its_connections() {
 }
 
 #[test]
+fn a_multi_counts_once_for_the_rate_and_waits_end_with_their_token() {
+    let scratch = Scratch::new("redis-waiting-token");
+    let node = &start(&scratch, &[""]).nodes[0];
+    let token = json!({"name": "app", "allow": ["read", "write"], "buckets": ["redis-0"], "rate": 10});
+    let secret = administer(node, "POST", "/v1/tokens", &token.to_string())["token"].take();
+    let (secret, mut http) = (secret.as_str().unwrap(), node.client().unwrap());
+    let mut app = log_in(node, secret);
+    expect(&mut app, &format!("MULTI; {} EXEC; LLEN l -> 100", "RPUSH l a;".repeat(100)));
+    app.send(&encode_line("BLPOP none 0")).unwrap();
+    let head = format!("host: localhost\r\nauthorization: Bearer {secret}\r\n\r\n");
+    http.send(format!("GET /v1/kv/redis-0/x?after=0&wait=60s HTTP/1.1\r\n{head}").as_bytes()).unwrap();
+    node.wait_for_metric("meridian_waiting_clients", |count| count == 2);
+    administer(node, "DELETE", "/v1/tokens/app", "");
+    assert!(app.receive().unwrap().to_string().starts_with("-NOAUTH"));
+    assert_eq!(http.answer(false).unwrap().status, 401);
+}
+
+#[test]
 fn connections_and_watches_leave_room_for_requests_and_backups() {
     let scratch = Scratch::new("redis-crowd");
     let node = &start(&scratch, &["--http-connections-max=20 --shards=1"]).nodes[0];

@@ -70,7 +70,8 @@ impl BlockingRun<'_, '_> {
         }
     }
 
-    /// Returns true at a release, and false at the deadline. Earlier replies are sent meanwhile.
+    /// Returns true at a release or when the token has ended, and false at the deadline. Earlier
+    /// replies are sent meanwhile.
     async fn wait(&mut self, waiter: &mut Waiter<'_>, deadline: Option<Instant>) -> Result<bool, Unanswered> {
         let left = async {
             while !self.link.has_ended() && self.link.count_memory(0) {
@@ -84,10 +85,12 @@ impl BlockingRun<'_, '_> {
                 None => pending().await,
             }
         };
+        let caller = self.session.caller.as_ref().expect("a command on data has a caller");
         tokio::select! {
             biased;
             _ = left => Err(Unanswered::Left),
             () = self.session.service.state.stopped() => Err(Unanswered::Left),
+            _ = self.session.service.access.ended(caller) => Ok(true),
             () = timed_out => Ok(false),
             () = waiter.released() => Ok(true),
         }

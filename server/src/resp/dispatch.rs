@@ -58,6 +58,9 @@ pub(super) fn dispatch(
             let is_own = matches!(command.spec().action, Action::Connection);
             if is_own {
                 session.admit_own(&command)?;
+            } else if pipeline.has_queued_data() {
+                // A MULTI counts once for the rate, or one with many commands could never run.
+                session.recheck()?;
             } else {
                 session.admit()?;
             }

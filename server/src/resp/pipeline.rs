@@ -90,6 +90,11 @@ impl Pipeline {
         self.multi.as_ref().map(|multi| multi.commands.len() + multi.own.len())
     }
 
+    /// True if the MULTI has a command on data.
+    pub(super) fn has_queued_data(&self) -> bool {
+        self.multi.as_ref().is_some_and(|multi| !multi.commands.is_empty())
+    }
+
     /// Returns the database of the next command.
     pub(super) fn database(&self, session: &Session<'_>) -> u8 {
         self.multi.as_ref().map_or(session.database, |multi| multi.database)

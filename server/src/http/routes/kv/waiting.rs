@@ -50,6 +50,7 @@ pub(super) async fn repeat<T, F: Future<Output = Result<Served<T>, ServiceError>
             biased;
             () = sleep_until(deadline) => return Ok(served),
             () = service.state.stopped() => return Err(ServiceError::stopping()),
+            denial = service.access.ended(caller) => return Err(denial.into()),
             () = waiter.released() => service.access.recheck(caller)?,
         }
     }
