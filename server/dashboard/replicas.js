@@ -4,8 +4,8 @@
 import { caught, get, pauseAfter, send } from "./api.js";
 import { failure, h, redraw, repeat, submitted } from "./dom.js";
 import { faults, isCut, isCutOff, linksOf, setLinks } from "./faults.js";
-import { readValue, valueView } from "./redis.js";
 import { status } from "./status.js";
+import { readValue, valueView } from "./summary.js";
 import { contentView, typesOf } from "./values.js";
 
 /** @typedef {import("./values.js").Replica} Replica */
@@ -14,7 +14,7 @@ import { contentView, typesOf } from "./values.js";
  * @typedef {object} Shown
  * @property {string} target The bucket and the key, as in a URL.
  * @property {Inspection} [inspection]
- * @property {import("./redis.js").Value} [value]
+ * @property {import("./summary.js").Value} [value]
  * @property {import("./api.js").ApiError} [error]
  * @property {Error} [writeError]
  * @property {boolean} [isPaused] True if only a button reads the key again.

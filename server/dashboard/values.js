@@ -39,6 +39,8 @@ import { count, fromBase64, hex, size, utf8, visible } from "./format.js";
 
 /** Maximum number of characters that are shown of a value. The rest is left out, with a note. */
 const CHARACTERS_MAX = 4096;
+/** The same for an element of a collection. */
+const LINE_CHARACTERS_MAX = 200;
 
 /**
  * Returns the types that a key has at a replica. Concurrent writes can give it several.
@@ -108,7 +110,7 @@ export function bytesView(value, { content_type, bytes = 0, truncated, hlc }) {
  * @param {string} type
  * @param {Entry[]} entries
  */
-function typeView({ sum = 0, slots = [], members = [], member_count = 0, uncounted, fields = [] }, type, entries) {
+function typeView({ sum = 0, slots = [], members = [], member_count = 0, uncounted, more, fields = [] }, type, entries) {
   if (type === "register" || type === "multi") {
     return entries
       .filter((entry) => entry.wins !== false)
@@ -125,7 +127,7 @@ function typeView({ sum = 0, slots = [], members = [], member_count = 0, uncount
       h("p.note", {}, note),
     ];
   }
-  if (type === "sorted") return [block(scoreLines(fields).join("\n") || "[]")];
+  if (type === "sorted") return [block(scoreLines(fields, more).join("\n") || "[]")];
   if (type === "list" || type === "stream") return [block(elementLines(type, fields).join("\n") || "[]")];
   if (type === "distinct") return [block(`${count(registersIn(fields), "part")} of a HyperLogLog`)];
   if (type === "map") return [block(fieldLines(fields).join("\n") || "{}")];
@@ -154,8 +156,9 @@ function rounded(number) {
 /**
  * Returns a line for each member of a sorted set, highest score first.
  * @param {Entry[]} entries
+ * @param {boolean} [isPart] True if these are only the first names, which then keep their order.
  */
-function scoreLines(entries) {
+function scoreLines(entries, isPart) {
   /** @type {Map<string, number>} */
   const scores = new Map();
   for (const { of, spent, wins, path = "", decimal, value } of entries) {
@@ -167,8 +170,28 @@ function scoreLines(entries) {
     scores.set(member, (scores.get(member) ?? 0) + part);
   }
   return [...scores]
-    .sort(([, one], [, other]) => other - one)
-    .map(([member, score]) => `${visible(member.slice(0, 200))}: ${Number.isInteger(score) ? score : rounded(score)}`);
+    .sort(([, one], [, other]) => (isPart ? 0 : other - one))
+    .map(([member, score]) => `${memberText(member)}: ${Number.isInteger(score) ? score : rounded(score)}`);
+}
+
+/**
+ * Returns a member of a sorted set on one line.
+ * @param {string} member Its text in JSON.
+ */
+export function memberText(member) {
+  const encoded = /^\ufffdbase64:([\w-]*)$/.exec(member)?.[1];
+  return shortText(bytesOf(encoded === undefined || encoded.length % 4 === 1 ? member : { base64: encoded }));
+}
+
+/**
+ * Returns the beginning of an element on one line.
+ * @param {Uint8Array} bytes
+ */
+function shortText(bytes) {
+  // The name of a long member ends with a hash, and the cut may divide a character.
+  const cuts = [1000, 999, 998, 997].flatMap((length) => utf8(bytes.subarray(0, length)) ?? []);
+  const text = cuts[0] ?? hex(bytes.subarray(0, LINE_CHARACTERS_MAX));
+  return visible(text.slice(0, LINE_CHARACTERS_MAX)) + (text.length > LINE_CHARACTERS_MAX ? "…" : "");
 }
 
 /**
@@ -177,14 +200,13 @@ function scoreLines(entries) {
  * @param {Entry[]} entries
  */
 function elementLines(type, entries) {
-  const text = (/** @type {Uint8Array} */ bytes) => visible((utf8(bytes) ?? hex(bytes)).slice(0, 200));
   return entries
-    .filter(({ of, wins, path }) => of === type && wins !== false && path !== "/")
+    .filter(({ of, wins, path = "" }) => of === type && wins !== false && !/^\/($|groups\/)/.test(path))
     .map((entry) => {
       const value = stored(entry);
       const bytes = typeof value === "string" ? bytesOf(value) : value;
-      if (type === "list") return text(bytes);
-      const words = netstrings(bytes).map((word, at) => (at % 2 ? "=" : " ") + text(word));
+      if (type === "list") return shortText(bytes);
+      const words = netstrings(bytes).map((word, at) => (at % 2 ? "=" : " ") + shortText(word));
       return `${entry.path?.slice(1)}${words.join("")}`;
     });
 }

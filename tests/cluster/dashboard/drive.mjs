@@ -127,10 +127,13 @@ async function browsesKeys({ page, call }) {
   await call("POST", "v1/kv/b/feed", JSON.stringify({ op: "push", value: HOSTILE, content_type: "text/plain" }));
   await call("POST", "v1/kv/b/journal", JSON.stringify({ op: "append", id: "7-1", fields: { "a:": HOSTILE } }));
   await call("POST", "v1/kv/b/visitors?type=distinct", '{"op":"add","members":["ada"]}');
+  const names = ["\ufffdbase64:_wA", "W".repeat(6000), ...Array.from({ length: 200 }, (_, n) => `e${n}`)];
+  const scores = names.map((member, at) => ({ op: "score", member, value: -at }));
+  await call("POST", "v1/kv/b/ranking", JSON.stringify({ ops: scores }));
   await call("PUT", "v1/kv/strong.b/k?timeout=20s", HOSTILE);
   await tabTo(page, page.getByRole("link", { name: "Keys" }));
   await button(page, "Refresh the buckets").click();
-  await tabTo(page, page.getByRole("link", { name: /^b 8 keys/ }));
+  await tabTo(page, page.getByRole("link", { name: /^b 9 keys/ }));
   for (const [key, shown] of [
     [HOSTILE, HOSTILE],
     ["\\xff\\x00", "ff fe"],
@@ -145,6 +148,11 @@ async function browsesKeys({ page, call }) {
     await sees(replica(page, "n1"), shown);
     await sees(replica(page, "n2"), "Same as at n1");
   }
+  const value = page.getByRole("region", { name: "Value" });
+  await sees(value, "About 1 member");
+  await page.getByRole("link", { name: "ranking" }).click();
+  await sees(value, /202 members. The highest scores:\s+ff 00: 0\s+W{200}…: -1\s+e0: -2/);
+  await sees(replica(page, "n1"), /W{200}…: -1\s+e0: -2\s+e1: -3\s+e10: -12/);
   await page.getByRole("link", { name: /^strong\.b/ }).click();
   await page.getByRole("link", { name: /^k register/ }).click();
   await sees(page.getByRole("region", { name: "Majority" }), HOSTILE);

@@ -38,11 +38,11 @@ const FILES: &[(&str, &str)] = files![
     "overview.js",
     "playground.js",
     "plot.js",
-    "redis.js",
     "replicas.js",
     "status.js",
     "strong.js",
     "style.css",
+    "summary.js",
     "tables.js",
     "values.js",
 ];
