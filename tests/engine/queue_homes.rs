@@ -7,6 +7,7 @@ use meridian_core::planted::{Bug, Planted};
 use meridian_core::types::Refusal;
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Next, Run, Unit};
+use meridian_redis::reply::Reply;
 use meridian_redis::terms::Terms;
 use meridian_tests::lab::{Lab, SHARD, config, node_id};
 
@@ -153,4 +154,20 @@ fn a_new_home_serves_only_with_the_confirmed_writes() {
         pass(lab, 10_000, &[0]);
         assert_eq!((homes(lab).len(), lab.vector(1)), (1, lab.vector(0)));
     }
+}
+
+#[test]
+fn a_new_home_leaves_a_lock_to_its_holder_for_a_second_more() {
+    let lab = &mut with_home(3, None);
+    run(lab, 0, "SET lock ada NX PX 6000; SET freed ada NX PX 6000");
+    pass(lab, 500, &[]);
+    pass(lab, 5_000, &[0]);
+    assert_eq!(run(lab, 1, "DEL freed; SET own bob NX PX 500").replies, [true.into(), Reply::OK]);
+    pass(lab, 1_400, &[0]);
+    let replies =
+        run(lab, 1, "SET lock bob NX; SET lock bob NX GET; SETNX lock bob; SETNX freed 1; SETNX own 1")
+            .replies;
+    assert_eq!(replies, [Reply::Null, Reply::bulk("ada"), false.into(), true.into(), true.into()]);
+    pass(lab, 100, &[0]);
+    assert_eq!(run(lab, 1, "SET lock bob NX").replies, [Reply::OK]);
 }

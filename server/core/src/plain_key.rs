@@ -9,6 +9,7 @@ use crate::counts::Counted;
 use crate::delta::{Change, Effect};
 use crate::expiry::ClusterTime;
 use crate::feed::{FeedPosition, FeedSource};
+use crate::id::OriginId;
 use crate::name::{Bucket, Key, Member};
 use crate::path::{Field, Path, PathKind};
 use crate::rows::{self, KeyRef};
@@ -240,6 +241,11 @@ impl<'a> PlainKey<'a> {
     /// Returns the time at which the key expires; `None` if it does not, or is absent.
     pub fn expiry(&self) -> Option<ClusterTime> {
         self.plain_type.and(self.head.expiry())
+    }
+
+    /// True if a time that another run than `own` has set ended after `since`.
+    pub fn has_expired_for_other(&self, own: Option<OriginId>, since: ClusterTime) -> bool {
+        self.shown.hidden.siblings().iter().any(|(dot, it)| Some(dot.origin) != own && it.is_live(since))
     }
 
     /// Returns the string; `None` if the key shows none.

@@ -5,14 +5,17 @@ use super::{fractions, values};
 use crate::call::{Call, Name, Outcome};
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::expiry::Lifetime;
-use meridian_core::plain_key::PlainType;
+use meridian_core::expiry::{ClusterTime, Lifetime};
+use meridian_core::feed::FeedSource;
+use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::{Refusal, plain};
 
 /// The lifetime of a write that leaves the expiry time as it is.
 const KEEP: Lifetime = Lifetime::Keep(None);
+/// Time by which the clocks of two homes of a queue database may differ, in milliseconds.
+const SKEW_MS_MAX: u64 = 1_000;
 
 pub(super) fn read(call: &mut Call<'_>, name: &Name) -> Result<Option<Vec<u8>>, Error> {
     Ok(call.read_as(name, PlainType::String, values::string)?.flatten())
@@ -115,6 +118,10 @@ pub(crate) fn set(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outc
         && call.exists(name)? != must_exist
     {
         return Ok(old.flatten().into());
+    } else if must_exist == Some(false)
+        && let Some(holder) = lock_of_earlier_home(call, name)?
+    {
+        return Ok(gets.then_some(holder).into());
     }
     match lifetime {
         // What is left of an absent key has no time to keep.
@@ -123,6 +130,22 @@ pub(crate) fn set(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outc
         None => values::delete(call, name)?,
     }
     Ok(old.map_or(Reply::OK, Reply::from))
+}
+
+/// Returns the value of a key that has just expired here, if that need not be so by the clock of
+/// the home that set its time. Its holder may still rely on it as a lock.
+fn lock_of_earlier_home(call: &mut Call<'_>, name: &Name) -> Result<Option<Vec<u8>>, Error> {
+    if call.queue.is_none() {
+        return Ok(None);
+    }
+    let (own, bucket) = (call.writer().last_dot(name.shard).map(|dot| dot.origin), call.bucket());
+    let earlier = ClusterTime(call.now().0.saturating_sub(SKEW_MS_MAX));
+    call.read_shard(name.shard, |source, budget| {
+        if !PlainKey::open(source, bucket, &name.key)?.has_expired_for_other(own, earlier) {
+            return Ok(None);
+        }
+        values::string(&PlainKey::open(FeedSource { now: earlier, ..source }, bucket, &name.key)?, budget)
+    })
 }
 
 pub(crate) fn setex(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
@@ -169,7 +192,7 @@ pub(crate) fn mset(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
 pub(crate) fn msetnx(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     drop(new_values(call, words)?);
     for name in keys {
-        if call.exists(name)? {
+        if call.exists(name)? || lock_of_earlier_home(call, name)?.is_some() {
             return Ok(false.into());
         }
     }

@@ -20,9 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 const DATABASE: u8 = 16;
 /// Number of tasks from which clients only take them.
 const TASKS_MAX: usize = 12;
-/// Time to live of a lock, and the part of it by which the times of two homes may differ.
+/// Time to live of a lock, and the part of it that a home loses by rounding and by its clock.
 const LOCK_US: u64 = 6 * SECOND;
-const SKEW_US: u64 = SECOND;
+const SKEW_US: u64 = SECOND / 100;
 /// Maximum time until a client of a healthy cluster is answered.
 const ANSWER_US: u64 = 10 * SECOND;
 
