@@ -199,6 +199,8 @@ fn the_samples_have_every_message_of_the_coordinator() {
         CoordinatorMessage::Propose { command: ClusterCommand::Leave { .. }, .. } => 12,
         CoordinatorMessage::Propose { command: ClusterCommand::EnableStrong, .. } => 13,
         CoordinatorMessage::Propose { command: ClusterCommand::Leaders(_), .. } => 17,
+        CoordinatorMessage::Propose { command: ClusterCommand::Queues { .. }, .. } => 18,
+        CoordinatorMessage::Propose { command: ClusterCommand::QueuesCopied { .. }, .. } => 19,
         CoordinatorMessage::Ballot(ballot) => match &ballot.content {
             BallotContent::AskVote { .. } => 7,
             BallotContent::Vote { .. } => 8,
@@ -210,7 +212,7 @@ fn the_samples_have_every_message_of_the_coordinator() {
             BallotContent::TakeOver { .. } => 16,
         },
     };
-    check_all(&samples::coordinator_messages(), of_coordinator, 18);
+    check_all(&samples::coordinator_messages(), of_coordinator, 20);
 }
 
 #[test]
@@ -249,9 +251,10 @@ fn the_samples_have_every_message() {
             PromiseContent::Promise { .. } => 25,
             PromiseContent::Redirect(_) => 26,
             PromiseContent::Release { .. } => 27,
+            PromiseContent::Want => 28,
         },
     };
-    check_all(&samples::messages(), message, 28);
+    check_all(&samples::messages(), message, 29);
 }
 
 #[test]

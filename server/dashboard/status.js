@@ -28,6 +28,7 @@ import { caught, get, pauseAfter } from "./api.js";
  * @property {Member[]} members
  * @property {{nodes: Record<string, {build: string | null}>}} version
  * @property {{order: string[], passed_over: string[], witnesses: string[]}} leaders
+ * @property {{homes: Record<string, number[]>}} [queues]
  * @property {{enabled: boolean, leader: string | null, bytes: number | null}} strong
  */
 /** @typedef {{tone: "good" | "warn" | "bad" | "idle", text: string}} Condition */

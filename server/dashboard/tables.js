@@ -16,6 +16,7 @@ export function nodesView(cluster) {
     const roles = [
       cluster.leaders.witnesses.includes(member.name) ? "witness" : member.role,
       member.name === cluster.coordinator ? "coordinator" : member.voter && "voter",
+      Object.hasOwn(cluster.queues?.homes ?? {}, member.name) && "queue home",
     ];
     const lagMs = status.error ? NaN : longestLag([member]);
     return [

@@ -124,6 +124,7 @@ fn map() -> ClusterMap {
         store: None,
         replaces: [].into(),
         leaders: Vec::new(),
+        queues: meridian_core::coordinator::QueueRules::default(),
         removed_ms: 0,
     }
 }

@@ -1,8 +1,9 @@
 //! The homes of queue databases. The simulator checks them under faults.
 
 use meridian_core::codec::Encode as _;
+use meridian_core::coordinator::{QueueMajority, QueueRules};
 use meridian_core::message::Message;
-use meridian_core::node::{Config, HomeState, Input, Now, Output};
+use meridian_core::node::{Config, HomeState, Input, Members, Now, Output};
 use meridian_core::planted::{Bug, Planted};
 use meridian_core::types::Refusal;
 use meridian_redis::command::Command;
@@ -170,4 +171,51 @@ fn a_new_home_leaves_a_lock_to_its_holder_for_a_second_more() {
     assert_eq!(replies, [Reply::Null, Reply::bulk("ada"), false.into(), true.into(), true.into()]);
     pass(lab, 100, &[0]);
     assert_eq!(run(lab, 1, "SET lock bob NX").replies, [Reply::OK]);
+}
+
+/// Tells some of five nodes the majority. The first three lie in `eu`.
+fn set_majority(lab: &mut Lab, nodes: &[usize], majority: &QueueMajority, since: u64) {
+    for at in nodes {
+        let regions = (0..5).map(|at| (node_id(at), if at < 3 { "eu" } else { "us" }.into())).collect();
+        let queues = QueueRules { majority: majority.clone(), since, ..QueueRules::default() };
+        let everywhere = Members::everywhere(node_id(*at), (0..5).filter(|peer| peer != at).map(node_id));
+        lab.step(*at, Input::Members(Members { regions, queues, ..everywhere }));
+    }
+}
+
+fn has_confirmed_all(lab: &Lab, at: usize) -> bool {
+    let tenure = state(lab, at).tenure;
+    tenure.confirms(tenure.id, lab.replica(at).vector().deltas()) == Some(true)
+}
+
+#[test]
+fn a_region_that_counts_alone_serves_clients_elsewhere_and_is_left_only_with_both_majorities() {
+    for bug in [None, Some(Bug::OneMajorityInChange)] {
+        let lab = &mut with_home(5, bug);
+        set_majority(lab, &[0, 1, 2, 3, 4], &QueueMajority::Within("eu".into()), 1);
+        pass(lab, 125_000, &[]);
+        assert_eq!(homes(lab).len(), 0);
+        lab.step(4, Input::WantHome(SHARD));
+        pass(lab, 300, &[]);
+        assert_eq!((homes(lab), state(lab, 4).other), (vec![0], Some(node_id(0))));
+
+        run(lab, 0, "RPUSH l a");
+        set_majority(lab, &[2, 3, 4], &QueueMajority::Leaving("eu".into()), 2);
+        let most = pass_losing(lab, 8_000, |from, to, _| (from < 2) != (to < 2));
+        assert_eq!((most, has_confirmed_all(lab, 0)), (1 + usize::from(bug.is_some()), true));
+    }
+}
+
+#[test]
+fn a_write_during_a_change_needs_both_majorities() {
+    for (silent, is_confirmed) in [(&[1, 2][..], false), (&[2, 3, 4], false), (&[2, 3], true)] {
+        let lab = &mut with_home(5, None);
+        set_majority(lab, &[0, 1, 2, 3, 4], &QueueMajority::Entering("eu".into()), 1);
+        pass(lab, 3_000, &[]);
+        let home = homes(lab)[0];
+        let silent: Vec<_> = silent.iter().map(|at| if *at == home { 0 } else { *at }).collect();
+        assert_eq!(run(lab, home, "RPUSH l a").replies, [Reply::Integer(1)]);
+        pass(lab, 500, &silent);
+        assert_eq!(has_confirmed_all(lab, home), is_confirmed, "{silent:?}");
+    }
 }

@@ -20,7 +20,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 82] = [
+pub const FAULTS: [(&str, Fault); 83] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -98,6 +98,7 @@ pub const FAULTS: [(&str, Fault); 82] = [
     ("promise-to-two", Fault::Engine(Bug::PromiseToTwo)),
     ("promise-after-start", Fault::Engine(Bug::PromiseAfterStart)),
     ("home-lacks-writes", Fault::Engine(Bug::HomeLacksWrites)),
+    ("one-majority-in-change", Fault::Engine(Bug::OneMajorityInChange)),
     ("home-confirms-alone", Fault::Engine(Bug::HomeConfirmsAlone)),
     ("unit-divided", Fault::Engine(Bug::UnitDivided)),
     ("sync-skipped", Fault::SyncSkipped),
@@ -169,6 +170,7 @@ impl Fault {
                     | Bug::PromiseAfterStart
                     | Bug::HomeLacksWrites
                     | Bug::HomeConfirmsAlone
+                    | Bug::OneMajorityInChange
                     | Bug::UnitDivided
             )
         )
@@ -182,7 +184,12 @@ impl Fault {
         !matches!(
             self,
             Fault::Engine(
-                GrownCopyDeleted | FormerHolderConfirms | HomeLacksWrites | PromiseAfterStart | UnitDivided
+                GrownCopyDeleted
+                    | FormerHolderConfirms
+                    | HomeLacksWrites
+                    | PromiseAfterStart
+                    | UnitDivided
+                    | Bug::OneMajorityInChange
             )
         )
     }

@@ -135,6 +135,7 @@ fn runs_with_clients_of_a_queue_database_have_no_violation() {
         panic!("{failure}");
     }
     assert!(figures.queue_answers > 500 && figures.queue_homes > 10, "too few events: {figures}");
+    assert!(figures.queue_answers_in_region > 50, "too few answers at region_quorum: {figures}");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use crate::setup::{connect_all, expect, repeat_until, spread, start};
 use meridian_harness::resp::{Connection, Frame, encode, encode_line};
 use meridian_harness::{Cluster, Scratch, conditions, wait_until};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
@@ -203,4 +203,55 @@ fn producers_in_three_regions_get_each_number_once_through_restarts_new_disks_an
     let jobs: BTreeSet<_> =
         connect(&cluster)[0].ask("LRANGE jobs 0 -1").items().iter().map(Frame::text).collect();
     assert_eq!(answered.iter().find(|(_, job)| !jobs.contains(job)), None, "an answered job is lost");
+}
+
+#[test]
+fn the_databases_move_between_regions_and_give_a_lost_one_up_only_by_force() {
+    let scratch = Scratch::new("queue-regions");
+    let mut cluster = start(&scratch, &[0, 0, 1, 1, 2].map(|region| REGIONS[region]));
+    cluster.wait_healthy().unwrap();
+    let queues = |cluster: &Cluster, options: &str| {
+        let command =
+            cluster.nodes[4].cli(&["cluster", "queues", "--yes", "--data-dir"]).arg(cluster.nodes[4].data());
+        let output = command.words(options).output().unwrap();
+        output.stdout + &output.stderr
+    };
+    let place = |cluster: &Cluster, options: &str, text: &str| {
+        wait_until(|| queues(cluster, options).contains(text), || queues(cluster, options));
+    };
+    let mut jobs = 0;
+    let mut add_job = |cluster: &Cluster, homes: [&str; 2], level: &str| {
+        let node = &cluster.nodes[4];
+        let is_home = |status: &Value| homes.iter().any(|home| status["queues"]["homes"][home][0] == 16);
+        let mut connection = node.redis_client();
+        expect(&mut connection, "SELECT 16");
+        repeat_until(&mut connection, "SCARD jobs", &jobs.to_string());
+        node.wait_status(|status| status["queues"]["changing"].is_null() && is_home(status)).unwrap();
+        let body = json!({"op": "add", "members": [jobs.to_string()]}).to_string();
+        let add = || cluster.request(4, "POST", "/v1/kv/queue:16/jobs", &body).unwrap();
+        wait_until(|| add().header("meridian-consistency") == Some(level), || add().text());
+        jobs += 1;
+    };
+    place(&cluster, "--region mars", "no data node is in that region");
+    place(&cluster, "--region ap --level region_quorum", "need 2 copies of each shard");
+    place(&cluster, "--region us", "in us if they can");
+    add_job(&cluster, ["n3", "n4"], "quorum; acks=3");
+    for (region, homes) in [("eu", ["n1", "n2"]), ("us", ["n3", "n4"])] {
+        place(&cluster, &format!("--region {region} --level region_quorum"), "only a majority there");
+        add_job(&cluster, homes, "region_quorum; acks=2");
+    }
+    place(&cluster, "", r#""region":"us","level":"region_quorum""#);
+    let plan = cluster.nodes[0].request_as_admin("POST", "/v1/cluster/plan?copies=3", "").unwrap();
+    assert!(plan.text().contains("need 2 copies of each shard"), "{}", plan.text());
+
+    cluster.wait_converged().unwrap();
+    cluster.nodes[4]
+        .wait_status(|it| it["leaders"]["regions_that_may_fail"].to_string().contains("us"))
+        .unwrap();
+    cluster.nodes[2].kill().and_then(|_| cluster.nodes[3].kill()).unwrap();
+    cluster.nodes[4].wait_connected(2).unwrap();
+    place(&cluster, "--region eu", "too few nodes of the region us answer");
+    place(&cluster, "--region eu --level region_quorum --force", "homes in eu");
+    add_job(&cluster, ["n1", "n2"], "region_quorum; acks=2");
+    cluster.nodes[4].wait_for_log("eu at region_quorum, forced");
 }

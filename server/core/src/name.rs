@@ -329,6 +329,11 @@ impl ShardCount {
     pub fn shard_of_queue(self, bucket: &Bucket) -> ShardId {
         ShardId((xxh3::xxh3_64(bucket.0.as_bytes()) % u64::from(self.count)) as u16)
     }
+
+    /// Iterates over the shard of each queue database.
+    pub fn queue_shards(self) -> impl Iterator<Item = ShardId> {
+        (DATABASES..DATABASES_ALL).map(move |number| self.shard_of_queue(&Bucket::of_database(number)))
+    }
 }
 
 /// Shows parts as one string of bytes. A short one takes no allocation.

@@ -165,6 +165,8 @@ pub enum Bug {
     HomeLacksWrites,
     /// Queue databases: a home answers before a majority has a write.
     HomeConfirmsAlone,
+    /// Queue databases: a home needs only a majority of all holders while its region changes.
+    OneMajorityInChange,
     /// Queue databases: the deltas of a unit replicate one by one.
     UnitDivided,
     /// Channels: a publication does not wait for the writes before it.

@@ -23,6 +23,8 @@ pub struct PromiseRequest {
     pub asked_ms: u64,
     /// The epoch since which levels count the same holders, as far as that run knows.
     pub holders_since: u64,
+    /// The epoch since which homes need the same majority, as far as it knows.
+    pub majority_since: u64,
     /// Number of deltas that its replica has applied.
     pub deltas: u64,
     /// True if the run is the home already.
@@ -46,6 +48,8 @@ pub enum PromiseContent {
         /// The holder that should be the next home.
         successor: Option<NodeId>,
     },
+    /// The sender has clients, and lies outside the region in which the home must be.
+    Want,
 }
 
 impl PromiseMessage {
@@ -53,7 +57,7 @@ impl PromiseMessage {
     /// must wait, until this node's clients know that it is none any more.
     pub fn is_early(&self) -> bool {
         match self.content {
-            PromiseContent::Ask | PromiseContent::Redirect(_) => true,
+            PromiseContent::Ask | PromiseContent::Redirect(_) | PromiseContent::Want => true,
             PromiseContent::Promise { .. } => self.request.is_home,
             PromiseContent::Release { .. } => false,
         }
@@ -64,16 +68,20 @@ const ASK: u8 = 1;
 const PROMISE: u8 = 2;
 const REDIRECT: u8 = 3;
 const RELEASE: u8 = 4;
+const WANT: u8 = 5;
 
 impl Encode for PromiseMessage {
     fn encode(&self, out: &mut alloc::vec::Vec<u8>) {
-        let PromiseRequest { run, asked_ms, holders_since, deltas, is_home } = self.request;
+        let PromiseRequest { run, asked_ms, holders_since, majority_since, deltas, is_home } = self.request;
         codec::put_varint(out, self.shard.0.into());
         out.extend(run.0.to_be_bytes());
-        [asked_ms, holders_since, deltas].into_iter().for_each(|number| codec::put_varint(out, number));
+        [asked_ms, holders_since, majority_since, deltas]
+            .into_iter()
+            .for_each(|number| codec::put_varint(out, number));
         out.push(is_home.into());
         match self.content {
             PromiseContent::Ask => out.push(ASK),
+            PromiseContent::Want => out.push(WANT),
             PromiseContent::Promise { is_fit } => out.extend([PROMISE, is_fit.into()]),
             PromiseContent::Redirect(home) => {
                 out.push(REDIRECT);
@@ -93,11 +101,13 @@ impl Encode for PromiseMessage {
             run: OriginId(input.u64()?),
             asked_ms: input.varint()?,
             holders_since: input.varint()?,
+            majority_since: input.varint()?,
             deltas: input.varint()?,
             is_home: input.flag()?,
         };
         let content = match input.u8()? {
             ASK => PromiseContent::Ask,
+            WANT => PromiseContent::Want,
             PROMISE => PromiseContent::Promise { is_fit: input.flag()? },
             REDIRECT => PromiseContent::Redirect(node(input)?),
             RELEASE => PromiseContent::Release { successor: input.flag()?.then(|| node(input)).transpose()? },

@@ -44,7 +44,9 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         Resource::Metrics | Resource::Cluster | Resource::Load | Resource::Convergence => {
             Requirement::Right(Right::Monitor)
         }
-        Resource::Links | Resource::Leaders if matches!(*method, Method::GET | Method::HEAD) => {
+        Resource::Links | Resource::Leaders | Resource::Queues
+            if matches!(*method, Method::GET | Method::HEAD) =>
+        {
             Requirement::Right(Right::Monitor)
         }
         Resource::Restore(RestoreAction::Token) => Requirement::Right(Right::Admin),
@@ -56,6 +58,7 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         | Resource::Recover
         | Resource::EnableStrong
         | Resource::Leaders
+        | Resource::Queues
         | Resource::AcceptLoss
         | Resource::Plan(_)
             if method != Method::POST =>
@@ -66,6 +69,7 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         | Resource::Recover
         | Resource::EnableStrong
         | Resource::Leaders
+        | Resource::Queues
         | Resource::AcceptLoss
         | Resource::Plan(_)
         | Resource::Tokens

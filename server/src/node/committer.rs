@@ -271,7 +271,7 @@ impl Committer {
             }
             Output::Home { shard, state } => {
                 self.queue_homes.set(shard, state);
-                self.metrics.queue_homes.set(self.queue_homes.count_own() as f64);
+                self.metrics.queue_homes.set(self.queue_homes.own().len() as f64);
             }
             Output::Published(publication) => self.channels.deliver(&publication),
             Output::PublicationDropped(lost) => self.channels.close_missed(Some(&lost.channel), u64::MAX),

@@ -2,7 +2,7 @@
 
 use super::clock;
 use meridian_core::id::ShardId;
-use meridian_core::name::{Bucket, DATABASES, DATABASES_ALL, ShardCount};
+use meridian_core::name::{DATABASES, ShardCount};
 use meridian_core::node::HomeState;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,8 +19,8 @@ pub struct HomeStates(BTreeMap<ShardId, KnownHome>);
 pub(crate) struct KnownHome {
     /// The newest state that is durable.
     pub(crate) state: watch::Sender<HomeState>,
-    /// The buckets of its databases, for the log.
-    names: Vec<String>,
+    /// The numbers of its databases.
+    databases: Vec<u8>,
     /// The time of the next note that it is needed, in milliseconds.
     next_want_ms: AtomicU64,
 }
@@ -28,8 +28,8 @@ pub(crate) struct KnownHome {
 impl HomeStates {
     pub(crate) fn new(shards: ShardCount) -> HomeStates {
         let mut homes = BTreeMap::<_, KnownHome>::new();
-        for bucket in (DATABASES..DATABASES_ALL).map(Bucket::of_database) {
-            homes.entry(shards.shard_of_queue(&bucket)).or_default().names.push(bucket.as_str().into());
+        for (number, shard) in (DATABASES..).zip(shards.queue_shards()) {
+            homes.entry(shard).or_default().databases.push(number);
         }
         HomeStates(homes)
     }
@@ -39,31 +39,28 @@ impl HomeStates {
         &self.0[&shard]
     }
 
-    /// Returns the number of queue databases whose home this node is, or still hands over.
-    pub(crate) fn count_own(&self) -> usize {
-        self.0
-            .values()
-            .filter(|home| home.state.borrow().tenure.until_ms > 0)
-            .map(|home| home.names.len())
-            .sum()
+    /// Returns the queue databases whose home this node is, or still hands over, ascending.
+    pub(crate) fn own(&self) -> Vec<u8> {
+        let own = self.0.values().filter(|home| home.state.borrow().tenure.until_ms > 0);
+        let mut numbers: Vec<u8> = own.flat_map(|home| &home.databases).copied().collect();
+        numbers.sort_unstable();
+        numbers
     }
 
     /// Publishes a state, and logs the beginning and the end of a tenure.
     pub(super) fn set(&self, shard: ShardId, state: HomeState) {
-        let KnownHome { state: known, names, .. } = self.of(shard);
+        let KnownHome { state: known, databases, .. } = self.of(shard);
+        let names = || Vec::from_iter(databases.iter().map(|number| format!("queue:{number}"))).join(", ");
         let (before, tenure) = (known.send_replace(state).tenure, state.tenure);
         if before.until_ms > 0 && (tenure.until_ms == 0 || tenure.id != before.id) {
             if before.is_open && before.until_ms <= clock::mono_ms() {
-                tracing::warn!(
-                    "no longer the home of {}: a majority has not answered in time",
-                    names.join(", ")
-                );
+                tracing::warn!("no longer the home of {}: a majority has not answered in time", names());
             } else {
-                tracing::info!("no longer the home of {}", names.join(", "));
+                tracing::info!("no longer the home of {}", names());
             }
         }
         if tenure.id != before.id {
-            tracing::info!("this node is the home of {}", names.join(", "));
+            tracing::info!("this node is the home of {}", names());
         }
     }
 }

@@ -71,6 +71,8 @@ pub struct StatusDetails {
     pub value_bytes_max: Option<u64>,
     /// If it leads: for each earlier entry in the order of leaders, why that does not.
     pub obstacles: Vec<String>,
+    /// The queue databases whose home it is.
+    pub queue_homes: Vec<u8>,
     /// Its copy of the strong keys; `None` until it knows that they are enabled.
     pub strong: Option<StrongDetails>,
 }
@@ -135,6 +137,7 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
         certificate_left_s: Some(shared.metrics.certificate_expiry_s() - (clock::wall_ms() / 1_000) as i64),
         full_links: view.iter().filter_map(full_link).collect(),
         obstacles: membership.obstacles().iter().copied().map(describe).collect(),
+        queue_homes: shared.node.queue_homes.own(),
         move_bytes_per_s: shared.node.move_bytes_per_s,
         value_bytes_max: Some(shared.value_bytes_max as u64),
         strong: membership.has_store().then(|| membership.strong()).map(|state| StrongDetails {

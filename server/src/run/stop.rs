@@ -72,7 +72,7 @@ async fn hand_over_office(service: &Service) {
         membership.map().is_some_and(|map| map.voters().count() > 1 && can_elect(&map))
     };
     let leads = || has_led && has_successor() && membership.coordinator().is_none_or(|leader| leader == own);
-    while leads() || service.node.queue_homes.count_own() > 0 {
+    while leads() || !service.node.queue_homes.own().is_empty() {
         sleep(CHECK_INTERVAL).await;
     }
 }

@@ -23,7 +23,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use meridian_api::error::{Code, Outcome};
 use meridian_core::id::ShardId;
-use meridian_core::node::{AtomicBatch, BatchError, Level, Operation, Reply, Request};
+use meridian_core::node::{AtomicBatch, BatchError, Operation, Reply, Request};
 use meridian_core::replica::read::ReadResult;
 use meridian_core::types::Failure;
 use std::collections::{BTreeMap, BTreeSet};
@@ -169,7 +169,7 @@ impl Service {
         mut options: CallOptions,
         call: BatchCall,
     ) -> Result<Served<BatchReply>, ServiceError> {
-        options.consistency.level.take_if(|level| *level != Level::All);
+        options.consistency.level.take_if(|level| self.is_implied_in_queue(*level));
         let reaches_quorum = call.is_atomic && options.consistency.level.is_none();
         let served = self.batch_here(options, call).await?;
         self.confirm(tenure).await?;

@@ -16,7 +16,7 @@ use crate::node::published::SessionToken;
 use meridian_core::cell::Type;
 use meridian_core::id::ShardId;
 use meridian_core::name::{Bucket, Key};
-use meridian_core::node::{Level, Operation, Reply, Request};
+use meridian_core::node::{Operation, Reply, Request};
 use meridian_core::replica::read::{ReadRequest, ReadResult};
 use meridian_core::replica::write::Written;
 use std::sync::Arc;
@@ -103,7 +103,7 @@ impl Service {
     ) -> Result<Served<WriteReply>, ServiceError> {
         let (shard, pops) = (self.shard_of(&call.bucket, &call.key), call.request.write.pops());
         let mut consistency = sessions::catch_up(self, &options, shard).await?;
-        consistency.level.take_if(|level| *level != Level::All);
+        consistency.level.take_if(|level| self.is_implied_in_queue(*level));
         let mut result = self.write_here(shard, true, &consistency, call).await;
         if let Ok(reply) = &mut result
             && !pops

@@ -9,6 +9,7 @@ use super::reply::{Reached, Served};
 use super::state::Service;
 use crate::node::clock;
 use meridian_api::error::{Code, Outcome};
+use meridian_core::coordinator::QueueMajority;
 use meridian_core::id::{NodeId, ShardId};
 use meridian_core::node::{HomeState, Input, Level};
 use meridian_core::types::Refusal;
@@ -101,10 +102,27 @@ impl Service {
 
     /// Returns the level of a call that is confirmed.
     pub(super) fn reached_in_queue(&self, shard: ShardId) -> Reached {
-        let (own, region) = (self.peers.own(), &self.state.region);
-        let acks =
-            self.node.membership().reachable(own, region, shard, Level::Quorum, clock::mono_ms()).wanted;
-        Reached::Level { level: Level::Quorum, acks }
+        let (own, region, level) = (self.peers.own(), &self.state.region, self.queue_level());
+        let acks = self.node.membership().reachable(own, region, shard, level, clock::mono_ms()).wanted;
+        Reached::Level { level, acks }
+    }
+
+    /// True if the confirmation of a call stands for the level that it asks for.
+    pub(super) fn is_implied_in_queue(&self, level: Level) -> bool {
+        level == Level::RegionQuorum || level == self.queue_level()
+    }
+
+    /// Returns the level that every confirmation has, also one of a home that is leaving.
+    fn queue_level(&self) -> Level {
+        let is_regional = |majority: &QueueMajority| {
+            matches!(majority, QueueMajority::Within(_) | QueueMajority::Leaving(_))
+        };
+        let map = self.node.membership().map();
+        if map.is_some_and(|map| is_regional(&map.queues.majority)) {
+            Level::RegionQuorum
+        } else {
+            Level::Quorum
+        }
     }
 
     /// Has the home answer a call: by `here` if it is this node, and otherwise by a `frame`.

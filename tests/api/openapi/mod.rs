@@ -124,6 +124,9 @@ fn lose_nodes(session: &Session, cluster: &mut Cluster) {
         200 POST /v1/cluster/recover?accept_strong_loss=true
         200 POST /v1/cluster/leaders?order=n1
         200 GET /v1/cluster/leaders
+        200 POST /v1/cluster/queues?level=quorum&force=true
+        409 POST /v1/cluster/queues?region=none
+        200 GET /v1/cluster/queues
         200 POST /v1/cluster/members/n3/remove
         200 POST /v1/cluster/members/n3/add
         200 POST /v1/cluster/plan/commit?copies=1

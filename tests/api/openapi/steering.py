@@ -68,6 +68,9 @@ def aim(case, bucket, key, parameter):
         del case.headers[header]
     if case.path == "/v1/cluster/leaders" and case.method == "POST":
         case.query["order"] = "n1"
+    if case.path == "/v1/cluster/queues":
+        case.query.pop("region", None)
+        case.query.pop("level", None)
     if "lease" in case.query:
         case.query["lease"] = os.environ["LEASE"]
 

@@ -69,6 +69,8 @@ EnableStrong | - | 200 | POST /v1/cluster/strong/enable
 Leases | any-bucket | 204 | DELETE /v1/leases/1
 Leaders | monitor | 200 | GET /v1/cluster/leaders
 Leaders | - | 200 | POST /v1/cluster/leaders?order=auto
+Queues | monitor | 200 | GET /v1/cluster/queues
+Queues | - | 200 | POST /v1/cluster/queues
 AcceptLoss | - | 409 | POST /v1/cluster/accept-loss?dry_run=true
 Plan | - | 200 | POST /v1/cluster/plan?copies=2
 Plan | - | 200 | POST /v1/cluster/plan/commit?copies=2&dry_run=true

@@ -10,7 +10,8 @@ use meridian_core::codec::Encode as _;
 use meridian_core::context::{Context, Seen};
 use meridian_core::coordinator::{
     Ballot, BallotContent, ClusterCommand, ClusterMap, ClusterMember, CoordinatorMessage, Copies, Holders,
-    LeaderEntry, Lineage, MapStamp, NextHolders, Placement, Proposal, Role, Site, VoterId, VoterState,
+    LeaderEntry, Lineage, MapStamp, NextHolders, Placement, Proposal, QueueMajority, QueueRegion, QueueRules,
+    Role, Site, VoterId, VoterState,
 };
 use meridian_core::delta::{Change, Delta, Effect, SlotEnd, Spared};
 use meridian_core::delta_log::Rest;
@@ -452,11 +453,18 @@ pub fn messages() -> Vec<Message> {
     messages
 }
 
-fn promise_messages() -> [PromiseMessage; 5] {
-    let request =
-        PromiseRequest { run: ORIGINS[0], asked_ms: 300, holders_since: 2, deltas: 70_000, is_home: true };
+fn promise_messages() -> [PromiseMessage; 6] {
+    let request = PromiseRequest {
+        run: ORIGINS[0],
+        asked_ms: 300,
+        holders_since: 2,
+        majority_since: 3,
+        deltas: 70_000,
+        is_home: true,
+    };
     let contents = [
         PromiseContent::Ask,
+        PromiseContent::Want,
         PromiseContent::Promise { is_fit: true },
         PromiseContent::Redirect(NodeId(7)),
         PromiseContent::Release { successor: None },
@@ -509,6 +517,7 @@ fn cluster_map() -> ClusterMap {
         store: None,
         replaces: [].into(),
         leaders: Vec::new(),
+        queues: QueueRules::default(),
         removed_ms: 0,
     }
 }
@@ -538,10 +547,16 @@ fn map_with_store() -> ClusterMap {
     ClusterMap { store: Some(strong::LINEAGE), replaces, ..map_with_placement() }
 }
 
-/// Returns a map with an order of leaders, a witness and the time of a removal.
+/// Returns a map with an order of leaders, a witness, the time of a removal and a region of queues.
 fn map_with_leaders() -> ClusterMap {
     let mut map = ClusterMap { leaders: leaders(), removed_ms: 1 << 41, ..map_with_store() };
     map.members.values_mut().for_each(|member| member.is_witness = member.role == Role::Gateway);
+    map.queues = QueueRules {
+        wanted: Some(QueueRegion { name: "us".into(), counts_alone: true }),
+        majority: QueueMajority::Leaving("eu".into()),
+        since: 7,
+        copied: [ShardId(3)].into(),
+    };
     map
 }
 
@@ -597,6 +612,12 @@ pub fn coordinator_messages() -> Vec<CoordinatorMessage> {
         ClusterCommand::Filled { node, shards: [ShardId(0), ShardId(300)].into(), epoch: 300 },
         ClusterCommand::Leave { node },
         ClusterCommand::Leaders(leaders()),
+        ClusterCommand::Queues { wanted: map_with_leaders().queues.wanted, is_forced: true },
+        ClusterCommand::QueuesCopied {
+            copied: [ShardId(3)].into(),
+            shards: ShardCount::new(8).expect("a count"),
+            since: 7,
+        },
         ClusterCommand::EnableStrong,
     ];
     let maps = [map, map_with_placement(), map_with_store(), map_with_leaders()];

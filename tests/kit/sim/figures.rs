@@ -53,6 +53,8 @@ pub struct Figures {
     pub redis_times: u64,
     /// Requests to a queue database that a majority has confirmed.
     pub queue_answers: u64,
+    /// Those of them that needed the majority of a region.
+    pub queue_answers_in_region: u64,
     /// Answers that came from another home than the one before.
     pub queue_homes: u64,
     /// Hashes and sets whose stored counts were compared with their rows.
@@ -131,6 +133,7 @@ impl Figures {
         self.redis_flushes += other.redis_flushes;
         self.redis_times += other.redis_times;
         self.queue_answers += other.queue_answers;
+        self.queue_answers_in_region += other.queue_answers_in_region;
         self.queue_homes += other.queue_homes;
         self.counted += other.counted;
         self.upgrades += other.upgrades;
@@ -197,7 +200,11 @@ impl fmt::Display for Figures {
             "{} flushes, {} kept times, {} counts; ",
             self.redis_flushes, self.redis_times, self.counted
         )?;
-        write!(f, "queue database: {} answers, {} homes; ", self.queue_answers, self.queue_homes)?;
+        write!(
+            f,
+            "queue database: {} answers, {} in a region, {} homes; ",
+            self.queue_answers, self.queue_answers_in_region, self.queue_homes
+        )?;
         write!(f, "{messages} messages, {dropped} lost; {faults} faults, {replaced} disks replaced; ")?;
         write!(f, "{full} crashes by full disks, {refused} writes refused by nearly full disks; ")?;
         write!(

@@ -4,10 +4,11 @@
 use super::admin::{self, AdminClient, view};
 use super::args::{flag, names, one};
 use super::terminal::{Format, escape, on_one_line};
-use super::{CliError, Environment, leaders, plan, status};
+use super::{CliError, Environment, leaders, plan, queue_region, status};
 use crate::config::label;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use meridian_api::leaders::LEADERS;
+use meridian_api::queues::QUEUES;
 use meridian_api::{kv, strong};
 use meridian_client::Method;
 use meridian_client::cluster::{Cluster, Convergence, MembersChange, ShardPlan};
@@ -81,7 +82,7 @@ pub(super) fn command() -> Command {
         .arg_required_else_help(true)
         .subcommands([status::command(), convergence].map(admin::with_arguments))
         .subcommands(
-            [remove, add, recover(), accept_loss(), enable_strong(), leaders::command(), plan, commit, cancel]
+            [remove, add, recover(), accept_loss(), enable_strong(), leaders::command(), queue_region::command(), plan, commit, cancel]
                 .map(with_change_arguments),
         )
         .after_help("Examples:\n  meridian cluster status\n  meridian cluster convergence --endpoint http://127.0.0.1:7482")
@@ -117,7 +118,8 @@ fn with_change_arguments(command: Command) -> Command {
 pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
     let (verb, matches) = matches.subcommand().expect("clap requires one");
     let shows_leaders = verb == "leaders" && leaders::order(matches).is_none();
-    if !matches!(verb, "status" | "convergence") && !shows_leaders {
+    let shows_queues = verb == "queues" && queue_region::change_path(matches).is_none();
+    if !matches!(verb, "status" | "convergence") && !shows_leaders && !shows_queues {
         if matches!(verb, "remove" | "add") {
             check_names(matches, &environment).await?;
         }
@@ -130,9 +132,14 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     if verb == "status" {
         return show_status(matches, &node, environment).await;
     }
-    if shows_leaders {
-        let body = node.send(Method::GET, LEADERS).await?;
-        let (text, is_json) = (leaders::describe(&view(&body)?), environment.format(matches) == Format::Json);
+    if shows_leaders || shows_queues {
+        let body = node.send(Method::GET, if shows_leaders { LEADERS } else { QUEUES }).await?;
+        let text = if shows_leaders {
+            leaders::describe(&view(&body)?)
+        } else {
+            queue_region::describe(&view(&body)?)
+        };
+        let is_json = environment.format(matches) == Format::Json;
         return environment.write(if is_json { as_given(&body) } else { text }).map(drop);
     }
     let body = node.send(Method::GET, "/v1/cluster/convergence").await?;
@@ -282,6 +289,7 @@ fn change_paths(verb: &str, matches: &ArgMatches) -> Vec<String> {
         "commit" | "cancel" => format!("/v1/cluster/plan/{verb}"),
         "enable-strong" => strong::ENABLE.into(),
         "leaders" => kv::with_parameter(LEADERS, "order", &leaders::order(matches).unwrap_or_default()),
+        "queues" => return Vec::from_iter(queue_region::change_path(matches)),
         "recover" if flag(matches, "accept-strong-loss") => {
             kv::with_parameter("/v1/cluster/recover", strong::ACCEPT_LOSS, "true")
         }

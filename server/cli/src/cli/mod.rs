@@ -25,6 +25,7 @@ mod list;
 mod lock;
 mod plan;
 mod queue;
+mod queue_region;
 mod status;
 mod table;
 mod terminal;

@@ -7,6 +7,7 @@ use super::version::{self, VersionField};
 use clap::builder::styling::AnsiColor;
 use clap::{Arg, ArgAction, Command};
 use meridian_api::leaders::Leaders;
+use meridian_api::queues::QueueDatabases;
 use meridian_client::cluster::{Cluster, Member, NodeStatus, Role};
 use serde::Deserialize;
 
@@ -24,12 +25,14 @@ impl Warnings {
     }
 }
 
-/// The strong keys and their leaders in a status. Nodes of earlier releases lack one or both.
+/// The strong keys, their leaders and the queue databases in a status. Earlier releases lack some.
 #[derive(Deserialize)]
 pub(super) struct StrongField {
     strong: Option<Strong>,
     #[serde(default)]
     leaders: Leaders,
+    #[serde(default)]
+    queues: QueueDatabases,
 }
 
 #[derive(Deserialize)]
@@ -81,6 +84,9 @@ pub(super) fn describe(
     }
     head += &format!("data: {}\n", view.placement);
     head += &strong.lines(view);
+    if strong.queues.region.is_some() || strong.queues.changing.is_some() || !strong.queues.homes.is_empty() {
+        head += &super::queue_region::describe(&strong.queues);
+    }
     head += &version::describe(version);
     head += if view.healthy { "healthy\n" } else { "not healthy:\n" };
     view.problems.iter().for_each(|problem| head += &format!("- {problem}\n"));

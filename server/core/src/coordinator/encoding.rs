@@ -4,8 +4,9 @@ use super::holders::{Copies, Holders, NextHolders, Placement};
 use super::map::{ClusterMap, Lineage, REMOVED_MAX, REPLACED_MAX, SITE_BYTES_MAX};
 use super::member::{ClusterMember, MEMBERS_MAX, Role, Site, VoterId};
 use super::order::{LEADERS_MAX, LeaderEntry};
+use super::queues::{QueueMajority, QueueRegion, QueueRules};
 use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::id::{NodeId, OriginId, SEQ_MAX};
+use crate::id::{NodeId, OriginId, SEQ_MAX, ShardId};
 use crate::name::ShardCount;
 use crate::round::Round;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -55,6 +56,22 @@ pub(super) fn site_name(input: &mut Reader<'_>) -> Result<String, DecodeError> {
         return Err(DecodeError::Invalid("site: name too long"));
     }
     Ok(name.into())
+}
+
+/// Writes some shards.
+pub(super) fn put_shards(out: &mut Vec<u8>, shards: &BTreeSet<ShardId>) {
+    codec::put_varint(out, shards.len() as u64);
+    shards.iter().for_each(|shard| out.extend(shard.0.to_be_bytes()));
+}
+
+/// Reads some shards.
+pub(super) fn shards(input: &mut Reader<'_>) -> Result<BTreeSet<ShardId>, DecodeError> {
+    let mut shards = Vec::new();
+    for _ in 0..input.count(2)? {
+        shards.push(ShardId(u16::from_be_bytes(input.array()?)));
+    }
+    codec::ascending(&shards, |shard| *shard, "shards ascend")?;
+    Ok(shards.into_iter().collect())
 }
 
 impl Encode for VoterId {
@@ -115,6 +132,7 @@ impl Encode for ClusterMap {
         codec::put_varint(out, self.epoch);
         put_leaders(out, &self.leaders);
         codec::put_varint(out, self.rank);
+        put_queues(out, &self.queues);
         codec::put_varint(out, self.members.len() as u64);
         for (node, member) in &self.members {
             put_node(out, *node);
@@ -136,6 +154,7 @@ impl Encode for ClusterMap {
         let epoch = counted(input)?;
         let leaders = leaders(input)?;
         let rank = counted(input)?;
+        let queues = queues(input)?;
         let mut members = Vec::new();
         for _ in 0..input.count(MEMBER_BYTES_MIN)? {
             members.push((node(input)?, ClusterMember::decode(input)?));
@@ -163,6 +182,7 @@ impl Encode for ClusterMap {
             store,
             replaces,
             leaders,
+            queues,
         };
         if map.voters().next().is_none() || map.members.len() > MEMBERS_MAX || map.removed.len() > REMOVED_MAX
         {
@@ -212,6 +232,53 @@ fn leaders(input: &mut Reader<'_>) -> Result<Vec<LeaderEntry>, DecodeError> {
         return Ok(Vec::new());
     }
     Some(leader_entries(input)?).filter(|all| !all.is_empty()).ok_or(DecodeError::Invalid("map: no leaders"))
+}
+
+impl Encode for QueueRegion {
+    fn encode(&self, out: &mut Vec<u8>) {
+        codec::put_bytes(out, self.name.as_bytes());
+        out.push(self.counts_alone.into());
+    }
+
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(QueueRegion { name: site_name(input)?, counts_alone: input.flag()? })
+    }
+}
+
+/// Writes the rules of the queue databases. A map without any has the bytes of format 9.
+fn put_queues(out: &mut Vec<u8>, rules: &QueueRules) {
+    if *rules == QueueRules::default() {
+        return;
+    }
+    out.extend(codec::MARK);
+    codec::put_option(out, rules.wanted.as_ref(), |out, region| region.encode(out));
+    out.push(match rules.majority {
+        QueueMajority::All => 0,
+        QueueMajority::Entering(_) => 1,
+        QueueMajority::Within(_) => 2,
+        QueueMajority::Leaving(_) => 3,
+    });
+    if let Some(name) = rules.majority.region() {
+        codec::put_bytes(out, name.as_bytes());
+    }
+    codec::put_varint(out, rules.since);
+    put_shards(out, &rules.copied);
+}
+
+fn queues(input: &mut Reader<'_>) -> Result<QueueRules, DecodeError> {
+    if !input.mark() {
+        return Ok(QueueRules::default());
+    }
+    let wanted = input.option(QueueRegion::decode)?;
+    let majority = match input.u8()? {
+        0 => QueueMajority::All,
+        1 => QueueMajority::Entering(site_name(input)?),
+        2 => QueueMajority::Within(site_name(input)?),
+        3 => QueueMajority::Leaving(site_name(input)?),
+        tag => return Err(DecodeError::Tag { what: "majority of the queue databases", tag }),
+    };
+    let rules = QueueRules { wanted, majority, since: counted(input)?, copied: shards(input)? };
+    Some(rules).filter(|rules| *rules != QueueRules::default()).ok_or(DecodeError::Invalid("map: no rules"))
 }
 
 /// Writes the stores of a map. One without any has the bytes of format 8.

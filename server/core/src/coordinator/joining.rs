@@ -8,7 +8,8 @@
 //! Two clusters whose operators have both changed the members do not give way to each other. A
 //! recovery in one of them decides which members stay.
 
-use super::map::{ClusterCommand, ClusterError, ClusterMap, Lineage};
+use super::error::ClusterError;
+use super::map::{ClusterCommand, ClusterMap, Lineage};
 use super::member::ClusterMember;
 use super::rounds::AcceptedRound;
 use super::{Coordinator, CoordinatorMessage, CopyFacts, Role, VoterId, VoterState, voters};
@@ -172,7 +173,7 @@ impl Coordinator {
             && let Ok(Some(_)) = self.durable.map.after(&admit)
         {
             self.propose(now_ms, admit);
-        } else if let Some(command) = first {
+        } else if let Some(command) = first.or_else(|| self.queues_copied.clone()) {
             self.propose(now_ms, command);
         } else if !self.filled.0.is_empty() {
             let (shards, epoch) = self.filled.clone();
@@ -203,7 +204,8 @@ impl Coordinator {
         if command == ClusterCommand::EnableStrong && !self.can_enable_store() {
             return self.effects.answers.push((id, Err(ClusterError::MemberAway)));
         }
-        if matches!(command, ClusterCommand::Leaders(_)) && !self.is_switched {
+        if matches!(command, ClusterCommand::Leaders(_) | ClusterCommand::Queues { .. }) && !self.is_switched
+        {
             return self.effects.answers.push((id, Err(ClusterError::NotSwitched)));
         }
         let until_ms = now_ms + self.config.command_ms;

@@ -1,7 +1,8 @@
 //! The leader: proposes maps, one after the other, and commits them.
 
+use super::error::ClusterError;
 use super::gateways::AbsentGateways;
-use super::map::{ClusterCommand, ClusterError, ClusterMap};
+use super::map::{ClusterCommand, ClusterMap};
 use super::office::{Leadership, Office, VoterAnswer};
 use super::rounds::AcceptedRound;
 use super::{BallotContent, Coordinator, MapStamp, Proposal, VoterId, voters};

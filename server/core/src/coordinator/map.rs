@@ -2,9 +2,11 @@
 //!
 //! Maps with the same lineage and epoch have equal bytes. A map never has intermediate states.
 
+use super::error::ClusterError;
 use super::holders::{Copies, Placement};
 use super::member::{ClusterMember, MEMBERS_MAX, Role, VoterId};
 use super::order::{LAST_PLACE, LEADERS_MAX, LeaderEntry};
+use super::queues::{QueueRegion, QueueRules};
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::name::ShardCount;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -74,6 +76,8 @@ pub struct ClusterMap {
     pub replaces: BTreeSet<Lineage>,
     /// The order of leaders; empty if the voters choose by themselves.
     pub leaders: Vec<LeaderEntry>,
+    /// The region and the majority of the queue databases.
+    pub queues: QueueRules,
 }
 
 /// A change of the cluster map. Repeating a command changes nothing.
@@ -121,6 +125,22 @@ pub enum ClusterCommand {
     EnableStrong,
     /// Sets the order of leaders. Only proposed after the version switch.
     Leaders(Vec<LeaderEntry>),
+    /// Sets the region of the queue databases. Only proposed after the version switch.
+    Queues {
+        /// The region; `None` for any.
+        wanted: Option<QueueRegion>,
+        /// True if the writes that only the present majority has are given up.
+        is_forced: bool,
+    },
+    /// Says that homes have copied their queue databases to both majorities. Each sends this itself.
+    QueuesCopied {
+        /// The shards of these databases.
+        copied: BTreeSet<ShardId>,
+        /// Number of shards of the cluster.
+        shards: ShardCount,
+        /// The epoch at which the change began.
+        since: u64,
+    },
     /// Says that a node has some shards completely. Each next holder sends this by itself.
     Filled {
         /// The node.
@@ -144,79 +164,11 @@ impl ClusterCommand {
             ClusterCommand::Place { .. }
             | ClusterCommand::Cancel
             | ClusterCommand::EnableStrong
+            | ClusterCommand::Queues { .. }
+            | ClusterCommand::QueuesCopied { .. }
             | ClusterCommand::Leaders(_) => None,
         }
     }
-}
-
-/// The reason why the cluster map is not changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ClusterError {
-    /// The node was removed.
-    #[error("the node was removed from the cluster: add it again first")]
-    Removed,
-    /// The node has joined, or was removed, after the epoch of the command.
-    #[error("the members have changed since then: check them and repeat the command")]
-    EpochPassed,
-    /// The data nodes or the holders of shards have changed after the epoch of the plan.
-    #[error(
-        "the members or their shards have changed since the plan was made: make a new plan. If shards are \
-         moving, wait until they have moved, or stop them with `meridian cluster cancel`"
-    )]
-    PlanPassed,
-    /// The cluster has the maximum number of members.
-    #[error("a cluster has at most {MEMBERS_MAX} members")]
-    Full,
-    /// No other member holds data, or some shard.
-    #[error(
-        "the only member that holds some of the data cannot be removed: empty it first with `meridian cluster \
-         commit --remove NAME`, or if its disk is lost, start a node with the same name on an empty one"
-    )]
-    OnlyHolder,
-    /// A shard needs at least one copy.
-    #[error("a shard needs at least one copy, and a cluster has at most {MEMBERS_MAX} members")]
-    Copies,
-    /// The node is the only voter. The leader removes it after another member has become a voter.
-    #[error(
-        "the only voter cannot be removed: start another member first, or recover the cluster on \
-         another member if the voter is lost"
-    )]
-    OnlyVoter,
-    /// No leader has carried out the command in time. It may still do so.
-    #[error(
-        "no coordinator answered in time: the change may still happen, so repeat the command; if most \
-         voters are lost for good, run `meridian cluster recover` first"
-    )]
-    NoCoordinator,
-    /// A majority of the voters can be reached, and there is no other cluster.
-    #[error("a majority of the voters is connected, or was a few seconds ago: a recovery is not needed")]
-    NotLost,
-    /// A member is not connected.
-    #[error(
-        "strong keys can be enabled only while every member is connected: `meridian cluster status` names \
-         the members that are missing"
-    )]
-    MemberAway,
-    /// An order of leaders is too long, or names something that has no data node.
-    #[error("the order of leaders takes up to {LEADERS_MAX} data nodes, or regions that have one")]
-    NoLeaders,
-    /// The command needs the version switch.
-    #[error(
-        "this needs data format 10: `meridian cluster status` names the nodes for which the switch waits"
-    )]
-    NotSwitched,
-    /// A gateway is a voter, and cannot keep a copy of the store.
-    #[error("a gateway is still a voter: repeat the command when a data node has taken its place")]
-    GatewayVotes,
-    /// The recovery involves a strong store, and has no consent.
-    #[error(
-        "a recovery may lose writes of strong keys, and grant a lock twice if other voters still run: make \
-         sure that they are gone, and run `meridian cluster recover --accept-strong-loss`"
-    )]
-    StrongLoss,
-    /// A connected member has a newer copy of the strong store.
-    #[error("a connected member has a newer copy of the strong keys: recover the cluster on that node")]
-    NewerCopy(NodeId),
 }
 
 impl ClusterMap {
@@ -235,6 +187,7 @@ impl ClusterMap {
             store: None,
             replaces: BTreeSet::new(),
             leaders: Vec::new(),
+            queues: QueueRules::default(),
         }
     }
 
@@ -294,6 +247,7 @@ impl ClusterMap {
                 if shards.shards().any(|shard| self.holders_since(shard) > *if_epoch) {
                     return Err(ClusterError::PlanPassed);
                 }
+                next.check_queue_holders()?;
                 next.rank = next.rank.max(1);
             }
             ClusterCommand::Cancel => {
@@ -305,18 +259,27 @@ impl ClusterMap {
             ClusterCommand::EnableStrong => next.enable_store()?,
             ClusterCommand::Leaders(entries) if *entries == self.leaders => return Ok(None),
             ClusterCommand::Leaders(entries) => next.name_leaders(entries)?,
+            ClusterCommand::Queues { .. } | ClusterCommand::QueuesCopied { .. } => {
+                return self.after_queues(command);
+            }
             ClusterCommand::Filled { node, shards, epoch } => {
                 if !next.fill(*node, shards, *epoch) {
                     return Ok(None);
                 }
             }
         }
-        if next.members.len() > MEMBERS_MAX {
+        next.checked().map(Some)
+    }
+
+    /// Returns the map after a change of its members or holders, if it is possible.
+    fn checked(mut self) -> Result<ClusterMap, ClusterError> {
+        self.keep_queues_held();
+        if self.members.len() > MEMBERS_MAX {
             Err(ClusterError::Full)
-        } else if next.voters().next().is_none() {
+        } else if self.voters().next().is_none() {
             Err(ClusterError::OnlyVoter)
         } else {
-            Ok(Some(next))
+            Ok(self)
         }
     }
 

@@ -5,11 +5,10 @@ use super::holders::Copies;
 use super::map::{ClusterCommand, ClusterMap, Lineage};
 use super::member::{ClusterMember, VoterId};
 use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::id::{NodeId, ShardId};
+use crate::id::NodeId;
 use crate::name::ShardCount;
 use crate::round::Round;
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -154,6 +153,8 @@ const FILLED: u8 = 6;
 const LEAVE: u8 = 7;
 const ENABLE_STRONG: u8 = 8;
 const LEADERS: u8 = 9;
+const QUEUES: u8 = 10;
+const QUEUES_COPIED: u8 = 11;
 
 const ASK_VOTE: u8 = 1;
 const VOTE: u8 = 2;
@@ -258,11 +259,21 @@ impl Encode for ClusterCommand {
                 out.push(LEADERS);
                 codec::put_list(out, entries);
             }
+            ClusterCommand::Queues { wanted, is_forced } => {
+                out.extend([QUEUES, u8::from(*is_forced)]);
+                codec::put_option(out, wanted.as_ref(), |out, region| region.encode(out));
+            }
+            ClusterCommand::QueuesCopied { copied, shards, since } => {
+                out.push(QUEUES_COPIED);
+                encoding::put_shards(out, copied);
+                codec::put_varint(out, u64::from(shards.get()));
+                codec::put_varint(out, *since);
+            }
             ClusterCommand::Cancel => out.push(CANCEL),
             ClusterCommand::EnableStrong => out.push(ENABLE_STRONG),
             ClusterCommand::Filled { node, shards, epoch } => {
                 begin(FILLED, node);
-                put_shards(out, shards);
+                encoding::put_shards(out, shards);
                 codec::put_varint(out, *epoch);
             }
         }
@@ -285,15 +296,21 @@ impl Encode for ClusterCommand {
             }),
             PLACE => {
                 let copies = Copies::decode(input)?;
-                let shards = u16::try_from(input.varint()?).ok().and_then(ShardCount::new);
-                let shards = shards.ok_or(DecodeError::Invalid("command: number of shards"))?;
+                let shards = shard_count(input)?;
                 Ok(ClusterCommand::Place { copies, shards, if_epoch: encoding::counted(input)? })
             }
             LEADERS => encoding::leader_entries(input).map(ClusterCommand::Leaders),
+            QUEUES => {
+                Ok(ClusterCommand::Queues { is_forced: input.flag()?, wanted: input.option(Encode::decode)? })
+            }
+            QUEUES_COPIED => {
+                let (copied, shards) = (encoding::shards(input)?, shard_count(input)?);
+                Ok(ClusterCommand::QueuesCopied { copied, shards, since: encoding::counted(input)? })
+            }
             CANCEL => Ok(ClusterCommand::Cancel),
             ENABLE_STRONG => Ok(ClusterCommand::EnableStrong),
             FILLED => {
-                let (node, shards) = (encoding::node(input)?, shards(input)?);
+                let (node, shards) = (encoding::node(input)?, encoding::shards(input)?);
                 Ok(ClusterCommand::Filled { node, shards, epoch: encoding::counted(input)? })
             }
             tag => Err(DecodeError::Tag { what: "cluster command", tag }),
@@ -301,20 +318,11 @@ impl Encode for ClusterCommand {
     }
 }
 
-/// Writes some shards.
-pub(super) fn put_shards(out: &mut Vec<u8>, shards: &BTreeSet<ShardId>) {
-    codec::put_varint(out, shards.len() as u64);
-    shards.iter().for_each(|shard| out.extend(shard.0.to_be_bytes()));
-}
-
-/// Reads some shards.
-pub(super) fn shards(input: &mut Reader<'_>) -> Result<BTreeSet<ShardId>, DecodeError> {
-    let mut shards = Vec::new();
-    for _ in 0..input.count(2)? {
-        shards.push(ShardId(u16::from_be_bytes(input.array()?)));
-    }
-    codec::ascending(&shards, |shard| *shard, "shards ascend")?;
-    Ok(shards.into_iter().collect())
+fn shard_count(input: &mut Reader<'_>) -> Result<ShardCount, DecodeError> {
+    u16::try_from(input.varint()?)
+        .ok()
+        .and_then(ShardCount::new)
+        .ok_or(DecodeError::Invalid("command: number of shards"))
 }
 
 impl Encode for Ballot {

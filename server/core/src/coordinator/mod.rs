@@ -21,8 +21,11 @@
 mod member;
 mod config;
 mod holders;
-mod map;
 mod order;
+mod queues;
+mod error;
+mod map;
+mod queue_region;
 mod placement;
 mod encoding;
 mod message;
@@ -52,15 +55,17 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 pub use config::CoordinatorConfig;
+pub use error::ClusterError;
 pub use holders::{Copies, Holders, NextHolders, Placement};
 use joining::{PendingCommand, Rival};
-pub use map::{ClusterCommand, ClusterError, ClusterMap, Lineage};
+pub use map::{ClusterCommand, ClusterMap, Lineage};
 pub use member::{ClusterMember, MEMBERS_MAX, Role, Site, VoterId};
 pub use message::{Ballot, BallotContent, CoordinatorMessage, MapStamp, Proposal};
 use office::Office;
 pub use order::{LEADERS_MAX, LeaderEntry};
 use peer_history::PeerHistory;
 pub use preference::Obstacle;
+pub use queues::{QueueMajority, QueueRegion, QueueRules};
 pub(crate) use recovery::StoreRecovery;
 pub(crate) use rounds::AcceptedRound;
 pub(crate) use rounds::CopyFacts;
@@ -114,6 +119,8 @@ pub(crate) struct Coordinator {
     commands: BTreeMap<RequestId, PendingCommand>,
     /// The shards that move to this node and are complete here, and the epoch at which they were.
     filled: (BTreeSet<ShardId>, u64),
+    /// The news that this node has been the home of queue databases during a change.
+    queues_copied: Option<ClusterCommand>,
     effects: Effects,
 }
 
@@ -248,6 +255,7 @@ impl Coordinator {
             told: (0, None),
             commands: BTreeMap::new(),
             filled: (BTreeSet::new(), 0),
+            queues_copied: None,
             effects: Effects { is_changed, has_new_map: true, ..Effects::default() },
         })
     }
@@ -318,6 +326,11 @@ impl Coordinator {
     /// Takes note that this node has everything of a shard, or does not hold it any more.
     pub(crate) fn end_new_copy(&mut self, shard: ShardId) {
         self.effects.is_changed |= self.durable.new_copies.remove(&shard);
+    }
+
+    /// Takes the [`ClusterCommand::QueuesCopied`] to propose, if there is one.
+    pub(crate) fn set_queues_copied(&mut self, command: Option<ClusterCommand>) {
+        self.queues_copied = command;
     }
 
     /// Takes the shards that move to this node and are complete here now.
@@ -448,7 +461,7 @@ impl Encode for VoterState {
         self.map.encode(out);
         codec::put_varint(out, self.complete_at);
         out.push(u8::from(self.is_returning));
-        message::put_shards(out, &self.new_copies);
+        encoding::put_shards(out, &self.new_copies);
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -462,7 +475,7 @@ impl Encode for VoterState {
             map: ClusterMap::decode(input)?,
             complete_at: encoding::counted(input)?,
             is_returning: encoding::flag(input, "returning")?,
-            new_copies: message::shards(input)?,
+            new_copies: encoding::shards(input)?,
         })
     }
 }

@@ -5,7 +5,8 @@
 //! store's revision jumps to the wall time in microseconds. So fencing tokens go on rising,
 //! although the lost voters may have issued any number of them.
 
-use super::map::{ClusterError, ClusterMap, REPLACED_MAX};
+use super::error::ClusterError;
+use super::map::{ClusterMap, REPLACED_MAX};
 use super::member::ClusterMember;
 use super::rounds::AcceptedRound;
 use super::{Coordinator, VoterState};

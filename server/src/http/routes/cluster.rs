@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use meridian_api::error::Code;
 use meridian_api::leaders::{AUTO, REGION};
 use meridian_api::{input, strong};
-use meridian_core::coordinator::{Copies, LEADERS_MAX, MEMBERS_MAX};
+use meridian_core::coordinator::{Copies, LEADERS_MAX, MEMBERS_MAX, QueueRegion};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -111,6 +111,44 @@ pub(in crate::http) async fn leaders(
             Ok(json(&service.name_leaders(caller, &order, parameters.flag("dry_run")?).await?))
         }
         _ => Err(ApiError::method("GET, HEAD, POST")),
+    }
+}
+
+/// Shows or sets the region and the level of the queue databases.
+pub(in crate::http) async fn queues(
+    exchange: &Exchange<'_>,
+    body: &mut Incoming,
+) -> Result<Answer, ApiError> {
+    let Exchange { service, caller, .. } = exchange;
+    match exchange.parts.method {
+        Method::GET | Method::HEAD => {
+            exchange.parameters(&[])?;
+            Ok(json(&service.queues(caller).await?))
+        }
+        Method::POST => {
+            let mut parameters =
+                check_change(exchange, body, &["region", "level", "force", "dry_run"]).await?;
+            let wanted = queue_region(&mut parameters)?;
+            let (is_forced, is_dry_run) = (parameters.flag("force")?, parameters.flag("dry_run")?);
+            Ok(json(&service.place_queues(caller, wanted, is_forced, is_dry_run).await?))
+        }
+        _ => Err(ApiError::method("GET, HEAD, POST")),
+    }
+}
+
+/// Takes the parameters `region` and `level`.
+fn queue_region(parameters: &mut Parameters) -> Result<Option<QueueRegion>, ApiError> {
+    let level = parameters.text("level")?.map(|level| level.trim().to_ascii_lowercase().replace('-', "_"));
+    let counts_alone = match level.as_deref() {
+        None | Some("quorum") => false,
+        Some("region_quorum") => true,
+        Some(_) => return Err(invalid("`level` must be quorum or region_quorum")),
+    };
+    match parameters.text("region")?.map(|name| label(&name)) {
+        None if counts_alone => Err(invalid("the level region_quorum needs a `region`")),
+        None => Ok(None),
+        Some(None) => Err(invalid("`region` must be the name of a region, like eu")),
+        Some(Some(name)) => Ok(Some(QueueRegion { name, counts_alone })),
     }
 }
 

@@ -45,7 +45,7 @@ impl Service {
         Ok(MembersChange { epoch: changed.map_err(|error| refusal_in(&map, error))?, effect })
     }
 
-    fn check_switched(&self) -> Result<(), ServiceError> {
+    pub(super) fn check_switched(&self) -> Result<(), ServiceError> {
         let is_switched = self.node.membership().version().is_switched();
         is_switched.then_some(()).ok_or_else(|| refusal(ClusterError::NotSwitched))
     }

@@ -6,6 +6,7 @@ mod inspect;
 mod members;
 mod strong;
 mod leaders;
+mod queues;
 mod placement;
 mod health;
 mod limits;

@@ -332,6 +332,7 @@ mod tests {
             store: None,
             replaces: [].into(),
             leaders: Vec::new(),
+            queues: meridian_core::coordinator::QueueRules::default(),
             removed_ms: 0,
             placement: Some(Placement {
                 copies: Copies::anywhere(1),

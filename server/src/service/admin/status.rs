@@ -3,7 +3,7 @@
 use super::placement::{self, copies_text, moving, shards_text};
 use super::strong::{self, StrongStatus};
 use super::survey::{Survey, node};
-use super::{advice, leaders};
+use super::{advice, leaders, queues};
 use crate::auth::{Caller, Right};
 use crate::metrics;
 use crate::peers::NO_ANSWER;
@@ -11,6 +11,7 @@ use crate::service::error::ServiceError;
 use crate::service::state::Service;
 use meridian_api::cluster::{Cluster, ClusterVersion, Member, Role, ShardHolders};
 use meridian_api::leaders::Leaders;
+use meridian_api::queues::QueueDatabases;
 use meridian_core::health::short_shards;
 use meridian_core::id::NodeId;
 use serde::Serialize;
@@ -30,6 +31,7 @@ pub(crate) struct StatusReply {
     version: ClusterVersion,
     strong: StrongStatus,
     leaders: Leaders,
+    queues: QueueDatabases,
 }
 
 impl Service {
@@ -57,6 +59,7 @@ impl Service {
         let version = version(self, &survey.members);
         let strong = strong::status(&survey);
         let leaders = leaders::view(&survey);
+        let queues = queues::view(&survey);
         let cluster = Cluster {
             cluster: self.peers.cluster().to_string(),
             node: survey.name(self.peers.own()),
@@ -71,7 +74,7 @@ impl Service {
             problems,
             members: survey.members,
         };
-        Ok(StatusReply { cluster, url: None, warnings, version, strong, leaders })
+        Ok(StatusReply { cluster, url: None, warnings, version, strong, leaders, queues })
     }
 
     /// Returns all metrics as text. Those that count replicas are computed only now.

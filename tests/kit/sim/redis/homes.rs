@@ -4,11 +4,13 @@
 //! - A task whose push was answered stays until a client takes it.
 //! - No number is given to two clients, and no lock.
 //! - No replica shows half a script: each task is in two lists.
+//! - A consumer group delivers an entry once, and keeps it pending until it is acknowledged.
+//! - All that holds while an operator changes the region and the level.
 //! - When the faults have ended, clients are answered again.
 
 use super::super::plan::{FaultKind, SECOND};
-use super::{Simulation, command_in};
-use meridian_core::coordinator::Lineage;
+use super::{Simulation, command_in, node_id};
+use meridian_core::coordinator::{ClusterCommand, Lineage, QueueRegion};
 use meridian_core::id::{Dot, ShardId};
 use meridian_core::name::Bucket;
 use meridian_core::node::{HomeState, Input, Output, Tenure};
@@ -39,8 +41,11 @@ pub(super) struct QueueClients {
     /// Number of tasks and of locks that clients have asked for.
     asked: u64,
     /// The tasks whose push was answered, and those that were taken.
-    owed: BTreeMap<u64, (Lineage, Dot)>,
+    owed: BTreeMap<u64, (Era, Dot)>,
     taken: BTreeSet<u64>,
+    /// The entries that the group has delivered, and those that were acknowledged.
+    delivered: BTreeMap<Vec<u8>, Era>,
+    acknowledged: BTreeSet<Vec<u8>>,
     /// The numbers that clients have got.
     numbers: BTreeMap<i64, Era>,
     /// The holder of the lock, and the time of its request.
@@ -76,6 +81,8 @@ enum RequestResult {
     Locked(u64, u64),
     /// A task that the read lacks.
     Read(Option<u64>),
+    /// The id of the entry that the group has delivered, and a delivered one that is not pending.
+    Delivered(Vec<u8>, Option<Vec<u8>>),
 }
 
 impl Simulation {
@@ -89,6 +96,9 @@ impl Simulation {
         if self.rng.redis.random_ratio(1, 10) {
             self.enqueue(at, Input::WantHome(shard));
         }
+        if !self.is_ending && self.rng.redis.random_ratio(1, 400) {
+            self.place_queues(at);
+        }
         let machine = &self.machines[at];
         let tenure = self.redis.homes.tenures.get(&(at, machine.run)).copied().unwrap_or_default();
         let admits = tenure.admits(machine.clock.now(self.now_us).mono_ms);
@@ -98,10 +108,11 @@ impl Simulation {
         let Some(tasks) = self.read_tasks(at)?.filter(|_| admits) else { return Ok(()) };
         let home = (at, self.machines[at].run, tenure.id);
         let era = Era { lineage: self.redis.homes.lineages[&home], ..self.era(at) };
-        let result = match self.rng.redis.random_range(0..8) {
+        let result = match self.rng.redis.random_range(0..10) {
             0..3 if tasks.len() < TASKS_MAX => self.push_task(at)?,
             0..5 => self.take_task(at, tasks.first().copied())?,
             5 => self.use_lock(at)?,
+            6..8 => self.use_group(at, era)?,
             _ => Some(RequestResult::Read(self.lacking_task(at, era, &tasks))),
         };
         let machine = &self.machines[at];
@@ -141,6 +152,43 @@ impl Simulation {
         }
         self.redis.homes.is_trying = false;
         Ok(())
+    }
+
+    /// Asks for homes in the region of a node, or anywhere.
+    fn place_queues(&mut self, at: usize) {
+        let member = self.machines[at].map().members.get(&node_id(at));
+        let choice = self.rng.redis.random_range(0..6);
+        let wanted = member
+            .filter(|_| choice > 0)
+            .map(|it| QueueRegion { name: it.site.region.clone(), counts_alone: choice > 1 });
+        let id = self.next_id();
+        self.enqueue(at, Input::Command { id, command: ClusterCommand::Queues { wanted, is_forced: false } });
+    }
+
+    /// Adds an entry and has one delivered. Then claims or acknowledges the oldest pending ones.
+    fn use_group(&mut self, at: usize, era: Era) -> Result<Option<RequestResult>, String> {
+        let read = format!("XREADGROUP GROUP g c{at} COUNT 1 STREAMS events >");
+        let lines =
+            ["XGROUP CREATE events g 0 MKSTREAM", "XADD events * f v", &read, "XPENDING events g - + 1000"];
+        let Some([_, _, Reply::Keyed(read), pending]) = self.run_in_queue(at, lines.map(String::from))?
+        else {
+            return Ok(None);
+        };
+        let (pending, clients) = (entry_ids(&pending), &mut self.redis.homes);
+        let is_lost = |(id, then): &(&Vec<u8>, &Era)| {
+            **then == era && !pending.contains(id) && !clients.acknowledged.contains(*id)
+        };
+        let lost = clients.delivered.iter().find(is_lost).map(|(id, _)| id.clone());
+        let oldest = &pending[..pending.len() / 2];
+        let ids = String::from_utf8_lossy(&oldest.join(&b' ')).into_owned();
+        if pending.len() > TASKS_MAX {
+            clients.acknowledged.extend(oldest.iter().cloned());
+            let first = String::from_utf8_lossy(&pending[oldest.len()]);
+            self.run_in_queue(at, [format!("XACK events g {ids}"), format!("XTRIM events MINID {first}")])?;
+        } else if !oldest.is_empty() && self.rng.redis.random_ratio(1, 4) {
+            self.run_in_queue(at, [format!("XCLAIM events g c{at} 0 {ids}")])?;
+        }
+        Ok(Some(RequestResult::Delivered(entry_ids(&read[0].1).remove(0), lost)))
     }
 
     fn push_task(&mut self, at: usize) -> Result<Option<RequestResult>, String> {
@@ -201,9 +249,10 @@ impl Simulation {
     /// Returns a task that a home must show, and does not.
     fn lacking_task(&self, at: usize, era: Era, shown: &[u64]) -> Option<u64> {
         let (shard, machine) = (self.queue_shard(), &self.machines[at]);
-        let is_owed = |(lineage, dot): &(Lineage, Dot)| {
+        let is_owed = |(then, dot): &(Era, Dot)| {
             let has = machine.node.replica(shard).is_some_and(|replica| replica.vector().covers(*dot));
-            has || *lineage == era.lineage && self.is_promised(at, shard, *dot)
+            has || *then == era && era == self.era(at)
+                || then.lineage == era.lineage && self.is_promised(at, shard, *dot)
         };
         self.redis
             .homes
@@ -233,18 +282,31 @@ impl Simulation {
 
     fn judge_answer(&mut self, OpenRequest { home, era, result, .. }: &OpenRequest) -> Result<(), String> {
         let (node, is_unbroken) = (home.0 + 1, self.era(home.0) == *era);
+        let is_regional = self.machines[home.0].map().queues.majority.region().is_some();
         let clients = &mut self.redis.homes;
         self.figures.queue_answers += 1;
+        self.figures.queue_answers_in_region += u64::from(is_regional);
         self.figures.queue_homes += u64::from(clients.last_home.replace(*home) != Some(*home));
         match *result {
             RequestResult::Read(Some(task)) => Err(format!("n{node} has lost the task {task}")),
             RequestResult::Read(None) => Ok(()),
+            // Ids and cursors of an earlier home that merge late are ordered by the clocks.
+            RequestResult::Delivered(..) if !is_unbroken || self.plan.has(FaultKind::Clock) => Ok(()),
+            RequestResult::Delivered(_, Some(ref id)) => {
+                Err(format!("n{node} has lost the pending entry {}", id.escape_ascii()))
+            }
+            RequestResult::Delivered(ref id, None)
+                if clients.delivered.insert(id.clone(), *era) == Some(*era) =>
+            {
+                Err(format!("n{node} delivers the entry {} twice", id.escape_ascii()))
+            }
+            RequestResult::Delivered(..) => Ok(()),
             RequestResult::Pushed(task, number, dot) => {
                 if clients.numbers.insert(number, *era) == Some(*era) && is_unbroken {
                     return Err(format!("n{node} gives the number {number} to a second task"));
                 }
-                clients.owed.extend((!clients.taken.contains(&task)).then_some((task, (era.lineage, dot))));
-                if is_unbroken {
+                clients.owed.extend((!clients.taken.contains(&task)).then_some((task, (*era, dot))));
+                if is_unbroken && !is_regional {
                     self.note_copied(self.queue_shard(), era.lineage, dot);
                 }
                 Ok(())
@@ -288,4 +350,14 @@ impl Simulation {
     fn queue_shard(&self) -> ShardId {
         self.plan.config.shards.shard_of_queue(&Bucket::of_database(DATABASE))
     }
+}
+
+/// Returns the first word of each line of a reply.
+fn entry_ids(reply: &Reply) -> Vec<Vec<u8>> {
+    let Reply::Array(lines) = reply else { panic!("{reply:?} is no list") };
+    let id = |line: &Reply| match line {
+        Reply::Array(words) if let Reply::Bulk(id) = &words[0] => id.clone(),
+        other => panic!("{other:?} has no id"),
+    };
+    lines.iter().map(id).collect()
 }

@@ -29,6 +29,15 @@ pub enum Condition {
 }
 
 impl Condition {
+    /// Returns the same condition at the level `region_quorum`.
+    pub(crate) fn in_region(&self) -> Condition {
+        match self {
+            Condition::Copied(vector, _) => Condition::Copied(vector.clone(), Level::RegionQuorum),
+            Condition::Newest(_) => Condition::Newest(Level::RegionQuorum),
+            other => other.clone(),
+        }
+    }
+
     /// True if only the holders in the node's own region count.
     pub(crate) fn is_regional(&self) -> bool {
         matches!(self, Condition::Copied(_, Level::RegionQuorum) | Condition::Newest(Level::RegionQuorum))

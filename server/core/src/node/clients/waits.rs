@@ -40,8 +40,9 @@ pub(crate) enum Waiter {
     FormerHolder,
     /// The purge of this node.
     Purge,
-    /// This node as the home of queue databases, when its replica had this many deltas.
-    Home(u64),
+    /// This node as the home of queue databases, when its replica had this many deltas. With true,
+    /// the condition must be met at `region_quorum` too.
+    Home(u64, bool),
     /// A request.
     Request(RequestId),
 }
@@ -49,7 +50,7 @@ pub(crate) enum Waiter {
 impl Waiter {
     /// Returns the range of the waits for a shard on which clients depend.
     fn requests(shard: ShardId) -> RangeInclusive<(ShardId, Waiter)> {
-        (shard, Waiter::Home(0))..=(shard, Waiter::Request(RequestId(u64::MAX)))
+        (shard, Waiter::Home(0, false))..=(shard, Waiter::Request(RequestId(u64::MAX)))
     }
 
     /// Returns the range of all that waits for a shard.
@@ -120,7 +121,7 @@ impl Waits {
 
     /// Ends the waits of a home without a result.
     pub(crate) fn forget_home(&mut self, shard: ShardId) {
-        let of_home = (shard, Waiter::Home(0))..=(shard, Waiter::Home(u64::MAX));
+        let of_home = (shard, Waiter::Home(0, false))..=(shard, Waiter::Home(u64::MAX, true));
         self.open.extract_if(of_home, |_, _| true).for_each(drop);
     }
 
@@ -195,7 +196,7 @@ impl Waits {
                 until if until.is_regional() && !is_in_region => false,
                 Condition::Copied(wanted, _) | Condition::Replicated(wanted, _) => vector.includes(wanted),
                 // A node that lags would never catch up with a holder's later answers.
-                Condition::Newest(_) if matches!(waiter, Waiter::Purge | Waiter::Home(_)) => {
+                Condition::Newest(_) if matches!(waiter, Waiter::Purge | Waiter::Home(..)) => {
                     !open.holders.contains(&from)
                 }
                 Condition::Newest(_) | Condition::Arrived(_) => true,
@@ -215,12 +216,15 @@ impl Waits {
         &mut self,
         shard: ShardId,
         due_ms: Option<u64>,
-        progress: impl Fn(&OpenWait) -> Waited,
+        progress: impl Fn(&OpenWait, &Condition) -> Waited,
     ) -> Vec<WaitEnd> {
         let mut ends = Vec::new();
         let mut has_purge_ended = false;
         let is_over = |(_, waiter): &(ShardId, Waiter), open: &mut OpenWait| {
-            let waited = progress(open);
+            let mut waited = progress(open, &open.wait.until);
+            if let Waiter::Home(_, true) = waiter {
+                waited = Waited::least([waited, progress(open, &open.wait.until.in_region())].into_iter());
+            }
             let is_met = waited.copies >= waited.wanted;
             let is_late = due_ms.is_some_and(|due_ms| due_ms >= open.wait.deadline_ms);
             if !is_met && !waited.is_lost && !is_late {
@@ -232,7 +236,7 @@ impl Waits {
                     ends.push(WaitEnd::HandedOver(asked.clone()));
                 }
                 (Waiter::FormerHolder, _) => {}
-                (Waiter::Home(deltas), _) => ends.push(WaitEnd::Home(*deltas, is_met)),
+                (Waiter::Home(deltas, _), _) => ends.push(WaitEnd::Home(*deltas, is_met)),
                 (Waiter::Purge, _) => has_purge_ended = true,
             }
             true
@@ -252,9 +256,9 @@ impl Waits {
 }
 
 impl OpenWait {
-    /// Returns how far the wait is.
-    fn progress(&self, facts: Completeness<'_>, now_ms: u64) -> Waited {
-        let OpenWait { wait: Wait { shard, until, .. }, holders, joined, .. } = self;
+    /// Returns how far the answers meet a condition.
+    fn progress(&self, until: &Condition, facts: Completeness<'_>, now_ms: u64) -> Waited {
+        let OpenWait { wait: Wait { shard, .. }, holders, joined, .. } = self;
         let replica = &facts.shards[*shard].replica;
         let has = |vector: &VersionVector| !replica.is_out_of_service() && replica.vector().includes(vector);
         match until {
@@ -425,7 +429,7 @@ impl Node {
     fn end_waits(&mut self, shard: ShardId, due_ms: Option<u64>) {
         let Node { waits, membership, shards, polls, config, stepped_ms, .. } = self;
         let facts = Completeness { membership, shards, polls, planted: config.planted };
-        for end in waits.end(shard, due_ms, |open| open.progress(facts, *stepped_ms)) {
+        for end in waits.end(shard, due_ms, |open, until| open.progress(until, facts, *stepped_ms)) {
             match end {
                 WaitEnd::Request(id, waited) => self.turn.outputs.push(Output::Waited { id, waited }),
                 WaitEnd::HandedOver(asked) => self.give_up_copy(shard, &asked),

@@ -2,7 +2,7 @@
 //!
 //! The map of the coordinator names them, or the shell if the node has no coordinator.
 
-use crate::coordinator::{ClusterMap, Placement};
+use crate::coordinator::{ClusterMap, Placement, QueueRules};
 use crate::id::{NodeId, ShardId};
 use crate::node::{Node, Role};
 use alloc::collections::BTreeMap;
@@ -22,6 +22,8 @@ pub struct Members {
     pub since: u64,
     /// The holders of the shards; `None` if every data node holds every shard.
     pub placement: Option<Placement>,
+    /// The region and the majority of the queue databases.
+    pub queues: QueueRules,
 }
 
 impl Members {
@@ -40,7 +42,13 @@ impl Members {
             regions: map.members.iter().map(|(node, member)| (*node, member.site.region.clone())).collect(),
             since: map.members_since,
             placement: map.placement.clone(),
+            queues: map.queues.clone(),
         }
+    }
+
+    /// True if a member lies in a region.
+    pub(crate) fn is_in_region(&self, node: NodeId, region: &str) -> bool {
+        self.regions.get(&node).is_some_and(|name| name == region)
     }
 
     /// True if the coordinator waits until this node has a shard completely.

@@ -212,9 +212,11 @@ impl Membership {
         regions.get(own).is_some_and(|ours| regions.get(&peer) == Some(ours))
     }
 
-    /// True if a member lies in this node's region. Without a coordinator there is only one region.
+    /// True if a member lies in this node's region.
     pub(crate) fn counts_in_region(&self, node: NodeId) -> bool {
-        let Some((map, own)) = self.map().zip(self.own.as_ref()) else { return true };
+        let Some((map, own)) = self.map().zip(self.own.as_ref()) else {
+            return self.other_region(node).is_none();
+        };
         map.is_in_region(node, &own.region)
     }
 

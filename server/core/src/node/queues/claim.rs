@@ -8,6 +8,7 @@
 
 use super::promiser::PROMISE_MS;
 use super::tenure::Tenure;
+use crate::coordinator::QueueMajority;
 use crate::id::NodeId;
 use crate::node::clients::level::Level;
 use crate::promise::PromiseRequest;
@@ -27,6 +28,8 @@ const WAITS_MAX: usize = 64;
 pub(super) struct Claim {
     /// The time of the first request, in milliseconds.
     pub(super) began_ms: u64,
+    /// The majority that the claim needs. When that of the cluster changes, the claim ends.
+    pub(super) majority: QueueMajority,
     /// The last request.
     pub(super) request: PromiseRequest,
     /// The last promise of each holder: the time of its request, and true if the holder is fit.
@@ -59,9 +62,10 @@ pub(super) enum HomeWait {
 
 impl Claim {
     /// Begins with a first request.
-    pub(super) fn new(request: PromiseRequest) -> Claim {
+    pub(super) fn new(request: PromiseRequest, majority: QueueMajority) -> Claim {
         Claim {
             began_ms: request.asked_ms,
+            majority,
             request,
             promises: BTreeMap::new(),
             until_ms: request.asked_ms + TENURE_MS,
@@ -82,6 +86,11 @@ impl Claim {
 
     pub(super) fn admits(&self, now_ms: u64) -> bool {
         self.tenure().is_some_and(|tenure| tenure.admits(now_ms))
+    }
+
+    /// True if this home has copied all earlier writes to the majority that counts since an epoch.
+    pub(super) fn has_copied(&self, majority_since: u64) -> bool {
+        self.confirmed.is_some() && self.request.majority_since == majority_since
     }
 
     /// Returns the tenure, once the home has served.

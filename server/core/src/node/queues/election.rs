@@ -1,21 +1,23 @@
 //! The choice of one shard's home. Only the promises make it safe: these rules make it quick.
 //!
 //! - A holder stands while it has clients, reaches a majority, and has promised no other node.
-//! - A candidate makes way for a home, and for a candidate that comes earlier in the order of
-//!   leaders, or has a lower id.
-//! - A home hands over to a fit holder if it is unfit itself, or comes later in the order of
-//!   leaders. It also leaves when it stops, loses the shard, or has had no client for a while.
+//! - Holders rank by the region that an operator wants, then by the order of leaders.
+//! - A candidate makes way for a home, and for a candidate that ranks higher or has a lower id.
+//! - A home hands over to a fit holder if it is unfit itself, or ranks lower. It also leaves when it
+//!   stops, loses the shard, needs another majority, or has had no client for a while.
 
 use super::claim::{Claim, TENURE_MS};
 use super::promiser::Promiser;
 use super::tenure::{HomeState, Tenure};
+use crate::coordinator::QueueMajority;
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::message::Message;
-use crate::node::Output;
 use crate::node::clients::level::Level;
 use crate::node::cluster::membership::Membership;
-use crate::planted::Planted;
+use crate::node::{Members, Output};
+use crate::planted::{Bug, Planted};
 use crate::promise::{PromiseContent, PromiseMessage, PromiseRequest};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 /// Time after a client's request for which a home is wanted, in milliseconds.
@@ -39,6 +41,7 @@ pub(super) struct HolderFacts<'a> {
     /// True if the disk is fast and has room, and the node has caught up since its start.
     pub(super) is_well: bool,
     pub(super) membership: &'a Membership,
+    pub(super) members: &'a Members,
     pub(super) planted: Planted,
 }
 
@@ -88,19 +91,32 @@ impl HomeElection {
         self.look(facts, outputs);
         let HolderFacts { now_ms, deltas, .. } = *facts;
         let holders_since = facts.membership.holders_since(facts.shard);
-        let is_wanted = now_ms < self.wanted_until_ms;
+        let rules = &facts.members.queues;
+        let is_wanted = now_ms < self.wanted_until_ms || rules.awaits(facts.shard);
         let request = if let Some(claim) = &mut self.claim {
             let successor = facts.successor(claim);
-            let leaves = claim.is_leaving() || successor.is_some() || !facts.can_serve || !is_wanted;
+            let is_needed = is_wanted && claim.request.majority_since == rules.since;
+            let leaves = claim.is_leaving() || successor.is_some() || !facts.can_serve || !is_needed;
             if leaves && claim.leave(deltas, now_ms) {
                 return self.end_claim(facts, successor.filter(|_| is_wanted), outputs);
             }
             claim.ask(holders_since, deltas, now_ms)
         } else {
             let is_free = now_ms >= self.rests_until_ms && self.promiser.given(now_ms).is_none();
-            let request =
-                PromiseRequest { run: self.run, asked_ms: now_ms, holders_since, deltas, is_home: false };
-            self.claim = (is_wanted && is_free && facts.can_stand()).then(|| Claim::new(request));
+            let request = PromiseRequest {
+                run: self.run,
+                asked_ms: now_ms,
+                holders_since,
+                majority_since: rules.since,
+                deltas,
+                is_home: false,
+            };
+            if now_ms < self.wanted_until_ms && is_free && !facts.is_in_region() {
+                self.rests_until_ms = now_ms + REST_MS;
+                facts.tell_holders(request, PromiseContent::Want, outputs);
+            }
+            self.claim = (is_wanted && is_free && facts.can_stand())
+                .then(|| Claim::new(request, facts.majority().clone()));
             self.claim.as_ref().map(|claim| claim.request)
         };
         if let Some(request) = request {
@@ -137,7 +153,8 @@ impl HomeElection {
             PromiseContent::Promise { is_fit } if request.run == self.run => {
                 self.count(facts, from, request, is_fit);
             }
-            PromiseContent::Promise { .. } => {}
+            PromiseContent::Want if facts.is_in_region() => self.want(now_ms),
+            PromiseContent::Promise { .. } | PromiseContent::Want => {}
             PromiseContent::Redirect(home) => self.named = Some((home, now_ms + TENURE_MS)),
             PromiseContent::Release { successor } => {
                 if self.promiser.release(request, now_ms) {
@@ -179,7 +196,9 @@ impl HomeElection {
     ) -> Option<PromiseContent> {
         let before = self.promiser.given(facts.now_ms);
         let is_alone = facts.membership.data_nodes().next().is_none();
-        if !self.promiser.promise(from, request, facts.now_ms, is_alone, facts.planted) {
+        if request.majority_since != facts.members.queues.since
+            || !self.promiser.promise(from, request, facts.now_ms, is_alone, facts.planted)
+        {
             let of_home = before.filter(|given| given.request.is_home && given.to != from);
             return of_home.map(|given| PromiseContent::Redirect(given.to));
         }
@@ -190,7 +209,7 @@ impl HomeElection {
 
     fn count(&mut self, facts: &HolderFacts<'_>, from: NodeId, request: PromiseRequest, is_fit: bool) {
         if let Some(claim) = &mut self.claim {
-            claim.count(from, request, is_fit, &facts.membership.electorates(facts.shard), facts.now_ms);
+            claim.count(from, request, is_fit, &facts.electorates(&claim.majority), facts.now_ms);
         }
     }
 
@@ -218,11 +237,40 @@ impl HomeElection {
 }
 
 impl HolderFacts<'_> {
+    /// Returns the majority that a new home needs.
+    fn majority(&self) -> &QueueMajority {
+        let majority = &self.members.queues.majority;
+        if majority.is_changing() && self.planted.has(Bug::OneMajorityInChange) {
+            &QueueMajority::All
+        } else {
+            majority
+        }
+    }
+
+    /// False if the home must be in another region than this node.
+    fn is_in_region(&self) -> bool {
+        self.members.queues.majority.region().is_none_or(|region| {
+            // The map has the former region of a node that has just started in another one.
+            self.members.is_in_region(self.own, region) && self.membership.counts_in_region(self.own)
+        })
+    }
+
+    /// Returns the sets of holders of which this node needs a majority each.
+    fn electorates(&self, majority: &QueueMajority) -> Vec<BTreeSet<NodeId>> {
+        let all = self.membership.electorates(self.shard);
+        let in_region = |nodes: &BTreeSet<NodeId>| {
+            let region = majority.region()?;
+            Some(nodes.iter().copied().filter(|node| self.members.is_in_region(*node, region)).collect())
+        };
+        all.iter().filter_map(in_region).chain(all.iter().filter(|_| majority.needs_all()).cloned()).collect()
+    }
+
     /// True if this node could become the home.
     fn can_stand(&self) -> bool {
         let is_reached = |node: &&NodeId| **node == self.own || self.membership.is_connected(**node);
-        let electorates = self.membership.electorates(self.shard);
+        let electorates = self.electorates(self.majority());
         self.can_serve
+            && self.is_in_region()
             && self.is_complete
             && electorates
                 .iter()
@@ -237,8 +285,11 @@ impl HolderFacts<'_> {
     }
 
     /// Returns the sort key of a candidate. Lower ones go first.
-    fn rank(&self, node: NodeId) -> (usize, NodeId) {
-        (self.membership.map().map_or(0, |map| map.preference(node)), node)
+    fn rank(&self, node: NodeId) -> ((bool, usize), NodeId) {
+        let rules = &self.members.queues;
+        let region = rules.majority.region().or(rules.wanted.as_ref().map(|region| &region.name[..]));
+        let is_elsewhere = region.is_some_and(|region| !self.members.is_in_region(node, region));
+        ((is_elsewhere, self.membership.map().map_or(0, |map| map.preference(node))), node)
     }
 
     fn tell_holders(&self, request: PromiseRequest, content: PromiseContent, outputs: &mut Vec<Output>) {

@@ -6,7 +6,8 @@
 //! 3. A reply waits until a majority has all that the home had. That counts only within the tenure.
 //! 4. The deltas of a [unit](super::clients::unit) are applied together everywhere.
 //!
-//! So a home has every write that an earlier one has confirmed. All state is in memory.
+//! So a home has every write that an earlier one has confirmed. All state is in memory. An
+//! operator chooses [the majority](crate::coordinator::QueueMajority).
 
 pub(super) mod tenure;
 mod promiser;
@@ -16,13 +17,14 @@ mod election;
 use super::clients::condition::{Condition, Wait};
 use super::clients::level::Level;
 use super::clients::waits::Waiter;
-use super::{Node, Output};
+use super::{Members, Node, Output};
+use crate::coordinator::ClusterCommand;
 use crate::id::{NodeId, OriginId, ShardId};
-use crate::name::{Bucket, DATABASES, DATABASES_ALL, ShardCount};
+use crate::name::ShardCount;
 use crate::planted::Bug;
 use crate::promise::PromiseMessage;
 use crate::room::Room;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use claim::{HomeWait, TENURE_MS};
 use election::{HolderFacts, HomeElection};
@@ -39,8 +41,7 @@ pub(crate) struct QueueHomes {
 
 impl QueueHomes {
     pub(crate) fn new(shards: ShardCount, run: OriginId) -> QueueHomes {
-        let shard = |number| shards.shard_of_queue(&Bucket::of_database(number));
-        let shards = (DATABASES..DATABASES_ALL).map(|number| (shard(number), HomeElection::new(run)));
+        let shards = shards.queue_shards().map(|shard| (shard, HomeElection::new(run)));
         QueueHomes { shards: shards.collect(), is_stopping: false, has_slow_disk: false }
     }
 
@@ -76,6 +77,25 @@ impl Node {
         for shard in due.map(|(shard, _)| *shard).collect::<Vec<_>>() {
             self.elect(shard, HomeElection::advance);
         }
+        if is_for_all {
+            let command = self.copied_queues();
+            self.coordinate(|coordinator| coordinator.set_queues_copied(command));
+        }
+    }
+
+    /// Returns the news about this node's homes for which a change of the majority waits.
+    fn copied_queues(&self) -> Option<ClusterCommand> {
+        let rules = &self.membership.members()?.queues;
+        let copied = self.homes.shards.iter().filter(|(shard, election)| {
+            rules.awaits(**shard)
+                && election.claim.as_ref().is_some_and(|claim| claim.has_copied(rules.since))
+        });
+        let copied: BTreeSet<ShardId> = copied.map(|(shard, _)| *shard).collect();
+        (!copied.is_empty()).then_some(ClusterCommand::QueuesCopied {
+            copied,
+            shards: self.config.shards,
+            since: rules.since,
+        })
     }
 
     /// Runs a step of an election, and then the waits and outputs that follow from it.
@@ -84,16 +104,22 @@ impl Node {
         shard: ShardId,
         act: impl FnOnce(&mut HomeElection, &HolderFacts<'_>, &mut Vec<Output>),
     ) {
-        let Some(own) = self.membership.members().map(|members| members.own) else { return };
+        let Some(members @ &Members { own, .. }) = self.membership.members() else { return };
         if !self.homes.shards.contains_key(&shard) {
             return;
         }
         let (now_ms, planted) = (self.stepped_ms, self.config.planted);
-        let is_complete = self.completeness().is_complete(shard);
+        let is_complete = if members.queues.majority.region().is_some_and(|it| members.is_in_region(own, it))
+        {
+            self.completeness().is_complete_in_region(shard)
+        } else {
+            self.completeness().is_complete(shard)
+        };
         let can_serve = self.versions.own().is_switched()
             && self.serves(shard)
             && self.membership.is_voter_of(shard)
             && !self.shards[shard].replica.is_out_of_service()
+            && !self.readiness.is_in_bootstrap()
             && !self.homes.is_stopping;
         let facts = HolderFacts {
             shard,
@@ -104,6 +130,7 @@ impl Node {
             can_serve,
             is_well: !self.homes.has_slow_disk && self.room == Room::Enough && self.lack().is_none(),
             membership: &self.membership,
+            members,
             planted,
         };
         let election = self.homes.shards.get_mut(&shard).expect("the shard has a queue database");
@@ -112,25 +139,31 @@ impl Node {
         if before.is_some() && election.claim.as_ref().map(|claim| claim.began_ms) != before {
             self.waits.forget_home(shard);
         }
-        // A wait may end at once.
-        let deltas = facts.deltas;
-        while let Some(wait) =
-            self.homes.shards.get_mut(&shard).and_then(|it| it.claim.as_mut()?.next_wait(deltas))
+        self.begin_waits_of_home(shard);
+        let state = self.homes.shards.get_mut(&shard).and_then(|election| election.news(own, now_ms));
+        self.turn.outputs.extend(state.map(|state| Output::Home { shard, state }));
+    }
+
+    /// Begins the waits that a claim needs. One may end at once, and lead to the next.
+    fn begin_waits_of_home(&mut self, shard: ShardId) {
+        let (now_ms, planted) = (self.stepped_ms, self.config.planted);
+        while let Some(claim) = self.homes.shards.get_mut(&shard).and_then(|it| it.claim.as_mut())
+            && let vector = self.shards[shard].replica.vector()
+            && let Some(wait) = claim.next_wait(vector.deltas())
         {
-            let vector = self.shards[shard].replica.vector();
+            let level = if claim.majority.needs_all() { Level::Quorum } else { Level::RegionQuorum };
+            let waiter = Waiter::Home(vector.deltas(), claim.majority.is_changing());
             let (until, deadline_ms) = match wait {
                 HomeWait::Newest if planted.has(Bug::HomeLacksWrites) => {
                     (Condition::Arrived(vector.clone()), 0)
                 }
-                HomeWait::Newest => (Condition::Newest(Level::Quorum), now_ms + TENURE_MS),
+                HomeWait::Newest => (Condition::Newest(level), now_ms + TENURE_MS),
                 HomeWait::Copied if planted.has(Bug::HomeConfirmsAlone) => {
                     (Condition::Arrived(vector.clone()), 0)
                 }
-                HomeWait::Copied => (Condition::Copied(vector.clone(), Level::Quorum), u64::MAX),
+                HomeWait::Copied => (Condition::Copied(vector.clone(), level), u64::MAX),
             };
-            self.begin_wait(now_ms, Waiter::Home(deltas), Wait { shard, until, deadline_ms });
+            self.begin_wait(now_ms, waiter, Wait { shard, until, deadline_ms });
         }
-        let state = self.homes.shards.get_mut(&shard).and_then(|election| election.news(own, now_ms));
-        self.turn.outputs.extend(state.map(|state| Output::Home { shard, state }));
     }
 }

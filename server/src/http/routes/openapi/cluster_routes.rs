@@ -65,6 +65,20 @@ pub(super) fn cluster() -> Vec<ApiOperation> {
         change("post /v1/cluster/leaders", "nameLeaders", "Set the order of leaders")
             .takes("order")
             .fails(&[NotAvailable]),
+        ApiOperation::new(
+            "get /v1/cluster/queues",
+            "getQueues",
+            "Show the region and the homes of the queue databases",
+        )
+        .answers_json(200, "The region, the level and the homes.", "QueueDatabases")
+        .fails(&[NotAvailable]),
+        change(
+            "post /v1/cluster/queues",
+            "placeQueues",
+            "Set the region and the level of the queue databases",
+        )
+        .takes("region.queues level.queues force.queues")
+        .fails(&[NotAvailable]),
         plan("post /v1/cluster/plan", "showPlan", "Show how the shards would be placed"),
         plan("post /v1/cluster/plan/commit", "commitPlan", "Move the shards").takes("if_epoch"),
         change("post /v1/cluster/plan/cancel", "cancelPlan", "Stop moving the shards"),

@@ -183,6 +183,13 @@ fn of_cluster() -> Vec<FieldRow> {
     vec![
         ("dry_run", flag(), "Says what would happen, and changes nothing."),
         ("all.shards", flag(), "Lists all shards, and not only those that differ."),
+        ("region.queues", matching("^[a-z0-9][a-z0-9-]{0,20}$"), "The region of the homes; without it, any."),
+        (
+            "level.queues",
+            json!({"type": "string", "enum": ["quorum", "region_quorum"]}),
+            "The majority that a write needs.",
+        ),
+        ("force.queues", flag(), "Gives up the writes that only a lost region has."),
         ("accept_strong_loss", flag(), "Accepts that writes of strong keys may be lost."),
         (
             "copies",

@@ -1,0 +1,85 @@
+//! The refusals of commands that change the cluster map.
+
+use super::member::MEMBERS_MAX;
+use super::order::LEADERS_MAX;
+use super::queues::IN_REGION_MIN;
+use crate::id::NodeId;
+
+/// The reason why the cluster map is not changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ClusterError {
+    /// The node was removed.
+    #[error("the node was removed from the cluster: add it again first")]
+    Removed,
+    /// The node has joined, or was removed, after the epoch of the command.
+    #[error("the members have changed since then: check them and repeat the command")]
+    EpochPassed,
+    /// The data nodes or the holders of shards have changed after the epoch of the plan.
+    #[error(
+        "the members or their shards have changed since the plan was made: make a new plan. If shards are \
+         moving, wait until they have moved, or stop them with `meridian cluster cancel`"
+    )]
+    PlanPassed,
+    /// The cluster has the maximum number of members.
+    #[error("a cluster has at most {MEMBERS_MAX} members")]
+    Full,
+    /// No other member holds data, or some shard.
+    #[error(
+        "the only member that holds some of the data cannot be removed: empty it first with `meridian cluster \
+         commit --remove NAME`, or if its disk is lost, start a node with the same name on an empty one"
+    )]
+    OnlyHolder,
+    /// A shard needs at least one copy.
+    #[error("a shard needs at least one copy, and a cluster has at most {MEMBERS_MAX} members")]
+    Copies,
+    /// The node is the only voter. The leader removes it after another member has become a voter.
+    #[error(
+        "the only voter cannot be removed: start another member first, or recover the cluster on \
+         another member if the voter is lost"
+    )]
+    OnlyVoter,
+    /// No leader has carried out the command in time. It may still do so.
+    #[error(
+        "no coordinator answered in time: the change may still happen, so repeat the command; if most \
+         voters are lost for good, run `meridian cluster recover` first"
+    )]
+    NoCoordinator,
+    /// A majority of the voters can be reached, and there is no other cluster.
+    #[error("a majority of the voters is connected, or was a few seconds ago: a recovery is not needed")]
+    NotLost,
+    /// A member is not connected.
+    #[error(
+        "strong keys can be enabled only while every member is connected: `meridian cluster status` names \
+         the members that are missing"
+    )]
+    MemberAway,
+    /// An order of leaders is too long, or names something that has no data node.
+    #[error("the order of leaders takes up to {LEADERS_MAX} data nodes, or regions that have one")]
+    NoLeaders,
+    /// The region for the queue databases has no data node.
+    #[error("no data node is in that region: `meridian cluster status` shows the regions")]
+    NoRegion,
+    /// The region of the queue databases would have too few holders of a shard.
+    #[error(
+        "queue databases at `region_quorum` need {IN_REGION_MIN} copies of each shard in their region: add nodes \
+         there and plan with `--copies REGION=3,…`, or use `meridian cluster queues` with `--level quorum`"
+    )]
+    FewInRegion,
+    /// The command needs the version switch.
+    #[error(
+        "this needs data format 10: `meridian cluster status` names the nodes for which the switch waits"
+    )]
+    NotSwitched,
+    /// A gateway is a voter, and cannot keep a copy of the store.
+    #[error("a gateway is still a voter: repeat the command when a data node has taken its place")]
+    GatewayVotes,
+    /// The recovery involves a strong store, and has no consent.
+    #[error(
+        "a recovery may lose writes of strong keys, and grant a lock twice if other voters still run: make \
+         sure that they are gone, and run `meridian cluster recover --accept-strong-loss`"
+    )]
+    StrongLoss,
+    /// A connected member has a newer copy of the strong store.
+    #[error("a connected member has a newer copy of the strong keys: recover the cluster on that node")]
+    NewerCopy(NodeId),
+}

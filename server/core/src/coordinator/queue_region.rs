@@ -1,0 +1,67 @@
+//! The commands about the [region of the queue databases](super::queues).
+
+use super::error::ClusterError;
+use super::map::{ClusterCommand, ClusterMap};
+use super::member::Role;
+use super::queues::{IN_REGION_MIN, QueueRegion};
+use crate::id::NodeId;
+use alloc::collections::BTreeSet;
+
+impl ClusterMap {
+    /// Does the work of [`ClusterMap::after`] for these commands.
+    pub(super) fn after_queues(&self, command: &ClusterCommand) -> Result<Option<ClusterMap>, ClusterError> {
+        let (mut queues, epoch) = (self.queues.clone(), self.epoch + 1);
+        match command {
+            ClusterCommand::Queues { wanted: Some(region), .. } if self.data_nodes_in(&region.name) == 0 => {
+                return Err(ClusterError::NoRegion);
+            }
+            ClusterCommand::Queues { wanted, is_forced } => {
+                queues.want(wanted.clone(), *is_forced, epoch);
+                self.check_holders(queues.alone())?;
+            }
+            ClusterCommand::QueuesCopied { copied, shards, since } if *since == queues.since => {
+                queues.copy(copied, &shards.queue_shards().collect(), epoch);
+            }
+            _ => {}
+        }
+        Ok((queues != self.queues).then(|| ClusterMap { epoch, queues, ..self.clone() }))
+    }
+
+    /// Checks that a plan leaves enough holders in the regions that count, or are going to.
+    pub(super) fn check_queue_holders(&self) -> Result<(), ClusterError> {
+        self.check_holders(self.queues.alone()).and(self.check_holders(self.queues.majority.region()))
+    }
+
+    /// Lets all holders count again if a region has lost too many members.
+    pub(super) fn keep_queues_held(&mut self) {
+        let is_short = self.check_holders(self.queues.alone()).is_err();
+        let is_gone = self.queues.majority.region().is_some_and(|region| self.fewest_holders_in(region) == 0);
+        if is_short || is_gone {
+            let wanted =
+                self.queues.wanted.clone().map(|region| QueueRegion { counts_alone: false, ..region });
+            self.queues.want(wanted, is_gone, self.epoch);
+        }
+    }
+
+    fn check_holders(&self, region: Option<&str>) -> Result<(), ClusterError> {
+        let has_enough = region.is_none_or(|region| self.fewest_holders_in(region) >= IN_REGION_MIN);
+        has_enough.then_some(()).ok_or(ClusterError::FewInRegion)
+    }
+
+    /// Returns the lowest number of holders that a shard has in a region, now or after its move.
+    fn fewest_holders_in(&self, region: &str) -> usize {
+        let count =
+            |nodes: &BTreeSet<NodeId>| nodes.iter().filter(|node| self.is_in_region(**node, region)).count();
+        let placed = self.placement.iter().flat_map(|placement| &placement.shards);
+        let sets =
+            placed.flat_map(|holders| holders.next.iter().map(|next| &next.nodes).chain([&holders.nodes]));
+        sets.map(count).min().unwrap_or_else(|| self.data_nodes_in(region))
+    }
+
+    fn data_nodes_in(&self, region: &str) -> usize {
+        self.members
+            .values()
+            .filter(|member| member.role == Role::Data && member.site.region == region)
+            .count()
+    }
+}

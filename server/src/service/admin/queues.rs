@@ -1,0 +1,110 @@
+//! The region and the level of the queue databases: setting them, and saying where the homes are.
+
+use super::members::{map, refusal, refusal_in};
+use super::survey::Survey;
+use crate::auth::{Caller, Right, audit};
+use crate::node::clock;
+use crate::service::error::ServiceError;
+use crate::service::state::Service;
+use meridian_api::cluster::MembersChange;
+use meridian_api::error::Code;
+use meridian_api::queues::QueueDatabases;
+use meridian_core::coordinator::{ClusterCommand, ClusterMap, QueueRegion};
+use meridian_core::node::{Level, Waited};
+
+impl Service {
+    /// Returns the region, the level and the homes.
+    pub(crate) async fn queues(&self, caller: &Caller) -> Result<QueueDatabases, ServiceError> {
+        caller.may(Right::Monitor)?;
+        self.check_switched()?;
+        Ok(view(&Survey::take(self).await))
+    }
+
+    /// Sets the region and the level. A dry run only says what would happen.
+    pub(crate) async fn place_queues(
+        &self,
+        caller: &Caller,
+        wanted: Option<QueueRegion>,
+        is_forced: bool,
+        is_dry_run: bool,
+    ) -> Result<MembersChange, ServiceError> {
+        caller.may(Right::Admin)?;
+        self.check_filled()?;
+        self.check_switched()?;
+        let (map, mut effect) = (map(self)?, describe(wanted.as_ref()));
+        let region = wanted.as_ref().map_or("any region", |region| &region.name);
+        let target =
+            format!("{region} at {}{}", level(wanted.as_ref()), if is_forced { ", forced" } else { "" });
+        let command = ClusterCommand::Queues { wanted, is_forced };
+        let Some(next) = map.after(&command).map_err(refusal)? else {
+            return Ok(MembersChange { epoch: map.epoch, effect });
+        };
+        self.check_regions(&next)?;
+        if is_forced && next.queues.majority != map.queues.majority {
+            effect += ". Warning: the new homes may lack answered writes, and a lock can have two holders";
+        }
+        if is_dry_run {
+            return Ok(MembersChange { epoch: map.epoch, effect });
+        }
+        let changed = audit::act(caller, "place queues", &target, self.node.change_members(command)).await;
+        Ok(MembersChange { epoch: changed.map_err(|error| refusal_in(&map, error))?, effect })
+    }
+
+    /// Refuses a change that needs the majority of a region which does not answer.
+    fn check_regions(&self, next: &ClusterMap) -> Result<(), ServiceError> {
+        let goal =
+            next.queues.wanted.as_ref().filter(|region| region.counts_alone).map(|region| &region.name[..]);
+        let is_lost = |region: &&str| {
+            self.shards.queue_shards().any(|shard| {
+                let Waited { copies, wanted, .. } = self.node.membership().reachable(
+                    self.peers.own(),
+                    region,
+                    shard,
+                    Level::RegionQuorum,
+                    clock::mono_ms(),
+                );
+                copies < wanted
+            })
+        };
+        let advice = [
+            (goal, "start them first"),
+            (next.queues.majority.region(), "start them, or give up their last writes with `--force`"),
+        ];
+        advice.into_iter().try_for_each(|(region, advice)| {
+            let detail =
+                region.filter(is_lost).map(|it| format!("too few nodes of the region {it} answer: {advice}"));
+            detail.map_or(Ok(()), |detail| Err(ServiceError::new(Code::MembersConflict, detail)))
+        })
+    }
+}
+
+fn level(wanted: Option<&QueueRegion>) -> &'static str {
+    if wanted.is_some_and(|region| region.counts_alone) { Level::RegionQuorum } else { Level::Quorum }
+        .as_str()
+}
+
+fn describe(wanted: Option<&QueueRegion>) -> String {
+    match wanted {
+        None => "queue databases have their homes in any region, and need a majority of all holders".into(),
+        Some(QueueRegion { name, counts_alone: false }) => {
+            format!(
+                "queue databases have their homes in {name} if they can, and need a majority of all holders"
+            )
+        }
+        Some(QueueRegion { name, counts_alone: true }) => format!(
+            "queue databases have their homes in {name}, and need only a majority there. If {name} is lost, they stop, \
+             and their last writes may be lost"
+        ),
+    }
+}
+
+/// Returns the queue databases as a survey shows them.
+pub(super) fn view(survey: &Survey) -> QueueDatabases {
+    let (rules, mut view) = (&survey.map.queues, QueueDatabases::default());
+    view.region = rules.wanted.as_ref().map(|region| region.name.clone());
+    view.level = level(rules.wanted.as_ref()).into();
+    view.changing = rules.majority.region().filter(|_| rules.majority.is_changing()).map(String::from);
+    let homes = survey.details.iter().filter(|(_, details)| !details.queue_homes.is_empty());
+    view.homes = homes.map(|(node, details)| (survey.name(*node), details.queue_homes.clone())).collect();
+    view
+}
