@@ -64,7 +64,7 @@ test-full: ## runs `make test` with its longest tests at their full size
 	MERIDIAN_FULL_SIZE=1 $(MAKE) --no-print-directory test
 
 # The targets of `make test-all`. They run one after the other, because most need the whole machine.
-CHECKS ?= test-full upgrade-test semver redis-test redis-clients openapi-test backup-test s3-test \
+CHECKS ?= test-full upgrade-test semver redis-test redis-clients queue-jobs openapi-test backup-test s3-test \
 	expiry-test model mutants sim chaos drill fuzz install-test packages-test kubernetes-test
 .PHONY: test-all
 test-all: ## runs `make test-full` and every longer check, and says which failed

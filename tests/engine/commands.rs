@@ -50,9 +50,12 @@ fn measure_all(lab: &mut Lab, at: usize, lines: &str) -> ((Reply, [usize; 4]), u
     ((replies.pop().expect("a reply"), cost), allocations)
 }
 
-/// Like [`measure_all`], with the reply to the whole MULTI, which may be an error.
+/// Like [`measure_all`], with the reply to the whole MULTI, which may be an error. The lines may
+/// begin with `SELECT 16`.
 pub(crate) fn attempt(lab: &mut Lab, at: usize, lines: &str) -> (Reply, [usize; 4], u64) {
-    let command = |line: &str| Command::new(0, line.split_whitespace().map(|word| word.into()).collect());
+    let (database, lines) = lines.strip_prefix("SELECT 16;").map_or((0, lines), |rest| (16, rest));
+    let command =
+        |line: &str| Command::new(database, line.split_whitespace().map(|word| word.into()).collect());
     let unit =
         Unit::Multi(lines.split(';').map(|line| command(line).expect("a command")).collect(), Vec::new());
     let mut run =

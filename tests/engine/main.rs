@@ -6,6 +6,7 @@ mod costs;
 mod databases;
 mod elements;
 mod expiry;
+mod groups;
 mod health;
 mod holders;
 mod messages;

@@ -25,7 +25,7 @@ fn homes(lab: &Lab) -> Vec<usize> {
 }
 
 /// Lets time pass, while some nodes hear nothing and are not heard.
-fn pass(lab: &mut Lab, ms: u64, silent: &[usize]) {
+pub(crate) fn pass(lab: &mut Lab, ms: u64, silent: &[usize]) {
     let most = pass_losing(lab, ms, |from, to, _| silent.contains(&from) || silent.contains(&to));
     assert!(most <= 1, "two homes before {} ms", lab.now_ms);
 }
@@ -47,7 +47,7 @@ fn pass_losing(lab: &mut Lab, ms: u64, is_lost: impl Fn(usize, usize, Message) -
 }
 
 /// Returns nodes that all have clients, and of which the first is the home.
-fn with_home(count: usize, bug: Option<Bug>) -> Lab {
+pub(crate) fn with_home(count: usize, bug: Option<Bug>) -> Lab {
     let mut lab = Lab::with(count, Config { planted: bug.map(Planted::bug).unwrap_or_default(), ..config() });
     lab.step_ms = 0;
     lab.name_members();
@@ -60,7 +60,7 @@ fn with_home(count: usize, bug: Option<Bug>) -> Lab {
 }
 
 /// Runs commands, which `;` separates, as a job for the database 16.
-fn run(lab: &mut Lab, at: usize, lines: &str) -> Run {
+pub(crate) fn run(lab: &mut Lab, at: usize, lines: &str) -> Run {
     let unit = |line: &str| {
         Unit::Command(Command::new(16, line.split_whitespace().map(Vec::from).collect()).expect("a command"))
     };

@@ -8,12 +8,16 @@ CLIENT_LISTS = requirements.txt requirements-arq.txt package.json package-lock.j
 CLIENT_PACKAGES = ruby-sidekiq php-cli php-redis php-symfony-cache php-symfony-lock
 
 # Node looks for packages beside the file that imports them.
-.PHONY: redis-clients .redis-libraries
-redis-clients: export CLIENTS := $(CLIENTS)
+.PHONY: redis-clients queue-jobs .redis-libraries
+redis-clients queue-jobs: export CLIENTS := $(CLIENTS)
 redis-clients: export REDIS := $(REDIS)
 redis-clients: $(REDIS) .redis-libraries build ## runs libraries for Redis from PyPI, npm and Debian on two nodes
 	cp tests/redis-clients/workloads.mjs tests/redis-clients/queues/bull.mjs "$(CLIENTS)/node/"
-	$(SUITE) redis_clients -- --nocapture --test-threads 1 $(TOPOLOGIES)
+	$(SUITE) redis_clients -- --nocapture --test-threads 1 --skip jobs:: --skip outages:: $(TOPOLOGIES)
+
+queue-jobs: .redis-libraries build ## runs JOBS=10000 tasks of Celery, RQ and BullMQ in three regions, and a lock, while homes fail
+	cp tests/redis-clients/queues/bull.mjs "$(CLIENTS)/node/"
+	$(SUITE) redis_clients -- --nocapture --test-threads 1 jobs:: outages::
 
 # pip compiles the modules, because the tests start many workers.
 .redis-libraries:

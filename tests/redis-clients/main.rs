@@ -3,6 +3,9 @@
 //! A workload gets two addresses in `REDIS_A` and `REDIS_B`. With `REDIS_LAG=0` it may not wait
 //! between a write at one and a read at the other.
 
+mod jobs;
+mod outages;
+
 use anyhow::{Context as _, Result};
 use meridian_harness::redis_server::RedisServer;
 use meridian_harness::{Cluster, Program, Scratch};

@@ -76,6 +76,27 @@ fn an_import_copies_a_live_redis_and_follows_its_changes() {
     check_end(following.finish(), 1, "closed the connection");
 }
 
+#[test]
+fn an_import_into_a_queue_database_copies_consumer_groups_as_they_are_at_its_end() {
+    let scratch = Scratch::new("redis-import-groups");
+    let (server, cluster) = (RedisServer::start(&scratch), start(&scratch, &["--shards=4"]));
+    let (source, target) =
+        (&mut Connection::open(server.address()), &mut crate::queue_databases::connect(&cluster)[0]);
+    crate::groups::deliver(source, 1_200);
+    expect(source, "CONFIG SET notify-keyspace-events EA; XADD s * n new; XCLAIM s g bob 0 5-1 IDLE 9000000");
+    let arguments =
+        format!("redis://{}/0 --to redis://{}/16 --follow", server.address(), cluster.nodes[0].redis());
+    let following = import(&arguments).start().unwrap();
+    following.wait_for_log("until Ctrl-C");
+    expect(source, "XACK s g 1-1");
+    following.signal(Signal::INT).unwrap();
+    check_end(following.finish(), 0, "");
+    for line in ["XPENDING s g", "XREADGROUP GROUP g ada STREAMS s >", "XAUTOCLAIM s g ada 8000000 0 COUNT 1"]
+    {
+        assert_eq!(target.ask(line), source.ask(line), "{line}");
+    }
+}
+
 /// Imports keys of all types and sizes twice.
 fn copies(arguments: &str, source: &mut Connection, target: &mut Connection) {
     let (long, large) = ("k".repeat(4097), "v".repeat((1 << 20) + 1));

@@ -6,6 +6,7 @@ mod buckets;
 mod channels;
 mod differential;
 mod faults;
+mod groups;
 mod handover;
 mod homes;
 mod import;

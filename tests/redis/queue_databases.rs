@@ -8,15 +8,16 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
-const REGIONS: [&str; 3] = ["--shards=8 --region=eu", "--shards=8 --region=us", "--shards=8 --region=ap"];
+pub(crate) const REGIONS: [&str; 3] =
+    ["--shards=8 --region=eu", "--shards=8 --region=us", "--shards=8 --region=ap"];
 
-fn connect(cluster: &Cluster) -> Vec<Connection> {
+pub(crate) fn connect(cluster: &Cluster) -> Vec<Connection> {
     let mut connections = connect_all(cluster);
     connections.iter_mut().for_each(|connection| repeat_until(connection, "SELECT 16", "OK"));
     connections
 }
 
-fn home(cluster: &Cluster) -> usize {
+pub(crate) fn home(cluster: &Cluster) -> usize {
     let find = || {
         cluster.nodes.iter().position(|node| node.metric("meridian_queue_homes").is_ok_and(|count| count > 0))
     };

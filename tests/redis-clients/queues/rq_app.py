@@ -34,4 +34,16 @@ def expire_heartbeats():
     queue.started_job_registry.cleanup(time.time() + 600)
 
 
-produce(enqueue=enqueue, outcome=outcome, expire_heartbeats=expire_heartbeats)
+def requeue_abandoned():
+    """Enqueues the tasks that workers have taken and not finished. RQ retries them after minutes."""
+    taken = queue.intermediate_queue.get_job_ids() + queue.started_job_registry.get_job_ids()
+    waiting = queue.scheduled_job_registry.get_job_ids() + queue.failed_job_registry.get_job_ids()
+    return len([queue.enqueue_job(queue.fetch_job(task)) for task in {*taken, *waiting}])
+
+
+produce(
+    enqueue=enqueue,
+    outcome=outcome,
+    expire_heartbeats=expire_heartbeats,
+    requeue_abandoned=requeue_abandoned,
+)

@@ -50,6 +50,17 @@ const STREAMS: &str = "XADD key next-id field-value+, XADD near next-id field-va
     XRANGE key edge edge pop-option?, XREVRANGE key edge edge pop-option?, XRANGE key - last, XTRIM key trim, \
     XREAD pop-option? STREAMS near read-id, XREAD STREAMS near near read-id read-id, XINFO STREAM key, \
     XSETID key new-id state-option*, XINFO GROUPS key";
+/// Forms for a queue database. An entry has been idle for a moment, or for over an hour.
+const GROUPS: &str = "XGROUP CREATE near group group-id MKSTREAM, XGROUP CREATE key group group-id create-option*, \
+    XADD near next-id field-value; XADD near next-id field-value; XADD near next-id field-value, \
+    XREADGROUP GROUP group consumer pop-option? STREAMS near >, XREADGROUP GROUP group consumer COUNT 2 STREAMS near >, \
+    XREADGROUP GROUP group consumer pop-option? NOACK? STREAMS key next, XREADGROUP GROUP group consumer STREAMS near near next next, \
+    XACK key group old-id+, XPENDING key group, XPENDING key group idle? edge edge count consumer?, XPENDING near group - last 100, \
+    XCLAIM near group consumer idle-ms old-id+ old-id+ claim-option*, XAUTOCLAIM key group consumer idle-ms edge pop-option? JUSTID?, \
+    XGROUP change";
+/// Before 7.2, a consumer exists only once it has got an entry.
+const CONSUMERS: &str = "XGROUP CREATECONSUMER key group consumer, XINFO CONSUMERS key group, XINFO GROUPS key, \
+    XINFO STREAM key FULL pop-option?";
 const BITS: &str = "SETBIT key offset bit, GETBIT key offset, BITCOUNT key, BITCOUNT key small small unit?, \
     BITPOS key bit small?, BITPOS key bit small small unit?, BITOP logic near near+, BITFIELD key field-op+, \
     BITFIELD_RO key read-op*, SETRANGE key offset value, SUBSTR key small small";
@@ -81,7 +92,19 @@ const SCRIPTING: &str = "EVAL script 1 near value, EVAL script 1 near value, EVA
     EVAL_RO script 1 near value, EVAL script wrong-count, EVALSHA sha 0, SCRIPT LOAD one, SCRIPT EXISTS sha+, SCRIPT FLUSH flush-option?";
 
 /// The placeholders that stand for one of several forms, separated by `|`.
-const CHOICES: [(&str, &str); 69] = [
+const CHOICES: [(&str, &str); 78] = [
+    ("group", "G|G|G|G|GA|"),
+    ("consumer", "A|A|AB|B|"),
+    ("group-id", "0|0|0|$|old-id|-|X"),
+    ("next", ">|>|>|0|0|old-id|$|X"),
+    ("create-option", "MKSTREAM|Mkstream|ENTRIESREAD small"),
+    ("change", "SETID key group group-id create-option?|DESTROY key group|DELCONSUMER key group consumer"),
+    ("idle-ms", "0|0|0|0|1000000|1000000|-1|X"),
+    ("idle", "IDLE idle-ms"),
+    (
+        "claim-option",
+        "FORCE|Force|JUSTID|IDLE 5000000|IDLE 5000000|IDLE X|TIME -5|RETRYCOUNT small|LASTID old-id|X",
+    ),
     ("small", "0|0|1|2|5|-1|-1|-2|-9|100|X"),
     ("all", "100|0|no-number"),
     ("few-plain", "1|5|-3"),
@@ -212,6 +235,16 @@ const SCRIPTS: [&str; 14] = [
     "return redis.call('SET', KEYS[1], {})",
 ];
 
+/// The kind of database that is compared.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Database {
+    /// One whose shards all have the same home.
+    Whole,
+    /// One whose shards lie on different nodes.
+    Spread,
+    Queue,
+}
+
 /// The source of all random choices of a round.
 pub(super) struct Generator {
     pub(super) rng: ChaCha8Rng,
@@ -219,8 +252,7 @@ pub(super) struct Generator {
     pub(super) is_narrow: bool,
     /// True for Redis 7.2 and later, which has the shortest form of a float, and WITHSCORE.
     pub(super) is_recent: bool,
-    /// True if the shards lie on different nodes.
-    is_spread: bool,
+    pub(super) database: Database,
     /// The milliseconds of the last id of an entry.
     ms: u64,
     /// The family whose keys the command uses.
@@ -229,12 +261,12 @@ pub(super) struct Generator {
 }
 
 impl Generator {
-    pub(super) fn new(seed: u64, is_spread: bool) -> Generator {
+    pub(super) fn new(seed: u64, database: Database) -> Generator {
         Generator {
             rng: ChaCha8Rng::seed_from_u64(seed),
             is_narrow: false,
             is_recent: false,
-            is_spread,
+            database,
             ms: 0,
             family: None,
             same: Vec::new(),
@@ -243,9 +275,12 @@ impl Generator {
 
     /// Returns one command or a few. Some have too few or too many arguments.
     pub(super) fn commands(&mut self, may_script: bool) -> Vec<Words> {
-        let forms = match self.rng.random_range(0..230) {
+        let is_queue = self.database == Database::Queue;
+        let forms = match self.rng.random_range(0..if is_queue { 800 } else { 230 }) {
+            230..300 if self.is_recent => CONSUMERS,
+            230.. => GROUPS,
             0..5 => SEQUENCES,
-            5..9 if !self.is_narrow => WIDE,
+            5..9 if !self.is_narrow && !is_queue => WIDE,
             9..13 if may_script => SCRIPTING,
             13..40 => STRINGS,
             40..60 => HASHES,
@@ -258,14 +293,16 @@ impl Generator {
             160..188 => STREAMS,
             188..200 => BITS,
             200..207 => SMALL,
-            207..210 if !self.is_spread => ACROSS,
+            207..210 if self.database == Database::Whole => ACROSS,
             _ => ANY_TYPE,
         };
         let family = FAMILIES.iter().position(|family| *family == forms).or((forms == BITS).then_some(0));
+        let family = family.or((forms == GROUPS || forms == CONSUMERS).then_some(5));
         self.family = family.or((forms == SEQUENCES).then_some(2)).filter(|_| self.rng.random_bool(0.9));
         self.same = self.word("key");
         // Before 7.2, XSETID takes an id below a deleted one.
-        let known = forms.split(", ").filter(|form| self.is_recent || !form.starts_with("XSETID"));
+        let is_new = |form: &str| form.starts_with("XSETID") || is_queue && form.starts_with("XINFO GROUPS");
+        let known = forms.split(", ").filter(|form| self.is_recent || !is_new(form));
         let form = self.pick(&known.collect::<Vec<_>>());
         let mut commands: Vec<Words> = form.split("; ").map(|form| self.command(form)).collect();
         self.family = None;
@@ -273,7 +310,7 @@ impl Generator {
         match self.rng.random_range(0..60) {
             _ if forms == PREPARED || forms == BLOCKING => {}
             // Before 7.2, XREAD has another error for an odd number of arguments.
-            0 | 1 if first[0] == b"XREAD" && !self.is_recent => {}
+            0 | 1 if first[0].starts_with(b"XREAD") && !self.is_recent => {}
             // Without a count, these pick at random.
             0 if first[0][1..].starts_with(b"RAND") => {}
             0 => first.truncate(self.rng.random_range(1..=first.len())),

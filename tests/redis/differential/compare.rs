@@ -1,5 +1,6 @@
 //! The only differences that replies may have: order, times, random picks, the size of a stream's
-//! index, the sign of a score of zero, and the digits with which the same float can be written.
+//! index, the lag of a group, the sign of a score of zero, and the digits with which the same float
+//! can be written.
 
 use super::commands::Words;
 use meridian_harness::resp::Frame;
@@ -45,10 +46,8 @@ fn normalized(commands: &[Words], replies: &[Frame]) -> Vec<Frame> {
                 | "HRANDFIELD",
                 [Frame::Array(items) | Frame::Set(items), ..],
             ) => items.sort(),
-            ("XINFO", [Frame::Map(pairs), ..]) => pairs.retain(|(name, _)| !is_of_index(name)),
-            ("XINFO", [Frame::Array(items), ..]) => {
-                *items = items.chunks(2).filter(|pair| !is_of_index(&pair[0])).flatten().cloned().collect();
-            }
+            ("XINFO", [reply, ..]) => blank_info(reply),
+            ("XPENDING", [Frame::Array(lines), ..]) => lines.iter_mut().for_each(round_idle_time),
             ("PUBSUB", [Frame::Array(items), ..]) if command[1] == b"CHANNELS" => items.sort(),
             (name, [reply, ..]) if name.starts_with('Z') => shorten_scores(reply),
             _ => {}
@@ -57,8 +56,32 @@ fn normalized(commands: &[Words], replies: &[Frame]) -> Vec<Frame> {
     replies
 }
 
-fn is_of_index(name: &Frame) -> bool {
-    matches!(name, Frame::Bulk(name) if name.starts_with(b"radix-tree-"))
+/// Blanks times, the size of the index, and the lag of groups, which Redis only estimates.
+fn blank_info(reply: &mut Frame) {
+    let names = ["radix-tree-keys", "radix-tree-nodes", "idle", "inactive", "entries-read", "lag"];
+    let is_blank = |name: &Frame| names.iter().any(|it| *name == Frame::Bulk((*it).into()));
+    let items: Vec<&mut Frame> = match reply {
+        Frame::Integer(ms @ 1_000_000_000_000..) => return *ms = 0,
+        Frame::Map(pairs) => pairs.iter_mut().flat_map(|(name, value)| [name, value]).collect(),
+        Frame::Array(items) => items.iter_mut().collect(),
+        _ => return,
+    };
+    let mut follows_name = false;
+    for item in items {
+        if std::mem::replace(&mut follows_name, is_blank(item)) {
+            *item = Frame::Integer(0);
+        } else {
+            blank_info(item);
+        }
+    }
+}
+
+fn round_idle_time(line: &mut Frame) {
+    if let Frame::Array(words) = line
+        && let [_, _, Frame::Integer(idle_ms), _] = &mut words[..]
+    {
+        *idle_ms /= 1_000_000;
+    }
 }
 
 /// Writes `-0` and long fractions in one way. Redis does not always find their shortest form.

@@ -1,7 +1,8 @@
 //! One round: two empty servers get the same commands in many ways, until they differ.
 
-use super::commands::{Generator, Words};
+use super::commands::{Database, Generator, Words};
 use super::compare::{difference, shorten_scores};
+use crate::setup::repeat_until;
 use anyhow::{Context as _, Result, bail};
 use meridian_harness::resp::{Connection, Frame, encode};
 use rand::RngExt as _;
@@ -26,12 +27,17 @@ pub(super) struct Round {
 
 impl Round {
     /// Runs a round, and returns its number of commands, without those that read the final data.
-    pub(super) fn run(servers: [SocketAddr; 2], seed: u64, is_spread: bool) -> Result<usize> {
+    pub(super) fn run(servers: [SocketAddr; 2], seed: u64, database: Database) -> Result<usize> {
         let sides = servers.map(|address| [address; 3].map(Connection::open));
         let protocol = if seed.is_multiple_of(2) { "HELLO 2" } else { "HELLO 3" };
+        let is_spread = database == Database::Spread;
         let mut round =
-            Round { generator: Generator::new(seed, is_spread), is_spread, protocol, sides, history: vec![] };
+            Round { generator: Generator::new(seed, database), is_spread, protocol, sides, history: vec![] };
         round.greet(MAIN);
+        for connection in round.sides[1].iter_mut().filter(|_| database == Database::Queue) {
+            repeat_until(connection, "SELECT 16", "OK");
+            repeat_until(connection, "FLUSHDB", "OK");
+        }
         round.plain(MAIN, &["FLUSHALL", "SCRIPT FLUSH"])?;
         while round.history.len() < COMMANDS {
             round.step()?;
@@ -178,7 +184,8 @@ impl Round {
     }
 
     fn compare_data(&mut self) -> Result<()> {
-        for select in ["SELECT 0", "SELECT 1", "SELECT 15"] {
+        let is_queue = self.generator.database == Database::Queue;
+        for select in if is_queue { &["PING"][..] } else { &["SELECT 0", "SELECT 1", "SELECT 15"] } {
             self.plain(MAIN, &[select, "DBSIZE"])?;
             let list = [vec!["KEYS".into(), "*".into()]];
             let keys = self.exchange(MAIN, &list)?;
