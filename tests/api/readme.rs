@@ -1,6 +1,8 @@
 //! Runs the commands of README and the recipes against three nodes, and compares the output.
 
-use meridian_harness::{Cluster, Deadline, Process, Program, Scratch, Signal, binary};
+use meridian_harness::{
+    Cluster, Deadline, NodeProcess, Process, Program, Scratch, Signal, binary, redis_server, wait_until,
+};
 use std::path::Path;
 
 /// HTTP addresses of the nodes that `make dev` starts.
@@ -75,6 +77,11 @@ impl Jobs {
         if line.starts_with("curl ") {
             return curl(cluster, line);
         }
+        if let Some((node, rest)) = line.strip_prefix("redis-cli -p 768").map(|rest| rest.split_at(1)) {
+            let port = cluster.nodes[node.parse::<usize>().expect("a digit")].redis().port();
+            let program = redis_server::program("redis-cli").words(&format!("-p {port}")).args(words(rest));
+            return program.run().expect("it runs").trim_end().to_owned();
+        }
         if let Some((kill, number)) = line.split_once(" %").filter(|_| line.starts_with("kill ")) {
             let job = &mut self.0[number.parse::<usize>().expect("the number of a job") - 1];
             let signal = if kill == "kill -KILL" { Signal::KILL } else { Signal::TERM };
@@ -107,10 +114,22 @@ impl Jobs {
 fn follow_recipe(title: &str) {
     let mut sections = include_str!("../../docs/recipes.md").split("\n## ");
     let section = sections.find(|section| section.starts_with(title)).expect("the recipe is there");
-    let scratch = Scratch::new(&title.replace(' ', "-"));
-    let mut cluster = Cluster::start(scratch.path(), 3).expect("it starts");
-    if section.contains("strong.") {
+    let (name, uses_redis) = (title.replace(' ', "-"), section.contains("redis-cli"));
+    // The home of a queue database closes its connections if its peers stall for 2 s.
+    let scratch = if uses_redis { Scratch::alone(&name) } else { Scratch::new(&name) };
+    let builder = Cluster::build(scratch.path()).nodes(3).faults();
+    let mut cluster = if uses_redis { builder.redis() } else { builder }.start().expect("it starts");
+    if uses_redis || section.contains("strong.") {
         assert!(section.contains("**It does not protect from**"), "it names its limits");
+    }
+    if uses_redis {
+        for mut connection in cluster.nodes.iter().map(NodeProcess::redis_client) {
+            wait_until(
+                || connection.say("SELECT 16") == "OK" && connection.say("DBSIZE") == "0",
+                String::new,
+            );
+        }
+    } else if section.contains("strong.") {
         cluster.enable_strong().expect("it has strong keys");
     } else {
         assert!(
@@ -187,4 +206,9 @@ fn the_recipe_for_an_election_prints_what_it_shows() {
 #[test]
 fn the_recipe_for_a_queue_prints_what_it_shows() {
     follow_recipe("A queue");
+}
+
+#[test]
+fn timed_the_recipe_for_jobs_prints_what_it_shows() {
+    follow_recipe("Jobs in several regions");
 }

@@ -82,8 +82,12 @@ impl Error {
 
 /// Returns the beginning of a client's text, for an error.
 pub fn quoted(word: &[u8]) -> Cow<'_, str> {
-    let text = word.split(|byte| *byte == 0).next().unwrap_or_default();
-    String::from_utf8_lossy(&text[..text.len().min(QUOTED_BYTES_MAX)])
+    quoted_whole(&word[..word.len().min(QUOTED_BYTES_MAX)])
+}
+
+/// Like [`quoted`], for a name whose length is checked.
+pub(crate) fn quoted_whole(name: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(name.split(|byte| *byte == 0).next().unwrap_or_default())
 }
 
 impl From<String> for Error {

@@ -130,7 +130,7 @@ impl Writer for Transaction<'_> {
     }
 
     fn can_flush(&self) -> bool {
-        self.can_flush()
+        self.cluster().can_flush
     }
 
     fn flush(&mut self, shard: ShardId, database: &Bucket) -> Result<(), Refusal> {
@@ -154,7 +154,7 @@ impl Writer for Transaction<'_> {
     }
 
     fn has_other_regions(&self) -> bool {
-        self.has_other_regions()
+        self.cluster().has_other_regions
     }
 
     fn publish(&mut self, channel: Vec<u8>, payload: Vec<u8>, to: Vec<NodeId>) {

@@ -180,7 +180,11 @@ impl Round {
             }
         }
         self.check("received", &[vec!["messages".into()]], &messages.map(|all| vec![Frame::Array(all)]))?;
-        self.plain(SUBSCRIBER, &["RESET"])
+        self.plain(SUBSCRIBER, &["RESET"])?;
+        if self.generator.database == Database::Queue {
+            repeat_until(&mut self.sides[1][SUBSCRIBER], "SELECT 16", "OK");
+        }
+        Ok(())
     }
 
     fn compare_data(&mut self) -> Result<()> {

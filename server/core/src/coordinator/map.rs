@@ -132,7 +132,7 @@ pub enum ClusterCommand {
         /// True if the writes that only the present majority has are given up.
         is_forced: bool,
     },
-    /// Says that homes have copied their queue databases to both majorities. Each sends this itself.
+    /// Says that homes have copied their queue databases to both majorities. Homes send this.
     QueuesCopied {
         /// The shards of these databases.
         copied: BTreeSet<ShardId>,

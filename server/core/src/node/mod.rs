@@ -51,7 +51,7 @@ pub use clients::level::Level;
 pub use clients::operation::{Operation, Reply, Request};
 use clients::receipts::KeyWindow;
 use clients::requests::DefaultTtls;
-pub use clients::transaction::Transaction;
+pub use clients::transaction::{ClusterTraits, Transaction};
 use clients::unit::OpenUnit;
 use clients::waits::Waits;
 use cluster::cluster_time::ClusterClock;

@@ -92,8 +92,8 @@ pub(in crate::cli) fn command() -> Command {
          The whole file is checked before anything is written. A key that exists is replaced.\n\n\
          A URL is redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS. Without a\n\
          database, all are copied. The source's password may be in REDISCLI_AUTH, and the node's is\n\
-         its access token. Keys are copied with their expiry times. Streams with consumer groups and\n\
-         the types of modules are named instead, and the exit code is then 1.",
+         its access token. Keys are copied with their expiry times. Consumer groups need a queue\n\
+         database at the node. Keys that cannot be copied are named, and the exit code is then 1.",
     )
 }
 

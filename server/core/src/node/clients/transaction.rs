@@ -35,6 +35,14 @@ pub struct Transaction<'a> {
     is_of_removal: bool,
 }
 
+/// The result of [`Transaction::cluster`].
+pub struct ClusterTraits {
+    /// True after the version switch, from which on there is [`Transaction::flush`].
+    pub can_flush: bool,
+    /// True if a data node lies in another region, where clients may write the same keys.
+    pub has_other_regions: bool,
+}
+
 impl Node {
     /// Runs a transaction as a step of this turn. Its result may leave when the turn is durable.
     /// The writes that it has not undone are kept.
@@ -141,14 +149,11 @@ impl Transaction<'_> {
         applied.map(|(made, _)| made.written).map_err(|failure| self.refuse(key.shard, failure))
     }
 
-    /// True if a data node lies in another region, where clients may write the same keys.
-    pub fn has_other_regions(&self) -> bool {
-        self.node.membership.data_nodes().any(|peer| self.node.membership.other_region(peer).is_some())
-    }
-
-    /// True after the version switch, from which on there is [`Transaction::flush`].
-    pub fn can_flush(&self) -> bool {
-        self.node.versions.own().is_switched()
+    /// Returns the facts about the cluster that decide how some writes are made.
+    pub fn cluster(&self) -> ClusterTraits {
+        let Node { membership, versions, .. } = &*self.node;
+        let has_other_regions = membership.data_nodes().any(|peer| membership.other_region(peer).is_some());
+        ClusterTraits { can_flush: versions.own().is_switched(), has_other_regions }
     }
 
     /// Removes all keys that a database has in a shard, with one small delta.
@@ -172,7 +177,7 @@ impl Transaction<'_> {
         self.save(shard, database);
         let hlc = self.node.clock.stamp(self.step.now.wall_ms);
         let delta = Delta { flush: Some(database.clone()), ..Delta::new(dot, deps, hlc, Vec::new()) };
-        assert!(self.can_flush() && delta.is_valid(), "invalid flush: {delta:?}");
+        assert!(self.cluster().can_flush && delta.is_valid(), "invalid flush: {delta:?}");
         let applied = self.node.apply_new(self.step, shard, delta);
         applied.map(drop).map_err(|error| self.refuse(shard, error.into()))
     }

@@ -3,8 +3,8 @@
 //! - A holder stands while it has clients, reaches a majority, and has promised no other node.
 //! - Holders rank by the region that an operator wants, then by the order of leaders.
 //! - A candidate makes way for a home, and for a candidate that ranks higher or has a lower id.
-//! - A home hands over to a fit holder if it is unfit itself, or ranks lower. It also leaves when it
-//!   stops, loses the shard, needs another majority, or has had no client for a while.
+//! - A home hands over to a fit holder if it is unfit itself, or ranks lower. It also leaves when
+//!   it stops, loses the shard, needs another majority, or has had no client for a while.
 
 use super::claim::{Claim, TENURE_MS};
 use super::promiser::Promiser;

@@ -18,12 +18,13 @@ use super::clients::condition::{Condition, Wait};
 use super::clients::level::Level;
 use super::clients::waits::Waiter;
 use super::{Members, Node, Output};
-use crate::coordinator::ClusterCommand;
+use crate::coordinator::{ClusterCommand, QueueRules};
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::name::ShardCount;
-use crate::planted::Bug;
+use crate::planted::{Bug, Planted};
 use crate::promise::PromiseMessage;
 use crate::room::Room;
+use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use claim::{HomeWait, TENURE_MS};
@@ -62,6 +63,40 @@ impl QueueHomes {
             claim.waited(deltas, is_met, now_ms);
         }
     }
+
+    /// Returns the next wait that this node needs as a home, and counts it as open.
+    fn next_wait(
+        &mut self,
+        shard: ShardId,
+        vector: &VersionVector,
+        now_ms: u64,
+        planted: Planted,
+    ) -> Option<(Waiter, Wait)> {
+        let claim = self.shards.get_mut(&shard)?.claim.as_mut()?;
+        let level = if claim.majority.needs_all() { Level::Quorum } else { Level::RegionQuorum };
+        let (until, deadline_ms) = match claim.next_wait(vector.deltas())? {
+            HomeWait::Newest if planted.has(Bug::HomeLacksWrites) => (Condition::Arrived(vector.clone()), 0),
+            HomeWait::Newest => (Condition::Newest(level), now_ms + TENURE_MS),
+            HomeWait::Copied if planted.has(Bug::HomeConfirmsAlone) => {
+                (Condition::Arrived(vector.clone()), 0)
+            }
+            HomeWait::Copied => (Condition::Copied(vector.clone(), level), u64::MAX),
+        };
+        Some((
+            Waiter::Home(vector.deltas(), claim.majority.is_changing()),
+            Wait { shard, until, deadline_ms },
+        ))
+    }
+
+    /// Returns the news about this node's homes for which a change of the majority waits.
+    fn copied(&self, rules: &QueueRules, shards: ShardCount) -> Option<ClusterCommand> {
+        let copied = self.shards.iter().filter(|(shard, election)| {
+            rules.awaits(**shard)
+                && election.claim.as_ref().is_some_and(|claim| claim.has_copied(rules.since))
+        });
+        let copied: BTreeSet<ShardId> = copied.map(|(shard, _)| *shard).collect();
+        (!copied.is_empty()).then_some(ClusterCommand::QueuesCopied { copied, shards, since: rules.since })
+    }
 }
 
 impl Node {
@@ -77,25 +112,10 @@ impl Node {
         for shard in due.map(|(shard, _)| *shard).collect::<Vec<_>>() {
             self.elect(shard, HomeElection::advance);
         }
-        if is_for_all {
-            let command = self.copied_queues();
+        if is_for_all && let Some(members) = self.membership.members() {
+            let command = self.homes.copied(&members.queues, self.config.shards);
             self.coordinate(|coordinator| coordinator.set_queues_copied(command));
         }
-    }
-
-    /// Returns the news about this node's homes for which a change of the majority waits.
-    fn copied_queues(&self) -> Option<ClusterCommand> {
-        let rules = &self.membership.members()?.queues;
-        let copied = self.homes.shards.iter().filter(|(shard, election)| {
-            rules.awaits(**shard)
-                && election.claim.as_ref().is_some_and(|claim| claim.has_copied(rules.since))
-        });
-        let copied: BTreeSet<ShardId> = copied.map(|(shard, _)| *shard).collect();
-        (!copied.is_empty()).then_some(ClusterCommand::QueuesCopied {
-            copied,
-            shards: self.config.shards,
-            since: rules.since,
-        })
     }
 
     /// Runs a step of an election, and then the waits and outputs that follow from it.
@@ -139,31 +159,13 @@ impl Node {
         if before.is_some() && election.claim.as_ref().map(|claim| claim.began_ms) != before {
             self.waits.forget_home(shard);
         }
-        self.begin_waits_of_home(shard);
+        // A wait may end at once.
+        while let Some((waiter, wait)) =
+            self.homes.next_wait(shard, self.shards[shard].replica.vector(), now_ms, planted)
+        {
+            self.begin_wait(now_ms, waiter, wait);
+        }
         let state = self.homes.shards.get_mut(&shard).and_then(|election| election.news(own, now_ms));
         self.turn.outputs.extend(state.map(|state| Output::Home { shard, state }));
-    }
-
-    /// Begins the waits that a claim needs. One may end at once, and lead to the next.
-    fn begin_waits_of_home(&mut self, shard: ShardId) {
-        let (now_ms, planted) = (self.stepped_ms, self.config.planted);
-        while let Some(claim) = self.homes.shards.get_mut(&shard).and_then(|it| it.claim.as_mut())
-            && let vector = self.shards[shard].replica.vector()
-            && let Some(wait) = claim.next_wait(vector.deltas())
-        {
-            let level = if claim.majority.needs_all() { Level::Quorum } else { Level::RegionQuorum };
-            let waiter = Waiter::Home(vector.deltas(), claim.majority.is_changing());
-            let (until, deadline_ms) = match wait {
-                HomeWait::Newest if planted.has(Bug::HomeLacksWrites) => {
-                    (Condition::Arrived(vector.clone()), 0)
-                }
-                HomeWait::Newest => (Condition::Newest(level), now_ms + TENURE_MS),
-                HomeWait::Copied if planted.has(Bug::HomeConfirmsAlone) => {
-                    (Condition::Arrived(vector.clone()), 0)
-                }
-                HomeWait::Copied => (Condition::Copied(vector.clone(), level), u64::MAX),
-            };
-            self.begin_wait(now_ms, waiter, Wait { shard, until, deadline_ms });
-        }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::call::{Budget, Call, Name};
 use crate::commands::elements;
-use crate::error::{Error, quoted};
+use crate::error::{Error, quoted_whole};
 use meridian_core::expiry::Lifetime;
 use meridian_core::group_record::{Consumer, GroupFact, GroupList, GroupName, GroupRecord, PendingEntry};
 use meridian_core::plain_key::PlainType;
@@ -45,16 +45,20 @@ pub(super) fn check_database(call: &Call<'_>) -> Result<(), Error> {
 pub(super) fn missing(key: &Name, group: &[u8], place: &str) -> Error {
     format!(
         "NOGROUP No such key '{}' or consumer group '{}'{place}",
-        quoted(key.key.as_bytes()),
-        quoted(group)
+        quoted_whole(key.key.as_bytes()),
+        quoted_whole(group)
     )
     .into()
 }
 
 /// Like [`missing`], for the words of XGROUP and XINFO.
 pub(super) fn missing_in_stream(words: &[Vec<u8>]) -> Error {
-    format!("NOGROUP No such consumer group '{}' for key name '{}'", quoted(&words[3]), quoted(&words[2]))
-        .into()
+    format!(
+        "NOGROUP No such consumer group '{}' for key name '{}'",
+        quoted_whole(&words[3]),
+        quoted_whole(&words[2])
+    )
+    .into()
 }
 
 /// Calls `run` with a group, and writes its changes. Returns `None` without such a group.
