@@ -3,7 +3,7 @@
 use meridian_core::codec::Encode as _;
 use meridian_core::coordinator::{QueueMajority, QueueRules};
 use meridian_core::message::Message;
-use meridian_core::node::{Config, HomeState, Input, Members, Now, Output};
+use meridian_core::node::{Config, HomeState, Input, Members, Now, Output, Room};
 use meridian_core::planted::{Bug, Planted};
 use meridian_core::types::Refusal;
 use meridian_redis::command::Command;
@@ -217,5 +217,45 @@ fn a_write_during_a_change_needs_both_majorities() {
         assert_eq!(run(lab, home, "RPUSH l a").replies, [Reply::Integer(1)]);
         pass(lab, 500, &silent);
         assert_eq!(has_confirmed_all(lab, home), is_confirmed, "{silent:?}");
+    }
+}
+
+#[test]
+fn a_queue_is_drained_while_most_disks_are_nearly_full() {
+    let lab = &mut with_home(3, None);
+    lab.step(1, Input::Room(Room::Removals));
+    pass(lab, 1_000, &[]);
+    lab.step(2, Input::Room(Room::Removals));
+    // The home does not know of the second disk yet. Other buckets share the shard.
+    assert_eq!(run(lab, 0, "RPUSH l a b").replies, [Reply::Integer(2)]);
+    crate::commands::say(lab, 0, "SET other 2");
+    pass(lab, 1_500, &[]);
+    assert!(has_confirmed_all(lab, 0));
+    let replies = run(lab, 0, "RPUSH l c; LMOVE l taken LEFT LEFT").replies;
+    assert!(
+        matches!(&replies[..], [Reply::Error(text), Reply::Bulk(_)] if text.starts_with("OOM")),
+        "{replies:?}"
+    );
+    pass(lab, 300, &[]);
+    assert!(has_confirmed_all(lab, 0));
+
+    (1..3).for_each(|at| drop(lab.step(at, Input::Room(Room::None))));
+    run(lab, 0, "LMOVE l taken LEFT LEFT");
+    pass(lab, 3_000, &[]);
+    assert_eq!(homes(lab).len(), 0, "clients must be refused, and not wait");
+    lab.step(2, Input::Room(Room::Enough));
+    pass(lab, 3_000, &[]);
+    assert_eq!(run(lab, homes(lab)[0], "RPUSH l c").replies, [Reply::Integer(1)]);
+}
+
+#[test]
+fn a_candidate_with_a_full_disk_does_not_keep_the_role_from_the_others() {
+    for room in [Room::Removals, Room::None] {
+        let lab = &mut with_home(5, None);
+        lab.step(1, Input::Room(room));
+        run(lab, 0, "RPUSH l a");
+        pass(lab, 500, &[]);
+        pass(lab, 8_000, &[0]);
+        assert_eq!(homes(lab), [2], "{room:?}");
     }
 }

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
+use std::time::Instant;
 
 pub(crate) const REGIONS: [&str; 3] =
     ["--shards=8 --region=eu", "--shards=8 --region=us", "--shards=8 --region=ap"];
@@ -255,4 +256,26 @@ fn the_databases_move_between_regions_and_give_a_lost_one_up_only_by_force() {
     place(&cluster, "--region eu --level region_quorum --force", "homes in eu");
     add_job(&cluster, ["n1", "n2"], "region_quorum; acks=2");
     cluster.nodes[4].wait_for_log("eu at region_quorum, forced");
+}
+
+#[test]
+fn timed_a_node_is_ready_once_it_supports_homes_and_full_disks_refuse_producers() {
+    let scratch = Scratch::alone("queue-full");
+    let builder = Cluster::build(scratch.path()).nodes(3).options(&["--shards=8"]).redis();
+    let mut cluster = conditions::start_with_disks(builder).unwrap();
+    cluster.wait_healthy().unwrap();
+    repeat_until(&mut connect(&cluster)[0], "EXISTS s", "0");
+    let at = home(&cluster);
+    let (connection, others) = (&mut connect(&cluster)[at], [1, 2].map(|step| (at + step) % 3));
+    expect(connection, "XGROUP CREATE s g 0 MKSTREAM; XADD s 1-1 f v");
+    cluster.nodes[others[0]].terminate().unwrap();
+    let stopped = Instant::now();
+    cluster.nodes[others[0]].restart().unwrap();
+    assert!(stopped.elapsed().as_secs() >= 3, "the node is ready while it gives no promise");
+
+    let _disks = others.map(|at| conditions::fill_disk(&cluster.nodes[at], 100 << 20).unwrap());
+    wait_until(|| connection.say("SET k v").starts_with("-OOM"), || "producers go on".into());
+    let put = || cluster.request(at, "PUT", "/v1/kv/queue:16/k", "v").unwrap();
+    wait_until(|| put().text().contains("disk_full"), || put().text());
+    expect(connection, r#"XREADGROUP GROUP g c STREAMS s > -> [["s", [["1-1"…; XACK s g 1-1 -> 1"#);
 }

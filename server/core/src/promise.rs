@@ -2,6 +2,7 @@
 
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::id::{NodeId, OriginId, ShardId};
+use crate::room::Room;
 
 /// A message about the home of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +30,8 @@ pub struct PromiseRequest {
     pub deltas: u64,
     /// True if the run is the home already.
     pub is_home: bool,
+    /// True if it refuses writes for lack of space, and needs nearly full disks to keep up.
+    pub lacks_room: bool,
 }
 
 /// The content of a [`PromiseMessage`].
@@ -40,6 +43,8 @@ pub enum PromiseContent {
     Promise {
         /// True if the sender could be the next home.
         is_fit: bool,
+        /// The free space of its disk.
+        room: Room,
     },
     /// The sender has promised another node, which is the home.
     Redirect(NodeId),
@@ -72,17 +77,18 @@ const WANT: u8 = 5;
 
 impl Encode for PromiseMessage {
     fn encode(&self, out: &mut alloc::vec::Vec<u8>) {
-        let PromiseRequest { run, asked_ms, holders_since, majority_since, deltas, is_home } = self.request;
+        let PromiseRequest { run, asked_ms, holders_since, majority_since, deltas, is_home, lacks_room } =
+            self.request;
         codec::put_varint(out, self.shard.0.into());
         out.extend(run.0.to_be_bytes());
         [asked_ms, holders_since, majority_since, deltas]
             .into_iter()
             .for_each(|number| codec::put_varint(out, number));
-        out.push(is_home.into());
+        out.extend([is_home, lacks_room].map(u8::from));
         match self.content {
             PromiseContent::Ask => out.push(ASK),
             PromiseContent::Want => out.push(WANT),
-            PromiseContent::Promise { is_fit } => out.extend([PROMISE, is_fit.into()]),
+            PromiseContent::Promise { is_fit, room } => out.extend([PROMISE, is_fit.into(), room as u8]),
             PromiseContent::Redirect(home) => {
                 out.push(REDIRECT);
                 out.extend(home.0.to_be_bytes());
@@ -104,11 +110,15 @@ impl Encode for PromiseMessage {
             majority_since: input.varint()?,
             deltas: input.varint()?,
             is_home: input.flag()?,
+            lacks_room: input.flag()?,
         };
         let content = match input.u8()? {
             ASK => PromiseContent::Ask,
             WANT => PromiseContent::Want,
-            PROMISE => PromiseContent::Promise { is_fit: input.flag()? },
+            PROMISE => PromiseContent::Promise {
+                is_fit: input.flag()?,
+                room: *Room::ALL.get(usize::from(input.u8()?)).ok_or(DecodeError::Number)?,
+            },
             REDIRECT => PromiseContent::Redirect(node(input)?),
             RELEASE => PromiseContent::Release { successor: input.flag()?.then(|| node(input)).transpose()? },
             tag => return Err(DecodeError::Tag { what: "message about a promise", tag }),

@@ -17,9 +17,10 @@ const REMOVALS_BYTES_MIN: u64 = 16 << 20;
 const WORK_MS: u64 = 60_000;
 
 /// The free space of the disk, by the changes that it allows. More space sorts first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Room {
     /// All changes.
+    #[default]
     Enough,
     /// Removals, the writes of workers, and the deltas of peers that a removal waits for.
     Low,
@@ -30,6 +31,9 @@ pub enum Room {
 }
 
 impl Room {
+    /// All values, from the most space to the least.
+    pub(crate) const ALL: [Room; 4] = [Room::Enough, Room::Low, Room::Removals, Room::None];
+
     /// Returns the room of a disk with this free space.
     pub fn of(free_bytes: u64, reserve_bytes: u64) -> Room {
         if free_bytes >= reserve_bytes {

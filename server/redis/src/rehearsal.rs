@@ -38,7 +38,7 @@ impl Store for Rehearsal<'_> {
 }
 
 impl Writer for Rehearsal<'_> {
-    fn room(&self) -> Room {
+    fn room(&self, _: &Bucket) -> Room {
         Room::Enough
     }
 

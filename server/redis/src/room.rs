@@ -6,14 +6,14 @@
 //! - all of a script that has taken an element from a list or a sorted set;
 //! - after a blocking command has taken one, those to its database that push no new task.
 
-use crate::call::Call;
+use crate::call::{Call, bucket};
 use crate::error::Error;
 use crate::table::{Action, Spec};
 use meridian_core::room::{Room, Workers};
 
 /// Checks that the disk has room for a command. Returns true if it counts as a removal.
 pub(crate) fn admit(spec: &Spec, database: u8, call: &mut Call<'_>) -> Result<bool, Error> {
-    let room = call.writer().room();
+    let room = call.writer().room(bucket(database));
     let pushes = || matches!(spec.name, "lpush" | "lpushx" | "rpush" | "rpushx");
     let is_of_worker = room == Room::Low
         && (call.has_taken || call.writer().workers(database).is_some_and(Workers::are_busy) && !pushes());

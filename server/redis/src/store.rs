@@ -34,8 +34,8 @@ pub trait Store {
 
 /// The writing side of a transaction.
 pub trait Writer {
-    /// Returns the free space of the disk.
-    fn room(&self) -> Room;
+    /// Returns the free space for writes to a database.
+    fn room(&self, database: &Bucket) -> Room;
 
     /// Returns the workers of a database; `None` in a rehearsal.
     fn workers(&mut self, database: u8) -> Option<Workers<'_>>;
@@ -113,8 +113,8 @@ impl Store for Transaction<'_> {
 }
 
 impl Writer for Transaction<'_> {
-    fn room(&self) -> Room {
-        self.room()
+    fn room(&self, database: &Bucket) -> Room {
+        self.room(database)
     }
 
     fn workers(&mut self, database: u8) -> Option<Workers<'_>> {

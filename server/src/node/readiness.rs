@@ -40,6 +40,7 @@ impl Readiness {
             Lack::Peers => "it is still connecting to its peers".into(),
             Lack::StrongKeys => "it is still fetching the strong keys".into(),
             Lack::Vote => "it waits until the coordinator has admitted it and chosen the voters".into(),
+            Lack::Promises => "it cannot support the homes of queue databases yet, for up to 3 s".into(),
             Lack::Writes(shards) => {
                 format!("it is still fetching the writes that it has missed (shards left: {shards})")
             }

@@ -169,6 +169,11 @@ impl Service {
         mut options: CallOptions,
         call: BatchCall,
     ) -> Result<Served<BatchReply>, ServiceError> {
+        for request in &call.operations {
+            if let Operation::Write(request) = &request.operation {
+                tenure.check_room(&request.write)?;
+            }
+        }
         options.consistency.level.take_if(|level| self.is_implied_in_queue(*level));
         let reaches_quorum = call.is_atomic && options.consistency.level.is_none();
         let served = self.batch_here(options, call).await?;

@@ -102,6 +102,7 @@ impl Service {
         call: WriteCall,
     ) -> Result<Served<WriteReply>, ServiceError> {
         let (shard, pops) = (self.shard_of(&call.bucket, &call.key), call.request.write.pops());
+        tenure.check_room(&call.request.write)?;
         let mut consistency = sessions::catch_up(self, &options, shard).await?;
         consistency.level.take_if(|level| self.is_implied_in_queue(*level));
         let mut result = self.write_here(shard, true, &consistency, call).await;

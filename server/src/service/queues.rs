@@ -11,8 +11,8 @@ use crate::node::clock;
 use meridian_api::error::{Code, Outcome};
 use meridian_core::coordinator::QueueMajority;
 use meridian_core::id::{NodeId, ShardId};
-use meridian_core::node::{HomeState, Input, Level};
-use meridian_core::types::Refusal;
+use meridian_core::node::{HomeState, Input, Level, Room};
+use meridian_core::types::{Refusal, Write};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -38,6 +38,19 @@ pub(super) enum QueueHome {
 pub(super) struct OwnTenure {
     pub(super) shard: ShardId,
     id: u64,
+    room: Room,
+}
+
+impl OwnTenure {
+    /// Refuses a write for which the disks of a majority have no space.
+    pub(super) fn check_room(self, write: &Write) -> Result<(), ServiceError> {
+        let detail =
+            "most holders of the queue database have nearly full disks: delete keys, or free other space";
+        self.room
+            .takes_write(write.is_removal())
+            .then_some(())
+            .ok_or_else(|| ServiceError::new(Code::DiskFull, detail))
+    }
 }
 
 impl Service {
@@ -51,7 +64,7 @@ impl Service {
             self.node.try_send(Input::WantHome(shard));
         }
         let home = |state: &HomeState| {
-            let own = OwnTenure { shard, id: state.tenure.id };
+            let own = OwnTenure { shard, id: state.tenure.id, room: state.tenure.room };
             state
                 .tenure
                 .admits(clock::mono_ms())
@@ -85,7 +98,7 @@ impl Service {
     ///
     /// # Errors
     /// The tenure has ended before that, so another home may have decided otherwise.
-    pub(super) async fn confirm(&self, OwnTenure { shard, id }: OwnTenure) -> Result<(), ServiceError> {
+    pub(super) async fn confirm(&self, OwnTenure { shard, id, .. }: OwnTenure) -> Result<(), ServiceError> {
         let deltas = self.node.with_published(|published| published.replicas.vector(shard).deltas());
         let (mut states, mut verdict) = (self.node.queue_homes.of(shard).state.subscribe(), None);
         let decided = states.wait_for(|state| {

@@ -461,11 +461,12 @@ fn promise_messages() -> [PromiseMessage; 6] {
         majority_since: 3,
         deltas: 70_000,
         is_home: true,
+        lacks_room: true,
     };
     let contents = [
         PromiseContent::Ask,
         PromiseContent::Want,
-        PromiseContent::Promise { is_fit: true },
+        PromiseContent::Promise { is_fit: true, room: meridian_core::room::Room::Low },
         PromiseContent::Redirect(NodeId(7)),
         PromiseContent::Release { successor: None },
         PromiseContent::Release { successor: Some(NodeId(u128::MAX)) },

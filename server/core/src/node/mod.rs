@@ -289,6 +289,7 @@ impl Node {
         self.coordinate(|coordinator| coordinator.peer_up(peer));
         self.tell_strong(step, |strong, step| strong.set_connected(step, peer, true))?;
         self.versions.peer_up(peer);
+        self.homes.peer_up();
         self.end_purges_with(peer);
         self.channels.forget(peer);
         self.peer_up(step.now, peer);

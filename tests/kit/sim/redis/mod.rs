@@ -183,7 +183,9 @@ impl Simulation {
             Reply::Integer(left_ms) if left_ms != ttl_ms && !matches!(ran, Reply::Error(_)) => {
                 // The script hides an `OOM` of a node that has yet to notice free space.
                 let Machine { node, disk, clock, .. } = &mut self.machines[at];
-                let room = node.transaction(clock.now(self.now_us), disk, |transaction| transaction.room());
+                let room = node.transaction(clock.now(self.now_us), disk, |transaction| {
+                    transaction.room(&Bucket::of_database(0))
+                });
                 if left_ms == -2 && room.is_ok_and(|room| !room.takes_write(false)) {
                     return Ok(());
                 }

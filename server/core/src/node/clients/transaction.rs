@@ -82,9 +82,12 @@ impl Transaction<'_> {
         self.node.config.shards
     }
 
-    /// Returns the free space of the disk. The caller refuses writes that do not fit.
-    pub fn room(&self) -> Room {
-        self.node.room
+    /// Returns the free space for writes to a bucket: that of the disk, and for a queue database
+    /// also that of a majority. The caller refuses writes that do not fit.
+    pub fn room(&self, bucket: &Bucket) -> Room {
+        let of_majority =
+            bucket.is_queue().then(|| self.node.homes.room(self.shards().shard_of_queue(bucket)));
+        self.node.room.max(of_majority.unwrap_or_default())
     }
 
     /// Returns the workers of a database.

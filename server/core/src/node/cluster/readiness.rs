@@ -32,6 +32,8 @@ pub enum Lack {
     Vote,
     /// Peers have writes in this number of shards.
     Writes(usize),
+    /// A queue database is in use, and the node would not yet support its next home.
+    Promises,
 }
 
 /// The progress of a node since its start.
@@ -145,7 +147,9 @@ impl Readiness {
         };
         self.caught_up.extend(node.config.shards.shards().filter(is_current));
         let behind = node.config.shards.shards().count() - self.caught_up.len();
-        (behind > 0).then_some(Lack::Writes(behind))
+        (behind > 0)
+            .then_some(Lack::Writes(behind))
+            .or(node.homes.holds_back(now_ms).then_some(Lack::Promises))
     }
 }
 

@@ -12,6 +12,7 @@ use crate::coordinator::QueueMajority;
 use crate::id::NodeId;
 use crate::node::clients::level::Level;
 use crate::promise::PromiseRequest;
+use crate::room::Room;
 use alloc::collections::{BTreeMap, BTreeSet};
 
 /// Time after a request for which a home relies on the promises, in milliseconds. A candidate gives
@@ -34,6 +35,11 @@ pub(super) struct Claim {
     pub(super) request: PromiseRequest,
     /// The last promise of each holder: the time of its request, and true if the holder is fit.
     promises: BTreeMap<NodeId, (u64, bool)>,
+    /// The free space that each holder has told last, and that which a majority has.
+    rooms: BTreeMap<NodeId, Room>,
+    pub(super) room: Room,
+    /// True if a holder has connected since the last request.
+    pub(super) has_newcomer: bool,
     /// The end of the claim unless more promises arrive, in milliseconds.
     until_ms: u64,
     phase: ClaimPhase,
@@ -68,6 +74,9 @@ impl Claim {
             majority,
             request,
             promises: BTreeMap::new(),
+            rooms: BTreeMap::new(),
+            room: Room::Enough,
+            has_newcomer: false,
             until_ms: request.asked_ms + TENURE_MS,
             phase: ClaimPhase::Candidate,
             waits: 0,
@@ -96,8 +105,13 @@ impl Claim {
     /// Returns the tenure, once the home has served.
     pub(super) fn tenure(&self) -> Option<Tenure> {
         let is_open = self.phase == ClaimPhase::Serving;
-        let tenure =
-            Tenure { id: self.began_ms, until_ms: self.until_ms, is_open, confirmed: self.confirmed };
+        let tenure = Tenure {
+            id: self.began_ms,
+            until_ms: self.until_ms,
+            is_open,
+            confirmed: self.confirmed,
+            room: self.room,
+        };
         (is_open || matches!(self.phase, ClaimPhase::Leaving(_))).then_some(tenure)
     }
 
@@ -106,11 +120,15 @@ impl Claim {
         let is_safe = self.is_home() && self.until_ms >= now_ms + TENURE_MS - 2 * RENEW_MS;
         if holders_since != self.request.holders_since {
             self.promises.clear();
-        } else if now_ms < self.request.asked_ms + if is_safe { RENEW_MS } else { RETRY_MS } {
+        } else if !self.has_newcomer
+            && now_ms < self.request.asked_ms + if is_safe { RENEW_MS } else { RETRY_MS }
+        {
             return None;
         }
-        let is_home = self.is_home();
-        self.request = PromiseRequest { asked_ms: now_ms, holders_since, deltas, is_home, ..self.request };
+        self.has_newcomer = false;
+        let (is_home, lacks_room) = (self.is_home(), self.room != Room::Enough);
+        self.request =
+            PromiseRequest { asked_ms: now_ms, holders_since, deltas, is_home, lacks_room, ..self.request };
         Some(self.request)
     }
 
@@ -131,11 +149,9 @@ impl Claim {
         let known = self.promises.entry(from).or_insert((request.asked_ms, is_fit));
         *known = (*known).max((request.asked_ms, is_fit));
         let has_majorities = |asked_ms: &u64| {
-            let has_promised =
-                |node: &&NodeId| self.promises.get(node).is_some_and(|(at_ms, _)| at_ms >= asked_ms);
-            electorates
-                .iter()
-                .all(|nodes| nodes.iter().filter(has_promised).count() >= Level::Quorum.of(nodes.len()))
+            are_majorities(electorates, |node| {
+                self.promises.get(&node).is_some_and(|(at_ms, _)| at_ms >= asked_ms)
+            })
         };
         if let Some(asked_ms) =
             self.promises.values().map(|(asked_ms, _)| *asked_ms).filter(has_majorities).max()
@@ -145,6 +161,20 @@ impl Claim {
                 self.phase = ClaimPhase::TakingOver;
             }
         }
+    }
+
+    /// Takes the free space of a holder. One that is reached and has not told it counts as free.
+    pub(super) fn note_room(
+        &mut self,
+        from: NodeId,
+        room: Room,
+        electorates: &[BTreeSet<NodeId>],
+        is_reached: impl Fn(NodeId) -> bool,
+    ) {
+        self.rooms.insert(from, room);
+        let has = |node, room| is_reached(node) && self.rooms.get(&node).is_none_or(|told| *told <= room);
+        let common = Room::ALL.into_iter().find(|room| are_majorities(electorates, |node| has(node, *room)));
+        self.room = common.unwrap_or(self.room);
     }
 
     /// Iterates over the holders that have promised lately, each with true if it is fit.
@@ -193,4 +223,11 @@ impl Claim {
             self.confirmed = self.confirmed.max(Some(deltas));
         }
     }
+}
+
+/// True if the nodes that agree are a majority of each set.
+pub(super) fn are_majorities(electorates: &[BTreeSet<NodeId>], agrees: impl Fn(NodeId) -> bool) -> bool {
+    electorates
+        .iter()
+        .all(|nodes| nodes.iter().filter(|node| agrees(**node)).count() >= Level::Quorum.of(nodes.len()))
 }

@@ -7,17 +7,13 @@
 //!   it stops, loses the shard, needs another majority, or has had no client for a while.
 
 use super::claim::{Claim, TENURE_MS};
+use super::holder::HolderFacts;
 use super::promiser::Promiser;
 use super::tenure::{HomeState, Tenure};
-use crate::coordinator::QueueMajority;
-use crate::id::{NodeId, OriginId, ShardId};
-use crate::message::Message;
-use crate::node::clients::level::Level;
-use crate::node::cluster::membership::Membership;
-use crate::node::{Members, Output};
-use crate::planted::{Bug, Planted};
+use crate::id::{NodeId, OriginId};
+use crate::node::Output;
 use crate::promise::{PromiseContent, PromiseMessage, PromiseRequest};
-use alloc::collections::BTreeSet;
+use crate::room::Room;
 use alloc::vec::Vec;
 
 /// Time after a client's request for which a home is wanted, in milliseconds.
@@ -26,24 +22,6 @@ const WANTED_MS: u64 = 60_000;
 const REST_MS: u64 = 100;
 /// Time for which the other holders leave the role to a successor, in milliseconds.
 const SUCCESSION_MS: u64 = 1_000;
-
-/// The facts about this node as a holder of one shard.
-pub(super) struct HolderFacts<'a> {
-    pub(super) shard: ShardId,
-    pub(super) own: NodeId,
-    pub(super) now_ms: u64,
-    /// Number of deltas that the replica has applied.
-    pub(super) deltas: u64,
-    /// True if the replica counts for consistency levels.
-    pub(super) is_complete: bool,
-    /// True if this node can run the requests for the shard.
-    pub(super) can_serve: bool,
-    /// True if the disk is fast and has room, and the node has caught up since its start.
-    pub(super) is_well: bool,
-    pub(super) membership: &'a Membership,
-    pub(super) members: &'a Members,
-    pub(super) planted: Planted,
-}
 
 /// This node's part in the choice.
 #[derive(Clone, Debug)]
@@ -86,6 +64,16 @@ impl HomeElection {
         self.claim.is_some() || now_ms < self.wanted_until_ms
     }
 
+    /// True if this node must take all deltas of the shard, although its disk is nearly full.
+    pub(super) fn needs_reserve(&self, now_ms: u64) -> bool {
+        self.claim.is_some() || self.promiser.given(now_ms).is_some_and(|given| given.request.lacks_room)
+    }
+
+    /// True if the shard has a home, and this node would not yet support the next one.
+    pub(super) fn holds_back(&self, now_ms: u64) -> bool {
+        self.named.is_some_and(|(_, until_ms)| now_ms < until_ms) && self.promiser.is_quiet(now_ms)
+    }
+
     /// Begins, renews or ends the claim, if that is due.
     pub(super) fn advance(&mut self, facts: &HolderFacts<'_>, outputs: &mut Vec<Output>) {
         self.look(facts, outputs);
@@ -95,7 +83,9 @@ impl HomeElection {
         let is_wanted = now_ms < self.wanted_until_ms || rules.awaits(facts.shard);
         let request = if let Some(claim) = &mut self.claim {
             let successor = facts.successor(claim);
-            let is_needed = is_wanted && claim.request.majority_since == rules.since;
+            let is_needed = is_wanted
+                && (claim.tenure().is_some() || facts.can_fetch())
+                && claim.request.majority_since == rules.since;
             let leaves = claim.is_leaving() || successor.is_some() || !facts.can_serve || !is_needed;
             if leaves && claim.leave(deltas, now_ms) {
                 return self.end_claim(facts, successor.filter(|_| is_wanted), outputs);
@@ -110,6 +100,7 @@ impl HomeElection {
                 majority_since: rules.since,
                 deltas,
                 is_home: false,
+                lacks_room: false,
             };
             if now_ms < self.wanted_until_ms && is_free && !facts.is_in_region() {
                 self.rests_until_ms = now_ms + REST_MS;
@@ -122,7 +113,7 @@ impl HomeElection {
         if let Some(request) = request {
             facts.tell_holders(request, PromiseContent::Ask, outputs);
             if let Some(PromiseContent::Promise { .. }) = self.answer(facts, facts.own, request) {
-                self.count(facts, facts.own, request, false);
+                self.count(facts, facts.own, request, false, facts.room);
             }
         }
     }
@@ -150,8 +141,8 @@ impl HomeElection {
                     self.answer(facts, from, request).map(|answer| facts.send(from, request, answer)),
                 );
             }
-            PromiseContent::Promise { is_fit } if request.run == self.run => {
-                self.count(facts, from, request, is_fit);
+            PromiseContent::Promise { is_fit, room } if request.run == self.run => {
+                self.count(facts, from, request, is_fit, room);
             }
             PromiseContent::Want if facts.is_in_region() => self.want(now_ms),
             PromiseContent::Promise { .. } | PromiseContent::Want => {}
@@ -195,21 +186,35 @@ impl HomeElection {
         request: PromiseRequest,
     ) -> Option<PromiseContent> {
         let before = self.promiser.given(facts.now_ms);
-        let is_alone = facts.membership.data_nodes().next().is_none();
-        if request.majority_since != facts.members.queues.since
-            || !self.promiser.promise(from, request, facts.now_ms, is_alone, facts.planted)
+        // A home would wait in vain for this holder's copy.
+        let is_stuck = facts.room == Room::None && facts.deltas < request.deltas;
+        if is_stuck
+            || request.majority_since != facts.members.queues.since
+            || !self.promiser.promise(from, request, facts.now_ms, facts.is_alone(), facts.planted)
         {
             let of_home = before.filter(|given| given.request.is_home && given.to != from);
             return of_home.map(|given| PromiseContent::Redirect(given.to));
         }
         // The deltas that came before the last request have had time to arrive.
         let is_current = before.is_some_and(|given| facts.deltas >= given.request.deltas);
-        Some(PromiseContent::Promise { is_fit: is_current && facts.is_well && facts.can_stand() })
+        Some(PromiseContent::Promise {
+            is_fit: is_current && facts.is_well && facts.can_stand(),
+            room: facts.room,
+        })
     }
 
-    fn count(&mut self, facts: &HolderFacts<'_>, from: NodeId, request: PromiseRequest, is_fit: bool) {
+    fn count(
+        &mut self,
+        facts: &HolderFacts<'_>,
+        from: NodeId,
+        request: PromiseRequest,
+        is_fit: bool,
+        room: Room,
+    ) {
         if let Some(claim) = &mut self.claim {
-            claim.count(from, request, is_fit, &facts.electorates(&claim.majority), facts.now_ms);
+            let electorates = facts.electorates(&claim.majority);
+            claim.count(from, request, is_fit, &electorates, facts.now_ms);
+            claim.note_room(from, room, &electorates, |node| facts.is_reached(node));
         }
     }
 
@@ -233,72 +238,5 @@ impl HomeElection {
             self.rests_until_ms = self.rests_until_ms.max(facts.now_ms + SUCCESSION_MS);
             self.named = Some((successor, facts.now_ms + SUCCESSION_MS));
         }
-    }
-}
-
-impl HolderFacts<'_> {
-    /// Returns the majority that a new home needs.
-    fn majority(&self) -> &QueueMajority {
-        let majority = &self.members.queues.majority;
-        if majority.is_changing() && self.planted.has(Bug::OneMajorityInChange) {
-            &QueueMajority::All
-        } else {
-            majority
-        }
-    }
-
-    /// False if the home must be in another region than this node.
-    fn is_in_region(&self) -> bool {
-        self.members.queues.majority.region().is_none_or(|region| {
-            // The map has the former region of a node that has just started in another one.
-            self.members.is_in_region(self.own, region) && self.membership.counts_in_region(self.own)
-        })
-    }
-
-    /// Returns the sets of holders of which this node needs a majority each.
-    fn electorates(&self, majority: &QueueMajority) -> Vec<BTreeSet<NodeId>> {
-        let all = self.membership.electorates(self.shard);
-        let in_region = |nodes: &BTreeSet<NodeId>| {
-            let region = majority.region()?;
-            Some(nodes.iter().copied().filter(|node| self.members.is_in_region(*node, region)).collect())
-        };
-        all.iter().filter_map(in_region).chain(all.iter().filter(|_| majority.needs_all()).cloned()).collect()
-    }
-
-    /// True if this node could become the home.
-    fn can_stand(&self) -> bool {
-        let is_reached = |node: &&NodeId| **node == self.own || self.membership.is_connected(**node);
-        let electorates = self.electorates(self.majority());
-        self.can_serve
-            && self.is_in_region()
-            && self.is_complete
-            && electorates
-                .iter()
-                .all(|nodes| nodes.iter().filter(is_reached).count() >= Level::Quorum.of(nodes.len()))
-    }
-
-    /// Returns the holder to which a home should hand over now.
-    fn successor(&self, claim: &Claim) -> Option<NodeId> {
-        let fit = claim.supporters(self.now_ms).filter(|(_, is_fit)| *is_fit && claim.tenure().is_some());
-        let best = fit.map(|(node, _)| node).min_by_key(|node| self.rank(*node))?;
-        (!self.can_serve || !self.is_well || self.rank(best).0 < self.rank(self.own).0).then_some(best)
-    }
-
-    /// Returns the sort key of a candidate. Lower ones go first.
-    fn rank(&self, node: NodeId) -> ((bool, usize), NodeId) {
-        let rules = &self.members.queues;
-        let region = rules.majority.region().or(rules.wanted.as_ref().map(|region| &region.name[..]));
-        let is_elsewhere = region.is_some_and(|region| !self.members.is_in_region(node, region));
-        ((is_elsewhere, self.membership.map().map_or(0, |map| map.preference(node))), node)
-    }
-
-    fn tell_holders(&self, request: PromiseRequest, content: PromiseContent, outputs: &mut Vec<Output>) {
-        let holders = self.membership.connected_holders(self.shard);
-        outputs.extend(holders.into_iter().map(|to| self.send(to, request, content)));
-    }
-
-    fn send(&self, to: NodeId, request: PromiseRequest, content: PromiseContent) -> Output {
-        let message = PromiseMessage { shard: self.shard, request, content };
-        Output::Send { to, message: Message::Promise(message) }
     }
 }

@@ -12,6 +12,7 @@
 pub(super) mod tenure;
 mod promiser;
 mod claim;
+mod holder;
 mod election;
 
 use super::clients::condition::{Condition, Wait};
@@ -28,7 +29,8 @@ use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use claim::{HomeWait, TENURE_MS};
-use election::{HolderFacts, HomeElection};
+use election::HomeElection;
+use holder::HolderFacts;
 
 /// The shards of the queue databases.
 #[derive(Clone, Debug)]
@@ -55,6 +57,38 @@ impl QueueHomes {
     pub(crate) fn admits(&self, shard: ShardId, now_ms: u64) -> bool {
         let claim = self.shards.get(&shard).and_then(|election| election.claim.as_ref());
         claim.is_some_and(|claim| claim.admits(now_ms))
+    }
+
+    /// Returns the free space that a majority has for the writes of this node as a home.
+    pub(crate) fn room(&self, shard: ShardId) -> Room {
+        self.shards
+            .get(&shard)
+            .and_then(|election| election.claim.as_ref())
+            .map_or(Room::Enough, |claim| claim.room)
+    }
+
+    /// Returns the room that this node's disk has for the deltas of a shard. If a home needs this
+    /// replica, they may use the reserve: otherwise no reply would leave, and no queue be drained.
+    pub(crate) fn room_for_deltas(&self, own: Room, shard: ShardId, now_ms: u64) -> Room {
+        let has_reserve = matches!(own, Room::Low | Room::Removals);
+        if has_reserve && self.shards.get(&shard).is_some_and(|it| it.needs_reserve(now_ms)) {
+            Room::Enough
+        } else {
+            own
+        }
+    }
+
+    /// True while this node would not yet support the successor of some home.
+    pub(crate) fn holds_back(&self, now_ms: u64) -> bool {
+        self.shards.values().any(|election| election.holds_back(now_ms))
+    }
+
+    /// Lets a peer that has connected hear of this node's homes at once.
+    pub(crate) fn peer_up(&mut self) {
+        self.shards
+            .values_mut()
+            .filter_map(|it| it.claim.as_mut())
+            .for_each(|claim| claim.has_newcomer = true);
     }
 
     /// Takes the end of a wait of this node as a home.
@@ -149,6 +183,7 @@ impl Node {
             is_complete,
             can_serve,
             is_well: !self.homes.has_slow_disk && self.room == Room::Enough && self.lack().is_none(),
+            room: self.room,
             membership: &self.membership,
             members,
             planted,

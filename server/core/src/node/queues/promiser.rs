@@ -40,6 +40,12 @@ impl Promiser {
         }
     }
 
+    /// True in the time after a start, or after a change of the holders, in which no new home gets
+    /// a promise.
+    pub(super) fn is_quiet(&self, now_ms: u64) -> bool {
+        self.complete.map(|(_, ms)| ms).or(self.started_ms).is_some_and(|ms| now_ms < ms + PROMISE_MS)
+    }
+
     /// Returns the promise that binds this holder.
     pub(super) fn given(&self, now_ms: u64) -> Option<GivenPromise> {
         self.given.filter(|given| now_ms < given.until_ms)

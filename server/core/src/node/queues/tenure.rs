@@ -1,6 +1,7 @@
 //! The home of a shard, as the shell sees it.
 
 use crate::id::NodeId;
+use crate::room::Room;
 
 /// The knowledge of a node about the home of a shard's queue databases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,6 +23,8 @@ pub struct Tenure {
     pub is_open: bool,
     /// Number of deltas of the replica that a majority had within this tenure.
     pub confirmed: Option<u64>,
+    /// The free space that a majority has on its disks.
+    pub room: Room,
 }
 
 impl Tenure {

@@ -45,7 +45,8 @@ impl Node {
     }
 
     fn room_for(&self, shard: ShardId) -> Room {
-        self.room.for_shard(shard == self.config.shards.system(), self.membership.moves_here(shard))
+        let room = self.homes.room_for_deltas(self.room, shard, self.stepped_ms);
+        room.for_shard(shard == self.config.shards.system(), self.membership.moves_here(shard))
     }
 
     /// Drops the deltas of a peer for which there is no room. Returns true if there were any.

@@ -434,7 +434,9 @@ impl Node {
     fn pull_from(&mut self, now: Now, peer: NodeId) {
         let room = self.room;
         let is_far = self.membership.other_region(peer).is_some();
-        let Node { pulls, repairs, shards, config, membership, catch_up, waits, turn: node_turn, .. } = self;
+        let Node {
+            pulls, repairs, shards, config, membership, catch_up, waits, homes, turn: node_turn, ..
+        } = self;
         let is_left = |shard| is_far && catch_up.is_left(now, shard) && !waits.has_requests(shard);
         let wants = |shard, offer: &PullOffer| {
             membership.holds(shard) && (offer.has_more || shards[shard].replica.lacks(&offer.vector))
@@ -447,6 +449,7 @@ impl Node {
             let is_urgent = |shard| shard == config.shards.system() || waits.has_requests(shard);
             let turn = |shard| {
                 let replica = &shards[shard].replica;
+                let room = homes.room_for_deltas(room, shard, now.mono_ms);
                 let room = room.for_shard(shard == config.shards.system(), moves(shard));
                 match moves(shard) {
                     _ if !shards[shard].may_pull(room) || is_left(shard) => PullPriority::Never,
