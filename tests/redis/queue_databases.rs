@@ -256,6 +256,18 @@ fn the_databases_move_between_regions_and_give_a_lost_one_up_only_by_force() {
     place(&cluster, "--region eu --level region_quorum --force", "homes in eu");
     add_job(&cluster, ["n1", "n2"], "region_quorum; acks=2");
     cluster.nodes[4].wait_for_log("eu at region_quorum, forced");
+
+    cluster.nodes[4].wait_for("/v1/kv/queue:16/jobs", r#""3""#);
+    cluster.nodes[0].kill().and_then(|_| cluster.nodes[1].kill()).unwrap();
+    cluster.wait_alone(4).unwrap();
+    place(&cluster, "--region ap --force", "most holders do not answer");
+    let removals = (1..=4).map(|number| format!("members/n{number}/remove"));
+    for change in ["recover".into()].into_iter().chain(removals) {
+        let post =
+            || cluster.nodes[4].request_as_admin("POST", &format!("/v1/cluster/{change}"), "").unwrap();
+        wait_until(|| post().status == 200, || post().text());
+    }
+    add_job(&cluster, ["n5"; 2], "quorum; acks=1");
 }
 
 #[test]

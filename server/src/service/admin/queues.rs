@@ -9,7 +9,7 @@ use crate::service::state::Service;
 use meridian_api::cluster::MembersChange;
 use meridian_api::error::Code;
 use meridian_api::queues::QueueDatabases;
-use meridian_core::coordinator::{ClusterCommand, ClusterMap, QueueRegion};
+use meridian_core::coordinator::{ClusterCommand, ClusterMap, QueueRegion, QueueRules};
 use meridian_core::node::{Level, Waited};
 
 impl Service {
@@ -39,7 +39,7 @@ impl Service {
         let Some(next) = map.after(&command).map_err(refusal)? else {
             return Ok(MembersChange { epoch: map.epoch, effect });
         };
-        self.check_regions(&next)?;
+        self.check_majorities(&map, &next, is_forced)?;
         if is_forced && next.queues.majority != map.queues.majority {
             effect += ". Warning: the new homes may lack answered writes, and a lock can have two holders";
         }
@@ -50,31 +50,41 @@ impl Service {
         Ok(MembersChange { epoch: changed.map_err(|error| refusal_in(&map, error))?, effect })
     }
 
-    /// Refuses a change that needs the majority of a region which does not answer.
-    fn check_regions(&self, next: &ClusterMap) -> Result<(), ServiceError> {
-        let goal =
-            next.queues.wanted.as_ref().filter(|region| region.counts_alone).map(|region| &region.name[..]);
-        let is_lost = |region: &&str| {
+    /// Refuses a change after which the databases would need nodes that do not answer.
+    fn check_majorities(
+        &self,
+        map: &ClusterMap,
+        next: &ClusterMap,
+        is_forced: bool,
+    ) -> Result<(), ServiceError> {
+        let is_lost = |region, level| {
             self.shards.queue_shards().any(|shard| {
                 let Waited { copies, wanted, .. } = self.node.membership().reachable(
                     self.peers.own(),
                     region,
                     shard,
-                    Level::RegionQuorum,
+                    level,
                     clock::mono_ms(),
                 );
                 copies < wanted
             })
         };
-        let advice = [
-            (goal, "start them first"),
-            (next.queues.majority.region(), "start them, or give up their last writes with `--force`"),
-        ];
-        advice.into_iter().try_for_each(|(region, advice)| {
-            let detail =
-                region.filter(is_lost).map(|it| format!("too few nodes of the region {it} answer: {advice}"));
-            detail.map_or(Ok(()), |detail| Err(ServiceError::new(Code::MembersConflict, detail)))
-        })
+        let QueueRules { wanted, majority, .. } = &next.queues;
+        let goal = wanted.as_ref().filter(|region| region.counts_alone).map(|region| &region.name[..]);
+        // After a recovery, replicas count again only with half of all holders.
+        let needs_all = *majority != map.queues.majority && (majority.needs_all() || is_forced);
+        let detail = if let Some(region) = goal.filter(|region| is_lost(region, Level::RegionQuorum)) {
+            format!("too few nodes of the region {region} answer: start them first")
+        } else if needs_all && is_lost("", Level::Quorum) {
+            "most holders do not answer: start them, or give them up with `meridian cluster remove`".into()
+        } else if let Some(region) = majority.region().filter(|region| is_lost(region, Level::RegionQuorum)) {
+            format!(
+                "too few nodes of the region {region} answer: start them, or give up their last writes with `--force`"
+            )
+        } else {
+            return Ok(());
+        };
+        Err(ServiceError::new(Code::MembersConflict, detail))
     }
 }
 
