@@ -88,7 +88,7 @@ export function keysPage(place) {
   const prefix = place.get("prefix") ?? "";
   const key64 = place.get("key64") ?? "";
   // Neither can then change the path of a request.
-  if (!/^([\w-][\w.-]*)?$/.test(bucket) || !/^([\w-]{4})*([\w-]{2,3})?$/.test(key64)) {
+  if (!/^([\w-][\w.-]*|queue:\d+)?$/.test(bucket) || !/^([\w-]{4})*([\w-]{2,3})?$/.test(key64)) {
     const rule = "The name of a bucket has the characters `a-z 0-9 . _ -`, and `key64` is base64url.";
     return [
       card(

@@ -35,7 +35,7 @@ export async function readValue(target, replicas) {
   const [type] = replicas.flatMap(typesOf);
   const isLarge = replicas.some((replica) => replica.more);
   const summed = isLarge || type === "distinct" ? SUMMARIES[type] : undefined;
-  if (!summed && !(hasCounter && /^(redis-(\d|1[0-5])\?|queue(:|%3A))/.test(target))) return undefined;
+  if (!summed && !(hasCounter && /^(redis-(\d|1[0-5])\?|queue:)/.test(target))) return undefined;
   const query = summed ? `&type=${type}${summed[0]}` : isLarge ? "&limit=100" : "";
   try {
     const { headers, bytes } = await send(`v1/kv/${target}${query}`);

@@ -130,6 +130,7 @@ async function browsesKeys({ page, call }) {
   const names = ["\ufffdbase64:_wA", "W".repeat(6000), ...Array.from({ length: 200 }, (_, n) => `e${n}`)];
   const scores = names.map((member, at) => ({ op: "score", member, value: -at }));
   await call("POST", "v1/kv/b/ranking", JSON.stringify({ ops: scores }));
+  await call("PUT", "v1/kv/queue:16/job", "mail");
   await call("PUT", "v1/kv/strong.b/k?timeout=20s", HOSTILE);
   await tabTo(page, page.getByRole("link", { name: "Keys" }));
   await button(page, "Refresh the buckets").click();
@@ -153,6 +154,9 @@ async function browsesKeys({ page, call }) {
   await page.getByRole("link", { name: "ranking" }).click();
   await sees(value, /202 members. The highest scores:\s+ff 00: 0\s+W{200}…: -1\s+e0: -2/);
   await sees(replica(page, "n1"), /W{200}…: -1\s+e0: -2\s+e1: -3\s+e10: -12/);
+  await page.getByRole("link", { name: /^queue:16/ }).click();
+  await page.getByRole("link", { name: /^job register/ }).click();
+  await sees(replica(page, "n1"), "mail");
   await page.getByRole("link", { name: /^strong\.b/ }).click();
   await page.getByRole("link", { name: /^k register/ }).click();
   await sees(page.getByRole("region", { name: "Majority" }), HOSTILE);
