@@ -208,8 +208,8 @@ fn producers_in_three_regions_get_each_number_once_through_restarts_new_disks_an
 }
 
 #[test]
-fn the_databases_move_between_regions_and_give_a_lost_one_up_only_by_force() {
-    let scratch = Scratch::new("queue-regions");
+fn timed_the_databases_move_between_regions_and_give_a_lost_one_up_only_by_force() {
+    let scratch = Scratch::alone("queue-regions");
     let mut cluster = start(&scratch, &[0, 0, 1, 1, 2].map(|region| REGIONS[region]));
     cluster.wait_healthy().unwrap();
     let queues = |cluster: &Cluster, options: &str| {
@@ -230,7 +230,7 @@ fn the_databases_move_between_regions_and_give_a_lost_one_up_only_by_force() {
         repeat_until(&mut connection, "SCARD jobs", &jobs.to_string());
         node.wait_status(|status| status["queues"]["changing"].is_null() && is_home(status)).unwrap();
         let body = json!({"op": "add", "members": [jobs.to_string()]}).to_string();
-        let add = || cluster.request(4, "POST", "/v1/kv/queue:16/jobs", &body).unwrap();
+        let add = || node.request("POST", "/v1/kv/queue:16/jobs", &[], body.as_bytes()).unwrap();
         wait_until(|| add().header("meridian-consistency") == Some(level), || add().text());
         jobs += 1;
     };
@@ -287,7 +287,7 @@ fn timed_a_node_is_ready_once_it_supports_homes_and_full_disks_refuse_producers(
 
     let _disks = others.map(|at| conditions::fill_disk(&cluster.nodes[at], 100 << 20).unwrap());
     wait_until(|| connection.say("SET k v").starts_with("-OOM"), || "producers go on".into());
-    let put = || cluster.request(at, "PUT", "/v1/kv/queue:16/k", "v").unwrap();
+    let put = || cluster.nodes[at].request("PUT", "/v1/kv/queue:16/k", &[], b"v").unwrap();
     wait_until(|| put().text().contains("disk_full"), || put().text());
     expect(connection, r#"XREADGROUP GROUP g c STREAMS s > -> [["s", [["1-1"…; XACK s g 1-1 -> 1"#);
 }
