@@ -164,6 +164,17 @@ fn a_node_is_not_ready_while_a_shard_that_was_current_installs_a_repair() {
     }
 }
 
+#[test]
+fn an_empty_copy_that_a_recovery_has_listed_answers_nothing_when_the_shard_moves_on() {
+    use FaultKind::{BitFlip, Clock, Clone, Members, OldImage, Wipe};
+    let without = vec![Wipe, OldImage, Clone, BitFlip, Clock, Members];
+    if let Err(failure) =
+        sim::run(17_200_203, &Options { nodes_max: 5, queues: true, without, ..Options::default() })
+    {
+        panic!("{failure}");
+    }
+}
+
 /// The planted bugs that the maintenance at the end of a run shows.
 const LEADER_BUGS: [Bug; 5] = [
     Bug::HandoverWithoutHold,

@@ -44,8 +44,8 @@ impl Node {
     /// holders have changed. Logs that were kept for a former holder can be cut now.
     pub(crate) fn set_members(&mut self, members: Members) {
         let shards = self.config.shards.shards();
-        let before: Vec<(bool, bool)> =
-            shards.map(|shard| (self.holds(shard), self.membership.is_voter_of(shard))).collect();
+        let answers = |shard| self.membership.is_voter_of(shard) && !self.membership.is_new_copy(shard);
+        let before: Vec<(bool, bool)> = shards.map(|shard| (self.holds(shard), answers(shard))).collect();
         let knew_members = self.membership.set_members(members);
         for shard in &mut self.shards.0 {
             shard.peers.retain(|peer, _| self.membership.knows(*peer));
