@@ -218,7 +218,9 @@ fn planted_bugs_of_the_strong_store_are_noticed() {
     for (bug, kinds) in STRONG_BUGS {
         let without =
             FaultKind::ALL.iter().map(|(_, kind)| *kind).filter(|kind| !kinds.contains(kind)).collect();
-        let sound = Options { hours: 0.012, nodes_max: 3, strong: true, without, ..Options::default() };
+        // Few runs have recoveries that compete.
+        let hours = if bug == Bug::RecoveriesCounted { 0.04 } else { 0.012 };
+        let sound = Options { hours, nodes_max: 3, strong: true, without, ..Options::default() };
         assert_noticed(Fault::Engine(bug), &sound);
     }
 }
