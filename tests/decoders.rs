@@ -25,7 +25,7 @@ const MUTATIONS: u64 = 50_000;
 
 /// For each encoded type, a target that decodes it. A type that is only a part of others has the
 /// target of one of these.
-const TYPES: [(&str, &str); 81] = [
+const TYPES: [(&str, &str); 82] = [
     ("RepairResponse", "answer"),
     ("RepairRequest", "ask"),
     ("Cell<P>", "head-cell"),
@@ -103,6 +103,7 @@ const TYPES: [(&str, &str); 81] = [
     ("ChannelMessage", "message-channel"),
     ("PromiseMessage", "message-promise"),
     ("Proposal", "message-coordinator"),
+    ("QueueRegion", "message-coordinator"),
     ("Header", "row-strong-header"),
     ("StoredAnswer", "row-strong"),
     ("LeaseRow", "row-strong"),
@@ -110,7 +111,7 @@ const TYPES: [(&str, &str); 81] = [
 ];
 
 /// For each kind of row, the constant in the row's key and the target.
-const KINDS_OF_ROWS: [(&str, &str); 37] = [
+const KINDS_OF_ROWS: [(&str, &str); 38] = [
     ("DOUBLE_KIND", "row-double"),
     ("ENTRY_KIND", "row-ranked"),
     ("FIELD_DOUBLE_KIND", "row-field-double"),
@@ -118,6 +119,7 @@ const KINDS_OF_ROWS: [(&str, &str); 37] = [
     ("FIELD_MEMBER_KIND", "row-field-member"),
     ("FIELD_SLOT_KIND", "row-field-slot"),
     ("FORMER", "row-slot"),
+    ("GROUP_KIND", "row-ranked"),
     ("RANKED_DOUBLE_KIND", "row-ranked"),
     ("RANKED_HEAD_KIND", "row-ranked"),
     ("ITEM_KIND", "row-ranked"),

@@ -376,6 +376,7 @@ fn ranked() -> Vec<Vec<u8>> {
             &[&name(11, b""), &element(19, &[7; 24]), &element(27, &[7; 16]), &element(35, &[7])],
             head_bodies(),
         ),
+        with_names(&[&element(43, b"\x01g")], head_bodies()),
         with_names(&[&name(12, &slot_name())], slot_bodies()),
         with_names(&[&name(15, &[7; 20])], double_bodies()),
     ]

@@ -272,14 +272,19 @@ pub fn deltas() -> Vec<Delta> {
     let member = Path::ranked(Field::new("ada").expect("a valid name"));
     deltas.push(delta(vec![change(b"k", ranked.map(|effect| (member.clone(), effect)).collect())]));
     deltas.push(delta(vec![change(b"k", vec![(PathKind::Sorted.top().clone(), pick(0))])]));
-    let names = [(PathKind::List, &[7; 24][..]), (PathKind::Stream, &[7; 16]), (PathKind::Distinct, &[7])];
-    for (kind, name) in names {
+    let elements: [(PathKind, &[u8], &[u8]); 7] = [
+        (PathKind::List, &[7; 24], b"1:a,1:b,"),
+        (PathKind::Stream, &[7; 16], b"1:a,1:b,"),
+        (PathKind::Distinct, &[7], &[3, 1]),
+        (PathKind::Group, b"\x01g", b"5-1"),
+        (PathKind::Group, b"\x02\0\x01gc", b"9 8"),
+        (PathKind::Group, b"\x03\0\x01g0123456789abcdef", b"9 1 c"),
+        (PathKind::Group, b"\x04\0\x01g\0\x01c0123456789abcdef", b""),
+    ];
+    for (kind, name, value) in elements {
         let element = kind.element(Field::from_bytes(name).expect("a valid name"));
-        let put = Register {
-            hlc: Hlc(9 << 16),
-            content_type: content_types().swap_remove(0),
-            value: if kind == PathKind::Distinct { vec![3, 1] } else { b"1:a,1:b,".into() },
-        };
+        let put =
+            Register { hlc: Hlc(9 << 16), content_type: content_types().swap_remove(0), value: value.into() };
         let put = Effect::Head { kills: Vec::new(), put: Some(Head::Register(put).into()) };
         deltas.push(delta(vec![change(b"k", vec![(element, put)])]));
     }

@@ -35,7 +35,7 @@ def expire_heartbeats():
 
 
 def requeue_abandoned():
-    """Enqueues the tasks that workers have taken and not finished. RQ retries them after minutes."""
+    """Enqueues the tasks that workers took and did not finish. RQ retries them after minutes."""
     taken = queue.intermediate_queue.get_job_ids() + queue.started_job_registry.get_job_ids()
     waiting = queue.scheduled_job_registry.get_job_ids() + queue.failed_job_registry.get_job_ids()
     return len([queue.enqueue_job(queue.fetch_job(task)) for task in {*taken, *waiting}])
