@@ -1,8 +1,7 @@
 //! Lists, streams and HyperLogLogs: HTTP, the Rust client, the command line, and files.
 
 use meridian_client::{Client, Code, End, Span};
-use meridian_harness::conditions::{slow_disk, start_with_disks};
-use meridian_harness::{Cluster, NodeProcess, Scratch};
+use meridian_harness::{Cluster, NodeProcess, Scratch, wait_until};
 use meridian_tests::bench::Bench;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -218,11 +217,15 @@ fn elements_come_back_from_an_export_and_from_a_backup() {
 #[test]
 fn the_command_line_finishes_a_trim_whose_steps_do_not_reach_their_level() {
     let scratch = Scratch::new("elements-unconfirmed");
-    let cluster = start_with_disks(Cluster::build(scratch.path()).nodes(2).options(&["--shards=1"])).unwrap();
+    let cluster = Cluster::build(scratch.path()).nodes(2).links(0).options(&["--shards=1"]).start().unwrap();
     cluster.wait_healthy().unwrap();
     fill(&cluster.nodes[0]);
     cluster.wait_converged().unwrap();
-    slow_disk(&cluster.nodes[1], Duration::from_secs(60), Duration::ZERO).unwrap();
+    // The other node can be reached, but a round trip takes longer than a write waits.
+    cluster.links().change(|_, _, link| link.delay = Duration::from_millis(700));
+    // The read ends when a poll has measured that round trip.
+    let read = || cluster.nodes[0].request("GET", "/v1/kv/app/none?consistency=all&timeout=20s", &[], b"");
+    wait_until(|| read().unwrap().status == 404, || "the other node does not answer".into());
     let output = cluster.nodes[0].cli(&["trim", "app/feed", "9500", "--consistency=all"]).output().unwrap();
     assert!(output.stderr.contains("1 of 2 nodes have the write"), "{}", output.stderr);
     assert_eq!(output.stdout.trim(), r#"{"key":"app/feed","removed":1500,"count":9500}"#);
