@@ -92,7 +92,7 @@ const SCRIPTING: &str = "EVAL script 1 near value, EVAL script 1 near value, EVA
     EVAL_RO script 1 near value, EVAL script wrong-count, EVALSHA sha 0, SCRIPT LOAD one, SCRIPT EXISTS sha+, SCRIPT FLUSH flush-option?";
 
 /// The placeholders that stand for one of several forms, separated by `|`.
-const CHOICES: [(&str, &str); 78] = [
+const CHOICES: [(&str, &str); 81] = [
     ("group", "G|G|G|G|GA|"),
     ("consumer", "A|A|AB|B|"),
     ("group-id", "0|0|0|$|old-id|-|X"),
@@ -131,7 +131,11 @@ const CHOICES: [(&str, &str); 78] = [
     ("place", "0|3|8|#1|#3|100|-1"),
     ("read-op", "GET width place"),
     ("overflow", "WRAP|SAT|FAIL|Sat|X"),
-    ("field-op", "read-op|SET width place number|INCRBY width place number|OVERFLOW overflow"),
+    ("field-op", "read-op|field-set|INCRBY width place number|OVERFLOW overflow"),
+    // With SAT, Redis takes a number near the lowest one for too high.
+    ("field-set", "SET width place saturated|OVERFLOW unsaturated SET width place number"),
+    ("saturated", "0|1|5|100|-1|-7|-100|4294967296|-4294967296|9223372036854775807|no-number"),
+    ("unsaturated", "WRAP|FAIL"),
     ("key-value", "key value"),
     ("near-value", "near value"),
     ("field-value", "member value"),
