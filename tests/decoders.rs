@@ -25,7 +25,7 @@ const MUTATIONS: u64 = 50_000;
 
 /// For each encoded type, a target that decodes it. A type that is only a part of others has the
 /// target of one of these.
-const TYPES: [(&str, &str); 82] = [
+const TYPES: [(&str, &str); 83] = [
     ("RepairResponse", "answer"),
     ("RepairRequest", "ask"),
     ("Cell<P>", "head-cell"),
@@ -103,6 +103,7 @@ const TYPES: [(&str, &str); 82] = [
     ("ChannelMessage", "message-channel"),
     ("PromiseMessage", "message-promise"),
     ("Proposal", "message-coordinator"),
+    ("RightsRequest", "message-rights"),
     ("QueueRegion", "message-coordinator"),
     ("Header", "row-strong-header"),
     ("StoredAnswer", "row-strong"),
@@ -111,7 +112,7 @@ const TYPES: [(&str, &str); 82] = [
 ];
 
 /// For each kind of row, the constant in the row's key and the target.
-const KINDS_OF_ROWS: [(&str, &str); 38] = [
+const KINDS_OF_ROWS: [(&str, &str); 43] = [
     ("DOUBLE_KIND", "row-double"),
     ("ENTRY_KIND", "row-ranked"),
     ("FIELD_DOUBLE_KIND", "row-field-double"),
@@ -123,6 +124,11 @@ const KINDS_OF_ROWS: [(&str, &str); 38] = [
     ("RANKED_DOUBLE_KIND", "row-ranked"),
     ("RANKED_HEAD_KIND", "row-ranked"),
     ("ITEM_KIND", "row-ranked"),
+    ("RIGHTS_KIND", "row-ranked"),
+    ("JSON_HEAD_KIND", "row-ranked"),
+    ("JSON_SLOT_KIND", "row-ranked"),
+    ("JSON_DOUBLE_KIND", "row-ranked"),
+    ("META_SETTLED", "row-settled"),
     ("SKETCH_KIND", "row-ranked"),
     ("RANKED_SLOT_KIND", "row-ranked"),
     ("RETAINED", "row-retained"),
@@ -255,8 +261,9 @@ fn the_samples_have_every_message() {
             PromiseContent::Release { .. } => 27,
             PromiseContent::Want => 28,
         },
+        Message::Rights(_) => 29,
     };
-    check_all(&samples::messages(), message, 29);
+    check_all(&samples::messages(), message, 30);
 }
 
 #[test]

@@ -9,7 +9,8 @@ use crate::list::Keys;
 use crate::policy::{Policy, declared};
 use crate::request::{Answer, Method, Request};
 use crate::types::{
-    Counter, Crdt, Distinct, Flag, List, Map, Max, Min, Multi, Register, Set, Sorted, Stream, register_value,
+    Bounded, Counter, Crdt, Distinct, Flag, Json, List, Map, Max, Min, Multi, Register, Set, Sorted, Stream,
+    register_value,
 };
 use crate::value::Value;
 use crate::watch::Watch;
@@ -71,6 +72,16 @@ impl Bucket {
     /// Returns an estimate of the number of distinct members.
     pub fn distinct(&self, key: impl Into<Vec<u8>>) -> Distinct {
         Distinct::new(self.key_ref(key))
+    }
+
+    /// Returns a counter that never goes below zero.
+    pub fn bounded(&self, key: impl Into<Vec<u8>>) -> Bounded {
+        Bounded::new(self.key_ref(key))
+    }
+
+    /// Returns a JSON document that merges by field.
+    pub fn json(&self, key: impl Into<Vec<u8>>) -> Json {
+        Json::new(self.key_ref(key))
     }
 
     /// Returns a flag.

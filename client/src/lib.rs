@@ -14,8 +14,8 @@
 //! - **A handle names a key and its type.** `client.bucket("stats").counter("home")` sends nothing.
 //!   Handles are cheap to clone and can be stored. There is one for each type: [`Register`],
 //!   [`Multi`], [`Counter`], [`Set`], [`Sorted`], [`List`], [`Stream`], [`Distinct`], [`Flag`],
-//!   [`Max`], [`Min`], [`Map`]. If the key has another type, a call fails with [`Code::WrongType`].
-//!   A [`Crdt`] holds a type of your own.
+//!   [`Max`], [`Min`], [`Map`], [`Bounded`], [`Json`]. If the key has another type, a call fails
+//!   with [`Code::WrongType`]. A [`Crdt`] holds a type of your own.
 //! - **A call is sent when it is awaited.** [`Call`] and [`Change`] implement `IntoFuture`, and
 //!   each can have its own timeout. They borrow nothing, so you can spawn them or pass many of them
 //!   to [`Client::all`], or send them in one request with [`Client::batch`].
@@ -89,8 +89,8 @@ pub use strong::{Job, Lease, Lock, Strong, Versioned};
 #[doc(hidden)]
 pub use tls::{config as tls_config, handshake_failure};
 pub use types::{
-    Changes, Counter, Crdt, Distinct, End, Flag, Handle, Keep, List, Map, Max, Min, Multi, Ranks, Register,
-    Set, Sibling, Sorted, Span, Stream, Type,
+    Bounded, Changes, Counter, Crdt, Distinct, End, Flag, Handle, Json, Keep, List, Map, Max, Min, Multi,
+    Ranks, Register, Set, Sibling, Sorted, Span, Stream, Type,
 };
 pub use value::Value;
 pub use watch::{KeyChange, Watch, WatchEvent};

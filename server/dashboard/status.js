@@ -6,6 +6,7 @@ import { caught, get, pauseAfter } from "./api.js";
 /**
  * @typedef {object} Member
  * @property {string} name
+ * @property {string} id
  * @property {string} region
  * @property {"data" | "gateway"} role
  * @property {string} address

@@ -1,5 +1,5 @@
 // The value of a key whose stored parts do not show it: a number of Redis that was set and then
-// incremented, an estimate, and the size and the leaders of a large collection.
+// incremented, an estimate, a document, and the size and the leaders of a large collection.
 
 import { caught, send } from "./api.js";
 import { h } from "./dom.js";
@@ -11,6 +11,7 @@ import { bytesView, memberText, typesOf } from "./values.js";
 /** @type {Record<string, [string, (answer: any) => string]>} A query for each type, and its text. */
 const SUMMARIES = {
   distinct: ["", (estimate) => `About ${count(estimate, "member")}`],
+  bounded: ["", (value) => `${value} left`],
   list: ["&limit=1", (page) => count(page.count, "item")],
   stream: ["&limit=1", (page) => `Entries: ${page.count.toLocaleString("en")}`],
   sorted: ["&order=desc&limit=10", leaders],
@@ -35,7 +36,7 @@ export async function readValue(target, replicas) {
   const [type] = replicas.flatMap(typesOf);
   const isLarge = replicas.some((replica) => replica.more);
   const summed = isLarge || type === "distinct" ? SUMMARIES[type] : undefined;
-  if (!summed && !(hasCounter && /^(redis-(\d|1[0-5])\?|queue:)/.test(target))) return undefined;
+  if (!summed && type !== "json" && !(hasCounter && /^(redis-(\d|1[0-5])\?|queue:)/.test(target))) return undefined;
   const query = summed ? `&type=${type}${summed[0]}` : isLarge ? "&limit=100" : "";
   try {
     const { headers, bytes } = await send(`v1/kv/${target}${query}`);

@@ -2,6 +2,7 @@
 
 import { h } from "./dom.js";
 import { count, fromBase64, hex, size, utf8, visible } from "./format.js";
+import { status } from "./status.js";
 
 /**
  * A write, a counter's slot or a set's member, as `/v1/inspect` shows it.
@@ -130,9 +131,50 @@ function typeView({ sum = 0, slots = [], members = [], member_count = 0, uncount
   if (type === "sorted") return [block(scoreLines(fields, more).join("\n") || "[]")];
   if (type === "list" || type === "stream") return [block(elementLines(type, fields).join("\n") || "[]")];
   if (type === "distinct") return [block(`${count(registersIn(fields), "part")} of a HyperLogLog`)];
+  if (type === "json") return [block(placeLines(fields).join("\n") || "{}")];
+  if (type === "bounded") return rightsView(fields);
   if (type === "map") return [block(fieldLines(fields).join("\n") || "{}")];
   const counted = () => withFractions(JSON.stringify(sum), slots);
   return [h("p.number", {}, type === "counter" ? counted() : merged(type, entries))];
+}
+
+/**
+ * Groups the entries of a type that count by their paths.
+ * @param {string} type
+ * @param {Entry[]} entries
+ * @returns {[string, Entry[]][]}
+ */
+function byPath(type, entries) {
+  const live = entries.filter(({ of, spent, wins }) => of === type && !spent && wins !== false);
+  return [...new Set(live.map(({ path = "" }) => path))].map((path) => [path, live.filter((it) => it.path === path)]);
+}
+
+/**
+ * Describes a bounded counter: its value, and the rights of the nodes.
+ * @param {Entry[]} entries
+ */
+function rightsView(entries) {
+  const owners = byPath("bounded", entries);
+  const lines = owners.map(([path, slots]) => `${nameOfMember(path.slice(1))}: ${merged("counter", slots)}`);
+  const value = merged("counter", owners.flatMap(([, slots]) => slots));
+  return [h("p.number", {}, value), h("p.note", {}, `Rights: ${lines.sort().join(", ") || "none"}`)];
+}
+
+/** @param {string} id */
+function nameOfMember(id) {
+  return status.cluster?.members.find((member) => member.id === id)?.name ?? "a former member";
+}
+
+/**
+ * Returns a line for each stored place of a document: its value, and its increments.
+ * @param {Entry[]} entries
+ */
+function placeLines(entries) {
+  return byPath("json", entries).map(([path, parts]) => {
+    const kinds = ["register", "counter"].map((type) => parts.filter((part) => part.type === type));
+    const texts = kinds.filter((some) => some.length).map((some) => merged(some[0].type, some));
+    return `${visible(path)}: ${texts.join(" + ")}`;
+  });
 }
 
 /**

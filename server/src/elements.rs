@@ -1,12 +1,13 @@
-//! Lists, streams and HyperLogLogs between core and JSON: for answers, backups and imports.
+//! The newer types between core and JSON: for answers, backups and imports.
 
 use crate::saved_stream;
 use meridian_api::elements::{self as json, ListItem, NamedValues, Registers};
 use meridian_api::name::{from_text, to_text};
-use meridian_api::value::{DEPTH_MAX, depth};
+use meridian_api::value::{DEPTH_MAX, Embedded, depth};
 use meridian_core::cell::{Blob, Type};
 use meridian_core::group_record::{Consumer, GroupFact, GroupName, GroupRecord, PendingEntry};
 use meridian_core::item_id::{End, ItemId};
+use meridian_core::json::Json;
 use meridian_core::name::ContentType;
 use meridian_core::replica::write::Write;
 use meridian_core::sketch::Sketch;
@@ -63,6 +64,10 @@ fn record(GroupRecord { group, fact }: &GroupRecord) -> json::GroupRecord {
 
 pub(crate) fn registers(sketch: &Sketch) -> Registers {
     Registers::new(&sketch.to_string_form())
+}
+
+pub(crate) fn embedded(json: &Json) -> Embedded<'_> {
+    Embedded::of(Some("application/json"), json.as_str().as_bytes())
 }
 
 pub(crate) fn item_id(text: &str) -> Result<ItemId, String> {

@@ -89,6 +89,10 @@ metrics! {
         "Redis commands on data that this node has answered; a MULTI counts as one";
     waiting_clients: Gauge = "meridian_waiting_clients",
         "Clients of this node, over HTTP or Redis, that wait for an element of a list, sorted set or stream";
+    rights_waits: Counter = "meridian_rights_waits_total",
+        "Writes of bounded counters that had to wait for the rights of other nodes";
+    rights_unreachable: Counter = "meridian_rights_unreachable_total",
+        "Writes of bounded counters that were refused because those rights did not come in time";
     turns: Counter = "meridian_turns_total", "Turns of the driver with at least one request";
     turn_requests: Histogram = "meridian_turn_requests", "Requests in a turn of the driver";
     sync_seconds: Histogram = "meridian_sync_seconds", "Seconds for a sync of the write-ahead log";

@@ -20,7 +20,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 83] = [
+pub const FAULTS: [(&str, Fault); 90] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -101,6 +101,13 @@ pub const FAULTS: [(&str, Fault); 83] = [
     ("one-majority-in-change", Fault::Engine(Bug::OneMajorityInChange)),
     ("home-confirms-alone", Fault::Engine(Bug::HomeConfirmsAlone)),
     ("unit-divided", Fault::Engine(Bug::UnitDivided)),
+    ("sale-checks-value", Fault::Engine(Bug::SaleChecksValue)),
+    ("delete-without-rights", Fault::Engine(Bug::DeleteWithoutRights)),
+    ("spends-unsettled", Fault::Engine(Bug::SpendsUnsettled)),
+    ("two-heirs", Fault::Engine(Bug::TwoHeirs)),
+    ("heir-asks-nobody", Fault::Engine(Bug::HeirAsksNobody)),
+    ("former-holder-spends", Fault::Engine(Bug::FormerHolderSpends)),
+    ("patch-rewrites-object", Fault::Engine(Bug::PatchRewritesObject)),
     ("sync-skipped", Fault::SyncSkipped),
     ("sync-error-ignored", Fault::SyncErrorIgnored),
     ("feed-skips-repair", Fault::FeedSkipsRepair),
@@ -176,6 +183,22 @@ impl Fault {
         )
     }
 
+    /// Returns true if only bounded counters or documents show the bug.
+    pub fn is_of_shop(self) -> bool {
+        matches!(
+            self,
+            Fault::Engine(
+                Bug::SaleChecksValue
+                    | Bug::DeleteWithoutRights
+                    | Bug::SpendsUnsettled
+                    | Bug::TwoHeirs
+                    | Bug::HeirAsksNobody
+                    | Bug::FormerHolderSpends
+                    | Bug::PatchRewritesObject
+            )
+        )
+    }
+
     /// Returns true if the simulator notices the bug. The others need a write in the moment in
     /// which a copy is given up, two coordinators that decide in the same epoch, or a lagging
     /// replica or a restart at a fail-over. That is too rare there: tests of the engine have them.
@@ -231,7 +254,7 @@ impl Fault {
                         | Bug::FilledTooEarly
                 )
         );
-        !is_other && !self.is_strong() && !self.is_redis() && !self.is_of_queues()
+        !is_other && !self.is_strong() && !self.is_redis() && !self.is_of_queues() && !self.is_of_shop()
     }
 }
 

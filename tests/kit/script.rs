@@ -310,7 +310,11 @@ fn said(written: Written) -> Option<String> {
         Written::Flag(enabled) => Some(if enabled { "on" } else { "off" }.into()),
         Written::Extremum(_, number) => Some(number.to_string()),
         Written::Map(fields) => Some(format!("changed {fields}")),
-        Written::List(_) | Written::Stream(_) | Written::Distinct(_) => {
+        Written::List(_)
+        | Written::Stream(_)
+        | Written::Distinct(_)
+        | Written::Bounded(_)
+        | Written::Json(_) => {
             unreachable!("scripts lack this type")
         }
     }

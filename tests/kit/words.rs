@@ -22,6 +22,8 @@ pub fn in_words(value: &Value) -> String {
         }
         Value::List(page) => listed(page.items.iter().map(|item| &item.blob.value[..])),
         Value::Stream(page) => listed(page.entries.iter().map(|entry| entry.fields.as_bytes())),
+        Value::Bounded(value) => value.to_string(),
+        Value::Json(json) => json.as_str().into(),
         Value::Distinct(sketch) => format!("about {}", sketch.estimate()),
         Value::Flag(enabled) => (if *enabled { "on" } else { "off" }).into(),
         Value::Max(number) | Value::Min(number) => number.to_string(),

@@ -178,6 +178,10 @@ codes! {
     ItemNotFound = "item_not_found", 404, "Item not found";
     /// The id of a new entry is too low for its stream, or a list has no id left at that place.
     IdUnavailable = "id_unavailable", 409, "Id not available";
+    /// A decrement is larger than the value of its bounded counter.
+    Insufficient = "insufficient", 409, "Bounded counter too low";
+    /// The node lacks rights to a bounded counter, and has not got them from other nodes in time.
+    RightsUnreachable = "rights_unreachable", 503, "Rights cannot be fetched";
 }
 
 /// Sorts codes by status. Codes with the same status keep their order.
@@ -220,6 +224,7 @@ impl Code {
                 | Code::NotReady
                 | Code::Quarantined
                 | Code::LevelUnreachable
+                | Code::RightsUnreachable
                 | Code::SessionAhead
                 | Code::TooStale
                 | Code::CursorTooOld

@@ -89,7 +89,7 @@ pub(super) mod kinds {
         )+};
     }
 
-    kinds!(Register Multi Counter Set Flag Max Min Map Sorted List Stream Distinct);
+    kinds!(Register Multi Counter Set Flag Max Min Map Sorted List Stream Distinct Bounded Json);
 
     #[derive(Debug)]
     pub struct Custom<T>(std::marker::PhantomData<T>);

@@ -14,10 +14,14 @@ mod span;
 mod list;
 mod stream;
 mod distinct;
+mod bounded;
+mod document;
 
+pub use bounded::Bounded;
 pub use counter::Counter;
 pub use crdt::Crdt;
 pub use distinct::Distinct;
+pub use document::Json;
 pub use extremum::{Max, Min};
 pub use flag::Flag;
 pub use handle::{Handle, Type};

@@ -59,11 +59,15 @@ pub enum Type {
     Stream = 11,
     /// An estimate of the number of distinct members. Only a key can be one.
     Distinct = 12,
+    /// A counter that never goes below zero. Only a key can be one.
+    Bounded = 13,
+    /// A JSON document that merges by field. Only a key can be one.
+    Json = 14,
 }
 
 impl Type {
     /// All types.
-    pub const ALL: [Type; 12] = [
+    pub const ALL: [Type; 14] = [
         Type::Register,
         Type::Counter,
         Type::Set,
@@ -76,6 +80,8 @@ impl Type {
         Type::List,
         Type::Stream,
         Type::Distinct,
+        Type::Bounded,
+        Type::Json,
     ];
 
     /// True for all types but the collections.
@@ -91,7 +97,16 @@ impl Type {
 
     /// Returns the type of the collection into which the paths of a kind lead.
     pub fn of_paths(kind: PathKind) -> Type {
-        [Type::Map, Type::Sorted, Type::List, Type::Stream, Type::Distinct, Type::Stream][kind as usize]
+        [
+            Type::Map,
+            Type::Sorted,
+            Type::List,
+            Type::Stream,
+            Type::Distinct,
+            Type::Stream,
+            Type::Bounded,
+            Type::Json,
+        ][kind as usize]
     }
 
     /// The precedence of types: a field that has several types is read as the first one in this
@@ -114,6 +129,8 @@ impl Type {
             Type::List => "list",
             Type::Stream => "stream",
             Type::Distinct => "distinct",
+            Type::Bounded => "bounded",
+            Type::Json => "json",
         }
     }
 
@@ -162,6 +179,10 @@ pub enum Head {
     Stream,
     /// The key is a HyperLogLog. Each of its parts is a row.
     Distinct,
+    /// The key is a bounded counter. The rights of each node have their own slots.
+    Bounded,
+    /// The key is a JSON document. Each place has its own rows.
+    Json,
 }
 
 impl Head {
@@ -180,6 +201,8 @@ impl Head {
             Head::List => Type::List,
             Head::Stream => Type::Stream,
             Head::Distinct => Type::Distinct,
+            Head::Bounded => Type::Bounded,
+            Head::Json => Type::Json,
         }
     }
 
@@ -208,7 +231,9 @@ impl Head {
             | Head::Sorted
             | Head::List
             | Head::Stream
-            | Head::Distinct => {}
+            | Head::Distinct
+            | Head::Bounded
+            | Head::Json => {}
         }
     }
 
@@ -239,6 +264,8 @@ impl Head {
             Type::List => Head::List,
             Type::Stream => Head::Stream,
             Type::Distinct => Head::Distinct,
+            Type::Bounded => Head::Bounded,
+            Type::Json => Head::Json,
         })
     }
 }

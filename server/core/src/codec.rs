@@ -10,7 +10,7 @@
 //! Numbers are LEB128 varints. Where bytes must sort like numbers, they are big-endian with a fixed
 //! width.
 
-use crate::id::{Dot, OriginId, SEQ_MAX};
+use crate::id::{Dot, OriginId, SEQ_MAX, ShardId};
 use alloc::vec::Vec;
 
 /// Bytes with which the buffer of an encoding begins: enough for a slot, its key and its checksum.
@@ -323,6 +323,16 @@ impl<'a> Reader<'a> {
 
 /// Minimum number of bytes of an encoded [`Dot`].
 pub const DOT_BYTES_MIN: usize = 9;
+
+impl Encode for ShardId {
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_varint(out, u64::from(self.0));
+    }
+
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        u16::try_from(input.varint()?).map(ShardId).map_err(|_| DecodeError::Number)
+    }
+}
 
 impl Encode for Dot {
     fn encode(&self, out: &mut Vec<u8>) {

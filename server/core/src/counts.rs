@@ -73,25 +73,39 @@ pub(crate) enum Counted {
     SketchParts,
     /// The records of a stream's consumer groups, and their index.
     Records,
+    /// The slots of a bounded counter.
+    Rights,
+    /// The registers of a JSON document.
+    JsonHeads,
+    /// The slots of its numbers.
+    JsonSlots,
 }
 
 impl Counted {
     /// Returns the thing that the heads of a collection's elements count as.
-    pub(crate) fn heads_of(kind: PathKind) -> Counted {
-        [
-            Counted::Heads,
-            Counted::RankedHeads,
-            Counted::Items,
-            Counted::Entries,
-            Counted::SketchParts,
-            Counted::Records,
-        ][kind as usize]
+    pub(crate) fn heads_of(kind: PathKind) -> Option<Counted> {
+        match kind {
+            PathKind::Map => Some(Counted::Heads),
+            PathKind::Sorted => Some(Counted::RankedHeads),
+            PathKind::List => Some(Counted::Items),
+            PathKind::Stream => Some(Counted::Entries),
+            PathKind::Distinct => Some(Counted::SketchParts),
+            PathKind::Group => Some(Counted::Records),
+            PathKind::Rights => None,
+            PathKind::Json => Some(Counted::JsonHeads),
+        }
+    }
+
+    /// Returns the thing that the slots of a flat collection count as.
+    pub(crate) fn slots_of(kind: PathKind) -> Option<Counted> {
+        let at = PathKind::WITH_SLOTS.iter().position(|known| *known == kind)?;
+        Some([Counted::RankedSlots, Counted::Rights, Counted::JsonSlots][at])
     }
 }
 
 /// A number for each thing that is counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct GroupTotals([u64; 11]);
+pub(crate) struct GroupTotals([u64; 14]);
 
 impl GroupTotals {
     pub(crate) fn of(self, counted: Counted) -> u64 {
@@ -105,8 +119,7 @@ impl GroupTotals {
 
     /// Returns the number of rows of one flat collection.
     pub(crate) fn rows_of(self, kind: PathKind) -> u64 {
-        self.of(Counted::heads_of(kind))
-            + if kind == PathKind::Sorted { self.of(Counted::RankedSlots) } else { 0 }
+        Counted::heads_of(kind).into_iter().chain(Counted::slots_of(kind)).map(|it| self.of(it)).sum()
     }
 
     /// Returns the number of rows of all flat collections.
@@ -215,6 +228,7 @@ impl KeyCounts {
     pub(crate) fn wipe_entries(&mut self, below: Generation) {
         for CountGroup { totals, .. } in self.groups.iter_mut().filter(|group| group.generation < below) {
             totals.0[..Counted::Records as usize].fill(0);
+            totals.0[Counted::Rights as usize..].fill(0);
         }
         self.groups.retain(|group| group.totals != GroupTotals::default());
         let mut kept = self.forest.trees.extract_if(.., |tree| tree.kind == PathKind::Group).collect();

@@ -9,7 +9,8 @@
 //! - everything that it kills or resets lies in its *past*: its deps, and the earlier deltas of its
 //!   own origin;
 //! - only the head of a key, and not that of a field, has an expiry time;
-//! - an element has only a register of its kind; a member of a sorted set may have fine slots too;
+//! - an element has only a register of its kind; a member of a sorted set and a place of a document
+//!   may have fine slots too; rights have only whole slots;
 //! - all that it puts into a key has one generation;
 //! - it changes each cell at most once, in canonical order. [`Effect::Remove`] and
 //!   [`Effect::Clear`] come before the effects that put something back.

@@ -4,18 +4,21 @@
 use crate::cell::{Cell, Sibling, Type};
 use crate::expiry::ClusterTime;
 use crate::id::ShardId;
+use crate::json::{Json, JsonKind};
 use crate::name::{Bucket, Key, Member};
 use crate::path::{Path, PathKind};
 use crate::range_tombstones::LiveRows;
 use crate::replica::read;
 use crate::rows::{self, FieldName, KeyRef};
 use crate::storage::{Space, StorageError};
+use crate::types::bounded::Rights;
 use crate::types::counter::Slots;
+use crate::types::document::{self, Document, DocumentRoom};
 use crate::types::elements::Elements;
 use crate::types::ordered::{PAGE_BYTES_MAX, RankQuery};
 use crate::types::shown::ShownKey;
 use crate::types::sorted::{self, SortedPage};
-use crate::types::{Value, View, distinct, map, plain, set, single};
+use crate::types::{Failure, Refusal, Value, View, distinct, map, plain, set, single};
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -24,6 +27,9 @@ use core::ops::ControlFlow;
 const KEYS_AT_ONCE: usize = 1_000;
 /// Maximum number of members in one value. A larger set has several values.
 const MEMBERS_AT_ONCE: usize = 250;
+
+/// The size beyond which an object of a document has a value for each member.
+const DOCUMENT_ROOM: DocumentRoom = DocumentRoom { fields: 1_000, bytes: 1 << 20 };
 
 /// The value of a key or field as one of its types, or a part of a set.
 pub struct DumpedValue<'a> {
@@ -137,6 +143,8 @@ impl KeyDump<'_> {
                 Type::List => self.elements(view, PathKind::List, is_conflict)?,
                 Type::Stream => self.stream(view, is_conflict)?,
                 Type::Distinct => self.pass(view, Value::Distinct(distinct::read(view)?), is_conflict)?,
+                Type::Bounded => self.pass(view, Value::Bounded(Rights::read(view)?.value()), is_conflict)?,
+                Type::Json => self.document(view, is_conflict)?,
                 Type::Counter => self.pass(view, Value::Counter(Slots::read(view)?.value()), is_conflict)?,
                 other => {
                     let value = map::head_value(head, *other).expect("the head has this type");
@@ -197,6 +205,32 @@ impl KeyDump<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Passes on the value that a document has at the path of the view, or each of its members.
+    fn document(&mut self, view: View<'_>, is_conflict: bool) -> Result<(), DumpEnd> {
+        let path = document::steps(view.key_ref.path).unwrap_or_default();
+        let open = |room| Document::open(view, room);
+        let all = DocumentRoom { fields: usize::MAX, bytes: usize::MAX };
+        // Without a limit, only a purge refuses a read.
+        let unread =
+            |failure| if let Failure::Storage(error) = failure { error } else { StorageError::NotPurged };
+        let is_object = open(all).kind(&path).map_err(unread)? == Some(JsonKind::Object);
+        match open(if is_object { DOCUMENT_ROOM } else { all }).get(&path) {
+            Err(Failure::Refused(Refusal::PageRequired { .. })) => {}
+            value => {
+                return value
+                    .map_err(unread)?
+                    .map_or(Ok(()), |it| self.pass(view, Value::Json(it), is_conflict));
+            }
+        }
+        let mut after = None;
+        while let Some(name) = open(all).next_member(&path, after.as_ref()).map_err(unread)? {
+            let member = view.key_ref.path.child(name.as_bytes()).expect("the path of its place is longer");
+            self.document(view.at(&member), is_conflict)?;
+            after = Some(name);
+        }
+        if after.is_none() { self.pass(view, Value::Json(Json::object([])), is_conflict) } else { Ok(()) }
     }
 
     fn fields(&mut self, view: View<'_>, is_conflict: bool) -> Result<(), DumpEnd> {

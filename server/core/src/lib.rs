@@ -21,6 +21,7 @@ pub mod idempotency;
 pub mod version;
 pub mod path;
 pub mod decimal;
+pub mod json;
 pub mod score;
 pub mod item_id;
 pub mod stream_entry;
@@ -71,6 +72,7 @@ pub mod strong;
 // -- the node -------------------------------------------------------------------------------------
 pub mod publication;
 pub mod promise;
+pub mod rights_request;
 pub mod message;
 pub mod report_stream;
 pub mod node;

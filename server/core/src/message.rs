@@ -16,6 +16,7 @@
 //! | 11 | `Relay` | a `Fresh` for all holders in the receiver's region | none; a `Fresh` to the others |
 //! | 12 | `Channel` | a client's publication, or a question whether it may be delivered | see the module `publication` |
 //! | 13 | `Promise` | a request to be the home of queue databases, its answer, or its end | see the module `promise` |
+//! | 14 | `Rights` | a request for rights to a bounded counter | a `Fresh` with a gift, or none |
 
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::coordinator::CoordinatorMessage;
@@ -26,6 +27,7 @@ use crate::idempotency::KeyTimes;
 use crate::promise::PromiseMessage;
 use crate::publication::ChannelMessage;
 use crate::repair::{RepairRequest, RepairResponse};
+use crate::rights_request::RightsRequest;
 use crate::strong::{StrongContent, StrongMessage};
 use crate::version::VersionNotice;
 use crate::version_vector::VersionVector;
@@ -109,6 +111,8 @@ pub enum Message {
     Channel(Box<ChannelMessage>),
     /// A message about the home of queue databases. Only sent after the version switch.
     Promise(PromiseMessage),
+    /// A request for rights to a bounded counter. Only sent after the version switch.
+    Rights(Box<RightsRequest>),
 }
 
 /// The id of a poll.
@@ -199,6 +203,7 @@ impl Message {
             | Message::Version(_)
             | Message::Strong(_)
             | Message::Promise(_)
+            | Message::Rights(_)
             | Message::Channel(_) => None,
         }
     }
@@ -232,18 +237,9 @@ const STRONG: u8 = 10;
 const RELAY: u8 = 11;
 const CHANNEL: u8 = 12;
 const PROMISE: u8 = 13;
+const RIGHTS: u8 = 14;
 /// Minimum number of bytes of an encoded [`ReplicaReport`].
 const REPLICA_REPORT_BYTES_MIN: usize = 4;
-
-impl Encode for ShardId {
-    fn encode(&self, out: &mut Vec<u8>) {
-        codec::put_varint(out, u64::from(self.0));
-    }
-
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        u16::try_from(input.varint()?).map(ShardId).map_err(|_| DecodeError::Number)
-    }
-}
 
 impl Encode for Message {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -296,6 +292,10 @@ impl Encode for Message {
                 out.push(STRONG);
                 message.encode(out);
             }
+            Message::Rights(request) => {
+                out.push(RIGHTS);
+                request.encode(out);
+            }
             Message::Promise(message) => {
                 out.push(PROMISE);
                 message.encode(out);
@@ -319,6 +319,7 @@ impl Encode for Message {
             }
             REPORT => return Report::decode(input).map(Message::Report),
             VERSION => return VersionNotice::decode(input).map(Message::Version),
+            RIGHTS => return Ok(Message::Rights(Box::new(RightsRequest::decode(input)?))),
             PROMISE => return PromiseMessage::decode(input).map(Message::Promise),
             STRONG => return Ok(Message::Strong(Box::new(StrongMessage::decode(input)?))),
             CHANNEL => return Ok(Message::Channel(Box::new(ChannelMessage::decode(input)?))),

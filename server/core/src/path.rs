@@ -4,7 +4,9 @@
 //! members, slots and fields.
 //!
 //! The *elements* of a sorted set, list, stream or HyperLogLog are stored like the fields of a
-//! further map of the key. Their paths are *flat*: they have a [kind](PathKind), and one name.
+//! further map of the key. Their paths are *flat*: they have a [kind](PathKind), and one name. So
+//! have the rights to a bounded counter. The places of a JSON document count as elements too, but
+//! nest.
 
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::name::{MEMBER_BYTES_MAX, NameBytes, NameError, write_escaped};
@@ -76,12 +78,26 @@ pub enum PathKind {
     Distinct = 4,
     /// The records of a stream's consumer groups.
     Group = 5,
+    /// The rights of the nodes to a bounded counter.
+    Rights = 6,
+    /// The places of a JSON document. It must stay the last kind, as only it has longer paths.
+    Json = 7,
 }
 
 impl PathKind {
     /// The kinds of flat paths.
-    pub const FLAT: [PathKind; 5] =
-        [PathKind::Sorted, PathKind::List, PathKind::Stream, PathKind::Distinct, PathKind::Group];
+    pub const FLAT: [PathKind; 7] = [
+        PathKind::Sorted,
+        PathKind::List,
+        PathKind::Stream,
+        PathKind::Distinct,
+        PathKind::Group,
+        PathKind::Rights,
+        PathKind::Json,
+    ];
+
+    /// Those of them whose elements may have slots.
+    pub(crate) const WITH_SLOTS: [PathKind; 3] = [PathKind::Sorted, PathKind::Rights, PathKind::Json];
 
     /// Returns the kind with a number.
     pub(crate) fn numbered(number: u8) -> Option<PathKind> {
@@ -101,13 +117,15 @@ impl PathKind {
 
 /// The path of the key itself.
 pub static ROOT: Path = top(PathKind::Map);
-static TOPS: [Path; 6] = [
+static TOPS: [Path; 8] = [
     top(PathKind::Map),
     top(PathKind::Sorted),
     top(PathKind::List),
     top(PathKind::Stream),
     top(PathKind::Distinct),
     top(PathKind::Group),
+    top(PathKind::Rights),
+    top(PathKind::Json),
 ];
 
 const fn top(kind: PathKind) -> Path {
@@ -127,6 +145,24 @@ impl Path {
         } else {
             Err(NameError::Path)
         }
+    }
+
+    /// Like [`Path::new`], for a path of any kind. Only a map or a document has several names.
+    pub(crate) fn of_kind(kind: PathKind, fields: Vec<Field>) -> Result<Path, NameError> {
+        let may_nest = matches!(kind, PathKind::Map | PathKind::Json);
+        if fields.len() > 1 && !may_nest {
+            Err(NameError::Path)
+        } else {
+            Ok(Path { kind, ..Path::new(fields)? })
+        }
+    }
+
+    /// Returns the path of a field directly below this one.
+    ///
+    /// # Errors
+    /// Those of [`Path::new`] and of [`Field::from_bytes`].
+    pub fn child(&self, name: &[u8]) -> Result<Path, NameError> {
+        Path::of_kind(self.kind, [self.fields(), &[Field::from_bytes(name)?]].concat())
     }
 
     fn of(fields: &[Field]) -> Path {
@@ -198,8 +234,11 @@ impl Encode for Path {
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let first = input.u8()?;
-        let flat = first.checked_sub(FLAT + 2).and_then(|rest| PathKind::numbered(1 + rest / 2));
-        let (kind, count) = flat.map_or((PathKind::Map, first.into()), |kind| (kind, (first % 2).into()));
+        let flat = first
+            .checked_sub(FLAT + 2)
+            .map(|rest| PathKind::numbered(1 + rest / 2).unwrap_or(PathKind::Json));
+        let (kind, count) =
+            flat.map_or((PathKind::Map, first.into()), |kind| (kind, (first - FLAT - 2 * kind as u8).into()));
         if count > DEPTH_MAX.min(input.left()) {
             return Err(DecodeError::Invalid("path: too deep"));
         }
@@ -207,7 +246,7 @@ impl Encode for Path {
         for _ in 0..count {
             fields.push(Field::from_bytes(input.bytes()?).map_err(|_| DecodeError::Invalid("field"))?);
         }
-        Ok(Path { kind, ..Path::new(fields).map_err(|_| DecodeError::Invalid("path: too long"))? })
+        Path::of_kind(kind, fields).map_err(|_| DecodeError::Invalid("path: too long"))
     }
 }
 

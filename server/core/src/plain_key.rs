@@ -1,4 +1,5 @@
-//! Reading a [`plain`] key as one string, hash, set, sorted set, list, stream or HyperLogLog.
+//! Reading a [`plain`] key as one string, hash, set, sorted set, list, stream, HyperLogLog,
+//! bounded counter or JSON document.
 //!
 //! Concurrent writes may give a key several types. It shows the first of them in that order. An
 //! empty hash, set or list is absent.
@@ -16,7 +17,9 @@ use crate::rows::{self, KeyRef};
 use crate::score::{Score, ScoreText};
 use crate::sketch::Sketch;
 use crate::storage::StorageError;
+use crate::types::bounded::Rights;
 use crate::types::counter::Slots;
+use crate::types::document::{Document, DocumentRoom};
 use crate::types::elements::Elements;
 use crate::types::flat::{self, FieldValue, FlatPage};
 use crate::types::groups::Groups;
@@ -49,6 +52,10 @@ pub enum PlainType {
     Stream,
     /// A HyperLogLog. It can be read as a string.
     Distinct,
+    /// A bounded counter. It can be read as a string.
+    Bounded,
+    /// A JSON document.
+    Json,
     /// Another type.
     Other(Type),
 }
@@ -196,6 +203,8 @@ impl<'a> PlainKey<'a> {
                     PlainType::Stream,
                     PlainType::Distinct,
                     PlainType::Stream,
+                    PlainType::Bounded,
+                    PlainType::Json,
                 ][kind as usize - 1],
             )
         } else {
@@ -210,7 +219,7 @@ impl<'a> PlainKey<'a> {
     }
 
     /// Returns the number of fields, members, items or entries; `None` if they must be read
-    /// instead. It is 0 for other keys.
+    /// instead, and for a bounded counter or a document. It is 0 for other keys.
     pub fn items(&self) -> Result<Option<u64>, StorageError> {
         match self.plain_type {
             Some(PlainType::Hash) => self.shown.view().count(Counted::Fields),
@@ -218,6 +227,7 @@ impl<'a> PlainKey<'a> {
             Some(PlainType::Sorted) => Ok(Some(self.ranking()?.count())),
             Some(PlainType::List) => Ok(Some(self.list()?.count())),
             Some(PlainType::Stream) => Ok(Some(self.stream()?.count())),
+            Some(PlainType::Bounded | PlainType::Json) => Ok(None),
             _ => Ok(Some(0)),
         }
     }
@@ -232,6 +242,8 @@ impl<'a> PlainKey<'a> {
             Some(PlainType::List) => stored == Type::List,
             Some(PlainType::Stream) => stored == Type::Stream,
             Some(PlainType::Distinct) => stored == Type::Distinct,
+            Some(PlainType::Bounded) => stored == Type::Bounded,
+            Some(PlainType::Json) => stored == Type::Json,
             Some(PlainType::Other(_)) => true,
             None => false,
         };
@@ -253,6 +265,7 @@ impl<'a> PlainKey<'a> {
         match self.plain_type {
             Some(PlainType::String) => plain::string(&self.head, || Slots::read(self.shown.view())),
             Some(PlainType::Distinct) => Ok(Some(self.sketch()?.to_string_form())),
+            Some(PlainType::Bounded) => Ok(Some(alloc::format!("{}", self.bounded()?).into())),
             _ => Ok(None),
         }
     }
@@ -324,6 +337,16 @@ impl<'a> PlainKey<'a> {
     /// Returns the sketch of the HyperLogLog.
     pub fn sketch(&self) -> Result<Sketch, StorageError> {
         distinct::read(self.shown.view())
+    }
+
+    /// Returns the value of the bounded counter.
+    pub fn bounded(&self) -> Result<i128, StorageError> {
+        Ok(Rights::read(self.shown.view())?.value())
+    }
+
+    /// Returns the JSON document, of which this much may be read.
+    pub fn document(&self, room: DocumentRoom) -> Document<'_> {
+        Document::open(self.shown.view(), room)
     }
 
     /// Returns a mark by which later changes of the key can be found.

@@ -169,6 +169,20 @@ pub enum Bug {
     OneMajorityInChange,
     /// Queue databases: the deltas of a unit replicate one by one.
     UnitDivided,
+    /// Bounded counters: a decrement needs only a value that is high enough.
+    SaleChecksValue,
+    /// Bounded counters: a deletion does not fetch the rights of other nodes.
+    DeleteWithoutRights,
+    /// Bounded counters: a new or restored replica spends at once.
+    SpendsUnsettled,
+    /// Bounded counters: every holder takes the rights of former holders.
+    TwoHeirs,
+    /// Bounded counters: the heir takes rights without fetching what the others have.
+    HeirAsksNobody,
+    /// Bounded counters: a node goes on spending after it was removed.
+    FormerHolderSpends,
+    /// Documents: a patch writes the members that it does not name too.
+    PatchRewritesObject,
     /// Channels: a publication does not wait for the writes before it.
     EarlyPublication,
     /// Durability: a read of a damaged row answers that the key does not exist.

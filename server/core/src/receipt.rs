@@ -13,7 +13,7 @@ use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::delta::{self, Change, Delta, Effect};
 use crate::expiry::Generation;
 use crate::id::{Dot, OriginId, Seq};
-use crate::path::Path;
+use crate::path::{Path, PathKind};
 use alloc::vec::Vec;
 
 /// A receipt of one copy of a request. It is stored under the dot of the copy.
@@ -31,7 +31,8 @@ impl Receipt {
         let mut increments = delta.changes.clone();
         for change in &mut increments {
             change.generation = Generation::FIRST;
-            change.effects.retain(|(_, effect)| is_increment(effect));
+            // Each copy of a bounded write counts: its node may have spent the rights already.
+            change.effects.retain(|(path, effect)| is_increment(effect) && path.kind() != PathKind::Rights);
         }
         increments.retain(|change| !change.effects.is_empty());
         Receipt { body, increments }

@@ -18,6 +18,7 @@ use crate::replica::{Replica, ReplicaConfig, StoredReplica};
 use crate::rows::{self, HeadRow, KeyRef};
 use crate::score::{Place, Score, ScoreText};
 use crate::storage::{Read, Space, StorageError};
+use crate::types::bounded::Owners;
 use crate::types::shown::StoredKey;
 use crate::types::{Failure, View};
 use alloc::vec::Vec;
@@ -51,7 +52,9 @@ pub fn write(
     let without_context =
         request.context.as_ref().map(|_| WriteRequest { context: None, overwrites: true, ..request.clone() });
     let request = without_context.as_ref().unwrap_or(request);
-    let Some(made) = write::prepare(&replica, view, author, &|_| Ok(None), Ok(None), request)? else {
+    let Some(made) =
+        write::prepare(&replica, view, author, &|_| Ok(None), Ok(None), &|_| Owners::sole(), request)?
+    else {
         return Ok(Written::Done);
     };
     made.delta.iter().try_for_each(|made| delta(source, made))?;

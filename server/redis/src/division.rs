@@ -126,6 +126,9 @@ impl Divider<'_> {
                 {
                     divided.entry(*node).or_insert_with(|| words[..1].to_vec()).extend_from_slice(own);
                 }
+                if keys == Keys::AllButLast {
+                    divided.values_mut().for_each(|part| part.extend(words.last().cloned()));
+                }
                 let part = |(node, words)| Ok((node, Command::new(command.database(), words)?));
                 divided.into_iter().map(part).collect::<Result<_, Error>>()?
             }

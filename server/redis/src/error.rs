@@ -68,7 +68,11 @@ impl Error {
     pub fn passing_refusal(&self) -> Option<&Refusal> {
         match self {
             Error::Refused(
-                refusal @ (Refusal::Moved | Refusal::NoHome | Refusal::Purging | Refusal::Quarantined),
+                refusal @ (Refusal::Moved
+                | Refusal::NoHome
+                | Refusal::Purging
+                | Refusal::Quarantined
+                | Refusal::RightsLacking { .. }),
             ) => Some(refusal),
             _ => None,
         }
@@ -131,9 +135,12 @@ impl From<Error> for Reply {
             Error::Refused(Refusal::WrongType { .. } | Refusal::TypeConflict { .. }) => {
                 Error::WRONG_TYPE.into()
             }
-            Error::Refused(
-                refusal @ (Refusal::Moved | Refusal::NoHome | Refusal::Purging | Refusal::Quarantined),
-            ) => Reply::error(format!("TRYAGAIN {refusal}")),
+            Error::Refused(ref refusal) if error.passing_refusal().is_some() => {
+                Reply::error(format!("TRYAGAIN {refusal}"))
+            }
+            Error::Refused(refusal @ Refusal::Insufficient { .. }) => {
+                Reply::error(format!("INSUFFICIENT {refusal}"))
+            }
             Error::Refused(refusal) => Reply::error(format!("ERR {refusal}")),
             Error::Storage(error) => Reply::error(format!("ERR {error}")),
         }

@@ -43,6 +43,7 @@ impl Output {
             }
             Reply::Double(text) if is_resp3 => self.put_line(b',', &text),
             Reply::Double(text) => self.put_bulk(b'$', text.as_bytes()),
+            Reply::ByProtocol(both) => self.push(both[usize::from(is_resp3)].clone(), protocol),
             Reply::Pairs(pairs) if is_resp3 => self.put_pairs(pairs, protocol),
             Reply::Keyed(pairs) if !is_resp3 => self.put_pairs(pairs, protocol),
             Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Keyed(pairs) => {

@@ -47,6 +47,8 @@ pub enum Reply {
     Pairs(Vec<(Reply, Reply)>),
     /// Keys and their values. RESP2 and scripts get a list of pairs.
     Keyed(Vec<(Reply, Reply)>),
+    /// The reply for RESP2 and scripts, and that for RESP3.
+    ByProtocol(Box<[Reply; 2]>),
 }
 
 impl Reply {
@@ -85,6 +87,7 @@ impl Reply {
                 Reply::Status(text) => text.len(),
                 Reply::Error(text) | Reply::Text(text) | Reply::Double(text) => text.len(),
                 Reply::Bulk(bytes) => bytes.len(),
+                Reply::ByProtocol(both) => both.iter().map(Reply::footprint).sum(),
                 Reply::Integer(_) | Reply::Null | Reply::NullArray => 0,
                 Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
                     items.iter().map(Reply::footprint).sum()

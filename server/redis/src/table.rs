@@ -4,8 +4,8 @@
 use crate::call::{Call, Name};
 use crate::commands::sorted::{combine, ranges, reads, writes};
 use crate::commands::{
-    bitfields, bits, copies, distinct, flush, fractions, hashes, keys, lists, others, random, scans, sets,
-    sizes, streams, strings,
+    bitfields, bits, bounded, copies, distinct, flush, fractions, hashes, json, keys, lists, others, random,
+    scans, sets, sizes, streams, strings,
 };
 use crate::error::Error;
 use crate::reply::Reply;
@@ -138,7 +138,7 @@ const fn subscription(name: &'static str, arity: i8) -> Spec {
 }
 
 /// All commands, in groups with a title.
-pub static GROUPS: [(&str, &[Spec]); 13] = [
+pub static GROUPS: [(&str, &[Spec]); 15] = [
     ("Strings", STRINGS),
     ("Keys", KEYS),
     ("Hashes", HASHES),
@@ -148,6 +148,8 @@ pub static GROUPS: [(&str, &[Spec]); 13] = [
     ("Streams", STREAMS),
     ("Bitmaps", BITMAPS),
     ("HyperLogLogs", HYPERLOGLOGS),
+    ("Bounded counters", BOUNDED),
+    ("JSON documents", DOCUMENTS),
     ("Transactions", TRANSACTIONS),
     ("Scripts", SCRIPTS),
     ("Publish and subscribe", CHANNELS),
@@ -340,6 +342,21 @@ const HYPERLOGLOGS: &[Spec] = &[
     write("pfadd", -2, Keys::One, distinct::pfadd).with(AfterSwitch),
     read("pfcount", -2, Keys::All, distinct::pfcount).with(AfterSwitch),
     write("pfmerge", -2, Keys::All, distinct::pfmerge).with(AfterSwitch),
+];
+
+const BOUNDED: &[Spec] = &[write("bounded.incrby", 3, Keys::One, bounded::incrby).with(AfterSwitch)];
+
+const DOCUMENTS: &[Spec] = &[
+    write("json.arrappend", -4, Keys::One, json::writes::arrappend).with(AfterSwitch),
+    read("json.arrlen", -2, Keys::One, json::reads::arrlen).with(AfterSwitch),
+    remove("json.del", -2, Keys::One, json::writes::del).with(AfterSwitch),
+    remove("json.forget", -2, Keys::One, json::writes::del).with(AfterSwitch),
+    read("json.get", -2, Keys::One, json::reads::get).with(AfterSwitch),
+    write("json.merge", 4, Keys::One, json::writes::set).with(AfterSwitch),
+    read("json.mget", -3, Keys::AllButLast, json::reads::mget).with(AfterSwitch).with(Divisible),
+    write("json.numincrby", 4, Keys::One, json::writes::numincrby).with(AfterSwitch),
+    write("json.set", -4, Keys::One, json::writes::set).with(AfterSwitch),
+    read("json.type", -2, Keys::One, json::reads::value_type).with(AfterSwitch),
 ];
 
 const TRANSACTIONS: &[Spec] = &[

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 const ARGUMENTS_BYTES_MAX: usize = 128;
 
 /// The reasons, each with the names of its commands.
-pub const REASONS: [(&str, &str); 5] = [
+pub const REASONS: [(&str, &str); 6] = [
     (
         "geographic indexes are not supported",
         "geoadd geodist geohash geopos georadius georadiusbymember geosearch geosearchstore",
@@ -18,6 +18,11 @@ pub const REASONS: [(&str, &str); 5] = [
         "administration is not supported on this port: use the command `meridian`",
         "acl bgrewriteaof bgsave debug dump failover lastsave migrate module monitor object psync replconf \
          replicaof restore save shutdown slaveof swapdb sync waitaof",
+    ),
+    (
+        "this operation on documents is not supported: use JSON.GET and JSON.SET, in a script if need be",
+        "json.arrindex json.arrinsert json.arrpop json.arrtrim json.clear json.debug json.mset json.nummultby \
+         json.objkeys json.objlen json.resp json.strappend json.strlen json.toggle",
     ),
     ("it is not supported by Meridian: sort or compare in the client", "lcs sort sort_ro"),
 ];

@@ -159,7 +159,9 @@ fn is_within(path: &Path, write: &Write) {
         Write::Counter(ops) => ops.len(),
         Write::Set(ops) => ops.iter().map(members).sum(),
         Write::Flag(ops) => ops.len(),
-        Write::Sorted(_) | Write::List(_) | Write::Stream(_) | Write::Distinct { .. } => write.size(),
+        Write::Sorted(_) | Write::List(_) | Write::Stream(_) | Write::Distinct { .. } | Write::Json(_) => {
+            write.size()
+        }
         Write::Observe(numbers) => numbers.len(),
         Write::Put { value, .. } => usize::from(serde_json::from_slice::<IgnoredAny>(value).is_ok()),
         Write::Map(_) => panic!("fields are written one by one"),

@@ -19,7 +19,8 @@ impl Serialize for JsonValue<'_> {
             Value::Register { content_type, bytes } => {
                 Embedded::of(Some(content_type.as_str()), bytes).serialize(out)
             }
-            Value::Counter(sum) => out.serialize_i128(*sum),
+            Value::Json(json) => elements::embedded(json).serialize(out),
+            Value::Counter(sum) | Value::Bounded(sum) => out.serialize_i128(*sum),
             Value::Set(members) => {
                 out.collect_seq(members.iter().map(|member| name::to_text(member.as_bytes())))
             }

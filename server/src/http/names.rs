@@ -68,7 +68,7 @@ fn decode(text: &str) -> Result<Cow<'_, [u8]>, ApiError> {
 }
 
 /// Types that version 1 of the API has, and that do not exist yet.
-pub(super) const RESERVED_TYPES: [&str; 4] = ["bounded", "set-rw", "flag-dw", "json"];
+pub(super) const RESERVED_TYPES: [&str; 2] = ["set-rw", "flag-dw"];
 
 /// Parses the name of a type.
 ///

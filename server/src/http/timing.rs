@@ -23,7 +23,7 @@ pub(super) fn count(
     let name = path.strip_prefix("/v1/kv/").filter(|_| !may_wait);
     if name.is_some() {
         if is_read { &load.http_reads } else { &load.http_writes }.record(time, 1);
-    } else if matches!(*method, Method::PUT | Method::POST | Method::DELETE) {
+    } else if matches!(*method, Method::PUT | Method::POST | Method::PATCH | Method::DELETE) {
         load.others.fetch_add(1, Ordering::Relaxed);
     }
     if name.is_some() || path == BATCH {

@@ -70,7 +70,9 @@ impl Lane {
             Message::Coordinator(_) | Message::Version(_) | Message::Strong(_) | Message::Promise(_) => {
                 Lane::Rounds
             }
-            Message::Fresh { .. } | Message::Relay { .. } | Message::Channel(_) => Lane::Fresh,
+            Message::Fresh { .. } | Message::Relay { .. } | Message::Channel(_) | Message::Rights(_) => {
+                Lane::Fresh
+            }
             Message::Poll { scope: PollScope::Shards(_), .. } => Lane::Fresh,
             Message::Poll { .. } | Message::Report(_) | Message::Pull { .. } => Lane::Polls,
             Message::Missing { .. } | Message::Ask { .. } | Message::Answer { .. } => Lane::Bulk,
@@ -169,6 +171,9 @@ pub fn footprint(message: &Message) -> usize {
             deltas.as_slice()
         }
         Message::Pull { have, .. } => return size_of::<Message>() + vector_bytes(have),
+        Message::Rights(request) => {
+            return size_of_val(&**request) + request.key.as_bytes().len() + size_of_val(&request.seen[..]);
+        }
         Message::Poll { .. } | Message::Version(_) | Message::Promise(_) => return size_of::<Message>(),
         Message::Report(report) => {
             let replicas = report.replicas.iter();

@@ -15,7 +15,7 @@ use super::queues::OwnTenure;
 use super::reply::{BatchReply, Found, OperationReply, Reached, Served, value_bytes};
 use super::request::{BatchCall, CallOptions, Consistency, ReadCall, ServiceCall as _, ShardSet};
 use super::state::Service;
-use super::{levels, local, sessions};
+use super::{levels, local, rights, sessions};
 use crate::auth::Caller;
 use crate::net::budget::Share;
 use crate::node::published::Published;
@@ -23,10 +23,12 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use meridian_api::error::{Code, Outcome};
 use meridian_core::id::ShardId;
+use meridian_core::name::{Bucket, Key};
 use meridian_core::node::{AtomicBatch, BatchError, Operation, Reply, Request};
 use meridian_core::replica::read::ReadResult;
 use meridian_core::types::Failure;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::mem;
 use std::time::Instant;
 
 /// Maximum bytes of the values that a batch reads. The read that exceeds it is still answered, and
@@ -205,7 +207,10 @@ impl Service {
         let reply = if is_atomic {
             run.together(operations, options.consistency, began).await?
         } else {
-            BatchReply { operations: run.each(operations).await, reached: Reached::Local }
+            BatchReply {
+                operations: run.each(operations, &options.consistency).await,
+                reached: Reached::Local,
+            }
         };
         let session = sessions::after_all(self, options.session, &shards);
         Ok(Served { share: run.share, ..Served::new(Ok(reply), Some(session)) })
@@ -245,24 +250,24 @@ impl BatchRun<'_> {
     ///
     /// Reads see one published state of the node. A read of a key that the batch has written before
     /// waits for the writes, and sees the state after them.
-    async fn each(&mut self, operations: Vec<Request>) -> Vec<OperationReply> {
+    async fn each(&mut self, operations: Vec<Request>, consistency: &Consistency) -> Vec<OperationReply> {
         let service = self.service;
         let mut replies = Vec::with_capacity(operations.len());
         let mut writes = Vec::new();
-        let mut written = BTreeSet::new();
+        let mut written = LastWrites::new();
         let mut state = service.node.published();
         for (position, request) in operations.into_iter().enumerate() {
             let key = (request.bucket.clone(), request.key.clone());
             match self.check(&request) {
                 Err(error) => replies.push((position, OperationReply::Failed(error))),
                 Ok(None) => {
-                    written.insert(key);
+                    written
+                        .insert(key, rights::may_need_rights(&request).then(|| (position, request.clone())));
                     writes.push((position, local::send(service, request)));
                 }
                 Ok(Some(read)) => {
-                    if written.contains(&key) {
-                        end_writes(&mut writes, &mut replies).await;
-                        written.clear();
+                    if written.contains_key(&key) {
+                        replies.extend(end_writes(service, consistency, &mut writes, &mut written).await);
                         state = service.node.published();
                     }
                     replies.push((
@@ -272,7 +277,7 @@ impl BatchRun<'_> {
                 }
             }
         }
-        end_writes(&mut writes, &mut replies).await;
+        replies.extend(end_writes(service, consistency, &mut writes, &mut written).await);
         replies.sort_unstable_by_key(|(position, _)| *position);
         replies.into_iter().map(|(_, reply)| reply).collect()
     }
@@ -314,7 +319,7 @@ impl BatchRun<'_> {
         } else if let Some(shard) = written_shard {
             levels::check_reachable(self.service, shard, &consistency)?;
         }
-        let answered = match local::answered(self.service.node.batch(batch)).await? {
+        let answered = match self.send(batch, &left()).await? {
             Reply::Batch(replies) => replies,
             Reply::BatchRefused { position, refusal } => {
                 return Err(ServiceError::from(refusal).at_operation(position));
@@ -334,6 +339,15 @@ impl BatchRun<'_> {
             reached = levels::after_write(self.service, shard, &left()).await;
         }
         Ok(BatchReply { operations: replies, reached })
+    }
+
+    /// Sends an atomic batch to the node, and again while it lacks rights.
+    async fn send(&self, batch: AtomicBatch, consistency: &Consistency) -> Result<Reply, ServiceError> {
+        let again = batch.requests().iter().any(rights::may_need_rights).then(|| batch.clone());
+        let send = |batch| local::answered(self.service.node.batch(batch));
+        let reply = send(batch).await?;
+        let Some(batch) = again else { return Ok(reply) };
+        rights::repeat(self.service, batch.shard(), consistency, reply, || send(batch.clone())).await
     }
 
     /// Checks an operation. Returns the call for a read, and `None` for a write.
@@ -376,14 +390,35 @@ impl BatchRun<'_> {
     }
 }
 
-/// Waits for the replies to writes.
+/// The written keys, each with the position and the request of its last write if that may need
+/// rights. An earlier write is not repeated, because it would overtake the last one.
+type LastWrites = BTreeMap<(Bucket, Key), Option<(usize, Request)>>;
+
+/// Waits for the replies to writes, and returns them with their positions.
 async fn end_writes(
+    service: &Service,
+    consistency: &Consistency,
     writes: &mut Vec<(usize, impl Future<Output = Result<Reply, ServiceError>>)>,
-    replies: &mut Vec<(usize, OperationReply)>,
-) {
+    written: &mut LastWrites,
+) -> impl Iterator<Item = (usize, OperationReply)> {
+    let last: BTreeMap<usize, Request> = mem::take(written).into_values().flatten().collect();
+    let (mut replies, mut repeated) = (Vec::new(), Vec::new());
     for (position, reply) in writes.drain(..) {
-        replies.push((position, reply.await.map_or_else(OperationReply::Failed, write_reply)));
+        match (reply.await, last.get(&position)) {
+            (Ok(reply), Some(request)) if rights::is_provisional(&reply) => {
+                let shard = service.shard_of(&request.bucket, &request.key);
+                let send = move || local::send(service, request.clone());
+                repeated.push(
+                    rights::repeat(service, shard, consistency, reply, send).map(move |it| (position, it)),
+                );
+            }
+            (reply, _) => replies.push((position, reply)),
+        }
     }
+    replies.extend(join_all(repeated).await);
+    replies
+        .into_iter()
+        .map(|(position, reply)| (position, reply.map_or_else(OperationReply::Failed, write_reply)))
 }
 
 fn write_reply(reply: Reply) -> OperationReply {

@@ -25,6 +25,7 @@ use meridian_core::group_record::{Consumer, GroupFact, GroupName, GroupRecord, P
 use meridian_core::hlc::Hlc;
 use meridian_core::id::{Dot, NodeId, OriginId, ShardId};
 use meridian_core::item_id::{End, ItemId};
+use meridian_core::json::Json;
 use meridian_core::listing::{Entry, ListedKey, ListedValue, Position, Query};
 use meridian_core::name::{Bucket, ContentType, Key, Member};
 use meridian_core::node::{Level, Operation, Request};
@@ -39,6 +40,7 @@ use meridian_core::stream_entry::{EntryFields, EntryId};
 use meridian_core::strong::{EntryChange, Precondition, StrongAnswer};
 use meridian_core::types::Value;
 use meridian_core::types::counter::CounterOp;
+use meridian_core::types::document::{JsonAction, JsonOp};
 use meridian_core::types::list::{Item, ListOp, ListPage};
 use meridian_core::types::set::SetOp;
 use meridian_core::types::sorted::{Scored, SortedOp, SortedPage};
@@ -107,6 +109,10 @@ fn calls() -> Vec<Vec<u8>> {
         Write::List(vec![ListOp::Insert(item().id, End::Front, item().blob), ListOp::Trim(End::Back, 3)]),
         Write::Stream(vec![StreamOp::Append(NewId::Within(7), entry().fields), StreamOp::Remove(entry().id)]),
         Write::Stream(records().map(StreamOp::Record).into()),
+        Write::Json(vec![JsonOp {
+            path: vec!["a".into()],
+            action: JsonAction::Push(Json::array([Json::object([])])),
+        }]),
         Write::Distinct { added: Sketch::of([&b"m"[..]]), estimates: true },
     ];
     let operations = writes.map(|write| {
@@ -167,6 +173,7 @@ fn job_replies() -> Vec<Reply> {
         Reply::Array(vec![Reply::Set(texts)]),
         Reply::Map(pairs),
         Reply::Pairs(vec![(Reply::Null, Reply::double(0.5))]),
+        Reply::ByProtocol([Reply::Null, Reply::Integer(1)].into()),
         Reply::Keyed(vec![(Reply::bulk("k"), Reply::NullArray)]),
     ]
 }
@@ -197,6 +204,8 @@ fn value() -> Value {
             }
             .into(),
         ),
+        Value::Bounded(3),
+        Value::Json(Json::object([])),
         Value::Distinct(Sketch::of([&b"m"[..]])),
     ];
     Value::Map(values.map(|value| (Field::new(value.key_type().as_str()).expect("a field"), value)).into())

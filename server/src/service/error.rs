@@ -99,12 +99,15 @@ impl From<Refusal> for ServiceError {
     fn from(refusal: Refusal) -> Self {
         let code = match &refusal {
             Refusal::TypeConflict { .. } => Code::TypeConflict,
-            Refusal::WrongType { .. } | Refusal::TypeMisfit { .. } => Code::WrongType,
-            Refusal::ValueTooLarge => Code::ValueTooLarge,
-            Refusal::BatchTooLarge | Refusal::UnitTooLarge => Code::RequestTooLarge,
+            Refusal::WrongType { .. }
+            | Refusal::TypeMisfit { .. }
+            | Refusal::WrongValue(_)
+            | Refusal::BoundedTakesNo(_) => Code::WrongType,
+            Refusal::ValueTooLarge | Refusal::ArrayTooLong => Code::ValueTooLarge,
+            Refusal::BatchTooLarge | Refusal::UnitTooLarge | Refusal::DocumentWork => Code::RequestTooLarge,
             Refusal::TooManyOperations | Refusal::TooManyCounters => Code::TooManyOperations,
             Refusal::TooManySiblings => Code::ContextTooOld,
-            Refusal::CounterOverflow | Refusal::ScoreUndefined => Code::NotAnInteger,
+            Refusal::CounterOverflow | Refusal::ScoreUndefined | Refusal::FractionInMap => Code::NotAnInteger,
             Refusal::NotSwitched => Code::NotAvailable,
             Refusal::PageRequired { .. } => Code::PageRequired,
             Refusal::ContextRequired => Code::ContextRequired,
@@ -117,6 +120,10 @@ impl From<Refusal> for ServiceError {
             Refusal::KeyAhead | Refusal::PopKeyed => Code::IdempotencyKeyInvalid,
             Refusal::KeyExpired => Code::IdempotencyExpired,
             Refusal::KeyReused => Code::IdempotencyMismatch,
+            Refusal::Insufficient { .. } => Code::Insufficient,
+            Refusal::RightsLacking { .. } => Code::RightsUnreachable,
+            Refusal::NotJson(_) | Refusal::DocumentTooDeep => Code::BodyInvalid,
+            Refusal::NoPlace => Code::FieldNotFound,
             Refusal::OriginsFull => Code::OriginsFull,
         };
         let mut error = ServiceError::new(code, refusal.to_string());

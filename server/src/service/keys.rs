@@ -2,13 +2,15 @@
 
 use super::error::ServiceError;
 use super::forward::frames::PeerCall;
-use super::forward::remote::call_frame;
+use super::forward::remote::{PATIENCE, call_frame};
 use super::forward::routing::Route;
 use super::queues::OwnTenure;
 use super::reply::{Found, Reached, ReadReply, Served, WriteReply};
-use super::request::{CallOptions, Consistency, ReadCall, WantsValue, WriteCall, check_key};
+use super::request::{
+    CallOptions, Consistency, ReadCall, ServiceCall as _, WantsValue, WriteCall, check_key,
+};
 use super::state::Service;
-use super::{levels, local, sessions};
+use super::{levels, local, rights, sessions};
 use crate::auth::Caller;
 use crate::node::clock;
 use crate::node::handle::CopyWait;
@@ -77,8 +79,16 @@ impl Service {
         }
         // Otherwise this node keeps the write for holders that it cannot reach.
         let is_served = self.serves(shard);
-        let consistency =
+        let mut consistency =
             if is_served { sessions::catch_up(self, &options, shard).await? } else { options.consistency };
+        // The wait for rights must end before the sender asks another holder too.
+        if matches!(caller, Caller::Peer)
+            && consistency.is_local()
+            && call.request.keyed.is_some()
+            && call.is_repeatable()
+        {
+            consistency.timeout = consistency.timeout.min(PATIENCE * 3 / 4);
+        }
         let result = self.write_here(shard, is_served, &consistency, call).await;
         Ok(Served::new(result, Some(sessions::after(self, options.session, shard))))
     }
@@ -167,7 +177,8 @@ impl Service {
         });
         let request = Request { bucket, key, operation: Operation::Write(request) };
         local::warm(self, std::slice::from_ref(&request)).await;
-        let (reply, mut waited) = match consistency.level.filter(|_| is_served) {
+        let again = rights::may_need_rights(&request).then(|| Box::new(request.clone()));
+        let (mut reply, mut waited) = match consistency.level.filter(|_| is_served) {
             None => (local::send(self, request).await?, None),
             Some(level) => {
                 let deadline_ms = clock::mono_ms() + consistency.timeout.as_millis() as u64;
@@ -176,6 +187,10 @@ impl Service {
                 (local::answered(reply).await?, Some(waited))
             }
         };
+        if let Some(request) = again.filter(|_| rights::is_provisional(&reply)) {
+            let send = || local::send(self, Request::clone(&request));
+            (reply, waited) = (Box::pin(rights::repeat(self, shard, consistency, reply, send)).await?, None);
+        }
         let mut reply = match reply {
             Reply::Written { written, context, expires_in_ms, is_repeated } => {
                 let reached = Reached::Unconfirmed { acks: 0, wanted: 1 };

@@ -72,7 +72,11 @@ pub(super) async fn lacks_field(
     }
     let part = Part::Page { prefix: String::new(), after: None, limit: 0 };
     let request = ReadRequest { named: Some(Type::Map), part, ..ReadRequest::default() };
-    Ok(read(service, &ReadCall { request, ..call.clone() }).await?.value.is_some())
+    match read(service, &ReadCall { request, ..call.clone() }).await {
+        // The key is a document.
+        Err(error) if error.problem.code == Code::WrongType => Ok(true),
+        found => Ok(found?.value.is_some()),
+    }
 }
 
 /// Refuses a write for which the disk has no room.

@@ -23,6 +23,7 @@ mod pop_gate;
 mod state;
 mod local;
 mod levels;
+mod rights;
 mod sessions;
 pub(crate) mod forward;
 mod queues;

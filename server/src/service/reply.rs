@@ -238,6 +238,7 @@ pub(super) fn value_bytes(value: &Value) -> usize {
             entries.chain(page.groups.iter().map(GroupRecord::footprint)).sum()
         }
         Value::Distinct(sketch) => sketch.footprint(),
-        Value::Counter(_) | Value::Flag(_) | Value::Max(_) | Value::Min(_) => 1,
+        Value::Json(json) => json.as_str().len(),
+        Value::Counter(_) | Value::Bounded(_) | Value::Flag(_) | Value::Max(_) | Value::Min(_) => 1,
     }
 }

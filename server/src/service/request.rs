@@ -476,12 +476,12 @@ pub(super) fn check_key(
 
 /// True if a second time leaves the same result, as with an idempotency key. It does not for a put
 /// with a context or to a `multi`: the second value would stay beside the first. Nor does it for
-/// a push or an append at another node.
+/// a push, an append or a bounded increment at another node.
 fn is_repeatable(request: &WriteRequest) -> bool {
     let may_add_value = request.context.is_some() || request.named == Some(Type::Multi) || request.overwrites;
     match request.write {
         Write::Delete => true,
         Write::Put { .. } if !may_add_value => true,
-        _ => request.keyed.is_some() && !request.write.adds_element(),
+        _ => request.keyed.is_some() && !request.write.adds_element() && request.named != Some(Type::Bounded),
     }
 }

@@ -238,7 +238,12 @@ fn json(value: &Value) -> Json {
         _ => Json::from(String::from_utf8_lossy(bytes)),
     };
     match value {
-        Value::Sorted(_) | Value::List(_) | Value::Stream(_) | Value::Distinct(_) => {
+        Value::Sorted(_)
+        | Value::List(_)
+        | Value::Stream(_)
+        | Value::Distinct(_)
+        | Value::Bounded(_)
+        | Value::Json(_) => {
             unreachable!("histories have no sorted sets")
         }
         Value::Register { content_type, bytes } => embedded(content_type.as_str(), bytes),

@@ -67,7 +67,7 @@ pub(super) fn random(
 fn write_of(key_type: Type, value: u64, rng: &mut impl Rng) -> Write {
     let count = rng.random_range(1..=2);
     match key_type {
-        Type::Sorted | Type::List | Type::Stream | Type::Distinct => {
+        Type::Sorted | Type::List | Type::Stream | Type::Distinct | Type::Bounded | Type::Json => {
             unreachable!("histories have no sorted sets")
         }
         Type::Register | Type::Multi => Write::Put {
@@ -132,7 +132,7 @@ fn operations(write: &Write, path: Option<&Path>, named: Option<Type>) -> Vec<Js
         Write::Put { value, .. } => {
             vec![json!({ "op": "set", "value": serde_json::from_slice::<Json>(value).expect("JSON") })]
         }
-        Write::Sorted(_) | Write::List(_) | Write::Stream(_) | Write::Distinct { .. } => {
+        Write::Sorted(_) | Write::List(_) | Write::Stream(_) | Write::Distinct { .. } | Write::Json(_) => {
             unreachable!("histories have no sorted sets")
         }
         Write::Touch => vec![json!({ "op": "persist" })],

@@ -21,12 +21,14 @@ const STRONG: u8 = 10;
 const RELAY: u8 = 11;
 const CHANNEL: u8 = 12;
 const PROMISE: u8 = 13;
+const RIGHTS: u8 = 14;
 
 /// Memory for deltas, which are read, written and read again.
 const DELTAS: u64 = 3 * FOOTPRINT_PER_BYTE_MAX as u64;
 const LISTS: u64 = 64;
 
-pub(super) const TARGETS: [Target; 14] = [
+pub(super) const TARGETS: [Target; 15] = [
+    Target { name: "message-rights", check: check::<RIGHTS>, seeds: seeds::<RIGHTS>, memory_per_byte: LISTS },
     Target {
         name: "message-promise",
         check: check::<PROMISE>,
@@ -89,6 +91,7 @@ pub fn target_of(message: &Message) -> &'static str {
         Message::Strong(_) => "message-strong",
         Message::Channel(_) => "message-channel",
         Message::Promise(_) => "message-promise",
+        Message::Rights(_) => "message-rights",
     }
 }
 

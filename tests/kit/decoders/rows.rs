@@ -31,7 +31,7 @@ struct RowKind {
     seeds: fn() -> Vec<Vec<u8>>,
 }
 
-const KINDS: [RowKind; 31] = [
+const KINDS: [RowKind; 32] = [
     RowKind { space: Space::Head, begins: b"", seeds: heads },
     RowKind { space: Space::Cell, begins: PART[0], seeds: || with_names(&[&slot_name()], slot_bodies()) },
     RowKind { space: Space::Cell, begins: PART[1], seeds: || with_names(&[b"m"], member_bodies()) },
@@ -83,12 +83,13 @@ const KINDS: [RowKind; 31] = [
     RowKind { space: Space::Meta, begins: b"\x15", seeds: wipes },
     RowKind { space: Space::Meta, begins: b"\x16", seeds: strangers },
     RowKind { space: Space::Cell, begins: b"\0\x01b\0k\0", seeds: ranked },
+    RowKind { space: Space::Meta, begins: b"\x17", seeds: || with_names(&[b""], vec![numbers(&[1, 200])]) },
 ];
 
 /// Memory for a row, which is written to a disk, read and written again.
 const MEMORY: u64 = 4 * FOOTPRINT_PER_BYTE_MAX as u64;
 
-pub(super) const TARGETS: [Target; 34] = [
+pub(super) const TARGETS: [Target; 35] = [
     target("row-head", check::<0>, seeds::<0>),
     target("row-slot", check::<1>, seeds::<1>),
     target("row-member", check::<2>, seeds::<2>),
@@ -120,6 +121,7 @@ pub(super) const TARGETS: [Target; 34] = [
     target("row-wipe", check::<28>, seeds::<28>),
     target("row-strangers", check::<29>, seeds::<29>),
     target("row-ranked", check::<30>, seeds::<30>),
+    target("row-settled", check::<31>, seeds::<31>),
     target("row-any", any, any_seeds),
     target("row-raw", raw, raw_seeds),
     target("row-canonical", canonical, canonical_seeds),
@@ -156,6 +158,7 @@ pub fn targets_of(space: Space) -> &'static [&'static str] {
             "row-counts",
             "row-wipe",
             "row-strangers",
+            "row-settled",
             "row-coordinator",
             "row-expiry",
             "row-key-floor",
@@ -368,6 +371,7 @@ fn field_slots() -> Vec<Vec<u8>> {
 /// Returns the rows of a sorted set's member and of other elements, from their kind on.
 fn ranked() -> Vec<Vec<u8>> {
     let name = |kind: u8, rest: &[u8]| [&[kind], PATHS[0], rest].concat();
+    let in_document = |kind: u8, rest: &[u8]| [&[kind, 0, 2], PATHS[0], rest].concat();
     let element = |kind: u8, name: &[u8]| {
         [&[kind], name, &PATHS[0][PATHS[0].iter().position(|byte| *byte == 0).expect("an end")..]].concat()
     };
@@ -378,7 +382,12 @@ fn ranked() -> Vec<Vec<u8>> {
         ),
         with_names(&[&element(43, b"\x01g")], head_bodies()),
         with_names(&[&name(12, &slot_name())], slot_bodies()),
-        with_names(&[&name(15, &[7; 20])], double_bodies()),
+        with_names(&[&name(15, &[7; 20]), &in_document(63, &[7; 20])], double_bodies()),
+        with_names(
+            &[&[element(52, &[7; 16]), slot_name()].concat(), &in_document(60, &slot_name())],
+            slot_bodies(),
+        ),
+        with_names(&[&in_document(59, b"")], head_bodies()),
     ]
     .concat()
 }

@@ -29,7 +29,9 @@ use meridian_core::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use meridian_core::publication::{ChannelMessage, Publication};
 use meridian_core::receipt::{Double, Receipt};
 use meridian_core::repair::{CanonicalRow, Leaves, RepairRefusal, RepairRequest, RepairResponse, RowKey};
+use meridian_core::rights_request::{RightsNeed, RightsRequest};
 use meridian_core::storage::Space;
+use meridian_core::types::bounded;
 use meridian_core::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
 use meridian_core::version_vector::{AnchorRecord, VersionVector};
 use std::sync::Arc;
@@ -221,9 +223,23 @@ pub fn effects_of_format_10() -> Vec<Effect> {
         Effect::Head { kills: Vec::new(), put: Some(Head::List.into()) },
         Effect::Head { kills: Vec::new(), put: Some(Head::Stream.into()) },
         Effect::Head { kills: Vec::new(), put: Some(Head::Distinct.into()) },
+        Effect::Head { kills: Vec::new(), put: Some(Head::Bounded.into()) },
+        Effect::Head { kills: Vec::new(), put: Some(Head::Json.into()) },
         Effect::Increment { birth: 6, previous: 0, total: 1 << 70, amount: 1 << 70, unit: SlotUnit::Fine },
     ]
 }
+
+/// The kind, the name and the value of elements.
+const ELEMENTS: [(PathKind, &[u8], &[u8]); 8] = [
+    (PathKind::Json, b"", b"{}"),
+    (PathKind::List, &[7; 24], b"1:a,1:b,"),
+    (PathKind::Stream, &[7; 16], b"1:a,1:b,"),
+    (PathKind::Distinct, &[7], &[3, 1]),
+    (PathKind::Group, b"\x01g", b"5-1"),
+    (PathKind::Group, b"\x02\0\x01gc", b"9 8"),
+    (PathKind::Group, b"\x03\0\x01g0123456789abcdef", b"9 1 c"),
+    (PathKind::Group, b"\x04\0\x01g\0\x01c0123456789abcdef", b""),
+];
 
 /// Returns deltas: one for each effect at the key and at fields, and one with several changes.
 pub fn deltas() -> Vec<Delta> {
@@ -272,16 +288,8 @@ pub fn deltas() -> Vec<Delta> {
     let member = Path::ranked(Field::new("ada").expect("a valid name"));
     deltas.push(delta(vec![change(b"k", ranked.map(|effect| (member.clone(), effect)).collect())]));
     deltas.push(delta(vec![change(b"k", vec![(PathKind::Sorted.top().clone(), pick(0))])]));
-    let elements: [(PathKind, &[u8], &[u8]); 7] = [
-        (PathKind::List, &[7; 24], b"1:a,1:b,"),
-        (PathKind::Stream, &[7; 16], b"1:a,1:b,"),
-        (PathKind::Distinct, &[7], &[3, 1]),
-        (PathKind::Group, b"\x01g", b"5-1"),
-        (PathKind::Group, b"\x02\0\x01gc", b"9 8"),
-        (PathKind::Group, b"\x03\0\x01g0123456789abcdef", b"9 1 c"),
-        (PathKind::Group, b"\x04\0\x01g\0\x01c0123456789abcdef", b""),
-    ];
-    for (kind, name, value) in elements {
+    deltas.push(delta(vec![change(b"k", vec![(bounded::path(NodeId(7)), pick(9))])]));
+    for (kind, name, value) in ELEMENTS {
         let element = kind.element(Field::from_bytes(name).expect("a valid name"));
         let put =
             Register { hlc: Hlc(9 << 16), content_type: content_types().swap_remove(0), value: value.into() };
@@ -296,6 +304,11 @@ pub fn deltas() -> Vec<Delta> {
         ..delta(Vec::new())
     });
     deltas
+}
+
+fn rights_request(need: Option<RightsNeed>) -> Message {
+    let (bucket, key, asker, donor) = (bucket("b"), key(b"k"), NodeId(1), NodeId(2));
+    Message::Rights(RightsRequest { bucket, key, asker, donor, has: 3, seen: slots_seen(), need }.into())
 }
 
 fn keyed_request() -> KeyedRequest {
@@ -455,6 +468,7 @@ pub fn messages() -> Vec<Message> {
     messages.extend(strong::messages().into_iter().map(|message| Message::Strong(Box::new(message))));
     messages.extend(channel_messages().map(|message| Message::Channel(Box::new(message))));
     messages.extend(promise_messages().map(Message::Promise));
+    messages.extend([None, Some(RightsNeed { wanted: 300, since: ClusterTime(9) })].map(rights_request));
     messages
 }
 

@@ -15,6 +15,8 @@ const NODES: u16 = 3;
 const ROUNDS: i64 = 100;
 /// Value of the counter before the network is cut.
 const VISITS_BEFORE: i64 = 1_000;
+/// Number of items in stock, and of the customers on each side of the cut.
+const STOCK: i64 = 9;
 /// Maximum time until all nodes hold the same data.
 const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(15);
 
@@ -85,11 +87,12 @@ async fn play(nodes: &[LocalNode]) -> anyhow::Result<()> {
     wait_converged(&nodes).await?;
 
     print_line(
-        "\n1. Write a text to n1, a set to n2 and a counter to n3. Then read all three from every node:",
+        "\n1. Write a text to n1, a set to n2, a counter and some stock to n3. Then read from every node:",
     )?;
     n1.put_title("Hello").await?;
     n2.add_tag("news").await?;
     n3.add_visits(VISITS_BEFORE).await?;
+    stock_up(&nodes).await?;
     wait_converged(&nodes).await?;
     print_values(&nodes).await?;
 
@@ -101,10 +104,13 @@ async fn play(nodes: &[LocalNode]) -> anyhow::Result<()> {
     print_line(&format!("   {} writes in {seconds:.2} s, none refused.", 2 * 3 * ROUNDS))?;
     print_values(&nodes).await?;
 
-    print_line("\n3. A lock must have one holder, so it needs a majority. n1 is still cut off:")?;
+    print_line(&format!("\n3. Only {STOCK} items are in stock, and {STOCK} customers come to each side:"))?;
+    let sold = tokio::try_join!(n1.sell(), n2.sell())?;
+
+    print_line("\n4. A lock must have one holder, so it needs a majority. n1 is still cut off:")?;
     show_lock(n1, n2).await?;
 
-    print_line("\n4. Connect n1 again. The nodes exchange what they missed:")?;
+    print_line("\n5. Connect n1 again. The nodes exchange what they missed:")?;
     n1.cut_links(&[]).await?;
     let took = wait_converged(&nodes).await?;
     print_line(&format!("   All three hold the same data after {} ms.", took.as_millis()))?;
@@ -113,14 +119,28 @@ async fn play(nodes: &[LocalNode]) -> anyhow::Result<()> {
     ensure!(first == second && second == third, "the nodes do not agree");
     ensure!(first.visits == i128::from(expected), "the counter is {}, not {expected}", first.visits);
 
+    ensure!(sold.0 + sold.1 == STOCK && first.stock == 0, "of {STOCK} items, {sold:?} were sold");
     print_line(&format!(
         "\n   title   The last write wins.\n   \
          tags    The tags that were added on both sides are there.\n   \
-         visits  {VISITS_BEFORE} + {ROUNDS} × 1 at n1 + {ROUNDS} × 2 at n2 = {expected}: none lost, none counted twice."
+         visits  {VISITS_BEFORE} + {ROUNDS} × 1 at n1 + {ROUNDS} × 2 at n2 = {expected}: none lost, none counted twice.\n   \
+         stock   {} sold at n1 + {} at n2 = {STOCK}: both sides kept selling, and no item was sold twice.",
+        sold.0, sold.1
     ))?;
     print_line(
         "\nTo try it yourself, run `meridian dev`: it starts three nodes and prints their addresses.\n",
     )
+}
+
+/// Creates the stock. Each node sells one more item, because a new node sells only after it has
+/// heard from all others.
+async fn stock_up(nodes: &[DemoNode]) -> anyhow::Result<()> {
+    nodes[2].client.bucket("demo").bounded("stock").increment(STOCK + i64::from(NODES)).await?;
+    wait_converged(nodes).await?;
+    for node in nodes {
+        node.client.bucket("demo").bounded("stock").increment(-1).await?;
+    }
+    Ok(())
 }
 
 /// Maximum time for the majority to elect a leader. Then the demo fails.
@@ -181,6 +201,7 @@ async fn print_values(nodes: &[DemoNode]) -> anyhow::Result<[Values; 3]> {
     row("tags", values.each_ref().map(|values| values.tags.as_str()))?;
     let visits = values.each_ref().map(|values| values.visits.to_string());
     row("visits", visits.each_ref().map(String::as_str))?;
+    row("stock", values.each_ref().map(|values| values.stock.to_string()).each_ref().map(String::as_str))?;
     Ok(values)
 }
 
@@ -206,6 +227,7 @@ struct Values {
     title: String,
     tags: String,
     visits: i128,
+    stock: i128,
 }
 
 impl DemoNode {
@@ -238,6 +260,22 @@ impl DemoNode {
         Ok(())
     }
 
+    /// Sells items until one is refused, and returns their number.
+    async fn sell(&self) -> anyhow::Result<i64> {
+        let stock = Client::builder().rounds_max(1).connect([&self.http])?.bucket("demo").bounded("stock");
+        for sold in 0..STOCK {
+            if let Err(error) = stock.increment(-1).await {
+                let code = error.code().filter(|code| *code == Code::RightsUnreachable).ok_or(error)?;
+                print_line(&format!(
+                    "   {}  sells {sold}, the share of its side, and then refuses ({code})",
+                    self.name
+                ))?;
+                return Ok(sold);
+            }
+        }
+        Ok(STOCK)
+    }
+
     async fn read(&self) -> anyhow::Result<Values> {
         let bucket = self.client.bucket("demo");
         let title = bucket.register("title").get().await?;
@@ -245,6 +283,7 @@ impl DemoNode {
         Ok(Values {
             title: title.as_ref().and_then(|title| title.text()).unwrap_or_default().to_owned(),
             tags: tags.into_iter().collect::<Vec<_>>().join(", "),
+            stock: bucket.bounded("stock").get().await?.unwrap_or_default(),
             visits: bucket.counter("visits").get().await?.unwrap_or_default(),
         })
     }

@@ -3,7 +3,9 @@
 use super::Effect;
 use crate::cell::{Head, Sibling, SlotUnit};
 use crate::group_record;
+use crate::id::NodeId;
 use crate::item_id::ItemId;
+use crate::json::Json;
 use crate::path::{Path, PathKind};
 use crate::score::ScoreText;
 use crate::sketch::Sketch;
@@ -19,14 +21,18 @@ pub(super) fn suits(effect: &Effect, path: &Path) -> bool {
             path.is_root()
         }
         _ if !path.is_flat() => true,
-        (Effect::Remove { .. }, _) | (Effect::Head { put: None, .. }, [_]) => true,
-        (Effect::Head { put: Some(Sibling { head: Some(Head::Register(register)), .. }), .. }, [name]) => {
-            is_element(path.kind(), name.as_bytes(), &register.value)
-        }
+        (Effect::Remove { .. }, _) | (Effect::Head { put: None, .. }, [_, ..]) => true,
         (
-            Effect::Increment { unit: SlotUnit::Fine, .. } | Effect::Reset { .. } | Effect::Drop { .. },
-            [_],
-        ) => path.is_ranked(),
+            Effect::Head { put: Some(Sibling { head: Some(Head::Register(register)), .. }), .. },
+            [name, ..],
+        ) => is_element(path.kind(), name.as_bytes(), &register.value),
+        (Effect::Increment { unit: SlotUnit::Whole, .. }, [node]) => {
+            path.kind() == PathKind::Rights && node.as_bytes().len() == size_of::<NodeId>()
+        }
+        (Effect::Increment { unit: SlotUnit::Fine, .. }, [_, ..]) => {
+            matches!(path.kind(), PathKind::Sorted | PathKind::Json)
+        }
+        (Effect::Reset { .. } | Effect::Drop { .. }, [_, ..]) => PathKind::WITH_SLOTS.contains(&path.kind()),
         _ => false,
     }
 }
@@ -39,6 +45,7 @@ fn is_element(kind: PathKind, name: &[u8], value: &[u8]) -> bool {
         (PathKind::Stream, _) => EntryId::from_bytes(name).is_some() && EntryFields::is_valid(value),
         (PathKind::Group, _) => group_record::is_element(name, value),
         (PathKind::Distinct, [number]) => Sketch::from_part(*number, value).is_some(),
-        (PathKind::Distinct | PathKind::Map, _) => false,
+        (PathKind::Json, []) => Json::parse(value).is_ok_and(|json| json.as_str().len() == value.len()),
+        (PathKind::Distinct | PathKind::Map | PathKind::Rights | PathKind::Json, _) => false,
     }
 }

@@ -78,7 +78,9 @@ impl Encode for Spared {
                 PathKind::List | PathKind::Stream => {
                     names.len() < 2 && names.last() <= Some(&name) && !name.as_bytes().is_empty()
                 }
-                PathKind::Map | PathKind::Distinct | PathKind::Group => false,
+                PathKind::Map | PathKind::Distinct | PathKind::Group | PathKind::Rights | PathKind::Json => {
+                    false
+                }
             };
             names.push(follows.then_some(name).ok_or(INVALID)?);
         }

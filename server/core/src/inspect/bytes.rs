@@ -232,7 +232,7 @@ mod tests {
 
     fn sibling() -> impl Strategy<Value = (Dot, Sibling)> {
         let value = proptest::collection::vec(any::<u8>(), 0..20);
-        (0..4u64, 1..9u64, 0..9u64, value, 1..=12u8).prop_map(|(origin, seq, ms, value, kind)| {
+        (0..4u64, 1..9u64, 0..9u64, value, 1..=14u8).prop_map(|(origin, seq, ms, value, kind)| {
             let head = match Type::from_bytes(&[kind]).unwrap() {
                 Type::Register => register(ms, &value),
                 Type::Counter => Head::Counter,
@@ -241,6 +241,8 @@ mod tests {
                 Type::List => Head::List,
                 Type::Stream => Head::Stream,
                 Type::Distinct => Head::Distinct,
+                Type::Bounded => Head::Bounded,
+                Type::Json => Head::Json,
                 Type::Multi => {
                     Head::Multi(Blob { content_type: ContentType::new("text/html").unwrap(), value })
                 }

@@ -25,6 +25,7 @@ mod cluster;
 mod replication;
 mod recovery;
 mod upkeep;
+mod rights;
 mod clients;
 mod queues;
 
@@ -70,6 +71,8 @@ pub use replication::freshness::{Freshness, PeerFreshness};
 use replication::polls::Polls;
 use replication::pulls::Pulls;
 use replication::relay::{EarlyPolls, FreshDeltas};
+use rights::demands::Demands;
+use rights::settling::Settling;
 pub use seam::{Figures, Input, Now, OpenError, Output, Turn};
 use shard::{JobQueue, Shard, Shards};
 
@@ -104,6 +107,8 @@ pub struct Node {
     waits: Waits,
     channels: Channels,
     homes: QueueHomes,
+    settling: Settling,
+    demands: Demands,
     workers: BusyWorkers,
     /// The writes that a transaction has not kept yet, after the version switch.
     unit: Option<OpenUnit>,
@@ -160,6 +165,8 @@ impl Node {
         let key_window = KeyWindow::new(config.key_window_ms, rows::get_floor(disk)?);
         let mut node = Node {
             homes: QueueHomes::new(config.shards, origin),
+            settling: Settling::open(disk, planted)?,
+            demands: Demands::default(),
             unit: None,
             workers: BusyWorkers::default(),
             config,
@@ -327,6 +334,7 @@ impl Node {
                 self.turn.outputs.extend(request);
             }
             Message::Promise(message) => self.hear_promise(from, message),
+            Message::Rights(request) => self.give_rights(step, from, request)?,
             Message::Version(notice) => {
                 self.versions.hear(self.membership.map(), from, notice);
                 // A new node has no rows yet, and its peer's deltas follow.
@@ -353,6 +361,9 @@ impl Node {
             self.versions.lead(leader.map(), self.key_window.latest_ms(self.cluster_time(now)));
         }
         self.poll_due(now)?;
+        self.settling.review(self.config.shards, &self.membership);
+        self.settling.advance(now.mono_ms, &self.membership, &self.polls);
+        self.demands.forget_old(now.mono_ms);
         self.early_polls.forget_old(now);
         self.waits_due(now);
         self.advance_homes(true);
@@ -379,6 +390,7 @@ impl Node {
         self.end_polls();
         self.end_turn_of_waits();
         self.end_channels();
+        self.settling.write(&mut self.turn.batch, self.applied > 0 && self.versions.own().is_switched());
         if self.applied != self.applied_written {
             if self.versions.own().is_switched() {
                 self.membership.write_strangers(&mut self.turn.batch);

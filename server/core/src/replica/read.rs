@@ -9,7 +9,9 @@ use crate::name::Member;
 use crate::path::{Field, Path, PathKind};
 use crate::rows;
 use crate::storage::StorageError;
+use crate::types::bounded::Rights;
 use crate::types::counter::Slots;
+use crate::types::document::{self, Document, DocumentRoom};
 use crate::types::elements::Elements;
 use crate::types::groups::Groups;
 use crate::types::ordered::{PAGE_BYTES_MAX, PageOrder, RankQuery};
@@ -137,7 +139,14 @@ pub fn read(view: View<'_>, request: &ReadRequest) -> Result<ReadResult, Failure
     if !request.path.is_root() {
         return match types.first() {
             None => Ok(found),
-            Some(_) if types.contains(&Type::Map) => read_field(view, request, found),
+            Some(_) if types.contains(&Type::Map) && request.named != Some(Type::Json) => {
+                read_field(view, request, found)
+            }
+            Some(_)
+                if types.contains(&Type::Json) && request.named.is_none_or(|named| named == Type::Json) =>
+            {
+                read_document(view, request, found)
+            }
             Some(is) => Err(Refusal::WrongType { is: *is }.into()),
         };
     }
@@ -151,6 +160,8 @@ pub fn read(view: View<'_>, request: &ReadRequest) -> Result<ReadResult, Failure
             found.shown.retain(|_| slots.value() == 0 && slots.fine().is_none());
         }
         (Part::Whole, Type::Counter) => found.value = Some(Value::Counter(slots.value())),
+        (Part::Whole, Type::Bounded) => found.value = Some(Value::Bounded(Rights::read(view)?.value())),
+        (_, Type::Json) => return read_document(view, request, found),
         (Part::Whole | Part::Registers, Type::Distinct) => {
             found.value = Some(Value::Distinct(distinct::read(view)?));
         }
@@ -216,6 +227,22 @@ pub(crate) fn group_records(
     let (stream, (groups, next)) =
         (Elements::open(view, PathKind::Stream)?, Groups::open(view)?.page(after, limit)?);
     Ok((StreamPage { entries: Vec::new(), count: stream.count(), state: stream.state()?, groups }, next))
+}
+
+/// Reads a document or a place in it, or a page of an object's members.
+fn read_document(view: View<'_>, request: &ReadRequest, found: ReadResult) -> Result<ReadResult, Failure> {
+    let mut document =
+        Document::open(view, DocumentRoom { fields: MEMBERS_READ_MAX, bytes: MAP_BYTES_READ_MAX });
+    let Some(path) = document::steps(&request.path) else { return Ok(found) };
+    let (value, next) = match &request.part {
+        Part::Whole => (document.get(&path)?, None),
+        Part::Page { prefix, after, limit } => {
+            let after = after.as_deref().and_then(|after| Field::from_bytes(after).ok());
+            document.page(&path, prefix.as_bytes(), after.as_ref(), *limit)?
+        }
+        _ => return Err(Refusal::WrongType { is: Type::Json }.into()),
+    };
+    Ok(ReadResult { value: value.map(Value::Json), next: next.map(|last| last.as_bytes().into()), ..found })
 }
 
 /// Reads a field of a map.

@@ -1,6 +1,7 @@
 //! Preparing a write: a client's operation and the present state of the key are turned into a
 //! delta. Nothing is changed here.
 
+mod bounded;
 mod deletion;
 mod repetition;
 
@@ -16,7 +17,9 @@ use crate::path::{Path, ROOT};
 use crate::planted::{Bug, Planted};
 use crate::range_tombstones::RANGE_TOMBSTONES_MAX;
 use crate::storage::StorageError;
+use crate::types::bounded::{Owners, Rights};
 use crate::types::counter::{CounterOp, Slots};
+use crate::types::document::{self, JsonAction};
 use crate::types::expiry::Life;
 use crate::types::list::{self, ListChange};
 use crate::types::map::ResetLimit;
@@ -101,6 +104,9 @@ pub struct PreparedWrite {
 /// A function that returns the default type of the bucket's policy for a key that a write creates.
 pub type DefaultType<'a> = &'a dyn Fn(&Write) -> Result<Option<Type>, Failure>;
 
+/// A function that returns the owners of a bounded counter.
+pub type FindOwners<'a> = &'a dyn Fn(&Rights) -> Owners;
+
 /// The time to live that the bucket's policy gives to its keys, or the refusal of a write that
 /// needs it.
 pub type DefaultTtl = Result<Option<Ttl>, Refusal>;
@@ -118,6 +124,7 @@ pub fn prepare(
     author: Author<'_>,
     policy: DefaultType<'_>,
     default_ttl: DefaultTtl,
+    owners: FindOwners<'_>,
     request: &WriteRequest,
 ) -> Result<Option<PreparedWrite>, Failure> {
     let WriteRequest { write, named, overwrites, .. } = request;
@@ -127,32 +134,32 @@ pub fn prepare(
     }
     check(request, author.is_switched)?;
     let is_purging = replica.counted_tombstones() >= RANGE_TOMBSTONES_MAX;
-    if is_purging && write.removes_ranges() {
-        return Err(Refusal::Purging.into());
-    }
     let ReplicaConfig { planted, removal_rows_max: rows_max, .. } = replica.config;
     let (shown, head) = ShownKey::open(view)?;
     if shown.is_expired() && planted.has(Bug::WriteDeletesExpired) && *write != Write::Touch {
         return Ok(None);
     }
     let target = Target { view: shown.view(), head, context: context.as_ref(), overwrites: *overwrites };
-    let mut types = target.view.types(&target.head)?;
-    // A plain number is a counter to those who name it so, also without a counter's head.
-    if view.is_plain && *named == Some(Type::Counter) && types == [Type::Register] {
-        types.extend(plain::base(&target.head).map(|_| Type::Counter));
-    }
-    let key = Existing { shown: &shown, target, types, named: *named, planted, rows_max };
+    let types = types(&target, *named)?;
+    let key = Existing { shown: &shown, target, types, named: *named, planted, rows_max, owners };
     let converted = planted.has(Bug::RegisterConverted).then(|| key.converted(write)).flatten();
     let write = converted.as_ref().unwrap_or(write);
     let key_type = key.type_for(write, policy)?;
-    let retyped = key_type.and_then(|key_type| write.as_type(key_type));
+    let retyped = retyped(write, key_type)?;
     let write = retyped.as_ref().unwrap_or(write);
-    let life = key.life(request, default_ttl)?;
-    let generation = life.generation;
-    let hlc = author.clock.stamp(author.wall_ms);
+    if is_purging && write.removes_ranges() {
+        return Err(Refusal::Purging.into());
+    }
+    let life = key.life(request, key.allowed_ttl(request, key_type, default_ttl)?)?;
+    let (generation, hlc) = (life.generation, author.clock.stamp(author.wall_ms));
     let stamp = Stamp { dot: replica.next_dot(), hlc, generation, is_switched: author.is_switched };
     let mut slots = key.slots(key_type, write)?;
     let (mut effects, written) = key.effects(write, key_type, &mut slots, stamp)?;
+    let written = if let (Write::Put { .. }, Some(is)) = (&request.write, key_type) {
+        Written::Put(is)
+    } else {
+        written
+    };
     let slots = slots.seen();
     let expiry = key_type.and(life.expiry);
     if key.stays_headless(request) {
@@ -204,6 +211,25 @@ fn check(request: &WriteRequest, is_switched: bool) -> Result<(), Refusal> {
     }
 }
 
+/// Returns the types of a key. A plain number is a counter to those who name it so, also without a
+/// counter's head.
+fn types(Target { view, head, .. }: &Target<'_>, named: Option<Type>) -> Result<Vec<Type>, StorageError> {
+    let mut types = view.types(head)?;
+    if view.is_plain && named == Some(Type::Counter) && types == [Type::Register] {
+        types.extend(plain::base(head).map(|_| Type::Counter));
+    }
+    Ok(types)
+}
+
+/// Returns a write in the operations of its key's type, if these are others.
+fn retyped(write: &Write, key_type: Option<Type>) -> Result<Option<Write>, Refusal> {
+    let (Write::Put { .. } | Write::Map(_), Some(Type::Json)) = (write, key_type) else {
+        return Ok(key_type.and_then(|key_type| write.as_type(key_type)));
+    };
+    let write = Write::Json(write.on_document(&ROOT)?);
+    if write.size() > OPERATIONS_MAX { Err(Refusal::TooManyOperations) } else { Ok(Some(write)) }
+}
+
 /// The present state of the key that is written.
 struct Existing<'a> {
     shown: &'a ShownKey<'a>,
@@ -214,6 +240,7 @@ struct Existing<'a> {
     planted: Planted,
     /// Number of rows beyond which the key is wiped.
     rows_max: usize,
+    owners: FindOwners<'a>,
 }
 
 impl Existing<'_> {
@@ -338,9 +365,22 @@ impl Existing<'_> {
         if *write == Write::Touch {
             return Ok(Some(choose(&self.types, self.named)?.ok_or(Refusal::KeyMissing)?));
         }
+        // A mistaken fraction for a map must not create a document.
+        if let Write::Json(ops) = write
+            && self.named.is_none()
+            && !self.types.contains(&Type::Json)
+            && !ops.iter().any(|op| matches!(op.action, JsonAction::Merge(_) | JsonAction::Push(_)))
+            && ops.iter().any(|op| matches!(op.action, JsonAction::Increment(by) if by.whole().is_none()))
+        {
+            return Err(Refusal::FractionInMap.into());
+        }
         let Some(default) = write.default_type() else { return Ok(None) };
         let shown = view.is_plain.then(|| single::key_types(*view, head, self.types.clone(), self.named));
         match choose(shown.transpose()?.as_ref().unwrap_or(&self.types), self.named)? {
+            // DECR must not seem to work: at a node that lacks the key it would create a string.
+            Some(is @ Type::Bounded) if view.is_plain && self.named.is_none() => {
+                Err(Refusal::WrongType { is }.into())
+            }
             Some(is) if write.fits(is) => Ok(Some(is)),
             Some(is) => Err(Refusal::WrongType { is }.into()),
             None if self.named.is_some() => Ok(self.named),
@@ -389,6 +429,12 @@ impl Existing<'_> {
             (Write::Distinct { added, estimates }, _) => {
                 let (effects, change) = distinct::update(&self.target, added, *estimates, stamp)?;
                 Ok((effects, Written::Distinct(change)))
+            }
+            (Write::Counter(ops), Some(Type::Bounded)) => self.change_bounded(ops, stamp),
+            (Write::Json(ops), _) => {
+                let (effects, changed) =
+                    document::update(&self.target, self.shown.stored.view(), ops, stamp, self.planted)?;
+                Ok((effects, Written::Json(changed)))
             }
             (write, Some(key_type)) => {
                 let (effects, written) = update(&self.target, key_type, write, slots, stamp)?;

@@ -37,15 +37,18 @@ impl<'a> CountedRow<'a> {
         let rest = keys::kind_and_rest(row)?;
         let key = &row[..row.len() - rest.len()];
         let (kind, path) = rest.split_first()?;
+        let (of_field, collection) = keys::split_kind(*kind)?;
         let field = || keys::escaped_name(path).filter(|name| path.get(name.len()) == Some(&keys::PATH_END));
         let (counted, field) = match *kind {
             keys::MEMBER_KIND => (Counted::Members, None),
             keys::FIELD_MEMBER_KIND => (Counted::Nested, None),
-            keys::FIELD_SLOT_KIND | keys::RANKED_SLOT_KIND if keys::slot_of(row) == Some(SlotId::EXCESS) => {
+            _ if of_field == keys::FIELD_SLOT_KIND && keys::slot_of(row) == Some(SlotId::EXCESS) => {
                 return None;
             }
-            keys::RANKED_SLOT_KIND => (Counted::RankedSlots, None),
-            flat if keys::FLAT_KINDS.contains(&flat) => (Counted::heads_of(keys::split_kind(flat)?.1), None),
+            flat if keys::FLAT_KINDS.contains(&flat) => {
+                let slots = Counted::slots_of(collection).filter(|_| of_field == keys::FIELD_SLOT_KIND);
+                (slots.or(Counted::heads_of(collection))?, None)
+            }
             keys::FIELD_SLOT_KIND => field().map_or((Counted::Nested, None), |it| (Counted::Slots, Some(it))),
             keys::FIELD_HEAD_KIND => field().map_or((Counted::Nested, None), |it| (Counted::Heads, Some(it))),
             _ => return None,

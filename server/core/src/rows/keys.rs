@@ -23,15 +23,28 @@ pub(super) const FIELD_KINDS: [u8; 3] = [FIELD_HEAD_KIND, FIELD_SLOT_KIND, FIELD
 /// The rows of elements have the kinds of fields, plus this times the kind of their path.
 const PATH_KIND_STEP: u8 = 8;
 const RANKED_HEAD_KIND: u8 = flat_kind(FIELD_HEAD_KIND, PathKind::Sorted);
-pub(super) const RANKED_SLOT_KIND: u8 = flat_kind(FIELD_SLOT_KIND, PathKind::Sorted);
+const RANKED_SLOT_KIND: u8 = flat_kind(FIELD_SLOT_KIND, PathKind::Sorted);
 const RANKED_DOUBLE_KIND: u8 = flat_kind(FIELD_DOUBLE_KIND, PathKind::Sorted);
 const ITEM_KIND: u8 = flat_kind(FIELD_HEAD_KIND, PathKind::List);
 const ENTRY_KIND: u8 = flat_kind(FIELD_HEAD_KIND, PathKind::Stream);
 const SKETCH_KIND: u8 = flat_kind(FIELD_HEAD_KIND, PathKind::Distinct);
 const GROUP_KIND: u8 = flat_kind(FIELD_HEAD_KIND, PathKind::Group);
+const RIGHTS_KIND: u8 = flat_kind(FIELD_SLOT_KIND, PathKind::Rights);
+const JSON_HEAD_KIND: u8 = flat_kind(FIELD_HEAD_KIND, PathKind::Json);
+const JSON_SLOT_KIND: u8 = flat_kind(FIELD_SLOT_KIND, PathKind::Json);
+const JSON_DOUBLE_KIND: u8 = flat_kind(FIELD_DOUBLE_KIND, PathKind::Json);
 /// The kinds of the heads and slots of elements.
-pub(super) const FLAT_KINDS: [u8; 6] =
-    [RANKED_HEAD_KIND, RANKED_SLOT_KIND, ITEM_KIND, ENTRY_KIND, SKETCH_KIND, GROUP_KIND];
+pub(super) const FLAT_KINDS: [u8; 9] = [
+    RANKED_HEAD_KIND,
+    RANKED_SLOT_KIND,
+    ITEM_KIND,
+    ENTRY_KIND,
+    SKETCH_KIND,
+    GROUP_KIND,
+    RIGHTS_KIND,
+    JSON_HEAD_KIND,
+    JSON_SLOT_KIND,
+];
 /// The byte after a field's escaped name: the path ends here, or another field follows. The rows of
 /// a field sort before the rows of the fields below it.
 pub(super) const PATH_END: u8 = 1;
@@ -59,6 +72,7 @@ pub(crate) const META_STRONG: u8 = 19;
 pub(super) const META_COUNTS: u8 = 20;
 pub(super) const META_WIPE: u8 = 21;
 pub(super) const META_STRANGERS: u8 = 22;
+pub(super) const META_SETTLED: u8 = 23;
 
 /// The byte after the shard in the rows of [`Space::Stage`](crate::storage::Space::Stage): their
 /// kind.
@@ -195,7 +209,7 @@ impl<'a> KeyRef<'a> {
     }
 
     /// Returns the prefixes of all rows of the key's members and fields.
-    pub(crate) fn collections(self) -> [Vec<u8>; 12] {
+    pub(crate) fn collections(self) -> [Vec<u8>; 16] {
         let kinds = [
             MEMBER_KIND,
             FIELD_HEAD_KIND,
@@ -209,6 +223,10 @@ impl<'a> KeyRef<'a> {
             ENTRY_KIND,
             SKETCH_KIND,
             GROUP_KIND,
+            RIGHTS_KIND,
+            JSON_HEAD_KIND,
+            JSON_SLOT_KIND,
+            JSON_DOUBLE_KIND,
         ];
         kinds.map(|kind| [&self.all_parts()[..], &[kind]].concat())
     }
@@ -489,7 +507,9 @@ pub(crate) fn location(space: Space, row: &[u8]) -> Option<(ShardId, Bucket, Key
                 FIELD_HEAD_KIND | FIELD_SLOT_KIND | FIELD_MEMBER_KIND | FIELD_DOUBLE_KIND => {
                     split_path(part, path_kind)?
                 }
-                flat if flat == RANKED_DOUBLE_KIND || FLAT_KINDS.contains(&flat) => {
+                flat if matches!(flat, RANKED_DOUBLE_KIND | JSON_DOUBLE_KIND)
+                    || FLAT_KINDS.contains(&flat) =>
+                {
                     split_path(part, path_kind)?
                 }
                 _ => return None,
@@ -519,14 +539,14 @@ pub(crate) fn double_of(row: &[u8]) -> Option<KeyedRequest> {
 
 /// Splits the path off the rest of a field's row. Returns the path and the bytes after it.
 pub(super) fn split_path(mut rest: &[u8], kind: PathKind) -> Option<(Path, &[u8])> {
-    let is_flat = kind != PathKind::Map;
+    let is_flat = !matches!(kind, PathKind::Map | PathKind::Json);
     let mut fields = Vec::new();
     loop {
         let (name, behind) = split_escaped(rest)?;
         fields.push(Field::from_bytes(&name).ok()?);
         match behind.split_first()? {
             (&PATH_END, part) if is_flat => return Some((kind.element(fields.pop()?), part)),
-            (&PATH_END, part) => return Some((Path::new(fields).ok()?, part)),
+            (&PATH_END, part) => return Some((Path::of_kind(kind, fields).ok()?, part)),
             (&PATH_ON, on) if !is_flat => rest = on,
             _ => return None,
         }

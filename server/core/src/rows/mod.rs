@@ -40,6 +40,7 @@
 //! Meta   14 shard(2) 05 bucket 00 key* 00 page(8)           page of an order tree
 //! Meta   15 shard(2) deltas(8) number(4)                    wipe
 //! Meta   16                                                 nodes that have come and are no members
+//! Meta   17                                                 shards in which rights may be spent
 //! Stage  shard(2) 01 space(1) row                           fetched row, in canonical form
 //! Stage  shard(2) 02 origin(8) seq(8)                       delta retained during a rebuild
 //! Stage  shard(2) 03 row                                    slot as it was before a rebuild
@@ -87,6 +88,7 @@ mod parts;
 mod receipts;
 mod repair;
 mod sealed;
+mod settled;
 mod strangers;
 mod tally;
 mod version;
@@ -139,3 +141,4 @@ pub(crate) use repair::{
     delete_tree, first_staged, get_retained, get_status, get_tree, is_staged, log_first, put_retained,
     put_staged, put_status, put_tree, rows_first, rows_of_shard, scan_retained, staged_shards,
 };
+pub(crate) use settled::{get_settled, put_settled};

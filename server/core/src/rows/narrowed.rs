@@ -45,15 +45,18 @@ impl Narrowed<'_> {
         let found = match (*kind, mark) {
             (keys::MEMBER_KIND, _) => shown.of(Counted::Members),
             (_, Some([keys::PATH_END])) if field_kind == keys::FIELD_HEAD_KIND => return ScanWay::Get,
-            (keys::RANKED_SLOT_KIND, Some([keys::PATH_END])) => {
-                let rows = shown.of(Counted::RankedSlots) + self.counts.dead();
-                return if rows == 0 { ScanWay::Nothing } else { ScanWay::Scan };
-            }
-            (keys::RANKED_SLOT_KIND, None) => shown.of(Counted::RankedSlots),
-            (_, None) if is_flat && field_kind == keys::FIELD_HEAD_KIND => {
-                shown.of(Counted::heads_of(path_kind))
-            }
-            _ if is_flat && field_kind != keys::FIELD_DOUBLE_KIND => 0,
+            _ if is_flat => match (field_kind, path.last()) {
+                (keys::FIELD_DOUBLE_KIND, _) => return ScanWay::Scan,
+                (keys::FIELD_HEAD_KIND, Some(&keys::PATH_END)) => return ScanWay::Get,
+                (keys::FIELD_SLOT_KIND, Some(&keys::PATH_END)) => {
+                    let rows = Counted::slots_of(path_kind).map(|slots| shown.of(slots) + self.counts.dead());
+                    return if rows > Some(0) { ScanWay::Scan } else { ScanWay::Nothing };
+                }
+                (_, Some(_)) if path_kind != PathKind::Json => 0,
+                (keys::FIELD_HEAD_KIND, _) => Counted::heads_of(path_kind).map_or(0, |heads| shown.of(heads)),
+                (keys::FIELD_SLOT_KIND, _) => Counted::slots_of(path_kind).map_or(0, |slots| shown.of(slots)),
+                _ => 0,
+            },
             (keys::FIELD_HEAD_KIND, Some([keys::PATH_ON, ..])) | (keys::FIELD_MEMBER_KIND, _) => nested,
             (keys::FIELD_HEAD_KIND, _) => shown.of(Counted::Heads) + nested,
             (keys::FIELD_SLOT_KIND, Some([mark, ..])) => {

@@ -145,6 +145,10 @@ fn meta(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageE
             disk.get(Space::Meta, &[keys::META_STRANGERS])?.ok_or_else(bad)?;
             put_strangers(batch, &get_strangers(disk)?);
         }
+        keys::META_SETTLED => {
+            disk.get(Space::Meta, &[keys::META_SETTLED])?.ok_or_else(bad)?;
+            put_settled(batch, &get_settled(disk)?);
+        }
         keys::META_ORIGIN => {
             let mut seen = Vec::new();
             scan_origins_unchecked(disk, &mut |origin| seen.push(origin))?;

@@ -326,6 +326,7 @@ pub(crate) fn get_retained(disk: &dyn Read, shard: ShardId, dot: Dot) -> Result<
 
 pub(crate) fn delete_retained(batch: &mut Batch, shard: ShardId, dot: Dot) {
     batch.delete(Space::Stage, keys::retained_row(shard, dot));
+    batch.keep();
 }
 
 /// Returns the shards that have staged rows, and those that have retained deltas or former slots.

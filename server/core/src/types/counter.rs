@@ -97,6 +97,11 @@ impl Slots {
         fine.map(|(_, slot)| Decimal(slot.value())).reduce(Decimal::plus)
     }
 
+    /// Returns the sum of slots that are all fine, but for the excess; `None` if all are spent.
+    pub(super) fn decimal(&self) -> Option<Decimal> {
+        self.fine().map(|sum| sum.plus(Decimal(self.value())))
+    }
+
     /// Returns the totals that a client sees when it reads the counter.
     pub(crate) fn seen(&self) -> Vec<SlotSeen> {
         let is_shown = |(id, slot): &&(SlotId, Slot)| !slot.is_spent() && *id != SlotId::EXCESS;
@@ -157,6 +162,16 @@ impl Slots {
             self.slots.retain(|(id, _)| *id != SlotId::EXCESS);
             self.slots.insert(0, (SlotId::EXCESS, Slot::excess(excess)));
         }
+    }
+
+    /// Returns the effects of an increment, which continues no spent slot.
+    pub(super) fn add(
+        &mut self,
+        stamp: Stamp,
+        amount: i128,
+        unit: SlotUnit,
+    ) -> Result<impl Iterator<Item = Effect> + use<>, Refusal> {
+        Ok(self.drop_spent(stamp).into_iter().chain([self.increment(stamp, amount, unit)?]))
     }
 
     /// Drops the spent slots of a write's origin. Returns `None` if there are none.
@@ -224,8 +239,7 @@ pub(crate) fn update(
     }
     let only_removes = ops.iter().all(is_reset);
     if !only_removes && (amount != 0 || !head.has_type()) {
-        effects.extend(slots.drop_spent(stamp));
-        effects.push(slots.increment(stamp, amount, SlotUnit::Whole)?);
+        effects.extend(slots.add(stamp, amount, SlotUnit::Whole)?);
     }
     if !effects.is_empty() {
         effects.splice(0..0, head_if_missing(head, Head::Counter));
@@ -235,7 +249,7 @@ pub(crate) fn update(
 
 impl CounterOp {
     /// Returns the whole number that the operation adds.
-    pub(super) fn amount(self) -> i128 {
+    pub(crate) fn amount(self) -> i128 {
         match self {
             CounterOp::Increment(by) => by.into(),
             CounterOp::Reset | CounterOp::Fraction(_) => 0,

@@ -116,6 +116,8 @@ fn present(head: &Cell<Sibling>, key_type: Type) -> Head {
         Type::List => Some(Head::List),
         Type::Stream => Some(Head::Stream),
         Type::Distinct => Some(Head::Distinct),
+        Type::Bounded => Some(Head::Bounded),
+        Type::Json => Some(Head::Json),
         Type::Register => register::winner(head).map(|(_, register)| Head::Register(register.clone())),
         Type::Flag => flag::value(head).map(Head::Flag),
         Type::Max => extremum::value(head, key_type).map(Head::Max),

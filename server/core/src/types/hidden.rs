@@ -53,7 +53,8 @@ pub(crate) fn deletion(
         id != SlotId::EXCESS && generations.contains(&slot.generation) && has_effect
     };
     let (mut counters, mut is_complete) = (BTreeMap::new(), true);
-    for view in [stored, stored.at(PathKind::Sorted.top())].into_iter().filter(|_| !is_wiped) {
+    let collections = PathKind::WITH_SLOTS.map(|kind| stored.at(kind.top()));
+    for view in [stored].into_iter().chain(collections).filter(|_| !is_wiped) {
         let (mut more, fit) = map::counters(view, room, takes)?;
         counters.append(&mut more);
         is_complete &= fit;

@@ -4,8 +4,10 @@
 //! operations into the effects of a delta. Nothing here changes a row: [`crate::replica`] does that
 //! for all types. `docs/types.md` explains the rules of each type with examples.
 
+pub mod bounded;
 pub mod counter;
 pub mod distinct;
+pub mod document;
 pub mod elements;
 pub(crate) mod expiry;
 pub mod extremum;
@@ -37,6 +39,7 @@ use crate::delta::Effect;
 use crate::expiry::{ClusterTime, Generation};
 use crate::hlc::Hlc;
 use crate::id::Dot;
+use crate::json::Json;
 use crate::name::{ContentType, Member};
 use crate::path::{Field, Path};
 use crate::range_tombstones::LiveRows;
@@ -49,6 +52,7 @@ use alloc::vec::Vec;
 use core::cell::OnceCell;
 use counter::{CounterOp, Slots};
 use distinct::DistinctChange;
+use document::JsonOp;
 use flag::FlagOp;
 use list::{ListChange, ListOp, ListPage};
 use map::FieldWrite;
@@ -59,7 +63,7 @@ use stream::{StreamChange, StreamOp, StreamPage};
 /// An operation of a client on a key or on a field of a map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
-    /// Sets a register or a multi-value register.
+    /// Sets a register, a multi-value register or a JSON document.
     Put {
         /// The content type.
         content_type: ContentType,
@@ -68,7 +72,7 @@ pub enum Write {
     },
     /// Deletes the key, or the field with everything below it, regardless of the type.
     Delete,
-    /// Updates a counter. The operations are applied together.
+    /// Updates a counter, bounded or not. The operations are applied together.
     Counter(Vec<CounterOp>),
     /// Updates a set. The operations are applied together.
     Set(Vec<SetOp>),
@@ -93,6 +97,8 @@ pub enum Write {
         /// True if the result is to have the new estimate, which needs all parts.
         estimates: bool,
     },
+    /// Updates a JSON document. The operations are applied together.
+    Json(Vec<JsonOp>),
 }
 
 /// The value of a key or field.
@@ -127,6 +133,10 @@ pub enum Value {
     Stream(Box<StreamPage>),
     /// The sketch of a HyperLogLog.
     Distinct(Sketch),
+    /// The value of a bounded counter.
+    Bounded(i128),
+    /// A JSON document, or a part of it.
+    Json(Json),
 }
 
 impl Value {
@@ -145,6 +155,8 @@ impl Value {
             Value::List(_) => Type::List,
             Value::Stream(_) => Type::Stream,
             Value::Distinct(_) => Type::Distinct,
+            Value::Bounded(_) => Type::Bounded,
+            Value::Json(_) => Type::Json,
         }
     }
 
@@ -161,7 +173,8 @@ impl Value {
             }
             Value::Stream(page) => page.entries.iter().map(|it| it.fields.as_bytes().len()).sum(),
             Value::Distinct(sketch) => sketch.footprint(),
-            Value::Counter(_) | Value::Flag(_) | Value::Max(_) | Value::Min(_) => 0,
+            Value::Json(json) => json.as_str().len(),
+            Value::Counter(_) | Value::Bounded(_) | Value::Flag(_) | Value::Max(_) | Value::Min(_) => 0,
         }
     }
 }
@@ -192,6 +205,10 @@ pub enum Written {
     Stream(StreamChange),
     /// The change to the HyperLogLog.
     Distinct(DistinctChange),
+    /// The new value of the bounded counter.
+    Bounded(i128),
+    /// The number of values in the document that were set or removed.
+    Json(u64),
 }
 
 impl Written {
@@ -272,7 +289,13 @@ pub(crate) fn update(
 /// Returns the result of a write that does not change the value.
 pub(crate) fn present(view: View<'_>, head: &Cell<Sibling>, key_type: Type, slots: &Slots) -> Written {
     match key_type {
-        Type::Register | Type::Multi | Type::List | Type::Stream | Type::Distinct => Written::Put(key_type),
+        Type::Register
+        | Type::Multi
+        | Type::List
+        | Type::Stream
+        | Type::Distinct
+        | Type::Bounded
+        | Type::Json => Written::Put(key_type),
         Type::Counter if view.is_plain => match plain::number(head, slots) {
             Some(plain::Number::Whole(sum)) => Written::Counter(sum),
             _ => Written::Put(Type::Register),

@@ -1,16 +1,20 @@
 //! The properties of a write, and the types that it fits.
 
-use super::Write;
 use super::counter::CounterOp;
+use super::document::{self, JsonAction, JsonOp};
 use super::flag::FlagOp;
 use super::list::ListOp;
 use super::map::FieldWrite;
 use super::set::SetOp;
 use super::sorted::SortedOp;
 use super::stream::StreamOp;
+use super::{Refusal, Write};
 use crate::cell::Type;
+use crate::decimal::Decimal;
 use crate::item_id::End;
+use crate::json::Json;
 use crate::name::Member;
+use crate::path::Path;
 use crate::sketch::Sketch;
 use alloc::vec::Vec;
 
@@ -27,6 +31,7 @@ impl Write {
             Write::Sorted(ops) => ops.len(),
             Write::List(ops) => ops.len(),
             Write::Stream(ops) => ops.len(),
+            Write::Json(ops) => ops.iter().map(JsonOp::size).sum(),
         }
     }
 
@@ -45,15 +50,18 @@ impl Write {
         match self {
             Write::List(ops) => ops.iter().any(|op| matches!(op, ListOp::Push(..) | ListOp::Insert(..))),
             Write::Stream(ops) => ops.iter().any(|op| matches!(op, StreamOp::Append(..))),
+            Write::Json(ops) => ops.iter().any(|op| matches!(op.action, JsonAction::Push(_))),
             _ => false,
         }
     }
 
-    /// Iterates over the values of the items and entries that the write stores.
+    /// Iterates over the values of the items, entries and documents that the write stores.
     pub fn element_values(&self) -> impl Iterator<Item = &[u8]> {
         let items = if let Write::List(ops) = self { &ops[..] } else { &[] };
         let entries = if let Write::Stream(ops) = self { &ops[..] } else { &[] };
-        items.iter().filter_map(ListOp::value).chain(entries.iter().filter_map(StreamOp::value))
+        let places = if let Write::Json(ops) = self { &ops[..] } else { &[] };
+        let texts = places.iter().filter_map(|op| Some(op.value()?.as_str().as_bytes()));
+        items.iter().filter_map(ListOp::value).chain(entries.iter().filter_map(StreamOp::value)).chain(texts)
     }
 
     /// Returns the write as one of another type, if that type has operations of the same names.
@@ -74,6 +82,27 @@ impl Write {
             }
             _ => None,
         }
+    }
+
+    /// Returns the write as operations on a document, at a path.
+    ///
+    /// # Errors
+    /// A value or a name is not JSON, or documents lack the operation.
+    pub fn on_document(&self, path: &Path) -> Result<Vec<JsonOp>, Refusal> {
+        let action = match self {
+            Write::Json(ops) => return Ok(ops.clone()),
+            Write::Map(ops) if ops.iter().all(|op| op.named.is_none_or(|named| named == Type::Json)) => {
+                let all: Result<Vec<_>, _> = ops.iter().map(|op| op.write.on_document(&op.path)).collect();
+                return Ok(all?.into_iter().flatten().collect());
+            }
+            Write::Put { value, .. } => JsonAction::Set(Json::parse(value)?),
+            Write::Delete => JsonAction::Remove,
+            Write::Counter(ops) if self.fits(Type::Bounded) => {
+                JsonAction::Increment(Decimal::of_whole(ops.iter().map(|op| op.amount()).sum()))
+            }
+            _ => return Err(Refusal::WrongType { is: Type::Json }),
+        };
+        Ok([JsonOp { path: document::steps(path).ok_or(Refusal::NoPlace)?, action }].into())
     }
 
     /// True if the write is refused until the version switch.
@@ -98,7 +127,7 @@ impl Write {
     /// True if the write may delete an unlimited number of rows.
     pub(crate) fn removes_ranges(&self) -> bool {
         match self {
-            Write::Delete => true,
+            Write::Delete | Write::Json(_) => true,
             Write::Set(ops) => ops.contains(&SetOp::Clear),
             Write::Sorted(ops) => ops.contains(&SortedOp::Clear),
             Write::Map(ops) => ops.iter().any(|op| op.write.removes_ranges()),
@@ -117,6 +146,7 @@ impl Write {
                 .iter()
                 .all(|op| matches!(op, SortedOp::Remove(_) | SortedOp::Clear | SortedOp::WipeRanks(..))),
             Write::List(ops) => ops.iter().all(|op| op.value().is_none()),
+            Write::Json(ops) => ops.iter().all(|op| op.action == JsonAction::Remove),
             Write::Stream(ops) => ops
                 .iter()
                 .all(|op| matches!(op, StreamOp::Remove(_) | StreamOp::Trim(_) | StreamOp::Forget(_))),
@@ -146,7 +176,11 @@ impl Write {
     /// True if the type supports this operation. All types support DELETE and an expiry time.
     pub fn fits(&self, key_type: Type) -> bool {
         match self {
-            Write::Put { .. } => matches!(key_type, Type::Register | Type::Multi),
+            Write::Put { .. } => matches!(key_type, Type::Register | Type::Multi | Type::Json),
+            Write::Map(_) => matches!(key_type, Type::Map | Type::Json),
+            Write::Counter(ops) if key_type == Type::Bounded => {
+                ops.iter().all(|op| matches!(op, CounterOp::Increment(_)))
+            }
             Write::Delete | Write::Touch => true,
             Write::Set(ops) if key_type == Type::List => ops.iter().all(|op| *op == SetOp::Clear),
             Write::Observe(_) => matches!(key_type, Type::Max | Type::Min),
@@ -169,6 +203,7 @@ impl Write {
             Write::List(_) => Some(Type::List),
             Write::Stream(_) => Some(Type::Stream),
             Write::Distinct { .. } => Some(Type::Distinct),
+            Write::Json(_) => Some(Type::Json),
         }
     }
 }

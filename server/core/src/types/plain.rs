@@ -138,9 +138,8 @@ pub(super) fn count(
         return Err(Refusal::CounterOverflow);
     }
     if !increments.is_empty() {
-        effects.extend(slots.drop_spent(stamp));
         let (amount, unit) = fraction.map_or((amount, SlotUnit::Whole), |it| (it, SlotUnit::Fine));
-        effects.push(slots.increment(stamp, amount, unit)?);
+        effects.extend(slots.add(stamp, amount, unit)?);
     }
     let stands_in = |dot: Dot| view.key_ref.path.is_root() && !kills.contains(&dot);
     let lacks_head = !head.heads().any(|(dot, head)| match head {

@@ -1,6 +1,7 @@
 //! The reasons why a request fails.
 
 use crate::cell::Type;
+use crate::json::JsonError;
 use crate::storage::StorageError;
 use alloc::vec::Vec;
 
@@ -105,6 +106,50 @@ pub enum Refusal {
     /// A pop has an `Idempotency-Key`.
     #[error("a pop takes no Idempotency-Key, because its item cannot be returned again: leave it out")]
     PopKeyed,
+    /// A decrement is larger than the value of its bounded counter.
+    #[error("the counter cannot go below zero: its value is {value}")]
+    Insufficient {
+        /// The value.
+        value: u64,
+    },
+    /// This node lacks rights to a bounded counter, and has asked for them.
+    #[error(
+        "this node lacks the rights to that much of the bounded counter, and other nodes have not answered yet: try again, or use another node"
+    )]
+    RightsLacking {
+        /// The rights that it needs in all.
+        wanted: u64,
+    },
+    /// A write gives a bounded counter a time to live, or deletes a part of it.
+    #[error("a bounded counter takes no {0}")]
+    BoundedTakesNo(&'static str),
+    /// The value for a document is not JSON.
+    #[error(transparent)]
+    NotJson(#[from] JsonError),
+    /// A path leads through a value that has no such member or item, and can get none.
+    #[error(
+        "the document has no such place: each step must name a member of an object, or an item that its array has"
+    )]
+    NoPlace,
+    /// The value at a path of a document is not of the kind that the operation needs.
+    #[error("the value at this path is not {0}")]
+    WrongValue(&'static str),
+    /// An increment with a fraction is for a field of something other than a document.
+    #[error("`by` must be a 64-bit integer, unless the key is a json")]
+    FractionInMap,
+    /// A place of a document is too deep, or its names are too long.
+    #[error(
+        "the document is too deep: a path may have 31 members with 4096 bytes of names, and 100 levels with arrays"
+    )]
+    DocumentTooDeep,
+    /// An array of a document would grow beyond its limits.
+    #[error(
+        "the array is too long: it takes 10000 pushes up to 512 KiB, and other changes up to 1 MiB: use a list"
+    )]
+    ArrayTooLong,
+    /// A write to a document reads or stores too much.
+    #[error("the write is too large: it may read and store 16 MiB of a document, split it")]
+    DocumentWork,
     /// The version vector has no room for the origin of this node.
     #[error("too many nodes have started while one was away: start it, or remove it from the cluster")]
     OriginsFull,

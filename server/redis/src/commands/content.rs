@@ -1,19 +1,21 @@
 //! The whole value of a key, for commands that store it anew.
 
 use super::arguments::until;
-use super::{elements, values};
+use super::{bounded, elements, json, values};
 use crate::call::{Budget, Call, Name};
 use crate::error::Error;
 use meridian_core::cell::Type;
 use meridian_core::expiry::{ClusterTime, Lifetime};
 use meridian_core::group_record::GroupRecord;
 use meridian_core::item_id::End;
+use meridian_core::json::Json;
 use meridian_core::name::Member;
 use meridian_core::path::Field;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::Write;
 use meridian_core::sketch::Sketch;
 use meridian_core::stream_entry::StreamState;
+use meridian_core::types::document::{JsonAction, JsonOp};
 use meridian_core::types::list::{Item, ListOp};
 use meridian_core::types::set::SetOp;
 use meridian_core::types::sorted::Scored;
@@ -31,6 +33,8 @@ pub(super) enum Content {
     List(Vec<Item>),
     Stream(Vec<StreamEntry>, StreamState, Vec<GroupRecord>),
     Distinct(Sketch),
+    Bounded(i64),
+    Json(Json),
 }
 
 impl Content {
@@ -51,6 +55,10 @@ impl Content {
                 Ok(Content::Stream(entries, stream.state()?, groups.records(groups.all()?)?))
             }
             Some(PlainType::Distinct) => Ok(Content::Distinct(key.sketch()?)),
+            Some(PlainType::Bounded) => {
+                key.bounded()?.max(0).try_into().map(Content::Bounded).or(Err(Error::NOT_INTEGER))
+            }
+            Some(PlainType::Json) => json::access::whole(key, budget).map(Content::Json),
             _ => values::string(key, budget)?.map(Content::String).ok_or(Error::WRONG_TYPE),
         }
     }
@@ -85,6 +93,13 @@ impl Content {
                 elements::change_stream(call, name, ops.chain([StreamOp::SetState(state)]), lifetime)
                     .map(drop)
             }
+            Content::Bounded(value) => bounded::add(call, name, value).map(drop),
+            Content::Json(value) => json::access::write(
+                call,
+                name,
+                JsonOp { path: Vec::new(), action: JsonAction::Set(value) },
+                lifetime,
+            ),
             Content::Distinct(added) => call
                 .write(name, Write::Distinct { added, estimates: false }, Some(Type::Distinct), lifetime)
                 .map(drop),

@@ -1,8 +1,8 @@
 //! FLUSHDB and FLUSHALL.
 //!
 //! A small database is deleted key by key, so that watchers hear of each. A larger one takes one
-//! delta in each shard. Before the version switch there is no such delta: the command then deletes
-//! the keys in steps.
+//! delta in each shard, and so does one with a document or a bounded counter. Before the version
+//! switch there is no such delta: the command then deletes the keys in steps.
 
 use super::arguments::is;
 use super::scans::{shards, visit_keys};

@@ -19,6 +19,8 @@ pub(crate) fn type_name(plain_type: PlainType) -> &'static str {
         PlainType::Sorted => "zset",
         PlainType::List => "list",
         PlainType::Stream => "stream",
+        PlainType::Bounded => "bounded",
+        PlainType::Json => "ReJSON-RL",
         PlainType::Other(other) => other.as_str(),
     }
 }

@@ -3,6 +3,8 @@
 pub(crate) mod arguments;
 pub(crate) mod values;
 mod elements;
+pub(crate) mod bounded;
+pub(crate) mod json;
 mod content;
 pub(crate) mod strings;
 pub(crate) mod bits;

@@ -1,7 +1,7 @@
 //! The size of a key, and the figures of a database.
 
 use super::arguments::{integer, is};
-use super::{elements, scans, values};
+use super::{elements, json, scans, values};
 use crate::call::{Budget, Call, Name, Outcome};
 use crate::error::{Error, quoted};
 use crate::reply::Reply;
@@ -83,6 +83,7 @@ fn content_bytes(key: &PlainKey<'_>, samples: usize, budget: &mut Budget) -> Res
                 &mut sample_entry,
             )?;
         }
+        Some(PlainType::Json) => return Ok(json::access::whole(key, budget)?.as_str().len()),
         _ => return Ok(values::string(key, budget)?.map_or(0, |string| string.len())),
     }
     let count = if sampled < samples { sampled } else { values::count(key, budget)? };

@@ -46,7 +46,10 @@ pub(super) fn extend(call: &Call<'_>, string: &mut Vec<u8>, length: usize) -> Re
 }
 
 pub(crate) fn get(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
-    Ok(read(call, &keys[0])?.into())
+    call.read(&keys[0], |key, budget| match values::string(key, budget)? {
+        None if key.plain_type().is_some() => Err(Error::WRONG_TYPE),
+        string => Ok(string.into()),
+    })
 }
 
 pub(crate) fn mget(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {

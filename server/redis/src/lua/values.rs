@@ -23,6 +23,7 @@ pub(super) fn to_lua(lua: &Lua, reply: &Reply) -> Result<Value> {
         Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
             list(lua, &mut items.iter().map(|item| to_lua(lua, item)))
         }
+        Reply::ByProtocol(both) => to_lua(lua, &both[0]),
         Reply::Keyed(pairs) => list(
             lua,
             &mut pairs

@@ -22,6 +22,7 @@ use meridian_core::item_id::ItemId;
 use meridian_core::name::ContentType;
 use meridian_core::path::{Field, PathKind};
 use meridian_core::stream_entry::EntryId;
+use meridian_core::types::{bounded, document};
 use serde::Serialize;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -297,8 +298,15 @@ fn sibling_view(shown: &SiblingEntry) -> SiblingView<'_> {
         }
         Head::Flag(enabled) => view.value = Some(PlainView::Flag(*enabled)),
         Head::Max(number) | Head::Min(number) => view.value = Some(PlainView::Number(*number)),
-        Head::Counter | Head::Set | Head::Map | Head::Sorted | Head::List | Head::Stream | Head::Distinct => {
-        }
+        Head::Counter
+        | Head::Set
+        | Head::Map
+        | Head::Sorted
+        | Head::List
+        | Head::Stream
+        | Head::Distinct
+        | Head::Bounded
+        | Head::Json => {}
     }
     view
 }
@@ -336,6 +344,11 @@ fn field_view(shown: &FieldEntry) -> FieldView<'_> {
             format!("groups/{}{consumer}{id}", part(group))
         }),
         PathKind::Distinct => name.first().map(u8::to_string),
+        PathKind::Rights => bounded::owner(&shown.path).map(|node| uuid::Uuid::from_u128(node.0).to_string()),
+        PathKind::Json => {
+            let steps = document::steps_of(&shown.path);
+            Some(steps.iter().map(|step| names::pointer_name(step).to_string()).collect::<Vec<_>>().join("/"))
+        }
     };
     let path = id.map_or_else(|| pointer_text(&shown.path), |id| format!("/{id}"));
     FieldView { path, of: shown.path.is_flat().then(|| Type::of_paths(kind).as_str()), piece }

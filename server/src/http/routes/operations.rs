@@ -3,6 +3,7 @@
 mod json;
 mod elements;
 mod sorted;
+mod document;
 
 use crate::http::answer::ApiError;
 use crate::http::names::{field, key_type, member};
@@ -12,10 +13,11 @@ use meridian_api::error::Code;
 use meridian_api::input;
 use meridian_core::cell::Type;
 use meridian_core::expiry::Lifetime;
-use meridian_core::name::Member;
+use meridian_core::name::{ContentType, Member};
 use meridian_core::path::Path;
 use meridian_core::replica::write::{OPERATIONS_MAX, Write};
 use meridian_core::types::counter::CounterOp;
+use meridian_core::types::document::{JsonAction, JsonOp};
 use meridian_core::types::flag::FlagOp;
 use meridian_core::types::map::FieldWrite;
 use meridian_core::types::set::SetOp;
@@ -25,7 +27,7 @@ use serde_json::value::RawValue;
 
 pub(super) use json::value_of;
 
-const OPERATIONS: [&str; 19] = [
+const OPERATIONS: [&str; 20] = [
     "increment",
     "reset",
     "add",
@@ -42,6 +44,7 @@ const OPERATIONS: [&str; 19] = [
     "replace",
     "trim",
     "append",
+    "merge",
     "restore",
     "expire",
     "persist",
@@ -69,6 +72,10 @@ pub(in crate::http) fn parse(body: &[u8]) -> Result<(Write, Lifetime), ApiError>
     }
     ops.retain(|op| !changes_lifetime(op));
     let write = match ops.iter().filter(|op| op.path.is_some()).count() {
+        _ if ops.iter().any(document::is_named_by) => {
+            ops.iter().try_for_each(|op| check_fields(op, document::fields_of(op)?))?;
+            Write::Json(ops.iter().map(document::operation).collect::<Result<_, _>>()?)
+        }
         0 if ops.is_empty() && lifetime != Lifetime::Usual => Write::Touch,
         0 => merge(ops.iter().map(key_write).collect::<Result<_, _>>()?)?,
         count if count == ops.len() => Write::Map(ops.iter().map(field_write).collect::<Result<_, _>>()?),
@@ -79,6 +86,20 @@ pub(in crate::http) fn parse(body: &[u8]) -> Result<(Write, Lifetime), ApiError>
         return Err(invalid("`pop` cannot be combined with other operations on the list"));
     }
     Ok((write, lifetime))
+}
+
+/// Parses the body of a PATCH, which is a merge patch (RFC 7396).
+///
+/// # Errors
+/// 400 if it is not JSON, 413 for too many fields, and 415 for another kind of patch.
+pub(in crate::http) fn patch(declared: Option<ContentType>, body: &[u8]) -> Result<Write, ApiError> {
+    // As a merge patch, its list of operations would replace the document.
+    if declared.is_some_and(|it| it.as_str().to_ascii_lowercase().contains("json-patch")) {
+        let detail = "JSON Patch (RFC 6902) is not supported: send application/merge-patch+json";
+        return Err(ApiError::new(Code::EncodingUnsupported, detail));
+    }
+    let op = JsonOp { path: Vec::new(), action: JsonAction::Merge(document::value(body)?) };
+    check_size([op.size()].into_iter()).map(|()| Write::Json(vec![op]))
 }
 
 fn changes_lifetime(op: &JsonOperation<'_>) -> bool {
@@ -195,7 +216,7 @@ fn field_write(op: &JsonOperation<'_>) -> Result<FieldWrite, ApiError> {
         || named.is_some_and(Type::is_flat)
     {
         return Err(invalid(
-            "a sorted set, list, stream or distinct cannot be a field of a map: give it a key of its own",
+            "a sorted set, list, stream, distinct or bounded cannot be a field of a map: give it a key of its own",
         ));
     }
     if op.op == "remove" && op.members.is_none() {

@@ -93,6 +93,8 @@ impl PartLines {
                 return lines.try_for_each(|line| self.line(&line));
             }
             Value::Counter(sum) => raw(&sum),
+            Value::Bounded(value) => raw(&value.clamp(0, i64::MAX.into())),
+            Value::Json(json) => raw(&elements::embedded(&json)),
             Value::Set(members) => {
                 raw(&members.iter().map(|member| name::to_text(member.as_bytes())).collect::<Vec<_>>())
             }

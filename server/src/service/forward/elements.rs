@@ -1,13 +1,15 @@
-//! The encoding of lists, streams and HyperLogLogs in [frames](super::frames).
+//! The encoding of lists, streams, HyperLogLogs and documents in [frames](super::frames).
 
 use super::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
 use meridian_core::awaited::Awaited;
 use meridian_core::codec::{DecodeError, put_bytes};
 use meridian_core::group_record::{Consumer, GroupFact, GroupName, GroupRecord, PendingEntry};
 use meridian_core::item_id::{End, ItemId};
+use meridian_core::json::Json;
 use meridian_core::sketch::Sketch;
 use meridian_core::stream_entry::{EntryFields, EntryId, StreamState};
 use meridian_core::types::distinct::DistinctChange;
+use meridian_core::types::document::{JsonAction, JsonOp};
 use meridian_core::types::elements::Removal;
 use meridian_core::types::list::{Item, ListChange, ListOp, ListPage};
 use meridian_core::types::stream::{NewId, StreamChange, StreamEntry, StreamOp, StreamPage};
@@ -23,6 +25,7 @@ wire_structs! {
     GroupRecord { group, fact };
     Consumer { name, seen_ms, active_ms };
     PendingEntry { id, consumer, delivered_ms, deliveries };
+    JsonOp { path, action };
     DistinctChange { is_changed, estimate };
 }
 
@@ -40,6 +43,7 @@ wire_enums! {
         1 Append(id, fields), 2 Restore(id, fields), 3 Remove(id), 4 Trim(length), 5 SetState(state),
         6 Record(record), 7 Forget(record)
     }
+    JsonAction { 1 Set(value), 2 Merge(patch), 3 Remove, 4 Increment(by), 5 Push(items) }
     StreamChange { 1 Appended(id), 2 Removed(removal) }
 }
 
@@ -47,5 +51,6 @@ wire! {
     ItemId: |id, out| put_bytes(out, id.as_bytes()), |input| ItemId::from_bytes(input.bytes.bytes()?);
     GroupName: |name, out| put_bytes(out, name.as_bytes()), |input| GroupName::new(input.bytes.bytes()?);
     EntryFields: |fields, out| put_bytes(out, fields.as_bytes()), |input| EntryFields::from_bytes(Wire::take(input)?);
+    Json: |json, out| put_bytes(out, json.as_str().as_bytes()), |input| Json::parse(input.bytes.bytes()?).ok();
     Sketch: |sketch, out| sketch.to_string_form().put(out), |input| Sketch::from_string_form(input.bytes.bytes()?);
 }

@@ -123,7 +123,7 @@ wire_enums! {
     Write {
         1 Put { content_type, value }, 2 Delete, 3 Counter(ops), 4 Set(ops), 5 Flag(ops),
         6 Observe(numbers), 7 Map(ops), 8 Touch, 9 Sorted(ops), 10 List(ops), 11 Stream(ops),
-        12 Distinct { added, estimates }
+        12 Distinct { added, estimates }, 13 Json(ops)
     }
     CounterOp { 1 Increment(by), 2 Reset, 3 Fraction(by) }
     SortedOp { 1 Score(member, score, keep), 2 Increment(member, by), 3 Advance(member, to), 4 Remove(member), 5 Clear, 6 WipeRanks(first, end) }
@@ -223,12 +223,12 @@ wire_enums! {
     Written {
         1 Done, 2 Put(key_type), 3 Counter(sum), 4 Set(change), 5 Flag(enabled),
         6 Extremum(key_type, number), 7 Map(changed), 8 Sorted(change), 9 List(change), 10 Stream(change),
-        11 Distinct(change)
+        11 Distinct(change), 12 Bounded(value), 13 Json(changed)
     }
     Value {
         1 Register { content_type, bytes }, 2 Counter(sum), 3 Set(members), 4 Multi(blobs),
         5 Flag(enabled), 6 Max(number), 7 Min(number), 8 Map(fields), 9 Sorted(page), 10 List(page),
-        11 Stream(page), 12 Distinct(sketch)
+        11 Stream(page), 12 Distinct(sketch), 13 Bounded(value), 14 Json(json)
     }
 }
 

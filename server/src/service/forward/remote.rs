@@ -25,7 +25,7 @@ const LONG_FRAME_BYTES: usize = 1 << 20;
 /// Maximum time until an answer begins, beside [`ROUND_TRIPS_MAX`] and the time that the call waits
 /// for its level. Then the data node counts as failed, and a call that can be repeated is sent to
 /// another one.
-const PATIENCE: Duration = Duration::from_millis(500);
+pub(in crate::service) const PATIENCE: Duration = Duration::from_millis(500);
 /// Number of round trips that are added to [`PATIENCE`]: a long call needs several.
 const ROUND_TRIPS_MAX: u32 = 10;
 /// Maximum time until an answer begins if the call cannot be sent to another data node. Data nodes

@@ -129,10 +129,14 @@ impl Service {
                 Err(refusal) => refusal,
             };
             drop(routes);
+            let lacks_rights = refusal.problem.code == Code::RightsUnreachable;
+            self.metrics.rights_waits.increment((lacks_rights && deadline.is_none()).into());
             if Instant::now() >= *deadline.get_or_insert_with(|| Instant::now() + RETRY_TIME) {
                 let error = || Reply::error(format!("TRYAGAIN {}", refusal.problem.detail));
                 // These refusals may be about the keys of the first unit. The others are about all.
-                let is_of_keys = matches!(refusal.problem.code, Code::Quarantined | Code::Overloaded);
+                let is_of_keys =
+                    lacks_rights || matches!(refusal.problem.code, Code::Quarantined | Code::Overloaded);
+                self.metrics.rights_unreachable.increment(lacks_rights.into());
                 let failed = if is_of_keys { job.units.len().min(1) } else { job.units.len() };
                 answered.extend(job.units.drain(..failed).map(|_| error()));
                 if job.units.is_empty() {
@@ -140,7 +144,9 @@ impl Service {
                 }
                 continue;
             }
-            self.peers.doubt_homes();
+            if !lacks_rights {
+                self.peers.doubt_homes();
+            }
             sleep(RETRY_INTERVAL).await;
         }
     }

@@ -83,6 +83,10 @@ fn put_reply(reply: &Reply, out: &mut Vec<u8>) {
         Reply::Map(pairs) => put_tagged(b'%', pairs, out),
         Reply::Pairs(pairs) => put_tagged(b'P', pairs, out),
         Reply::Keyed(pairs) => put_tagged(b'K', pairs, out),
+        Reply::ByProtocol(both) => {
+            put_tagged(b'B', &both[0], out);
+            both[1].put(out);
+        }
     }
 }
 
@@ -110,6 +114,7 @@ fn take_reply(input: &mut WireInput<'_>, depth: usize) -> Result<Reply, DecodeEr
         b'*' => Reply::Array(items(input)?),
         b'~' => Reply::Set(items(input)?),
         b'>' => Reply::Push(items(input)?),
+        b'B' => Reply::ByProtocol([take_reply(input, depth + 1)?, take_reply(input, depth + 1)?].into()),
         tag @ (b'%' | b'P' | b'K') => {
             let count = input.bytes.count(2)?;
             let pair = |_| Ok((take_reply(input, depth + 1)?, take_reply(input, depth + 1)?));

@@ -11,12 +11,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 /// Returns the definitions.
-pub(in crate::cli) fn commands() -> [Command; 19] {
+pub(in crate::cli) fn commands() -> [Command; 20] {
     let [push, pop, trim, append] = of_elements();
     [
         put(),
         get(),
         del(),
+        merge(),
         inc(),
         add(),
         rem(),
@@ -78,6 +79,17 @@ fn put() -> Command {
              meridian put sessions/7 ada --ttl 30m\n  \
              meridian put strong.app/limit 8 --if-revision 17\n  \
              date | meridian put stats/today -",
+        )
+}
+
+fn merge() -> Command {
+    let [patch, file, _] = value();
+    verb("merge", "Applies a merge patch (RFC 7396) to a JSON document, or creates one")
+        .args([patch, file, context(), ttl(), initial_ttl()])
+        .after_help(
+            "Examples:\n  \
+             meridian merge users/44 '{\"address\":{\"city\":\"London\"},\"nickname\":null}'\n  \
+             meridian merge users/44 '{\"zip\":\"N1\"}' --path /address",
         )
 }
 
@@ -149,6 +161,7 @@ fn inc() -> Command {
          meridian inc stats/home\n  \
          meridian inc stats/home 5\n  \
          meridian inc stats/home -5\n  \
+         meridian inc shop/tv -1 --type bounded    (fails below zero)\n  \
          meridian inc limits/ada --initial-ttl 1m\n  \
          meridian inc users/43 --path /visits",
         )
@@ -277,8 +290,10 @@ fn of_elements() -> [Command; 4] {
     let switch = |name, help| Arg::new(name).long(name).help(help).action(ArgAction::SetTrue);
     let place =
         |name, help| Arg::new(name).long(name).value_name("ID").help(help).value_parser(word).group("place");
-    let push =
-        whole_key("push", "Adds an item at the back of a list, and prints its id").args(value()).args([
+    let push = verb("push", "Adds an item at the back of a list, and prints its id")
+        .mut_arg("path", |path| path.help("Append to this array of a JSON document instead").group("place"))
+        .args(value())
+        .args([
             switch("front", "Add it at the front").group("place"),
             place("after", "Add it after the item with this id"),
             place("before", "Add it before the item with this id"),
@@ -362,7 +377,8 @@ fn inspect() -> Command {
 /// Returns a command with the arguments that all commands on a value share.
 fn verb(name: &'static str, about: &'static str) -> Command {
     let path = Arg::new("path").long("path").value_name("POINTER").value_parser(field);
-    let help = "Field of a map, as a JSON Pointer like /address/city (write ~1 for / and ~0 for ~)";
+    let help =
+        "Field of a map or JSON document, as a JSON Pointer like /address/city (write ~1 for / and ~0 for ~)";
     whole_key(name, about).arg(path.help(help))
 }
 

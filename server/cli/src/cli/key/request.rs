@@ -3,7 +3,8 @@
 //! - `put`, `get` and `del` send a PUT, GET or DELETE. With `--path` a write is an operation on a
 //!   field, sent by POST.
 //! - The client may repeat a request, unless its effect would be doubled: an increment, or a value
-//!   of a `multi`. It repeats a push or an append only at the same node, and a pop never.
+//!   of a `multi`. It repeats a push, an append or a bounded increment only at the same node, and
+//!   a pop never.
 
 use super::{commands, elements};
 use crate::cli::CliError;
@@ -101,6 +102,12 @@ pub(super) fn call(name: &str, matches: &ArgMatches, input: &mut dyn Read) -> Re
         "expire" | "persist" => {
             let request = options.operation(operation(name, matches, input)?);
             (request.header("prefer", "return=minimal"), ResultKind::Done)
+        }
+        "inc" if options.kind.as_deref() == Some("bounded") => {
+            (options.operation(operation(name, matches, input)?).at_one_endpoint(), ResultKind::Number)
+        }
+        "push" if has_field => {
+            (options.operation(operation(name, matches, input)?).at_one_endpoint(), ResultKind::ChangeCount)
         }
         _ if elements::NAMES.contains(&name) => {
             let pushed = (name == "push").then(|| value(matches, input)).transpose()?;
@@ -246,7 +253,8 @@ fn operation<'a>(
     let members = || Some(matches.get_many::<String>("MEMBER").into_iter().flatten().collect());
     let default = Operation::default();
     Ok(match name {
-        "put" => Operation { op: "set", value: Some(json_value(matches, input)?), ..default },
+        "put" => Operation { op: "set", value: Some(json_value(name, matches, input)?), ..default },
+        "merge" | "push" => Operation { op: name, value: Some(json_value(name, matches, input)?), ..default },
         "del" => Operation { op: "remove", ..default },
         "inc" => {
             Operation { op: "increment", by: Some(raw(&one::<i64>(matches, "BY").unwrap_or(1))), ..default }
@@ -277,10 +285,10 @@ fn operation<'a>(
 }
 
 /// Returns the value of a field: a string, or JSON if the content type says so.
-fn json_value(matches: &ArgMatches, input: &mut dyn Read) -> Result<Box<RawValue>, CliError> {
+fn json_value(command: &str, matches: &ArgMatches, input: &mut dyn Read) -> Result<Box<RawValue>, CliError> {
     let usage = |message: String| CliError::Usage(format!("invalid value for a field: {message}"));
     let is_json = match one::<String>(matches, "content-type").as_deref() {
-        None => false,
+        None => command == "merge",
         Some(JSON) => true,
         Some(other) => {
             return Err(usage(format!("unsupported content type {other:?}: use {JSON} or none")));

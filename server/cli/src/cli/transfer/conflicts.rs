@@ -87,7 +87,9 @@ async fn has_any(
         }
         match client.send(Request::new(Method::GET, target)).await {
             Ok(_) => return Ok(true),
-            Err(error) if error.code() == Some(Code::TypeConflict) => return Ok(true),
+            Err(error) if matches!(error.code(), Some(Code::TypeConflict | Code::PageRequired)) => {
+                return Ok(true);
+            }
             // A token that may only write cannot tell.
             Err(error) if error.code().is_some_and(|code| is_absent(code) || code == Code::Forbidden) => {}
             Err(error) => return Err(error.into()),

@@ -13,8 +13,10 @@ use meridian_api::sorted::ScoredMember;
 use meridian_api::value::{DEPTH_MAX, Embedded, bytes_of, depth};
 use meridian_client::Code;
 use meridian_core::cell::{Type, VALUE_BYTES_MAX};
+use meridian_core::json::Json;
 use meridian_core::name::{Bucket, ContentType, Key, MEMBER_BYTES_MAX};
 use meridian_core::path::Path;
+use meridian_core::types::document::check_places;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Version of the format.
@@ -61,6 +63,8 @@ pub(super) enum RecordValue {
     Entries(StreamPage),
     /// The JSON of a HyperLogLog.
     Registers(String),
+    /// The parts of a JSON document, each with its path. One write can store each.
+    Document(Vec<(Vec<String>, Json)>),
     Flag(bool),
     EmptyMap,
 }
@@ -94,15 +98,19 @@ impl Record {
         let name = given.kind.take().ok_or("`type` is missing")?;
         let kind = Type::named(&name).ok_or_else(|| format!("unknown type `{name}`"))?;
         let content = match kind {
-            _ if kind.is_flat() && !given.path.is_empty() => {
+            _ if kind.is_flat() && kind != Type::Json && !given.path.is_empty() => {
                 return Err(format!("a field cannot have the type {name}"));
             }
             Type::Register | Type::Multi => take_bytes(&mut given)?,
             _ if given.text.is_some() || given.base64.is_some() || given.content_type.is_some() => {
                 return Err(format!("a {name} has no `text`, `base64` or `content_type`"));
             }
+            Type::Json => document(&given.path, given.value.as_deref().ok_or("`value` is missing")?.get())?,
             _ => typed_value(kind, given.value.as_deref().ok_or("`value` is missing")?.get())?,
         };
+        if kind == Type::Bounded && given.expires_at.or(given.expires_at_ms).is_some() {
+            return Err("a bounded counter does not expire".into());
+        }
         if given.expires_at.is_some_and(|time| time > now_ms() / 1_000 + 36_500 * 86_400) {
             return Err("`expires_at` is over 100 years ahead: expected seconds since 1970".into());
         }
@@ -158,6 +166,9 @@ impl Record {
                 items.iter().filter_map(ListItem::bytes).map(|it| it.len()).max().unwrap_or(0)
             }
             RecordValue::Entries(page) => page.entries.iter().map(entry_bytes).max().unwrap_or(0),
+            RecordValue::Document(parts) => {
+                parts.iter().map(|(_, part)| part.as_str().len()).max().unwrap_or(0)
+            }
             _ => 0,
         }
     }
@@ -266,6 +277,15 @@ fn sized(content_type: String, bytes: Vec<u8>) -> Result<RecordValue, String> {
     Ok(RecordValue::Bytes { content_type, bytes })
 }
 
+fn document(path: &[String], json: &str) -> Result<RecordValue, String> {
+    let value = Json::parse(json.as_bytes()).map_err(|error| error.to_string())?;
+    let names = path.iter().map(|name| String::from_utf8(from_text(name).into()));
+    let names: Vec<String> = names.collect::<Result<_, _>>().or(Err("the names in a json must be text"))?;
+    check_places(names.clone(), value.clone()).map_err(|refusal| refusal.to_string())?;
+    let fits = |part: &Json| part.field_count() <= MEMBERS_MAX.0 && part.as_str().len() <= MEMBERS_MAX.1;
+    Ok(RecordValue::Document(value.divided(names, &fits)))
+}
+
 fn typed_value(kind: Type, json: &str) -> Result<RecordValue, String> {
     let expected = |what| format!("the value of a {} must be {what}", kind.as_str());
     match kind {
@@ -294,6 +314,10 @@ fn typed_value(kind: Type, json: &str) -> Result<RecordValue, String> {
                 Type::Stream => RecordValue::Entries(saved_stream::decode(json).expect(checked)),
                 _ => RecordValue::Registers(json.into()),
             })
+        }
+        Type::Bounded => {
+            let value = json.parse().ok().filter(|value| *value >= 0);
+            value.map(RecordValue::Number).ok_or_else(|| expected("a 64-bit integer that is not negative"))
         }
         Type::Flag => json.parse().map(RecordValue::Flag).map_err(|_| expected("true or false")),
         Type::Map if json == "{}" => Ok(RecordValue::EmptyMap),

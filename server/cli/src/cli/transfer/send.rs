@@ -10,6 +10,7 @@ use crate::line::ExportLine;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use meridian_api::batch::{BATCH, BatchResults, OperationResult};
+use meridian_api::error::Outcome;
 use meridian_api::header;
 use meridian_api::kv::{deletion_path, key64};
 use meridian_api::strong::is_strong;
@@ -58,6 +59,8 @@ pub(super) struct LoadOperation {
     pub(super) replaces: bool,
     /// True for the PUT of a register, which needs no idempotency key.
     pub(super) is_repeatable: bool,
+    /// True for the increment of a bounded counter, which would count at each node that gets it.
+    pub(super) adds_stock: bool,
 }
 
 /// The client and the bucket of an import.
@@ -73,8 +76,9 @@ pub(super) struct BatchSender {
 
 impl BatchSender {
     pub(super) async fn send(self, load: Load) -> Result<(), CliError> {
-        let [deletes, writes, finishes] = load.stages;
+        let [deletes, mut writes, finishes] = load.stages;
         self.apply(&deletes).await?;
+        self.add_stock(writes.extract_if(.., |operation| operation.adds_stock).collect()).await?;
         let results = self.batch(&writes).await?;
         let mut blocked = Vec::new();
         for (operation, result) in writes.into_iter().zip(results) {
@@ -111,6 +115,27 @@ impl BatchSender {
                 self.clone().single(operation.line, request.clone()).await.map(drop)
             }
             Err(error) => Err(self.failed(&format!("line {}", operation.line), &error.to_string())),
+        }
+    }
+
+    /// Sends increments of bounded counters. Only those that were certainly not applied are
+    /// repeated.
+    async fn add_stock(&self, mut operations: Vec<LoadOperation>) -> Result<(), CliError> {
+        let began = Instant::now();
+        loop {
+            let results = self.batch(&operations).await?;
+            for (operation, result) in std::mem::take(&mut operations).into_iter().zip(results) {
+                let is_open = result.retryable == Some(true) && result.outcome == Some(Outcome::NotApplied);
+                if is_open && began.elapsed() < self.timeout {
+                    operations.push(operation);
+                } else {
+                    self.check(&operation, &result)?;
+                }
+            }
+            if operations.is_empty() {
+                return Ok(());
+            }
+            tokio::time::sleep(PAUSE).await;
         }
     }
 
@@ -162,6 +187,8 @@ impl BatchSender {
         let request = Request::new(Method::POST, BATCH).body(body);
         let request = if operations.iter().all(|operation| operation.is_repeatable) {
             request.repeatable(true)
+        } else if first.adds_stock {
+            request.at_most_once()
         } else {
             request.header(header::IDEMPOTENCY_KEY, idempotency_key()?)
         };
@@ -175,7 +202,10 @@ impl BatchSender {
             if results.len() != operations.len() {
                 return Err(CliError::unexpected_response());
             }
-            if began.elapsed() > self.timeout || results.iter().all(|result| result.retryable != Some(true)) {
+            if first.adds_stock
+                || began.elapsed() > self.timeout
+                || results.iter().all(|result| result.retryable != Some(true))
+            {
                 return Ok(results);
             }
             tokio::time::sleep(PAUSE).await;
@@ -204,6 +234,7 @@ impl LoadOperation {
             fields: DELETE.into(),
             replaces: false,
             is_repeatable: false,
+            adds_stock: false,
         }
     }
 }

@@ -12,6 +12,7 @@ use meridian_api::elements::StreamPage;
 use meridian_api::header;
 use meridian_api::kv::{bucket_path, key64, with_parameter};
 use meridian_api::listing::{KeyEntry, KeyPage};
+use meridian_api::name::to_text;
 use meridian_api::sorted::ScoredMember;
 use meridian_api::value::bytes_of;
 use meridian_client::{Answer, Client, Method, Request};
@@ -23,6 +24,9 @@ use std::time::Duration;
 
 /// Number of times that a `multi` is read while its values change. Then the export fails.
 const ATTEMPTS_MAX: u32 = 10;
+
+/// Number of bytes beyond which an object of a document has a line for each member.
+const LINE_BYTES_USUAL: usize = 1 << 20;
 
 /// A bucket that is exported.
 #[derive(Clone)]
@@ -152,7 +156,11 @@ impl Walk {
         };
         let path = self.path_of(&line)? + options;
         let Some(answer) = self.get(at_cursor(path, cursor.as_deref())).await? else {
-            return if line.kind.is_none() { self.whole(line, steps).await } else { Ok(()) };
+            return if line.kind.as_deref().is_none_or(|kind| kind == "json") {
+                self.whole(line, steps).await
+            } else {
+                Ok(())
+            };
         };
         let typed = typed(&line, &answer)?;
         let page: PartPage<'_> = parsed(&answer.body)?;
@@ -168,11 +176,15 @@ impl Walk {
             .or(page.items)
             .ok_or_else(CliError::unexpected_response)?;
         let is_only_page = cursor.is_none() && page.next.is_none() && page.skipped.is_none();
-        if is_only_page || !matches!(value.get(), "[]" | "{}") {
+        let is_document = typed.kind.as_deref() == Some("json");
+        if is_document && !is_only_page {
+            steps.members(&typed, value)?;
+        } else if is_only_page || !matches!(value.get(), "[]" | "{}") {
             steps.value(typed.clone(), value)?;
         }
         if let Some(name) = page.skipped {
-            steps.read(WalkRead::Page(field(&typed, name), None));
+            let kind = typed.kind.clone().filter(|_| is_document);
+            steps.read(WalkRead::Page(Box::new(ExportLine { kind, ..*field(&typed, name) }), None));
         }
         if page.next.is_some() {
             steps.read(WalkRead::Page(Box::new(typed), page.next));
@@ -252,6 +264,12 @@ impl WalkSteps {
                     self.line(&ExportLine { value: Some(raw(part)), ..line.clone() });
                 }
             }
+            Some("json") if value.get().len() > LINE_BYTES_USUAL && value.get().starts_with('{') => {
+                self.members(&line, value)?;
+            }
+            Some("bounded") if value.get().starts_with('-') => {
+                self.line(&ExportLine { value: Some(raw(&0)), ..line });
+            }
             Some("map") if value.get() != "{}" => {
                 for (name, value) in parsed::<BTreeMap<String, &RawValue>>(value.get().as_bytes())? {
                     let may_have_pages = value.get().starts_with(['[', '{']);
@@ -268,6 +286,18 @@ impl WalkSteps {
         Ok(())
     }
 
+    /// Adds the members of an object in a document, each with its path.
+    fn members(&mut self, line: &ExportLine, object: &RawValue) -> Result<(), CliError> {
+        parsed::<BTreeMap<String, &RawValue>>(object.get().as_bytes())?.into_iter().try_for_each(
+            |(name, value)| {
+                self.value(
+                    ExportLine { kind: line.kind.clone(), ..*field(line, to_text(name.as_bytes()).into()) },
+                    value,
+                )
+            },
+        )
+    }
+
     /// Adds the reads of a field's other types, after the first read of the field.
     fn hidden(&mut self, line: &ExportLine, answer: &Answer) {
         let hidden = answer.header(header::HIDDEN).filter(|_| line.kind.is_none());
@@ -278,7 +308,7 @@ impl WalkSteps {
 
     fn read_as(&mut self, line: ExportLine, kind: &str) {
         let line = Box::new(ExportLine { kind: Some(kind.into()), ..line });
-        self.read(if matches!(kind, "set" | "map" | "sorted" | "list" | "stream" | "distinct") {
+        self.read(if matches!(kind, "set" | "map" | "sorted" | "list" | "stream" | "distinct" | "json") {
             WalkRead::Page(line, None)
         } else {
             WalkRead::Whole(line)

@@ -11,6 +11,7 @@ use crate::cli::CliError;
 use crate::line::raw;
 use meridian_api::header;
 use meridian_api::kv::{key_path, key64, policy_path, with_parameter};
+use meridian_api::name::to_text;
 use meridian_api::sorted::ScoredMember;
 use meridian_api::strong::is_strong;
 use meridian_client::{Client, Code, Method, Request};
@@ -156,7 +157,7 @@ impl KeyWriter {
                 return self.put(record, content_type, bytes).await;
             }
             RecordValue::Bytes { content_type, bytes } => op(&set_fields(content_type, bytes)),
-            RecordValue::Number(by) if record.kind == Some(Type::Counter) => {
+            RecordValue::Number(by) if matches!(record.kind, Some(Type::Counter | Type::Bounded)) => {
                 op(&format!(r#""op":"increment","by":{by}"#))
             }
             RecordValue::Number(value) => op(&format!(r#""op":"observe","value":{value}"#)),
@@ -187,6 +188,15 @@ impl KeyWriter {
             RecordValue::Items(_) | RecordValue::Entries(_) | RecordValue::Registers(_) => {
                 for (op, size) in self.last_ids.operations(record)? {
                     self.post(LoadStage::Write, record, &op, size).await?;
+                }
+                return Ok(());
+            }
+            RecordValue::Document(parts) => {
+                for (names, part) in parts {
+                    let path = raw(&names.iter().map(|name| to_text(name.as_bytes())).collect::<Vec<_>>());
+                    let set =
+                        format!(r#"{{"op":"set","type":"json","path":{path},"value":{}}}"#, part.as_str());
+                    self.post(LoadStage::Write, record, &set, part.field_count().max(1)).await?;
                 }
                 return Ok(());
             }
@@ -332,7 +342,8 @@ impl KeyWriter {
         };
         let replaces = record.path.is_empty() && matches!(record.kind, None | Some(Type::Register));
         let is_repeatable = replaces && self.policy == BucketPolicy::Absent && !is_strong(bucket);
-        LoadOperation { line: record.line, name, fields: fields.into(), replaces, is_repeatable }
+        let adds_stock = record.kind == Some(Type::Bounded) && fields != DELETE;
+        LoadOperation { adds_stock, line: record.line, name, fields: fields.into(), replaces, is_repeatable }
     }
 
     /// Counts an operation, in a new load if this one is full.

@@ -153,5 +153,6 @@ impl Node {
         self.polls.forget_reported(shard);
         self.shards[shard].learned_ms = self.stepped_ms;
         self.coordinate(|coordinator| coordinator.set_complete_at(0));
+        self.settling.unsettle(shard);
     }
 }

@@ -5,13 +5,14 @@ use super::operation::{Operation, Reply, Request};
 use crate::cell::Type;
 use crate::context::{Context, Seen};
 use crate::databases;
-use crate::delta::{Delta, SlotEnd};
+use crate::delta::{Change, Delta, SlotEnd};
 use crate::expiry::{ClusterTime, Generation, Lifetime, Ttl};
 use crate::id::{Dot, ShardId};
 use crate::idempotency::KeyedRequest;
 use crate::name::Bucket;
 use crate::node::shard::Job;
 use crate::node::{Node, Step};
+use crate::path::PathKind;
 use crate::planted::Bug;
 use crate::policy;
 use crate::replica::Replica;
@@ -21,6 +22,7 @@ use crate::replica::write::{self, Author, DefaultTtl, PreparedWrite, Write, Writ
 use crate::rows::{self, KeyRef, Origins};
 use crate::score::NAMED_BYTES_MAX;
 use crate::storage::{Overlay, Read, StorageError};
+use crate::types::bounded::Rights;
 use crate::types::counter::CounterOp;
 use crate::types::flag::FlagOp;
 use crate::types::list::ListOp;
@@ -64,7 +66,10 @@ impl Node {
                 Ok(Reply::Written { written: Written::Done, context, expires_in_ms, is_repeated })
             }
             Ok(reply) => Ok(reply),
-            Err(Failure::Storage(_)) if self.answers_absence(operation) => {
+            Err(Failure::Storage(_))
+                if matches!(operation, Operation::Read(_))
+                    && self.config.planted.has(Bug::AbsenceAnswered) =>
+            {
                 let seen = Seen::all_of(self.shards[shard].replica.vector());
                 let context = Context { seen, slots: Vec::new() };
                 Ok(Reply::Read(ReadResult {
@@ -84,10 +89,11 @@ impl Node {
     /// True if this node accepts a write to a shard that others hold, because none of them is
     /// connected. It hands the write over as a former holder does.
     fn keeps(&self, shard: ShardId, operation: &Operation) -> bool {
-        let Operation::Write(WriteRequest { write, context, overwrites, .. }) = operation else {
+        let Operation::Write(WriteRequest { write, context, overwrites, named, .. }) = operation else {
             return false;
         };
-        let is_accepted = only_adds(write) && context.is_none() && !overwrites;
+        let needs_value = matches!(named, Some(Type::Bounded | Type::Json));
+        let is_accepted = only_adds(write) && !needs_value && context.is_none() && !overwrites;
         let is_member = self.membership.members().is_some() && self.is_member();
         let is_alone = is_member && self.membership.connected_holders(shard).is_empty();
         is_accepted && is_alone && self.config.role.holds(shard, self.config.shards)
@@ -105,10 +111,6 @@ impl Node {
         let damaged = damaged.unwrap_or(shard);
         self.quarantine(damaged, error)?;
         Ok(if damaged == shard { Refusal::Quarantined } else { Refusal::PolicyUnread })
-    }
-
-    fn answers_absence(&self, operation: &Operation) -> bool {
-        matches!(operation, Operation::Read(_)) && self.config.planted.has(Bug::AbsenceAnswered)
     }
 
     fn write(&mut self, step: Step<'_>, key: KeyRef<'_>, request: &WriteRequest) -> Result<Reply, Failure> {
@@ -210,6 +212,11 @@ impl Node {
         if state.needs(Job::Purge) || state.needs(Job::RecoverDeltas) {
             self.update_jobs(shard);
         }
+        for Change { bucket, key, effects, .. } in &delta.changes {
+            if effects.last().is_some_and(|(path, _)| path.kind() == PathKind::Rights) {
+                self.ask_for_rights(step, KeyRef::key(shard, bucket, key), None)?;
+            }
+        }
         self.fresh.push(shard, delta);
         Ok(applied)
     }
@@ -264,7 +271,12 @@ impl Node {
             Policies { rows: &rows, origins, replica: &self.shards[self.config.shards.system()].replica };
         let default_type =
             |write: &Write| if is_plain { Ok(None) } else { policies.default_of(key.bucket, write) };
-        write::prepare(replica, view, author, &default_type, default_ttl, request)
+        let owners = |rights: &Rights| self.settling.owners(&self.membership, now, key, rights);
+        let made = write::prepare(replica, view, author, &default_type, default_ttl, &owners, request);
+        if let Err(Failure::Refused(Refusal::RightsLacking { wanted })) = made {
+            self.ask_for_rights(step, key, Some(wanted))?;
+        }
+        made
     }
 
     /// Returns the time to live that the policy of a bucket gives to its keys. If the policy cannot
@@ -347,7 +359,7 @@ impl Policies<'_> {
 fn only_adds(write: &Write) -> bool {
     match write {
         Write::Put { .. } | Write::Observe(_) | Write::Distinct { .. } => true,
-        Write::Delete | Write::Touch => false,
+        Write::Delete | Write::Touch | Write::Json(_) => false,
         Write::Counter(ops) => ops.iter().all(|op| matches!(op, CounterOp::Increment(_))),
         Write::Set(ops) => ops.iter().all(|op| matches!(op, SetOp::Add(_))),
         Write::Flag(ops) => ops.iter().all(|op| matches!(op, FlagOp::Enable)),

@@ -179,6 +179,11 @@ impl Membership {
             || self.map().is_some_and(|map| map.removed_ms > after.0 && !map.removed.is_empty())
     }
 
+    /// True if a stranger is connected, or was after a time.
+    pub(crate) fn has_met_stranger(&self, after: ClusterTime) -> bool {
+        self.strangers.iter().any(|(node, seen)| *seen > after || self.is_connected(*node))
+    }
+
     /// Iterates over the connected peers, ascending.
     pub(crate) fn connected(&self) -> impl Iterator<Item = NodeId> {
         self.connected.iter().copied()

@@ -123,22 +123,17 @@ impl Node {
                     bytes = delta.size();
                     self.observe(step.now, &delta);
                     self.apply(step, &delta, shard)?;
-                    self.drop_retained(shard, delta.dot);
+                    rows::delete_retained(&mut self.turn.batch, shard, delta.dot);
                 }
-                Some(RetainedDelta::Applied(dot)) => self.drop_retained(shard, dot),
+                Some(RetainedDelta::Applied(dot)) => rows::delete_retained(&mut self.turn.batch, shard, dot),
                 Some(RetainedDelta::Unreadable(dot)) => {
-                    self.drop_retained(shard, dot);
+                    rows::delete_retained(&mut self.turn.batch, shard, dot);
                     self.turn.outputs.push(Output::Unread { shard, deltas: 1 });
                 }
                 None => return self.end_recovery(step.disk, shard),
             }
             is_over = is_over || limit.count(bytes).is_break();
         }
-    }
-
-    fn drop_retained(&mut self, shard: ShardId, dot: Dot) {
-        rows::delete_retained(&mut self.turn.batch, shard, dot);
-        self.turn.batch.keep();
     }
 
     /// Ends a recovery: none of the retained deltas that are left can be applied now. The former

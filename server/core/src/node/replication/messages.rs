@@ -6,6 +6,7 @@ use crate::delta::Delta;
 use crate::delta_log::{self, Rest};
 use crate::id::{NodeId, ShardId};
 use crate::message::{Message, PollScope};
+use crate::name::ShardCount;
 use crate::node::savepoint::BeforeWrites;
 use crate::node::shard::Shard;
 use crate::node::{Node, Now, Output, Step};
@@ -134,6 +135,7 @@ impl Node {
             | Message::Version(_)
             | Message::Strong(_)
             | Message::Promise(_)
+            | Message::Rights(_)
             | Message::Channel(_) => {
                 unreachable!("the message has a shard")
             }
@@ -210,7 +212,7 @@ impl Node {
             let origin = first.dot.origin;
             let mut unit: DeltaUnit = [first].into();
             unit.extend(iter::from_fn(|| deltas.next_if(|next| next.continues && next.dot.origin == origin)));
-            if let Some(delta) = unit.iter().find(|delta| !self.belongs(shard, delta)) {
+            if let Some(delta) = unit.iter().find(|delta| !belongs(delta, shard, self.config.shards)) {
                 self.turn.outputs.push(Output::Misplaced { shard, dot: delta.dot, from });
                 continue;
             }
@@ -264,13 +266,6 @@ impl Node {
         }
         before.into_iter().for_each(|before| before.end(self, outcome == Ok(Gate::Ready)));
         outcome
-    }
-
-    /// True if all keys of a delta lie in the shard for which it came.
-    fn belongs(&self, shard: ShardId, delta: &Delta) -> bool {
-        let shards = self.config.shards;
-        (delta.flush.is_none() || shard != shards.system())
-            && delta.changes.iter().all(|change| shards.shard_of(&change.bucket, &change.key) == shard)
     }
 
     /// Checks a delta that came back to its author. If this run did not make it, a clone of this
@@ -349,4 +344,10 @@ impl Node {
         self.turn.outputs.push(Output::Send { to: from, message });
         Ok(())
     }
+}
+
+/// True if all keys of a delta lie in the shard for which it came.
+fn belongs(delta: &Delta, shard: ShardId, shards: ShardCount) -> bool {
+    (delta.flush.is_none() || shard != shards.system())
+        && delta.changes.iter().all(|change| shards.shard_of(&change.bucket, &change.key) == shard)
 }

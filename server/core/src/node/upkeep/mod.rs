@@ -76,6 +76,7 @@ impl Node {
                 has_new_copy = true;
             }
         }
+        self.settling.review(self.config.shards, &self.membership);
         if has_new_holders {
             self.polls.poll_soon(has_new_copy);
             self.polls.hurry(self.stepped_ms);
@@ -89,6 +90,7 @@ impl Node {
     pub(crate) fn begin_copy(&mut self, shard: ShardId) {
         // Without a coordinator, nobody says which copies are complete.
         self.coordinate(|coordinator| coordinator.add_new_copy(shard));
+        self.settling.unsettle(shard);
         self.shards[shard].peers.clear();
         self.polls.forget_reported(shard);
         self.turn.changed.insert(shard);

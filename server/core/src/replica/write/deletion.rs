@@ -97,6 +97,9 @@ impl Existing<'_> {
         // Without a head and without a placeholder, the key has no content.
         let mut parts =
             if head.is_empty() && self.types.is_empty() { Parts::default() } else { view.parts()? };
+        if takes(Type::Bounded) && parts.flat_kinds().any(|kind| kind == PathKind::Rights) {
+            self.check_bounded_deletion()?;
+        }
         let takes_all = parts.collections().all(takes) && partial_context(*view, *context).is_none();
         if parts.has_collection() && takes_all && view.is_large(self.rows_max)? {
             effects.push((

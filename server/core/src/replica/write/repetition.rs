@@ -8,6 +8,7 @@ use crate::path::{Field, PathKind};
 use crate::rows::{self, KeyRef};
 use crate::storage::StorageError;
 use crate::stream_entry::EntryId;
+use crate::types::bounded::Rights;
 use crate::types::counter::Slots;
 use crate::types::distinct::{self, DistinctChange};
 use crate::types::elements::{Elements, Removal};
@@ -26,7 +27,8 @@ pub fn repeated(view: View<'_>, request: &WriteRequest, copy: Dot) -> Result<Pre
     let (key, head) = ShownKey::open(view)?;
     let view = key.view();
     let found = head.heads().map(|(_, head)| head.key_type()).find(|is| request.write.fits(*is));
-    let key_type = found.or(request.write.default_type());
+    let key_type =
+        found.or(request.named.filter(|named| *named >= Type::Bounded)).or(request.write.default_type());
     let slots = if key_type == Some(Type::Counter) { Slots::read(view)? } else { Slots::default() };
     let left =
         |kind| Elements::open(view, kind).map(|it| Removal { count: it.count(), ..Removal::default() });
@@ -51,6 +53,8 @@ pub fn repeated(view: View<'_>, request: &WriteRequest, copy: Dot) -> Result<Pre
             Written::Stream(StreamChange::Appended(id))
         }
         (_, Some(Type::Stream)) => Written::Stream(StreamChange::Removed(left(PathKind::Stream)?)),
+        (_, Some(Type::Bounded)) => Written::Bounded(Rights::read(view)?.value()),
+        (Write::Json(_) | Write::Map(_), Some(Type::Json)) => Written::Json(0),
         (_, Some(Type::Distinct)) => Written::Distinct(DistinctChange {
             is_changed: false,
             estimate: Some(distinct::read(view)?.estimate()),

@@ -94,7 +94,7 @@ impl<'a> Plan<'a> {
     }
 
     fn write(&mut self, path: &'a Path, named: Option<Type>, write: &'a Write) -> Result<(), Refusal> {
-        if let Some(named) = named.filter(|named| !write.fits(*named)) {
+        if let Some(named) = named.filter(|named| named.is_flat() || !write.fits(*named)) {
             return Err(Refusal::TypeMisfit { named });
         }
         let in_the_way = |other: &&Path| *other != path && (other.leads_to(path) || path.leads_to(other));
@@ -329,7 +329,10 @@ pub(crate) fn removal(
 /// True if there is a head or a member in the field or below it.
 fn any_below(view: View<'_>) -> Result<bool, StorageError> {
     let path = view.key_ref.path;
-    if path.fields().is_empty() && view.count(Counted::heads_of(path.kind()))? > Some(0) {
+    if path.fields().is_empty()
+        && let Some(heads) = Counted::heads_of(path.kind())
+        && view.count(heads)? > Some(0)
+    {
         return Ok(true);
     }
     let mut any = false;

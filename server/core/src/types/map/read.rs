@@ -134,9 +134,15 @@ pub(crate) fn head_value(head: &Cell<Sibling>, key_type: Type) -> Option<Value> 
         Type::Flag => flag::value(head).map(Value::Flag),
         Type::Max => extremum::value(head, key_type).map(Value::Max),
         Type::Min => extremum::value(head, key_type).map(Value::Min),
-        Type::Counter | Type::Set | Type::Map | Type::Sorted | Type::List | Type::Stream | Type::Distinct => {
-            None
-        }
+        Type::Counter
+        | Type::Set
+        | Type::Map
+        | Type::Sorted
+        | Type::List
+        | Type::Stream
+        | Type::Distinct
+        | Type::Bounded
+        | Type::Json => None,
     }
 }
 

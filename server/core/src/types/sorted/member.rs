@@ -34,11 +34,6 @@ pub(crate) fn winner(head: &Cell<Sibling>) -> Option<(Dot, ScoreText<'_>)> {
     Some(best.map_or((dot, latest), |(_, dot, text)| (dot, text)))
 }
 
-/// Returns the sum of a member's increments; `None` if it has none. Only the excess is not fine.
-pub(super) fn increments(slots: &Slots) -> Option<Decimal> {
-    slots.fine().map(|sum| sum.plus(Decimal(slots.value())))
-}
-
 /// Returns the score that a register and increments give; `None` if there are neither.
 pub(super) fn sum(base: Option<Score>, increments: Option<Decimal>) -> Option<Score> {
     let base = base.or(increments.map(|_| Score::ZERO))?;
@@ -48,7 +43,7 @@ pub(super) fn sum(base: Option<Score>, increments: Option<Decimal>) -> Option<Sc
 }
 
 fn score_of(head: &Cell<Sibling>, slots: &Slots) -> Option<Score> {
-    sum(winner(head).map(|(_, text)| text.score), increments(slots))
+    sum(winner(head).map(|(_, text)| text.score), slots.decimal())
 }
 
 /// Returns the score of a member; `None` if the key lacks it.

@@ -1,6 +1,6 @@
 //! Turning the operations on a sorted set into effects.
 
-use super::member::{increments, members_from, score, sum, winner};
+use super::member::{members_from, score, sum, winner};
 use super::ranking::Ranking;
 use super::{SortedChange, SortedOp};
 use crate::cell::{Cell, Head, Register, Sibling, SlotUnit, VALUE_BYTES_MAX};
@@ -131,7 +131,7 @@ impl<'a> MemberEdit<'a> {
     }
 
     fn increments(&self) -> Option<Decimal> {
-        increments(&self.slots).into_iter().chain(self.amount).reduce(Decimal::plus)
+        self.slots.decimal().into_iter().chain(self.amount).reduce(Decimal::plus)
     }
 
     fn score(&self) -> Option<Score> {

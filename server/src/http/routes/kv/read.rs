@@ -23,6 +23,7 @@ use meridian_core::awaited::Awaited;
 use meridian_core::cell::Type;
 use meridian_core::codec::Encode as _;
 use meridian_core::id::Dot;
+use meridian_core::json::Json;
 use meridian_core::name::ContentType;
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::stream_entry::EntryId;
@@ -276,8 +277,8 @@ pub(in crate::http) fn part_json(
         (_, Value::Distinct(sketch)) => Some(raw(&elements::registers(sketch))),
         (Part::Page { prefix, .. }, _) => {
             let collection = Collection { key, path: &request.path, prefix };
-            let skipped =
-                next.as_deref().filter(|_| matches!(value, Value::Map(fields) if fields.is_empty()));
+            let is_empty = [Value::Map(Vec::new()), Value::Json(Json::object([]))].contains(value);
+            let skipped = next.as_deref().filter(|_| is_empty);
             let skipped = skipped.map(to_text);
             let skipped = skipped.as_deref();
             if let Some(name) = skipped.filter(|_| !skips_large) {
@@ -290,7 +291,7 @@ pub(in crate::http) fn part_json(
                 return Err(ApiError::new(Code::PageRequired, detail));
             }
             let next = next.as_ref().map(|last| service.tokens.page(bucket, &collection, last));
-            let is_map = value.key_type() == Type::Map;
+            let is_map = matches!(value, Value::Map(_) | Value::Json(_));
             let members = (!is_map).then_some(JsonValue(value));
             let fields = is_map.then_some(JsonValue(value));
             Some(raw(&CollectionPage { members, fields, skipped, next }))

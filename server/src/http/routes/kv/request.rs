@@ -127,8 +127,8 @@ pub(in crate::http) fn parameters_of(method: &Method) -> Result<&'static [&'stat
             Ok(&["type", KEY64, "consistency", "timeout", "overwrite", "ttl", "initial_ttl", "wait"])
         }
         Method::DELETE => Ok(&["type", KEY64, "consistency", "timeout"]),
-        Method::PATCH => Err(ApiError::new(Code::NotAvailable, "PATCH is not supported in this version")),
-        _ => Err(ApiError::method("GET, HEAD, PUT, POST, DELETE")),
+        Method::PATCH => Ok(&["type", KEY64, "consistency", "timeout", "ttl", "initial_ttl"]),
+        _ => Err(ApiError::method("GET, HEAD, PUT, POST, PATCH, DELETE")),
     }
 }
 

@@ -1,4 +1,4 @@
-//! PUT, POST and DELETE of a key.
+//! PUT, POST, PATCH and DELETE of a key.
 
 use super::read::{raw, value_answer};
 use super::request::{KvRequest, check_overwrite, refuse, set_context};
@@ -70,7 +70,7 @@ pub(super) async fn respond(
         Ok(parsed) => parsed,
         Err(error) => return refuse(service, options, &kv, error),
     };
-    let is_post = parts.method == Method::POST;
+    let is_post = matches!(parts.method, Method::POST | Method::PATCH);
     // Any other answer to a pop would lose its item.
     let preference = if is_post && !request.write.pops() { preference(&parts.headers) } else { None };
     let wants_value = match preference {
@@ -126,6 +126,11 @@ async fn parse(
             check_overwrite(kv, &write)?;
             kv.set_lifetime(lifetime)?;
             (write, body, share)
+        }
+        Method::PATCH => {
+            let (body, share) =
+                body::read(app, body, service.limits.value_bytes_max, Code::ValueTooLarge).await?;
+            (operations::patch(declared_type(&parts.headers)?, &body)?, body, share)
         }
         _ => (Write::Delete, Bytes::new(), Share::default()),
     };
@@ -217,6 +222,8 @@ fn written_answer(written: &Written) -> Answer {
         Written::List(_) => Type::List,
         Written::Stream(_) => Type::Stream,
         Written::Distinct(_) => Type::Distinct,
+        Written::Bounded(_) => Type::Bounded,
+        Written::Json(_) => Type::Json,
     };
     let answer = written_json(written)
         .map_or_else(no_content, |body| with_body(StatusCode::OK, JSON, body.get().to_owned()));
@@ -228,7 +235,7 @@ pub(in crate::http) fn written_json(written: &Written) -> Option<Box<RawValue>> 
     let removed = |Removal { removed, count, more }| raw(&Removed::new(removed, count, more));
     Some(match *written {
         Written::Done | Written::Put(_) => return None,
-        Written::Counter(sum) => raw(&sum),
+        Written::Counter(sum) | Written::Bounded(sum) => raw(&sum),
         Written::Sorted(SortedChange { score: Some(score), .. }) => raw(&Score(score.get())),
         Written::Set(SetChange { added, removed, more })
         | Written::Sorted(SortedChange { change: SetChange { added, removed, more }, .. }) => {
@@ -246,7 +253,7 @@ pub(in crate::http) fn written_json(written: &Written) -> Option<Box<RawValue>> 
         Written::Distinct(change) => raw(&change.estimate?),
         Written::Flag(enabled) => raw(&enabled),
         Written::Extremum(_, number) => raw(&number),
-        Written::Map(changed) => raw(&ChangesView::Map { changed }),
+        Written::Map(changed) | Written::Json(changed) => raw(&ChangesView::Map { changed }),
     })
 }
 

@@ -18,8 +18,16 @@ const RETRY: &[Code] = &[IdempotencyKeyInvalid, IdempotencyExpired, IdempotencyM
 /// The errors of a request that carries values.
 const VALUE: &[Code] = &[LeaseNotFound, ValueTooLarge, ContextTooOld, ContextRequired, StrongFull];
 /// The errors of the operations in a body.
-const OPERATION: &[Code] =
-    &[UnknownOperation, KeyNotFound, ItemNotFound, IdUnavailable, TooManyOperations, NotAnInteger];
+const OPERATION: &[Code] = &[
+    UnknownOperation,
+    KeyNotFound,
+    ItemNotFound,
+    IdUnavailable,
+    TooManyOperations,
+    NotAnInteger,
+    FieldNotFound,
+    Insufficient,
+];
 
 const READ_HEADERS: &str = "ETag Meridian-Consistency Meridian-Context Meridian-Expires-In Meridian-Hidden \
     Meridian-Revision Meridian-Served-By Meridian-Session Meridian-Siblings Meridian-Staleness Meridian-Type";
@@ -46,13 +54,13 @@ pub(super) fn keys() -> Vec<ApiOperation> {
         .answers(304, "The value has the `ETag` in `If-None-Match`.", Value::Null)
         .fails(&[DATA, LEVEL, KEY, &[PageRequired, ConditionNeedsStrong, KeyNotFound, FieldNotFound, TooStale]].concat());
     let put = write("put /v1/kv/{bucket}/{key}", "putKey", "Store a value")
-        .about("The node stores the body and its content type, whichever that is, and does not parse them.")
+        .about("The node stores the body and its content type, whichever that is, and parses them only for a `json`.")
         .takes("overwrite ttl initial_ttl lease wait")
         .reads(json!({
             "application/json": {"schema": {}, "example": {"name": "Ada"}},
             "*/*": bytes,
         }))
-        .fails(VALUE);
+        .fails(&[VALUE, &[TooManyOperations]].concat());
     let post = write("post /v1/kv/{bucket}/{key}", "updateKey", "Apply operations to a key or a queue")
         .takes("overwrite ttl initial_ttl lease wait Prefer")
         .reads_json("Update", json!({"op": "set", "value": {"name": "Ada"}}))
@@ -71,10 +79,20 @@ pub(super) fn keys() -> Vec<ApiOperation> {
         ApiOperation::new("get /v1/inspect/{bucket}/{key}", "inspectKey", "Show a key on every replica")
             .answers_json(200, "The state of each replica, for debugging.", "Inspection")
             .fails(&[KeyEmpty, KeyTooLong]);
-    let mut all = vec![put, post, delete, inspect];
+    let mut all = vec![put, post, patch(), delete, inspect];
     all.extend(all.iter().map(ApiOperation::by_key64).collect::<Vec<_>>());
     all.extend([get, batch()]);
     all
+}
+
+fn patch() -> ApiOperation {
+    let body = json!({"schema": {}, "example": {"address": {"city": "London"}, "nickname": null}});
+    write("patch /v1/kv/{bucket}/{key}", "patchKey", "Merge a patch into a JSON document")
+        .about("The body is a merge patch (RFC 7396). A key that does not exist becomes a `json`.")
+        .takes("ttl initial_ttl Prefer")
+        .reads(json!({"application/merge-patch+json": body}))
+        .answers(200, "The number of changes, or the document.", json!({"application/json": {"schema": {}}}))
+        .fails(&[ValueTooLarge, ContextTooOld, TooManyOperations])
 }
 
 fn write(line: &'static str, id: &str, summary: &str) -> ApiOperation {
@@ -83,7 +101,7 @@ fn write(line: &'static str, id: &str, summary: &str) -> ApiOperation {
         .with_headers(WRITE_HEADERS)
         .answers_json(202, "The write is applied, and too few nodes have confirmed it in time.", "Unconfirmed")
         .answers(204, "Done.", Value::Null)
-        .fails(&[DATA, LEVEL, KEY, STORE, RETRY].concat())
+        .fails(&[DATA, LEVEL, KEY, STORE, RETRY, &[RightsUnreachable]].concat())
 }
 
 fn batch() -> ApiOperation {
@@ -101,7 +119,7 @@ fn batch() -> ApiOperation {
         .answers(200, "The result of each operation.", json!({"application/json": {"schema": results}}))
         .answers_json(202, "The batch is applied, and too few nodes have confirmed it in time.", "Unconfirmed")
         .fails(&[DATA, LEVEL, KEY, STORE, RETRY, VALUE, OPERATION].concat())
-        .fails(&[BucketInvalid, PageRequired, SpansShards])
+        .fails(&[BucketInvalid, PageRequired, SpansShards, RightsUnreachable])
 }
 
 /// Returns the operations on all keys of a bucket, and on its policy.

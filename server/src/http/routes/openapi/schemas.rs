@@ -117,7 +117,7 @@ fn scalars() -> Value {
 
 /// Returns the schemas of answers whose form depends on the type of the key, and of events.
 fn unions() -> Value {
-    let number = json!({"type": "integer", "description": "A counter, `max`, `min` or `distinct`. A counter can exceed 64 bits."});
+    let number = json!({"type": "integer", "description": "A counter, `max`, `min`, `bounded` or `distinct`. A counter can exceed 64 bits."});
     let flag = json!({"type": "boolean", "description": "A flag, or the answer to `contains`."});
     let set = json!({"type": "array", "items": {"type": "string"}, "description": "A set, in byte order."});
     let map = json!({"type": "object", "additionalProperties": true, "description": "A map."});

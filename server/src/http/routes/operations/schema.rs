@@ -6,7 +6,7 @@ use meridian_core::replica::write::OPERATIONS_MAX;
 use serde_json::{Value, json};
 
 /// The names of the schemas of the operations on merging keys.
-const MERGING: [&str; 19] = [
+const MERGING: [&str; 21] = [
     "Set",
     "Increment",
     "Add",
@@ -23,6 +23,8 @@ const MERGING: [&str; 19] = [
     "RemoveById",
     "Trim",
     "Append",
+    "ChangeDocument",
+    "IncrementFraction",
     "Restore",
     "Expire",
     "Persist",
@@ -37,7 +39,7 @@ pub(in crate::http) fn all() -> Value {
     let path = list(named("MemberName"), 0, DEPTH_MAX);
     let mut all = json!({
         "Members": list(named("MemberName"), 1, OPERATIONS_MAX),
-        "FieldPath": described(path, "A field of a map, from the key down. Only `remove` takes an empty path."),
+        "FieldPath": described(path, "A field of a map or `json`, from the key down. In a map, only `remove` takes an empty path."),
         "Set": on_field(
             "Sets a `register` or `multi`: to JSON, or with `content_type` to text or bytes.",
             &["set"], &["value"], json!({"value": {}, "content_type": named("ContentType")}),
@@ -70,6 +72,11 @@ pub(in crate::http) fn all() -> Value {
         "RemoveMember": object(
             "Removes one member of a sorted set.", &["op", "member"], json!({"op": words(&["remove"]), "member": member}),
         ),
+        "ChangeDocument": on_field(
+            "Applies a merge patch (RFC 7396) to a `json`, or appends to the array at `path`.",
+            &["merge", "push"], &["value"], json!({"value": {}}),
+        ),
+        "IncrementFraction": on_field("Adds to a number in a `json`.", &["increment"], &["path", "by"], json!({"by": {"type": "number"}})),
         "Expire": object("Sets the time to live.", &["op", "ttl"], json!({"op": words(&["expire"]), "ttl": named("Time")})),
         "Persist": object("Removes the time to live.", &["op"], json!({"op": words(&["persist"])})),
         "TakeOrRelease": object(

@@ -40,6 +40,12 @@ pub(in crate::http) async fn respond(
     let further: &[&str] = match parts.method {
         Method::PUT | Method::POST => &["lease", "wait"],
         Method::DELETE => &[],
+        Method::PATCH => {
+            return Err(ApiError::new(
+                Code::NotAvailable,
+                "PATCH is not supported for strong keys: use PUT with If-Match",
+            ));
+        }
         _ => &["stale"],
     };
     let known = [parameters_of(&parts.method)?, further].concat();

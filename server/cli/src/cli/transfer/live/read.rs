@@ -26,6 +26,7 @@ pub(super) enum Shape {
     Sorted,
     List,
     Stream,
+    Document,
 }
 
 impl Shape {
@@ -98,6 +99,7 @@ impl<'a> KeyReader<'a> {
                 "zset" => Sight::Present((Shape::Sorted, PAGE_BYTES_GUESS)),
                 "list" => Sight::Present((Shape::List, PAGE_BYTES_GUESS)),
                 "stream" => Sight::Present((Shape::Stream, PAGE_BYTES_GUESS)),
+                "ReJSON-RL" => Sight::Present((Shape::Document, PAGE_BYTES_GUESS)),
                 other => Sight::Unfit(format!("unsupported type: {other}")),
             });
         }
@@ -129,6 +131,7 @@ impl<'a> KeyReader<'a> {
         self.requested.push_back((shape, first));
         match shape {
             Shape::String => self.link.queue(&[b"GET", key]),
+            Shape::Document => self.link.queue(&[b"JSON.GET", key]),
             Shape::Hash => self.link.queue(&[b"HSCAN", key, cursor, b"COUNT", &count]),
             Shape::Set => self.link.queue(&[b"SSCAN", key, cursor, b"COUNT", &count]),
             Shape::Sorted => self.link.queue(&[b"ZSCAN", key, cursor, b"COUNT", &count]),
@@ -163,7 +166,9 @@ impl<'a> KeyReader<'a> {
         let mut reply = self.link.receive()?;
         match first_error(&reply) {
             Some(TOO_LARGE) => Ok(Err(Reread::PageTooLarge)),
-            Some(error) if error.starts_with("WRONGTYPE") => Ok(Err(Reread::TypeChanged)),
+            Some(error) if error.starts_with("WRONGTYPE") || error.contains("wrong Redis type") => {
+                Ok(Err(Reread::TypeChanged))
+            }
             _ => take_portion(&mut reply, shape, first).map(Ok).ok_or_else(|| self.link.unexpected(&reply)),
         }
     }

@@ -30,12 +30,14 @@ impl KeyWrite {
     ) -> KeyWrite {
         let name: &[u8] = match shape {
             Shape::String => b"SET",
+            Shape::Document => b"JSON.SET",
             Shape::Hash => b"HSET",
             Shape::Set => b"SADD",
             Shape::Sorted => b"ZADD",
             Shape::List | Shape::Stream => b"RPUSH",
         };
         let mut add = vec![name, key];
+        add.extend((shape == Shape::Document).then_some(&b"$"[..]));
         add.extend(items.iter().map(Vec::as_slice));
         if shape == Shape::Sorted {
             add[2..].chunks_mut(2).for_each(<[_]>::reverse);

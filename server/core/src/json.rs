@@ -1,0 +1,201 @@
+//! JSON values as compact text. Numbers and strings stay exactly as they were written.
+
+use crate::decimal::Decimal;
+use alloc::collections::BTreeMap;
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
+use serde_json::value::RawValue;
+
+/// Maximum number of nested objects and arrays in a document. A deeper one is refused.
+pub const NESTING_MAX: usize = 100;
+
+/// A valid JSON text without spaces between its tokens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Json(String);
+
+/// The kind of a JSON value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JsonKind {
+    /// An object.
+    Object,
+    /// An array.
+    Array,
+    /// A string.
+    String,
+    /// A number.
+    Number,
+    /// `true` or `false`.
+    Boolean,
+    /// `null`.
+    Null,
+}
+
+/// The reason why a text is no [`Json`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid JSON: {0}")]
+pub struct JsonError(String);
+
+impl Json {
+    /// Parses UTF-8, which may begin with a byte order mark.
+    ///
+    /// # Errors
+    /// The text is not JSON, has half a surrogate pair, or exceeds [`NESTING_MAX`].
+    pub fn parse(text: &[u8]) -> Result<Json, JsonError> {
+        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+        let raw: &RawValue = serde_json::from_slice(text).map_err(|error| JsonError(error.to_string()))?;
+        let json = Json(tokens(raw.get()).filter(|token| !token.trim_ascii().is_empty()).collect());
+        if tokens(&json.0).any(|it| it.contains("\\u") && serde_json::from_str::<String>(it).is_err()) {
+            Err(JsonError("a string has half a surrogate pair".into()))
+        } else if json.nesting() > NESTING_MAX {
+            Err(JsonError(alloc::format!("it is nested more than {NESTING_MAX} levels deep")))
+        } else {
+            Ok(json)
+        }
+    }
+
+    /// Takes the text of a row, which was checked when it was written.
+    pub(crate) fn stored(text: &[u8]) -> Json {
+        Json(String::from_utf8_lossy(text).into())
+    }
+
+    /// Creates an object.
+    pub fn object(members: impl IntoIterator<Item = (String, Json)>) -> Json {
+        let member =
+            |(name, value): (String, Json)| [serde_json::Value::String(name).to_string(), value.0].join(":");
+        Json(["{", &members.into_iter().map(member).collect::<Vec<_>>().join(","), "}"].concat())
+    }
+
+    /// Creates an array.
+    pub fn array(items: impl IntoIterator<Item = Json>) -> Json {
+        Json(["[", &items.into_iter().map(|item| item.0).collect::<Vec<_>>().join(","), "]"].concat())
+    }
+
+    /// Joins arrays into one.
+    pub(crate) fn joined(arrays: impl IntoIterator<Item = Json>) -> Json {
+        let inner = |array: Json| Some(Json(array.0.strip_prefix('[')?.strip_suffix(']')?.into()));
+        Json::array(arrays.into_iter().filter_map(inner).filter(|items| !items.0.is_empty()))
+    }
+
+    /// Returns the text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Returns the kind of the value.
+    pub fn kind(&self) -> JsonKind {
+        match self.0.as_bytes() {
+            [b'{', ..] => JsonKind::Object,
+            [b'[', ..] => JsonKind::Array,
+            [b'"', ..] => JsonKind::String,
+            [b't' | b'f', ..] => JsonKind::Boolean,
+            [b'n', ..] => JsonKind::Null,
+            _ => JsonKind::Number,
+        }
+    }
+
+    /// Returns the members of an object. Of two with one name, the later counts.
+    pub fn members(&self) -> Option<BTreeMap<String, Json>> {
+        let members: BTreeMap<String, &RawValue> =
+            serde_json::from_str(self.text_of(JsonKind::Object)?).ok()?;
+        Some(members.into_iter().map(|(name, value)| (name, Json(value.get().into()))).collect())
+    }
+
+    /// Returns the items of an array.
+    pub fn items(&self) -> Option<Vec<Json>> {
+        let items: Vec<&RawValue> = serde_json::from_str(self.text_of(JsonKind::Array)?).ok()?;
+        Some(items.into_iter().map(|item| Json(item.get().into())).collect())
+    }
+
+    /// Returns the member with a name, or the item with an [`index`].
+    pub fn child(&self, step: &str) -> Option<Json> {
+        match self.items() {
+            Some(mut items) => index(step, items.len()).map(|at| items.swap_remove(at)),
+            None => self.members()?.remove(step),
+        }
+    }
+
+    /// Returns the sum of a number and an amount; `None` if it is no [`Decimal`].
+    pub fn plus(&self, amount: Decimal) -> Option<Json> {
+        Decimal::parse(self.0.as_bytes()).map(|number| number.plus(amount).into())
+    }
+
+    /// Applies this value as a merge patch (RFC 7396).
+    pub fn merged_into(self, target: Option<Json>) -> Json {
+        let Some(patch) = self.members() else { return self };
+        let mut members = target.and_then(|target| target.members()).unwrap_or_default();
+        for (name, value) in patch {
+            let old = members.remove(&name);
+            members.extend((value.kind() != JsonKind::Null).then(|| (name, value.merged_into(old))));
+        }
+        Json::object(members)
+    }
+
+    /// Returns the number of members of all objects that lie in no array.
+    pub fn field_count(&self) -> usize {
+        let (mut arrays, mut fields) = (0, 0);
+        for token in tokens(self.text_of(JsonKind::Object).unwrap_or_default()) {
+            arrays += i32::from(token == "[") - i32::from(token == "]");
+            fields += usize::from(token == ":" && arrays == 0);
+        }
+        fields
+    }
+
+    /// Divides an object into its members, and these again, until the parts fit. Returns each part
+    /// with its path, which begins with `path`.
+    pub fn divided(self, path: Vec<String>, fits: &dyn Fn(&Json) -> bool) -> Vec<(Vec<String>, Json)> {
+        match (!fits(&self)).then(|| self.members()).flatten().filter(|members| !members.is_empty()) {
+            Some(members) => {
+                let divide =
+                    |(name, value): (String, Json)| value.divided([&path[..], &[name]].concat(), fits);
+                members.into_iter().flat_map(divide).collect()
+            }
+            None => alloc::vec![(path, self)],
+        }
+    }
+
+    /// Iterates over the strings, and over the single characters between them.
+    pub fn tokens(&self) -> impl Iterator<Item = &str> {
+        tokens(&self.0)
+    }
+
+    /// Returns the highest number of objects and arrays around a place.
+    pub(crate) fn nesting(&self) -> usize {
+        let levels = self.tokens().scan(0_usize, |level, token| {
+            *level = (*level + usize::from(matches!(token, "{" | "[")))
+                .saturating_sub(matches!(token, "}" | "]").into());
+            Some(*level)
+        });
+        levels.max().unwrap_or(0)
+    }
+
+    fn text_of(&self, kind: JsonKind) -> Option<&str> {
+        (self.kind() == kind).then_some(&self.0)
+    }
+}
+
+impl From<Decimal> for Json {
+    fn from(number: Decimal) -> Json {
+        Json(number.to_string())
+    }
+}
+
+/// Returns the place in an array that a step names. A negative number counts from the end.
+pub fn index(step: &str, length: usize) -> Option<usize> {
+    let number: isize = step.parse().ok()?;
+    usize::try_from(number).ok().or_else(|| length.checked_add_signed(number)).filter(|at| *at < length)
+}
+
+fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
+    core::iter::from_fn(move || {
+        let (bytes, mut last) = (text.as_bytes(), 0);
+        if *bytes.first()? == b'"' {
+            last = 1;
+            while *bytes.get(last)? != b'"' {
+                last += 1 + usize::from(bytes[last] == b'\\');
+            }
+        }
+        let token;
+        (token, text) = text.split_at_checked(last + 1)?;
+        Some(token)
+    })
+}

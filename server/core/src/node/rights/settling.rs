@@ -1,0 +1,147 @@
+//! The replicas that may spend rights.
+//!
+//! A replica that is new, restored or has lost deltas may lack sales of its own node. It is
+//! *settled* after a round: all data nodes have learned the present holders, and then it has
+//! fetched what each of them had. It stays settled through restarts and changes of other holders.
+//!
+//! The heir needs such a round for the present holders. After it, neither a former holder nor an
+//! earlier heir spends the rights that it takes.
+
+use crate::coordinator::{Lineage, Role};
+use crate::expiry::ClusterTime;
+use crate::id::{NodeId, ShardId};
+use crate::name::ShardCount;
+use crate::node::cluster::membership::Membership;
+use crate::node::replication::polls::Polls;
+use crate::planted::{Bug, Planted};
+use crate::rows::{self, KeyRef};
+use crate::storage::{Batch, Read, StorageError};
+use crate::types::bounded::{Owners, Rights};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+/// Time for which a stranger may be a member of this node's real cluster, in milliseconds.
+const STRANGER_MS: u64 = 24 * 60 * 60 * 1_000;
+
+/// The settled replicas of a node, and their rounds.
+#[derive(Clone, Debug)]
+pub(crate) struct Settling {
+    settled: BTreeSet<ShardId>,
+    /// True if the disk names some shards.
+    has_row: bool,
+    /// True if the disk names other shards than `settled`.
+    has_changed: bool,
+    /// The round of each replica that answers for its shard.
+    rounds: BTreeMap<ShardId, SettlingRound>,
+    planted: Planted,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct SettlingRound {
+    /// The lineage of the map, and the epoch since which the shard has the same holders.
+    holders: (Option<Lineage>, u64),
+    /// The time by which all had learned these holders, in milliseconds.
+    agreed_ms: Option<u64>,
+    is_done: bool,
+}
+
+impl Settling {
+    pub(crate) fn open(disk: &dyn Read, planted: Planted) -> Result<Settling, StorageError> {
+        let settled = rows::get_settled(disk)?;
+        Ok(Settling {
+            has_row: !settled.is_empty(),
+            settled,
+            has_changed: false,
+            rounds: BTreeMap::new(),
+            planted,
+        })
+    }
+
+    /// Unsettles the replicas that do not answer for their shards or may have lost deltas, and
+    /// begins a round where the holders have changed.
+    pub(crate) fn review(&mut self, shards: ShardCount, membership: &Membership) {
+        if membership.members().is_none() {
+            return;
+        }
+        let is_sound = membership.is_admitted() && membership.is_intact() && membership.role() == Role::Data;
+        let lineage = membership.map().map(|map| map.lineage);
+        for shard in shards.shards() {
+            if is_sound && membership.is_voter_of(shard) && !membership.is_new_copy(shard) {
+                let holders = (lineage, membership.holders_since(shard));
+                if self.rounds.get(&shard).is_none_or(|round| round.holders != holders) {
+                    self.rounds.insert(shard, SettlingRound { holders, agreed_ms: None, is_done: false });
+                }
+            } else {
+                self.unsettle(shard);
+            }
+        }
+    }
+
+    /// Takes note that a replica may lack sales of this node.
+    pub(crate) fn unsettle(&mut self, shard: ShardId) {
+        self.rounds.remove(&shard);
+        self.has_changed |= self.settled.remove(&shard);
+    }
+
+    /// Advances the rounds by what the peers have reported.
+    pub(crate) fn advance(&mut self, now_ms: u64, membership: &Membership, polls: &Polls) {
+        // A node that leaves may have made sales that nobody has fetched yet.
+        let leaving = membership.connected().filter(|peer| membership.is_removed(*peer));
+        let peers: Option<Vec<_>> =
+            membership.data_nodes().chain(leaving).map(|it| polls.peers.get(&it)).collect();
+        let Some(peers) = peers else { return };
+        for (shard, round) in self.rounds.iter_mut().filter(|(_, round)| !round.is_done) {
+            if peers.iter().all(|peer| peer.epoch >= round.holders.1) {
+                let agreed_ms = *round.agreed_ms.get_or_insert(now_ms);
+                round.is_done =
+                    peers.iter().all(|peer| peer.freshness.covered_ms_of(*shard) > Some(agreed_ms));
+                self.has_changed |= round.is_done && self.settled.insert(*shard);
+            }
+        }
+    }
+
+    /// True if a shard waits for reports.
+    pub(crate) fn is_in_round(&self, shard: ShardId) -> bool {
+        self.rounds.get(&shard).is_some_and(|round| !round.is_done)
+    }
+
+    /// Writes the settled shards if they have changed. Only a disk with data of the newest format
+    /// `takes_row`.
+    pub(crate) fn write(&mut self, batch: &mut Batch, takes_row: bool) {
+        if self.has_changed && (takes_row || self.has_row) {
+            rows::put_settled(batch, &self.settled);
+            batch.keep();
+            (self.has_changed, self.has_row) = (false, !self.settled.is_empty());
+        }
+    }
+
+    /// Returns the owners of a counter.
+    pub(crate) fn owners(
+        &self,
+        membership: &Membership,
+        now: ClusterTime,
+        key: KeyRef<'_>,
+        rights: &Rights,
+    ) -> Owners {
+        if key.bucket.is_queue() {
+            return Owners::sole();
+        }
+        let own = membership.members().map(|members| members.own).unwrap_or_default();
+        let (holders, _) = membership.voters_of(key.shard);
+        let has = |bug| self.planted.has(bug);
+        // A node on an empty disk is a cluster of its own, until it has found its former one.
+        let is_foreign = membership.has_met_stranger(ClusterTime(now.0.saturating_sub(STRANGER_MS)))
+            && rights.nodes().any(|node: NodeId| node != own && membership.is_stranger(node));
+        let is_settled = self.settled.contains(&key.shard) && !is_foreign || has(Bug::SpendsUnsettled);
+        let has_asked =
+            self.rounds.get(&key.shard).is_some_and(|round| round.is_done) || has(Bug::HeirAsksNobody);
+        Owners {
+            own,
+            connected: membership.connected().filter(|peer| holders.contains(peer)).collect(),
+            spends: if holders.contains(&own) { is_settled } else { has(Bug::FormerHolderSpends) },
+            inherits: has_asked && (holders.first() == Some(&own) || has(Bug::TwoHeirs)),
+            holders,
+            planted: self.planted,
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Reading and writing documents of any size, within the limits of a command.
+
+use super::path::JsonPath;
+use crate::call::{Budget, Call, Name};
+use crate::error::Error;
+use meridian_core::cell::Type;
+use meridian_core::expiry::Lifetime;
+use meridian_core::json::{Json, JsonKind};
+use meridian_core::plain_key::PlainKey;
+use meridian_core::replica::write::{OPERATIONS_MAX, Write};
+use meridian_core::types::Failure;
+use meridian_core::types::Refusal::PageRequired;
+use meridian_core::types::document::{Document, DocumentRoom, JsonAction, JsonOp};
+use std::mem;
+
+/// The error of a command that needs its key.
+pub(super) const NO_KEY: Error =
+    Error::of("ERR could not perform this operation on a key that doesn't exist");
+
+/// Number of fields, and of bytes, beyond which an object is written in parts.
+const PART_MAX: (usize, usize) = (OPERATIONS_MAX / 4, 1 << 20);
+
+/// Returns a whole document.
+pub(crate) fn whole(key: &PlainKey<'_>, budget: &mut Budget) -> Result<Json, Error> {
+    Ok(value(key, &JsonPath::default(), budget)?.expect("a document has a value"))
+}
+
+/// Returns the value at a path.
+pub(super) fn value(key: &PlainKey<'_>, path: &JsonPath, budget: &mut Budget) -> Result<Option<Json>, Error> {
+    read(key, path, budget, |document| document.get(&path.steps))
+}
+
+/// Returns the kind of the value at the first `depth` steps of a path.
+pub(super) fn kind(
+    key: &PlainKey<'_>,
+    path: &JsonPath,
+    depth: usize,
+    budget: &mut Budget,
+) -> Result<Option<JsonKind>, Error> {
+    read(key, path, budget, |document| document.kind(&path.steps[..depth]))
+}
+
+/// Reads a document, unless the path has an index for an object, or a name for an array.
+fn read<T>(
+    key: &PlainKey<'_>,
+    path: &JsonPath,
+    budget: &mut Budget,
+    read: impl Fn(&mut Document<'_>) -> Result<Option<T>, Failure>,
+) -> Result<Option<T>, Error> {
+    let mut document = key.document(DocumentRoom { fields: budget.rows, bytes: budget.bytes });
+    let mut follow = || {
+        for depth in (0..path.steps.len()).filter(|depth| path.steps[*depth].parse::<isize>().is_ok()) {
+            if path.indexes[depth] != (document.kind(&path.steps[..depth])? == Some(JsonKind::Array)) {
+                return Ok(None);
+            }
+        }
+        read(&mut document)
+    };
+    let found = follow();
+    budget.spend(budget.rows - document.room.fields, budget.bytes - document.room.bytes)?;
+    match found {
+        Ok(found) => Ok(found),
+        Err(Failure::Refused(PageRequired { .. })) => budget.spend(1, usize::MAX).map(|()| None),
+        Err(Failure::Refused(refusal)) => Err(refusal.into()),
+        Err(Failure::Storage(error)) => Err(error.into()),
+    }
+}
+
+/// Changes one place of a document.
+pub(crate) fn write(call: &mut Call<'_>, name: &Name, op: JsonOp, lifetime: Lifetime) -> Result<(), Error> {
+    let bytes_of = |op: &JsonOp| op.value().map_or(0, |value| value.as_str().len());
+    call.budget.spend(op.size(), bytes_of(&op))?;
+    let (mut part, mut fields, mut bytes) = (Vec::new(), 0, 0);
+    let mut ops = divided(op).into_iter().peekable();
+    while let Some(op) = ops.next() {
+        (fields, bytes) = (fields + op.size(), bytes + bytes_of(&op));
+        part.push(op);
+        if fields >= PART_MAX.0 || bytes >= PART_MAX.1 || ops.peek().is_none() {
+            call.write(name, Write::Json(mem::take(&mut part)), Some(Type::Json), lifetime)?;
+            (fields, bytes) = (0, 0);
+        }
+    }
+    Ok(())
+}
+
+/// Returns small operations with the effect of one.
+fn divided(JsonOp { path, action }: JsonOp) -> Vec<JsonOp> {
+    let fits = |value: &Json| value.field_count() <= PART_MAX.0 && value.as_str().len() <= PART_MAX.1;
+    match action {
+        JsonAction::Set(value) if !fits(&value) => {
+            let parts = [(path.clone(), Json::object([]))].into_iter().chain(value.divided(path, &fits));
+            parts.map(|(path, value)| JsonOp { path, action: JsonAction::Set(value) }).collect()
+        }
+        JsonAction::Merge(patch) => {
+            let nested = |(names, part): (Vec<String>, Json)| {
+                names.into_iter().rfold(part, |part, name| Json::object([(name, part)]))
+            };
+            let patches = patch.divided(Vec::new(), &fits).into_iter().map(nested);
+            patches.map(|patch| JsonOp { path: path.clone(), action: JsonAction::Merge(patch) }).collect()
+        }
+        action => vec![JsonOp { path, action }],
+    }
+}

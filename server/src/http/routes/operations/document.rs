@@ -1,0 +1,62 @@
+//! The operations that only a JSON document takes. It takes `set`, `remove` and `increment` of a
+//! map's field too.
+
+use super::json::{JsonOperation, invalid};
+use crate::http::answer::ApiError;
+use crate::http::names::key_type;
+use meridian_api::error::Code;
+use meridian_api::name::from_text;
+use meridian_core::cell::Type;
+use meridian_core::decimal::Decimal;
+use meridian_core::json::Json;
+use meridian_core::types::document::{JsonAction, JsonOp};
+
+/// True if an operation shows that its request is for a document.
+pub(super) fn is_named_by(op: &JsonOperation<'_>) -> bool {
+    let has_fraction =
+        || op.by.and_then(|by| Decimal::parse(by.get().as_bytes())).is_some_and(|by| by.whole().is_none());
+    let names_type = || op.leaf_type.as_deref().is_some_and(|name| matches!(key_type(name), Ok(Type::Json)));
+    op.op == "merge"
+        || op.path.is_some() && (op.op == "push" || names_type() || op.leaf_type.is_none() && has_fraction())
+}
+
+/// Returns the fields that an operation takes beside its path.
+pub(super) fn fields_of(op: &JsonOperation<'_>) -> Result<&'static [&'static str], ApiError> {
+    let is_for_document =
+        op.leaf_type.as_deref().map(key_type).transpose()?.is_none_or(|named| named == Type::Json);
+    match &op.op[..] {
+        "merge" | "set" | "push" if is_for_document => Ok(&["value"]),
+        "increment" if is_for_document => Ok(&["by"]),
+        "remove" if is_for_document => Ok(&[]),
+        _ => Err(ApiError::new(
+            Code::WrongType,
+            "a json takes `merge`, `set`, `remove`, `increment` and `push`, and its fields have no `type`",
+        )),
+    }
+}
+
+/// Converts an operation whose fields are checked.
+pub(super) fn operation(op: &JsonOperation<'_>) -> Result<JsonOp, ApiError> {
+    let text =
+        || op.value.map(|value| value.get()).ok_or_else(|| invalid(&format!("`{}` requires `value`", op.op)));
+    let action = match &op.op[..] {
+        "merge" => JsonAction::Merge(value(text()?.as_bytes())?),
+        _ if op.path.is_none() => return Err(invalid(&format!("`{}` requires `path` in a json", op.op))),
+        "set" => JsonAction::Set(value(text()?.as_bytes())?),
+        "push" => JsonAction::Push(value(format!("[{}]", text()?).as_bytes())?),
+        "increment" => {
+            let by = Decimal::parse(op.by.map_or("1", |by| by.get()).as_bytes());
+            JsonAction::Increment(by.ok_or_else(|| invalid("`by` must be a number within 64 bits"))?)
+        }
+        _ => JsonAction::Remove,
+    };
+    let path = op.path.iter().flatten().map(|name| String::from_utf8(from_text(name).into()));
+    Ok(JsonOp {
+        path: path.collect::<Result<_, _>>().map_err(|_| invalid("the names in a json are text"))?,
+        action,
+    })
+}
+
+pub(super) fn value(text: &[u8]) -> Result<Json, ApiError> {
+    Json::parse(text).map_err(|error| invalid(&error.to_string()))
+}
