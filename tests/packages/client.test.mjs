@@ -125,6 +125,20 @@ test("lists and streams keep their elements in order", async () => {
   await same(bucket.addDistinct("d", ["a", "b", "a"]), 2);
 });
 
+test("stock ends at zero, and documents change by field", async () => {
+  const bucket = fresh();
+  for (const [by, left] of [[9, 9], [-8, 1]]) await same(bucket.incrementBounded("tv", by), left);
+  await assert.rejects(bucket.incrementBounded("tv", -2), { code: "insufficient", outcome: "not_applied" });
+  const document = bucket.json("d");
+  await document.set([], { a: 1, b: "é", tags: [0] });
+  await document.merge({ b: null, c: { d: true } });
+  await document.increment("a", 0.5);
+  await document.push("tags", null);
+  await document.remove(["tags", "0"]);
+  await same(document.get(), { a: 1.5, c: { d: true }, tags: [null] });
+  await same(document.get(["tags", "-1"]), null);
+});
+
 test("each type has its calls", async () => {
   const bucket = fresh();
   await same(bucket.increment("n"), 1);

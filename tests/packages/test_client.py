@@ -138,6 +138,23 @@ class Calls(Base):
         self.assertEqual([it.value["n"][0] for it in bucket.items("long", reverse=True)], [*"210"])
         self.assertEqual([bucket.add_distinct("d", ["a", "b", "a"]), bucket.get("d")], [2, 2])
 
+    def test_stock_ends_at_zero_and_documents_change_by_field(self):
+        bucket = self.bucket()
+        self.assertEqual([bucket.increment_bounded("tv", by) for by in (9, -8)], [9, 1])
+        with self.assertRaises(MeridianError) as raised:
+            bucket.increment_bounded("tv", -2)
+        self.assertEqual((raised.exception.code, bucket.get("tv")), ("insufficient", 1))
+        bucket.json_set("d", [], {"a": 1, "b": "é", "tags": [0]})
+        bucket.merge("d", {"b": None, "c": {"d": True}})
+        bucket.json_increment("d", "a", 0.5)
+        bucket.json_push("d", "tags", None)
+        bucket.json_remove("d", ["tags", "0"])
+        self.assertEqual(bucket.get("d"), {"a": 1.5, "c": {"d": True}, "tags": [None]})
+        wide = {str(part): {str(n): n for n in range(990)} for part in range(11)}
+        for name, part in wide.items():
+            bucket.json_set("wide", ["in", name], part)
+        self.assertEqual(bucket.get("wide"), {"in": wide})
+
     def test_each_type_has_its_calls(self):
         bucket = self.bucket()
         self.assertEqual([bucket.increment("n"), bucket.increment("n", 2**63 - 2)], [1, 2**63 - 1])

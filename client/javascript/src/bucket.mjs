@@ -3,6 +3,7 @@
 import { Session, checkBucket, duration } from "../../recipes/javascript/client.mjs";
 import { follow } from "../../recipes/javascript/config.mjs";
 import { withLock } from "../../recipes/javascript/lock.mjs";
+import { Document } from "./document.mjs";
 import { PAGE_MAX, Requests } from "./requests.mjs";
 import { Edit, checkOptions, checkText, fromItem, fromListing, fromScore } from "./values.mjs";
 import { integer, listedKey, memberList, toBody, toItem, toScore, toText } from "./values.mjs";
@@ -138,6 +139,25 @@ export class Bucket {
    */
   async increment(key, by = 1, options = {}) {
     return this.#requests.post(key, { op: "increment", by: integer(by) }, options, EXPIRY);
+  }
+
+  /**
+   * Adds to a counter that never goes below zero. A negative `by` can fail with `insufficient` or
+   * `rights_unreachable`. After an unknown outcome, only the same node is asked again.
+   * @param {Key} key
+   * @param {Integer} by
+   * @returns {Promise<Integer>} The new value.
+   */
+  async incrementBounded(key, by) {
+    return this.#requests.postAtOneNode(key, { op: "increment", by: integer(by) }, { type: "bounded" });
+  }
+
+  /**
+   * @param {Key} key
+   * @returns {Document} The calls on a JSON document.
+   */
+  json(key) {
+    return new Document(this.#requests, key);
   }
 
   /**
@@ -286,7 +306,7 @@ export class Bucket {
     const { front, after, before, ...expiry } = options;
     const op = (after ?? before) === undefined ? "push" : "insert";
     const place = { end: front ? "front" : undefined, after, before };
-    return this.#requests.store(key, { op, ...place, ...toItem(value) }, expiry);
+    return (await this.#requests.postAtOneNode(key, { op, ...place, ...toItem(value) }, expiry)).id;
   }
 
   /**
@@ -351,7 +371,7 @@ export class Bucket {
   async append(key, fields, options = {}) {
     const pairs = Object.entries(fields).map(([name, value]) => [name, toText(value)]);
     const op = { op: "append", fields: Object.fromEntries(pairs) };
-    return this.#requests.store(key, op, checkOptions(options, EXPIRY));
+    return (await this.#requests.postAtOneNode(key, op, checkOptions(options, EXPIRY))).id;
   }
 
   /**

@@ -8,6 +8,7 @@ export { MeridianError, Session } from "../../recipes/javascript/client.mjs";
 export { Edit } from "./values.mjs";
 export { Bucket };
 
+/** @typedef {import("./document.mjs").Document} Document */
 /** @typedef {import("./values.mjs").Entry} Entry */
 /** @typedef {import("./values.mjs").Item} Item */
 /** @typedef {import("./values.mjs").Level} Level */

@@ -68,15 +68,15 @@ export class Requests {
   }
 
   /**
-   * Adds an item or an entry. After an unknown outcome, only the same node is asked again.
+   * Sends a write that would count at each node. After an unknown outcome, it asks only the same one.
    * @param {Key} key
    * @param {object} body
    * @param {object} options
-   * @returns {Promise<string | undefined>} The id.
+   * @returns {Promise<any>}
    */
-  async store(key, body, options) {
+  async postAtOneNode(key, body, options) {
     const query = { ...options, key, resend: "same_node" };
-    return (await this.send("POST", query, Buffer.from(encode(body)))).value().id;
+    return (await this.send("POST", query, Buffer.from(encode(body)))).value();
   }
 
   /**

@@ -5,8 +5,9 @@ from contextlib import aclosing
 from typing import Any, Literal
 
 from .base import PAGE_MAX, BaseBucket
+from .documents import DocumentCalls
 from .elements import ElementCalls
-from .recipes.client import duration
+from .recipes.client import duration, encode
 from .recipes.config import follow
 from .values import (
     Edit,
@@ -26,7 +27,7 @@ from .values import (
 )
 
 
-class Calls(ElementCalls):
+class Calls(ElementCalls, DocumentCalls):
     """The calls as coroutines. Their `self` is a `BaseBucket`, so the blocking one can wrap them.
 
     `ttl` lets the key expire after so many seconds. `initial_ttl` does that only if the write
@@ -110,6 +111,16 @@ class Calls(ElementCalls):
         """Adds to a counter, and returns its new value."""
         op = {"op": "increment", "by": integer(by)}
         return int((await self._post(key, op, ttl=ttl, initial_ttl=initial_ttl)).value())
+
+    async def increment_bounded(self: BaseBucket, key: Key, by: int) -> int:
+        """Adds to a counter that never goes below zero, and returns its new value.
+
+        A negative `by` can fail with `insufficient` or `rights_unreachable`. After an unknown
+        outcome, only the same node is asked again.
+        """
+        op = encode({"op": "increment", "by": integer(by)})
+        answer = await self._send("POST", {"key64": key, "type": "bounded"}, op, resend="same_node")
+        return int(answer.value())
 
     async def reset(self: BaseBucket, key: Key, *, context: str | None = None) -> None:
         """Sets a counter to 0."""

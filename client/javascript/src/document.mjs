@@ -1,0 +1,94 @@
+// The calls on a JSON document.
+
+import { names } from "./values.mjs";
+
+/** @typedef {import("./bucket.mjs").Expiry} Expiry */
+/** @typedef {import("./values.mjs").Path} Path */
+
+/**
+ * A document that merges by field. A step of a path is the name of a member, or an index like "0"
+ * or "-1". Writes create the document, and the objects on their path.
+ */
+export class Document {
+  #requests;
+  #key;
+
+  /**
+   * @param {import("./requests.mjs").Requests} requests
+   * @param {import("./values.mjs").Key} key
+   */
+  constructor(requests, key) {
+    this.#requests = requests;
+    this.#key = key;
+  }
+
+  /**
+   * @param {Path} [path]
+   * @returns {Promise<any>} The document or one place of it, or `undefined` if there is none.
+   */
+  async get(path = []) {
+    return (await this.#requests.read(this.#key, { path, type: "json" }))?.value;
+  }
+
+  /**
+   * Applies a merge patch (RFC 7396): objects merge, `null` removes, and other values replace.
+   * @param {unknown} patch
+   * @param {Expiry} [options]
+   * @returns {Promise<void>}
+   */
+  async merge(patch, options = {}) {
+    await this.#requests.post(this.#key, { op: "merge", value: patch }, options, ["ttl", "initialTtl"]);
+  }
+
+  /**
+   * Replaces the value at a path. The empty array names the whole document.
+   * @param {Path} path
+   * @param {unknown} value
+   * @param {Expiry} [options]
+   * @returns {Promise<void>}
+   */
+  async set(path, value, options = {}) {
+    await this.#requests.post(this.#key, operation("set", path, { value }), options, ["ttl", "initialTtl"]);
+  }
+
+  /**
+   * Removes a member or an item, if it exists.
+   * @param {Path} path
+   * @param {import("./bucket.mjs").Seen} [options]
+   * @returns {Promise<void>}
+   */
+  async remove(path, options = {}) {
+    await this.#requests.post(this.#key, operation("remove", path, {}), options, ["context"]);
+  }
+
+  /**
+   * Adds to a number, or to 0. Concurrent increments add up, except inside an array.
+   * @param {Path} path
+   * @param {number | bigint} [by]
+   * @returns {Promise<void>}
+   */
+  async increment(path, by = 1) {
+    if (typeof by !== "bigint" && !Number.isFinite(by)) throw new TypeError(`invalid number ${by}`);
+    await this.#requests.post(this.#key, operation("increment", path, { by }), {}, []);
+  }
+
+  /**
+   * Appends to an array. After an unknown outcome, only the same node is asked again.
+   * @param {Path} path
+   * @param {unknown} value
+   * @returns {Promise<void>}
+   */
+  async push(path, value) {
+    await this.#requests.postAtOneNode(this.#key, operation("push", path, { value }), {});
+  }
+}
+
+/**
+ * @param {string} op
+ * @param {Path} path
+ * @param {object} rest
+ * @returns {object}
+ */
+function operation(op, path, rest) {
+  return { op, type: "json", path: names(path), ...rest };
+}
