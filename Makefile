@@ -65,7 +65,7 @@ test-full: ## runs `make test` with its longest tests at their full size
 
 # The targets of `make test-all`. They run one after the other, because most need the whole machine.
 CHECKS ?= test-full upgrade-test semver redis-test redis-clients queue-jobs openapi-test backup-test s3-test \
-	expiry-test model mutants sim chaos drill fuzz install-test packages-test kubernetes-test
+	expiry-test model mutants sim chaos drill shop fuzz install-test packages-test kubernetes-test
 .PHONY: test-all
 test-all: ## runs `make test-full` and every longer check, and says which failed
 	@failed=(); report=; \
@@ -154,6 +154,10 @@ chaos: .setup ## breaks a cluster in three regions for a minute, and checks that
 .PHONY: drill
 drill: build ## restarts every node and replaces every disk under load, in 2 minutes; nothing may be lost or fail
 	cargo run --release --quiet --package meridian-chaos -- drill --out "$(TARGET_DIRECTORY)/drill" $(ARGS)
+
+.PHONY: shop
+shop: build ## checks and measures jobs, a lock, stock and a document in three regions, in 2 minutes
+	cargo run --release --quiet --package meridian-chaos -- shop $(ARGS)
 
 fuzz: .setup ## fuzzes all decoders with RUNS inputs each, or one with TARGET=name
 	@echo "Building the fuzzer. The first build takes about 9 minutes on two cores."

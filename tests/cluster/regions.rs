@@ -1,7 +1,8 @@
-//! Replication into a region with several nodes.
+//! Replication into a region with several nodes, and the promises across regions.
 
 use meridian_chaos::measure::regions::{RegionalCluster, ValueKind};
-use meridian_harness::{NodeProcess, Scratch, wait_until};
+use meridian_chaos::measure::shop::{self, ShopArgs};
+use meridian_harness::{NodeProcess, Scratch, sized, wait_until};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
@@ -49,4 +50,11 @@ fn a_node_that_is_told_not_to_compress_sends_values_in_full() {
     let regions =
         RegionalCluster::start(scratch.path(), &[1, 1], &["--compress-between-regions=false"]).unwrap();
     assert!(copies(&regions, ValueKind::Json) > 1.0);
+}
+
+#[test]
+fn a_shop_sells_exactly_its_stock_and_loses_no_job_or_edit_through_cuts_and_restarts() {
+    let args = ShopArgs { items: sized(1_000, 10_000), seconds: sized(2, 10) };
+    let report = shop::measure(Scratch::new("shop").path(), &args).unwrap();
+    assert!(report.has_passed, "{}", report.table);
 }

@@ -11,6 +11,7 @@ use meridian_chaos::measure::fill::{CASES, FillOptions};
 use meridian_chaos::measure::lag::ROUTES;
 use meridian_chaos::measure::levels;
 use meridian_chaos::measure::regions::{self, RegionsArgs};
+use meridian_chaos::measure::shop::{self, ShopArgs};
 use meridian_chaos::report;
 use meridian_chaos::results::{Phase, Results, Summary, Verdict, duration};
 use meridian_chaos::run::{self, ChaosOptions, Histories};
@@ -62,6 +63,8 @@ enum ChaosCommand {
     Fill(FillOptions),
     /// Measure how soon strong keys work again after their leader is killed, cut off or paused.
     Failover(FailoverArgs),
+    /// Check and measure jobs, a lock, stock and a document in three regions, through faults.
+    Shop(ShopArgs),
 }
 
 #[derive(Args)]
@@ -164,6 +167,10 @@ fn main() -> ExitCode {
         }
         ChaosCommand::Fill(options) => print_fill(&options).map(|()| Verdict::Pass),
         ChaosCommand::Failover(args) => print_failover(&args),
+        ChaosCommand::Shop(args) => shop::measure(Scratch::new("shop").path(), &args).map(|report| {
+            print!("{}", report.table);
+            if report.has_passed { Verdict::Pass } else { Verdict::Fail }
+        }),
     };
     match verdict {
         Ok(Verdict::Pass) => ExitCode::SUCCESS,

@@ -4,7 +4,8 @@
 //! - [`lag`]: replication over long, lossy and narrow links;
 //! - [`regions`]: the traffic and the delay between regions of several nodes;
 //! - [`fill`]: the rates of catching up, joining and moving;
-//! - [`failover`]: strong keys after a fault of their leader.
+//! - [`failover`]: strong keys after a fault of their leader;
+//! - [`shop`]: queues, locks, stock and documents across regions.
 
 pub mod failover;
 pub mod fill;
@@ -12,3 +13,4 @@ pub mod lag;
 pub mod levels;
 pub mod regions;
 mod requests;
+pub mod shop;
