@@ -216,9 +216,9 @@ fn unknown_requests_are_refused() {
             bench.refused_with("GET", target, &[(name, "x")], "", (400, "unknown_parameter"));
         }
     }
-    bench.refused("PATCH", key, "{}", (400, "not_available"));
+    bench.refused("PATCH", key, "{}", (422, "wrong_type"));
     for (method, target, allow) in [
-        ("TRACE", key, "GET, HEAD, PUT, POST, DELETE"),
+        ("TRACE", key, "GET, HEAD, PUT, POST, PATCH, DELETE"),
         ("POST", "/metrics", "GET, HEAD"),
         ("PUT", "/healthz", "GET, HEAD"),
     ] {

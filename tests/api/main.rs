@@ -1,8 +1,10 @@
 //! The HTTP API, the command line and the Rust client, against the binary that ships.
 
 mod backup;
+mod bounded;
 mod cli;
 mod contents;
+mod documents;
 mod elements;
 mod http_buckets;
 mod http_inspect;

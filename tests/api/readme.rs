@@ -184,6 +184,16 @@ fn the_recipe_for_a_cart_prints_what_it_shows() {
 }
 
 #[test]
+fn the_recipe_for_stock_prints_what_it_shows() {
+    follow_recipe("Stock");
+}
+
+#[test]
+fn the_recipe_for_a_profile_prints_what_it_shows() {
+    follow_recipe("A profile");
+}
+
+#[test]
 fn the_recipe_for_configuration_prints_what_it_shows() {
     follow_recipe("Configuration");
 }

@@ -947,7 +947,7 @@ fn the_types_of_a_field_are_read_in_a_fixed_order() {
     let mut nodes = Lab::new(Type::PRECEDENCE.len());
     for (at, key_type) in Type::PRECEDENCE.into_iter().enumerate() {
         let (place, write) = match key_type {
-            Type::Sorted | Type::List | Type::Stream | Type::Distinct => {
+            Type::Sorted | Type::List | Type::Stream | Type::Distinct | Type::Bounded | Type::Json => {
                 unreachable!("no field is a sorted set")
             }
             Type::Map => ("home/city", put("oslo")),

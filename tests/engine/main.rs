@@ -1,9 +1,11 @@
 //! The engine, with nodes in memory.
 
+mod bounded;
 mod commands;
 mod consistency;
 mod costs;
 mod databases;
+mod documents;
 mod elements;
 mod expiry;
 mod groups;

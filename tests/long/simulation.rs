@@ -92,10 +92,9 @@ fn assert_noticed(bug: Fault, sound: &Options) {
 
 #[test]
 fn planted_bugs_are_noticed() {
-    for (_, bug) in FAULTS
-        .into_iter()
-        .filter(|(_, bug)| bug.is_for_simulator() && !bug.is_strong() && !bug.is_of_queues())
-    {
+    for (_, bug) in FAULTS.into_iter().filter(|(_, bug)| {
+        bug.is_for_simulator() && !bug.is_strong() && !bug.is_of_queues() && !bug.is_of_shop()
+    }) {
         // Few runs have the moment in which a missing copy shows.
         let hours = if bug == Fault::Engine(Bug::FilledTooEarly) { 0.03 } else { 0.01 };
         assert_noticed(bug, &Options { hours, redis: bug.is_redis(), ..Options::default() });
@@ -144,6 +143,28 @@ fn planted_bugs_of_queue_databases_are_noticed() {
     let without = vec![FullDisk, Wipe, OldImage, Clone, BitFlip, Clock, Members, Shards];
     let sound = Options { hours: 0.01, nodes_max: 3, queues: true, without, ..Options::default() };
     for (_, bug) in FAULTS.into_iter().filter(|(_, bug)| bug.is_for_simulator() && bug.is_of_queues()) {
+        assert_noticed(bug, &sound);
+    }
+}
+
+#[test]
+fn runs_with_bounded_counters_and_documents_have_no_violation() {
+    let (figures, failures) =
+        run_all(8, &Options { hours: 0.02, nodes_max: 5, shop: true, ..Options::default() });
+    println!("{figures}");
+    if let Some(failure) = failures.first() {
+        panic!("{failure}");
+    }
+    assert!(figures.sales > 500 && figures.document_edits > 500, "too few events: {figures}");
+    assert!(figures.stocks_excused * 4 < figures.stocks, "too many exceptions: {figures}");
+}
+
+#[test]
+fn planted_bugs_of_bounded_counters_and_documents_are_noticed() {
+    use FaultKind::{BitFlip, Clock, FullDisk};
+    let without = vec![FullDisk, BitFlip, Clock];
+    let sound = Options { hours: 0.03, nodes_max: 4, shop: true, without, ..Options::default() };
+    for (_, bug) in FAULTS.into_iter().filter(|(_, bug)| bug.is_of_shop()) {
         assert_noticed(bug, &sound);
     }
 }

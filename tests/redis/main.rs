@@ -2,9 +2,11 @@
 
 mod access;
 mod blocking;
+mod bounded;
 mod buckets;
 mod channels;
 mod differential;
+mod documents;
 mod faults;
 mod groups;
 mod handover;

@@ -127,6 +127,9 @@ async function browsesKeys({ page, call }) {
   await call("POST", "v1/kv/b/feed", JSON.stringify({ op: "push", value: HOSTILE, content_type: "text/plain" }));
   await call("POST", "v1/kv/b/journal", JSON.stringify({ op: "append", id: "7-1", fields: { "a:": HOSTILE } }));
   await call("POST", "v1/kv/b/visitors?type=distinct", '{"op":"add","members":["ada"]}');
+  await call("POST", "v1/kv/b/stock?type=bounded&consistency=all", '{"op":"increment","by":6}');
+  await call("PATCH", "v1/kv/b/profile", JSON.stringify({ a: { [HOSTILE]: 1 } }));
+  await call("POST", "v1/kv/b/profile", JSON.stringify({ op: "increment", path: ["a", HOSTILE], by: 0.5 }));
   const names = ["\ufffdbase64:_wA", "W".repeat(6000), ...Array.from({ length: 200 }, (_, n) => `e${n}`)];
   const scores = names.map((member, at) => ({ op: "score", member, value: -at }));
   await call("POST", "v1/kv/b/ranking", JSON.stringify({ ops: scores }));
@@ -134,7 +137,7 @@ async function browsesKeys({ page, call }) {
   await call("PUT", "v1/kv/strong.b/k?timeout=20s", HOSTILE);
   await tabTo(page, page.getByRole("link", { name: "Keys" }));
   await button(page, "Refresh the buckets").click();
-  await tabTo(page, page.getByRole("link", { name: /^b 9 keys/ }));
+  await tabTo(page, page.getByRole("link", { name: /^b 11 keys/ }));
   for (const [key, shown] of [
     [HOSTILE, HOSTILE],
     ["\\xff\\x00", "ff fe"],
@@ -143,6 +146,8 @@ async function browsesKeys({ page, call }) {
     ["top", `a/${HOSTILE}: 0.3`],
     ["feed", HOSTILE],
     ["journal", `7-1 a:=${HOSTILE}`],
+    ["stock", /6\s*Rights: n1: \d, n2: \d/],
+    ["profile", /: 1 \+ 0.5/],
     ["visitors", "1 part of a HyperLogLog"],
   ]) {
     await page.getByRole("link", { name: key }).click();

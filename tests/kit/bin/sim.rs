@@ -124,6 +124,9 @@ struct RunArgs {
     /// Add clients of a queue database.
     #[arg(long)]
     queues: bool,
+    /// Spend the run on bounded counters and JSON documents: there are few other requests.
+    #[arg(long)]
+    shop: bool,
     /// Let the nodes erase their history every 20 s.
     #[arg(long)]
     erase: bool,
@@ -131,7 +134,8 @@ struct RunArgs {
 
 impl RunArgs {
     fn options(self, trace: bool) -> Options {
-        let RunArgs { hours, without, nodes_max, bug, only_history, strong, redis, queues, erase } = self;
+        let RunArgs { hours, without, nodes_max, bug, only_history, strong, redis, queues, shop, erase } =
+            self;
         Options {
             hours,
             without,
@@ -142,6 +146,7 @@ impl RunArgs {
             strong,
             redis,
             queues,
+            shop,
             erase,
             trace,
         }

@@ -147,7 +147,9 @@ impl PathState {
             }
             Type::Multi => Value::Multi(self.multi().map(|(_, blob)| blob.clone()).collect()),
             Type::Counter => Value::Counter(self.sum()),
-            Type::Sorted | Type::List | Type::Stream | Type::Distinct => unreachable!("not in the model"),
+            Type::Sorted | Type::List | Type::Stream | Type::Distinct | Type::Bounded | Type::Json => {
+                unreachable!("not in the model")
+            }
             Type::Set => Value::Set(self.members.keys().cloned().collect()),
             Type::Flag => Value::Flag(self.is_on()),
             Type::Max => Value::Max(numbers.max().expect("a maximum has a number")),
@@ -256,7 +258,11 @@ impl PathState {
     ) -> Result<(PathChange, Written), Refusal> {
         let mut change = PathChange::default();
         let written = match write {
-            Write::Sorted(_) | Write::List(_) | Write::Stream(_) | Write::Distinct { .. } => {
+            Write::Sorted(_)
+            | Write::List(_)
+            | Write::Stream(_)
+            | Write::Distinct { .. }
+            | Write::Json(_) => {
                 unreachable!("not in the model")
             }
             Write::Put { content_type, value } => {

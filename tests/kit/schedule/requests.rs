@@ -68,7 +68,9 @@ impl<D: Disk> Schedule<D> {
                 Write::Observe((0..count).map(|_| self.rng.random_range(-9..9)).collect())
             }
             Type::Set | Type::Map => Write::Set((0..count).map(|_| self.random_set_op()).collect()),
-            Type::Sorted | Type::List | Type::Stream | Type::Distinct => unreachable!("not in the model"),
+            Type::Sorted | Type::List | Type::Stream | Type::Distinct | Type::Bounded | Type::Json => {
+                unreachable!("not in the model")
+            }
         }
     }
 

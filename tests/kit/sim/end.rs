@@ -111,6 +111,7 @@ impl Simulation {
         if self.options.only_history {
             return Ok(());
         }
+        self.check_shop()?;
         self.check_queue_database()?;
         // The checks above have written, and the next one begins with a healthy cluster.
         self.wait_until_all_agree(false)?;

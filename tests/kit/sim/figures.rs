@@ -57,6 +57,14 @@ pub struct Figures {
     pub queue_answers_in_region: u64,
     /// Answers that came from another home than the one before.
     pub queue_homes: u64,
+    /// Decrements of bounded counters.
+    pub sales: u64,
+    /// Bounded counters.
+    pub stocks: u64,
+    /// Those of them that met an exception of their promise.
+    pub stocks_excused: u64,
+    /// Edits of JSON documents.
+    pub document_edits: u64,
     /// Hashes and sets whose stored counts were compared with their rows.
     pub counted: u64,
     /// Nodes that were restarted to allow the version switch.
@@ -135,6 +143,11 @@ impl Figures {
         self.queue_answers += other.queue_answers;
         self.queue_answers_in_region += other.queue_answers_in_region;
         self.queue_homes += other.queue_homes;
+        self.sales += other.sales;
+        self.stocks += other.stocks;
+        self.stocks_excused += other.stocks_excused;
+        self.document_edits += other.document_edits;
+
         self.counted += other.counted;
         self.upgrades += other.upgrades;
         self.excused.iter_mut().zip(other.excused).for_each(|(sum, more)| *sum += more);
@@ -205,6 +218,8 @@ impl fmt::Display for Figures {
             "queue database: {} answers, {} in a region, {} homes; ",
             self.queue_answers, self.queue_answers_in_region, self.queue_homes
         )?;
+        write!(f, "shop: {} sales, {} counters, {} excused, ", self.sales, self.stocks, self.stocks_excused)?;
+        write!(f, "{} edits of documents; ", self.document_edits)?;
         write!(f, "{messages} messages, {dropped} lost; {faults} faults, {replaced} disks replaced; ")?;
         write!(f, "{full} crashes by full disks, {refused} writes refused by nearly full disks; ")?;
         write!(
@@ -245,6 +260,9 @@ impl fmt::Display for Failure {
         }
         if options.redis {
             write!(f, " --redis")?;
+        }
+        if options.shop {
+            write!(f, " --shop")?;
         }
         if options.queues {
             write!(f, " --queues")?;

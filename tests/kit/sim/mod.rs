@@ -398,7 +398,7 @@ impl Simulation {
         if self.is_ending {
             return;
         }
-        let every_us = self.plan.request_every_us;
+        let every_us = self.plan.request_every_us * if self.options.shop { 10 } else { 1 };
         let next_us = self.rng.clients.random_range(1..2 * every_us);
         self.schedule(next_us, Event::ClientRequest { client });
         if self.rng.clients.random_ratio(1, 50) {

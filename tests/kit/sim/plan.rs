@@ -126,6 +126,8 @@ pub struct Options {
     pub redis: bool,
     /// Adds clients of a queue database.
     pub queues: bool,
+    /// Spends the run on bounded counters and JSON documents.
+    pub shop: bool,
     /// Lets the nodes erase their history every 20 s, as `--erase-after` does.
     pub erase: bool,
     /// Prints all events.
@@ -144,6 +146,7 @@ impl Default for Options {
             strong: false,
             redis: false,
             queues: false,
+            shop: false,
             erase: false,
             trace: false,
         }

@@ -155,6 +155,7 @@ fn code(refusal: &Refusal) -> &'static str {
         Refusal::KeyAhead | Refusal::PopKeyed => "idempotency_key_invalid",
         Refusal::KeyExpired => "idempotency_expired",
         Refusal::KeyReused => "idempotency_mismatch",
+        other => unreachable!("the workload has no bounded counters or documents: {other}"),
     }
 }
 
@@ -163,7 +164,12 @@ fn wrote(written: &Written, asked: &Asked) -> Ret {
         Written::Done | Written::Put(_) => (None, None),
         Written::Set(change) if matches!(asked, Asked::Add(_)) => (Some(change.added), None),
         Written::Set(change) => (Some(change.removed), None),
-        Written::Sorted(_) | Written::List(_) | Written::Stream(_) | Written::Distinct(_) => {
+        Written::Sorted(_)
+        | Written::List(_)
+        | Written::Stream(_)
+        | Written::Distinct(_)
+        | Written::Bounded(_)
+        | Written::Json(_) => {
             unreachable!("histories lack this type")
         }
         Written::Map(changed) => (Some(changed), None),
@@ -179,7 +185,14 @@ fn seen(value: Option<&Value>) -> Seen {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     match value {
         None => Seen::Nothing,
-        Some(Value::Sorted(_) | Value::List(_) | Value::Stream(_) | Value::Distinct(_)) => {
+        Some(
+            Value::Sorted(_)
+            | Value::List(_)
+            | Value::Stream(_)
+            | Value::Distinct(_)
+            | Value::Bounded(_)
+            | Value::Json(_),
+        ) => {
             unreachable!("histories lack this type")
         }
         Some(Value::Register { bytes, .. }) => Seen::Values(BTreeSet::from([text(bytes)])),

@@ -85,6 +85,7 @@ impl Simulation {
         }
         self.use_redis(at, has_tick)?;
         self.use_queue_database(at, has_tick)?;
+        self.use_shop(at, has_tick)?;
         let visit = self.visit(at, has_tick)?;
         self.follow_startup(at);
         if has_tick {

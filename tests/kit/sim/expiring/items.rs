@@ -230,7 +230,12 @@ impl Items {
         let named = |bytes: &[u8]| bit(str::from_utf8(bytes).ok()?.split('.').next()?.parse().ok()?);
         let shown = match value {
             Value::Register { bytes, .. } => named(bytes)?,
-            Value::Sorted(_) | Value::List(_) | Value::Stream(_) | Value::Distinct(_) => return None,
+            Value::Sorted(_)
+            | Value::List(_)
+            | Value::Stream(_)
+            | Value::Distinct(_)
+            | Value::Bounded(_)
+            | Value::Json(_) => return None,
             Value::Multi(blobs) => blobs.iter().try_fold(0, |all, blob| Some(all | named(&blob.value)?))?,
             Value::Flag(is_on) => self.below(path) * Bits::from(*is_on),
             Value::Max(number) | Value::Min(number) => bit(number.unsigned_abs())?,

@@ -6,6 +6,8 @@ mod homes;
 mod ledger;
 mod publications;
 mod queues;
+mod stock;
+mod documents;
 
 use super::Simulation;
 use super::machine::{Machine, index_of, node_id};
@@ -41,6 +43,11 @@ pub(super) struct RedisClients {
     /// The lists and streams. Clients write the last one.
     queues: Vec<queues::QueueEdits>,
     homes: homes::QueueClients,
+    shops: stock::Shops,
+    /// The edits of each document. Clients write the last one.
+    documents: Vec<Vec<documents::DocumentEdit>>,
+    /// True once a reader of documents has known of a removed node.
+    has_removed: bool,
 }
 
 impl Simulation {
@@ -94,6 +101,7 @@ impl Simulation {
     /// Takes note that a disk is lost. Its node may have sent only the first deltas of a command.
     pub(super) fn lose_redis_writes(&mut self, at: usize) {
         self.redis.keys.iter_mut().for_each(|key| key.lose_disk(at));
+        self.lose_stock();
     }
 
     /// Checks at the end that all nodes give the same replies.

@@ -1,0 +1,54 @@
+//! Bounded counters: HTTP, the Rust client, the command line, and files.
+
+use meridian_client::{Client, Code};
+use meridian_harness::{NodeProcess, Scratch};
+use meridian_tests::bench::Bench;
+
+const TV: &str = "/v1/kv/shop/tv";
+
+#[test]
+fn what_could_take_a_counter_below_zero_is_refused_and_changes_nothing() {
+    let bench = Bench::new("bounded");
+    let (typed, sale) = (&format!("{TV}?type=bounded&timeout=20s"), r#"{"op":"increment","by":-1}"#);
+    bench.refused("POST", typed, sale, (409, "insufficient"));
+    bench.refused("GET", TV, "", (404, "key_not_found"));
+    bench.post(typed, r#"{"op":"increment","by":101}"#, "101");
+    bench.post(typed, sale, "100");
+    for (query, body, refusal) in [
+        ("", r#"{"op":"increment","by":-101}"#, (409, "insufficient")),
+        ("", r#"{"op":"increment","by":-9223372036854775808}"#, (409, "insufficient")),
+        ("", r#"{"op":"increment","by":9223372036854775807}"#, (422, "not_an_integer")),
+        ("", r#"{"op":"reset"}"#, (422, "wrong_type")),
+        ("", r#"{"op":"expire","ttl":"1h"}"#, (422, "wrong_type")),
+        ("?ttl=1h", sale, (422, "wrong_type")),
+        ("?type=counter", sale, (422, "wrong_type")),
+    ] {
+        bench.refused("POST", &format!("{TV}{query}"), body, refusal);
+    }
+    bench.reads(TV, "bounded", "100");
+    bench.post(TV, r#"{"op":"increment","by":-100}"#, "0");
+    bench.reads(TV, "bounded", "0");
+    bench.done("DELETE", TV, "");
+    bench.refused("GET", TV, "", (404, "key_not_found"));
+}
+
+#[tokio::test]
+async fn a_counter_comes_back_once_from_an_export_and_from_a_backup_and_is_still_bounded() {
+    let scratch = Scratch::new("bounded-files");
+    let [old, new] = ["old", "new"].map(|name| NodeProcess::start(&scratch.path().join(name), &[]).unwrap());
+    let prints = |node: &NodeProcess, line: &str| node.prints(&line.split(' ').collect::<Vec<_>>());
+    prints(&old, "inc shop/tv 7 --type bounded");
+    prints(&old, "inc shop/none 0 --type bounded");
+    let [file, backup] = ["shop.jsonl", "backup"].map(|name| scratch.path().join(name).display().to_string());
+    std::fs::write(&file, prints(&old, "export shop")).unwrap();
+    prints(&old, &format!("backup --to {backup}"));
+    for _ in 0..2 {
+        prints(&new, &format!("restore --from {backup} --yes"));
+        prints(&new, &format!("import copy {file}"));
+    }
+    for bucket in ["shop", "copy"].map(|name| Client::connect([new.url()]).unwrap().bucket(name)) {
+        assert_eq!(bucket.bounded("none").get().await.unwrap(), Some(0));
+        assert_eq!(bucket.bounded("tv").increment(-8).await.unwrap_err().code(), Some(Code::Insufficient));
+        assert_eq!(bucket.bounded("tv").increment(-7).await.unwrap(), 0);
+    }
+}

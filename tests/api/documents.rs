@@ -1,0 +1,181 @@
+//! JSON documents: HTTP, the Rust client, the command line, and files.
+
+use meridian_client::{Client, Code};
+use meridian_harness::{NodeProcess, Scratch};
+use meridian_tests::bench::Bench;
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use serde_json::{Value, json};
+
+const DOCUMENT: &str = "/v1/kv/app/d";
+const TYPED: &str = "/v1/kv/app/d?type=json";
+const MERGE_PATCH: (&str, &str) = ("content-type", "application/merge-patch+json");
+
+#[test]
+fn the_examples_of_rfc_7396_give_their_results() {
+    // The target, the patch and the result, from appendix A and the sections 1 and 3.
+    let examples = json!([
+        [{"a":"b"}, {"a":"c"}, {"a":"c"}],
+        [{"a":"b"}, {"b":"c"}, {"a":"b","b":"c"}],
+        [{"a":"b"}, {"a":null}, {}],
+        [{"a":"b","b":"c"}, {"a":null}, {"b":"c"}],
+        [{"a":["b"]}, {"a":"c"}, {"a":"c"}],
+        [{"a":"c"}, {"a":["b"]}, {"a":["b"]}],
+        [{"a":{"b":"c"}}, {"a":{"b":"d","c":null}}, {"a":{"b":"d"}}],
+        [{"a":[{"b":"c"}]}, {"a":[1]}, {"a":[1]}],
+        [["a","b"], ["c","d"], ["c","d"]],
+        [{"a":"b"}, ["c"], ["c"]],
+        [{"a":"foo"}, null, null],
+        [{"a":"foo"}, "bar", "bar"],
+        [{"e":null}, {"a":1}, {"e":null,"a":1}],
+        [[1,2], {"a":"b","c":null}, {"a":"b"}],
+        [{}, {"a":{"bb":{"ccc":null}}}, {"a":{"bb":{}}}],
+        [{"a":"b","c":{"d":"e","f":"g"}}, {"a":"z","c":{"f":null}}, {"a":"z","c":{"d":"e"}}],
+        [
+            {"title":"Goodbye!","author":{"givenName":"John","familyName":"Doe"},"tags":["example","sample"],"content":"This will be unchanged"},
+            {"title":"Hello!","phoneNumber":"+01-123-456-7890","author":{"familyName":null},"tags":["example"]},
+            {"title":"Hello!","author":{"givenName":"John"},"tags":["example"],"content":"This will be unchanged","phoneNumber":"+01-123-456-7890"},
+        ],
+    ]);
+    let bench = Bench::new("json-examples");
+    for [target, patch, result] in serde_json::from_value::<Vec<[Value; 3]>>(examples).unwrap() {
+        for (method, body) in [("POST", json!({"op": "merge", "value": patch})), ("PATCH", patch)] {
+            bench.put(TYPED, "application/json", target.to_string());
+            assert_eq!(bench.with(method, DOCUMENT, &[MERGE_PATCH], body.to_string()).status, 200, "{body}");
+            assert_eq!(bench.get(DOCUMENT).json(), result, "{body}");
+        }
+    }
+}
+
+const NAMES: [&str; 3] = ["a", "", "é/\0~"];
+
+fn any_value(rng: &mut ChaCha8Rng, depth: u32) -> Value {
+    match rng.random_range(0..if depth == 0 { 4 } else { 9 }) {
+        0 => Value::Null,
+        1 => rng.random_range(0..3).into(),
+        2 => "\"}".into(),
+        3 => json!([{"a": null}]),
+        _ => (0..rng.random_range(0..4))
+            .map(|_| (NAMES[rng.random_range(0..3)], any_value(rng, depth - 1)))
+            .collect(),
+    }
+}
+
+fn patched(target: &Value, patch: &Value) -> Value {
+    let Some(changes) = patch.as_object() else { return patch.clone() };
+    let kept = target.as_object().into_iter().flatten().filter(|(name, _)| !changes.contains_key(*name));
+    let changed =
+        changes.iter().filter(|(_, it)| !it.is_null()).map(|(name, it)| (name, patched(&target[name], it)));
+    kept.map(|(name, it)| (name, it.clone())).chain(changed).collect()
+}
+
+/// Changes a place that exists, and returns the operation.
+fn any_change(rng: &mut ChaCha8Rng, place: &mut Value, mut path: Vec<String>) -> Value {
+    let name = if place.is_array() { "0" } else { NAMES.choose(rng).expect("a name") };
+    let inner = if place.is_array() { place.get_mut(0) } else { place.get_mut(name) };
+    if let Some(inner) = inner.filter(|_| path.len() < 8 && rng.random_bool(0.85)) {
+        path.push(name.into());
+        if rng.random_bool(0.9) {
+            return any_change(rng, inner, path);
+        }
+        place.as_array_mut().map(|items| items.remove(0)).or_else(|| place.as_object_mut()?.remove(name));
+        return json!({"op": "remove", "path": path, "type": "json"});
+    }
+    let value = any_value(rng, 2);
+    let (op, new) = match (&*place, rng.random_range(0..4)) {
+        (Value::Number(number), 1..) => {
+            *place = (number.as_i64().expect("an integer") + 2).into();
+            return json!({"op": "increment", "path": path, "by": 2, "type": "json"});
+        }
+        (Value::Array(items), 1..) => ("push", items.iter().chain([&value]).cloned().collect()),
+        (_, 1..) if value.is_object() => ("merge", patched(place, &value)),
+        _ => ("set", value.clone()),
+    };
+    *place = new;
+    json!({"op": op, "path": path, "value": value, "type": "json"})
+}
+
+#[test]
+fn random_operations_give_what_they_give_on_a_value_in_memory() {
+    let (bench, rng, mut right) = (Bench::new("json-random"), &mut ChaCha8Rng::seed_from_u64(1), json!({}));
+    bench.put(TYPED, "application/json", "{}");
+    for _ in 0..meridian_harness::sized(600, 20_000) {
+        let before = right.clone();
+        let ops: Value =
+            (0..rng.random_range(1..5)).map(|_| any_change(rng, &mut right, Vec::new())).collect();
+        let answer = bench.with("POST", DOCUMENT, &[], json!({ "ops": ops }).to_string());
+        assert_eq!(bench.get(DOCUMENT).json(), right, "{before} {ops}: {}", answer.text());
+    }
+}
+
+#[test]
+fn numbers_keep_their_digits_and_a_bad_request_changes_nothing() {
+    let bench = Bench::new("json-input");
+    let patch =
+        "\u{feff}{ \"s\": \"x\", \"n\": 0.1,\r\n \"big\": 123456789012345678901234567890, \"l\": [1.0] }";
+    assert_eq!(bench.with("PATCH", DOCUMENT, &[], patch).status, 200);
+    bench.post(DOCUMENT, r#"{"op":"increment","path":["n"],"by":0.2}"#, r#"{"changed":1}"#);
+    let wide: Value = (0..1_001).map(|n| (n.to_string(), n)).collect();
+    let deep = (0..40).fold(json!(1), |inner, _| json!({ "a": inner }));
+    for (method, body, refusal) in [
+        ("PATCH", "", (400, "body_invalid")),
+        ("PATCH", r#"{"s":1} x"#, (400, "body_invalid")),
+        ("PATCH", &"[".repeat(100_000), (400, "body_invalid")),
+        ("PATCH", &deep.to_string(), (400, "body_invalid")),
+        ("PATCH", &wide.to_string(), (413, "too_many_operations")),
+        ("PUT", "text", (400, "body_invalid")),
+        ("POST", r#"{"op":"merge"}"#, (400, "body_invalid")),
+        ("POST", r#"{"op":"add","path":["l"],"members":["a"]}"#, (422, "wrong_type")),
+        ("POST", r#"{"op":"increment","path":["s"]}"#, (422, "wrong_type")),
+        ("POST", r#"{"op":"set","path":["l","1"],"value":1}"#, (404, "field_not_found")),
+        (
+            "POST",
+            r#"{"ops":[{"op":"remove","path":["n"]},{"op":"push","path":["s"],"value":1}]}"#,
+            (422, "wrong_type"),
+        ),
+    ] {
+        bench.refused(method, DOCUMENT, body, refusal);
+    }
+    let other_patch = [("content-type", "application/json-patch+json")];
+    bench.refused_with("PATCH", DOCUMENT, &other_patch, "[]", (415, "encoding_unsupported"));
+    bench.reads(DOCUMENT, "json", r#"{"big":123456789012345678901234567890,"l":[1.0],"n":0.3,"s":"x"}"#);
+    assert_eq!(bench.get(&format!("{DOCUMENT}?path=/l/0")).text(), "1.0");
+}
+
+#[tokio::test]
+async fn large_and_small_documents_come_back_from_the_client_an_export_and_a_backup() {
+    let scratch = Scratch::new("json-files");
+    let [old, new] = ["old", "new"].map(|name| NodeProcess::start(&scratch.path().join(name), &[]).unwrap());
+    let prints = |node: &NodeProcess, line: &str| node.prints(&line.split(' ').collect::<Vec<_>>());
+    let app = Client::connect([old.url()]).unwrap().bucket("app");
+    let part: Value =
+        (0..990).map(|n| (n.to_string(), if n == 0 { json!(null) } else { json!([n]) })).collect();
+    for number in 0..11 {
+        app.json("large").set(["in", &number.to_string()], &part).await.unwrap();
+    }
+    prints(&old, r#"merge app/small {"a":{},"n":1,"x":1} --ttl 1h"#);
+    app.json("small").increment("n", 0.5).await.unwrap();
+    app.json("small").push("tags", &"é").await.unwrap();
+    app.json("small").remove("x").await.unwrap();
+    assert_eq!(app.json("small").push("n", &1).await.unwrap_err().code(), Some(Code::WrongType));
+    app.json("null").put(&()).await.unwrap();
+
+    let [file, backup] = ["app.jsonl", "backup"].map(|name| scratch.path().join(name).display().to_string());
+    std::fs::write(&file, prints(&old, "export app")).unwrap();
+    prints(&old, &format!("backup --to {backup}"));
+    for _ in 0..2 {
+        prints(&new, &format!("restore --from {backup} --yes"));
+        prints(&new, &format!("import copy {file}"));
+    }
+    let large = json!({"in": (0..11).map(|n| (n.to_string(), part.clone())).collect::<Value>()});
+    let right =
+        [("large", large), ("small", json!({"a": {}, "n": 1.5, "tags": ["é"]})), ("null", json!(null))];
+    for (node, bucket) in [(&old, "app"), (&new, "app"), (&new, "copy")] {
+        for (key, right) in &right {
+            let read = Client::connect([node.url()]).unwrap().bucket(bucket).json(*key).get().await.unwrap();
+            assert!(read.as_ref() == Some(right), "{bucket}/{key}");
+        }
+        assert!(node.get(&format!("/v1/kv/{bucket}/small")).unwrap().header("meridian-expires-in").is_some());
+    }
+}

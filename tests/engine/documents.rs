@@ -1,0 +1,57 @@
+//! JSON documents: how concurrent writes merge, and what a write costs.
+
+use crate::commands::{counted, measure, say};
+use crate::wipes::{all_say, fill, settle};
+use meridian_harness::sized;
+use meridian_tests::lab::config;
+
+/// The document, the command of one node, the later one of another, and the result.
+const CASES: [[&str; 4]; 12] = [
+    [
+        r#"{"a":{"x":1}}"#,
+        r#"MERGE d $ {"a":{"x":2}}"#,
+        r#"MERGE d $ {"a":{"y":3}}"#,
+        r#"{"a":{"x":2,"y":3}}"#,
+    ],
+    ["{}", r#"SET d $.a {"x":1}"#, r#"SET d $.a {"y":2}"#, r#"{"a":{"x":1,"y":2}}"#],
+    [r#"{"a":1}"#, "SET d $.a 2", "SET d $.a 3", r#"{"a":3}"#],
+    [r#"{"a":1}"#, "NUMINCRBY d $.a 0.1", "NUMINCRBY d $.a 0.2", r#"{"a":1.3}"#],
+    [r#"{"a":1}"#, "NUMINCRBY d $.a 2", "SET d $.a 10", r#"{"a":12}"#],
+    [r#"{"a":1}"#, "NUMINCRBY d $.a 2", "SET d $.a true", r#"{"a":true}"#],
+    [r#"{"a":[1]}"#, "ARRAPPEND d $.a 2 3", "ARRAPPEND d $.a 4", r#"{"a":[1,2,3,4]}"#],
+    [r#"{"a":[1]}"#, "ARRAPPEND d $.a 2", "SET d $.a [9]", r#"{"a":[9,2]}"#],
+    [r#"{"a":[1,2]}"#, "SET d $.a[0] 8", "SET d $.a[1] 9", r#"{"a":[1,9]}"#],
+    [r#"{"a":{"x":1,"y":1}}"#, "SET d $.a.x 2", "DEL d $.a", r#"{"a":{"x":2}}"#],
+    [r#"{"a":{"x":1}}"#, "SET d $.a 5", "SET d $.a.x 2", r#"{"a":5}"#],
+    [r#"{"a":1,"b":1}"#, "SET d $.a 2", "DEL d", r#"{"a":2}"#],
+];
+
+#[test]
+fn concurrent_edits_merge_as_documented() {
+    for ([before, first, second, after], at) in CASES.into_iter().flat_map(|case| [(case, 0), (case, 1)]) {
+        let lab = &mut counted(2, config());
+        say(lab, 0, &format!("JSON.SET d $ {before}"));
+        lab.exchange();
+        say(lab, at, &format!("JSON.{first}"));
+        lab.now_ms += 10;
+        say(lab, 1 - at, &format!("JSON.{second}"));
+        settle(lab);
+        all_say(lab, &[("JSON.GET d", after)]);
+        say(lab, at, "JSON.SET d $.a {}");
+        settle(lab);
+        all_say(lab, &[("JSON.GET d", r#"{"a":{}}"#)]);
+    }
+}
+
+#[test]
+fn a_command_on_one_field_costs_the_same_in_a_large_document() {
+    let commands =
+        ["GET d $.f7", "SET d $.f7 2", "NUMINCRBY d $.f8 1", r#"MERGE d $ {"f9":{"a":1}}"#, "DEL d $.f3"];
+    let [few, many] = [2_000, sized(20_000, 1_000_000)].map(|size| {
+        let lab = &mut counted(1, config());
+        say(lab, 0, "JSON.SET d $ {}");
+        fill(lab, "JSON.SET d $.f# 1", 0..size);
+        commands.map(|line| measure(lab, 0, &format!("JSON.{line}")).1)
+    });
+    assert!(few == many && many.as_flattened().iter().all(|count| *count < 40), "{few:?}, {many:?}");
+}

@@ -1,0 +1,163 @@
+//! Editors of JSON documents, in runs with the option `shop`. A node shows each edit that it has,
+//! unless it also has a removal or a replacement whose author had seen the edit.
+
+use super::stock::DATABASE;
+use super::{Machine, Simulation};
+use meridian_core::decimal::Decimal;
+use meridian_core::expiry::{Lifetime, Ttl};
+use meridian_core::id::{Dot, ShardId};
+use meridian_core::json::Json;
+use meridian_core::name::{Bucket, Key};
+use meridian_core::replica::write::{Write, WriteRequest};
+use meridian_core::rows::KeyRef;
+use meridian_core::types::document::{JsonAction, JsonOp};
+use meridian_redis::reply::Reply;
+use rand::RngExt;
+
+/// Number of edits of a document. Each is a bit in a set, and its number is its value.
+const EDITS_MAX: usize = 48;
+/// The members of the object `in`, which is the only one of a document, and their empty values.
+const PLACES: [(&str, &str); 4] = [("object", "{}"), ("array", "[]"), ("sum", "0"), ("last", "null")];
+const SUM: usize = 2;
+const LAST: usize = 3;
+
+pub(super) struct DocumentEdit {
+    dot: Dot,
+    /// The place to which it has added its value.
+    adds: Option<usize>,
+    /// The edits that it has removed.
+    removes: u64,
+}
+
+impl Simulation {
+    pub(super) fn edit_document(&mut self, at: usize) -> Result<(), String> {
+        let Machine { node, .. } = &self.machines[at];
+        if !self.rng.redis.random_ratio(1, 4) || !node.is_member() || self.machines[at].is_nearly_full() {
+            return Ok(());
+        }
+        let documents = &mut self.redis.documents;
+        documents.extend(documents.last().is_none_or(|edits| edits.len() == EDITS_MAX).then(Vec::new));
+        let (number, rng) = (documents.len() - 1, &mut self.rng.redis);
+        let (place, choice, id) =
+            (rng.random_range(0..PLACES.len()), rng.random_range(0..24), documents[number].len());
+        let write = write_of(place, choice, id);
+        // The lives of this key overlap. The check of the counts compares its reads.
+        if rng.random_ratio(1, 3) {
+            let lifetime = Ttl::from_ms(rng.random_range(0..2) * 700).map_or(Lifetime::Usual, Lifetime::Ttl);
+            let lifetime = if write == Write::Delete { Lifetime::Usual } else { lifetime };
+            return self
+                .write_document(at, "brief", &WriteRequest { lifetime, ..WriteRequest::of(write) })
+                .map(drop);
+        }
+        let Some((shown, _)) = self.read_document(at, number)? else { return Ok(()) };
+        if let Some(dot) = self.write_document(at, &format!("d{number}"), &WriteRequest::of(write))? {
+            let removes = match choice {
+                0..2 => shown.iter().sum(),
+                _ if choice < 5 || place == LAST => shown[place],
+                _ => 0,
+            };
+            self.redis.documents[number].push(DocumentEdit {
+                dot,
+                adds: (choice >= 5).then_some(place),
+                removes,
+            });
+            self.figures.document_edits += 1;
+        }
+        Ok(())
+    }
+
+    /// Checks at the end that all nodes show the same, and the right documents.
+    pub(super) fn check_documents(&mut self) -> Result<(), String> {
+        for number in 0..self.redis.documents.len() {
+            let all = (0..self.plan.data_nodes())
+                .map(|at| self.read_document(at, number))
+                .collect::<Result<Vec<_>, _>>()?;
+            if all.iter().any(|one| one.is_none() || *one != all[0]) {
+                return Err(format!("the nodes show the document {number} as {all:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads and judges a document. Returns the edits that each place has, and the document.
+    fn read_document(&mut self, at: usize, number: usize) -> Result<Option<([u64; 4], Json)>, String> {
+        let document = match self.run_in_shop(at, &format!("JSON.GET d{number}"))? {
+            Reply::Bulk(text) => Json::parse(&text).map_err(|error| error.to_string())?,
+            Reply::Null => json("{}"),
+            _ => return Ok(None),
+        };
+        let (shard, ..) = self.document_key(&format!("d{number}"));
+        let edits = self.redis.documents[number].iter().enumerate();
+        let mut left = [0_u64; 4];
+        for (id, edit) in edits.filter(|(_, edit)| self.made(at, shard, edit.dot.origin) >= edit.dot.seq) {
+            left = left.map(|bits| bits & !edit.removes);
+            edit.adds.into_iter().for_each(|place| left[place] |= 1 << id);
+        }
+        // A removed node that returns late loses its increments of deleted numbers.
+        self.redis.has_removed |= !self.machines[at].map().removed.is_empty();
+        for (place, (name, _)) in PLACES.iter().enumerate() {
+            let value = document.child("in").and_then(|inner| inner.child(name)).unwrap_or(json("0"));
+            let members = value.members().map(|members| members.into_values().collect());
+            let parts = members.or(value.items()).unwrap_or(vec![value]);
+            let shown: u64 = parts.iter().map(|part| part.as_str().parse::<u64>().unwrap_or(0)).sum();
+            let may_lack = place == LAST && shown > 0 || place == SUM && self.redis.has_removed;
+            if shown & !left[place] != 0 || shown != left[place] && !may_lack {
+                return Err(format!(
+                    "n{} shows {document:?} as d{number}, where `{name}` must add up to {}",
+                    at + 1,
+                    left[place]
+                ));
+            }
+        }
+        Ok(Some((left, document)))
+    }
+
+    /// Returns the delta of a write, if it has made one.
+    fn write_document(
+        &mut self,
+        at: usize,
+        name: &str,
+        request: &WriteRequest,
+    ) -> Result<Option<Dot>, String> {
+        let (shard, bucket, key) = self.document_key(name);
+        self.trace(|_| format!("n{}: {name}: {:?}", at + 1, request.write));
+        let Machine { node, disk, clock, .. } = &mut self.machines[at];
+        let made = node.transaction(clock.now(self.now_us), disk, |transaction| {
+            let before = transaction.last_dot(shard);
+            transaction.write(KeyRef::key(shard, &bucket, &key), request).ok()?;
+            transaction.last_dot(shard).filter(|dot| Some(*dot) != before)
+        });
+        made.map_err(|error| format!("the node reports an error of a healthy disk: {error}"))
+    }
+
+    fn document_key(&self, name: &str) -> (ShardId, Bucket, Key) {
+        let (bucket, key) = (Bucket::of_database(DATABASE), Key::new(name.as_bytes()).expect("a valid key"));
+        (self.plan.config.shards.shard_of(&bucket, &key), bucket, key)
+    }
+}
+
+/// Returns an edit. The first two choices remove all places, the next three one, and the others
+/// add.
+fn write_of(place: usize, choice: u32, id: usize) -> Write {
+    let ((name, empty), value) = (PLACES[place], 1_u64 << id);
+    let patch = |value: &str| (0, JsonAction::Merge(json(&format!(r#"{{"in":{{"{name}":{value}}}}}"#))));
+    let (depth, action) = match (choice, place) {
+        (0, _) => return Write::Delete,
+        (1, _) => (1, JsonAction::Remove),
+        (2, _) | (3, LAST) => patch("null"),
+        (3, _) => (2, JsonAction::Set(json(empty))),
+        (4, _) => (2, JsonAction::Remove),
+        (_, 0) => patch(&format!(r#"{{"{id}":{value}}}"#)),
+        (_, 1) => (2, JsonAction::Push(json(&format!("[{value}]")))),
+        (_, SUM) => (2, JsonAction::Increment(Decimal::of_whole(value.into()))),
+        _ => patch(&value.to_string()),
+    };
+    Write::Json(vec![JsonOp {
+        path: ["in", name][..depth].iter().map(ToString::to_string).collect(),
+        action,
+    }])
+}
+
+fn json(text: &str) -> Json {
+    Json::parse(text.as_bytes()).expect("valid JSON")
+}
