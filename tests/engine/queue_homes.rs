@@ -259,3 +259,13 @@ fn a_candidate_with_a_full_disk_does_not_keep_the_role_from_the_others() {
         assert_eq!(homes(lab), [2], "{room:?}");
     }
 }
+
+#[test]
+fn a_slow_home_does_not_take_its_role_back_while_its_release_waits_for_the_disk() {
+    let lab = &mut with_home(3, None);
+    pass(lab, 1_000, &[]);
+    lab.step(0, Input::SlowSyncs(400));
+    let is_late = |message| matches!(message, Message::Promise(promise) if !promise.is_early());
+    pass_losing(lab, 3_600, |from, _, message| from == 0 && is_late(message));
+    assert_eq!(homes(lab), [1]);
+}

@@ -8,7 +8,7 @@
 
 use super::claim::{Claim, TENURE_MS};
 use super::holder::HolderFacts;
-use super::promiser::Promiser;
+use super::promiser::{PROMISE_MS, Promiser};
 use super::tenure::{HomeState, Tenure};
 use crate::id::{NodeId, OriginId};
 use crate::node::Output;
@@ -227,6 +227,10 @@ impl HomeElection {
         facts.tell_holders(claim.request, PromiseContent::Release { successor }, outputs);
         self.rests_until_ms =
             facts.now_ms + REST_MS * (1 + facts.membership.holders_before(facts.shard) as u64);
+        // The release waits for a sync, and a new request would overtake it.
+        if successor.is_some() && !facts.is_well {
+            self.rests_until_ms = facts.now_ms + PROMISE_MS + SUCCESSION_MS;
+        }
         self.follow(facts, successor);
     }
 
