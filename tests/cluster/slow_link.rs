@@ -63,3 +63,26 @@ fn missing(status: &Json, of: &Json) -> Option<u64> {
     let own = status["members"].as_array()?.iter().find(|member| member["state"] == "self")?;
     own["status"]["links"].as_array()?.iter().find(|link| link["to"] == *of)?["missing"].as_u64()
 }
+
+#[test]
+fn a_job_of_a_queue_database_overtakes_the_values_that_fill_a_link() {
+    let scratch = Scratch::new("slow-link-queue");
+    let cluster = Cluster::build(scratch.path()).regions(&["r1", "r2"]).redis().links(0).start().unwrap();
+    cluster.wait_healthy().unwrap();
+    let mut producer = cluster.nodes[0].redis_client();
+    producer.say("SELECT 16");
+    wait_until(|| producer.say("RPUSH jobs a") == "1", || "the queue has no home".into());
+    let narrow = Bottleneck { queue: Duration::from_millis(50), ..NARROW };
+    cluster.links().change(|_, _, link| link.bottleneck = Some(narrow));
+    // These values take 40 s.
+    let (mut rng, mut value) = (ChaCha8Rng::seed_from_u64(0), vec![0; 1_000_000]);
+    for key in 0..10 {
+        rng.fill(&mut value[..]);
+        assert_eq!(
+            cluster.nodes[0].request("PUT", &format!("/v1/kv/t/{key}"), &[], &value).unwrap().status,
+            204
+        );
+    }
+    assert_eq!(producer.say("RPUSH jobs b"), "2");
+    assert_eq!(cluster.nodes[1].get("/v1/kv/t/9").unwrap().status, 404);
+}

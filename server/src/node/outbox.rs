@@ -5,12 +5,12 @@
 //! detects the gap with the next delta or report, and pulls what it lacks.
 
 use meridian_core::coordinator::CoordinatorMessage;
-use meridian_core::id::NodeId;
+use meridian_core::id::{NodeId, ShardId};
 use meridian_core::message::{Message, PollScope, ReplicaReport};
 use meridian_core::strong::StrongMessage;
 use meridian_core::version_vector::VersionVector;
 use metrics::Counter;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
@@ -26,7 +26,7 @@ pub struct Outbox {
 }
 
 /// A class of messages that keep their order. On a full link, each lane goes before the later ones,
-/// except that rounds and polls share it.
+/// except that rounds share it with polls, and queues with fresh messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     /// Heartbeats, elections, promises and cluster maps.
@@ -35,7 +35,10 @@ pub enum Lane {
     Rounds,
     /// Regular polls, reports and pulls.
     Polls,
-    /// New deltas, publications, and the polls of requests, which ask whether deltas have arrived.
+    /// New deltas of queue databases, and the polls that ask for them.
+    Queues,
+    /// Other new deltas, publications, and the polls of requests, which ask whether deltas have
+    /// arrived.
     Fresh,
     /// Answers to pulls, repairs, and copies of the strong keys.
     Bulk,
@@ -61,7 +64,8 @@ struct Waiting {
 
 impl Lane {
     /// All lanes.
-    pub const ALL: [Lane; 5] = [Lane::Coordinator, Lane::Rounds, Lane::Polls, Lane::Fresh, Lane::Bulk];
+    pub const ALL: [Lane; 6] =
+        [Lane::Coordinator, Lane::Rounds, Lane::Polls, Lane::Queues, Lane::Fresh, Lane::Bulk];
 
     fn of(message: &Message) -> Lane {
         match message {
@@ -70,6 +74,7 @@ impl Lane {
             Message::Coordinator(_) | Message::Version(_) | Message::Strong(_) | Message::Promise(_) => {
                 Lane::Rounds
             }
+            _ if queue_shard(message).is_some() => Lane::Queues,
             Message::Fresh { .. } | Message::Relay { .. } | Message::Channel(_) | Message::Rights(_) => {
                 Lane::Fresh
             }
@@ -110,12 +115,24 @@ impl Outbox {
     /// Queues messages. Drops those to peers that are not connected or whose queue is full.
     pub fn send(&self, messages: impl IntoIterator<Item = (NodeId, Message)>) {
         let queues = lock(&self.queues);
-        for (to, message) in messages {
-            let queue = queues.get(&to).map(|queues| queues.of(Lane::of(&message)));
-            match queue.map(|queue| queue.push(message)) {
-                Some(true) | None => {}
-                Some(false) => self.dropped.increment(1),
+        let push = |to, lane, message| {
+            if queues.get(&to).is_some_and(|queues| !queues.of(lane).push(message)) {
+                self.dropped.increment(1);
             }
+        };
+        let mut of_queues = BTreeSet::new();
+        for (to, message) in messages {
+            of_queues.extend(queue_shard(&message).map(|shard| (to, shard)));
+            // A poll follows the deltas that it asks for, in each lane that has some.
+            if let Message::Poll { scope: PollScope::Shards(shards), .. } = &message
+                && let count @ 1.. = shards.iter().filter(|shard| of_queues.contains(&(to, **shard))).count()
+            {
+                push(to, Lane::Queues, message.clone());
+                if count == shards.len() {
+                    continue;
+                }
+            }
+            push(to, Lane::of(&message), message);
         }
     }
 
@@ -164,6 +181,12 @@ impl Queue {
     }
 }
 
+/// Returns the shard of new deltas, if they begin with one of a queue database.
+fn queue_shard(message: &Message) -> Option<ShardId> {
+    let (Message::Fresh { shard, deltas } | Message::Relay { shard, deltas }) = message else { return None };
+    deltas.first()?.changes.first()?.bucket.is_queue().then_some(*shard)
+}
+
 /// Returns the approximate memory of a message, in bytes.
 pub fn footprint(message: &Message) -> usize {
     let deltas = match message {
@@ -205,7 +228,6 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::id::ShardId;
 
     fn message() -> Message {
         Message::Pull { shard: ShardId(1), number: 1, bytes_max: 1, have: VersionVector::default() }

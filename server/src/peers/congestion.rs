@@ -15,7 +15,7 @@ use std::time::Instant;
 
 /// Maximum bytes of all streams that were received but not read, or sent but not acknowledged. At
 /// the limit the sender waits.
-pub(super) const CONNECTION_WINDOW: u32 = 32 << 20;
+pub(super) const CONNECTION_WINDOW: u32 = 42 << 20;
 /// Percentage of a round trip's bytes that may be lost. Beyond it the link counts as full.
 const LOST_PERCENT_MAX: u64 = 5;
 /// Bytes that any round trip may lose: about eight packets. Fewer may be chance.

@@ -24,9 +24,9 @@ const ALPN: &[u8] = b"meridian/1";
 /// Time between packets on an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// Maximum bytes of one stream that were received but not read. At the limit the peer stops
-/// sending. All three streams of data may be at the limit, and the connection's window still has
+/// sending. All four streams of data may be at the limit, and the connection's window still has
 /// room for polls and elections.
-const STREAM_WINDOW: u32 = CONNECTION_WINDOW / 16 * 5;
+const STREAM_WINDOW: u32 = (CONNECTION_WINDOW - (2 << 20)) / 4;
 /// Bytes of each buffer of the socket. When the receive buffer is full, the system drops packets.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// Maximum number of requests of a peer that are processed at the same time. At the limit the peer

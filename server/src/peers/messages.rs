@@ -85,7 +85,7 @@ pub(super) async fn write(
             if writer.frames.len() < WRITE_BYTES && !messages.is_empty() {
                 continue;
             }
-            if lane == Lane::Fresh {
+            if matches!(lane, Lane::Queues | Lane::Fresh) {
                 dropped = queue.take_has_dropped().then(Instant::now).or(dropped);
                 let shares = dropped.is_some_and(|dropped| dropped.elapsed() < SHARING);
                 writer.stream.set_priority(priority(if shares { Lane::Bulk } else { lane }))?;
@@ -101,7 +101,7 @@ fn priority(lane: Lane) -> i32 {
     match lane {
         Lane::Coordinator => 2,
         Lane::Rounds | Lane::Polls => 1,
-        Lane::Fresh => 0,
+        Lane::Queues | Lane::Fresh => 0,
         Lane::Bulk => -1,
     }
 }
