@@ -7,6 +7,7 @@
 //! An atomic batch may have a level. It waits before its reads as a read does, and after its writes
 //! as a write does.
 
+use super::batch_writes::{BatchWrites, write_reply};
 use super::error::ServiceError;
 use super::forward::frames::PeerCall;
 use super::forward::remote::call_frame;
@@ -23,12 +24,10 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use meridian_api::error::{Code, Outcome};
 use meridian_core::id::ShardId;
-use meridian_core::name::{Bucket, Key};
 use meridian_core::node::{AtomicBatch, BatchError, Operation, Reply, Request};
 use meridian_core::replica::read::ReadResult;
 use meridian_core::types::Failure;
-use std::collections::BTreeMap;
-use std::mem;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 /// Maximum bytes of the values that a batch reads. The read that exceeds it is still answered, and
@@ -253,21 +252,21 @@ impl BatchRun<'_> {
     async fn each(&mut self, operations: Vec<Request>, consistency: &Consistency) -> Vec<OperationReply> {
         let service = self.service;
         let mut replies = Vec::with_capacity(operations.len());
-        let mut writes = Vec::new();
-        let mut written = LastWrites::new();
+        let mut writes = BatchWrites::new(service, *consistency);
+        let mut written = BTreeSet::new();
         let mut state = service.node.published();
         for (position, request) in operations.into_iter().enumerate() {
             let key = (request.bucket.clone(), request.key.clone());
             match self.check(&request) {
                 Err(error) => replies.push((position, OperationReply::Failed(error))),
                 Ok(None) => {
-                    written
-                        .insert(key, rights::may_need_rights(&request).then(|| (position, request.clone())));
-                    writes.push((position, local::send(service, request)));
+                    writes.send(position, request).await;
+                    written.insert(key);
                 }
                 Ok(Some(read)) => {
-                    if written.contains_key(&key) {
-                        replies.extend(end_writes(service, consistency, &mut writes, &mut written).await);
+                    if written.contains(&key) {
+                        writes.end().await;
+                        written.clear();
                         state = service.node.published();
                     }
                     replies.push((
@@ -277,7 +276,8 @@ impl BatchRun<'_> {
                 }
             }
         }
-        replies.extend(end_writes(service, consistency, &mut writes, &mut written).await);
+        writes.end().await;
+        replies.append(&mut writes.replies);
         replies.sort_unstable_by_key(|(position, _)| *position);
         replies.into_iter().map(|(_, reply)| reply).collect()
     }
@@ -387,44 +387,5 @@ impl BatchRun<'_> {
         self.service.budget.take(&mut self.share, bytes)?;
         let lacks_field = local::lacks_field(self.service, call, &read).await?;
         Ok(OperationReply::Read(Box::new(Found { read, lacks_field })))
-    }
-}
-
-/// The written keys, each with the position and the request of its last write if that may need
-/// rights. An earlier write is not repeated, because it would overtake the last one.
-type LastWrites = BTreeMap<(Bucket, Key), Option<(usize, Request)>>;
-
-/// Waits for the replies to writes, and returns them with their positions.
-async fn end_writes(
-    service: &Service,
-    consistency: &Consistency,
-    writes: &mut Vec<(usize, impl Future<Output = Result<Reply, ServiceError>>)>,
-    written: &mut LastWrites,
-) -> impl Iterator<Item = (usize, OperationReply)> {
-    let last: BTreeMap<usize, Request> = mem::take(written).into_values().flatten().collect();
-    let (mut replies, mut repeated) = (Vec::new(), Vec::new());
-    for (position, reply) in writes.drain(..) {
-        match (reply.await, last.get(&position)) {
-            (Ok(reply), Some(request)) if rights::is_provisional(&reply) => {
-                let shard = service.shard_of(&request.bucket, &request.key);
-                let send = move || local::send(service, request.clone());
-                repeated.push(
-                    rights::repeat(service, shard, consistency, reply, send).map(move |it| (position, it)),
-                );
-            }
-            (reply, _) => replies.push((position, reply)),
-        }
-    }
-    replies.extend(join_all(repeated).await);
-    replies
-        .into_iter()
-        .map(|(position, reply)| (position, reply.map_or_else(OperationReply::Failed, write_reply)))
-}
-
-fn write_reply(reply: Reply) -> OperationReply {
-    match reply {
-        Reply::Written { written, .. } => OperationReply::Written(written),
-        Reply::Refused(refusal) => OperationReply::Failed(refusal.into()),
-        other => unreachable!("a write is not answered by {other:?}"),
     }
 }

@@ -28,6 +28,7 @@ mod sessions;
 pub(crate) mod forward;
 mod queues;
 mod keys;
+mod batch_writes;
 mod batch;
 mod list;
 mod census;

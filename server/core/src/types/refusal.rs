@@ -63,7 +63,9 @@ pub enum Refusal {
     #[error("this replica is out of service: it has a damaged row or is being repaired")]
     Quarantined,
     /// Other nodes hold the shard of the key.
-    #[error("the key has just moved to other nodes: send the request again")]
+    #[error(
+        "other nodes hold the key, and it has just moved or they cannot be reached: send the request again"
+    )]
     Moved,
     /// The write is to a queue database, and this node is not its home.
     #[error("the queue database has no home at the moment: it needs a majority of its holders")]

@@ -63,7 +63,9 @@ impl Settling {
         if membership.members().is_none() {
             return;
         }
-        let is_sound = membership.is_admitted() && membership.is_intact() && membership.role() == Role::Data;
+        // A copied disk becomes intact by reports, and a node that is alone gets none.
+        let is_intact = membership.is_intact() || membership.data_nodes().next().is_none();
+        let is_sound = membership.is_admitted() && is_intact && membership.role() == Role::Data;
         let lineage = membership.map().map(|map| map.lineage);
         for shard in shards.shards() {
             if is_sound && membership.is_voter_of(shard) && !membership.is_new_copy(shard) {
