@@ -1,9 +1,14 @@
 //! JSON documents: how concurrent writes merge, and what a write costs.
 
-use crate::commands::{counted, measure, say};
+use crate::commands::{attempt, counted, measure, say};
 use crate::wipes::{all_say, fill, settle};
+use meridian_core::decimal::Decimal;
+use meridian_core::json::Json;
+use meridian_core::types::Write;
+use meridian_core::types::document::{JsonAction, JsonOp};
 use meridian_harness::sized;
-use meridian_tests::lab::config;
+use meridian_redis::reply::Reply;
+use meridian_tests::lab::{Lab, config};
 
 /// The document, the command of one node, the later one of another, and the result.
 const CASES: [[&str; 4]; 12] = [
@@ -54,4 +59,34 @@ fn a_command_on_one_field_costs_the_same_in_a_large_document() {
         commands.map(|line| measure(lab, 0, &format!("JSON.{line}")).1)
     });
     assert!(few == many && many.as_flattened().iter().all(|count| *count < 40), "{few:?}, {many:?}");
+}
+
+#[test]
+fn increments_add_up_also_below_an_object_that_their_requests_create_or_replace() {
+    let lab = &mut Lab::new(2);
+    let object = Json::parse(br#"{"a":1}"#).unwrap();
+    for action in [JsonAction::Merge(object.clone()), JsonAction::Set(object)] {
+        for (at, by) in [(0, 5), (1, 7)] {
+            let increment =
+                JsonOp { path: vec!["n".into()], action: JsonAction::Increment(Decimal::of_whole(by)) };
+            lab.write(
+                at,
+                "d",
+                Write::Json(vec![JsonOp { path: Vec::new(), action: action.clone() }, increment]),
+            );
+        }
+        lab.exchange();
+        lab.reads("d", [r#"{"a":1,"n":12}"#; 2]);
+    }
+}
+
+#[test]
+fn a_multi_cannot_search_a_large_array_again_and_again() {
+    let lab = &mut counted(1, config());
+    say(lab, 0, &format!("JSON.SET d $ [{}1]", "0,".repeat(300_000)));
+    assert_eq!(say(lab, 0, "JSON.DEL d $[-1]; JSON.SET d $[-1] 2; JSON.GET d $[299999]"), "[2]");
+    for line in ["JSON.SET d $[5] 1", "JSON.GET d $[5]", "JSON.ARRLEN d"] {
+        let reply = attempt(lab, 0, &format!("SET k 1; {}", [line; 100].join(";"))).0;
+        assert!(matches!(reply, Reply::Error(_)), "{line}: {reply:?}");
+    }
 }

@@ -4,6 +4,7 @@ use crate::decimal::Decimal;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
+use core::ops::Range;
 use serde_json::value::RawValue;
 
 /// Maximum number of nested objects and arrays in a document. A deeper one is refused.
@@ -43,8 +44,12 @@ impl Json {
     pub fn parse(text: &[u8]) -> Result<Json, JsonError> {
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         let raw: &RawValue = serde_json::from_slice(text).map_err(|error| JsonError(error.to_string()))?;
-        let json = Json(tokens(raw.get()).filter(|token| !token.trim_ascii().is_empty()).collect());
-        if tokens(&json.0).any(|it| it.contains("\\u") && serde_json::from_str::<String>(it).is_err()) {
+        let has_spaces = raw.get().bytes().any(|byte| byte.is_ascii_whitespace());
+        let compact = || tokens(raw.get()).filter(|token| !token.trim_ascii().is_empty()).collect();
+        let json = Json(if has_spaces { compact() } else { raw.get().into() });
+        if json.0.contains("\\u")
+            && tokens(&json.0).any(|it| it.contains("\\u") && serde_json::from_str::<String>(it).is_err())
+        {
             Err(JsonError("a string has half a surrogate pair".into()))
         } else if json.nesting() > NESTING_MAX {
             Err(JsonError(alloc::format!("it is nested more than {NESTING_MAX} levels deep")))
@@ -100,18 +105,44 @@ impl Json {
         Some(members.into_iter().map(|(name, value)| (name, Json(value.get().into()))).collect())
     }
 
-    /// Returns the items of an array.
-    pub fn items(&self) -> Option<Vec<Json>> {
-        let items: Vec<&RawValue> = serde_json::from_str(self.text_of(JsonKind::Array)?).ok()?;
-        Some(items.into_iter().map(|item| Json(item.get().into())).collect())
+    /// Returns the number of items of an array.
+    pub fn item_count(&self) -> Option<usize> {
+        Some(self.item_ranges()?.count())
     }
 
-    /// Returns the member with a name, or the item with an [`index`].
+    /// Returns the member with a name, or the item with an index. A negative one counts from the
+    /// end.
     pub fn child(&self, step: &str) -> Option<Json> {
-        match self.items() {
-            Some(mut items) => index(step, items.len()).map(|at| items.swap_remove(at)),
-            None => self.members()?.remove(step),
-        }
+        self.item_range(step).map(|range| Json(self.0[range].into())).or_else(|| self.members()?.remove(step))
+    }
+
+    /// Replaces the item with an index, or removes it. Returns `None` if there is no such item.
+    pub(crate) fn with_item(&self, step: &str, new: Option<&Json>) -> Option<Json> {
+        let range = self.item_range(step)?;
+        let (before, after) = (&self.0[..range.start], &self.0[range.end..]);
+        Some(Json(match (new, after.strip_prefix(',')) {
+            (Some(new), _) => [before, &new.0, after].concat(),
+            (None, Some(rest)) => [before, rest].concat(),
+            (None, None) => [before.trim_end_matches(','), after].concat(),
+        }))
+    }
+
+    fn item_range(&self, step: &str) -> Option<Range<usize>> {
+        let number: isize = step.parse().ok()?;
+        let index = usize::try_from(number).ok().or_else(|| self.item_count()?.checked_add_signed(number))?;
+        self.item_ranges()?.nth(index)
+    }
+
+    /// Iterates over the bytes of an array's items, without allocations.
+    fn item_ranges(&self) -> Option<impl Iterator<Item = Range<usize>>> {
+        let (mut level, mut start, mut end) = (0, 1, 0);
+        let ranges = tokens(self.text_of(JsonKind::Array)?).filter_map(move |token| {
+            let ends_item = level == 1 && matches!(token, "," | "]");
+            level += i32::from(matches!(token, "{" | "[")) - i32::from(matches!(token, "}" | "]"));
+            end += token.len();
+            ends_item.then(|| core::mem::replace(&mut start, end)..end - 1)
+        });
+        Some(ranges.filter(|range| !range.is_empty()))
     }
 
     /// Returns the sum of a number and an amount; `None` if it is no [`Decimal`].
@@ -177,12 +208,6 @@ impl From<Decimal> for Json {
     fn from(number: Decimal) -> Json {
         Json(number.to_string())
     }
-}
-
-/// Returns the place in an array that a step names. A negative number counts from the end.
-pub fn index(step: &str, length: usize) -> Option<usize> {
-    let number: isize = step.parse().ok()?;
-    usize::try_from(number).ok().or_else(|| length.checked_add_signed(number)).filter(|at| *at < length)
 }
 
 fn tokens(mut text: &str) -> impl Iterator<Item = &str> {

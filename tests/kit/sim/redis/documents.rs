@@ -98,7 +98,10 @@ impl Simulation {
         for (place, (name, _)) in PLACES.iter().enumerate() {
             let value = document.child("in").and_then(|inner| inner.child(name)).unwrap_or(json("0"));
             let members = value.members().map(|members| members.into_values().collect());
-            let parts = members.or(value.items()).unwrap_or(vec![value]);
+            let items = value
+                .item_count()
+                .map(|count| (0..count).filter_map(|at| value.child(&at.to_string())).collect());
+            let parts = members.or(items).unwrap_or(vec![value]);
             let shown: u64 = parts.iter().map(|part| part.as_str().parse::<u64>().unwrap_or(0)).sum();
             let may_lack = place == LAST && shown > 0 || place == SUM && self.redis.has_removed;
             if shown & !left[place] != 0 || shown != left[place] && !may_lack {

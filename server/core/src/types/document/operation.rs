@@ -1,7 +1,7 @@
 //! The operations on a document, and their results on a value in memory.
 
 use crate::decimal::Decimal;
-use crate::json::{self, Json, JsonKind};
+use crate::json::{Json, JsonKind};
 use crate::types::Refusal;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 /// One operation on a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JsonOp {
-    /// The names of members and the [indexes](json::index) of items that lead to the place.
+    /// The names of members and the [indexes](Json::child) of items that lead to the place.
     pub path: Vec<String>,
     /// The change. All but a removal create the objects on the path that are missing.
     pub action: JsonAction,
@@ -50,12 +50,10 @@ impl JsonAction {
     pub(super) fn applied(&self, old: Option<Json>, path: &[String]) -> Result<Option<Json>, Refusal> {
         let Some((step, rest)) = path.split_first() else { return self.result(old) };
         let removes = *self == JsonAction::Remove;
-        if let Some(mut items) = old.as_ref().and_then(Json::items)
-            && let Some(at) = json::index(step, items.len())
+        if let Some(array) = old.as_ref().filter(|old| old.kind() == JsonKind::Array)
+            && let Some(item) = array.child(step)
         {
-            let new = self.applied(Some(items.remove(at)), rest)?;
-            items.splice(at..at, new);
-            return Ok(Some(Json::array(items)));
+            return Ok(array.with_item(step, self.applied(Some(item), rest)?.as_ref()));
         }
         let mut members = match old.as_ref().map_or_else(|| Some([].into()), Json::members) {
             Some(members) if !removes || members.contains_key(step) => members,

@@ -125,10 +125,7 @@ impl DocumentEdit<'_> {
 
     fn increment(&mut self, at: &Path, action: &JsonAction, amount: Decimal) -> Result<(), Failure> {
         action.check(self.document.kind_at(at)?)?;
-        let sum = action.applied(self.document.value(at)?, &[])?.expect("an increment leaves a number");
-        if self.document.is_removed(at) {
-            return self.replace(at, sum);
-        }
+        action.applied(self.document.value(at)?, &[])?;
         let total = self.document.increments.entry(at.clone()).or_default();
         *total = total.plus(amount);
         Ok(())
@@ -218,7 +215,12 @@ impl DocumentEdit<'_> {
             effects.push((at, put));
         }
         for (at, amount) in increments {
-            let added = Slots::read(target.view.at(&at))?.add(stamp, amount.0, SlotUnit::Fine)?;
+            let mut slots = Slots::read(target.view.at(&at))?;
+            if removed.range(..=&at).next_back().is_some_and(|removed| removed.leads_to(&at)) {
+                // The removal has made the effect of this reset.
+                slots.reset(context);
+            }
+            let added = slots.add(stamp, amount.0, SlotUnit::Fine)?;
             effects.extend(added.map(|effect| (at.clone(), effect)));
         }
         if effects.iter().any(|(_, effect)| effect.adds()) {

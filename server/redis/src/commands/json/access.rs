@@ -20,6 +20,9 @@ pub(super) const NO_KEY: Error =
 /// Number of fields, and of bytes, beyond which an object is written in parts.
 const PART_MAX: (usize, usize) = (OPERATIONS_MAX / 4, 1 << 20);
 
+/// Number of bytes of an array whose search counts as one row.
+pub(super) const SEARCHED_BYTES_PER_ROW: usize = 512;
+
 /// Returns a whole document.
 pub(crate) fn whole(key: &PlainKey<'_>, budget: &mut Budget) -> Result<Json, Error> {
     Ok(value(key, &JsonPath::default(), budget)?.expect("a document has a value"))
@@ -57,7 +60,9 @@ fn read<T>(
         read(&mut document)
     };
     let found = follow();
-    budget.spend(budget.rows - document.room.fields, budget.bytes - document.room.bytes)?;
+    let bytes = budget.bytes - document.room.bytes;
+    let searched = if path.indexes.contains(&true) { bytes / SEARCHED_BYTES_PER_ROW } else { 0 };
+    budget.spend(budget.rows - document.room.fields + searched, bytes)?;
     match found {
         Ok(found) => Ok(found),
         Err(Failure::Refused(PageRequired { .. })) => budget.spend(1, usize::MAX).map(|()| None),

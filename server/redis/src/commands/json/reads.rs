@@ -84,7 +84,14 @@ pub(super) fn length(
     budget: &mut Budget,
 ) -> Result<Option<Option<usize>>, Error> {
     match access::kind(key, path, path.steps.len(), budget)? {
-        Some(JsonKind::Array) => Ok(access::value(key, path, budget)?.map(|it| Some(it.items()?.len()))),
+        Some(JsonKind::Array) => {
+            let array = access::value(key, path, budget)?;
+            budget.spend(
+                array.as_ref().map_or(0, |it| it.as_str().len() / access::SEARCHED_BYTES_PER_ROW),
+                0,
+            )?;
+            Ok(array.map(|it| it.item_count()))
+        }
         other => Ok(other.map(|_| None)),
     }
 }
