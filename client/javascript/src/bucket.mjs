@@ -4,6 +4,7 @@ import { Session, checkBucket, duration } from "../../recipes/javascript/client.
 import { follow } from "../../recipes/javascript/config.mjs";
 import { withLock } from "../../recipes/javascript/lock.mjs";
 import { Document } from "./document.mjs";
+import { readItems, readRanks } from "./ranges.mjs";
 import { PAGE_MAX, Requests } from "./requests.mjs";
 import { Edit, checkOptions, checkText, fromItem, fromListing, fromScore } from "./values.mjs";
 import { integer, listedKey, memberList, toBody, toItem, toScore, toText } from "./values.mjs";
@@ -277,21 +278,7 @@ export class Bucket {
    */
   async ranks(key, options = {}) {
     checkOptions(options, ["reverse", "min", "max", "offset", "limit"]);
-    const { reverse, limit = 100, ...range } = options;
-    /** @type {Scored[]} */
-    const found = [];
-    /** @type {string | undefined} */
-    let cursor;
-    while (found.length < limit) {
-      const size = Math.min(limit - found.length, PAGE_MAX);
-      const query = { ...range, order: reverse ? "desc" : "asc", limit: size, cursor };
-      /** @type {{members: any[], next?: string} | undefined} */
-      const page = (await this.#requests.read(key, query))?.value;
-      found.push(...(page?.members ?? []).map((it) => ({ ...it, score: fromScore(it.score) })));
-      cursor = page?.next;
-      if (!cursor) break;
-    }
-    return found;
+    return readRanks(this.#requests, key, options);
   }
 
   /**
@@ -384,21 +371,7 @@ export class Bucket {
    */
   async items(key, options = {}) {
     checkOptions(options, ["reverse", "after", "offset", "limit", "wait"]);
-    const { reverse, limit = 100, ...range } = options;
-    /** @type {Item[]} */
-    const found = [];
-    /** @type {object | undefined} */
-    let query = { ...range, order: reverse ? "desc" : "asc" };
-    while (query && found.length < limit) {
-      const size = Math.min(limit - found.length, PAGE_MAX);
-      const entry = await this.#requests.read(key, { ...query, limit: size });
-      if (!entry) break;
-      const listed = entry.value.items ?? entry.value.entries;
-      if (!listed) throw new TypeError(`the key is a ${entry.type}, not a list or a stream`);
-      found.push(...listed.map(fromItem));
-      query = entry.value.next && { ...query, cursor: entry.value.next, wait: undefined };
-    }
-    return found;
+    return readItems(this.#requests, key, options);
   }
 
   /**
