@@ -163,7 +163,7 @@ fn unknown_requests_are_refused() {
         ("/v1/kv/b/k?type=nothing", (400, "invalid_parameter")),
         ("/v1/kv/b/k?type=set&type=set", (400, "invalid_parameter")),
         ("/v1/kv/b/k?consistency=some", (400, "invalid_parameter")),
-        ("/v1/kv/b/k?type=json", (400, "not_available")),
+        ("/v1/kv/b/k?type=set-rw", (400, "not_available")),
         ("/v1/kv/b/k?timeout=61s", (400, "invalid_parameter")),
         ("/v1/kv/b/k?prefix=a", (400, "unknown_parameter")),
         ("/v1/kv/b?key64=aw&values=true", (400, "unknown_parameter")),

@@ -67,7 +67,8 @@ def details_are_described(ctx, response, case):
 def is_stored(response):
     """True if the body is what a client has stored, and so may be anything."""
     kind = response.headers.get("meridian-type")
-    return kind in (["register"], ["multi"]) or (kind == ["list"] and response.content[:1] == b"[")
+    is_list = kind == ["list"] and response.content[:1] == b"["
+    return is_list or kind in (["register"], ["multi"], ["json"])
 
 
 def is_whole_map(response):

@@ -16,7 +16,7 @@ from schemathesis.core.failures import MalformedJson
 from schemathesis.openapi.checks import MalformedMediaType
 
 KEYS = ["42", "text", "multi", "counter", "set", "flag", "max", "min", "map", "bytes/1", "queue"]
-KEYS += ["no-json", "no-type", "sorted"]
+KEYS += ["no-json", "no-type", "sorted", "bounded", "json"]
 # Only a node can make a valid one of these.
 OPAQUE = {"cursor", "ticket", "since", "Last-Event-ID", "Meridian-Context", "Meridian-Session"}
 # Without these parameters the operations are refused.
@@ -55,6 +55,8 @@ def filter_failure(context, failure, case, response):
 def aim(case, bucket, key, parameter):
     """Names existing data. Keeps one optional parameter, because many exclude each other."""
     known = {"bucket": bucket, "key": key}
+    if case.method == "PATCH":
+        known["bucket"] = "documents"
     if case.method == "PUT":
         known["id"] = os.environ["LEASE"]
     case.path_parameters = {
