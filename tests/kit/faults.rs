@@ -200,21 +200,11 @@ impl Fault {
     }
 
     /// Returns true if the simulator notices the bug. The others need a write in the moment in
-    /// which a copy is given up, two coordinators that decide in the same epoch, or a lagging
-    /// replica or a restart at a fail-over. That is too rare there: tests of the engine have them.
+    /// which a copy is given up, two coordinators that decide in the same epoch, or a cut while
+    /// the queues change their level. That is too rare there: tests of the engine have them.
     pub fn is_for_simulator(self) -> bool {
-        use Bug::{FormerHolderConfirms, GrownCopyDeleted, HomeLacksWrites, PromiseAfterStart, UnitDivided};
-        !matches!(
-            self,
-            Fault::Engine(
-                GrownCopyDeleted
-                    | FormerHolderConfirms
-                    | HomeLacksWrites
-                    | PromiseAfterStart
-                    | UnitDivided
-                    | Bug::OneMajorityInChange
-            )
-        )
+        use Bug::{FormerHolderConfirms, GrownCopyDeleted, OneMajorityInChange};
+        !matches!(self, Fault::Engine(GrownCopyDeleted | FormerHolderConfirms | OneMajorityInChange))
     }
 
     /// Returns true if the schedules can notice the bug. Their disks are never full, and never fail

@@ -90,6 +90,14 @@ fn assert_noticed(bug: Fault, sound: &Options) {
     }
 }
 
+/// Returns the options for three nodes with lost messages, cuts, and these faults.
+fn storm(kinds: &[FaultKind]) -> Options {
+    let is_out =
+        |kind: &FaultKind| !kinds.contains(kind) && !matches!(kind, FaultKind::Loss | FaultKind::Partition);
+    let without = FaultKind::ALL.iter().map(|(_, kind)| *kind).filter(is_out).collect();
+    Options { hours: 0.03, nodes_max: 3, storm: true, without, ..Options::default() }
+}
+
 #[test]
 fn planted_bugs_are_noticed() {
     for (_, bug) in FAULTS.into_iter().filter(|(_, bug)| {
@@ -139,9 +147,7 @@ fn runs_with_clients_of_a_queue_database_have_no_violation() {
 
 #[test]
 fn planted_bugs_of_queue_databases_are_noticed() {
-    use FaultKind::{BitFlip, Clock, Clone, FullDisk, Members, OldImage, Shards, Wipe};
-    let without = vec![FullDisk, Wipe, OldImage, Clone, BitFlip, Clock, Members, Shards];
-    let sound = Options { hours: 0.01, nodes_max: 3, queues: true, without, ..Options::default() };
+    let sound = Options { queues: true, ..storm(&[FaultKind::Crash]) };
     for (_, bug) in FAULTS.into_iter().filter(|(_, bug)| bug.is_for_simulator() && bug.is_of_queues()) {
         assert_noticed(bug, &sound);
     }
@@ -161,11 +167,14 @@ fn runs_with_bounded_counters_and_documents_have_no_violation() {
 
 #[test]
 fn planted_bugs_of_bounded_counters_and_documents_are_noticed() {
-    use FaultKind::{BitFlip, Clock, FullDisk};
-    let without = vec![FullDisk, BitFlip, Clock];
-    let sound = Options { hours: 0.03, nodes_max: 4, shop: true, without, ..Options::default() };
+    use FaultKind::{Members, Pause, Shards, Wipe};
     for (_, bug) in FAULTS.into_iter().filter(|(_, bug)| bug.is_of_shop()) {
-        assert_noticed(bug, &sound);
+        let kind = match bug {
+            Fault::Engine(Bug::SpendsUnsettled) => Wipe,
+            Fault::Engine(Bug::FormerHolderSpends) => Members,
+            _ => Shards,
+        };
+        assert_noticed(bug, &Options { shop: true, ..storm(&[Pause, kind]) });
     }
 }
 

@@ -130,12 +130,27 @@ struct RunArgs {
     /// Let the nodes erase their history every 20 s.
     #[arg(long)]
     erase: bool,
+    /// Give every run the most nodes, long links, and frequent faults of all kinds that are not
+    /// left out.
+    #[arg(long)]
+    storm: bool,
 }
 
 impl RunArgs {
     fn options(self, trace: bool) -> Options {
-        let RunArgs { hours, without, nodes_max, bug, only_history, strong, redis, queues, shop, erase } =
-            self;
+        let RunArgs {
+            hours,
+            without,
+            nodes_max,
+            bug,
+            only_history,
+            strong,
+            redis,
+            queues,
+            shop,
+            erase,
+            storm,
+        } = self;
         Options {
             hours,
             without,
@@ -148,6 +163,7 @@ impl RunArgs {
             queues,
             shop,
             erase,
+            storm,
             trace,
         }
     }

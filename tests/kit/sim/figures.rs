@@ -267,6 +267,9 @@ impl fmt::Display for Failure {
         if options.queues {
             write!(f, " --queues")?;
         }
+        if options.storm {
+            write!(f, " --storm")?;
+        }
         if options.erase {
             write!(f, " --erase")?;
         }

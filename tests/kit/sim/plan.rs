@@ -130,6 +130,8 @@ pub struct Options {
     pub shop: bool,
     /// Lets the nodes erase their history every 20 s, as `--erase-after` does.
     pub erase: bool,
+    /// True for the most nodes, long links, and frequent faults of all kinds that are not left out.
+    pub storm: bool,
     /// Prints all events.
     pub trace: bool,
 }
@@ -148,6 +150,7 @@ impl Default for Options {
             queues: false,
             shop: false,
             erase: false,
+            storm: false,
             trace: false,
         }
     }
@@ -201,8 +204,11 @@ impl Plan {
         let nodes = one_of(rng, &[1, 2, 3, 3, 3, 4, 5, 5, 7, 9]);
         // Draw a subset of the faults. Some seeds have none, some have all.
         let share = one_of(rng, if options.strong { &[0.4, 0.7, 1.0] } else { &[0.0, 0.2, 0.4, 0.7, 1.0] });
-        let drawn: Vec<FaultKind> =
-            FaultKind::ALL.iter().map(|(_, kind)| *kind).filter(|_| rng.random_bool(share)).collect();
+        let drawn: Vec<FaultKind> = FaultKind::ALL
+            .iter()
+            .map(|(_, kind)| *kind)
+            .filter(|_| rng.random_bool(share) || options.storm)
+            .collect();
         let kinds: Vec<FaultKind> =
             drawn.into_iter().filter(|kind| !options.without.contains(kind)).collect();
         let is_tiny = rng.random();
@@ -246,6 +252,13 @@ impl Plan {
             plan.request_every_us = 2 * SECOND;
             plan.fault_interval_us = plan.fault_interval_us.min(20 * SECOND);
             plan.fault_duration_us = plan.fault_duration_us.max(2 * SECOND);
+            plan.upgrades_us.clear();
+        }
+        if options.storm {
+            (plan.nodes, plan.gateways) = (options.nodes_max, 0);
+            plan.delay_us = plan.delay_us.max(40_000);
+            plan.request_every_us = SECOND;
+            plan.fault_interval_us = plan.fault_interval_us.min(10 * SECOND);
             plan.upgrades_us.clear();
         }
         if !plan.separates_clusters() {

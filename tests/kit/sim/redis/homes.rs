@@ -188,7 +188,10 @@ impl Simulation {
         } else if !oldest.is_empty() && self.rng.redis.random_ratio(1, 4) {
             self.run_in_queue(at, [format!("XCLAIM events g c{at} 0 {ids}")])?;
         }
-        Ok(Some(RequestResult::Delivered(entry_ids(&read[0].1).remove(0), lost)))
+        // A node that has not joined yet is a cluster with its own cursor, which may win later.
+        let has_rival = self.machines.iter().any(|machine| machine.map().lineage != era.lineage);
+        Ok((lost.is_some() || !has_rival)
+            .then(|| RequestResult::Delivered(entry_ids(&read[0].1).remove(0), lost)))
     }
 
     fn push_task(&mut self, at: usize) -> Result<Option<RequestResult>, String> {
