@@ -146,6 +146,7 @@ fn the_packed_binary_runs_the_demo_and_leaves_nothing_behind() {
     let is_empty = || std::fs::read_dir(scratch.path()).expect("the directory exists").next().is_none();
     let story = demo.run().unwrap();
     assert!(story.contains("visits  1300              1300              1300"), "{story}");
+    assert!(story.contains("stock   0                 0                 0"), "{story}");
     for line in ["n1 (eu)  increment  accepted", "n1 (eu)  lock       refused", "n2 (us)  lock       granted"]
     {
         assert!(story.contains(line), "{story}");

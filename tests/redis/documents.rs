@@ -1,6 +1,6 @@
 //! The `JSON.` commands. `tests/engine/documents.rs` has the merges.
 
-use crate::setup::{expect, repeat_until, start};
+use crate::setup::{expect, numbered, repeat_until, spread, start};
 use meridian_harness::Scratch;
 
 #[test]
@@ -55,4 +55,16 @@ fn only_commands_that_replace_or_remove_any_key_change_a_document_or_a_bounded_c
             }
         }
     }
+}
+
+#[test]
+fn one_command_reads_documents_that_different_nodes_hold() {
+    let scratch = Scratch::new("redis-json-spread");
+    let cluster = spread(&scratch);
+    expect(&mut cluster.nodes[0].redis_client(), &numbered("JSON.SET d# $ [#];", 20));
+    let right = numbered(r##""#""##, 20).replace(' ', ", ");
+    expect(
+        &mut cluster.nodes[1].redis_client(),
+        &format!("JSON.MGET {} [0] -> [{right}]", numbered("d#", 20)),
+    );
 }

@@ -3,8 +3,11 @@
 use crate::setup::{expect, numbered, repeat_until, start};
 use meridian_harness::redis_server::RedisServer;
 use meridian_harness::resp::Connection;
-use meridian_harness::{Output, Program, Scratch, Signal};
+use meridian_harness::{Output, Program, Scratch, Signal, ports};
 use serde_json::{Value, json};
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::{mem, thread};
 
 /// The rights that docs/redis.md asks for. Without PEXPIRETIME, the source looks like Redis 6.
 const READER: &str = "ACL SETUSER reader on >hidden@%/ ~* &* +@read +ping +select +info +time +multi +exec \
@@ -147,4 +150,38 @@ fn copies(arguments: &str, source: &mut Connection, target: &mut Connection) {
             "DBSIZE -> 1510; XADD empty 7-1 a 1 -> -ERR…; SELECT 3; PEXPIRETIME other -> 4000000000000; SELECT 0",
         );
     }
+}
+
+/// Passes the lines of a connection on, with replacements, until it ends.
+fn rewrite(from: &TcpStream, mut to: &TcpStream, rules: &[(&str, &str)]) -> io::Result<()> {
+    let mut text = String::new();
+    for line in BufReader::new(from).lines() {
+        let line = line? + "\r\n";
+        text += &line;
+        // The length stays with its name.
+        if line != "$8\r\n" {
+            to.write_all(
+                rules.iter().fold(mem::take(&mut text), |text, (old, new)| text.replace(old, new)).as_bytes(),
+            )?;
+        }
+    }
+    to.shutdown(Shutdown::Write)
+}
+
+#[test]
+fn an_import_copies_the_documents_of_a_source_that_shows_its_strings_as_such() {
+    let scratch = Scratch::new("redis-import-json");
+    let (server, cluster) = (RedisServer::start(&scratch), start(&scratch, &[""]));
+    expect(&mut Connection::open(server.address()), r#"SET d {"a":[1,2]} EX 1000"#);
+    let listener = TcpListener::bind(ports::unused().unwrap()).unwrap();
+    let arguments =
+        format!("redis://{} --to redis://{}", listener.local_addr().unwrap(), cluster.nodes[0].redis());
+    let running = import(&arguments).start().unwrap();
+    let (near, far) = (listener.accept().unwrap().0, TcpStream::connect(server.address()).unwrap());
+    thread::scope(|scope| {
+        scope.spawn(|| rewrite(&near, &far, &[("$8\r\nJSON.GET", "$3\r\nGET")]).unwrap());
+        rewrite(&far, &near, &[("+string", "+ReJSON-RL")]).unwrap();
+    });
+    assert_eq!(check_end(running.finish(), 0, "")["imported"], 1);
+    expect(&mut cluster.nodes[0].redis_client(), r#"JSON.GET d .a -> "[1,2]"; PERSIST d -> 1"#);
 }
