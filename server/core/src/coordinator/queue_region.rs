@@ -27,9 +27,16 @@ impl ClusterMap {
         Ok((queues != self.queues).then(|| ClusterMap { epoch, queues, ..self.clone() }))
     }
 
-    /// Checks that a plan leaves enough holders in the regions that count, or are going to.
+    /// Checks that a plan leaves enough holders in the regions that count, or are going to. The
+    /// present holders may be too few: the plan may be the remedy for that.
     pub(super) fn check_queue_holders(&self) -> Result<(), ClusterError> {
-        self.check_holders(self.queues.alone()).and(self.check_holders(self.queues.majority.region()))
+        let mut moved = self.clone();
+        for holders in moved.placement.iter_mut().flat_map(|placement| &mut placement.shards) {
+            if let Some(next) = holders.next.take() {
+                holders.nodes = next.nodes;
+            }
+        }
+        moved.check_holders(self.queues.alone()).and(moved.check_holders(self.queues.majority.region()))
     }
 
     /// Lets all holders count again if a region has lost too many members.
@@ -63,5 +70,37 @@ impl ClusterMap {
             .values()
             .filter(|member| member.role == Role::Data && member.site.region == region)
             .count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::coordinator::{
+        ClusterMember, Copies, Holders, Lineage, Placement, QueueMajority, Site, VoterId,
+    };
+    use crate::id::OriginId;
+    use crate::name::ShardCount;
+
+    #[test]
+    fn a_plan_may_give_a_region_back_the_copies_that_it_lacks() {
+        let member = |number| ClusterMember {
+            voter_id: VoterId { run: OriginId(1), number },
+            is_voter: true,
+            joined: 1,
+            site: Site { region: "eu".into(), zone: "a".into() },
+            role: Role::Data,
+            is_witness: false,
+        };
+        let mut map = ClusterMap::founded(Lineage::founded(1, OriginId(1)), NodeId(1), member(1));
+        map.members.insert(NodeId(2), member(2));
+        let holders = Holders { nodes: [NodeId(1)].into(), half: 1, since: 1, next: None };
+        let copies = Copies::anywhere(2);
+        map.placement =
+            Some(Placement { earlier: copies.clone(), copies: copies.clone(), shards: [holders].into() });
+        map.queues.majority = QueueMajority::Leaving("eu".into());
+        assert_eq!(map.check_queue_holders(), Err(ClusterError::FewInRegion));
+        let plan = ClusterCommand::Place { copies, shards: ShardCount::new(1).unwrap(), if_epoch: map.epoch };
+        assert!(map.after(&plan).unwrap().is_some());
     }
 }
