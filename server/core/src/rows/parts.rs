@@ -70,6 +70,13 @@ pub(crate) fn more_parts(disk: &dyn Read, key_ref: KeyRef<'_>, known: Parts) -> 
         ..known
     };
     for (kind, prefix) in flat_prefixes(key_ref) {
+        // Most keys have none of the last kinds, and one scan shows that.
+        if kind == PathKind::Rights
+            && !known.flat[kind as usize - 1..].contains(&true)
+            && !any_from(disk, key_ref, &prefix)?
+        {
+            break;
+        }
         let is_there = &mut parts.flat[kind as usize - 1];
         *is_there = *is_there || any_row(disk, &prefix)?;
     }
@@ -108,6 +115,9 @@ pub(crate) fn has_slots(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<bool, St
 
 /// Reads the rows at which [`parts`] may look, also after some kinds were removed.
 pub(crate) fn look_at_parts(disk: &dyn Read, key_ref: KeyRef<'_>) -> Result<(), StorageError> {
+    if let Some((_, prefix)) = flat_prefixes(key_ref).find(|(kind, _)| *kind == PathKind::Rights) {
+        any_from(disk, key_ref, &prefix)?;
+    }
     let fields = keys::FIELD_KINDS.map(|kind| key_ref.fields(kind));
     [key_ref.slots(), key_ref.members()]
         .into_iter()
@@ -122,6 +132,16 @@ fn any_row(disk: &dyn Read, prefix: &[u8]) -> Result<bool, StorageError> {
     disk.scan(Space::Cell, prefix, &[], &mut |row, value| {
         any = !keys::is_slot(row) || !open_row(Space::Cell, row, value, Slot::decode)?.is_spent();
         Ok(if any { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(any)
+}
+
+/// True if a key has a row at or after a place.
+fn any_from(disk: &dyn Read, key: KeyRef<'_>, from: &[u8]) -> Result<bool, StorageError> {
+    let mut any = false;
+    disk.scan(Space::Cell, &key.all_parts(), from, &mut |_, _| {
+        any = true;
+        Ok(ControlFlow::Break(()))
     })?;
     Ok(any)
 }
