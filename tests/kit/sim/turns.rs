@@ -225,7 +225,10 @@ impl Simulation {
                 Output::Reply { id, reply } => self.answer(at, id, &reply)?,
                 Output::Send { to, message } => self.send(at, index_of(to), &message),
                 Output::Published(publication) => self.check_publication(at, &publication)?,
-                Output::Home { state, .. } => self.hear_of_home(at, state)?,
+                // A change of the level gives the shards of the other databases a home too.
+                Output::Home { shard, state } if shard == self.queue_shard() => {
+                    self.hear_of_home(at, state)?
+                }
                 Output::Waited { id, waited } if !self.options.only_history => {
                     self.check_waited(at, id, waited)?;
                 }

@@ -125,7 +125,7 @@ impl Simulation {
     pub(in super::super) fn follow_queue_database(&mut self, at: usize, output: &Output) {
         let (shard, machine) = (self.queue_shard(), &self.machines[at]);
         match output {
-            Output::Home { state, .. } => {
+            Output::Home { shard: of, state } if *of == shard => {
                 let home = (at, machine.run, state.tenure.id);
                 self.redis.homes.lineages.entry(home).or_insert(machine.map().lineage);
             }
@@ -350,7 +350,7 @@ impl Simulation {
         Era { lineage: map.lineage, losses: self.promises.losses, removed_ms: map.removed_ms }
     }
 
-    fn queue_shard(&self) -> ShardId {
+    pub(in super::super) fn queue_shard(&self) -> ShardId {
         self.plan.config.shards.shard_of_queue(&Bucket::of_database(DATABASE))
     }
 }
