@@ -216,7 +216,7 @@ impl Startup {
             filled.knew_of_lost_disk = readiness.has_lost_disk();
             let evidence = Evidence {
                 map: &map,
-                own: published.replicas.summaries().collect(),
+                own: published.replicas.summaries(),
                 peers: &answers,
                 has_joined_all,
                 has_lost_disk: was_replaced || filled.knew_of_lost_disk,
@@ -242,7 +242,7 @@ impl Startup {
         let peers = &self.service.peers;
         let answers = peers.data_nodes().into_iter().map(|peer| async move {
             if !asks_all && !peer.is_joined {
-                return (peer.id, Vectors::new());
+                return (peer.id, Vectors::default());
             }
             (peer.id, peers.vectors(peer.id, ANSWER_TIME_MAX).await.unwrap_or_default())
         });
@@ -310,10 +310,10 @@ pub async fn can_refill(service: &Service) -> bool {
         peers.extend(service.peers.vectors(peer.id, TAKEOVER_TIME_MAX).await);
     }
     let published = service.node.published();
-    published.replicas.count().shards().all(|shard| {
+    published.replicas.ranges().shards().all(|shard| {
         let low = published.replicas.low(shard).expanded();
         let has_all = |theirs: &Vectors| {
-            let theirs = theirs.get(usize::from(shard.0));
+            let theirs = theirs.get(shard);
             theirs.is_some_and(|theirs| theirs.in_service && theirs.vector.includes(&low))
         };
         peers.iter().any(has_all)
@@ -329,8 +329,7 @@ fn recover_deltas(service: &Service, damaged: &DamagedDb) -> anyhow::Result<()> 
     wait_for_room(service)?;
     let disk = SalvageDb::open(&damaged.path).context("cannot open the database, even for salvage")?;
     let disk = AnyFormat(disk);
-    let shards = service.node.published().replicas.summaries().count();
-    let shards = (0..shards).map(|shard| ShardId(shard as u16));
+    let shards = service.node.published().replicas.ranges().shards();
     let mut survey = Survey::begin(&disk);
     for shard in shards.clone() {
         anyhow::ensure!(service.state.is_serving(), "the node is stopping");
@@ -357,7 +356,7 @@ fn recover_deltas(service: &Service, damaged: &DamagedDb) -> anyhow::Result<()> 
         service.metrics.recovered.increment(salvaged.given + salvaged.waiting);
         given += salvaged.given;
         waiting += salvaged.waiting;
-        wanted.push(salvaged.vector);
+        wanted.push((shard, salvaged.vector));
     }
     wait_durable(service, &wanted)?;
     let summary = format!("{given} deltas recovered, {unreadable} rows of the log unreadable");
@@ -392,8 +391,7 @@ fn give_shard(
     mut give: impl FnMut(Delta) -> ControlFlow<()>,
 ) -> Option<Salvaged> {
     let published = service.node.published();
-    let have = published.replicas.summaries().nth(usize::from(shard.0))?;
-    survey.give(disk, shard, &have.vector, &mut give).continue_value()
+    survey.give(disk, shard, published.replicas.vector(shard), &mut give).continue_value()
 }
 
 /// Sends recovered deltas to the node in batches, and limits the bytes in flight.
@@ -439,11 +437,11 @@ impl DeltaSender<'_> {
 }
 
 /// Waits until the node's durable state includes the `wanted` version vector of each shard.
-fn wait_durable(service: &Service, wanted: &[VersionVector]) -> anyhow::Result<()> {
+fn wait_durable(service: &Service, wanted: &[(ShardId, VersionVector)]) -> anyhow::Result<()> {
     let mut began = Instant::now();
     let is_durable = || {
         let published = service.node.published();
-        published.replicas.summaries().zip(wanted).all(|(own, wanted)| own.vector.includes(wanted))
+        wanted.iter().all(|(shard, wanted)| published.replicas.vector(*shard).includes(wanted))
     };
     while !is_durable() {
         anyhow::ensure!(service.state.is_serving(), "the node is stopping");

@@ -17,6 +17,7 @@ use crate::id::{NodeId, ShardId};
 use crate::name::ShardCount;
 use crate::planted::{Bug, Planted};
 use crate::replica::Replica;
+use crate::shard_table::ShardTable;
 use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -28,7 +29,7 @@ const MEETING_MS: u64 = 1_000;
 const DOUBT_MS: u64 = 2_000;
 
 /// The state of a replica, as nodes compare it. It is equal on all nodes that agree.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ReplicaSummary {
     /// Version vector of the applied deltas.
     pub vector: VersionVector,
@@ -71,10 +72,10 @@ pub struct BootstrapConfig {
 pub struct Evidence<'a> {
     /// The node's map.
     pub map: &'a ClusterMap,
-    /// The node's replicas, in the order of the shards.
-    pub own: Vec<&'a ReplicaSummary>,
+    /// The node's replicas.
+    pub own: ShardTable<&'a ReplicaSummary>,
     /// The replicas of each connected data node; none if it was not asked, or has not answered.
-    pub peers: &'a BTreeMap<NodeId, Vec<ReplicaSummary>>,
+    pub peers: &'a BTreeMap<NodeId, ShardTable<ReplicaSummary>>,
     /// True if every address to join was connected before the peers were asked.
     pub has_joined_all: bool,
     /// True if the cluster has known this node with another disk.
@@ -178,24 +179,23 @@ impl Bootstrap {
 
     /// Decides whether the node may serve.
     pub fn step(&mut self, now_ms: u64, evidence: &Evidence<'_>) -> BootstrapStep {
-        let BootstrapConfig { shards, is_damaged, timeout_ms, .. } = self.config;
-        assert_eq!(evidence.own.len(), shards.shards().count(), "a node has a replica of every shard");
+        let BootstrapConfig { is_damaged, timeout_ms, .. } = self.config;
         let lineage = Some(evidence.map.lineage);
         if self.proofs.lineage != lineage {
             self.proofs = Proofs { lineage, ..Proofs::default() };
         }
-        if evidence.peers.values().flatten().any(|theirs| theirs.in_service) {
+        if evidence.peers.values().flat_map(ShardTable::values).any(|theirs| theirs.in_service) {
             self.helped_ms = now_ms;
         }
         let is_new = self.is_new_cluster(now_ms, evidence);
         let states: Vec<CopyState> =
-            shards.shards().map(|shard| self.judge(shard, evidence, is_new)).collect();
+            evidence.own.ids().map(|shard| self.judge(shard, evidence, is_new)).collect();
         let Some(hindrance) = self.hindrance(now_ms, &states, evidence) else { return BootstrapStep::Serve };
         let has_tried = evidence.has_joined_all || now_ms - self.began_ms >= timeout_ms;
         self.asks_all |= evidence.map.placement.is_some() || has_tried && self.helped_ms < now_ms;
         // The nodes to join may be in service, and no members.
         self.asks_all |= has_tried && hindrance.needs_consent() && now_ms - self.began_ms >= MEETING_MS;
-        let is_empty = evidence.own.iter().all(|own| own.vector.is_empty());
+        let is_empty = evidence.own.values().all(|own| own.vector.is_empty());
         if is_damaged && is_empty && now_ms - self.helped_ms >= timeout_ms {
             return BootstrapStep::GiveUp;
         }
@@ -223,14 +223,13 @@ impl Bootstrap {
         let BootstrapConfig { node, shards, .. } = self.config;
         let Proofs { copied, orphaned, accepted, .. } = &mut self.proofs;
         let Evidence { map, peers, has_lost_disk, .. } = evidence;
-        let index = usize::from(shard.0);
-        let own = evidence.own[index];
+        let own = evidence.own[shard];
         let is_held = map.holders(shard).is_none_or(|holders| holders.nodes.contains(&node));
         let holders = map.members.iter().filter(|(other, member)| {
             **other != node && member.role == Role::Data && map.serves(**other, shard, shards)
         });
         let answers: Vec<Option<&ReplicaSummary>> =
-            holders.map(|(other, _)| peers.get(other)?.get(index)).collect();
+            holders.map(|(other, _)| peers.get(other)?.get(shard)).collect();
         let answered = || answers.iter().flatten();
         if !is_held || !own.in_service {
             copied.remove(&shard);
@@ -262,9 +261,14 @@ impl Bootstrap {
 
     /// Returns the gravest hindrance, and remembers the shards that a consent would cover.
     fn hindrance(&mut self, now_ms: u64, states: &[CopyState], evidence: &Evidence<'_>) -> Option<Hindrance> {
-        let shards = self.config.shards;
         let with = |wanted: CopyState| -> BTreeSet<ShardId> {
-            shards.shards().filter(|shard| states[usize::from(shard.0)] == wanted).collect()
+            evidence
+                .own
+                .ids()
+                .zip(states)
+                .filter(|(_, state)| **state == wanted)
+                .map(|(shard, _)| shard)
+                .collect()
         };
         self.proofs.missing.clear();
         let since_ms = self.proofs.lost_since_ms.unwrap_or(now_ms);

@@ -13,7 +13,9 @@ extern crate alloc;
 // -- values ---------------------------------------------------------------------------------------
 pub mod planted;
 pub mod id;
+pub mod placement_name;
 pub mod name;
+pub mod shard_table;
 pub mod hlc;
 pub mod expiry;
 pub mod codec;

@@ -68,7 +68,7 @@ pub struct Replicas<'a> {
 impl Replicas<'_> {
     /// Returns a view of the rows of a shard without those that are hidden.
     fn live_rows(&self, shard: ShardId) -> LiveRows<'_> {
-        let range_tombstones = self.range_tombstones[usize::from(shard.0)];
+        let range_tombstones = self.range_tombstones[shard.offset()];
         LiveRows { disk: self.disk, origins: self.origins, range_tombstones }
     }
 }
@@ -154,7 +154,7 @@ pub fn page(
             return Ok(merge.position());
         }
         let key = Key::new(&bytes).map_err(|_| merge.invalid_key(shard, &bytes))?;
-        let vector = replicas.vectors[usize::from(shard.0)];
+        let vector = replicas.vectors[shard.offset()];
         let key_ref = KeyRef::key(shard, bucket, &key);
         let rows = replicas.live_rows(shard);
         let view = View::new(&rows, vector, replicas.now, key_ref).plain(replicas.is_plain);
@@ -379,12 +379,12 @@ impl<'a> Merge<'a> {
 
     /// Reads the next key of a shard, from its chunk or from the disk.
     fn advance(&mut self, shard: ShardId) -> Result<(), StorageError> {
-        let (keys, is_last) = &mut self.chunks[usize::from(shard.0)];
+        let (keys, is_last) = &mut self.chunks[shard.offset()];
         if keys.is_empty() && !*is_last {
             self.steps += 1;
-            self.chunks[usize::from(shard.0)] = self.read_chunk(shard)?;
+            self.chunks[shard.offset()] = self.read_chunk(shard)?;
         }
-        let (keys, _) = &mut self.chunks[usize::from(shard.0)];
+        let (keys, _) = &mut self.chunks[shard.offset()];
         self.fronts.extend(keys.pop_front().map(|key| (key, shard)));
         Ok(())
     }

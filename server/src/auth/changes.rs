@@ -155,9 +155,10 @@ impl Access {
     /// all members that have not confirmed that.
     async fn unconfirmed(&self) -> Vec<String> {
         let wanted = &self.node.published().replicas.system().vector.expanded();
+        let shard = self.node.published().replicas.count().system();
         let confirms = move |node| async move {
             while let Ok(replicas) = self.peers.vectors(node, CONFIRM_TIME_MAX).await {
-                if replicas.last().is_some_and(|system| system.vector.includes(wanted)) {
+                if replicas.get(shard).is_some_and(|system| system.vector.includes(wanted)) {
                     return true;
                 }
                 sleep(CONFIRM_INTERVAL).await;

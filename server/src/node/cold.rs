@@ -139,7 +139,7 @@ fn rehearse_request(state: &Published, now: ClusterTime, request: &Request) -> R
 }
 
 fn rehearse_delta(state: &Published, now: ClusterTime, shard: ShardId, delta: &Delta) -> Result<(), Failure> {
-    if !state.replicas.count().contains(shard) || state.replicas.vector(shard).covers(delta.dot) {
+    if !state.replicas.is_in_service(shard) || state.replicas.vector(shard).covers(delta.dot) {
         return Ok(());
     }
     Ok(state.with_feed(now, shard, |source| rehearsal::delta(source, delta))??)

@@ -23,11 +23,12 @@ use meridian_core::range_tombstones::{LiveRows, RangeTombstones};
 use meridian_core::replica::ReplicaStatus;
 use meridian_core::replica::read::{self, ReadRequest, ReadResult};
 use meridian_core::rows::{self, KeyRef, Origins};
+use meridian_core::shard_table::{ShardRanges, ShardTable};
 use meridian_core::types::{Failure, Refusal, View};
 use meridian_core::version_vector::VersionVector;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 pub use meridian_core::bootstrap::ReplicaSummary;
 
@@ -51,7 +52,7 @@ impl SessionToken {
 }
 
 /// The state of an own replica, as reads need it.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct ReplicaView {
     summary: ReplicaSummary,
     /// True if it is out of service only because it installs a large repair.
@@ -78,12 +79,14 @@ pub struct ReplicaTable {
     updates: u64,
     origins: Arc<Origins>,
     count: ShardCount,
+    ranges: ShardRanges,
     /// Groups of [`GROUP`] replicas, in the order of the shards.
     groups: Vec<Arc<[ReplicaView]>>,
 }
 
 /// The changes that a turn makes to a [`ReplicaTable`].
 pub struct ReplicaChanges {
+    ranges: ShardRanges,
     origins: Option<Arc<Origins>>,
     views: Vec<(ShardId, ReplicaView)>,
 }
@@ -92,6 +95,7 @@ impl ReplicaChanges {
     /// Returns the state of some replicas, and the origins if there are more than `origins`.
     pub fn of(node: &Node, changed: impl IntoIterator<Item = ShardId>, origins: usize) -> Self {
         ReplicaChanges {
+            ranges: node.ranges().clone(),
             origins: (node.origins().len() != origins).then(|| Arc::new(node.origins().clone())),
             views: changed.into_iter().map(|shard| (shard, replica_view(node, shard))).collect(),
         }
@@ -101,19 +105,23 @@ impl ReplicaChanges {
 impl ReplicaTable {
     /// Creates the table from the current state of the node.
     pub fn new(node: &Node, shards: ShardCount) -> Self {
-        let replicas: Vec<_> = shards.shards().map(|shard| replica_view(node, shard)).collect();
-        let groups = replicas.chunks(GROUP).map(Arc::from).collect();
-        ReplicaTable { updates: 0, origins: Arc::new(node.origins().clone()), count: shards, groups }
+        let ranges = node.ranges().clone();
+        let groups = grouped(ranges.shards().map(|shard| replica_view(node, shard)));
+        ReplicaTable { updates: 0, origins: Arc::new(node.origins().clone()), count: shards, ranges, groups }
     }
 
     /// Takes over the changes of the next turn.
-    pub fn update(&mut self, ReplicaChanges { origins, views }: ReplicaChanges) {
+    pub fn update(&mut self, ReplicaChanges { ranges, origins, views }: ReplicaChanges) {
         self.updates += 1;
         if let Some(origins) = origins {
             self.origins = origins;
         }
+        if ranges != self.ranges {
+            self.groups = grouped(ranges.shards().map(|shard| self.at(shard).clone()));
+            self.ranges = ranges;
+        }
         for (shard, view) in views {
-            let index = usize::from(shard.0);
+            let index = self.ranges.position(shard).expect("a replica that has changed is open");
             Arc::make_mut(&mut self.groups[index / GROUP])[index % GROUP] = view;
         }
     }
@@ -123,9 +131,14 @@ impl ReplicaTable {
         self.updates > other.updates
     }
 
-    /// Returns the states of all replicas, in the order of the shards.
-    pub fn summaries(&self) -> impl Iterator<Item = &ReplicaSummary> {
-        self.all().map(|replica| &replica.summary)
+    /// Returns the shards of which the node has replicas.
+    pub fn ranges(&self) -> &ShardRanges {
+        &self.ranges
+    }
+
+    /// Returns the states of all replicas.
+    pub fn summaries(&self) -> ShardTable<&ReplicaSummary> {
+        ShardTable::new(self.ranges.clone(), self.all().map(|replica| &replica.summary))
     }
 
     fn all(&self) -> impl Iterator<Item = &ReplicaView> {
@@ -175,8 +188,8 @@ impl ReplicaTable {
 
     /// Returns the shards whose replicas are out of service.
     pub fn out_of_service(&self) -> impl Iterator<Item = ShardId> {
-        let shards = self.count.shards().zip(self.summaries());
-        shards.filter(|(_, replica)| !replica.in_service).map(|(shard, _)| shard)
+        let shards = self.ranges.shards().zip(self.all());
+        shards.filter(|(_, replica)| !replica.summary.in_service).map(|(shard, _)| shard)
     }
 
     /// Returns the number of large removals that are not purged yet.
@@ -186,13 +199,21 @@ impl ReplicaTable {
 
     /// Returns the largest number of origins in a version vector.
     pub fn origins_max(&self) -> usize {
-        self.summaries().map(|replica| replica.vector.len()).max().unwrap_or(0)
+        self.all().map(|replica| replica.summary.vector.len()).max().unwrap_or(0)
     }
 
+    /// Returns a replica. One whose range is not open is empty and out of service.
     fn at(&self, shard: ShardId) -> &ReplicaView {
-        let index = usize::from(shard.0);
-        &self.groups[index / GROUP][index % GROUP]
+        static UNOPENED: LazyLock<ReplicaView> = LazyLock::new(ReplicaView::default);
+        match self.ranges.position(shard) {
+            Some(index) => &self.groups[index / GROUP][index % GROUP],
+            None => &UNOPENED,
+        }
     }
+}
+
+fn grouped(replicas: impl Iterator<Item = ReplicaView>) -> Vec<Arc<[ReplicaView]>> {
+    Vec::from_iter(replicas).chunks(GROUP).map(Arc::from).collect()
 }
 
 fn replica_view(node: &Node, shard: ShardId) -> ReplicaView {
@@ -256,7 +277,8 @@ impl Published {
         if self.replicas.out_of_service().any(|shard| is_listed(&shard)) {
             return Err(Refusal::Quarantined.into());
         }
-        let vectors: Vec<&VersionVector> = self.replicas.summaries().map(|replica| &replica.vector).collect();
+        let vectors: Vec<&VersionVector> =
+            self.replicas.all().map(|replica| &replica.summary.vector).collect();
         let range_tombstones: Vec<&RangeTombstones> =
             self.replicas.all().map(|replica| &replica.range_tombstones).collect();
         let origins = &self.replicas.origins;

@@ -2,9 +2,9 @@
 
 use super::frame::{self, FRAME_BYTES_MAX};
 use super::hello::{Greeting, Handshake};
+use super::inspect;
 use super::members::{MEMBERS_MAX, Member, Members};
 use super::presence::{Fitness, Presence};
-use super::{inspect, link};
 use crate::decoder::Decoder;
 use crate::identity::Cluster;
 use crate::node::channels::{Channels, LaterChannels, Topic, TopicChanges};
@@ -13,6 +13,7 @@ use meridian_api::cluster::Role;
 use meridian_core::codec::Encode as _;
 use meridian_core::id::{Dot, NodeId, OriginId};
 use meridian_core::name::{Bucket, Key};
+use meridian_core::placement_name::PlacementName;
 use meridian_core::version::{FORMAT, Version, VersionNotice};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -135,11 +136,7 @@ fn inspect_requests() -> Vec<Vec<u8>> {
 }
 
 fn vectors(bytes: &[u8]) -> bool {
-    let Some(replicas) = link::decode_vectors(bytes) else { return false };
-    let mut written = Vec::new();
-    replicas.iter().for_each(|replica| link::encode_replica(replica, &mut written));
-    assert_eq!(written, bytes);
-    true
+    super::vectors::decode(bytes).inspect(|all| assert_eq!(super::vectors::encode(all), bytes)).is_some()
 }
 
 fn some_vectors() -> Vec<Vec<u8>> {
@@ -149,9 +146,12 @@ fn some_vectors() -> Vec<Vec<u8>> {
     let mut seeds = vec![Vec::new()];
     for (root, in_service) in [(Some(5), true), (None, false), (None, true), (Some(u128::MAX), false)] {
         let vector = vector(&[(7, 3), (9, 300)][..seeds.len() % 3]);
-        link::encode_replica(&ReplicaSummary { vector, root, in_service }, &mut all);
-        seeds.push(all.clone());
+        all.push(ReplicaSummary { vector, root, in_service });
+        seeds.push(super::vectors::encode(&all.iter().cloned().collect()));
     }
+    let (mut all, name) = (super::Vectors::from_iter(all), PlacementName::new(b"eu").expect("a name"));
+    all.open(name, name.shards().map(|_| ReplicaSummary::default()));
+    seeds.push(super::vectors::encode(&all));
     seeds
 }
 

@@ -1,8 +1,9 @@
 //! The functions of [`Peers`] with which nodes agree on the homes of Redis commands.
 
 use super::call::CallStream;
-use super::link::{self, Vectors};
+use super::link;
 use super::presence::{Fitness, Presence, ReachedNode, Settlement};
+use super::vectors::Vectors;
 use super::{Peers, announce, detour};
 use meridian_core::id::NodeId;
 use std::mem;

@@ -24,14 +24,12 @@ use super::endpoint::{OWN_REQUESTS_MAX, REQUESTS_MAX};
 use super::frame::{self, FRAME_BYTES_MAX};
 use super::hello::{CloseReason, PROTOCOL_PREVIOUS};
 use super::messages::{self, SendTerms};
+use super::vectors::{self, Vectors};
 use super::{Member, PeersState, announce, detour, feed, inspect, load, status, topics, trust};
 use crate::node::outbox::{Lane, Queues};
-use crate::node::published::{ReplicaSummary, ReplicaTable};
 use anyhow::Context as _;
-use meridian_core::codec::Encode as _;
 use meridian_core::id::NodeId;
 use meridian_core::node::Input;
-use meridian_core::version_vector::VersionVector;
 use quinn::{Connection, RecvStream, SendStream};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Once};
@@ -43,14 +41,6 @@ const VECTORS: u8 = 1;
 const CALL: u8 = 5;
 /// Maximum bytes of a member list. A longer one ends the connection.
 const MEMBERS_BYTES_MAX: usize = 256 << 10;
-/// Flag before a version vector: the replica is out of service.
-const OUT_OF_SERVICE: u8 = 1;
-/// Flag before a version vector: the root of the Merkle tree follows.
-const ROOT: u8 = 2;
-
-/// The states of a node's replicas, in the order of the shards.
-pub type Vectors = Vec<ReplicaSummary>;
-
 /// Serves a connection until it ends. Reads nothing before the sender of `peer_is_up` is dropped:
 /// then the driver knows that the peer is connected.
 pub(super) async fn serve(
@@ -208,7 +198,8 @@ async fn answer_request(
             let is_behind = membership.is_removed(shared.own) || membership.is_returning();
             let is_filling = shared.is_filling.load(Ordering::Relaxed) || is_behind;
             let is_incomplete = shared.is_incomplete.load(Ordering::Relaxed);
-            let bytes = encode_vectors(&shared.node.published().replicas, is_filling, is_incomplete);
+            let bytes =
+                vectors::encode(&vectors::told(&shared.node.published().replicas, is_filling, is_incomplete));
             if frame::write(&mut send, &bytes).await.is_ok() {
                 let _cancelled = send.finish();
             }
@@ -260,77 +251,11 @@ pub(super) async fn ask_vectors(
 ) -> anyhow::Result<Vectors> {
     send.write_all(&[VECTORS]).await?;
     let bytes = frame::read(&mut receive, FRAME_BYTES_MAX).await?;
-    decode_vectors(&bytes).context("invalid version vectors")
+    vectors::decode(&bytes).context("invalid version vectors")
 }
 
 /// Begins a call on a new stream.
 pub(super) async fn open_call((mut send, receive): (SendStream, RecvStream)) -> anyhow::Result<CallStream> {
     send.write_all(&[CALL]).await?;
     Ok(tokio::io::join(receive, send))
-}
-
-/// Encodes the states of all replicas. Those of a node that lacks data are out of service for its
-/// peers. They have no roots if the node lost the data.
-fn encode_vectors(replicas: &ReplicaTable, is_filling: bool, is_incomplete: bool) -> Vec<u8> {
-    let mut out = Vec::new();
-    for replica in replicas.summaries() {
-        let in_service = replica.in_service && !is_filling && !is_incomplete;
-        let root = replica.root.filter(|_| !is_incomplete);
-        // The peer may not know the anchor.
-        let vector = replica.vector.expanded();
-        encode_replica(&ReplicaSummary { in_service, vector, root }, &mut out);
-    }
-    out
-}
-
-pub(super) fn encode_replica(replica: &ReplicaSummary, out: &mut Vec<u8>) {
-    let flags = if replica.in_service { 0 } else { OUT_OF_SERVICE };
-    out.push(flags | if replica.root.is_some() { ROOT } else { 0 });
-    out.extend(replica.root.iter().flat_map(|root| root.to_be_bytes()));
-    frame::put(out, &replica.vector.to_bytes());
-}
-
-pub(super) fn decode_vectors(mut bytes: &[u8]) -> Option<Vectors> {
-    let mut vectors = Vec::new();
-    while let Some((flags, rest)) = bytes.split_first() {
-        if flags & !(OUT_OF_SERVICE | ROOT) != 0 {
-            return None;
-        }
-        let (root, rest) = match flags & ROOT {
-            0 => (None, rest),
-            _ => rest.split_first_chunk().map(|(root, rest)| (Some(u128::from_be_bytes(*root)), rest))?,
-        };
-        let (length, rest) = rest.split_first_chunk::<4>()?;
-        let (vector, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        let vector = VersionVector::from_bytes(vector).ok()?;
-        let in_service = flags & OUT_OF_SERVICE == 0;
-        vectors.push(ReplicaSummary { vector, root, in_service });
-        bytes = rest;
-    }
-    Some(vectors)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn truncated_or_invalid_version_vectors_are_refused() {
-        let vector: VersionVector =
-            [meridian_core::id::Dot::new(meridian_core::id::OriginId(7), 3)].into_iter().collect();
-        let replicas = [(Some(5), true), (None, false), (None, true)]
-            .map(|(root, in_service)| ReplicaSummary { vector: vector.clone(), root, in_service });
-        let mut bytes = Vec::new();
-        let mut ends = vec![0];
-        for replica in &replicas {
-            encode_replica(replica, &mut bytes);
-            ends.push(bytes.len());
-        }
-        assert_eq!(decode_vectors(&bytes), Some(replicas.to_vec()));
-        for end in (0..bytes.len()).filter(|end| !ends.contains(end)) {
-            assert!(decode_vectors(&bytes[..end]).is_none(), "{end} of {} bytes", bytes.len());
-        }
-        bytes[0] = 9;
-        assert!(decode_vectors(&bytes).is_none());
-    }
 }

@@ -1,7 +1,8 @@
 //! The requests that this node sends to one peer, each on a stream of its own.
 
-use super::link::{self, Vectors};
+use super::link;
 use super::status::{self, StatusReport};
+use super::vectors::Vectors;
 use super::{Peers, hello, inspect, load};
 use crate::load::Sample;
 use meridian_core::id::NodeId;

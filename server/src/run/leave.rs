@@ -58,7 +58,7 @@ async fn handed_over(service: &Service, peer: NodeId) {
         if is_member(peer)
             && is_member(service.peers.own())
             && let Ok(replicas) = service.peers.vectors(peer, STEP_TIME_MAX).await
-            && replicas.get(usize::from(shard.0)).is_some_and(|theirs| theirs.vector.includes(&own))
+            && replicas.get(shard).is_some_and(|theirs| theirs.vector.includes(&own))
         {
             return;
         }

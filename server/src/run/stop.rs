@@ -6,8 +6,9 @@ use crate::service::Service;
 use futures_util::future::join_all;
 use meridian_core::bootstrap::ReplicaSummary;
 use meridian_core::coordinator::ClusterMap;
-use meridian_core::id::{NodeId, ShardId};
+use meridian_core::id::NodeId;
 use meridian_core::node::Input;
+use meridian_core::shard_table::ShardTable;
 use meridian_core::version_vector::VersionVector;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -80,7 +81,7 @@ async fn hand_over_office(service: &Service) {
 /// Waits until the connected data nodes have what this one has, and logs what stays only here.
 async fn hand_over_writes(service: &Service, deadline: Instant) {
     let published = service.node.published();
-    let own: Vec<VersionVector> = published.replicas.summaries().map(|own| own.vector.expanded()).collect();
+    let own = published.replicas.summaries().map(|own| own.vector.expanded());
     let mut least: Option<Undelivered> = None;
     let mut until = Instant::now() + STALL_TIME_MAX;
     while let Ok(Some(unsent)) = timeout_at(until.min(deadline), ask_peers(service, &own)).await {
@@ -112,19 +113,19 @@ fn answering(service: &Service) -> Vec<NodeId> {
 }
 
 /// Compares the version vectors of this node with those of its peers; `None` if none answers.
-async fn ask_peers(service: &Service, own: &[VersionVector]) -> Option<Undelivered> {
+async fn ask_peers(service: &Service, own: &ShardTable<VersionVector>) -> Option<Undelivered> {
     let Service { peers, node, .. } = service;
     let map = node.membership().map()?;
     let ask = |peer: NodeId| async move { Some((peer, peers.vectors(peer, STALL_TIME_MAX / 2).await.ok()?)) };
-    let answers: Vec<(NodeId, Vec<ReplicaSummary>)> =
+    let answers: Vec<(NodeId, ShardTable<ReplicaSummary>)> =
         join_all(answering(service).into_iter().map(ask)).await.into_iter().flatten().collect();
     answers.first()?;
     let region = map.members.get(&peers.own()).map_or("", |own| &own.site.region);
     let mut unsent = Undelivered::default();
-    for (at, own) in own.iter().enumerate() {
-        let holders = answers.iter().filter(|(peer, _)| node.membership().serves(*peer, ShardId(at as u16)));
+    for (shard, own) in own.iter() {
+        let holders = answers.iter().filter(|(peer, _)| node.membership().serves(*peer, shard));
         let lacks = holders.filter_map(|(peer, theirs)| {
-            let theirs = &theirs.get(at)?.vector;
+            let theirs = &theirs.get(shard)?.vector;
             Some((*peer, own.iter().map(|dot| dot.seq.saturating_sub(theirs.at(dot.origin))).sum::<u64>()))
         });
         unsent.only_here += lacks.clone().map(|(_, count)| count).min().unwrap_or(0);

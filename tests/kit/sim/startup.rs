@@ -18,6 +18,7 @@ use meridian_core::bootstrap::{
 };
 use meridian_core::id::{Dot, NodeId, ShardId};
 use meridian_core::node::Input;
+use meridian_core::shard_table::ShardTable;
 use meridian_core::version_vector::VersionVector;
 use std::collections::BTreeMap;
 use std::mem;
@@ -49,7 +50,7 @@ struct RunningBootstrap {
     bootstrap: Bootstrap,
     began_us: u64,
     /// The answers of the connected peers. They arrive with the next tick.
-    answers: BTreeMap<NodeId, Vec<ReplicaSummary>>,
+    answers: BTreeMap<NodeId, ShardTable<ReplicaSummary>>,
 }
 
 impl Simulation {
@@ -89,7 +90,7 @@ impl Simulation {
 
     /// Begins the bootstrap of a machine that starts, if it needs one.
     fn start_bootstrap(&mut self, at: usize) {
-        let is_empty = self.summaries(at).iter().all(|own| own.vector.is_empty());
+        let is_empty = self.summaries(at).values().all(|own| own.vector.is_empty());
         let has_join = self.has_join(at);
         let machine = &mut self.machines[at];
         machine.damage.is_joining &= has_join || !is_empty;
@@ -138,7 +139,7 @@ impl Simulation {
         let machine = &self.machines[at];
         let evidence = Evidence {
             map: machine.map(),
-            own: own.iter().collect(),
+            own: own.map(|own| own),
             peers: &running.answers,
             has_joined_all: running.answers.len() + 1 == self.plan.data_nodes(),
             has_lost_disk: machine.damage.is_replaced,
@@ -162,30 +163,30 @@ impl Simulation {
         Ok(())
     }
 
-    fn summaries(&self, at: usize) -> Vec<ReplicaSummary> {
-        let replicas =
-            self.plan.config.shards.shards().filter_map(|shard| self.machines[at].node.replica(shard));
-        replicas.map(ReplicaSummary::of).collect()
+    fn summaries(&self, at: usize) -> ShardTable<ReplicaSummary> {
+        let node = &self.machines[at].node;
+        let replicas = node.ranges().shards().filter_map(|shard| node.replica(shard));
+        ShardTable::new(node.ranges().clone(), replicas.map(ReplicaSummary::of))
     }
 
     /// Returns the answer of a node to a peer in bootstrap; none while it is paused.
-    fn told(&self, at: usize) -> Vec<ReplicaSummary> {
+    fn told(&self, at: usize) -> ShardTable<ReplicaSummary> {
         let machine = &self.machines[at];
         if machine.paused_until_us > self.now_us {
-            return Vec::new();
+            return ShardTable::default();
         }
         let serves =
             self.startups[at].running.is_none() && machine.node.is_member() && !machine.node.is_returning();
-        let told = |own: ReplicaSummary| ReplicaSummary {
+        let told = |own: &ReplicaSummary| ReplicaSummary {
             vector: own.vector.expanded(),
             in_service: own.in_service && serves,
-            ..own
+            ..*own
         };
-        self.summaries(at).into_iter().map(told).collect()
+        self.summaries(at).map(told)
     }
 
     /// Forgets the owed writes that a node cannot know of after these answers.
-    fn excuse_unknown(&mut self, at: usize, answers: &BTreeMap<NodeId, Vec<ReplicaSummary>>) {
+    fn excuse_unknown(&mut self, at: usize, answers: &BTreeMap<NodeId, ShardTable<ReplicaSummary>>) {
         let machine = &self.machines[at];
         let map = machine.map();
         let owed = &mut self.startups[at].owed;
@@ -196,7 +197,7 @@ impl Simulation {
         }
         for (shard, owed) in owed {
             for (peer, theirs) in answered() {
-                let theirs = &theirs[usize::from(shard.0)];
+                let Some(theirs) = theirs.get(*shard) else { continue };
                 if theirs.in_service && map.serves(*peer, *shard, self.plan.config.shards) {
                     owed.meet(&theirs.vector);
                 }
@@ -205,7 +206,7 @@ impl Simulation {
     }
 
     /// Ends a bootstrap, and checks what the first reads show.
-    fn begin_to_serve(&mut self, at: usize, shown: &[ReplicaSummary]) -> Result<(), String> {
+    fn begin_to_serve(&mut self, at: usize, shown: &ShardTable<ReplicaSummary>) -> Result<(), String> {
         self.trace(|_| format!("n{} ends its bootstrap", at + 1));
         self.enqueue(at, Input::Joined);
         let machine = &mut self.machines[at];
@@ -216,7 +217,7 @@ impl Simulation {
                 continue;
             }
             self.figures.first_reads += 1;
-            let shown = &shown[usize::from(shard.0)].vector;
+            let shown = &shown[shard].vector;
             if let Some(dot) = owed.iter().find(|dot| shown.at(dot.origin) < dot.seq) {
                 return Err(format!(
                     "n{} begins to serve {shard:?} without {dot:?}, which was acknowledged",

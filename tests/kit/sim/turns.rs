@@ -227,7 +227,7 @@ impl Simulation {
                 Output::Published(publication) => self.check_publication(at, &publication)?,
                 // A change of the level gives the shards of the other databases a home too.
                 Output::Home { shard, state } if shard == self.queue_shard() => {
-                    self.hear_of_home(at, state)?
+                    self.hear_of_home(at, state)?;
                 }
                 Output::Waited { id, waited } if !self.options.only_history => {
                     self.check_waited(at, id, waited)?;

@@ -38,6 +38,7 @@ use crate::planted::PLANTED_BUGS;
 use crate::replica::{Draft, Replica, ReplicaConfig};
 use crate::room::BusyWorkers;
 use crate::rows::{self, KeyRef, Origins};
+use crate::shard_table::ShardRanges;
 use crate::storage::{Batch, Disk, Overlay, Read, StorageError};
 use crate::strong::Strong;
 use crate::types::{Failure, View};
@@ -149,7 +150,8 @@ impl Node {
         if origins.contains(origin) {
             return Err(OpenError::OriginUsed(origin));
         }
-        let loaded = stored::load(disk, config.shards, &mut batch)?;
+        let ranges = ShardRanges::new(config.shards, []);
+        let loaded = stored::load(disk, &ranges, &mut batch)?;
         batch.keep();
         let applied = loaded.iter().map(|found| found.vector.deltas()).fold(0, u64::wrapping_add);
         let applied_written = rows::get_applied(disk)?;
@@ -160,7 +162,7 @@ impl Node {
         let (coordinator, strong) = stored::open_cluster(&config, disk, origin)?.unzip();
         let common = ReplicaConfig { seed, removal_rows_max, origins_listed, planted };
         let open = |(shard, found)| Shard::new(Replica::open(shard, origin, common, found));
-        let shards = Shards(config.shards.shards().zip(loaded).map(open).collect());
+        let shards = Shards::new(ranges.clone(), ranges.shards().zip(loaded).map(open));
         let membership = Membership::new(&config, coordinator, rows::get_strangers(disk)?);
         let key_window = KeyWindow::new(config.key_window_ms, rows::get_floor(disk)?);
         let mut node = Node {
@@ -202,7 +204,7 @@ impl Node {
             fresh: FreshDeltas::default(),
         };
         let [staged, retained] = rows::staged_shards(disk)?;
-        for shard in node.config.shards.shards() {
+        for shard in node.shards.ids() {
             node.shards[shard].has_staged = staged.contains(&shard);
             node.shards[shard].has_retained = retained.contains(&shard);
             node.update_jobs(shard);
@@ -324,7 +326,7 @@ impl Node {
             }
             Message::Poll { id, scope } => {
                 if self.membership.other_region(from).is_some() {
-                    self.early_polls.keep(step.now, from, id, &scope, self.config.shards);
+                    self.early_polls.keep(step.now, from, id, &scope, self.shards.ranges());
                 }
                 self.polls.polled(step.now, from, id, scope);
             }
@@ -361,7 +363,7 @@ impl Node {
             self.versions.lead(leader.map(), self.key_window.latest_ms(self.cluster_time(now)));
         }
         self.poll_due(now)?;
-        self.settling.review(self.config.shards, &self.membership);
+        self.settling.review(self.shards.ranges(), &self.membership);
         self.settling.advance(now.mono_ms, &self.membership, &self.polls);
         self.demands.forget_old(now.mono_ms);
         self.early_polls.forget_old(now);
@@ -410,7 +412,7 @@ impl Node {
     /// Writes the Merkle trees into the turn's batch, so that the next start need not count all
     /// rows. To be called before the node stops.
     pub fn keep_trees(&mut self) {
-        for shard in &mut self.shards.0 {
+        for shard in self.shards.values_mut() {
             shard.replica.keep_tree(&mut self.turn.batch);
         }
         self.turn.batch.keep();
@@ -443,7 +445,7 @@ impl Node {
 
     /// Returns the size of the logs in bytes. Shards whose rows are not counted yet are left out.
     pub fn log_bytes(&self) -> u64 {
-        self.shards.0.iter().filter_map(|shard| shard.replica.log_bytes()).sum()
+        self.shards.values().filter_map(|shard| shard.replica.log_bytes()).sum()
     }
 
     /// Returns the size of the deltas parked for a shard, in bytes.

@@ -11,13 +11,14 @@ use crate::id::{NodeId, OriginId, ShardId};
 use crate::parking::Parking;
 use crate::replica::{Replica, ReplicaStatus};
 use crate::room::{Backlog, Room};
+use crate::shard_table::ShardTable;
 use crate::storage::Batch;
 use crate::version_vector::{Anchor, VersionVector};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::ops::{Bound, Index, IndexMut};
+use core::ops::Bound;
 
 /// Everything that a node knows of one shard.
 #[derive(Clone, Debug)]
@@ -256,15 +257,9 @@ impl Shard {
 }
 
 /// The shards of a node, by their number.
-#[derive(Clone, Debug)]
-pub(crate) struct Shards(pub(crate) Vec<Shard>);
+pub(crate) type Shards = ShardTable<Shard>;
 
 impl Shards {
-    /// Returns a shard; `None` if the cluster has no such shard.
-    pub(crate) fn get(&self, shard: ShardId) -> Option<&Shard> {
-        self.0.get(usize::from(shard.0))
-    }
-
     /// True if this node has something of a shard, whether it still holds it or not.
     pub(crate) fn has_copy(&self, shard: ShardId, membership: &Membership) -> bool {
         let Some(state) = self.get(shard) else { return false };
@@ -272,29 +267,9 @@ impl Shards {
         !state.replica.is_leaving() && (is_used || membership.holds(shard))
     }
 
-    /// Iterates over the shards, ascending.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (ShardId, &Shard)> {
-        self.0.iter().enumerate().map(|(number, state)| (ShardId(number as u16), state))
-    }
-
     /// Returns the shards whose replicas have changed.
     pub(crate) fn changed_since(&self, changes: u64) -> Vec<ShardId> {
         self.iter().filter(|(_, state)| state.changed > changes).map(|(shard, _)| shard).collect()
-    }
-}
-
-/// The shards of keys, and those of messages that were checked, exist.
-impl Index<ShardId> for Shards {
-    type Output = Shard;
-
-    fn index(&self, shard: ShardId) -> &Shard {
-        &self.0[usize::from(shard.0)]
-    }
-}
-
-impl IndexMut<ShardId> for Shards {
-    fn index_mut(&mut self, shard: ShardId) -> &mut Shard {
-        &mut self.0[usize::from(shard.0)]
     }
 }
 

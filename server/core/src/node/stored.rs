@@ -5,9 +5,9 @@ use crate::coordinator::Coordinator;
 use crate::delta_log::{self, LogRanges};
 use crate::expiry::ClusterTime;
 use crate::id::{OriginId, ShardId};
-use crate::name::ShardCount;
 use crate::replica::StoredReplica;
 use crate::rows::{self, LogRange, StoredStatus};
+use crate::shard_table::ShardRanges;
 use crate::storage::{Batch, Read, StorageError};
 use crate::strong::Strong;
 use alloc::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub(super) fn open_cluster(
 /// for the next opening go into the batch.
 pub(super) fn load(
     disk: &dyn Read,
-    shards: ShardCount,
+    shards: &ShardRanges,
     batch: &mut Batch,
 ) -> Result<Vec<StoredReplica>, StorageError> {
     let mut noted: BTreeMap<ShardId, BTreeMap<OriginId, LogRange>> = BTreeMap::new();

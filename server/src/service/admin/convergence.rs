@@ -35,14 +35,14 @@ impl Service {
         }
         unreachable.sort();
         let published = self.node.published();
-        let own: Vectors = published.replicas.summaries().cloned().collect();
+        let own: Vectors = published.replicas.summaries().map(|own| (*own).clone());
         let count = published.replicas.count();
         if let Some(view) = members.iter().find(|view| matches!(view.status, PeerStatus::Own)) {
             replicas.insert(view.member.name.clone(), (view.member.clone(), own));
         }
         let map = self.node.membership().map();
         let compare = |shard| compare(shard, count, map.as_deref(), &replicas);
-        let shards: Vec<Shard> = count.shards().map(compare).collect();
+        let shards: Vec<Shard> = published.replicas.ranges().shards().map(compare).collect();
         // An empty node does not know all members yet.
         let is_complete = unreachable.is_empty() && !self.peers.is_filling();
         let converged = is_complete && shards.iter().all(|shard| shard.converged);
@@ -59,17 +59,14 @@ fn compare(
     map: Option<&ClusterMap>,
     replicas: &BTreeMap<String, (PeerMember, Vectors)>,
 ) -> Shard {
-    let shard_number = usize::from(shard.0);
     let holds = |member: &PeerMember| match map.and_then(|map| map.holders(shard)) {
         Some(holders) => holders.nodes.contains(&member.node()),
         None => member.core_role().holds(shard, count),
     };
     let (holders, others): (Vec<_>, Vec<_>) = replicas.iter().partition(|(_, (member, _))| holds(member));
-    let found: Vec<(&String, &ReplicaSummary)> = holders
-        .into_iter()
-        .filter_map(|(name, (_, replicas))| Some((name, replicas.get(shard_number)?)))
-        .collect();
-    let mut others = others.into_iter().filter_map(|(_, (_, replicas))| replicas.get(shard_number));
+    let found: Vec<(&String, &ReplicaSummary)> =
+        holders.into_iter().filter_map(|(name, (_, replicas))| Some((name, replicas.get(shard)?))).collect();
+    let mut others = others.into_iter().filter_map(|(_, (_, replicas))| replicas.get(shard));
     let is_equal = found.windows(2).all(|two| two[0].1 == two[1].1)
         && others.all(|other| found.first().is_none_or(|(_, holder)| holder.vector.includes(&other.vector)));
     let is_known = found.iter().all(|(_, status)| status.in_service && status.root.is_some());
@@ -79,5 +76,5 @@ fn compare(
         root: status.root.map(|root| format!("{root:032x}")),
         quarantined: !status.in_service,
     });
-    Shard { shard: shard_number, converged: is_equal && is_known, replicas: replicas.collect() }
+    Shard { shard: shard.0.into(), converged: is_equal && is_known, replicas: replicas.collect() }
 }

@@ -249,7 +249,7 @@ impl Service {
         let (system, consistency) = (self.shards.system(), &options.consistency);
         let fetch = |node| async move {
             let replicas = self.peers.vectors(node, consistency.timeout).await;
-            let wanted = replicas.ok().and_then(|replicas| Some(replicas.last()?.vector.clone()));
+            let wanted = replicas.ok().and_then(|replicas| Some(replicas.get(system)?.vector.clone()));
             let wanted = wanted.ok_or_else(|| still_fetching("policies and tokens"))?;
             let waited = levels::wait(self, system, Condition::Arrived(wanted), consistency).await?;
             if waited.copies >= waited.wanted { Ok(()) } else { Err(still_fetching("policies and tokens")) }

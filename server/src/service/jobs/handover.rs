@@ -80,9 +80,9 @@ impl Service {
             let mut vectors = self.vectors_of(rival.id).await;
             // A node that is removed or fetches data calls all replicas out of service, but they
             // have its writes. This node may not know of the removal yet. Lost data has no roots.
-            let is_withdrawn = vectors.iter().all(|replica| !replica.in_service);
-            if is_withdrawn && vectors.iter().any(|replica| replica.root.is_some()) {
-                vectors.iter_mut().for_each(|replica| replica.in_service = true);
+            let is_withdrawn = vectors.values().all(|replica| !replica.in_service);
+            if is_withdrawn && vectors.values().any(|replica| replica.root.is_some()) {
+                vectors.values_mut().for_each(|replica| replica.in_service = true);
             }
             vectors
         });
@@ -164,7 +164,7 @@ impl Service {
 
     /// Waits until this node has what these replicas have. Returns false if that makes no progress.
     async fn fetch(&self, nodes: Vec<Vectors>) -> bool {
-        let replicas = nodes.into_iter().flat_map(|vectors| self.shards.shards().zip(vectors));
+        let replicas = nodes.iter().flat_map(|vectors| self.shards.shards().zip(vectors.values()));
         let mut wanted: Vec<_> =
             replicas.filter(|(shard, theirs)| theirs.in_service && self.serves(*shard)).collect();
         let mut least = u64::MAX;
@@ -193,8 +193,11 @@ impl Service {
         let own = self.node.published().replicas.clone();
         let is_common = |shard: ShardId| self.serves(shard) && self.node.membership().serves(node, shard);
         loop {
-            let mut theirs = self.shards.shards().zip(self.peers.vectors_of_reached(node).await?);
-            if theirs
+            let theirs = self.peers.vectors_of_reached(node).await?;
+            if self
+                .shards
+                .shards()
+                .zip(theirs.values())
                 .all(|(shard, theirs)| !is_common(shard) || lacking(&theirs.vector, own.vector(shard)) == 0)
             {
                 return Ok(());

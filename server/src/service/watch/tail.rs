@@ -138,8 +138,11 @@ fn changes_since(read: &ReplicaTable, published: &Published) -> (Vec<Arc<LoggedC
     let mut changes = Vec::new();
     let mut bytes = 0;
     let mut unread: ShardSet = published.replicas.out_of_service().collect();
-    for shard in
-        read.count().shards().filter(|shard| read.vector(*shard) != published.replicas.vector(*shard))
+    for shard in published
+        .replicas
+        .ranges()
+        .shards()
+        .filter(|shard| read.vector(*shard) != published.replicas.vector(*shard))
     {
         let position = FeedPosition::at(read.vector(shard), read.frontier(shard));
         // The names of the changes do not depend on the time.

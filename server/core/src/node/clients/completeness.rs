@@ -138,7 +138,7 @@ impl Node {
         }
         let Some(complete_at) = self.membership.coordinator().map(Coordinator::complete_at) else { return };
         let votes = |shard: &ShardId| self.holds(*shard) && self.membership.is_voter_of(*shard);
-        let voted: Vec<ShardId> = self.config.shards.shards().filter(votes).collect();
+        let voted: Vec<ShardId> = self.shards.ids().filter(votes).collect();
         let is_current = |shard: &ShardId| complete_at >= self.membership.holders_since(*shard);
         let is_known = complete_at > 0 && voted.iter().all(is_current);
         if !is_known && voted.iter().all(|shard| self.completeness().is_complete_in_region(*shard)) {

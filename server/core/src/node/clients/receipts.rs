@@ -88,7 +88,7 @@ impl KeyWindow {
         let is_sound = |state: &Shard| {
             !state.replica.is_out_of_service() && !state.replica.is_frozen() && !state.has_retained
         };
-        if !shards.0.iter().all(is_sound) {
+        if !shards.values().all(is_sound) {
             return KeyTimes::default();
         }
         // An hour later, no delta of a lost disk is under way any more.
@@ -149,7 +149,7 @@ impl Node {
         let own = self.key_window.times(&self.shards);
         let Some((times, covered_ms)) = times_of_all(now, own, &self.polls, &self.membership) else { return };
         let Some(settled_ms) = self.key_window.advance(now, times, covered_ms) else { return };
-        for shard in self.config.shards.shards() {
+        for shard in self.shards.ids() {
             if self.holds(shard) && self.membership.holders_before(shard) == 0 {
                 self.shards[shard].forgets_to = Some(settled_ms);
                 self.update_jobs(shard);

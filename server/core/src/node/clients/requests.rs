@@ -107,7 +107,7 @@ impl Node {
         error: StorageError,
     ) -> Result<Refusal, StorageError> {
         // The policy of the bucket lies in another shard.
-        let damaged = rows::shard_of(&error).filter(|damaged| self.config.shards.contains(*damaged));
+        let damaged = rows::shard_of(&error).filter(|damaged| self.shards.get(*damaged).is_some());
         let damaged = damaged.unwrap_or(shard);
         self.quarantine(damaged, error)?;
         Ok(if damaged == shard { Refusal::Quarantined } else { Refusal::PolicyUnread })

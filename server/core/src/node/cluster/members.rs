@@ -5,6 +5,7 @@
 use crate::coordinator::{ClusterMap, Placement, QueueRules};
 use crate::id::{NodeId, ShardId};
 use crate::node::{Node, Role};
+use crate::shard_table::ShardRanges;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -66,6 +67,11 @@ impl Members {
 }
 
 impl Node {
+    /// Returns the shards of which this node has a replica, which may be empty.
+    pub fn ranges(&self) -> &ShardRanges {
+        self.shards.ranges()
+    }
+
     /// True if this node holds a copy of a shard, or is going to.
     pub fn holds(&self, shard: ShardId) -> bool {
         self.membership.holds(shard)

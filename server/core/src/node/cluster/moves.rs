@@ -54,7 +54,7 @@ impl Node {
                 && completeness.is_complete_in_region(*shard)
                 && completeness.has_intact_holder(*shard)
         };
-        let filled: BTreeSet<ShardId> = self.config.shards.shards().filter(is_filled).collect();
+        let filled: BTreeSet<ShardId> = self.shards.ids().filter(is_filled).collect();
         self.coordinate(|coordinator| coordinator.set_filled(filled));
         let is_former = |shard: &ShardId| {
             // Retained deltas wait for another node, and are not in the version vector yet.
@@ -67,8 +67,7 @@ impl Node {
             is_former && self.shards.has_copy(*shard, &self.membership) && is_whole
         };
         let is_known = self.membership.members().is_some();
-        let former: Vec<ShardId> =
-            self.config.shards.shards().filter(|shard| is_known && is_former(shard)).collect();
+        let former: Vec<ShardId> = self.shards.ids().filter(|shard| is_known && is_former(shard)).collect();
         former.into_iter().for_each(|shard| self.ask_holders(now, shard));
     }
 
@@ -93,7 +92,12 @@ impl Node {
 
     /// Deletes a portion of the rows of a copy that was given up.
     pub(crate) fn delete_copy(&mut self, disk: &dyn Disk, shard: ShardId) -> Result<(), StorageError> {
-        let author = self.next_author();
+        let author = if self.config.planted.has(Bug::OriginReused) {
+            self.origin
+        } else {
+            self.authors += 1;
+            further_origin(self.origin, self.authors)
+        };
         let mut draft = Draft { disk, batch: &mut self.turn.batch, origins: &mut self.origins };
         // Deleting a row takes longer than reading it.
         let rows_max = self.config.portion_rows.div_ceil(4);
@@ -107,14 +111,9 @@ impl Node {
         }
         Ok(())
     }
+}
 
-    /// Returns an origin that was never used. It names this node as the origin of the run does.
-    fn next_author(&mut self) -> OriginId {
-        if self.config.planted.has(Bug::OriginReused) {
-            return self.origin;
-        }
-        self.authors += 1;
-        let drawn = xxh3_64_with_seed(&self.authors.to_be_bytes(), self.origin.0);
-        OriginId(self.origin.0 & !(u64::MAX >> 16) | drawn >> 16)
-    }
+/// Returns the n-th further origin of a run. It names the node as the origin of the run does.
+fn further_origin(run: OriginId, number: u64) -> OriginId {
+    OriginId(run.0 & !(u64::MAX >> 16) | xxh3_64_with_seed(&number.to_be_bytes(), run.0) >> 16)
 }

@@ -145,8 +145,8 @@ impl Readiness {
             };
             !node.serves(*shard) || !is_behind || node.config.planted.has(Bug::ReadyWhileBehind)
         };
-        self.caught_up.extend(node.config.shards.shards().filter(is_current));
-        let behind = node.config.shards.shards().count() - self.caught_up.len();
+        self.caught_up.extend(node.shards.ids().filter(is_current));
+        let behind = node.shards.ids().count() - self.caught_up.len();
         (behind > 0)
             .then_some(Lack::Writes(behind))
             .or(node.homes.holds_back(now_ms).then_some(Lack::Promises))

@@ -26,7 +26,7 @@ impl Node {
             origins: self.shards.iter().map(|(_, shard)| shard.replica.vector().len()).max().unwrap_or(0),
             map_hash: health::map_hash(self.map()?),
             is_admitted: self.membership.is_admitted(),
-            incomplete_shards: self.config.shards.shards().filter(is_incomplete).count(),
+            incomplete_shards: self.shards.ids().filter(is_incomplete).count(),
         })
     }
 }

@@ -85,7 +85,7 @@ impl Node {
 
     /// Gives up the repairs from and to a peer: its connection is lost, or is a new one.
     pub(crate) fn end_repairs_with(&mut self, step: Step<'_>, peer: NodeId) -> Result<(), StorageError> {
-        for shard in self.config.shards.shards() {
+        for shard in self.shards.ids() {
             let state = &mut self.shards[shard];
             let is_source = state.repair.as_ref().is_some_and(|repair| repair.from == peer);
             let was_named = state.sources.remove(&peer).is_some();

@@ -29,11 +29,11 @@ impl Node {
         if core::mem::replace(&mut self.room, room) == room {
             return Ok(());
         }
-        self.shards.0.iter_mut().for_each(|shard| shard.backlog.is_stalled = false);
+        self.shards.values_mut().for_each(|shard| shard.backlog.is_stalled = false);
         if room != Room::Enough {
             return self.abort_repairs(step);
         }
-        for shard in self.config.shards.shards() {
+        for shard in self.shards.ids() {
             self.on_shard(shard, |node| node.apply_parked(step, shard))?;
         }
         self.pull_due(step.now);
@@ -89,7 +89,7 @@ impl Node {
         message: Message,
     ) -> Result<(), StorageError> {
         if let Message::Relay { shard, deltas } = &message
-            && self.config.shards.contains(*shard)
+            && self.shards.get(*shard).is_some()
         {
             relay::pass_on(from, *shard, deltas, &self.membership, &mut self.turn.outputs);
         }

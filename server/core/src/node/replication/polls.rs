@@ -283,7 +283,7 @@ impl Node {
         self.membership.set_connected(peer, true, self.cluster_time(now));
         self.pulls.up(peer);
         self.sources.peer_up(peer);
-        for shard in &mut self.shards.0 {
+        for shard in self.shards.values_mut() {
             shard.peers.remove(&peer);
         }
         let Polls { number, peers, .. } = &mut self.polls;
@@ -428,7 +428,7 @@ impl Node {
         if is_first {
             let root = Some(merkle::short(Tree::default().root()));
             let empty = PeerState { vector: VersionVector::default(), root };
-            self.shards.0.iter_mut().for_each(|shard| drop(shard.peers.insert(from, empty.clone())));
+            self.shards.values_mut().for_each(|shard| drop(shard.peers.insert(from, empty.clone())));
         }
         for ReplicaReport { shard, vector, root, .. } in report.replicas {
             let had_all = !is_first && self.shards[shard].has_all_of(from);
@@ -451,7 +451,7 @@ impl Node {
         self.coordinate(|coordinator| coordinator.measured(from, round_trip_ms));
         self.become_complete();
         if is_first {
-            self.config.shards.shards().for_each(|shard| self.rebuild_from_any(now, shard));
+            self.shards.ids().for_each(|shard| self.rebuild_from_any(now, shard));
         }
         Ok(())
     }

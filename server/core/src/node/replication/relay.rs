@@ -20,9 +20,9 @@ use super::polls::Polls;
 use crate::delta::Delta;
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::message::{Message, PollId, PollScope};
-use crate::name::ShardCount;
 use crate::node::cluster::membership::Membership;
 use crate::node::{Now, Output};
+use crate::shard_table::ShardRanges;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -135,10 +135,10 @@ fn rank_in_region(membership: &Membership) -> usize {
 
 impl EarlyPolls {
     /// Keeps the poll of a request in another region, whose deltas may still be at the relay.
-    pub(crate) fn keep(&mut self, now: Now, from: NodeId, id: PollId, scope: &PollScope, count: ShardCount) {
+    pub(crate) fn keep(&mut self, now: Now, from: NodeId, id: PollId, scope: &PollScope, open: &ShardRanges) {
         let PollScope::Shards(shards) = scope else { return };
         let poll = EarlyPoll { from, id, arrived_ms: now.mono_ms };
-        let known = shards.iter().filter(|shard| count.contains(**shard));
+        let known = shards.iter().filter(|shard| open.position(**shard).is_some());
         self.0.extend(known.map(|shard| ((*shard, id.run), poll)));
     }
 

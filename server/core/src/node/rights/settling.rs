@@ -10,11 +10,11 @@
 use crate::coordinator::{Lineage, Role};
 use crate::expiry::ClusterTime;
 use crate::id::{NodeId, ShardId};
-use crate::name::ShardCount;
 use crate::node::cluster::membership::Membership;
 use crate::node::replication::polls::Polls;
 use crate::planted::{Bug, Planted};
 use crate::rows::{self, KeyRef};
+use crate::shard_table::ShardRanges;
 use crate::storage::{Batch, Read, StorageError};
 use crate::types::bounded::{Owners, Rights};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -59,7 +59,7 @@ impl Settling {
 
     /// Unsettles the replicas that do not answer for their shards or may have lost deltas, and
     /// begins a round where the holders have changed.
-    pub(crate) fn review(&mut self, shards: ShardCount, membership: &Membership) {
+    pub(crate) fn review(&mut self, shards: &ShardRanges, membership: &Membership) {
         if membership.members().is_none() {
             return;
         }

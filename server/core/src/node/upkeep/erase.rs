@@ -20,7 +20,7 @@ impl Node {
             return Ok(());
         }
         let until_ms = step.now.wall_ms.saturating_sub(step_ms);
-        for shard in self.config.shards.shards() {
+        for shard in self.shards.ids() {
             if !self.shards[shard].replica.vector().is_empty() {
                 self.shards[shard].erases_to_ms = Some(until_ms);
                 self.update_jobs(shard);

@@ -44,7 +44,7 @@ impl Node {
     /// Begins the purges that are due, and ends those that cannot succeed.
     pub(crate) fn expire_due(&mut self, now: Now) {
         let time = self.cluster_time(now);
-        for shard in self.config.shards.shards() {
+        for shard in self.shards.ids() {
             let state = &self.shards[shard];
             if state.purges.round.is_some() {
                 self.continue_round(now, shard);
@@ -137,7 +137,7 @@ impl Node {
     /// Gives up the rounds that may have asked a peer which connects anew. It may have lost what it
     /// has answered.
     pub(crate) fn end_purges_with(&mut self, peer: NodeId) {
-        for shard in self.config.shards.shards() {
+        for shard in self.shards.ids() {
             if self.shards[shard].purges.round.is_some() && self.membership.peer_holds(peer, shard) {
                 self.end_purge(shard);
             }

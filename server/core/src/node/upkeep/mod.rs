@@ -43,17 +43,17 @@ impl Node {
     /// Takes note of the members of the cluster. Copies must prove that they are complete if their
     /// holders have changed. Logs that were kept for a former holder can be cut now.
     pub(crate) fn set_members(&mut self, members: Members) {
-        let shards = self.config.shards.shards();
+        let shards = self.shards.ids();
         let answers = |shard| self.membership.is_voter_of(shard) && !self.membership.is_new_copy(shard);
         let before: Vec<(bool, bool)> = shards.map(|shard| (self.holds(shard), answers(shard))).collect();
         let knew_members = self.membership.set_members(members);
-        for shard in &mut self.shards.0 {
+        for shard in self.shards.values_mut() {
             shard.peers.retain(|peer, _| self.membership.knows(*peer));
         }
         self.polls.forget_unknown(&self.membership);
         self.sources.forget_unknown(&self.membership);
         let (mut has_new_holders, mut has_new_copy) = (false, false);
-        for (shard, (was_held, answered)) in self.config.shards.shards().zip(before) {
+        for (shard, (was_held, answered)) in self.shards.ids().zip(before) {
             let (since, is_held) = (self.membership.holders_since(shard), self.holds(shard));
             let is_new = is_held && !was_held;
             let state = &mut self.shards[shard];
@@ -76,7 +76,7 @@ impl Node {
                 has_new_copy = true;
             }
         }
-        self.settling.review(self.config.shards, &self.membership);
+        self.settling.review(self.shards.ranges(), &self.membership);
         if has_new_holders {
             self.polls.poll_soon(has_new_copy);
             self.polls.hurry(self.stepped_ms);
@@ -199,7 +199,7 @@ impl Node {
 
     /// Begins the first count of each replica that needs one, after the version switch.
     pub(crate) fn first_counts_due(&mut self) {
-        for shard in self.config.shards.shards() {
+        for shard in self.shards.ids() {
             if self.versions.own().is_switched()
                 && self.shards[shard].replica.begin_first_count(&mut self.turn.batch)
             {
@@ -210,11 +210,13 @@ impl Node {
 
     /// Begins the scrubs that are due: one of each shard in `scrub_interval_ms`.
     pub(crate) fn scrub_due(&mut self, now: Now) {
-        let count = u64::from(self.config.shards.get());
+        let system = self.config.shards.system();
+        let count = self.shards.ids().len() as u64 - 1;
         let due = now.mono_ms.saturating_mul(count) / self.config.scrub_interval_ms.max(1);
         let last = self.scrubs_due.replace(due).unwrap_or(due);
         for turn in last.max(due.saturating_sub(count))..due {
-            self.scrub(ShardId((turn % count) as u16));
+            let shard = self.shards.ids().filter(|shard| *shard != system).nth((turn % count) as usize);
+            self.scrub(shard.expect("there are as many"));
         }
     }
 
