@@ -25,7 +25,8 @@ const MUTATIONS: u64 = 50_000;
 
 /// For each encoded type, a target that decodes it. A type that is only a part of others has the
 /// target of one of these.
-const TYPES: [(&str, &str); 83] = [
+const TYPES: [(&str, &str); 84] = [
+    ("PlacementName", "row-residence"),
     ("RepairResponse", "answer"),
     ("RepairRequest", "ask"),
     ("Cell<P>", "head-cell"),
@@ -112,7 +113,7 @@ const TYPES: [(&str, &str); 83] = [
 ];
 
 /// For each kind of row, the constant in the row's key and the target.
-const KINDS_OF_ROWS: [(&str, &str); 43] = [
+const KINDS_OF_ROWS: [(&str, &str); 44] = [
     ("DOUBLE_KIND", "row-double"),
     ("ENTRY_KIND", "row-ranked"),
     ("FIELD_DOUBLE_KIND", "row-field-double"),
@@ -129,6 +130,7 @@ const KINDS_OF_ROWS: [(&str, &str); 43] = [
     ("JSON_SLOT_KIND", "row-ranked"),
     ("JSON_DOUBLE_KIND", "row-ranked"),
     ("META_SETTLED", "row-settled"),
+    ("META_RESIDENCE", "row-residence"),
     ("SKETCH_KIND", "row-ranked"),
     ("RANKED_SLOT_KIND", "row-ranked"),
     ("RETAINED", "row-retained"),
@@ -209,6 +211,8 @@ fn the_samples_have_every_message_of_the_coordinator() {
         CoordinatorMessage::Propose { command: ClusterCommand::Leaders(_), .. } => 17,
         CoordinatorMessage::Propose { command: ClusterCommand::Queues { .. }, .. } => 18,
         CoordinatorMessage::Propose { command: ClusterCommand::QueuesCopied { .. }, .. } => 19,
+        CoordinatorMessage::Propose { command: ClusterCommand::PlaceNamed { .. }, .. } => 20,
+        CoordinatorMessage::Propose { command: ClusterCommand::CancelNamed(_), .. } => 21,
         CoordinatorMessage::Ballot(ballot) => match &ballot.content {
             BallotContent::AskVote { .. } => 7,
             BallotContent::Vote { .. } => 8,
@@ -220,7 +224,7 @@ fn the_samples_have_every_message_of_the_coordinator() {
             BallotContent::TakeOver { .. } => 16,
         },
     };
-    check_all(&samples::coordinator_messages(), of_coordinator, 20);
+    check_all(&samples::coordinator_messages(), of_coordinator, 22);
 }
 
 #[test]

@@ -17,6 +17,7 @@ use crate::token::Token;
 use futures_util::{StreamExt, stream};
 use meridian_api::cluster::{Cluster, Convergence};
 use meridian_api::input;
+use meridian_api::placements::{PLACEMENTS, Placements};
 use std::future::IntoFuture;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -222,6 +223,11 @@ impl Client {
     /// Reads the members of the cluster and their state, as the answering node sees them.
     pub fn cluster(&self) -> Call<Cluster> {
         Call::json(&self.0, Request::new(Method::GET, "/v1/cluster"))
+    }
+
+    /// Reads the placements: the regions and nodes that store the buckets named `NAME@placement`.
+    pub fn placements(&self) -> Call<Placements> {
+        Call::json(&self.0, Request::new(Method::GET, PLACEMENTS))
     }
 
     /// Compares all replicas and returns the shards that differ. The answering node waits up to 1 s

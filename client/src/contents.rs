@@ -7,12 +7,16 @@ use crate::list::Pages;
 use crate::request::{Method, Request};
 use meridian_api::contents::{BucketPage, BucketSize, DeletionStep};
 use meridian_api::kv::{self, key64, with_parameter};
+use std::collections::BTreeSet;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 
 /// A list of the buckets that hold keys, page by page, in the order of their names.
 #[derive(Debug)]
-pub struct Buckets(Pages);
+pub struct Buckets {
+    pages: Pages,
+    unreachable: BTreeSet<String>,
+}
 
 /// The deletion of all keys with a prefix. Await it, or take its [steps](Deletion::step).
 ///
@@ -55,7 +59,7 @@ pub struct Deleted {
 
 impl Buckets {
     pub(crate) fn new(dispatcher: Dispatcher) -> Buckets {
-        Buckets(Pages::new(dispatcher, kv::CONTENTS.into()))
+        Buckets { pages: Pages::new(dispatcher, kv::CONTENTS.into()), unreachable: BTreeSet::new() }
     }
 
     /// Reads the next page, which may be empty. Returns `None` after the last page.
@@ -63,7 +67,15 @@ impl Buckets {
     /// # Errors
     /// The same as every call. After an error the next call reads the same page again.
     pub async fn next_page(&mut self) -> Result<Option<Vec<BucketSize>>, Error> {
-        Ok(self.0.next::<BucketPage>().await?.map(|page| page.buckets))
+        let Some(page) = self.pages.next::<BucketPage>().await? else { return Ok(None) };
+        self.unreachable.extend(page.unreachable);
+        Ok(Some(page.buckets))
+    }
+
+    /// Returns the placements whose buckets the pages so far may lack, because their nodes could
+    /// not be reached.
+    pub fn unreachable(&self) -> impl Iterator<Item = &str> {
+        self.unreachable.iter().map(String::as_str)
     }
 }
 

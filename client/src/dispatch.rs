@@ -384,7 +384,10 @@ fn lacks_session((_, failure): &(usize, Failure)) -> bool {
 
 /// True if another endpoint may help, but waiting for this one does not.
 fn is_lasting((_, failure): &(usize, Failure)) -> bool {
-    matches!(failure.kind, Kind::Tls | Kind::Refused { code: Some(Code::CursorTooOld), .. })
+    matches!(
+        failure.kind,
+        Kind::Tls | Kind::Refused { code: Some(Code::CursorTooOld | Code::PlacementUnknown), .. }
+    )
 }
 
 /// A request in flight. Its result counts for the endpoint's health, even if the caller drops it.

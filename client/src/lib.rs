@@ -80,6 +80,7 @@ pub use meridian_api::elements::{ListItem, ListPage, NamedValues, Removed, Store
 pub use meridian_api::error::{Code, Outcome};
 pub use meridian_api::level::Unconfirmed;
 pub use meridian_api::name;
+pub use meridian_api::placements::{Placement, Placements};
 pub use meridian_api::sorted::{MemberRank, Score, ScoredMember, SortedPage};
 pub use path::Path;
 pub use policy::{Policies, Policy};

@@ -29,7 +29,8 @@ use meridian_core::id::{NodeId, ShardId};
 use meridian_core::migration::AnyFormat;
 use meridian_core::node::Input;
 use meridian_core::planted::Planted;
-use meridian_core::salvage::{Salvaged, Survey};
+use meridian_core::salvage::{self, Salvaged, Survey};
+use meridian_core::shard_table::ShardRanges;
 use meridian_core::version_vector::VersionVector;
 use std::collections::BTreeMap;
 use std::mem;
@@ -216,6 +217,7 @@ impl Startup {
             filled.knew_of_lost_disk = readiness.has_lost_disk();
             let evidence = Evidence {
                 map: &map,
+                region: &self.service.state.region,
                 own: published.replicas.summaries(),
                 peers: &answers,
                 has_joined_all,
@@ -314,7 +316,7 @@ pub async fn can_refill(service: &Service) -> bool {
         let low = published.replicas.low(shard).expanded();
         let has_all = |theirs: &Vectors| {
             let theirs = theirs.get(shard);
-            theirs.is_some_and(|theirs| theirs.in_service && theirs.vector.includes(&low))
+            theirs.map_or(low.is_empty(), |theirs| theirs.in_service && theirs.vector.includes(&low))
         };
         peers.iter().any(has_all)
     })
@@ -329,7 +331,15 @@ fn recover_deltas(service: &Service, damaged: &DamagedDb) -> anyhow::Result<()> 
     wait_for_room(service)?;
     let disk = SalvageDb::open(&damaged.path).context("cannot open the database, even for salvage")?;
     let disk = AnyFormat(disk);
-    let shards = service.node.published().replicas.ranges().shards();
+    let placements = salvage::placements(&disk);
+    if let Some(region) =
+        salvage::region(&disk).filter(|it| !placements.is_empty() && *it != service.state.region)
+    {
+        anyhow::bail!(
+            "it has data of placements, which must stay in their regions: start the node with `--region {region}`"
+        );
+    }
+    let shards = ShardRanges::new(service.shard_count(), placements).shards();
     let mut survey = Survey::begin(&disk);
     for shard in shards.clone() {
         anyhow::ensure!(service.state.is_serving(), "the node is stopping");

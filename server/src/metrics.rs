@@ -244,8 +244,8 @@ impl Metrics {
         let mut unreadable = 0;
         for problem in problems {
             match problem {
-                Problem::MissingCopies(shards, _) => missing_copies += shards,
-                Problem::Unreadable(shards, _) => unreadable += shards,
+                Problem::MissingCopies(_, shards, _) => missing_copies += shards,
+                Problem::Unreadable(_, shards, _) => unreadable += shards,
                 _ => {}
             }
         }

@@ -6,6 +6,7 @@ mod leave;
 mod log;
 mod parts;
 mod migration;
+mod rivals;
 mod room;
 mod serve;
 mod stop;
@@ -456,11 +457,15 @@ impl Supervisor {
         metrics.coordinates.set(f64::from(u8::from(coordinates)));
         metrics.members.set(members.len() as f64);
         metrics.peers_connected.set(members.iter().filter(connected).count() as f64);
-        self.check_rivals();
+        rivals::check(&self.service);
         match self.rocks.statistics() {
             Ok(statistics) => {
                 metrics.disk_used.set(statistics.disk_bytes as f64);
                 self.service.node.set_data_bytes(statistics.data_bytes);
+                let mut held = membership.placements();
+                held.retain(|name| published.replicas.has_rows(*name));
+                let shares = self.rocks.placement_bytes(&held, statistics.data_bytes);
+                self.service.node.placement_bytes.store(Arc::new(shares));
                 huge_pages::allow_at(
                     statistics.data_bytes.max(statistics.memtable_bytes + statistics.cache_bytes),
                 );
@@ -474,22 +479,5 @@ impl Supervisor {
         }
         metrics.corruptions.set(self.rocks.corruptions() as f64);
         metrics.aggregate();
-    }
-
-    /// Logs an error if there is another cluster that does not become one with this cluster.
-    fn check_rivals(&self) {
-        let Service { node, peers, .. } = &self.service;
-        let rivals = node.membership().rivals();
-        if node.membership().has_new_rivals() && !rivals.is_empty() {
-            let map = node.membership().map();
-            let is_member = |node| map.as_ref().is_some_and(|map| map.members.contains_key(&node));
-            tracing::error!(
-                "there are two clusters: ({}) and ({}). Members of both were removed, so they do not become \
-                 one by themselves. Run `meridian cluster recover` on a node of the one whose members \
-                 shall stay, with --accept-strong-loss if either has strong keys",
-                peers.names(|view| is_member(view.member.node())),
-                peers.names(|view| rivals.contains(&view.member.node())),
-            );
-        }
     }
 }

@@ -35,6 +35,7 @@ mod released;
 mod regions;
 mod repair;
 mod replication;
+mod residency;
 mod resources;
 mod slow_link;
 mod slow_reads;

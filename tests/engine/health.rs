@@ -6,6 +6,7 @@ use meridian_core::coordinator::{
 use meridian_core::health::{HealthView, LinkHealth, NodeHealth, Problem, Remedy, Standing, map_hash};
 use meridian_core::id::{NodeId, OriginId};
 use meridian_core::name::ShardCount;
+use meridian_core::placement_name::PlacementName;
 use meridian_core::planted::Planted;
 
 const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
@@ -14,7 +15,7 @@ type Change = fn(&mut HealthView<'_>);
 
 #[test]
 fn each_problem_is_named_once_by_its_cause() {
-    let cases: [(&str, Change); 27] = [
+    let cases: [(&str, Change); 28] = [
         ("", |_| {}),
         ("", |view| node(view, 1).standing = None),
         ("unreachable", |view| drop(view.nodes.remove(&NODES[1]))),
@@ -32,6 +33,7 @@ fn each_problem_is_named_once_by_its_cause() {
             view.nodes.remove(&NODES[0]);
             node(view, 2).coordinator = Some(NODES[0]);
         }),
+        ("lost_placement", |view| standing(view, 1).lost_placement = PlacementName::new(b"eu")),
         ("damaged", |view| node(view, 1).damaged_shards = 1),
         ("lost_shards", |view| node(view, 1).lost_shards = 1),
         ("disk_full", |view| node(view, 1).is_disk_full = true),
@@ -90,7 +92,7 @@ fn missing_copies_come_with_a_remedy_that_works() {
         let next = moves.then(|| NextHolders { nodes: NODES.into(), ..NextHolders::default() });
         let holders = Holders { nodes: [NODES[0], NODES[1]].into(), next, ..Holders::default() };
         let placement = Some(Placement { copies, earlier: Copies::default(), shards: vec![holders] });
-        let expected = remedy.map(|remedy| Problem::MissingCopies(1, remedy));
+        let expected = remedy.map(|remedy| Problem::MissingCopies(None, 1, remedy));
         assert_eq!(view(&ClusterMap { placement, ..map() }).problems(), expected.as_slice());
     }
 }
@@ -121,6 +123,7 @@ fn map() -> ClusterMap {
         removed: [].into(),
         members_since: 1,
         placement: None,
+        placements: [].into(),
         store: None,
         replaces: [].into(),
         leaders: Vec::new(),

@@ -9,12 +9,13 @@ use rand_chacha::ChaCha8Rng;
 #[test]
 fn the_part_for_a_key_is_short_and_has_its_shard_in_every_cluster() {
     let mut session = Session::new([1; 4]);
-    (0..32_768).for_each(|shard| session.set(shard, [DeltaName { origin: 7, seq: u64::from(shard) + 1 }]));
-    let (bucket, mut rng) = (Bucket::new("b").unwrap(), ChaCha8Rng::seed_from_u64(1));
-    for _ in 0..2_000 {
+    (0..=u16::MAX).for_each(|shard| session.set(shard, [DeltaName { origin: 7, seq: u64::from(shard) + 1 }]));
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
+    for name in ["b", "b@eu", "b@a0", "b@zz", "queue:16"].repeat(500) {
+        let bucket = Bucket::new(name).unwrap();
         let length = [1, 3, 6, 200][rng.random_range(0..4)];
         let key: Vec<u8> = (0..length).map(|_| *b"{}ab\0".choose(&mut rng).unwrap()).collect();
-        let part = session.for_key("b", &key);
+        let part = session.for_key(name, &key);
         assert!(part.to_string().len() < 300, "{part:?}");
         let tagged = (0..16).map(|bits| ShardCount::new(1 << bits).unwrap());
         for count in tagged.flat_map(|count| [count, count.untagged()]) {

@@ -20,7 +20,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 90] = [
+pub const FAULTS: [(&str, Fault); 95] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -108,6 +108,11 @@ pub const FAULTS: [(&str, Fault); 90] = [
     ("heir-asks-nobody", Fault::Engine(Bug::HeirAsksNobody)),
     ("former-holder-spends", Fault::Engine(Bug::FormerHolderSpends)),
     ("patch-rewrites-object", Fault::Engine(Bug::PatchRewritesObject)),
+    ("hint-kept-outside", Fault::Engine(Bug::HintKeptOutside)),
+    ("unknown-held-by-all", Fault::Engine(Bug::UnknownHeldByAll)),
+    ("born-everywhere", Fault::Engine(Bug::BornEverywhere)),
+    ("region-change-keeps-shards", Fault::Engine(Bug::RegionChangeKeepsShards)),
+    ("key-in-request-log", Fault::Engine(Bug::KeyInRequestLog)),
     ("sync-skipped", Fault::SyncSkipped),
     ("sync-error-ignored", Fault::SyncErrorIgnored),
     ("feed-skips-repair", Fault::FeedSkipsRepair),
@@ -199,6 +204,20 @@ impl Fault {
         )
     }
 
+    /// Returns true if only keys in a placement show the bug.
+    pub fn is_of_placements(self) -> bool {
+        matches!(
+            self,
+            Fault::Engine(
+                Bug::HintKeptOutside
+                    | Bug::UnknownHeldByAll
+                    | Bug::BornEverywhere
+                    | Bug::RegionChangeKeepsShards
+                    | Bug::KeyInRequestLog
+            )
+        )
+    }
+
     /// Returns true if the simulator notices the bug. The others need a write in the moment in
     /// which a copy is given up, two coordinators that decide in the same epoch, or a cut while
     /// the queues change their level. That is too rare there: tests of the engine have them.
@@ -244,7 +263,12 @@ impl Fault {
                         | Bug::FilledTooEarly
                 )
         );
-        !is_other && !self.is_strong() && !self.is_redis() && !self.is_of_queues() && !self.is_of_shop()
+        !is_other
+            && !self.is_strong()
+            && !self.is_redis()
+            && !self.is_of_queues()
+            && !self.is_of_shop()
+            && !self.is_of_placements()
     }
 }
 

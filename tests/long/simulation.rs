@@ -101,7 +101,11 @@ fn storm(kinds: &[FaultKind]) -> Options {
 #[test]
 fn planted_bugs_are_noticed() {
     for (_, bug) in FAULTS.into_iter().filter(|(_, bug)| {
-        bug.is_for_simulator() && !bug.is_strong() && !bug.is_of_queues() && !bug.is_of_shop()
+        bug.is_for_simulator()
+            && !bug.is_strong()
+            && !bug.is_of_queues()
+            && !bug.is_of_shop()
+            && !bug.is_of_placements()
     }) {
         // Few runs have the moment in which a missing copy shows.
         let hours = if bug == Fault::Engine(Bug::FilledTooEarly) { 0.03 } else { 0.01 };
@@ -175,6 +179,25 @@ fn planted_bugs_of_bounded_counters_and_documents_are_noticed() {
             _ => Shards,
         };
         assert_noticed(bug, &Options { shop: true, ..storm(&[Pause, kind]) });
+    }
+}
+
+#[test]
+fn runs_with_a_placement_have_no_violation() {
+    let (figures, failures) =
+        run_all(8, &Options { hours: 0.02, nodes_max: 4, placements: true, ..Options::default() });
+    println!("{figures}");
+    if let Some(failure) = failures.first() {
+        panic!("{failure}");
+    }
+    assert!(figures.placed_batches > 1_000 && figures.outside_batches > 1_000, "too few events: {figures}");
+}
+
+#[test]
+fn planted_bugs_of_placements_are_noticed() {
+    let sound = Options { hours: 0.015, placements: true, ..storm(&[FaultKind::Wipe]) };
+    for (_, bug) in FAULTS.into_iter().filter(|(_, bug)| bug.is_of_placements()) {
+        assert_noticed(bug, &sound);
     }
 }
 

@@ -13,6 +13,9 @@ pub struct BucketPage {
     /// The cursor of the next page; `None` on the last one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// The placements whose buckets are left out, because their nodes cannot be reached.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<String>,
 }
 
 /// A bucket with its size. Only keys that the client may read count.

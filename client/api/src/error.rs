@@ -104,7 +104,7 @@ codes! {
     TypeConflict = "type_conflict", 409, "Key has several types";
     /// No node has everything that the session has seen.
     SessionLost = "session_lost", 409, "Session lost";
-    /// No node in the region holds the key, so the level `region_quorum` does not work there.
+    /// No node in the region holds the key, so `region_quorum` or a backup does not work there.
     NotInRegion = "not_in_region", 409, "No holder in this region";
     /// The members cannot be changed in this way now.
     MembersConflict = "members_conflict", 409, "Members cannot be changed like this";
@@ -182,6 +182,10 @@ codes! {
     Insufficient = "insufficient", 409, "Bounded counter too low";
     /// The node lacks rights to a bounded counter, and has not got them from other nodes in time.
     RightsUnreachable = "rights_unreachable", 503, "Rights cannot be fetched";
+    /// The node knows no placement with this name.
+    PlacementUnknown = "placement_unknown", 409, "Unknown placement";
+    /// The cluster has placements, and a backup does not say which data it is for.
+    PlacementRequired = "placement_required", 409, "Placement required";
 }
 
 /// Sorts codes by status. Codes with the same status keep their order.
@@ -228,6 +232,7 @@ impl Code {
                 | Code::SessionAhead
                 | Code::TooStale
                 | Code::CursorTooOld
+                | Code::PlacementUnknown
                 | Code::NoCoordinator
                 | Code::NoMajority
                 | Code::DiskFull

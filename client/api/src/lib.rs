@@ -13,6 +13,7 @@ pub mod level;
 pub mod limits;
 pub mod listing;
 pub mod name;
+pub mod placements;
 pub mod queues;
 pub mod session;
 pub mod sorted;

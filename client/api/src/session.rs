@@ -28,6 +28,10 @@ pub const TOKEN_BYTES_MAX: usize = 6 << 10;
 const BYTES_MAX: usize = TOKEN_BYTES_MAX / 4 * 3;
 /// Number of bytes that are enough for most sessions.
 const BYTES_USUAL: usize = 64;
+/// The first shard of all placements, and the number of shards in each.
+const FIRST_PLACED: u16 = 32_769;
+const PLACEMENT_SHARDS: u16 = 32;
+
 const VERSION: u8 = 1;
 /// Index of the byte that is 1 if shards are left out.
 const PARTIAL: usize = 5;
@@ -104,11 +108,17 @@ impl Session {
             .and_then(|rest| rest.split(|byte| *byte == b'}').next());
         // A cluster that is older than hash tags hashes whole keys.
         let hashes = tag.map(xxh3_64).into_iter().chain([xxh3_64(&[bucket.as_bytes(), &[0], key].concat())]);
+        // A queue database lies in the shard of its name.
+        let hashes = hashes.chain(bucket.starts_with("queue:").then(|| xxh3_64(bucket.as_bytes())));
+        let first = first_shard(bucket);
         let last = self.shards.last_key_value().map_or(0, |(shard, _)| *shard);
         let shards = hashes.flat_map(|hash| {
+            let hash = if first.is_some() { hash % u64::from(PLACEMENT_SHARDS) } else { hash };
             // The next shard has one more bit of the hash, and differs only if that is set.
             let counts = (0..u16::BITS).filter(move |bits| *bits == 0 || hash >> (bits - 1) & 1 == 1);
-            counts.map(move |bits| hash as u16 & ((1 << bits) - 1)).take_while(move |shard| *shard <= last)
+            counts
+                .map(move |bits| first.unwrap_or(0) + (hash as u16 & ((1 << bits) - 1)))
+                .take_while(move |shard| *shard <= last)
         });
         let mut part = Session::new(self.cluster);
         for (shard, deltas) in shards.filter_map(|shard| self.shards.get_key_value(&shard)) {
@@ -158,6 +168,15 @@ impl Session {
         }
         self.is_partial |= other.is_partial;
     }
+}
+
+/// Returns the first shard of a bucket's placement, if it names one.
+fn first_shard(bucket: &str) -> Option<u16> {
+    let [.., b'@', first @ b'a'..=b'z', second] = *bucket.as_bytes() else { return None };
+    Some(
+        FIRST_PLACED
+            + PLACEMENT_SHARDS * (u16::from(first - b'a') * 36 + char::from(second).to_digit(36)? as u16),
+    )
 }
 
 fn clock(deltas: &[DeltaName]) -> VClock<u64> {

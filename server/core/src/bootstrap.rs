@@ -72,6 +72,8 @@ pub struct BootstrapConfig {
 pub struct Evidence<'a> {
     /// The node's map.
     pub map: &'a ClusterMap,
+    /// The region in which the node runs.
+    pub region: &'a str,
     /// The node's replicas.
     pub own: ShardTable<&'a ReplicaSummary>,
     /// The replicas of each connected data node; none if it was not asked, or has not answered.
@@ -192,7 +194,8 @@ impl Bootstrap {
             evidence.own.ids().map(|shard| self.judge(shard, evidence, is_new)).collect();
         let Some(hindrance) = self.hindrance(now_ms, &states, evidence) else { return BootstrapStep::Serve };
         let has_tried = evidence.has_joined_all || now_ms - self.began_ms >= timeout_ms;
-        self.asks_all |= evidence.map.placement.is_some() || has_tried && self.helped_ms < now_ms;
+        self.asks_all |=
+            evidence.map.all_placements().next().is_some() || has_tried && self.helped_ms < now_ms;
         // The nodes to join may be in service, and no members.
         self.asks_all |= has_tried && hindrance.needs_consent() && now_ms - self.began_ms >= MEETING_MS;
         let is_empty = evidence.own.values().all(|own| own.vector.is_empty());
@@ -224,7 +227,7 @@ impl Bootstrap {
         let Proofs { copied, orphaned, accepted, .. } = &mut self.proofs;
         let Evidence { map, peers, has_lost_disk, .. } = evidence;
         let own = evidence.own[shard];
-        let is_held = map.holders(shard).is_none_or(|holders| holders.nodes.contains(&node));
+        let is_held = map.assigns(node, evidence.region, shard);
         let holders = map.members.iter().filter(|(other, member)| {
             **other != node && member.role == Role::Data && map.serves(**other, shard, shards)
         });

@@ -11,6 +11,7 @@
 //! width.
 
 use crate::id::{Dot, OriginId, SEQ_MAX, ShardId};
+use crate::placement_name::PlacementName;
 use alloc::vec::Vec;
 
 /// Bytes with which the buffer of an encoding begins: enough for a slot, its key and its checksum.
@@ -323,6 +324,16 @@ impl<'a> Reader<'a> {
 
 /// Minimum number of bytes of an encoded [`Dot`].
 pub const DOT_BYTES_MIN: usize = 9;
+
+impl Encode for PlacementName {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend(self.characters());
+    }
+
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        PlacementName::new(input.take(2)?).ok_or(DecodeError::Invalid("placement: name"))
+    }
+}
 
 impl Encode for ShardId {
     fn encode(&self, out: &mut Vec<u8>) {

@@ -16,6 +16,7 @@ pub mod id;
 pub mod placement_name;
 pub mod name;
 pub mod shard_table;
+pub mod logged_path;
 pub mod hlc;
 pub mod expiry;
 pub mod codec;

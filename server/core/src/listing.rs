@@ -53,7 +53,7 @@ pub struct Replicas<'a> {
     pub disk: &'a dyn Read,
     /// The numbers of origins in the rows.
     pub origins: &'a Origins,
-    /// The version vectors of the replicas, in the order of the shards.
+    /// The version vectors of the bucket's shards, in their order.
     pub vectors: &'a [&'a VersionVector],
     /// The range tombstones of the replicas, in the same order.
     pub range_tombstones: &'a [&'a RangeTombstones],
@@ -319,7 +319,7 @@ impl<'a> Merge<'a> {
             bytes: 0,
         };
         let is_listed = |shard: &ShardId| replicas.shards.is_none_or(|listed| listed.contains(shard));
-        for shard in (0..shards).map(|shard| ShardId(shard as u16)).filter(is_listed) {
+        for shard in (0..shards).map(|offset| ShardId::at(bucket.placement(), offset)).filter(is_listed) {
             merge.advance(shard)?;
         }
         merge.steps = 0;

@@ -5,6 +5,7 @@
 //! value.
 
 use crate::id::ShardId;
+use crate::placement_name::{PLACEMENT_SHARDS, PlacementName};
 use alloc::borrow::Cow;
 use core::fmt;
 use smallvec::SmallVec;
@@ -35,6 +36,12 @@ pub enum NameError {
         "invalid bucket name: use 1 to 128 of the characters a-z 0-9 . _ - and begin with a letter, a digit or -"
     )]
     Bucket,
+    /// The text after `@` is no name of a placement.
+    #[error("invalid bucket name: after `@` comes a placement, which is {}", PlacementName::FORM)]
+    Placement,
+    /// A bucket with strong keys names a placement.
+    #[error("invalid bucket name: every data node has the strong keys, so they cannot lie in a placement")]
+    StrongPlaced,
     /// The key is empty.
     #[error("invalid key: it is empty")]
     KeyEmpty,
@@ -56,7 +63,7 @@ pub enum NameError {
 }
 
 /// The name of a bucket: 1 to 128 of the characters `a-z 0-9 . _ -`. It does not begin with `.` or
-/// `_`. Only the names of the queue databases have a colon.
+/// `_`. It may end with `@` and its placement. Only the names of the queue databases have a colon.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Bucket(Cow<'static, str>);
 
@@ -108,6 +115,17 @@ impl Bucket {
         self.0.starts_with("queue:")
     }
 
+    /// Returns the placement in which the bucket lies.
+    pub fn placement(&self) -> Option<PlacementName> {
+        let [.., b'@', first, second] = *self.0.as_bytes() else { return None };
+        PlacementName::new(&[first, second])
+    }
+
+    /// True if the previous release refuses the name.
+    pub fn needs_switch(&self) -> bool {
+        self.is_queue() || self.placement().is_some()
+    }
+
     /// True for the system's own buckets. They have no policies.
     pub fn is_system(&self) -> bool {
         self.0.starts_with('_')
@@ -128,14 +146,20 @@ impl Bucket {
     /// Validates a user's bucket name.
     ///
     /// # Errors
-    /// Returns [`NameError::Bucket`] if the name is not 1 to 128 of the allowed characters.
+    /// The name is not 1 to 128 of the allowed characters, or has an invalid placement.
     pub fn new(name: &str) -> Result<Self, NameError> {
         let allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'.' | b'_' | b'-');
         let fits = !name.is_empty() && name.len() <= BUCKET_BYTES_MAX && !name.starts_with(['.', '_']);
         if fits && name.bytes().all(allowed) || DATABASE_NAMES.contains(&name) {
-            Ok(Bucket(Cow::Owned(name.into())))
-        } else {
-            Err(NameError::Bucket)
+            return Ok(Bucket(Cow::Owned(name.into())));
+        }
+        match name.split_once('@').filter(|(stem, _)| fits && !stem.is_empty() && stem.bytes().all(allowed)) {
+            None => Err(NameError::Bucket),
+            Some((_, placement)) if PlacementName::new(placement.as_bytes()).is_none() => {
+                Err(NameError::Placement)
+            }
+            Some((stem, _)) if stem.starts_with("strong.") => Err(NameError::StrongPlaced),
+            Some(_) => Ok(Bucket(Cow::Owned(name.into()))),
         }
     }
 
@@ -168,7 +192,7 @@ impl Key {
     }
 
     /// Returns the bytes between the first `{` and the next `}`, unless there are none. Keys with
-    /// the same hash tag lie in the same shard, in all buckets.
+    /// the same hash tag lie in the same shard, in all buckets with the same placement.
     fn hash_tag(&self) -> Option<&[u8]> {
         let start = self.0.iter().position(|&byte| byte == b'{')? + 1;
         let length = self.0[start..].iter().position(|&byte| byte == b'}')?;
@@ -298,20 +322,29 @@ impl ShardCount {
         ShardId(self.count)
     }
 
-    /// Iterates over all shards in order. The system shard is the last one.
+    /// Iterates over the shards outside of placements, in order. The system shard is the last one.
     pub fn shards(self) -> impl Iterator<Item = ShardId> {
         (0..=self.count).map(ShardId)
     }
 
-    /// True if the cluster has this shard.
+    /// Iterates over the shards of a placement, or over the ordinary ones without the system shard.
+    pub fn shards_in(self, placement: Option<PlacementName>) -> impl Iterator<Item = ShardId> + Clone {
+        (0..self.count_in(placement)).map(move |offset| ShardId::at(placement, offset.into()))
+    }
+
+    fn count_in(self, placement: Option<PlacementName>) -> u16 {
+        placement.map_or(self.count, |_| PLACEMENT_SHARDS)
+    }
+
+    /// True if this is one of [`ShardCount::shards`].
     pub fn contains(self, shard: ShardId) -> bool {
         shard <= self.system()
     }
 
     /// Returns the shard of a key: the low bits of `xxh3_64(tag)` if the key has a
     /// hash tag, else of `xxh3_64(bucket ‖ 00 ‖ key)`. The system's own buckets lie
-    /// in the system shard, and a queue database in one shard. The result is the same on every node
-    /// and must never change.
+    /// in the system shard, a queue database in one shard, and `NAME@eu` in the shards of `eu`. The
+    /// result is the same on every node and must never change.
     pub fn shard_of(self, bucket: &Bucket, key: &Key) -> ShardId {
         if bucket.is_system() {
             return self.system();
@@ -322,7 +355,8 @@ impl ShardCount {
             Some(tag) => xxh3::xxh3_64(tag),
             None => with_joined(&[bucket.0.as_bytes(), &[0], &key.0], xxh3::xxh3_64),
         };
-        ShardId((hash % u64::from(self.count)) as u16)
+        let placement = bucket.placement();
+        ShardId::at(placement, (hash % u64::from(self.count_in(placement))) as usize)
     }
 
     /// Returns the shard of a queue database: the low bits of `xxh3_64(bucket)`.
@@ -376,6 +410,27 @@ impl fmt::Debug for ContentType {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_bucket_that_names_a_placement_lies_in_its_shards_in_every_cluster() {
+        for (name, error) in [
+            ("@eu", NameError::Bucket),
+            ("queue:16@eu", NameError::Bucket),
+            ("a@", NameError::Placement),
+            ("a@EU", NameError::Placement),
+            ("a@eu@us", NameError::Placement),
+            ("strong.a@eu", NameError::StrongPlaced),
+        ] {
+            assert_eq!(Bucket::new(name), Err(error), "{name}");
+        }
+        let (bucket, key) = (Bucket::new("redis-0@eu").unwrap(), Key::new(b"{42}").unwrap());
+        assert_eq!(bucket.database(), None);
+        let shard = ShardId(38_337 + (xxh3::xxh3_64(b"42") % 32) as u16);
+        assert_eq!(
+            [1, 32_768].map(|count| ShardCount::new(count).unwrap().shard_of(&bucket, &key)),
+            [shard; 2]
+        );
+    }
 
     #[test]
     fn bucket_names_are_as_documented() {

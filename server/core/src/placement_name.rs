@@ -24,7 +24,7 @@ pub struct PlacementName(u16);
 
 impl PlacementName {
     /// The form of a name, for messages.
-    pub const FORM: &str = "a letter and then a letter or a digit, like eu";
+    pub const FORM: &str = "a lower-case letter and then a letter or a digit, like eu";
 
     /// Validates a name.
     pub fn new(text: &[u8]) -> Option<PlacementName> {

@@ -183,6 +183,16 @@ pub enum Bug {
     FormerHolderSpends,
     /// Documents: a patch writes the members that it does not name too.
     PatchRewritesObject,
+    /// Placements: a node outside keeps a write for holders that it cannot reach.
+    HintKeptOutside,
+    /// Placements: every data node holds the shards of a placement that its map lacks.
+    UnknownHeldByAll,
+    /// Placements: a new one begins on all data nodes, and then moves to its regions.
+    BornEverywhere,
+    /// Placements: a node that comes back in another region is still a holder.
+    RegionChangeKeepsShards,
+    /// Placements: the logs show the whole path of a request.
+    KeyInRequestLog,
     /// Channels: a publication does not wait for the writes before it.
     EarlyPublication,
     /// Durability: a read of a damaged row answers that the key does not exist.

@@ -9,10 +9,12 @@
 
 use crate::delta::Delta;
 use crate::id::{Dot, OriginId, Seq, ShardId};
+use crate::placement_name::PlacementName;
 use crate::rows;
 use crate::storage::{Read, Space, StorageError};
 use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
@@ -163,6 +165,25 @@ impl Survey {
         }
         ControlFlow::Continue(found)
     }
+}
+
+/// Returns the placements of which the log may have deltas. The map may have lost them.
+pub fn placements(disk: &dyn Read) -> Vec<PlacementName> {
+    let may_have_deltas = |name: &PlacementName| {
+        let mut first = None;
+        let from = ShardId::at(Some(*name), 0).0.to_be_bytes();
+        let scanned = disk.scan(Space::Log, &[], &from, &mut |row, _| {
+            first = row.first_chunk().and_then(|shard| ShardId(u16::from_be_bytes(*shard)).placement());
+            Ok(ControlFlow::Break(()))
+        });
+        scanned.is_err() || first == Some(*name)
+    };
+    PlacementName::all().filter(may_have_deltas).collect()
+}
+
+/// Returns the region in which the rows of placements were written, if that can be read.
+pub fn region(disk: &dyn Read) -> Option<String> {
+    Some(rows::get_residence(disk).ok()??.0)
 }
 
 fn next_of(vector: &VersionVector, origin: OriginId) -> Dot {

@@ -39,9 +39,9 @@ impl Access {
     pub async fn create(&self, caller: &Caller, new: &NewToken) -> Result<CreatedToken, Denial> {
         caller.may(Right::Admin)?;
         let (rights, ttl_ms) = check_new(new)?;
-        let has_queue =
-            rights.buckets.iter().any(|name| Bucket::new(name).is_ok_and(|bucket| bucket.is_queue()));
-        if has_queue && !self.node.membership().version().is_switched() {
+        let needs_switch =
+            rights.buckets.iter().any(|name| Bucket::new(name).is_ok_and(|bucket| bucket.needs_switch()));
+        if needs_switch && !self.node.membership().version().is_switched() {
             return Err(Denial::new(Code::NotAvailable, Refusal::NotSwitched.to_string()));
         }
         let mut created = CreatedToken::default();

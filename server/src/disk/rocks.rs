@@ -25,6 +25,7 @@ pub use options::{OpenError, Sizes};
 pub use usage::SpaceUsage;
 pub use waiting::{has_missed, take_waited};
 
+use meridian_core::placement_name::PlacementName;
 use meridian_core::storage::{Batch, Disk, DiskSnapshot, Look, Read, Space, Storage, StorageError, Visit};
 use options::{Db, STRICT, database_options, families, family, has_file, merge_small_files, open_error};
 use rocksdb::properties;
@@ -33,6 +34,7 @@ use rocksdb::{
     ErrorKind, FlushOptions, ReadOptions, SnapshotWithThreadMode,
 };
 use row_cache::RowCache;
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -234,6 +236,11 @@ impl Rocks {
             }
         }
         Ok(statistics)
+    }
+
+    /// Divides `data_bytes` among some placements, by their shares of the table files.
+    pub fn placement_bytes(&self, names: &[PlacementName], data_bytes: u64) -> BTreeMap<PlacementName, u64> {
+        usage::shares(&self.0.db, names, data_bytes)
     }
 
     /// Estimates the size of a space. Reads no table file.

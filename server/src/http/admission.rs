@@ -9,6 +9,8 @@ use crate::auth::{Caller, Right};
 use hyper::header::{AUTHORIZATION, HeaderMap};
 use hyper::{Method, StatusCode};
 use meridian_api::error::Code;
+use meridian_core::logged_path::loggable_path;
+use meridian_core::planted::Planted;
 use std::net::SocketAddr;
 use std::time::Instant;
 
@@ -41,9 +43,11 @@ fn requirement(resource: &Resource<'_>, method: &Method) -> Requirement {
         | Resource::Watch(_)
         | Resource::Ticket(_) => Requirement::Keys,
         Resource::Bucket(_) if matches!(*method, Method::GET | Method::HEAD) => Requirement::Keys,
-        Resource::Metrics | Resource::Cluster | Resource::Load | Resource::Convergence => {
-            Requirement::Right(Right::Monitor)
-        }
+        Resource::Metrics
+        | Resource::Cluster
+        | Resource::Load
+        | Resource::Convergence
+        | Resource::Placements => Requirement::Right(Right::Monitor),
         Resource::Links | Resource::Leaders | Resource::Queues
             if matches!(*method, Method::GET | Method::HEAD) =>
         {
@@ -146,7 +150,7 @@ impl Logged<'_> {
         let client = self.client.map(tracing::field::display);
         let caller = self.caller;
         let method = || loggable(self.method.as_str());
-        let path = || loggable(self.path);
+        let path = || loggable(loggable_path(self.path, Planted::default()));
         let status = result.map_or_else(|error| error.problem.status, |status| status.as_u16());
         if let (Err(error), 401 | 403 | 429) = (result, status)
             && let Some(skipped) = audit::count_refusal()

@@ -7,6 +7,7 @@ use meridian_api::name::{from_text, to_text};
 use meridian_core::cell::Type;
 use meridian_core::name::{Bucket, Key, Member, NameError};
 use meridian_core::path::{Field, Path};
+use meridian_core::placement_name::PlacementName;
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 
@@ -19,6 +20,13 @@ pub(super) fn bucket(in_path: &str) -> Result<Bucket, ApiError> {
     let name = str::from_utf8(&name);
     let name = name.map_err(|_| ApiError::new(Code::BucketInvalid, "the bucket's name must be ASCII"))?;
     Ok(Bucket::new(name)?)
+}
+
+/// Parses the name of a placement.
+pub(super) fn placement(text: &str) -> Result<PlacementName, ApiError> {
+    PlacementName::new(input::word(text).as_bytes()).ok_or_else(|| {
+        ApiError::new(Code::InvalidParameter, format!("`placement` must be {}", PlacementName::FORM))
+    })
 }
 
 /// Parses the bucket and the key of a request. The key is in the path, or in the parameter `key64`.

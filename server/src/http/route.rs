@@ -6,6 +6,7 @@ use meridian_api::batch::BATCH;
 use meridian_api::kv::{CONTENTS, DELETE_ROOT, WATCH_ROOT};
 use meridian_api::leaders::LEADERS;
 use meridian_api::limits::LIMITS;
+use meridian_api::placements::PLACEMENTS;
 use meridian_api::queues::QUEUES;
 use meridian_api::strong::{ENABLE, LEASES};
 use meridian_api::token::TOKENS;
@@ -64,6 +65,8 @@ pub(super) enum Resource<'a> {
     Leaders,
     /// `/v1/cluster/queues`
     Queues,
+    /// `/v1/cluster/placements`
+    Placements,
     /// `/v1/cluster/accept-loss`
     AcceptLoss,
     /// `/v1/cluster/plan`, `/v1/cluster/plan/commit` and `/v1/cluster/plan/cancel`
@@ -142,6 +145,7 @@ pub(super) fn resource(path: &str) -> Resource<'_> {
         ENABLE => Resource::EnableStrong,
         LEADERS => Resource::Leaders,
         QUEUES => Resource::Queues,
+        PLACEMENTS => Resource::Placements,
         LIMITS => Resource::Limits,
         BACKUP => Resource::Backup(None),
         LAST_BACKUP => Resource::LastBackup,

@@ -127,6 +127,7 @@ async fn respond(exchange: &mut Exchange<'_>, body: &mut Incoming) -> Result<Ans
         Resource::EnableStrong => Box::pin(cluster::enable_strong(exchange, body)).await,
         Resource::Leaders => Box::pin(cluster::leaders(exchange, body)).await,
         Resource::Queues => Box::pin(cluster::queues(exchange, body)).await,
+        Resource::Placements => Box::pin(cluster::placements(exchange)).await,
         Resource::AcceptLoss => cluster::accept_loss(exchange, body).await,
         Resource::Plan(action) => Box::pin(cluster::plan(exchange, action, body)).await,
         Resource::OpenApi => openapi::respond(exchange),

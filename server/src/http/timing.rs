@@ -5,6 +5,8 @@ use crate::auth::audit::loggable;
 use crate::load::{Load, SHOWN_KEY_BYTES_MAX, SlowRequest};
 use hyper::Method;
 use meridian_api::batch::BATCH;
+use meridian_core::logged_path::loggable_path;
+use meridian_core::planted::Planted;
 use percent_encoding::percent_decode_str;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -28,6 +30,7 @@ pub(super) fn count(
     }
     if name.is_some() || path == BATCH {
         load.offer(time, || {
+            let name = loggable_path(path, Planted::default()).strip_prefix("/v1/kv/");
             let mut parts = name.into_iter().flat_map(|name| name.splitn(2, '/')).map(shown);
             SlowRequest {
                 protocol: "http".into(),

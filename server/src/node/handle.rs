@@ -20,11 +20,13 @@ use meridian_core::id::{RequestId, ShardId};
 use meridian_core::inspect::{Finding, Inspection};
 use meridian_core::name::{Bucket, Key};
 use meridian_core::node::{AtomicBatch, Input, Level, Operation, Reply, Request, Room, Wait, Waited};
+use meridian_core::placement_name::PlacementName;
 use meridian_core::replica::read::{ReadRequest, ReadResult};
 use meridian_core::storage::StorageError;
 use meridian_core::strong::{StrongAnswer, StrongCall};
 use meridian_core::types::{Failure, Refusal};
 use meridian_redis::job::Run;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc::error::TrySendError;
@@ -108,6 +110,8 @@ pub struct NodeHandle {
     /// The free space of the disk. The driver reads it in each turn.
     pub(crate) room: Arc<ArcSwap<Room>>,
     data_bytes: Arc<AtomicU64>,
+    /// The part of `data_bytes` that each placement takes.
+    pub(crate) placement_bytes: Arc<ArcSwap<BTreeMap<PlacementName, u64>>>,
     pub(crate) stalls: Arc<Stalls>,
     /// Maximum speed at which this node fetches shards that move to it.
     pub(crate) move_bytes_per_s: u64,
@@ -140,6 +144,7 @@ impl NodeHandle {
                 queue_homes,
                 room,
                 data_bytes: Arc::default(),
+                placement_bytes: Arc::default(),
                 stalls: Arc::default(),
                 move_bytes_per_s,
                 reply_queue: 0,

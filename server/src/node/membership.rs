@@ -8,6 +8,7 @@ use meridian_core::coordinator::{ClusterError, ClusterMap, Obstacle};
 use meridian_core::health::Standing;
 use meridian_core::id::{NodeId, RequestId, ShardId};
 use meridian_core::node::{Freshness, Level, Node, Waited};
+use meridian_core::placement_name::PlacementName;
 use meridian_core::strong::StrongState;
 use meridian_core::version::{Version, VersionNotice};
 use std::collections::{BTreeMap, BTreeSet};
@@ -165,6 +166,16 @@ impl Membership {
         self.map.load().as_ref().is_some_and(|map| map.placement.is_some())
     }
 
+    /// Returns the names of the placements, ascending.
+    pub fn placements(&self) -> Vec<PlacementName> {
+        self.map.load().iter().flat_map(|map| map.placements.keys().copied()).collect()
+    }
+
+    /// The value of [`ClusterMap::assigns`] for this node.
+    pub fn assigns(&self, own: NodeId, region: &str, shard: ShardId) -> bool {
+        self.map.load().as_ref().is_none_or(|map| map.assigns(own, region, shard))
+    }
+
     /// True if a data node answers requests for a shard.
     pub fn serves(&self, node: NodeId, shard: ShardId) -> bool {
         let map = self.map.load();
@@ -291,6 +302,7 @@ impl Membership {
             self.new_copies.store(Arc::new(node.new_copies().clone()));
         }
         if !node.rivals().eq(self.rivals.load().iter().copied()) {
+            self.set_standing(node);
             self.rivals.store(Arc::new(node.rivals().collect()));
             self.has_new_rivals.store(true, Ordering::Relaxed);
         }

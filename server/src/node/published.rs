@@ -19,6 +19,7 @@ use meridian_core::inspect::{Inspection, inspect};
 use meridian_core::listing::{self, Entry, ListedKey, Position, Query, Replicas};
 use meridian_core::name::{Bucket, Key, ShardCount};
 use meridian_core::node::Node;
+use meridian_core::placement_name::PlacementName;
 use meridian_core::range_tombstones::{LiveRows, RangeTombstones};
 use meridian_core::replica::ReplicaStatus;
 use meridian_core::replica::read::{self, ReadRequest, ReadResult};
@@ -57,6 +58,8 @@ struct ReplicaView {
     summary: ReplicaSummary,
     /// True if it is out of service only because it installs a large repair.
     is_installing: bool,
+    /// True if the disk has keys or deltas, also while it deletes them.
+    has_rows: bool,
     /// The last truncated delta of each origin.
     low: VersionVector,
     /// The newest of the applied deltas.
@@ -181,6 +184,11 @@ impl ReplicaTable {
         self.at(shard).summary.in_service
     }
 
+    /// True if the disk has keys or deltas of a placement.
+    pub fn has_rows(&self, name: PlacementName) -> bool {
+        name.shards().any(|shard| self.at(shard).has_rows)
+    }
+
     /// Returns the number of replicas that install a large repair, and are not damaged.
     pub fn installing(&self) -> usize {
         self.all().filter(|replica| replica.is_installing).count()
@@ -220,6 +228,7 @@ fn replica_view(node: &Node, shard: ShardId) -> ReplicaView {
     let replica = node.replica(shard).expect("a node has a replica of every shard");
     ReplicaView {
         is_installing: matches!(replica.status(), ReplicaStatus::Installing { had: None, .. }),
+        has_rows: !replica.vector().is_empty() || replica.is_out_of_service(),
         summary: ReplicaSummary::of(replica),
         low: replica.low().clone(),
         frontier: replica.frontier().clone(),
@@ -274,13 +283,14 @@ impl Published {
         take: &mut dyn FnMut(Entry) -> ControlFlow<()>,
     ) -> Result<Option<Position>, Failure> {
         let is_listed = |shard: &ShardId| shards.is_none_or(|listed| listed.contains(shard));
-        if self.replicas.out_of_service().any(|shard| is_listed(&shard)) {
+        let count = self.replicas.count;
+        let range = count.shards_in(bucket.placement()).chain(bucket.is_system().then(|| count.system()));
+        if range.clone().any(|shard| !self.replicas.is_in_service(shard) && is_listed(&shard)) {
             return Err(Refusal::Quarantined.into());
         }
-        let vectors: Vec<&VersionVector> =
-            self.replicas.all().map(|replica| &replica.summary.vector).collect();
+        let vectors: Vec<&VersionVector> = range.clone().map(|shard| self.replicas.vector(shard)).collect();
         let range_tombstones: Vec<&RangeTombstones> =
-            self.replicas.all().map(|replica| &replica.range_tombstones).collect();
+            range.map(|shard| &self.replicas.at(shard).range_tombstones).collect();
         let origins = &self.replicas.origins;
         let replicas = Replicas {
             disk: &self.snapshot,

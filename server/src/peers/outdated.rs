@@ -7,7 +7,7 @@ use super::state::PeersState;
 use super::status;
 use futures_util::future::join_all;
 use meridian_api::cluster::{Link, NodeStatus};
-use meridian_core::coordinator::{ClusterMap, Role};
+use meridian_core::coordinator::{ClusterMap, Placement, Role};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -26,7 +26,9 @@ pub(super) async fn supervise(shared: Arc<PeersState>) {
         rounds.tick().await;
         let Some(map) = shared.node.membership().map() else { continue };
         let has_data = map.members.get(&shared.own).is_some_and(|own| own.role == Role::Data);
-        if !has_data || map.placement.is_some() {
+        let forwards =
+            |placement: &Placement| placement.shards.iter().any(|it| !it.nodes.contains(&shared.own));
+        if !has_data || map.placement.is_some() || map.placements.values().any(forwards) {
             compare(&shared, &map).await;
         }
     }

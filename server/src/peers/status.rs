@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use meridian_api::cluster::{Link, NodeStatus};
 use meridian_core::coordinator::Obstacle;
 use meridian_core::health::Standing;
+use meridian_core::placement_name::PlacementName;
 use quinn::{Connection, SendStream};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -75,6 +76,22 @@ pub struct StatusDetails {
     pub queue_homes: Vec<u8>,
     /// Its copy of the strong keys; `None` until it knows that they are enabled.
     pub strong: Option<StrongDetails>,
+    /// Its copies of the placements in its map, by their names.
+    pub placements: BTreeMap<String, PlacementDetails>,
+    /// A placement of which it has data, and that its map lacks.
+    pub lost_placement: Option<String>,
+}
+
+/// The facts about a node's copy of a placement.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PlacementDetails {
+    /// True if its disk has keys or deltas.
+    pub has_rows: bool,
+    /// True while it has new shards for which it answers no requests yet.
+    pub is_filling: bool,
+    /// Estimated size of the keys.
+    pub bytes: u64,
 }
 
 /// The facts about a node's copy of the strong keys. Without a copy the numbers are 0.
@@ -104,8 +121,9 @@ pub(super) fn own(shared: &PeersState) -> StatusReport {
 
 fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
     let membership = shared.node.membership();
-    let Standing { map_hash, is_admitted, incomplete_shards, lacks_strong_keys, origins } =
-        membership.standing();
+    let Standing {
+        map_hash, is_admitted, incomplete_shards, lacks_strong_keys, origins, lost_placement, ..
+    } = membership.standing();
     let freshness = membership.freshness();
     let clock_ahead_ms = |view: &PeerView| {
         let ahead_ms = freshness.peers.get(&view.member.node())?.clock_ahead_ms?;
@@ -121,8 +139,15 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
         tracing::warn!(%error, "cannot list the damaged databases");
         Vec::new()
     });
+    let copy = |name: PlacementName| PlacementDetails {
+        has_rows: shared.node.published().replicas.has_rows(name),
+        is_filling: name.shards().any(|shard| membership.is_new_copy(shard)),
+        bytes: shared.node.placement_bytes.load().get(&name).copied().unwrap_or(0),
+    };
     StatusDetails {
         origins,
+        placements: membership.placements().into_iter().map(|name| (name.to_string(), copy(name))).collect(),
+        lost_placement: lost_placement.map(|name| name.to_string()),
         damaged_dbs: damaged_dbs.len(),
         map_hash,
         is_admitted,

@@ -97,7 +97,8 @@ async fn hand_over_writes(service: &Service, deadline: Instant) {
     let answering = answering(service);
     let has_asked_all = freshness.peers.keys().all(|peer| answering.contains(peer));
     // With spread data, the other holders of a shard may all be away.
-    let is_exact = has_asked_all || !service.node.membership().has_placement();
+    let is_exact =
+        has_asked_all || service.node.membership().map().is_none_or(|map| map.all_placements().count() == 0);
     let changes = least.filter(|_| is_exact).map_or(freshness.unconfirmed, |least| least.only_here);
     if changes > 0 && !freshness.peers.is_empty() {
         tracing::warn!(changes, "no other node has confirmed some changes: keep the data directory");

@@ -11,6 +11,7 @@ use super::batch_writes::{BatchWrites, write_reply};
 use super::error::ServiceError;
 use super::forward::frames::PeerCall;
 use super::forward::remote::call_frame;
+use super::forward::reroutes::Reroutes;
 use super::forward::routing::{AskHere, AskPeer, Route};
 use super::queues::OwnTenure;
 use super::reply::{BatchReply, Found, OperationReply, Reached, Served, value_bytes};
@@ -42,14 +43,18 @@ impl Service {
         options: CallOptions,
         call: BatchCall,
     ) -> Result<Served<BatchReply>, ServiceError> {
-        match self.route(caller, &options, &call).await? {
-            Route::Here => self.batch_as_holder(options, call).await,
-            Route::Divided => Ok(self.batch_divided(&options, &call).await),
-            Route::Forward(nodes) => {
-                let count = call.operations.len();
-                let is_complete = |reply: &BatchReply| !reply.operations.iter().any(has_failed);
-                let served = self.forward_call(&options, nodes, PeerCall::Batch(call), is_complete).await;
-                Ok(served.and_then(|reply| check_count(reply, count)))
+        let reroutes = &mut Reroutes::default();
+        loop {
+            let nodes = match self.route(caller, &options, &call).await? {
+                Route::Here => return self.batch_as_holder(options, call).await,
+                Route::Divided => return Ok(self.batch_divided(&options, &call).await),
+                Route::Forward(nodes) => nodes,
+            };
+            let is_complete = |reply: &BatchReply| !reply.operations.iter().any(has_failed);
+            let sent =
+                self.forward_or_pause(&options, nodes, PeerCall::Batch(call.clone()), is_complete, reroutes);
+            if let Some(served) = sent.await {
+                return Ok(served.and_then(|reply| check_count(reply, call.operations.len())));
             }
         }
     }
@@ -306,7 +311,7 @@ impl BatchRun<'_> {
                     "the keys lie in different shards, and this cluster is older than {tags}: to use them, copy \
                      the data into a new cluster",
                 ),
-                BatchError::SpansShards => ServiceError::new(Code::SpansShards, error.to_string()),
+                BatchError::SpansShards | BatchError::SpansPlacements => ServiceError::new(Code::SpansShards, error.to_string()),
                 BatchError::KeyTwice => ServiceError::new(Code::BodyInvalid, error.to_string()),
             };
             error.at_operation(position)

@@ -13,7 +13,14 @@ use super::{local, sessions};
 use crate::auth::Caller;
 use futures_util::FutureExt as _;
 use meridian_api::strong::{BUCKET_PREFIX, is_strong};
+use meridian_core::id::ShardId;
 use meridian_core::name::Bucket;
+use meridian_core::placement_name::PlacementName;
+use meridian_core::shard_table::ShardRanges;
+use std::collections::BTreeSet;
+
+/// A page, and the placements that it leaves out because no node answers for some of their shards.
+pub(crate) type BucketList = (BucketsReply, BTreeSet<PlacementName>);
 
 impl Service {
     /// Returns a page of the buckets in which the caller may read some key.
@@ -23,7 +30,7 @@ impl Service {
         options: CallOptions,
         after: Option<Bucket>,
         limit: usize,
-    ) -> Result<Served<BucketsReply>, ServiceError> {
+    ) -> Result<Served<BucketList>, ServiceError> {
         let (only, prefix) = caller.readable()?;
         self.count_buckets(caller, options, &BucketsCall { only, prefix, after, limit }).await
     }
@@ -34,9 +41,9 @@ impl Service {
         caller: &Caller,
         options: CallOptions,
         call: &BucketsCall,
-    ) -> Result<Served<BucketsReply>, ServiceError> {
+    ) -> Result<Served<BucketList>, ServiceError> {
         if let Route::Here = self.route(caller, &options, call).await? {
-            return self.count_here(options, call).await;
+            return Ok(self.count_here(options, call).await?.and_then(|page| Ok((page, BTreeSet::new()))));
         }
         let here: &AskHere<'_, _> = &|shards| self.count_here(options.part(shards), call).boxed();
         let peer: &AskPeer<'_, _> = &|attempt, shards| {
@@ -44,10 +51,23 @@ impl Service {
             let attempt = attempt.with_work_time(PAGE_TIME + BUCKET_TIME_MAX);
             async move { attempt.ask(&frame).await }.boxed()
         };
-        let PartAnswers { parts, session } =
-            self.ask_all(&options, self.all_shards(), true, here, peer).await;
-        let pages = parts.into_iter().map(|(_, part)| part.result).collect::<Result<_, _>>()?;
-        Ok(Served::new(Ok(merge(pages, call.limit)), Some(session)))
+        let mut placements = self.node.membership().placements();
+        placements.retain(|name| {
+            call.only.as_ref().is_none_or(|only| only.iter().any(|it| it.placement() == Some(*name)))
+        });
+        let wanted = ShardRanges::new(self.shards, placements).shards().collect();
+        let PartAnswers { parts, session } = self.ask_all(&options, wanted, true, here, peer).await;
+        let (mut pages, mut unreachable) = (Vec::new(), BTreeSet::new());
+        for (shards, part) in parts {
+            match (part.result, shards.into_iter().map(ShardId::placement).collect::<Option<Vec<_>>>()) {
+                (Err(error), Some(names)) if error.problem.status >= 500 => unreachable.extend(names),
+                (page, _) => pages.push(page?),
+            }
+        }
+        for page in &mut pages {
+            page.buckets.retain(|it| it.bucket.placement().is_none_or(|name| !unreachable.contains(&name)));
+        }
+        Ok(Served::new(Ok((merge(pages, call.limit), unreachable)), Some(session)))
     }
 
     async fn count_here(
@@ -55,7 +75,7 @@ impl Service {
         options: CallOptions,
         call: &BucketsCall,
     ) -> Result<Served<BucketsReply>, ServiceError> {
-        let mut shards = options.shards.unwrap_or_else(|| self.all_shards());
+        let mut shards = options.shards.unwrap_or_else(|| self.shards_of(None));
         let has_strong = shards.remove(&self.shards.system()) && self.node.membership().has_store();
         if let Some(session) = &options.session {
             sessions::catch_up_all(self, session, &shards, &options.consistency).await?;

@@ -75,7 +75,7 @@ impl Service {
     }
 
     async fn catch_up(&self, quorum: &CallOptions) -> Result<(), ServiceError> {
-        let cause = match self.settle(&Caller::Administrator, quorum.clone()).await {
+        let cause = match self.settle(&Caller::Administrator, quorum.clone(), None).await {
             Ok(true) => return self.fetch_system_shard(quorum).await,
             Ok(false) => "the nodes are still catching up".into(),
             Err(error) if error.problem.code == Code::LevelUnreachable => "most nodes must be up".to_owned(),

@@ -53,6 +53,11 @@ impl ServiceError {
         ServiceError::new(Code::NotReady, "this node does not serve this data: use another one")
     }
 
+    /// True for [`ServiceError::not_served`], also from a peer.
+    pub(super) fn is_not_served(&self) -> bool {
+        self.problem.code == Code::NotReady && self.problem.detail == Self::not_served().problem.detail
+    }
+
     /// States which operation refuses an atomic batch.
     pub(crate) fn at_operation(mut self, position: usize) -> Self {
         self.problem.operation = Some(position);
@@ -137,7 +142,7 @@ impl From<Refusal> for ServiceError {
 impl From<NameError> for ServiceError {
     fn from(error: NameError) -> Self {
         let code = match error {
-            NameError::Bucket => Code::BucketInvalid,
+            NameError::Bucket | NameError::Placement | NameError::StrongPlaced => Code::BucketInvalid,
             NameError::KeyEmpty => Code::KeyEmpty,
             NameError::KeyTooLong => Code::KeyTooLong,
             NameError::Member | NameError::Field | NameError::Path => Code::BodyInvalid,

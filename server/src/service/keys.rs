@@ -3,6 +3,7 @@
 use super::error::ServiceError;
 use super::forward::frames::PeerCall;
 use super::forward::remote::{PATIENCE, call_frame};
+use super::forward::reroutes::Reroutes;
 use super::forward::routing::Route;
 use super::queues::OwnTenure;
 use super::reply::{Found, Reached, ReadReply, Served, WriteReply};
@@ -31,11 +32,19 @@ impl Service {
         options: CallOptions,
         call: &ReadCall,
     ) -> Result<Served<ReadReply>, ServiceError> {
-        if let Route::Forward(nodes) = self.route(caller, &options, call).await? {
+        let reroutes = &mut Reroutes::default();
+        while let Route::Forward(nodes) = self.route(caller, &options, call).await? {
             // Without the box, calls that this node answers would take more memory.
-            return Ok(
-                Box::pin(self.forward_call(&options, nodes, PeerCall::Read(call.clone()), |_| true)).await
-            );
+            let sent = Box::pin(self.forward_or_pause(
+                &options,
+                nodes,
+                PeerCall::Read(call.clone()),
+                |_| true,
+                reroutes,
+            ));
+            if let Some(served) = sent.await {
+                return Ok(served);
+            }
         }
         let shard = self.shard_of(&call.bucket, &call.key);
         let consistency = sessions::catch_up(self, &options, shard).await?;
@@ -68,8 +77,18 @@ impl Service {
         {
             call.wants_value = WantsValue::Never;
         }
-        if let Route::Forward(nodes) = self.route(caller, &options, &call).await? {
-            return Ok(Box::pin(self.forward_call(&options, nodes, PeerCall::Write(call), |_| true)).await);
+        let reroutes = &mut Reroutes::default();
+        while let Route::Forward(nodes) = self.route(caller, &options, &call).await? {
+            let sent = Box::pin(self.forward_or_pause(
+                &options,
+                nodes,
+                PeerCall::Write(call.clone()),
+                |_| true,
+                reroutes,
+            ));
+            if let Some(served) = sent.await {
+                return Ok(served);
+            }
         }
         let shard = self.shard_of(&call.bucket, &call.key);
         if call.bucket.is_queue() {

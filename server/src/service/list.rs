@@ -5,8 +5,9 @@ use super::error::ServiceError;
 use super::forward::frames::PeerCall;
 use super::forward::remote::call_frame;
 use super::forward::routing::{AskHere, AskPeer, PartAnswers, Route};
+use super::needs::Needs;
 use super::reply::{ListReply, Served, entry_bytes, entry_name};
-use super::request::{CallOptions, ListCall, Needs, ServiceCall as _};
+use super::request::{CallOptions, ListCall, ServiceCall as _};
 use super::state::Service;
 use super::{levels, local, sessions};
 use crate::auth::Caller;
@@ -48,7 +49,8 @@ impl Service {
         };
         let began_ms = clock::mono_ms();
         let here: &AskHere<'a, _> = &|shards| self.list_here(options.part(shards), call).boxed();
-        let PartAnswers { parts, session } = self.ask_all(options, self.all_shards(), true, here, peer).await;
+        let PartAnswers { parts, session } =
+            self.ask_all(options, self.shards_of(call.bucket.placement()), true, here, peer).await;
         let pages = parts.into_iter().map(|(_, part)| part.result).collect::<Result<_, _>>()?;
         let mut page = merge(&call.query, pages);
         // The fastest node has answered some time ago.
@@ -64,7 +66,7 @@ impl Service {
     ) -> Result<Served<ListReply>, ServiceError> {
         let shards = match call.needs() {
             Needs::System => [self.shards.system()].into(),
-            _ => options.shards.unwrap_or_else(|| self.all_shards()),
+            _ => options.shards.unwrap_or_else(|| self.shards_of(call.bucket.placement())),
         };
         if let Some(session) = &options.session {
             sessions::catch_up_all(self, session, &shards, &options.consistency).await?;

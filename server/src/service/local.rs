@@ -101,7 +101,8 @@ pub(super) fn has_databases(service: &Service) -> Result<bool, ServiceError> {
     service.node.read_published(Published::has_databases).map_err(failed)
 }
 
-/// Refuses a policy for a database of Redis. `bucket` and `key` name a key of the system shard.
+/// Refuses a policy for a database of Redis, or in an unknown placement. `bucket` and `key` name a
+/// key of the system shard.
 pub(super) fn check_policy(
     service: &Service,
     bucket: &Bucket,
@@ -110,6 +111,12 @@ pub(super) fn check_policy(
 ) -> Result<(), ServiceError> {
     let name = String::from_utf8_lossy(key.as_bytes());
     let named = (*bucket == Bucket::policies()).then(|| Bucket::new(&name)).transpose()?;
+    named
+        .as_ref()
+        .and_then(Bucket::placement)
+        .filter(|_| *write != Write::Delete)
+        .map(|name| service.check_placement(name))
+        .transpose()?;
     if let Some(database) = named.filter(|named| named.database().is_some())
         && *write != Write::Delete
         && (database.is_queue() || has_databases(service)?)

@@ -17,6 +17,7 @@
 
 pub(crate) mod error;
 pub(crate) mod reply;
+mod needs;
 pub(crate) mod request;
 mod waiting_jobs;
 mod pop_gate;

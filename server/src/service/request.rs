@@ -1,6 +1,7 @@
 //! The calls for keys. Each knows its keys, the right that it needs, and if it can be repeated.
 
 use super::error::ServiceError;
+use super::needs::Needs;
 use crate::auth::{Caller, Right};
 use crate::token::FeedCursor;
 use meridian_api::error::Code;
@@ -12,6 +13,7 @@ use meridian_core::id::{Dot, NodeId, ShardId};
 use meridian_core::listing::Query;
 use meridian_core::name::{Bucket, Key};
 use meridian_core::node::{Level, Operation, Request};
+use meridian_core::placement_name::PlacementName;
 use meridian_core::policy::{self, Policy};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, WriteRequest};
@@ -100,21 +102,6 @@ pub(crate) trait ServiceCall {
     }
 }
 
-/// The data that a node must hold to answer a call.
-pub(crate) enum Needs<'a> {
-    /// The shard of a key. If no holder can be reached, any data node takes a call that
-    /// `can_be_kept`, and hands it over later.
-    Key { bucket: &'a Bucket, key: &'a Key, can_be_kept: bool },
-    /// The shard in which the keys of all these requests must lie.
-    OneShard(&'a [Request]),
-    /// All keys of a shard.
-    Shard(ShardId),
-    /// Many shards, for which several nodes may answer.
-    Shards,
-    /// The system's own data, which every data node holds.
-    System,
-}
-
 /// A read of one key.
 #[derive(Clone)]
 pub(crate) struct ReadCall {
@@ -196,7 +183,9 @@ impl ServiceCall for WriteCall {
         Needs::Key {
             bucket: &self.bucket,
             key: &self.key,
-            can_be_kept: !matches!(self.request.write, Write::Delete) && !self.bucket.is_queue(),
+            can_be_kept: !matches!(self.request.write, Write::Delete)
+                && !self.bucket.is_queue()
+                && self.bucket.placement().is_none(),
         }
     }
 
@@ -233,7 +222,7 @@ impl ServiceCall for BatchCall {
         match self.operations.first() {
             None => Needs::System,
             Some(_) if self.is_atomic => Needs::OneShard(&self.operations),
-            Some(_) => Needs::Shards,
+            Some(_) => Needs::Keys(&self.operations),
         }
     }
 
@@ -265,7 +254,7 @@ impl ServiceCall for ListCall {
     }
 
     fn needs(&self) -> Needs<'_> {
-        if self.bucket.is_system() { Needs::System } else { Needs::Shards }
+        if self.bucket.is_system() { Needs::System } else { Needs::Range(self.bucket.placement()) }
     }
 
     fn needs_switch(&self) -> bool {
@@ -303,7 +292,7 @@ impl ServiceCall for BucketsCall {
     }
 
     fn needs(&self) -> Needs<'_> {
-        Needs::Shards
+        Needs::Everything
     }
 }
 
@@ -322,8 +311,8 @@ impl ServiceCall for ShardCall {
     }
 }
 
-/// A call that lets the holders of each shard exchange what they have.
-pub(crate) struct SettleCall;
+/// A call that lets the holders of a placement, or of the ordinary shards, exchange what they have.
+pub(crate) struct SettleCall(pub(crate) Option<PlacementName>);
 
 impl ServiceCall for SettleCall {
     const IS_READ: bool = true;
@@ -333,7 +322,7 @@ impl ServiceCall for SettleCall {
     }
 
     fn needs(&self) -> Needs<'_> {
-        Needs::Shards
+        Needs::Range(self.0)
     }
 }
 
@@ -367,7 +356,7 @@ impl ServiceCall for WatchCall {
     }
 
     fn needs(&self) -> Needs<'_> {
-        Needs::Shards
+        Needs::Range(self.selection.bucket.placement())
     }
 }
 

@@ -19,6 +19,8 @@ use crate::token::Tokens;
 use meridian_api::error::Code;
 use meridian_core::id::ShardId;
 use meridian_core::name::{Bucket, Key, ShardCount};
+use meridian_core::placement_name::PlacementName;
+use meridian_core::types::Refusal;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -199,10 +201,12 @@ impl Service {
     /// True if this node answers calls for a shard.
     pub(super) fn serves(&self, shard: ShardId) -> bool {
         let membership = self.node.membership();
-        !self.forwards() && membership.serves(self.peers.own(), shard) && !membership.is_new_copy(shard)
+        !self.forwards()
+            && membership.assigns(self.peers.own(), &self.state.region, shard)
+            && !membership.is_new_copy(shard)
     }
 
-    /// True if [`Service::serves`] is true for every shard, and the shards are not placed.
+    /// True if [`Service::serves`] is true for every ordinary shard, and these are not placed.
     pub(super) fn serves_all(&self) -> bool {
         let membership = self.node.membership();
         !self.forwards() && !membership.has_placement() && !membership.has_new_copies()
@@ -225,9 +229,27 @@ impl Service {
         self.shards
     }
 
-    /// Returns all shards.
-    pub(super) fn all_shards(&self) -> ShardSet {
-        self.shards.shards().collect()
+    /// Returns the shards of a placement, or else the ordinary shards and the system shard.
+    pub(super) fn shards_of(&self, placement: Option<PlacementName>) -> ShardSet {
+        placement.map_or_else(|| self.shards.shards().collect(), |name| name.shards().collect())
+    }
+
+    /// Checks that this node knows a placement.
+    pub(super) fn check_placement(&self, name: PlacementName) -> Result<(), ServiceError> {
+        let membership = self.node.membership();
+        if membership.map().is_some_and(|map| map.placements.contains_key(&name)) {
+            return Ok(());
+        }
+        // A node that is still joining has yet to hear of it.
+        self.check_ready()?;
+        if !membership.version().is_switched() {
+            return Err(Refusal::NotSwitched.into());
+        }
+        let detail = format!(
+            "this node knows no placement `{name}`: check `meridian cluster placements`, or create it with `meridian \
+             cluster commit --placement {name} --copies REGION=N`"
+        );
+        Err(ServiceError::new(Code::PlacementUnknown, detail))
     }
 }
 
@@ -273,7 +295,7 @@ pub struct State {
     pub(crate) data_dir: PathBuf,
     /// Name and region of the node: `node;region`.
     pub(crate) served_by: String,
-    pub(super) region: String,
+    pub(crate) region: String,
     pub(super) home_scope: HomeScope,
     pub(crate) pops: PopGate,
     started: Instant,

@@ -73,6 +73,7 @@ def aim(case, bucket, key, parameter):
     if case.path == "/v1/cluster/queues":
         case.query.pop("region", None)
         case.query.pop("level", None)
+    case.query.pop("placement", None)
     if "lease" in case.query:
         case.query["lease"] = os.environ["LEASE"]
 

@@ -69,6 +69,7 @@ EnableStrong | - | 200 | POST /v1/cluster/strong/enable
 Leases | any-bucket | 204 | DELETE /v1/leases/1
 Leaders | monitor | 200 | GET /v1/cluster/leaders
 Leaders | - | 200 | POST /v1/cluster/leaders?order=auto
+Placements | monitor | 200 | GET /v1/cluster/placements
 Queues | monitor | 200 | GET /v1/cluster/queues
 Queues | - | 200 | POST /v1/cluster/queues
 AcceptLoss | - | 409 | POST /v1/cluster/accept-loss?dry_run=true

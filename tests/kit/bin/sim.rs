@@ -127,6 +127,9 @@ struct RunArgs {
     /// Spend the run on bounded counters and JSON documents: there are few other requests.
     #[arg(long)]
     shop: bool,
+    /// Put the keys into a placement, and check that no node outside stores them.
+    #[arg(long)]
+    placements: bool,
     /// Let the nodes erase their history every 20 s.
     #[arg(long)]
     erase: bool,
@@ -148,6 +151,7 @@ impl RunArgs {
             redis,
             queues,
             shop,
+            placements,
             erase,
             storm,
         } = self;
@@ -162,6 +166,7 @@ impl RunArgs {
             redis,
             queues,
             shop,
+            placements,
             erase,
             storm,
             trace,

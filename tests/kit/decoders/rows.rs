@@ -31,7 +31,7 @@ struct RowKind {
     seeds: fn() -> Vec<Vec<u8>>,
 }
 
-const KINDS: [RowKind; 32] = [
+const KINDS: [RowKind; 33] = [
     RowKind { space: Space::Head, begins: b"", seeds: heads },
     RowKind { space: Space::Cell, begins: PART[0], seeds: || with_names(&[&slot_name()], slot_bodies()) },
     RowKind { space: Space::Cell, begins: PART[1], seeds: || with_names(&[b"m"], member_bodies()) },
@@ -84,12 +84,17 @@ const KINDS: [RowKind; 32] = [
     RowKind { space: Space::Meta, begins: b"\x16", seeds: strangers },
     RowKind { space: Space::Cell, begins: b"\0\x01b\0k\0", seeds: ranked },
     RowKind { space: Space::Meta, begins: b"\x17", seeds: || with_names(&[b""], vec![numbers(&[1, 200])]) },
+    RowKind {
+        space: Space::Meta,
+        begins: b"\x18",
+        seeds: || with_names(&[b""], vec![b"\x02de\x02cheu".into()]),
+    },
 ];
 
 /// Memory for a row, which is written to a disk, read and written again.
 const MEMORY: u64 = 4 * FOOTPRINT_PER_BYTE_MAX as u64;
 
-pub(super) const TARGETS: [Target; 35] = [
+pub(super) const TARGETS: [Target; 36] = [
     target("row-head", check::<0>, seeds::<0>),
     target("row-slot", check::<1>, seeds::<1>),
     target("row-member", check::<2>, seeds::<2>),
@@ -122,6 +127,7 @@ pub(super) const TARGETS: [Target; 35] = [
     target("row-strangers", check::<29>, seeds::<29>),
     target("row-ranked", check::<30>, seeds::<30>),
     target("row-settled", check::<31>, seeds::<31>),
+    target("row-residence", check::<32>, seeds::<32>),
     target("row-any", any, any_seeds),
     target("row-raw", raw, raw_seeds),
     target("row-canonical", canonical, canonical_seeds),
@@ -159,6 +165,7 @@ pub fn targets_of(space: Space) -> &'static [&'static str] {
             "row-wipe",
             "row-strangers",
             "row-settled",
+            "row-residence",
             "row-coordinator",
             "row-expiry",
             "row-key-floor",

@@ -25,6 +25,7 @@ use meridian_core::merkle::FANOUT;
 use meridian_core::message::{Message, PollId, PollScope, RepairRequestId, ReplicaReport, Report};
 use meridian_core::name::{Bucket, ContentType, Key, Member, ShardCount};
 use meridian_core::path::{Field, Path, PathKind};
+use meridian_core::placement_name::PlacementName;
 use meridian_core::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use meridian_core::publication::{ChannelMessage, Publication};
 use meridian_core::receipt::{Double, Receipt};
@@ -534,6 +535,7 @@ fn cluster_map() -> ClusterMap {
         removed,
         members_since: 9,
         placement: None,
+        placements: [].into(),
         store: None,
         replaces: [].into(),
         leaders: Vec::new(),
@@ -567,10 +569,13 @@ fn map_with_store() -> ClusterMap {
     ClusterMap { store: Some(strong::LINEAGE), replaces, ..map_with_placement() }
 }
 
-/// Returns a map with an order of leaders, a witness, the time of a removal and a region of queues.
+/// Returns a map with an order of leaders, a witness, the time of a removal, a region of queues
+/// and a named placement.
 fn map_with_leaders() -> ClusterMap {
     let mut map = ClusterMap { leaders: leaders(), removed_ms: 1 << 41, ..map_with_store() };
     map.members.values_mut().for_each(|member| member.is_witness = member.role == Role::Gateway);
+    let shards = vec![Holders { nodes: [NodeId(1)].into(), half: 1, since: 3, next: None }; 32];
+    map.placements.insert(placement_name(), Placement { copies: copies(), earlier: copies(), shards });
     map.queues = QueueRules {
         wanted: Some(QueueRegion { name: "us".into(), counts_alone: true }),
         majority: QueueMajority::Leaving("eu".into()),
@@ -578,6 +583,10 @@ fn map_with_leaders() -> ClusterMap {
         copied: [ShardId(3)].into(),
     };
     map
+}
+
+fn placement_name() -> PlacementName {
+    PlacementName::new(b"eu").expect("a name")
 }
 
 fn leaders() -> Vec<LeaderEntry> {
@@ -638,6 +647,8 @@ pub fn coordinator_messages() -> Vec<CoordinatorMessage> {
             shards: ShardCount::new(8).expect("a count"),
             since: 7,
         },
+        ClusterCommand::PlaceNamed { name: placement_name(), copies: copies(), if_epoch },
+        ClusterCommand::CancelNamed(placement_name()),
         ClusterCommand::EnableStrong,
     ];
     let maps = [map, map_with_placement(), map_with_store(), map_with_leaders()];

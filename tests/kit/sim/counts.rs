@@ -23,7 +23,7 @@ impl Simulation {
         if !ticks.is_multiple_of(TICKS_BETWEEN) || self.options.only_history {
             return Ok(());
         }
-        let shards: Vec<_> = self.plan.config.shards.shards().collect();
+        let shards: Vec<_> = self.plan.ranges.shards().collect();
         let shard = shards[(ticks / TICKS_BETWEEN) as usize % shards.len()];
         if !self.machines[at].can_show(shard) {
             return Ok(());

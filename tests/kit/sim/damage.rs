@@ -12,6 +12,7 @@ use crate::history::Fact;
 use meridian_core::id::{OriginId, Seq, ShardId};
 use meridian_core::node::Output;
 use meridian_core::replica::{Replica, ReplicaStatus};
+use meridian_core::shard_table::ShardTable;
 use meridian_core::storage::{MemStorage, Read, Space};
 use meridian_core::version_vector::VersionVector;
 use rand::RngExt;
@@ -112,14 +113,14 @@ impl Simulation {
     pub(super) fn record_loss(&mut self, at: usize) {
         self.forget_shown(at);
         self.forget_promises(at);
-        self.excuse(Cause::Unread, &[]);
+        self.excuse(Cause::Unread, &ShardTable::default());
     }
 
     /// Records that nodes may show less than before, because a disk has lost something. Others than
     /// the node itself may have moved their copies to it.
     pub(super) fn forget_shown(&mut self, at: usize) {
         for node in 0..self.machines.len() {
-            if node == at || !self.serves_all(node) {
+            if node == at || !self.plan.ranges.shards().all(|shard| self.machines[node].node.serves(shard)) {
                 self.history.facts.push((self.now_us, Fact::Replaced { node: node as u32 + 1 }));
                 self.forget_keyed_increments(node);
             }
@@ -129,15 +130,15 @@ impl Simulation {
     /// Finds the acknowledged writes that are durable on no disk any more, and records that they
     /// may be lost. So may those that only former holders have: they delete what the lost disk had
     /// confirmed.
-    pub(super) fn excuse(&mut self, cause: Cause, confirmed: &[DurableVector]) {
+    pub(super) fn excuse(&mut self, cause: Cause, confirmed: &ShardTable<DurableVector>) {
         let Simulation { machines, writes_by_delta, excused, history, now_us, .. } = self;
         for ((shard, origin), writes_by_delta) in writes_by_delta {
-            let index = usize::from(shard.0);
-            let durable = |machine: &Machine| machine.durable[index].at(*origin);
+            let durable = |machine: &Machine| machine.durable[*shard].at(*origin);
             let holders = machines.iter().filter(|machine| machine.node.holds(*shard));
             let held = holders.map(durable).max().unwrap_or(0);
             let on_disks = machines.iter().map(durable).max().unwrap_or(0);
-            let confirmed = confirmed.get(index).map_or(0, |vector| vector.at(*origin)).clamp(held, on_disks);
+            let confirmed =
+                confirmed.get(*shard).map_or(0, |vector| vector.at(*origin)).clamp(held, on_disks);
             let lost = writes_by_delta.split_off(&(on_disks + 1));
             let mut unconfirmed = writes_by_delta.split_off(&(confirmed + 1));
             let moved = writes_by_delta.split_off(&(held + 1));

@@ -129,8 +129,12 @@ impl Simulation {
         let (mut is_checked, mut recoveries) = (false, 0);
         let (mut changed_us, mut before) = (self.now_us, None);
         loop {
+            if self.mend_placement()? {
+                (began_us, convergence_us_max) = (self.now_us, self.plan.convergence_us_max(self.lag()));
+            }
             let waited_us = self.now_us - began_us;
-            let is_changing = returns && (self.allow_next() || self.place_everywhere());
+            let is_changing =
+                returns && (self.allow_next() || self.place_everywhere() || self.commit_all_regions());
             let waits_for_members = is_changing || !self.has_one_map();
             let is_done = !waits_for_members && self.requests.is_empty() && self.now_us >= carried_us;
             if is_done && self.all_agree() {
@@ -175,10 +179,14 @@ impl Simulation {
             }
             self.run_until(self.now_us + LOOK_US)?;
         }
-        let agreed_us = self.now_us - began_us;
         if is_checked && self.machines.iter().any(|machine| machine.damage.is_in_cells(&machine.disk)) {
             return Err("a row is still damaged after all rows were checked".into());
         }
+        self.count_convergence(self.now_us - began_us, convergence_us_max);
+        Ok(())
+    }
+
+    fn count_convergence(&mut self, agreed_us: u64, convergence_us_max: u64) {
         let percent = agreed_us * 100 / convergence_us_max;
         self.figures.convergence_percent_max = self.figures.convergence_percent_max.max(percent);
         let figure = if self.plan.is_tiny {
@@ -188,11 +196,10 @@ impl Simulation {
         };
         *figure = agreed_us.max(*figure);
         self.trace(|_| format!("converged after {} s", agreed_us as f64 / SECOND as f64));
-        Ok(())
     }
 
     fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
-        self.plan.config.shards.shards()
+        self.plan.ranges.shards()
     }
 
     /// Returns for each replica whether it is in service, and the number of its deltas.
@@ -260,7 +267,7 @@ impl Simulation {
         let mut lines = vec![format!("{:?}", self.plan)];
         for (at, machine) in self.machines.iter().enumerate() {
             for shard in self.shards().filter(|shard| machine.node.holds(*shard)) {
-                let replica = machine.node.replica(shard).expect("the shard exists");
+                let replica = machine.replica(shard);
                 let behind = self.lacks(at, shard);
                 let status = replica.status();
                 let root = replica.tree().map(|tree| tree.root() as u16);
@@ -280,7 +287,7 @@ impl Simulation {
     fn lacks(&self, at: usize, shard: ShardId) -> u64 {
         let vectors =
             || self.machines.iter().filter_map(|machine| machine.node.replica(shard)).map(Replica::vector);
-        let own = self.machines[at].node.replica(shard).expect("the shard exists").vector();
+        let own = self.machines[at].replica(shard).vector();
         let origins: BTreeSet<OriginId> =
             vectors().flat_map(|vector| vector.iter().map(|dot| dot.origin)).collect();
         let most = |origin| vectors().map(|vector| vector.at(origin)).max().unwrap_or(0);
@@ -344,7 +351,7 @@ impl Simulation {
     /// Returns true if only another disk helps a damaged replica: no replica in service has all the
     /// deltas that its log has lost, or the retained deltas are damaged too.
     fn is_unrepairable(&self, at: usize, shard: ShardId) -> bool {
-        let replica = |at: usize| self.machines[at].node.replica(shard).expect("the shard exists");
+        let replica = |at: usize| self.machines[at].replica(shard);
         let helps = |other: usize| {
             let holds = self.machines[other].node.holds(shard);
             let serves = other != at && holds && !replica(other).is_out_of_service();
@@ -367,7 +374,7 @@ impl Simulation {
                 let mut rows = Vec::new();
                 let mut tree = meridian_core::merkle::Tree::default();
                 let seed = self.plan.config.seed;
-                let replica = machine.node.replica(shard).expect("the shard exists");
+                let replica = machine.replica(shard);
                 let scanned = replica.scan_content(
                     &machine.disk,
                     machine.node.origins(),
@@ -425,7 +432,7 @@ impl Simulation {
 
     /// Reads a key on a node.
     fn read(&mut self, at: usize, drawn: &Drawn<Context>) -> Result<End, String> {
-        let input = input(RequestId(0), drawn, self.plan.config.shards).expect("a read");
+        let input = input(RequestId(0), drawn, &self.plan).expect("a read");
         Ok(end(drawn, &self.ask(at, input)?).0)
     }
 

@@ -57,6 +57,14 @@ pub struct Figures {
     pub queue_answers_in_region: u64,
     /// Answers that came from another home than the one before.
     pub queue_homes: u64,
+    /// Batches with rows of a placement.
+    pub placed_batches: u64,
+    /// Batches of nodes outside of it.
+    pub outside_batches: u64,
+    /// Nodes that came back in another region.
+    pub region_changes: u64,
+    /// Clusters that met with different regions for it.
+    pub disputes: u64,
     /// Decrements of bounded counters.
     pub sales: u64,
     /// Bounded counters.
@@ -143,6 +151,10 @@ impl Figures {
         self.queue_answers += other.queue_answers;
         self.queue_answers_in_region += other.queue_answers_in_region;
         self.queue_homes += other.queue_homes;
+        self.placed_batches += other.placed_batches;
+        self.outside_batches += other.outside_batches;
+        self.region_changes += other.region_changes;
+        self.disputes += other.disputes;
         self.sales += other.sales;
         self.stocks += other.stocks;
         self.stocks_excused += other.stocks_excused;
@@ -220,6 +232,8 @@ impl fmt::Display for Figures {
         )?;
         write!(f, "shop: {} sales, {} counters, {} excused, ", self.sales, self.stocks, self.stocks_excused)?;
         write!(f, "{} edits of documents; ", self.document_edits)?;
+        write!(f, "placement: {} batches inside, {} outside, ", self.placed_batches, self.outside_batches)?;
+        write!(f, "{} changed regions, {} disputes; ", self.region_changes, self.disputes)?;
         write!(f, "{messages} messages, {dropped} lost; {faults} faults, {replaced} disks replaced; ")?;
         write!(f, "{full} crashes by full disks, {refused} writes refused by nearly full disks; ")?;
         write!(
@@ -260,6 +274,9 @@ impl fmt::Display for Failure {
         }
         if options.redis {
             write!(f, " --redis")?;
+        }
+        if options.placements {
+            write!(f, " --placements")?;
         }
         if options.shop {
             write!(f, " --shop")?;

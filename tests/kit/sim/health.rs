@@ -13,9 +13,11 @@ use super::Simulation;
 use super::machine::{Machine, index_of, node_id};
 use super::members::RECOVER_US;
 use super::plan::SECOND;
+use meridian_core::coordinator::Placement;
 use meridian_core::health::{HealthView, LinkHealth, LinkProblem, NodeHealth, Problem};
 use meridian_core::id::{OriginId, ShardId};
 use meridian_core::node::Lack;
+use meridian_core::shard_table::ShardTable;
 use meridian_core::version_vector::VersionVector;
 use std::collections::VecDeque;
 
@@ -42,7 +44,7 @@ pub(super) struct PastStates(VecDeque<(u64, Vec<PastState>)>);
 struct PastState {
     clock_ahead_ms: i64,
     /// The author and the version vector of each replica that is in service.
-    replicas: Vec<Option<(OriginId, VersionVector)>>,
+    replicas: ShardTable<Option<(OriginId, VersionVector)>>,
 }
 
 impl Simulation {
@@ -127,7 +129,6 @@ impl Simulation {
     /// Returns the answer of a node about itself.
     fn health_of(&self, at: usize) -> NodeHealth {
         let machine = &self.machines[at];
-        let shards = self.plan.config.shards;
         let links = machine.node.freshness().peers.into_iter().map(|(peer, mut freshness)| {
             let is_held = |shard| {
                 machine.map().holders(shard).is_none_or(|holders| holders.nodes.contains(&node_id(at)))
@@ -140,7 +141,7 @@ impl Simulation {
             };
             (peer, link)
         });
-        let replicas = shards.shards().filter_map(|shard| machine.node.replica(shard));
+        let replicas = self.plan.ranges.shards().filter_map(|shard| machine.node.replica(shard));
         NodeHealth {
             links: links.collect(),
             standing: machine.node.standing(),
@@ -175,9 +176,10 @@ impl Simulation {
             if keeps_copy && strong.revision.is_none() {
                 return Err(format!("n{} has no copy of the strong keys", member + 1));
             }
-            if let Some(placement) = &machine.map().placement
-                && placement.shards.iter().any(|holders| holders.nodes.len() < placement.copies.count.into())
-            {
+            let is_short = |it: &&Placement| {
+                it.shards.iter().any(|holders| holders.nodes.len() < it.copies.count.into())
+            };
+            if let Some(placement) = machine.map().all_placements().map(|(_, it)| it).find(is_short) {
                 return Err(format!("a shard has fewer than {} copies", placement.copies.count));
             }
             for other in members.iter().filter(|other| **other < self.plan.data_nodes()) {
@@ -194,11 +196,13 @@ impl Simulation {
         };
         let machine = &self.machines[at];
         let shards = self.plan.config.shards;
-        for shard in shards.shards().filter(|shard| machine.map().serves(node_id(at), *shard, shards)) {
+        for shard in
+            self.plan.ranges.shards().filter(|shard| machine.map().serves(node_id(at), *shard, shards))
+        {
             let Some((_, own)) = copy_of(machine, shard) else {
                 return Err(format!("{shard:?} of n{} is out of service", at + 1));
             };
-            let Some((author, had)) = &then[other].replicas[usize::from(shard.0)] else { continue };
+            let Some((author, had)) = &then[other].replicas[shard] else { continue };
             // A replica that may have lost something meanwhile has another author.
             let is_kept = copy_of(&self.machines[other], shard).is_some_and(|(now, _)| now == *author);
             if is_kept && let Some(dot) = had.iter().find(|dot| !own.covers(*dot)) {
@@ -220,7 +224,7 @@ impl Simulation {
 
     fn state_of(&self, machine: &Machine) -> PastState {
         let copy = |shard| copy_of(machine, shard).map(|(author, vector)| (author, vector.clone()));
-        let replicas = self.plan.config.shards.shards().map(copy).collect();
+        let replicas = ShardTable::new(self.plan.ranges.clone(), self.plan.ranges.shards().map(copy));
         PastState { clock_ahead_ms: machine.clock.ahead_ms, replicas }
     }
 

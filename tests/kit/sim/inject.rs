@@ -83,6 +83,9 @@ impl Simulation {
                 self.machines[at].clock.ahead_ms = self.draw_clock_ms(at);
             }
             FaultKind::Members => self.change_members(at),
+            FaultKind::Shards if self.options.placements && self.rng.faults.random_ratio(2, 3) => {
+                self.change_placement(at)?;
+            }
             FaultKind::Shards => self.place_shards(at),
             FaultKind::Loss | FaultKind::Duplication | FaultKind::Reordering => {
                 unreachable!("these faults are not timed")
@@ -174,6 +177,7 @@ impl Simulation {
         // A restart does not read all rows, so it does not notice a flipped bit.
         let ended = self.machines[at].end(&self.plan.config(at), self.now_us, kept, origin);
         ended.map_err(|error| format!("n{}: cannot open the disk: {error}", at + 1))?;
+        self.check_disk(at)?;
         for other in 0..self.machines.len() {
             if self.connected.remove(&(at.min(other), at.max(other))) {
                 // The other node notices later, or when the two connect again.
@@ -192,13 +196,16 @@ impl Simulation {
         self.schedule(us, Event::Start { machine: at, run });
     }
 
-    /// Restarts a machine with another disk, which may be damaged.
+    /// Restarts a machine with another disk, which may be damaged, unless the node refuses it.
     pub(super) fn replace_disk(
         &mut self,
         at: usize,
         (disk, damage): (MemStorage, DiskDamage),
         cause: Cause,
     ) -> Result<(), String> {
+        if self.refuses_disk(at, &disk) {
+            return Ok(());
+        }
         self.figures.replaced += 1;
         self.owe_acknowledged(at);
         self.set_wrong_clocks();

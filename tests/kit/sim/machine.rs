@@ -9,6 +9,8 @@ use super::members::node_config;
 use crate::history::End;
 use meridian_core::id::{Dot, NodeId, OriginId, RequestId, ShardId};
 use meridian_core::node::{Config, Input, Node, Now, OpenError, Output, Room, Turn};
+use meridian_core::replica::Replica;
+use meridian_core::shard_table::{ShardRanges, ShardTable};
 use meridian_core::storage::{MemStorage, Storage};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -33,7 +35,9 @@ pub(super) struct Machine {
     /// Written turns that are not synced, oldest first. Each is one batch on the disk.
     pub(super) unsynced: VecDeque<UnsyncedTurn>,
     /// For each shard, the version vector that would survive a power failure now.
-    pub(super) durable: Vec<DurableVector>,
+    pub(super) durable: ShardTable<DurableVector>,
+    /// An empty replica, which stands in for those that the node has not opened.
+    unopened: Replica,
     /// Listed pages that are not sent yet, each with the number of turns that must be synced
     /// before.
     pub(super) listed: VecDeque<(usize, RequestId, End)>,
@@ -98,15 +102,17 @@ impl MachineClock {
 
 impl Machine {
     /// Returns a stopped machine with an empty disk.
-    pub(super) fn new(config: &Config, at: usize, origin: OriginId) -> Machine {
+    pub(super) fn new(config: &Config, ranges: &ShardRanges, at: usize, origin: OriginId) -> Machine {
         let disk = MemStorage::default();
         let own = node_config(config, at, 0, MachineClock::default(), 0);
-        let durable = vec![DurableVector::default(); config.shards.shards().count()];
+        let durable = ShardTable::new(ranges.clone(), ranges.shards().map(|_| DurableVector::default()));
+        let node = Node::open(own, &disk, origin).expect("an empty disk opens");
         Machine {
+            unopened: node.replica(ShardId(0)).expect("the first shard exists").clone(),
             durable,
             at,
             disk_number: 0,
-            node: Node::open(own, &disk, origin).expect("an empty disk opens"),
+            node,
             disk,
             run: 0,
             is_up: false,
@@ -128,6 +134,11 @@ impl Machine {
             clock: MachineClock::default(),
             wall_ms_highest: 0,
         }
+    }
+
+    /// Returns a replica. One that the node has not opened is empty.
+    pub(super) fn replica(&self, shard: ShardId) -> &Replica {
+        self.node.replica(shard).unwrap_or(&self.unopened)
     }
 
     /// True if requests wait for this machine, because it was paused.
@@ -169,10 +180,11 @@ impl Machine {
         }
     }
 
-    /// Returns the number of applied deltas, and the bytes of parked ones. The system shard, which
-    /// is the last one, may use the disk's reserve and does not count.
+    /// Returns the number of applied deltas, and the bytes of parked ones. The system shard may use
+    /// the disk's reserve and does not count.
     fn received_from_peers(&self) -> (u64, usize) {
-        let shards = (0..self.durable.len() - 1).map(|shard| ShardId(shard as u16));
+        let system = self.durable.ids().take_while(|shard| shard.placement().is_none()).last();
+        let shards = self.durable.ids().filter(|shard| Some(*shard) != system);
         let of = |shard| {
             let applied = self.node.replica(shard).map_or(0, |replica| replica.vector().deltas());
             (applied, self.node.parked_bytes(shard))
@@ -192,9 +204,7 @@ impl Machine {
             self.sync_fails = true;
         }
         self.disk.write(&turn.batch).expect("a write in memory succeeds");
-        let of = |shard: &ShardId| {
-            (*shard, DurableVector::by(self.node.replica(*shard).expect("the shard exists")))
-        };
+        let of = |shard: &ShardId| (*shard, DurableVector::by(self.replica(*shard)));
         let held = turn.changed.iter().map(of).collect();
         let outputs = turn.outputs.iter().filter(|output| !output.is_early()).cloned().collect();
         self.unsynced.push_back(UnsyncedTurn { outputs, held });
@@ -203,7 +213,7 @@ impl Machine {
 
     /// True if the disk has the delta.
     pub(super) fn has(&self, shard: ShardId, dot: Dot) -> bool {
-        self.durable[usize::from(shard.0)].at(dot.origin) >= dot.seq
+        self.durable[shard].at(dot.origin) >= dot.seq
     }
 
     /// True if the node answers reads of a shard itself.
@@ -215,7 +225,7 @@ impl Machine {
     pub(super) fn synced(&mut self, turns: usize) -> Vec<Output> {
         self.disk.sync_first(turns);
         for (shard, held) in self.unsynced.iter().take(turns).flat_map(|written| &written.held) {
-            self.durable[usize::from(shard.0)] = held.clone();
+            self.durable[*shard] = held.clone();
         }
         self.take_outputs(turns)
     }
@@ -283,19 +293,14 @@ impl Machine {
         let own = node_config(config, self.at, self.disk_number, self.clock, now_us);
         self.node = Node::open(own, &self.disk, origin)?;
         self.told_room = Room::Enough;
-        let durable = config
-            .shards
-            .shards()
-            .map(|shard| DurableVector::by(self.node.replica(shard).expect("the shard exists")));
-        self.durable = durable.collect();
+        let durable = self.durable.ids().map(|shard| DurableVector::by(self.replica(shard)));
+        self.durable = ShardTable::new(self.durable.ranges().clone(), durable);
         Ok(())
     }
 
     /// Returns true while a node purges the rows of a large removal.
     pub(super) fn is_purging(&self) -> bool {
-        let shards = self.durable.len() as u16;
-        let replicas = (0..shards).filter_map(|shard| self.node.replica(ShardId(shard)));
-        replicas.into_iter().any(|replica| !replica.range_tombstones().is_empty())
+        self.durable.ids().any(|shard| !self.replica(shard).range_tombstones().is_empty())
     }
 
     pub(super) fn is_out_of_service(&self, shard: ShardId) -> bool {

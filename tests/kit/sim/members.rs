@@ -192,9 +192,9 @@ impl Simulation {
         self.connected.contains(&(one.min(other), one.max(other)))
     }
 
-    /// True if a node answers requests for all shards.
+    /// True if a node answers requests for all keys of the workload.
     pub(super) fn serves_all(&self, at: usize) -> bool {
-        self.plan.config.shards.shards().all(|shard| self.machines[at].node.serves(shard))
+        self.plan.listed_shards().all(|shard| self.machines[at].node.serves(shard))
     }
 
     pub(super) fn next_id(&mut self) -> RequestId {
@@ -203,7 +203,7 @@ impl Simulation {
     }
 
     /// Returns the node with the newest map that is a member.
-    fn newest(&self) -> usize {
+    pub(super) fn newest(&self) -> usize {
         let newer = |one: usize, other: usize| {
             let is_newer = self.machines[other].map().supersedes(self.machines[one].map());
             if is_newer { other } else { one }

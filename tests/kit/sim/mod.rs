@@ -8,14 +8,15 @@
 //! - `queue`: the event queue; `event_keys`: checks that no event is scheduled twice;
 //! - `network`: the links; `machine`: a node with its disk and clocks, and the server's part
 //!   between them;
-//! - `requests`: the requests of the [workload](crate::workload) and their results; `pages`:
-//!   listings;
+//! - `requests`: the requests of the [workload](crate::workload) and their results;
+//!   `clients`: the clients that send them; `pages`: listings;
 //! - `expiring`: keys that expire, and the promises about them;
 //! - `strong`: strong keys, leases, locks and queues, and the promises about them;
 //! - `redis`: commands and messages of Redis, queue databases, and the promises about them;
 //! - `members`: the cluster map, and an operator who changes it;
 //! - `promises`: the age of data, and reads and writes with the level `quorum`;
 //! - `regions`: reads and writes with the level `region_quorum`;
+//! - `residency`: keys in a placement, which no node outside may store;
 //! - `health`: the health that nodes report;
 //! - `retries`: increments that are sent to several nodes under one idempotency key;
 //! - `inject`: the faults; `full_disk`: full disks; `damage`: damaged rows, and writes that may be
@@ -30,6 +31,7 @@
 
 mod inject;
 mod requests;
+mod clients;
 mod plan;
 mod end;
 mod figures;
@@ -47,6 +49,7 @@ mod machine;
 mod promises;
 mod redis;
 mod regions;
+mod residency;
 mod retries;
 mod sessions;
 mod shrink;
@@ -63,7 +66,7 @@ pub use plan::{FaultKind, Options};
 pub use shrink::shrink;
 pub use strong::StrongFigures;
 
-use crate::history::{Asked, End, History, Op};
+use crate::history::History;
 use crate::seeds;
 use crate::workload::{Drawn, Workload};
 use event_keys::{EventKey, EventKeys};
@@ -73,19 +76,13 @@ use health::PastStates;
 use inject::FaultEnd;
 use machine::Machine;
 use members::Decisions;
-use meridian_core::cell::Type;
 use meridian_core::context::Context;
-use meridian_core::expiry::Ttl;
 use meridian_core::id::{Dot, OriginId, RequestId, Seq, ShardId};
-use meridian_core::name::Bucket;
-use meridian_core::node::{Input, Operation, Request};
-use meridian_core::policy::{self, Policy};
-use meridian_core::replica::write::WriteRequest;
+use meridian_core::node::Input;
 use network::Network;
 use plan::{Plan, SECOND};
 use promises::Promises;
 use queue::EventQueue;
-use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use redis::RedisClients;
@@ -258,6 +255,7 @@ struct Simulation {
     decisions: Decisions,
     promises: Promises,
     region_level: RegionLevel,
+    residency: residency::Residency,
     past: PastStates,
     sessions: BTreeMap<ShardId, Session>,
     retries: KeyedIncrements,
@@ -275,8 +273,9 @@ impl Simulation {
         let mut rest = rng(0);
         let mut plan = Plan::draw(&mut rest, options);
         let strong = StrongKeys::draw(rng(7), &mut plan, options);
-        let machines =
-            (0..plan.nodes).map(|at| Machine::new(&plan.config(at), at, OriginId(rest.random()))).collect();
+        let machines = (0..plan.nodes)
+            .map(|at| Machine::new(&plan.config(at), &plan.ranges, at, OriginId(rest.random())))
+            .collect();
         let mut simulation = Simulation {
             options: options.clone(),
             rng: RngStreams {
@@ -312,6 +311,7 @@ impl Simulation {
             decisions: Decisions::default(),
             promises: Promises::default(),
             region_level: RegionLevel::default(),
+            residency: residency::Residency::default(),
             past: PastStates::default(),
             sessions: BTreeMap::new(),
             retries: KeyedIncrements::default(),
@@ -361,6 +361,7 @@ impl Simulation {
                 self.enqueue(machine, Input::Tick);
                 self.enqueue(machine, Input::Room(self.machines[machine].room()));
                 self.rebuild(machine);
+                self.create_placement(machine);
                 self.step_bootstrap(machine)?;
                 self.read_with_level(machine);
                 self.read_in_session(machine)?;
@@ -391,104 +392,6 @@ impl Simulation {
         let tie = self.rng.rest.random();
         self.event_keys.add(EventKey::of(&event));
         self.queue.push(self.now_us + us, tie, event);
-    }
-
-    /// Sends the next request of a client to a random node.
-    fn next_request(&mut self, client: usize) {
-        if self.is_ending {
-            return;
-        }
-        let every_us = self.plan.request_every_us * if self.options.shop { 10 } else { 1 };
-        let next_us = self.rng.clients.random_range(1..2 * every_us);
-        self.schedule(next_us, Event::ClientRequest { client });
-        if self.rng.clients.random_ratio(1, 50) {
-            self.put_policy();
-        }
-        if self.rng.retries.random_ratio(1, 4) {
-            self.send_keyed_increment();
-        }
-        let drawn = self.workload.draw(&mut self.rng.clients, self.plan.keys, client);
-        self.send_request(client, drawn);
-    }
-
-    /// Writes to the system shard, which gateways hold too. No client waits for the answer.
-    fn put_policy(&mut self) {
-        let at = self.rng.clients.random_range(0..self.machines.len());
-        if self.machines[at].is_nearly_full() || !self.machines[at].node.is_member() {
-            return;
-        }
-        let named = *[Type::Register, Type::Multi].choose(&mut self.rng.clients).expect("not empty");
-        let write = Policy { defaults: vec![("put", named)], ttl: Ttl::from_ms(expiring::SHORT_MS) }.write();
-        let request = Request {
-            bucket: Bucket::policies(),
-            key: policy::key_of(&expiring::bucket()),
-            operation: Operation::Write(WriteRequest::of(write)),
-        };
-        self.enqueue(at, Input::Request { id: RequestId(0), request });
-    }
-
-    /// Sends a request to a random node, which may pass it on. A gateway always does.
-    fn send_request(&mut self, client: usize, drawn: Drawn<Context>) {
-        let to = self.rng.clients.random_range(0..self.plan.data_nodes());
-        let to = match &drawn.asked {
-            Asked::List(_) => to,
-            _ => self.server_of(to, requests::shard(&drawn, self.plan.config.shards)),
-        };
-        self.request_count += 1;
-        let id = RequestId(self.request_count);
-        let op = self.record(client, to, &drawn);
-        if !self.machines[to].is_up {
-            self.history.ops[op].ended = Some((self.now_us, End::Fail { code: "unreachable".into() }));
-            return;
-        }
-        if !self.machines[to].node.is_member() || self.machines[to].node.is_returning() {
-            self.history.ops[op].ended = Some((self.now_us, End::Fail { code: "not_member".into() }));
-            return;
-        }
-        if self.machines[to].is_nearly_full() && !matches!(drawn.asked, Asked::Read | Asked::List(_)) {
-            self.figures.refused += 1;
-            self.history.ops[op].ended = Some((self.now_us, End::Fail { code: "disk_full".into() }));
-            return;
-        }
-        self.figures.requests += 1;
-        let timeout_us = if self.rng.clients.random_ratio(1, 8) {
-            self.rng.clients.random_range(1..SHORT_TIMEOUT_US)
-        } else {
-            TIMEOUT_US
-        };
-        self.schedule(timeout_us, Event::Timeout { request: id });
-        let run = self.machines[to].run;
-        match requests::input(id, &drawn, self.plan.config.shards) {
-            Some(input) => self.enqueue(to, input),
-            None => {
-                let us = self.rng.rest.random_range(1..PAGE_US);
-                self.schedule(us, Event::ListPage { machine: to, run, request: id });
-            }
-        }
-        self.requests
-            .insert(id, Pending { client, op, drawn, made: false, depends_on: (ShardId(0), Vec::new()) });
-    }
-
-    /// Adds a request to the history. Returns its index.
-    fn record(&mut self, client: usize, to: usize, drawn: &Drawn<Context>) -> usize {
-        self.history.ops.push(Op {
-            op: self.history.ops.len() as u64 + 1,
-            client: client as u32 + 1,
-            node: to as u32 + 1,
-            began: self.now_us,
-            ..drawn.op(drawn.context.as_ref().map(requests::token))
-        });
-        self.history.ops.len() - 1
-    }
-
-    /// Ends a request without an answer. The client may repeat it.
-    fn time_out(&mut self, request: RequestId) {
-        let Some(Pending { client, op, drawn, .. }) = self.requests.remove(&request) else { return };
-        self.history.ops[op].ended = Some((self.now_us, End::Info { code: "timeout".into() }));
-        if !self.is_ending && self.rng.clients.random() {
-            self.figures.repeats += 1;
-            self.send_request(client, drawn);
-        }
     }
 
     fn trace(&self, what: impl FnOnce(&Simulation) -> String) {

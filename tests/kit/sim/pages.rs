@@ -4,7 +4,6 @@
 use super::requests::{cursor, query};
 use super::{Event, Simulation};
 use crate::history::{Asked, End, Listed, Listing, Ret};
-use crate::lab::bucket;
 use meridian_core::id::{RequestId, ShardId};
 use meridian_core::listing::{self, Entry, Replicas};
 use meridian_core::node::Input;
@@ -45,8 +44,8 @@ impl Simulation {
             return Ok(End::Fail { code: "not_ready".into() });
         }
         let machine = &self.machines[at];
-        let replica = |shard| machine.node.replica(shard).expect("the shard exists");
-        let replicas: Vec<&Replica> = self.plan.config.shards.shards().map(replica).collect();
+        let replica = |shard| machine.replica(shard);
+        let replicas: Vec<&Replica> = self.plan.listed_shards().map(replica).collect();
         if replicas.iter().any(|replica| replica.is_out_of_service()) {
             return Ok(quarantined);
         }
@@ -63,7 +62,7 @@ impl Simulation {
         };
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let mut entries = Vec::new();
-        let listed = listing::page(replicas, &bucket(), &query(listing), &mut |entry| {
+        let listed = listing::page(replicas, &self.plan.bucket, &query(listing), &mut |entry| {
             entries.push(match entry {
                 Entry::Key(listed) => Listed::Key(text(listed.key.as_bytes())),
                 Entry::Prefix(common) => Listed::Prefix(text(&common)),

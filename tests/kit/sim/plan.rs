@@ -4,9 +4,11 @@
 use super::turns::PORTION_US;
 use crate::faults::Fault;
 use meridian_core::coordinator::{CoordinatorConfig, Site};
+use meridian_core::id::ShardId;
 use meridian_core::merkle::Seed;
-use meridian_core::name::ShardCount;
+use meridian_core::name::{Bucket, ShardCount};
 use meridian_core::node::{Config, Role};
+use meridian_core::shard_table::ShardRanges;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
@@ -128,6 +130,8 @@ pub struct Options {
     pub queues: bool,
     /// Spends the run on bounded counters and JSON documents.
     pub shop: bool,
+    /// Puts the keys of the workload into a placement.
+    pub placements: bool,
     /// Lets the nodes erase their history every 20 s, as `--erase-after` does.
     pub erase: bool,
     /// True for the most nodes, long links, and frequent faults of all kinds that are not left out.
@@ -149,6 +153,7 @@ impl Default for Options {
             redis: false,
             queues: false,
             shop: false,
+            placements: false,
             erase: false,
             storm: false,
             trace: false,
@@ -169,6 +174,12 @@ pub(super) struct Plan {
     pub(super) regions: usize,
     /// True if the first region gets all nodes after the first turn.
     pub(super) is_lopsided: bool,
+    /// True if nodes may come back in other regions, and the regions of those that have.
+    pub(super) moves_nodes: bool,
+    pub(super) moved: BTreeMap<usize, usize>,
+    /// The bucket of the workload, and all shards that a node may open.
+    pub(super) bucket: Bucket,
+    pub(super) ranges: ShardRanges,
     pub(super) kinds: Vec<FaultKind>,
     /// Latency of a message, and the maximum that is added to it.
     pub(super) delay_us: u64,
@@ -223,6 +234,10 @@ impl Plan {
             has_witnesses: false,
             regions: 1,
             is_lopsided: false,
+            moves_nodes: false,
+            moved: BTreeMap::new(),
+            bucket: crate::lab::bucket(),
+            ranges: ShardRanges::new(config.shards, []),
             kinds,
             delay_us: one_of(&[50, 500, 5_000, 40_000, 150_000], rng),
             jitter_us: one_of(&[10, 1_000, 20_000], rng),
@@ -248,23 +263,53 @@ impl Plan {
         }
         plan.regions = one_of(&[1, 2, 2, 3, 3], rng) as usize;
         (plan.has_witnesses, plan.is_lopsided) = (rng.random(), rng.random_ratio(1, 3));
-        if options.strong {
-            plan.request_every_us = 2 * SECOND;
-            plan.fault_interval_us = plan.fault_interval_us.min(20 * SECOND);
-            plan.fault_duration_us = plan.fault_duration_us.max(2 * SECOND);
-            plan.upgrades_us.clear();
-        }
-        if options.storm {
-            (plan.nodes, plan.gateways) = (options.nodes_max, 0);
-            plan.delay_us = plan.delay_us.max(40_000);
-            plan.request_every_us = SECOND;
-            plan.fault_interval_us = plan.fault_interval_us.min(10 * SECOND);
-            plan.upgrades_us.clear();
-        }
+        plan.follow(rng, options);
         if !plan.separates_clusters() {
             plan.config.key_window_ms = KEY_WINDOW_MS;
         }
         plan
+    }
+
+    /// Changes what was drawn, for the options that a run is spent on.
+    fn follow(&mut self, rng: &mut ChaCha8Rng, options: &Options) {
+        if options.strong {
+            self.request_every_us = 2 * SECOND;
+            self.fault_interval_us = self.fault_interval_us.min(20 * SECOND);
+            self.fault_duration_us = self.fault_duration_us.max(2 * SECOND);
+            self.upgrades_us.clear();
+        }
+        if options.storm {
+            (self.nodes, self.gateways) = (options.nodes_max, 0);
+            self.delay_us = self.delay_us.max(40_000);
+            self.request_every_us = SECOND;
+            self.fault_interval_us = self.fault_interval_us.min(10 * SECOND);
+            self.upgrades_us.clear();
+        }
+        if options.placements {
+            self.bucket = Bucket::new("profiles@eu").expect("a valid name");
+            self.ranges = ShardRanges::new(self.config.shards, self.bucket.placement());
+            self.nodes = self.nodes.max(3).min(options.nodes_max);
+            self.regions = self.regions.max(2);
+            self.moves_nodes = self.has(FaultKind::Wipe) && rng.random();
+            if !self.has(FaultKind::Shards) {
+                self.kinds.push(FaultKind::Shards);
+            }
+        }
+    }
+
+    /// Iterates over the shards in which the keys of the workload lie.
+    pub(super) fn bucket_shards(&self) -> impl Iterator<Item = ShardId> + Clone + use<> {
+        self.config.shards.shards_in(self.bucket.placement())
+    }
+
+    /// Draws one of them.
+    pub(super) fn draw_shard(&self, rng: &mut ChaCha8Rng) -> ShardId {
+        ShardId::at(self.bucket.placement(), rng.random_range(0..self.bucket_shards().count() as u16).into())
+    }
+
+    /// Iterates over the shards that a listing of these keys needs.
+    pub(super) fn listed_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+        self.bucket_shards().chain(self.bucket.placement().is_none().then(|| self.config.shards.system()))
     }
 
     /// True if a node may be in another cluster for longer than [`KEY_WINDOW_MS`]. It may then
@@ -288,7 +333,8 @@ impl Plan {
     }
 
     pub(super) fn region(&self, at: usize) -> usize {
-        if self.is_lopsided && at >= self.regions { 0 } else { at % self.regions }
+        let first = if self.is_lopsided && at >= self.regions { 0 } else { at % self.regions };
+        self.moved.get(&at).copied().unwrap_or(first)
     }
 
     /// Returns the configuration of a node.

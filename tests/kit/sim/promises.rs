@@ -78,7 +78,7 @@ impl Simulation {
     /// Begins a read with a level now and then.
     pub(super) fn read_with_level(&mut self, at: usize) {
         if !self.is_ending && at < self.plan.data_nodes() && self.rng.rest.random_ratio(1, 8) {
-            let shard = ShardId(self.rng.rest.random_range(0..self.plan.config.shards.get()));
+            let shard = self.plan.draw_shard(&mut self.rng.rest);
             self.begin_wait(at, shard, None);
         }
     }
@@ -87,7 +87,8 @@ impl Simulation {
         if !self.machines[at].is_up || !self.machines[at].node.is_member() {
             return;
         }
-        if self.rng.rest.random() {
+        // The checker of this level takes the regions of the nodes as fixed.
+        if self.rng.rest.random() && !self.plan.moves_nodes {
             self.wait_in_region(at, shard, dot);
         }
         self.request_count += 1;
@@ -158,12 +159,15 @@ impl Simulation {
     /// Checks that a node has what it says it has, in one shard after the other. A damaged replica
     /// answers no reads, so its age does not count.
     pub(super) fn check_freshness(&mut self, at: usize, freshness: &Freshness) -> Result<(), String> {
-        let shards = self.plan.config.shards.get();
-        let shard = ShardId((self.now_us / SECOND % u64::from(shards)) as u16);
+        let offset = (self.now_us / SECOND) as usize % self.plan.bucket_shards().count();
+        let shard = ShardId::at(self.plan.bucket.placement(), offset);
         let machine = &self.machines[at];
         let Some(acknowledged) = self.promises.acknowledged.get(&shard) else { return Ok(()) };
         let map = machine.map();
-        if !map.serves(node_id(at), shard, self.plan.config.shards) || machine.is_out_of_service(shard) {
+        if !map.serves(node_id(at), shard, self.plan.config.shards)
+            || !machine.node.holds(shard)
+            || machine.is_out_of_service(shard)
+        {
             return Ok(());
         }
         let holders = map.holders(shard);

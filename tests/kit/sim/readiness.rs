@@ -36,15 +36,12 @@ impl Simulation {
         let state = |peer: usize| {
             let machine = &self.machines[peer];
             let replica = |shard: ShardId| {
-                Some((
-                    shard,
-                    (copy_of(machine, shard)?.0, machine.durable[usize::from(shard.0)].shown().clone()),
-                ))
+                Some((shard, (copy_of(machine, shard)?.0, machine.durable[shard].shown().clone())))
             };
             PeerState {
                 lineage: machine.map().lineage,
                 has_strong_keys: machine.node.strong_state().revision > Some(0),
-                replicas: self.plan.config.shards.shards().filter_map(replica).collect(),
+                replicas: self.plan.ranges.shards().filter_map(replica).collect(),
             }
         };
         let data_nodes = 0..self.plan.data_nodes();

@@ -153,9 +153,9 @@ impl Simulation {
         self.region_level.open.clear();
         self.region_level.is_calm = true;
         for at in self.nodes_in(self.plan.region(restarted)) {
-            for shard in self.plan.config.shards.shards() {
+            for shard in self.plan.ranges.shards() {
                 if self.machines[at].node.serves(shard) && shard != self.plan.config.shards.system() {
-                    let replica = self.machines[at].node.replica(shard).expect("the shard exists");
+                    let replica = self.machines[at].replica(shard);
                     let last = replica.vector().iter().next();
                     self.wait_in_region(at, shard, last);
                     self.wait_in_region(at, shard, None);

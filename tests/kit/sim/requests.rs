@@ -1,5 +1,6 @@
 //! Requests as core receives them, and replies as the history records them.
 
+use super::plan::Plan;
 use crate::history::{Asked, End, Kind, Listing, Ret, Seen};
 use crate::workload::Drawn;
 use crate::writes::{add, clear, disable, enable, field, increment, observe, put, remove, reset};
@@ -8,7 +9,7 @@ use meridian_core::codec::Encode;
 use meridian_core::context::Context;
 use meridian_core::id::{RequestId, ShardId};
 use meridian_core::listing::{Position, Query};
-use meridian_core::name::{Key, ShardCount};
+use meridian_core::name::Key;
 use meridian_core::node::{AtomicBatch, Input, Operation, Reply, Request};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, WriteRequest};
@@ -18,7 +19,7 @@ use std::hash::{DefaultHasher, Hasher};
 
 /// Returns a request as a node receives it; `None` for a listing, which the server reads from disk
 /// outside the node.
-pub(super) fn input(id: RequestId, drawn: &Drawn<Context>, shards: ShardCount) -> Option<Input> {
+pub(super) fn input(id: RequestId, drawn: &Drawn<Context>, plan: &Plan) -> Option<Input> {
     let operation = match &drawn.asked {
         Asked::List(_) => return None,
         Asked::Read => Operation::Read(ReadRequest::whole(None)),
@@ -26,20 +27,20 @@ pub(super) fn input(id: RequestId, drawn: &Drawn<Context>, shards: ShardCount) -
     };
     let request = |key: &String| {
         let key = Key::new(key.as_bytes()).expect("a valid key");
-        Request { bucket: crate::lab::bucket(), key, operation: operation.clone() }
+        Request { bucket: plan.bucket.clone(), key, operation: operation.clone() }
     };
     Some(match &drawn.twin {
         None => Input::Request { id, request: request(&drawn.key) },
         Some(twin) => {
-            let batch = AtomicBatch::new(shards, vec![request(&drawn.key), request(twin)]);
+            let batch = AtomicBatch::new(plan.config.shards, vec![request(&drawn.key), request(twin)]);
             Input::Batch { id, batch: batch.expect("both keys have the same tag") }
         }
     })
 }
 
 /// Returns the shard of a request for one key, or for two with the same tag.
-pub(super) fn shard(drawn: &Drawn<Context>, shards: ShardCount) -> ShardId {
-    shards.shard_of(&crate::lab::bucket(), &Key::new(drawn.key.as_bytes()).expect("a valid key"))
+pub(super) fn shard(drawn: &Drawn<Context>, plan: &Plan) -> ShardId {
+    plan.config.shards.shard_of(&plan.bucket, &Key::new(drawn.key.as_bytes()).expect("a valid key"))
 }
 
 fn write(drawn: &Drawn<Context>) -> WriteRequest {

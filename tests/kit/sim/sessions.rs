@@ -8,7 +8,6 @@ use meridian_core::coordinator::{Lineage, Role};
 use meridian_core::id::{RequestId, ShardId};
 use meridian_core::node::{Condition, Input, Wait, Waited};
 use meridian_core::version_vector::VersionVector;
-use rand::RngExt;
 
 /// The part of a shard that a client has seen.
 #[derive(Default)]
@@ -36,7 +35,7 @@ impl Simulation {
     /// Lets the client of a session read at a node now and then. There is one session for each
     /// shard.
     pub(super) fn read_in_session(&mut self, at: usize) -> Result<(), String> {
-        let shard = ShardId(self.rng.rest.random_range(0..self.plan.config.shards.get()));
+        let shard = self.plan.draw_shard(&mut self.rng.rest);
         let machine = &self.machines[at];
         let open = self.sessions.get(&shard).and_then(|session| session.open.as_ref());
         let is_open = open.is_some_and(|open| self.now_us < open.until_us);
@@ -45,7 +44,7 @@ impl Simulation {
         }
         let session = self.sessions.entry(shard).or_default();
         session.open = None;
-        if machine.durable[usize::from(shard.0)].shown().includes(&session.token) {
+        if machine.durable[shard].shown().includes(&session.token) {
             return self.show(at, shard);
         }
         self.request_count += 1;
@@ -86,7 +85,7 @@ impl Simulation {
             let member = map.members.get(&node_id(*other));
             member.is_some_and(|member| member.role == Role::Data && member.joined <= epoch)
                 && machine.map().lineage == map.lineage
-                && machine.durable[usize::from(shard.0)].shown().includes(&session.token)
+                && machine.durable[shard].shown().includes(&session.token)
         };
         match (0..self.machines.len()).find(has).filter(|_| waited.is_lost && is_one_cluster) {
             Some(other) => Err(format!(
@@ -105,7 +104,7 @@ impl Simulation {
             return Ok(());
         }
         let session = self.sessions.entry(shard).or_default();
-        let shown = machine.durable[usize::from(shard.0)].shown();
+        let shown = machine.durable[shard].shown();
         if !shown.includes(&session.seen) {
             let dots = session.seen.iter();
             let lacking: Vec<_> = dots.filter(|dot| shown.at(dot.origin) < dot.seq).collect();

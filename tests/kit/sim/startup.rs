@@ -124,7 +124,9 @@ impl Simulation {
     pub(super) fn follow_startup(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         let startup = &mut self.startups[at];
-        startup.owed.retain(|shard, _| machine.node.holds(*shard) && !machine.is_out_of_service(*shard));
+        // An empty disk holds nothing of a placement until it has heard of it.
+        let may_hold = |shard| machine.node.holds(shard) || machine.node.replica(shard).is_none();
+        startup.owed.retain(|shard, _| may_hold(*shard) && !machine.is_out_of_service(*shard));
         if machine.node.has_lost_disk() && !mem::replace(&mut startup.knows_of_lost_disk, true) {
             machine.damage.is_replaced = true;
             self.resume_bootstrap(at);
@@ -139,6 +141,7 @@ impl Simulation {
         let machine = &self.machines[at];
         let evidence = Evidence {
             map: machine.map(),
+            region: &format!("r{}", self.plan.region(at)),
             own: own.map(|own| own),
             peers: &running.answers,
             has_joined_all: running.answers.len() + 1 == self.plan.data_nodes(),

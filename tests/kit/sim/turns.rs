@@ -99,6 +99,7 @@ impl Simulation {
         self.hash(at, &turn);
         self.check_outputs(at, &turn, &damaged_shards)?;
         self.check(at, &turn)?;
+        self.check_batch(at, &turn.batch)?;
         self.observe_turn(at, &turn)?;
         if let Some(visit) = visit {
             self.judge_visit(visit, &turn.outputs)?;
@@ -120,11 +121,11 @@ impl Simulation {
     }
 
     pub(super) fn author(&self, at: usize, shard: ShardId) -> OriginId {
-        self.machines[at].node.replica(shard).expect("the shard exists").author()
+        self.machines[at].replica(shard).author()
     }
 
     pub(super) fn made(&self, at: usize, shard: ShardId, author: OriginId) -> u64 {
-        self.machines[at].node.replica(shard).expect("the shard exists").vector().at(author)
+        self.machines[at].replica(shard).vector().at(author)
     }
 
     /// Records the delta that a request has made. Checks that it is a new one.
@@ -138,7 +139,7 @@ impl Simulation {
     ) -> Result<(), String> {
         let made = self.made(at, shard, author);
         if made == before {
-            let replica = self.machines[at].node.replica(shard).expect("the shard exists");
+            let replica = self.machines[at].replica(shard);
             if let Some(pending) =
                 self.requests.get_mut(&id).filter(|pending| pending.drawn.asked != Asked::Read)
             {
@@ -252,7 +253,7 @@ impl Simulation {
         if !matches!(reply, Reply::Written { .. } | Reply::Batch(_)) || drawn.asked == Asked::Read {
             return Ok(());
         }
-        let durable = &self.machines[at].durable[usize::from(shard.0)];
+        let durable = &self.machines[at].durable[shard];
         let early = dots.iter().find(|dot| dot.seq > durable.at(dot.origin));
         if let Some(early) = early.filter(|_| !self.options.only_history) {
             return Err(format!("n{} answered before {early:?} of {shard:?} was durable", at + 1));
@@ -333,7 +334,7 @@ impl Simulation {
         if !self.machines[at].is_up || !self.rng.rest.random_ratio(1, 20) {
             return;
         }
-        for shard in self.plan.config.shards.shards() {
+        for shard in self.plan.ranges.shards() {
             if self.machines[at].is_out_of_service(shard) {
                 let origin = OriginId(self.rng.rest.random());
                 self.enqueue(at, Input::Rebuild { shard, origin });
@@ -400,7 +401,7 @@ impl Simulation {
         if node.clock().last() > bound {
             return Err(format!("n{}: the clock is at {:?}, beyond {bound:?}", at + 1, node.clock().last()));
         }
-        for shard in self.plan.config.shards.shards() {
+        for shard in self.plan.ranges.shards() {
             let parked = node.parked_bytes(shard);
             if parked > self.plan.config.parked_bytes_max {
                 return Err(format!("n{} has {parked} parked bytes of {shard:?}", at + 1));

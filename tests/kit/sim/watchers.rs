@@ -3,11 +3,11 @@
 
 use super::Simulation;
 use super::machine::Machine;
+use super::plan::Plan;
 use crate::faults::Fault;
-use crate::lab::bucket;
 use meridian_core::expiry::ClusterTime;
 use meridian_core::feed::{FeedPosition, FeedSource, Progress, Resumed, Selection};
-use meridian_core::id::{Dot, ShardId};
+use meridian_core::id::Dot;
 use meridian_core::listing::{self, Entry, ListedKey, Query, Replicas};
 use meridian_core::name::Key;
 use meridian_core::range_tombstones::LiveRows;
@@ -51,7 +51,8 @@ impl Simulation {
             for _ in 0..=AHEAD_MAX + 1 {
                 self.read_changes(at, watcher)?;
             }
-            let existing = list(&self.machines[at]).map_err(|error| format!("feed: {error:?}"))?;
+            let existing =
+                list(&self.machines[at], &self.plan).map_err(|error| format!("feed: {error:?}"))?;
             let known = &self.watchers[watcher].keys;
             if *known != existing {
                 let differs = |(key, _): &(&Key, &ListedKey)| known.get(*key) != existing.get(*key);
@@ -78,7 +79,7 @@ impl Simulation {
             return Ok(());
         }
         let skips_repair = self.options.bug == Some(Fault::FeedSkipsRepair);
-        match self.watchers[watcher].read(machine, skips_repair) {
+        match self.watchers[watcher].read(machine, &self.plan, skips_repair) {
             Ok(changes) => self.figures.watched += changes,
             // The stream ends without a new cursor.
             Err(Failure::Refused(_)) => {}
@@ -92,14 +93,14 @@ impl Simulation {
 impl Watcher {
     /// Continues on a node. Returns the number of reported changes. After an error the watcher is
     /// as before.
-    fn read(&mut self, machine: &Machine, skips_repair: bool) -> Result<u64, Failure> {
+    fn read(&mut self, machine: &Machine, plan: &Plan, skips_repair: bool) -> Result<u64, Failure> {
         let Some(cursor) = &self.cursor else {
-            let replicas = replicas(machine)?;
-            self.keys = list(machine)?;
+            let replicas = replicas(machine, plan)?;
+            self.keys = list(machine, plan)?;
             self.cursor = Some(replicas.iter().map(|replica| replica.frontier().dots().to_vec()).collect());
             return Ok(0);
         };
-        match follow(machine, cursor, skips_repair)? {
+        match follow(machine, plan, cursor, skips_repair)? {
             Next::At(cursor, changes) => {
                 (self.ahead, self.cursor) = (0, Some(cursor));
                 let count = changes.len() as u64;
@@ -136,9 +137,9 @@ enum Next {
 }
 
 /// Reads what has changed since a cursor.
-fn follow(machine: &Machine, cursor: &[Vec<Dot>], skips_repair: bool) -> Result<Next, Failure> {
-    let replicas = replicas(machine)?;
-    let selection = Selection { bucket: bucket(), prefix: Vec::new() };
+fn follow(machine: &Machine, plan: &Plan, cursor: &[Vec<Dot>], skips_repair: bool) -> Result<Next, Failure> {
+    let replicas = replicas(machine, plan)?;
+    let selection = Selection { bucket: plan.bucket.clone(), prefix: Vec::new() };
     let mut newer = Vec::new();
     let mut changes = Vec::new();
     for (replica, frontier) in replicas.iter().zip(cursor) {
@@ -182,8 +183,8 @@ fn follow(machine: &Machine, cursor: &[Vec<Dot>], skips_repair: bool) -> Result<
 }
 
 /// Returns the replicas of a node, or a refusal if one is out of service.
-fn replicas(machine: &Machine) -> Result<Vec<&Replica>, Failure> {
-    let replicas: Vec<&Replica> = (0..).map_while(|shard| machine.node.replica(ShardId(shard))).collect();
+fn replicas<'a>(machine: &'a Machine, plan: &Plan) -> Result<Vec<&'a Replica>, Failure> {
+    let replicas: Vec<&Replica> = plan.listed_shards().map(|shard| machine.replica(shard)).collect();
     if replicas.iter().any(|replica| replica.is_out_of_service()) {
         return Err(Refusal::Quarantined.into());
     }
@@ -191,8 +192,8 @@ fn replicas(machine: &Machine) -> Result<Vec<&Replica>, Failure> {
 }
 
 /// Lists all keys of a node with their values.
-fn list(machine: &Machine) -> Result<BTreeMap<Key, ListedKey>, Failure> {
-    let replicas = replicas(machine)?;
+fn list(machine: &Machine, plan: &Plan) -> Result<BTreeMap<Key, ListedKey>, Failure> {
+    let replicas = replicas(machine, plan)?;
     let vectors: Vec<_> = replicas.iter().map(|replica| replica.vector()).collect();
     let range_tombstones: Vec<_> = replicas.iter().map(|replica| replica.range_tombstones()).collect();
     let replicas = Replicas {
@@ -207,7 +208,7 @@ fn list(machine: &Machine) -> Result<BTreeMap<Key, ListedKey>, Failure> {
     let mut keys = BTreeMap::new();
     let mut query = Query { values: true, limit: 100, ..Query::default() };
     loop {
-        query.after = listing::page(replicas, &bucket(), &query, &mut |entry| {
+        query.after = listing::page(replicas, &plan.bucket, &query, &mut |entry| {
             if let Entry::Key(listed) = entry {
                 keys.insert(listed.key.clone(), listed);
             }

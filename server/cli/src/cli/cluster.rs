@@ -4,11 +4,11 @@
 use super::admin::{self, AdminClient, view};
 use super::args::{flag, names, one};
 use super::terminal::{Format, escape, on_one_line};
-use super::{CliError, Environment, leaders, plan, queue_region, status};
+use super::{CliError, Environment, leaders, placements, plan, queue_region, status};
 use crate::config::label;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use meridian_api::leaders::LEADERS;
-use meridian_api::queues::QUEUES;
+use meridian_api::placements::{PLACEMENTS, Placements};
 use meridian_api::{kv, strong};
 use meridian_client::Method;
 use meridian_client::cluster::{Cluster, Convergence, MembersChange, ShardPlan};
@@ -32,31 +32,6 @@ pub(super) fn command() -> Command {
         .arg(name())
         .after_help("Example:\n  meridian cluster remove n3");
     let add = Command::new("add").about("Lets a removed node join again").arg(name());
-    let wanted = || {
-        let copies = "Number of copies of each shard, or a number for each region, like eu=3,us=2. Later \
-                      plans keep it";
-        let weight = "Weight of a node: n1=2 holds twice as much as the others, and n1=0 nothing. Repeat it \
-                      for several nodes";
-        let node = |name: &'static str, help: &'static str| {
-            Arg::new(name)
-                .long(name)
-                .value_name("NODE")
-                .value_parser(names)
-                .help(help)
-                .action(ArgAction::Append)
-        };
-        [
-            node("remove", "Empty this node, so that you can remove it afterwards (its weight becomes 0)"),
-            node("add", "Let this node hold data again (its weight becomes 1)"),
-            Arg::new("copies").long("copies").value_name("N").value_parser(names).help(copies),
-            Arg::new("weight")
-                .long("weight")
-                .value_name("NODE=N")
-                .value_parser(names)
-                .help(weight)
-                .action(ArgAction::Append),
-        ]
-    };
     let plan = Command::new("plan")
         .about("Shows how the shards would be spread over the data nodes")
         .args(wanted())
@@ -65,7 +40,8 @@ pub(super) fn command() -> Command {
              Examples:\n  \
              meridian cluster plan --copies 3\n  \
              meridian cluster plan --copies eu=3,us=2\n  \
-             meridian cluster plan --copies 3 --remove n3",
+             meridian cluster plan --copies 3 --remove n3\n  \
+             meridian cluster plan --placement eu --copies eu-west=2,eu-central=2",
         );
     let commit = Command::new("commit")
         .about("Moves the shards as `plan` shows with the same options")
@@ -75,17 +51,44 @@ pub(super) fn command() -> Command {
              meridian cluster status --watch    shows the progress again\n  \
              meridian cluster cancel            stops the move",
         );
-    let cancel = Command::new("cancel").about("Stops moving shards");
+    let cancel = Command::new("cancel")
+        .about("Stops moving shards")
+        .arg(placements::argument("Stop the shards of this placement, and not the ordinary ones"));
     Command::new("cluster")
         .about("Shows the state of the cluster, and changes its members")
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommands([status::command(), convergence].map(admin::with_arguments))
+        .subcommands([status::command(), convergence, placements::command()].map(admin::with_arguments))
         .subcommands(
             [remove, add, recover(), accept_loss(), enable_strong(), leaders::command(), queue_region::command(), plan, commit, cancel]
                 .map(with_change_arguments),
         )
         .after_help("Examples:\n  meridian cluster status\n  meridian cluster convergence --endpoint http://127.0.0.1:7482")
+}
+
+/// Returns the options of a plan.
+fn wanted() -> [Arg; 5] {
+    let copies = "Number of copies of each shard, or a number for each region, like eu=3,us=2. Later \
+                      plans keep it";
+    let weight = "Weight of a node: n1=2 holds twice as much as the others, and n1=0 nothing. Repeat it \
+                      for several nodes";
+    let node = |name: &'static str, help: &'static str| {
+        Arg::new(name).long(name).value_name("NODE").value_parser(names).help(help).action(ArgAction::Append)
+    };
+    [
+        placements::argument(
+            "Placement to create or change: the buckets named BUCKET@NAME lie only in its regions",
+        ),
+        node("remove", "Empty this node, so that you can remove it afterwards (its weight becomes 0)"),
+        node("add", "Let this node hold data again (its weight becomes 1)"),
+        Arg::new("copies").long("copies").value_name("N").value_parser(names).help(copies),
+        Arg::new("weight")
+            .long("weight")
+            .value_name("NODE=N")
+            .value_parser(names)
+            .help(weight)
+            .action(ArgAction::Append),
+    ]
 }
 
 fn recover() -> Command {
@@ -119,7 +122,7 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     let (verb, matches) = matches.subcommand().expect("clap requires one");
     let shows_leaders = verb == "leaders" && leaders::order(matches).is_none();
     let shows_queues = verb == "queues" && queue_region::change_path(matches).is_none();
-    if !matches!(verb, "status" | "convergence") && !shows_leaders && !shows_queues {
+    if !matches!(verb, "status" | "convergence" | "placements") && !shows_leaders && !shows_queues {
         if matches!(verb, "remove" | "add") {
             check_names(matches, &environment).await?;
         }
@@ -132,12 +135,12 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     if verb == "status" {
         return show_status(matches, &node, environment).await;
     }
-    if shows_leaders || shows_queues {
-        let body = node.send(Method::GET, if shows_leaders { LEADERS } else { QUEUES }).await?;
-        let text = if shows_leaders {
-            leaders::describe(&view(&body)?)
-        } else {
-            queue_region::describe(&view(&body)?)
+    if verb != "convergence" {
+        let body = node.send(Method::GET, &format!("/v1/cluster/{verb}")).await?;
+        let text = match verb {
+            "leaders" => leaders::describe(&view(&body)?),
+            "queues" => queue_region::describe(&view(&body)?),
+            _ => placements::describe(&view::<Placements>(&body)?.placements),
         };
         let is_json = environment.format(matches) == Format::Json;
         return environment.write(if is_json { as_given(&body) } else { text }).map(drop);
@@ -260,8 +263,16 @@ async fn change(
     if verb != "commit" {
         return Ok(());
     }
-    let status = async || view(&node.send(Method::GET, "/v1/cluster").await?);
-    plan::watch(&view(&body)?, format, environment, status).await
+    let placement = one::<String>(matches, "placement");
+    let state = async || {
+        Ok(match &placement {
+            Some(name) => {
+                plan::MoveState::of_placement(view(&node.send(Method::GET, PLACEMENTS).await?)?, name)
+            }
+            None => plan::MoveState::of(&view(&node.send(Method::GET, "/v1/cluster").await?)?),
+        })
+    };
+    plan::watch(&view(&body)?, placement.as_deref(), format, environment, state).await
 }
 
 /// Returns the options of `plan` as they were given, for `commit`.
@@ -273,7 +284,7 @@ fn options(matches: &ArgMatches) -> String {
             value => format!(" --{name} {value}"),
         })
     };
-    ["copies", "weight", "remove", "add", "endpoint", "data-dir", "token-file", "ca-file"]
+    ["placement", "copies", "weight", "remove", "add", "endpoint", "data-dir", "token-file", "ca-file"]
         .into_iter()
         .flat_map(given)
         .collect()
@@ -295,10 +306,9 @@ fn change_paths(verb: &str, matches: &ArgMatches) -> Vec<String> {
         }
         _ => format!("/v1/cluster/{verb}"),
     };
-    let path = match one::<String>(matches, "copies") {
-        Some(copies) => kv::with_parameter(&path, "copies", &copies),
-        None => path,
-    };
+    let named =
+        ["placement", "copies"].into_iter().filter_map(|name| Some((name, one::<String>(matches, name)?)));
+    let path = named.fold(path, |path, (name, value)| kv::with_parameter(&path, name, &value));
     let given = |name: &str, weight: &'static str| {
         let names = matches.try_get_many::<String>(name).ok().flatten();
         names

@@ -35,6 +35,12 @@ pub(super) async fn list(matches: &ArgMatches, mut environment: Environment<'_>)
             return Ok(());
         }
     }
+    for name in buckets.unreachable() {
+        eprintln!(
+            "meridian: warning: the placement `{}` cannot be reached, so its buckets are left out",
+            escape_bytes(name.as_bytes())
+        );
+    }
     if listed == 0 && table.is_some() {
         environment.write("no buckets with keys\n")?;
     }

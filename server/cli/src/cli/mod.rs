@@ -24,6 +24,7 @@ mod leaders;
 mod list;
 mod lock;
 mod plan;
+mod placements;
 mod queue;
 mod queue_region;
 mod status;

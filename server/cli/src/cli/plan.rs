@@ -2,8 +2,10 @@
 
 use super::terminal::{Format, escape};
 use super::{CliError, Environment};
+use meridian_api::placements::Placements;
 use meridian_client::cluster::{Cluster, Failures, PlannedNode, ShardPlan};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -13,9 +15,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const CLEAR_LINE: &str = "\r\x1b[K";
 /// Maximum width of the bar in characters.
 const BAR_MAX: usize = 40;
-/// The text above the bar.
-const NOTE: &str = "Ctrl-C only stops watching: `meridian cluster status --watch` shows the progress again.\n\
-                    `meridian cluster cancel` stops the move.\n";
+/// The first line above the bar.
+const NOTE: &str = "Ctrl-C only stops watching: `meridian cluster status --watch` shows the progress again.";
 
 /// Describes a plan.
 pub(super) fn describe(plan: ShardPlan) -> String {
@@ -24,12 +25,13 @@ pub(super) fn describe(plan: ShardPlan) -> String {
         nodes: survives_now.nodes.min(survives.nodes),
         regions: survives_now.regions.min(survives.regions),
     };
+    let is_new = nodes.iter().all(|node| node.shards_now == 0);
     let mut text = format!("{} of each shard:\n", count(copies.into(), "copy", "copies"));
     for PlannedNode { name, region, shards_now, shards, answers, fetch_bytes } in nodes {
         text += &format!("  {name} ({region}): {}", count(shards, "shard", "shards"));
-        if shards != shards_now {
+        if shards != shards_now && !is_new {
             text += &format!(" instead of {shards_now}");
-        } else if fetch_bytes.is_empty() {
+        } else if fetch_bytes.is_empty() && !is_new {
             text += ", unchanged";
         }
         let sources =
@@ -42,6 +44,9 @@ pub(super) fn describe(plan: ShardPlan) -> String {
             text += ". It does not answer, and shards that move to it wait";
         }
         text += "\n";
+    }
+    if is_new {
+        return text + &format!("No data is lost if these fail at the same time: {}", failures(survives));
     }
     if seconds > 0 {
         text += &format!("This takes about {seconds} s\n");
@@ -90,17 +95,20 @@ struct MoveProgress {
 /// `status` fails, or the shards stop moving before they are where the plan puts them.
 pub(super) async fn watch(
     plan: &ShardPlan,
+    placement: Option<&str>,
     format: Format,
     environment: &mut Environment<'_>,
-    status: impl AsyncFn() -> Result<Cluster, CliError>,
+    status: impl AsyncFn() -> Result<MoveState, CliError>,
 ) -> Result<(), CliError> {
     let began = Instant::now();
+    let option = placement.map(|name| format!(" --placement {name}")).unwrap_or_default();
+    let note = format!("{NOTE}\n`meridian cluster cancel{option}` stops the move.\n");
     let mut last = MoveProgress::default();
     loop {
         let now = status().await?;
         // At first the node may not know the plan.
         if now.epoch >= plan.epoch {
-            if now.moving == 0 && !is_placed(plan, &now) {
+            if now.moving == 0 && !now.is_placed(plan) {
                 if let Format::Text(_) = format {
                     environment.write("\n")?;
                 }
@@ -112,9 +120,9 @@ pub(super) async fn watch(
             let output = match format {
                 Format::Json if is_new => serde_json::to_string(&progress).expect("plain numbers") + "\n",
                 Format::Text(terminal) if progress.shards > 0 => {
-                    let before = if last.shards == 0 { NOTE } else { CLEAR_LINE };
+                    let before = if last.shards == 0 { &note } else { CLEAR_LINE };
                     let after = if now.moving == 0 { "\n" } else { "" };
-                    format!("{before}{}{after}", progress.bar(terminal.columns, absent(&now)))
+                    format!("{before}{}{after}", progress.bar(terminal.columns, now.absent.as_deref()))
                 }
                 _ => String::new(),
             };
@@ -127,19 +135,41 @@ pub(super) async fn watch(
     }
 }
 
-/// Returns a node that gets shards and does not answer. The move waits for it.
-fn absent(now: &Cluster) -> Option<&str> {
-    let gets =
-        |name: &String| now.holders.iter().flat_map(|shard| &shard.next).any(|next| next.contains(name));
-    let absent = now.members.iter().find(|member| member.status.is_none() && gets(&member.name));
-    absent.map(|member| member.name.as_str())
+/// The state of the shards that a plan is about.
+pub(super) struct MoveState {
+    epoch: u64,
+    moving: usize,
+    /// The number of shards of each node.
+    shards: BTreeMap<String, usize>,
+    /// A node for which the move waits.
+    absent: Option<String>,
 }
 
-/// True if each node holds as many shards as planned.
-fn is_placed(plan: &ShardPlan, now: &Cluster) -> bool {
-    let holds =
-        |name: &str| now.members.iter().find(|member| member.name == name).map(|member| member.shards);
-    plan.nodes.iter().all(|node| holds(&node.name) == Some(node.shards))
+impl MoveState {
+    /// Returns the state of the ordinary shards.
+    pub(super) fn of(now: &Cluster) -> MoveState {
+        let gets =
+            |name: &String| now.holders.iter().flat_map(|shard| &shard.next).any(|next| next.contains(name));
+        let absent = now.members.iter().find(|member| member.status.is_none() && gets(&member.name));
+        let shards = now.members.iter().map(|member| (member.name.clone(), member.shards)).collect();
+        MoveState {
+            epoch: now.epoch,
+            moving: now.moving,
+            shards,
+            absent: absent.map(|member| member.name.clone()),
+        }
+    }
+
+    /// Returns the state of a placement.
+    pub(super) fn of_placement(all: Placements, name: &str) -> MoveState {
+        let mut now = all.placements.into_iter().find(|placement| placement.name == name).unwrap_or_default();
+        MoveState { epoch: all.epoch, moving: now.moving, absent: now.waits_for.pop(), shards: now.nodes }
+    }
+
+    /// True if each node holds as many shards as planned.
+    fn is_placed(&self, plan: &ShardPlan) -> bool {
+        plan.nodes.iter().all(|node| self.shards.get(&node.name).copied().unwrap_or(0) == node.shards)
+    }
 }
 
 impl MoveProgress {

@@ -7,6 +7,7 @@ use super::version::{self, VersionField};
 use clap::builder::styling::AnsiColor;
 use clap::{Arg, ArgAction, Command};
 use meridian_api::leaders::Leaders;
+use meridian_api::placements::Placement;
 use meridian_api::queues::QueueDatabases;
 use meridian_client::cluster::{Cluster, Member, NodeStatus, Role};
 use serde::Deserialize;
@@ -25,7 +26,7 @@ impl Warnings {
     }
 }
 
-/// The strong keys, their leaders and the queue databases in a status. Earlier releases lack some.
+/// The strong keys, leaders, queue databases and placements in a status. Older nodes lack some.
 #[derive(Deserialize)]
 pub(super) struct StrongField {
     strong: Option<Strong>,
@@ -33,6 +34,8 @@ pub(super) struct StrongField {
     leaders: Leaders,
     #[serde(default)]
     queues: QueueDatabases,
+    #[serde(default)]
+    placements: Vec<Placement>,
 }
 
 #[derive(Deserialize)]
@@ -83,6 +86,7 @@ pub(super) fn describe(
         head += &format!("order of leaders: {}\n", strong.leaders.order.join(", "));
     }
     head += &format!("data: {}\n", view.placement);
+    head.extend(strong.placements.iter().map(super::placements::lines));
     head += &strong.lines(view);
     if strong.queues.region.is_some() || strong.queues.changing.is_some() || !strong.queues.homes.is_empty() {
         head += &super::queue_region::describe(&strong.queues);
@@ -109,7 +113,8 @@ pub(super) fn describe(
         let told = |tell: fn(&NodeStatus) -> String| member.status.as_ref().map(tell).unwrap_or_default();
         let data = told(|status| format!("{} MB", plan::megabytes(status.data_bytes)));
         let unconfirmed = told(|status| status.unconfirmed.to_string());
-        let figures = [member.shards.to_string(), data, unconfirmed].map(|text| Cell::new(&text));
+        let placed: usize = strong.placements.iter().filter_map(|it| it.nodes.get(&member.name)).sum();
+        let figures = [(member.shards + placed).to_string(), data, unconfirmed].map(|text| Cell::new(&text));
         texts.map(Cell::new).into_iter().chain([state]).chain(figures).collect()
     });
     escape(&head) + &TextTable::new(terminal, columns.into()).lines(rows.collect()) + &links(view, terminal)

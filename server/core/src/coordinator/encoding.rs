@@ -1,6 +1,6 @@
 //! The bytes of a cluster map.
 
-use super::holders::{Copies, Holders, NextHolders, Placement};
+use super::holders::{Copies, Holders, NamedPlacements, NextHolders, PLACEMENTS_MAX, Placement};
 use super::map::{ClusterMap, Lineage, REMOVED_MAX, REPLACED_MAX, SITE_BYTES_MAX};
 use super::member::{ClusterMember, MEMBERS_MAX, Role, Site, VoterId};
 use super::order::{LEADERS_MAX, LeaderEntry};
@@ -8,6 +8,7 @@ use super::queues::{QueueMajority, QueueRegion, QueueRules};
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::id::{NodeId, OriginId, SEQ_MAX, ShardId};
 use crate::name::ShardCount;
+use crate::placement_name::{PLACEMENT_SHARDS, PlacementName};
 use crate::round::Round;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -145,7 +146,8 @@ impl Encode for ClusterMap {
         }
         codec::put_marked(out, self.removed_ms);
         codec::put_varint(out, self.members_since);
-        put_placement(out, self);
+        put_named(out, self);
+        put_placement(out, self, self.placement.as_ref());
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -168,6 +170,7 @@ impl Encode for ClusterMap {
         let members = members.into_iter().collect();
         let removed_ms = input.marked(Reader::varint)?;
         let members_since = counted(input)?;
+        let placements = named(input, &members)?;
         let placement = placement(input, &members)?;
         let removed = removed.into_iter().collect();
         let map = ClusterMap {
@@ -179,6 +182,7 @@ impl Encode for ClusterMap {
             removed_ms,
             members_since,
             placement,
+            placements,
             store,
             replaces,
             leaders,
@@ -337,14 +341,42 @@ impl Encode for Copies {
 /// Minimum number of bytes of the holders of a shard.
 const SHARD_BYTES_MIN: usize = 5;
 
-/// Writes the placement of a map. Nodes are written as their positions among the members.
-fn put_placement(out: &mut Vec<u8>, map: &ClusterMap) {
+/// Writes the named placements. A map without any has the bytes of format 9.
+fn put_named(out: &mut Vec<u8>, map: &ClusterMap) {
+    for (name, placement) in &map.placements {
+        out.extend(codec::MARK);
+        name.encode(out);
+        put_placement(out, map, Some(placement));
+    }
+}
+
+fn named(
+    input: &mut Reader<'_>,
+    members: &BTreeMap<NodeId, ClusterMember>,
+) -> Result<NamedPlacements, DecodeError> {
+    let is_valid = |it: &Placement| {
+        it.shards.len() == usize::from(PLACEMENT_SHARDS)
+            && it.copies.is_regional()
+            && it.earlier.is_regional()
+    };
+    let mut all = Vec::new();
+    while input.mark() {
+        let name = PlacementName::decode(input)?;
+        let found = placement(input, members)?.filter(|found| is_valid(found) && all.len() < PLACEMENTS_MAX);
+        all.push((name, found.ok_or(DecodeError::Invalid("map: named placement"))?));
+    }
+    codec::ascending(&all, |(name, _)| *name, "map: placements ascend")?;
+    Ok(all.into_iter().collect())
+}
+
+/// Writes a placement of a map. Nodes are written as their positions among the members.
+fn put_placement(out: &mut Vec<u8>, map: &ClusterMap, placement: Option<&Placement>) {
     let positions: BTreeMap<&NodeId, u8> = map.members.keys().zip(0..).collect();
     let put_set = |out: &mut Vec<u8>, nodes: &BTreeSet<NodeId>| {
         out.push(nodes.len() as u8);
         out.extend(nodes.iter().map(|node| positions[node]));
     };
-    let Some(Placement { copies, earlier, shards }) = &map.placement else {
+    let Some(Placement { copies, earlier, shards }) = placement else {
         return codec::put_varint(out, 0);
     };
     codec::put_varint(out, shards.len() as u64);

@@ -1,9 +1,11 @@
 //! The refusals of commands that change the cluster map.
 
+use super::holders::PLACEMENTS_MAX;
 use super::member::MEMBERS_MAX;
 use super::order::LEADERS_MAX;
 use super::queues::IN_REGION_MIN;
 use crate::id::NodeId;
+use crate::placement_name::PlacementName;
 
 /// The reason why the cluster map is not changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,6 +31,28 @@ pub enum ClusterError {
          commit --remove NAME`, or if its disk is lost, start a node with the same name on an empty one"
     )]
     OnlyHolder,
+    /// No other member holds some shard of a placement.
+    #[error(
+        "the only member that holds some of the placement `{0}` cannot be removed: empty it first with `meridian \
+         cluster commit --placement {0} --remove NAME`, or if its disk is lost, start a node with the same name \
+         and region on an empty one"
+    )]
+    OnlyHolderOf(PlacementName),
+    /// A placement names no region, or one in which no node may hold data.
+    #[error("each region of a placement needs a data node: `meridian cluster status` shows the regions")]
+    EmptyRegion,
+    /// The cluster has the maximum number of placements.
+    #[error("a cluster has at most {PLACEMENTS_MAX} placements, and none can be deleted: use one of them")]
+    ManyPlacements,
+    /// A new placement could not serve, because a data node is not connected.
+    #[error("a placement can be created only while every data node is connected: start or remove the others")]
+    DataNodeAway,
+    /// The other cluster has a placement with this name and other regions.
+    #[error(
+        "the placement `{0}` has other regions in the other cluster, so the two cannot become one: commit the \
+         same regions in both, or start the nodes of one on empty disks"
+    )]
+    Disputed(PlacementName),
     /// A shard needs at least one copy.
     #[error("a shard needs at least one copy, and a cluster has at most {MEMBERS_MAX} members")]
     Copies,

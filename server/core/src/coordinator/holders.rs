@@ -2,6 +2,7 @@
 
 use super::member::MEMBERS_MAX;
 use crate::id::{NodeId, ShardId};
+use crate::placement_name::PlacementName;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,7 +19,7 @@ pub struct Copies {
     pub weights: BTreeMap<NodeId, u8>,
 }
 
-/// The holders of all shards.
+/// The holders of the ordinary shards, or of those of a named placement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
     /// The copies that an operator wants.
@@ -28,6 +29,26 @@ pub struct Placement {
     pub earlier: Copies,
     /// The holders of each shard except the system shard, which every member holds.
     pub shards: Vec<Holders>,
+}
+
+/// The placements that buckets can name.
+pub type NamedPlacements = BTreeMap<PlacementName, Placement>;
+
+/// Maximum number of them. A further one is refused.
+pub const PLACEMENTS_MAX: usize = 16;
+
+/// Returns the holders of a shard; `None` if every data node holds it. Nobody holds the shards of
+/// an unknown placement.
+pub(crate) fn holders_of<'a>(
+    ordinary: Option<&'a Placement>,
+    named: &'a NamedPlacements,
+    shard: ShardId,
+) -> Option<&'a Holders> {
+    static NOBODY: Holders = Holders { nodes: BTreeSet::new(), half: 0, since: 0, next: None };
+    match shard.placement() {
+        None => ordinary?.shards.get(shard.offset()),
+        Some(name) => Some(named.get(&name).map_or(&NOBODY, |placement| &placement.shards[shard.offset()])),
+    }
 }
 
 /// The nodes that hold a shard.
@@ -70,19 +91,35 @@ impl Copies {
         (1..=MEMBERS_MAX).contains(&usize::from(self.count)) && is_sum
     }
 
+    /// True if each copy has a region, as those of a named placement must.
+    pub(super) fn is_regional(&self) -> bool {
+        self.is_valid() && !self.regions.is_empty() && self.regions.values().all(|count| *count > 0)
+    }
+
     pub(super) fn weight(&self, node: NodeId) -> u64 {
         self.weights.get(&node).copied().unwrap_or(1).into()
     }
 }
 
 impl Placement {
-    /// Returns the holders of a shard; `None` for the system shard.
-    pub fn holders(&self, shard: ShardId) -> Option<&Holders> {
-        self.shards.get(usize::from(shard.0))
+    /// True if a node gets the changes of some shard.
+    pub fn contains(&self, node: NodeId) -> bool {
+        self.shards.iter().any(|holders| holders.contains(node))
+    }
+
+    /// Returns the holders of the shards that have fewer copies than an operator wants. A copy that
+    /// is still being made does not count.
+    pub fn short_shards(&self) -> impl Iterator<Item = &Holders> {
+        self.shards.iter().filter(|holders| holders.nodes.len() < usize::from(self.copies.count))
+    }
+
+    /// Returns the number of shards that are moving.
+    pub fn moving(&self) -> usize {
+        self.shards.iter().filter(|holders| holders.next.is_some()).count()
     }
 
     pub(super) fn is_moving(&self) -> bool {
-        self.shards.iter().any(|holders| holders.next.is_some())
+        self.moving() > 0
     }
 }
 

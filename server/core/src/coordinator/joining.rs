@@ -14,6 +14,7 @@ use super::member::ClusterMember;
 use super::rounds::AcceptedRound;
 use super::{Coordinator, CoordinatorMessage, CopyFacts, Role, VoterId, VoterState, voters};
 use crate::id::{NodeId, RequestId};
+use crate::placement_name::PlacementName;
 use crate::planted::Bug;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -36,6 +37,8 @@ pub(super) struct Rival {
     pub(super) rank: u64,
     pub(super) recoveries: u64,
     pub(super) store: Option<Lineage>,
+    /// A placement that has other regions there.
+    pub(super) disputed: Option<PlacementName>,
 }
 
 impl Coordinator {
@@ -55,10 +58,12 @@ impl Coordinator {
         } else if is_newer {
             self.set_map(map);
         } else if supersedes(own, &map) {
+            self.rivals.entry(from).and_modify(|rival| rival.disputed = None);
             self.tell(from);
         } else if is_foreign {
-            self.rivals
-                .insert(from, Rival { rank: map.rank, recoveries: lineage.recoveries, store: map.store });
+            let disputed = own.disputed_with(&map);
+            let rival = Rival { rank: map.rank, recoveries: lineage.recoveries, store: map.store, disputed };
+            self.rivals.insert(from, rival);
         }
         if lineage == self.durable.map.lineage {
             self.rivals.remove(&from);
@@ -66,6 +71,11 @@ impl Coordinator {
         if let Some(known) = self.peers.get_mut(&from) {
             *known = (lineage == self.durable.map.lineage).then_some(voter_id);
         }
+    }
+
+    /// Iterates over the connected peers in whose clusters a placement has other regions.
+    pub(crate) fn disputes(&self) -> impl Iterator<Item = (NodeId, PlacementName)> {
+        self.rivals.iter().filter_map(|(peer, rival)| Some((*peer, rival.disputed?)))
     }
 
     /// Begins anew as a voter of other maps. Votes and promises about the earlier ones are
@@ -201,12 +211,8 @@ impl Coordinator {
             assert_eq!((node, self.role), (self.config.node, Role::Gateway), "a gateway asks for itself");
             self.is_leaving = true;
         }
-        if command == ClusterCommand::EnableStrong && !self.can_enable_store() {
-            return self.effects.answers.push((id, Err(ClusterError::MemberAway)));
-        }
-        if matches!(command, ClusterCommand::Leaders(_) | ClusterCommand::Queues { .. }) && !self.is_switched
-        {
-            return self.effects.answers.push((id, Err(ClusterError::NotSwitched)));
+        if let Some(refusal) = self.refusal(&command) {
+            return self.effects.answers.push((id, Err(refusal)));
         }
         let until_ms = now_ms + self.config.command_ms;
         self.commands.insert(id, PendingCommand { command: command.clone(), until_ms });
@@ -214,10 +220,20 @@ impl Coordinator {
         self.answer_commands(now_ms);
     }
 
-    /// True if there is a store already, or all members are connected.
-    fn can_enable_store(&self) -> bool {
-        let is_connected = |node: &NodeId| *node == self.config.node || self.peers.contains_key(node);
-        self.durable.map.store.is_some() || self.durable.map.members.keys().all(is_connected)
+    /// Returns the reason against a command that the map alone does not show.
+    fn refusal(&self, command: &ClusterCommand) -> Option<ClusterError> {
+        let map = &self.durable.map;
+        let is_away = |node: &NodeId| *node != self.config.node && !self.peers.contains_key(node);
+        match command {
+            _ if command.needs_switch() && !self.is_switched => Some(ClusterError::NotSwitched),
+            ClusterCommand::EnableStrong if map.store.is_none() => {
+                map.members.keys().any(is_away).then_some(ClusterError::MemberAway)
+            }
+            ClusterCommand::PlaceNamed { name, .. } if !map.placements.contains_key(name) => {
+                map.data_nodes().any(|(node, _)| is_away(node)).then_some(ClusterError::DataNodeAway)
+            }
+            _ => None,
+        }
     }
 
     /// Answers the commands whose effect, or the reason against them, shows in the map.

@@ -245,7 +245,7 @@ impl Coordinator {
         let (mut leaving, mut loses_vote) = (None, false);
         let mut without_effect = Vec::new();
         for (proposer, command) in waiting {
-            match map.after_without(&command, &absent) {
+            match map.after_without(&command, &absent, self.planted) {
                 _ if next.is_some() => drop(later.insert(proposer, command)),
                 Ok(Some(after)) => next = Some(after).filter(can_decide),
                 Err(ClusterError::OnlyVoter) => leaving = Some((proposer, command)),

@@ -3,12 +3,14 @@
 //! Maps with the same lineage and epoch have equal bytes. A map never has intermediate states.
 
 use super::error::ClusterError;
-use super::holders::{Copies, Placement};
+use super::holders::{Copies, NamedPlacements, Placement};
 use super::member::{ClusterMember, MEMBERS_MAX, Role, VoterId};
 use super::order::{LAST_PLACE, LEADERS_MAX, LeaderEntry};
 use super::queues::{QueueRegion, QueueRules};
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::name::ShardCount;
+use crate::placement_name::PlacementName;
+use crate::planted::{Bug, Planted};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
@@ -68,8 +70,10 @@ pub struct ClusterMap {
     pub removed_ms: u64,
     /// The epoch since which the same data nodes are members.
     pub members_since: u64,
-    /// The holders of the shards; `None` while every data node holds every shard.
+    /// The holders of the ordinary shards; `None` while every data node holds all of them.
     pub placement: Option<Placement>,
+    /// The placements that buckets can name.
+    pub placements: NamedPlacements,
     /// The id of the strong store: the lineage in which an operator enabled it.
     pub store: Option<Lineage>,
     /// The stores of other clusters that recoveries have given up.
@@ -121,6 +125,17 @@ pub enum ClusterCommand {
     },
     /// Stops moving shards. What has moved completely stays.
     Cancel,
+    /// Creates a named placement, or moves its shards. Only proposed after the version switch.
+    PlaceNamed {
+        /// The name.
+        name: PlacementName,
+        /// The copies of each shard, by region.
+        copies: Copies,
+        /// The epoch of the map for which the plan was made.
+        if_epoch: u64,
+    },
+    /// Stops moving the shards of a named placement. Only proposed after the version switch.
+    CancelNamed(PlacementName),
     /// Creates the strong store. There is no way back.
     EnableStrong,
     /// Sets the order of leaders. Only proposed after the version switch.
@@ -153,6 +168,12 @@ pub enum ClusterCommand {
 }
 
 impl ClusterCommand {
+    /// True if the previous release cannot decode the command.
+    pub(super) fn needs_switch(&self) -> bool {
+        use ClusterCommand::{CancelNamed, Leaders, PlaceNamed, Queues};
+        matches!(self, Leaders(_) | Queues { .. } | PlaceNamed { .. } | CancelNamed(_))
+    }
+
     /// Returns the node that the command is about.
     pub fn node(&self) -> Option<NodeId> {
         match self {
@@ -163,6 +184,8 @@ impl ClusterCommand {
             | ClusterCommand::Filled { node, .. } => Some(*node),
             ClusterCommand::Place { .. }
             | ClusterCommand::Cancel
+            | ClusterCommand::PlaceNamed { .. }
+            | ClusterCommand::CancelNamed(_)
             | ClusterCommand::EnableStrong
             | ClusterCommand::Queues { .. }
             | ClusterCommand::QueuesCopied { .. }
@@ -184,6 +207,7 @@ impl ClusterMap {
             removed_ms: 0,
             members_since: 1,
             placement: None,
+            placements: NamedPlacements::new(),
             store: None,
             replaces: BTreeSet::new(),
             leaders: Vec::new(),
@@ -196,7 +220,7 @@ impl ClusterMap {
     /// # Errors
     /// The reason why the command is refused.
     pub fn after(&self, command: &ClusterCommand) -> Result<Option<ClusterMap>, ClusterError> {
-        self.after_without(command, &BTreeSet::new())
+        self.after_without(command, &BTreeSet::new(), Planted::default())
     }
 
     /// Like [`ClusterMap::after`]. Lost copies are made again on `absent` nodes only if no other
@@ -205,70 +229,60 @@ impl ClusterMap {
         &self,
         command: &ClusterCommand,
         absent: &BTreeSet<NodeId>,
+        planted: Planted,
     ) -> Result<Option<ClusterMap>, ClusterError> {
         let mut next = self.clone();
         next.epoch += 1;
-        match command {
-            ClusterCommand::Admit { node, member } => {
-                if !next.admit(*node, member, absent)? {
-                    return Ok(None);
-                }
-            }
+        let has_changed = match command {
+            ClusterCommand::Admit { node, member } => next.admit(*node, member, absent, planted)?,
             ClusterCommand::Remove { node, if_epoch } => match self.members.get(node) {
-                None if self.removed.contains_key(node) => return Ok(None),
+                None if self.removed.contains_key(node) => false,
                 Some(member) if member.joined > *if_epoch => return Err(ClusterError::EpochPassed),
                 // A node that has not joined yet is kept out.
                 _ => {
                     next.remove(*node);
-                    let is_held = next.members.values().any(|member| member.role == Role::Data);
-                    if !is_held || !next.unplace(*node, absent) {
-                        return Err(ClusterError::OnlyHolder);
-                    }
+                    next.data_nodes().next().ok_or(ClusterError::OnlyHolder)?;
+                    next.unplace_all(*node, absent).map(|()| true)?
                 }
             },
-            ClusterCommand::Leave { node } => match next.members.remove(node) {
+            ClusterCommand::Leave { node } => {
                 // The system shard has one holder less.
-                Some(member) if !member.is_eligible() => next.members_since = next.epoch,
-                _ => return Ok(None),
-            },
-            ClusterCommand::Allow { node, if_epoch } => match self.removed.get(node) {
-                None => return Ok(None),
-                Some(epoch) if epoch > if_epoch => return Err(ClusterError::EpochPassed),
-                Some(_) => drop(next.removed.remove(node)),
+                next.members_since = next.epoch;
+                next.members.remove(node).is_some_and(|member| !member.is_eligible())
+            }
+            ClusterCommand::Allow { node, if_epoch } => match next.removed.remove(node) {
+                Some(epoch) if epoch > *if_epoch => return Err(ClusterError::EpochPassed),
+                removed => removed.is_some(),
             },
             ClusterCommand::Place { copies, shards, if_epoch } => {
                 if !copies.is_valid() {
                     return Err(ClusterError::Copies);
                 }
-                if !next.place(copies, *shards, &BTreeSet::new()) {
+                if !next.place(copies, *shards) {
                     return Ok(None);
                 }
                 // Every member holds the system shard, so this notices new members too.
                 if shards.shards().any(|shard| self.holders_since(shard) > *if_epoch) {
                     return Err(ClusterError::PlanPassed);
                 }
-                next.check_queue_holders()?;
                 next.rank = next.rank.max(1);
+                next.check_queue_holders().map(|()| true)?
             }
-            ClusterCommand::Cancel => {
-                if !next.stop_moving() {
-                    return Ok(None);
-                }
+            ClusterCommand::PlaceNamed { name, copies, if_epoch } => {
+                next.place_named(*name, copies, *if_epoch, planted)?
             }
-            ClusterCommand::EnableStrong if self.store.is_some() => return Ok(None),
-            ClusterCommand::EnableStrong => next.enable_store()?,
-            ClusterCommand::Leaders(entries) if *entries == self.leaders => return Ok(None),
-            ClusterCommand::Leaders(entries) => next.name_leaders(entries)?,
+            ClusterCommand::Cancel => next.stop_moving(None),
+            ClusterCommand::CancelNamed(name) => next.stop_moving(Some(*name)),
+            ClusterCommand::EnableStrong if self.store.is_some() => false,
+            ClusterCommand::EnableStrong => next.enable_store().map(|()| true)?,
+            ClusterCommand::Leaders(entries) if *entries == self.leaders => false,
+            ClusterCommand::Leaders(entries) => next.name_leaders(entries).map(|()| true)?,
             ClusterCommand::Queues { .. } | ClusterCommand::QueuesCopied { .. } => {
                 return self.after_queues(command);
             }
-            ClusterCommand::Filled { node, shards, epoch } => {
-                if !next.fill(*node, shards, *epoch) {
-                    return Ok(None);
-                }
-            }
-        }
-        next.checked().map(Some)
+            ClusterCommand::Filled { node, shards, epoch } => next.fill(*node, shards, *epoch),
+        };
+        has_changed.then(|| next.checked()).transpose()
     }
 
     /// Returns the map after a change of its members or holders, if it is possible.
@@ -289,6 +303,7 @@ impl ClusterMap {
         node: NodeId,
         member: &ClusterMember,
         absent: &BTreeSet<NodeId>,
+        planted: Planted,
     ) -> Result<bool, ClusterError> {
         if self.removed.contains_key(&node) {
             return Err(ClusterError::Removed);
@@ -303,11 +318,14 @@ impl ClusterMap {
         if known.map(|known| known.role) != Some(member.role) {
             self.members_since = self.epoch;
         }
+        let has_moved = known.is_some_and(|known| known.site.region != member.site.region);
         let holds_no_more = member.role == Role::Gateway;
         self.members.insert(node, member);
         if holds_no_more {
             self.unname(node);
-            return self.unplace(node, absent).then_some(true).ok_or(ClusterError::OnlyHolder);
+            self.unplace_all(node, absent)?;
+        } else if has_moved && !planted.has(Bug::RegionChangeKeepsShards) {
+            self.unplace_named(node, absent)?;
         }
         Ok(true)
     }
@@ -386,12 +404,18 @@ impl ClusterMap {
         next.lineage.recoverer = recoverer;
         next.members.values_mut().for_each(|member| member.is_voter = false);
         let joined = self.members.get(&node).map_or(next.epoch, |known| known.joined);
-        next.members.insert(node, ClusterMember { is_voter: true, joined, ..member });
+        // A holder keeps its region until an admission takes it out of its placements.
+        let site = self.placements_on(node).next().map_or(&member, |_| &self.members[&node]).site.clone();
+        next.members.insert(node, ClusterMember { is_voter: true, joined, site, ..member });
         next.removed.remove(&node);
         // The lost voters may have decided about other holders. So each copy must prove again that
         // it is complete.
         next.members_since = next.epoch;
-        let placed = next.placement.iter_mut().flat_map(|placement| &mut placement.shards);
+        let placed = next
+            .placement
+            .iter_mut()
+            .chain(next.placements.values_mut())
+            .flat_map(|placement| &mut placement.shards);
         placed.for_each(|holders| holders.since = next.epoch);
         next
     }
@@ -416,11 +440,16 @@ impl ClusterMap {
     ///
     /// A map with a strong store yields only to one that has this store, or replaces it. And no
     /// map brings back a store that a later recovery has given up: its tokens would fall.
+    ///
+    /// Two clusters that dispute a placement both stay.
     pub fn supersedes(&self, other: &ClusterMap) -> bool {
         let keeps = |store| self.store == Some(store) || self.replaces.contains(&store);
         let is_given_up = self.store.is_some_and(|store| other.replaces.contains(&store))
             && self.lineage.recoveries < other.lineage.recoveries;
-        other.store.is_none_or(keeps) && !is_given_up && self.outranks(other)
+        other.store.is_none_or(keeps)
+            && !is_given_up
+            && self.outranks(other)
+            && self.disputed_with(other).is_none()
     }
 
     /// Like [`ClusterMap::supersedes`], whatever stores the maps have.

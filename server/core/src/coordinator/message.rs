@@ -130,9 +130,9 @@ impl CoordinatorMessage {
             }
             CoordinatorMessage::Propose { .. } | CoordinatorMessage::Ballot(_) => (None, None),
         };
-        let placement = map.and_then(|map| map.placement.as_ref());
+        let placements = map.into_iter().flat_map(ClusterMap::all_placements);
         // Two small sets for each shard.
-        let placed = placement.map_or(0, |placement| placement.shards.len() * 512);
+        let placed: usize = placements.map(|(_, placement)| placement.shards.len() * 512).sum();
         let members = |map: &ClusterMap| {
             map.members.len() * size_of::<(NodeId, ClusterMember)>() + map.removed.len() * 24
         };
@@ -155,6 +155,8 @@ const ENABLE_STRONG: u8 = 8;
 const LEADERS: u8 = 9;
 const QUEUES: u8 = 10;
 const QUEUES_COPIED: u8 = 11;
+const PLACE_NAMED: u8 = 12;
+const CANCEL_NAMED: u8 = 13;
 
 const ASK_VOTE: u8 = 1;
 const VOTE: u8 = 2;
@@ -269,6 +271,16 @@ impl Encode for ClusterCommand {
                 codec::put_varint(out, u64::from(shards.get()));
                 codec::put_varint(out, *since);
             }
+            ClusterCommand::PlaceNamed { name, copies, if_epoch } => {
+                out.push(PLACE_NAMED);
+                name.encode(out);
+                copies.encode(out);
+                codec::put_varint(out, *if_epoch);
+            }
+            ClusterCommand::CancelNamed(name) => {
+                out.push(CANCEL_NAMED);
+                name.encode(out);
+            }
             ClusterCommand::Cancel => out.push(CANCEL),
             ClusterCommand::EnableStrong => out.push(ENABLE_STRONG),
             ClusterCommand::Filled { node, shards, epoch } => {
@@ -307,6 +319,11 @@ impl Encode for ClusterCommand {
                 let (copied, shards) = (encoding::shards(input)?, shard_count(input)?);
                 Ok(ClusterCommand::QueuesCopied { copied, shards, since: encoding::counted(input)? })
             }
+            PLACE_NAMED => {
+                let (name, copies) = (Encode::decode(input)?, Copies::decode(input)?);
+                Ok(ClusterCommand::PlaceNamed { name, copies, if_epoch: encoding::counted(input)? })
+            }
+            CANCEL_NAMED => Encode::decode(input).map(ClusterCommand::CancelNamed),
             CANCEL => Ok(ClusterCommand::Cancel),
             ENABLE_STRONG => Ok(ClusterCommand::EnableStrong),
             FILLED => {

@@ -7,7 +7,7 @@
 //! at most one voter, so their majorities overlap.
 //!
 //! - `map`: the cluster map and its changes; `placement`: the holders of the shards; `message`: the
-//!   messages;
+//!   messages; `residency`: placements with a name;
 //! - `election`: terms, votes and leaders; `leader`: the next map; `voters`: the choice of voters;
 //! - `order`: named leaders; `preference`, `peer_history`: the voter that should lead;
 //! - `handover`: a leader that makes way; `gateways`: gateways that stop or stay away;
@@ -27,6 +27,7 @@ mod error;
 mod map;
 mod queue_region;
 mod placement;
+mod residency;
 mod encoding;
 mod message;
 mod voters;
@@ -56,7 +57,8 @@ use alloc::vec::Vec;
 
 pub use config::CoordinatorConfig;
 pub use error::ClusterError;
-pub use holders::{Copies, Holders, NextHolders, Placement};
+pub(crate) use holders::holders_of;
+pub use holders::{Copies, Holders, NamedPlacements, NextHolders, PLACEMENTS_MAX, Placement};
 use joining::{PendingCommand, Rival};
 pub use map::{ClusterCommand, ClusterMap, Lineage};
 pub use member::{ClusterMember, MEMBERS_MAX, Role, Site, VoterId};
@@ -217,9 +219,9 @@ impl Coordinator {
             Some(stored) if config.earlier_disks.contains(&stored.disk) => {
                 VoterState { disk: config.disk, ..stored }
             }
-            // A copied disk. If this node was alone in its cluster, nobody else knows the cluster.
-            // But a store must not go on as if the copy had all of its writes.
-            Some(stored) if !stored.map.members.keys().eq([&node]) || stored.map.store.is_some() => {
+            // A copied disk has lost its votes. A node that can do without its map founds a cluster
+            // anew, and so needs no recovery.
+            Some(stored) if !stored.map.can_be_forgotten_by(node) => {
                 let new_copies = stored.new_copies;
                 VoterState { new_copies, ..VoterState::new(config.disk, voter_id, stored.map) }
             }

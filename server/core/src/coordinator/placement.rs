@@ -13,11 +13,13 @@
 //! In the third state each write at `quorum` reaches a majority of the next holders too. So the
 //! switch hides no write from later reads at `quorum`, whichever nodes it replaces.
 
-use super::holders::{Copies, Holders, Placement};
+use super::error::ClusterError;
+use super::holders::{Copies, Holders, Placement, holders_of};
 use super::map::ClusterMap;
 use super::member::{ClusterMember, Role};
 use crate::id::{NodeId, ShardId};
 use crate::name::ShardCount;
+use crate::placement_name::PlacementName;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec;
@@ -26,7 +28,22 @@ use alloc::vec::Vec;
 impl ClusterMap {
     /// Returns the holders of a shard; `None` if every data node holds it.
     pub fn holders(&self, shard: ShardId) -> Option<&Holders> {
-        self.placement.as_ref()?.holders(shard)
+        holders_of(self.placement.as_ref(), &self.placements, shard)
+    }
+
+    /// Returns a named placement, or that of the ordinary shards.
+    pub fn placement_of(&self, name: Option<PlacementName>) -> Option<&Placement> {
+        name.map_or(self.placement.as_ref(), |name| self.placements.get(&name))
+    }
+
+    fn placement_mut(&mut self, name: Option<PlacementName>) -> Option<&mut Placement> {
+        name.map_or(self.placement.as_mut(), |name| self.placements.get_mut(&name))
+    }
+
+    /// Iterates over the placement of the ordinary shards, if there is one, and the named ones.
+    pub fn all_placements(&self) -> impl Iterator<Item = (Option<PlacementName>, &Placement)> {
+        let named = self.placements.iter().map(|(name, placement)| (Some(*name), placement));
+        self.placement.iter().map(|placement| (None, placement)).chain(named)
     }
 
     /// Returns the epoch since which levels count the same holders of a shard.
@@ -53,41 +70,57 @@ impl ClusterMap {
         placed.all(|holders| holders.nodes.contains(&node))
     }
 
-    /// Places the shards anew. Returns false if they lie as wanted, or if there is no data node.
-    pub(super) fn place(&mut self, copies: &Copies, shards: ShardCount, absent: &BTreeSet<NodeId>) -> bool {
-        let data_nodes = || self.members.iter().filter(|(_, member)| member.role == Role::Data);
-        if data_nodes().next().is_none() {
-            return false;
-        }
-        let everywhere = || Holders::new(data_nodes().map(|(node, _)| *node).collect(), self.epoch);
-        let mut placed = self.placement.clone().unwrap_or_else(|| Placement {
-            copies: Copies::anywhere(data_nodes().count() as u8),
-            earlier: Copies::default(),
-            shards: (0..shards.get()).map(|_| everywhere()).collect(),
-        });
-        let was_moving = placed.is_moving();
-        let held: Vec<&BTreeSet<NodeId>> = placed.shards.iter().map(|holders| &holders.nodes).collect();
-        let wanted = best_placement(data_nodes().collect(), copies, &held, absent);
-        for (holders, nodes) in placed.shards.iter_mut().zip(wanted) {
-            holders.move_to(nodes, self.epoch);
-        }
-        let before = core::mem::replace(&mut placed.copies, copies.clone());
-        if !was_moving && placed.is_moving() {
-            placed.earlier = before;
-        }
-        let placed = Some(placed);
-        let is_new = placed != self.placement;
-        self.placement = placed;
-        is_new
+    /// Iterates over the members that hold data.
+    pub fn data_nodes(&self) -> impl Iterator<Item = (&NodeId, &ClusterMember)> {
+        self.members.iter().filter(|(_, member)| member.role == Role::Data)
     }
 
-    /// Leaves the shards where they are. Returns false if none moves.
-    pub(super) fn stop_moving(&mut self) -> bool {
-        let Some(placement) = self.placement.as_mut().filter(|placement| placement.is_moving()) else {
+    /// Places the ordinary shards anew. Returns false if they lie as wanted, or if there is no data
+    /// node.
+    pub(super) fn place(&mut self, copies: &Copies, shards: ShardCount) -> bool {
+        let everywhere = Holders::new(self.data_nodes().map(|(node, _)| *node).collect(), self.epoch);
+        if everywhere.nodes.is_empty() {
+            return false;
+        }
+        let is_first = self.placement.is_none();
+        self.placement.get_or_insert_with(|| Placement {
+            copies: Copies::anywhere(everywhere.nodes.len() as u8),
+            earlier: Copies::default(),
+            shards: vec![everywhere; shards.get().into()],
+        });
+        self.move_shards(None, copies, &BTreeSet::new()) || is_first
+    }
+
+    /// Moves the shards of a placement to their best holders. Returns false if nothing changes.
+    pub(super) fn move_shards(
+        &mut self,
+        name: Option<PlacementName>,
+        copies: &Copies,
+        absent: &BTreeSet<NodeId>,
+    ) -> bool {
+        let before = self.placement_of(name).expect("the placement exists").clone();
+        let held: Vec<&BTreeSet<NodeId>> = before.shards.iter().map(|holders| &holders.nodes).collect();
+        let (wanted, epoch) =
+            (best_placement(self.data_nodes().collect(), copies, &held, absent), self.epoch);
+        let placed = self.placement_mut(name).expect("the placement exists");
+        for (holders, nodes) in placed.shards.iter_mut().zip(wanted) {
+            holders.move_to(nodes, epoch);
+        }
+        placed.copies = copies.clone();
+        if !before.is_moving() && placed.is_moving() {
+            placed.earlier = before.copies.clone();
+        }
+        *placed != before
+    }
+
+    /// Leaves the shards of a placement where they are. Returns false if none moves.
+    pub(super) fn stop_moving(&mut self, name: Option<PlacementName>) -> bool {
+        let epoch = self.epoch;
+        let Some(placement) = self.placement_mut(name).filter(|placement| placement.is_moving()) else {
             return false;
         };
         for holders in &mut placement.shards {
-            holders.move_to(holders.nodes.clone(), self.epoch);
+            holders.move_to(holders.nodes.clone(), epoch);
         }
         placement.copies = placement.earlier.clone();
         true
@@ -96,33 +129,52 @@ impl ClusterMap {
     /// Takes note that a node has some shards completely, as of an epoch. Returns false if that
     /// changes nothing.
     pub(super) fn fill(&mut self, node: NodeId, filled: &BTreeSet<ShardId>, at_epoch: u64) -> bool {
-        let Some(placement) = &mut self.placement else { return false };
-        let mut is_new = false;
+        let (mut is_new, epoch) = (false, self.epoch);
         for shard in filled {
-            if let Some(holders) = placement.shards.get_mut(usize::from(shard.0)) {
-                is_new |= holders.fill(node, at_epoch, self.epoch);
+            if let Some(holders) =
+                self.placement_mut(shard.placement()).and_then(|it| it.shards.get_mut(shard.offset()))
+            {
+                is_new |= holders.fill(node, at_epoch, epoch);
             }
         }
         is_new
     }
 
-    /// Removes a node from the holders of all shards, and places the shards anew. Returns false if
+    /// Removes a node from the holders of all shards.
+    pub(super) fn unplace_all(
+        &mut self,
+        node: NodeId,
+        absent: &BTreeSet<NodeId>,
+    ) -> Result<(), ClusterError> {
+        if !self.unplace(None, node, absent) {
+            return Err(ClusterError::OnlyHolder);
+        }
+        self.unplace_named(node, absent)
+    }
+
+    /// Removes a node from the holders of a placement, and places its shards anew. Returns false if
     /// some shard would have no holder.
-    pub(super) fn unplace(&mut self, node: NodeId, absent: &BTreeSet<NodeId>) -> bool {
-        let Some(placement) = &mut self.placement else { return true };
+    pub(super) fn unplace(
+        &mut self,
+        name: Option<PlacementName>,
+        node: NodeId,
+        absent: &BTreeSet<NodeId>,
+    ) -> bool {
+        let epoch = self.epoch;
+        let Some(placement) = self.placement_mut(name) else { return true };
         // If the node returns, it holds data like any other.
         placement.copies.weights.remove(&node);
         placement.earlier.weights.remove(&node);
-        if !placement.shards.iter().any(|holders| holders.contains(node)) {
+        if !placement.contains(node) {
             return true;
         }
         let mut is_held = true;
         for holders in &mut placement.shards {
-            is_held &= holders.remove(node, self.epoch);
+            is_held &= holders.remove(node, epoch);
         }
-        let (copies, count) = (placement.copies.clone(), placement.shards.len());
-        if let Some(shards) = u16::try_from(count).ok().and_then(ShardCount::new).filter(|_| is_held) {
-            self.place(&copies, shards, absent);
+        if is_held {
+            let copies = placement.copies.clone();
+            self.move_shards(name, &copies, absent);
         }
         is_held
     }
@@ -137,7 +189,7 @@ const SHARE: u64 = 1 << 32;
 /// Returns the best holders of each shard: in distinct regions, and then in distinct zones, as far
 /// as possible; then as even as the weights allow; then with as few moves as possible. An `absent`
 /// node gets a new copy only if no other node can take it.
-fn best_placement(
+pub(super) fn best_placement(
     mut nodes: BTreeMap<&NodeId, &ClusterMember>,
     copies: &Copies,
     held: &[&BTreeSet<NodeId>],

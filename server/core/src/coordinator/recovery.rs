@@ -70,8 +70,11 @@ impl Coordinator {
             voter == *voter_id && has_copy
                 || known.is_some_and(|known| known.is_none_or(|known| known == voter))
         };
-        if self.rivals.is_empty() && newest.has_majority(is_alive) {
-            return Err(ClusterError::NotLost);
+        if self.rivals.len() == self.disputes().count() && newest.has_majority(is_alive) {
+            return Err(self
+                .disputes()
+                .next()
+                .map_or(ClusterError::NotLost, |(_, name)| ClusterError::Disputed(name)));
         }
         // The removal of this node may be what the lost voters had to decide.
         let is_removed = |map: &ClusterMap| map.removed.contains_key(&self.config.node);

@@ -1,6 +1,7 @@
 //! The facts that a node reports about itself.
 
 use crate::id::NodeId;
+use crate::placement_name::PlacementName;
 use alloc::collections::BTreeMap;
 
 /// The state of a node, as the node itself sees it. The default of a field is no problem, and
@@ -57,4 +58,8 @@ pub struct Standing {
     pub lacks_strong_keys: bool,
     /// The most origins that one of its replicas lists.
     pub origins: usize,
+    /// A placement of which the node has data, and that its map lacks.
+    pub lost_placement: Option<PlacementName>,
+    /// A placement that has other regions in the cluster of a connected peer.
+    pub disputed: Option<PlacementName>,
 }

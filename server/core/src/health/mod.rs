@@ -7,9 +7,10 @@ mod facts;
 mod problem;
 
 use crate::codec::{self, Encode};
-use crate::coordinator::{ClusterMap, Holders, Role};
-use crate::id::{NodeId, ShardId};
+use crate::coordinator::{ClusterMap, Holders, Placement, Role};
+use crate::id::NodeId;
 use crate::name::ShardCount;
+use crate::placement_name::PlacementName;
 use crate::planted::{Bug, Planted};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -70,7 +71,10 @@ impl HealthView<'_> {
         if matches!(of_coordinator, Some(Problem::VotersReplaced(_))) {
             problems.retain(|problem| !matches!(problem, Problem::Node(_, NodeProblem::NotAdmitted)));
         }
-        problems.extend([self.unreadable(), self.missing_copies(), of_coordinator].into_iter().flatten());
+        for name in [None].into_iter().chain(self.map.placements.keys().copied().map(Some)) {
+            problems.extend([self.unreadable(name), self.missing_copies(name)].into_iter().flatten());
+        }
+        problems.extend(of_coordinator);
         assert!(impaired.is_empty() || !problems.is_empty(), "a problem is left out without its cause");
         problems
     }
@@ -96,6 +100,7 @@ impl HealthView<'_> {
             health.is_certificate_expired.then_some(NodeProblem::CertificateExpired),
             (damaged_shards > 0).then_some(NodeProblem::Damaged(damaged_shards)),
             of_standing,
+            health.standing.and_then(|standing| standing.lost_placement).map(NodeProblem::LostPlacement),
         ];
         problems.into_iter().flatten().collect()
     }
@@ -140,23 +145,23 @@ impl HealthView<'_> {
         self.eligible().filter(is_behind)
     }
 
-    fn unreadable(&self) -> Option<Problem> {
+    fn unreadable(&self, name: Option<PlacementName>) -> Option<Problem> {
         let serves = |node: &NodeId| self.answer(*node).is_some_and(|health| !health.is_refusing);
         let everywhere: BTreeSet<NodeId> = self.data_nodes().collect();
-        let holders = |shard| self.map.holders(ShardId(shard)).map_or(&everywhere, |holders| &holders.nodes);
+        let holders = |shard| self.map.holders(shard).map_or(&everywhere, |holders| &holders.nodes);
         let unread: Vec<_> =
-            (0..self.shards.get()).map(holders).filter(|nodes| !nodes.iter().any(serves)).collect();
+            self.shards.shards_in(name).map(holders).filter(|nodes| !nodes.iter().any(serves)).collect();
         (!unread.is_empty())
-            .then(|| Problem::Unreadable(unread.len(), unread.into_iter().flatten().copied().collect()))
+            .then(|| Problem::Unreadable(name, unread.len(), unread.into_iter().flatten().copied().collect()))
     }
 
-    fn missing_copies(&self) -> Option<Problem> {
-        let copies = &self.map.placement.as_ref()?.copies;
+    fn missing_copies(&self, name: Option<PlacementName>) -> Option<Problem> {
+        let placement @ Placement { copies, .. } = self.map.placement_of(name)?;
         let wanted = usize::from(copies.count);
-        let short = short_shards(self.map).count();
+        let short = placement.short_shards().count();
         let gets_enough =
             |holders: &Holders| holders.next.as_ref().is_some_and(|next| next.nodes.len() >= wanted);
-        let are_made = short_shards(self.map).all(gets_enough);
+        let are_made = placement.short_shards().all(gets_enough);
         if short == 0 || are_made && self.planted.has(Bug::PlannedCopyCounts) {
             return None;
         }
@@ -172,7 +177,7 @@ impl HealthView<'_> {
         } else {
             Remedy::AddNode(usable().count().min(wanted).max(1))
         };
-        Some(Problem::MissingCopies(short, remedy))
+        Some(Problem::MissingCopies(name, short, remedy))
     }
 
     /// True if a member hears a coordinator that does not answer the node that asks.
@@ -212,19 +217,12 @@ impl HealthView<'_> {
     }
 }
 
-/// Returns the holders of the shards that have fewer copies than an operator wants. A copy that is
-/// still being made does not count.
-pub fn short_shards(map: &ClusterMap) -> impl Iterator<Item = &Holders> {
-    map.placement.iter().flat_map(|placement| {
-        placement.shards.iter().filter(|holders| holders.nodes.len() < usize::from(placement.copies.count))
-    })
-}
-
 /// Returns a hash of the parts of a map on which the nodes of a healthy cluster agree. Their epochs
 /// differ often while shards move. Nodes of different releases compare this hash.
 pub fn map_hash(map: &ClusterMap) -> u64 {
     let mut bytes = map.lineage.to_bytes();
     codec::put_varint(&mut bytes, map.members_since);
-    bytes.push(u8::from(short_shards(map).next().is_some()));
+    bytes.push(u8::from(map.all_placements().any(|(_, it)| it.short_shards().next().is_some())));
+    map.placements.keys().for_each(|name| name.encode(&mut bytes));
     xxh3_64(&bytes)
 }

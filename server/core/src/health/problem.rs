@@ -1,6 +1,7 @@
 //! The reasons why it is not safe to stop a node.
 
 use crate::id::NodeId;
+use crate::placement_name::PlacementName;
 use alloc::collections::BTreeSet;
 
 /// A problem of a cluster.
@@ -10,10 +11,10 @@ pub enum Problem {
     Node(NodeId, NodeProblem),
     /// A problem that the first node has with the second one.
     Link(NodeId, NodeId, LinkProblem),
-    /// A number of shards that no node serves, and the nodes that hold them.
-    Unreadable(usize, BTreeSet<NodeId>),
-    /// A number of shards with fewer copies than an operator wants, and the way to more.
-    MissingCopies(usize, Remedy),
+    /// A number of shards of a placement that no node serves, and the nodes that hold them.
+    Unreadable(Option<PlacementName>, usize, BTreeSet<NodeId>),
+    /// A number of shards of a placement with too few copies, and the way to more.
+    MissingCopies(Option<PlacementName>, usize, Remedy),
     /// No coordinator answers.
     NoCoordinator,
     /// No coordinator can be elected, because these voters have other disks now.
@@ -47,6 +48,8 @@ pub enum NodeProblem {
     Damaged(usize),
     /// A number of shards whose last copy was on a former disk of the node.
     Lost(usize),
+    /// The node has data of a placement that the cluster map has lost.
+    LostPlacement(PlacementName),
     /// The disk is nearly full.
     DiskFull,
     /// The time for which writes have waited for the disk, in milliseconds.
@@ -82,7 +85,7 @@ pub enum Remedy {
 
 impl Problem {
     /// The names of all kinds of problems.
-    pub const KINDS: [&str; 23] = [
+    pub const KINDS: [&str; 24] = [
         "unreachable",
         "other_cluster",
         "not_serving",
@@ -92,6 +95,7 @@ impl Problem {
         "strong_behind",
         "damaged",
         "lost_shards",
+        "lost_placement",
         "disk_full",
         "stalled",
         "certificate_expired",
@@ -120,6 +124,7 @@ impl Problem {
             Problem::Node(_, NodeProblem::StrongBehind) => "strong_behind",
             Problem::Node(_, NodeProblem::Damaged(_)) => "damaged",
             Problem::Node(_, NodeProblem::Lost(_)) => "lost_shards",
+            Problem::Node(_, NodeProblem::LostPlacement(_)) => "lost_placement",
             Problem::Node(_, NodeProblem::DiskFull) => "disk_full",
             Problem::Node(_, NodeProblem::Stalled(_)) => "stalled",
             Problem::Node(_, NodeProblem::CertificateExpired) => "certificate_expired",

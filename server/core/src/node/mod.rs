@@ -35,10 +35,9 @@ use crate::hlc::Clock;
 use crate::id::{NodeId, OriginId, ShardId};
 use crate::message::Message;
 use crate::planted::PLANTED_BUGS;
-use crate::replica::{Draft, Replica, ReplicaConfig};
+use crate::replica::{Draft, Replica};
 use crate::room::BusyWorkers;
 use crate::rows::{self, KeyRef, Origins};
-use crate::shard_table::ShardRanges;
 use crate::storage::{Batch, Disk, Overlay, Read, StorageError};
 use crate::strong::Strong;
 use crate::types::{Failure, View};
@@ -61,6 +60,7 @@ pub use cluster::members::Members;
 use cluster::membership::Membership;
 pub use cluster::readiness::Lack;
 use cluster::readiness::Readiness;
+use cluster::residence::Residence;
 pub use cluster::version::Versions;
 pub use config::Config;
 use queues::QueueHomes;
@@ -75,7 +75,7 @@ use replication::relay::{EarlyPolls, FreshDeltas};
 use rights::demands::Demands;
 use rights::settling::Settling;
 pub use seam::{Figures, Input, Now, OpenError, Output, Turn};
-use shard::{JobQueue, Shard, Shards};
+use shard::{JobQueue, Shards};
 
 /// One running node.
 #[derive(Clone, Debug)]
@@ -85,6 +85,7 @@ pub struct Node {
     clock: Clock,
     origins: Origins,
     shards: Shards,
+    residence: Residence,
     /// Number of origins that this run has drawn for copies of shards that returned.
     authors: u64,
     jobs: JobQueue,
@@ -150,19 +151,14 @@ impl Node {
         if origins.contains(origin) {
             return Err(OpenError::OriginUsed(origin));
         }
-        let ranges = ShardRanges::new(config.shards, []);
-        let loaded = stored::load(disk, &ranges, &mut batch)?;
-        batch.keep();
-        let applied = loaded.iter().map(|found| found.vector.deltas()).fold(0, u64::wrapping_add);
+        let (mut coordinator, strong) = stored::open_cluster(&config, disk, origin)?.unzip();
+        let (residence, shards) = Residence::load(disk, &config, origin, coordinator.as_mut(), &mut batch)?;
+        let applied = shards.values().map(|shard| shard.replica.vector().deltas()).fold(0, u64::wrapping_add);
         let applied_written = rows::get_applied(disk)?;
         if applied != applied_written {
             return Err(OpenError::PartOlder { found: applied, told: applied_written });
         }
-        let Config { seed, removal_rows_max, origins_listed, planted, .. } = config;
-        let (coordinator, strong) = stored::open_cluster(&config, disk, origin)?.unzip();
-        let common = ReplicaConfig { seed, removal_rows_max, origins_listed, planted };
-        let open = |(shard, found)| Shard::new(Replica::open(shard, origin, common, found));
-        let shards = Shards::new(ranges.clone(), ranges.shards().zip(loaded).map(open));
+        let planted = config.planted;
         let membership = Membership::new(&config, coordinator, rows::get_strangers(disk)?);
         let key_window = KeyWindow::new(config.key_window_ms, rows::get_floor(disk)?);
         let mut node = Node {
@@ -176,6 +172,7 @@ impl Node {
             clock: Clock::default(),
             origins,
             shards,
+            residence,
             authors: 0,
             jobs: JobQueue::default(),
             applied,
@@ -203,12 +200,7 @@ impl Node {
             turn: Turn { batch, ..Turn::default() },
             fresh: FreshDeltas::default(),
         };
-        let [staged, retained] = rows::staged_shards(disk)?;
-        for shard in node.shards.ids() {
-            node.shards[shard].has_staged = staged.contains(&shard);
-            node.shards[shard].has_retained = retained.contains(&shard);
-            node.update_jobs(shard);
-        }
+        node.shards.ids().for_each(|shard| node.update_jobs(shard));
         node.use_map();
         node.readiness = Readiness::new(&node.config, node.membership.data_nodes().next().is_some());
         node.versions.begin(node.membership.map());
@@ -318,6 +310,7 @@ impl Node {
     /// Passes a peer's message to the part that it is for.
     fn receive(&mut self, step: Step<'_>, from: NodeId, message: Message) -> Result<(), StorageError> {
         match message {
+            _ if !self.membership.accepts(from, &message) => {}
             Message::Coordinator(message) => {
                 self.decide_with(step, |coordinator| coordinator.message(step.now.mono_ms, from, *message))?;
             }

@@ -5,11 +5,13 @@ use crate::coordinator::{ClusterCommand, ClusterError, ClusterMap};
 use crate::delta::Delta;
 use crate::id::{Dot, NodeId, OriginId, RequestId, ShardId};
 use crate::message::Message;
+use crate::placement_name::PlacementName;
 use crate::publication::Publication;
 use crate::room::Room;
 use crate::storage::{Batch, StorageError};
 use crate::strong::{StrongAnswer, StrongCall, StrongContent};
 use alloc::collections::BTreeSet;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -341,6 +343,18 @@ pub enum OpenError {
         found: u64,
         /// The number in the configuration.
         told: u16,
+    },
+    /// The disk holds a placement, and the node was started in another region.
+    #[error(
+        "this node holds data of the placement `{placement}`, which must stay in its regions: start it with \
+         `--region {region}`. To move the node, first run `meridian cluster commit --placement {placement} \
+         --remove NAME`"
+    )]
+    OtherRegion {
+        /// The placement.
+        placement: PlacementName,
+        /// The region of the last run.
+        region: String,
     },
     /// The origin was used before. The shell must draw a new one at every start.
     #[error("origin {0} was used before: an origin names one run of one node")]

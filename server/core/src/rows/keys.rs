@@ -73,6 +73,7 @@ pub(super) const META_COUNTS: u8 = 20;
 pub(super) const META_WIPE: u8 = 21;
 pub(super) const META_STRANGERS: u8 = 22;
 pub(super) const META_SETTLED: u8 = 23;
+pub(super) const META_RESIDENCE: u8 = 24;
 
 /// The byte after the shard in the rows of [`Space::Stage`](crate::storage::Space::Stage): their
 /// kind.

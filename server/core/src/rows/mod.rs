@@ -41,6 +41,7 @@
 //! Meta   15 shard(2) deltas(8) number(4)                    wipe
 //! Meta   16                                                 nodes that have come and are no members
 //! Meta   17                                                 shards in which rights may be spent
+//! Meta   18                                                 region, and the opened placements
 //! Stage  shard(2) 01 space(1) row                           fetched row, in canonical form
 //! Stage  shard(2) 02 origin(8) seq(8)                       delta retained during a rebuild
 //! Stage  shard(2) 03 row                                    slot as it was before a rebuild
@@ -87,6 +88,7 @@ mod origins;
 mod parts;
 mod receipts;
 mod repair;
+mod residence;
 mod sealed;
 mod settled;
 mod strangers;
@@ -141,4 +143,5 @@ pub(crate) use repair::{
     delete_tree, first_staged, get_retained, get_status, get_tree, is_staged, log_first, put_retained,
     put_staged, put_status, put_tree, rows_first, rows_of_shard, scan_retained, staged_shards,
 };
+pub(crate) use residence::{get_residence, put_residence};
 pub(crate) use settled::{get_settled, put_settled};

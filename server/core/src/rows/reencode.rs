@@ -141,13 +141,12 @@ fn meta(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageE
             put_format(batch, format, shards);
         }
         keys::META_VERSION => put_version(batch, get_version(disk)?.ok_or_else(bad)?),
-        keys::META_STRANGERS => {
-            disk.get(Space::Meta, &[keys::META_STRANGERS])?.ok_or_else(bad)?;
-            put_strangers(batch, &get_strangers(disk)?);
-        }
-        keys::META_SETTLED => {
-            disk.get(Space::Meta, &[keys::META_SETTLED])?.ok_or_else(bad)?;
-            put_settled(batch, &get_settled(disk)?);
+        keys::META_STRANGERS | keys::META_SETTLED if row.len() > 1 => return Err(bad()),
+        keys::META_STRANGERS => put_strangers(batch, &get_strangers(disk)?),
+        keys::META_SETTLED => put_settled(batch, &get_settled(disk)?),
+        keys::META_RESIDENCE => {
+            let (region, placements) = get_residence(disk)?.ok_or_else(bad)?;
+            put_residence(batch, &region, &placements);
         }
         keys::META_ORIGIN => {
             let mut seen = Vec::new();

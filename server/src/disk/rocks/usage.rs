@@ -2,8 +2,11 @@
 //! that reads table files would hold the database's mutex meanwhile, and stall all writes.
 
 use super::options::{COMPACTION_BYTES_MAX, Db, family, family_name};
+use meridian_core::id::ShardId;
+use meridian_core::placement_name::{PLACEMENT_SHARDS, PlacementName};
 use meridian_core::storage::{Batch, Space};
-use rocksdb::{Error, properties};
+use rocksdb::{Error, Range, properties};
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -152,6 +155,18 @@ fn sum_tables(db: &Db, space: Space) -> Result<TableSums, Error> {
     }
     sums.entries = scale(sums.entries, sums.file_bytes, known_bytes);
     Ok(sums)
+}
+
+/// Divides `total` among some placements. This reads indexes of tables, without the mutex.
+pub(super) fn shares(db: &Db, names: &[PlacementName], total: u64) -> BTreeMap<PlacementName, u64> {
+    let bytes = |first: u16, count: u16| -> u64 {
+        let [start, end] = [first, first + count].map(u16::to_be_bytes);
+        let of = |space| db.get_approximate_sizes_cf(family(db, space), &[Range::new(&start, &end)]);
+        [Space::Head, Space::Cell].into_iter().flat_map(of).sum()
+    };
+    let all = LazyCell::new(|| bytes(0, u16::MAX));
+    let share = |name| scale(total, bytes(ShardId::at(Some(name), 0).0, PLACEMENT_SHARDS), *all).min(total);
+    names.iter().map(|name| (*name, share(*name))).collect()
 }
 
 fn scale(number: u64, numerator: u64, denominator: u64) -> u64 {

@@ -6,7 +6,7 @@ use crate::http::answer::{self, Answer, ApiError, Patience};
 use crate::http::exchange::Exchange;
 use crate::http::parameters::{Parameters, invalid};
 use crate::http::route::RestoreAction;
-use crate::http::{body, consistency};
+use crate::http::{body, consistency, names};
 use crate::line::ExportLine;
 use crate::service::backup::STALL_TIME_MAX;
 use crate::service::reply::FeedEvent;
@@ -18,6 +18,8 @@ use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use meridian_api::backup::{Raised, Settled};
 use meridian_api::error::Code;
+use meridian_api::input;
+use meridian_api::placements::NO_PLACEMENT;
 
 /// Maximum bytes of a stored token. A longer one is refused.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
@@ -30,8 +32,13 @@ pub(in crate::http) async fn respond(
 ) -> Result<Answer, ApiError> {
     let Exchange { service, caller, parts, .. } = exchange;
     let Some(name) = name else {
-        exchange.check_plain_get()?;
-        return Ok(answer::json(&service.backup_parts(caller)?));
+        exchange.check_get()?;
+        let placement = match exchange.parameters(&["placement"])?.text("placement")? {
+            None => service.check_whole_backup(caller).map(|()| None)?,
+            Some(text) if input::word(&text) == NO_PLACEMENT => None,
+            Some(text) => Some(names::placement(&text)?),
+        };
+        return Ok(answer::json(&service.backup_parts(caller, placement)?));
     };
     if parts.method != Method::GET {
         return Err(ApiError::method("GET"));
@@ -83,7 +90,9 @@ pub(in crate::http) async fn restore(
     Ok(match action {
         RestoreAction::Settle => {
             let mut reply = Settled::default();
-            reply.settled = service.settle(caller, options(&mut exchange.parameters(&LEVEL)?)?).await?;
+            let mut parameters = exchange.parameters(&["placement", "consistency", "timeout"])?;
+            let placement = parameters.text("placement")?.as_deref().map(names::placement).transpose()?;
+            reply.settled = service.settle(caller, options(&mut parameters)?, placement).await?;
             answer::json(&reply)
         }
         RestoreAction::Raise => {

@@ -2,10 +2,10 @@
 
 use crate::config::label;
 use crate::http::answer::{Answer, ApiError, json, no_content};
-use crate::http::body;
 use crate::http::exchange::{Entrance, Exchange};
 use crate::http::parameters::{Parameters, invalid};
 use crate::http::route::PlanAction;
+use crate::http::{body, names};
 use crate::service::admin::{MemberAction, PlanRequest};
 use hyper::Method;
 use hyper::body::Incoming;
@@ -46,6 +46,12 @@ pub(in crate::http) async fn status(exchange: &Exchange<'_>) -> Result<Answer, A
     reply.cluster.data_dir = reply.cluster.data_dir.filter(|_| exchange.entrance.is_local());
     reply.url = matches!(exchange.entrance, Entrance::AdminSocket).then(|| exchange.app.local_url());
     Ok(json(&reply))
+}
+
+/// Answers with the placements.
+pub(in crate::http) async fn placements(exchange: &Exchange<'_>) -> Result<Answer, ApiError> {
+    exchange.check_plain_get()?;
+    Ok(json(&exchange.service.placements(&exchange.caller).await?))
 }
 
 /// Answers with the shards that differ, or with all of them (`?all=true`).
@@ -169,17 +175,19 @@ pub(in crate::http) async fn plan(
 ) -> Result<Answer, ApiError> {
     let Exchange { service, caller, .. } = exchange;
     let known: &[&str] = match action {
-        PlanAction::Show => &["copies", "weights", "dry_run"],
-        PlanAction::Commit => &["copies", "weights", "dry_run", "if_epoch"],
-        PlanAction::Cancel => &["dry_run"],
+        PlanAction::Show => &["placement", "copies", "weights", "dry_run"],
+        PlanAction::Commit => &["placement", "copies", "weights", "dry_run", "if_epoch"],
+        PlanAction::Cancel => &["placement", "dry_run"],
     };
     let mut parameters = check_change(exchange, body, known).await?;
     let is_dry_run = parameters.flag("dry_run")? || action == PlanAction::Show;
+    let placement = parameters.text("placement")?.as_deref().map(names::placement).transpose()?;
     if action == PlanAction::Cancel {
-        return Ok(json(&service.cancel_moves(caller, is_dry_run).await?));
+        return Ok(json(&service.cancel_moves(caller, placement, is_dry_run).await?));
     }
     let epoch = |text: String| text.parse().map_err(|_| invalid("`if_epoch` must be the `epoch` of a plan"));
     let request = PlanRequest {
+        placement,
         copies: parameters.text("copies")?.as_deref().map(parse_copies).transpose()?,
         weights: numbers(&parameters.text("weights")?.unwrap_or_default())?,
         if_epoch: parameters.text("if_epoch")?.map(epoch).transpose()?,

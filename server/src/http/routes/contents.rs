@@ -39,8 +39,9 @@ pub(in crate::http) async fn list(exchange: &Exchange<'_>) -> Result<Answer, Api
     };
     let after = parameters.cursor().map(open).transpose()?;
     let served = service.buckets(caller, options, after, parameters.limit()?.unwrap_or(LIMIT_USUAL)).await?;
-    Ok(consistency::render(served, |reply| {
+    Ok(consistency::render(served, |(reply, unreachable)| {
         let mut page = BucketPage::default();
+        page.unreachable = unreachable.iter().map(ToString::to_string).collect();
         page.buckets = reply.buckets.iter().map(size).collect();
         page.next = reply.last.map(|last| service.tokens.hidden(&scope, &[], last.as_str().as_bytes()));
         let mut answer = answer::json(&page);

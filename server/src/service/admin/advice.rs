@@ -1,14 +1,16 @@
 //! The problems and warnings of a cluster, each in one sentence that says what to do.
 
-use super::limits;
 use super::members::STRONG_RECOVERY;
 use super::placement::{self, copies_text, shards_text};
 use super::survey::{Survey, node};
+use super::{limits, residency};
 use crate::metrics::CERTIFICATE_DAYS_WARNED;
 use crate::peers::StatusDetails;
 use meridian_api::cluster::{Member, NodeStatus};
+use meridian_core::coordinator::ClusterError;
 use meridian_core::health::{LinkProblem, NodeProblem, Problem, Remedy};
 use meridian_core::id::NodeId;
+use meridian_core::placement_name::PlacementName;
 
 const HOUR_S: i64 = 60 * 60;
 const DAY_S: i64 = 24 * HOUR_S;
@@ -16,17 +18,19 @@ const DAY_S: i64 = 24 * HOUR_S;
 /// Describes a problem.
 pub(super) fn describe(survey: &Survey, problem: &Problem) -> String {
     match problem {
-        Problem::Node(node, problem) => of_node(survey, *node, *problem),
+        Problem::Node(node, problem) => {
+            of_residency(survey, *node, *problem).unwrap_or_else(|| of_node(survey, *node, *problem))
+        }
         Problem::Link(node, other, problem) => of_link(survey, *node, *other, *problem),
-        Problem::Unreadable(_, holders) if holders.is_empty() => {
+        Problem::Unreadable(_, _, holders) if holders.is_empty() => {
             "no key can be read, because this node knows no data node: check --join".into()
         }
-        Problem::Unreadable(shards, holders) => format!(
+        Problem::Unreadable(name, shards, holders) => format!(
             "{} cannot be read until their holders serve again: {}",
-            shards_text(*shards),
+            shards_of(*name, *shards),
             survey.names(holders)
         ),
-        Problem::MissingCopies(shards, remedy) => missing_copies(survey, *shards, *remedy),
+        Problem::MissingCopies(name, shards, remedy) => missing_copies(survey, *name, *shards, *remedy),
         // `StrongNoMajority` comes with it, and has the advice.
         Problem::NoCoordinator if survey.map.store.is_some() => {
             "no coordinator answers, so the members cannot be changed: start the voters, or check the network"
@@ -78,7 +82,13 @@ pub(super) fn warnings(survey: &Survey) -> Vec<String> {
         survey.details.iter().flat_map(|(node, details)| limits::of_node(&survey.name(*node), details));
     let limits = of_nodes.chain(limits::of_members(survey.map.members.len()));
     let certificates = survey.members.iter().filter_map(warning);
-    certificates.chain(links).chain(disks).chain(of_voters(survey)).chain(limits).collect()
+    certificates
+        .chain(links)
+        .chain(disks)
+        .chain(of_voters(survey))
+        .chain(limits)
+        .chain(residency::warnings(survey))
+        .collect()
 }
 
 fn slow_disk(survey: &Survey, node: NodeId, details: &StatusDetails) -> Option<String> {
@@ -109,7 +119,7 @@ fn of_voters(survey: &Survey) -> Option<String> {
 
 /// Returns a warning for each full link over which a member copies shards. That is no problem.
 fn full_links(survey: &Survey, to: &Member) -> Vec<String> {
-    let mut shards = survey.map.placement.iter().flat_map(|placement| &placement.shards);
+    let mut shards = survey.map.all_placements().flat_map(|(_, placement)| &placement.shards);
     let gets_shards = shards.any(|holders| {
         !holders.nodes.contains(&node(to)) && holders.next.iter().any(|next| next.nodes.contains(&node(to)))
     });
@@ -196,6 +206,7 @@ fn of_node(survey: &Survey, node: NodeId, problem: NodeProblem) -> String {
              check the disk",
             shards_text(shards)
         ),
+        NodeProblem::LostPlacement(placement) => lost_placement(&name, placement),
         NodeProblem::DiskFull => {
             format!("the disk of {name} is nearly full, and {name} refuses writes: make space")
         }
@@ -206,6 +217,34 @@ fn of_node(survey: &Survey, node: NodeId, problem: NodeProblem) -> String {
             format!("a certificate of {name} has expired, so new connections fail: renew it")
         }
     }
+}
+
+/// Describes a problem whose cause is a placement.
+fn of_residency(survey: &Survey, node: NodeId, problem: NodeProblem) -> Option<String> {
+    let name = survey.name(node);
+    if problem == NodeProblem::OtherCluster {
+        return Some(format!(
+            "{name} belongs to another cluster: {}",
+            ClusterError::Disputed(survey.disputed?)
+        ));
+    }
+    let listed = &survey.map.members.get(&node)?.site.region;
+    let is_alone = |placement: &PlacementName| {
+        survey.map.placements[placement].shards.iter().any(|it| it.nodes.iter().eq([&node]))
+    };
+    let placement = survey.map.placements_on(node).find(is_alone)?;
+    let has_moved = problem == NodeProblem::NotAdmitted && survey.member(node)?.region != *listed;
+    has_moved.then_some(format!(
+        "{name} is the only holder of some of the placement `{placement}`, and runs in another region: start it \
+         with `--region {listed}`"
+    ))
+}
+
+fn lost_placement(name: &str, placement: PlacementName) -> String {
+    format!(
+        "{name} has data of the placement `{placement}`, which a recovery has lost: run `meridian cluster commit \
+         --placement {placement} --copies REGION=N` with its regions again"
+    )
 }
 
 fn of_link(survey: &Survey, node: NodeId, other_id: NodeId, problem: LinkProblem) -> String {
@@ -237,15 +276,24 @@ fn of_link(survey: &Survey, node: NodeId, other_id: NodeId, problem: LinkProblem
     }
 }
 
-fn missing_copies(survey: &Survey, shards: usize, remedy: Remedy) -> String {
-    let wanted = survey.map.placement.as_ref().map_or(0, |placement| placement.copies.count);
+fn missing_copies(survey: &Survey, name: Option<PlacementName>, shards: usize, remedy: Remedy) -> String {
+    let wanted = survey.map.placement_of(name).map_or(0, |placement| placement.copies.count);
+    let commit = name.map_or("meridian cluster commit".into(), |name| {
+        format!("meridian cluster commit --placement {name}")
+    });
     let advice = match remedy {
-        Remedy::Wait => format!("the missing ones are being made{}", placement::outlook(survey)),
-        Remedy::Commit => "run `meridian cluster commit`".into(),
-        Remedy::AddNode(copies) => format!(
-            "start more data nodes and run `meridian cluster commit`, or run `meridian cluster commit --copies \
-             {copies}`"
+        Remedy::Wait => format!("the missing ones are being made{}", placement::outlook(survey, name)),
+        Remedy::Commit => format!("run `{commit}`"),
+        Remedy::AddNode(_) if name.is_some() => format!(
+            "start more data nodes in its regions and run `{commit}`, or give that command fewer `--copies`"
         ),
+        Remedy::AddNode(copies) => {
+            format!("start more data nodes and run `{commit}`, or run `{commit} --copies {copies}`")
+        }
     };
-    format!("there are fewer than {} of {}: {advice}", copies_text(wanted.into()), shards_text(shards))
+    format!("there are fewer than {} of {}: {advice}", copies_text(wanted.into()), shards_of(name, shards))
+}
+
+fn shards_of(name: Option<PlacementName>, count: usize) -> String {
+    shards_text(count) + &name.map(|name| format!(" of the placement `{name}`")).unwrap_or_default()
 }

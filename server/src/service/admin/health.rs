@@ -1,12 +1,13 @@
 //! The health of the cluster: gives core the members' answers, and keeps the metrics current.
 
+use super::strong;
 use super::survey::{Survey, coordinates, node};
-use super::{placement, strong};
 use crate::peers::StatusDetails;
 use crate::service::state::Service;
 use meridian_api::cluster::{Link, Member};
 use meridian_core::health::{HealthView, LinkHealth, NodeHealth, Problem, Standing};
 use meridian_core::id::NodeId;
+use meridian_core::placement_name::PlacementName;
 use meridian_core::planted::Planted;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -23,7 +24,9 @@ impl Service {
     pub(crate) async fn measure_health(&self) -> Infallible {
         loop {
             let survey = Survey::take(self).await;
-            self.metrics.shards_moving.set(placement::moving(&survey.map) as f64);
+            self.metrics
+                .shards_moving
+                .set(survey.map.all_placements().map(|(_, it)| it.moving()).sum::<usize>() as f64);
             self.metrics.set_problems(&self.problems(&survey));
             let is_full = |member: &&Member| member.status.as_ref().is_some_and(|status| status.disk_full);
             self.peers.set_full(&survey.members.iter().filter(is_full).map(node).collect::<Vec<_>>());
@@ -61,6 +64,8 @@ fn health(
         incomplete_shards: details.incomplete_shards.max(details.installing_shards),
         lacks_strong_keys: details.lacks_strong_keys,
         origins: details.origins,
+        lost_placement: details.lost_placement.as_ref().and_then(|name| PlacementName::new(name.as_bytes())),
+        disputed: None,
     });
     let untold = StatusDetails::default();
     let details = details.unwrap_or(&untold);

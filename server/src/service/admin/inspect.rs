@@ -35,6 +35,7 @@ impl Service {
         if bucket.is_queue() && !membership.version().is_switched() {
             return Err(Refusal::NotSwitched.into());
         }
+        bucket.placement().map(|name| self.check_placement(name)).transpose()?;
         let mut holders = self.peers.view();
         holders.retain(|PeerView { member, .. }| {
             let node = member.node();

@@ -56,7 +56,7 @@ impl Service {
         };
         let has_effect = next.is_some();
         let removal = next.as_ref().filter(|_| action == MemberAction::Remove);
-        if removal.is_some() && map.placement.is_some() {
+        if removal.is_some() && map.all_placements().next().is_some() {
             check_nothing_lost(&Survey::take(self).await)?;
         }
         let mut may_be_decided = true;
@@ -70,9 +70,9 @@ impl Service {
         let effect = match (action, has_effect) {
             (MemberAction::Remove, true) => {
                 let others = other_data_nodes(self, &map, node);
-                let returns = if map.placement.is_some() { ", then `meridian cluster commit`" } else { "" };
+                let returns = commits_note(&map, node);
                 let note = map.store.map(|_| single_voter_note(&map, Some(node))).unwrap_or_default();
-                let switch = switch_note(self, node);
+                let switch = placements_note(&map, node) + switch_note(self, node);
                 format!(
                     "{name} leaves the cluster. These nodes hold the data then: {others}{note}{switch}. Undo: `meridian cluster add \
                  {name}`{returns}"
@@ -123,6 +123,11 @@ impl Service {
             && most_voters(self, &map, |status| status.coordinator.is_some()).await
         {
             return needless_recovery(self, &map).await;
+        }
+        if let Some(name) = self.node.membership().standing().disputed.filter(|_| is_dry_run)
+            && most_voters(self, &map, |status| status.coordinator.is_some()).await
+        {
+            return Err(refusal(ClusterError::Disputed(name)));
         }
         let mut effect = String::from("this node becomes the coordinator, and the only voter at first");
         for (names, what) in [(lost, "Unreachable"), (joining, "These nodes join from another cluster")] {
@@ -264,6 +269,21 @@ pub(super) fn single_voter_note(map: &ClusterMap, leaving: Option<NodeId>) -> &'
     }
     ". With fewer than three data nodes and witnesses there is one voter: a write of a strong key is on one disk, and all \
      strong requests fail while that node is down"
+}
+
+/// Returns the commands that give a removed node its shards again, as the end of a sentence.
+fn commits_note(map: &ClusterMap, leaving: NodeId) -> String {
+    let named = map.placements_on(leaving).map(|name| format!(" --placement {name}"));
+    let options = map.placement.iter().map(|_| String::new()).chain(named);
+    Vec::from_iter(options.map(|option| format!(", then `meridian cluster commit{option}`"))).concat()
+}
+
+/// Returns sentences to append to the effect of a removal if the node holds placements.
+fn placements_note(map: &ClusterMap, leaving: NodeId) -> String {
+    let note = |name| {
+        format!(". Its copies of the placement `{name}` move within their region, if it has another node")
+    };
+    Vec::from_iter(map.placements_on(leaving).map(note)).concat()
 }
 
 /// Returns a sentence to append to the effect of a removal if the version switch waits for the

@@ -7,6 +7,7 @@ mod members;
 mod strong;
 mod leaders;
 mod queues;
+mod residency;
 mod placement;
 mod health;
 mod limits;

@@ -4,6 +4,7 @@
 //! and `commit` does what `plan` shows.
 
 use super::members::{check_nothing_lost, map, refusal, refusal_in};
+use super::residency;
 use super::survey::{Survey, node};
 use crate::auth::{Caller, Right, audit};
 use crate::service::error::ServiceError;
@@ -13,6 +14,7 @@ use meridian_api::error::Code;
 use meridian_core::coordinator::{ClusterCommand, ClusterMap, ClusterMember, Copies, Holders};
 use meridian_core::id::NodeId;
 use meridian_core::node::Role;
+use meridian_core::placement_name::PlacementName;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +23,8 @@ const MOVE_BYTES_PER_S_ASSUMED: u64 = 20_000_000;
 
 /// A request for a placement. Everything that it does not name stays as it is.
 pub(crate) struct PlanRequest {
+    /// The named placement; `None` for the ordinary shards.
+    pub(crate) placement: Option<PlacementName>,
     /// The number of copies, without weights.
     pub(crate) copies: Option<Copies>,
     /// The weights of members, by their names.
@@ -48,23 +52,47 @@ impl Service {
         is_dry_run: bool,
     ) -> Result<PlanReply, ServiceError> {
         caller.may(Right::Admin)?;
+        let name = request.placement;
+        name.map(|_| self.check_filled().and_then(|()| self.check_switched())).transpose()?;
         let survey = Survey::take(self).await;
         let map = &*survey.map;
         let if_epoch = request.if_epoch.unwrap_or(map.epoch);
         let copies = copies(self, request, map)?;
         let wanted = copies.count;
-        let command = ClusterCommand::Place { copies, shards: self.shards, if_epoch };
+        let mut warnings = notes(&survey, name, &copies);
+        let regions = name.map(|name| {
+            format!(
+                "placement: {name}; regions: {}; ",
+                Vec::from_iter(copies.regions.keys().cloned()).join(",")
+            )
+        });
+        let command = match name {
+            Some(name) => ClusterCommand::PlaceNamed { name, copies, if_epoch },
+            None => ClusterCommand::Place { copies, shards: self.shards, if_epoch },
+        };
         let next = map.after(&command).map_err(refusal)?;
         next.as_ref().map_or(Ok(()), |_| check_nothing_lost(&survey))?;
-        let mut plan = plan(map, next.as_ref().unwrap_or(map), &survey.members, &|node| speed(&survey, node));
+        let created = name.filter(|name| !map.placements.contains_key(name));
+        created.map(|_| residency::check_all_present(&survey)).transpose()?;
+        let mut plan = plan(name, map, next.as_ref().unwrap_or(map), &survey.members_sized(name), &|node| {
+            speed(&survey, node)
+        });
         if !is_dry_run && next.is_some() {
             let shards: Vec<String> =
                 plan.nodes.iter().map(|node| format!("{}={}", node.name, node.shards)).collect();
-            let subject = format!("copies: {}; shards: {}", plan.copies, shards.join(","));
+            let subject = format!(
+                "{}copies: {}; shards: {}",
+                regions.unwrap_or_default(),
+                plan.copies,
+                shards.join(",")
+            );
             let change = self.node.change_members(command);
             plan.epoch = audit::act(caller, "place shards", &subject, change)
                 .await
                 .map_err(|error| refusal_in(map, error))?;
+            if let Some(name) = created {
+                warnings.extend(self.await_birth(name).await);
+            }
         }
         let warning = (plan.copies < wanted).then(|| {
             format!(
@@ -73,57 +101,76 @@ impl Service {
                 copies_text(plan.copies.into())
             )
         });
-        Ok(PlanReply { plan, warnings: warning.into_iter().collect() })
+        warnings.extend(warning);
+        Ok(PlanReply { plan, warnings })
     }
 
-    /// Stops moving shards.
+    /// Stops moving the shards of a placement, or the ordinary ones.
     pub(crate) async fn cancel_moves(
         &self,
         caller: &Caller,
+        name: Option<PlacementName>,
         is_dry_run: bool,
     ) -> Result<MembersChange, ServiceError> {
         caller.may(Right::Admin)?;
+        name.map(|name| self.check_placement(name)).transpose()?;
         let map = map(self)?;
         let mut epoch = map.epoch;
         if !is_dry_run {
-            let change = self.node.change_members(ClusterCommand::Cancel);
-            epoch = audit::act(caller, "cancel moves", "", change)
+            let change =
+                self.node.change_members(name.map_or(ClusterCommand::Cancel, ClusterCommand::CancelNamed));
+            let subject = name.map(|name| format!("placement: {name}")).unwrap_or_default();
+            epoch = audit::act(caller, "cancel moves", &subject, change)
                 .await
                 .map_err(|error| refusal_in(&map, error))?;
         }
-        let effect = "shards that are moving stay where they are. Those that have moved do not return";
-        Ok(MembersChange { epoch, effect: effect.into() })
+        let mut effect =
+            String::from("shards that are moving stay where they are. Those that have moved do not return");
+        for (other, _) in map.placements.iter().filter(|(other, it)| Some(**other) != name && it.moving() > 0)
+        {
+            effect +=
+                &format!(". The placement `{other}` goes on moving: stop it with `--placement {other}`");
+        }
+        Ok(MembersChange { epoch, effect })
     }
 }
 
-/// Returns the number of shards that are moving.
-pub(super) fn moving(map: &ClusterMap) -> usize {
-    let shards = map.placement.iter().flat_map(|placement| &placement.shards);
-    shards.filter(|holders| holders.next.is_some()).count()
+/// Returns the warnings of a plan that concern named placements.
+fn notes(survey: &Survey, name: Option<PlacementName>, copies: &Copies) -> Vec<String> {
+    let mut notes = Vec::new();
+    if let Some(name) = name.filter(|name| !survey.map.placements.contains_key(name)) {
+        notes.push(format!(
+            "this creates the placement `{name}`, which cannot be deleted. Each backup job then needs \
+             `--placement NAME` or `--without-placements`, and only `--placement {name}` saves its buckets"
+        ));
+    }
+    if let Some((name, present)) = name.zip(survey.map.placement_of(name)) {
+        let added = copies.regions.keys().filter(|region| !present.copies.regions.contains_key(*region));
+        notes.extend(
+            added.map(|region| format!("this copies the data of `{name}` into the region `{region}`")),
+        );
+    }
+    for (node, _) in copies.weights.iter().filter(|(_, weight)| name.is_none() && **weight == 0) {
+        let node_name = survey.name(*node);
+        for name in survey.map.placements_on(*node) {
+            let options = format!("--placement {name} --remove {node_name}");
+            notes.push(format!("{node_name} keeps its shards of `{name}`: move them with `{options}`"));
+        }
+    }
+    notes
 }
 
 /// Returns the end of a sentence about a move: the nodes for which it waits, or the time left.
-pub(super) fn outlook(survey: &Survey) -> String {
-    let Survey { map, members, .. } = survey;
-    let works = |member: &&Member| member.status.as_ref().is_some_and(|status| !status.disk_full);
-    let working: BTreeSet<NodeId> = members.iter().filter(works).map(node).collect();
-    let answering: BTreeSet<NodeId> =
-        members.iter().filter(|member| member.status.is_some()).map(node).collect();
-    let mut awaited = BTreeSet::new();
-    for holders in map.placement.iter().flat_map(|placement| &placement.shards) {
-        let Some(next) = &holders.next else { continue };
-        awaited.extend(next.nodes.difference(&working));
-        if holders.nodes.intersection(&answering).count() < usize::from(holders.half) {
-            awaited.extend(holders.nodes.difference(&answering));
-        }
-    }
+pub(super) fn outlook(survey: &Survey, name: Option<PlacementName>) -> String {
+    let map = &survey.map;
+    let awaited = map.placement_of(name).map(|placement| survey.awaited(placement)).unwrap_or_default();
     if !awaited.is_empty() {
         return format!(", but the move waits for {}", survey.names(&awaited));
     }
     if survey.coordinator().is_none() {
         return ", but the move waits for a coordinator".into();
     }
-    match plan(map, map, members, &|node| speed(survey, node)).seconds {
+    match plan(name, map, map, &survey.members_sized(name), &|node| speed(survey, node)).seconds {
         0 => String::new(),
         seconds => format!(", for about {seconds} s more"),
     }
@@ -145,7 +192,12 @@ fn speed(survey: &Survey, node: NodeId) -> u64 {
 
 /// Returns the copies that a request asks for. What it does not name stays as it is.
 fn copies(service: &Service, request: PlanRequest, map: &ClusterMap) -> Result<Copies, ServiceError> {
-    let present = map.placement.as_ref().map(|placement| placement.copies.clone());
+    let present = map.placement_of(request.placement).map(|placement| placement.copies.clone());
+    let is_named = request.placement.is_some();
+    if is_named && request.copies.as_ref().or(present.as_ref()).is_none_or(|copies| copies.regions.is_empty())
+    {
+        return Err(invalid("a placement needs `copies` with its regions, like eu-west=2,eu-central=2"));
+    }
     let mut copies = match (request.copies, present) {
         (Some(copies), present) => {
             let weights = present.unwrap_or_default().weights;
@@ -169,6 +221,7 @@ fn copies(service: &Service, request: PlanRequest, map: &ClusterMap) -> Result<C
         copies.weights.insert(member.member.node(), weight);
     }
     copies.weights.retain(|_, weight| *weight != 1);
+    copies.regions.retain(|_, count| *count > 0 || !is_named);
     let holds = |(node, member): &(&NodeId, &ClusterMember)| {
         member.role == Role::Data && copies.weights.get(*node) != Some(&0)
     };
@@ -179,11 +232,15 @@ fn copies(service: &Service, request: PlanRequest, map: &ClusterMap) -> Result<C
     for (region, wanted) in &copies.regions {
         let nodes = sites().filter(|site| site.region == *region).count();
         if nodes < usize::from(*wanted) {
+            let left = if copies.weights.values().any(|weight| *weight == 0) { " left" } else { "" };
             let detail = format!(
-                "`copies`: the region `{region}` has {nodes} data nodes, too few for {wanted} copies: start more, or \
-                 ask for fewer copies"
+                "`copies`: the region `{region}` has {nodes} data nodes{left}, too few for {wanted} copies: start \
+                 more, or ask for fewer copies"
             );
-            return Err(invalid(detail));
+            return Err(ServiceError::new(
+                if is_named { Code::MembersConflict } else { Code::InvalidParameter },
+                detail,
+            ));
         }
     }
     Ok(copies)
@@ -195,6 +252,7 @@ fn invalid(detail: impl Into<String>) -> ServiceError {
 
 /// Returns the plan that leads from one map to the next, if each node fetches its `bytes_per_s`.
 fn plan(
+    name: Option<PlacementName>,
     map: &ClusterMap,
     next: &ClusterMap,
     members: &[Member],
@@ -203,13 +261,11 @@ fn plan(
     let planned =
         |holders: &Holders| holders.next.as_ref().map_or(&holders.nodes, |next| &next.nodes).clone();
     let sets: Vec<BTreeSet<NodeId>> =
-        next.placement.iter().flat_map(|placement| &placement.shards).map(planned).collect();
-    let held: Vec<BTreeSet<NodeId>> = match &map.placement {
+        next.placement_of(name).into_iter().flat_map(|placement| &placement.shards).map(planned).collect();
+    let held: Vec<BTreeSet<NodeId>> = match map.placement_of(name) {
         Some(placement) => placement.shards.iter().map(|holders| holders.nodes.clone()).collect(),
-        None => {
-            let data_nodes = map.members.iter().filter(|(_, member)| member.role == Role::Data);
-            vec![data_nodes.map(|(node, _)| *node).collect(); sets.len()]
-        }
+        None if name.is_some() => vec![BTreeSet::new(); sets.len()],
+        None => vec![map.data_nodes().map(|(node, _)| *node).collect(); sets.len()],
     };
     let members: BTreeMap<NodeId, &Member> = members.iter().map(|member| (node(member), member)).collect();
     let shard_bytes = shard_bytes(&held, &members);
@@ -330,6 +386,7 @@ mod tests {
             removed: BTreeMap::new(),
             members_since: 1,
             store: None,
+            placements: [].into(),
             replaces: [].into(),
             leaders: Vec::new(),
             queues: meridian_core::coordinator::QueueRules::default(),
@@ -359,7 +416,7 @@ mod tests {
         let mut members: [Member; 3] = sites.map(member);
         let next = map([(1, 2), (3, 2), (3, 2), (1, 1)]);
         let now = map([(1, 1), (3, 3), (3, 3), (1, 1)]);
-        let plan = plan(&now, &next, &members, &|_| 400);
+        let plan = plan(None, &now, &next, &members, &|_| 400);
         let fetched = |node: usize| plan.nodes[node].fetch_bytes.iter().collect::<Vec<_>>();
         assert_eq!(fetched(1), [(&"eu".into(), &1_000), (&"us".into(), &2_000)]);
         assert_eq!((fetched(0), fetched(2), plan.seconds), (vec![], vec![], 8));
@@ -367,7 +424,7 @@ mod tests {
         assert_eq!((plan.copies, plan.survives_now.nodes, plan.survives.nodes), (1, 0, 0));
         members[2].status = None;
         let everywhere = ClusterMap { placement: None, ..now };
-        let plan = super::plan(&everywhere, &next, &members, &|_| 400);
+        let plan = super::plan(None, &everywhere, &next, &members, &|_| 400);
         assert_eq!(plan.survives_now.nodes, 1, "n3 does not answer, and one of the other two may fail");
     }
 }

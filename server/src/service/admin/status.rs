@@ -1,9 +1,9 @@
 //! The status of the cluster, and the metrics of this node.
 
-use super::placement::{self, copies_text, moving, shards_text};
+use super::placement::{self, copies_text, shards_text};
 use super::strong::{self, StrongStatus};
 use super::survey::{Survey, node};
-use super::{advice, leaders, queues};
+use super::{advice, leaders, queues, residency};
 use crate::auth::{Caller, Right};
 use crate::metrics;
 use crate::peers::NO_ANSWER;
@@ -11,8 +11,9 @@ use crate::service::error::ServiceError;
 use crate::service::state::Service;
 use meridian_api::cluster::{Cluster, ClusterVersion, Member, Role, ShardHolders};
 use meridian_api::leaders::Leaders;
+use meridian_api::placements;
 use meridian_api::queues::QueueDatabases;
-use meridian_core::health::short_shards;
+use meridian_core::coordinator::Placement;
 use meridian_core::id::NodeId;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -32,6 +33,7 @@ pub(crate) struct StatusReply {
     strong: StrongStatus,
     leaders: Leaders,
     queues: QueueDatabases,
+    placements: Vec<placements::Placement>,
 }
 
 impl Service {
@@ -60,13 +62,14 @@ impl Service {
         let strong = strong::status(&survey);
         let leaders = leaders::view(&survey);
         let queues = queues::view(&survey);
+        let placements = residency::view(&survey);
         let cluster = Cluster {
             cluster: self.peers.cluster().to_string(),
             node: survey.name(self.peers.own()),
             data_dir: Some(self.state.data_dir.display().to_string()),
             shards: usize::from(self.shards.get()),
             placement: describe_placement(&survey),
-            moving: moving(&survey.map),
+            moving: survey.map.placement.as_ref().map_or(0, Placement::moving),
             holders: holders(&survey),
             epoch: survey.map.epoch,
             coordinator: survey.coordinator().map(|member| member.name.clone()),
@@ -74,7 +77,7 @@ impl Service {
             problems,
             members: survey.members,
         };
-        Ok(StatusReply { cluster, url: None, warnings, version, strong, leaders, queues })
+        Ok(StatusReply { cluster, url: None, warnings, version, strong, leaders, queues, placements })
     }
 
     /// Returns all metrics as text. Those that count replicas are computed only now.
@@ -133,21 +136,24 @@ fn holders(survey: &Survey) -> Vec<ShardHolders> {
 /// Describes which nodes hold which shards, and which command would use a new node.
 fn describe_placement(survey: &Survey) -> String {
     let Survey { map, members, .. } = survey;
-    let Some(placement) = &map.placement else { return "every data node holds every shard".into() };
+    let Some(placement) = &map.placement else {
+        let rest = if map.placements.is_empty() { "" } else { ", except those of placements" };
+        return format!("every data node holds every shard{rest}");
+    };
     let copies = &placement.copies;
     let mut text = format!("{} of each shard", copies_text(copies.count.into()));
     if !copies.regions.is_empty() {
         let regions = copies.regions.iter().map(|(region, count)| format!("{count} in {region}"));
         text += &format!(" ({})", regions.collect::<Vec<_>>().join(", "));
     }
-    let short = short_shards(map).count();
+    let short = placement.short_shards().count();
     if short > 0 {
         text += &format!(", except for {} with fewer", shards_text(short));
     }
-    let moving = moving(map);
+    let moving = placement.moving();
     if moving > 0 {
         let verb = if moving == 1 { "is" } else { "are" };
-        text += &format!("; {} {verb} moving{}", shards_text(moving), placement::outlook(survey));
+        text += &format!("; {} {verb} moving{}", shards_text(moving), placement::outlook(survey, None));
     }
     let is_emptied = |member: &Member| copies.weights.get(&node(member)) == Some(&0);
     let is_idle = |member: &&Member| {

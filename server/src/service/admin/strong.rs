@@ -82,7 +82,7 @@ impl Service {
     pub(in crate::service) async fn misnamed_bucket(&self) -> Result<Option<Bucket>, ServiceError> {
         self.check_filled()?;
         let node = self.node.clone();
-        let shards = self.all_shards().into_iter().filter(|shard| self.serves(*shard)).collect();
+        let shards = self.shards_of(None).into_iter().filter(|shard| self.serves(*shard)).collect();
         let find = move || {
             node.read_published(|published| {
                 published.bucket_with_keys(node.cluster_time(), BUCKET_PREFIX, &shards)

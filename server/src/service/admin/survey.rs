@@ -6,9 +6,10 @@ use crate::peers::{
 };
 use crate::service::state::Service;
 use meridian_api::cluster::Member;
-use meridian_core::coordinator::ClusterMap;
+use meridian_core::coordinator::{ClusterMap, Placement};
 use meridian_core::id::{NodeId, ShardId};
 use meridian_core::name::ShardCount;
+use meridian_core::placement_name::PlacementName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +33,8 @@ pub(super) struct Survey {
     pub(super) move_bytes_per_s: u64,
     /// The data nodes that this node reaches only through another node.
     pub(super) detoured: BTreeSet<NodeId>,
+    /// A placement that has other regions in the cluster of a connected peer.
+    pub(super) disputed: Option<PlacementName>,
 }
 
 impl Survey {
@@ -66,6 +69,7 @@ impl Survey {
             map,
             details,
             move_bytes_per_s: service.node.move_bytes_per_s,
+            disputed: service.node.membership().standing().disputed,
             detoured: detoured.map(|node| node.id).collect(),
         }
     }
@@ -96,6 +100,41 @@ impl Survey {
     pub(super) fn newest_copy(&self) -> Option<(NodeId, &StrongDetails)> {
         let copies = self.map.members.keys().filter_map(|member| Some((*member, self.copy(*member)?)));
         copies.filter(|(_, copy)| !copy.is_damaged).max_by_key(|(_, copy)| copy.revision)
+    }
+
+    /// Returns the nodes that hold up the moves of a placement.
+    pub(super) fn awaited(&self, placement: &Placement) -> BTreeSet<NodeId> {
+        let works = |member: &&Member| member.status.as_ref().is_some_and(|status| !status.disk_full);
+        let working: BTreeSet<NodeId> = self.members.iter().filter(works).map(node).collect();
+        let answering: BTreeSet<NodeId> =
+            self.members.iter().filter(|member| member.status.is_some()).map(node).collect();
+        let mut awaited = BTreeSet::new();
+        for holders in &placement.shards {
+            let Some(next) = &holders.next else { continue };
+            awaited.extend(next.nodes.difference(&working));
+            if holders.nodes.intersection(&answering).count() < usize::from(holders.half) {
+                awaited.extend(holders.nodes.difference(&answering));
+            }
+        }
+        awaited
+    }
+
+    /// Returns the members with the size of one placement or of the ordinary shards as their data.
+    pub(super) fn members_sized(&self, placement: Option<PlacementName>) -> Vec<Member> {
+        let mut members = self.members.clone();
+        for member in &mut members {
+            let Some((told, status)) = self.details.get(&node(member)).zip(member.status.as_mut()) else {
+                continue;
+            };
+            status.data_bytes = match placement {
+                Some(name) => told.placements.get(&name.to_string()).map_or(0, |copy| copy.bytes),
+                None => told
+                    .placements
+                    .values()
+                    .fold(status.data_bytes, |rest, copy| rest.saturating_sub(copy.bytes)),
+            };
+        }
+        members
     }
 
     /// Returns the member that says that it is the coordinator. Others may name one that was lost.

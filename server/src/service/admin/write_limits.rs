@@ -17,7 +17,7 @@ impl Service {
         limits.value_bytes_max = self.limits.value_bytes_max as u64;
         limits.strong_bytes_max = own.details.strong.and_then(|strong| strong.bytes_max);
         limits.disk_full = own.status.disk_full;
-        if self.serves_all() {
+        if self.serves_all() && self.node.membership().placements().is_empty() {
             return limits;
         }
         let is_late = |member: &Member| member.state == "connected" && member.status.is_none();
@@ -27,13 +27,16 @@ impl Service {
                 survey = Survey::take(self).await;
             }
         }
-        let holders = survey.members.iter().filter(|member| member.role == Role::Data && member.shards > 0);
+        let holds =
+            |member: &Member| member.shards > 0 || survey.map.placements_on(node(member)).next().is_some();
+        let holders = survey.members.iter().filter(|member| member.role == Role::Data && holds(member));
         let details = || holders.clone().filter_map(|member| survey.details.get(&node(member)));
         limits.value_bytes_max =
             details().filter_map(|it| it.value_bytes_max).fold(limits.value_bytes_max, u64::min);
         limits.strong_bytes_max = details().filter_map(|it| it.strong.as_ref()?.bytes_max).max();
         let are_full = holders.filter_map(|member| Some(member.status.as_ref()?.disk_full));
-        limits.disk_full = are_full.reduce(|one, other| one && other).unwrap_or(false);
+        limits.disk_full = self.serves_all() && own.status.disk_full
+            || are_full.reduce(|one, other| one && other).unwrap_or(false);
         limits
     }
 }

@@ -24,6 +24,7 @@ use meridian_core::id::{NodeId, ShardId};
 use meridian_core::listing::{Entry, ListedKey, ListedValue, Query};
 use meridian_core::name::Bucket;
 use meridian_core::node::Condition;
+use meridian_core::placement_name::PlacementName;
 use meridian_core::policy::Policy;
 use meridian_core::strong::{Revision, StrongRequest};
 use std::ops::ControlFlow;
@@ -36,7 +37,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// A part of a backup.
 #[derive(Clone, Copy)]
 pub(crate) enum BackupPart {
-    Policies,
+    /// The policies of the buckets in a placement, or of those in none.
+    Policies(Option<PlacementName>),
     Tokens,
     Strong,
     Shard(ShardId),
@@ -45,7 +47,8 @@ pub(crate) enum BackupPart {
 impl BackupPart {
     fn name(self) -> String {
         match self {
-            BackupPart::Policies => POLICIES_PART.into(),
+            BackupPart::Policies(None) => POLICIES_PART.into(),
+            BackupPart::Policies(Some(name)) => format!("{POLICIES_PART}-{name}"),
             BackupPart::Tokens => TOKENS_PART.into(),
             BackupPart::Strong => STRONG_PART.into(),
             BackupPart::Shard(shard) => format!("{SHARD_PART}{:03}", shard.0),
@@ -54,15 +57,49 @@ impl BackupPart {
 }
 
 impl Service {
-    /// Returns the names of all parts.
-    pub(crate) fn backup_parts(&self, caller: &Caller) -> Result<BackupParts, ServiceError> {
+    /// Refuses a backup that does not say whether it is for a placement, if there are any.
+    pub(crate) fn check_whole_backup(&self, caller: &Caller) -> Result<(), ServiceError> {
+        check_reads_all(caller)?;
+        let names =
+            Vec::from_iter(self.node.membership().placements().iter().map(ToString::to_string)).join(", ");
+        let detail = format!(
+            "the cluster has placements ({names}): back each up in its regions with `--placement NAME`, and all \
+             other data with `--without-placements`. Over HTTP, use `?placement=NAME` and `?placement=none`"
+        );
+        if names.is_empty() { Ok(()) } else { Err(ServiceError::new(Code::PlacementRequired, detail)) }
+    }
+
+    /// Refuses the backup of a placement at a node outside its regions.
+    fn check_inside(&self, placement: Option<PlacementName>) -> Result<(), ServiceError> {
+        let Some(name) = placement else { return Ok(()) };
+        self.check_placement(name)?;
+        let map = self.node.membership().map();
+        let placement = map.iter().filter_map(|map| map.placements.get(&name));
+        let regions = Vec::from_iter(placement.flat_map(|it| it.copies.regions.keys().cloned()));
+        if regions.contains(&self.state.region) {
+            return Ok(());
+        }
+        let detail = format!(
+            "the placement `{name}` is backed up only in its regions: use a node in {}",
+            regions.join(" or ")
+        );
+        Err(ServiceError::new(Code::NotInRegion, detail))
+    }
+
+    /// Returns the names of the parts of a placement, or of all other data.
+    pub(crate) fn backup_parts(
+        &self,
+        caller: &Caller,
+        placement: Option<PlacementName>,
+    ) -> Result<BackupParts, ServiceError> {
         check_reads_all(caller)?;
         self.check_ready()?;
+        self.check_inside(placement)?;
         let strong = self.check_strong_enabled();
         let has_strong = strong.is_ok() && self.node.membership().has_store();
         strong.or_else(|error| if error.problem.code == Code::NotAvailable { Ok(()) } else { Err(error) })?;
         let mut list = BackupParts::default();
-        let parts = self.all_parts().filter(|part| has_strong || !matches!(part, BackupPart::Strong));
+        let parts = self.parts_of(placement).filter(|part| has_strong || !matches!(part, BackupPart::Strong));
         list.parts = parts.map(BackupPart::name).collect();
         list.cluster = self.peers.cluster().to_string();
         Ok(list)
@@ -85,14 +122,19 @@ impl Service {
 
     /// Returns the part with a name.
     pub(crate) fn backup_part(&self, name: &str) -> Option<BackupPart> {
-        self.all_parts().find(|part| part.name() == name)
+        let placements = self.node.membership().placements().into_iter().map(Some);
+        [None]
+            .into_iter()
+            .chain(placements)
+            .flat_map(|placement| self.parts_of(placement))
+            .find(|part| part.name() == name)
     }
 
-    fn all_parts(&self) -> impl Iterator<Item = BackupPart> {
-        let shards = self.shards.shards().filter(|shard| *shard != self.shards.system());
-        [BackupPart::Tokens, BackupPart::Policies, BackupPart::Strong]
+    fn parts_of(&self, placement: Option<PlacementName>) -> impl Iterator<Item = BackupPart> {
+        [BackupPart::Tokens, BackupPart::Policies(placement), BackupPart::Strong]
             .into_iter()
-            .chain(shards.map(BackupPart::Shard))
+            .filter(move |part| placement.is_none() || matches!(part, BackupPart::Policies(_)))
+            .chain(self.shards.shards_in(placement).map(BackupPart::Shard))
     }
 
     /// Returns the lines of a part. They have every write that a read at the level would see.
@@ -104,11 +146,14 @@ impl Service {
     ) -> Result<Feed, ServiceError> {
         check_reads_all(caller)?;
         let feed = match part {
-            BackupPart::Shard(shard) => self.backup_shard(caller, options, shard).await?,
+            BackupPart::Shard(shard) => {
+                self.check_inside(shard.placement())?;
+                self.backup_shard(caller, options, shard).await?
+            }
             BackupPart::Strong => self.backup_strong(options).await?,
-            BackupPart::Policies => {
+            BackupPart::Policies(placement) => {
                 self.fetch_system_shard(&options).await?;
-                self.backup_policies()?
+                self.backup_policies(placement)?
             }
             BackupPart::Tokens => {
                 self.fetch_system_shard(&options).await?;
@@ -130,7 +175,7 @@ impl Service {
         options: CallOptions,
         shard: ShardId,
     ) -> Result<Feed, ServiceError> {
-        if !self.shards.contains(shard) || shard == self.shards.system() {
+        if shard >= self.shards.system() && shard.placement().is_none() {
             return Err(ServiceError::not_served());
         }
         if let Route::Forward(nodes) = self.route(caller, &options, &ShardCall(shard)).await? {
@@ -201,18 +246,23 @@ impl Service {
         })
     }
 
-    fn backup_policies(&self) -> Result<Feed, ServiceError> {
+    fn backup_policies(&self, placement: Option<PlacementName>) -> Result<Feed, ServiceError> {
         let (node, shards) = (self.node.clone(), [self.shards.system()].into());
         produce(self, move |lines| {
             let mut query = Query { values: true, limit: 1_000, ..Query::default() };
             let mut flow = ControlFlow::Continue(());
             let read = node.read_published(|published| {
-                if published.has_databases()? {
+                if placement.is_none() && published.has_databases()? {
                     flow = lines.line(&ExportLine { redis: true, ..ExportLine::default() });
                 }
                 loop {
                     let mut take = |entry| {
-                        if let Entry::Key(ListedKey { key, value: ListedValue::Value(value), .. }) = entry {
+                        if let Entry::Key(ListedKey { key, value: ListedValue::Value(value), .. }) = entry
+                            && Bucket::new(&String::from_utf8_lossy(key.as_bytes()))
+                                .ok()
+                                .and_then(|it| it.placement())
+                                == placement
+                        {
                             flow = lines.policy(&key, &Policy::of(&value));
                         }
                         flow

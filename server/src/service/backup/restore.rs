@@ -14,13 +14,20 @@ use crate::service::state::Service;
 use crate::service::strong::StrongOptions;
 use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
+use meridian_core::placement_name::PlacementName;
 use meridian_core::strong::{Revision, StrongRequest};
 
 impl Service {
     /// Lets a holder of each shard fetch what the holders of a level have, and waits until as many
-    /// have that. Returns false if they are reachable, and the time is up.
-    pub(crate) async fn settle(&self, caller: &Caller, options: CallOptions) -> Result<bool, ServiceError> {
-        if let Route::Here = self.route(caller, &options, &SettleCall).await? {
+    /// have that: in a placement, or else in the ordinary shards. Returns false if they are
+    /// reachable, and the time is up.
+    pub(crate) async fn settle(
+        &self,
+        caller: &Caller,
+        options: CallOptions,
+        placement: Option<PlacementName>,
+    ) -> Result<bool, ServiceError> {
+        if let Route::Here = self.route(caller, &options, &SettleCall(placement)).await? {
             return self.settle_here(options).await;
         }
         let settle_here = |shards| self.settle_here(options.part(shards));
@@ -31,7 +38,7 @@ impl Service {
             let attempt = attempt.with_work_time(options.consistency.timeout);
             async move { attempt.ask(&frame).await }.boxed()
         };
-        let parts = self.ask_all(&options, self.all_shards(), true, here, peer).await.parts;
+        let parts = self.ask_all(&options, self.shards_of(placement), true, here, peer).await.parts;
         parts.into_iter().try_fold(true, |is_settled, (_, part)| Ok(part.result? && is_settled))
     }
 
@@ -39,7 +46,7 @@ impl Service {
         &self,
         CallOptions { consistency, shards, .. }: CallOptions,
     ) -> Result<bool, ServiceError> {
-        let mut shards = shards.unwrap_or_else(|| self.all_shards());
+        let mut shards = shards.unwrap_or_else(|| self.shards_of(None));
         shards.remove(&self.shards.system());
         let settle = |shard| async move {
             levels::check_reachable(self, shard, &consistency)?;

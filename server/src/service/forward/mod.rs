@@ -5,5 +5,6 @@ pub(super) mod frames;
 mod elements;
 pub(super) mod remote;
 pub(super) mod bundle;
+pub(super) mod reroutes;
 pub(super) mod routing;
 pub(crate) mod peer;

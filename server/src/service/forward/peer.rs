@@ -113,7 +113,10 @@ async fn answer(
     let frame = match call {
         PeerCall::Read(call) => encode(service, service.read(caller, options, &call).await),
         PeerCall::List(call) => encode(service, service.list(caller, options, &call).await),
-        PeerCall::Buckets(call) => encode(service, service.count_buckets(caller, options, &call).await),
+        PeerCall::Buckets(call) => encode(
+            service,
+            service.count_buckets(caller, options, &call).await.map(|it| it.and_then(|(page, _)| Ok(page))),
+        ),
         PeerCall::Write(call) => {
             encode(service, service.write(caller, options, call).await).map_err(ServiceError::applied)
         }
@@ -128,7 +131,9 @@ async fn answer(
         }
         PeerCall::Stale(call) => encode(service, Ok(Served::new(service.read_stale_here(call).await, None))),
         PeerCall::MisnamedBucket => encode(service, Ok(Served::new(service.misnamed_bucket().await, None))),
-        PeerCall::Settle => encode(service, Ok(Served::new(service.settle(caller, options).await, None))),
+        PeerCall::Settle => {
+            encode(service, Ok(Served::new(service.settle(caller, options, None).await, None)))
+        }
         PeerCall::Job(call) => encode_job(service, service.run_for_peer(call).await).await,
         PeerCall::HomeJob(call) => encode_job(service, service.run_as_home(call).await).await,
         PeerCall::Popped(id) => encode_job(service, service.popped_reply(id)).await,

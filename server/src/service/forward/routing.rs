@@ -8,18 +8,20 @@
 //!   this node merges the replies.
 //! - A call at the level `region_quorum` goes only to nodes in the region of this node.
 //!
-//! Until an operator places the shards, every data node serves all of them. Then a gateway passes
-//! calls on as they are, and a data node answers them itself.
+//! Until an operator places the ordinary shards, every data node serves all of them. Then a gateway
+//! passes calls for them on as they are, and a data node answers them itself.
 
 use super::frames::PeerCall;
 use super::remote::{Attempt, call_frame};
+use super::reroutes::Reroutes;
 use super::wire::Wire;
 use crate::auth::Caller;
 use crate::node::published::SessionToken;
 use crate::peers::DataNode;
 use crate::service::error::ServiceError;
+use crate::service::needs::Needs;
 use crate::service::reply::Served;
-use crate::service::request::{CallOptions, Needs, ServiceCall, ShardSet};
+use crate::service::request::{CallOptions, ServiceCall, ShardSet};
 use crate::service::state::Service;
 use crate::service::{levels, sessions};
 use futures_util::FutureExt as _;
@@ -90,14 +92,14 @@ impl Service {
             return Err(meridian_core::types::Refusal::NotSwitched.into());
         }
         sessions::check(self, options)?;
-        if options.shards.iter().flatten().any(|shard| !self.shards.contains(*shard) || !self.serves(*shard))
-        {
+        let has_placement = self.is_placed(caller, call.needs())?;
+        let exists = |shard: ShardId| self.shards.contains(shard) || shard.placement().is_some();
+        if options.shards.iter().flatten().any(|shard| !exists(*shard) || !self.serves(*shard)) {
             return Err(ServiceError::not_served());
         }
         if options.consistency.is_regional() {
             levels::check_region(self, self.needed_shards(options, call).into_iter())?;
         }
-        let has_placement = self.node.membership().has_placement();
         let nodes = match call.needs() {
             Needs::Key { bucket, key, can_be_kept } if has_placement => {
                 let can_be_kept = can_be_kept && !options.consistency.is_regional();
@@ -110,7 +112,9 @@ impl Service {
                 if is_one { self.other_holders(options, shard, false).await } else { None }
             }
             Needs::Shard(shard) if has_placement => self.other_holders(options, shard, false).await,
-            Needs::Shards if has_placement && options.shards.is_none() => {
+            Needs::Keys(_) | Needs::Range(_) | Needs::Everything
+                if has_placement && options.shards.is_none() =>
+            {
                 return self.check_filled().map(|()| Route::Divided);
             }
             _ => self.forwards().then(|| self.candidates(options)),
@@ -132,16 +136,30 @@ impl Service {
         }
     }
 
-    /// Returns the shards that a call needs.
+    /// True if only some data nodes may hold what a call needs. Refuses unknown placements.
+    fn is_placed(&self, caller: &Caller, needs: Needs<'_>) -> Result<bool, ServiceError> {
+        let membership = self.node.membership();
+        let mut is_placed = membership.has_placement();
+        for name in needs.placements() {
+            // A peer knows the placement, and asks its next holder.
+            self.check_placement(name).map_err(|error| {
+                if matches!(caller, Caller::Peer) { ServiceError::not_served() } else { error }
+            })?;
+            is_placed = true;
+        }
+        Ok(is_placed || matches!(needs, Needs::Everything) && !membership.placements().is_empty())
+    }
+
+    /// Returns the shards that a call with a level needs.
     fn needed_shards(&self, options: &CallOptions, call: &impl ServiceCall) -> ShardSet {
         match call.needs() {
             Needs::Key { bucket, key, .. } => [self.shard_of(bucket, key)].into(),
-            Needs::OneShard(requests) => {
+            Needs::OneShard(requests) | Needs::Keys(requests) => {
                 requests.iter().map(|it| self.shard_of(&it.bucket, &it.key)).collect()
             }
             Needs::Shard(shard) => [shard].into(),
-            Needs::Shards => options.shards.clone().unwrap_or_else(|| self.all_shards()),
-            Needs::System => ShardSet::new(),
+            Needs::Range(placement) => options.shards.clone().unwrap_or_else(|| self.shards_of(placement)),
+            Needs::Everything | Needs::System => ShardSet::new(),
         }
     }
 
@@ -192,6 +210,20 @@ impl Service {
         self.forward(options, nodes, &|attempt| attempt.ask(&frame).boxed(), is_complete).await
     }
 
+    /// Like [`Service::forward_call`]. Returns `None` if the call is to be routed again.
+    pub(in crate::service) async fn forward_or_pause<T: Wire + Send>(
+        &self,
+        options: &CallOptions,
+        nodes: Candidates,
+        call: PeerCall,
+        is_complete: fn(&T) -> bool,
+        reroutes: &mut Reroutes,
+    ) -> Option<Served<T>> {
+        let served = self.forward_call(options, nodes, call, is_complete).await;
+        let is_misrouted = served.result.as_ref().is_err_and(ServiceError::is_not_served);
+        if is_misrouted && reroutes.pause().await { None } else { Some(served) }
+    }
+
     /// Asks one node after the other, until one answers. `is_complete` tells if a reply shows that
     /// all of the call was applied.
     pub(crate) async fn forward<'a, T>(
@@ -239,7 +271,9 @@ impl Service {
         let mut left_out = Vec::new();
         let detail = "no node that holds some of these keys can be reached: try again later";
         let mut refusal = ServiceError::new(Code::NotReady, detail);
-        for round in 1..=ROUNDS {
+        let (mut round, mut reroutes) = (1, Reroutes::default());
+        while round <= ROUNDS {
+            let mut is_misrouted = false;
             let has_alternative = is_read && round < ROUNDS;
             let divided = self.divide(options, &mut wanted, &left_out);
             let mut asked = Vec::new();
@@ -263,6 +297,7 @@ impl Service {
                             left_out.push(node.map(|node| node.id));
                         }
                         wanted.extend(shards);
+                        is_misrouted |= error.is_not_served();
                         if error.problem.code != Code::NotReady {
                             refusal = error;
                         }
@@ -272,6 +307,9 @@ impl Service {
             }
             if wanted.is_empty() {
                 break;
+            }
+            if !is_misrouted || !reroutes.pause().await {
+                round += 1;
             }
         }
         if !wanted.is_empty() {

@@ -56,7 +56,8 @@ impl Service {
     /// # Errors
     /// The name is reserved, and strong keys are not enabled.
     pub(crate) fn is_strong(&self, bucket: &[u8]) -> Result<bool, ServiceError> {
-        if !bucket.starts_with(BUCKET_PREFIX.as_bytes()) {
+        // A name with a placement is invalid, whether strong keys are enabled or not.
+        if !bucket.starts_with(BUCKET_PREFIX.as_bytes()) || bucket.contains(&b'@') {
             Ok(false)
         } else if self.shards.hashes_tags() {
             self.check_strong_enabled().map(|()| true)

@@ -52,7 +52,12 @@ impl Service {
     ) -> Result<Feed, ServiceError> {
         match route {
             Route::Here => {
-                watcher::open(self, call, options.shards.unwrap_or_else(|| self.all_shards())).await
+                watcher::open(
+                    self,
+                    call,
+                    options.shards.unwrap_or_else(|| self.shards_of(call.selection.bucket.placement())),
+                )
+                .await
             }
             Route::Forward(nodes) => {
                 let frame = call_frame(&options, &PeerCall::Watch(call.clone()));
@@ -78,7 +83,10 @@ impl Service {
         let here: &AskHere<'a, _> = &move |shards| {
             watcher::open(self, call, shards).map(move |feed| Ok(Served::new(feed.map(detach), None))).boxed()
         };
-        let parts = self.ask_all(options, self.all_shards(), true, here, peer).await.parts;
+        let parts = self
+            .ask_all(options, self.shards_of(call.selection.bucket.placement()), true, here, peer)
+            .await
+            .parts;
         Ok(self.merge_feeds(parts.into_iter().map(|(_, part)| part.result).collect::<Result<_, _>>()?))
     }
 

@@ -116,7 +116,7 @@ impl Simulation {
             _ => Some(RequestResult::Read(self.lacking_task(at, era, &tasks))),
         };
         let machine = &self.machines[at];
-        let deltas = machine.node.replica(shard).expect("the shard exists").vector().deltas();
+        let deltas = machine.replica(shard).vector().deltas();
         self.redis.homes.open.extend(result.map(|result| OpenRequest { home, deltas, era, result }));
         self.answer_queue_clients(at, tenure)
     }

@@ -270,7 +270,7 @@ impl Import {
 
 /// True if the text cannot be a bucket, and may have a password.
 fn is_url(text: &str) -> bool {
-    text.contains("://") || text.contains('@')
+    text.contains("://") || text.contains('@') && bucket(text).is_err()
 }
 
 /// True if the key is what a spreadsheet calls its row of sums.

@@ -4,6 +4,7 @@
 mod absent;
 mod leaders;
 mod placement;
+mod residency;
 
 use super::*;
 use crate::name::ShardCount;

@@ -4,7 +4,7 @@ use super::*;
 
 /// Returns the map of a cluster with one data node in each of these regions. One may name a zone:
 /// `eu/a`.
-fn map_of(regions: &[&str]) -> ClusterMap {
+pub(super) fn map_of(regions: &[&str]) -> ClusterMap {
     let lineage = Lineage { founded_ms: 0, founder: OriginId(1), recoveries: 0, recoverer: OriginId(1) };
     let member = |at: usize| {
         let (region, zone) = regions[at].split_once('/').unwrap_or((regions[at], ""));
@@ -22,7 +22,7 @@ fn map_of(regions: &[&str]) -> ClusterMap {
         .fold(founded, |map, at| after(&map, &ClusterCommand::Admit { node: id(at), member: member(at) }))
 }
 
-fn after(map: &ClusterMap, command: &ClusterCommand) -> ClusterMap {
+pub(super) fn after(map: &ClusterMap, command: &ClusterCommand) -> ClusterMap {
     map.after(command).expect("the command is possible").expect("the command changes something")
 }
 

@@ -37,6 +37,9 @@ pub enum BatchError {
         "the keys lie in different shards: give them a common {{tag}}, like {{42}}/cart and {{42}}/orders"
     )]
     SpansShards,
+    /// A key lies in another placement than the first key.
+    #[error("the buckets lie in different placements, which share no shard: send a batch for each")]
+    SpansPlacements,
     /// A key occurs for the second time.
     #[error("the key occurs twice: an atomic batch has one operation for each key")]
     KeyTwice,
@@ -52,7 +55,9 @@ impl AtomicBatch {
         let shard = requests.first().map_or(ShardId(0), shard_of);
         let mut keys = BTreeSet::new();
         for (position, request) in requests.iter().enumerate() {
-            if shard_of(request) != shard {
+            if request.bucket.placement() != shard.placement() {
+                return Err((position, BatchError::SpansPlacements));
+            } else if shard_of(request) != shard {
                 return Err((position, BatchError::SpansShards));
             }
             if !keys.insert((&request.bucket, &request.key)) {

@@ -25,7 +25,7 @@ impl Level {
     pub fn of(self, holders: usize) -> usize {
         match self {
             Level::Quorum | Level::RegionQuorum => holders / 2 + 1,
-            Level::All => holders,
+            Level::All => holders.max(1),
         }
     }
 }

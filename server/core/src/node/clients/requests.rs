@@ -87,7 +87,7 @@ impl Node {
     }
 
     /// True if this node accepts a write to a shard that others hold, because none of them is
-    /// connected. It hands the write over as a former holder does.
+    /// connected. It hands the write over as a former holder does. A placement has no such writes.
     fn keeps(&self, shard: ShardId, operation: &Operation) -> bool {
         let Operation::Write(WriteRequest { write, context, overwrites, named, .. }) = operation else {
             return false;
@@ -96,7 +96,9 @@ impl Node {
         let is_accepted = only_adds(write) && !needs_value && context.is_none() && !overwrites;
         let is_member = self.membership.members().is_some() && self.is_member();
         let is_alone = is_member && self.membership.connected_holders(shard).is_empty();
-        is_accepted && is_alone && self.config.role.holds(shard, self.config.shards)
+        let has_bug = self.config.planted.has(Bug::HintKeptOutside) && self.shards.get(shard).is_some();
+        let may_store = shard.placement().is_none() || has_bug;
+        is_accepted && is_alone && may_store && self.config.role.holds(shard, self.config.shards)
     }
 
     /// Takes the replica with a damaged row out of service. Returns the refusal for a request in

@@ -2,7 +2,7 @@
 //!
 //! The map of the coordinator names them, or the shell if the node has no coordinator.
 
-use crate::coordinator::{ClusterMap, Placement, QueueRules};
+use crate::coordinator::{ClusterMap, Holders, NamedPlacements, Placement, QueueRules, holders_of};
 use crate::id::{NodeId, ShardId};
 use crate::node::{Node, Role};
 use crate::shard_table::ShardRanges;
@@ -21,8 +21,10 @@ pub struct Members {
     pub regions: BTreeMap<NodeId, String>,
     /// The epoch since which the same data nodes are members.
     pub since: u64,
-    /// The holders of the shards; `None` if every data node holds every shard.
+    /// The holders of the ordinary shards; `None` if every data node holds all of them.
     pub placement: Option<Placement>,
+    /// The placements that buckets can name.
+    pub placements: NamedPlacements,
     /// The region and the majority of the queue databases.
     pub queues: QueueRules,
 }
@@ -34,8 +36,11 @@ impl Members {
         Members { own, others, ..Members::default() }
     }
 
-    /// Returns the members that a map names.
-    pub(crate) fn of(map: &ClusterMap, own: NodeId) -> Members {
+    /// Returns the members that a map names, for a node that runs in `region`.
+    pub(crate) fn of(map: &ClusterMap, own: NodeId, region: &str) -> Members {
+        // The node is no holder of what the map has given it in another region.
+        let mut placements = map.placements.clone();
+        placements.retain(|_, placement| map.is_in_region(own, region) || !placement.contains(own));
         let others = map.members.iter().filter(|(node, _)| **node != own);
         Members {
             own,
@@ -43,8 +48,14 @@ impl Members {
             regions: map.members.iter().map(|(node, member)| (*node, member.site.region.clone())).collect(),
             since: map.members_since,
             placement: map.placement.clone(),
+            placements,
             queues: map.queues.clone(),
         }
+    }
+
+    /// Returns the holders of a shard; `None` if every data node holds it.
+    pub(crate) fn holders(&self, shard: ShardId) -> Option<&Holders> {
+        holders_of(self.placement.as_ref(), &self.placements, shard)
     }
 
     /// True if a member lies in a region.
@@ -54,14 +65,14 @@ impl Members {
 
     /// True if the coordinator waits until this node has a shard completely.
     pub(crate) fn awaits(&self, shard: ShardId) -> bool {
-        let holders = self.placement.as_ref().and_then(|placement| placement.holders(shard));
+        let holders = self.holders(shard);
         let next = holders.and_then(|holders| holders.next.as_ref());
         next.is_some_and(|next| next.nodes.contains(&self.own) && !next.filled.contains(&self.own))
     }
 
     /// True if a shard moves to this node, which does not answer requests for it yet.
     pub(crate) fn moves_here(&self, shard: ShardId) -> bool {
-        let holders = self.placement.as_ref().and_then(|placement| placement.holders(shard));
+        let holders = self.holders(shard);
         self.awaits(shard) && holders.is_some_and(|holders| !holders.nodes.contains(&self.own))
     }
 }
@@ -81,8 +92,9 @@ impl Node {
     /// moved to other nodes, for requests that are under way. A new copy answers none before it has
     /// everything.
     pub fn serves(&self, shard: ShardId) -> bool {
-        let moved_ms = self.shards.get(shard).and_then(|state| state.moved_ms);
-        self.membership.serves(shard, moved_ms, self.stepped_ms)
+        self.shards
+            .get(shard)
+            .is_some_and(|state| self.membership.serves(shard, state.moved_ms, self.stepped_ms))
     }
 
     /// Returns the other members that hold a shard; `None` until the members are known.

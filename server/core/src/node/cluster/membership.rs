@@ -5,8 +5,10 @@
 use crate::coordinator::{ClusterMap, Coordinator, Holders, Lineage};
 use crate::expiry::ClusterTime;
 use crate::id::{NodeId, ShardId};
+use crate::message::Message;
 use crate::name::ShardCount;
 use crate::node::{Config, Members, Role};
+use crate::planted::{Bug, Planted};
 use crate::rows::{self, Strangers};
 use crate::storage::Batch;
 use alloc::collections::BTreeSet;
@@ -20,6 +22,7 @@ pub(crate) struct Membership {
     shards: ShardCount,
     /// The value of [`Config::under_way_ms`].
     under_way_ms: u64,
+    planted: Planted,
     /// This node as it is configured; `None` if the shell names the members.
     own: Option<OwnPlace>,
     /// The cluster map and this node's part in elections; `None` if the shell names the members.
@@ -49,6 +52,7 @@ impl Membership {
             role: config.role,
             shards: config.shards,
             under_way_ms: config.under_way_ms,
+            planted: config.planted,
             own: own.map(|own| OwnPlace { node: own.node, region: own.site.region.clone() }),
             coordinator,
             members: None,
@@ -172,6 +176,19 @@ impl Membership {
         !self.lists(node) && !self.is_removed(node)
     }
 
+    /// False if a message is dropped, so that a placement does not get into another cluster.
+    pub(crate) fn accepts(&self, from: NodeId, message: &Message) -> bool {
+        match message {
+            Message::Coordinator(_) | Message::Version(_) => true,
+            Message::Pull { shard, .. } | Message::Ask { shard, .. }
+                if shard.placement().is_some() && self.is_stranger(from) =>
+            {
+                false
+            }
+            _ => self.coordinator().is_none_or(|own| own.disputes().all(|(peer, _)| peer != from)),
+        }
+    }
+
     /// True if a node outside the cluster may return with writes: after a time, a stranger was here
     /// or a data node was removed, and it has not become a member since.
     pub(crate) fn awaits_outsider(&self, after: ClusterTime) -> bool {
@@ -231,7 +248,9 @@ impl Membership {
     /// shards.
     pub(crate) fn placed(&self, shard: ShardId) -> Option<(&Holders, NodeId)> {
         let members = self.members.as_ref()?;
-        Some((members.placement.as_ref()?.holders(shard)?, members.own))
+        let holders = members.holders(shard)?;
+        (!(self.planted.has(Bug::UnknownHeldByAll) && holders.nodes.is_empty()))
+            .then_some((holders, members.own))
     }
 
     /// True if this node holds a copy of a shard, or is going to.
@@ -247,7 +266,7 @@ impl Membership {
     pub(crate) fn serves(&self, shard: ShardId, moved_ms: Option<u64>, now_ms: u64) -> bool {
         match self.placed(shard) {
             Some((holders, own)) => {
-                let moved_ms = moved_ms.filter(|_| !holders.contains(own));
+                let moved_ms = moved_ms.filter(|_| !holders.contains(own) && !holders.nodes.is_empty());
                 let is_under_way = moved_ms.is_some_and(|moved_ms| now_ms < moved_ms + self.under_way_ms);
                 holders.nodes.contains(&own) && !self.is_new_copy(shard) || is_under_way
             }

@@ -3,6 +3,7 @@
 pub(super) mod members;
 pub(super) mod membership;
 pub(super) mod region;
+pub(super) mod residence;
 pub(super) mod strong;
 pub(super) mod moves;
 pub(super) mod standing;
@@ -82,10 +83,12 @@ impl Node {
     /// Takes the other members from the map.
     pub(crate) fn use_map(&mut self) {
         let Some((map, own)) = self.map().zip(self.config.coordinator.as_ref()) else { return };
-        let members = Members::of(map, own.node);
+        let members = Members::of(map, own.node, &own.site.region);
         self.set_members(members);
-        if self.has_lost_disk() {
-            self.readiness.lose_disk();
+        if self.has_lost_disk() && self.readiness.lose_disk() {
+            // The bootstrap fills these copies like the ordinary ones, without all data nodes.
+            let placed = self.shards.ids().filter(|shard| shard.placement().is_some());
+            self.coordinate(|coordinator| placed.for_each(|shard| coordinator.end_new_copy(shard)));
         }
     }
 

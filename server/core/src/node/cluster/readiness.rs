@@ -76,12 +76,15 @@ impl Readiness {
     }
 
     /// Begins the wait again, the first time that the node hears that it has lost a disk.
-    pub(crate) fn lose_disk(&mut self) {
-        if !self.knows_of_lost_disk {
+    /// Returns true that time.
+    pub(crate) fn lose_disk(&mut self) -> bool {
+        let is_news = !self.knows_of_lost_disk;
+        if is_news {
             let lack = Some(Lack::Peers);
             *self =
                 Readiness { lack, is_in_bootstrap: true, knows_of_lost_disk: true, ..Readiness::default() };
         }
+        is_news
     }
 
     /// Ends the wait at the word of an operator. A bootstrap needs a consent of its own.

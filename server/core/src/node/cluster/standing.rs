@@ -21,10 +21,13 @@ impl Node {
             || self.config.coordinator.as_ref()?.is_witness && self.versions.own().is_switched();
         let keeps_copy = self.map()?.store.is_some() && is_eligible;
         let strong = self.strong_state();
+        let placements = &self.map()?.placements;
         Some(Standing {
             lacks_strong_keys: keeps_copy && !strong.revision.and(strong.current_ms).is_some_and(is_current),
             origins: self.shards.iter().map(|(_, shard)| shard.replica.vector().len()).max().unwrap_or(0),
             map_hash: health::map_hash(self.map()?),
+            lost_placement: self.shards.placements_with_rows().find(|name| !placements.contains_key(name)),
+            disputed: self.membership.coordinator()?.disputes().next().map(|(_, name)| name),
             is_admitted: self.membership.is_admitted(),
             incomplete_shards: self.shards.ids().filter(is_incomplete).count(),
         })

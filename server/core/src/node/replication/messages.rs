@@ -75,6 +75,9 @@ impl Node {
         shard: ShardId,
         deltas: Vec<Arc<Delta>>,
     ) -> Result<(), StorageError> {
+        if let Some(name) = shard.placement() {
+            self.residence.open(name, &mut self.shards, &mut self.jobs, &mut self.turn);
+        }
         if self.replica(shard).is_none_or(|replica| replica.is_out_of_service()) {
             return Ok(());
         }

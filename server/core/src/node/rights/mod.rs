@@ -72,7 +72,7 @@ impl Node {
             return Ok(());
         }
         let shard = self.config.shards.shard_of(&request.bucket, &request.key);
-        let replica = &self.shards[shard].replica;
+        let Some(replica) = self.replica(shard) else { return Ok(()) };
         if replica.is_out_of_service() || !replica.has_room_for(replica.author()) || self.room == Room::None {
             return Ok(());
         }

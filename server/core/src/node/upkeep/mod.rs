@@ -43,6 +43,9 @@ impl Node {
     /// Takes note of the members of the cluster. Copies must prove that they are complete if their
     /// holders have changed. Logs that were kept for a former holder can be cut now.
     pub(crate) fn set_members(&mut self, members: Members) {
+        for name in members.placements.keys() {
+            self.residence.open(*name, &mut self.shards, &mut self.jobs, &mut self.turn);
+        }
         let shards = self.shards.ids();
         let answers = |shard| self.membership.is_voter_of(shard) && !self.membership.is_new_copy(shard);
         let before: Vec<(bool, bool)> = shards.map(|shard| (self.holds(shard), answers(shard))).collect();

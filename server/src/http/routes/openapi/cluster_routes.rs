@@ -35,7 +35,7 @@ pub(super) fn cluster() -> Vec<ApiOperation> {
     let member = |line, id, summary| change(line, id, summary).takes("name.member").fails(&[MemberNotFound]);
     let plan = |line, id, summary| {
         change(line, id, summary)
-            .takes("copies weights")
+            .takes("placement copies weights")
             .answers_json(200, "The plan.", "Plan")
             .fails(&[MemberNotFound])
     };
@@ -81,7 +81,12 @@ pub(super) fn cluster() -> Vec<ApiOperation> {
         .fails(&[NotAvailable]),
         plan("post /v1/cluster/plan", "showPlan", "Show how the shards would be placed"),
         plan("post /v1/cluster/plan/commit", "commitPlan", "Move the shards").takes("if_epoch"),
-        change("post /v1/cluster/plan/cancel", "cancelPlan", "Stop moving the shards"),
+        change("post /v1/cluster/plan/cancel", "cancelPlan", "Stop moving the shards")
+            .takes("placement")
+            .fails(&[PlacementUnknown]),
+        ApiOperation::new("get /v1/cluster/placements", "getPlacements", "Show the placements")
+            .answers_json(200, "Their regions, nodes and moves.", "Placements")
+            .fails(&[NotAvailable]),
     ]
 }
 
@@ -93,7 +98,9 @@ pub(super) fn backups() -> Vec<ApiOperation> {
     });
     vec![
         ApiOperation::new("get /v1/backup", "listBackupParts", "List the parts of a backup")
-            .answers_json(200, "The parts.", "BackupParts"),
+            .answers_json(200, "The parts.", "BackupParts")
+            .takes("placement.backup")
+            .fails(&[PlacementRequired, PlacementUnknown, NotInRegion]),
         ApiOperation::new("get /v1/backup/{part}", "getBackupPart", "Read a part of a backup")
             .takes("consistency timeout")
             .answers(
@@ -106,9 +113,9 @@ pub(super) fn backups() -> Vec<ApiOperation> {
             .takes("every age place")
             .answers(204, "Done.", Value::Null),
         ApiOperation::new("post /v1/restore/settle", "settle", "Let the holders of each shard exchange their data")
-            .takes("consistency timeout")
+            .takes("placement consistency timeout")
             .answers_json(200, "The result.", "Settled")
-            .fails(&[NotInRegion, LevelUnreachable, Quarantined, OutcomeUnknown]),
+            .fails(&[PlacementUnknown, NotInRegion, LevelUnreachable, Quarantined, OutcomeUnknown]),
         ApiOperation::new("post /v1/restore/revision", "raiseRevision", "Raise the revision above those of a backup")
             .takes("above timeout")
             .answers_json(200, "The new revision of the strong keys.", "Raised")

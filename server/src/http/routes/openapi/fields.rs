@@ -98,7 +98,11 @@ fn in_path() -> Vec<FieldRow> {
         ("bucket", named("Bucket"), "The bucket."),
         ("key", named("Name"), "The key. It may contain `/`. With a segment `.` or `..`, use `key64`."),
         ("id", named("Lease"), "The lease."),
-        ("part", matching("^(tokens|policies|strong|shard-[0-9]{3,5})$"), "The name of the part."),
+        (
+            "part",
+            matching("^(tokens|policies(-[a-z][a-z0-9])?|strong|shard-[0-9]{3,5})$"),
+            "The name of the part.",
+        ),
         ("name.token", matching("^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"), "The name of the token."),
         ("name.member", json!({"type": "string", "minLength": 1}), "The name of the node."),
     ]
@@ -182,6 +186,16 @@ fn of_ranges() -> Vec<FieldRow> {
 fn of_cluster() -> Vec<FieldRow> {
     vec![
         ("dry_run", flag(), "Says what would happen, and changes nothing."),
+        (
+            "placement",
+            matching("^[a-z][a-z0-9]$"),
+            "The placement; without it, the shards outside of placements.",
+        ),
+        (
+            "placement.backup",
+            matching("^([a-z][a-z0-9]|none)$"),
+            "A placement, or `none` for all other data. A cluster with placements needs it.",
+        ),
         ("all.shards", flag(), "Lists all shards, and not only those that differ."),
         ("region.queues", matching("^[a-z0-9][a-z0-9-]{0,20}$"), "The region of the homes; without it, any."),
         (

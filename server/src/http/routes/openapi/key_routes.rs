@@ -6,7 +6,7 @@ use meridian_api::error::Code::{self, *};
 use serde_json::{Value, json};
 
 /// The errors of every request for stored data, which may go to another node.
-const DATA: &[Code] = &[UriTooLong, Quarantined, OutcomeUnknown];
+const DATA: &[Code] = &[PlacementUnknown, UriTooLong, Quarantined, OutcomeUnknown];
 /// The errors of a request with a session, and with a level or a majority.
 const LEVEL: &[Code] = &[BadToken, SessionLost, NotInRegion, LevelUnreachable, SessionAhead, NoMajority];
 /// The errors of a request that names one key.

@@ -45,7 +45,7 @@ impl ApiOperation {
             ["bucket", "key", "id", "part"].into_iter().filter(|name| path.contains(&format!("{{{name}}}")));
         let mut errors = ALWAYS.to_vec();
         if path.contains("{bucket}") {
-            errors.extend([BucketInvalid, KeyInvalid]);
+            errors.extend([BucketInvalid, KeyInvalid, PlacementUnknown]);
         }
         if method != "get" {
             errors.push(ConditionNeedsStrong);

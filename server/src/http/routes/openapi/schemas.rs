@@ -42,6 +42,7 @@ fn answers() -> Value {
     types.subschema_for::<api::leaders::Leaders>();
     types.subschema_for::<api::elements::GroupRecord>();
     types.subschema_for::<api::level::Unconfirmed>();
+    types.subschema_for::<api::placements::Placements>();
     types.subschema_for::<api::limits::WriteLimits>();
     types.subschema_for::<api::strong::Granted>();
     types.subschema_for::<api::strong::Pushed>();
@@ -81,11 +82,13 @@ fn requests() -> Value {
 
 /// Returns the schemas of the names and numbers that parameters and bodies share.
 fn scalars() -> Value {
-    let bucket =
-        format!("^([a-z0-9-][a-z0-9._-]{{0,{}}}|queue:(1[6-9]|2[0-9]|3[01]))$", BUCKET_BYTES_MAX - 1);
+    let bucket = format!(
+        "^([a-z0-9-][a-z0-9._-]{{0,{}}}(@[a-z][a-z0-9])?|queue:(1[6-9]|2[0-9]|3[01]))$",
+        BUCKET_BYTES_MAX - 1
+    );
     let count = json!({"type": "integer", "format": "int64", "minimum": 0});
     json!({
-        "Bucket": {"type": "string", "pattern": bucket, "description": "A bucket. Those named `strong.…` hold strong keys, and `queue:16` to `queue:31` are queue databases."},
+        "Bucket": {"type": "string", "pattern": bucket, "maxLength": BUCKET_BYTES_MAX, "description": "A bucket. Those named `strong.…` hold strong keys, `…@eu` lie in the placement `eu`, and `queue:16` to `queue:31` are queue databases."},
         "Name": {
             "type": "string", "minLength": 1, "maxLength": KEY_BYTES_MAX,
             "description": "A key. The limit counts bytes of UTF-8.",

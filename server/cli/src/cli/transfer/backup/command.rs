@@ -3,7 +3,7 @@
 use super::place::{self, BackupPlace};
 use super::save::{self, level_argument};
 use super::{list, series, verify};
-use crate::cli::{CliError, Environment, admin};
+use crate::cli::{CliError, Environment, admin, placements};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 /// Returns the command-line definition.
@@ -23,6 +23,14 @@ pub(in crate::cli) fn command() -> Command {
                 .long("compress")
                 .action(ArgAction::SetTrue)
                 .help("Compress the files with Zstandard"),
+        )
+        .arg(placements::argument("Save only the buckets of this placement, at a node in its regions"))
+        .arg(
+            Arg::new("without-placements")
+                .long("without-placements")
+                .action(ArgAction::SetTrue)
+                .conflicts_with("placement")
+                .help("Save everything but the buckets in placements"),
         )
         .args(series::arguments())
         .subcommands([verify::command(), list::command()])

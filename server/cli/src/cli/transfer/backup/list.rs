@@ -96,6 +96,7 @@ impl ListedFolder {
             Ok(manifest) => json!({
                 "folder": place.name, "complete": true, "bytes": bytes, "began": manifest.began,
                 "consistency": manifest.consistency, "compressed": manifest.is_compressed(),
+                "placement": manifest.placement,
             }),
             Err(cause) => json!({"folder": place.name, "complete": false, "bytes": bytes, "cause": cause}),
         };
@@ -104,7 +105,10 @@ impl ListedFolder {
 
     fn row(&self) -> Vec<Cell> {
         let (began, state) = match self.complete() {
-            Ok(manifest) => (&manifest.began[..], format!("complete, at the level {}", manifest.consistency)),
+            Ok(manifest) => (
+                &manifest.began[..],
+                format!("complete, at the level {}{}", manifest.consistency, manifest.scope()),
+            ),
             Err(cause) => ("", cause),
         };
         [&self.name, began, &format!("{:.1}", self.bytes as f64 / 1e6), &state].map(Cell::new).into()

@@ -8,6 +8,7 @@ use crate::cli::table::{Cell, Column, TextTable};
 use crate::cli::terminal::{Format, escape_line};
 use crate::cli::transfer::send::random_text;
 use crate::cli::{CliError, Environment};
+use meridian_api::placements::NO_PLACEMENT;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -38,9 +39,12 @@ pub(super) struct Manifest {
     /// The level at which the parts were read.
     pub(super) consistency: String,
     pub(super) parts: Vec<String>,
-    /// For a backup that `--every` or `--keep` has made: the id of its cluster.
+    /// For a backup that `--every` or `--keep` has made: the id of its cluster, and its placement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) series: Option<String>,
+    /// The placement that was saved, or `none` for all other data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) placement: Option<String>,
 }
 
 impl Manifest {
@@ -59,7 +63,17 @@ impl Manifest {
             consistency,
             parts,
             series: None,
+            placement: None,
         })
+    }
+
+    /// Returns the words that follow the level if the backup is of a part of its cluster.
+    pub(super) fn scope(&self) -> String {
+        match self.placement.as_deref() {
+            None => String::new(),
+            Some(NO_PLACEMENT) => ", without placements".into(),
+            Some(name) => format!(", only the placement {name}"),
+        }
     }
 
     /// True if the files with parts are compressed.
@@ -140,6 +154,7 @@ impl Manifest {
             Format::Json => json!({
                 "began": began, "consistency": consistency, "keys": keys, "bytes": bytes, "policies": policies,
                 "tokens": tokens, "revision": revision, "buckets": counts.collect::<BTreeMap<_, _>>(),
+                "placement": self.placement,
             })
             .to_string(),
             Format::Text(terminal) => {
@@ -147,7 +162,7 @@ impl Manifest {
                 let table = TextTable::new(terminal, vec![Column::left("BUCKET"), Column::right("KEYS")]).lines(rows.collect());
                 let size = *bytes as f64 / 1e6;
                 let sums = format!("{size:.1} MB, keys: {keys}, policies: {policies}, tokens: {tokens}");
-                table + &escape_line(&format!("complete backup of {began} at the level {consistency}: {sums}"))
+                table + &escape_line(&format!("complete backup of {began} at the level {consistency}{}: {sums}", self.scope()))
             }
         };
         environment.write(text + "\n").map(drop)

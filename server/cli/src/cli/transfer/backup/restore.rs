@@ -22,6 +22,7 @@ use meridian_api::strong::is_strong;
 use meridian_api::token::TOKENS;
 use meridian_client::{Client, Code, Method, Request};
 use meridian_core::name::Bucket;
+use meridian_core::placement_name::PlacementName;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -79,6 +80,7 @@ pub(in crate::cli) async fn run(
     let client = access.client(matches, &environment)?;
     let backup = VerifiedBackup::read(place).await.map_err(refused)?;
     let targets = targets(matches, &backup).map_err(refused)?;
+    confirm_leaving(matches, &targets, &mut environment)?;
     let mut restore = Restore { matches, backup: &backup, targets, client };
     let filled = restore.check_cluster().await.map_err(|error| refused(error.to_string()))?;
     if !filled.is_empty() && !flag(matches, "yes") {
@@ -108,6 +110,23 @@ pub(in crate::cli) async fn run(
         Format::Text(_) => summary.text(),
     };
     environment.write(text + "\n").map(drop)
+}
+
+/// Asks before `--into` takes the keys of a placement out of it.
+fn confirm_leaving(
+    matches: &ArgMatches,
+    targets: &Targets,
+    environment: &mut Environment<'_>,
+) -> Result<(), CliError> {
+    for (bucket, BucketTarget { bucket: into, .. }) in targets.iter().filter(|_| !flag(matches, "yes")) {
+        let Some(name) = bucket.placement().filter(|name| into.placement() != Some(*name)) else { continue };
+        let effect = format!("`{}` lies outside the placement `{name}`, so the keys leave it", into.as_str());
+        if environment.terminal.is_none() {
+            return Err(CliError::Usage(format!("{effect}. Use --yes, or a name that ends with `@{name}`")));
+        }
+        environment.confirm(&effect)?;
+    }
+    Ok(())
 }
 
 /// Returns the buckets to restore, each with its new name.
@@ -153,10 +172,12 @@ fn with_sides(mut targets: Targets, backup: &VerifiedBackup) -> Result<Targets, 
     for (bucket, target) in &mut targets {
         let SavedBucket { unwritable: 1.., layers, .. } = backup.contents.buckets[bucket] else { continue };
         let name = target.bucket.as_str();
-        // Only queue databases have a colon.
-        let stem = name.replace(':', "-");
-        let names =
-            (1..).map(|number| format!("{stem}.conflict-{number}")).filter(|name| !taken.contains(name));
+        // The side buckets stay in the placement. Only queue databases have a colon.
+        let (stem, placement) = name.split_at(name.find('@').unwrap_or(name.len()));
+        let stem = stem.replace(':', "-");
+        let names = (1..)
+            .map(|number| format!("{stem}.conflict-{number}{placement}"))
+            .filter(|name| !taken.contains(name));
         let sides = names.take(layers).map(|name| Bucket::new(&name)).collect::<Result<_, _>>();
         target.sides = sides
             .map_err(|_| format!("`{name}` is too long for --keep-conflicts: give it --bucket and --into"))?;
@@ -276,9 +297,18 @@ impl Restore<'_> {
 
     /// Waits until the holders of each shard have what any of them has now.
     async fn settle(&self) -> Result<(), CliError> {
+        let placements: BTreeSet<_> = self.targets.values().map(|target| target.bucket.placement()).collect();
+        for placement in placements {
+            self.settle_in(placement).await?;
+        }
+        Ok(())
+    }
+
+    async fn settle_in(&self, placement: Option<PlacementName>) -> Result<(), CliError> {
         let began = Instant::now();
-        let request =
-            Request::new(Method::POST, format!("{SETTLE}{}", level_query(self.matches))).repeatable(true);
+        let placement = placement.map(|name| format!("&placement={name}")).unwrap_or_default();
+        let request = Request::new(Method::POST, format!("{SETTLE}{}{placement}", level_query(self.matches)))
+            .repeatable(true);
         while began.elapsed() < SETTLE_TIME_MAX {
             let answer = self.client.send(request.clone()).await.map_err(|error| match error.code() {
                 Some(Code::LevelUnreachable) => CliError::Failed(format!(

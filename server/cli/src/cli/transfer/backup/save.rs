@@ -15,6 +15,7 @@ use clap::{Arg, ArgMatches};
 use futures_util::{StreamExt as _, stream};
 use indicatif::ProgressBar;
 use meridian_api::backup::{BACKUP, BackupParts, PART_ROOT, TOKENS_PART};
+use meridian_api::placements::NO_PLACEMENT;
 use meridian_client::{Client, Code, Download, Method, Request};
 use ring::digest::{Context, SHA256};
 use std::cell::RefCell;
@@ -66,13 +67,21 @@ pub(super) async fn describe(
     is_of_series: bool,
 ) -> Result<Manifest, CliError> {
     let client = admin::access(matches, environment).await?.client(matches, environment)?;
-    let list = client.send(Request::new(Method::GET, BACKUP)).await?;
+    let named = one::<String>(matches, "placement");
+    let placement =
+        named.clone().or_else(|| flag(matches, "without-placements").then(|| NO_PLACEMENT.into()));
+    let path =
+        placement.as_ref().map_or(BACKUP.into(), |placement| format!("{BACKUP}?placement={placement}"));
+    let list = client.send(Request::new(Method::GET, path)).await?;
     let BackupParts { mut parts, cluster, .. } =
         serde_json::from_slice(&list.body).map_err(|_| CliError::unexpected_response())?;
     parts.retain(|part| part != TOKENS_PART || !flag(matches, "without-tokens"));
     let consistency = one(matches, "consistency").expect("it has a default");
     let mut manifest = Manifest::new(consistency, parts, flag(matches, "compress"))?;
-    manifest.series = is_of_series.then_some(cluster);
+    // A series must not delete the backups of other data in its folder.
+    manifest.series =
+        is_of_series.then(|| cluster + &named.map(|name| format!("@{name}")).unwrap_or_default());
+    manifest.placement = placement;
     manifest.has_valid_parts().then_some(manifest).ok_or_else(CliError::unexpected_response)
 }
 

@@ -175,7 +175,10 @@ async fn report(
     let every = one::<Duration>(matches, "every").unwrap_or(EVERY_ASSUMED);
     let age = age.map(|age| format!("&age={}s", age.as_secs())).unwrap_or_default();
     let path = format!("{LAST_BACKUP}?every={}s{age}", every.as_secs());
-    let request = Request::new(Method::PUT, with_parameter(&path, "place", &BackupPlace::of(matches)?.name));
+    // One folder may have a series for each placement, and each has its own alert.
+    let placement = matches.get_one::<String>("placement").map(|name| format!("@{name}")).unwrap_or_default();
+    let place = BackupPlace::of(matches)?.name + &placement;
+    let request = Request::new(Method::PUT, with_parameter(&path, "place", &place));
     let client = admin::access(matches, environment).await?.client(matches, environment)?;
     match client.send(request.repeatable(true)).await {
         Err(error) if error.code() == Some(Code::PathNotFound) => {

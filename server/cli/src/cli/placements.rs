@@ -1,0 +1,59 @@
+//! `meridian cluster placements`, and the option `--placement` of other commands.
+
+use super::plan::count;
+use super::terminal::escape;
+use clap::{Arg, Command};
+use meridian_api::input;
+use meridian_api::placements::Placement;
+use meridian_core::placement_name::PlacementName;
+
+/// Returns the command-line definition.
+pub(super) fn command() -> Command {
+    Command::new("placements")
+        .about("Shows the regions and nodes that store the buckets of each placement")
+        .after_help("Example:\n  meridian cluster placements")
+}
+
+/// Returns the option `--placement`.
+pub(super) fn argument(help: &'static str) -> Arg {
+    let parse = |text: &str| {
+        let name = PlacementName::new(input::word(text).trim_start_matches('@').as_bytes());
+        name.map(|name| name.to_string()).ok_or_else(|| format!("expected {}", PlacementName::FORM))
+    };
+    Arg::new("placement").long("placement").value_name("NAME").value_parser(parse).help(help)
+}
+
+/// Returns the text of the command.
+pub(super) fn describe(placements: &[Placement]) -> String {
+    if placements.is_empty() {
+        return "no placements: create one with `meridian cluster commit --placement eu --copies REGION=N`\n"
+            .into();
+    }
+    let of =
+        |it: &Placement| lines(it) + &naming("no answer, so an old copy cannot be ruled out", &it.unanswered);
+    escape(&placements.iter().map(of).collect::<String>())
+}
+
+/// Returns the lines that the status has for a placement.
+pub(super) fn lines(
+    Placement { name, copies, nodes, moving, waits_for, old_copies, .. }: &Placement,
+) -> String {
+    let copies = copies
+        .iter()
+        .map(|(region, copies)| format!("{} in {region}", count((*copies).into(), "copy", "copies")));
+    let nodes =
+        nodes.iter().map(|(node, shards)| format!("{node} has {}", count(*shards, "shard", "shards")));
+    let mut text = format!(
+        "placement {name}: {}; {}\n",
+        Vec::from_iter(copies).join(", "),
+        Vec::from_iter(nodes).join(", ")
+    );
+    if *moving > 0 {
+        text += &format!("  {} moving\n", count(*moving, "shard is", "shards are"));
+    }
+    text + &naming("the move waits for", waits_for) + &naming("yet to hand their copies over", old_copies)
+}
+
+fn naming(what: &str, nodes: &[String]) -> String {
+    if nodes.is_empty() { String::new() } else { format!("  {what}: {}\n", nodes.join(", ")) }
+}

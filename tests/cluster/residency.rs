@@ -1,0 +1,342 @@
+//! Placements: buckets that stay in their regions. `server/tests/residency.rs` searches the disks.
+
+use anyhow::{Result, ensure};
+use meridian_api::error::Code;
+use meridian_client::Client;
+use meridian_harness::http::Answer;
+use meridian_harness::{Cluster, NodeProcess, Scratch, copy_directory, eventually};
+use serde_json::{Value, json};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, thread};
+
+/// Starts a node in each of these regions.
+fn start(scratch: &Scratch, regions: &[&str]) -> Result<Cluster> {
+    let cluster =
+        Cluster::build(scratch.path()).regions(regions).faults().options(&["--shards=8"]).start()?;
+    cluster.wait_healthy()?;
+    cluster.nodes.iter().for_each(|node| node.wait_for("/v1/cluster/placements", "epoch"));
+    Ok(cluster)
+}
+
+/// Runs `meridian cluster commit` for `eu`.
+fn commit(node: &NodeProcess, options: &str) -> Result<String> {
+    let command = node
+        .cli(&["cluster", "commit", "--yes", "--placement", "eu"])
+        .words(options)
+        .arg("--data-dir")
+        .arg(node.data());
+    // A busy machine may answer the survey too late.
+    eventually(|| command.run())
+}
+
+fn put(node: &NodeProcess, name: &str) -> Result<Answer> {
+    node.request("PUT", &format!("/v1/kv/{name}"), &[], b"Ada")
+}
+
+fn fill(cluster: &Cluster, at: usize) -> Result<()> {
+    let write = |key| eventually(|| cluster.request(at, "PUT", &format!("/v1/kv/users@eu/{key}"), "Ada"));
+    (0..100).try_for_each(|key| write(key).map(drop))
+}
+
+fn wait_for_keys(node: &NodeProcess, bucket: &str, count: usize) -> Result<()> {
+    eventually(|| {
+        let page = node.get(&format!("/v1/kv/{bucket}?limit=1000"))?.json();
+        ensure!(page["keys"].as_array().map(Vec::len) == Some(count), "{page}");
+        Ok(())
+    })
+}
+
+#[track_caller]
+fn assert_refused(answer: &Answer, status: u16, code: &str) {
+    assert_eq!(
+        (answer.status, &answer.field("code")[..], &answer.field("outcome")[..]),
+        (status, code, "not_applied"),
+        "{}",
+        answer.text()
+    );
+}
+
+#[test]
+fn any_node_answers_for_a_placement_and_a_cut_stops_only_its_buckets() -> Result<()> {
+    let scratch = Scratch::new("residency-answers");
+    let mut cluster = start(&scratch, &["us", "de", "fr"])?;
+    cluster.add("g", &["--gateway", "--region=us"])?;
+    commit(&cluster.nodes[0], "--copies de=1,fr=1")?;
+    fill(&cluster, 0)?;
+    for node in [&cluster.nodes[0], &cluster.nodes[3]] {
+        wait_for_keys(node, "users@eu", 100)?;
+        let mut watch = node.client()?;
+        watch.send(b"GET /v1/watch/users%40eu HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n")?;
+        watch.read_until("bookmark")?;
+        let written = eventually(|| {
+            put(node, "users@eu/42?consistency=all&timeout=30s").and_then(|it| {
+                ensure!(it.status == 204, "{}", it.text());
+                Ok(it)
+            })
+        })?;
+        assert_eq!(written.header("meridian-consistency"), Some("all; acks=2"));
+        assert!(matches!(written.header("meridian-served-by"), Some("n2;de" | "n3;fr")));
+        watch.read_until(r#""key":"42""#)?;
+        assert_refused(&put(node, "users@eu/42?consistency=region_quorum")?, 409, "not_in_region");
+        let ops = ["sessions", "users@eu"].map(|bucket| json!({"bucket": bucket, "key": "{7}", "put": "x"}));
+        let batch = |atomic| {
+            node.request(
+                "POST",
+                "/v1/batch",
+                &[],
+                json!({"atomic": atomic, "ops": ops}).to_string().as_bytes(),
+            )
+        };
+        assert_refused(&batch(true)?, 422, "spans_shards");
+        assert_eq!(batch(false)?.text().matches("204").count(), 2);
+        cluster.wait_converged()?;
+        node.prints(&["del", "users@eu", "--prefix", "{", "--yes"]);
+    }
+    // A session waits for its write at the other holder.
+    cluster.cut_off(2)?;
+    let session = put(&cluster.nodes[2], "users@eu/alone")?;
+    let session = [("meridian-session", session.header("meridian-session").expect("a token"))];
+    assert_eq!(
+        cluster.nodes[1].request("GET", "/v1/kv/users@eu/alone", &session, b"")?.field("code"),
+        "session_ahead"
+    );
+
+    cluster.cut_off(1)?;
+    for at in [0, 3] {
+        let node = &cluster.nodes[at];
+        // These begin before the node has noticed the cut.
+        for key in 0..50 {
+            cluster.request(at, "PUT", &format!("/v1/kv/sessions/{key}"), "x")?;
+            cluster.request(at, "GET", "/v1/kv/sessions", "")?;
+        }
+        node.wait_connected(1)?;
+        assert_refused(&put(node, "users@eu/kept")?, 503, "not_ready");
+        assert_refused(&node.get("/v1/kv/users@eu")?, 503, "not_ready");
+        let list = node.get("/v1/kv")?.json();
+        assert_eq!(
+            [&list["buckets"][0]["bucket"], &list["buckets"][1], &list["unreachable"]],
+            [&json!("sessions"), &Value::Null, &json!(["eu"])]
+        );
+        node.wait_for("/v1/cluster", "32 shards of the placement `eu` cannot be read");
+    }
+    (1..3).try_for_each(|at| cluster.heal(at))?;
+    cluster.wait_converged()?;
+    wait_for_keys(&cluster.nodes[0], "users@eu", 101)?;
+    let load = cluster.nodes[0].get("/v1/cluster/load")?.json();
+    let mut slowest = load["points"].as_array().into_iter().flatten().map(|point| &point["slowest"]);
+    assert!(slowest.all(|it| it["bucket"] != "users@eu" || it["key"].is_null()), "{load}");
+    Ok(())
+}
+
+#[test]
+fn requests_that_would_break_the_promise_are_refused() -> Result<()> {
+    let scratch = Scratch::new("residency-refusals");
+    let mut cluster = start(&scratch, &["de", "us", "us"])?;
+    cluster.nodes[2].kill()?;
+    let node = &cluster.nodes[0];
+    let plan = |query: &str| node.administer(&format!("plan/commit?placement={query}"));
+    for query in ["eu&copies=3", "eu", "europe&copies=de=1", "1a&copies=de=1", "&copies=de=1"] {
+        assert_refused(&plan(query)?, 400, "invalid_parameter");
+    }
+    for (query, cause) in [("eu&copies=fr=1", "`fr` has 0 data nodes"), ("eu&copies=de=1", "n3")] {
+        assert_refused(&plan(query)?, 409, "members_conflict");
+        assert!(plan(query)?.text().contains(cause));
+    }
+    for bucket in ["strong.x@eu", "users@europe", "users@"] {
+        assert_refused(&put(node, &format!("{bucket}/1"))?, 400, "bucket_invalid");
+    }
+    for path in
+        ["kv/users@eu/1", "kv/users@eu", "watch/users@eu", "inspect/users@eu/1", "backup?placement=eu"]
+    {
+        assert_refused(&node.get(&format!("/v1/{path}"))?, 409, "placement_unknown");
+    }
+    cluster.nodes[2].restart()?;
+    for letter in 'a'..='p' {
+        cluster.nodes[0].command(&format!("plan/commit?placement={letter}1&copies=de=1"))?;
+    }
+    let last = cluster.nodes[0].administer("plan/commit?placement=eu&copies=de=1")?;
+    assert_refused(&last, 409, "members_conflict");
+    assert!(last.text().contains("at most 16"));
+
+    let held = NodeProcess::start(&scratch.path().join("held"), &["--hold-version"])?;
+    for answer in [put(&held, "users@eu/1")?, held.administer("plan?placement=eu&copies=de=1")?] {
+        assert_refused(&answer, 400, "not_available");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_client_leaves_a_node_that_lacks_the_placement() -> Result<()> {
+    let scratch = Scratch::new("residency-client");
+    let mut cluster = start(&scratch, &["de"])?;
+    let other = NodeProcess::start(&scratch.path().join("other"), &[])?;
+    other.wait_for("/v1/cluster/placements", "epoch");
+    commit(&cluster.nodes[0], "--copies de=1")?;
+    fill(&cluster, 0)?;
+    let client = Client::builder().session(false).connect([other.url(), cluster.nodes[0].url()])?;
+    client.bucket("users@eu").register("new").put("Ada").await?;
+    let unknown = client.bucket("users@ch").register("1").put("Ada").await.expect_err("no node knows it");
+    assert_eq!((unknown.code(), unknown.attempts().len()), (Some(Code::PlacementUnknown), 2));
+    let placements = Client::connect([cluster.nodes[0].url()])?.placements().await?.placements;
+    assert_eq!((&placements[0].name[..], placements[0].nodes["n1"]), ("eu", 32));
+    // A node that is alone keeps its placements on a copy of its disk.
+    let (node, old) = (&mut cluster.nodes[0], scratch.path().join("old"));
+    node.kill()?;
+    fs::rename(node.data(), &old)?;
+    copy_directory(&old, &node.data())?;
+    node.restart()?;
+    wait_for_keys(node, "users@eu", 101)
+}
+
+#[test]
+fn a_backup_names_its_placement_and_a_restore_needs_it() -> Result<()> {
+    let scratch = Scratch::new("residency-backup");
+    let cluster = start(&scratch, &["de", "us"])?;
+    let [inside, outside] = &cluster.nodes[..] else { panic!("two nodes") };
+    assert!(inside.command("plan?placement=eu&copies=de=1")?.text().contains("--without-placements"));
+    assert!(commit(inside, "--copies de=1")?.contains("--without-placements"));
+    fill(&cluster, 1)?;
+    cluster.request(1, "PUT", "/v1/kv/sessions/1", "x")?;
+    cluster.request(1, "PUT", "/v1/buckets/users@eu", r#"{"ttl":"30d"}"#)?;
+    assert_refused(&inside.get("/v1/backup")?, 409, "placement_required");
+    for path in ["?placement=eu", "/shard-38337"] {
+        assert_refused(&outside.get(&format!("/v1/backup{path}"))?, 409, "not_in_region");
+    }
+    let run = |node: &NodeProcess, line: &str| {
+        node.cli(&[]).words(line).words("--timeout 60s").current_dir(scratch.path())
+    };
+    assert!(run(inside, "backup --to all --every 1h").fails()?.contains("placement_required"));
+    assert!(run(inside, "backup --to eu --placement eu").run()?.contains(r#""buckets":{"users@eu":100}"#));
+    assert!(
+        run(outside, "backup --to rest --without-placements").run()?.contains(r#""buckets":{"sessions":1}"#)
+    );
+    for option in ["--without-placements", "--placement eu", "--placement eu"] {
+        run(inside, &format!("backup --to series --keep 1 {option}")).run()?;
+    }
+    assert_eq!(fs::read_dir(scratch.path().join("series"))?.count(), 2, "each series keeps its own");
+    inside.wait_for("/metrics", "series@eu");
+
+    let new = NodeProcess::start(&scratch.path().join("restored"), &["--region=fr"])?;
+    run(&new, "restore --from rest").run()?;
+    let refusal = run(&new, "restore --from eu").fails()?;
+    assert!(refusal.contains("no placement `eu`") && refusal.contains("Nothing was written"), "{refusal}");
+    commit(&new, "--copies fr=1")?;
+    run(&new, "restore --from eu").run()?;
+    assert_eq!(new.prints(&["export", "users@eu"]), outside.prints(&["export", "users@eu"]));
+    assert_eq!(new.get("/v1/buckets/users@eu")?.field("ttl"), "30d");
+    assert!(
+        run(&new, "restore --from eu --bucket users@eu --into users").fails()?.contains("the keys leave it")
+    );
+    fs::write(scratch.path().join("users.jsonl"), new.prints(&["export", "users@eu"]))?;
+    run(outside, "import moved@eu users.jsonl").run()?;
+    assert_eq!(inside.prints(&["export", "moved@eu"]), new.prints(&["export", "users@eu"]));
+    Ok(())
+}
+
+#[test]
+fn a_node_changes_its_region_only_after_its_copies_have_moved() -> Result<()> {
+    let scratch = Scratch::new("residency-moves");
+    let mut cluster = start(&scratch, &["us", "de", "fr"])?;
+    commit(&cluster.nodes[0], "--copies de=1")?;
+    fill(&cluster, 0)?;
+    let set_region = |node: &mut NodeProcess, region| {
+        node.remove_option("--region");
+        node.add_option("--region", region);
+    };
+    cluster.nodes[1].terminate()?;
+    set_region(&mut cluster.nodes[1], "us");
+    assert!(cluster.nodes[1].refuses_to_start()?.1.contains("start it with `--region de`"));
+    cluster.nodes[0].command("plan/commit?placement=eu&copies=fr=1")?;
+    cluster.nodes[0]
+        .wait_for("/v1/cluster/placements", r#""moving":32,"waits_for":["n2"],"old_copies":["n2"]"#);
+    cluster.nodes[0].command("plan/cancel?placement=eu")?;
+    cluster.nodes[0].wait_for("/v1/cluster/placements", r#""copies":{"de":1},"nodes":{"n2":32},"moving":0"#);
+    set_region(&mut cluster.nodes[1], "de");
+    cluster.nodes[1].restart()?;
+    assert!(commit(&cluster.nodes[0], "--copies fr=1")?.contains("into the region `fr`"));
+    cluster.nodes[0].wait_for("/v1/cluster/placements", r#""old_copies":[],"unanswered":[]"#);
+    cluster.nodes[1].terminate()?;
+    set_region(&mut cluster.nodes[1], "us");
+    cluster.nodes[1].restart()?;
+    wait_for_keys(&cluster.nodes[1], "users@eu", 100)?;
+    cluster.wait_healthy()
+}
+
+#[test]
+fn timed_every_request_is_answered_while_all_holders_change() -> Result<()> {
+    let scratch = Scratch::alone("residency-reroutes");
+    let cluster = start(&scratch, &["us", "de", "fr"])?;
+    commit(&cluster.nodes[0], "--copies de=1")?;
+    fill(&cluster, 0)?;
+    let (cluster, is_moving) = (&cluster, &AtomicBool::new(true));
+    let ask = |at: usize, method: &str, is_listing: bool| {
+        for key in (0..100).cycle().take_while(|_| is_moving.load(Ordering::Relaxed)) {
+            let path =
+                if is_listing { "/v1/kv/users@eu?limit=1".into() } else { format!("/v1/kv/users@eu/{key}") };
+            cluster.request(at, method, &path, "")?;
+        }
+        anyhow::Ok(())
+    };
+    thread::scope(|scope| {
+        let clients = [(0, "GET", true), (1, "GET", false), (2, "PUT", false)]
+            .map(|(at, method, is_listing)| scope.spawn(move || ask(at, method, is_listing)));
+        let moved = ["fr", "us", "de"]
+            .into_iter()
+            .try_for_each(|region| commit(&cluster.nodes[0], &format!("--copies {region}=1")).map(drop));
+        is_moving.store(false, Ordering::Relaxed);
+        clients.into_iter().try_for_each(|client| client.join().expect("it does not panic")).and(moved)
+    })
+}
+
+#[test]
+fn a_placement_that_a_recovery_has_lost_comes_back_even_from_a_damaged_database() -> Result<()> {
+    let scratch = Scratch::new("residency-recovery");
+    let mut cluster = start(&scratch, &["us", "de"])?;
+    let old = scratch.path().join("old");
+    // A node without any key would wait for its peer.
+    cluster.request(0, "PUT", "/v1/kv/sessions/1", "x")?;
+    cluster.nodes[0].terminate()?;
+    copy_directory(&cluster.nodes[0].data(), &old)?;
+    cluster.nodes[0].restart()?;
+    commit(&cluster.nodes[0], "--copies de=1")?;
+    fill(&cluster, 0)?;
+    cluster.nodes.iter_mut().try_for_each(|node| node.terminate().map(drop))?;
+    fs::remove_dir_all(cluster.nodes[0].data())?;
+    fs::rename(old, cluster.nodes[0].data())?;
+    cluster.nodes[0].restart()?;
+    cluster.nodes[0].command("recover")?;
+    for is_damaged in [false, true] {
+        if is_damaged {
+            cluster.nodes[1].terminate()?;
+            fs::write(cluster.nodes[1].data().join("DAMAGED"), "a test")?;
+        }
+        cluster.nodes[1].restart()?;
+        cluster.nodes[0].wait_for("/v1/cluster", "n2 has data of the placement `eu`");
+        assert_refused(&cluster.nodes[1].get("/v1/kv/users@eu/1")?, 409, "placement_unknown");
+    }
+    commit(&cluster.nodes[0], "--copies de=1")?;
+    wait_for_keys(&cluster.nodes[0], "users@eu", 100)?;
+    cluster.wait_healthy()
+}
+
+#[test]
+fn clusters_that_dispute_a_placement_stay_apart_and_say_why() -> Result<()> {
+    let scratch = Scratch::new("residency-dispute");
+    let mut cluster = Cluster::build(scratch.path()).regions(&["de", "us"]).prepare()?;
+    for (node, region) in cluster.nodes.iter_mut().zip(["de", "us"]) {
+        node.restart()?;
+        commit(node, &format!("--copies {region}=1"))?;
+    }
+    fill(&cluster, 0)?;
+    let [first, second] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    second.terminate()?;
+    second.join(first);
+    second.restart()?;
+    let why = "the placement `eu` has other regions";
+    for node in &cluster.nodes {
+        node.wait_for("/v1/cluster", why);
+        node.wait_for_log(why);
+        assert!(node.administer("recover")?.text().contains(why));
+    }
+    wait_for_keys(&cluster.nodes[1], "users@eu", 0)
+}
