@@ -24,6 +24,8 @@ class Listing {
   next;
   /** @type {Error | undefined} */
   error;
+  /** @type {string[]} The placements whose buckets may be missing. */
+  unreachable = [];
   isLoading = false;
 
   /**
@@ -45,6 +47,7 @@ class Listing {
       const page = await get(this.next ? `${this.path}&cursor=${encodeURIComponent(this.next)}` : this.path);
       this.entries = [...this.entries, ...page[this.field]].slice(-ENTRIES_MAX);
       this.next = page.next;
+      this.unreachable = [...new Set([...this.unreachable, ...(page.unreachable ?? [])])];
       this.error = undefined;
     } catch (error) {
       this.error = caught(error);
@@ -58,7 +61,7 @@ class Listing {
    * @param {string} empty The text for a listing without entries.
    */
   view(entryView, empty) {
-    const isEmpty = !this.entries.length && !this.next && !this.error;
+    const isEmpty = !this.entries.length && !this.next && !this.error && !this.unreachable.length;
     const onclick = () => {
       this.load();
       redraw();
@@ -70,6 +73,7 @@ class Listing {
         this.entries.map((entry) => h("li", {}, entryView(entry))),
       ),
       isEmpty && h("p.empty", {}, this.isLoading ? "Loading…" : sentence(empty)),
+      ...this.unreachable.map((name) => h("p.note", {}, `The buckets of @${name} cannot be reached.`)),
       failure(this.error),
       (this.next || this.error) &&
         h("button", { onclick }, this.isLoading ? "Loading…" : this.error ? "Try again" : "More"),
@@ -88,7 +92,7 @@ export function keysPage(place) {
   const prefix = place.get("prefix") ?? "";
   const key64 = place.get("key64") ?? "";
   // Neither can then change the path of a request.
-  if (!/^([\w-][\w.-]*|queue:\d+)?$/.test(bucket) || !/^([\w-]{4})*([\w-]{2,3})?$/.test(key64)) {
+  if (!/^([\w-][\w.-]*(@\w\w)?|queue:\d+)?$/.test(bucket) || !/^([\w-]{4})*([\w-]{2,3})?$/.test(key64)) {
     const rule = "The name of a bucket has the characters `a-z 0-9 . _ -`, and `key64` is base64url.";
     return [
       card(

@@ -7,7 +7,7 @@ import { loadViews } from "./load.js";
 import { mapView, nodeCondition } from "./map.js";
 import { playgroundView } from "./playground.js";
 import { present, status } from "./status.js";
-import { movesView, nodesView } from "./tables.js";
+import { movesView, nodesView, placementsView } from "./tables.js";
 
 /** @typedef {import("./status.js").Cluster} Cluster */
 
@@ -37,6 +37,7 @@ export function overview() {
     faults.isEnabled && playgroundView(),
     ...loadViews(),
     nodesView(cluster),
+    placementsView(cluster),
   ];
 }
 

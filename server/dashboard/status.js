@@ -17,10 +17,20 @@ import { caught, get, pauseAfter } from "./api.js";
  * @property {{links: Link[], out_of_service: number, copying: boolean, disk_full: boolean, data_bytes: number}} [status]
  */
 /**
+ * @typedef {object} Placement
+ * @property {string} name
+ * @property {Record<string, number>} copies
+ * @property {Record<string, number>} nodes
+ * @property {number} moving
+ * @property {string[]} waits_for
+ * @property {string[]} old_copies
+ */
+/**
  * @typedef {object} Cluster
  * @property {string} node
  * @property {number} shards
  * @property {string} placement
+ * @property {Placement[]} [placements]
  * @property {number} moving
  * @property {{nodes: string[], next?: string[]}[]} [holders]
  * @property {string | null} coordinator

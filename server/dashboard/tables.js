@@ -1,4 +1,4 @@
-// The tables of the overview: the nodes, and the shards that move.
+// The tables of the overview: the nodes, the placements, and the shards that move.
 
 import { card, h, sentence } from "./dom.js";
 import { count, duration, lag, size } from "./format.js";
@@ -18,13 +18,15 @@ export function nodesView(cluster) {
       member.name === cluster.coordinator ? "coordinator" : member.voter && "voter",
       Object.hasOwn(cluster.queues?.homes ?? {}, member.name) && "queue home",
     ];
+    const placed = (cluster.placements ?? []).map(({ nodes }) => new Map(Object.entries(nodes)));
+    const shards = placed.reduce((sum, nodes) => sum + (nodes.get(member.name) ?? 0), member.shards);
     const lagMs = status.error ? NaN : longestLag([member]);
     return [
       h("b", {}, member.name),
       h("span.dot", { class: tone }, text),
       member.region,
       roles.filter(Boolean).join(", "),
-      isData ? `${member.shards}` : "–",
+      isData ? `${shards}` : "–",
       isData && member.status ? size(member.status.data_bytes) : "–",
       lagMs >= 0 ? lag(lagMs) : "–",
       member.round_trip_ms === undefined ? "–" : duration(member.round_trip_ms),
@@ -54,6 +56,24 @@ export function nodesView(cluster) {
 function leadersNote({ leaders }) {
   if (leaders.order.length === 0) return null;
   return [`Order of leaders: ${leaders.order.join(", ")}`, ...leaders.passed_over].join(". ");
+}
+
+/** @param {Cluster} cluster */
+export function placementsView({ placements = [] }) {
+  if (!placements.length) return null;
+  const pairs = (/** @type {Record<string, number>} */ numbers) =>
+    Object.entries(numbers)
+      .map((pair) => pair.join(": "))
+      .join(", ");
+  const rows = placements.map(({ name, copies, nodes, moving, waits_for, old_copies }) => [
+    h("b", {}, `@${name}`),
+    pairs(copies),
+    pairs(nodes),
+    moving ? count(moving, "shard") + (waits_for.length ? `, waiting for ${waits_for.join(", ")}` : "") : "–",
+    old_copies.join(", ") || "–",
+  ]);
+  const head = ["Placement", "Copies by region", "Shards by node", "Moving", "Yet to hand over"];
+  return card("Placements", null, table("Placements", head, rows));
 }
 
 /** @param {Cluster} cluster */

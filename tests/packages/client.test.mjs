@@ -406,6 +406,16 @@ test("sessions and levels avoid a node that is cut off or paused", async (contex
   await fails(hasty(500, `http://127.0.0.1:${PORT + 50}`).bucket("b").put("k", 1), "unreachable");
 });
 
+test("a node that lacks a placement is left", async (context) => {
+  const nodes = ownNodes(context);
+  const [, outside] = await nodes.dev(PORT + 10);
+  nodes.run(`cluster commit --yes --placement eu --copies eu=1 --endpoint ${outside}`);
+  const client = at(SHARED[0], outside);
+  await same(client.bucket("users@eu").increment("n"), 1);
+  assert.deepEqual((await client.placements())[0].nodes, { n1: 32 });
+  await fails(client.bucket("users@ch").get("n"), "placement_unknown");
+});
+
 test("TLS and a token are checked at once", async (context) => {
   const nodes = ownNodes(context);
   nodes.run("tls init --dir ca");

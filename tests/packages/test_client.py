@@ -347,6 +347,16 @@ class Calls(Base):
 
 
 class Faults(Base):
+    def test_a_node_that_lacks_a_placement_is_left(self):
+        nodes = self.nodes()
+        outside = nodes.dev(PORT + 10)[1]
+        nodes.run(f"cluster commit --yes --placement eu --copies eu=1 --endpoint {outside}")
+        client = self.connect([SHARED[0], outside])
+        self.assertEqual(client.bucket("users@eu").increment("n"), 1)
+        self.assertEqual(client.placements()[0]["nodes"], {"n1": 32})
+        with self.fails("placement_unknown"):
+            client.bucket("users@ch").get("n")
+
     def test_increments_a_watch_and_a_lock_survive_a_killed_node(self):
         nodes = self.nodes()
         endpoints = nodes.dev(PORT + 10)

@@ -16,6 +16,17 @@ export { Bucket };
 /** @typedef {import("./values.mjs").WatchEvent} WatchEvent */
 /** @typedef {import("../../recipes/javascript/lock.mjs").Lock} Lock */
 
+/**
+ * @typedef {object} Placement
+ * @property {string} name
+ * @property {Record<string, number>} copies The wanted number of copies in each region.
+ * @property {Record<string, number>} nodes Its holders, each with its number of the 32 shards.
+ * @property {number} moving
+ * @property {string[]} waits_for
+ * @property {string[]} old_copies
+ * @property {string[]} unanswered
+ */
+
 /** Maximum number of calls that run at once, not counting locks and watches. Further ones wait. */
 const CALLS_MAX = 64;
 
@@ -45,6 +56,14 @@ export class Client extends BaseClient {
    */
   bucket(name, options = {}) {
     return new Bucket(this, name, options);
+  }
+
+  /**
+   * Returns the placements, as `GET /v1/cluster/placements` does.
+   * @returns {Promise<Placement[]>}
+   */
+  async placements() {
+    return (await this.request("GET", "/v1/cluster/placements")).value().placements;
   }
 
   /**

@@ -6,6 +6,7 @@ import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass
+from typing import Any
 from weakref import WeakValueDictionary
 
 from .calls import Calls
@@ -49,6 +50,10 @@ class Client(BaseClient):
     ) -> "Bucket":
         """Returns a bucket whose calls have this level and belong to this session."""
         return Bucket(self, name, level, session)
+
+    async def placements(self) -> list[dict[str, Any]]:
+        """Returns the placements, as `GET /v1/cluster/placements` does."""
+        return list((await self.call("GET", "/v1/cluster/placements")).value()["placements"])
 
     async def close(self) -> None:
         """Closes the idle connections."""

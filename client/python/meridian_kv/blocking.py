@@ -4,7 +4,7 @@ import functools
 import math
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from contextlib import AbstractContextManager
-from typing import ParamSpec, TypeVar
+from typing import Any, ParamSpec, TypeVar
 
 from .base import BaseBucket
 from .calls import Calls
@@ -29,6 +29,10 @@ class Client(base.Client):
     ) -> "Bucket":
         """Returns a bucket whose calls have this level and belong to this session."""
         return Bucket(self, name, level, session)
+
+    def placements(self) -> list[dict[str, Any]]:
+        """Returns the placements, as `GET /v1/cluster/placements` does."""
+        return list(self.request("GET", "/v1/cluster/placements").value()["placements"])
 
     def __enter__(self) -> "Client":
         return self

@@ -239,7 +239,7 @@ export class Client {
 export class Failover {
   #client;
   #failures = 0;
-  #untrusted = new Set();
+  #unfit = new Set();
 
   /** @param {Client} client */
   constructor(client) {
@@ -247,15 +247,15 @@ export class Failover {
   }
 
   /**
-   * Counts a failure. The error becomes final if TLS fails at every node.
+   * Counts a failure. The error becomes final if no node is fit.
    * @param {string} endpoint
    * @param {MeridianError} error
    * @returns {number} The time to wait before the next try.
    */
   after(endpoint, error) {
-    if (isUntrusted(error)) {
-      // Waiting does not help, but another node may have a valid certificate.
-      error.temporary = this.#untrusted.add(endpoint).size < this.#client.endpoints.length;
+    if (isUntrusted(error) || error.code === "placement_unknown") {
+      // Waiting does not help, but another node may have a valid certificate or a newer map.
+      error.temporary = this.#unfit.add(endpoint).size < this.#client.endpoints.length;
     }
     return this.#client.failOver(endpoint, error, ++this.#failures);
   }
@@ -353,8 +353,9 @@ export function keyTarget(bucket, key, parameters = {}) {
  */
 export function checkBucket(bucket, { strong = false } = {}) {
   const invalid = `invalid bucket ${JSON.stringify(bucket)}`;
-  if (typeof bucket !== "string" || !/^([a-z0-9-][a-z0-9._-]{0,127}|queue:(1[6-9]|2[0-9]|3[01]))$/.test(bucket)) {
-    throw new TypeError(`${invalid}: use a-z, 0-9, ".", "_" and "-"`);
+  const form = /^([a-z0-9-][a-z0-9._-]{0,127}(@[a-z][a-z0-9])?|queue:(1[6-9]|2[0-9]|3[01]))$/;
+  if (typeof bucket !== "string" || !form.test(bucket)) {
+    throw new TypeError(`${invalid}: use a-z, 0-9, ".", "_" and "-", and for a placement an end like "@eu"`);
   }
   if (strong && !bucket.startsWith("strong.")) {
     throw new TypeError(`${invalid}: the name must begin with "strong."`);

@@ -98,6 +98,15 @@ groups:
             Check that its volume is mounted, or start it on a backup. Run
             `meridian cluster accept-loss` only if the data is gone for good.
 
+      - alert: MeridianPlacementLost
+        expr: max by (job) (meridian_problems{kind="lost_placement"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A node of {{ $labels.job }} has data of a placement that the cluster has lost.
+          description: >-
+            Requests for its buckets fail. Commit the placement again, as
+            `meridian cluster status` says.
+
       # It is quiet while the number falls.
       - alert: MeridianTooFewCopies
         expr: |

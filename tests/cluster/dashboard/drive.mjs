@@ -41,6 +41,7 @@ await stage({ browser, directory, address }, async (scene) => {
     [browsesKeys],
     [plotsTheLoadAlone],
     [showsRedis],
+    [showsPlacements],
     [runsNoStoredValue, /Trusted|sandboxed|Content Security Policy/],
     [worksBehindAProxyWithHostileNames],
     // The error depends on how far a request has got when its node is killed.
@@ -220,6 +221,16 @@ async function showsRedis({ page, address, nodes, tokens }) {
   }
 }
 
+async function showsPlacements({ page, address, call }) {
+  await call("POST", "v1/cluster/plan/commit?placement=jp&copies=ap=1");
+  await call("PUT", "v1/kv/users@jp/42?timeout=30s", "Ada");
+  await page.goto(address);
+  await sees(page.getByRole("table", { name: "Placements" }), "n3: 32");
+  await page.goto(`${address}#keys?bucket=users%40jp&key64=NDI`);
+  await sees(replica(page, "n3"), "Ada");
+  assert.equal(await replica(page, "n1").count(), 0);
+}
+
 async function runsNoStoredValue({ page, address, call, tokens }) {
   await call("PUT", "v1/kv/b/script", "window.ran=1", { "content-type": "text/javascript" });
   await page.route("**/v1/kv/**", (route) =>
@@ -266,6 +277,9 @@ async function namesKilledNodes({ page, nodes }) {
   await page.getByRole("heading", { name: "n3 does not answer" }).waitFor();
   await sees(page, "meridian cluster remove n3");
   await sees(page, "Without the requests at n3.");
+  await page.goto(`${address}#keys`);
+  await sees(page, "The buckets of @jp cannot be reached.");
+  await page.goBack();
   process.kill(nodes[0].pid, "SIGKILL");
   await page.getByRole("heading", { name: "n1 does not answer" }).waitFor();
   await page.getByRole("link", { name: "Open n2" }).waitFor();

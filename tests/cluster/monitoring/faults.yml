@@ -98,18 +98,20 @@ tests:
           - {labels: '{alertname="MeridianCertificateExpiresSoon"}', value: 1}
           - {labels: '{alertname="MeridianCertificateExpires"}', value: 1}
 
-  - name: the last copy of shards is gone
+  - name: the last copy of shards is gone, and a placement too
     interval: 1m
     input_series:
       - {series: 'up{job="meridian",instance="a"}', values: 1x60}
       - {series: 'meridian_shards_unreadable{job="meridian",instance="a"}', values: 72x60}
       - {series: 'meridian_problems{job="meridian",instance="a",kind="lost_shards"}', values: 1x60}
+      - {series: 'meridian_problems{job="meridian",instance="a",kind="lost_placement"}', values: 1x60}
     promql_expr_test:
       - expr: *firing
         eval_time: 2m
         exp_samples:
           - {labels: '{alertname="MeridianShardsUnreadable"}', value: 1}
           - {labels: '{alertname="MeridianShardsLost"}', value: 1}
+          - {labels: '{alertname="MeridianPlacementLost"}', value: 1}
 
   - name: a move makes copies, and then stops
     interval: 1m

@@ -24,6 +24,7 @@ from typing import Any, Literal, TypeVar
 from urllib.parse import urlencode, urlsplit
 
 ENDPOINT = r"https?://([\w.-]+|\[[0-9a-fA-F:.]+\])(:\d{1,5})?/?"
+BUCKET = r"[a-z0-9-][a-z0-9._-]{0,127}(@[a-z][a-z0-9])?|queue:(1[6-9]|2[0-9]|3[01])"
 NETWORK_ERRORS = (OSError, EOFError, http.client.HTTPException)
 # The reasons of OpenSSL for a certificate that is not trusted, and for a port without TLS.
 TLS_REFUSALS = ("CERTIFICATE_VERIFY_FAILED", "WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
@@ -240,15 +241,16 @@ class Failover:
 
     client: BaseClient
     failures: int = 0
-    untrusted: set[str] = field(default_factory=set)
+    unfit: set[str] = field(default_factory=set)
 
     def after(self, endpoint: str, error: MeridianError) -> float:
-        """Returns the seconds before the next try. The error is final if TLS fails everywhere."""
+        """Returns the seconds before the next try. The error is final if no node is fit."""
         cause = error.__cause__
-        if isinstance(cause, ssl.SSLError) and cause.reason in TLS_REFUSALS:
-            # Waiting does not help, but another node may have a valid certificate.
-            self.untrusted.add(endpoint)
-            error.temporary = len(self.untrusted) < len(self.client.endpoints)
+        is_untrusted = isinstance(cause, ssl.SSLError) and cause.reason in TLS_REFUSALS
+        if is_untrusted or error.code == "placement_unknown":
+            # Waiting does not help, but another node may have a valid certificate or a newer map.
+            self.unfit.add(endpoint)
+            error.temporary = len(self.unfit) < len(self.client.endpoints)
         self.failures += 1
         return self.client.fail_over(endpoint, error, self.failures)
 
@@ -439,8 +441,9 @@ def key_target(bucket: str, key: str | bytes, **parameters: str | int) -> str:
 
 def check_bucket(bucket: str, strong: bool = False) -> str:
     """Returns the name of a bucket if it is valid, and that of a strong one if `strong` is set."""
-    if not re.fullmatch(r"[a-z0-9-][a-z0-9._-]{0,127}|queue:(1[6-9]|2[0-9]|3[01])", bucket):
-        raise ValueError(f"invalid bucket {bucket!r}: use a-z, 0-9, '.', '_' and '-'")
+    if not re.fullmatch(BUCKET, bucket):
+        form = "a-z, 0-9, '.', '_' and '-', and for a placement an end like '@eu'"
+        raise ValueError(f"invalid bucket {bucket!r}: use {form}")
     if strong and not bucket.startswith("strong."):
         raise ValueError(f"invalid bucket {bucket!r}: the name must begin with 'strong.'")
     return bucket
