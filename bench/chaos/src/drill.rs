@@ -10,6 +10,7 @@ mod sdk;
 mod redis;
 mod steps;
 
+use crate::companion::{Companion, Moment};
 use crate::results::Verdict;
 use crate::sites::{self, REGIONS};
 use crate::threads::poll;
@@ -71,14 +72,24 @@ impl DrillOptions {
 ///
 /// # Errors
 /// If the cluster does not start.
-pub fn run(
+pub fn run(directory: &Path, options: DrillOptions, report: impl FnMut(&StepFigures)) -> Result<DrillReport> {
+    run_beside(directory, options, Companion { options: &[], look: &mut |_, _| Ok(()) }, report)
+}
+
+/// Like [`run`], with a companion.
+///
+/// # Errors
+/// Also if the companion fails at the start. Its later errors are violations.
+pub fn run_beside(
     directory: &Path,
     options: DrillOptions,
+    Companion { options: node_options, look }: Companion<'_>,
     mut report: impl FnMut(&StepFigures),
 ) -> Result<DrillReport> {
     let mut rng = ChaCha8Rng::seed_from_u64(options.seed);
     let plan = Step::plan(&mut rng, options.short);
-    let mut maintenance = Maintenance::new(start(directory, options, plan.new_region)?);
+    let mut maintenance = Maintenance::new(start(directory, options, node_options, plan.new_region)?);
+    look(&maintenance.cluster, Moment::Start)?;
     let tally = &Tally::default();
     let mut steps = Vec::new();
     let played = thread::scope(|scope| {
@@ -97,10 +108,11 @@ pub fn run(
             if !poll(POLL, Instant::now() + PATIENCE, || Ok(tally.have_all_gone_on(&rounds)))? {
                 tally.violate(format!("a client stands still after the step: {name}"));
             }
+            look(&maintenance.cluster, Moment::After(&name))?;
             steps.push(tally.end_step(name, took, maintenance.cluster.links().take_lateness()));
             report(&steps[steps.len() - 1]);
         }
-        anyhow::Ok(())
+        look(&maintenance.cluster, Moment::End)
     });
     let cluster = &maintenance.cluster;
     let checked = played.and_then(|()| cluster.wait_converged()).and_then(|_| {
@@ -118,12 +130,18 @@ pub fn run(
 fn start(
     directory: &Path,
     options: DrillOptions,
+    node_options: &[&str],
     new_region: usize,
 ) -> Result<(Cluster, NodeProcess, usize)> {
     let region_of = |node: usize| if node == NODES { new_region } else { sites::region_of(node) };
     let regions: Vec<&str> = (0..=NODES).map(|node| REGIONS[region_of(node)]).collect();
-    let mut cluster =
-        Cluster::build(directory).binary(binary()).regions(&regions).redis().links(options.seed).prepare()?;
+    let mut cluster = Cluster::build(directory)
+        .binary(binary())
+        .options(node_options)
+        .regions(&regions)
+        .redis()
+        .links(options.seed)
+        .prepare()?;
     sites::set_delays(&cluster, region_of);
     let new = cluster.nodes.remove(NODES);
     cluster.start_nodes()?;

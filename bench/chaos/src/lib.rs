@@ -7,6 +7,7 @@
 //! - [`table`]: the levels side by side, as text, in the report and in the docs;
 //! - [`compare`]: two versions under the same faults;
 //! - [`drill`]: the second scenario, with planned maintenance in place of faults;
+//! - [`companion`]: a further check beside either scenario;
 //! - [`faults`]: the kinds of faults;
 //! - [`figures`]: availability, latency and staleness from the requests;
 //! - `judge`: the verdict;
@@ -19,6 +20,7 @@
 
 pub mod clients;
 pub mod columns;
+pub mod companion;
 pub mod compare;
 pub mod drill;
 pub mod faults;

@@ -15,6 +15,7 @@ use super::figures::LogFigures;
 use super::judge::judge;
 use super::results::{Host, Phase, Results, RoundTrip, SCHEMA, Verdict};
 use super::sites::{DELAYS_MS, REGIONS};
+use crate::companion::{Companion, Moment};
 use anyhow::Result;
 use lateness::Lateness;
 use meridian_harness::Program;
@@ -32,6 +33,19 @@ use std::thread;
 pub fn run(
     directory: &Path,
     options: &ChaosOptions,
+    report: impl FnMut(&Results, usize),
+) -> Result<(Results, Histories)> {
+    run_beside(directory, options, Companion { options: &[], look: &mut |_, _| Ok(()) }, report)
+}
+
+/// Like [`run`], with a companion.
+///
+/// # Errors
+/// Also those of the companion.
+pub fn run_beside(
+    directory: &Path,
+    options: &ChaosOptions,
+    Companion { options: node_options, look }: Companion<'_>,
     mut report: impl FnMut(&Results, usize),
 ) -> Result<(Results, Histories)> {
     let lateness = Lateness::start();
@@ -39,16 +53,19 @@ pub fn run(
     let mut faults = options.faults.clone();
     faults.shuffle(&mut rng);
     let mut results = begin(options)?;
-    let mut run = Run::start(directory, options, &mut results)?;
+    let mut run = Run::start(directory, options, node_options, &mut results)?;
+    look(&run.cluster, Moment::Start)?;
     for fault in std::iter::once(None).chain(faults.into_iter().map(Some)) {
         let phase = run.play(fault, rng.random_range(0..REGIONS.len()), inject::play)?;
         let cells = run
             .clients
             .with_log(|log| LogFigures::new(log, &results.regions).cells(results.phases.len(), &phase));
         results.cells.extend(cells);
+        look(&run.cluster, Moment::After(&phase.name))?;
         results.phases.push(phase);
         report(&results, results.phases.len() - 1);
     }
+    look(&run.cluster, Moment::End)?;
     results.machine.wakeup_late_p99_ms = lateness.stop()?;
     let (histories, wrong) = run.finish()?;
     results.timeline = LogFigures::new(&histories.types, &results.regions).timeline();

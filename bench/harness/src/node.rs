@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value as Json;
 use std::ffi::{OsStr, OsString};
 use std::fs;
+use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
@@ -165,6 +166,13 @@ impl NodeProcess {
     /// If the node is running, or the process cannot be started.
     pub fn spawn(&mut self) -> Result<()> {
         ensure!(self.process.is_none(), "{} is running", self.name);
+        if let Ok(earlier) = fs::read(self.directory.join("log")) {
+            fs::File::options()
+                .create(true)
+                .append(true)
+                .open(self.directory.join("log.old"))?
+                .write_all(&earlier)?;
+        }
         let program = Program::new(self.binary.as_deref().unwrap_or_else(|| binary()))
             .args(["start", "--name", &self.name])
             .args(["--http", &self.address.to_string(), "--peer", &self.peer.to_string()])
@@ -271,7 +279,7 @@ impl NodeProcess {
         self.process.as_ref().with_context(|| format!("{} is not running", self.name))
     }
 
-    /// Returns the output since the last start.
+    /// Returns the output since the last start. That of earlier runs is in `log.old`.
     pub fn log(&self) -> String {
         fs::read_to_string(self.directory.join("log")).unwrap_or_else(|error| format!("(no log: {error})"))
     }

@@ -60,11 +60,16 @@ pub(super) struct Run {
 
 impl Run {
     /// Starts the clusters and the clients, and waits until all columns work.
-    pub(super) fn start(directory: &Path, options: &ChaosOptions, results: &mut Results) -> Result<Run> {
+    pub(super) fn start(
+        directory: &Path,
+        options: &ChaosOptions,
+        node_options: &[&str],
+        results: &mut Results,
+    ) -> Result<Run> {
         // Each request that waits for a node needs a connection.
         raise_file_limit().context("cannot raise the limit of open files")?;
         let spares = options.faults.iter().filter(|fault| fault.needs_spare()).count();
-        let builder = Cluster::build(directory).binary(&options.binary);
+        let builder = Cluster::build(directory).binary(&options.binary).options(node_options);
         let (cluster, spares) = sites::start(builder, options.seed, options.profile, spares)?;
         let start_etcd = |etcd| Etcd::start(etcd, directory, Some(cluster.links().clone()));
         let etcd = options.etcd.as_deref().map(start_etcd).transpose()?;
