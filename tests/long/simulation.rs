@@ -72,7 +72,7 @@ fn two_cluster_hours_have_no_violation() {
 /// For each [`Cause`], the minimum number of requests for one excused write. Replaced disks excuse
 /// most: with one message in four lost, replicas are seconds behind, so many writes are only on the
 /// replaced disk. The other causes are rare.
-const EXCUSED_ONE_IN: [u64; Cause::ALL.len()] = [5, 100, 1_000];
+const EXCUSED_ONE_IN: [u64; Cause::ALL.len()] = [5, 100, 1_000, 1_000];
 
 /// Number of seeds within which each bug must be noticed.
 const SEEDS_MAX: u64 = 300;

@@ -28,14 +28,17 @@ pub enum Cause {
     Unrepairable,
     /// Deltas in the log of a damaged replica were unreadable, or depended on an unreadable one.
     Unread,
+    /// An increment came from a node that was outside the cluster for longer than the grace.
+    Outside,
 }
 
 impl Cause {
     /// All causes, with their descriptions.
-    pub const ALL: [(Cause, &str); 3] = [
+    pub const ALL: [(Cause, &str); 4] = [
         (Cause::Replaced, "with a replaced disk"),
         (Cause::Unrepairable, "with an unrepairable disk"),
         (Cause::Unread, "in a damaged log"),
+        (Cause::Outside, "at most from outside the cluster"),
     ];
 }
 

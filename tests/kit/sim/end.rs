@@ -106,6 +106,7 @@ impl Simulation {
             self.check_keyed_increments()?;
             self.check_redis_keys()?;
         }
+        self.excuse_late_increments();
         self.read_all()?;
         checker::check(&self.history).map_err(|violation| violation.to_string())?;
         if self.options.only_history {

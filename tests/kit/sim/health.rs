@@ -14,7 +14,7 @@ use super::machine::{Machine, index_of, node_id};
 use super::members::RECOVER_US;
 use super::plan::SECOND;
 use meridian_core::coordinator::Placement;
-use meridian_core::health::{HealthView, LinkHealth, LinkProblem, NodeHealth, Problem};
+use meridian_core::health::{HealthView, LinkHealth, LinkProblem, NodeHealth, Problem, Remedy};
 use meridian_core::id::{OriginId, ShardId};
 use meridian_core::node::Lack;
 use meridian_core::shard_table::ShardTable;
@@ -91,6 +91,12 @@ impl Simulation {
             // A command that was long on its way may ask for more copies than there are nodes.
             if self.wants_too_many_copies() {
                 self.place_everywhere();
+            }
+            // A node may be admitted in its new region only after a recovery, and leave its old one
+            // empty.
+            if problems.iter().any(|it| matches!(it, Problem::MissingCopies(Some(_), _, Remedy::AddNode(_))))
+            {
+                self.commit_all_regions();
             }
             self.run_until(self.now_us + RECOVER_US)?;
         }

@@ -43,6 +43,7 @@ mod expiring;
 mod counts;
 mod damage;
 mod network;
+mod outsiders;
 mod pages;
 mod members;
 mod machine;
@@ -256,6 +257,7 @@ struct Simulation {
     promises: Promises,
     region_level: RegionLevel,
     residency: residency::Residency,
+    outsiders: outsiders::Outsiders,
     past: PastStates,
     sessions: BTreeMap<ShardId, Session>,
     retries: KeyedIncrements,
@@ -303,6 +305,7 @@ impl Simulation {
             expiring: ExpiringKeys::default(),
             strong,
             redis: RedisClients::default(),
+            outsiders: outsiders::Outsiders::default(),
             writes_by_delta: BTreeMap::new(),
             excused: BTreeMap::new(),
             dots: BTreeSet::new(),

@@ -89,6 +89,7 @@ impl Simulation {
         let visit = self.visit(at, has_tick)?;
         self.follow_startup(at);
         if has_tick {
+            self.follow_outsiders(at);
             self.check_readiness(at)?;
             self.check_counts(at)?;
         }

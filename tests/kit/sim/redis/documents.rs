@@ -93,8 +93,9 @@ impl Simulation {
             left = left.map(|bits| bits & !edit.removes);
             edit.adds.into_iter().for_each(|place| left[place] |= 1 << id);
         }
-        // A removed node that returns late loses its increments of deleted numbers.
-        self.redis.has_removed |= !self.machines[at].map().removed.is_empty();
+        // A node outside the cluster that returns late loses its increments of deleted numbers.
+        self.redis.has_removed |=
+            !self.machines[at].map().removed.is_empty() || self.outsiders.has_given_up();
         for (place, (name, _)) in PLACES.iter().enumerate() {
             let value = document.child("in").and_then(|inner| inner.child(name)).unwrap_or(json("0"));
             let members = value.members().map(|members| members.into_values().collect());
