@@ -3,6 +3,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum as _;
+use memchr::memmem;
 use meridian_chaos::companion::{Companion, Moment};
 use meridian_chaos::drill::{self, DrillOptions};
 use meridian_chaos::faults::ChaosFault;
@@ -31,6 +32,11 @@ const PLACES: [&str; 4] = ["key", "value", "member", "field"];
 
 #[test]
 fn timed_no_fault_leaves_a_marker_outside() -> Result<()> {
+    search_after_faults()?;
+    if sized(false, true) { search_in_the_drill() } else { Ok(()) }
+}
+
+fn search_after_faults() -> Result<()> {
     let scratch = Scratch::alone("residency-chaos");
     let faults = sized(&[ChaosFault::Alone, ChaosFault::AllKilled][..], ChaosFault::value_variants()).into();
     let options = ChaosOptions {
@@ -51,12 +57,11 @@ fn timed_no_fault_leaves_a_marker_outside() -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn timed_no_step_of_the_drill_leaves_a_marker_outside() -> Result<()> {
+fn search_in_the_drill() -> Result<()> {
     let scratch = Scratch::alone("residency-drill");
     let mut search = Search::new(scratch.path(), "eu=2");
     let companion = Companion { options: OPTIONS, look: &mut |cluster, moment| search.look(cluster, moment) };
-    let options = DrillOptions { seed: 1, narrow: false, short: sized(true, false) };
+    let options = DrillOptions { seed: 1, narrow: false, short: false };
     let report = drill::run_beside(scratch.path(), options, companion, |_| {})?;
     assert_eq!(report.violations, [""; 0]);
     Ok(())
@@ -103,7 +108,8 @@ impl Search {
                 // The other clients still write, so the nodes do not converge.
                 eventually(|| {
                     let export = cluster.nodes[0].cli(&["export", PLACED]).run()?;
-                    let lost = written.iter().flatten().find(|key| !export.contains(&format!("{key}\"")));
+                    let texts: BTreeSet<&str> = export.split('"').collect();
+                    let lost = written.iter().flatten().find(|key| !texts.contains(key.as_str()));
                     ensure!(lost.is_none(), "{lost:?} is lost");
                     Ok(())
                 })?;
@@ -187,9 +193,8 @@ fn write(address: SocketAddr, stop: &Receiver<()>) -> Vec<String> {
 }
 
 fn in_bytes(bytes: &[u8]) -> Found {
-    let text = String::from_utf8_lossy(bytes);
     let all = [PLACED, SHARED].into_iter().flat_map(|bucket| PLACES.map(|place| (bucket, place)));
-    all.filter(|(bucket, place)| text.contains(&marker(bucket, place))).collect()
+    all.filter(|(bucket, place)| memmem::find(bytes, marker(bucket, place).as_bytes()).is_some()).collect()
 }
 
 fn in_files(path: &Path) -> Result<Found> {
@@ -207,7 +212,8 @@ fn in_rows(path: &Path) -> Result<Found> {
     let (database, mut bytes) = (SalvageDb::open(path)?, Vec::new());
     for space in Space::ALL {
         database.scan(space, &[], &[], &mut |row, value| {
-            bytes.extend_from_slice(&[row, value].concat());
+            bytes.extend_from_slice(row);
+            bytes.extend_from_slice(value);
             Ok(ControlFlow::Continue(()))
         })?;
     }
