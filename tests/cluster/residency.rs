@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use meridian_api::error::Code;
 use meridian_client::Client;
 use meridian_harness::http::Answer;
-use meridian_harness::{Cluster, NodeProcess, Scratch, copy_directory, eventually};
+use meridian_harness::{Cluster, NodeProcess, Scratch, conditions, copy_directory, eventually};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
@@ -286,6 +286,18 @@ fn timed_every_request_is_answered_while_all_holders_change() -> Result<()> {
         is_moving.store(false, Ordering::Relaxed);
         clients.into_iter().try_for_each(|client| client.join().expect("it does not panic")).and(moved)
     })
+}
+
+#[test]
+fn timed_a_large_write_crosses_a_narrow_link_to_one_holder() -> Result<()> {
+    let scratch = Scratch::alone("residency-narrow");
+    let nodes = Cluster::build(scratch.path()).regions(&["us", "de", "fr"]).links(0);
+    let mut cluster = nodes.options(&["--shards=8", "--log=debug"]).start()?;
+    commit(&cluster.nodes[0], "--copies de=1,fr=1")?;
+    conditions::narrow_links(&mut cluster, None)?;
+    cluster.request(0, "PUT", "/v1/kv/users@eu/large", &"x".repeat(1_000_000))?;
+    assert!(!cluster.nodes[0].log().contains("a forwarded request failed"));
+    Ok(())
 }
 
 #[test]

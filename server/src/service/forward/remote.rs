@@ -28,6 +28,9 @@ const LONG_FRAME_BYTES: usize = 1 << 20;
 pub(in crate::service) const PATIENCE: Duration = Duration::from_millis(500);
 /// Number of round trips that are added to [`PATIENCE`]: a long call needs several.
 const ROUND_TRIPS_MAX: u32 = 10;
+/// Time that each byte of a call adds, enough for 4 Mbit/s. Otherwise a long call on a narrow link
+/// would be begun at one node after the other.
+const MICROS_PER_BYTE: u64 = 2;
 /// Maximum time until an answer begins if the call cannot be sent to another data node. Data nodes
 /// answer within 30 s, and wait for a level for at most 60 s.
 pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(95);
@@ -172,7 +175,8 @@ impl<'a> Attempt<'a> {
         };
         let mut stream = opened.ok().and_then(Result::ok).ok_or_else(ServiceError::no_data_node)?;
         let mut is_sent = false;
-        let length = self.answer(async {
+        let upload = Duration::from_micros(frame.len() as u64 * MICROS_PER_BYTE);
+        let length = self.with_work_time(upload).answer(async {
             // A node that refuses a long call answers before it has read it.
             is_sent = write_frame(&mut stream, frame).await.is_ok();
             stream.read_u32().await
