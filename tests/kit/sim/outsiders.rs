@@ -47,7 +47,11 @@ impl Simulation {
             let during = self.history.ops.iter().filter(|op| (from_us..=until_us).contains(&op.began));
             let (own, others): (Vec<&Op>, _) = during.partition(|op| op.node as usize == absent + 1);
             let is_reset = |op: &Op| others.iter().any(|it| it.asked == Asked::TakeAll && it.key == op.key);
-            for late in own.iter().filter(|op| matches!(op.asked, Asked::Increment(_)) && is_reset(op)) {
+            let adds = |op: &Op| matches!(op.asked, Asked::Increment(_)) && op.node as usize == absent + 1;
+            // Only a counter that the node has incremented before has a row that can be dropped.
+            let earlier = Vec::from_iter(self.history.ops.iter().filter(|op| op.began < from_us && adds(op)));
+            let goes_on = |op: &Op| earlier.iter().any(|it| it.key == op.key && it.path == op.path);
+            for late in own.iter().filter(|op| adds(op) && is_reset(op) && goes_on(op)) {
                 if self.excused.insert(late.op, Cause::Outside).is_none() {
                     self.history.facts.push((self.now_us, Fact::Destroyed { op: late.op }));
                 }
