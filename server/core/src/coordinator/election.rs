@@ -46,8 +46,8 @@ impl Coordinator {
 
     /// Returns the time for which this voter waits for a leader. The voters take turns, because two
     /// candidates at the same time may both fail. Each term begins with another voter, but an
-    /// order of leaders counts until an election has failed. One that stops or is slow comes after
-    /// all others.
+    /// order of leaders counts until an election has failed. One that stops, is slow or is losing
+    /// its vote comes after all others.
     fn patience_ms(&self) -> u64 {
         let VoterState { voter_id, term, accepted_term, accepted, .. } = &self.durable;
         let own = (self.config.node, *voter_id);
@@ -59,7 +59,8 @@ impl Coordinator {
         let place = accepted.voters().filter(|(node, _)| rank(*node) < rank(own.0)).count() as u64;
         let has_order = accepted.voters().any(|(node, _)| accepted.preference(node) != LEADERS_MAX);
         let rotation = if has_order { term.saturating_sub(*accepted_term) } else { *term };
-        let turn = (place + rotation) % count + if self.is_reluctant() { count } else { 0 };
+        let is_last = self.is_reluctant() || !accepted.voters().any(|voter| voter == own);
+        let turn = (place + rotation) % count + if is_last { count } else { 0 };
         self.election_ms() + self.election_ms() * (2 * turn + 1) / (2 * count)
     }
 

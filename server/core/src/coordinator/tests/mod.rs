@@ -299,6 +299,11 @@ fn run(seed: u64, steps: usize, planted: Planted) -> Result<(), String> {
     Err(format!("the nodes do not agree: {:#?}", world.seats.iter().map(state).collect::<Vec<_>>()))
 }
 
+#[test]
+fn a_voter_that_is_losing_its_vote_does_not_share_the_turn_of_another() {
+    assert_eq!(run(9_118_230_638_421_926_327, 3_000, Planted::default()), Ok(()));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
     #[test]
