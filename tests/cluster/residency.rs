@@ -29,6 +29,11 @@ fn commit(node: &NodeProcess, options: &str) -> Result<String> {
     eventually(|| command.run())
 }
 
+fn set_region(node: &mut NodeProcess, region: &str) {
+    node.remove_option("--region");
+    node.add_option("--region", region);
+}
+
 fn put(node: &NodeProcess, name: &str) -> Result<Answer> {
     node.request("PUT", &format!("/v1/kv/{name}"), &[], b"Ada")
 }
@@ -239,10 +244,6 @@ fn a_node_changes_its_region_only_after_its_copies_have_moved() -> Result<()> {
     let mut cluster = start(&scratch, &["us", "de", "fr"])?;
     commit(&cluster.nodes[0], "--copies de=1")?;
     fill(&cluster, 0)?;
-    let set_region = |node: &mut NodeProcess, region| {
-        node.remove_option("--region");
-        node.add_option("--region", region);
-    };
     cluster.nodes[1].terminate()?;
     set_region(&mut cluster.nodes[1], "us");
     assert!(cluster.nodes[1].refuses_to_start()?.1.contains("start it with `--region de`"));
@@ -260,6 +261,48 @@ fn a_node_changes_its_region_only_after_its_copies_have_moved() -> Result<()> {
     cluster.nodes[1].restart()?;
     wait_for_keys(&cluster.nodes[1], "users@eu", 100)?;
     cluster.wait_healthy()
+}
+
+#[test]
+fn a_recovery_does_not_hide_that_the_only_holder_runs_in_another_region() -> Result<()> {
+    let scratch = Scratch::new("residency-misplaced");
+    let mut cluster = start(&scratch, &["de", "us"])?;
+    commit(&cluster.nodes[0], "--copies de=1")?;
+    fill(&cluster, 1)?;
+    let [holder, other] = &mut cluster.nodes[..] else { panic!("two nodes") };
+    holder.kill()?;
+    fs::remove_dir_all(holder.data())?;
+    set_region(holder, "us");
+    holder.join(other);
+    holder.restart_unready()?;
+    holder.wait_for("/v1/cluster/placements", r#""name":"eu""#);
+    other.kill()?;
+    holder.command("recover")?;
+    other.restart()?;
+    other.wait_status(|it| {
+        it["coordinator"] == "n1" && it["problems"].to_string().contains("start it with `--region de`")
+    })?;
+    holder.terminate()?;
+    set_region(holder, "de");
+    holder.restart()?;
+    fill(&cluster, 1)?;
+    cluster.wait_healthy()
+}
+
+#[test]
+fn weights_divide_a_placement_and_a_removal_says_how_to_undo_it() -> Result<()> {
+    let scratch = Scratch::new("residency-weights");
+    let cluster = start(&scratch, &["us", "de", "de"])?;
+    let node = &cluster.nodes[0];
+    commit(node, "--copies de=1")?;
+    fill(&cluster, 0)?;
+    commit(node, "--weight n2=3")?;
+    node.wait_for("/v1/cluster/placements", r#""nodes":{"n2":24,"n3":8},"moving":0"#);
+    wait_for_keys(node, "users@eu", 100)?;
+    commit(node, "--copies de=2")?;
+    let removal = node.command("members/n3/remove")?.text();
+    assert!(removal.contains(", then `meridian cluster commit --placement eu`"), "{removal}");
+    wait_for_keys(node, "users@eu", 100)
 }
 
 #[test]
@@ -292,11 +335,13 @@ fn timed_every_request_is_answered_while_all_holders_change() -> Result<()> {
 fn timed_a_large_write_crosses_a_narrow_link_to_one_holder() -> Result<()> {
     let scratch = Scratch::alone("residency-narrow");
     let nodes = Cluster::build(scratch.path()).regions(&["us", "de", "fr"]).links(0);
-    let mut cluster = nodes.options(&["--shards=8", "--log=debug"]).start()?;
+    let mut cluster = nodes.options(&["--shards=8"]).start()?;
     commit(&cluster.nodes[0], "--copies de=1,fr=1")?;
     conditions::narrow_links(&mut cluster, None)?;
     cluster.request(0, "PUT", "/v1/kv/users@eu/large", &"x".repeat(1_000_000))?;
-    assert!(!cluster.nodes[0].log().contains("a forwarded request failed"));
+    let mut sent = [1, 2].map(|holder| cluster.links().link(0, holder).bytes);
+    sent.sort_unstable();
+    assert!(sent[0] < 200_000 && sent[1] > 1_000_000, "{sent:?}");
     Ok(())
 }
 

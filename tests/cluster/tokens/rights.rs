@@ -1,7 +1,7 @@
 //! Every route with every kind of token, at data nodes and at a gateway.
 
 use super::setup::{admin_token, administer, cluster, create, open, probe, revoke, send, settle};
-use meridian_harness::{NodeProcess, Scratch};
+use meridian_harness::{NodeProcess, Scratch, wait_until};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -140,6 +140,24 @@ fn nothing_outside_a_token_is_read_written_or_named() {
         ] {
             let is_meant = |line: &Value| line["target"] == target && line["message"] == message;
             assert!(lines.iter().any(|line| is_meant(line) && line["caller"] == caller), "no {message}");
+        }
+    }
+}
+
+#[test]
+fn a_bucket_in_a_placement_has_rights_of_its_own() {
+    let scratch = Scratch::new("tokens-placement");
+    let nodes = cluster(&scratch);
+    nodes[0].command("plan/commit?placement=eu&copies=local=1").unwrap();
+    let buckets = ["users", "users@eu"];
+    for node in &nodes {
+        for (allowed, number) in buckets.into_iter().zip(0..) {
+            let secret =
+                create(&nodes[0], &format!("{}-{number}", node.name()), json!({"buckets": [allowed]}));
+            let statuses =
+                || buckets.map(|bucket| send(node, &secret, &format!("PUT /v1/kv/{bucket}/42/k v")).status);
+            wait_until(|| statuses()[number] == 204, || format!("{allowed}: {:?}", statuses()));
+            assert_eq!(statuses()[1 - number], 403);
         }
     }
 }

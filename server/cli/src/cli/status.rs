@@ -165,7 +165,9 @@ mod tests {
                 {"name":"n3","id":"i","region":"ap","role":"gateway","address":"c:1","state":"unreachable","voter":false,"shards":0,"unreachable_ms":5210}]}"#,
         );
         let strong = r#"{"strong":{"enabled":true,"revision":7,"bytes":90},"leaders":{"order":["n2","n1"],
-            "leader":null,"passed_over":[],"voters":[],"witnesses":["n3"],"regions_that_may_fail":[]}}"#;
+            "leader":null,"passed_over":[],"voters":[],"witnesses":["n3"],"regions_that_may_fail":[]},
+            "placements":[{"name":"eu","copies":{"eu":1},"nodes":{"n1":32},"moving":0,"waits_for":[],
+            "old_copies":[],"unanswered":[]}]}"#;
         let warnings = Warnings { warnings: vec!["renew it".into()] };
         let text = describe(
             &view.unwrap(),
@@ -176,14 +178,15 @@ mod tests {
         );
         assert_eq!(
             text.lines().count(),
-            16,
-            "three lines of head, placement, two of strong keys, health, problem, warning, four lines of members, three of links: {text}"
+            17,
+            "three lines of head, two of placement, two of strong keys, health, problem, warning, four lines of members, three of links: {text}"
         );
         assert!(text.contains("- n3 does not answer") && text.contains("320 ms"), "{text}");
         assert!(text.contains("connected, round trip 0.5 ms") && !text.contains('\u{1b}'), "{text}");
         assert!(text.lines().any(|line| line.contains("b:1") && line.contains("does not answer")), "{text}");
         assert!(text.contains("enabled, revision 7, 90 bytes\nnote: with a single voter"), "{text}");
         assert!(text.contains("unreachable for 5.2 s"), "{text}");
+        assert!(text.lines().any(|line| line.contains("a:1") && line.contains(" 288 ")), "{text}");
         assert!(text.contains("order of leaders: n2, n1\n") && text.contains(" witness "), "{text}");
     }
 }

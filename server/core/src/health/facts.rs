@@ -50,7 +50,8 @@ pub struct LinkHealth {
 pub struct Standing {
     /// The [`map_hash`](super::map_hash) of its cluster map.
     pub map_hash: u64,
-    /// True if that map lists the node with its present disk.
+    /// True if that map lists the node with its present disk, and a holder of a placement in its
+    /// present region.
     pub is_admitted: bool,
     /// Number of shards that the map places on the node, and that its disk never had completely.
     pub incomplete_shards: usize,

@@ -22,13 +22,17 @@ impl Node {
         let keeps_copy = self.map()?.store.is_some() && is_eligible;
         let strong = self.strong_state();
         let placements = &self.map()?.placements;
+        // A recovery lists its own node, even a holder that no coordinator would admit.
+        let own = self.config.coordinator.as_ref()?;
+        let has_moved = !self.map()?.is_in_region(own.node, &own.site.region)
+            && self.map()?.placements_on(own.node).next().is_some();
         Some(Standing {
             lacks_strong_keys: keeps_copy && !strong.revision.and(strong.current_ms).is_some_and(is_current),
             origins: self.shards.iter().map(|(_, shard)| shard.replica.vector().len()).max().unwrap_or(0),
             map_hash: health::map_hash(self.map()?),
             lost_placement: self.shards.placements_with_rows().find(|name| !placements.contains_key(name)),
             disputed: self.membership.coordinator()?.disputes().next().map(|(_, name)| name),
-            is_admitted: self.membership.is_admitted(),
+            is_admitted: self.membership.is_admitted() && !has_moved,
             incomplete_shards: self.shards.ids().filter(is_incomplete).count(),
         })
     }
