@@ -49,7 +49,7 @@ fn search_after_faults() -> Result<()> {
         etcd: None,
     };
     // Each region has one node, and a lost disk must not have the only copy.
-    let mut search = Search::new(scratch.path(), "eu=1,us=1");
+    let mut search = Search::new(scratch.path(), "eu=1,us=1", Duration::from_millis(100));
     let companion = Companion { options: OPTIONS, look: &mut |cluster, moment| search.look(cluster, moment) };
     let (results, _) = run::run_beside(scratch.path(), &options, companion, |_, _| {})?;
     assert!(results.phases[1..].iter().all(|phase| phase.proof.is_some()), "a fault was not there");
@@ -59,10 +59,11 @@ fn search_after_faults() -> Result<()> {
 
 fn search_in_the_drill() -> Result<()> {
     let scratch = Scratch::alone("residency-drill");
-    let mut search = Search::new(scratch.path(), "eu=2");
+    // The drill's own clients nearly fill two cores.
+    let mut search = Search::new(scratch.path(), "eu=2", Duration::from_secs(2));
     let companion = Companion { options: OPTIONS, look: &mut |cluster, moment| search.look(cluster, moment) };
     let options = DrillOptions { seed: 1, narrow: false, short: false };
-    let report = drill::run_beside(scratch.path(), options, companion, |_| {})?;
+    let report = drill::run_beside(scratch.path(), options, companion, |step| println!("{step:?}"))?;
     assert_eq!(report.violations, [""; 0]);
     Ok(())
 }
@@ -78,15 +79,19 @@ type Found = BTreeSet<(&'static str, &'static str)>;
 struct Search {
     directory: PathBuf,
     copies: &'static str,
+    /// The time between two rounds of a writer.
+    pause: Duration,
     writers: Vec<Writer>,
+    /// Copies of directories that are yet to be searched, each with its node.
+    stopped: Vec<(String, PathBuf)>,
 }
 
 /// A thread that ends with its sender, and returns the keys that it has written at `quorum`.
 type Writer = (Sender<()>, JoinHandle<Vec<String>>);
 
 impl Search {
-    fn new(directory: &Path, copies: &'static str) -> Search {
-        Search { directory: directory.into(), copies, writers: Vec::new() }
+    fn new(directory: &Path, copies: &'static str, pause: Duration) -> Search {
+        Search { directory: directory.into(), copies, pause, writers: Vec::new(), stopped: Vec::new() }
     }
 
     fn look(&mut self, cluster: &Cluster, moment: Moment<'_>) -> Result<()> {
@@ -94,18 +99,24 @@ impl Search {
             Moment::Start => {
                 cluster.nodes[0].command(&format!("plan/commit?placement=eu&copies={}", self.copies))?;
                 for node in &cluster.nodes {
-                    let ((sender, stop), address) = (mpsc::channel(), node.address());
-                    self.writers.push((sender, thread::spawn(move || write(address, &stop))));
+                    let ((sender, stop), address, pause) = (mpsc::channel(), node.address(), self.pause);
+                    self.writers.push((sender, thread::spawn(move || write(address, pause, &stop))));
                 }
                 Ok(())
             }
             Moment::After(name) => self.search(cluster, false).with_context(|| format!("after {name}")),
+            // A search would take the processor from requests that must not fail.
+            Moment::Stopped(name) => {
+                let copy = self.directory.join(format!("stopped-{}", self.stopped.len()));
+                self.stopped.push((name.into(), copy.clone()));
+                copy_directory(&self.directory.join(name), &copy)
+            }
             Moment::End => {
                 let (_, writers): (Vec<_>, Vec<_>) = self.writers.drain(..).unzip();
                 let written =
                     Vec::from_iter(writers.into_iter().map(|it| it.join().expect("no write was kept")));
                 ensure!(written.iter().all(|paths| !paths.is_empty()), "a node has confirmed no write");
-                // The other clients still write, so the nodes do not converge.
+                // Other clients may still write, and then the nodes do not converge.
                 eventually(|| {
                     let export = cluster.nodes[0].cli(&["export", PLACED]).run()?;
                     let texts: BTreeSet<&str> = export.split('"').collect();
@@ -129,19 +140,14 @@ impl Search {
             if is_inside && !is_end {
                 continue;
             }
+            for (_, copy) in self.stopped.iter().filter(|(of, _)| of == name) {
+                search_copy(name, copy, is_inside)?;
+            }
             let copy = self.directory.join("copy");
             running.map(|node| node.freeze()).transpose()?;
             copy_directory(&self.directory.join(name), &copy)?;
             running.map(|node| node.go_on()).transpose()?;
-            let [logged, raw, rows] =
-                [in_files(&copy.join("log"))?, in_files(&copy)?, in_rows(&copy.join("data/db"))?];
-            fs::remove_dir_all(copy)?;
-            let count = |found: &Found, bucket: &str| found.iter().filter(|(of, _)| *of == bucket).count();
-            ensure!(count(&logged, PLACED) == 0, "{name} logs {logged:?}");
-            ensure!(
-                is_inside || count(&raw, PLACED) + count(&rows, PLACED) == 0,
-                "{name} has {raw:?}, {rows:?}"
-            );
+            let [raw, rows] = search_copy(name, &copy, is_inside)?;
             let holds = status["placements"][0]["nodes"].get(name).is_some();
             for bucket in
                 [SHARED].into_iter().chain(holds.then_some(PLACED)).filter(|_| is_end && running.is_some())
@@ -152,6 +158,7 @@ impl Search {
                 );
             }
         }
+        ensure!(self.stopped.iter().all(|(_, copy)| !copy.exists()), "a stopped node was not searched");
         ensure!(
             status["placements"][0]["nodes"].as_object().is_some_and(|nodes| nodes.len() > 1),
             "{status}"
@@ -164,11 +171,23 @@ impl Search {
     }
 }
 
-fn write(address: SocketAddr, stop: &Receiver<()>) -> Vec<String> {
+/// Checks and deletes the copy of a node's directory. Returns the markers in its files and rows.
+fn search_copy(name: &str, copy: &Path, is_inside: bool) -> Result<[Found; 2]> {
+    let [logged, raw, rows] =
+        [in_files(&copy.join("log"))?, in_files(copy)?, in_rows(&copy.join("data/db"))?];
+    fs::remove_dir_all(copy)?;
+    ensure!(count(&logged, PLACED) == 0, "{name} logs {logged:?}");
+    ensure!(is_inside || count(&raw, PLACED) + count(&rows, PLACED) == 0, "{name} has {raw:?}, {rows:?}");
+    Ok([raw, rows])
+}
+
+fn count(found: &Found, bucket: &str) -> usize {
+    found.iter().filter(|(of, _)| *of == bucket).count()
+}
+
+fn write(address: SocketAddr, pause: Duration, stop: &Receiver<()>) -> Vec<String> {
     let mut confirmed = Vec::new();
-    for round in
-        (0..).take_while(|_| stop.recv_timeout(Duration::from_millis(100)) == Err(RecvTimeoutError::Timeout))
-    {
+    for round in (0..).take_while(|_| stop.recv_timeout(pause) == Err(RecvTimeoutError::Timeout)) {
         // The node may be down.
         let Ok(mut client) = Client::connect(address) else { continue };
         for bucket in [PLACED, SHARED] {

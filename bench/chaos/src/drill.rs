@@ -102,23 +102,25 @@ pub fn run_beside(
         }
         for step in plan.steps {
             let (name, began) = (maintenance.describe(step), Instant::now());
-            maintenance.play(step).map_err(|error| error.context(format!("cannot {name}")))?;
+            maintenance.play(step, look).map_err(|error| error.context(format!("cannot {name}")))?;
             let took = began.elapsed();
             let rounds = tally.rounds();
             if !poll(POLL, Instant::now() + PATIENCE, || Ok(tally.have_all_gone_on(&rounds)))? {
                 tally.violate(format!("a client stands still after the step: {name}"));
             }
-            look(&maintenance.cluster, Moment::After(&name))?;
             steps.push(tally.end_step(name, took, maintenance.cluster.links().take_lateness()));
             report(&steps[steps.len() - 1]);
         }
-        look(&maintenance.cluster, Moment::End)
+        Ok(())
     });
     let cluster = &maintenance.cluster;
-    let checked = played.and_then(|()| cluster.wait_converged()).and_then(|_| {
-        cluster.wait_healthy()?;
-        cluster.nodes.iter().try_for_each(|node| check(node, tally))
-    });
+    let checked = played
+        .and_then(|()| look(cluster, Moment::End))
+        .and_then(|()| cluster.wait_converged())
+        .and_then(|_| {
+            cluster.wait_healthy()?;
+            cluster.nodes.iter().try_for_each(|node| check(node, tally))
+        });
     checked.unwrap_or_else(|error| tally.violate(format!("{error:#}")));
     let violations = tally.violations();
     let verdict = if violations.is_empty() { Verdict::Pass } else { Verdict::Fail };

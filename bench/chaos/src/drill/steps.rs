@@ -1,5 +1,6 @@
 //! The maintenance of the drill. Nodes stop with SIGTERM, and a step waits only for `/readyz`.
 
+use crate::companion::{Look, Moment};
 use crate::sites::{self, REGIONS};
 use anyhow::{Context as _, Result, ensure};
 use meridian_harness::{Cluster, NodeProcess};
@@ -76,11 +77,11 @@ impl Maintenance {
         }
     }
 
-    pub(super) fn play(&mut self, step: Step) -> Result<()> {
+    pub(super) fn play(&mut self, step: Step, look: Look<'_>) -> Result<()> {
         match step {
-            Step::Restart(at) => self.stop(at).and_then(|()| self.cluster.nodes[at].restart()),
+            Step::Restart(at) => self.stop(at, look).and_then(|()| self.cluster.nodes[at].restart()),
             Step::ReplaceDisk(at) => {
-                self.stop(at)?;
+                self.stop(at, look)?;
                 fs::remove_dir_all(self.cluster.nodes[at].data())?;
                 self.cluster.nodes[at].restart()
             }
@@ -90,7 +91,7 @@ impl Maintenance {
                 self.cluster.nodes.push(node);
                 self.cluster.nodes[NODES].restart()
             }
-            Step::Remove(at) => self.remove(at),
+            Step::Remove(at) => self.remove(at, look),
         }
     }
 
@@ -100,7 +101,7 @@ impl Maintenance {
     }
 
     /// Removes a running node, as `docs/operations.md` says.
-    fn remove(&mut self, at: usize) -> Result<()> {
+    fn remove(&mut self, at: usize, look: Look<'_>) -> Result<()> {
         let node = &self.cluster.nodes[at];
         self.cluster.nodes[NODES].command(&format!("members/{}/remove", node.name()))?;
         node.wait_status(|status| {
@@ -109,17 +110,17 @@ impl Maintenance {
                 it["name"] == node.name() && it["state"] == "removed" && it["status"]["unconfirmed"] == 0
             })
         })?;
-        self.stop(at)?;
+        self.stop(at, look)?;
         self.cluster.nodes.remove(at);
         Ok(())
     }
 
-    fn stop(&mut self, at: usize) -> Result<()> {
+    fn stop(&mut self, at: usize, look: Look<'_>) -> Result<()> {
         let node = &mut self.cluster.nodes[at];
         let status = node.terminate()?;
         self.logs += &log_of(node);
         ensure!(status.success(), "{} has ended with {status}", node.name());
-        Ok(())
+        look(&self.cluster, Moment::Stopped(self.cluster.nodes[at].name()))
     }
 }
 
