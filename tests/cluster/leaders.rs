@@ -8,7 +8,7 @@ use std::time::Duration;
 const KEY: &str = "/v1/kv/strong.b/k?timeout=60s";
 
 /// Starts data nodes in the regions `a` and `b`, and the witness `w`, with strong keys.
-fn with_witness(scratch: &Scratch, regions: &[&str], voters: usize) -> Result<Cluster> {
+pub(crate) fn with_witness(scratch: &Scratch, regions: &[&str], voters: usize) -> Result<Cluster> {
     let builder = Cluster::build(scratch.path()).regions(regions).node("w", &["--witness", "--region=c"]);
     let cluster = builder.options(&["--shards=4"]).start()?;
     cluster.wait_voters(voters, 0)?;

@@ -35,6 +35,7 @@ mod released;
 mod regions;
 mod repair;
 mod replication;
+mod reported;
 mod residency;
 mod resources;
 mod slow_link;

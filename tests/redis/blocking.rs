@@ -14,14 +14,14 @@ fn wait_for_blocked(node: &NodeProcess, count: usize) {
 }
 
 /// Sends a command that finds nothing. It is the node's `count`th client that waits.
-fn block(node: &NodeProcess, line: &str, count: usize) -> Connection {
+pub(crate) fn block(node: &NodeProcess, line: &str, count: usize) -> Connection {
     let mut connection = node.redis_client();
     connection.send(&encode_line(line)).expect("the node listens");
     wait_for_blocked(node, count);
     connection
 }
 
-fn reply(connection: &mut Connection) -> String {
+pub(crate) fn reply(connection: &mut Connection) -> String {
     connection.receive().expect("a reply").to_string()
 }
 

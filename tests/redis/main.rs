@@ -17,6 +17,7 @@ mod large;
 mod merging;
 mod observed;
 mod queue_databases;
+mod reported;
 mod setup;
 mod slow_home;
 mod spread;

@@ -1,0 +1,6 @@
+//! Faults that were reported for other stores, replayed on real nodes. A comment like
+//! `redis/redis#7105` names the report on GitHub. The steps are ours, and often go further.
+
+mod extremes;
+mod queues;
+mod regions;
