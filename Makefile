@@ -65,7 +65,7 @@ test-full: ## runs `make test` with its longest tests at their full size
 
 # The targets of `make test-all`. They run one after the other, because most need the whole machine.
 CHECKS ?= test-full upgrade-test semver redis-test redis-clients queue-jobs openapi-test backup-test s3-test \
-	expiry-test model mutants sim chaos drill shop fuzz install-test packages-test kubernetes-test
+	expiry-test model mutants sim chaos drill shop soak fuzz install-test packages-test kubernetes-test
 .PHONY: test-all
 test-all: ## runs `make test-full` and every longer check, and says which failed
 	@failed=(); report=; \
@@ -158,6 +158,10 @@ drill: build ## restarts every node and replaces every disk under load, in 2 min
 .PHONY: shop
 shop: build ## checks and measures jobs, a lock, stock and a document in three regions, in 2 minutes
 	cargo run --release --quiet --package meridian-chaos -- shop $(ARGS)
+
+.PHONY: soak
+soak: build ## runs three regions for an hour; memory, open files, disk and latency must stay level
+	cargo run --release --quiet --package meridian-chaos -- soak $(ARGS)
 
 fuzz: .setup ## fuzzes all decoders with RUNS inputs each, or one with TARGET=name
 	@echo "Building the fuzzer. The first build takes about 9 minutes on two cores."

@@ -73,18 +73,12 @@ fn write_records(path: &Path, keys: u64) -> io::Result<()> {
 fn timed(program: &Program) -> anyhow::Result<(Duration, u64)> {
     let began = Instant::now();
     let mut process = program.start()?;
-    let mut kilobytes = 0;
+    let mut peak = 0;
     loop {
-        // A process that has ended has no such line.
-        let status =
-            fs::read_to_string(format!("/proc/{}/status", process.id())).context("this needs Linux")?;
-        let peak = status
-            .lines()
-            .find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse().ok());
-        kilobytes = peak.unwrap_or(kilobytes);
+        peak = process.memory_bytes("VmHWM")?.unwrap_or(peak);
         if let Some(status) = process.exit_status()? {
             ensure!(status.success(), "{program:?} ended with {status}: {}", process.log());
-            return Ok((began.elapsed(), kilobytes * 1_024));
+            return Ok((began.elapsed(), peak));
         }
         thread::park_timeout(SAMPLE_INTERVAL);
     }

@@ -2,6 +2,7 @@
 
 use meridian_chaos::measure::regions::{RegionalCluster, ValueKind};
 use meridian_chaos::measure::shop::{self, ShopArgs};
+use meridian_chaos::measure::soak::{self, SoakArgs};
 use meridian_harness::{NodeProcess, Scratch, sized, wait_until};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
@@ -57,4 +58,12 @@ fn a_shop_sells_exactly_its_stock_and_loses_no_job_or_edit_through_cuts_and_rest
     let args = ShopArgs { items: sized(1_000, 10_000), seconds: sized(2, 10) };
     let report = shop::measure(Scratch::new("shop").path(), &args).unwrap();
     assert!(report.has_passed, "{}", report.table);
+}
+
+/// Nothing has settled after so short a time: only `make soak` judges the growth.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_short_soak_gets_all_its_requests_answered_and_keeps_its_watchers_right() {
+    let report = soak::measure(Scratch::new("soak").path(), &SoakArgs { seconds: 30 }, |_| {}).unwrap();
+    assert_eq!(report.violations, [""; 0], "{}", report.table);
 }

@@ -12,6 +12,7 @@ use meridian_chaos::measure::lag::ROUTES;
 use meridian_chaos::measure::levels;
 use meridian_chaos::measure::regions::{self, RegionsArgs};
 use meridian_chaos::measure::shop::{self, ShopArgs};
+use meridian_chaos::measure::soak::{self, SoakArgs};
 use meridian_chaos::report;
 use meridian_chaos::results::{Phase, Results, Summary, Verdict, duration};
 use meridian_chaos::run::{self, ChaosOptions, Histories};
@@ -65,6 +66,8 @@ enum ChaosCommand {
     Failover(FailoverArgs),
     /// Check and measure jobs, a lock, stock and a document in three regions, through faults.
     Shop(ShopArgs),
+    /// Check that memory, open files, disk and latency stay level in an hour of steady load.
+    Soak(SoakArgs),
 }
 
 #[derive(Args)]
@@ -166,6 +169,7 @@ fn main() -> ExitCode {
             regions::print(Scratch::new("regions").path(), &args).map(|()| Verdict::Pass)
         }
         ChaosCommand::Fill(options) => print_fill(&options).map(|()| Verdict::Pass),
+        ChaosCommand::Soak(args) => print_soak(&args),
         ChaosCommand::Failover(args) => print_failover(&args),
         ChaosCommand::Shop(args) => shop::measure(Scratch::new("shop").path(), &args).map(|report| {
             print!("{}", report.table);
@@ -327,6 +331,16 @@ fn print_failover(args: &FailoverArgs) -> Result<Verdict> {
         return Ok(Verdict::Fail);
     }
     Ok(Verdict::Pass)
+}
+
+fn print_soak(args: &SoakArgs) -> Result<Verdict> {
+    println!("Starting three regions. The load lasts for {} s.", args.seconds);
+    let report =
+        soak::measure(Scratch::new("soak").path(), args, |period| println!("Period {period} has ended."))?;
+    println!("\n{}\n{} violations", report.table, report.violations.len());
+    report.violations.iter().take(50).for_each(|violation| println!("FAIL: {violation}"));
+    report.grown.iter().for_each(|row| println!("FAIL: grown by more than a fifth: {row}"));
+    Ok(if report.violations.is_empty() && report.grown.is_empty() { Verdict::Pass } else { Verdict::Fail })
 }
 
 /// Returns a seed that differs from run to run.

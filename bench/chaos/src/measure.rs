@@ -5,7 +5,8 @@
 //! - [`regions`]: the traffic and the delay between regions of several nodes;
 //! - [`fill`]: the rates of catching up, joining and moving;
 //! - [`failover`]: strong keys after a fault of their leader;
-//! - [`shop`]: queues, locks, stock and documents across regions.
+//! - [`shop`]: queues, locks, stock and documents across regions;
+//! - [`soak`]: memory, files, disk and latency in an hour of steady load.
 
 pub mod failover;
 pub mod fill;
@@ -14,3 +15,4 @@ pub mod levels;
 pub mod regions;
 mod requests;
 pub mod shop;
+pub mod soak;

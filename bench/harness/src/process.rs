@@ -62,6 +62,17 @@ impl Process {
         self.child.id()
     }
 
+    /// Returns a size like `VmRSS` from the status of the process; `None` if it has ended.
+    ///
+    /// # Errors
+    /// On other systems than Linux.
+    pub fn memory_bytes(&self, field: &str) -> Result<Option<u64>> {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.id())).context("this needs Linux")?;
+        let size =
+            status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')?.strip_suffix("kB"));
+        Ok(size.map(|size| size.trim().parse::<u64>()).transpose()?.map(|kilobytes| kilobytes << 10))
+    }
+
     /// Returns the log file, or else the standard error and the unread standard output so far.
     pub fn log(&self) -> String {
         match &self.log {
