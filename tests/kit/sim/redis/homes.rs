@@ -314,19 +314,24 @@ impl Simulation {
                 }
                 Ok(())
             }
-            RequestResult::Locked(holder, at_us) => match clients.lock.replace((holder, at_us, *era)) {
-                Some((other, since_us, then))
-                    if then == *era
-                        && is_unbroken
-                        && at_us + SKEW_US < since_us + LOCK_US
-                        && !self.plan.has(FaultKind::Clock) =>
-                {
-                    Err(format!(
-                        "n{node} gives the lock to {holder}, which {other} has held since {since_us} us"
-                    ))
+            RequestResult::Locked(holder, at_us) => {
+                let former = clients.lock.filter(|(_, _, then)| then == era);
+                // Answers may arrive in another order than their grants.
+                let later = former.filter(|(_, since_us, _)| *since_us > at_us);
+                clients.lock = later.or(Some((holder, at_us, *era)));
+                match former {
+                    Some((other, since_us, _))
+                        if is_unbroken
+                            && at_us.abs_diff(since_us) + SKEW_US < LOCK_US
+                            && !self.plan.has(FaultKind::Clock) =>
+                    {
+                        Err(format!(
+                            "n{node} gives the lock to {holder}, which {other} has held since {since_us} us"
+                        ))
+                    }
+                    _ => Ok(()),
                 }
-                _ => Ok(()),
-            },
+            }
         }
     }
 
