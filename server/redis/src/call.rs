@@ -78,10 +78,12 @@ impl Budget {
     pub(crate) fn spend(&mut self, rows: usize, bytes: usize) -> Result<(), Error> {
         check_script()?;
         self.is_exceeded |= rows > self.rows || bytes > self.bytes;
-        self.rows = self.rows.checked_sub(rows).ok_or(Error::limit(
-            "ERR too many rows: a write, MULTI or script may touch 100000 keys, members and fields",
-        ))?;
-        self.bytes = self.bytes.checked_sub(bytes).ok_or(Error::limit(
+        self.rows = self.rows.checked_sub(rows).ok_or_else(|| {
+            Error::limit(
+                "ERR too many rows: a write, MULTI or script may touch 100000 keys, members and fields",
+            )
+        })?;
+        self.bytes = self.bytes.checked_sub(bytes).ok_or_else(|| Error::limit(
             "ERR too much data: a command, MULTI or script may read and write 64 MiB: read in parts, as with SCAN or LRANGE",
         ))?;
         Ok(())

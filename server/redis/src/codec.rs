@@ -179,6 +179,18 @@ fn line<'a>(input: &mut &'a [u8], too_long: ProtocolError) -> Result<Option<&'a 
 
 /// Consumes a line with a marker and a number.
 fn number(input: &mut &[u8], invalid: ProtocolError) -> Result<Option<i64>, ProtocolError> {
+    // Nearly all counts and lengths have one or two digits.
+    let short = match *input {
+        [_, ones @ b'0'..=b'9', b'\r', b'\n', rest @ ..] => Some((ones - b'0', rest)),
+        [_, tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', rest @ ..] => {
+            Some((10 * (tens - b'0') + (ones - b'0'), rest))
+        }
+        _ => None,
+    };
+    if let Some((number, rest)) = short {
+        *input = rest;
+        return Ok(Some(number.into()));
+    }
     let parse = |line: &[u8]| line[1..].strip_suffix(b"\r").and_then(integer).ok_or(invalid);
     line(input, invalid)?.map(parse).transpose()
 }
@@ -201,6 +213,15 @@ mod tests {
     }
 
     #[test]
+    fn counts_and_lengths_may_have_any_number_of_digits() {
+        for length in 1..=120 {
+            let word = "x".repeat(length);
+            let input = format!("*{length}\r\n{}", format!("${length}\r\n{word}\r\n").repeat(length));
+            assert_eq!(parse(input.as_bytes()), Ok(Some(vec![word.into_bytes(); length])));
+        }
+    }
+
+    #[test]
     fn bad_input_is_refused_before_the_rest_arrives() {
         let too_large = ProtocolError::TooLarge(REQUEST_BYTES_MAX);
         for (input, error) in [
@@ -213,6 +234,7 @@ mod tests {
             (b"*9223372036854775807\r\n", too_large),
             (b"*1\r\n$16777217\r\n", too_large),
             (b"*1\r\n$-1\r\n", ProtocolError::Length),
+            (b"*1\r\n$01\r\n", ProtocolError::Length),
             (b"*1\r\n$11111111111111111111111111111111", ProtocolError::Length),
             (b"*1\r\n*", ProtocolError::NoWord(b'*')),
             (b"*1\r\n$1\r\nab", ProtocolError::NoEnd),

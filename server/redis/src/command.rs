@@ -35,7 +35,9 @@ impl Command {
     /// # Errors
     /// The command is unknown or unsupported, or has a wrong number of words.
     pub fn new(database: u8, words: Words) -> Result<Command, Error> {
-        let name = words.first().filter(|_| database < DATABASES_ALL).ok_or(Error::SYNTAX)?;
+        let Some(name) = words.first().filter(|_| database < DATABASES_ALL) else {
+            return Err(Error::SYNTAX);
+        };
         let unknown = || unsupported::refusal(name).unwrap_or_else(|| unsupported::unknown(&words));
         let spec = table::find(name).ok_or_else(unknown)?;
         if !spec.takes(words.len()) {

@@ -211,6 +211,7 @@ impl ReplicaTable {
     }
 
     /// Returns a replica. One whose range is not open is empty and out of service.
+    #[inline]
     fn at(&self, shard: ShardId) -> &ReplicaView {
         static UNOPENED: LazyLock<ReplicaView> = LazyLock::new(ReplicaView::default);
         match self.ranges.position(shard) {

@@ -79,7 +79,12 @@ pub fn charge(time: Duration) {
 
 /// Returns the message of the limit that the running script has reached; `None` if it may go on, or
 /// if no script runs on this thread.
+#[inline]
 pub fn reached_limit() -> Option<String> {
+    if CHECK_AT.get() == Duration::MAX { None } else { reached_by_script() }
+}
+
+fn reached_by_script() -> Option<String> {
     let now = read(WALL);
     if now < CHECK_AT.get() {
         return None;
