@@ -121,9 +121,8 @@ pub(super) fn own(shared: &PeersState) -> StatusReport {
 
 fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
     let membership = shared.node.membership();
-    let Standing {
-        map_hash, is_admitted, incomplete_shards, lacks_strong_keys, origins, lost_placement, ..
-    } = membership.standing();
+    let Standing { map_hash, is_admitted, incomplete_shards, lacks_strong_keys, lost_placement, .. } =
+        membership.standing();
     let freshness = membership.freshness();
     let clock_ahead_ms = |view: &PeerView| {
         let ahead_ms = freshness.peers.get(&view.member.node())?.clock_ahead_ms?;
@@ -145,7 +144,7 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
         bytes: shared.node.placement_bytes.load().get(&name).copied().unwrap_or(0),
     };
     StatusDetails {
-        origins,
+        origins: shared.node.published().replicas.origins_max(),
         placements: membership.placements().into_iter().map(|name| (name.to_string(), copy(name))).collect(),
         lost_placement: lost_placement.map(|name| name.to_string()),
         damaged_dbs: damaged_dbs.len(),

@@ -177,9 +177,13 @@ impl Coordinator {
             return;
         }
         self.proposed_ms = now_ms;
-        let admit = ClusterCommand::Admit { node: self.config.node, member: self.own_entry() };
+        let (node, member) = (self.config.node, self.own_entry());
+        // Trying a command copies the map, with the holders of all shards.
+        let is_listed = self.durable.map.changed_entry(node, &member).is_none();
+        let admit = ClusterCommand::Admit { node, member };
         let first = self.commands.values().next().map(|pending| pending.command.clone());
         if !self.is_leaving
+            && !is_listed
             && let Ok(Some(_)) = self.durable.map.after(&admit)
         {
             self.propose(now_ms, admit);

@@ -285,6 +285,14 @@ impl ClusterMap {
         has_changed.then(|| next.checked()).transpose()
     }
 
+    /// Returns the entry that the admission of a node makes, unless the map has it already.
+    pub(super) fn changed_entry(&self, node: NodeId, member: &ClusterMember) -> Option<ClusterMember> {
+        let known = self.members.get(&node);
+        let is_voter = known.is_some_and(|known| known.is_voter && known.voter_id == member.voter_id);
+        let joined = known.map_or(self.epoch, |known| known.joined);
+        Some(ClusterMember { is_voter, joined, ..member.clone() }).filter(|entry| known != Some(entry))
+    }
+
     /// Returns the map after a change of its members or holders, if it is possible.
     fn checked(mut self) -> Result<ClusterMap, ClusterError> {
         self.keep_queues_held();
@@ -308,13 +316,8 @@ impl ClusterMap {
         if self.removed.contains_key(&node) {
             return Err(ClusterError::Removed);
         }
+        let Some(member) = self.changed_entry(node, member) else { return Ok(false) };
         let known = self.members.get(&node);
-        let is_voter = known.is_some_and(|known| known.is_voter && known.voter_id == member.voter_id);
-        let joined = known.map_or(self.epoch, |known| known.joined);
-        let member = ClusterMember { is_voter, joined, ..member.clone() };
-        if known == Some(&member) {
-            return Ok(false);
-        }
         if known.map(|known| known.role) != Some(member.role) {
             self.members_since = self.epoch;
         }

@@ -57,8 +57,6 @@ pub struct Standing {
     pub incomplete_shards: usize,
     /// True if strong keys are enabled, and the node's copy of them is not current.
     pub lacks_strong_keys: bool,
-    /// The most origins that one of its replicas lists.
-    pub origins: usize,
     /// A placement of which the node has data, and that its map lacks.
     pub lost_placement: Option<PlacementName>,
     /// A placement that has other regions in the cluster of a connected peer.

@@ -63,7 +63,6 @@ fn health(
         is_admitted: details.is_admitted,
         incomplete_shards: details.incomplete_shards.max(details.installing_shards),
         lacks_strong_keys: details.lacks_strong_keys,
-        origins: details.origins,
         lost_placement: details.lost_placement.as_ref().and_then(|name| PlacementName::new(name.as_bytes())),
         disputed: None,
     });

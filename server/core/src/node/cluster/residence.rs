@@ -50,7 +50,7 @@ impl Residence {
         if let Some(coordinator) = coordinator.filter(|_| former != region) {
             let map = coordinator.map();
             let listed = map.placements_on(own.node).filter(|_| map.is_in_region(own.node, &former));
-            if let Some(placement) = shards.placements_with_rows().chain(listed).next() {
+            if let Some(placement) = shards.placements_with_rows(|_| true).chain(listed).next() {
                 return Err(OpenError::OtherRegion { placement, region: former });
             }
             // The map may list the node in this region, and the last run has held nothing.
@@ -84,8 +84,11 @@ impl Residence {
 }
 
 impl Shards {
-    /// Iterates over the placements of which the disk has keys or deltas.
-    pub(crate) fn placements_with_rows(&self) -> impl Iterator<Item = PlacementName> {
+    /// Iterates over the wanted placements of which the disk has keys or deltas.
+    pub(crate) fn placements_with_rows(
+        &self,
+        is_wanted: impl FnMut(&PlacementName) -> bool,
+    ) -> impl Iterator<Item = PlacementName> {
         let has_rows = |state: &Shard| {
             !state.replica.vector().is_empty()
                 || state.replica.is_out_of_service()
@@ -96,6 +99,7 @@ impl Shards {
             .placements()
             .iter()
             .copied()
+            .filter(is_wanted)
             .filter(move |name| name.shards().any(|shard| has_rows(&self[shard])))
     }
 }

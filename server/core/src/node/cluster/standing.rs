@@ -2,6 +2,7 @@
 
 use crate::health::{self, Standing};
 use crate::id::ShardId;
+use crate::node::shard::Job;
 use crate::node::{Node, Role};
 
 impl Node {
@@ -16,6 +17,9 @@ impl Node {
                 && self.membership.is_voter_of(*shard)
                 && !self.completeness().is_complete(*shard)
         };
+        let is_whole = self.membership.is_intact()
+            && self.membership.new_copies().is_empty()
+            && self.jobs.shards(Job::Empty).next().is_none();
         let is_current = |at_ms| self.stepped_ms <= at_ms + health::BEHIND_MS_MAX;
         let is_eligible = self.membership.role() == Role::Data
             || self.config.coordinator.as_ref()?.is_witness && self.versions.own().is_switched();
@@ -28,12 +32,11 @@ impl Node {
             && self.map()?.placements_on(own.node).next().is_some();
         Some(Standing {
             lacks_strong_keys: keeps_copy && !strong.revision.and(strong.current_ms).is_some_and(is_current),
-            origins: self.shards.iter().map(|(_, shard)| shard.replica.vector().len()).max().unwrap_or(0),
             map_hash: health::map_hash(self.map()?),
-            lost_placement: self.shards.placements_with_rows().find(|name| !placements.contains_key(name)),
+            lost_placement: self.shards.placements_with_rows(|name| !placements.contains_key(name)).next(),
             disputed: self.membership.coordinator()?.disputes().next().map(|(_, name)| name),
             is_admitted: self.membership.is_admitted() && !has_moved,
-            incomplete_shards: self.shards.ids().filter(is_incomplete).count(),
+            incomplete_shards: if is_whole { 0 } else { self.shards.ids().filter(is_incomplete).count() },
         })
     }
 }

@@ -33,7 +33,18 @@ pub(crate) struct Settling {
     has_changed: bool,
     /// The round of each replica that answers for its shard.
     rounds: BTreeMap<ShardId, SettlingRound>,
+    /// What the last review saw; `None` if the members or the rounds have changed since.
+    reviewed: Option<Reviewed>,
     planted: Planted,
+}
+
+/// The facts beside the members on which a review depends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Reviewed {
+    is_sound: bool,
+    lineage: Option<Lineage>,
+    new_copies: BTreeSet<ShardId>,
+    shards: ShardRanges,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +64,7 @@ impl Settling {
             settled,
             has_changed: false,
             rounds: BTreeMap::new(),
+            reviewed: None,
             planted,
         })
     }
@@ -67,6 +79,11 @@ impl Settling {
         let is_intact = membership.is_intact() || membership.data_nodes().next().is_none();
         let is_sound = membership.is_admitted() && is_intact && membership.role() == Role::Data;
         let lineage = membership.map().map(|map| map.lineage);
+        let new_copies = membership.new_copies().clone();
+        let facts = Some(Reviewed { is_sound, lineage, new_copies, shards: shards.clone() });
+        if self.reviewed == facts {
+            return;
+        }
         for shard in shards.shards() {
             if is_sound && membership.is_voter_of(shard) && !membership.is_new_copy(shard) {
                 let holders = (lineage, membership.holders_since(shard));
@@ -77,10 +94,18 @@ impl Settling {
                 self.unsettle(shard);
             }
         }
+        self.reviewed = facts;
+    }
+
+    /// Like [`Settling::review`], after the members were replaced.
+    pub(crate) fn review_members(&mut self, shards: &ShardRanges, membership: &Membership) {
+        self.reviewed = None;
+        self.review(shards, membership);
     }
 
     /// Takes note that a replica may lack sales of this node.
     pub(crate) fn unsettle(&mut self, shard: ShardId) {
+        self.reviewed = None;
         self.rounds.remove(&shard);
         self.has_changed |= self.settled.remove(&shard);
     }

@@ -79,7 +79,7 @@ impl Node {
                 has_new_copy = true;
             }
         }
-        self.settling.review(self.shards.ranges(), &self.membership);
+        self.settling.review_members(self.shards.ranges(), &self.membership);
         if has_new_holders {
             self.polls.poll_soon(has_new_copy);
             self.polls.hurry(self.stepped_ms);
