@@ -1,12 +1,15 @@
 //! Placements: buckets that stay in their regions. `server/tests/residency.rs` searches the disks.
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use meridian_api::error::Code;
 use meridian_client::Client;
 use meridian_harness::http::Answer;
 use meridian_harness::{Cluster, NodeProcess, Scratch, conditions, copy_directory, eventually};
+use rand::{Rng as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use std::{fs, thread};
 
 /// Starts a node in each of these regions.
@@ -343,6 +346,36 @@ fn timed_a_large_write_crosses_a_narrow_link_to_one_holder() -> Result<()> {
     sent.sort_unstable();
     assert!(sent[0] < 200_000 && sent[1] > 1_000_000, "{sent:?}");
     Ok(())
+}
+
+#[test]
+fn timed_a_near_holder_gets_no_requests_until_it_has_caught_up() -> Result<()> {
+    let scratch = Scratch::alone("residency-behind");
+    let nodes = Cluster::build(scratch.path()).regions(&["fr", "de"]).links(0);
+    let mut cluster = nodes.node("g", &["--gateway", "--region=de"]).options(&["--shards=8"]).start()?;
+    commit(&cluster.nodes[0], "--copies de=1,fr=1")?;
+    cluster.request(0, "PUT", "/v1/kv/users@eu/first?consistency=all&timeout=30s", "Ada")?;
+    conditions::narrow_links(&mut cluster, Some(1))?;
+    let mut noise = vec![0; 400_000];
+    for key in 0..12 {
+        ChaCha8Rng::seed_from_u64(key).fill_bytes(&mut noise);
+        let answer = cluster.nodes[0].request("PUT", &format!("/v1/kv/users@eu/large-{key}"), &[], &noise)?;
+        assert_eq!(answer.status, 204);
+    }
+    fill(&cluster, 2)?;
+    let [_, holder, gateway] = &mut cluster.nodes[..] else { unreachable!("there are three") };
+    thread::scope(|scope| {
+        let restarted = scope.spawn(|| holder.restart());
+        for key in (0..100).cycle().take(6_000) {
+            let answer = gateway.get(&format!("/v1/kv/users@eu/{key}"))?;
+            ensure!(answer.status == 200, "{}", answer.text());
+            if restarted.is_finished() && answer.header("meridian-served-by") == Some("n2;de") {
+                return restarted.join().expect("it does not panic");
+            }
+            thread::sleep(Duration::from_millis(10));
+        }
+        bail!("the gateway has not returned to its region")
+    })
 }
 
 #[test]

@@ -161,7 +161,10 @@ fn presence(bytes: &[u8]) -> bool {
 
 fn some_presences() -> Vec<Vec<u8>> {
     let neighbours = vec![(NodeId(2), Fitness::Behind), (NodeId(u128::MAX), Fitness::Minority)];
-    vec![Presence::default().to_bytes(), Presence { fitness: Fitness::Current, neighbours }.to_bytes()]
+    vec![
+        Presence::default().to_bytes(),
+        Presence { fitness: Fitness::Current, is_catching_up: true, neighbours }.to_bytes(),
+    ]
 }
 
 /// A peer's subscriptions count only while its stream lasts.

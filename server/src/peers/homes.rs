@@ -26,7 +26,8 @@ impl Peers {
 
     /// Tells the peers the fitness of this node and of the connected ones, if that has changed.
     pub fn announce(&self, fitness: Fitness) {
-        let presence = Presence { fitness, neighbours: self.0.table().neighbours() };
+        let is_catching_up = self.0.node.membership().readiness().lack().is_some();
+        let presence = Presence { fitness, is_catching_up, neighbours: self.0.table().neighbours() };
         self.0.homes.own.send_if_modified(|told| mem::replace(told, presence) != *told);
     }
 

@@ -26,6 +26,8 @@ pub enum Fitness {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Presence {
     pub(super) fitness: Fitness,
+    /// True while the node has started and is not ready. It may answer with old data.
+    pub(super) is_catching_up: bool,
     /// The connected data nodes, with the fitness that each has announced.
     pub(super) neighbours: Vec<(NodeId, Fitness)>,
 }
@@ -95,7 +97,7 @@ impl Settlement {
 
 impl Encode for Presence {
     fn encode(&self, out: &mut Vec<u8>) {
-        out.push(self.fitness as u8);
+        out.extend([self.fitness as u8, self.is_catching_up.into()]);
         codec::put_varint(out, self.neighbours.len() as u64);
         for (node, fitness) in &self.neighbours {
             out.extend(node.0.to_be_bytes());
@@ -104,7 +106,8 @@ impl Encode for Presence {
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let mut presence = Presence { fitness: Fitness::from_byte(input.u8()?)?, neighbours: Vec::new() };
+        let (fitness, is_catching_up) = (Fitness::from_byte(input.u8()?)?, input.flag()?);
+        let mut presence = Presence { fitness, is_catching_up, neighbours: Vec::new() };
         for _ in 0..input.count(size_of::<NodeId>() + 1)? {
             let node = NodeId(u128::from_be_bytes(input.array()?));
             presence.neighbours.push((node, Fitness::from_byte(input.u8()?)?));

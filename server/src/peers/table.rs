@@ -187,7 +187,7 @@ impl PeerTable {
     }
 
     /// Returns the connected data nodes, in the order in which to forward requests to them: those
-    /// that answer, have room, in the same region, the nearest first.
+    /// that answer, have room, have caught up, in the same region, the nearest first.
     ///
     /// Clients want to read what they have just written, so the first node stays the first until
     /// another one is less than half as far away.
@@ -201,11 +201,14 @@ impl PeerTable {
             let round_trip = link.connection.rtt();
             let has_failed = link.last_packet.elapsed() >= ALIVE
                 || link.failed.is_some_and(|failed| failed.elapsed() < FAILURE_TIME);
+            let announces = link.build.protocol > PROTOCOL_PREVIOUS;
+            let is_catching_up = link.presence.as_ref().map_or(announces, |it| it.is_catching_up);
             let distance = round_trip.max(NEAR) / if self.preferred == Some(id) { 2 } else { 1 };
             // Gateways that are equally near to several nodes choose different ones.
             let order = (
                 has_failed,
                 link.is_full,
+                is_catching_up,
                 link.losses >= LOSSES_MIN,
                 member.region != own.region,
                 distance,
