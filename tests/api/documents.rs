@@ -179,3 +179,21 @@ async fn large_and_small_documents_come_back_from_the_client_an_export_and_a_bac
         assert!(node.get(&format!("/v1/kv/{bucket}/small")).unwrap().header("meridian-expires-in").is_some());
     }
 }
+
+#[test]
+fn a_nearly_full_disk_takes_a_patch_that_only_removes() -> anyhow::Result<()> {
+    let scratch = Scratch::new("json-full");
+    let mut node = NodeProcess::start(scratch.path(), &[])?;
+    let patch = |node: &NodeProcess, body: &str| {
+        node.request("PATCH", DOCUMENT, &[MERGE_PATCH], body.as_bytes()).map(|answer| answer.status)
+    };
+    assert_eq!(patch(&node, r#"{"a":1,":":2,"b":{"c":3,"d":4}}"#)?, 200);
+    node.kill()?;
+    let full = NodeProcess::start(scratch.path(), &["--disk-reserve-bytes", "9000000000000000000"])?;
+    for body in [r#"{"a":null,"e":1}"#, r#"{"e":[null]}"#, r#"{"e":{}}"#, r#"{"e":"n"}"#, "[]", "null"] {
+        assert_eq!(patch(&full, body)?, 507, "{body}");
+    }
+    assert_eq!(patch(&full, r#"{"a": null, ":": null, "b": {"c": null}}"#)?, 200);
+    assert_eq!(full.get(DOCUMENT)?.json(), json!({"b": {"d": 4}}));
+    Ok(())
+}
