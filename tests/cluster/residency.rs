@@ -1,6 +1,6 @@
 //! Placements: buckets that stay in their regions. `server/tests/residency.rs` searches the disks.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use meridian_api::error::Code;
 use meridian_client::Client;
 use meridian_harness::http::Answer;
@@ -9,7 +9,6 @@ use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 use std::{fs, thread};
 
 /// Starts a node in each of these regions.
@@ -366,15 +365,14 @@ fn timed_a_near_holder_gets_no_requests_until_it_has_caught_up() -> Result<()> {
     let [_, holder, gateway] = &mut cluster.nodes[..] else { unreachable!("there are three") };
     thread::scope(|scope| {
         let restarted = scope.spawn(|| holder.restart());
-        for key in (0..100).cycle().take(6_000) {
-            let answer = gateway.get(&format!("/v1/kv/users@eu/{key}"))?;
-            ensure!(answer.status == 200, "{}", answer.text());
-            if restarted.is_finished() && answer.header("meridian-served-by") == Some("n2;de") {
-                return restarted.join().expect("it does not panic");
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
-        bail!("the gateway has not returned to its region")
+        let mut keys = (0..100).cycle();
+        eventually(|| {
+            let answer = gateway.get(&format!("/v1/kv/users@eu/{}", keys.next().expect("they repeat")))?;
+            assert_eq!(answer.status, 200, "{}", answer.text());
+            ensure!(restarted.is_finished() && answer.header("meridian-served-by") == Some("n2;de"));
+            Ok(())
+        })?;
+        restarted.join().expect("it does not panic")
     })
 }
 

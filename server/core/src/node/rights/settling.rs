@@ -33,7 +33,7 @@ pub(crate) struct Settling {
     has_changed: bool,
     /// The round of each replica that answers for its shard.
     rounds: BTreeMap<ShardId, SettlingRound>,
-    /// What the last review saw; `None` if the members or the rounds have changed since.
+    /// The facts of the last review; `None` if the members or the rounds have changed since.
     reviewed: Option<Reviewed>,
     planted: Planted,
 }
