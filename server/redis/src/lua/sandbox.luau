@@ -10,6 +10,9 @@ local SEARCH_MAX = 2 ^ 27
 local LOG_BYTES_MAX, LOG_ENTRIES_MAX = 1024, 100
 -- Maximum length of a raised error. The rest is left out.
 local ERROR_BYTES_MAX = 65536
+-- Maximum number of values of `unpack`. Some libraries find it by trying ever larger tables, so it
+-- must be reached well within the time of a script.
+local UNPACKED_MAX = 100000
 
 -- The state of the running script.
 local inputs = {}
@@ -265,11 +268,20 @@ local globals: any = {
     _VERSION = "Lua 5.1", assert = assert, error = error, getmetatable = getmetatable,
     ipairs = ipairs, next = next, pairs = pairs, rawequal = rawequal, rawget = rawget,
     rawset = rawset, select = select, setmetatable = setmetatable, tonumber = tonumber,
-    tostring = to_string, type = type, unpack = unpack,
+    tostring = to_string, type = type,
     bit = bit, cjson = cjson, cmsgpack = cmsgpack, math = maths, redis = redis, server = redis,
     string = strings, table = tables,
 }
 globals._G = globals
+
+function globals.unpack(list: any, first: any, last: any): ...any
+    if type(list) ~= "table" then
+        error(format("invalid argument #1 to 'unpack' (table expected, got %s)", type(list)), 2)
+    elseif (tonumber(last) or rawlen(list)) - (tonumber(first) or 1) >= UNPACKED_MAX then
+        error("too many results to unpack", 2)
+    end
+    return unpack(list, first, last)
+end
 
 function globals.pcall(...: any): ...any
     return caught(unless_limit(pcall(...)))

@@ -21,6 +21,7 @@ fn values_are_converted_as_in_redis() {
         ("return redis.call('echo', 1e17)", "*1 $18 100000000000000000"),
         ("return tostring(1/3) .. tostring(1e15) .. 10/2", "$22 0.333333333333331e+155"),
         ("return {table.getn(ARGV), unpack({bit.bnot(0), bit.lshift(1, 33)})}", "*3 :1 :-1 :2"),
+        ("return {select('#', unpack({}, 1, 1e5)), unpack({1, 2, 3}, '2')}", "*3 :100000 :2 :3"),
         ("return redis.sha1hex('')", "$40 da39a3ee5e6b4b0d3255bfef95601890afd80709"),
         ("local t = {2, 1, 3} table.sort(t) redis.log(redis.LOG_DEBUG, 'a') return t", "*3 :1 :2 :3"),
     ]);
@@ -60,6 +61,9 @@ fn json_is_that_of_cjson() {
         ("cjson.decode('[1,]')", "user_script:1: Expected value but found T_ARR_END at character 4"),
         (r#"cjson.decode('"\\ud800"')"#, "invalid unicode escape code at character 2"),
         ("cjson.encode({[50]=1})", "excessively sparse array"),
+        ("unpack(nil)", "user_script:1: invalid argument #1 to 'unpack' (table expected, got nil)"),
+        ("unpack({}, 0, 1e5)", "too many results to unpack"),
+        ("unpack({0, unpack({('x'):rep(1e5):byte(1, -1)})})", "too many results to unpack"),
         ("cjson.encode(0/0)", "must not be NaN or Inf"),
         (r"cmsgpack.unpack('\221\255\255\255\255\1')", "Missing bytes in input."),
         (r"cmsgpack.unpack('\193')", "Bad data format in input."),
