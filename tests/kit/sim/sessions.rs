@@ -29,6 +29,8 @@ struct Open {
     /// The cluster that the node was in, and the version of its map.
     lineage: Lineage,
     epoch: u64,
+    /// The machines that had what the session has seen.
+    keepers: Vec<usize>,
 }
 
 impl Simulation {
@@ -51,7 +53,11 @@ impl Simulation {
         let id = RequestId(self.request_count);
         let until_us = self.now_us + WAIT_MS_MAX * 2 * SECOND / 1_000;
         let map = machine.map();
-        session.open = Some(Open { id, until_us, lineage: map.lineage, epoch: map.epoch });
+        let has = |other: &usize| {
+            self.machines[*other].durable.get(shard).is_some_and(|it| it.shown().includes(&session.token))
+        };
+        let keepers = (0..self.machines.len()).filter(has).collect();
+        session.open = Some(Open { id, until_us, lineage: map.lineage, epoch: map.epoch, keepers });
         let until = Condition::Arrived(session.token.clone());
         let deadline_ms = machine.clock.now(self.now_us).mono_ms + WAIT_MS_MAX;
         self.enqueue(at, Input::Wait { id, wait: Wait { shard, until, deadline_ms } });
@@ -80,6 +86,11 @@ impl Simulation {
             && open.as_ref().is_some_and(|open| is_current(open.lineage));
         // A node that joins meanwhile may bring what was lost.
         let epoch = open.as_ref().map_or(0, |open| open.epoch);
+        // So may a removed node that was the only one to have it.
+        let is_removed = |keeper: &usize| map.removed.contains_key(&node_id(*keeper));
+        if open.is_some_and(|open| !open.keepers.is_empty() && open.keepers.iter().all(is_removed)) {
+            return Ok(());
+        }
         let has = |other: &usize| {
             let machine = &self.machines[*other];
             let member = map.members.get(&node_id(*other));

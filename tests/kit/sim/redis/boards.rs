@@ -10,7 +10,8 @@ const PLAYERS: u32 = 60;
 
 impl Simulation {
     /// Runs a command that changes a leaderboard. An increment must answer the score that it
-    /// leaves, and a deleted board must begin empty.
+    /// leaves, and a deleted board must begin empty. The exception is that of `docs/types.md`:
+    /// expired members may return if the clock is behind the time at which they were written.
     pub(super) fn write_board(&mut self, at: usize) -> Result<(), String> {
         let rng = &mut self.rng.redis;
         let key = if rng.random() { "board" } else { "round" };
@@ -31,7 +32,9 @@ impl Simulation {
             11 => return self.trim_board(at, key, count as usize / 2),
             _ => format!("ZINCRBY {key} {score} {member}"),
         };
+        let may_revive = key == "round" && self.is_behind_absent_round(at)?;
         let (read, right) = match self.run_redis(at, &line)? {
+            Reply::Double(_) if may_revive => return Ok(()),
             answered @ Reply::Double(_) => (format!("ZSCORE {key} {member}"), answered),
             Reply::Integer(1) if kind == 0 => {
                 match self.run_redis(at, &format!("ZADD {key} {score} {member}"))? {
@@ -46,6 +49,14 @@ impl Simulation {
             return Err(format!("after {line}, n{} answers {reply:?} to {read}, not {right:?}", at + 1));
         }
         Ok(())
+    }
+
+    /// Takes note of a write. True if the node shows no board, and its clock is behind a write.
+    fn is_behind_absent_round(&mut self, at: usize) -> Result<bool, String> {
+        let machine = &self.machines[at];
+        let now_ms = machine.node.cluster_time(machine.clock.now(self.now_us)).0;
+        self.redis.round_written_ms = self.redis.round_written_ms.max(now_ms);
+        Ok(now_ms < self.redis.round_written_ms && self.run_redis(at, "EXISTS round")? == Reply::Integer(0))
     }
 
     /// Removes all members but the lowest and some of the highest, which must keep their scores.

@@ -44,6 +44,8 @@ pub(super) struct RedisClients {
     queues: Vec<queues::QueueEdits>,
     homes: homes::QueueClients,
     shops: stock::Shops,
+    /// The latest time by which a node has written the leaderboard that expires, in milliseconds.
+    round_written_ms: u64,
     /// The edits of each document. Clients write the last one.
     documents: Vec<Vec<documents::DocumentEdit>>,
     /// True once a reader of documents has known of a removed node.
