@@ -228,6 +228,23 @@ fn an_empty_copy_that_a_recovery_has_listed_answers_nothing_when_the_shard_moves
     }
 }
 
+fn run_with_all_clients(seed: u64) {
+    let options = Options { nodes_max: 3, redis: true, shop: true, queues: true, ..Options::default() };
+    if let Err(failure) = sim::run(seed, &options) {
+        panic!("{failure}");
+    }
+}
+
+#[test]
+fn an_heir_waits_for_the_sales_that_a_node_has_made_on_an_empty_disk() {
+    run_with_all_clients(18_110_345);
+}
+
+#[test]
+fn a_level_does_not_count_a_node_that_has_founded_another_cluster() {
+    run_with_all_clients(18_110_609);
+}
+
 /// The planted bugs that the maintenance at the end of a run shows.
 const LEADER_BUGS: [Bug; 5] = [
     Bug::HandoverWithoutHold,

@@ -34,6 +34,8 @@ pub(super) struct PendingCommand {
 /// The cluster of a peer, which does not give way to this one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rival {
+    /// True if it was founded apart from this one, and so has other data.
+    is_unrelated: bool,
     pub(super) rank: u64,
     pub(super) recoveries: u64,
     pub(super) store: Option<Lineage>,
@@ -62,7 +64,14 @@ impl Coordinator {
             self.tell(from);
         } else if is_foreign {
             let disputed = own.disputed_with(&map);
-            let rival = Rival { rank: map.rank, recoveries: lineage.recoveries, store: map.store, disputed };
+            let is_unrelated = lineage.cluster() != own.lineage.cluster();
+            let rival = Rival {
+                is_unrelated,
+                rank: map.rank,
+                recoveries: lineage.recoveries,
+                store: map.store,
+                disputed,
+            };
             self.rivals.insert(from, rival);
         }
         if lineage == self.durable.map.lineage {
@@ -71,6 +80,20 @@ impl Coordinator {
         if let Some(known) = self.peers.get_mut(&from) {
             *known = (lineage == self.durable.map.lineage).then_some(voter_id);
         }
+    }
+
+    /// True if a peer stays in a cluster that was founded apart from this one.
+    pub(crate) fn is_unrelated(&self, peer: NodeId) -> bool {
+        self.rivals.get(&peer).is_some_and(|rival| rival.is_unrelated)
+    }
+
+    /// Like [`Coordinator::is_admitted`], for a connected peer; `None` until it has told its disk.
+    pub(crate) fn has_admitted(&self, peer: NodeId) -> Option<bool> {
+        if self.rivals.contains_key(&peer) {
+            return Some(false);
+        }
+        let told = (*self.peers.get(&peer)?)?;
+        Some(self.durable.map.members.get(&peer).is_some_and(|member| member.voter_id == told))
     }
 
     /// Iterates over the connected peers in whose clusters a placement has other regions.

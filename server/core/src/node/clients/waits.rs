@@ -400,6 +400,10 @@ impl Node {
     /// Takes the states of replicas for which requests wait. What is lacking here is pulled at
     /// once.
     pub(crate) fn hear_replicas(&mut self, now: Now, from: NodeId, id: PollId, replicas: Vec<ReplicaReport>) {
+        // The epochs of another cluster may equal those of this one by chance.
+        if self.membership.coordinator().is_some_and(|own| own.is_unrelated(from)) {
+            return;
+        }
         let is_in_region = self.membership.counts_in_region(from);
         let is_intact = self.polls.is_intact(from);
         let mut is_lacking = false;

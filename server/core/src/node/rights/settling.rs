@@ -5,9 +5,10 @@
 //! fetched what each of them had. It stays settled through restarts and changes of other holders.
 //!
 //! The heir needs such a round for the present holders. After it, neither a former holder nor an
-//! earlier heir spends the rights that it takes.
+//! earlier heir spends the rights that it takes. It needs another one for each new disk, whose node
+//! may have stocked and sold as a cluster of its own.
 
-use crate::coordinator::{Lineage, Role};
+use crate::coordinator::{Lineage, Role, VoterId};
 use crate::expiry::ClusterTime;
 use crate::id::{NodeId, ShardId};
 use crate::node::cluster::membership::Membership;
@@ -35,6 +36,8 @@ pub(crate) struct Settling {
     rounds: BTreeMap<ShardId, SettlingRound>,
     /// The facts of the last review; `None` if the members or the rounds have changed since.
     reviewed: Option<Reviewed>,
+    /// The value of [`disks`] at the last review.
+    disks: Option<Vec<VoterId>>,
     planted: Planted,
 }
 
@@ -54,6 +57,34 @@ struct SettlingRound {
     /// The time by which all had learned these holders, in milliseconds.
     agreed_ms: Option<u64>,
     is_done: bool,
+    /// True if the disks have changed since the round began. Another one follows then.
+    is_outdated: bool,
+}
+
+impl SettlingRound {
+    fn new(holders: (Option<Lineage>, u64)) -> SettlingRound {
+        SettlingRound { holders, agreed_ms: None, is_done: false, is_outdated: false }
+    }
+
+    fn is_final(&self) -> bool {
+        self.is_done && !self.is_outdated
+    }
+}
+
+/// Tells for each connected data node if the map lists its disk, as far as that is known.
+fn admissions(membership: &Membership) -> impl Iterator<Item = Option<bool>> {
+    let has_data = |peer: &NodeId| membership.role_of(*peer) == Role::Data && !membership.is_removed(*peer);
+    membership
+        .connected()
+        .filter(has_data)
+        .filter_map(|peer| Some(membership.coordinator()?.has_admitted(peer)))
+}
+
+/// Returns the disks of the data nodes; `None` while a peer has one that the map does not list.
+fn disks(membership: &Membership) -> Option<Vec<VoterId>> {
+    let members = membership.map().into_iter().flat_map(|map| map.members.values());
+    let disks = members.filter(|member| member.role == Role::Data).map(|member| member.voter_id);
+    admissions(membership).all(|is_listed| is_listed != Some(false)).then(|| disks.collect())
 }
 
 impl Settling {
@@ -65,6 +96,7 @@ impl Settling {
             has_changed: false,
             rounds: BTreeMap::new(),
             reviewed: None,
+            disks: None,
             planted,
         })
     }
@@ -74,6 +106,9 @@ impl Settling {
     pub(crate) fn review(&mut self, shards: &ShardRanges, membership: &Membership) {
         if membership.members().is_none() {
             return;
+        }
+        if core::mem::replace(&mut self.disks, disks(membership)) != self.disks {
+            self.rounds.values_mut().for_each(|round| round.is_outdated = true);
         }
         // A copied disk becomes intact by reports, and a node that is alone gets none.
         let is_intact = membership.is_intact() || membership.data_nodes().next().is_none();
@@ -88,7 +123,7 @@ impl Settling {
             if is_sound && membership.is_voter_of(shard) && !membership.is_new_copy(shard) {
                 let holders = (lineage, membership.holders_since(shard));
                 if self.rounds.get(&shard).is_none_or(|round| round.holders != holders) {
-                    self.rounds.insert(shard, SettlingRound { holders, agreed_ms: None, is_done: false });
+                    self.rounds.insert(shard, SettlingRound::new(holders));
                 }
             } else {
                 self.unsettle(shard);
@@ -117,7 +152,10 @@ impl Settling {
         let peers: Option<Vec<_>> =
             membership.data_nodes().chain(leaving).map(|it| polls.peers.get(&it)).collect();
         let Some(peers) = peers else { return };
-        for (shard, round) in self.rounds.iter_mut().filter(|(_, round)| !round.is_done) {
+        for (shard, round) in self.rounds.iter_mut().filter(|(_, round)| !round.is_final()) {
+            if round.is_done {
+                *round = SettlingRound::new(round.holders);
+            }
             if peers.iter().all(|peer| peer.epoch >= round.holders.1) {
                 let agreed_ms = *round.agreed_ms.get_or_insert(now_ms);
                 round.is_done =
@@ -129,7 +167,7 @@ impl Settling {
 
     /// True if a shard waits for reports.
     pub(crate) fn is_in_round(&self, shard: ShardId) -> bool {
-        self.rounds.get(&shard).is_some_and(|round| !round.is_done)
+        self.rounds.get(&shard).is_some_and(|round| !round.is_final())
     }
 
     /// Writes the settled shards if they have changed. Only a disk with data of the newest format
@@ -160,8 +198,9 @@ impl Settling {
         let is_foreign = membership.has_met_stranger(ClusterTime(now.0.saturating_sub(STRANGER_MS)))
             && rights.nodes().any(|node: NodeId| node != own && membership.is_stranger(node));
         let is_settled = self.settled.contains(&key.shard) && !is_foreign || has(Bug::SpendsUnsettled);
-        let has_asked =
-            self.rounds.get(&key.shard).is_some_and(|round| round.is_done) || has(Bug::HeirAsksNobody);
+        let has_asked = self.rounds.get(&key.shard).is_some_and(SettlingRound::is_final)
+            && admissions(membership).all(|is_listed| is_listed == Some(true))
+            || has(Bug::HeirAsksNobody);
         Owners {
             own,
             connected: membership.connected().filter(|peer| holders.contains(peer)).collect(),
