@@ -203,7 +203,7 @@ impl Service {
         // If the batch is refused as a whole, the client sends it to another node.
         for request in &operations {
             if let Operation::Write(request) = &request.operation {
-                local::check_disk(self, local::frees_space(&request.write))?;
+                local::check_disk(self, request.write.is_removal())?;
             }
         }
         local::warm(self, &operations).await;

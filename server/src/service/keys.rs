@@ -183,7 +183,7 @@ impl Service {
     ) -> Result<WriteReply, ServiceError> {
         let WriteCall { bucket, key, request, wants_value } = call;
         levels::check_reachable(self, shard, consistency)?;
-        local::check_disk(self, local::frees_space(&request.write))?;
+        local::check_disk(self, request.write.is_removal())?;
         if shard == self.shards.system() {
             local::check_policy(self, &bucket, &key, &request.write)?;
         } else {

@@ -10,14 +10,12 @@ use crate::node::handle::RequestError;
 use crate::node::published::Published;
 use meridian_api::error::Code;
 use meridian_core::cell::Type;
-use meridian_core::json::{Json, JsonKind};
 use meridian_core::listing::{Entry, Position};
 use meridian_core::name::{Bucket, Key, MEMBER_BYTES_MAX};
 use meridian_core::node::{Operation, Reply, Request};
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::replica::write::Write;
 use meridian_core::types::Failure;
-use meridian_core::types::document::JsonAction;
 use meridian_core::types::sorted::SortedOp;
 use std::fmt;
 use std::ops::ControlFlow;
@@ -96,26 +94,6 @@ pub(super) fn check_disk(service: &Service, is_removal: bool) -> Result<(), Serv
         "the disk is too full even for deletes: free some space, or write to another node"
     };
     Err(ServiceError::new(Code::DiskFull, detail))
-}
-
-/// True if a nearly full disk takes a write: a removal, or a merge patch that only removes fields.
-/// Such a patch may still create empty objects.
-pub(super) fn frees_space(write: &Write) -> bool {
-    let Write::Json(ops) = write else { return write.is_removal() };
-    ops.iter().all(|op| match &op.action {
-        JsonAction::Merge(patch) => has_only_nulls(patch),
-        action => *action == JsonAction::Remove,
-    })
-}
-
-/// True if each member of an object is null, or such an object.
-fn has_only_nulls(patch: &Json) -> bool {
-    let mut pairs = patch.tokens().zip(patch.tokens().skip(1));
-    patch.kind() == JsonKind::Object
-        && pairs.all(|pair| match pair {
-            (":", value) => matches!(value, "n" | "{"),
-            pair => pair != ("{", "}"),
-        })
 }
 
 /// True if the cluster has begun to serve Redis, as far as this node knows.

@@ -5,7 +5,6 @@
 use super::error::ServiceError;
 use super::forward::remote::Attempt;
 use super::forward::wire::Wire;
-use super::local;
 use super::reply::{Reached, Served};
 use super::state::Service;
 use crate::node::clock;
@@ -48,7 +47,7 @@ impl OwnTenure {
         let detail =
             "most holders of the queue database have nearly full disks: delete keys, or free other space";
         self.room
-            .takes_write(local::frees_space(write))
+            .takes_write(write.is_removal())
             .then_some(())
             .ok_or_else(|| ServiceError::new(Code::DiskFull, detail))
     }

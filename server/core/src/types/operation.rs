@@ -12,7 +12,7 @@ use super::{Refusal, Write};
 use crate::cell::Type;
 use crate::decimal::Decimal;
 use crate::item_id::End;
-use crate::json::Json;
+use crate::json::{Json, JsonKind};
 use crate::name::Member;
 use crate::path::Path;
 use crate::sketch::Sketch;
@@ -157,12 +157,16 @@ impl Write {
     }
 
     /// True if the write only removes from a key or its fields, or only sets the time at which the
-    /// key is removed. A nearly full disk takes it.
+    /// key is removed. A nearly full disk takes it. A patch of nulls may create empty objects.
     pub fn is_removal(&self) -> bool {
         match self {
             Write::Map(ops) => ops.iter().all(|op| op.write.is_removal()),
             Write::Flag(_) => false,
             Write::Touch => true,
+            Write::Json(ops) => ops.iter().all(|op| match &op.action {
+                JsonAction::Merge(patch) => has_only_nulls(patch),
+                action => *action == JsonAction::Remove,
+            }),
             write => write.only_removes(),
         }
     }
@@ -206,4 +210,14 @@ impl Write {
             Write::Json(_) => Some(Type::Json),
         }
     }
+}
+
+/// True if each member of an object is null, or such an object.
+fn has_only_nulls(patch: &Json) -> bool {
+    let mut pairs = patch.tokens().zip(patch.tokens().skip(1));
+    patch.kind() == JsonKind::Object
+        && pairs.all(|pair| match pair {
+            (":", value) => matches!(value, "n" | "{"),
+            pair => pair != ("{", "}"),
+        })
 }
