@@ -269,3 +269,18 @@ fn a_slow_home_does_not_take_its_role_back_while_its_release_waits_for_the_disk(
     pass_losing(lab, 3_600, |from, _, message| from == 0 && is_late(message));
     assert_eq!(homes(lab), [1]);
 }
+
+#[test]
+fn a_node_whose_disk_was_slow_gets_the_role_only_after_a_minute_of_fast_syncs() {
+    let lab = &mut with_home(2, None);
+    pass(lab, 1_000, &[]);
+    lab.step(0, Input::SlowSyncs(400));
+    pass(lab, 1_000, &[]);
+    lab.step(1, Input::Room(Room::Removals));
+    for (ms, home) in [(50_000, 1), (15_000, 0)] {
+        lab.step(0, Input::SlowSyncs(0));
+        lab.step(1, Input::WantHome(SHARD));
+        pass(lab, ms, &[]);
+        assert_eq!(homes(lab), [home]);
+    }
+}

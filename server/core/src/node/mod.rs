@@ -269,7 +269,7 @@ impl Node {
                 self.coordinate(|coordinator| coordinator.delayed(peer, waited_ms));
             }
             Input::SlowSyncs(ms) => {
-                self.homes.has_slow_disk = ms > 0;
+                self.homes.set_slow_disk(ms > 0, now.mono_ms);
                 self.tell_strong(step, |strong, _| strong.set_slow_sync(ms))?;
             }
             Input::Retire => {

@@ -32,20 +32,29 @@ use claim::{HomeWait, TENURE_MS};
 use election::HomeElection;
 use holder::HolderFacts;
 
+/// Time for which a disk still counts as slow, in milliseconds. One fast sync must not bring the
+/// role back.
+const SLOW_MEMORY_MS: u64 = 60_000;
+
 /// The shards of the queue databases.
 #[derive(Clone, Debug)]
 pub(crate) struct QueueHomes {
     shards: BTreeMap<ShardId, HomeElection>,
     /// True if this node is about to stop.
     pub(crate) is_stopping: bool,
-    /// True while the syncs of the disk are slow.
-    pub(crate) has_slow_disk: bool,
+    /// The time until which the disk counts as slow, in milliseconds.
+    slow_until_ms: u64,
 }
 
 impl QueueHomes {
     pub(crate) fn new(shards: ShardCount, run: OriginId) -> QueueHomes {
         let shards = shards.queue_shards().map(|shard| (shard, HomeElection::new(run)));
-        QueueHomes { shards: shards.collect(), is_stopping: false, has_slow_disk: false }
+        QueueHomes { shards: shards.collect(), is_stopping: false, slow_until_ms: 0 }
+    }
+
+    /// Takes note whether the last syncs were slow.
+    pub(crate) fn set_slow_disk(&mut self, is_slow: bool, now_ms: u64) {
+        self.slow_until_ms = if is_slow { u64::MAX } else { self.slow_until_ms.min(now_ms + SLOW_MEMORY_MS) };
     }
 
     /// Takes note that a client needs the home of a shard.
@@ -182,7 +191,7 @@ impl Node {
             deltas: self.shards[shard].replica.vector().deltas(),
             is_complete,
             can_serve,
-            is_well: !self.homes.has_slow_disk && self.room == Room::Enough && self.lack().is_none(),
+            is_well: now_ms >= self.homes.slow_until_ms && self.room == Room::Enough && self.lack().is_none(),
             room: self.room,
             membership: &self.membership,
             members,
