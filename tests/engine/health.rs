@@ -129,6 +129,7 @@ fn map() -> ClusterMap {
         leaders: Vec::new(),
         queues: meridian_core::coordinator::QueueRules::default(),
         removed_ms: 0,
+        departed: [].into(),
     }
 }
 

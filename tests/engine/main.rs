@@ -13,6 +13,7 @@ mod health;
 mod holders;
 mod messages;
 mod node;
+mod outsiders;
 mod policies;
 mod pulls;
 mod queue_homes;

@@ -541,6 +541,7 @@ fn cluster_map() -> ClusterMap {
         leaders: Vec::new(),
         queues: QueueRules::default(),
         removed_ms: 0,
+        departed: [].into(),
     }
 }
 
@@ -573,6 +574,7 @@ fn map_with_store() -> ClusterMap {
 /// and a named placement.
 fn map_with_leaders() -> ClusterMap {
     let mut map = ClusterMap { leaders: leaders(), removed_ms: 1 << 41, ..map_with_store() };
+    map.departed.insert(NodeId(9));
     map.members.values_mut().for_each(|member| member.is_witness = member.role == Role::Gateway);
     let shards = vec![Holders { nodes: [NodeId(1)].into(), half: 1, since: 3, next: None }; 32];
     map.placements.insert(placement_name(), Placement { copies: copies(), earlier: copies(), shards });

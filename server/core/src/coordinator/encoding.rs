@@ -144,7 +144,7 @@ impl Encode for ClusterMap {
             put_node(out, *node);
             codec::put_varint(out, *epoch);
         }
-        codec::put_marked(out, self.removed_ms);
+        put_departures(out, self);
         codec::put_varint(out, self.members_since);
         put_named(out, self);
         put_placement(out, self, self.placement.as_ref());
@@ -168,7 +168,7 @@ impl Encode for ClusterMap {
         }
         codec::ascending(&removed, |(node, _)| *node, "map: removed nodes ascend")?;
         let members = members.into_iter().collect();
-        let removed_ms = input.marked(Reader::varint)?;
+        let (removed_ms, departed) = departures(input)?;
         let members_since = counted(input)?;
         let placements = named(input, &members)?;
         let placement = placement(input, &members)?;
@@ -180,6 +180,7 @@ impl Encode for ClusterMap {
             members,
             removed,
             removed_ms,
+            departed,
             members_since,
             placement,
             placements,
@@ -194,6 +195,27 @@ impl Encode for ClusterMap {
         }
         Ok(map)
     }
+}
+
+/// Appends the time of the last removal and the departed nodes. No removal takes no bytes.
+fn put_departures(out: &mut Vec<u8>, map: &ClusterMap) {
+    assert!(map.removed_ms > 0 || map.departed.is_empty(), "a departure has a time");
+    codec::put_marked(out, map.removed_ms);
+    if map.removed_ms > 0 {
+        codec::put_varint(out, map.departed.len() as u64);
+        map.departed.iter().for_each(|node| put_node(out, *node));
+    }
+}
+
+fn departures(input: &mut Reader<'_>) -> Result<(u64, BTreeSet<NodeId>), DecodeError> {
+    let removed_ms = input.marked(Reader::varint)?;
+    let count = if removed_ms > 0 { input.count(size_of::<NodeId>())? } else { 0 };
+    if count > REMOVED_MAX {
+        return Err(DecodeError::Invalid("map: number of departed nodes"));
+    }
+    let departed = (0..count).map(|_| node(input)).collect::<Result<Vec<_>, _>>()?;
+    codec::ascending(&departed, |node| *node, "map: departed nodes ascend")?;
+    Ok((removed_ms, departed.into_iter().collect()))
 }
 
 impl Encode for LeaderEntry {

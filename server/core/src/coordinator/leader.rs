@@ -275,8 +275,8 @@ impl Coordinator {
             .filter(|proposer| *proposer != own)
             .for_each(|proposer| self.tell(proposer));
         let Some(mut next) = next.filter(|_| !(loses_vote && self.makes_way(now_ms))) else { return false };
-        if self.is_switched && self.durable.accepted.loses_data_node_in(&next) {
-            next.removed_ms = self.time.0;
+        if self.is_switched {
+            next.note_departures(&self.durable.accepted, self.time.0);
         }
         self.durable.accepted = next;
         self.effects.is_changed = true;

@@ -68,6 +68,9 @@ pub struct ClusterMap {
     /// The time at which a data node was last removed, in milliseconds since 1970; 0 if none was
     /// since the version switch.
     pub removed_ms: u64,
+    /// The data nodes that were removed since the version switch, and have not joined again. Unlike
+    /// `removed`, it still has those that an operator has allowed back.
+    pub departed: BTreeSet<NodeId>,
     /// The epoch since which the same data nodes are members.
     pub members_since: u64,
     /// The holders of the ordinary shards; `None` while every data node holds all of them.
@@ -205,6 +208,7 @@ impl ClusterMap {
             members,
             removed: BTreeMap::new(),
             removed_ms: 0,
+            departed: BTreeSet::new(),
             members_since: 1,
             placement: None,
             placements: NamedPlacements::new(),
@@ -324,6 +328,7 @@ impl ClusterMap {
         let has_moved = known.is_some_and(|known| known.site.region != member.site.region);
         let holds_no_more = member.role == Role::Gateway;
         self.members.insert(node, member);
+        self.departed.remove(&node);
         if holds_no_more {
             self.unname(node);
             self.unplace_all(node, absent)?;
@@ -379,9 +384,17 @@ impl ClusterMap {
         self.leaders.retain(|entry| *entry != LeaderEntry::Node(node));
     }
 
-    /// True if a data node of this map is removed in another one.
-    pub(super) fn loses_data_node_in(&self, next: &ClusterMap) -> bool {
-        self.members.iter().any(|(node, member)| member.role == Role::Data && next.removed.contains_key(node))
+    /// Takes note of the data nodes of the previous map that this one has removed.
+    pub(super) fn note_departures(&mut self, previous: &ClusterMap, now_ms: u64) {
+        for (node, member) in &previous.members {
+            if member.role == Role::Data && self.removed.contains_key(node) {
+                if self.departed.len() == REMOVED_MAX {
+                    self.departed.pop_first();
+                }
+                self.departed.insert(*node);
+                self.removed_ms = now_ms.max(1);
+            }
+        }
     }
 
     /// Returns the next map, in which a member is a voter or is not.
@@ -411,6 +424,7 @@ impl ClusterMap {
         let site = self.placements_on(node).next().map_or(&member, |_| &self.members[&node]).site.clone();
         next.members.insert(node, ClusterMember { is_voter: true, joined, site, ..member });
         next.removed.remove(&node);
+        next.departed.remove(&node);
         // The lost voters may have decided about other holders. So each copy must prove again that
         // it is complete.
         next.members_since = next.epoch;

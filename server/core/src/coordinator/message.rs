@@ -134,7 +134,8 @@ impl CoordinatorMessage {
         // Two small sets for each shard.
         let placed: usize = placements.map(|(_, placement)| placement.shards.len() * 512).sum();
         let members = |map: &ClusterMap| {
-            map.members.len() * size_of::<(NodeId, ClusterMember)>() + map.removed.len() * 24
+            map.members.len() * size_of::<(NodeId, ClusterMember)>()
+                + (map.removed.len() + map.departed.len()) * 24
         };
         placed + map.map_or(0, members) + round.map_or(0, Round::footprint)
     }

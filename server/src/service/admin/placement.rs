@@ -391,6 +391,7 @@ mod tests {
             leaders: Vec::new(),
             queues: meridian_core::coordinator::QueueRules::default(),
             removed_ms: 0,
+            departed: [].into(),
             placement: Some(Placement {
                 copies: Copies::anywhere(1),
                 earlier: Copies::anywhere(1),

@@ -193,7 +193,7 @@ impl Membership {
     /// or a data node was removed, and it has not become a member since.
     pub(crate) fn awaits_outsider(&self, after: ClusterTime) -> bool {
         self.strangers.values().any(|seen| *seen > after)
-            || self.map().is_some_and(|map| map.removed_ms > after.0 && !map.removed.is_empty())
+            || self.map().is_some_and(|map| map.removed_ms > after.0 && !map.departed.is_empty())
     }
 
     /// True if a stranger is connected, or was after a time.
