@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The upper bounds of the buckets. One more bucket has all longer times.
-pub(crate) const BOUNDS_SECONDS: [f64; 14] =
-    [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0];
+pub(crate) const BOUNDS_SECONDS: [f64; 18] = [
+    0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
+    30.0, 60.0,
+];
 const BUCKETS: usize = BOUNDS_SECONDS.len() + 1;
 
 /// The times of all requests of one kind since the start.
@@ -96,10 +98,13 @@ mod tests {
         let earlier = latencies.distribution();
         latencies.record(Duration::from_secs(9), 20);
         let all = latencies.distribution();
-        assert_eq!([0.4, 0.8, 0.99].map(|share| all.quantile_ms(share)), [7.5, 10.0, 5_000.0].map(Some));
+        assert_eq!([0.4, 0.8, 0.99].map(|share| all.quantile_ms(share)), [7.5, 10.0, 9_750.0].map(Some));
         assert_eq!(all.since(earlier).count(), 20);
         let text = latencies.render("t", "Times");
         assert!(text.contains("\"0.005\"} 0\nt_bucket{le=\"0.01\"} 80\n"), "{text}");
-        assert!(text.ends_with("\"5\"} 80\nt_bucket{le=\"+Inf\"} 100\nt_sum 180.8\nt_count 100\n"), "{text}");
+        assert!(
+            text.ends_with("\"60\"} 100\nt_bucket{le=\"+Inf\"} 100\nt_sum 180.8\nt_count 100\n"),
+            "{text}"
+        );
     }
 }
