@@ -136,6 +136,30 @@ fn any_node_answers_for_a_placement_and_a_cut_stops_only_its_buckets() -> Result
 }
 
 #[test]
+fn only_a_node_outside_reaches_a_holder_through_a_third_node() -> Result<()> {
+    let scratch = Scratch::new("residency-detour");
+    let mut cluster = start(&scratch, &["us", "de", "ap"])?;
+    cluster.add("g", &["--gateway", "--region=de"])?;
+    let (node, inside) = (&cluster.nodes[0], &cluster.nodes[3]);
+    commit(node, "--copies de=1")?;
+    fill(&cluster, 0)?;
+    wait_for_keys(inside, "users@eu", 100)?;
+    cluster.cut(1, &[0, 3])?;
+    node.wait_connected(2)?;
+    inside.wait_connected(2)?;
+    assert_refused(&put(inside, "users@eu/new")?, 503, "not_ready");
+    wait_for_keys(node, "users@eu", 100)?;
+    let mut watch = node.client()?;
+    watch.send(b"GET /v1/watch/users@eu HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n")?;
+    watch.read_until("bookmark")?;
+    let written = put(node, "users@eu/new")?;
+    assert_eq!((written.status, written.header("meridian-served-by")), (204, Some("n2;de")));
+    watch.read_until(r#""key":"new""#)?;
+    assert_eq!(node.get("/v1/kv/users@eu/new")?.text(), "Ada");
+    Ok(())
+}
+
+#[test]
 fn requests_that_would_break_the_promise_are_refused() -> Result<()> {
     let scratch = Scratch::new("residency-refusals");
     let mut cluster = start(&scratch, &["de", "us", "us"])?;

@@ -4,15 +4,31 @@
 //! passes all bytes on, so the target sees an ordinary request.
 
 use super::state::PeersState;
+use super::table::DataNode;
 use anyhow::Context as _;
 use meridian_core::id::NodeId;
 use quinn::{RecvStream, SendStream};
+use std::cmp::Reverse;
 use std::convert::Infallible;
 use std::future::pending;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy};
 
 /// The first byte of the stream.
 pub(super) const REQUEST: u8 = 20;
+/// The round trip that is assumed, because only its first half can be measured.
+const ROUND_TRIP: Duration = Duration::from_millis(200);
+
+/// Returns the data nodes that only a third node reaches, the fittest first.
+pub(super) fn targets(shared: &PeersState) -> Vec<DataNode> {
+    let mut nodes = shared.table().reached();
+    nodes.retain(|node| node.since_ms.is_none());
+    nodes.sort_by_key(|node| Reverse(node.fitness));
+    nodes
+        .iter()
+        .map(|node| DataNode { id: node.id, is_joined: false, is_indirect: true, round_trip: ROUND_TRIP })
+        .collect()
+}
 
 /// Opens a stream for a request to a node, through a third node if it is not connected.
 ///

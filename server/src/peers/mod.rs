@@ -328,6 +328,11 @@ impl Peers {
         self.0.table().data_nodes()
     }
 
+    /// Returns the data nodes that only a third node reaches, the fittest first.
+    pub fn indirect_nodes(&self) -> Vec<DataNode> {
+        detour::targets(&self.0)
+    }
+
     /// Returns the connected data nodes, in no order. This is cheaper than [`Peers::data_nodes`].
     pub fn connected(&self) -> Vec<ConnectedNode> {
         self.0.table().connected()

@@ -65,13 +65,15 @@ pub enum PeerStatus {
     },
 }
 
-/// A connected data node.
+/// A data node that can be called.
 #[derive(Clone, Copy, Debug)]
 pub struct DataNode {
     /// Id of the node.
     pub id: NodeId,
     /// True if `--join` names it.
     pub is_joined: bool,
+    /// True if only a third node reaches it.
+    pub is_indirect: bool,
     /// Round-trip time.
     pub round_trip: Duration,
 }
@@ -215,7 +217,7 @@ impl PeerTable {
                 id.0 ^ own.node().0,
             );
             let is_joined = self.addresses.is_joined(id);
-            nodes.push((order, DataNode { id, is_joined, round_trip }));
+            nodes.push((order, DataNode { id, is_joined, is_indirect: false, round_trip }));
         }
         nodes.sort_unstable_by_key(|(order, _)| *order);
         self.preferred = nodes.first().map(|(_, node)| node.id);

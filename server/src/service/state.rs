@@ -198,6 +198,21 @@ impl Service {
         nodes.filter(|node| !self.node.membership().is_removed(node.id)).collect()
     }
 
+    /// True if a call for a shard can go to a node. From inside a placement it takes no detour,
+    /// because the third node may lie outside.
+    pub(super) fn can_ask(&self, node: &DataNode, shard: ShardId) -> bool {
+        let is_inside = |name| self.regions_of(name).contains(&self.state.region);
+        self.node.membership().serves(node.id, shard)
+            && !(node.is_indirect && shard.placement().is_some_and(is_inside))
+    }
+
+    /// Returns the regions of a placement.
+    pub(super) fn regions_of(&self, name: PlacementName) -> Vec<String> {
+        let map = self.node.membership().map();
+        let placement = map.iter().filter_map(|map| map.placements.get(&name));
+        placement.flat_map(|it| it.copies.regions.keys().cloned()).collect()
+    }
+
     /// True if this node answers calls for a shard.
     pub(super) fn serves(&self, shard: ShardId) -> bool {
         let membership = self.node.membership();

@@ -134,8 +134,9 @@ impl Service {
             WaitAt::Holder => self
                 .data_nodes()
                 .into_iter()
-                .map(|node| node.id)
-                .find(|node| self.node.membership().serves(*node, shard)),
+                .chain(self.peers.indirect_nodes())
+                .find(|node| self.can_ask(node, shard))
+                .map(|node| node.id),
         }
     }
 

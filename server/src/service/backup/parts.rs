@@ -73,9 +73,7 @@ impl Service {
     fn check_inside(&self, placement: Option<PlacementName>) -> Result<(), ServiceError> {
         let Some(name) = placement else { return Ok(()) };
         self.check_placement(name)?;
-        let map = self.node.membership().map();
-        let placement = map.iter().filter_map(|map| map.placements.get(&name));
-        let regions = Vec::from_iter(placement.flat_map(|it| it.copies.regions.keys().cloned()));
+        let regions = self.regions_of(name);
         if regions.contains(&self.state.region) {
             return Ok(());
         }

@@ -109,7 +109,7 @@ impl<'a> Attempt<'a> {
             patience,
             overtime,
             takes_share: true,
-            takes_detour: false,
+            takes_detour: node.is_indirect,
         }
     }
 

@@ -6,6 +6,8 @@
 //!   leaves the same result.
 //! - A call for many keys is divided. Each of several nodes answers it for some of the shards, and
 //!   this node merges the replies.
+//! - If no holder is connected, the call goes through a third node. A write that this node can keep
+//!   for the holders is kept instead.
 //! - A call at the level `region_quorum` goes only to nodes in the region of this node.
 //!
 //! Until an operator places the ordinary shards, every data node serves all of them. Then a gateway
@@ -117,7 +119,7 @@ impl Service {
             {
                 return self.check_filled().map(|()| Route::Divided);
             }
-            _ => self.forwards().then(|| self.candidates(options)),
+            _ => self.forwards().then(|| self.allowed(options, self.data_nodes())),
         };
         match nodes {
             None => self.check_filled().map(|()| Route::Here),
@@ -163,9 +165,8 @@ impl Service {
         }
     }
 
-    /// Returns the data nodes that the level of a call allows, in the order in which to ask them.
-    fn candidates(&self, options: &CallOptions) -> Vec<DataNode> {
-        let mut nodes = self.data_nodes();
+    /// Returns those of the nodes that the level of a call allows.
+    fn allowed(&self, options: &CallOptions, mut nodes: Vec<DataNode>) -> Vec<DataNode> {
         if options.consistency.is_regional() {
             let map = self.node.membership().map();
             nodes
@@ -184,13 +185,18 @@ impl Service {
         if self.serves(shard) {
             return None;
         }
+        let holders = |mut nodes: Vec<DataNode>| {
+            nodes.retain(|node| self.can_ask(node, shard));
+            self.allowed(options, nodes)
+        };
         loop {
-            let mut nodes = self.candidates(options);
-            nodes.retain(|node| self.node.membership().serves(node.id, shard));
+            let nodes = holders(self.data_nodes());
             if nodes.is_empty() && self.state.has_just_started() {
                 sleep(CONNECTION_CHECK_INTERVAL).await;
             } else if nodes.is_empty() && can_be_kept {
                 return self.forwards().then(|| self.data_nodes());
+            } else if nodes.is_empty() {
+                return Some(holders(self.peers.indirect_nodes()));
             } else {
                 return Some(nodes);
             }
@@ -330,8 +336,9 @@ impl Service {
             wanted.extract_if(.., |shard| serves(*shard)).collect::<ShardSet>()
         };
         let mut divided = vec![(None, take(&|shard| !left_out.contains(&None) && self.serves(shard)))];
-        for node in self.candidates(options).into_iter().filter(|node| !left_out.contains(&Some(node.id))) {
-            divided.push((Some(node), take(&|shard| self.node.membership().serves(node.id, shard))));
+        let nodes = self.allowed(options, [self.data_nodes(), self.peers.indirect_nodes()].concat());
+        for node in nodes.into_iter().filter(|node| !left_out.contains(&Some(node.id))) {
+            divided.push((Some(node), take(&|shard| self.can_ask(&node, shard))));
         }
         divided.retain(|(_, shards)| !shards.is_empty());
         divided
