@@ -73,6 +73,8 @@ struct Applied {
     given_up: u64,
     /// True if its node has lost its disk since.
     is_orphan: bool,
+    /// True if no node had it at some time. Only an old copy of a disk can bring it back.
+    was_lost: bool,
 }
 
 /// The writes to a key.
@@ -175,12 +177,24 @@ impl RedisEdits {
 
     /// Adds a write whose node had applied the writes `seen`.
     pub(super) fn record(&mut self, node: usize, edit: Edit, dots: [Dot; 2], seen: u64, existed: bool) {
-        self.writes.push(Applied { edit, dots, seen, existed, node, given_up: 0, is_orphan: false });
+        self.writes.push(Applied {
+            edit,
+            dots,
+            seen,
+            existed,
+            node,
+            given_up: 0,
+            is_orphan: false,
+            was_lost: false,
+        });
     }
 
-    /// Takes note that a node has lost its disk.
-    pub(super) fn lose_disk(&mut self, node: usize) {
-        self.writes.iter_mut().for_each(|write| write.is_orphan |= write.node == node);
+    /// Takes note that a node has lost its disk. `kept` has the vectors of all replicas after that.
+    pub(super) fn lose_disk(&mut self, node: usize, kept: &[&VersionVector]) {
+        for write in &mut self.writes {
+            write.is_orphan |= write.node == node;
+            write.was_lost |= !kept.iter().any(|vector| vector.covers(write.dots[1]));
+        }
     }
 
     /// True if a replica has a part of a write whose node has kept its disk.
@@ -201,7 +215,7 @@ impl RedisEdits {
             |other: &Applied| other.dots[0].origin == write.dots[0].origin && other.edit.is_like(write.edit);
         let has_spent_slot = |(index, removal): (usize, &Applied)| {
             let mut seen = self.writes.iter().enumerate().filter(|(at, _)| removal.seen >> at & 1 == 1);
-            removal.given_up >> write.node & 1 == 1
+            (write.was_lost || removal.given_up >> write.node & 1 == 1)
                 && write.seen >> index & 1 == 0
                 && removal.edit.replaces(write.edit)
                 && seen.any(|(_, other)| is_in_slot(other))

@@ -102,7 +102,11 @@ impl Simulation {
 
     /// Takes note that a disk is lost. Its node may have sent only the first deltas of a command.
     pub(super) fn lose_redis_writes(&mut self, at: usize) {
-        self.redis.keys.iter_mut().for_each(|key| key.lose_disk(at));
+        for key in 0..self.redis.keys.len() {
+            let shard = self.shard_of_redis_key(key);
+            let kept = self.machines.iter().filter_map(|machine| Some(machine.node.replica(shard)?.vector()));
+            self.redis.keys[key].lose_disk(at, &Vec::from_iter(kept));
+        }
         self.lose_stock();
     }
 
