@@ -284,3 +284,16 @@ fn a_node_whose_disk_was_slow_gets_the_role_only_after_a_minute_of_fast_syncs() 
         assert_eq!(homes(lab), [home]);
     }
 }
+
+#[test]
+fn a_slow_home_keeps_its_successor_while_that_waits_for_its_last_writes() {
+    let lab = &mut with_home(3, None);
+    pass(lab, 1_000, &[]);
+    let id = state(lab, 0).tenure.id;
+    run(lab, 0, "RPUSH l a");
+    lab.step(0, Input::SlowSyncs(400));
+    let is_early = |message| matches!(message, Message::Promise(promise) if promise.is_early());
+    pass_losing(lab, 2_500, |from, _, message| from == 0 && !is_early(message));
+    pass(lab, 4_000, &[]);
+    assert_eq!((homes(lab), state(lab, 0).tenure.id), (vec![1], id), "it has had no further tenure");
+}

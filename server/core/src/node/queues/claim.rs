@@ -40,6 +40,9 @@ pub(super) struct Claim {
     pub(super) room: Room,
     /// True if a holder has connected since the last request.
     pub(super) has_newcomer: bool,
+    /// The last holder that was fit to take over. It may seem behind while the home leaves, because
+    /// the last deltas wait for the home's disk.
+    pub(super) successor: Option<NodeId>,
     /// The end of the claim unless more promises arrive, in milliseconds.
     until_ms: u64,
     phase: ClaimPhase,
@@ -77,6 +80,7 @@ impl Claim {
             rooms: BTreeMap::new(),
             room: Room::Enough,
             has_newcomer: false,
+            successor: None,
             until_ms: request.asked_ms + TENURE_MS,
             phase: ClaimPhase::Candidate,
             waits: 0,

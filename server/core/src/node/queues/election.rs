@@ -82,7 +82,8 @@ impl HomeElection {
         let rules = &facts.members.queues;
         let is_wanted = now_ms < self.wanted_until_ms || rules.awaits(facts.shard);
         let request = if let Some(claim) = &mut self.claim {
-            let successor = facts.successor(claim);
+            let successor = facts.successor(claim).or(claim.successor);
+            claim.successor = successor;
             let is_needed = is_wanted
                 && (claim.tenure().is_some() || facts.can_fetch())
                 && claim.request.majority_since == rules.since;
