@@ -80,6 +80,42 @@ fn a_large_trim_undoes_nothing_that_another_node_does_at_the_same_time() {
 }
 
 #[test]
+fn a_pop_of_most_elements_is_one_write_and_takes_only_what_it_returns() {
+    for (push, pop, from_front) in [
+        ("RPUSH k #", "LPOP", true),
+        ("RPUSH k #", "RPOP", false),
+        ("ZADD k # #", "ZPOPMIN", true),
+        ("ZADD k # #", "ZPOPMAX", false),
+    ] {
+        for count in [2_200, 4_998, 5_000] {
+            let lab = &mut counted(2, config());
+            fill(lab, push, 0..5_000);
+            lab.exchange_all();
+            say(lab, 1, &push.replace('#', "9999"));
+            let before = lab.replica(0).vector().deltas();
+            let popped = say(lab, 0, &format!("{pop} k {count}"));
+            let last = if from_front { count - 1 } else { 5_000 - count };
+            assert!(popped.ends_with(&format!(" {last}")), "{pop} {count}");
+            assert_eq!(lab.replica(0).vector().deltas() - before == 1, count > 2_500, "{pop} {count}");
+            assert_eq!(say(lab, 0, "EXISTS k") == "0", count == 5_000, "{pop} {count}");
+            lab.exchange_all();
+            let kept = if from_front { count..5_000 } else { 0..5_000 - count };
+            let length = (kept.len() + 1).to_string();
+            let end = kept.last().map_or("9999".into(), |it| format!("{it} 9999"));
+            let [counts, reads] = if pop.starts_with('Z') {
+                ["ZCARD k", "ZRANGE k -2 -1"]
+            } else {
+                ["LLEN k", "LRANGE k -2 -1"]
+            };
+            for _ in 0..2 {
+                all_say(lab, &[(counts, &length), (reads, &end)]);
+                settle(lab);
+            }
+        }
+    }
+}
+
+#[test]
 fn large_trims_may_follow_each_other_before_their_rows_are_purged() {
     let lab = &mut counted(2, config());
     fill(lab, "RPUSH l #; XADD x #-1 f v", 0..3_000);

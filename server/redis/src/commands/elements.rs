@@ -144,11 +144,7 @@ pub(super) fn keep_only(
     call.budget.spend_on_trim(least)?;
     let back = (kept.end < count).then_some(ListOp::Trim(End::Back, kept.end));
     let trims = back.into_iter().chain([ListOp::Trim(End::Front, length)]).collect();
-    let left = match call.write(name, Write::List(trims), Some(of), Lifetime::Usual)? {
-        Written::List(change) if let ListChange::Removed(removal) = *change => removal.count,
-        Written::Stream(StreamChange::Removed(removal)) => removal.count,
-        written => unreachable!("{written:?} is of no trim"),
-    };
+    let left = trim_once(call, name, of, trims)?;
     if left > length {
         call.budget.spend_on_trim(removed - least)?;
     }
@@ -167,10 +163,20 @@ pub(super) fn trim(
     length: u64,
 ) -> Result<(), Error> {
     while count > length {
-        count = length.max(count.saturating_sub(TRIMMED_MAX));
-        call.write(name, Write::List(vec![ListOp::Trim(end, count)]), Some(of), Lifetime::Usual)?;
+        let left = trim_once(call, name, of, vec![ListOp::Trim(end, length)])?;
+        assert!(left < count, "a trim of {count} elements to {length} has left {left}");
+        count = left;
     }
     Ok(())
+}
+
+/// Trims as much as one write can. Returns the number of elements that are left.
+fn trim_once(call: &mut Call<'_>, name: &Name, of: Type, trims: Vec<ListOp>) -> Result<u64, Error> {
+    Ok(match call.write(name, Write::List(trims), Some(of), Lifetime::Usual)? {
+        Written::List(change) if let ListChange::Removed(removal) = *change => removal.count,
+        Written::Stream(StreamChange::Removed(removal)) => removal.count,
+        written => unreachable!("{written:?} is of no trim"),
+    })
 }
 
 /// Divides operations into those of several writes.

@@ -9,7 +9,7 @@ use crate::reply::Reply;
 use meridian_core::expiry::Lifetime;
 use meridian_core::plain_key::PlainType;
 use meridian_core::score::{Place, Score};
-use meridian_core::types::sorted::{Ranking, SortedOp};
+use meridian_core::types::sorted::Ranking;
 use std::ops::Range;
 
 /// The kind of the ends of a range.
@@ -139,12 +139,7 @@ fn wipe(call: &mut Call<'_>, name: &Name, all: u64, ranks: &Range<u64>) -> Resul
         return Ok(false);
     }
     call.budget.spend_on_trim(kept)?;
-    let is_done = values::change_sorted(
-        call,
-        name,
-        vec![SortedOp::WipeRanks(ranks.start, ranks.end)],
-        Lifetime::Usual,
-    )? > 0;
+    let is_done = writes::wipe_ranks(call, name, ranks)?;
     if !is_done {
         call.budget.rows = rows;
     }

@@ -9,8 +9,10 @@ use crate::reply::Reply;
 use meridian_core::expiry::Lifetime;
 use meridian_core::plain_key::PlainType;
 use meridian_core::score::{Keep, Score};
+use meridian_core::types::elements::TRIMMED_MAX;
 use meridian_core::types::sorted::{Scored, SortedOp};
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 const OPTIONS: [&str; 6] = ["nx", "xx", "gt", "lt", "ch", "incr"];
 
@@ -84,6 +86,12 @@ pub(super) fn remove<'a>(
     values::change_sorted(call, name, members.cloned().map(SortedOp::Remove).collect(), Lifetime::Usual)
 }
 
+/// Removes members with one write if they are most of the set. Returns false if it has not.
+pub(super) fn wipe_ranks(call: &mut Call<'_>, name: &Name, ranks: &Range<u64>) -> Result<bool, Error> {
+    let wipe = vec![SortedOp::WipeRanks(ranks.start, ranks.end)];
+    Ok(values::change_sorted(call, name, wipe, Lifetime::Usual)? > 0)
+}
+
 /// Runs ZPOPMIN and ZPOPMAX.
 pub(crate) fn zpop(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     let wanted = match &words[2..] {
@@ -132,10 +140,13 @@ fn pop(call: &mut Call<'_>, name: &Name, wanted: u64, is_highest: bool) -> Resul
     let popped = call.prepare(name, PlainType::Sorted, |key, budget| {
         let ranking = key.ranking()?;
         let (all, wanted) = (ranking.count(), wanted.min(ranking.count()));
-        values::ranked(&ranking, if is_highest { all - wanted..all } else { 0..wanted }, budget)
+        let ranks = if is_highest { all - wanted..all } else { 0..wanted };
+        Ok((values::ranked(&ranking, ranks.clone(), budget)?, ranks))
     })?;
-    let mut popped = popped.unwrap_or_default();
-    remove(call, name, popped.iter().map(|scored| &scored.member))?;
+    let (mut popped, ranks) = popped.unwrap_or_default();
+    if popped.len() as u64 <= TRIMMED_MAX || !wipe_ranks(call, name, &ranks)? {
+        remove(call, name, popped.iter().map(|scored| &scored.member))?;
+    }
     if is_highest {
         popped.reverse();
     }
