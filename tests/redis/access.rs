@@ -6,6 +6,7 @@ use meridian_harness::resp::{Connection, encode_line};
 use meridian_harness::{Cluster, NodeProcess, Program, Scratch, ports};
 use serde_json::{Value, json};
 use std::slice;
+use std::time::{Duration, Instant};
 
 /// Sends a request with the node's `admin.token`, and returns the answer.
 pub(crate) fn administer(node: &NodeProcess, method: &str, target: &str, body: &str) -> Value {
@@ -141,6 +142,25 @@ fn a_multi_counts_once_for_the_rate_and_waits_end_with_their_token() {
     administer(node, "DELETE", "/v1/tokens/app", "");
     assert!(app.receive().unwrap().to_string().starts_with("-NOAUTH"));
     assert_eq!(http.answer(false).unwrap().status, 401);
+}
+
+#[test]
+fn a_rate_slows_a_queue_database_down_and_refuses_nothing() {
+    let scratch = Scratch::new("redis-queue-rate");
+    let node = &start(&scratch, &[""]).nodes[0];
+    let token = json!({"name": "worker", "allow": ["read", "write"], "rate": 20});
+    let secret = administer(node, "POST", "/v1/tokens", &token.to_string())["token"].take();
+    let mut worker = log_in(node, secret.as_str().unwrap());
+    expect(&mut worker, "SELECT 16");
+    let began = Instant::now();
+    let round = ["MULTI", "RPUSH l a", "EXEC", "BLPOP l 0", "INCR done"];
+    worker.send(&round.map(encode_line).concat().repeat(20)).unwrap();
+    for line in round.repeat(20) {
+        let reply = worker.receive().unwrap().to_string();
+        assert!(!reply.starts_with('-'), "{line}: {reply}");
+    }
+    expect(&mut worker, "LLEN l -> 0; INCR done -> 21");
+    assert!(began.elapsed() >= Duration::from_secs(2), "only 20 of 62 commands may come at once");
 }
 
 #[test]

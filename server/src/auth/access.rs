@@ -127,12 +127,14 @@ impl Access {
         if let Caller::Token(grant) = caller { self.find(grant.hash).map(drop) } else { Ok(()) }
     }
 
-    /// Like [`Access::recheck`], and counts a request for the token's rate.
+    /// Like [`Access::recheck`], and counts a request for the token's rate. Returns the
+    /// milliseconds for which it must wait: at most `patience_ms`.
     ///
     /// # Errors
     /// As [`Access::authenticate`].
-    pub fn readmit(&self, caller: &Caller) -> Result<(), Denial> {
-        if let Caller::Token(grant) = caller { self.admit(grant.hash).map(drop) } else { Ok(()) }
+    pub fn readmit(&self, caller: &Caller, patience_ms: u64) -> Result<u64, Denial> {
+        let Caller::Token(grant) = caller else { return Ok(0) };
+        self.find(grant.hash)?.count_request(clock::mono_ms, patience_ms)
     }
 
     /// Waits until [`Access::recheck`] fails.
@@ -158,7 +160,7 @@ impl Access {
 
     fn admit(&self, hash: SecretHash) -> Result<Caller, Denial> {
         let grant = self.find(hash)?;
-        grant.count_request(clock::mono_ms)?;
+        grant.count_request(clock::mono_ms, 0)?;
         Ok(Caller::Token(grant))
     }
 

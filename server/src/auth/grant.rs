@@ -89,14 +89,20 @@ impl Grant {
     }
 
     /// Counts a request, unless it exceeds the rate. The requests of a second may come at once.
-    pub(super) fn count_request(&self, mono_ms: impl FnOnce() -> u64) -> Result<(), Denial> {
-        let Some(rate) = self.rights.rate else { return Ok(()) };
-        let now_ns = mono_ms() * 1_000_000;
+    /// Returns the milliseconds for which it must wait: at most `patience_ms`.
+    pub(super) fn count_request(
+        &self,
+        mono_ms: impl FnOnce() -> u64,
+        patience_ms: u64,
+    ) -> Result<u64, Denial> {
+        let Some(rate) = self.rights.rate else { return Ok(0) };
+        let (now_ns, mut wait_ms) = (mono_ms() * 1_000_000, 0);
         let counted = self.used_until_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used_ns| {
             let used_ns = used_ns.max(now_ns) + SECOND_NS.checked_div(rate.into())?;
-            (used_ns <= now_ns + SECOND_NS).then_some(used_ns)
+            wait_ms = used_ns.saturating_sub(now_ns + SECOND_NS).div_ceil(1_000_000);
+            (wait_ms <= patience_ms).then_some(used_ns)
         });
-        counted.map(drop).map_err(|_| {
+        counted.map(|_| wait_ms).map_err(|_| {
             let detail = format!("{RATE_USED_UP} `{}` is {rate} a second: try again later", self.name);
             Denial::new(Code::RateLimited, detail)
         })
@@ -178,7 +184,9 @@ mod tests {
         let hash = [0; 32];
         let stored = format!(r#"{{"name":"a","hash":{hash:?},"rights":{rights},"revocations":0}}"#);
         let grant: Grant = serde_json::from_str(&stored).unwrap();
-        let admitted = |now_ms| (0..50).filter(|_| grant.count_request(|| now_ms).is_ok()).count();
+        let admitted = |now_ms| (0..50).filter(|_| grant.count_request(|| now_ms, 0).is_ok()).count();
         assert_eq!([5_000, 5_099, 5_100, 5_600, 60_000].map(admitted), [10, 0, 1, 5, 10]);
+        let waits_ms = [(); 3].map(|()| grant.count_request(|| 60_000, 250).ok());
+        assert_eq!(waits_ms, [Some(100), Some(200), None]);
     }
 }

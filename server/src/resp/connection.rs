@@ -26,7 +26,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::{io, mem};
 use tokio::task::yield_now;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 /// Maximum size of a request before AUTH, in bytes.
 const GREETING_BYTES_MAX: usize = 16 << 10;
@@ -326,6 +326,9 @@ impl Connection<'_> {
             Ok(None) => self.pipeline.units.get(units).into_iter().for_each(|unit| self.tally.run_as(unit)),
             Ok(Some(command)) => {
                 self.finish().await?;
+                if let Some(wait) = self.session.take_rate_wait() {
+                    Box::pin(self.wait_for_rate(wait)).await?;
+                }
                 self.tally.restart();
                 self.show_activity();
                 Box::pin(self.answer(&command)).await?;
@@ -335,7 +338,19 @@ impl Connection<'_> {
             }
             Err(error) => self.pipeline.refuse(error),
         }
-        Ok(())
+        let Some(wait) = self.session.take_rate_wait() else { return Ok(()) };
+        Box::pin(self.wait_for_rate(wait)).await
+    }
+
+    /// Delays a command that is beyond its token's rate, and then runs the pipeline.
+    async fn wait_for_rate(&mut self, wait: Duration) -> Result<(), End> {
+        self.relieve().await?;
+        tokio::select! {
+            () = sleep(wait) => {}
+            () = self.session.service.state.stopped() => return Err(End::Early),
+        }
+        self.session.recheck().map_err(|_| End::Early)?;
+        self.finish().await
     }
 
     /// Answers a command that the connection runs itself, after all earlier ones.

@@ -8,7 +8,7 @@ use super::{about, scripts};
 use crate::auth::{Caller, Denial, Right};
 use crate::service::Service;
 use meridian_api::error::Code;
-use meridian_core::name::{Bucket, DATABASES_ALL};
+use meridian_core::name::{Bucket, DATABASES, DATABASES_ALL};
 use meridian_core::types::plain::integer;
 use meridian_redis::command::{Command, database, wait_arguments};
 use meridian_redis::error::{Error, quoted};
@@ -17,11 +17,17 @@ use meridian_redis::table::Flag;
 use meridian_redis::terms::Terms;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// The error for a client that must send a token first.
 pub(super) const NO_AUTH: Error = Error::of("NOAUTH Authentication required.");
+
+/// Maximum time for which a command in a queue database waits for its token's rate, in
+/// milliseconds. A worker that is refused loses its job, or runs it again.
+const RATE_WAIT_MS_MAX: u64 = 10_000;
 
 /// One client.
 pub(super) struct Session<'a> {
@@ -36,6 +42,8 @@ pub(super) struct Session<'a> {
     pub(super) terms: Arc<Terms>,
     /// The caller, for [`Session::until_unwelcome`].
     callers: watch::Sender<Option<Caller>>,
+    /// The time for which the last command must wait for the rate, in milliseconds.
+    rate_wait_ms: AtomicU64,
 }
 
 impl<'a> Session<'a> {
@@ -50,6 +58,7 @@ impl<'a> Session<'a> {
             terms: terms(service, caller.as_ref()),
             callers: watch::Sender::new(caller.clone()),
             caller,
+            rate_wait_ms: AtomicU64::new(0),
         }
     }
 
@@ -124,8 +133,17 @@ impl<'a> Session<'a> {
 
     fn readmit(&self) -> Result<&Caller, Error> {
         let caller = self.caller.as_ref().ok_or(NO_AUTH)?;
-        self.service.access.readmit(caller).map_err(|denial| refusal(&denial, "NOAUTH"))?;
+        let patience_ms = if self.database < DATABASES { 0 } else { RATE_WAIT_MS_MAX };
+        let wait_ms =
+            self.service.access.readmit(caller, patience_ms).map_err(|denial| refusal(&denial, "NOAUTH"))?;
+        self.rate_wait_ms.store(wait_ms, Ordering::Relaxed);
         Ok(caller)
+    }
+
+    /// Takes the time for which the last command must wait for the token's rate, if there is one.
+    pub(super) fn take_rate_wait(&mut self) -> Option<Duration> {
+        let wait_ms = std::mem::take(self.rate_wait_ms.get_mut());
+        (wait_ms > 0).then(|| Duration::from_millis(wait_ms))
     }
 
     /// Answers a command that needs no data and no waiting.
