@@ -288,6 +288,7 @@ fn only_removals_are_accepted_while_the_disk_is_nearly_full() {
     for (method, body) in [("PUT", &b"w"[..]), ("POST", br#"{"op":"increment"}"#)] {
         let answer = full.request(method, "/v1/kv/b/k", &[], body).expect("it answers");
         assert_eq!((answer.status, answer.field("code").as_str()), (507, "disk_full"), "{method}");
+        assert!(answer.field("detail").starts_with(&format!("the disk of {} is", node.name())));
         assert_eq!(answer.field("outcome"), "not_applied");
     }
     let batch = br#"{"ops":[{"bucket":"b","key":"k","get":true},{"bucket":"b","key":"k","put":1}]}"#;

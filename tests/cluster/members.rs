@@ -218,6 +218,8 @@ fn timed_no_request_fails_while_leaders_are_killed_and_voters_are_lost() {
     left.command("recover").unwrap();
     assert_eq!(left.administer("recover").unwrap().field("effect"), "the cluster was recovered already");
     for name in ["n2", "n3", "n4", "n5"] {
+        let planned = || left.administer(&format!("members/{name}/remove?dry_run=true")).unwrap().text();
+        wait_until(|| planned().contains("if it still runs, stop it first"), planned);
         let removed = left.administer(&format!("members/{name}/remove")).unwrap();
         assert_eq!(removed.status, 200, "{}", removed.text());
     }

@@ -156,6 +156,7 @@ fn only_a_node_outside_reaches_a_holder_through_a_third_node() -> Result<()> {
     assert_eq!((written.status, written.header("meridian-served-by")), (204, Some("n2;de")));
     watch.read_until(r#""key":"new""#)?;
     assert_eq!(node.get("/v1/kv/users@eu/new")?.text(), "Ada");
+    node.wait_for("/v1/cluster", "although other nodes reach them: check the links to n2");
     Ok(())
 }
 

@@ -88,11 +88,13 @@ pub(super) fn check_disk(service: &Service, is_removal: bool) -> Result<(), Serv
     if room.takes_write(is_removal) {
         return Ok(());
     }
-    let detail = if room.takes_write(true) {
-        "the disk is nearly full: delete keys, free other space, or write to another node"
+    let state = if room.takes_write(true) {
+        "nearly full: delete keys, free other space"
     } else {
-        "the disk is too full even for deletes: free some space, or write to another node"
+        "too full even for deletes: free some space"
     };
+    let name = &service.state.name;
+    let detail = format!("the disk of {name} is {state}, or write to another holder of the key");
     Err(ServiceError::new(Code::DiskFull, detail))
 }
 

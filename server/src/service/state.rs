@@ -310,6 +310,7 @@ pub struct State {
     pub(crate) data_dir: PathBuf,
     /// Name and region of the node: `node;region`.
     pub(crate) served_by: String,
+    pub(super) name: String,
     pub(crate) region: String,
     pub(super) home_scope: HomeScope,
     pub(crate) pops: PopGate,
@@ -333,6 +334,7 @@ impl State {
             is_gateway,
             data_dir,
             served_by,
+            name: name.into(),
             region: region.into(),
             home_scope,
             pops: PopGate::default(),

@@ -25,6 +25,15 @@ pub(super) fn describe(survey: &Survey, problem: &Problem) -> String {
         Problem::Unreadable(_, _, holders) if holders.is_empty() => {
             "no key can be read, because this node knows no data node: check --join".into()
         }
+        Problem::Unreadable(name, shards, holders)
+            if holders.iter().all(|it| survey.detoured.contains(it)) =>
+        {
+            format!(
+                "{} have no holder that is connected to this node, although other nodes reach them: check the links to {}",
+                shards_of(*name, *shards),
+                survey.names(holders)
+            )
+        }
         Problem::Unreadable(name, shards, holders) => format!(
             "{} cannot be read until their holders serve again: {}",
             shards_of(*name, *shards),

@@ -72,7 +72,8 @@ impl Service {
                 let others = other_data_nodes(self, &map, node);
                 let returns = commits_note(&map, node);
                 let note = map.store.map(|_| single_voter_note(&map, Some(node))).unwrap_or_default();
-                let switch = placements_note(&map, node) + switch_note(self, node);
+                let switch =
+                    placements_note(&map, node) + switch_note(self, node) + absence_note(self, &map, node);
                 format!(
                     "{name} leaves the cluster. These nodes hold the data then: {others}{note}{switch}. Undo: `meridian cluster add \
                  {name}`{returns}"
@@ -284,6 +285,15 @@ fn placements_note(map: &ClusterMap, leaving: NodeId) -> String {
         format!(". Its copies of the placement `{name}` move within their region, if it has another node")
     };
     Vec::from_iter(map.placements_on(leaving).map(note)).concat()
+}
+
+/// Returns a sentence to append to the effect of a removal if the node will not hear of it.
+fn absence_note(service: &Service, map: &ClusterMap, leaving: NodeId) -> &'static str {
+    let is_reached = service.peers.reached().iter().any(|node| node.id == leaving);
+    if is_reached || leaving == service.peers.own() || map.data_nodes().all(|(node, _)| *node != leaving) {
+        return "";
+    }
+    ". It cannot be reached: if it still runs, stop it first, or its shares of bounded counters may be sold twice"
 }
 
 /// Returns a sentence to append to the effect of a removal if the version switch waits for the
