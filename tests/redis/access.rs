@@ -148,7 +148,7 @@ fn a_multi_counts_once_for_the_rate_and_waits_end_with_their_token() {
 fn a_rate_slows_a_queue_database_down_and_refuses_nothing() {
     let scratch = Scratch::new("redis-queue-rate");
     let node = &start(&scratch, &[""]).nodes[0];
-    let token = json!({"name": "worker", "allow": ["read", "write"], "rate": 20});
+    let token = json!({"name": "worker", "allow": ["read", "write"], "buckets": ["*"], "rate": 20});
     let secret = administer(node, "POST", "/v1/tokens", &token.to_string())["token"].take();
     let mut worker = log_in(node, secret.as_str().unwrap());
     expect(&mut worker, "SELECT 16");
