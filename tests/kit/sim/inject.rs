@@ -189,11 +189,13 @@ impl Simulation {
         Ok(())
     }
 
-    /// Schedules the start of a stopped machine.
+    /// Schedules the start of a stopped machine, unless an operator has tried it before its time.
     pub(super) fn start_later(&mut self, at: usize) {
         let run = self.machines[at].run;
-        let us = self.draw_duration_us();
-        self.schedule(us, Event::Start { machine: at, run });
+        if !self.event_keys.has(EventKey::Start { machine: at, run }) {
+            let us = self.draw_duration_us();
+            self.schedule(us, Event::Start { machine: at, run });
+        }
     }
 
     /// Restarts a machine with another disk, which may be damaged, unless the node refuses it.
