@@ -1,5 +1,7 @@
 //! The rehearsal of a write reads all rows that the write needs.
 
+use crate::commands::{Nobody, counted, say};
+use crate::wipes::fill;
 use meridian_core::databases;
 use meridian_core::expiry::ClusterTime;
 use meridian_core::feed::FeedSource;
@@ -11,8 +13,11 @@ use meridian_core::range_tombstones::LiveRows;
 use meridian_core::rehearsal;
 use meridian_core::replica::write::Write;
 use meridian_core::storage::{Disk, DiskSnapshot, Look, MemStorage, Read, Space, StorageError, Visit};
+use meridian_redis::command::Command;
+use meridian_redis::job::{Job, Run, Unit};
+use meridian_redis::terms::Terms;
 use meridian_tests::lab::{
-    Lab, Participant, SHARD, add, bucket, clear, field, increment, key, node_id, put, remove, reset,
+    Lab, Participant, SHARD, add, bucket, clear, config, field, increment, key, node_id, put, remove, reset,
     write_for, write_of,
 };
 use proptest::collection::vec;
@@ -112,4 +117,21 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn the_rehearsal_of_a_removal_in_parts_ends_although_no_part_takes_effect() {
+    let lab = &mut counted(1, config());
+    fill(lab, "RPUSH l #; ZADD z # #", 0..8_000);
+    for line in ["LPOP l 3500", "RPOP l 7000", "LTRIM l 3500 -1", "ZPOPMIN z 3500", "ZPOPMAX z 7000"] {
+        let units =
+            [Unit::Command(Command::new(0, line.split(' ').map(Vec::from).collect()).unwrap())].into();
+        let run = Run::new(Job { units, terms: Terms::unlimited(1 << 20).into(), shards: None });
+        let (now, member) = (Now { mono_ms: lab.now_ms, wall_ms: lab.now_ms }, &mut lab.members[0]);
+        member
+            .node
+            .transaction(now, &member.disk, |it| assert!(run.rehearse(it, &Nobody, false), "{line}"))
+            .unwrap();
+    }
+    assert_eq!(["LLEN l", "ZCARD z"].map(|line| say(lab, 0, line)), ["8000"; 2]);
 }

@@ -164,8 +164,8 @@ pub(super) fn trim(
 ) -> Result<(), Error> {
     while count > length {
         let left = trim_once(call, name, of, vec![ListOp::Trim(end, length)])?;
-        assert!(left < count, "a trim of {count} elements to {length} has left {left}");
-        count = left;
+        // In a rehearsal no write takes effect, so `left` does not shrink.
+        count = left.min(count.saturating_sub(TRIMMED_MAX));
     }
     Ok(())
 }
