@@ -19,7 +19,7 @@ fn shop(stock: i64) -> Lab {
 }
 
 /// True if a write succeeds, and false if it lacks rights.
-fn tries(lab: &mut Lab, at: usize, write: Write) -> bool {
+pub(crate) fn tries(lab: &mut Lab, at: usize, write: Write) -> bool {
     match lab.ask(at, "tv", write_of(write, None, None)) {
         Reply::Refused(Refusal::RightsLacking { .. }) => false,
         Reply::Refused(other) => panic!("{other:?}"),
@@ -28,7 +28,7 @@ fn tries(lab: &mut Lab, at: usize, write: Write) -> bool {
 }
 
 /// Repeats a write for 3 s, as the shell does.
-fn succeeds(lab: &mut Lab, at: usize, write: &Write, silent: &[usize]) -> bool {
+pub(crate) fn succeeds(lab: &mut Lab, at: usize, write: &Write, silent: &[usize]) -> bool {
     (0..30).any(|_| {
         let is_done = tries(lab, at, write.clone());
         pass(lab, 100, silent);

@@ -1,12 +1,15 @@
 //! Nodes that have data and are no members: removed ones, and those of another cluster.
 
-use crate::queue_homes::pass;
-use meridian_core::coordinator::{ClusterCommand, CoordinatorConfig};
+use crate::bounded::{succeeds, tries};
+use crate::queue_homes::{pass, pass_losing};
+use meridian_core::cell::Type;
+use meridian_core::coordinator::{ClusterCommand, CoordinatorConfig, Copies, LeaderEntry};
 use meridian_core::id::RequestId;
-use meridian_core::node::{Config, Input, Node};
+use meridian_core::message::Message;
+use meridian_core::node::{Condition, Config, Input, Level, Node, Output, Wait};
 use meridian_core::replica::write::Write;
 use meridian_core::storage::MemStorage;
-use meridian_tests::lab::{Lab, config, increment, node_id};
+use meridian_tests::lab::{Lab, SHARD, config, increment, node_id, put};
 
 /// Returns nodes with coordinators that have formed a cluster.
 fn cluster(count: usize) -> Lab {
@@ -33,6 +36,80 @@ fn cut_off(lab: &mut Lab, at: usize) {
         lab.step(at, Input::PeerDown(node_id(peer)));
         lab.step(peer, Input::PeerDown(node_id(at)));
     }
+}
+
+/// Commits a plan at a node. Returns the epoch since which the shard has its holders.
+fn place(lab: &mut Lab, at: usize, copies: Copies) -> u64 {
+    let command = ClusterCommand::Place { copies, shards: config().shards, if_epoch: 1_000 };
+    lab.step(at, Input::Command { id: RequestId(1), command });
+    pass(lab, 20_000, &[]);
+    lab.members[at].node.map().expect("a map").holders_since(SHARD)
+}
+
+/// Makes a node a cluster of its own, on a new disk.
+fn secede(lab: &mut Lab, at: usize) {
+    cut_off(lab, at);
+    lab.take_messages(at);
+    start_empty(lab, at);
+    lab.step(at, Input::Joined);
+    pass(lab, 20_000, &[at]);
+}
+
+#[test]
+fn an_heir_waits_for_the_sales_that_a_node_has_made_on_an_empty_disk() {
+    let lab = &mut cluster(3);
+    place(lab, 0, Copies { weights: [(node_id(2), 0)].into(), ..Copies::anywhere(2) });
+    secede(lab, 2);
+    lab.reconnect(2, 0);
+    lab.write_as(2, "tv", Type::Bounded, increment(10));
+    lab.carry(2, 0);
+    assert!(tries(lab, 2, increment(-6)));
+    lab.take_messages(0);
+    assert_eq!(lab.read(0, "tv", None), "10");
+    assert!(!tries(lab, 0, increment(-5)), "oversold before the node is admitted");
+
+    let disk = |lab: &Lab| lab.members[0].node.map().expect("a map").members[&node_id(2)].voter_id;
+    let old_disk = disk(lab);
+    lab.reconnect(2, 1);
+    pass_losing(lab, 10_000, |from, _, message| from == 2 && !matches!(message, Message::Coordinator(_)));
+    assert_ne!(disk(lab), old_disk);
+    assert!(!tries(lab, 0, increment(-5)), "oversold after the node is admitted");
+
+    pass(lab, 20_000, &[]);
+    assert!(succeeds(lab, 0, &increment(-4), &[]));
+    assert_eq!(lab.read(1, "tv", None), "0");
+}
+
+#[test]
+fn a_level_does_not_count_a_node_of_another_cluster_with_the_same_epoch() {
+    let lab = &mut cluster(3);
+    let epoch = place(lab, 0, Copies::anywhere(3));
+    cut_off(lab, 0);
+    lab.write(1, "name", put("ada"));
+    lab.carry(1, 2);
+    secede(lab, 2);
+    for number in lab.members[2].node.map().expect("a map").epoch + 1..epoch {
+        let order = Vec::from_iter((number % 2 == 0).then_some(LeaderEntry::Node(node_id(2))));
+        lab.step(2, Input::Command { id: RequestId(1), command: ClusterCommand::Leaders(order) });
+        pass(lab, 1_000, &[]);
+    }
+    assert_eq!(place(lab, 2, Copies::anywhere(1)), epoch);
+
+    for (peer, is_met) in [(2, false), (1, true)] {
+        lab.reconnect(0, peer);
+        pass(lab, 3_000, &[]);
+        lab.news.clear();
+        let wait =
+            Wait { shard: SHARD, until: Condition::Newest(Level::Quorum), deadline_ms: lab.now_ms + 2_000 };
+        lab.step(0, Input::Wait { id: RequestId(2), wait });
+        pass(lab, 3_000, &[]);
+        let ends = lab.news.iter().filter_map(|(_, news)| match news {
+            Output::Waited { waited, .. } => Some(waited.copies >= waited.wanted),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(ends), [is_met], "with n{}", peer + 1);
+    }
+    assert_eq!(lab.read(0, "name", None), "ada");
 }
 
 #[test]

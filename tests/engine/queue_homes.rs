@@ -31,7 +31,7 @@ pub(crate) fn pass(lab: &mut Lab, ms: u64, silent: &[usize]) {
 }
 
 /// Lets time pass, while some messages are lost. Returns the highest number of homes at one time.
-fn pass_losing(lab: &mut Lab, ms: u64, is_lost: impl Fn(usize, usize, Message) -> bool) -> usize {
+pub(crate) fn pass_losing(lab: &mut Lab, ms: u64, is_lost: impl Fn(usize, usize, Message) -> bool) -> usize {
     let mut most = 0;
     for _ in 0..ms / 100 {
         lab.tick_all(100);

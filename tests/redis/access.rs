@@ -21,6 +21,12 @@ pub(crate) fn create(node: &NodeProcess, name: &str, allow: &[&str], prefix: &st
     administer(node, "POST", "/v1/tokens", &token.to_string())["token"].as_str().expect("a secret").into()
 }
 
+/// Creates the token `app` with so many requests a second, and returns its secret.
+fn create_with_rate(node: &NodeProcess, rate: u32) -> String {
+    let token = json!({"name": "app", "allow": ["read", "write"], "buckets": ["*"], "rate": rate});
+    administer(node, "POST", "/v1/tokens", &token.to_string())["token"].as_str().expect("a secret").into()
+}
+
 pub(crate) fn log_in(node: &NodeProcess, secret: &str) -> Connection {
     let mut connection = Connection::open(node.redis());
     repeat_until(&mut connection, &format!("AUTH {secret}"), "OK");
@@ -130,9 +136,7 @@ fn a_revoked_token_runs_no_command_gets_no_message_and_loses_its_connections() {
 fn a_multi_counts_once_for_the_rate_and_waits_end_with_their_token() {
     let scratch = Scratch::new("redis-waiting-token");
     let node = &start(&scratch, &[""]).nodes[0];
-    let token = json!({"name": "app", "allow": ["read", "write"], "buckets": ["redis-0"], "rate": 10});
-    let secret = administer(node, "POST", "/v1/tokens", &token.to_string())["token"].take();
-    let (secret, mut http) = (secret.as_str().unwrap(), node.client().unwrap());
+    let (secret, mut http) = (&create_with_rate(node, 10), node.client().unwrap());
     let mut app = log_in(node, secret);
     expect(&mut app, &format!("MULTI; {} EXEC; LLEN l -> 100", "RPUSH l a;".repeat(100)));
     app.send(&encode_line("BLPOP none 0")).unwrap();
@@ -148,9 +152,7 @@ fn a_multi_counts_once_for_the_rate_and_waits_end_with_their_token() {
 fn a_rate_slows_a_queue_database_down_and_refuses_nothing() {
     let scratch = Scratch::new("redis-queue-rate");
     let node = &start(&scratch, &[""]).nodes[0];
-    let token = json!({"name": "worker", "allow": ["read", "write"], "buckets": ["*"], "rate": 20});
-    let secret = administer(node, "POST", "/v1/tokens", &token.to_string())["token"].take();
-    let mut worker = log_in(node, secret.as_str().unwrap());
+    let mut worker = log_in(node, &create_with_rate(node, 20));
     expect(&mut worker, "SELECT 16");
     let began = Instant::now();
     let round = ["MULTI", "RPUSH l a", "EXEC", "BLPOP l 0", "INCR done"];
@@ -161,6 +163,22 @@ fn a_rate_slows_a_queue_database_down_and_refuses_nothing() {
     }
     expect(&mut worker, "LLEN l -> 0; INCR done -> 21");
     assert!(began.elapsed() >= Duration::from_secs(2), "only 20 of 62 commands may come at once");
+}
+
+#[test]
+fn timed_a_command_that_waits_for_its_rate_does_not_outlive_its_token() {
+    let scratch = Scratch::alone("redis-rate-revoked");
+    let node = &start(&scratch, &[""]).nodes[0];
+    let mut owner = node.redis_client();
+    expect(&mut owner, "SELECT 16");
+    repeat_until(&mut owner, "GET done", "nil");
+    let mut worker = log_in(node, &create_with_rate(node, 1));
+    repeat_until(&mut worker, "SELECT 16", "OK");
+    worker.send(&encode_line("INCR done").repeat(2)).unwrap();
+    assert_eq!(worker.receive().unwrap().to_string(), "1");
+    administer(node, "DELETE", "/v1/tokens/app", "");
+    assert!(worker.is_closed());
+    expect(&mut owner, r#"GET done -> "1""#);
 }
 
 #[test]
