@@ -157,6 +157,39 @@ fn only_a_node_outside_reaches_a_holder_through_a_third_node() -> Result<()> {
     watch.read_until(r#""key":"new""#)?;
     assert_eq!(node.get("/v1/kv/users@eu/new")?.text(), "Ada");
     node.wait_for("/v1/cluster", "although other nodes reach them: check the links to n2");
+    check_waiting_pop(&cluster, "users@eu")
+}
+
+#[test]
+fn spread_data_is_reached_through_a_third_node() -> Result<()> {
+    let scratch = Scratch::new("spread-detour");
+    let cluster = start(&scratch, &["us", "de", "ap"])?;
+    let node = &cluster.nodes[0];
+    eventually(|| node.cli(&["cluster", "commit", "--yes", "--copies=de=1"]).run())?;
+    cluster.request(1, "PUT", "/v1/kv/users/old", "Ada")?;
+    wait_for_keys(node, "users", 1)?;
+    cluster.cut(1, &[0])?;
+    node.wait_connected(1)?;
+    wait_for_keys(node, "users", 1)?;
+    let read = node.get("/v1/kv/users/old")?;
+    assert_eq!((&read.text()[..], read.header("meridian-served-by")), ("Ada", Some("n2;de")));
+    assert_eq!(cluster.request(0, "PUT", "/v1/kv/users/old", "Bo")?.status, 204);
+    assert_eq!(node.get("/v1/kv/users/old")?.text(), "Bo");
+    cluster.request(0, "DELETE", "/v1/kv/users/old", "")?;
+    assert_eq!(cluster.nodes[1].get("/v1/kv/users/old")?.status, 404);
+    check_waiting_pop(&cluster, "users")
+}
+
+/// Checks that a pop that waits at the first node gets an item from the second one.
+fn check_waiting_pop(cluster: &Cluster, bucket: &str) -> Result<()> {
+    let list = format!("/v1/kv/{bucket}/tasks");
+    let mut worker = cluster.nodes[0].client()?;
+    let head = format!("POST {list}?wait=60s HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-length: 12\r\n\r\n");
+    worker.send((head + r#"{"op":"pop"}"#).as_bytes())?;
+    cluster.nodes[0].wait_for_metric("meridian_waiting_clients", |count| count == 1);
+    cluster.request(1, "POST", &list, r#"{"op":"push","value":"mail"}"#)?;
+    assert_eq!(worker.answer(false)?.field("value"), "mail");
+    assert_eq!(cluster.request(1, "POST", &list, r#"{"op":"pop"}"#)?.status, 204);
     Ok(())
 }
 

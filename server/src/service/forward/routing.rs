@@ -6,8 +6,8 @@
 //!   leaves the same result.
 //! - A call for many keys is divided. Each of several nodes answers it for some of the shards, and
 //!   this node merges the replies.
-//! - If no holder is connected, the call goes through a third node. A write that this node can keep
-//!   for the holders is kept instead.
+//! - If no holder is connected, the call goes through a third node. Only if none reaches a holder,
+//!   a write is kept for them. Otherwise later reads and deletes would pass it by.
 //! - A call at the level `region_quorum` goes only to nodes in the region of this node.
 //!
 //! Until an operator places the ordinary shards, every data node serves all of them. Then a gateway
@@ -105,15 +105,15 @@ impl Service {
         let nodes = match call.needs() {
             Needs::Key { bucket, key, can_be_kept } if has_placement => {
                 let can_be_kept = can_be_kept && !options.consistency.is_regional();
-                self.other_holders(options, self.shard_of(bucket, key), can_be_kept).await
+                self.other_holders(caller, options, self.shard_of(bucket, key), can_be_kept).await
             }
             Needs::OneShard([first, others @ ..]) if has_placement => {
                 let shard = self.shard_of(&first.bucket, &first.key);
                 // Otherwise no node can answer, and this one says why.
                 let is_one = others.iter().all(|other| self.shard_of(&other.bucket, &other.key) == shard);
-                if is_one { self.other_holders(options, shard, false).await } else { None }
+                if is_one { self.other_holders(caller, options, shard, false).await } else { None }
             }
-            Needs::Shard(shard) if has_placement => self.other_holders(options, shard, false).await,
+            Needs::Shard(shard) if has_placement => self.other_holders(caller, options, shard, false).await,
             Needs::Keys(_) | Needs::Range(_) | Needs::Everything
                 if has_placement && options.shards.is_none() =>
             {
@@ -178,6 +178,7 @@ impl Service {
     /// Returns the nodes that answer a call for a shard; `None` if this node does.
     async fn other_holders(
         &self,
+        caller: &Caller,
         options: &CallOptions,
         shard: ShardId,
         can_be_kept: bool,
@@ -189,18 +190,16 @@ impl Service {
             nodes.retain(|node| self.can_ask(node, shard));
             self.allowed(options, nodes)
         };
-        loop {
-            let nodes = holders(self.data_nodes());
-            if nodes.is_empty() && self.state.has_just_started() {
-                sleep(CONNECTION_CHECK_INTERVAL).await;
-            } else if nodes.is_empty() && can_be_kept {
-                return self.forwards().then(|| self.data_nodes());
-            } else if nodes.is_empty() {
-                return Some(holders(self.peers.indirect_nodes()));
-            } else {
-                return Some(nodes);
-            }
+        let mut nodes = holders(self.data_nodes());
+        while nodes.is_empty() && self.state.has_just_started() {
+            sleep(CONNECTION_CHECK_INTERVAL).await;
+            nodes = holders(self.data_nodes());
         }
+        // A call is forwarded only once.
+        if nodes.is_empty() && !matches!(caller, Caller::Peer) {
+            nodes = holders(self.peers.indirect_nodes());
+        }
+        if nodes.is_empty() && can_be_kept { self.forwards().then(|| self.data_nodes()) } else { Some(nodes) }
     }
 
     /// Like [`Service::forward`], with the call as a frame.
