@@ -16,11 +16,15 @@ pub enum Fault {
     SyncErrorIgnored,
     /// In the shell: a watcher goes on after a repair as if it had been told of everything.
     FeedSkipsRepair,
+    /// In the shell: a key of a queue database lies in another shard than the others.
+    QueueInTwoShards,
+    /// In the machines: the clocks of a queue database's holders differ by 8 s.
+    ClocksApart,
 }
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 95] = [
+pub const FAULTS: [(&str, Fault); 99] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -101,6 +105,10 @@ pub const FAULTS: [(&str, Fault); 95] = [
     ("one-majority-in-change", Fault::Engine(Bug::OneMajorityInChange)),
     ("home-confirms-alone", Fault::Engine(Bug::HomeConfirmsAlone)),
     ("unit-divided", Fault::Engine(Bug::UnitDivided)),
+    ("promises-kept", Fault::Engine(Bug::PromisesKept)),
+    ("removal-held-back", Fault::Engine(Bug::RemovalHeldBack)),
+    ("queue-in-two-shards", Fault::QueueInTwoShards),
+    ("clocks-apart", Fault::ClocksApart),
     ("sale-checks-value", Fault::Engine(Bug::SaleChecksValue)),
     ("delete-without-rights", Fault::Engine(Bug::DeleteWithoutRights)),
     ("spends-unsettled", Fault::Engine(Bug::SpendsUnsettled)),
@@ -123,7 +131,7 @@ impl Fault {
     pub fn planted(self) -> Planted {
         match self {
             Fault::Engine(bug) => Planted::bug(bug),
-            Fault::SyncSkipped | Fault::SyncErrorIgnored | Fault::FeedSkipsRepair => Planted::default(),
+            _ => Planted::default(),
         }
     }
 
@@ -184,7 +192,10 @@ impl Fault {
                     | Bug::HomeConfirmsAlone
                     | Bug::OneMajorityInChange
                     | Bug::UnitDivided
-            )
+                    | Bug::PromisesKept
+                    | Bug::RemovalHeldBack
+            ) | Fault::QueueInTwoShards
+                | Fault::ClocksApart
         )
     }
 

@@ -80,7 +80,14 @@ const SEEDS_MAX: u64 = 300;
 /// Requires a run that fails with the bug, and only because of it.
 fn assert_noticed(bug: Fault, sound: &Options) {
     let options = Options { bug: Some(bug), ..sound.clone() };
-    let seed = planted::find("simulator", bug, SEEDS_MAX, |seed| sim::run(seed, &options).is_err());
+    // Checkers that are not about queues may notice these first.
+    let symptom = match bug {
+        Fault::ClocksApart => "gives the lock",
+        Fault::QueueInTwoShards => "half a script",
+        _ => "",
+    };
+    let fails = |seed| sim::run(seed, &options).is_err_and(|failure| failure.to_string().contains(symptom));
+    let seed = planted::find("simulator", bug, SEEDS_MAX, fails);
     // Many bugs show with the same seed.
     static SOUND_RUNS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let is_new =

@@ -169,6 +169,10 @@ pub enum Bug {
     OneMajorityInChange,
     /// Queue databases: the deltas of a unit replicate one by one.
     UnitDivided,
+    /// Queue databases: a candidate without a majority does not give its promises back.
+    PromisesKept,
+    /// Queue databases: the reply to a removal waits for a majority.
+    RemovalHeldBack,
     /// Bounded counters: a decrement needs only a value that is high enough.
     SaleChecksValue,
     /// Bounded counters: a deletion does not fetch the rights of other nodes.

@@ -322,6 +322,7 @@ impl Simulation {
             hasher: DefaultHasher::new(),
             plan,
         };
+        simulation.skew_clocks(seed);
         simulation.schedule_first_events();
         simulation
     }

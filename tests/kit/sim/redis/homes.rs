@@ -5,11 +5,13 @@
 //! - No number is given to two clients, and no lock.
 //! - No replica shows half a script: each task is in two lists.
 //! - A consumer group delivers an entry once, and keeps it pending until it is acknowledged.
-//! - All that holds while an operator changes the region and the level.
+//! - All that holds while an operator changes the region and the level, and while clocks differ
+//!   by less than a second.
 //! - When the faults have ended, clients are answered again.
 
 use super::super::plan::{FaultKind, SECOND};
 use super::{Simulation, command_in, node_id};
+use crate::faults::Fault;
 use meridian_core::coordinator::{ClusterCommand, Lineage, QueueRegion};
 use meridian_core::id::{Dot, ShardId};
 use meridian_core::name::Bucket;
@@ -54,6 +56,8 @@ pub(super) struct QueueClients {
     last_home: Option<(usize, u32, u64)>,
     /// True while clients try the cluster at the end.
     is_trying: bool,
+    /// True if the reply to the last unit must wait for a majority.
+    pub(super) is_reply_held: bool,
 }
 
 /// A time in which no disk has lost writes, no node was removed, and the cluster has stayed one.
@@ -79,6 +83,8 @@ enum RequestResult {
     Pushed(u64, i64, Dot),
     /// The holder, and the time of the request.
     Locked(u64, u64),
+    /// The task, and the promise that holds until a worker has the reply.
+    Taken(u64, (Era, Dot)),
     /// A task that the read lacks.
     Read(Option<u64>),
     /// The id of the entry that the group has delivered, and a delivered one that is not pending.
@@ -86,6 +92,16 @@ enum RequestResult {
 }
 
 impl Simulation {
+    /// Sets the clocks up to 900 ms apart on even seeds, unless they are wrong anyway.
+    pub(in super::super) fn skew_clocks(&mut self, seed: u64) {
+        if self.options.queues && seed.is_multiple_of(2) && !self.plan.has(FaultKind::Clock) {
+            let step_ms = if self.options.bug == Some(Fault::ClocksApart) { 4_000 } else { 450 };
+            for (machine, number) in self.machines.iter_mut().zip(seed / 2..) {
+                machine.clock.ahead_ms = step_ms * (number % 3) as i64;
+            }
+        }
+    }
+
     /// Adds the request of a client to some turns.
     pub(in super::super) fn use_queue_database(&mut self, at: usize, has_tick: bool) -> Result<(), String> {
         let is_active = !self.is_ending || self.redis.homes.is_trying;
@@ -203,13 +219,14 @@ impl Simulation {
         Ok(Some(RequestResult::Pushed(task, number, Dot::new(author, self.made(at, shard, author)))))
     }
 
-    /// Removes a task. That is answered at once, and promises nothing.
+    /// Removes a task. A worker has it only with the reply, so that must not wait.
     fn take_task(&mut self, at: usize, task: Option<u64>) -> Result<Option<RequestResult>, String> {
         let Some(task) = task else { return Ok(None) };
         if self.run_in_queue(at, [format!("LREM tasks 0 {task}"), format!("LREM copies 0 {task}")])?.is_some()
         {
             self.redis.homes.taken.insert(task);
-            self.redis.homes.owed.remove(&task);
+            let push = self.redis.homes.owed.remove(&task).filter(|_| self.redis.homes.is_reply_held);
+            return Ok(push.map(|push| RequestResult::Taken(task, push)));
         }
         Ok(None)
     }
@@ -277,10 +294,14 @@ impl Simulation {
             .open
             .extract_if(.., |open| open.home.0 == at && verdict(open).is_some())
             .collect();
-        decided
-            .into_iter()
-            .filter(|open| verdict(open) == Some(true))
-            .try_for_each(|open| self.judge_answer(&open))
+        for open in decided {
+            if verdict(&open) == Some(true) {
+                self.judge_answer(&open)?;
+            } else if let RequestResult::Taken(task, push) = open.result {
+                self.redis.homes.owed.insert(task, push);
+            }
+        }
+        Ok(())
     }
 
     fn judge_answer(&mut self, OpenRequest { home, era, result, .. }: &OpenRequest) -> Result<(), String> {
@@ -292,7 +313,7 @@ impl Simulation {
         self.figures.queue_homes += u64::from(clients.last_home.replace(*home) != Some(*home));
         match *result {
             RequestResult::Read(Some(task)) => Err(format!("n{node} has lost the task {task}")),
-            RequestResult::Read(None) => Ok(()),
+            RequestResult::Read(None) | RequestResult::Taken(..) => Ok(()),
             // Ids and cursors of an earlier home that merge late are ordered by the clocks.
             RequestResult::Delivered(..) if !is_unbroken || self.plan.has(FaultKind::Clock) => Ok(()),
             RequestResult::Delivered(_, Some(ref id)) => {
@@ -341,13 +362,20 @@ impl Simulation {
         at: usize,
         lines: [String; COUNT],
     ) -> Result<Option<[Reply; COUNT]>, String> {
-        let unit =
-            Unit::Multi(lines.iter().map(|line| command_in(DATABASE, line.split(' '))).collect(), Vec::new());
-        match self.run_unit(at, unit, &format!("{lines:?}"))? {
-            Reply::Array(replies) => Ok(replies.try_into().ok()),
-            Reply::Error(error) if error.starts_with("TRYAGAIN") || error.starts_with("OOM") => Ok(None),
-            other => Err(format!("n{} answers {lines:?} with {other:?}", at + 1)),
+        let is_divided = self.options.bug == Some(Fault::QueueInTwoShards);
+        let database = |line: &String| if is_divided && line.contains("copies") { 0 } else { DATABASE };
+        let mut all = Vec::new();
+        for lines in lines.chunk_by(|one, next| database(one) == database(next)) {
+            let commands = lines.iter().map(|line| command_in(database(line), line.split(' ')));
+            match self.run_unit(at, Unit::Multi(commands.collect(), Vec::new()), &format!("{lines:?}"))? {
+                Reply::Array(replies) => all.extend(replies),
+                Reply::Error(error) if error.starts_with("TRYAGAIN") || error.starts_with("OOM") => {
+                    return Ok(None);
+                }
+                other => return Err(format!("n{} answers {lines:?} with {other:?}", at + 1)),
+            }
         }
+        Ok(all.try_into().ok())
     }
 
     fn era(&self, at: usize) -> Era {

@@ -294,6 +294,7 @@ impl Simulation {
             node.transaction(clock.now(self.now_us), disk, |transaction| run.step(transaction, &audience));
         ran.map_err(|error| format!("the node reports an error of a healthy disk: {error}"))?;
         self.trace(|_| format!("n{}: {line}: {:?}", at + 1, run.replies));
+        self.redis.homes.is_reply_held = run.needs_copies();
         match run.next() {
             Next::Refused(refusal) => Ok(Reply::error(format!("TRYAGAIN {refusal}"))),
             next => run.replies.pop().ok_or_else(|| format!("{line} has no reply: {next:?}")),

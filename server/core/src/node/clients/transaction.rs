@@ -197,7 +197,7 @@ impl Transaction<'_> {
 
     /// True if kept writes to a queue database have done more than remove.
     pub fn has_added(&self) -> bool {
-        self.has_added
+        self.has_added || self.node.config.planted.has(Bug::RemovalHeldBack)
     }
 
     /// Returns the last delta that this node has made in a shard.

@@ -12,6 +12,7 @@ use super::promiser::{PROMISE_MS, Promiser};
 use super::tenure::{HomeState, Tenure};
 use crate::id::{NodeId, OriginId};
 use crate::node::Output;
+use crate::planted::Bug;
 use crate::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use crate::room::Room;
 use alloc::vec::Vec;
@@ -222,6 +223,13 @@ impl HomeElection {
     /// Gives the promises back.
     fn end_claim(&mut self, facts: &HolderFacts<'_>, successor: Option<NodeId>, outputs: &mut Vec<Output>) {
         let claim = self.claim.take().expect("only a claim ends");
+        let is_current = claim.request.majority_since == facts.members.queues.since;
+        if facts.planted.has(Bug::PromisesKept) && !claim.is_home() && is_current {
+            let again =
+                Claim::new(PromiseRequest { asked_ms: facts.now_ms, ..claim.request }, claim.majority);
+            self.claim.insert(again).has_newcomer = true;
+            return;
+        }
         self.ended =
             claim.tenure().map_or(self.ended, |tenure| Tenure { until_ms: 0, is_open: false, ..tenure });
         self.promiser.release(claim.request, facts.now_ms);
