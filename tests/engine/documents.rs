@@ -4,11 +4,11 @@ use crate::commands::{attempt, counted, measure, say};
 use crate::wipes::{all_say, fill, settle};
 use meridian_core::decimal::Decimal;
 use meridian_core::json::Json;
-use meridian_core::types::Write;
 use meridian_core::types::document::{JsonAction, JsonOp};
+use meridian_core::types::{Refusal, Write};
 use meridian_harness::sized;
 use meridian_redis::reply::Reply;
-use meridian_tests::lab::{Lab, config};
+use meridian_tests::lab::{Lab, config, write_of};
 
 /// The document, the command of one node, the later one of another, and the result.
 const CASES: [[&str; 4]; 12] = [
@@ -88,5 +88,44 @@ fn a_multi_cannot_search_a_large_array_again_and_again() {
     for line in ["JSON.SET d $[5] 1", "JSON.GET d $[5]", "JSON.ARRLEN d"] {
         let reply = attempt(lab, 0, &format!("SET k 1; {}", [line; 100].join(";"))).0;
         assert!(matches!(reply, Reply::Error(_)), "{line}: {reply:?}");
+    }
+}
+
+#[test]
+fn a_small_write_cannot_search_a_large_value_again_and_again() {
+    let deep = format!("{}{}1{}", "[".repeat(30), "1,".repeat(250_000), "]".repeat(30));
+    let text = format!(r#"{{"-1":"{}"}}"#, "x".repeat(900_000));
+    for (value, count) in [(deep, 8), (text, 1_000)] {
+        let lab = &mut Lab::new(1);
+        let action = JsonAction::Set(Json::parse(value.as_bytes()).unwrap());
+        lab.write(0, "d", Write::Json(vec![JsonOp { path: Vec::new(), action }]));
+        let removals = |count| {
+            Write::Json(vec![JsonOp { path: vec!["-1".into(); 30], action: JsonAction::Remove }; count])
+        };
+        lab.write(0, "d", removals(1));
+        assert_eq!(lab.refused(0, "d", write_of(removals(count), None, None)), Refusal::DocumentWork);
+    }
+}
+
+#[test]
+fn a_field_counts_once_for_the_limit_of_a_read_also_with_increments() {
+    let lab = &mut Lab::new(1);
+    for action in [JsonAction::Set(Json::parse(b"1").unwrap()), JsonAction::Increment(Decimal::of_whole(1))] {
+        let ops = Vec::from_iter(
+            (0..6_000).map(|n| JsonOp { path: vec![format!("f{n}")], action: action.clone() }),
+        );
+        ops.chunks(1_000).for_each(|ops| drop(lab.write(0, "d", Write::Json(ops.into()))));
+    }
+    assert_eq!(lab.read(0, "d", None).matches(":2").count(), 6_000);
+}
+
+#[test]
+fn a_large_object_goes_into_an_array() {
+    let lab = &mut counted(1, config());
+    let fields = Vec::from_iter((1_000..4_000).map(|n| format!(r#""f{n}":1"#))).join(",");
+    for (command, kept) in [("SET", ""), ("MERGE", r#""a":0,"#)] {
+        say(lab, 0, r#"JSON.SET d $ {"7":[0,[{"a":0}]]}; JSON.ARRAPPEND d $['7'] 2"#);
+        say(lab, 0, &format!("JSON.{command} d $['7'][1][0] {{{fields}}}"));
+        assert!(say(lab, 0, "JSON.GET d") == format!(r#"{{"7":[0,[{{{kept}{fields}}}],2]}}"#), "{command}");
     }
 }

@@ -18,6 +18,7 @@ fn both_kinds_of_path_name_one_place_and_a_bad_command_changes_nothing() {
         r#"JSON.MERGE d $.o {"a.b":null,"c":{}} -> OK; JSON.SET d $.x.y 1 -> nil; JSON.FORGET d $.x -> 0"#,
         "JSON.SET d $ { -> -ERR…; JSON.DEL d $..n -> -ERR…; JSON.DEL d $.l[*] -> -ERR…; JSON.SET d $.l[5] 1 -> -ERR…",
         "JSON.ARRAPPEND d $.l 1 x -> -ERR…; GET d -> -WRONGTYPE…; SET s 1; JSON.SET s $ 1 -> -WRONGTYPE…",
+        r#"JSON.GET d n n -> "{\"n\":1.5}"; JSON.NUMINCRBY d n 1e30 -> -ERR value is not a valid float or out…"#,
         "RENAME d e; PERSIST e -> 1; DBSIZE -> 2; HELLO 3; JSON.NUMINCRBY e $.l[0] 2 -> [4]",
     ] {
         expect(connection, steps);

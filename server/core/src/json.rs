@@ -171,6 +171,28 @@ impl Json {
         fields
     }
 
+    /// Returns the memory that the paths of these members take together, below `path`. Each repeats
+    /// the names above it, so this can be far more than the text.
+    pub fn path_bytes(&self, path: &[String]) -> usize {
+        let footprint = |name: &str| size_of::<String>() + name.len();
+        let (mut objects, mut last) = (Vec::new(), path.iter().map(|name| footprint(name)).sum::<usize>());
+        let (mut arrays, mut name, mut bytes) = (0, "", 0);
+        for token in tokens(self.text_of(JsonKind::Object).unwrap_or_default()) {
+            arrays += i32::from(token == "[") - i32::from(token == "]");
+            match token {
+                _ if arrays > 0 => {}
+                "{" => objects.push(last),
+                "}" => drop(objects.pop()),
+                ":" => {
+                    last = objects.last().unwrap_or(&0) + footprint(name);
+                    bytes += last;
+                }
+                _ => name = token,
+            }
+        }
+        bytes
+    }
+
     /// Divides an object into its members, and these again, until the parts fit. Returns each part
     /// with its path, which begins with `path`.
     pub fn divided(self, path: Vec<String>, fits: &dyn Fn(&Json) -> bool) -> Vec<(Vec<String>, Json)> {

@@ -149,8 +149,10 @@ pub enum Refusal {
         "the array is too long: it takes 10000 pushes up to 512 KiB, and other changes up to 1 MiB: use a list"
     )]
     ArrayTooLong,
-    /// A write to a document reads or stores too much.
-    #[error("the write is too large: it may read and store 16 MiB of a document, split it")]
+    /// A request reads, stores or searches too much of a document.
+    #[error(
+        "the request is too large: it may read and store 16 MiB of a document, and search 64 MiB: split it, or use a shorter path"
+    )]
     DocumentWork,
     /// The version vector has no room for the origin of this node.
     #[error("too many nodes have started while one was away: start it, or remove it from the cluster")]

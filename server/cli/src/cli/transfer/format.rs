@@ -28,7 +28,7 @@ pub(super) const RECORD_BYTES_MAX: usize = 12 << 20;
 /// Bytes that count for a strong key beside its names and its value. Its row has two more.
 const STRONG_KEY_BYTES: usize = meridian_core::strong::KEY_BYTES as usize + 2;
 /// Number of members, and their bytes, after which a set goes on in the next line or operation.
-const MEMBERS_MAX: (usize, usize) = (1_000, 256 << 10);
+pub(super) const MEMBERS_MAX: (usize, usize) = (1_000, 256 << 10);
 
 /// A checked value of a key or field, or a part of the value.
 #[derive(Debug)]
@@ -281,7 +281,7 @@ fn document(path: &[String], json: &str) -> Result<RecordValue, String> {
     let value = Json::parse(json.as_bytes()).map_err(|error| error.to_string())?;
     let names = path.iter().map(|name| String::from_utf8(from_text(name).into()));
     let names: Vec<String> = names.collect::<Result<_, _>>().or(Err("the names in a json must be text"))?;
-    check_places(names.clone(), value.clone()).map_err(|refusal| refusal.to_string())?;
+    check_places(&names, &value).map_err(|refusal| refusal.to_string())?;
     let fits = |part: &Json| part.field_count() <= MEMBERS_MAX.0 && part.as_str().len() <= MEMBERS_MAX.1;
     Ok(RecordValue::Document(value.divided(names, &fits)))
 }

@@ -47,7 +47,10 @@ impl JsonOp {
 
 impl JsonAction {
     /// Returns a value after the change of a place in it. `None` is a missing value.
-    pub(super) fn applied(&self, old: Option<Json>, path: &[String]) -> Result<Option<Json>, Refusal> {
+    ///
+    /// # Errors
+    /// The path leads to no place, or the change does not fit the value there.
+    pub fn applied(&self, old: Option<Json>, path: &[String]) -> Result<Option<Json>, Refusal> {
         let Some((step, rest)) = path.split_first() else { return self.result(old) };
         let removes = *self == JsonAction::Remove;
         if let Some(array) = old.as_ref().filter(|old| old.kind() == JsonKind::Array)

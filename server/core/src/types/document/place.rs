@@ -56,9 +56,11 @@ pub(super) fn check_nesting(place: &Path, value: &Json) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// Returns [`Refusal::DocumentTooDeep`].
-pub fn check_places(path: Vec<String>, value: Json) -> Result<(), Refusal> {
-    value
-        .divided(path, &|_| false)
-        .iter()
-        .try_for_each(|(path, leaf)| check_nesting(&of_members(path)?, leaf))
+pub fn check_places(path: &[String], value: &Json) -> Result<(), Refusal> {
+    check_below(&of_members(path)?, value)
+}
+
+fn check_below(place: &Path, value: &Json) -> Result<(), Refusal> {
+    let Some(members) = value.members() else { return check_nesting(place, value) };
+    members.iter().try_for_each(|(name, value)| check_below(&member(place, name)?, value))
 }

@@ -18,6 +18,9 @@ use core::ops::ControlFlow;
 const ROW_BYTES: usize = 64;
 /// Number of bytes after which a page ends. The last member may exceed it.
 const PAGE_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of bytes through which the paths of one read or write lead. Beyond it, that fails
+/// with [`Refusal::DocumentWork`].
+const SEARCHED_BYTES_MAX: usize = 64 << 20;
 
 /// The amount that may still be read. Beyond it, a read fails with [`Refusal::PageRequired`].
 #[derive(Clone, Copy)]
@@ -33,6 +36,8 @@ pub struct Document<'a> {
     view: View<'a>,
     /// The amount that may still be read.
     pub room: DocumentRoom,
+    /// Number of bytes that were searched to follow paths.
+    pub searched_bytes: usize,
     /// The places whose stored rows are gone, with those below them. None is below another.
     pub(super) removed: BTreeSet<Path>,
     /// The new registers.
@@ -61,6 +66,7 @@ impl<'a> Document<'a> {
         Document {
             view,
             room,
+            searched_bytes: 0,
             removed: BTreeSet::new(),
             registers: BTreeMap::new(),
             increments: BTreeMap::new(),
@@ -70,20 +76,44 @@ impl<'a> Document<'a> {
     /// Returns the value at a path; `None` if there is none.
     ///
     /// # Errors
-    /// Returns [`Refusal::PageRequired`], and errors of the storage.
+    /// Returns [`Refusal::PageRequired`], [`Refusal::DocumentWork`], and errors of the storage.
     pub fn get(&mut self, path: &[String]) -> Result<Option<Json>, Failure> {
         let Some((place, rest)) = self.find(path)? else { return Ok(None) };
         // Concurrent writes can leave a key that has only its head.
         let value = self.value(&place)?.or_else(|| path.is_empty().then(|| Json::object([])));
-        Ok(value.and_then(|value| rest.iter().try_fold(value, |value, step| value.child(step))))
+        Ok(self.descend(value, rest, 1)?)
     }
 
     /// Like [`Document::get`], for the kind of the value. It reads no members.
     pub fn kind(&mut self, path: &[String]) -> Result<Option<JsonKind>, Failure> {
         match self.find(path)? {
             Some((place, [])) => Ok(self.kind_at(&place)?.or(path.is_empty().then_some(JsonKind::Object))),
-            _ => Ok(self.get(path)?.as_ref().map(Json::kind)),
+            Some((array, rest)) => {
+                let value = self.value(&array)?;
+                Ok(self.descend(value, rest, 1)?.as_ref().map(Json::kind))
+            }
+            None => Ok(None),
         }
+    }
+
+    /// Follows steps into a value. Each value on the way counts as searched so many `times`.
+    pub(super) fn descend(
+        &mut self,
+        mut value: Option<Json>,
+        steps: &[String],
+        times: usize,
+    ) -> Result<Option<Json>, Refusal> {
+        for step in steps {
+            let Some(outer) = value else { return Ok(None) };
+            self.count_search(times * outer.as_str().len())?;
+            value = outer.child(step);
+        }
+        Ok(value)
+    }
+
+    fn count_search(&mut self, bytes: usize) -> Result<(), Refusal> {
+        self.searched_bytes += bytes;
+        if self.searched_bytes > SEARCHED_BYTES_MAX { Err(Refusal::DocumentWork) } else { Ok(()) }
     }
 
     /// Returns a page of an object, as [`crate::types::map::page`] does for a map.
@@ -151,6 +181,7 @@ impl<'a> Document<'a> {
     /// Returns the kind of the value at a place; `None` if there is none.
     pub(super) fn kind_at(&mut self, at: &Path) -> Result<Option<JsonKind>, Failure> {
         if let Some(register) = self.register(at)? {
+            self.count_search(register.as_str().len())?;
             return Ok(Some(register.kind()));
         }
         let mut tree = PlaceTree::default();
@@ -193,11 +224,11 @@ impl<'a> Document<'a> {
         visit: &mut dyn FnMut(&[Field], PlaceRow) -> ControlFlow<()>,
     ) -> Result<(), Failure> {
         let (mut room, mut fits) = (self.room, Ok(()));
-        let mut take = |path: &Path, row: PlaceRow| {
+        let mut take = |path: &Path, row: PlaceRow, counts: bool| {
             let names = &path.fields()[at.fields().len()..];
             let name = path.fields().last().expect("a place has a name");
             let bytes = if let PlaceRow::Register(value) = &row { value.as_str().len() } else { 0 };
-            let is_field = !names.is_empty() && place::push_id(name).is_none();
+            let is_field = counts && !names.is_empty() && place::push_id(name).is_none();
             if let Err(refusal) = room.take(is_field.into(), ROW_BYTES + name.as_bytes().len() + bytes) {
                 fits = Err(refusal);
                 return ControlFlow::Break(());
@@ -212,15 +243,16 @@ impl<'a> Document<'a> {
         let _ended = registers
             .map(|(path, value)| (path, PlaceRow::Register(value.clone())))
             .chain(increments.map(|(path, amount)| (path, PlaceRow::Increments(*amount))))
-            .try_for_each(|(path, row)| take(path, row));
+            .try_for_each(|(path, row)| take(path, row, true));
         self.room = room;
         Ok(fits?)
     }
 
+    /// Visits the stored rows, each with false if the register counts for its place.
     fn visit_stored(
         &self,
         at: &Path,
-        take: &mut dyn FnMut(&Path, PlaceRow) -> ControlFlow<()>,
+        take: &mut dyn FnMut(&Path, PlaceRow, bool) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
         let (view, mut summed) = (self.view, None);
         rows::scan_fields(view.disk, view.origins, view.key_ref.at(at), &mut |path, row| {
@@ -234,7 +266,9 @@ impl<'a> Document<'a> {
                 }
                 FieldRow::Slot(..) | FieldRow::Member(..) => None,
             };
-            Ok(row.map_or(ControlFlow::Continue(()), |row| take(&path, row)))
+            let Some(row) = row else { return Ok(ControlFlow::Continue(())) };
+            let counts = matches!(row, PlaceRow::Register(_)) || self.register(&path)?.is_none();
+            Ok(take(&path, row, counts))
         })
     }
 }

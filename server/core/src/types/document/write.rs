@@ -46,6 +46,7 @@ pub(crate) fn update(
             Err(Failure::Refused(Refusal::PageRequired { .. })) => return Err(Refusal::DocumentWork.into()),
             result => result?,
         }
+        edit.changed += series.len() as u64 - 1;
     }
     let changed = edit.changed;
     Ok((edit.effects(target, stored)?, changed))
@@ -102,13 +103,10 @@ impl DocumentEdit<'_> {
 
     fn merge(&mut self, at: &Path, patch: Json) -> Result<(), Failure> {
         let Some(members) = patch.members() else {
-            self.changed += 1;
+            let removes = patch.kind() == JsonKind::Null && *at != place::root();
+            self.changed += u64::from(!removes || self.document.kind_at(at)?.is_some());
             self.remove(at);
-            return if patch.kind() == JsonKind::Null && *at != place::root() {
-                Ok(())
-            } else {
-                self.store(at, patch)
-            };
+            return if removes { Ok(()) } else { self.store(at, patch) };
         };
         if self.document.kind_at(at)? == Some(JsonKind::Object) {
             if self.planted.has(Bug::PatchRewritesObject) {
@@ -156,8 +154,9 @@ impl DocumentEdit<'_> {
     /// Changes a place inside an array, by replacing the array.
     fn change_item(&mut self, array: &Path, rest: &[String], action: &JsonAction) -> Result<(), Failure> {
         let old = self.document.value(array)?.expect("the place has an array");
-        let exists = || rest.iter().try_fold(old.clone(), |value, step| value.child(step)).is_some();
-        if *action == JsonAction::Remove && !exists() {
+        // The change searches each value on the way twice more.
+        let item = self.document.descend(Some(old.clone()), rest, 3)?;
+        if *action == JsonAction::Remove && item.is_none() {
             return Ok(());
         }
         let bytes_max = old.as_str().len().max(EDITED_BYTES_MAX);

@@ -18,10 +18,12 @@ pub(super) const NO_KEY: Error =
     Error::of("ERR could not perform this operation on a key that doesn't exist");
 
 /// Number of fields, and of bytes, beyond which an object is written in parts.
-const PART_MAX: (usize, usize) = (OPERATIONS_MAX / 4, 1 << 20);
+pub(super) const PART_MAX: (usize, usize) = (OPERATIONS_MAX / 4, 1 << 20);
 
 /// Number of bytes of an array whose search counts as one row.
 pub(super) const SEARCHED_BYTES_PER_ROW: usize = 512;
+/// Number of searches of an array that count as one. Only a deep path takes more.
+const SEARCHES_USUAL: usize = 4;
 
 /// Returns a whole document.
 pub(crate) fn whole(key: &PlainKey<'_>, budget: &mut Budget) -> Result<Json, Error> {
@@ -61,7 +63,8 @@ fn read<T>(
     };
     let found = follow();
     let bytes = budget.bytes - document.room.bytes;
-    let searched = if path.indexes.contains(&true) { bytes / SEARCHED_BYTES_PER_ROW } else { 0 };
+    let of_arrays = if path.indexes.contains(&true) { bytes } else { 0 };
+    let searched = of_arrays.max(document.searched_bytes / SEARCHES_USUAL) / SEARCHED_BYTES_PER_ROW;
     budget.spend(budget.rows - document.room.fields + searched, bytes)?;
     match found {
         Ok(found) => Ok(found),
@@ -74,7 +77,7 @@ fn read<T>(
 /// Changes one place of a document.
 pub(crate) fn write(call: &mut Call<'_>, name: &Name, op: JsonOp, lifetime: Lifetime) -> Result<(), Error> {
     let bytes_of = |op: &JsonOp| op.value().map_or(0, |value| value.as_str().len());
-    call.budget.spend(op.size(), bytes_of(&op))?;
+    call.budget.spend(op.size(), bytes_of(&op) + op.value().map_or(0, |value| value.path_bytes(&op.path)))?;
     let (mut part, mut fields, mut bytes) = (Vec::new(), 0, 0);
     let mut ops = divided(op).into_iter().peekable();
     while let Some(op) = ops.next() {

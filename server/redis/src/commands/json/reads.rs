@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::json::{Json, JsonKind};
 use meridian_core::plain_key::{PlainKey, PlainType};
+use std::collections::BTreeSet;
 
 /// The options of JSON.GET that lay its text out.
 const LAYOUT: [&str; 3] = ["indent", "newline", "space"];
@@ -30,7 +31,9 @@ pub(crate) fn get(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outc
             found
                 .push((path.text.clone(), matches(key, path, lists, budget)?.ok_or_else(|| path.missing())?));
         }
-        let json = if found.len() == 1 { found.remove(0).1 } else { Json::object(found) };
+        let mut named = BTreeSet::new();
+        found.retain(|(path, _)| named.insert(path.clone()));
+        let json = if paths.len() == 1 { found.remove(0).1 } else { Json::object(found) };
         laid_out(&json, layout, budget)
     })?;
     Ok(text.into())

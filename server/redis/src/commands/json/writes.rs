@@ -1,7 +1,7 @@
 //! The commands that change documents. Unlike the operations of HTTP, they create only the last
 //! step of a path.
 
-use super::access::{self, NO_KEY};
+use super::access::{self, NO_KEY, PART_MAX};
 use super::path::JsonPath;
 use super::reads::length;
 use crate::call::{Call, Name, Outcome};
@@ -14,6 +14,8 @@ use meridian_core::expiry::Lifetime;
 use meridian_core::json::{Json, JsonKind};
 use meridian_core::plain_key::PlainType;
 use meridian_core::types::document::{JsonAction, JsonOp};
+
+const NO_AMOUNT: Error = Error::of("ERR value is not a valid float or out of range");
 
 /// Runs JSON.SET and JSON.MERGE.
 pub(crate) fn set(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
@@ -57,7 +59,7 @@ pub(crate) fn del(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outc
 }
 
 pub(crate) fn numincrby(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
-    let (path, amount) = (&JsonPath::parse(&words[2])?, Decimal::parse(&words[3]).ok_or(Error::NOT_FLOAT)?);
+    let (path, amount) = (&JsonPath::parse(&words[2])?, Decimal::parse(&words[3]).ok_or(NO_AMOUNT)?);
     let old = call.prepare(&keys[0], PlainType::Json, |key, budget| {
         match access::kind(key, path, path.steps.len(), budget)? {
             Some(JsonKind::Number) => access::value(key, path, budget).map(Some),
@@ -97,5 +99,17 @@ fn value(call: &Call<'_>, word: &[u8]) -> Result<Json, Error> {
 }
 
 fn write(call: &mut Call<'_>, name: &Name, path: &JsonPath, action: JsonAction) -> Result<(), Error> {
-    access::write(call, name, JsonOp { path: path.steps.clone(), action }, Lifetime::Usual)
+    let mut op = JsonOp { path: path.steps.clone(), action };
+    // Each part of a large object would replace the array around it again.
+    if let Some(depth) = path.indexes.iter().position(|is_index| *is_index)
+        && op.size() > PART_MAX.0
+    {
+        let inner = op.path.split_off(depth);
+        let array = JsonPath { steps: op.path.clone(), indexes: vec![false; depth], ..JsonPath::default() };
+        let old = call.read_as(name, PlainType::Json, |key, budget| access::value(key, &array, budget))?;
+        let new = op.action.applied(old.flatten(), &inner)?.ok_or(NO_KEY)?;
+        call.terms.check_value(new.as_str().len())?;
+        op.action = JsonAction::Set(new);
+    }
+    access::write(call, name, op, Lifetime::Usual)
 }
