@@ -153,3 +153,22 @@ fn a_large_reply_is_in_memory_once_and_is_freed_while_it_is_sent() {
         assert!(memory.bytes_current < BYTES as i64 / 3, "{memory:?}");
     }
 }
+
+#[test]
+fn work_that_a_short_command_multiplies_counts_for_the_limits() {
+    let lab = &mut counted(1, config());
+    let long = "x".repeat(900_000);
+    let nested = format!(r#"{}"{long}"{}"#, "[".repeat(40), "]".repeat(40));
+    say(lab, 0, &format!("ZADD z 1 {long}; ZADD few 1 a; PFADD p a; JSON.SET d $ {nested}"));
+    let fields = Vec::from_iter((0..20_000).map(|n| format!(r#""{n}":1"#))).join(",");
+    for (line, limit) in [
+        (format!("ZDIFFSTORE out 101 z{}", " few".repeat(100)), "too much data"),
+        (["COPY p out REPLACE"; 1_000].join(";"), "too many rows"),
+        (format!(r#"JSON.SET out $ {{"{}":{{{fields}}}}}"#, &long[..4_000]), "too much data"),
+        (format!("JSON.DEL d ${}", "[0]".repeat(40)), "search 64 MiB"),
+    ] {
+        let reply = attempt(lab, 0, &line).0;
+        assert!(matches!(&reply, Reply::Error(text) if text.contains(limit)), "{line:.30}: {reply:?}");
+        assert_eq!(say(lab, 0, "EXISTS out"), "0");
+    }
+}

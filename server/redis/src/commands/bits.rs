@@ -124,12 +124,15 @@ pub(crate) fn bitop(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Ou
     sources.iter().try_for_each(|source| call.may_read(source))?;
     let mut result = strings::read(call, &sources[0])?.unwrap_or_default();
     let inverse = (operation == "not").then(|| Ok(Some(vec![0xff; result.len()])));
+    let mut shortest = result.len();
     for other in sources[1..].iter().map(|source| strings::read(call, source)).chain(inverse) {
         let other = other?.unwrap_or_default();
         result.resize(result.len().max(other.len()), 0);
-        let padded = other.into_iter().chain(std::iter::repeat(0));
-        result.iter_mut().zip(padded).for_each(|(own, other)| *own = combine(*own, other));
+        shortest = shortest.min(other.len());
+        result.iter_mut().zip(other).for_each(|(own, other)| *own = combine(*own, other));
     }
+    // A shorter string goes on with zeros.
+    result[shortest..].iter_mut().for_each(|own| *own = combine(*own, 0));
     if result.is_empty() {
         values::delete(call, target)?;
     } else {

@@ -24,6 +24,8 @@ use std::ops::Range;
 
 /// The ranks of all elements.
 const ALL: Range<u64> = 0..u64::MAX;
+/// Number of rows that reading a whole sketch counts.
+pub(super) const SKETCH_ROWS: usize = 128;
 
 pub(super) enum Content {
     String(Vec<u8>),
@@ -54,7 +56,10 @@ impl Content {
                 budget.spend(groups.all()?.count(), 0)?;
                 Ok(Content::Stream(entries, stream.state()?, groups.records(groups.all()?)?))
             }
-            Some(PlainType::Distinct) => Ok(Content::Distinct(key.sketch()?)),
+            Some(PlainType::Distinct) => {
+                budget.spend(SKETCH_ROWS, 0)?;
+                Ok(Content::Distinct(key.sketch()?))
+            }
             Some(PlainType::Bounded) => {
                 key.bounded()?.max(0).try_into().map(Content::Bounded).or(Err(Error::NOT_INTEGER))
             }

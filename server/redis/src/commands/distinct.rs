@@ -1,7 +1,7 @@
 //! The commands on HyperLogLogs. They also take a string in which Redis has kept one, as SET
 //! leaves it. The first write turns that into a HyperLogLog that merges.
 
-use super::content::Content;
+use super::content::{Content, SKETCH_ROWS};
 use super::values;
 use crate::call::{Budget, Call, Name, Outcome};
 use crate::error::Error;
@@ -12,12 +12,9 @@ use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::sketch::Sketch;
 
-/// Number of rows that reading a whole sketch counts.
-const SKETCH_ROWS: usize = 128;
-
 fn sketch(key: &PlainKey<'_>, budget: &mut Budget) -> Result<Sketch, Error> {
+    budget.spend(SKETCH_ROWS, 0)?;
     if key.plain_type() == Some(PlainType::Distinct) {
-        budget.spend(SKETCH_ROWS, 0)?;
         return Ok(key.sketch()?);
     }
     let parsed = values::string(key, budget)?.and_then(|string| Sketch::from_string_form(&string));
@@ -28,7 +25,9 @@ fn union(call: &mut Call<'_>, keys: &[Name]) -> Result<Sketch, Error> {
     let mut all = Sketch::default();
     for name in keys {
         call.may_read(name)?;
-        all = Sketch::union([all].into_iter().chain(call.read_as(name, PlainType::String, sketch)?));
+        if let Some(next) = call.read_as(name, PlainType::String, sketch)? {
+            all = Sketch::union([all, next]);
+        }
     }
     Ok(all)
 }

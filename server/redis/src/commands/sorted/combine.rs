@@ -175,7 +175,7 @@ impl<'a> Operand<'a> {
     ) -> Result<Vec<Option<f64>>, Error> {
         call.read(self.name, |key, budget| {
             let score = |member: &Vec<u8>| {
-                budget.spend(1, 0)?;
+                budget.spend(1, member.len())?;
                 Ok(match (key.plain_type(), Member::from_bytes(member)) {
                     (Some(PlainType::Sorted), _) => key.score(member)?.map(|score| score.get() * self.weight),
                     (Some(PlainType::Set), Ok(member)) => key.has_member(&member)?.then_some(self.weight),
