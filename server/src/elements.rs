@@ -151,7 +151,7 @@ fn restored_entries(page: &json::StreamPage) -> Result<Write, String> {
         ops.push(StreamOp::Record(restored_record(record.clone())?));
     }
     let id = |text: &Option<String>| text.as_deref().map_or(Ok(EntryId::ZERO), entry_id);
-    ops.push(StreamOp::SetState(StreamState {
+    ops.push(StreamOp::RestoreState(StreamState {
         last: id(&page.last_id)?,
         deleted: id(&page.deleted_id)?,
         removed: page.removed,

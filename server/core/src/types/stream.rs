@@ -46,6 +46,8 @@ pub enum StreamOp {
     Trim(u64),
     /// Replaces the state.
     SetState(StreamState),
+    /// Merges the state of an export into the state, so that no id is used again.
+    RestoreState(StreamState),
     /// Stores a record of a consumer group.
     Record(GroupRecord),
     /// Removes the record that has the name of this one.
@@ -186,6 +188,7 @@ pub(crate) fn update(
             StreamOp::Trim(length) => edit.trim(End::Front, *length)?,
             StreamOp::Record(record) => records.push((record, true)),
             StreamOp::Forget(record) => records.push((record, false)),
+            StreamOp::RestoreState(saved) => (state, is_set) = (state.join(*saved), true),
             StreamOp::SetState(new) => {
                 let last = edit.outer(End::Back)?.and_then(|place| EntryId::from_bytes(place.as_bytes()));
                 (state, is_set) =

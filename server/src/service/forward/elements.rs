@@ -41,7 +41,7 @@ wire_enums! {
     NewId { 1 Chosen, 2 Within(ms), 3 Given(id), 4 OwnWithin(ms) }
     StreamOp {
         1 Append(id, fields), 2 Restore(id, fields), 3 Remove(id), 4 Trim(length), 5 SetState(state),
-        6 Record(record), 7 Forget(record)
+        6 Record(record), 7 Forget(record), 8 RestoreState(state)
     }
     JsonAction { 1 Set(value), 2 Merge(patch), 3 Remove, 4 Increment(by), 5 Push(items) }
     StreamChange { 1 Appended(id), 2 Removed(removal) }
