@@ -4,7 +4,7 @@
 //! repeated import gives the same counters.
 
 use super::background::{Background, Spawned, joined};
-use super::format::{JSON, Record, RecordValue, in_batch, now_ms, parts, set_fields};
+use super::format::{JSON, MEMBERS_MAX, Record, RecordValue, in_batch, now_ms, parts, set_fields};
 use super::restoring::LastIds;
 use super::send::{BatchSender, DELETE, Load, LoadOperation, LoadStage};
 use crate::cli::CliError;
@@ -16,6 +16,7 @@ use meridian_api::sorted::ScoredMember;
 use meridian_api::strong::is_strong;
 use meridian_client::{Client, Code, Method, Request};
 use meridian_core::cell::Type;
+use meridian_core::json::Json;
 use meridian_core::name::Bucket;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -58,6 +59,9 @@ pub(super) struct KeyWriter {
     /// A context from before the siblings that are being written.
     context: Option<String>,
     last_ids: LastIds,
+    /// The operations on a document that will share one write, and their number of fields. A node
+    /// syncs between separate writes whose paths have numbers.
+    places: (String, usize),
 }
 
 impl KeyWriter {
@@ -80,6 +84,7 @@ impl KeyWriter {
             load_waits: false,
             context: None,
             last_ids: LastIds::default(),
+            places: Default::default(),
         };
         writer.begin_bucket(bucket).await.map(|()| writer)
     }
@@ -130,6 +135,9 @@ impl KeyWriter {
             self.add(LoadStage::Delete, record, DELETE, 1).await?;
         }
         self.add_value(record).await?;
+        if !more.is_some_and(|next| matches!(next.content, RecordValue::Document(_))) {
+            self.post_places(record).await?;
+        }
         if !has_sibling {
             self.context = None;
         }
@@ -191,15 +199,7 @@ impl KeyWriter {
                 }
                 return Ok(());
             }
-            RecordValue::Document(parts) => {
-                for (names, part) in parts {
-                    let path = raw(&names.iter().map(|name| to_text(name.as_bytes())).collect::<Vec<_>>());
-                    let set =
-                        format!(r#"{{"op":"set","type":"json","path":{path},"value":{}}}"#, part.as_str());
-                    self.post(LoadStage::Write, record, &set, part.field_count().max(1)).await?;
-                }
-                return Ok(());
-            }
+            RecordValue::Document(parts) => return self.add_places(record, parts).await,
             RecordValue::EmptyMap => {
                 let field = [path, &[PLACEHOLDER.to_owned()][..]].concat();
                 let ops = [r#""op":"enable""#, r#""op":"remove""#].map(|op| operation(&field, None, op));
@@ -207,6 +207,26 @@ impl KeyWriter {
             }
         };
         self.post(LoadStage::Write, record, &ops, 1).await
+    }
+
+    async fn add_places(&mut self, record: &Record, parts: &[(Vec<String>, Json)]) -> Result<(), CliError> {
+        for (names, part) in parts {
+            let path = raw(&names.iter().map(|name| to_text(name.as_bytes())).collect::<Vec<_>>());
+            let set = format!(r#",{{"op":"set","type":"json","path":{path},"value":{}}}"#, part.as_str());
+            let size = part.field_count().max(1);
+            if self.places.1 + size > MEMBERS_MAX.0 || self.places.0.len() + set.len() > MEMBERS_MAX.1 {
+                self.post_places(record).await?;
+            }
+            self.places.0 += &set;
+            self.places.1 += size;
+        }
+        Ok(())
+    }
+
+    async fn post_places(&mut self, record: &Record) -> Result<(), CliError> {
+        let (ops, size) = mem::take(&mut self.places);
+        let Some(ops) = ops.strip_prefix(',') else { return Ok(()) };
+        self.post(LoadStage::Write, record, ops, size).await
     }
 
     async fn add_scores(&mut self, record: &Record, members: &[ScoredMember]) -> Result<(), CliError> {
