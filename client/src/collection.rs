@@ -10,7 +10,9 @@ use futures_util::future::BoxFuture;
 use hyper::header::CONTENT_LENGTH;
 use meridian_api::elements::ListItem;
 use meridian_api::error::{Code, Outcome};
+use meridian_api::header;
 use meridian_api::kv::{split_key_path, with_parameter};
+use meridian_api::name::from_text;
 use serde::Deserialize;
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
@@ -86,7 +88,11 @@ impl<'a> Reader<'a> {
             page.members = Some(items.into_iter().map(|item| item.value).collect());
         }
         if let Some(name) = page.skipped.take() {
-            match self.join(&field_request(whole, &name)).await {
+            let request = field_request(whole, &name);
+            // The names in a document are not encoded.
+            let is_document = answer.header(header::TYPE) == Some("json");
+            let name = if is_document { String::from_utf8_lossy(&from_text(&name)).into() } else { name };
+            match self.join(&request).await {
                 Ok((_, json)) => page.fields.get_or_insert_default().extend([(name, json)]),
                 // The field was removed in the meantime.
                 Err(error) if error.code() == Some(Code::FieldNotFound) => {}

@@ -152,7 +152,8 @@ async fn large_and_small_documents_come_back_from_the_client_an_export_and_a_bac
     let part: Value =
         (0..990).map(|n| (n.to_string(), if n == 0 { json!(null) } else { json!([n]) })).collect();
     for number in 0..11 {
-        app.json("large").set(["in", &number.to_string()], &part).await.unwrap();
+        let path = [meridian_api::name::PREFIX, &number.to_string()];
+        app.json("large").set(path, &part).await.unwrap();
     }
     prints(&old, r#"merge app/small {"a":{},"n":1,"x":1} --ttl 1h"#);
     app.json("small").increment("n", 0.5).await.unwrap();
@@ -168,7 +169,7 @@ async fn large_and_small_documents_come_back_from_the_client_an_export_and_a_bac
         prints(&new, &format!("restore --from {backup} --yes"));
         prints(&new, &format!("import copy {file}"));
     }
-    let large = json!({"in": (0..11).map(|n| (n.to_string(), part.clone())).collect::<Value>()});
+    let large = json!({"": (0..11).map(|n| (n.to_string(), part.clone())).collect::<Value>()});
     let right =
         [("large", large), ("small", json!({"a": {}, "n": 1.5, "tags": ["é"]})), ("null", json!(null))];
     for (node, bucket) in [(&old, "app"), (&new, "app"), (&new, "copy")] {
@@ -196,4 +197,28 @@ fn a_nearly_full_disk_takes_a_patch_that_only_removes() -> anyhow::Result<()> {
     assert_eq!(patch(&full, r#"{"a": null, ":": null, "b": {"c": null}}"#)?, 200);
     assert_eq!(full.get(DOCUMENT)?.json(), json!({"b": {"d": 4}}));
     Ok(())
+}
+
+#[test]
+fn changed_counts_each_push_and_no_null_for_a_missing_member() {
+    let bench = Bench::new("json-changed");
+    bench.post(DOCUMENT, r#"{"op":"merge","value":{"a":1,"b":null}}"#, r#"{"changed":1}"#);
+    bench.post(DOCUMENT, r#"{"op":"merge","value":{"a":null,"b":null}}"#, r#"{"changed":1}"#);
+    let pushes = vec![json!({"op": "push", "path": ["l"], "value": 1}); 3];
+    bench.post(DOCUMENT, &json!({ "ops": pushes }).to_string(), r#"{"changed":3}"#);
+}
+
+#[test]
+fn an_import_joins_the_fields_of_a_document_into_few_writes() {
+    let scratch = Scratch::new("json-import");
+    let node = NodeProcess::start(scratch.path(), &[]).unwrap();
+    let wide: Value = (0..3_000).map(|n| (n.to_string(), n)).collect();
+    let whole = json!({"key": "d", "type": "json", "value": wide});
+    let members =
+        (0..3_000).map(|n| json!({"key": "e", "type": "json", "path": [n.to_string()], "value": n}));
+    let lines = Vec::from_iter([whole].into_iter().chain(members).map(|line| line.to_string())).join("\n");
+    node.cli(&["import", "app", "-"]).input(&lines).run().unwrap();
+    assert!([DOCUMENT, "/v1/kv/app/e"].iter().all(|key| node.get(key).unwrap().json() == wide));
+    let syncs = node.metric("meridian_sync_seconds_count").unwrap();
+    assert!(syncs < 300, "{syncs} syncs");
 }

@@ -116,6 +116,9 @@ fn a_stream_uses_no_id_twice_and_a_member_counts_once() {
     bench.reads(LOG, "stream", r#"[{"id":"7-1","fields":{"b":"1","a":{"base64":"/w=="},"b":"x"}}]"#);
     bench.post(LOG, r#"{"op":"remove","id":"7-1"}"#, r#"{"removed":1,"count":0}"#);
     bench.refused("POST", LOG, append, (409, "id_unavailable"));
+    let older = r#"{"op":"restore","type":"stream","value":{"entries":[],"last_id":"1-0"}}"#;
+    assert_eq!(bench.with("POST", LOG, &[], older).status, 200);
+    bench.refused("POST", LOG, append, (409, "id_unavailable"));
     assert_eq!(bench.get(&format!("{LOG}?after=0&wait=20ms")).json()["entries"], json!([]));
 
     let day = "/v1/kv/app/day";
@@ -142,6 +145,7 @@ async fn the_client_waits_for_elements_and_reads_all_pages() {
     let node = NodeProcess::start(scratch.path(), &[]).unwrap();
     let app = Client::connect([node.url()]).unwrap().bucket("app");
     let (feed, log) = (app.list("feed"), app.stream("log"));
+    assert!(feed.push(End::Back, meridian_client::Value::new("application/ld+json", "text")).await.is_err());
     assert!(feed.pop(End::Front, Duration::ZERO).await.unwrap().is_none());
     let (popped, followed, pushed, appended) = tokio::join!(
         feed.pop(End::Front, PATIENCE),
@@ -182,6 +186,8 @@ fn elements_come_back_from_an_export_and_from_a_backup() {
     ] {
         assert!(prints(&old, line).contains(r#""id":"#));
     }
+    let refused = old.cli(&["push", "app/few", "text", "--content-type=application/ld+json"]).fails();
+    assert!(refused.unwrap().contains("not JSON"));
     assert_eq!(prints(&old, "pop app/few --wait 1s"), "a");
     assert_eq!(prints(&old, "add app/day ada bob --type distinct"), r#"{"key":"app/day","value":2}"#);
     for line in ["push app/none a", "clear app/none", "append app/empty a=b=c d=", "trim app/empty 0"] {

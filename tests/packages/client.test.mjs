@@ -102,6 +102,8 @@ test("a sorted set keeps scores in order", async () => {
   await assert.rejects(bucket.score("z", "d", NaN), TypeError);
   for (const number of [0, 1, 2]) await bucket.score("long", `${number}`.repeat(600_000), number);
   await same(bucket.ranks("long").then((all) => all.map(({ rank }) => rank)), [0, 1, 2]);
+  await bucket.push("l", 1);
+  await fails(bucket.ranks("l"), "wrong_type");
 });
 
 test("lists and streams keep their elements in order", async () => {
@@ -136,6 +138,10 @@ test("stock ends at zero, and documents change by field", async () => {
   await document.push("tags", null);
   await document.remove(["tags", "0"]);
   await same(document.get(), { a: 1.5, c: { d: true }, tags: [null] });
+  const numbered = (length, value) => Object.fromEntries(Array.from({ length }, (_, n) => [n, value]));
+  const wide = numbered(11, numbered(990, 1));
+  for (const [name, part] of Object.entries(wide)) await bucket.json("wide").merge({ "": { [name]: part } });
+  await same(bucket.get("wide"), { "": wide });
   await same(document.get(["tags", "-1"]), null);
 });
 

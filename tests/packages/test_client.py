@@ -113,6 +113,9 @@ class Calls(Base):
         for number in range(3):
             bucket.score("long", str(number) * 600_000, number)
         self.assertEqual([it.rank for it in bucket.ranks("long", reverse=True)], [0, 1, 2])
+        bucket.push("l", 1)
+        with self.fails("wrong_type"):
+            bucket.ranks("l")
 
     def test_lists_and_streams_keep_their_elements_in_order(self):
         bucket, values = self.bucket(), ["é", b"\xff", {"base64": "x"}, None]
@@ -152,8 +155,8 @@ class Calls(Base):
         self.assertEqual(bucket.get("d"), {"a": 1.5, "c": {"d": True}, "tags": [None]})
         wide = {str(part): {str(n): n for n in range(990)} for part in range(11)}
         for name, part in wide.items():
-            bucket.json_set("wide", ["in", name], part)
-        self.assertEqual(bucket.get("wide"), {"in": wide})
+            bucket.merge("wide", {"": {name: part}})
+        self.assertEqual(bucket.get("wide"), {"": wide})
 
     def test_each_type_has_its_calls(self):
         bucket = self.bucket()

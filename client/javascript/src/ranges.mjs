@@ -20,7 +20,7 @@ export async function readRanks(requests, key, options) {
   let cursor;
   while (found.length < limit) {
     const size = Math.min(limit - found.length, PAGE_MAX);
-    const query = { ...range, order: reverse ? "desc" : "asc", limit: size, cursor };
+    const query = { ...range, type: "sorted", order: reverse ? "desc" : "asc", limit: size, cursor };
     /** @type {{members: any[], next?: string} | undefined} */
     const page = (await requests.read(key, query))?.value;
     found.push(...(page?.members ?? []).map((it) => ({ ...it, score: fromScore(it.score) })));

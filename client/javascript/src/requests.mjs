@@ -116,7 +116,9 @@ export class Requests {
         // The field may have been removed after its page was read.
         const sent = this.fetch({ ...query, type: undefined }, [...path, page.skipped]);
         const field = await sent.catch(except("field_not_found"));
-        if (field) parts.push([page.skipped, field.value]);
+        // A document has the empty name as it is.
+        const isEmpty = answer.headers.get("meridian-type") === "json" && page.skipped === "\ufffdbase64:";
+        if (field) parts.push([isEmpty ? "" : page.skipped, field.value]);
       }
       if (!page.next) return { answer, value: page.fields ? Object.fromEntries(parts) : parts };
       page = (await this.send("GET", { ...paged, cursor: page.next })).value();

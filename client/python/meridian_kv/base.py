@@ -121,7 +121,10 @@ class BaseBucket:
             if "skipped" in page:
                 try:
                     field = await self._fetch({**query, "type": None}, [*path, page["skipped"]])
-                    value[page["skipped"]] = field[1]
+                    # A document has the empty name as it is.
+                    is_document = first.headers.get("Meridian-Type") == "json"
+                    is_empty = is_document and page["skipped"] == "\ufffdbase64:"
+                    value["" if is_empty else page["skipped"]] = field[1]
                 except MeridianError as error:
                     # The field was removed after its page was read.
                     if error.code != "field_not_found":

@@ -224,7 +224,7 @@ class Calls(ElementCalls, DocumentCalls):
         cursor = None
         while (left := limit - len(found)) > 0:
             size = left if left < PAGE_MAX else PAGE_MAX
-            entry = await self._read(key, (), **query, limit=size, cursor=cursor)
+            entry = await self._read(key, (), **query, type="sorted", limit=size, cursor=cursor)
             found += from_scored(entry.value["members"]) if entry else []
             if not (cursor := entry and entry.value.get("next")):
                 break

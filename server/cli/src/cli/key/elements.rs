@@ -2,6 +2,7 @@
 
 use crate::cli::CliError;
 use crate::cli::args::{flag, one};
+use crate::line::is_json;
 use clap::ArgMatches;
 use meridian_api::elements::{ListItem, NamedValues};
 use serde::Serialize;
@@ -41,7 +42,7 @@ pub(super) fn body(name: &str, matches: &ArgMatches, pushed: Option<Vec<u8>>) ->
         };
         let named = one(matches, "content-type").unwrap_or_else(|| usual.to_owned());
         let item = ListItem::new(String::new(), &named, &bytes);
-        if item.content_type.is_none() && serde_json::from_slice::<&RawValue>(&bytes).is_err() {
+        if is_json(&named) && serde_json::from_slice::<&RawValue>(&bytes).is_err() {
             return Err(CliError::Usage("invalid value: not JSON, though --content-type says so".into()));
         }
         (Some(item.value), item.content_type)
