@@ -39,7 +39,11 @@ export async function readValue(target, replicas) {
   if (!summed && type !== "json" && !(hasCounter && /^(redis-(\d|1[0-5])\?|queue:)/.test(target))) return undefined;
   const query = summed ? `&type=${type}${summed[0]}` : isLarge ? "&limit=100" : "";
   try {
-    const { headers, bytes } = await send(`v1/kv/${target}${query}`);
+    const { headers, bytes } = await send(`v1/kv/${target}${query}`).catch((error) => {
+      // A document that is an array has no pages.
+      if (type === "json" && caught(error).status === 422) return send(`v1/kv/${target}`);
+      throw error;
+    });
     const summary = summed?.[1](JSON.parse(new TextDecoder().decode(bytes)));
     return { node: headers.get("meridian-served-by")?.split(";")[0] ?? "", bytes, summary };
   } catch (error) {

@@ -38,7 +38,7 @@ await stage({ browser, directory, address }, async (scene) => {
   for (const [step, failures] of [
     [entersTokens, /status of 40[13]/],
     [divergesAndMerges],
-    [browsesKeys],
+    [browsesKeys, /status of 422/],
     [plotsTheLoadAlone],
     [showsRedis],
     [showsPlacements],
@@ -134,11 +134,13 @@ async function browsesKeys({ page, call }) {
   const names = ["\ufffdbase64:_wA", "W".repeat(6000), ...Array.from({ length: 200 }, (_, n) => `e${n}`)];
   const scores = names.map((member, at) => ({ op: "score", member, value: -at }));
   await call("POST", "v1/kv/b/ranking", JSON.stringify({ ops: scores }));
+  const pushes = Array(550).fill({ bucket: "b", key: "pushed", type: "json", op: "push", path: [], value: 7 });
+  for (let half = 0; half < 2; half++) await call("POST", "v1/batch", JSON.stringify({ ops: pushes }));
   await call("PUT", "v1/kv/queue:16/job", "mail");
   await call("PUT", "v1/kv/strong.b/k?timeout=20s", HOSTILE);
   await tabTo(page, page.getByRole("link", { name: "Keys" }));
   await button(page, "Refresh the buckets").click();
-  await tabTo(page, page.getByRole("link", { name: /^b 11 keys/ }));
+  await tabTo(page, page.getByRole("link", { name: /^b 12 keys/ }));
   for (const [key, shown] of [
     [HOSTILE, HOSTILE],
     ["\\xff\\x00", "ff fe"],
@@ -157,6 +159,8 @@ async function browsesKeys({ page, call }) {
   }
   const value = page.getByRole("region", { name: "Value" });
   await sees(value, "About 1 member");
+  await page.getByRole("link", { name: "pushed" }).click();
+  await sees(value, /\[\s*7,\s*7,/);
   await page.getByRole("link", { name: "ranking" }).click();
   await sees(value, /202 members. The highest scores:\s+ff 00: 0\s+W{200}…: -1\s+e0: -2/);
   await sees(replica(page, "n1"), /W{200}…: -1\s+e0: -2\s+e1: -3\s+e10: -12/);
