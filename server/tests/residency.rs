@@ -173,8 +173,11 @@ impl Search {
 
 /// Checks and deletes the copy of a node's directory. Returns the markers in its files and rows.
 fn search_copy(name: &str, copy: &Path, is_inside: bool) -> Result<[Found; 2]> {
-    let [logged, raw, rows] =
+    let [mut logged, raw, rows] =
         [in_files(&copy.join("log"))?, in_files(copy)?, in_rows(&copy.join("data/db"))?];
+    if copy.join("log.old").exists() {
+        logged.extend(in_files(&copy.join("log.old"))?);
+    }
     fs::remove_dir_all(copy)?;
     ensure!(count(&logged, PLACED) == 0, "{name} logs {logged:?}");
     ensure!(is_inside || count(&raw, PLACED) + count(&rows, PLACED) == 0, "{name} has {raw:?}, {rows:?}");

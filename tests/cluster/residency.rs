@@ -129,7 +129,12 @@ fn any_node_answers_for_a_placement_and_a_cut_stops_only_its_buckets() -> Result
     (1..3).try_for_each(|at| cluster.heal(at))?;
     cluster.wait_converged()?;
     wait_for_keys(&cluster.nodes[0], "users@eu", 101)?;
-    let load = cluster.nodes[0].get("/v1/cluster/load")?.json();
+    let load = eventually(|| {
+        put(&cluster.nodes[0], "users@eu/42")?;
+        let load = cluster.nodes[0].get("/v1/cluster/load")?;
+        ensure!(load.text().contains("users@eu"), "no request for the placement was the slowest");
+        Ok(load.json())
+    })?;
     let mut slowest = load["points"].as_array().into_iter().flatten().map(|point| &point["slowest"]);
     assert!(slowest.all(|it| it["bucket"] != "users@eu" || it["key"].is_null()), "{load}");
     Ok(())

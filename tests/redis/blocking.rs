@@ -107,3 +107,21 @@ fn timed_a_node_that_stops_lets_its_workers_record_the_tasks_that_they_have_popp
         ["LLEN tasks", "SCARD taken"].map(|line| node.redis_client().say(line).parse::<u32>().unwrap());
     assert!(left > 0 && left + taken == 5_000, "{left} tasks are left, and {taken} recorded");
 }
+
+#[test]
+fn an_item_that_a_repair_brings_ends_a_wait() {
+    let scratch = Scratch::new("redis-repaired-wait");
+    let options =
+        ["eu", "us"].map(|it| format!("--region={it} --shards=1 --log-keep-bytes=0 --log-bytes-max=0"));
+    let cluster = start(&scratch, &[&options[0], &options[1]]);
+    cluster.wait_healthy().unwrap();
+    cluster.cut_off(1).unwrap();
+    cluster.wait_alone(0).unwrap();
+    let mut worker = block(&cluster.nodes[1], "BLPOP jobs 0", 1);
+    let (producer, truncated) = (&cluster.nodes[0], "meridian_log_cut_deltas_total");
+    let before = producer.metric(truncated).unwrap();
+    expect(&mut producer.redis_client(), &numbered("RPUSH jobs #;", 100));
+    producer.wait_for_metric(truncated, |count| count > before + 50);
+    cluster.heal(1).unwrap();
+    assert_eq!(reply(&mut worker), r#"["jobs", "0"]"#);
+}

@@ -19,6 +19,13 @@ fn rights_come_from_other_regions_also_around_a_cut_link_and_on_new_disks() {
         cluster.wait_converged().unwrap();
     }
     expect(eu, r#"TYPE tv -> bounded; MGET tv -> ["88"]; DECR tv -> -WRONGTYPE…; EXPIRE tv 9 -> -ERR…"#);
+    let replies = eu.pipeline(&["MULTI", "SET order 1", "BOUNDED.INCRBY tv -99", "EXEC"]).unwrap();
+    let reply = replies[3].to_string();
+    assert!(reply.starts_with("-EXECABORT") && reply.contains("INSUFFICIENT"), "{reply}");
+    expect(
+        eu,
+        "EVAL redis.call('SET','order',1)redis.pcall('BOUNDED.INCRBY','tv',-99) 0 -> -INSUFFICIENT…; EXISTS order -> 0",
+    );
 
     cluster.cut_off(0).unwrap();
     expect(eu, "MULTI; SET order 1; BOUNDED.INCRBY tv -50; EXEC -> -TRYAGAIN…; EXISTS order -> 0");

@@ -174,3 +174,28 @@ fn a_gateway_finds_a_key_of_spread_data() {
     assert_eq!(send(&cluster.nodes[3], "DELETE", "kv/redis-15/k", "").status, 204);
     repeat_until(&mut connection, "SET k v", "OK");
 }
+
+#[test]
+fn a_watch_at_another_node_shows_collections_bounded_counters_and_documents() {
+    let scratch = Scratch::new("redis-watched-types");
+    let cluster = start(&scratch, &["--region=eu", "--region=us"]);
+    cluster.wait_healthy().unwrap();
+    let connection = &mut cluster.nodes[0].redis_client();
+    for (key, steps) in [
+        ("sorted", [("ZADD # 1 a", r#"[{"member":"a","score":1}]"#), ("ZINCRBY # 1.5 a", r#""score":2.5"#)]),
+        ("list", [("RPUSH # a b", r#""value":["a","b"]"#), ("LPOP #", r#""value":["b"]"#)]),
+        ("stream", [("XADD # 7-1 a b", r#""fields":{"a":"b"}"#), ("XDEL # 7-1", r#""value":[]"#)]),
+        ("distinct", [("PFADD # a", r#""value":1"#), ("PFADD # b", r#""value":2"#)]),
+        ("bounded", [("BOUNDED.INCRBY # 9", r#""value":9"#), ("BOUNDED.INCRBY # 2", r#""value":11"#)]),
+        ("json", [("JSON.SET # $ {}", r#""value":{}"#), ("JSON.SET # $.a 1", r#""value":{"a":1}"#)]),
+    ] {
+        let mut watch = cluster.nodes[1].client().unwrap();
+        watch.send(format!("GET /v1/watch/redis-0?prefix={key} HTTP/1.0\r\n\r\n").as_bytes()).unwrap();
+        watch.read_until("bookmark").unwrap();
+        for (command, shown) in steps {
+            expect(connection, &command.replace('#', key));
+            watch.read_until(shown).unwrap_or_else(|error| panic!("{command}: {error}: {}", watch.unread()));
+        }
+        watch.read_until(&format!(r#""type":"{key}""#)).unwrap();
+    }
+}

@@ -114,7 +114,16 @@ fn a_command_that_must_wait_fails_no_other_one_of_its_pipeline() {
     expect(connection, &format!("SADD k {}; PEXPIRE k 1", numbered("m#", 2 * COUNT)));
     repeat_until(connection, "EXISTS k", "0");
     expect(connection, "SADD k zoe -> 1; MEMORY USAGE k -> -ERR unsupported command 'memory': not all…");
-    for command in ["ZADD z 1 m", "INCRBYFLOAT z 0.5", "HINCRBYFLOAT z f 0.5"] {
+    for command in [
+        "ZADD z 1 m",
+        "INCRBYFLOAT z 0.5",
+        "HINCRBYFLOAT z f 0.5",
+        "RPUSH z a",
+        "XADD z * a b",
+        "PFADD z a",
+        "JSON.SET z $ 1",
+        "BOUNDED.INCRBY z 1",
+    ] {
         let reply = connection.say(command);
         assert!(reply.starts_with("-ERR") && reply.contains("not all nodes are upgraded"), "{reply}");
     }

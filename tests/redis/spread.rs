@@ -11,6 +11,13 @@ fn commands_are_divided_or_need_one_shard() {
     let (keys, values) = (numbered("k#", 200), numbered("\"#\"", 200).replace(' ', ", "));
     let mut sorted: Vec<&str> = keys.split(' ').collect();
     sorted.sort_unstable();
+    expect(&mut connections[0], "RANDOMKEY -> nil; SET k7 7; WAIT 1 0 -> 1");
+    let script = connections[0].ask("SCRIPT LOAD return(redis.call(ARGV[1],KEYS[1]))").text();
+    expect(
+        &mut connections[0],
+        &format!(r#"EVALSHA_RO {script} 1 k7 DEL -> -ERR…; EVALSHA_RO {script} 1 k7 GET -> "7""#),
+    );
+    connections.iter_mut().for_each(|connection| expect(connection, r#"RANDOMKEY -> "k7""#));
     expect(&mut connections[0], &format!("MSET {}; WAIT 1 0 -> 1", numbered("k# #", 200)));
     for connection in &mut connections {
         expect(connection, &format!("MGET {keys} -> [{values}]; EXISTS {keys} k0 none -> 201"));

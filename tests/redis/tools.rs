@@ -30,9 +30,8 @@ fn redis_cli_and_redis_benchmark_work() {
     assert_eq!(run("redis-cli", "-n 2 -3 --no-raw HGETALL user"), "1# \"name\" => \"Ada\"\n");
     assert_eq!(run("redis-cli", "-n 2 --scan"), "user\n");
     assert!(run("redis-cli", "-n 2 --bigkeys").contains("1 hashs with 1 fields"));
-    let table =
-        run("redis-benchmark", "--csv -c 4 -n 400 -P 4 -t ping_inline,set,get,incr,sadd,hset,spop,mset");
-    assert_eq!(table.lines().count(), 9, "{table}");
+    let table = run("redis-benchmark", "--csv -c 4 -n 400 -P 4");
+    assert!(["SPOP", "ZPOPMIN", "LRANGE_600", "MSET"].iter().all(|name| table.contains(name)), "{table}");
     let count: u64 = run("redis-cli", "GET counter:__rand_int__").trim().parse().unwrap();
     assert!(count >= 400, "{count}");
 }
