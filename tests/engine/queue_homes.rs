@@ -173,6 +173,19 @@ fn a_new_home_leaves_a_lock_to_its_holder_for_a_second_more() {
     assert_eq!(run(lab, 1, "SET lock bob NX").replies, [Reply::OK]);
 }
 
+#[test]
+fn a_lock_keeps_its_time_when_the_home_follows_clocks_that_are_ahead() {
+    let lab = &mut with_home(3, None);
+    assert_eq!(run(lab, 0, "SET lock ada NX PX 6000").replies, [Reply::OK]);
+    (1..3).for_each(|at| lab.set_ahead(at, 900));
+    pass(lab, 5_900, &[]);
+    assert_eq!(run(lab, 0, "GET lock; SETNX lock bob").replies, [Reply::Null, false.into()]);
+    for _ in 0..2 {
+        pass(lab, 300, &[]);
+        assert_eq!(run(lab, 0, "SET lock bob NX PX 200").replies, [Reply::OK], "later locks end on time");
+    }
+}
+
 /// Tells some of five nodes the majority. The first three lie in `eu`.
 fn set_majority(lab: &mut Lab, nodes: &[usize], majority: &QueueMajority, since: u64) {
     for at in nodes {

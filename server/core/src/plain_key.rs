@@ -10,7 +10,7 @@ use crate::counts::Counted;
 use crate::delta::{Change, Effect};
 use crate::expiry::ClusterTime;
 use crate::feed::{FeedPosition, FeedSource};
-use crate::id::OriginId;
+use crate::id::Dot;
 use crate::name::{Bucket, Key, Member};
 use crate::path::{Field, Path, PathKind};
 use crate::rows::{self, KeyRef};
@@ -255,9 +255,10 @@ impl<'a> PlainKey<'a> {
         self.plain_type.and(self.head.expiry())
     }
 
-    /// True if a time that another run than `own` has set ended after `since`.
-    pub fn has_expired_for_other(&self, own: Option<OriginId>, since: ClusterTime) -> bool {
-        self.shown.hidden.siblings().iter().any(|(dot, it)| Some(dot.origin) != own && it.is_live(since))
+    /// True if a time ended after `since` that neither `own` nor a later delta of its run has set.
+    pub fn has_expired_for_other(&self, own: Option<Dot>, since: ClusterTime) -> bool {
+        let is_own = |dot: &Dot| own.is_some_and(|own| dot.origin == own.origin && dot.seq >= own.seq);
+        self.shown.hidden.siblings().iter().any(|(dot, it)| !is_own(dot) && it.is_live(since))
     }
 
     /// Returns the string; `None` if the key shows none.

@@ -75,6 +75,10 @@ impl Writer for Rehearsal<'_> {
 
     fn undo(&mut self) {}
 
+    fn steady_since(&mut self, _: ShardId) -> Option<Dot> {
+        None
+    }
+
     fn has_added(&self) -> bool {
         false
     }

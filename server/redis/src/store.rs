@@ -61,6 +61,9 @@ pub trait Writer {
     /// True if kept writes to a queue database have done more than remove.
     fn has_added(&self) -> bool;
 
+    /// Returns the first own delta of a shard whose expiry times the present clock has set.
+    fn steady_since(&mut self, shard: ShardId) -> Option<Dot>;
+
     /// Returns the last delta that this node has made in a shard.
     fn last_dot(&self, shard: ShardId) -> Option<Dot>;
 
@@ -143,6 +146,10 @@ impl Writer for Transaction<'_> {
 
     fn undo(&mut self) {
         self.undo();
+    }
+
+    fn steady_since(&mut self, shard: ShardId) -> Option<Dot> {
+        self.steady_since(shard)
     }
 
     fn has_added(&self) -> bool {

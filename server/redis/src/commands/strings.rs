@@ -122,7 +122,7 @@ pub(crate) fn set(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outc
     {
         return Ok(old.flatten().into());
     } else if must_exist == Some(false)
-        && let Some(holder) = lock_of_earlier_home(call, name)?
+        && let Some(holder) = lock_of_earlier_clock(call, name)?
     {
         return Ok(gets.then_some(holder).into());
     }
@@ -135,13 +135,13 @@ pub(crate) fn set(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outc
     Ok(old.map_or(Reply::OK, Reply::from))
 }
 
-/// Returns the value of a key that has just expired here, if that need not be so by the clock of
-/// the home that set its time. Its holder may still rely on it as a lock.
-fn lock_of_earlier_home(call: &mut Call<'_>, name: &Name) -> Result<Option<Vec<u8>>, Error> {
+/// Returns the value of a key that has just expired here, if that need not be so by the clock that
+/// set its time. Its holder may still rely on it as a lock.
+fn lock_of_earlier_clock(call: &mut Call<'_>, name: &Name) -> Result<Option<Vec<u8>>, Error> {
     if call.queue.is_none() {
         return Ok(None);
     }
-    let (own, bucket) = (call.writer().last_dot(name.shard).map(|dot| dot.origin), call.bucket());
+    let (own, bucket) = (call.writer().steady_since(name.shard), call.bucket());
     let earlier = ClusterTime(call.now().0.saturating_sub(SKEW_MS_MAX));
     call.read_shard(name.shard, |source, budget| {
         if !PlainKey::open(source, bucket, &name.key)?.has_expired_for_other(own, earlier) {
@@ -195,7 +195,7 @@ pub(crate) fn mset(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
 pub(crate) fn msetnx(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     drop(new_values(call, words)?);
     for name in keys {
-        if call.exists(name)? || lock_of_earlier_home(call, name)?.is_some() {
+        if call.exists(name)? || lock_of_earlier_clock(call, name)?.is_some() {
             return Ok(false.into());
         }
     }

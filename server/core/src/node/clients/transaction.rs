@@ -152,6 +152,13 @@ impl Transaction<'_> {
         applied.map(|(made, _)| made.written).map_err(|failure| self.refuse(key.shard, failure))
     }
 
+    /// Returns the first own delta of a shard whose expiry times the present clock has set. To be
+    /// called before each lock is taken.
+    pub fn steady_since(&mut self, shard: ShardId) -> Option<Dot> {
+        let (next, lead_ms) = (self.node.replica(shard)?.next_dot(), self.node.cluster_lead_ms());
+        Some(self.node.homes.steady_since(shard, next, lead_ms))
+    }
+
     /// Returns the facts about the cluster that decide how some writes are made.
     pub fn cluster(&self) -> ClusterTraits {
         let Node { membership, versions, .. } = &*self.node;

@@ -17,6 +17,7 @@ use super::level::Level;
 use crate::id::{NodeId, RequestId, ShardId};
 use crate::message::{Message, PollId, PollScope, ReplicaReport};
 use crate::node::cluster::membership::Membership;
+use crate::node::replication::polls::Polls;
 use crate::node::{Node, Now, Output};
 use crate::planted::{Bug, Planted};
 use crate::version_vector::VersionVector;
@@ -162,8 +163,8 @@ impl Waits {
     }
 
     /// Adds a shard to the poll at the end of the turn. Returns the number of the poll.
-    fn poll_shard(&mut self, shard: ShardId, next_poll: impl FnOnce() -> PollId) -> u64 {
-        let (id, shards) = self.poll.get_or_insert_with(|| (next_poll(), BTreeSet::new()));
+    pub(crate) fn poll_shard(&mut self, shard: ShardId, polls: &mut Polls, now_ms: u64) -> u64 {
+        let (id, shards) = self.poll.get_or_insert_with(|| (polls.next_id(now_ms), BTreeSet::new()));
         shards.insert(shard);
         id.number
     }
@@ -354,7 +355,7 @@ impl Node {
     /// them again if it waits for their answers.
     pub(crate) fn ask_holders(&mut self, now: Now, shard: ShardId) {
         if self.waits.has(shard, Waiter::FormerHolder) {
-            self.poll_shard(now.mono_ms, shard);
+            self.waits.poll_shard(shard, &mut self.polls, now.mono_ms);
             return;
         }
         let until = Condition::Copied(self.shards[shard].replica.vector().clone(), Level::Quorum);
@@ -365,7 +366,7 @@ impl Node {
     /// Begins a wait, which may end at once.
     pub(crate) fn begin_wait(&mut self, now_ms: u64, waiter: Waiter, wait: Wait) {
         let shard = wait.shard;
-        let first_poll = self.poll_shard(now_ms, shard);
+        let first_poll = self.waits.poll_shard(shard, &mut self.polls, now_ms);
         self.waits.begin(waiter, wait, first_poll, now_ms);
         self.end_waits(shard, None);
     }
@@ -376,14 +377,9 @@ impl Node {
             self.end_waits(shard, Some(now.mono_ms));
             // Nobody waits for a former holder or a purge.
             if self.waits.has_requests(shard) {
-                self.poll_shard(now.mono_ms, shard);
+                self.waits.poll_shard(shard, &mut self.polls, now.mono_ms);
             }
         }
-    }
-
-    /// Adds a shard to the poll at the end of the turn. Returns the number of the poll.
-    pub(crate) fn poll_shard(&mut self, now_ms: u64, shard: ShardId) -> u64 {
-        self.waits.poll_shard(shard, || self.polls.next_id(now_ms))
     }
 
     /// Ends the waits for the shards that have changed in this turn, and sends the poll. To be

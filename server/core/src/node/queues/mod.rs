@@ -20,7 +20,7 @@ use super::clients::level::Level;
 use super::clients::waits::Waiter;
 use super::{Members, Node, Output};
 use crate::coordinator::{ClusterCommand, QueueRules};
-use crate::id::{NodeId, OriginId, ShardId};
+use crate::id::{Dot, NodeId, OriginId, ShardId};
 use crate::name::ShardCount;
 use crate::planted::{Bug, Planted};
 use crate::promise::PromiseMessage;
@@ -35,6 +35,8 @@ use holder::HolderFacts;
 /// Time for which a disk still counts as slow, in milliseconds. One fast sync must not bring the
 /// role back.
 const SLOW_MEMORY_MS: u64 = 60_000;
+/// Maximum gain of the cluster time that counts as rounding and not as a step, in milliseconds.
+const ROUNDING_MS: i64 = 2;
 
 /// The shards of the queue databases.
 #[derive(Clone, Debug)]
@@ -44,17 +46,31 @@ pub(crate) struct QueueHomes {
     pub(crate) is_stopping: bool,
     /// The time until which the disk counts as slow, in milliseconds.
     slow_until_ms: u64,
+    /// For each shard with locks: the first own delta after the cluster time has stepped forward,
+    /// and its lowest lead since then in milliseconds.
+    steady: BTreeMap<ShardId, (Dot, i64)>,
 }
 
 impl QueueHomes {
     pub(crate) fn new(shards: ShardCount, run: OriginId) -> QueueHomes {
         let shards = shards.queue_shards().map(|shard| (shard, HomeElection::new(run)));
-        QueueHomes { shards: shards.collect(), is_stopping: false, slow_until_ms: 0 }
+        QueueHomes { shards: shards.collect(), is_stopping: false, slow_until_ms: 0, steady: BTreeMap::new() }
     }
 
     /// Takes note whether the last syncs were slow.
     pub(crate) fn set_slow_disk(&mut self, is_slow: bool, now_ms: u64) {
         self.slow_until_ms = if is_slow { u64::MAX } else { self.slow_until_ms.min(now_ms + SLOW_MEMORY_MS) };
+    }
+
+    /// Returns the first own delta since which the cluster time has not stepped forward. It does
+    /// that when the clocks of other nodes begin to count, which shortens every earlier lock.
+    pub(crate) fn steady_since(&mut self, shard: ShardId, next: Dot, lead_ms: i64) -> Dot {
+        let (since, lowest_ms) = self.steady.entry(shard).or_insert((Dot::new(next.origin, 1), lead_ms));
+        if since.origin != next.origin || lead_ms > lowest_ms.saturating_add(ROUNDING_MS) {
+            (*since, *lowest_ms) = (next, lead_ms);
+        }
+        *lowest_ms = lead_ms.min(*lowest_ms);
+        *since
     }
 
     /// Takes note that a client needs the home of a shard.

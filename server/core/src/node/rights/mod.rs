@@ -47,7 +47,7 @@ impl Node {
             let is_direct = self.membership.is_connected(request.donor);
             if !is_direct {
                 // The gift comes back through a third holder too, which does not pass it on.
-                self.poll_shard(now.1, key.shard);
+                self.waits.poll_shard(key.shard, &mut self.polls, now.1);
             }
             for to in stock.owners.connected.iter().copied().filter(|to| !is_direct || *to == request.donor) {
                 self.turn

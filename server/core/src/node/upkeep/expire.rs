@@ -102,7 +102,7 @@ impl Node {
             self.shards[shard].purges.has_failed = level == Level::All;
             self.end_purge(shard);
         } else if phase != PurgePhase::Listed {
-            self.poll_shard(now.mono_ms, shard);
+            self.waits.poll_shard(shard, &mut self.polls, now.mono_ms);
         } else if !round.list.has_slots() || self.membership.other_data_nodes(shard).all(has_reported) {
             self.advance_purge(shard);
         }
