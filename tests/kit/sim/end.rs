@@ -133,6 +133,10 @@ impl Simulation {
             if self.mend_placement()? {
                 (began_us, convergence_us_max) = (self.now_us, self.plan.convergence_us_max(self.lag()));
             }
+            // No shard can move while the operator has yet to accept its loss.
+            for wait in self.startups.iter_mut().filter_map(|startup| startup.consent.take()) {
+                began_us += wait.end.saturating_sub(wait.start.max(began_us));
+            }
             let waited_us = self.now_us - began_us;
             let is_changing =
                 returns && (self.allow_next() || self.place_everywhere() || self.commit_all_regions());

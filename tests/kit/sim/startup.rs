@@ -22,6 +22,7 @@ use meridian_core::shard_table::ShardTable;
 use meridian_core::version_vector::VersionVector;
 use std::collections::BTreeMap;
 use std::mem;
+use std::ops::Range;
 
 /// The server's `--bootstrap-timeout-ms`.
 const TIMEOUT_MS: u64 = 3_000;
@@ -34,6 +35,8 @@ pub(super) struct Startup {
     running: Option<RunningBootstrap>,
     /// True if this run has taken note of a lost disk.
     knows_of_lost_disk: bool,
+    /// The time for which the node has waited for the operator, until a deadline allows for it.
+    pub(super) consent: Option<Range<u64>>,
     /// The acknowledged writes that the node must show when its bootstrap ends.
     owed: BTreeMap<ShardId, VersionVector>,
     pub(super) debts: Debts,
@@ -158,6 +161,7 @@ impl Simulation {
         if hindrance.needs_consent() && !is_temporary && self.now_us > running.began_us + CONSENT_US {
             self.trace(|_| format!("the operator accepts {hindrance:?} on n{}", at + 1));
             running.bootstrap.accept_loss();
+            self.startups[at].consent = Some(running.began_us..self.now_us);
             self.startups[at].owed.clear();
         }
         let peers = (0..self.plan.data_nodes()).filter(|peer| self.is_connected(at, *peer));
