@@ -7,7 +7,8 @@
 //! - all other nodes have answered, and none remembers the node's earlier disk;
 //! - the copy was damaged or moved away meanwhile, or the operator has accepted a loss.
 //!
-//! The other clients do not wait, because levels and sessions must hold without a bootstrap too.
+//! The clients of a queue database wait too. The others do not, because levels and sessions must
+//! hold without a bootstrap.
 
 use super::machine::{Machine, node_id};
 use super::plan::SECOND;

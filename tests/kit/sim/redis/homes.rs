@@ -104,7 +104,8 @@ impl Simulation {
 
     /// Adds the request of a client to some turns.
     pub(in super::super) fn use_queue_database(&mut self, at: usize, has_tick: bool) -> Result<(), String> {
-        let is_active = !self.is_ending || self.redis.homes.is_trying;
+        // A server in bootstrap answers LOADING. It would otherwise be the home of its empty disk.
+        let is_active = (!self.is_ending || self.redis.homes.is_trying) && !self.startups[at].is_running();
         if !self.options.queues || !has_tick || !is_active || at >= self.plan.data_nodes() {
             return Ok(());
         }
@@ -204,7 +205,7 @@ impl Simulation {
         } else if !oldest.is_empty() && self.rng.redis.random_ratio(1, 4) {
             self.run_in_queue(at, [format!("XCLAIM events g c{at} 0 {ids}")])?;
         }
-        // A node that has not joined yet is a cluster with its own cursor, which may win later.
+        // An empty node that joins nobody is a cluster with its own cursor, which may win later.
         let has_rival = self.machines.iter().any(|machine| machine.map().lineage != era.lineage);
         Ok((lost.is_some() || !has_rival)
             .then(|| RequestResult::Delivered(entry_ids(&read[0].1).remove(0), lost)))
