@@ -178,10 +178,13 @@ impl KeyLedger {
         // The longest concurrent time wins, but only for a write that names a time.
         let is_shortened =
             self.each(ended & unseen).any(|other| !entry.sets_time || other.past >> index & 1 == 1);
-        // A key that was created twice has two times, and a deletion may take the longer one.
+        // A key that was created twice has two times, and a deletion may take the longer one. If
+        // an `expire` has outlasted the deletion, its time goes when the key is created again.
+        let concurrent = applied & self.concurrent(index);
+        let recreates = |other: &LedgerEntry| other.creates && self.deletions(other.past) != 0;
         let has_lost_time = !entry.sets_time
             && entry.due_ms <= now_ms
-            && self.deletions(applied & self.concurrent(index)) != 0;
+            && (self.deletions(concurrent) != 0 || self.each(concurrent).any(recreates));
         if is_shortened || has_lost_time || self.each(unseen & !(1 << index)).any(|other| other.evicts) {
             return 0;
         }
