@@ -116,6 +116,7 @@ impl Simulation {
     pub(super) fn record_loss(&mut self, at: usize) {
         self.forget_shown(at);
         self.forget_promises(at);
+        self.lose_redis_writes(at);
         self.excuse(Cause::Unread, &ShardTable::default());
     }
 

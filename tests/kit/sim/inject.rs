@@ -220,6 +220,7 @@ impl Simulation {
         self.end_process(at, kept)?;
         self.forget_promises(at);
         self.lose_redis_writes(at);
+        self.lose_stock();
         self.excuse(cause, &confirmed);
         Ok(())
     }

@@ -100,14 +100,13 @@ impl Simulation {
         Ok(())
     }
 
-    /// Takes note that a disk is lost. Its node may have sent only the first deltas of a command.
+    /// Takes note that a disk has lost deltas. Only the first ones of a command may be left.
     pub(super) fn lose_redis_writes(&mut self, at: usize) {
         for key in 0..self.redis.keys.len() {
             let shard = self.shard_of_redis_key(key);
             let kept = self.machines.iter().filter_map(|machine| Some(machine.node.replica(shard)?.vector()));
             self.redis.keys[key].lose_disk(at, &Vec::from_iter(kept));
         }
-        self.lose_stock();
     }
 
     /// Checks at the end that all nodes give the same replies.

@@ -66,7 +66,7 @@ impl Simulation {
     }
 
     /// Takes note of the deltas that no node has any more.
-    pub(super) fn lose_stock(&mut self) {
+    pub(in super::super) fn lose_stock(&mut self) {
         for ((shard, origin), (_, last)) in &self.redis.shops.made {
             let kept =
                 (0..self.plan.data_nodes()).map(|at| self.made(at, *shard, *origin)).max().unwrap_or(0);
