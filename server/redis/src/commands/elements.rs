@@ -15,8 +15,6 @@ use std::ops::Range;
 
 /// Number of places that are read first, and at most at once. A search often ends near its start.
 const PLACES_AT_ONCE: [u64; 2] = [12, 128];
-/// Bytes of values after which a write ends. A delta must fit into a message.
-const PART_BYTES: usize = 1 << 20;
 
 /// A function that reads an element, and counts it.
 pub(super) type ReadElement<T> = fn(&Elements<'_>, &Place, &mut Budget) -> Result<T, Error>;
@@ -92,7 +90,7 @@ pub(super) fn change_list(
     lifetime: Lifetime,
 ) -> Result<Option<ListChange>, Error> {
     let mut last = None;
-    for part in parts(ops, ListOp::value) {
+    for part in values::parts(ops, OPERATIONS_MAX, |op| (1, op.value().map_or(0, <[u8]>::len))) {
         let written = call.write(name, Write::List(part), Some(Type::List), lifetime)?;
         let Written::List(change) = written else { unreachable!("{written:?} is of no list") };
         last = Some(*change);
@@ -119,7 +117,7 @@ pub(super) fn change_stream(
     ops: impl IntoIterator<Item = StreamOp>,
     lifetime: Lifetime,
 ) -> Result<Vec<Written>, Error> {
-    parts(ops, StreamOp::value)
+    values::parts(ops, OPERATIONS_MAX, |op| (1, op.value().map_or(0, <[u8]>::len)))
         .map(|part| call.write(name, Write::Stream(part), Some(Type::Stream), lifetime))
         .collect()
 }
@@ -176,24 +174,5 @@ fn trim_once(call: &mut Call<'_>, name: &Name, of: Type, trims: Vec<ListOp>) -> 
         Written::List(change) if let ListChange::Removed(removal) = *change => removal.count,
         Written::Stream(StreamChange::Removed(removal)) => removal.count,
         written => unreachable!("{written:?} is of no trim"),
-    })
-}
-
-/// Divides operations into those of several writes.
-fn parts<T>(
-    ops: impl IntoIterator<Item = T>,
-    value: fn(&T) -> Option<&[u8]>,
-) -> impl Iterator<Item = Vec<T>> {
-    let mut ops = ops.into_iter();
-    std::iter::from_fn(move || {
-        let (mut part, mut bytes) = (Vec::new(), 0);
-        while part.len() < OPERATIONS_MAX
-            && bytes < PART_BYTES
-            && let Some(op) = ops.next()
-        {
-            bytes += value(&op).map_or(0, <[u8]>::len);
-            part.push(op);
-        }
-        (!part.is_empty()).then_some(part)
     })
 }

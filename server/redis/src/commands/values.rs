@@ -19,6 +19,8 @@ use std::sync::LazyLock;
 
 /// Number of members or fields that are read or written at once.
 const PART: usize = 250;
+/// Bytes of values after which a write ends. A delta must fit into a message.
+pub(super) const PART_BYTES: usize = 1 << 20;
 /// Bytes that a member or field counts besides its content.
 pub(super) const ITEM_BYTES: usize = 8;
 
@@ -279,20 +281,13 @@ pub(crate) fn change_sorted(
     ops: Vec<SortedOp>,
     lifetime: Lifetime,
 ) -> Result<usize, Error> {
-    let (mut part, mut bytes, mut changed) = (Vec::new(), 0, 0);
-    let mut ops = ops.into_iter().peekable();
-    while let Some(op) = ops.next() {
-        bytes += op.member().map_or(0, <[u8]>::len);
-        part.push(op);
-        // A delta must fit into a message.
-        if part.len() == PART || bytes >= 1 << 20 || ops.peek().is_none() {
-            let written =
-                call.write(name, Write::Sorted(std::mem::take(&mut part)), Some(Type::Sorted), lifetime)?;
-            let Written::Sorted(SortedChange { change, .. }) = written else {
-                unreachable!("{written:?} is of no sorted set")
-            };
-            (bytes, changed) = (0, changed + change.added + change.removed);
-        }
+    let mut changed = 0;
+    for part in parts(ops, PART, |op| (1, op.member().map_or(0, <[u8]>::len))) {
+        let written = call.write(name, Write::Sorted(part), Some(Type::Sorted), lifetime)?;
+        let Written::Sorted(SortedChange { change, .. }) = written else {
+            unreachable!("{written:?} is of no sorted set")
+        };
+        changed += change.added + change.removed;
     }
     Ok(changed as usize)
 }
@@ -316,18 +311,14 @@ pub(crate) fn set_fields<V: AsRef<[u8]>>(
     fields: &[(Field, V)],
     lifetime: Lifetime,
 ) -> Result<(), Error> {
-    let mut ops = Vec::new();
-    let mut bytes = 0;
-    for (index, (field, value)) in fields.iter().enumerate() {
-        ops.push(FieldWrite { path: field.clone().into(), named: None, write: put(value.as_ref()) });
-        bytes += value.as_ref().len();
-        // A delta must fit into a message.
-        if ops.len() == PART || bytes >= 1 << 20 || index + 1 == fields.len() {
-            call.write(name, Write::Map(std::mem::take(&mut ops)), None, lifetime)?;
-            bytes = 0;
-        }
-    }
-    Ok(())
+    let op = |(field, value): &(Field, V)| FieldWrite {
+        path: field.clone().into(),
+        named: None,
+        write: put(value.as_ref()),
+    };
+    let size = |op: &FieldWrite| (1, if let Write::Put { value, .. } = &op.write { value.len() } else { 0 });
+    parts(fields.iter().map(op), PART, size)
+        .try_for_each(|part| call.write(name, Write::Map(part), None, lifetime).map(drop))
 }
 
 /// Removes fields of a hash. Returns the number of those that it had.
@@ -342,4 +333,27 @@ pub(crate) fn remove_fields(call: &mut Call<'_>, name: &Name, fields: &[Field]) 
         removed += changed;
     }
     Ok(removed as usize)
+}
+
+/// Divides operations into those of several writes. `size` returns the rows and the bytes of one. A
+/// part ends once it has `rows_max` rows or [`PART_BYTES`].
+pub(super) fn parts<T>(
+    ops: impl IntoIterator<Item = T>,
+    rows_max: usize,
+    size: impl Fn(&T) -> (usize, usize),
+) -> impl Iterator<Item = Vec<T>> {
+    let mut ops = ops.into_iter();
+    std::iter::from_fn(move || {
+        let (mut part, mut rows, mut bytes) = (Vec::new(), 0, 0);
+        while rows < rows_max
+            && bytes < PART_BYTES
+            && let Some(op) = ops.next()
+        {
+            let (own_rows, own_bytes) = size(&op);
+            rows += own_rows;
+            bytes += own_bytes;
+            part.push(op);
+        }
+        (!part.is_empty()).then_some(part)
+    })
 }

@@ -2,6 +2,7 @@
 
 use super::path::JsonPath;
 use crate::call::{Budget, Call, Name};
+use crate::commands::values::{self, PART_BYTES};
 use crate::error::Error;
 use meridian_core::cell::Type;
 use meridian_core::expiry::Lifetime;
@@ -11,14 +12,13 @@ use meridian_core::replica::write::{OPERATIONS_MAX, Write};
 use meridian_core::types::Failure;
 use meridian_core::types::Refusal::PageRequired;
 use meridian_core::types::document::{Document, DocumentRoom, JsonAction, JsonOp};
-use std::mem;
 
 /// The error of a command that needs its key.
 pub(super) const NO_KEY: Error =
     Error::of("ERR could not perform this operation on a key that doesn't exist");
 
-/// Number of fields, and of bytes, beyond which an object is written in parts.
-pub(super) const PART_MAX: (usize, usize) = (OPERATIONS_MAX / 4, 1 << 20);
+/// Number of fields beyond which an object is written in parts.
+pub(super) const PART_FIELDS: usize = OPERATIONS_MAX / 4;
 
 /// Number of bytes of an array whose search counts as one row.
 pub(super) const SEARCHED_BYTES_PER_ROW: usize = 512;
@@ -78,22 +78,13 @@ fn read<T>(
 pub(crate) fn write(call: &mut Call<'_>, name: &Name, op: JsonOp, lifetime: Lifetime) -> Result<(), Error> {
     let bytes_of = |op: &JsonOp| op.value().map_or(0, |value| value.as_str().len());
     call.budget.spend(op.size(), bytes_of(&op) + op.value().map_or(0, |value| value.path_bytes(&op.path)))?;
-    let (mut part, mut fields, mut bytes) = (Vec::new(), 0, 0);
-    let mut ops = divided(op).into_iter().peekable();
-    while let Some(op) = ops.next() {
-        (fields, bytes) = (fields + op.size(), bytes + bytes_of(&op));
-        part.push(op);
-        if fields >= PART_MAX.0 || bytes >= PART_MAX.1 || ops.peek().is_none() {
-            call.write(name, Write::Json(mem::take(&mut part)), Some(Type::Json), lifetime)?;
-            (fields, bytes) = (0, 0);
-        }
-    }
-    Ok(())
+    values::parts(divided(op), PART_FIELDS, |op| (op.size(), bytes_of(op)))
+        .try_for_each(|part| call.write(name, Write::Json(part), Some(Type::Json), lifetime).map(drop))
 }
 
 /// Returns small operations with the effect of one.
 fn divided(JsonOp { path, action }: JsonOp) -> Vec<JsonOp> {
-    let fits = |value: &Json| value.field_count() <= PART_MAX.0 && value.as_str().len() <= PART_MAX.1;
+    let fits = |value: &Json| value.field_count() <= PART_FIELDS && value.as_str().len() <= PART_BYTES;
     match action {
         JsonAction::Set(value) if !fits(&value) => {
             let parts = [(path.clone(), Json::object([]))].into_iter().chain(value.divided(path, &fits));

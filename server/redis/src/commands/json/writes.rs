@@ -1,7 +1,7 @@
 //! The commands that change documents. Unlike the operations of HTTP, they create only the last
 //! step of a path.
 
-use super::access::{self, NO_KEY, PART_MAX};
+use super::access::{self, NO_KEY, PART_FIELDS};
 use super::path::JsonPath;
 use super::reads::length;
 use crate::call::{Call, Name, Outcome};
@@ -102,7 +102,7 @@ fn write(call: &mut Call<'_>, name: &Name, path: &JsonPath, action: JsonAction) 
     let mut op = JsonOp { path: path.steps.clone(), action };
     // Each part of a large object would replace the array around it again.
     if let Some(depth) = path.indexes.iter().position(|is_index| *is_index)
-        && op.size() > PART_MAX.0
+        && op.size() > PART_FIELDS
     {
         let inner = op.path.split_off(depth);
         let array = JsonPath { steps: op.path.clone(), indexes: vec![false; depth], ..JsonPath::default() };
