@@ -2,7 +2,7 @@
 
 use crate::call::{self, Call, Name};
 use crate::codec::Words;
-use crate::commands::arguments::integer;
+use crate::commands::arguments::{integer, timeout_ms};
 use crate::commands::streams;
 use crate::commands::streams::info;
 use crate::error::Error;
@@ -213,9 +213,7 @@ impl Command {
 /// One of them is no number, or the timeout is negative.
 pub fn wait_arguments(words: &[Vec<u8>]) -> Result<(usize, u64), Error> {
     let wanted = integer(&words[1])?.try_into().unwrap_or(0);
-    let timeout_ms =
-        integer(&words[2]).or(Err(Error::of("ERR timeout is not an integer or out of range")))?;
-    Ok((wanted, timeout_ms.try_into().or(Err(Error::of("ERR timeout is negative")))?))
+    Ok((wanted, timeout_ms(&words[2])?))
 }
 
 /// Runs a command of a script. With spread data, the script has only the shard of its keys.

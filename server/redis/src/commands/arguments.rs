@@ -55,6 +55,12 @@ pub(crate) fn timeout(word: &[u8]) -> Result<Option<Duration>, Error> {
     }
 }
 
+/// Parses a timeout in milliseconds.
+pub(crate) fn timeout_ms(word: &[u8]) -> Result<u64, Error> {
+    let ms = plain::integer(word).ok_or(Error::of("ERR timeout is not an integer or out of range"))?;
+    u64::try_from(ms).or(Err(Error::of("ERR timeout is negative")))
+}
+
 /// Parses the arguments of LMPOP, ZMPOP and their blocking forms, which have `keys` keys. Returns
 /// the place of the end among `ends`, and the number of elements.
 pub(crate) fn multi_pop(words: &[Vec<u8>], keys: usize, ends: [&str; 2]) -> Result<(usize, u64), Error> {

@@ -1,7 +1,8 @@
 //! The whole value of a key, for commands that store it anew.
 
 use super::arguments::until;
-use super::{bounded, elements, json, values};
+use super::values::{self, ALL_RANKS};
+use super::{bounded, elements, json};
 use crate::call::{Budget, Call, Name};
 use crate::error::Error;
 use meridian_core::cell::Type;
@@ -20,10 +21,7 @@ use meridian_core::types::list::{Item, ListOp};
 use meridian_core::types::set::SetOp;
 use meridian_core::types::sorted::Scored;
 use meridian_core::types::stream::{StreamEntry, StreamOp};
-use std::ops::Range;
 
-/// The ranks of all elements.
-const ALL: Range<u64> = 0..u64::MAX;
 /// Number of rows that reading a whole sketch counts.
 pub(super) const SKETCH_ROWS: usize = 128;
 
@@ -47,11 +45,12 @@ impl Content {
             Some(PlainType::Set) => values::members(key, budget).map(Content::Set),
             Some(PlainType::Sorted) => values::scored(key, budget).map(Content::Sorted),
             Some(PlainType::List) => {
-                elements::range(&key.list()?, ALL, End::Front, budget, elements::item).map(Content::List)
+                elements::range(&key.list()?, ALL_RANKS, End::Front, budget, elements::item)
+                    .map(Content::List)
             }
             Some(PlainType::Stream) => {
                 let stream = key.stream()?;
-                let entries = elements::range(&stream, ALL, End::Front, budget, elements::entry)?;
+                let entries = elements::range(&stream, ALL_RANKS, End::Front, budget, elements::entry)?;
                 let groups = key.groups()?;
                 budget.spend(groups.all()?.count(), 0)?;
                 Ok(Content::Stream(entries, stream.state()?, groups.records(groups.all()?)?))

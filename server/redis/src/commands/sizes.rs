@@ -1,7 +1,8 @@
 //! The size of a key, and the figures of a database.
 
 use super::arguments::{integer, is};
-use super::{elements, json, scans, values};
+use super::values::{self, ALL_RANKS};
+use super::{elements, json, scans};
 use crate::call::{Budget, Call, Name, Outcome};
 use crate::error::{Error, quoted};
 use crate::reply::Reply;
@@ -63,20 +64,15 @@ fn content_bytes(key: &PlainKey<'_>, samples: usize, budget: &mut Budget) -> Res
                 )
             })?;
         }
-        Some(PlainType::List) => elements::visit(
-            &key.list()?,
-            0..u64::MAX,
-            End::Front,
-            budget,
-            elements::item,
-            &mut sample_element,
-        )?,
+        Some(PlainType::List) => {
+            elements::visit(&key.list()?, ALL_RANKS, End::Front, budget, elements::item, &mut sample_element)?
+        }
         Some(PlainType::Stream) => {
             let mut sample_entry =
                 |entry: StreamEntry| sample(size_of_val(&entry.id) + entry.fields.as_bytes().len());
             elements::visit(
                 &key.stream()?,
-                0..u64::MAX,
+                ALL_RANKS,
                 End::Front,
                 budget,
                 elements::entry,

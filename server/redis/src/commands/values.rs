@@ -23,6 +23,8 @@ const PART: usize = 250;
 pub(super) const PART_BYTES: usize = 1 << 20;
 /// Bytes that a member or field counts besides its content.
 pub(super) const ITEM_BYTES: usize = 8;
+/// The ranks of all elements of a collection.
+pub(super) const ALL_RANKS: Range<u64> = 0..u64::MAX;
 
 static TEXT: LazyLock<ContentType> = LazyLock::new(|| content_type("text/plain; charset=utf-8"));
 static BINARY: LazyLock<ContentType> = LazyLock::new(|| content_type("application/octet-stream"));

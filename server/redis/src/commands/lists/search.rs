@@ -2,7 +2,8 @@
 
 use crate::call::{Budget, Call, Name, Outcome};
 use crate::commands::arguments::{count, is, signed_count};
-use crate::commands::{elements, values};
+use crate::commands::elements;
+use crate::commands::values::{self, ALL_RANKS};
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::expiry::Lifetime;
@@ -26,7 +27,7 @@ impl Search<'_> {
         if self.matches == 0 && self.compared == 0 {
             budget.expect(list.count())?;
         }
-        elements::visit(&list, 0..u64::MAX, self.from, budget, elements::item, &mut |Item { id, blob }| {
+        elements::visit(&list, ALL_RANKS, self.from, budget, elements::item, &mut |Item { id, blob }| {
             let index = if self.from == End::Front { compared } else { list.count() - 1 - compared };
             found.extend((blob.value == self.value).then_some((index, id)));
             compared += 1;

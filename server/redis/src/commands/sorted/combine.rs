@@ -3,7 +3,7 @@
 use super::replies;
 use crate::call::{Call, Name, Outcome};
 use crate::commands::arguments::{self, count, integer, is};
-use crate::commands::values;
+use crate::commands::values::{self, ALL_RANKS};
 use crate::error::Error;
 use crate::float;
 use crate::reply::Reply;
@@ -15,7 +15,6 @@ use meridian_core::types::sorted::Scored;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-const ALL_RANKS: Range<u64> = 0..u64::MAX;
 /// Number of members that ZINTERCARD reads before it looks at its limit.
 const COUNTED_AT_ONCE: u64 = 128;
 

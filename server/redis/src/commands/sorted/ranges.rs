@@ -79,9 +79,7 @@ impl Span<'_> {
         let all = ranking.count();
         let (start, end) = match self {
             Span::Ranks(first, last) => {
-                let index = |rank: i64| if rank < 0 { rank + all.cast_signed() } else { rank };
-                let [start, end] = [index(*first), index(*last).saturating_add(1)]
-                    .map(|it| it.max(0).cast_unsigned().min(all));
+                let Range { start, end } = arguments::ranks(*first, *last, all);
                 if is_reversed { (all - end, all - start) } else { (start, end) }
             }
             Span::Places(min, max) => (ranking.rank(min)?, ranking.rank(max)?),

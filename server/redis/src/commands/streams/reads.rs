@@ -2,7 +2,7 @@
 
 use super::forms::{self, place};
 use crate::call::{Call, Name, Outcome};
-use crate::commands::arguments::{integer, is};
+use crate::commands::arguments::{integer, is, timeout_ms};
 use crate::commands::{elements, values};
 use crate::error::Error;
 use crate::reply::Reply;
@@ -84,9 +84,7 @@ impl<'a> ReadOptions<'a> {
                     wanted = integer(word)?.try_into().ok().filter(|count| *count > 0).unwrap_or(u64::MAX);
                 }
                 [name, word, ..] if is(name, "block") => {
-                    let ms =
-                        integer(word).or(Err(Error::of("ERR timeout is not an integer or out of range")))?;
-                    let ms = ms.try_into().or(Err(Error::of("ERR timeout is negative")))?;
+                    let ms = timeout_ms(word)?;
                     block = Some((ms > 0).then(|| Duration::from_millis(ms)));
                 }
                 [name, lists @ ..] if is(name, "streams") && !lists.is_empty() => {
