@@ -15,16 +15,21 @@ pub(crate) fn administer(node: &NodeProcess, method: &str, target: &str, body: &
     answer.json()
 }
 
+/// Creates a token, and returns its secret.
+pub(crate) fn issue(node: &NodeProcess, token: &Value) -> String {
+    administer(node, "POST", "/v1/tokens", &token.to_string())["token"].as_str().expect("a secret").into()
+}
+
 /// Creates a token for database 0, and returns its secret.
 pub(crate) fn create(node: &NodeProcess, name: &str, allow: &[&str], prefix: &str) -> String {
     let token = json!({"name": name, "allow": allow, "buckets": ["redis-0"], "prefix": prefix});
-    administer(node, "POST", "/v1/tokens", &token.to_string())["token"].as_str().expect("a secret").into()
+    issue(node, &token)
 }
 
 /// Creates the token `app` with so many requests a second, and returns its secret.
 fn create_with_rate(node: &NodeProcess, rate: u32) -> String {
     let token = json!({"name": "app", "allow": ["read", "write"], "buckets": ["*"], "rate": rate});
-    administer(node, "POST", "/v1/tokens", &token.to_string())["token"].as_str().expect("a secret").into()
+    issue(node, &token)
 }
 
 pub(crate) fn log_in(node: &NodeProcess, secret: &str) -> Connection {
@@ -104,10 +109,9 @@ fn a_revoked_token_runs_no_command_gets_no_message_and_loses_its_connections() {
     let [mut app, mut idle, mut waiting, mut renewed, mut behind] = [(); 5].map(|()| log_in(node, &secret));
     let mut reader = log_in(node, &create(node, "reader", &["read"], ""));
     expect(&mut reader, "SCRIPT LOAD return(1); SCRIPT FLUSH -> -NOPERM…");
-    let monitor = json!({"name": "monitor", "allow": ["monitor"], "rate": 2});
-    let monitor = administer(node, "POST", "/v1/tokens", &monitor.to_string())["token"].take();
+    let monitor = issue(node, &json!({"name": "monitor", "allow": ["monitor"], "rate": 2}));
     let mut monitoring = Connection::open(node.redis());
-    expect(&mut monitoring, &format!("AUTH {}; SCRIPT LOAD return(2)", monitor.as_str().unwrap()));
+    expect(&mut monitoring, &format!("AUTH {monitor}; SCRIPT LOAD return(2)"));
     let replies = monitoring.pipeline(&["INFO server"; 50]).unwrap();
     assert!(replies.iter().any(|reply| reply.to_string().starts_with("-TRYAGAIN")), "INFO has a rate");
     waiting.send(&encode_line("WAIT 9 0")).unwrap();

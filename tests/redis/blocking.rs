@@ -16,9 +16,15 @@ fn wait_for_blocked(node: &NodeProcess, count: usize) {
 /// Sends a command that finds nothing. It is the node's `count`th client that waits.
 pub(crate) fn block(node: &NodeProcess, line: &str, count: usize) -> Connection {
     let mut connection = node.redis_client();
+    block_on(node, &mut connection, line, count);
+    connection
+}
+
+/// Like [`block`], on an open connection.
+pub(crate) fn block_on(node: &NodeProcess, connection: &mut Connection, line: &str, count: usize) {
+    wait_for_blocked(node, count - 1);
     connection.send(&encode_line(line)).expect("the node listens");
     wait_for_blocked(node, count);
-    connection
 }
 
 pub(crate) fn reply(connection: &mut Connection) -> String {
@@ -32,7 +38,6 @@ fn clients_are_served_in_their_order_and_one_that_leaves_takes_nothing() {
     let writer = &mut cluster.nodes[0].redis_client();
     for node in &cluster.nodes {
         drop(block(node, "BLPOP jobs 0", 1));
-        wait_for_blocked(node, 0);
         let mut first = block(node, "BLPOP other jobs 0", 1);
         let mut second = block(node, "BLMOVE jobs taken LEFT LEFT 0", 2);
         let mut ranked = block(node, "BZPOPMIN top 0", 3);

@@ -98,16 +98,6 @@ fn rare_commands_and_the_numbers_of_scripts_get_the_replies_of_redis_7_2() {
 }
 
 #[test]
-fn a_saturating_bit_field_takes_the_lowest_number_as_its_minimum() {
-    let scratch = Scratch::new("redis-saturated");
-    let node = &start(&scratch, &[""]).nodes[0];
-    expect(
-        &mut node.redis_client(),
-        "BITFIELD k OVERFLOW SAT SET i8 0 -9223372036854775808 GET i8 0 -> [0, -128]",
-    );
-}
-
-#[test]
 fn unsupported_commands_and_exceeded_limits_say_so_and_change_nothing() {
     let scratch = Scratch::new("redis-refused");
     let node = &start(&scratch, &[""]).nodes[0];

@@ -1,6 +1,6 @@
 //! Redis commands as the operator sees them: in the logs, the metrics, the load and SLOWLOG.
 
-use crate::access::{administer, create, log_in};
+use crate::access::{administer, create, issue, log_in};
 use crate::setup::{expect, repeat_until, start};
 use meridian_harness::resp::{Connection, Frame, encode_line};
 use meridian_harness::{Cluster, NodeProcess, Scratch, conditions, wait_until};
@@ -38,7 +38,7 @@ fn results(node: &NodeProcess) -> [u64; 4] {
 
 fn monitor(node: &NodeProcess, rate: Option<u32>) -> String {
     let token = json!({"name": format!("monitor{}", rate.unwrap_or(0)), "allow": ["monitor"], "rate": rate});
-    administer(node, "POST", "/v1/tokens", &token.to_string())["token"].as_str().expect("a secret").into()
+    issue(node, &token)
 }
 
 #[test]

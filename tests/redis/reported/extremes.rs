@@ -14,7 +14,8 @@ const CASES: [&str; 5] = [
     // redis/redis#15389: the index of a bit field overflows.
     "BITFIELD led SET u32 #576460752303423488 9 -> -ERR…; BITFIELD_RO led GET i16 #>> -> -ERR…;
     BITFIELD led SET u8 0 1 SET u16 8388600 1 -> -ERR…; EXISTS led -> 0;
-    BITFIELD led SET i64 3 >> INCRBY i64 3 1 -> [0, <]",
+    BITFIELD led SET i64 3 >> INCRBY i64 3 1 -> [0, <];
+    BITFIELD low OVERFLOW SAT SET i8 0 < GET i8 0 -> [0, -128]",
     // redis/redis#3766: PFADD crashes on another kind of string.
     r#"SET u1 8812; INCR u2; SET u3 HYLL; PFADD u1 z -> -WRONGTYPE…; PFADD u2 z -> -WRONGTYPE…;
     PFADD u3 z -> -WRONGTYPE…; PFCOUNT u2 absent -> -WRONGTYPE…; PFMERGE sum u3 -> -WRONGTYPE…;

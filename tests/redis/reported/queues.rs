@@ -1,20 +1,13 @@
 //! Consumer groups and waiting clients in a queue database.
 
-use crate::blocking::reply;
+use crate::blocking::{block_on, reply};
 use crate::groups::deliver;
 use crate::queue_databases::{REGIONS, connect, home};
 use crate::setup::{expect, numbered, repeat_until, start};
-use meridian_harness::resp::{Connection, encode_line};
+use meridian_harness::resp::Connection;
 use meridian_harness::{Cluster, NodeProcess, Scratch, conditions};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
-
-/// Sends a command that finds nothing, as the only client of its node that waits.
-fn block(node: &NodeProcess, connection: &mut Connection, line: &str) {
-    node.wait_for_metric("meridian_waiting_clients", |count| count == 0);
-    connection.send(&encode_line(line)).expect("the node listens");
-    node.wait_for_metric("meridian_waiting_clients", |count| count == 1);
-}
 
 fn three_regions(scratch: &Scratch) -> (Cluster, Vec<Connection>) {
     let cluster = start(scratch, &REGIONS);
@@ -72,7 +65,11 @@ fn timed_clients_that_wait_in_three_regions_share_the_work_once() {
     let producer = &mut connect(&cluster)[1];
     // Snapchat/KeyDB#820: two masters give one item to two clients.
     for _ in 0..5 {
-        cluster.nodes.iter().zip(&mut workers).for_each(|(node, worker)| block(node, worker, "BLPOP oven 0"));
+        cluster
+            .nodes
+            .iter()
+            .zip(&mut workers)
+            .for_each(|(node, worker)| block_on(node, worker, "BLPOP oven 0", 1));
         expect(producer, "RPUSH oven rye spelt oat corn");
         assert_eq!(BTreeSet::from_iter(workers.iter_mut().map(reply)).len(), 3);
         expect(producer, r#"LPOP oven 9 -> ["corn"]"#);
@@ -81,7 +78,7 @@ fn timed_clients_that_wait_in_three_regions_share_the_work_once() {
     let read = "XREADGROUP GROUP g ann BLOCK 0 NOACK STREAMS bell >";
     expect(producer, "XGROUP CREATE bell g $ MKSTREAM; XADD bell 1-1 n 1");
     expect(&mut workers[2], read);
-    block(&cluster.nodes[2], &mut workers[2], read);
+    block_on(&cluster.nodes[2], &mut workers[2], read, 1);
     let logged = [(); 2].map(|()| {
         expect(producer, "BLPOP nothing 1.5 -> *nil");
         cluster.nodes[0].metric("meridian_log_bytes").unwrap()
@@ -107,8 +104,13 @@ fn timed_a_timeout_runs_on_through_a_wake_up_and_a_change_of_the_home() {
     let [first, second] = [1, 2].map(|step| (old + step) % 3);
     expect(&mut waiters[old], "XGROUP CREATE ring g $ MKSTREAM");
     let began = Instant::now();
-    block(&cluster.nodes[first], &mut waiters[first], "XREADGROUP GROUP g ben BLOCK 5000 STREAMS ring >");
-    block(&cluster.nodes[second], &mut waiters[second], "BLPOP work 0");
+    block_on(
+        &cluster.nodes[first],
+        &mut waiters[first],
+        "XREADGROUP GROUP g ben BLOCK 5000 STREAMS ring >",
+        1,
+    );
+    block_on(&cluster.nodes[second], &mut waiters[second], "BLPOP work 0", 1);
     expect(
         &mut waiters[old],
         "BLPOP nothing 3 -> *nil; MULTI; XADD ring * a 1; XREADGROUP GROUP g ann STREAMS ring >; EXEC",
