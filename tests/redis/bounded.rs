@@ -19,6 +19,7 @@ fn rights_come_from_other_regions_also_around_a_cut_link_and_on_new_disks() {
         cluster.wait_converged().unwrap();
     }
     expect(eu, r#"TYPE tv -> bounded; MGET tv -> ["88"]; DECR tv -> -WRONGTYPE…; EXPIRE tv 9 -> -ERR…"#);
+    expect(eu, "MULTI; SET order 1; EXPIRE tv 9; EXEC -> -EXECABORT…; EXISTS order -> 0");
     let replies = eu.pipeline(&["MULTI", "SET order 1", "BOUNDED.INCRBY tv -99", "EXEC"]).unwrap();
     let reply = replies[3].to_string();
     assert!(reply.starts_with("-EXECABORT") && reply.contains("INSUFFICIENT"), "{reply}");

@@ -30,6 +30,12 @@ fn large_sets_and_hashes_are_written_read_renamed_and_deleted() {
 
     let (some, writer) = (numbered("m#", 1_500), &mut connections[1]);
     expect(writer, &format!("SREM s {some} -> 1500; HDEL h {some} -> 1500; SCARD s -> 9000; HLEN h -> 9000"));
+    let picks = [(); 20].map(|()| {
+        let member = writer.ask("SPOP s").text();
+        expect(writer, &format!("SADD s {member} -> 1"));
+        member
+    });
+    assert!(picks.iter().any(|pick| *pick != picks[0]), "SPOP always takes {}", picks[0]);
     assert_eq!(writer.ask("SPOP s 1500").items().len(), 1_500);
     expect(writer, "SCARD s -> 7500; SET h text; DEL s c -> 2; HINCRBY c m1 1 -> 1; SADD s m1 -> 1");
     cluster.wait_converged().unwrap();

@@ -40,6 +40,8 @@ fn extreme_numbers_get_an_answer_or_an_error() {
                 &case.replace('<', &i64::MIN.to_string()).replace(">>", &i64::MAX.to_string()),
             );
         }
+        // A time to live is cut to 100 years.
+        expect(connection, "MULTI; SET old 1 EX 9000000000; TTL old; EXEC -> [OK, 3153600000]");
         let mut patient = block(node, "BLPOP void 9e12", 1);
         expect(connection, "RPUSH void late");
         assert_eq!(reply(&mut patient), r#"["void", "late"]"#);
@@ -80,6 +82,17 @@ fn small_requests_cannot_ask_for_gigabytes() {
         expect(connection, &format!("{command} -> -ERR…"));
         assert!(peak_bytes(connection) < 600 << 20, "{command:.40} takes {} bytes", peak_bytes(connection));
     }
+    // Each source counts, and so does each step of a path through a long array.
+    expect(connection, &format!("BITOP OR out {} -> -ERR too much data…", times("v")));
+    expect(
+        connection,
+        &format!("PFADD p a; PFMERGE out {} -> -ERR too many rows…; EXISTS out -> 0", times("p")),
+    );
+    expect(connection, &format!(r#"JSON.SET deep $ {}"{large}",0{}"#, "[".repeat(12), "]".repeat(12)));
+    let increment = format!("JSON.NUMINCRBY deep ${}[1] 1", "[0]".repeat(11));
+    expect(connection, &format!("MULTI; {}", [increment.as_str(); 10].join(";")));
+    expect(connection, "EXEC -> -EXECABORT Transaction discarded because of: ERR too many rows…");
+    expect(connection, &format!(r#"{increment} -> "[1]""#));
 }
 
 fn peak_bytes(connection: &mut Connection) -> u64 {
