@@ -1,15 +1,13 @@
 //! The clients of the shop: one for each promise in each region.
 
+use crate::measure::requests::NodeConnections;
 use crate::sites::REGIONS;
 use crate::threads::pause_until;
 use anyhow::{Result, ensure};
-use meridian_harness::http::Client;
-use meridian_harness::resp::{Connection, Frame};
 use meridian_harness::{NodeProcess, PATIENCE};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::json;
-use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -73,13 +71,12 @@ impl Served {
 pub(super) struct Clerk {
     errand: Errand,
     region: usize,
-    http: (SocketAddr, Option<Client>),
-    redis: (SocketAddr, Option<Connection>),
+    connections: NodeConnections,
 }
 
 impl Clerk {
     pub(super) fn new(errand: Errand, region: usize, node: &NodeProcess) -> Clerk {
-        Clerk { errand, region, http: (node.address(), None), redis: (node.redis(), None) }
+        Clerk { errand, region, connections: NodeConnections::new(node) }
     }
 
     /// Sends all requests. A customer waits for an item or a refusal; others are not repeated.
@@ -120,18 +117,13 @@ impl Clerk {
 
     /// Returns the last reply, unless it is nil.
     fn command(&mut self, lines: &[&str]) -> Result<Option<String>> {
-        let mut connection = self.redis.1.take().map_or_else(|| Connection::try_open(self.redis.0), Ok)?;
-        let replies = connection.pipeline(&[&["SELECT 16"], lines].concat())?;
-        self.redis.1 = Some(connection);
-        ensure!(!replies.iter().any(|it| matches!(it, Frame::Error(_))), "{lines:?} is refused");
-        Ok(replies.last().map(Frame::to_string).filter(|it| it != "nil"))
+        let reply = self.connections.command(16, lines)?.to_string();
+        Ok((reply != "nil").then_some(reply))
     }
 
     /// Returns the answer, unless the stock is sold out.
     fn request(&mut self, method: &str, target: &str, key: &str, body: &str) -> Result<Option<String>> {
-        let mut client = self.http.1.take().map_or_else(|| Client::connect(self.http.0), Ok)?;
-        let answer = client.request(method, target, &[("Idempotency-Key", key)], body.as_bytes())?;
-        self.http.1 = Some(client);
+        let answer = self.connections.request(method, target, &[("Idempotency-Key", key)], body)?;
         ensure!(answer.status == 200 || answer.field("code") == "insufficient", "{}", answer.text());
         Ok((answer.status == 200).then(|| answer.text()))
     }

@@ -1,14 +1,12 @@
 //! The clients of a soak. Whatever they add is overwritten, removed or expires within minutes.
 
+use crate::measure::requests::NodeConnections;
 use crate::threads::pause_until;
 use anyhow::{Context as _, Result, ensure};
-use meridian_harness::http::Client;
-use meridian_harness::resp::{Connection, Frame};
 use meridian_harness::{Cluster, NodeProcess, eventually};
 use rand::distr::Alphanumeric;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -119,15 +117,14 @@ pub(super) fn prepare(cluster: &Cluster) -> Result<()> {
 pub(super) struct SoakClient {
     load: &'static SoakLoad,
     region: String,
-    http: (SocketAddr, Option<Client>),
-    redis: (SocketAddr, Option<Connection>),
+    connections: NodeConnections,
     lease: String,
 }
 
 impl SoakClient {
     pub(super) fn new(load: &'static SoakLoad, node: &NodeProcess) -> SoakClient {
-        let (http, redis) = ((node.address(), None), (node.redis(), None));
-        SoakClient { load, region: node.name().into(), http, redis, lease: String::new() }
+        let connections = NodeConnections::new(node);
+        SoakClient { load, region: node.name().into(), connections, lease: String::new() }
     }
 
     /// Returns the time and result of each request. A round that fails is repeated, so that no
@@ -158,8 +155,8 @@ impl SoakClient {
                 is_answered
             });
             round += u32::from(is_whole);
-            if round.is_multiple_of(CONNECTION_ROUNDS) {
-                (self.http.1, self.redis.1) = (None, None);
+            if !is_whole || round.is_multiple_of(CONNECTION_ROUNDS) {
+                self.connections.close();
             }
             // Uneven pauses keep the clients from falling into step.
             due = Instant::now().max(due + self.load.interval.mul_f64(rng.random_range(0.5..1.5)));
@@ -169,25 +166,16 @@ impl SoakClient {
     }
 
     fn send(&mut self, line: &str) -> Result<()> {
-        let Some(database) = self.load.database else { return self.request(line) };
-        let mut connection = self.redis.1.take().map_or_else(|| Connection::try_open(self.redis.0), Ok)?;
-        for reply in connection.pipeline(&[&format!("SELECT {database}"), line])? {
-            ensure!(!matches!(reply, Frame::Error(_)), "{reply}");
+        if let Some(database) = self.load.database {
+            return self.connections.command(database, &[line]).map(drop);
         }
-        self.redis.1 = Some(connection);
-        Ok(())
-    }
-
-    fn request(&mut self, line: &str) -> Result<()> {
         let mut parts = line.splitn(3, ' ');
         let [method, target, body] = [(); 3].map(|()| parts.next().unwrap_or_default());
-        let mut client = self.http.1.take().map_or_else(|| Client::connect(self.http.0), Ok)?;
-        let answer = client.request(method, target, &[], body.as_bytes())?;
+        let answer = self.connections.request(method, target, &[], body)?;
         ensure!(answer.status < 300 && answer.status != 202, "{} {}", answer.status, answer.text());
         if target.starts_with("/v1/leases") {
             self.lease = answer.field("lease");
         }
-        self.http.1 = Some(client);
         Ok(())
     }
 }
