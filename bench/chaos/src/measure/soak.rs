@@ -17,6 +17,7 @@ use meridian_harness::{Cluster, NodeProcess};
 use periods::{Gauge, PERIODS, Periods};
 use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -50,7 +51,7 @@ pub struct SoakReport {
 /// Runs the soak in an empty directory, and reports the number of each period that has ended.
 ///
 /// # Errors
-/// If a node does not start or stop, or the cluster does not recover.
+/// If a node does not start or stop, or ends by itself.
 pub fn measure(directory: &Path, args: &SoakArgs, report: impl FnMut(u32)) -> Result<SoakReport> {
     let log = format!("--log-keep-bytes={}", args.seconds * LOG_BYTES_PER_S);
     let nodes = Cluster::build(directory).redis().options(&[&log, "--cache-bytes=64MiB"]);
@@ -63,17 +64,19 @@ pub fn measure(directory: &Path, args: &SoakArgs, report: impl FnMut(u32)) -> Re
     let mut periods = Periods::new(hours.clone());
     let urls = Vec::from_iter(cluster.nodes.iter().map(NodeProcess::url));
     let mut violations = Vec::new();
+    let is_aborted = &AtomicBool::new(false);
     thread::scope(|scope| {
         let watchers = [0, 1, 2].map(|first| {
             let urls = [&urls[first..], &urls[..first]].concat();
-            scope.spawn(move || watcher::follow(&urls, hours.end))
+            scope.spawn(move || watcher::follow(&urls, hours.end, is_aborted))
         });
         let clients = LOADS.each_ref().map(|load| {
             [0, 1, 2]
                 .map(|at| SoakClient::new(load, &cluster.nodes[at]))
-                .map(|it| scope.spawn(|| it.work(hours)))
+                .map(|it| scope.spawn(|| it.work(hours, is_aborted)))
         });
-        let outages = operate(&mut cluster, hours, &mut periods, report)?;
+        let outages = operate(&mut cluster, hours, &mut periods, report)
+            .inspect_err(|_| is_aborted.store(true, Ordering::Relaxed))?;
         for (load, clients) in LOADS.iter().zip(clients) {
             let sent: Vec<_> = clients.into_iter().map(result_of).collect::<Result<_>>()?;
             for (time, result) in sent.into_iter().flatten() {
@@ -87,7 +90,7 @@ pub fn measure(directory: &Path, args: &SoakArgs, report: impl FnMut(u32)) -> Re
         violations.extend(watchers.into_iter().filter_map(|it| Some(format!("{:#}", result_of(it).err()?))));
         anyhow::Ok(())
     })?;
-    cluster.wait_healthy()?;
+    violations.extend(cluster.wait_healthy().err().map(|error| format!("{error:#}")));
     let (table, grown) = periods.judge();
     Ok(SoakReport { table, grown, violations })
 }

@@ -8,6 +8,7 @@ use rand::distr::Alphanumeric;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// Number of rounds after which a client removes what it has added.
@@ -129,12 +130,16 @@ impl SoakClient {
 
     /// Returns the time and result of each request. A round that fails is repeated, so that no
     /// removal is left out.
-    pub(super) fn work(mut self, hours: &Range<Instant>) -> Result<Vec<(Range<Instant>, Result<()>)>> {
+    pub(super) fn work(
+        mut self,
+        hours: &Range<Instant>,
+        is_aborted: &AtomicBool,
+    ) -> Result<Vec<(Range<Instant>, Result<()>)>> {
         let mut rng = ChaCha8Rng::seed_from_u64(
             self.region.bytes().map(u64::from).sum::<u64>() + self.load.value_bytes as u64,
         );
         let (mut sent, mut round, mut due) = (Vec::new(), KEPT_ROUNDS, hours.start);
-        while due < hours.end {
+        while due < hours.end && !is_aborted.load(Ordering::Relaxed) {
             pause_until(due);
             let [new, old] = [round, round - KEPT_ROUNDS].map(|round| format!("{}-{round:07}", self.region));
             let is_whole = self.load.round.lines().map(str::trim).all(|form| {

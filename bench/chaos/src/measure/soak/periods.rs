@@ -61,7 +61,7 @@ impl Periods {
 
     pub(super) fn add_gauge(&mut self, gauge: &Gauge, node: &NodeProcess, time: Instant) -> Result<()> {
         let (name, period) = (format!("{}: {}", gauge.name, node.name()), self.period_of(time));
-        let value = (gauge.read)(node).with_context(|| format!("cannot measure {name}"))?;
+        let value = (gauge.read)(node).with_context(|| format!("cannot measure {name}: {}", node.log()))?;
         self.gauges.entry(name).or_insert((gauge.unit, Samples::default())).1[period].push(value);
         Ok(())
     }
