@@ -295,6 +295,11 @@ pub(crate) enum Coverage {
 }
 
 impl Coverage {
+    /// False if the counts of a key prove that its sorted set has only spent slots.
+    pub(crate) fn may_have_ranked_slots(&self, counts: &KeyCounts) -> bool {
+        *self != Coverage::All || counts.from(Generation::FIRST).of(Counted::RankedSlots) > 0
+    }
+
     /// True if a row is counted. Then every change of it must be counted as well.
     pub(crate) fn has(&self, space: Space, row: &[u8]) -> bool {
         match (self, space) {

@@ -596,16 +596,7 @@ mod tests {
                         generation: Default::default()
                     }];
                     let hlc = Hlc(hlc.wrapping_add(index as u64));
-                    Arc::new(Delta {
-                        dot,
-                        deps: deps.clone(),
-                        hlc,
-                        receipts: None,
-                        flush: None,
-                        continues: false,
-                        is_of_removal: false,
-                        changes,
-                    })
+                    Arc::new(Delta::new(dot, deps.clone(), hlc, changes))
                 })
             };
             deps.into_iter().enumerate().map(delta).collect::<Vec<_>>()
@@ -757,16 +748,7 @@ mod tests {
             };
             let dot = Dot::new(AUTHOR, seq);
             let changes = alloc::vec![change];
-            Arc::new(Delta {
-                dot,
-                deps: VersionVector::default(),
-                hlc: Hlc(0),
-                receipts: None,
-                flush: None,
-                continues: false,
-                is_of_removal: false,
-                changes,
-            })
+            Arc::new(Delta::new(dot, VersionVector::default(), Hlc(0), changes))
         };
         let deltas = (1..=10_000).map(delta).collect();
         let bytes = Message::Fresh { shard: ShardId(0), deltas }.to_bytes();
@@ -778,21 +760,9 @@ mod tests {
         let sound = |effects: Vec<Effect>| {
             let bucket = Bucket::new("b").unwrap();
             let key = Key::new(b"k").unwrap();
-            Delta {
-                dot: Dot::new(AUTHOR, 5),
-                deps: [Dot::new(OriginId(1), 3)].into_iter().collect(),
-                hlc: Hlc(1),
-                receipts: None,
-                flush: None,
-                continues: false,
-                is_of_removal: false,
-                changes: alloc::vec![Change {
-                    bucket,
-                    key,
-                    effects: of_the_key(effects),
-                    generation: Default::default()
-                }],
-            }
+            let change = Change { bucket, key, effects: of_the_key(effects), generation: Default::default() };
+            let deps = [Dot::new(OriginId(1), 3)].into_iter().collect();
+            Delta::new(Dot::new(AUTHOR, 5), deps, Hlc(1), alloc::vec![change])
         };
         let kill = |dot| Effect::Head { kills: alloc::vec![dot], put: None };
         let refused = |delta: Delta| Delta::from_bytes(&delta.to_bytes()).is_err();

@@ -72,16 +72,8 @@ mod tests {
             effects: alloc::vec![(Path::default(), Effect::Clear { seen: None })],
             generation: Default::default(),
         };
-        smallvec::smallvec![Arc::new(Delta {
-            dot: Dot::new(OriginId(origin), seq),
-            deps: VersionVector::default(),
-            hlc: Hlc(0),
-            receipts: None,
-            flush: None,
-            continues: false,
-            is_of_removal: false,
-            changes: alloc::vec![change],
-        })]
+        let dot = Dot::new(OriginId(origin), seq);
+        smallvec::smallvec![Arc::new(Delta::new(dot, VersionVector::default(), Hlc(0), alloc::vec![change]))]
     }
 
     #[test]

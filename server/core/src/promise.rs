@@ -79,7 +79,7 @@ impl Encode for PromiseMessage {
     fn encode(&self, out: &mut alloc::vec::Vec<u8>) {
         let PromiseRequest { run, asked_ms, holders_since, majority_since, deltas, is_home, lacks_room } =
             self.request;
-        codec::put_varint(out, self.shard.0.into());
+        self.shard.encode(out);
         out.extend(run.0.to_be_bytes());
         [asked_ms, holders_since, majority_since, deltas]
             .into_iter()
@@ -94,15 +94,15 @@ impl Encode for PromiseMessage {
                 out.extend(home.0.to_be_bytes());
             }
             PromiseContent::Release { successor } => {
-                out.extend([RELEASE, successor.is_some().into()]);
-                out.extend(successor.iter().flat_map(|node| node.0.to_be_bytes()));
+                out.push(RELEASE);
+                codec::put_option(out, successor, |out, node| out.extend(node.0.to_be_bytes()));
             }
         }
     }
 
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let node = |input: &mut Reader<'_>| input.array().map(|bytes| NodeId(u128::from_be_bytes(bytes)));
-        let shard = ShardId(u16::try_from(input.varint()?).map_err(|_| DecodeError::Number)?);
+        let shard = ShardId::decode(input)?;
         let request = PromiseRequest {
             run: OriginId(input.u64()?),
             asked_ms: input.varint()?,
@@ -120,7 +120,7 @@ impl Encode for PromiseMessage {
                 room: *Room::ALL.get(usize::from(input.u8()?)).ok_or(DecodeError::Number)?,
             },
             REDIRECT => PromiseContent::Redirect(node(input)?),
-            RELEASE => PromiseContent::Release { successor: input.flag()?.then(|| node(input)).transpose()? },
+            RELEASE => PromiseContent::Release { successor: input.option(node)? },
             tag => return Err(DecodeError::Tag { what: "message about a promise", tag }),
         };
         Ok(PromiseMessage { shard, request, content })

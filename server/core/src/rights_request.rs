@@ -42,8 +42,7 @@ impl Encode for RightsRequest {
         codec::put_bytes(out, self.key.as_bytes());
         out.extend([self.asker, self.donor].iter().flat_map(|node| node.0.to_be_bytes()));
         codec::put_signed(out, self.has);
-        codec::put_varint(out, self.seen.len() as u64);
-        self.seen.iter().for_each(|seen| seen.encode(out));
+        codec::put_list(out, &self.seen);
         codec::put_option(out, self.need, |out, need| {
             codec::put_varint(out, need.wanted);
             codec::put_varint(out, need.since.0);
@@ -57,9 +56,7 @@ impl Encode for RightsRequest {
             asker: NodeId(u128::from_be_bytes(input.array()?)),
             donor: NodeId(u128::from_be_bytes(input.array()?)),
             has: cell::total(input)?,
-            seen: (0..input.count(SLOT_SEEN_BYTES_MIN)?)
-                .map(|_| SlotSeen::decode(input))
-                .collect::<Result<_, _>>()?,
+            seen: input.list(SLOT_SEEN_BYTES_MIN)?,
             need: input.option(|input| {
                 Ok(RightsNeed { wanted: input.varint()?, since: ClusterTime(input.varint()?) })
             })?,

@@ -334,16 +334,8 @@ mod tests {
             effects: vec![(Path::default(), Effect::Clear { seen: None })],
             generation: Default::default(),
         };
-        Delta {
-            dot: Dot::new(OriginId(origin), seq),
-            deps: deps.iter().map(|(origin, seq)| Dot::new(OriginId(*origin), *seq)).collect(),
-            hlc: Hlc(seq),
-            receipts: None,
-            flush: None,
-            continues: false,
-            is_of_removal: false,
-            changes: vec![change],
-        }
+        let deps = deps.iter().map(|(origin, seq)| Dot::new(OriginId(*origin), *seq)).collect();
+        Delta::new(Dot::new(OriginId(origin), seq), deps, Hlc(seq), vec![change])
     }
 
     fn disk_with(deltas: &[Delta], bad: &[(LogPosition, LogPosition)]) -> BadBlocks {

@@ -4,7 +4,7 @@
 //! purge or the first count.
 
 use super::edit::Edit;
-use crate::counts::{Counted, Coverage, Weight};
+use crate::counts::{Coverage, Weight};
 use crate::delta::Spared;
 use crate::expiry::Generation;
 use crate::order::{Forest, OrderTree, Placed};
@@ -70,8 +70,7 @@ impl Edit<'_, '_> {
 
     fn reorder_key(&mut self, key: KeyRef<'_>, members: &BTreeSet<Path>) -> Result<(), StorageError> {
         let mut counts = self.read(|rows| rows.counts(key))?;
-        let has_slots =
-            *self.coverage != Coverage::All || counts.from(Generation::FIRST).of(Counted::RankedSlots) > 0;
+        let has_slots = self.coverage.may_have_ranked_slots(&counts);
         let (prefix, before) = (key.all_parts(), counts.forest.clone());
         let mut pages = Pages::new(key);
         for path in members {

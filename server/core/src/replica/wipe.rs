@@ -6,7 +6,7 @@ use super::receipts::Receipts;
 use super::survivors::Survivors;
 use super::{Draft, Replica};
 use crate::context::Seen;
-use crate::counts::{Counted, Coverage, Weight};
+use crate::counts::{Coverage, Weight};
 use crate::delta::{Delta, SlotEnd, Spared};
 use crate::expiry::Generation;
 use crate::name::{Bucket, Key};
@@ -67,8 +67,7 @@ impl Replica {
             Some(key) => {
                 let mut counts = edit.read(|rows| rows.counts(key))?;
                 let before = counts.forest.clone();
-                let has_slots = self.coverage != Coverage::All
-                    || counts.from(Generation::FIRST).of(Counted::RankedSlots) > 0;
+                let has_slots = self.coverage.may_have_ranked_slots(&counts);
                 if spared.is_some_and(|it| it.kind == PathKind::Stream) {
                     counts.wipe_entries(below);
                 } else {

@@ -1,7 +1,7 @@
 //! The row with the nodes that are no members, and whose writes this disk may have.
 
 use super::keys;
-use super::sealed::{open_row, put_row};
+use super::sealed::{get_row, put_row};
 use crate::codec::{self, DecodeError, Reader};
 use crate::expiry::ClusterTime;
 use crate::id::NodeId;
@@ -28,8 +28,7 @@ pub(crate) fn put_strangers(batch: &mut Batch, strangers: &Strangers) {
 }
 
 pub(crate) fn get_strangers(disk: &dyn Read) -> Result<Strangers, StorageError> {
-    let value = disk.get(Space::Meta, &ROW)?;
-    value.map_or(Ok(Strangers::new()), |value| open_row(Space::Meta, &ROW, &value, decode))
+    Ok(get_row(disk, Space::Meta, &ROW, decode)?.unwrap_or_default())
 }
 
 fn decode(input: &mut Reader<'_>) -> Result<Strangers, DecodeError> {

@@ -12,7 +12,7 @@ use crate::group_record::{GroupFact, GroupList, GroupName, GroupRecord, OWNED, s
 use crate::name::ContentType;
 use crate::path::{Path, PathKind};
 use crate::score::Place;
-use crate::storage::StorageError;
+use crate::storage::{StorageError, prefix_end};
 use crate::stream_entry::EntryId;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -47,9 +47,8 @@ impl<'a> Groups<'a> {
 
     /// Returns the ranks of a list's records.
     pub fn ranks(&self, list: GroupList<'_>) -> Result<Range<u64>, StorageError> {
-        let (first, mut end) = (list.name(&[]), list.name(&[]));
-        while end.pop_if(|byte| *byte == u8::MAX).is_some() {}
-        *end.last_mut().expect("no tag is 255") += 1;
+        let first = list.name(&[]);
+        let end = prefix_end(&first).expect("no tag is 255");
         Ok(self.0.rank(&Place::from_bytes(&first))?..self.0.rank(&Place::from_bytes(&end))?)
     }
 
