@@ -257,6 +257,11 @@ pub(crate) const CONTENT_TYPES: [&str; 6] = [
 ];
 
 impl ContentType {
+    pub(crate) const TEXT_UTF8: ContentType = ContentType(Cow::Borrowed(CONTENT_TYPES[0]));
+    pub(crate) const JSON: ContentType = ContentType(Cow::Borrowed(CONTENT_TYPES[1]));
+    pub(crate) const OCTET_STREAM: ContentType = ContentType(Cow::Borrowed(CONTENT_TYPES[2]));
+    pub(crate) const TEXT: ContentType = ContentType(Cow::Borrowed(CONTENT_TYPES[3]));
+
     /// Validates a content type. The text is not parsed and is returned unchanged to readers.
     ///
     /// # Errors

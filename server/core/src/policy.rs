@@ -54,10 +54,7 @@ impl Policy {
         let at = |path: Path, write: Write| FieldWrite { path, named: None, write };
         let enabled = Write::Flag(alloc::vec![FlagOp::Enable]);
         let mut ops = alloc::vec![at(Path::default(), Write::Delete), at(path(&[DECLARED]), enabled)];
-        let put = |json: String| {
-            let content_type = ContentType::new("application/json").expect("the content type is valid");
-            Write::Put { content_type, value: json.into_bytes() }
-        };
+        let put = |json: String| Write::Put { content_type: ContentType::JSON, value: json.into_bytes() };
         for (operation, named) in &self.defaults {
             ops.push(at(default_path(operation), put(alloc::format!("\"{}\"", named.as_str()))));
         }

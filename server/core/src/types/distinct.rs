@@ -35,9 +35,12 @@ pub(crate) fn update(
     estimates: bool,
     stamp: Stamp,
 ) -> Result<(Vec<(Path, Effect)>, DistinctChange), StorageError> {
-    let content_type = ContentType::new("application/octet-stream").expect("the content type is valid");
     let put = |old: &Cell<Sibling>, part: &Sketch| {
-        replacement(old, Some(Blob { content_type: content_type.clone(), value: part.part_bytes() }), stamp)
+        replacement(
+            old,
+            Some(Blob { content_type: ContentType::OCTET_STREAM, value: part.part_bytes() }),
+            stamp,
+        )
     };
     let mut effects = Vec::new();
     for (number, more) in added.parts() {

@@ -98,8 +98,7 @@ pub(super) fn update(
     records: &[(&GroupRecord, bool)],
     stamp: Stamp,
 ) -> Result<Vec<(Path, Effect)>, StorageError> {
-    let content_type = ContentType::new("text/plain").expect("the content type is valid");
-    let blob = |value| Blob { content_type: content_type.clone(), value };
+    let blob = |value| Blob { content_type: ContentType::TEXT, value };
     let mut edit = ElementsEdit::open(view, stored, PathKind::Group)?;
     for (name, (record, stays)) in BTreeMap::from_iter(records.iter().map(|it| (it.0.name(), *it))) {
         if let Some(own) = index_name(record) {

@@ -47,10 +47,7 @@ pub(crate) fn field_types(head: &Cell<Sibling>, types: Vec<Type>, named: Option<
 /// Returns a plain string as a register or as a counter. A number with a fraction is a register.
 pub(crate) fn string(head: &Cell<Sibling>, shown: Type, slots: &Slots) -> Value {
     let register = register::winner(head).map(|(_, register)| register);
-    let content_type = || {
-        let json = || ContentType::new("application/json").expect("the content type is valid");
-        register.map_or_else(json, |register| register.content_type.clone())
-    };
+    let content_type = || register.map_or(ContentType::JSON, |register| register.content_type.clone());
     let bytes = match plain::number(head, slots) {
         Some(Number::Whole(sum)) if shown == Type::Counter => return Value::Counter(sum),
         Some(number) => number.to_string().into_bytes(),

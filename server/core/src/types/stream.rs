@@ -213,6 +213,5 @@ pub(crate) fn update(
 }
 
 fn text(value: &[u8]) -> Blob {
-    let content_type = ContentType::new("text/plain; charset=utf-8").expect("the content type is valid");
-    Blob { content_type, value: value.to_vec() }
+    Blob { content_type: ContentType::TEXT_UTF8, value: value.to_vec() }
 }

@@ -207,9 +207,8 @@ impl DocumentEdit<'_> {
         for at in &removed {
             effects.append(&mut map::removal(stored.at(at), context, resets)?);
         }
-        let content_type = ContentType::new("application/json").expect("the content type is valid");
         for (at, value) in registers {
-            let blob = Blob { content_type: content_type.clone(), value: value.as_str().into() };
+            let blob = Blob { content_type: ContentType::JSON, value: value.as_str().into() };
             let put = register::put(&stored.at(&at).head()?, context, blob, stamp.hlc)?;
             effects.push((at, put));
         }

@@ -215,8 +215,7 @@ impl<'a> MemberEdit<'a> {
             }
         }
         let put = self.put.map(|text| {
-            let content_type =
-                ContentType::new("text/plain; charset=utf-8").expect("the content type is valid");
+            let content_type = ContentType::TEXT_UTF8;
             Head::Register(Register { hlc: stamp.hlc.above(self.hlc), content_type, value: text.to_bytes() })
                 .into()
         });
