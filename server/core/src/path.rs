@@ -99,6 +99,10 @@ impl PathKind {
     /// Those of them whose elements may have slots.
     pub(crate) const WITH_SLOTS: [PathKind; 3] = [PathKind::Sorted, PathKind::Rights, PathKind::Json];
 
+    /// Those of them whose elements have a stored order.
+    pub(crate) const ORDERED: [PathKind; 4] =
+        [PathKind::Sorted, PathKind::List, PathKind::Stream, PathKind::Group];
+
     /// Returns the kind with a number.
     pub(crate) fn numbered(number: u8) -> Option<PathKind> {
         TOPS.get(usize::from(number)).map(Path::kind)

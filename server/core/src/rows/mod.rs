@@ -10,7 +10,7 @@
 //! Cell   shard(2) bucket 00 key* 00 05 path member          member cell of a field
 //! Cell   shard(2) bucket 00 key* 00 06 request(20)          increment that several nodes took
 //! Cell   shard(2) bucket 00 key* 00 07 path request(20)     the same, of a field
-//! Cell   shard(2) bucket 00 key* 00 0B, 0C or 0F …          as 03, 04 and 07, of a ranked member
+//! Cell   shard(2) bucket 00 key* 00 0B to 3F …              03, 04 or 07 + 8 × kind of the path
 //! Cell   shard(2) 00 time(8) name(8)                        receipts of a request
 //! Log    shard(2) origin(8) seq(8)                          delta
 //! Meta   00                                                 position of a migration under way
@@ -36,7 +36,7 @@
 //! Meta   14 shard(2) 01 bucket 00                           number of keys of a database
 //! Meta   14 shard(2) 02 bucket 00 key* 00                   counts of members and fields
 //! Meta   14 shard(2) 03 bucket 00 key* 00 life(8) rest      nothing: a row of that generation
-//! Meta   14 shard(2) 04 bucket 00 key* 00 01 name           trees that have a ranked member
+//! Meta   14 shard(2) 04 bucket 00 key* 00 kind(1) name      trees that have an element
 //! Meta   14 shard(2) 05 bucket 00 key* 00 page(8)           page of an order tree
 //! Meta   15 shard(2) deltas(8) number(4)                    wipe
 //! Meta   16                                                 nodes that have come and are no members

@@ -9,8 +9,7 @@ use crate::id::{Dot, OriginId, ShardId};
 use crate::merkle::{CountProgress, Seed};
 use crate::name::{Bucket, ShardCount};
 use crate::order::PageId;
-use crate::path::PathKind;
-use crate::path::ROOT;
+use crate::path::{PathKind, ROOT};
 use crate::storage::{Batch, MemStorage, Read as _, Space, Storage as _, StorageError};
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
@@ -232,7 +231,8 @@ fn stored_count(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), 
             put_key_count(batch, shard, &bucket, count.ok_or_else(bad)?);
         }
         [counts::PLACED, name @ ..] => {
-            let end = name.iter().position(|byte| (1..=3).contains(byte)).ok_or_else(bad)?;
+            let kinds = PathKind::ORDERED.map(|kind| kind as u8);
+            let end = name.iter().position(|byte| kinds.contains(byte)).ok_or_else(bad)?;
             let kind = PathKind::numbered(name[end]).ok_or_else(bad)?;
             let (key, name) = ([&row[1..3], &name[..end]].concat(), (kind, &name[end + 1..]));
             let placed = Some(get_placed(disk, &key, name)?).filter(|placed| !placed.is_empty());

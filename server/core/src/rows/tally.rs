@@ -100,10 +100,7 @@ impl Tally {
 
     /// Takes note that a row of [`Space::Cell`] may have another place.
     pub(crate) fn rank(&mut self, row: &[u8]) {
-        if matches!(
-            keys::path_kind(row),
-            PathKind::Sorted | PathKind::List | PathKind::Stream | PathKind::Group
-        ) {
+        if PathKind::ORDERED.contains(&keys::path_kind(row)) {
             self.ranked.push(row.to_vec());
         }
     }
