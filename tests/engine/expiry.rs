@@ -156,6 +156,24 @@ fn an_expired_key_is_neither_listed_nor_inspected() {
     }
 }
 
+#[test]
+fn an_expire_that_lost_to_a_delete_lends_its_time_until_another_node_creates_the_key() {
+    let mut nodes = Lab::new(2);
+    nodes.written(0, "k", write_for(add(&["old"]), TTL_MS));
+    nodes.exchange();
+    nodes.written(1, "k", write_for(Write::Touch, 60 * TTL_MS));
+    nodes.write(0, "k", Write::Delete);
+    nodes.carry(0, 1);
+    nodes.written(0, "k", write_for(add(&["jazz"]), TTL_MS));
+    nodes.carry(1, 0);
+    nodes.now_ms += 2 * TTL_MS;
+    nodes.reads("k", ["{jazz}", "none"]);
+    nodes.written(1, "k", write_for(add(&["opera"]), 60 * TTL_MS));
+    nodes.reads("k", ["{jazz}", "{opera}"]);
+    nodes.exchange();
+    nodes.reads("k", ["{opera}", "{opera}"]);
+}
+
 /// Returns nodes that know their members, and so purge.
 fn members(count: usize, config: Config) -> Lab {
     let mut nodes = Lab::with(count, config);
