@@ -81,6 +81,16 @@ fn increments_add_up_also_below_an_object_that_their_requests_create_or_replace(
 }
 
 #[test]
+fn the_increments_of_one_node_have_a_limit_until_the_number_is_set_again() {
+    let lab = &mut counted(1, config());
+    let increment = "JSON.NUMINCRBY d $ 9e18";
+    assert_eq!(say(lab, 0, &format!("JSON.SET d $ -9e18; {increment}")), "[0]");
+    assert!(say(lab, 0, increment).contains("overflow"));
+    assert_eq!(say(lab, 0, "JSON.GET d"), "0");
+    assert_eq!(say(lab, 0, &format!("JSON.SET d $ 0; {increment}")), "[9000000000000000000]");
+}
+
+#[test]
 fn a_multi_cannot_search_a_large_array_again_and_again() {
     let lab = &mut counted(1, config());
     say(lab, 0, &format!("JSON.SET d $ [{}1]", "0,".repeat(300_000)));

@@ -60,6 +60,8 @@ fn unanswered_writes_of_an_earlier_home_take_no_entry_from_its_consumer() {
     say(lab, 1, "XCLAIM s g new 0 1-1 2-1; XGROUP DESTROY s gone");
     pass(lab, 4_000, &[]);
     assert_eq!(lab.vector(0), lab.vector(1));
+    let summary = say(lab, 1, "XPENDING s g");
+    assert!(summary.starts_with("2 1-1 2-1 new 2"), "only the former consumer counts too much: {summary}");
     assert_eq!(say(lab, 1, "XREADGROUP GROUP g old STREAMS s 0"), "s");
     assert_eq!(say(lab, 1, "XACK s g 1-1; XGROUP DELCONSUMER s g old"), "0");
     assert_eq!(say(lab, 1, "XGROUP CREATECONSUMER s g old; XPENDING s g"), "1 2-1 2-1 new 1");
