@@ -2,7 +2,6 @@
 
 use super::error::ClusterError;
 use super::map::{ClusterCommand, ClusterMap};
-use super::member::Role;
 use super::queues::{IN_REGION_MIN, QueueRegion};
 use crate::id::NodeId;
 use alloc::collections::BTreeSet;
@@ -66,10 +65,7 @@ impl ClusterMap {
     }
 
     fn data_nodes_in(&self, region: &str) -> usize {
-        self.members
-            .values()
-            .filter(|member| member.role == Role::Data && member.site.region == region)
-            .count()
+        self.data_nodes().filter(|(_, member)| member.site.region == region).count()
     }
 }
 
@@ -77,7 +73,7 @@ impl ClusterMap {
 mod tests {
     use super::*;
     use crate::coordinator::{
-        ClusterMember, Copies, Holders, Lineage, Placement, QueueMajority, Site, VoterId,
+        ClusterMember, Copies, Holders, Lineage, Placement, QueueMajority, Role, Site, VoterId,
     };
     use crate::id::OriginId;
     use crate::name::ShardCount;

@@ -66,9 +66,8 @@ impl Coordinator {
         // A voter whose copy of the store is damaged cannot decide.
         let has_copy = self.can_accept(&self.rounds) || self.copies.refuses_rounds;
         let is_alive = |node, voter| {
-            let known = self.peers.get(&node).filter(|_| !self.copies.unusable.contains(&node));
             voter == *voter_id && has_copy
-                || known.is_some_and(|known| known.is_none_or(|known| known == voter))
+                || self.runs_as(node, voter) && !self.copies.unusable.contains(&node)
         };
         if self.rivals.len() == self.disputes().count() && newest.has_majority(is_alive) {
             return Err(self

@@ -7,7 +7,7 @@ mod facts;
 mod problem;
 
 use crate::codec::{self, Encode};
-use crate::coordinator::{ClusterMap, Holders, Placement, Role};
+use crate::coordinator::{ClusterMap, Holders, Placement};
 use crate::id::NodeId;
 use crate::name::ShardCount;
 use crate::placement_name::PlacementName;
@@ -23,6 +23,9 @@ pub use problem::{LinkProblem, NodeProblem, Problem, Remedy};
 pub const BEHIND_MS_MAX: u64 = 5_000;
 /// Maximum time for a write or a sync of the disk, in milliseconds. Then writes count as stalled.
 pub const DISK_WAIT_MS_MAX: u64 = 2_000;
+/// Time for which a disk still counts as slow, in milliseconds. One fast sync must not bring a role
+/// back.
+pub const SLOW_MEMORY_MS: u64 = 60_000;
 /// Minimum number of voters of which one may stop.
 const VOTERS_MIN: usize = 3;
 
@@ -213,7 +216,7 @@ impl HealthView<'_> {
     }
 
     fn data_nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.map.members.iter().filter(|(_, member)| member.role == Role::Data).map(|(node, _)| *node)
+        self.map.data_nodes().map(|(node, _)| *node)
     }
 }
 

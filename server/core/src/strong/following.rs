@@ -54,6 +54,11 @@ impl CopyStatus {
     pub(super) fn is_unusable(&self) -> bool {
         self.has.is_none() && self.newest > 0
     }
+
+    /// True if the disk is fast and has room.
+    pub(super) fn is_fit(&self) -> bool {
+        self.slow_sync_ms == 0 && self.room == Room::Enough
+    }
 }
 
 impl Strong {
@@ -175,8 +180,7 @@ impl Strong {
     /// True if this node's disk is slow, and a majority of the voters could do without it. Before
     /// the version switch nobody tells.
     pub(super) fn is_outpaced(&self, coordinator: &Coordinator) -> bool {
-        let is_fit = |status: CopyStatus| status.slow_sync_ms == 0 && status.room == Room::Enough;
-        let is_faster = |node| self.voting_status(coordinator, node).is_some_and(is_fit);
+        let is_faster = |node| self.voting_status(coordinator, node).is_some_and(|status| status.is_fit());
         self.slow_sync_ms > 0 && coordinator.is_switched() && coordinator.map().can_decide(is_faster)
     }
 

@@ -387,8 +387,7 @@ impl Strong {
         let may_lag = coordinator.has_large_round();
         let lagging =
             self.member_statuses(coordinator).filter(|(_, status)| may_lag && status.has < self.has());
-        let is_unfit = |status: &CopyStatus| status.room != Room::Enough || status.slow_sync_ms > 0;
-        let unfit = self.member_statuses(coordinator).filter(|(_, status)| is_unfit(status));
+        let unfit = self.member_statuses(coordinator).filter(|(_, status)| !status.is_fit());
         let mut unfit: BTreeSet<NodeId> = unfit.map(|(peer, _)| peer).collect();
         // If most disks are full or slow, one of them must lead.
         if !unfit.is_empty() && !coordinator.map().can_decide(|voter| !unfit.contains(&voter)) {

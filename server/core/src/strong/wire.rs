@@ -219,8 +219,6 @@ const HEARTBEAT: u8 = 7;
 const COMMITTED: u8 = 8;
 const PLACES: u8 = 9;
 
-const ROOMS: [Room; 4] = [Room::Enough, Room::Low, Room::Removals, Room::None];
-
 impl Encode for StrongMessage {
     fn encode(&self, out: &mut Vec<u8>) {
         self.lineage.encode(out);
@@ -324,7 +322,7 @@ impl Encode for CopyStatus {
             has: input.option(number)?,
             newest: number(input)?,
             is_current: input.flag()?,
-            room: *ROOMS.get(usize::from(input.u8()?)).ok_or(DecodeError::Invalid("room"))?,
+            room: *Room::ALL.get(usize::from(input.u8()?)).ok_or(DecodeError::Invalid("room"))?,
             slow_sync_ms: input.marked(number)?,
         })
     }

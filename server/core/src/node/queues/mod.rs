@@ -20,6 +20,7 @@ use super::clients::level::Level;
 use super::clients::waits::Waiter;
 use super::{Members, Node, Output};
 use crate::coordinator::{ClusterCommand, QueueRules};
+use crate::health::SLOW_MEMORY_MS;
 use crate::id::{Dot, NodeId, OriginId, ShardId};
 use crate::name::ShardCount;
 use crate::planted::{Bug, Planted};
@@ -32,9 +33,6 @@ use claim::{HomeWait, TENURE_MS};
 use election::HomeElection;
 use holder::HolderFacts;
 
-/// Time for which a disk still counts as slow, in milliseconds. One fast sync must not bring the
-/// role back.
-const SLOW_MEMORY_MS: u64 = 60_000;
 /// Maximum gain of the cluster time that counts as rounding and not as a step, in milliseconds.
 const ROUNDING_MS: i64 = 2;
 

@@ -8,7 +8,7 @@
 //! earlier heir spends the rights that it takes. It needs another one for each new disk, whose node
 //! may have stocked and sold as a cluster of its own.
 
-use crate::coordinator::{Lineage, Role, VoterId};
+use crate::coordinator::{ClusterMap, Lineage, Role, VoterId};
 use crate::expiry::ClusterTime;
 use crate::id::{NodeId, ShardId};
 use crate::node::cluster::membership::Membership;
@@ -82,8 +82,8 @@ fn admissions(membership: &Membership) -> impl Iterator<Item = Option<bool>> {
 
 /// Returns the disks of the data nodes; `None` while a peer has one that the map does not list.
 fn disks(membership: &Membership) -> Option<Vec<VoterId>> {
-    let members = membership.map().into_iter().flat_map(|map| map.members.values());
-    let disks = members.filter(|member| member.role == Role::Data).map(|member| member.voter_id);
+    let members = membership.map().into_iter().flat_map(ClusterMap::data_nodes);
+    let disks = members.map(|(_, member)| member.voter_id);
     admissions(membership).all(|is_listed| is_listed != Some(false)).then(|| disks.collect())
 }
 
