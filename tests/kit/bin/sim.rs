@@ -141,34 +141,20 @@ struct RunArgs {
 
 impl RunArgs {
     fn options(self, trace: bool) -> Options {
-        let RunArgs {
-            hours,
-            without,
-            nodes_max,
-            bug,
-            only_history,
-            strong,
-            redis,
-            queues,
-            shop,
-            placements,
-            erase,
-            storm,
-        } = self;
         Options {
-            hours,
-            without,
-            nodes_max: nodes_max.max(1),
+            hours: self.hours,
+            without: self.without,
+            nodes_max: self.nodes_max.max(1),
             until_s: None,
-            bug,
-            only_history,
-            strong,
-            redis,
-            queues,
-            shop,
-            placements,
-            erase,
-            storm,
+            bug: self.bug,
+            only_history: self.only_history,
+            strong: self.strong,
+            redis: self.redis,
+            queues: self.queues,
+            shop: self.shop,
+            placements: self.placements,
+            erase: self.erase,
+            storm: self.storm,
             trace,
         }
     }

@@ -81,7 +81,7 @@ impl Simulation {
 
     /// Reads and judges a document. Returns the edits that each place has, and the document.
     fn read_document(&mut self, at: usize, number: usize) -> Result<Option<([u64; 4], Json)>, String> {
-        let document = match self.run_in_shop(at, &format!("JSON.GET d{number}"))? {
+        let document = match self.run_in(at, DATABASE, &format!("JSON.GET d{number}"))? {
             Reply::Bulk(text) => Json::parse(&text).map_err(|error| error.to_string())?,
             Reply::Null => json("{}"),
             _ => return Ok(None),

@@ -273,13 +273,21 @@ impl Simulation {
     }
 
     fn shard_of_redis_key(&self, key: usize) -> ShardId {
+        self.shard_in(0, key)
+    }
+
+    fn shard_in(&self, database: u8, key: usize) -> ShardId {
         let key = Key::new(key.to_string().as_bytes()).expect("a valid key");
-        self.plan.config.shards.shard_of(&Bucket::of_database(0), &key)
+        self.plan.config.shards.shard_of(&Bucket::of_database(database), &key)
     }
 
     /// Runs a command in the turn of a node.
     fn run_redis(&mut self, at: usize, line: &str) -> Result<Reply, String> {
-        self.run_unit(at, Unit::Command(command(line.split(' '))), line)
+        self.run_in(at, 0, line)
+    }
+
+    fn run_in(&mut self, at: usize, database: u8, line: &str) -> Result<Reply, String> {
+        self.run_unit(at, Unit::Command(command_in(database, line.split(' '))), line)
     }
 
     /// Runs a unit in the turn of a node. `line` describes it.

@@ -4,11 +4,9 @@
 //! - A node shows an element once, unless removals have seen all writes to it.
 //! - Two elements have the same order everywhere, and at all times.
 
-use super::{Simulation, command_in};
-use meridian_core::id::{Dot, ShardId};
-use meridian_core::name::{Bucket, Key};
+use super::Simulation;
+use meridian_core::id::Dot;
 use meridian_core::version_vector::VersionVector;
-use meridian_redis::job::Unit;
 use meridian_redis::reply::Reply;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -112,10 +110,10 @@ impl Simulation {
         let key = self.redis.queues.len() - 1;
         let Some((shown, past)) = self.read_queue(at, key)? else { return Ok(()) };
         let (line, left, replaced) = self.redis.queues[key].draw(&mut self.rng.redis, key, &shown);
-        let shard = self.shard_of_queue(key);
+        let shard = self.shard_in(DATABASE, key);
         let author = self.author(at, shard);
         let before = self.made(at, shard, author);
-        if matches!(self.run_on_queue(at, &line)?, Reply::Error(_)) {
+        if matches!(self.run_in(at, DATABASE, &line)?, Reply::Error(_)) {
             return Ok(());
         }
         let made = self.made(at, shard, author);
@@ -154,7 +152,7 @@ impl Simulation {
         at: usize,
         key: usize,
     ) -> Result<Option<(Vec<ShownElement>, VersionVector)>, String> {
-        let shard = self.shard_of_queue(key);
+        let shard = self.shard_in(DATABASE, key);
         let machine = &self.machines[at];
         let Some(replica) = machine.node.replica(shard).filter(|_| machine.can_show(shard)) else {
             return Ok(None);
@@ -162,7 +160,7 @@ impl Simulation {
         let vector = replica.vector().clone();
         let is_stream = self.redis.queues[key].is_stream;
         let line = if is_stream { format!("XRANGE {key} - +") } else { format!("LRANGE {key} 0 -1") };
-        let shown: Option<Vec<_>> = match self.run_on_queue(at, &line)? {
+        let shown: Option<Vec<_>> = match self.run_in(at, DATABASE, &line)? {
             Reply::Array(items) => items.iter().map(shown_element).collect(),
             Reply::Error(error) if !error.starts_with("WRONGTYPE") => return Ok(None),
             _ => None,
@@ -171,15 +169,6 @@ impl Simulation {
             self.redis.queues[key].judge(&vector, &numbers(&shown)).map(|()| Some((shown, vector)))
         });
         judged.map_err(|why| format!("n{}, queue {key}: {why}", at + 1))
-    }
-
-    fn run_on_queue(&mut self, at: usize, line: &str) -> Result<Reply, String> {
-        self.run_unit(at, Unit::Command(command_in(DATABASE, line.split(' '))), line)
-    }
-
-    fn shard_of_queue(&self, key: usize) -> ShardId {
-        let key = Key::new(key.to_string().as_bytes()).expect("a valid key");
-        self.plan.config.shards.shard_of(&Bucket::of_database(DATABASE), &key)
     }
 }
 

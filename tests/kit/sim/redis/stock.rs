@@ -8,10 +8,8 @@
 //! lack, or a write returns that was lost with a disk.
 
 use super::super::plan::SECOND;
-use super::{Simulation, command_in, node_id};
+use super::{Simulation, node_id};
 use meridian_core::id::{Dot, OriginId, Seq, ShardId};
-use meridian_core::name::{Bucket, Key};
-use meridian_redis::job::Unit;
 use meridian_redis::reply::Reply;
 use rand::RngExt;
 use std::collections::BTreeMap;
@@ -98,11 +96,10 @@ impl Simulation {
     }
 
     fn trade(&mut self, at: usize) -> Result<(), String> {
-        let items = &mut self.redis.shops.items;
-        if items.len() as u64 <= self.now_us / SEASON_US {
-            let key = Key::new(items.len().to_string().as_bytes()).expect("a valid key");
-            let shard = self.plan.config.shards.shard_of(&Bucket::of_database(DATABASE), &key);
-            items.push(StockItem {
+        let count = self.redis.shops.items.len();
+        if count as u64 <= self.now_us / SEASON_US {
+            let shard = self.shard_in(DATABASE, count);
+            self.redis.shops.items.push(StockItem {
                 shard,
                 changes: Vec::new(),
                 lost: Vec::new(),
@@ -137,7 +134,7 @@ impl Simulation {
 
     fn change_stock(&mut self, at: usize, item: usize, line: &str, amount: i64) -> Result<(), String> {
         if !self.machines[at].is_nearly_full()
-            && matches!(self.run_in_shop(at, line)?, Reply::Integer(_))
+            && matches!(self.run_in(at, DATABASE, line)?, Reply::Integer(_))
             && amount != 0
         {
             let shard = self.redis.shops.items[item].shard;
@@ -151,7 +148,7 @@ impl Simulation {
 
     /// Reads a counter, and judges its value.
     fn read_stock(&mut self, at: usize, number: usize) -> Result<Option<i64>, String> {
-        let value = match self.run_in_shop(at, &format!("GET {number}"))? {
+        let value = match self.run_in(at, DATABASE, &format!("GET {number}"))? {
             Reply::Bulk(text) => String::from_utf8_lossy(&text).parse().expect("a number"),
             Reply::Null => 0,
             _ => return Ok(None),
@@ -190,9 +187,5 @@ impl Simulation {
 
     fn items_in_use(&self) -> std::ops::Range<usize> {
         self.redis.shops.items.len().saturating_sub(ITEMS)..self.redis.shops.items.len()
-    }
-
-    pub(super) fn run_in_shop(&mut self, at: usize, line: &str) -> Result<Reply, String> {
-        self.run_unit(at, Unit::Command(command_in(DATABASE, line.split(' '))), line)
     }
 }
