@@ -8,28 +8,35 @@ use meridian_tests::checker;
 use meridian_tests::faults::{FAULTS, Fault};
 use meridian_tests::history::History;
 use meridian_tests::seeds::cores;
-use meridian_tests::sim::{self, Cause, Failure, FaultKind, Figures, Options};
+use meridian_tests::sim::{self, Cause, FaultKind, Figures, Options};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Mutex;
 
-/// Runs seeds on all cores until one fails.
-fn run_all(seeds: u64, options: &Options) -> (Figures, Vec<Failure>) {
-    sim::run_many(0..seeds, cores(), options, |failure| match failure {
+/// Runs seeds on all cores, and panics at the first violation.
+fn run_all(seeds: u64, options: &Options) -> Figures {
+    let (figures, failures) = sim::run_many(0..seeds, cores(), options, |failure| match failure {
         Some(_) => ControlFlow::Break(()),
         None => ControlFlow::Continue(()),
-    })
+    });
+    println!("{figures}");
+    if let Some(failure) = failures.first() {
+        panic!("{failure}");
+    }
+    figures
+}
+
+fn run_one(seed: u64, options: &Options) {
+    if let Err(failure) = sim::run(seed, options) {
+        panic!("{failure}");
+    }
 }
 
 #[test]
 fn two_cluster_hours_have_no_violation() {
     // The largest clusters take most of the time. The test of strong keys has them at both sizes.
     let (seeds, nodes_max) = meridian_harness::sized((40, 5), (60, 9));
-    let (figures, failures) = run_all(seeds, &Options { nodes_max, ..Options::default() });
-    println!("{figures}");
-    if let Some(failure) = failures.first() {
-        panic!("{failure}");
-    }
+    let figures = run_all(seeds, &Options { nodes_max, ..Options::default() });
     assert!(figures.simulated_us >= 2 * 3_600_000_000, "{figures}");
     let happened = [
         figures.requests,
@@ -122,21 +129,13 @@ fn planted_bugs_are_noticed() {
 
 #[test]
 fn runs_that_are_spent_on_strong_keys_have_no_violation() {
-    let (figures, failures) = run_all(60, &Options { hours: 0.015, strong: true, ..Options::default() });
-    println!("{figures}");
-    if let Some(failure) = failures.first() {
-        panic!("{failure}");
-    }
+    let figures = run_all(60, &Options { hours: 0.015, strong: true, ..Options::default() });
     assert!(figures.strong.counts().iter().all(|(count, _)| *count > 0), "too few events: {figures}");
 }
 
 #[test]
 fn runs_with_clients_of_redis_have_no_violation() {
-    let (figures, failures) = run_all(6, &Options { redis: true, ..Options::default() });
-    println!("{figures}");
-    if let Some(failure) = failures.first() {
-        panic!("{failure}");
-    }
+    let figures = run_all(6, &Options { redis: true, ..Options::default() });
     assert!(figures.redis_merges > 1_000 && figures.redis_messages > 1_000, "too few events: {figures}");
     assert!(
         figures.redis_flushes > 20 && figures.redis_times > 20 && figures.counted > 100,
@@ -146,12 +145,7 @@ fn runs_with_clients_of_redis_have_no_violation() {
 
 #[test]
 fn runs_with_clients_of_a_queue_database_have_no_violation() {
-    let (figures, failures) =
-        run_all(8, &Options { hours: 0.02, nodes_max: 5, queues: true, ..Options::default() });
-    println!("{figures}");
-    if let Some(failure) = failures.first() {
-        panic!("{failure}");
-    }
+    let figures = run_all(8, &Options { hours: 0.02, nodes_max: 5, queues: true, ..Options::default() });
     assert!(figures.queue_answers > 500 && figures.queue_homes > 10, "too few events: {figures}");
     assert!(figures.queue_answers_in_region > 50, "too few answers at region_quorum: {figures}");
 }
@@ -166,12 +160,7 @@ fn planted_bugs_of_queue_databases_are_noticed() {
 
 #[test]
 fn runs_with_bounded_counters_and_documents_have_no_violation() {
-    let (figures, failures) =
-        run_all(8, &Options { hours: 0.02, nodes_max: 5, shop: true, ..Options::default() });
-    println!("{figures}");
-    if let Some(failure) = failures.first() {
-        panic!("{failure}");
-    }
+    let figures = run_all(8, &Options { hours: 0.02, nodes_max: 5, shop: true, ..Options::default() });
     assert!(figures.sales > 500 && figures.document_edits > 500, "too few events: {figures}");
     assert!(figures.stocks_excused * 4 < figures.stocks, "too many exceptions: {figures}");
 }
@@ -191,12 +180,7 @@ fn planted_bugs_of_bounded_counters_and_documents_are_noticed() {
 
 #[test]
 fn runs_with_a_placement_have_no_violation() {
-    let (figures, failures) =
-        run_all(8, &Options { hours: 0.02, nodes_max: 4, placements: true, ..Options::default() });
-    println!("{figures}");
-    if let Some(failure) = failures.first() {
-        panic!("{failure}");
-    }
+    let figures = run_all(8, &Options { hours: 0.02, nodes_max: 4, placements: true, ..Options::default() });
     assert!(figures.placed_batches > 1_000 && figures.outside_batches > 1_000, "too few events: {figures}");
 }
 
@@ -210,36 +194,24 @@ fn planted_bugs_of_placements_are_noticed() {
 
 #[test]
 fn runs_whose_nodes_erase_their_history_have_no_violation() {
-    let (figures, failures) = run_all(4, &Options { erase: true, nodes_max: 4, ..Options::default() });
-    println!("{figures}");
-    if let Some(failure) = failures.first() {
-        panic!("{failure}");
-    }
+    run_all(4, &Options { erase: true, nodes_max: 4, ..Options::default() });
 }
 
 #[test]
 fn a_node_is_not_ready_while_a_shard_that_was_current_installs_a_repair() {
-    if let Err(failure) = sim::run(9_600_388, &Options { nodes_max: 4, redis: true, ..Options::default() }) {
-        panic!("{failure}");
-    }
+    run_one(9_600_388, &Options { nodes_max: 4, redis: true, ..Options::default() });
 }
 
 #[test]
 fn an_empty_copy_that_a_recovery_has_listed_answers_nothing_when_the_shard_moves_on() {
     use FaultKind::{BitFlip, Clock, Clone, Members, OldImage, Wipe};
     let without = vec![Wipe, OldImage, Clone, BitFlip, Clock, Members];
-    if let Err(failure) =
-        sim::run(17_200_203, &Options { nodes_max: 5, queues: true, without, ..Options::default() })
-    {
-        panic!("{failure}");
-    }
+    run_one(17_200_203, &Options { nodes_max: 5, queues: true, without, ..Options::default() });
 }
 
 fn run_with_all_clients(seed: u64) {
     let options = Options { nodes_max: 3, redis: true, shop: true, queues: true, ..Options::default() };
-    if let Err(failure) = sim::run(seed, &options) {
-        panic!("{failure}");
-    }
+    run_one(seed, &options);
 }
 
 #[test]
@@ -312,6 +284,8 @@ fn a_reduced_run_still_fails() {
     sim::run(0, &smallest.options).expect_err("the reduced run fails");
     let words = smallest.to_string();
     assert!(words.contains("replay --seed 0 --hours") && words.contains("--bug no-causal-gate"), "{words}");
+    let of_history = sim::Failure { options: Options { only_history: true, ..options }, ..*smallest };
+    assert!(of_history.to_string().contains(" --only-history"), "{of_history}");
 }
 
 #[test]

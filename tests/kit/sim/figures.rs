@@ -269,27 +269,17 @@ impl fmt::Display for Failure {
         if options.nodes_max != default.nodes_max {
             write!(f, " --nodes-max {}", options.nodes_max)?;
         }
-        if options.strong {
-            write!(f, " --strong")?;
-        }
-        if options.redis {
-            write!(f, " --redis")?;
-        }
-        if options.placements {
-            write!(f, " --placements")?;
-        }
-        if options.shop {
-            write!(f, " --shop")?;
-        }
-        if options.queues {
-            write!(f, " --queues")?;
-        }
-        if options.storm {
-            write!(f, " --storm")?;
-        }
-        if options.erase {
-            write!(f, " --erase")?;
-        }
+        let flags = [
+            ("strong", options.strong),
+            ("redis", options.redis),
+            ("placements", options.placements),
+            ("shop", options.shop),
+            ("queues", options.queues),
+            ("storm", options.storm),
+            ("erase", options.erase),
+            ("only-history", options.only_history),
+        ];
+        flags.iter().filter(|(_, is_set)| *is_set).try_for_each(|(name, _)| write!(f, " --{name}"))?;
         options.without.iter().try_for_each(|kind| write!(f, " --without {kind}"))?;
         options.bug.iter().try_for_each(|bug| write!(f, " --bug {bug}"))
     }
