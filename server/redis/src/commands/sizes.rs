@@ -65,7 +65,14 @@ fn content_bytes(key: &PlainKey<'_>, samples: usize, budget: &mut Budget) -> Res
             })?;
         }
         Some(PlainType::List) => {
-            elements::visit(&key.list()?, ALL_RANKS, End::Front, budget, elements::item, &mut sample_element)?
+            elements::visit(
+                &key.list()?,
+                ALL_RANKS,
+                End::Front,
+                budget,
+                elements::item,
+                &mut sample_element,
+            )?;
         }
         Some(PlainType::Stream) => {
             let mut sample_entry =
