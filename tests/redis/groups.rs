@@ -67,6 +67,13 @@ fn timed_groups_survive_a_backup_an_export_and_a_new_name() {
     conditions::restore_backup(&mut cluster, |_| Ok(())).unwrap();
     let (node, connection) = (&cluster.nodes[0], &mut connect(&cluster)[0]);
     expect(connection, &format!("{all}; RENAME s t; RENAME t s; {all}"));
+    let backup = scratch.path().join("again").display().to_string();
+    node.prints(&["backup", "--to", &backup]);
+    expect(connection, "XACK s g 1-1 -> 1; XGROUP CREATE s late 0");
+    for _ in 0..2 {
+        node.prints(&["restore", "--from", &backup, "--yes"]);
+        expect(connection, &all);
+    }
     node.cli(&["import", "queue:17", "-"]).input(&node.prints(&["export", "queue:16"])).run().unwrap();
     expect(connection, &format!("SELECT 17; {all}; XGROUP DELCONSUMER s g ada -> 1198; XTRIM s MAXLEN 0"));
     node.wait_for("/v1/inspect/queue:17/s", "/groups/g/pending/7-1");
