@@ -52,6 +52,19 @@ struct HeldBytes<'a> {
     own: usize,
 }
 
+impl HeldBytes<'_> {
+    /// Sets the bytes that the connection holds. Returns false if they have grown beyond the limit.
+    fn set(&mut self, held: usize) -> bool {
+        let HeldBytes { all, own } = self;
+        let before = mem::replace(own, held.saturating_sub(UNCOUNTED_BYTES));
+        if *own == before {
+            return true;
+        }
+        let change = own.wrapping_sub(before);
+        all.fetch_add(change, Ordering::Relaxed).wrapping_add(change) <= HELD_BYTES_MAX || *own < before
+    }
+}
+
 impl Drop for HeldBytes<'_> {
     fn drop(&mut self) {
         self.all.fetch_sub(self.own, Ordering::Relaxed);
@@ -115,13 +128,7 @@ impl<'a> ClientLink<'a> {
     /// it has grown beyond what is free.
     pub(super) fn count_memory(&mut self, other: usize) -> bool {
         let held = self.input.len() + self.parser.held() + self.unsent() + other;
-        let HeldBytes { all, own } = &mut self.share;
-        let before = mem::replace(own, held.saturating_sub(UNCOUNTED_BYTES));
-        if *own == before {
-            return true;
-        }
-        let change = own.wrapping_sub(before);
-        all.fetch_add(change, Ordering::Relaxed).wrapping_add(change) <= HELD_BYTES_MAX || *own < before
+        self.share.set(held)
     }
 
     /// Sends and receives until bytes have arrived, the client has ended, or `is_enough` accepts
@@ -203,5 +210,22 @@ impl<'a> ClientLink<'a> {
         self.has_ended = bytes == 0;
         self.traffic[0] += bytes;
         Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn beyond_the_limit_only_a_large_connection_that_grows_is_refused() {
+        let all = &AtomicUsize::new(0);
+        let [mut large, mut other] = [(); 2].map(|()| HeldBytes { all, own: 0 });
+        assert!(large.set(HELD_BYTES_MAX + UNCOUNTED_BYTES));
+        assert!(other.set(UNCOUNTED_BYTES));
+        assert!(!other.set(UNCOUNTED_BYTES + 2));
+        assert!(other.set(UNCOUNTED_BYTES + 1));
+        drop(large);
+        assert!(other.set(HELD_BYTES_MAX));
     }
 }
