@@ -2,6 +2,7 @@
 
 use super::here::first_shard;
 use super::ranking;
+use super::refused::{fail_units, must_return};
 use super::written::WrittenShards;
 use crate::node::clock;
 use crate::peers::ReachedNode;
@@ -31,9 +32,6 @@ const RETRY_TIME: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 /// Maximum bytes of the replies to a part of a divided job. Beyond it the connection is closed.
 const PART_REPLY_BYTES_MAX: usize = 64 << 20;
-
-/// Bytes of replies after which a job that goes on after a failed unit returns them.
-const AFTER_FAILURE_BYTES_MAX: usize = 4 << 20;
 
 impl Service {
     /// Runs units from the front of a job, at least one, and removes them from it. Returns their
@@ -118,9 +116,7 @@ impl Service {
                         return Ok(Some(replies));
                     }
                     answered.extend(replies);
-                    if job.units.is_empty()
-                        || answered.iter().map(Reply::footprint).sum::<usize>() > AFTER_FAILURE_BYTES_MAX
-                    {
+                    if must_return(job, &answered) {
                         return Ok(Some(answered));
                     }
                     continue;
@@ -132,13 +128,7 @@ impl Service {
             let lacks_rights = refusal.problem.code == Code::RightsUnreachable;
             self.metrics.rights_waits.increment((lacks_rights && deadline.is_none()).into());
             if Instant::now() >= *deadline.get_or_insert_with(|| Instant::now() + RETRY_TIME) {
-                let error = || Reply::error(format!("TRYAGAIN {}", refusal.problem.detail));
-                // These refusals may be about the keys of the first unit. The others are about all.
-                let is_of_keys =
-                    lacks_rights || matches!(refusal.problem.code, Code::Quarantined | Code::Overloaded);
-                self.metrics.rights_unreachable.increment(lacks_rights.into());
-                let failed = if is_of_keys { job.units.len().min(1) } else { job.units.len() };
-                answered.extend(job.units.drain(..failed).map(|_| error()));
+                answered.extend(fail_units(job, &refusal, &self.metrics));
                 if job.units.is_empty() {
                     return Ok(Some(answered));
                 }

@@ -16,6 +16,7 @@ mod ranking;
 mod handover;
 mod homes;
 mod here;
+mod refused;
 mod away;
 mod queues;
 mod replicas;

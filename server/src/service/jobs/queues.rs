@@ -1,5 +1,6 @@
 //! Sending a job to the home of its queue database.
 
+use super::refused::{fail_units, must_return};
 use super::written::WrittenShards;
 use crate::service::error::ServiceError;
 use crate::service::forward::frames::PeerCall;
@@ -30,7 +31,10 @@ impl Service {
         written: &mut WrittenShards,
     ) -> Result<Vec<Reply>, ServiceError> {
         let (shard, began) = (self.shards.shard_of_queue(&Bucket::of_database(database)), Instant::now());
-        for attempt in 0.. {
+        let (mut attempt, mut has_lacked_rights) = (0, false);
+        // The replies from the first unit on that has failed.
+        let mut answered: Vec<Reply> = Vec::new();
+        loop {
             // A node that stops waits until this is dropped.
             let routes = self.homes.routes.load_full();
             let asks_others = !self.serves(shard) || began.elapsed() > ALONE_TIME && attempt % 2 == 1;
@@ -46,22 +50,32 @@ impl Service {
             match ran {
                 Ok(JobReply { replies, written: deltas }) => {
                     written.add(deltas);
-                    return Ok(replies);
+                    if answered.is_empty() {
+                        return Ok(replies);
+                    }
+                    answered.extend(replies);
                 }
                 Err(error) if error.problem.outcome != Outcome::NotApplied => return Err(error),
                 Err(error) if began.elapsed() >= SEARCH_TIME => {
                     let is_of_home = error.problem.code == Code::NotReady;
-                    let detail = if is_of_home { Refusal::NoHome.to_string() } else { error.problem.detail };
-                    return Ok(job
-                        .units
-                        .drain(..)
-                        .map(|_| Reply::error(format!("TRYAGAIN {detail}")))
-                        .collect());
+                    let refusal = if is_of_home { ServiceError::from(Refusal::NoHome) } else { error };
+                    answered.extend(fail_units(job, &refusal, &self.metrics));
                 }
-                Err(_) => sleep(RETRY_INTERVAL).await,
+                Err(error) => {
+                    // Only the home lacks rights, so no other way to it is needed then.
+                    if error.problem.code != Code::RightsUnreachable {
+                        attempt += 1;
+                    } else if !has_lacked_rights {
+                        has_lacked_rights = true;
+                        self.metrics.rights_waits.increment(1);
+                    }
+                    sleep(RETRY_INTERVAL).await;
+                }
+            }
+            if must_return(job, &answered) {
+                return Ok(answered);
             }
         }
-        unreachable!("the search ends in time")
     }
 
     /// Runs a job if this node is the home. Otherwise passes it on, if it `may_pass_on`.

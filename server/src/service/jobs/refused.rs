@@ -1,0 +1,26 @@
+//! A job that is still refused when its time is up. A refusal that concerns one unit fails no
+//! other, and the later units do not wait again.
+
+use crate::metrics::Metrics;
+use crate::service::error::ServiceError;
+use meridian_api::error::Code;
+use meridian_redis::job::Job;
+use meridian_redis::reply::Reply;
+
+/// Bytes of replies after which a job that goes on after a failed unit returns them.
+const AFTER_FAILURE_BYTES_MAX: usize = 4 << 20;
+
+/// Removes the units that a refusal concerns from a job. Returns a `TRYAGAIN` for each.
+pub(super) fn fail_units(job: &mut Job, refusal: &ServiceError, metrics: &Metrics) -> Vec<Reply> {
+    let code = refusal.problem.code;
+    metrics.rights_unreachable.increment((code == Code::RightsUnreachable).into());
+    // These refusals may be about the keys of the first unit. The others are about all.
+    let is_of_keys = matches!(code, Code::RightsUnreachable | Code::Quarantined | Code::Overloaded);
+    let failed = if is_of_keys { job.units.len().min(1) } else { job.units.len() };
+    job.units.drain(..failed).map(|_| Reply::error(format!("TRYAGAIN {}", refusal.problem.detail))).collect()
+}
+
+/// True if the replies since a failed unit must be returned before further units run.
+pub(super) fn must_return(job: &Job, answered: &[Reply]) -> bool {
+    job.units.is_empty() || answered.iter().map(Reply::footprint).sum::<usize>() > AFTER_FAILURE_BYTES_MAX
+}
