@@ -16,9 +16,10 @@ mod options;
 mod parse;
 mod sources;
 
+pub use crate::identity::label;
 pub use given::{ConfigError, Source};
 pub use options::LABEL;
-pub use parse::{VALUE_BYTES_LIMIT, label};
+pub use parse::VALUE_BYTES_LIMIT;
 pub use sources::{of_environment, unknown_variables};
 
 use crate::peers::CongestionControl;

@@ -1,8 +1,9 @@
 //! Parsers for the plain forms of values. They return `None` if the option does not accept one.
 
+use crate::identity::label;
 use crate::service::HomeScope;
 use hyper::http::uri::Authority;
-use meridian_api::{input, ttl};
+use meridian_api::ttl;
 use meridian_core::expiry::TTL_MS_MAX;
 use meridian_core::name::ShardCount;
 use std::path::PathBuf;
@@ -12,8 +13,6 @@ use tracing_subscriber::filter::Targets;
 
 /// Upper limit of the option `value-bytes-max`.
 pub const VALUE_BYTES_LIMIT: usize = 8 << 20;
-/// Maximum length of the name of a node, a region or a zone, in bytes.
-const LABEL_BYTES_MAX: usize = 63;
 /// Maximum of the option `http-connections-max`.
 const CONNECTIONS_LIMIT: usize = 1_000_000;
 /// The longest time-out, in milliseconds.
@@ -27,14 +26,6 @@ pub(super) fn directory(text: &str) -> Option<PathBuf> {
 
 pub(super) fn parsed<T: FromStr>(text: &str) -> Option<T> {
     text.parse().ok()
-}
-
-/// Parses the name of a node, a region or a zone.
-pub fn label(text: &str) -> Option<String> {
-    let text = input::word(text);
-    let allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-    let fits = (1..=LABEL_BYTES_MAX).contains(&text.len()) && !text.starts_with('-');
-    (fits && text.bytes().all(allowed)).then_some(text)
 }
 
 /// Parses a host and a port. Neither may be empty.

@@ -19,6 +19,7 @@ mod cluster;
 pub mod development;
 mod error;
 mod files;
+mod names;
 mod reload;
 mod revocation;
 mod signer;
@@ -28,6 +29,7 @@ pub use bundle::Bundle;
 pub use certificate::{Certificate, provider};
 pub use cluster::Cluster;
 pub use error::IdentityError;
+pub use names::label;
 pub use reload::Watched;
 
 #[cfg(test)]

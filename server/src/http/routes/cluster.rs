@@ -1,11 +1,11 @@
 //! `/v1/cluster` and the paths below it, and `/v1/dev/links`.
 
-use crate::config::label;
 use crate::http::answer::{Answer, ApiError, json, no_content};
 use crate::http::exchange::{Entrance, Exchange};
 use crate::http::parameters::{Parameters, invalid};
 use crate::http::route::PlanAction;
 use crate::http::{body, names};
+use crate::identity::label;
 use crate::service::admin::{MemberAction, PlanRequest};
 use hyper::Method;
 use hyper::body::Incoming;
