@@ -16,6 +16,7 @@
 //! | bidirectional | 19 | a question whether the peer acts on that fitness (`announce`) |
 //! | bidirectional | 20 | a request for a third node, and its answer (`detour`) |
 //! | bidirectional | 21, 22 | publications for a node that is not connected, and its topics (`feed`) |
+//! | bidirectional | 23 | a request for the samples of the load (`load`); the answer is one frame |
 //!
 //! A stream of an unknown kind is refused, and the connection goes on.
 

@@ -53,7 +53,8 @@ impl ServiceError {
         ServiceError::new(Code::NotReady, "this node does not serve this data: use another one")
     }
 
-    /// True for [`ServiceError::not_served`], also from a peer.
+    /// True for [`ServiceError::not_served`], also from a peer. It has no code of its own between
+    /// nodes, so its text must not change.
     pub(super) fn is_not_served(&self) -> bool {
         self.problem.code == Code::NotReady && self.problem.detail == Self::not_served().problem.detail
     }

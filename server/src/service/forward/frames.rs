@@ -151,7 +151,12 @@ fn is_valid_batch(batch: &BatchCall) -> bool {
 }
 
 fn is_valid_read(request: &ReadRequest) -> bool {
-    let is_long = matches!(request.part, Part::Page { limit, .. } | Part::Ranks(RankQuery { limit, .. }) if limit > LIMIT_MAX);
+    let is_long = match request.part {
+        Part::Page { limit, .. } | Part::Ranks(RankQuery { limit, .. }) | Part::Groups { limit, .. } => {
+            limit > LIMIT_MAX
+        }
+        _ => false,
+    };
     !is_long && !request.path.is_flat()
 }
 
