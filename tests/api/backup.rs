@@ -258,6 +258,14 @@ fn access_tokens_return_only_on_request_and_not_after_their_revocation_here() {
         assert!(restored.stderr.contains("even if they were revoked after"));
         assert_eq!((&summary(restored)["tokens"], status(&shop), status(&revoked)), (&json!(1), 200, 401));
     }
+    let lines = fs::read_to_string(format!("{backup}/tokens.jsonl")).unwrap();
+    let mut other = serde_json::from_str::<Value>(lines.lines().next().unwrap()).unwrap()["token"].take();
+    other["hash"] = vec![7_u8; 32].into();
+    for (expires_ms, cause) in [(json!(null), "another token has its name"), (json!(1), "it has expired")] {
+        other["expires_ms"] = expires_ms;
+        let answer = new.request_as_admin("POST", "/v1/restore/token", &other.to_string()).unwrap();
+        assert_eq!(answer.field("skipped"), cause);
+    }
     summary(administer(&new, &["token", "revoke", "shop"]));
     assert!(administer(&new, &words).stderr.contains("its name was revoked in this cluster"));
     assert_eq!(status(&shop), 401);
@@ -291,6 +299,9 @@ fn what_the_nodes_would_refuse_is_found_before_the_first_write() {
         }
         for node in &cluster.nodes {
             refused(node.cli(&["restore", "--from", &backup]).args(only).output().unwrap(), expected);
+            if number == 2 {
+                refused(import(node, &scratch, "b", &framed(RECORDS), &[]), expected);
+            }
         }
         assert_eq!(cluster.nodes[0].prints(&["export", "b"]), framed(""));
     }

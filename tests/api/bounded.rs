@@ -1,5 +1,6 @@
 //! Bounded counters: HTTP, the Rust client, the command line, and files.
 
+use crate::transfer::{copy_twice, prints};
 use meridian_client::{Client, Code};
 use meridian_harness::{Cluster, NodeProcess, Scratch, copy_directory};
 use meridian_tests::bench::Bench;
@@ -37,16 +38,9 @@ fn what_could_take_a_counter_below_zero_is_refused_and_changes_nothing() {
 async fn a_counter_comes_back_once_from_an_export_and_from_a_backup_and_is_still_bounded() {
     let scratch = Scratch::new("bounded-files");
     let [old, new] = ["old", "new"].map(|name| NodeProcess::start(&scratch.path().join(name), &[]).unwrap());
-    let prints = |node: &NodeProcess, line: &str| node.prints(&line.split(' ').collect::<Vec<_>>());
     prints(&old, "inc shop/tv 7 --type bounded");
     prints(&old, "inc shop/none 0 --type bounded");
-    let [file, backup] = ["shop.jsonl", "backup"].map(|name| scratch.path().join(name).display().to_string());
-    std::fs::write(&file, prints(&old, "export shop")).unwrap();
-    prints(&old, &format!("backup --to {backup}"));
-    for _ in 0..2 {
-        prints(&new, &format!("restore --from {backup} --yes"));
-        prints(&new, &format!("import copy {file}"));
-    }
+    copy_twice(&scratch, &old, &new, "shop");
     for bucket in ["shop", "copy"].map(|name| Client::connect([new.url()]).unwrap().bucket(name)) {
         assert_eq!(bucket.bounded("none").get().await.unwrap(), Some(0));
         assert_eq!(bucket.bounded("tv").increment(-8).await.unwrap_err().code(), Some(Code::Insufficient));

@@ -1,5 +1,6 @@
 //! JSON documents: HTTP, the Rust client, the command line, and files.
 
+use crate::transfer::{copy_twice, prints};
 use meridian_client::{Client, Code};
 use meridian_harness::{NodeProcess, Scratch};
 use meridian_tests::bench::Bench;
@@ -141,13 +142,20 @@ fn numbers_keep_their_digits_and_a_bad_request_changes_nothing() {
     bench.refused_with("PATCH", DOCUMENT, &other_patch, "[]", (415, "encoding_unsupported"));
     bench.reads(DOCUMENT, "json", r#"{"big":123456789012345678901234567890,"l":[1.0],"n":0.3,"s":"x"}"#);
     assert_eq!(bench.get(&format!("{DOCUMENT}?path=/l/0")).text(), "1.0");
+
+    // `changed` counts each push, and no null for a missing member.
+    let other = "/v1/kv/app/other";
+    bench.post(other, r#"{"op":"merge","value":{"a":1,"b":null}}"#, r#"{"changed":1}"#);
+    bench.post(other, r#"{"op":"merge","value":{"a":null,"b":null}}"#, r#"{"changed":1}"#);
+    let pushes = vec![json!({"op": "push", "path": ["l"], "value": 1}); 3];
+    bench.post(other, &json!({ "ops": pushes }).to_string(), r#"{"changed":3}"#);
 }
 
 #[tokio::test]
 async fn large_and_small_documents_come_back_from_the_client_an_export_and_a_backup() {
     let scratch = Scratch::new("json-files");
     let [old, new] = ["old", "new"].map(|name| NodeProcess::start(&scratch.path().join(name), &[]).unwrap());
-    let prints = |node: &NodeProcess, line: &str| node.prints(&line.split(' ').collect::<Vec<_>>());
+    check_import_joins_fields(&new);
     let app = Client::connect([old.url()]).unwrap().bucket("app");
     let part: Value =
         (0..990).map(|n| (n.to_string(), if n == 0 { json!(null) } else { json!([n]) })).collect();
@@ -162,13 +170,7 @@ async fn large_and_small_documents_come_back_from_the_client_an_export_and_a_bac
     assert_eq!(app.json("small").push("n", &1).await.unwrap_err().code(), Some(Code::WrongType));
     app.json("null").put(&()).await.unwrap();
 
-    let [file, backup] = ["app.jsonl", "backup"].map(|name| scratch.path().join(name).display().to_string());
-    std::fs::write(&file, prints(&old, "export app")).unwrap();
-    prints(&old, &format!("backup --to {backup}"));
-    for _ in 0..2 {
-        prints(&new, &format!("restore --from {backup} --yes"));
-        prints(&new, &format!("import copy {file}"));
-    }
+    copy_twice(&scratch, &old, &new, "app");
     let large = json!({"": (0..11).map(|n| (n.to_string(), part.clone())).collect::<Value>()});
     let right =
         [("large", large), ("small", json!({"a": {}, "n": 1.5, "tags": ["é"]})), ("null", json!(null))];
@@ -179,6 +181,21 @@ async fn large_and_small_documents_come_back_from_the_client_an_export_and_a_bac
         }
         assert!(node.get(&format!("/v1/kv/{bucket}/small")).unwrap().header("meridian-expires-in").is_some());
     }
+}
+
+/// Checks that a new node imports the fields of documents in few writes.
+fn check_import_joins_fields(node: &NodeProcess) {
+    let wide: Value = (0..3_000).map(|n| (n.to_string(), n)).collect();
+    let whole = json!({"key": "d", "type": "json", "value": wide});
+    let members =
+        (0..3_000).map(|n| json!({"key": "e", "type": "json", "path": [n.to_string()], "value": n}));
+    let lines = Vec::from_iter([whole].into_iter().chain(members).map(|line| line.to_string())).join("\n");
+    node.cli(&["import", "wide", "-"]).input(&lines).run().expect("it imports");
+    assert!(
+        ["/v1/kv/wide/d", "/v1/kv/wide/e"].iter().all(|key| node.get(key).expect("an answer").json() == wide)
+    );
+    let syncs = node.metric("meridian_sync_seconds_count").expect("the node has the metric");
+    assert!(syncs < 300, "{syncs} syncs");
 }
 
 #[test]
@@ -197,28 +214,4 @@ fn a_nearly_full_disk_takes_a_patch_that_only_removes() -> anyhow::Result<()> {
     assert_eq!(patch(&full, r#"{"a": null, ":": null, "b": {"c": null}}"#)?, 200);
     assert_eq!(full.get(DOCUMENT)?.json(), json!({"b": {"d": 4}}));
     Ok(())
-}
-
-#[test]
-fn changed_counts_each_push_and_no_null_for_a_missing_member() {
-    let bench = Bench::new("json-changed");
-    bench.post(DOCUMENT, r#"{"op":"merge","value":{"a":1,"b":null}}"#, r#"{"changed":1}"#);
-    bench.post(DOCUMENT, r#"{"op":"merge","value":{"a":null,"b":null}}"#, r#"{"changed":1}"#);
-    let pushes = vec![json!({"op": "push", "path": ["l"], "value": 1}); 3];
-    bench.post(DOCUMENT, &json!({ "ops": pushes }).to_string(), r#"{"changed":3}"#);
-}
-
-#[test]
-fn an_import_joins_the_fields_of_a_document_into_few_writes() {
-    let scratch = Scratch::new("json-import");
-    let node = NodeProcess::start(scratch.path(), &[]).unwrap();
-    let wide: Value = (0..3_000).map(|n| (n.to_string(), n)).collect();
-    let whole = json!({"key": "d", "type": "json", "value": wide});
-    let members =
-        (0..3_000).map(|n| json!({"key": "e", "type": "json", "path": [n.to_string()], "value": n}));
-    let lines = Vec::from_iter([whole].into_iter().chain(members).map(|line| line.to_string())).join("\n");
-    node.cli(&["import", "app", "-"]).input(&lines).run().unwrap();
-    assert!([DOCUMENT, "/v1/kv/app/e"].iter().all(|key| node.get(key).unwrap().json() == wide));
-    let syncs = node.metric("meridian_sync_seconds_count").unwrap();
-    assert!(syncs < 300, "{syncs} syncs");
 }

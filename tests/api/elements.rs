@@ -1,5 +1,6 @@
 //! Lists, streams and HyperLogLogs: HTTP, the Rust client, the command line, and files.
 
+use crate::transfer::{copy_twice, prints};
 use meridian_client::{Client, Code, End, Span};
 use meridian_harness::{Cluster, NodeProcess, Scratch, wait_until};
 use meridian_tests::bench::Bench;
@@ -178,7 +179,6 @@ async fn the_client_waits_for_elements_and_reads_all_pages() {
 fn elements_come_back_from_an_export_and_from_a_backup() {
     let scratch = Scratch::new("elements-files");
     let [old, new] = ["old", "new"].map(|name| NodeProcess::start(&scratch.path().join(name), &[]).unwrap());
-    let prints = |node: &NodeProcess, line: &str| node.prints(&line.split(' ').collect::<Vec<_>>());
     for line in [
         "push app/few b --ttl 1h",
         "push app/few a --front",
@@ -195,14 +195,16 @@ fn elements_come_back_from_an_export_and_from_a_backup() {
     }
     fill(&old);
     assert_eq!(prints(&old, "trim app/log 8500"), r#"{"key":"app/log","removed":2500,"count":8500}"#);
+    let groups = json!([
+        {"group": "g", "delivered_id": "1-1"},
+        {"group": "g", "consumer": "c", "seen_ms": 5, "active_ms": 5},
+        {"group": "g", "consumer": "c", "id": "1-1", "delivered_ms": 5, "deliveries": 2},
+    ]);
+    let jobs = json!({"entries": [{"id": "1-1", "fields": {"a": "b"}}], "groups": groups});
+    let jobs = json!({"op": "restore", "type": "stream", "value": jobs}).to_string();
+    assert_eq!(old.request("POST", "/v1/kv/app/jobs", &[], jobs.as_bytes()).unwrap().status, 200);
 
-    let [file, backup] = ["app.jsonl", "backup"].map(|name| scratch.path().join(name).display().to_string());
-    std::fs::write(&file, prints(&old, "export app")).unwrap();
-    prints(&old, &format!("backup --to {backup}"));
-    for _ in 0..2 {
-        prints(&new, &format!("restore --from {backup} --yes"));
-        prints(&new, &format!("import copy {file}"));
-    }
+    copy_twice(&scratch, &old, &new, "app");
     for bucket in ["app", "copy"] {
         for target in [
             "few?offset=0",
@@ -217,6 +219,7 @@ fn elements_come_back_from_an_export_and_from_a_backup() {
             assert!(copy == right && right.get("code").is_none(), "{bucket}/{target}: {copy:.200}");
         }
         assert!(new.get(&format!("/v1/kv/{bucket}/few")).unwrap().header("meridian-expires-in").is_some());
+        assert_eq!(new.get(&format!("/v1/kv/{bucket}/jobs?groups=true")).unwrap().json()["groups"], groups);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Sorted sets over HTTP, in the Rust client, at the command line, and in files.
 
+use crate::transfer::{copy_twice, prints};
 use meridian_client::{Client, Code, Keep, Ranks, Score};
 use meridian_harness::{NodeProcess, Scratch};
 use meridian_tests::bench::Bench;
@@ -103,7 +104,6 @@ async fn the_client_writes_scores_and_reads_all_pages() {
 fn sets_come_back_from_an_export_and_from_a_backup() {
     let scratch = Scratch::new("sorted-files");
     let [old, new] = ["old", "new"].map(|name| NodeProcess::start(&scratch.path().join(name), &[]).unwrap());
-    let prints = |node: &NodeProcess, line: &str| node.prints(&line.split(' ').collect::<Vec<_>>());
     assert_eq!(prints(&old, "score games/few ada 12.5 --ttl 1h"), r#"{"key":"games/few","value":12.5}"#);
     assert_eq!(prints(&old, "score games/few ada -0.4 --add"), r#"{"key":"games/few","value":12.1}"#);
     assert!(prints(&old, "get games/few --member ada").contains(r#"{"score":12.1,"rank":0}"#));
@@ -125,14 +125,7 @@ fn sets_come_back_from_an_export_and_from_a_backup() {
     }
     assert!(prints(&old, "get games/top --order desc --limit 1").contains(r#"[{"member":"m10999","#));
 
-    let [file, backup] =
-        ["games.jsonl", "backup"].map(|name| scratch.path().join(name).display().to_string());
-    std::fs::write(&file, prints(&old, "export games")).unwrap();
-    prints(&old, &format!("backup --to {backup}"));
-    for _ in 0..2 {
-        prints(&new, &format!("restore --from {backup} --yes"));
-        prints(&new, &format!("import copy {file}"));
-    }
+    copy_twice(&scratch, &old, &new, "games");
     for bucket in ["games", "copy"] {
         for target in ["few", "none", "top?offset=10990", "top?max=1500&limit=1&order=desc"] {
             let [copy, right] = [(&new, bucket), (&old, "games")].map(|(node, bucket)| {

@@ -52,6 +52,23 @@ pub(crate) fn summary(output: Output) -> Value {
     serde_json::from_str(&output.stdout).expect("it is JSON")
 }
 
+/// Runs a command whose words are separated by spaces, and returns its output.
+#[track_caller]
+pub(crate) fn prints(node: &NodeProcess, line: &str) -> String {
+    node.prints(&line.split(' ').collect::<Vec<_>>())
+}
+
+/// Restores a backup of `old` at `new`, and imports an export of a bucket as `copy`, both twice.
+pub(crate) fn copy_twice(scratch: &Scratch, old: &NodeProcess, new: &NodeProcess, bucket: &str) {
+    let [file, backup] = ["all.jsonl", "backup"].map(|name| scratch.path().join(name).display().to_string());
+    fs::write(&file, old.prints(&["export", bucket])).expect("it is written");
+    old.prints(&["backup", "--to", &backup]);
+    for _ in 0..2 {
+        new.prints(&["restore", "--from", &backup, "--yes"]);
+        new.prints(&["import", "copy", &file]);
+    }
+}
+
 pub(crate) fn framed(records: &str) -> String {
     format!("{{\"meridian_export\":1}}\n{records}{{\"complete\":{}}}", records.lines().count())
 }
