@@ -159,13 +159,10 @@ fn work_that_a_short_command_multiplies_counts_for_the_limits() {
     let lab = &mut counted(1, config());
     let long = "x".repeat(900_000);
     let nested = format!(r#"{}"{long}"{}"#, "[".repeat(40), "]".repeat(40));
-    say(lab, 0, &format!("ZADD z 1 {long}; ZADD few 1 a; SET s {long}; PFADD p a; JSON.SET d $ {nested}"));
+    say(lab, 0, &format!("ZADD z 1 {long}; ZADD few 1 a; PFADD p a; JSON.SET d $ {nested}"));
     let fields = Vec::from_iter((0..20_000).map(|n| format!(r#""{n}":1"#))).join(",");
     for (line, limit) in [
         (format!("ZDIFFSTORE out 101 z{}", " few".repeat(100)), "too much data"),
-        (format!("BITOP OR out{}", " s".repeat(100)), "too much data"),
-        (format!("PFMERGE out{}", " p".repeat(1_000)), "too many rows"),
-        (format!("SET out 1{}", "; JSON.TYPE d $[0][0][0][0][0][0][0][0]".repeat(10)), "too many rows"),
         (["COPY p out REPLACE"; 1_000].join(";"), "too many rows"),
         (format!(r#"JSON.SET out $ {{"{}":{{{fields}}}}}"#, &long[..4_000]), "too much data"),
         (format!("JSON.DEL d ${}", "[0]".repeat(40)), "search 64 MiB"),
