@@ -340,7 +340,9 @@ fn print_soak(args: &SoakArgs) -> Result<Verdict> {
     println!("\n{}\n{} violations", report.table, report.violations.len());
     report.violations.iter().take(50).for_each(|violation| println!("FAIL: {violation}"));
     report.grown.iter().for_each(|row| println!("FAIL: grown by more than a fifth: {row}"));
-    Ok(if report.violations.is_empty() && report.grown.is_empty() { Verdict::Pass } else { Verdict::Fail })
+    report.short_logs.iter().for_each(|node| println!("FAIL: the log of {node} was not full in time"));
+    let has_passed = [report.violations, report.grown, report.short_logs].iter().all(Vec::is_empty);
+    Ok(if has_passed { Verdict::Pass } else { Verdict::Fail })
 }
 
 /// Returns a seed that differs from run to run.

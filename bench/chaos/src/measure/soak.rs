@@ -44,6 +44,8 @@ pub struct SoakReport {
     pub table: String,
     /// The rows that have grown by more than a fifth.
     pub grown: Vec<String>,
+    /// The nodes whose logs had not reached their limit when the third period began.
+    pub short_logs: Vec<String>,
     /// The requests that failed away from a restart, and the other broken promises.
     pub violations: Vec<String>,
 }
@@ -91,8 +93,9 @@ pub fn measure(directory: &Path, args: &SoakArgs, report: impl FnMut(u32)) -> Re
         anyhow::Ok(())
     })?;
     violations.extend(cluster.wait_healthy().err().map(|error| format!("{error:#}")));
+    let short_logs = periods.short_logs();
     let (table, grown) = periods.judge();
-    Ok(SoakReport { table, grown, violations })
+    Ok(SoakReport { table, grown, short_logs, violations })
 }
 
 /// Measures and restarts the nodes. Returns the times in which requests may fail.
@@ -108,6 +111,7 @@ fn operate(
         pause_until(due);
         for node in &cluster.nodes {
             Gauge::ALL.iter().try_for_each(|gauge| periods.add_gauge(gauge, node, due))?;
+            periods.add_cut_deltas(node.name(), node.metric("meridian_log_cut_deltas_total")?, due);
         }
         if let Some(turn) = RESTARTS.iter().position(|it| *it == sample % SAMPLES) {
             let (node, began) = (&mut cluster.nodes[1 + turn], Instant::now());

@@ -28,6 +28,8 @@ pub(super) struct Periods {
     gauges: BTreeMap<String, (f64, Samples)>,
     /// The times of each load's requests, in µs.
     latencies: BTreeMap<&'static str, Samples>,
+    /// For each node, true if it has cut its log before the period [`SETTLED`].
+    full_logs: BTreeMap<String, bool>,
 }
 
 impl Gauge {
@@ -56,7 +58,7 @@ fn disk_bytes(node: &NodeProcess) -> Result<u64> {
 
 impl Periods {
     pub(super) fn new(hours: Range<Instant>) -> Periods {
-        Periods { hours, gauges: BTreeMap::new(), latencies: BTreeMap::new() }
+        Periods { hours, gauges: BTreeMap::new(), latencies: BTreeMap::new(), full_logs: BTreeMap::new() }
     }
 
     pub(super) fn add_gauge(&mut self, gauge: &Gauge, node: &NodeProcess, time: Instant) -> Result<()> {
@@ -69,6 +71,17 @@ impl Periods {
     pub(super) fn add_latency(&mut self, load: &'static str, time: &Range<Instant>) {
         let period = self.period_of(time.start);
         self.latencies.entry(load).or_default()[period].push((time.end - time.start).as_micros() as u64);
+    }
+
+    /// Notes the number of deltas that a node has cut from its log since its start.
+    pub(super) fn add_cut_deltas(&mut self, node: &str, deltas: u64, time: Instant) {
+        let is_full = deltas > 0 && self.period_of(time) < SETTLED;
+        *self.full_logs.entry(node.into()).or_default() |= is_full;
+    }
+
+    /// Returns the nodes whose logs have reached their limit too late, or never.
+    pub(super) fn short_logs(&self) -> Vec<String> {
+        self.full_logs.iter().filter(|(_, is_full)| !**is_full).map(|(node, _)| node.clone()).collect()
     }
 
     /// Returns the table, and the rows that have grown too much or lack a figure.
@@ -124,5 +137,17 @@ mod tests {
             periods.judge().1,
             ["p50, ms: slower", "p99, ms: slower", "p50, ms: stopped", "p99, ms: stopped"]
         );
+    }
+
+    #[test]
+    fn a_log_must_reach_its_limit_before_the_third_period() {
+        let began = Instant::now();
+        let mut periods = Periods::new(began..began + Duration::from_secs(60));
+        for (node, deltas, second) in
+            [("restarted", 9, 15), ("restarted", 0, 16), ("late", 9, 25), ("never", 0, 5)]
+        {
+            periods.add_cut_deltas(node, deltas, began + Duration::from_secs(second));
+        }
+        assert_eq!(periods.short_logs(), ["late", "never"]);
     }
 }
