@@ -138,7 +138,7 @@ screenshot: build .node-tools ## takes the picture of the dashboard for the READ
 	node tests/cluster/dashboard/screenshot.mjs "$$(command -v chromium chromium-browser google-chrome | sed -n 1p)" \
 		"$$directory" http://127.0.0.1:21480/ docs/dashboard.png
 
-sim: .setup ## simulates clusters: the seeds of CI, or SIM_SEEDS=first..end
+sim: .setup ## simulates clusters: 60 seeds, or SIM_SEEDS=first..end
 	cargo run --release --quiet -p meridian-tests --bin meridian-sim -- run --seeds $(SIM_SEEDS)
 
 .PHONY: expiry-test
@@ -146,7 +146,7 @@ expiry-test: build ## lets COUNTERS counters expire on three nodes, and counts t
 	cargo run --release --quiet --package meridian-server --example expired_counters -- $(COUNTERS)
 
 chaos: .setup ## breaks a cluster in three regions for a minute, and checks that nothing is lost
-	@echo "Building Meridian and the benchmark. The first build takes about 11 minutes on two cores."
+	@echo "Building Meridian and the benchmark. The first build takes 9 to 26 minutes on two cores."
 	cargo build --release --package meridian --bin meridian
 	cargo build --release --package meridian-chaos
 	$(TARGET_DIRECTORY)/release/meridian-chaos run --out "$(TARGET_DIRECTORY)/chaos" $(if $(wildcard $(ETCD)),--etcd "$(ETCD)") $(ARGS)

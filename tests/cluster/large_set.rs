@@ -44,7 +44,7 @@ const OTHERS: usize = 4;
 const INTERVAL: Duration = Duration::from_millis(4);
 
 #[test]
-fn timed_quiet_a_large_set_is_deleted_at_once_and_purged_while_others_write() {
+fn timed_quiet_a_large_set_is_deleted_and_purged_while_others_write() {
     let scratch = Scratch::alone("large-set");
     let node = NodeProcess::start(scratch.path(), &[]).expect("a node");
     if sized(false, true) {

@@ -60,10 +60,11 @@ fn a_shop_sells_exactly_its_stock_and_loses_no_job_or_edit_through_cuts_and_rest
     assert!(report.has_passed, "{}", report.table);
 }
 
-/// Nothing has settled after so short a time: only `make soak` judges the growth.
+/// Nothing has settled after so short a time, and the restarts excuse nearly every failed request.
+/// Only `make soak` judges both.
 #[test]
 #[cfg(target_os = "linux")]
-fn a_short_soak_gets_all_its_requests_answered_and_keeps_its_watchers_right() {
+fn a_short_soak_completes_a_round_of_each_client_and_keeps_its_watchers_right() {
     let report = soak::measure(Scratch::new("soak").path(), &SoakArgs { seconds: 30 }, |_| {}).unwrap();
     assert_eq!(report.violations, [""; 0], "{}", report.table);
 }
