@@ -141,7 +141,7 @@ fn any_node_answers_for_a_placement_and_a_cut_stops_only_its_buckets() -> Result
 }
 
 #[test]
-fn only_a_node_outside_reaches_a_holder_through_a_third_node() -> Result<()> {
+fn holders_are_reached_through_a_third_node_unless_from_inside_their_placement() -> Result<()> {
     let scratch = Scratch::new("residency-detour");
     let mut cluster = start(&scratch, &["us", "de", "ap"])?;
     cluster.add("g", &["--gateway", "--region=de"])?;
@@ -149,6 +149,9 @@ fn only_a_node_outside_reaches_a_holder_through_a_third_node() -> Result<()> {
     commit(node, "--copies de=1")?;
     fill(&cluster, 0)?;
     wait_for_keys(inside, "users@eu", 100)?;
+    eventually(|| node.cli(&["cluster", "commit", "--yes", "--copies=de=1"]).run())?;
+    cluster.request(1, "PUT", "/v1/kv/users/old", "Ada")?;
+    wait_for_keys(node, "users", 1)?;
     cluster.cut(1, &[0, 3])?;
     node.wait_connected(2)?;
     inside.wait_connected(2)?;
@@ -161,20 +164,11 @@ fn only_a_node_outside_reaches_a_holder_through_a_third_node() -> Result<()> {
     assert_eq!((written.status, written.header("meridian-served-by")), (204, Some("n2;de")));
     watch.read_until(r#""key":"new""#)?;
     assert_eq!(node.get("/v1/kv/users@eu/new")?.text(), "Ada");
+    node.wait_for("/v1/cluster", "the placement `eu` have no holder that is connected to this node");
     node.wait_for("/v1/cluster", "although other nodes reach them: check the links to n2");
-    check_waiting_pop(&cluster, "users@eu")
-}
+    check_waiting_pop(&cluster, "users@eu")?;
 
-#[test]
-fn spread_data_is_reached_through_a_third_node() -> Result<()> {
-    let scratch = Scratch::new("spread-detour");
-    let cluster = start(&scratch, &["us", "de", "ap"])?;
-    let node = &cluster.nodes[0];
-    eventually(|| node.cli(&["cluster", "commit", "--yes", "--copies=de=1"]).run())?;
-    cluster.request(1, "PUT", "/v1/kv/users/old", "Ada")?;
-    wait_for_keys(node, "users", 1)?;
-    cluster.cut(1, &[0])?;
-    node.wait_connected(1)?;
+    // Spread data takes the same detour.
     wait_for_keys(node, "users", 1)?;
     let read = node.get("/v1/kv/users/old")?;
     assert_eq!((&read.text()[..], read.header("meridian-served-by")), ("Ada", Some("n2;de")));
@@ -188,6 +182,7 @@ fn spread_data_is_reached_through_a_third_node() -> Result<()> {
 /// Checks that a pop that waits at the first node gets an item from the second one.
 fn check_waiting_pop(cluster: &Cluster, bucket: &str) -> Result<()> {
     let list = format!("/v1/kv/{bucket}/tasks");
+    cluster.nodes[0].wait_for_metric("meridian_waiting_clients", |count| count == 0);
     let mut worker = cluster.nodes[0].client()?;
     let head = format!("POST {list}?wait=60s HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-length: 12\r\n\r\n");
     worker.send((head + r#"{"op":"pop"}"#).as_bytes())?;
